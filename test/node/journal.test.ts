@@ -1,6 +1,6 @@
 /** The journal: the store contract, and what a crash or damage leaves of its two files (sync.md section 3.5). */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import { existsSync, ftruncateSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, ftruncateSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
@@ -29,6 +29,13 @@ async function fresh(): Promise<string> {
 storeContract("journal", async () => {
   const path = await fresh();
   return { open: async () => openJournal(path), async [Symbol.asyncDispose]() {} };
+});
+
+const throughCache = (path: string): number => openSync(path, "r+");
+
+storeContract("journal where nothing is written past the cache", async () => {
+  const path = await fresh();
+  return { open: async () => openJournal(path, { ...journalCalls, open: throughCache }), async [Symbol.asyncDispose]() {} };
 });
 
 function rowsOf(store: Store): string[] {
@@ -256,6 +263,7 @@ test("a file that a killed process let grow in memory is as long on disk before 
   let isFlushed = false;
   const cut: JournalCalls = {
     ...journalCalls,
+    open: throughCache, // where a record lies in the file before its flush
     async datasync(fd) {
       const isEmpty = readFileSync(`${path}.1`).every((byte) => byte === 0);
       if (!isEmpty && !isFlushed) ftruncateSync(fd, 3_050_000); // as far as the machine came

@@ -1,17 +1,21 @@
 /**
- * Flushes files without a thread of the runtime's: the kernel does it (io_submit(2)), and the event loop hears of the end in its own
- * place (`turn.ts`). Through those threads a put costs a sixth more CPU, and 6 % more time. A disk that hangs keeps nobody but
- * who waits for it. Where the system or its sandbox has no such calls, a thread flushes.
+ * Flushes files, or writes through to their disk, without a thread of the runtime's: the kernel does it (io_submit(2)), and the event
+ * loop hears of the end in its own place (`turn.ts`). Through those threads a put costs a sixth more CPU, and 6 % more time. A disk that
+ * hangs keeps nobody but who waits for it, while its queue has room. Where the system or its sandbox has no such calls, a thread does it.
  */
 import { FFIType, ptr } from "bun:ffi";
-import { fdatasync, readdirSync, readlinkSync } from "node:fs";
+import { fdatasync, readdirSync, readlinkSync, write } from "node:fs";
 import { constants } from "node:os";
 import { promisify } from "node:util";
 import { fromLibc } from "../store/libc.ts";
 import { type Wait, waitInTurns } from "./turn.ts";
 
-type Flush = (fd: number) => Promise<void>;
-type Waiter = { resolve(): void; reject(error: Error): void };
+/** The first `length` of these bytes, for the file's offset `at`. */
+type Pages = { readonly bytes: Uint8Array; readonly length: number; readonly at: number };
+/** Null: what was written before. */
+type Flush = (fd: number, pages: Pages | null) => Promise<void>;
+/** Keeps the pages alive while the disk reads them. */
+type Waiter = { readonly pages: Pages | null; resolve(): void; reject(error: Error): void };
 
 /** The C library has no names for these calls. */
 const CALLS: Partial<Record<string, { readonly setup: number; readonly submit: number; readonly events: number }>> = {
@@ -24,20 +28,33 @@ const SLOTS = 8;
 const REQUEST_BYTES = 64;
 const EVENT_BYTES = 32;
 const POLLED_BYTES = 8;
+const PWRITE = 1;
 const FDSYNC = 3;
 const TELLS_BY_FD = 1;
 const EVENTFD_FLAGS = 0o2_000_000 | 0o4_000; // EFD_CLOEXEC | EFD_NONBLOCK
 const POLLIN = 1;
+const WORD = 2 ** 32;
 /** A signal may interrupt the call that fetches what ended. */
 const FETCHES_MAX = 3;
 
-const byThread: Flush = promisify(fdatasync);
 let flushing: Flush | null = null;
 
 /** Durable when it resolves, as after fdatasync(2); rejects with the system's error, its name as `code`. */
 export function flush(fd: number): Promise<void> {
   flushing ??= byKernel() ?? byThread;
-  return flushing(fd);
+  return flushing(fd, null);
+}
+
+/** The same for pages of a file that was opened with O_DIRECT and O_DSYNC. Nobody changes them until it has ended; a part of them is EIO. */
+export function writeThrough(fd: number, pages: Pages): Promise<void> {
+  flushing ??= byKernel() ?? byThread;
+  return flushing(fd, pages);
+}
+
+async function byThread(fd: number, pages: Pages | null): Promise<void> {
+  if (pages === null) return promisify(fdatasync)(fd);
+  const { bytesWritten } = await promisify(write)(fd, pages.bytes, 0, pages.length, pages.at);
+  if (bytesWritten < pages.length) throw systemError(constants.errno.EIO);
 }
 
 function byKernel(): Flush | null {
@@ -52,6 +69,7 @@ function byKernel(): Flush | null {
   });
   const context = new BigUint64Array(1);
   if (libc === null || libc.syscall(calls.setup, SLOTS, ptr(context), 0, 0, 0) !== 0) return null;
+  const ring = Number(context[0]);
   const ended = libc.eventfd(0, EVENTFD_FLAGS);
   if (ended < 0) return null;
 
@@ -60,7 +78,6 @@ function byKernel(): Flush | null {
   for (let slot = 0; slot < SLOTS; slot++) {
     const at = slot * REQUEST_BYTES;
     requests.setUint32(at, slot, true);
-    requests.setUint16(at + 16, FDSYNC, true);
     requests.setUint32(at + 56, TELLS_BY_FD, true);
     requests.setInt32(at + 60, ended, true);
     addresses[slot] = BigInt(ptr(requests) + at);
@@ -77,10 +94,10 @@ function byKernel(): Flush | null {
   const end = (slot: number, result: number): void => {
     const waiter = waiters[slot];
     waiters[slot] = null;
-    if (result === 0) waiter?.resolve();
-    else waiter?.reject(systemError(-result));
+    if (result === (waiter?.pages?.length ?? 0)) waiter?.resolve();
+    else waiter?.reject(systemError(result < 0 ? -result : constants.errno.EIO));
   };
-  const fetchEnded = (): number => Number(libc.syscall(calls.events, Number(context[0]), 0, SLOTS, ptr(events), 0));
+  const fetchEnded = (): number => Number(libc.syscall(calls.events, ring, 0, SLOTS, ptr(events), 0));
   const take = (): void => {
     libc.read(ended, ptr(endedCount), endedCount.byteLength);
     let count = fetchEnded();
@@ -95,16 +112,29 @@ function byKernel(): Flush | null {
     if ((polled.getInt16(6, true) & POLLIN) !== 0) take();
     return waiters.some((waiter) => waiter !== null);
   };
-  return (fd) => {
+  return (fd, pages) => {
     const slot = waiters.indexOf(null);
-    if (slot < 0) return byThread(fd);
-    requests.setInt32(slot * REQUEST_BYTES + 20, fd, true);
-    if (libc.syscall(calls.submit, Number(context[0]), 1, ptr(addresses) + slot * addresses.BYTES_PER_ELEMENT, 0, 0) !== 1) return byThread(fd);
+    if (slot < 0) return byThread(fd, pages);
+    describe(requests, slot * REQUEST_BYTES, fd, pages);
+    if (libc.syscall(calls.submit, ring, 1, ptr(addresses) + slot * addresses.BYTES_PER_ELEMENT, 0, 0) !== 1) return byThread(fd, pages);
     return new Promise((resolve, reject) => {
-      waiters[slot] = { resolve, reject };
+      waiters[slot] = { pages, resolve, reject };
       waitInTurns(wait);
     });
   };
+}
+
+/** The fields of a request that differ from one to the next. */
+function describe(requests: DataView, at: number, fd: number, pages: Pages | null): void {
+  const setU64 = (field: number, value: number): void => {
+    requests.setUint32(at + field, value % WORD, true);
+    requests.setUint32(at + field + 4, Math.floor(value / WORD), true);
+  };
+  requests.setUint16(at + 16, pages === null ? FDSYNC : PWRITE, true);
+  requests.setInt32(at + 20, fd, true);
+  setU64(24, pages === null ? 0 : ptr(pages.bytes));
+  setU64(32, pages?.length ?? 0);
+  setU64(40, pages?.at ?? 0);
 }
 
 /** What the runtime waits on, which can itself be waited for (epoll(7)). */

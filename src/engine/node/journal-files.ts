@@ -11,7 +11,7 @@ import { emptyTree, type Tree, treeBytes } from "../store/tree.ts";
 
 /** From here on the rows go to the other file, unless they themselves are so long. */
 const SEGMENT_BYTES = 4 * 1_024 * 1_024;
-export const isLongEnough = (end: number, root: Tree): boolean => end >= SEGMENT_BYTES && end >= 2 * treeBytes(root);
+export const isLongEnough = (end: number, rows: () => Tree): boolean => end >= SEGMENT_BYTES && end >= 2 * treeBytes(rows());
 /** A file grows by so much at a time: only such a flush has metadata to write. */
 export const GROW_BYTES = 1_024 * 1_024;
 
@@ -48,7 +48,7 @@ export function recovered(path: string): Recovered {
     throw new EngineError("STORE_CORRUPT", `${path}.${newer.number}: record ${sequence + 1} at ${end} is damaged`);
   if (older.first === null && holdsRecordFrom(older.bytes, 0, sequence + 1))
     throw new EngineError("STORE_CORRUPT", `${path}.${older.number}: its first record is damaged`);
-  if (older.first === null && isLongEnough(end, root)) mustBeLeftWhole(`${path}.${older.number}`, older.bytes.length, newer.first);
+  if (older.first === null && isLongEnough(end, () => root)) mustBeLeftWhole(`${path}.${older.number}`, older.bytes.length, newer.first);
   if (isLeft) throw new EngineError("STORE_TRUNCATED", `${path}.${older.number}: ${older.bytes.length} bytes, and ${path}.${newer.number} was left for it`);
   return { current: newer.number, root, sequence, end, last: newer.bytes.subarray(ends.at(-2) ?? 0, end) };
 }

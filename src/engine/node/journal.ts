@@ -8,7 +8,7 @@
  * space is STORE_FULL and leaves nothing; any other failed write or flush is final. One process a journal: the node's lock
  * sees to that. Gap: a file system that was frozen (fsfreeze) holds up the whole process until it thaws, not only its votes.
  */
-import { closeSync, existsSync, fdatasyncSync, fstatSync, openSync, renameSync, writeSync } from "node:fs";
+import { closeSync, existsSync, fdatasyncSync, fstatSync, openSync, renameSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import type { Batch, Op } from "../base/effects.ts";
@@ -21,7 +21,7 @@ import { applyBatch, treeSnapshot } from "../store/memory.ts";
 import { type Tree, treeBytes, treeCount, treeIterate } from "../store/tree.ts";
 import type { Store, StoreSnapshot, StoreStat } from "../store/types.ts";
 import { payloadOf, wroteAtOf } from "../store/value.ts";
-import { flush } from "./flush.ts";
+import { closeDirect, makeDurable, openDirect, PAGE_BYTES, writeAt } from "./direct.ts";
 import { copied, GROW_BYTES, isLongEnough, type Recovered, recovered } from "./journal-files.ts";
 
 /** In a node's folder: the journal of the database `accepts`, whose files are `accepts.0` and `accepts.1`. */
@@ -29,17 +29,20 @@ export const JOURNAL_FILE = "accepts";
 
 /** A read fails where a record is written meanwhile; so many failures in a row are damage. */
 const READS_MAX = 5;
-const PAGE_BYTES = 4_096;
 const PAGE = new Uint8Array(PAGE_BYTES);
 /** Where a record would begin. */
 const NO_RECORD = new Uint8Array(8);
 /** What one flush takes of what waits. */
 const GROUP_BYTES_MAX = 4 * 1_024 * 1_024;
+/** Batches become rows when somebody reads, or so many at a time: one alone finds the caches cold, and takes three times as long. */
+const UNFOLDED_MAX = 32;
 /** Rows of a whole record are cut into batches of so much. */
 const PART_BYTES = 2 * 1_024 * 1_024;
 
 /** The system calls that may fail; a test stands in for them. */
 export type JournalCalls = {
+  /** For records. */
+  open(path: string): number;
   /** Into memory: durable with the next flush. */
   write(fd: number, bytes: Uint8Array, at: number): void;
   datasync(fd: number): Promise<void>;
@@ -48,10 +51,9 @@ export type JournalCalls = {
 };
 
 export const journalCalls: JournalCalls = {
-  write(fd, bytes, at) {
-    for (let done = 0; done < bytes.length; ) done += writeSync(fd, bytes, done, bytes.length - done, at + done);
-  },
-  datasync: flush,
+  open: openDirect,
+  write: writeAt,
+  datasync: makeDurable,
   datasyncNow: fdatasyncSync,
 };
 
@@ -122,6 +124,8 @@ class Journal {
   private readonly segments: readonly [Segment, Segment];
   private current: 0 | 1;
   private root: Tree;
+  /** Encoded batches that are durable and not in `root` yet. */
+  private readonly unfolded: Uint8Array[] = [];
   private sequence: number;
   private end: number;
   private readonly queue: Pending[] = [];
@@ -153,16 +157,21 @@ class Journal {
     };
   }
 
+  private readonly rows = (): Tree => {
+    for (const part of this.unfolded.splice(0)) this.root = applyBatch(this.root, copied(decodeBatch(part).batch), 0);
+    return this.root;
+  };
+
   private snapshot(): StoreSnapshot {
     invariant(!this.closed, `${this.path} is open`);
     this.openCount++;
-    return treeSnapshot(this.root, this.path, () => this.openCount--);
+    return treeSnapshot(this.rows(), this.path, () => this.openCount--);
   }
 
   private stat(): StoreStat {
     invariant(!this.closed, `${this.path} is open`);
     const fileBytes = this.segments.reduce((sum, { size }) => sum + size, 0);
-    return { keyCount: treeCount(this.root), fileBytes, liveBytes: treeBytes(this.root), openSnapshotCount: this.openCount };
+    return { keyCount: treeCount(this.rows()), fileBytes, liveBytes: treeBytes(this.rows()), openSnapshotCount: this.openCount };
   }
 
   private commit(batch: Batch, wroteAt: number): Promise<void> {
@@ -199,13 +208,12 @@ class Journal {
   private async write(group: readonly Pending[]): Promise<EngineError | null> {
     const parts = group.map(({ encoded }) => encoded);
     const sequence = this.sequence + 1;
-    const turns = isLongEnough(this.end, this.root);
+    const turns = isLongEnough(this.end, this.rows);
     const into = turns ? (this.current === 0 ? 1 : 0) : this.current;
     const at = turns ? 0 : this.end;
-    const record = encodeRecord(sequence, turns, turns ? [...wholeParts(this.root), ...parts] : parts);
+    const record = encodeRecord(sequence, turns, turns ? [...wholeParts(this.rows()), ...parts] : parts);
     const stored = this.store(this.segments[into], record, at);
-    let root = this.root; // made while the disk is at work: whoever waits for it has an answer to send
-    for (const part of parts) root = applyBatch(root, copied(decodeBatch(part).batch), 0); // the caller may have reused its buffers
+    if (this.unfolded.length >= UNFOLDED_MAX) this.rows(); // while the disk is at work
     try {
       await stored;
       if (turns) await this.leave(sequence);
@@ -215,7 +223,7 @@ class Journal {
     this.current = into;
     this.sequence = sequence;
     this.end = at + record.length;
-    this.root = root;
+    for (const part of parts) this.unfolded.push(part);
     return null;
   }
 
@@ -229,7 +237,7 @@ class Journal {
   }
 
   private async store(segment: Segment, record: Uint8Array, at: number): Promise<void> {
-    segment.fd ??= openSegment(segment.path);
+    segment.fd ??= openSegment(segment.path, this.calls);
     if (at + record.length > segment.size) await this.grow(segment, at + record.length);
     try {
       this.calls.write(segment.fd, record, at);
@@ -281,15 +289,16 @@ class Journal {
     if (this.closed) return;
     this.closed = true;
     await this.running;
-    for (const { fd } of this.segments) if (fd !== null) closeSync(fd);
+    for (const { fd } of this.segments) if (fd !== null) closeDirect(fd);
   }
 }
 
-function openSegment(path: string): number {
-  if (existsSync(path)) return openSync(path, "r+");
-  const fd = openSync(path, "wx+");
-  syncFolder(dirname(path));
-  return fd;
+function openSegment(path: string, calls: JournalCalls): number {
+  if (!existsSync(path)) {
+    closeSync(openSync(path, "wx"));
+    syncFolder(dirname(path));
+  }
+  return calls.open(path);
 }
 
 /** All rows as encoded batches. */
