@@ -6,8 +6,21 @@ const encoder = new TextEncoder();
 /** Every byte counts: without `ignoreBOM` a byte order mark at the beginning would be left out. */
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
+/** Up to here a loop costs less than a call into the runtime. */
+const SHORT_BYTES_MAX = 40;
+
 /** UTF-8 bytes of a text. */
-export const utf8 = (text: string): Uint8Array => encoder.encode(text);
+export function utf8(text: string): Uint8Array {
+  if (text.length > SHORT_BYTES_MAX) return encoder.encode(text);
+  const bytes = new Uint8Array(text.length);
+  for (let i = 0; i < text.length; i++) {
+    const code = text.charCodeAt(i);
+    if (code > 0x7f) return encoder.encode(text);
+    bytes[i] = code;
+  }
+  return bytes;
+}
+
 /** Text of UTF-8 bytes; throws a TypeError where they are not valid UTF-8. */
 export const fromUtf8 = (bytes: Uint8Array): string => decoder.decode(bytes);
 
@@ -57,8 +70,10 @@ const LET_GO_BYTES_MIN = 64 * 1_024;
  * Frees the memory of a large array that nobody reads any more: left to the collector, megabytes that pass through pile up to
  * a hundred, and a collection for their sake holds everything up. The array is empty afterwards, and so is every view of it.
  */
-export function letGo({ buffer }: Uint8Array): void {
-  if (buffer.byteLength >= LET_GO_BYTES_MIN && buffer instanceof ArrayBuffer) buffer.transfer(0);
+export function letGo(bytes: Uint8Array): void {
+  if (bytes.byteOffset + bytes.length < LET_GO_BYTES_MIN) return; // before its buffer is asked for (see `viewOf`)
+  const { buffer } = bytes;
+  if (buffer instanceof ArrayBuffer) buffer.transfer(0);
 }
 
 /** Lower-case hex: the form of hashes in JSON and files. */

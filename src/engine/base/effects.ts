@@ -92,7 +92,14 @@ export type Happening<Request, Answer> =
    * `more`: what would be done after every event may be put off until the next one, which follows at once. `patienceMs`: how
    * long whoever asks waits for an answer, where that was said.
    */
-  | { readonly kind: "request"; readonly id: number; readonly from: NodeId; readonly body: Request; readonly more?: boolean; readonly patienceMs?: number }
+  | {
+      readonly kind: "request";
+      readonly id: number;
+      readonly from: NodeId;
+      readonly body: Request;
+      readonly more?: boolean;
+      readonly patienceMs?: number | undefined;
+    }
   | { readonly kind: "message"; readonly from: NodeId; readonly requestId: number; readonly body: Answer }
   | { readonly kind: "timer"; readonly timer: string }
   | { readonly kind: "stored"; readonly ticket: number }

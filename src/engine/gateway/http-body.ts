@@ -10,6 +10,7 @@ import { EngineError, type ErrorCode } from "../base/errors.ts";
 const LINE_BYTES_MAX = 1_024;
 const TRAILERS_BYTES_MAX = 8 * 1_024;
 const CHUNK_LINE = /^([0-9A-Fa-f]{1,8})[ \t]*(?:;[\t -~]*)?$/;
+const NOTHING = new Uint8Array(0);
 const LF = 0x0a;
 const decoder = new TextDecoder("latin1");
 
@@ -19,12 +20,12 @@ export class BodyReader {
   private readonly isChunked: boolean;
   private readonly limit: BodyLimit;
   /** The body's first `takenBytes`, and room for more: the first piece as it came, until there is a second one. */
-  private data: Uint8Array = new Uint8Array(0);
+  private data: Uint8Array = NOTHING;
   private takenBytes = 0;
   /** Of the body, or of the chunk under way. */
   private leftBytes: number;
   private phase: "data" | "size" | "data-end" | "trailers" | "done";
-  private line: Uint8Array = new Uint8Array(0);
+  private line: Uint8Array = NOTHING;
   private trailerBytes = 0;
 
   /** `bodyBytes`: null where it comes in chunks. */
@@ -91,7 +92,7 @@ export class BodyReader {
     this.line = concatBytes(this.line, bytes.subarray(at, end));
     if (found < 0) return end;
     const text = decoder.decode(this.line);
-    this.line = new Uint8Array(0);
+    this.line = NOTHING;
     if (!text.endsWith("\r\n")) throw malformed("a line that does not end in CRLF");
     this.onLine(text.slice(0, -2));
     return end;

@@ -48,7 +48,7 @@ export function parseHead(text: string, before: HttpFields | null = null): HttpH
   const minor = minorText === "0" ? 0 : 1;
   const said = end < 0 ? "" : text.slice(end);
   const fields = said === before?.text && minor === before.minor ? before : parseFields(said, minor);
-  return typeof fields === "number" ? fields : { method, target: target.replace(ORIGIN, "/"), fields };
+  return typeof fields === "number" ? fields : { method, target: target[0] === "/" ? target : target.replace(ORIGIN, "/"), fields };
 }
 
 function parseFields(text: string, minor: 0 | 1): HttpFields | number {

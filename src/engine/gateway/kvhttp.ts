@@ -8,7 +8,7 @@ import { EngineError } from "../base/errors.ts";
 import { historyIn } from "../store/versions.ts";
 import { type Answer, type Request, type RequestOf, refusalError } from "../wire/messages.ts";
 import { KV_KEY_BYTES_MAX, KV_ROWS_MAX, KV_VALUE_BYTES_MAX } from "../wire/paxos-messages.ts";
-import { errorAnswer, type HttpAnswer, type HttpRequest, jsonAnswer, methodRefused, NO_STORE, splitTarget } from "./http-types.ts";
+import { errorAnswer, type HttpAnswer, type HttpRequest, methodRefused, NO_STORE, splitTarget } from "./http-types.ts";
 import { keyText, kvLine } from "./kv-line.ts";
 import { type AppliedStore, pageBehind, watchLines } from "./kv-watch.ts";
 
@@ -21,7 +21,7 @@ const TAGS = new RegExp(`^\\s*${TAG}(?:\\s*,\\s*${TAG})*\\s*$`);
 export type AskReplica = (body: Request, patienceMs?: number) => Promise<Answer>;
 type Freshness = Pick<RequestOf<"kv.read">, "local" | "minVersion">;
 
-export async function answerKv(request: HttpRequest, ask: AskReplica, store: AppliedStore): Promise<HttpAnswer> {
+export function answerKv(request: HttpRequest, ask: AskReplica, store: AppliedStore): HttpAnswer | Promise<HttpAnswer> {
   const { path, query } = splitTarget(request.target);
   const key = decodedKey(path.slice(KV_PATH.length));
   if (key.length === 0) {
@@ -50,22 +50,23 @@ async function read(request: HttpRequest, body: RequestOf<"kv.read">, ask: AskRe
   const isAmong = (tags: readonly string[]): boolean => value !== null && (tags.includes("*") || tags.includes(etag));
   if (wanted !== null && !isAmong(wanted)) return conflict(request, body.key, { version: value === null ? 0 : version, readVersion });
   if (value !== null) {
-    const headers = { ...seenAt(version, readVersion), etag };
-    if (known !== null && isAmong(known.map((tag) => tag.replace(/^W\//, "")))) return { status: 304, headers, body: new Uint8Array(0) };
-    return { status: 200, headers: { ...headers, "content-type": "application/octet-stream" }, body: value };
+    if (known !== null && isAmong(known.map((tag) => tag.replace(/^W\//, ""))))
+      return { status: 304, headers: { ...seenAt(version, readVersion), etag }, body: new Uint8Array(0) };
+    return { status: 200, headers: tagged("application/octet-stream", version, readVersion), body: value };
   }
   const missing = errorAnswer("NOT_FOUND", `no key ${keyText(body.key)} at version ${readVersion}`);
   return { ...missing, headers: { ...missing.headers, ...seenAt(readVersion) } };
 }
 
 async function put(request: HttpRequest, key: Uint8Array, ask: AskReplica): Promise<HttpAnswer> {
-  const conditions = { ifMatch: matchOf(request.header("if-match")), ifNoneMatch: isNoneMatch(request.header("if-none-match")) };
-  if (conditions.ifMatch !== null && conditions.ifNoneMatch) throw new EngineError("USAGE", "If-Match and If-None-Match exclude each other");
+  const ifMatch = matchOf(request.header("if-match"));
+  const ifNoneMatch = isNoneMatch(request.header("if-none-match"));
+  if (ifMatch !== null && ifNoneMatch) throw new EngineError("USAGE", "If-Match and If-None-Match exclude each other");
   const value = await request.body(KV_VALUE_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
-  const answer = await ask({ kind: "kv.put", key, value, ...conditions });
+  const answer = await ask({ kind: "kv.put", key, value, ifMatch, ifNoneMatch });
   if (answer.kind === "kv.conflict") return conflict(request, key, answer);
   const { version } = mustBe(answer, "kv.written");
-  return jsonAnswer(200, { version }, { ...seenAt(version), etag: `"${version}"` });
+  return { status: 200, headers: tagged("application/json", version, version), body: utf8(`{"version":${version}}\n`) };
 }
 
 async function remove(request: HttpRequest, key: Uint8Array, ask: AskReplica): Promise<HttpAnswer> {
@@ -130,11 +131,19 @@ export function mustBe<Kind extends Answer["kind"]>(answer: Answer, kind: Kind):
 }
 
 /** What every answer about one key says: its version, and that of the store where it was looked up, or written. */
-const seenAt = (version: number, readVersion = version): Readonly<Record<string, string>> => ({
+const seenAt = (version: number, readVersion = version): Record<string, string> => ({
   "cache-control": NO_STORE["cache-control"], // a spread would cost every read more than the rest of it
   "x-cairn-version": String(version),
   "x-cairn-read-version": String(readVersion),
 });
+
+/** The same of an answer with a body, which a later condition may name. */
+function tagged(type: string, version: number, readVersion: number): Record<string, string> {
+  const headers = seenAt(version, readVersion);
+  headers["etag"] = `"${version}"`;
+  headers["content-type"] = type;
+  return headers;
+}
 
 function freshnessOf(query: URLSearchParams, request: HttpRequest): Freshness {
   const consistency = query.get("consistency") ?? "linearizable";
@@ -176,7 +185,8 @@ function isNoneMatch(header: string | undefined): boolean {
 
 /** The bytes of a raw path: what is behind a percent sign must be two hex digits. */
 function decodedKey(path: string): Uint8Array {
-  if (/%(?![0-9a-fA-F]{2})/.test(path)) throw new EngineError("USAGE", `key ${JSON.stringify(path)}: a percent sign wants two hex digits`);
+  if (path.includes("%") && /%(?![0-9a-fA-F]{2})/.test(path))
+    throw new EngineError("USAGE", `key ${JSON.stringify(path)}: a percent sign wants two hex digits`);
   return checkedKey(percentDecoded(path));
 }
 

@@ -302,10 +302,10 @@ class NodeDaemon implements Daemon {
       ...node.listen.peer,
       identity: identityOf(node),
       allow: () => this.config.allowed(),
-      onRequest: async (from, body) => {
+      onRequest: (from, body) => {
         if (replica.handles(body)) return replica.request(from, body);
         if (body.kind === "storage.ready") this.merge?.ready(from);
-        return wireAnswer(await core.request(from, body));
+        return core.request(from, body).then(wireAnswer);
       },
       onRefused: (reason) => this.mark(`link.refused.${reason.code}`, reason.message),
     });

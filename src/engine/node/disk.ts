@@ -162,7 +162,8 @@ class RealDisk implements Disk {
 
   write(write: DiskWrite): Promise<void> {
     this.checkOpen();
-    const done = this.perform(write);
+    if (write.db === "accepts") return this.vote(write);
+    const done = this.perform(write.db, write);
     const settled = done.then(
       () => {},
       () => {},
@@ -172,12 +173,14 @@ class RealDisk implements Disk {
     return done;
   }
 
-  private async perform({ db, batch, copied = [], local = [], files = [], wroteAt }: DiskWrite): Promise<void> {
+  /** Hot path. The journal itself waits for these when it is closed. */
+  private vote({ batch, copied, local, files }: DiskWrite): Promise<void> {
+    invariant(!local?.length && !files?.length, "nothing lies beside a batch of accepts");
+    return this.orDie(() => this.journal().commit(batch, 0, copied), true);
+  }
+
+  private async perform(db: LmdbName, { batch, copied = [], local = [], files = [], wroteAt }: DiskWrite): Promise<void> {
     for (const change of files) for (const file of change.change === "rename" ? [change.file, change.to] : [change.file]) insidePath(this.dir, file);
-    if (db === "accepts") {
-      invariant(local.length + files.length === 0, "nothing lies beside a batch of accepts");
-      return this.orDie(() => this.journal().commit(batch, 0, copied), true);
-    }
     const hasBatch = batch.length + copied.length + local.length > 0;
     if (hasBatch && files.length > 0) this.requireRoom(batch, files);
     invariant(local.length === 0 || db === "replicated", "local rows go beside replicated ones");
@@ -252,7 +255,8 @@ class DiskSnapshot implements Snapshot, Disposable {
   private readonly open: (name: EnvironmentName) => EnvironmentSnapshot<LmdbName> | null;
   private readonly openAccepts: () => StoreSnapshot;
   private readonly pages: MappedPages;
-  private readonly opened = new Map<EnvironmentName, EnvironmentSnapshot<LmdbName> | null>();
+  /** Null until one is: most steps read nothing. */
+  private opened: Map<EnvironmentName, EnvironmentSnapshot<LmdbName> | null> | null = null;
   private accepts: StoreSnapshot | null = null;
   private closed = false;
 
@@ -303,8 +307,7 @@ class DiskSnapshot implements Snapshot, Disposable {
   [Symbol.dispose](): void {
     if (this.closed) return;
     this.closed = true;
-    for (const snapshot of this.opened.values()) snapshot?.[Symbol.dispose]();
-    this.opened.clear();
+    if (this.opened !== null) for (const snapshot of this.opened.values()) snapshot?.[Symbol.dispose]();
     this.accepts?.[Symbol.dispose]();
   }
 
@@ -315,6 +318,7 @@ class DiskSnapshot implements Snapshot, Disposable {
       return this.accepts;
     }
     const name = ENVIRONMENTS[db];
+    this.opened ??= new Map();
     let found = this.opened.get(name);
     if (found === undefined) {
       found = this.open(name);

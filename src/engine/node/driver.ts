@@ -23,6 +23,8 @@ const EXPIRY_CHECKS = 9;
 /** The longest wait that one system timer can hold. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
 
+const AT_ONCE = Promise.resolve();
+
 /** Where sends go. Best effort: it never throws and never blocks. */
 export type Transport<Send> = {
   send(to: NodeId, requestId: number, body: Send): void;
@@ -61,8 +63,8 @@ export type Driver<Request, Reply> = {
   readonly ended: Promise<Ending<Reply>>;
 };
 
-/** An event before its turn. */
-type Waiting<Request, Answer> = Happening<Request, Answer> & Pick<Clocks, "timeMs">;
+/** An event before its turn, which fills in the rest. */
+type Waiting<Request, Answer> = Happening<Request, Answer> & Pick<Clocks, "timeMs"> & { upMs: number; more?: boolean };
 type Waiter<Reply> = { readonly untilMs: number; resolve(body: Reply): void; reject(error: EngineError): void };
 type Armed = { readonly token: number; readonly cancel: () => void };
 /** One write of a step and the effects listed between it and the step's next write. `step` is shared by all of them. */
@@ -103,6 +105,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   /** The same of those of `accepts`. */
   private accepts: Promise<void> = Promise.resolve();
   private inFlightCount = 0;
+  private inFlightAccepts = 0;
   /** Writes not yet handed to the disk. */
   private unhandedCount = 0;
   private unhandedAccepts = 0;
@@ -119,13 +122,13 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.joins = options.joins ?? (() => false);
     this.requestMs = options.requestMs ?? REQUEST_MS;
     this.transport = options.connect({
-      message: (from, requestId, body) => this.push({ kind: "message", timeMs: Date.now(), from, requestId, body }),
-      lost: (peer) => this.push({ kind: "lost", timeMs: Date.now(), peer }),
+      message: (from, requestId, body) => this.push({ kind: "message", timeMs: Date.now(), upMs: 0, from, requestId, body }),
+      lost: (peer) => this.push({ kind: "lost", timeMs: Date.now(), upMs: 0, peer }),
     });
   }
 
   start(): void {
-    this.push({ kind: "start", timeMs: Date.now() });
+    this.push({ kind: "start", timeMs: Date.now(), upMs: 0 });
   }
 
   request(from: NodeId, body: Request, patienceMs?: number): Promise<Reply> {
@@ -136,8 +139,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     const id = ++this.lastRequestId;
     this.waiters.set(id, { untilMs: performance.now() + this.requestMs + (patienceMs ?? 0), resolve, reject });
     this.expiryTimer ??= setInterval(() => this.expire(), this.requestMs / EXPIRY_CHECKS).unref();
-    const patience = patienceMs === undefined ? {} : { patienceMs };
-    const event: Waiting<Request, Answer> = { kind: "request", timeMs: Date.now(), id, from, body, ...patience };
+    const event: Waiting<Request, Answer> = { kind: "request", timeMs: Date.now(), upMs: 0, id, from, body, patienceMs, more: false };
     if (this.joins(body)) this.gather(event);
     else this.push(event);
     return promise;
@@ -171,9 +173,13 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.gathering = true;
     atTurnsEnd(() => {
       this.gathering = false;
-      if (!this.stepping && this.queue.length > 0 && this.ending === null) this.pump();
+      this.goOn();
     });
   }
+
+  private readonly goOn = (): void => {
+    if (!this.stepping && this.queue.length > 0 && this.ending === null) this.pump();
+  };
 
   private push(event: Waiting<Request, Answer>, token?: number): void {
     if (this.ending !== null) return;
@@ -189,13 +195,14 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
       while (this.queue.length > 0 && this.ending === null) {
         const round = this.queue;
         this.queue = [];
-        for (const [at, { event, token }] of round.entries()) {
+        let at = 0;
+        for (const { event, token } of round) {
+          const next = round[++at]?.event;
           if (this.ending !== null) return;
           if (token !== undefined && !this.fired(event, token)) continue;
-          const next = round[at + 1]?.event;
-          const more = event.kind === "request" && next?.kind === "request" && this.joins(event.body) && this.joins(next.body); // duty 11
-          // now, not when it came: a lease may have run out while it waited
-          this.take(this.core.step(Object.assign(event, more ? { upMs: performance.now(), more } : { upMs: performance.now() }), snap));
+          if (event.kind === "request" && next?.kind === "request") event.more = this.joins(event.body) && this.joins(next.body); // duty 11
+          event.upMs = performance.now(); // now, not when it came: a lease may have run out while it waited
+          this.take(this.core.step(event, snap));
         }
       }
     } catch (error) {
@@ -221,7 +228,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
       if (this.ending !== null) return;
       if (effect.kind === "write") {
         const before: Segment<Send, Reply> | null = segment;
-        segment = { step, after: [], accepts: effect.db === "accepts", ended: Promise.resolve() };
+        segment = { step, after: [], accepts: effect.db === "accepts", ended: AT_ONCE };
         if (segment.accepts) this.accept(effect, segment, before);
         else this.write(effect, segment, before);
       } else if (effect.kind === "mark") this.mark(effect.name, effect.text);
@@ -314,13 +321,20 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
             this.unhandedAccepts--;
             return hand();
           });
-    done.catch(() => {}); // heard below, once the writes before it have ended
-    this.accepts = this.accepts
-      .then(() => done)
-      .then(
-        () => this.stored(ticket, segment),
-        (error: unknown) => this.unstored(ticket, segment, error),
+    const hear = (): Promise<void> =>
+      done.then(
+        () => {
+          this.inFlightAccepts--;
+          this.stored(ticket, segment);
+        },
+        (error: unknown) => {
+          this.inFlightAccepts--;
+          this.unstored(ticket, segment, error);
+        },
       );
+    const isFirst = this.inFlightAccepts++ === 0;
+    if (!isFirst) done.catch(() => {}); // heard once the writes before it have ended
+    this.accepts = isFirst ? hear() : this.accepts.then(hear);
     segment.ended = this.accepts;
   }
 
@@ -331,23 +345,27 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.stepping = true; // a loss told by a send waits until all of them are performed
     if (!segment.step.refused) for (const { effect, order } of segment.after) if (this.ending === null) this.perform(effect, order);
     this.stepping = false;
-    const event: Waiting<Request, Answer> = { kind: "stored", timeMs: Date.now(), ticket };
-    if (segment.after.length > 0) this.gather(event);
-    else this.push(event);
+    const event: Waiting<Request, Answer> = { kind: "stored", timeMs: Date.now(), upMs: 0, ticket };
+    if (segment.after.length === 0) this.push(event);
+    else if (!segment.accepts) this.gather(event);
+    else {
+      this.queue.push({ event });
+      void AT_ONCE.then(this.goOn); // a vote is on its link by then: one more turn would cost as much as the step
+    }
   }
 
   /** Duty 4: only a lack of space is survived, and then nothing that waited for this step's writes ever happens. */
   private unstored(ticket: number, segment: Segment<Send, Reply>, error: unknown): void {
     if (error instanceof EngineError && error.code === "STORE_FULL") {
       segment.step.refused = true;
-      this.push({ kind: "full", timeMs: Date.now(), ticket });
+      this.push({ kind: "full", timeMs: Date.now(), upMs: 0, ticket });
     } else this.fail(new EngineError("STORE_SYNC_FAILED", describeFailure(error).detail, { cause: error }));
   }
 
   private arm(timer: string, afterMs: number, order: number): void {
     if (this.timerOrders.get(timer) !== order) return; // a later arm or disarm was listed while this one waited for its write
     this.clear(timer);
-    const fire = (): void => this.push({ kind: "timer", timeMs: Date.now(), timer }, order);
+    const fire = (): void => this.push({ kind: "timer", timeMs: Date.now(), upMs: 0, timer }, order);
     this.timers.set(timer, { token: order, cancel: afterMs === 0 ? soon(fire) : later(fire, Math.min(afterMs, TIMER_MS_MAX)) });
   }
 

@@ -148,7 +148,7 @@ export class HttpConnection {
       return;
     }
     this.fields = head.fields;
-    this.inbox = this.inbox.subarray(end + HEAD_END.length);
+    this.inbox = behind(this.inbox, end + HEAD_END.length);
     void this.serve(head);
   }
 
@@ -304,10 +304,13 @@ export class HttpConnection {
 
   /** What was sent behind a head before its handler asked for the body. */
   takeInbox(into: (bytes: Buffer) => number): void {
-    this.inbox = this.inbox.subarray(into(this.inbox));
+    this.inbox = behind(this.inbox, into(this.inbox));
     this.read();
   }
 }
+
+/** Mostly nothing is left, and no view is made of that. */
+const behind = (bytes: Buffer, at: number): Buffer => (at < bytes.length ? bytes.subarray(at) : NOTHING);
 
 // ------------------------------------------------------------------ text
 

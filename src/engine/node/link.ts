@@ -179,8 +179,9 @@ class OpenLink implements Link {
 
   /** One timer, for the oldest; answers do not touch it, it looks when it fires. */
   private watch(): void {
+    if (this.timer !== undefined) return;
     const first = this.unanswered.entries().next().value;
-    if (this.timer !== undefined || first === undefined) return;
+    if (first === undefined) return;
     this.timer = setTimeout(() => this.onTimer(), Math.max(0, first[1] - performance.now()));
   }
 

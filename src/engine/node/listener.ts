@@ -210,17 +210,13 @@ class Connections {
       this.cutOff(connection, peer.keyHex);
       return;
     }
-    connection.inFlightCount += 1;
-    connection.heldBytes += payload.length;
-    this.regulate(connection);
-    void this.serve(connection, peer.node, request.requestId, request.body).then(() => {
-      connection.inFlightCount -= 1;
-      connection.heldBytes -= payload.length;
-      this.regulate(connection);
-    });
+    void this.serve(connection, peer.node, request, payload.length);
   }
 
-  private async serve(connection: Connection, from: NodeId, requestId: number, body: Request): Promise<void> {
+  private async serve(connection: Connection, from: NodeId, { requestId, body }: { requestId: number; body: Request }, bytes: number): Promise<void> {
+    connection.inFlightCount += 1;
+    connection.heldBytes += bytes;
+    this.regulate(connection);
     let answer: Answer;
     try {
       answer = await this.options.onRequest(from, body);
@@ -229,6 +225,9 @@ class Connections {
       answer = refused(error.code, error.message, { retry: error.row.retryable });
     }
     connection.channel.send(u64be(requestId), ...answers.encodePieces(answer));
+    connection.inFlightCount -= 1;
+    connection.heldBytes -= bytes;
+    this.regulate(connection);
   }
 
   /** Reads on only while the peer's requests and the answers it has not taken are within bounds. */

@@ -40,7 +40,7 @@ export type MemberOptions = {
 
 const PAXOS = 0;
 const SYNC = 1;
-type Effects = Record<typeof PAXOS | typeof SYNC, MemberEffect[]>;
+type Effects = readonly [paxos: MemberEffect[], sync: MemberEffect[]];
 const PARTS = 2;
 /** A call of one part to the other: nobody waits for its answer. */
 const NOBODY = 0;
@@ -68,7 +68,7 @@ function bytesOf({ db, batch }: Extract<MemberEffect, { kind: "write" }>): numbe
   return bytes;
 }
 
-type Told = Pick<PaxosFacts, "leader" | "epoch" | "isTrimming" | "mustSync" | "isSettled" | "hasLeases" | "first"> & { readonly applied: number };
+type Told = Pick<PaxosFacts, "leader" | "epoch" | "isTrimming" | "mustSync" | "isSettled" | "hasLeases" | "first">;
 
 const isSame = (a: Told, b: Told): boolean =>
   a.leader === b.leader &&
@@ -77,8 +77,7 @@ const isSame = (a: Told, b: Told): boolean =>
   a.mustSync === b.mustSync &&
   a.isSettled === b.isSettled &&
   a.hasLeases === b.hasLeases &&
-  a.first === b.first &&
-  a.applied === b.applied;
+  a.first === b.first;
 
 class Member {
   readonly replica: ReplicaCore;
@@ -90,7 +89,8 @@ class Member {
   /** Told by the leader's last LEASE. */
   private toldP99Us: number | null = null;
   /** What the synchronisation was told last. */
-  private told: Told = { leader: null, epoch: 0, isTrimming: false, mustSync: false, isSettled: false, hasLeases: false, first: 0, applied: 0 };
+  private told: Told = { leader: null, epoch: 0, isTrimming: false, mustSync: false, isSettled: false, hasLeases: false, first: 0 };
+  private toldApplied = 0;
 
   constructor(options: MemberOptions) {
     this.options = options;
@@ -107,7 +107,7 @@ class Member {
   }
 
   step(event: MemberEvent, snap: Snapshot): readonly MemberEffect[] {
-    const out: Effects = { [PAXOS]: [], [SYNC]: [] };
+    const out: Effects = [[], []];
     if (event.kind === "request" && event.body.kind === "paxos.lease") this.toldP99Us = event.body.commitP99Us;
     for (const [part, own] of routed(event, PARTS, partOf)) this.stepPart(part, own, snap, out);
     // a peer that recovers by Paxos keeps the transfer alive that brought it so far
@@ -162,10 +162,10 @@ class Member {
     if (mustAbstain(sync) && replica.state.phase !== "syncing")
       for (const effect of replica.beginSync(event, snap)) out[PAXOS].push(numbered(effect, PAXOS, PARTS));
     if (takeSynced(sync) !== null) for (const effect of replica.endSync(event, snap)) out[PAXOS].push(numbered(effect, PAXOS, PARTS));
-    const { leader, epoch, first, isTrimming, mustSync, isSettled: settled, hasLeases } = this.facts(event.upMs);
-    const now: Told = { leader, epoch, isTrimming, mustSync, isSettled: settled, hasLeases, first, applied: replica.state.applied };
-    if (!isSame(now, this.told)) {
+    const now = this.facts(event.upMs);
+    if (!isSame(now, this.told) || replica.state.applied !== this.toldApplied) {
       this.told = now;
+      this.toldApplied = replica.state.applied;
       this.tell({ kind: "sync.facts" }, event, snap, out);
     }
     replica.hold(heldFrom(sync, event.upMs));

@@ -10,16 +10,17 @@ export function routed<Request, Answer>(
   count: number,
   ofRequest: (body: Request) => number,
 ): readonly (readonly [part: number, event: Event<Request, Answer>])[] {
+  const { timeMs, upMs } = event;
   switch (event.kind) {
     case "request":
       return [[ofRequest(event.body), event]];
     case "stored":
     case "full":
-      return [[event.ticket % count, { ...event, ticket: Math.floor(event.ticket / count) }]];
+      return [[event.ticket % count, { kind: event.kind, timeMs, upMs, ticket: Math.floor(event.ticket / count) }]];
     case "message":
-      return [[event.requestId % count, { ...event, requestId: Math.floor(event.requestId / count) }]];
+      return [[event.requestId % count, { kind: "message", timeMs, upMs, from: event.from, requestId: Math.floor(event.requestId / count), body: event.body }]];
     case "timer":
-      return [[Number(event.timer.slice(0, 1)), { ...event, timer: event.timer.slice(2) }]];
+      return [[Number(event.timer.slice(0, 1)), { kind: "timer", timeMs, upMs, timer: event.timer.slice(2) }]];
     case "start":
     case "lost":
       return Array.from({ length: count }, (_, part) => [part, event] as const);
@@ -32,7 +33,7 @@ export function numbered<Send, Reply>(effect: Effect<Send, Reply>, part: number,
     case "write":
       return { ...effect, ticket: effect.ticket * count + part };
     case "send":
-      return { ...effect, requestId: effect.requestId * count + part };
+      return { kind: "send", to: effect.to, requestId: effect.requestId * count + part, body: effect.body };
     case "arm":
     case "disarm":
       return { ...effect, timer: `${part}.${effect.timer}` };

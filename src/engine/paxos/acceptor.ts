@@ -136,7 +136,9 @@ function hasRoom(turn: Turn, id: number, entry: Entry): boolean {
 export function accept(turn: Turn, entry: Entry, asked: number | null): void {
   const { state, out } = turn;
   const { version, ballot } = entry;
-  const reply: PaxosEffect | null = asked === null ? null : { kind: "answer", id: asked, body: { kind: "paxos.accept", ...scopeOf(state), ballot, version } };
+  const { cluster, epoch, birth } = scopeOf(state);
+  const reply: PaxosEffect | null =
+    asked === null ? null : { kind: "answer", id: asked, body: { kind: "paxos.accept", cluster, epoch, birth, ballot, version } };
   const known = state.accepted.get(entry.version);
   if (compareBallots(entry.ballot, state.promised) > 0) state.promised = entry.ballot;
   if (reply !== null && mutant("paxos.answer-before-durable")) out.push(reply);

@@ -51,11 +51,11 @@ export function onClient(turn: Turn, id: number, from: NodeId, body: Request, pa
   const call: Call = { id, isForwarded: false, deadlineMs: upMs + Math.min(state.config.timing.requestMs, patienceMs) };
   if (state.phase === "syncing") return respond(turn, call, refused("NOT_READY", `${state.config.self} is being synchronised`, { retry: true }), 0);
   const service = serviceOf(services, body);
-  invariant(service !== null, `a request of a service, not ${body.kind}`);
-  if (service.keysOf(body).length > 0) return admit(turn, { ...call, from, body });
+  invariant(service !== null, "what a client asks is a request of a service");
+  if (service.keysOf(body).length > 0) return admit(turn, { id, isForwarded: false, deadlineMs: call.deadlineMs, from, body });
   const isLocal = "local" in body && body.local;
   const onVersion = "minVersion" in body ? body.minVersion : 0;
-  const read: Read = { ...call, ask: body, outcome: null, onVersion };
+  const read: Read = { id, isForwarded: false, deadlineMs: call.deadlineMs, ask: body, outcome: null, onVersion };
   if (state.reads.length + state.due.length >= QUEUE_COUNT_MAX) return giveUp(turn, read, "PAXOS_NO_QUORUM");
   (isLocal ? state.due : state.reads).push(read);
   sweepLater(turn);

@@ -255,7 +255,7 @@ function onTimer(turn: Turn, timer: string) {
 
 function onStored(turn: Turn, ticket: number): void {
   const { state } = turn;
-  const purpose = state.writing.get(ticket);
+  const purpose = state.writing.get(ticket)?.purpose;
   state.writing.delete(ticket);
   if (purpose === undefined) return;
   if (purpose.kind !== "apply" && compareBallots(purpose.ballot, state.storedPromise) > 0) state.storedPromise = purpose.ballot;
@@ -271,7 +271,7 @@ function onStored(turn: Turn, ticket: number): void {
 /** What was asked for did not fit on the disk, and is asked for again after a while. */
 function onFull(turn: Turn, ticket: number): void {
   const { state } = turn;
-  const purpose = state.writing.get(ticket);
+  const purpose = state.writing.get(ticket)?.purpose;
   state.writing.delete(ticket);
   state.isFull = true;
   arm(turn, SPACE_TIMER, SPACE_MS);

@@ -33,8 +33,8 @@ function announceTo(turn: Turn, to: NodeId, isAnew: boolean): void {
 /** A member that was away when this process began, or whose answer was lost, is asked when it shows itself: before anybody may be elected with it. */
 export function askAnew(turn: Turn, from: NodeId): void {
   const { state, upMs } = turn;
-  if (state.phase === "syncing" || !othersOf(state).some(({ id }) => id === from)) return;
-  if (upMs - (state.remindedMs.get(from) ?? Number.NEGATIVE_INFINITY) >= state.config.timing.renewMs) announceTo(turn, from, false);
+  if (upMs - (state.remindedMs.get(from) ?? Number.NEGATIVE_INFINITY) < state.config.timing.renewMs) return;
+  if (state.phase !== "syncing" && othersOf(state).some(({ id }) => id === from)) announceTo(turn, from, false);
 }
 
 export function onReturn(turn: Turn, id: number, from: NodeId, { birth, isAnew }: RequestOf<"paxos.return">) {

@@ -138,7 +138,8 @@ function sendBegins(turn: Turn, leading: Leading, entry: Entry): void {
 
 function sendBegin(turn: Turn, to: NodeId, { ballot, version, batch }: Entry): void {
   const { state } = turn;
-  send(turn, to, { kind: "paxos.begin", ...scopeOf(state), ballot, version, batch, reached: state.last });
+  const { cluster, epoch, birth } = scopeOf(state);
+  send(turn, to, { kind: "paxos.begin", cluster, epoch, birth, ballot, version, batch, reached: state.last });
 }
 
 /** What was not accepted by somebody since the last renewal is sent once more: the message or its answer was lost. */

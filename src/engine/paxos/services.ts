@@ -3,12 +3,13 @@
  * the leader, in arrival order, on the newest proposed state. The rows that every service keeps beside its own (`first`,
  * `last`, `hist/<n>`, `format`) are written here, once a batch. Assembly says which services there are.
  */
-import { concatBytes, piece, readU64be, toHex, u64be, utf8 } from "../base/bytes.ts";
+import { piece, readU64be, toHex, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { invariant } from "../base/invariant.ts";
 import { mutant } from "../base/mutant.ts";
 import { encodedOpBytes } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
+import { Writer } from "../wire/codec.ts";
 import type { Answer, Request } from "../wire/messages.ts";
 import { putNumber } from "./records.ts";
 import type { Command, Outcome } from "./state.ts";
@@ -60,7 +61,7 @@ export function evaluate(
   const operations: Op[] = [];
   const outcomes: Outcome[] = [];
   const left: Command[] = [];
-  const rows = new Set<string>();
+  const rows = commands.length > 1 ? new Set<string>() : null;
   const touched = new Map<Service, Op[]>();
   const opsMax = PROPOSAL_OPS_MAX - services.length * SERVICE_ROWS;
   let bytes = 0;
@@ -68,9 +69,7 @@ export function evaluate(
   for (const command of commands) {
     const service = serviceOf(services, command.body);
     invariant(service !== null, `a command of a service: ${command.body.kind}`);
-    const keys = service.keysOf(command.body).map(toHex);
-    const waits = keys.some((row) => rows.has(row)) && !mutant("paxos.two-writes-one-key");
-    for (const row of keys) rows.add(row);
+    const waits = rows !== null && claim(rows, service.keysOf(command.body)) && !mutant("paxos.two-writes-one-key");
     const isAlone = service.isAlone(command.body);
     if (isEnded || (isAlone && outcomes.length > 0)) {
       isEnded = true;
@@ -84,7 +83,7 @@ export function evaluate(
       continue;
     }
     const { ops, outcome } = service.evaluate(command, view, version);
-    outcomes.push({ ...command, body: outcome });
+    outcomes.push({ id: command.id, isForwarded: command.isForwarded, deadlineMs: command.deadlineMs, body: outcome });
     if (ops.length === 0) continue;
     for (const op of ops) bytes += encodedOpBytes(op);
     operations.push(...ops);
@@ -94,6 +93,14 @@ export function evaluate(
   }
   for (const [service, ops] of touched) operations.push(...ownRows(service, ops, view, version, formatted));
   return { operations, outcomes, left };
+}
+
+/** Adds the keys; true where one of them was there before. */
+function claim(rows: Set<string>, keys: readonly Uint8Array[]): boolean {
+  const names = keys.map(toHex);
+  const wasClaimed = names.some((name) => rows.has(name));
+  for (const name of names) rows.add(name);
+  return wasClaimed;
 }
 
 /** About what a command adds to a batch. */
@@ -118,12 +125,17 @@ function ownRows(service: Service, ops: readonly Op[], view: View, version: numb
 
 /** `format u8 | version u64 | (deleted u8 | key length u16 | key)…`: what changed, not how. */
 function encodeHistory(service: Service, ops: readonly Op[], version: number): Uint8Array {
-  const parts: Uint8Array[] = [Uint8Array.of(1), u64be(version)];
+  const to = new Writer(64 * ops.length);
+  to.u8(1);
+  to.u53(version);
   for (const { op, key } of ops) {
     const name = service.nameOf(key);
-    parts.push(Uint8Array.of(op === "put" ? 0 : 1, name.length >>> 8, name.length & 0xff), name);
+    to.u8(op === "put" ? 0 : 1);
+    to.u8(name.length >>> 8);
+    to.u8(name.length & 0xff);
+    to.raw(name);
   }
-  return concatBytes(...parts);
+  return to.done();
 }
 
 /** The version that a history row is about. */

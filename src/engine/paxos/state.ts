@@ -222,7 +222,7 @@ export type PaxosState = {
   /** A write was refused for lack of space, or may be under way since before a sync: nothing is voted until the disk has been read again. */
   isInDoubt: boolean;
   /** By ticket, the oldest first. */
-  readonly writing: Map<number, Purpose & { readonly sinceMs: number }>;
+  readonly writing: Map<number, { readonly purpose: Purpose; readonly sinceMs: number }>;
   lastTicket: number;
   lastRequestId: number;
   /** Commands not proposed and not sent on. */
@@ -367,6 +367,7 @@ export function leasesHold({ leading, map, config }: PaxosState, upMs: number): 
 
 // ------------------------------------------------------------------ effects
 
+/** What every message of Paxos says. BEGIN and ACCEPT name the fields themselves: each put would pay for the spread. */
 export const scopeOf = ({ config, epoch }: PaxosState): { readonly cluster: Uint8Array; readonly epoch: number; readonly birth: Uint8Array } => ({
   cluster: config.cluster,
   epoch,
@@ -416,16 +417,16 @@ export function writeVote({ state, out, upMs }: Turn, purpose: Purpose, rows: Ba
     );
     state.dropped = state.applied;
   }
-  out.push({ kind: "write", ticket: ticketOf(state, { ...purpose, sinceMs: upMs }), db: "accepts", batch: [...drop, ...rows, ...takeUnwritten(state.memory)] });
+  out.push({ kind: "write", ticket: ticketOf(state, purpose, upMs), db: "accepts", batch: [...drop, ...rows, ...takeUnwritten(state.memory)] });
 }
 
 /** One commit of chosen versions to the store. It waits for no vote, and no vote for it. */
 export function writeApply({ state, out, upMs }: Turn, upTo: number, batch: Batch): void {
-  out.push({ kind: "write", ticket: ticketOf(state, { kind: "apply", upTo, sinceMs: upMs }), db: "replicated", batch });
+  out.push({ kind: "write", ticket: ticketOf(state, { kind: "apply", upTo }, upMs), db: "replicated", batch });
 }
 
-function ticketOf(state: PaxosState, purpose: Purpose & { readonly sinceMs: number }): number {
-  state.writing.set(++state.lastTicket, purpose);
+function ticketOf(state: PaxosState, purpose: Purpose, sinceMs: number): number {
+  state.writing.set(++state.lastTicket, { purpose, sinceMs });
   return state.lastTicket;
 }
 

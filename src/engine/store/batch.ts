@@ -38,12 +38,11 @@ const CRC_BYTES = 4;
 /** Our own cores keep the limits of the store: what they hand over is checked once, here. */
 export function checkBatch(batch: Batch): void {
   for (const op of batch) {
-    if (op.op === "delRange") {
-      invariant(op.key.length <= KEY_BYTES_MAX && op.end.length <= KEY_BYTES_MAX, `bounds of at most ${KEY_BYTES_MAX} bytes`);
-      continue;
-    }
-    invariant(op.key.length >= 1 && op.key.length <= KEY_BYTES_MAX, `a key of 1 to ${KEY_BYTES_MAX} bytes, not ${op.key.length}`);
-    if (op.op === "put") invariant(op.value.length <= VALUE_BYTES_MAX, `a value of at most ${VALUE_BYTES_MAX} bytes, not ${op.value.length}`);
+    const keyBytes = op.key.length;
+    // a text with numbers is made where it is needed: made for each row, they were a hundredth of a put
+    if (op.op === "delRange") invariant(keyBytes <= KEY_BYTES_MAX && op.end.length <= KEY_BYTES_MAX, `bounds of at most ${KEY_BYTES_MAX} bytes`);
+    else if (keyBytes < 1 || keyBytes > KEY_BYTES_MAX) invariant(false, `a key of 1 to ${KEY_BYTES_MAX} bytes, not ${keyBytes}`);
+    else if (op.op === "put" && op.value.length > VALUE_BYTES_MAX) invariant(false, `a value of at most ${VALUE_BYTES_MAX} bytes, not ${op.value.length}`);
   }
 }
 

@@ -207,11 +207,11 @@ export const nullable = <T>(item: Field<T>): Field<T | null> => ({
 type Struct<T> = Field<T> & { readInto<Given extends object>(value: Given, from: Reader, what: string): Given & T };
 
 export const struct = <Fields extends Record<string, AnyField>>(fields: Fields): Struct<Infer<Fields>> => {
-  const named = Object.entries(fields as Record<string, Field<unknown>>);
+  const named = Object.entries(fields as Record<string, Field<unknown>>).map(([name, field]) => ({ name, field }));
   const readInto = <Given extends object>(given: Given, from: Reader, what: string): Given & Infer<Fields> => {
     const value = given as Record<string, unknown>;
     try {
-      for (const [name, field] of named) value[name] = field.read(from, name);
+      for (const { name, field } of named) value[name] = field.read(from, name);
     } catch (cause) {
       throw within(what, cause);
     }
@@ -219,7 +219,7 @@ export const struct = <Fields extends Record<string, AnyField>>(fields: Fields):
   };
   return {
     write: (to, value) => {
-      for (const [name, field] of named) field.write(to, (value as Record<string, unknown>)[name]);
+      for (const { name, field } of named) field.write(to, (value as Record<string, unknown>)[name]);
     },
     read: (from, what) => readInto({}, from, what),
     readInto,
