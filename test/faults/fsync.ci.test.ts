@@ -14,18 +14,23 @@ setDefaultTimeout(180_000);
 const live = liveCluster(COMPILED, 120_000);
 
 const FLUSHES = "fdatasync,fsync";
-/** A record of the journal is written into memory, and flushed by the kernel, whose answer is fetched. */
-const RECORDS = "pwrite64";
+/** A start writes the journal's last record once more, into memory. */
+const LAST_RECORD = "pwrite64";
+/** All other records are made durable by the kernel, whose answer is fetched. */
 const ANSWERS = "io_getevents";
+const FAILS = "error=EIO";
+/** struct io_event: the first request has ended with -EIO. */
+const TELLS_FAILURE = `poke_exit=@arg4=${"00".repeat(16)}fb${"ff".repeat(7)}`;
 /** The n-th of a thread: its own files, the journal and the store take turns among flushes. */
 const CALLS = [
-  [FLUSHES, 1],
-  [FLUSHES, 4],
-  [RECORDS, 2],
-  [FLUSHES, 6],
-  [RECORDS, 9],
-  [RECORDS, 30],
-  [ANSWERS, "5+"], // once, it was interrupted
+  [FLUSHES, FAILS, 1],
+  [FLUSHES, FAILS, 4],
+  [ANSWERS, TELLS_FAILURE, 2],
+  [FLUSHES, FAILS, 6],
+  [ANSWERS, TELLS_FAILURE, 9],
+  [ANSWERS, TELLS_FAILURE, 30],
+  [ANSWERS, FAILS, "5+"], // once, it was interrupted
+  [LAST_RECORD, FAILS, 1],
 ] as const;
 const WRITES_MS = 20_000;
 const WRITES_FAST = 100;
@@ -35,13 +40,13 @@ test("a leader's or a follower's n-th flush fails once: it ends, nothing acknowl
   const acknowledged = new Map<string, string>();
   const undone: string[] = [];
   let rechecked = 0;
-  for (const [round, [calls, nth]] of CALLS.entries()) {
+  for (const [round, [calls, fault, nth]] of CALLS.entries()) {
     const at = round % 2 === 0 ? 0 : 2;
     const { dir } = live.node(at);
     await live.kill(at);
-    const journal = calls === RECORDS ? ["accepts.0", "accepts.1"].flatMap((file) => ["-P", join(dir, file)]) : [];
-    const words = [...straceInject(calls, `error=EIO:when=${nth}`), ...journal, ...COMPILED, "node", "run", "--dir", dir, "--no-merge"];
-    const node = Bun.spawn(words, { stdin: "ignore", stdout: "ignore", stderr: "pipe" });
+    const journal = calls === LAST_RECORD ? ["accepts.0", "accepts.1"].flatMap((file) => ["-P", join(dir, file)]) : [];
+    const words = [...straceInject(calls, `${fault}:when=${nth}`), ...journal, ...COMPILED, "node", "run", "--dir", dir, "--no-merge", "--stdin"];
+    const node = Bun.spawn(words, { stdin: "pipe", stdout: "ignore", stderr: "pipe" });
     const errors = node.stderr.text();
     // a member that is back needs a second to lead again, and flushes little before
     for (let write = 0, untilMs = performance.now() + WRITES_MS; node.exitCode === null && performance.now() < untilMs; write++) {
@@ -52,7 +57,7 @@ test("a leader's or a follower's n-th flush fails once: it ends, nothing acknowl
       if (own?.status === 503 && (await own.text()).includes('"NOT_READY"')) undone.push(`own-${key}`);
       if (write > WRITES_FAST) await Bun.sleep(PAUSE_MS);
     }
-    if (node.exitCode === null) node.kill("SIGKILL"); // its flush did not come: said below
+    if (node.exitCode === null) node.stdin.end(); // its flush did not come: said below. A signal would end strace alone
     expect([calls, nth, await node.exited, await errors]).toEqual([
       calls,
       nth,
