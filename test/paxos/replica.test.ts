@@ -214,10 +214,12 @@ describe("versions", () => {
 
   test("3.5: what is accepted and not applied is bounded: one LAST carries all of it after a restart", () => {
     const bench = replicaOn();
+    bench.cloning = false; // thousands of entries at each of thousands of steps
     let [batch, version] = [one, 1];
     for (; refusal(answerTo(bench, B, begin(version, batch))) === "paxos.accept"; version++) batch = batchOf(`v${version}`, hashOf(batch));
     expect([version, bench.state.accepted.size, bench.marks.at(-1)]).toEqual([ACCEPTED_COUNT_MAX + 1, ACCEPTED_COUNT_MAX, "paxos.busy"]);
     const clients = replicaOn();
+    clients.cloning = false;
     const put = (n: number, prev: Uint8Array | null): Uint8Array =>
       encodeBatch(
         ["x", "y"].map((key) => ({ op: "put", key: utf8(`kv/key/${key}`), value: utf8(String(n)) })),

@@ -1,5 +1,6 @@
 /** How far a leader may trim (sync.md 3.6): one case for each thing that holds it back, on a state that says just that. */
 import { expect, test } from "bun:test";
+import { LAG_COUNT } from "../../src/engine/paxos/history.ts";
 import type { Leading, PaxosState } from "../../src/engine/paxos/state.ts";
 import { trimFacts } from "../../src/engine/paxos/trim.ts";
 import { replicaOn } from "./replica-bench.ts";
@@ -9,7 +10,7 @@ const [B, C] = [2, 3];
 
 function trimAt(state: Partial<PaxosState>, leading: Partial<Leading> = {}): unknown {
   const held = new Map([B, C].map((number) => [number, NOW + 1]));
-  const leads = { ownVersion: 1, sinceMs: 0, trimVersion: 0, reached: new Map(), heldUntilMs: held, ...leading } as Leading;
+  const leads = { ownVersion: 1, sinceMs: 0, trimVersion: 0, reached: new Map(), heardAt: new Map(), heldUntilMs: held, ...leading } as Leading;
   const facts = trimFacts({ ...replicaOn().state, first: 1, last: 1_200, applied: 1_200, ...state, leading: leads }, NOW);
   return facts === null ? null : [facts.next, facts.by];
 }
@@ -24,12 +25,17 @@ test("what is held, not applied here or not yet taken by a member that can still
   expect(trimAt({ held: 40 })).toEqual([40, "hold"]);
   expect(trimAt({ applied: 60 })).toEqual([61, "apply"]);
   expect(trimAt({}, { reached: new Map([[B, 200]]) })).toEqual([201, "b"]);
-  expect(trimAt({}, { reached: new Map([[B, 199]]) })).toEqual([501, "count"]); // over 1,000 behind: it will be synchronised
+  const far = { last: 1_200 + LAG_COUNT, applied: 1_200 };
+  expect(trimAt(far, { reached: new Map([[B, 200]]) })).toEqual([201, "b"]);
+  expect(trimAt(far, { reached: new Map([[B, 199]]) })).toEqual([501, "count"]); // over 1,000 behind, whatever waits there: it will be synchronised
   const away = new Map([
     [B, NOW],
     [C, NOW + 1],
   ]);
   expect(trimAt({}, { reached: new Map([[B, 200]]), heldUntilMs: away })).toEqual([501, "count"]);
+  const leftAt = (version: number): unknown => trimAt({}, { reached: new Map([[B, 200]]), heardAt: new Map([[B, version]]), heldUntilMs: away });
+  expect(leftAt(700)).toEqual([201, "b"]); // with all of that in its store it would need no sync
+  expect(leftAt(699)).toEqual([501, "count"]);
 });
 
 test("nothing is trimmed beside another trim, by a leader that is not settled, or by one without a majority's leases", () => {

@@ -53,13 +53,16 @@ export function mapIn(ops: Batch): ClusterMap | null {
   return null;
 }
 
-export const memberOf = (map: ClusterMap, id: string): Member | null => map.members.find((member) => member.id === id) ?? null;
+export function memberOf({ members }: ClusterMap, id: string): Member | null {
+  for (const member of members) if (member.id === id) return member;
+  return null;
+}
 
 /** Most of all voting members, not of those that happen to be up. */
 export const majorityOf = (map: ClusterMap): number => Math.floor(map.members.length / 2) + 1;
 
 /** Whether what this disk says counts: it is the one that the map names. */
 export function birthCounts(map: ClusterMap, number: number, birth: Uint8Array): boolean {
-  const member = map.members.find((each) => each.number === number);
-  return member !== undefined && (equalBytes(member.birth, birth) || mutant("paxos.vote-after-disk-loss"));
+  for (const member of map.members) if (member.number === number) return equalBytes(member.birth, birth) || mutant("paxos.vote-after-disk-loss");
+  return false;
 }

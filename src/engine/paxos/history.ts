@@ -11,13 +11,14 @@ import { lastOp } from "../store/versions.ts";
 import { settleOutcomes } from "./clients.ts";
 import { mapIn } from "./cluster-map.ts";
 import { newerFormat } from "./formats.ts";
-import { emptyLayer, lay, layOver, opsOf } from "./layer.ts";
+import { emptyLayer, layOver, opsOf } from "./layer.ts";
 import { follows } from "./records.ts";
 import { type Entry, type PaxosState, type Turn, writeApply } from "./state.ts";
 import { firstIn } from "./trim.ts";
+import { waitingLayer } from "./view.ts";
 
-/** `lagCount` of a real node, where a trim leaves 500 versions, and members take no more than 480 that they have not applied. */
-export const LAG_COUNT = 384;
+/** `lagCount` of a real node: a second of one client's puts. Members accept 2,528 versions that they have not applied. */
+export const LAG_COUNT = 2_432;
 /** Applying may lag by so many bytes, or by `lagCount` versions: reads lay what waits over the snapshot. */
 const LAG_BYTES_MAX = 8 * 1_024 * 1_024;
 /**
@@ -26,15 +27,17 @@ const LAG_BYTES_MAX = 8 * 1_024 * 1_024;
  */
 const APPLY_SHARE = 0.66;
 /** Of a long lag all but so many versions, which come while the commit is under way. */
-const APPLY_ROOM_COUNT = 64;
+const APPLY_ROOM_COUNT = 128;
 const APPLY_BYTES = 4 * 1_024 * 1_024;
 const APPLY_MS = 20;
-const APPLY_WAITS_MAX = 50;
+const APPLY_WAITS_MAX = 100;
 /** As often where somebody follows the store's changes. */
 const FOLLOWED_WAITS_MAX = 2;
 /** Versions still come while one came within so much for each that waits: the more there are, the more a commit too early costs. */
 const COMES_MS = 5;
 const COMES_MS_MAX = 50;
+/** Versions are laid over the snapshot when somebody reads, or so many at a time: one alone finds the processor's caches cold. */
+const UNLAID_MAX = 32;
 export const APPLY_TIMER = "apply";
 
 /** Whether one more version may become visible before older ones are applied. */
@@ -60,11 +63,10 @@ export function learn(turn: Turn, entry: Entry): boolean {
   state.last = entry.version;
   state.lastHash = entry.hash;
   state.accepted.delete(entry.version);
-  state.unapplied.push(entry);
+  state.unapplied.push({ version: entry.version, ballot: entry.ballot, batch: entry.batch });
   state.unappliedBytes += entry.batch.length;
   state.comesUntilMs = turn.upMs + Math.min(COMES_MS * state.unapplied.length, COMES_MS_MAX);
-  if (entry.layer === null) lay(state.waiting, entry.version, entry.ops);
-  else layOver(state.waiting, entry.layer);
+  if (state.unlaid.push(entry) >= UNLAID_MAX) waitingLayer(state);
   state.first = firstIn(entry.ops) ?? state.first;
   state.map = mapIn(entry.ops) ?? state.map;
   settleOutcomes(turn, entry);
@@ -84,7 +86,8 @@ export function apply(turn: Turn): void {
   }
   state.applying = "asked";
   state.applyWaits = 0;
-  layOver(state.leaving, state.waiting);
+  if (state.leaving.rows.size + state.leaving.ranges.length === 0) state.leaving = waitingLayer(state);
+  else layOver(state.leaving, waitingLayer(state)); // the last commit found no room
   state.waiting = emptyLayer();
   const batch: Op[] = opsOf(state.leaving);
   for (const { version, batch: encoded } of state.unapplied)
@@ -112,5 +115,6 @@ export function onApplied({ state }: Turn, upTo: number): void {
   state.refusedUpTo = null;
   state.leaving = emptyLayer();
   state.applied = upTo;
-  while (state.unapplied[0] !== undefined && state.unapplied[0].version <= upTo) state.unappliedBytes -= (state.unapplied.shift() as Entry).batch.length;
+  const count = state.unapplied.findLastIndex(({ version }) => version <= upTo) + 1;
+  for (const { batch } of state.unapplied.splice(0, count)) state.unappliedBytes -= batch.length;
 }

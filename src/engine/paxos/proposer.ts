@@ -43,6 +43,8 @@ import { dueTrim, trimFacts } from "./trim.ts";
 import { viewAt } from "./view.ts";
 
 const IN_FLIGHT_MAX = 4;
+/** What a new leader found may be thousands: they leave so far ahead of the chosen one, since members refuse beyond 32 writes. */
+const AHEAD_MAX = 16;
 /**
  * While a version is in flight, what comes waits so long for its end, and goes as one with what came meanwhile: a version costs
  * every member a flush and some fifty times the CPU of one more operation in it. A link slower than this still fills the window.
@@ -72,6 +74,7 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
     heldUntilMs: new Map(),
     leases: new Map(),
     reached: new Map(),
+    heardAt: new Map(),
     lastHeldMs: upMs,
     bystanders: new Set(),
     away: new Set(),
@@ -85,7 +88,7 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
     isGathering: false,
     trimVersion: 0,
     took: [],
-    formatted: new Set(),
+    histories: new Map(),
   };
   state.leading = leading;
   state.leader = state.config.self;
@@ -108,14 +111,12 @@ function propose(turn: Turn, leading: Leading, operations: readonly Op[], outcom
 }
 
 function begin(turn: Turn, leading: Leading, entry: Entry): void {
-  const { state, upMs } = turn;
+  const { state } = turn;
   leading.newest = entry.version;
   leading.accepts.set(entry.version, new Map());
-  leading.sentAtMs.set(entry.version, upMs);
   const map = mapIn(entry.ops);
   if (map !== null) involveAll(leading);
-  sendBegins(turn, leading, entry);
-  leading.told = state.last;
+  if (entry.version <= state.last + AHEAD_MAX) sendBegins(turn, leading, entry);
   if (map !== null) leading.maps.push({ version: entry.version, map });
   accept(turn, entry, null);
 }
@@ -125,10 +126,12 @@ function begin(turn: Turn, leading: Leading, entry: Entry): void {
  * and be missing where they come (1 % of versions at 64 clients waited for a renewal).
  */
 function sendBegins(turn: Turn, leading: Leading, entry: Entry): void {
-  const { out, state } = turn;
+  const { out, state, upMs } = turn;
+  leading.sentAtMs.set(entry.version, upMs);
+  leading.told = state.last;
   const write = out.findIndex(({ kind }) => kind === "write");
   const from = out.length;
-  for (const { id } of othersOf(state)) if (!leading.bystanders.has(id) && !leading.away.has(id)) sendBegin(turn, id, entry);
+  for (const { id } of state.map.members) if (id !== state.config.self && !leading.bystanders.has(id) && !leading.away.has(id)) sendBegin(turn, id, entry);
   if (leading.bystanders.size > 0) {
     leading.passedBy = entry.version;
     passBy(turn, leading);
@@ -152,7 +155,7 @@ export function beginAgain(turn: Turn, leading: Leading): void {
 /** What is in flight for so long goes to those of these members that did not accept it. */
 function beginFor(turn: Turn, leading: Leading, members: readonly Member[], sinceMs: number): void {
   const { state, upMs } = turn;
-  for (let version = state.last + 1; version <= leading.newest; version++) {
+  for (let version = state.last + 1; version <= Math.min(leading.newest, state.last + AHEAD_MAX); version++) {
     const entry = state.accepted.get(version);
     if (entry === undefined || upMs - (leading.sentAtMs.get(version) ?? upMs) < sinceMs) continue;
     for (const { id, number } of members) if (leading.accepts.get(version)?.has(number) !== true) sendBegin(turn, id, entry);
@@ -242,16 +245,16 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
   const isDrained = leading.newest === state.last;
   const isAlone = isNextAlone(turn);
   if (isAlone && !(isDrained && isSettled(state))) return false; // drain, propose, commit, go on
-  const { operations, outcomes, left } = evaluate(services, state.queue, viewAt(turn, leading.newest), leading.newest + 1, leading.formatted);
+  const { operations, outcomes, left } = evaluate(services, state.queue, viewAt(turn, leading.newest), leading.newest + 1, leading.histories);
   const isLarge = encodedBatchBytes(operations, state.lastHash) > 2 * PROPOSAL_BYTES_MAX;
   if (isLarge && !isDrained) {
-    leading.formatted.clear(); // what was evaluated is not proposed
+    leading.histories.clear(); // what was evaluated is not proposed
     return false;
   }
   setQueue(state, left);
   const refusal = isAlone ? refusalOf(turn, leading, mapIn(operations)) : null;
   if (refusal !== null) {
-    leading.formatted.clear();
+    leading.histories.clear();
     for (const outcome of outcomes) respond(turn, outcome, refusal, leading.newest);
   } else if (operations.length > 0) propose(turn, leading, operations, outcomes);
   else holdBack(turn, outcomes, leading.newest);
@@ -339,6 +342,8 @@ export function choose(turn: Turn, leading: Leading): void {
     leading.accepts.delete(version);
     leading.sentAtMs.delete(version);
     while (leading.maps[0] !== undefined && leading.maps[0].version <= version) leading.maps.shift();
+    const ahead = version + AHEAD_MAX <= leading.newest ? state.accepted.get(version + AHEAD_MAX) : undefined;
+    if (ahead !== undefined) sendBegins(turn, leading, ahead);
   }
 }
 

@@ -31,7 +31,7 @@ export const putVote = ({ epoch, promised }: PaxosState): Op => ({
   value: voteRow.encode({ epoch, round: promised.round, member: promised.member }),
 });
 
-export const putAccepted = ({ version, ballot, batch }: Entry): Op => ({
+export const putAccepted = ({ version, ballot, batch }: StoredAccepted): Op => ({
   op: "put",
   key: acceptsKeys.accepted(version),
   value: acceptedRow.encode({ round: ballot.round, member: ballot.member, batch }),
@@ -60,7 +60,7 @@ export const follows = (entry: Pick<Entry, "prev" | "version">, hash: Hash): boo
 export function heldHash(state: PaxosState, snap: Snapshot, version: number): Hash | null {
   if (version === state.last) return state.lastHash;
   const waiting = unappliedAt(state, version);
-  if (waiting !== undefined) return waiting.hash;
+  if (waiting !== undefined) return hashOf(waiting.batch);
   return version > state.last ? null : hashAt(replicatedOf(snap), version);
 }
 
@@ -95,6 +95,7 @@ export function load(state: PaxosState, snap: Snapshot): void {
   state.unappliedBytes = 0;
   state.leaving = emptyLayer();
   state.waiting = emptyLayer();
+  state.unlaid.length = 0;
   state.applying = "idle";
   state.map = storedMap(state, snap);
   loadMemory(

@@ -35,7 +35,7 @@ export const kvService: Service = {
 };
 
 function evaluate({ body }: Command, view: View, version: number): Effected {
-  invariant(body.kind === "kv.put" || body.kind === "kv.delete", `kv does not write ${body.kind}`);
+  invariant(body.kind === "kv.put" || body.kind === "kv.delete", "kv writes by put and delete");
   const key = replicatedKeys.kv(body.key);
   const { ifMatch } = body;
   const isAbsentWanted = body.kind === "kv.put" && body.ifNoneMatch;

@@ -49,14 +49,14 @@ export function serviceOf(services: readonly Service[], body: Request): Service 
 
 /**
  * One proposal's worth of the queue, in arrival order; at most one write a row: the second waits, and so what follows it on that row.
- * `formatted` are the services whose format this leader has seen or proposed: their row is not looked up again.
+ * `histories`: the newest history row that this leader proposed of each service. Neither its number nor the format is looked up again.
  */
 export function evaluate(
   services: readonly Service[],
   commands: readonly Command[],
   view: View,
   version: number,
-  formatted: Set<string> = new Set(),
+  histories: Map<string, number> = new Map(),
 ): Evaluated {
   const operations: Op[] = [];
   const outcomes: Outcome[] = [];
@@ -68,7 +68,7 @@ export function evaluate(
   let isEnded = false; // by a command that travels alone
   for (const command of commands) {
     const service = serviceOf(services, command.body);
-    invariant(service !== null, `a command of a service: ${command.body.kind}`);
+    invariant(service !== null, "a command is one of a service");
     const waits = rows !== null && claim(rows, service.keysOf(command.body)) && !mutant("paxos.two-writes-one-key");
     const isAlone = service.isAlone(command.body);
     if (isEnded || (isAlone && outcomes.length > 0)) {
@@ -91,7 +91,7 @@ export function evaluate(
     if (own === undefined) touched.set(service, [...ops]);
     else own.push(...ops);
   }
-  for (const [service, ops] of touched) operations.push(...ownRows(service, ops, view, version, formatted));
+  for (const [service, ops] of touched) operations.push(...ownRows(service, ops, view, version, histories));
   return { operations, outcomes, left };
 }
 
@@ -106,18 +106,22 @@ function claim(rows: Set<string>, keys: readonly Uint8Array[]): boolean {
 /** About what a command adds to a batch. */
 export function bytesOf(body: Request): number {
   let bytes = 64;
-  for (const value of Object.values(body)) if (value instanceof Uint8Array) bytes += value.length;
+  for (const name in body) {
+    const value: unknown = body[name as keyof Request];
+    if (value instanceof Uint8Array) bytes += value.length;
+  }
   return bytes;
 }
 
-function ownRows(service: Service, ops: readonly Op[], view: View, version: number, formatted: Set<string>): Op[] {
+function ownRows(service: Service, ops: readonly Op[], view: View, version: number, histories: Map<string, number>): Op[] {
   const { name, format } = service;
   const key = replicatedKeys.serviceLast(name);
-  const raw = view.get(key);
-  const n = (raw === null ? 0 : (readU64be(raw.value) ?? 0)) + 1;
+  const known = histories.get(name);
+  const raw = known === undefined ? view.get(key) : null;
+  const n = (raw === null ? (known ?? 0) : (readU64be(raw.value) ?? 0)) + 1;
   const own: Op[] = [putNumber(key, n), { op: "put", key: replicatedKeys.history(name, n), value: encodeHistory(service, ops, version) }];
-  if (formatted.has(name)) return own;
-  formatted.add(name);
+  histories.set(name, n);
+  if (known !== undefined) return own;
   const formatKey = replicatedKeys.serviceFormat(name);
   if (view.get(formatKey)?.value[0] !== format) own.push({ op: "put", key: formatKey, value: Uint8Array.of(format) });
   return own;
@@ -125,7 +129,7 @@ function ownRows(service: Service, ops: readonly Op[], view: View, version: numb
 
 /** `format u8 | version u64 | (deleted u8 | key length u16 | key)…`: what changed, not how. */
 function encodeHistory(service: Service, ops: readonly Op[], version: number): Uint8Array {
-  const to = new Writer(64 * ops.length);
+  const to = new Writer();
   to.u8(1);
   to.u53(version);
   for (const { op, key } of ops) {

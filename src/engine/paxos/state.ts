@@ -43,14 +43,14 @@ export type PaxosConfig = {
   readonly timing: PaxosTiming;
   /** Trim leaves so many versions at least (`paxos_min`). */
   readonly keepCount: number;
-  /**
-   * Chosen versions that may wait to be applied. Invariant: at most `keepCount`, so that a node that is killed and comes back at once
-   * still finds what it had not applied.
-   */
+  /** Chosen versions that may wait to be applied. A node that is killed loses them: trimming leaves them for its return. */
   readonly lagCount: number;
 };
 
-/** A version that is not applied yet: accepted, and above `last`; or chosen, and waiting to be applied. */
+/** A chosen version that waits to be applied. There are thousands, and the collector looks at all that they keep. */
+export type Chosen = Pick<Entry, "version" | "ballot" | "batch">;
+
+/** A version above `last`, accepted or about to be learned. */
 export type Entry = {
   readonly version: number;
   readonly ballot: Ballot;
@@ -97,6 +97,8 @@ export type Leading = {
   readonly leases: Map<number, number>;
   /** Newest version each member said it has applied. An ACCEPT says nothing of the versions below. */
   readonly reached: Map<number, number>;
+  /** What was chosen when each member said so: so far it may have come in memory. */
+  readonly heardAt: Map<number, number>;
   lastHeldMs: number;
   /** Members that a version does not go to at once (`bystanders.ts`). */
   readonly bystanders: Set<NodeId>;
@@ -120,8 +122,8 @@ export type Leading = {
   trimVersion: number;
   /** How long versions took lately: when chosen, and for how long they were in flight. */
   readonly took: { readonly atMs: number; readonly tookMs: number }[];
-  /** Services whose format this leader saw or proposed: only a leader changes it, and what it proposed is chosen or it leads no more. */
-  readonly formatted: Set<string>;
+  /** The newest history row that this leader proposed, by service: what it proposed is chosen, or it leads no more. */
+  readonly histories: Map<string, number>;
 };
 
 export type Phase = "looking" | "electing" | "collecting" | "leading" | "following" | "syncing";
@@ -155,11 +157,13 @@ export type PaxosState = {
   /** Versions above `last` that this member accepted, each on disk before its ACCEPT leaves. */
   readonly accepted: Map<number, Entry>;
   /** Chosen versions that are not applied, without a gap, the first behind `applied`. */
-  readonly unapplied: Entry[];
+  readonly unapplied: Chosen[];
   unappliedBytes: number;
   /** What these make of rows, laid over the snapshot by reads: those of the commit under way, and those that came since. */
   leaving: Layer;
   waiting: Layer;
+  /** The newest of them, which are not in `waiting` yet (`waitingLayer`). */
+  readonly unlaid: Entry[];
   /** Accepted rows up to here are gone from the disk: the next write of the acceptor takes along those that are applied. */
   dropped: number;
   /** Versions held: chosen ones are `[first, last]`, of which those up to `applied` are in the store. */
@@ -272,6 +276,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     unappliedBytes: 0,
     leaving: emptyLayer(),
     waiting: emptyLayer(),
+    unlaid: [],
     dropped: 0,
     first: 1,
     last: 0,
@@ -325,7 +330,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
 // ------------------------------------------------------------------ questions
 
 /** A chosen version that is not applied. */
-export const unappliedAt = ({ unapplied }: PaxosState, version: number): Entry | undefined => unapplied[version - (unapplied[0]?.version ?? 0)];
+export const unappliedAt = ({ unapplied }: PaxosState, version: number): Chosen | undefined => unapplied[version - (unapplied[0]?.version ?? 0)];
 
 export const selfOf = (state: PaxosState): Member | null => memberOf(state.map, state.config.self);
 

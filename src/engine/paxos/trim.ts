@@ -1,7 +1,7 @@
 /**
  * Trimming (sync.md 3.6): old versions go only by a committed proposal, which erases `[first, t)` of Paxos and of every
  * service's history in one batch. `t` is computed from committed state alone, keeps the newest `keepCount` versions, removes
- * at most 500 at a time, and never passes a live hold, nor a joined member that may still catch up.
+ * at most 500 at a time, and never passes a live hold, nor a member that is joined, or has just left, and may still catch up.
  */
 import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
@@ -15,7 +15,7 @@ import { type View, viewAt } from "./view.ts";
 /** More than this above the kept ones before a trim is worth a proposal: half of what is kept. */
 const slackOf = (keepCount: number): number => Math.ceil(keepCount / 2);
 export const TRIM_COUNT_MAX = 500;
-/** A member that lags by more is not waited for: it will be synchronised. */
+/** A member that lags by more, beside what may wait to be applied, is not waited for: it will be synchronised. */
 const CATCH_UP_COUNT_MAX = 1_000;
 
 const FIRST_KEY = replicatedKeys.first();
@@ -32,19 +32,24 @@ export const trimInFlight = ({ leading, last }: PaxosState): boolean => leading 
 function trimLimit(state: PaxosState, upMs: number): { readonly limit: number; readonly by: string } {
   const { leading, last, applied, config, held, first } = state;
   const keepCount = mutant("paxos.trim-below-min") ? Math.ceil(config.keepCount / 2) : config.keepCount;
-  let best = { limit: last + 1 - keepCount, by: "keep" };
-  const lower = (limit: number, by: string): void => {
-    if (limit < best.limit) best = { limit, by };
-  };
-  lower(first + TRIM_COUNT_MAX, "count");
-  lower(applied + 1, "apply");
-  if (held !== null) lower(held, "hold");
+  const best = { limit: last + 1 - keepCount, by: "keep" };
+  lower(best, first + TRIM_COUNT_MAX, "count");
+  lower(best, applied + 1, "apply");
+  if (held !== null) lower(best, held, "hold");
   for (const { id, number } of state.map.members) {
     const reached = leading?.reached.get(number);
     const isJoined = (leading?.heldUntilMs.get(number) ?? 0) > upMs;
-    if (reached !== undefined && isJoined && last - reached <= CATCH_UP_COUNT_MAX) lower(reached + 1, id);
+    // what it had not applied went with its process: it needs no sync for that alone
+    const hasJustLeft = (leading?.heardAt.get(number) ?? 0) >= last - config.keepCount;
+    if (reached !== undefined && (isJoined || hasJustLeft) && last - reached <= config.lagCount + CATCH_UP_COUNT_MAX) lower(best, reached + 1, id);
   }
   return best;
+}
+
+function lower(best: { limit: number; by: string }, limit: number, by: string): void {
+  if (limit >= best.limit) return;
+  best.limit = limit;
+  best.by = by;
 }
 
 /** For how long a new leader still trims nothing, whatever there is: a predecessor's holds may live. */
@@ -69,6 +74,7 @@ export function dueTrim(turn: Turn, isAsked = false): Op[] | null {
   const { state, upMs, services } = turn;
   const { first, last, config } = state;
   if (!isAsked && last - first < config.keepCount + slackOf(config.keepCount)) return null;
+  if (state.applied < first) return null; // so it is at most steps of a busy leader
   const limit = trimFacts(state, upMs)?.next ?? first;
   if (limit === first) return null;
   // committed state only: what is merely proposed may never be chosen

@@ -1,10 +1,10 @@
 /**
  * The replicated state at one version, as services and reads see it: the snapshot, and laid over it what is chosen and
- * not applied yet and, for the leader's own evaluation, what it has proposed. Read only; valid for one step.
+ * not applied yet and, for the leader's own evaluation, what it has proposed. Read only; valid until another version is proposed or learned.
  */
 import { toHex } from "../base/bytes.ts";
-import { emptyLayer, type Layer, laidAt, lay } from "./layer.ts";
-import type { Entry, Turn } from "./state.ts";
+import { emptyLayer, type Layer, laidAt, lay, layOver } from "./layer.ts";
+import type { Entry, PaxosState, Turn } from "./state.ts";
 
 export type Found = { readonly value: Uint8Array /** The version that wrote it. */; readonly version: number };
 type FoundRow = Found & { readonly key: Uint8Array };
@@ -17,28 +17,39 @@ export type View = {
 
 /** The state as of `version`: at most what this leader proposed, at least what is chosen. */
 export function viewAt(turn: Turn, version: number): View {
-  const layers = layersOf(turn, version);
+  let laidOver: readonly Layer[] | null = null; // most writes look nothing up
   const { snap } = turn;
   const get = (key: Uint8Array): Found | null => {
-    const name = layers.length > 0 ? toHex(key) : "";
-    for (const layer of layers) {
+    laidOver ??= layersOf(turn, version);
+    const name = laidOver.length > 0 ? toHex(key) : "";
+    for (const layer of laidOver) {
       const laid = laidAt(layer, key, name);
       if (laid !== undefined) return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
     }
     const row = snap.row("replicated", key);
     return row === undefined ? null : { value: row.value, version: row.wroteAt };
   };
-  return { get, range: (from, to) => rangeOf(turn, layers, get, from, to) };
+  return { get, range: (from, to) => rangeOf(turn, layersOf(turn, version), get, from, to) };
 }
 
 /** Everything above the applied state, newest first. */
 function layersOf({ state }: Turn, version: number): Layer[] {
-  const layers = [state.leaving, state.waiting].filter(({ rows, ranges }) => rows.size + ranges.length > 0);
+  const layers = [state.leaving, waitingLayer(state)].filter(({ rows, ranges }) => rows.size + ranges.length > 0);
   for (let next = state.last + 1; next <= version; next++) {
     const entry = state.accepted.get(next);
     if (entry !== undefined) layers.push(layerOf(entry));
   }
   return layers.reverse();
+}
+
+/** What the versions since the last commit make of rows. */
+export function waitingLayer({ waiting, unlaid }: PaxosState): Layer {
+  for (const { version, ops, layer } of unlaid) {
+    if (layer === null) lay(waiting, version, ops);
+    else layOver(waiting, layer);
+  }
+  unlaid.length = 0;
+  return waiting;
 }
 
 function layerOf(entry: Entry): Layer {

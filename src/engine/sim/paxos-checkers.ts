@@ -9,7 +9,7 @@ import type { Batch, Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { type Ballot, ballotText, compareBallots, NO_BALLOT } from "../paxos/ballot.ts";
 import { type ClusterMap, configMap, majorityOf, mapIn } from "../paxos/cluster-map.ts";
-import { readAccepted, type StoredAccepted, storedAccepted, storedVote } from "../paxos/records.ts";
+import { entryOf, readAccepted, type StoredAccepted, storedAccepted, storedVote } from "../paxos/records.ts";
 import { type Entry, isSettled, leasesHold, type PaxosState } from "../paxos/state.ts";
 import { acceptsKeys } from "../store/keys.ts";
 import { treeIterate } from "../store/tree.ts";
@@ -209,9 +209,9 @@ export class PaxosCheckers {
   /** I1 and I5: every node that holds a version as chosen holds the same batch, and each follows the one before. */
   private checkHistory(id: NodeId, state: PaxosState, seen: Seen): string | null {
     if (state.last < seen.last) return `I5 ${id} went back from version ${seen.last} to ${state.last}`;
-    for (const entry of state.unapplied) {
-      if (entry.version <= seen.last) continue;
-      const wrong = this.agree(id, entry);
+    for (const { version, ballot, batch } of state.unapplied) {
+      if (version <= seen.last) continue;
+      const wrong = this.agree(id, entryOf(version, ballot, batch));
       if (wrong !== null) return wrong;
     }
     seen.last = state.last;

@@ -13,24 +13,34 @@ const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 /** From so many bytes on a piece of its own costs less than a copy. */
 const LENT_BYTES_MIN = 16_384;
 
-/**
- * Grows by doubling; `bytes` are copied in once, and not again where the writer was told how many there will be. With `lent`,
- * long ones are not copied at all: what was written is then in several pieces.
- */
+/** Most of what is written is shorter. */
+const SCRATCH_BYTES = 4_096;
+/** Beyond what is needed, where a writer grows: for the fields behind a megabyte. */
+const SLACK_BYTES = 256;
+/** Where writers begin, one after the other: in memory that the processor has at hand. Null while one has it. */
+let scratch: Uint8Array | null = null;
+
+function takeScratch(): Uint8Array {
+  const taken = scratch ?? new Uint8Array(SCRATCH_BYTES);
+  scratch = null;
+  return taken;
+}
+
+/** Grows by doubling. With `lent`, long bytes are not copied at all: what was written is then in several pieces. */
 export class Writer {
-  private parts: Uint8Array;
+  private parts = takeScratch();
   private used = 0;
   private readonly lent: Uint8Array[] | null;
-  constructor(bytesHint = 256, lent: Uint8Array[] | null = null) {
-    this.parts = new Uint8Array(bytesHint);
+  constructor(lent: Uint8Array[] | null = null) {
     this.lent = lent;
   }
   private room(length: number): number {
     const at = this.used;
     this.used += length;
     if (this.used > this.parts.length) {
-      const grown = new Uint8Array(Math.max(this.used, this.parts.length * 2));
+      const grown = new Uint8Array(Math.max(this.used + SLACK_BYTES, this.parts.length * 2));
       grown.set(at === this.parts.length ? this.parts : piece(this.parts, 0, at));
+      if (this.parts.length === SCRATCH_BYTES) scratch = this.parts;
       this.parts = grown;
     }
     return at;
@@ -50,10 +60,19 @@ export class Writer {
     const at = this.room(8);
     writeU64be(this.parts, at, value);
   }
+  /** A byte a character. */
+  ascii(line: string): void {
+    const at = this.room(line.length);
+    for (let i = 0; i < line.length; i++) {
+      const code = line.charCodeAt(i);
+      if ((code < 0x20 && code !== 0x09) || code > 0x7e) invariant(false, "a text that is written as it is, is one line of ASCII");
+      this.parts[at + i] = code;
+    }
+  }
   raw(bytes: Uint8Array): void {
     if (this.lent !== null && bytes.length >= LENT_BYTES_MIN) {
       this.lent.push(this.done(), bytes);
-      this.parts = new Uint8Array(256);
+      this.parts = takeScratch();
       this.used = 0;
       return;
     }
@@ -62,7 +81,9 @@ export class Writer {
   }
   /** What was written; the writer is not used again. */
   done(): Uint8Array {
-    return piece(this.parts, 0, this.used);
+    if (this.parts.length > SCRATCH_BYTES) return this.parts.subarray(0, this.used);
+    scratch = this.parts;
+    return scratch.slice(0, this.used);
   }
 }
 
@@ -250,12 +271,12 @@ export function messages<Table extends Record<string, readonly [tag: number, fie
   };
   return {
     encode(message: Message): Uint8Array {
-      return write(message, new Writer(roomFor(message, Number.POSITIVE_INFINITY))).done();
+      return write(message, new Writer()).done();
     },
     /** The same bytes in pieces. Long fields are lent, not copied: nobody changes them until the pieces were used. */
     encodePieces(message: Message): Uint8Array[] {
       const pieces: Uint8Array[] = [];
-      pieces.push(write(message, new Writer(roomFor(message, LENT_BYTES_MIN), pieces)).done());
+      pieces.push(write(message, new Writer(pieces)).done());
       return pieces;
     },
     /** The message that begins at `at`. Throws FRAME_CORRUPT; large byte fields are views of `raw`. */
@@ -270,17 +291,6 @@ export function messages<Table extends Record<string, readonly [tag: number, fie
     },
     kinds: [...byKind.keys()] as (keyof Table & string)[],
   };
-}
-
-/** About what a message takes: its fields of bytes below a length, and something for the others. A megabyte is then allocated once. */
-export function roomFor(message: Readonly<Record<string, unknown>>, bytesBelow: number): number {
-  let room = 256;
-  for (const name in message) {
-    const value = message[name];
-    if (value instanceof Uint8Array) room += value.length < bytesBelow ? value.length : 0;
-    else if (Array.isArray(value)) room += value.length * 8;
-  }
-  return room;
 }
 
 /** The message union of a table made by `messages`. */

@@ -3,7 +3,7 @@
  * what comes off the wire. A row that does not decode is STORE_CORRUPT.
  */
 import { EngineError } from "../base/errors.ts";
-import { type AnyField, type Infer, Reader, roomFor, struct, Writer } from "./codec.ts";
+import { type AnyField, type Infer, Reader, struct, Writer } from "./codec.ts";
 
 export type RecordCodec<T> = { encode(value: T): Uint8Array; decode(raw: Uint8Array): T };
 
@@ -11,7 +11,7 @@ export function record<Fields extends { readonly [name: string]: AnyField }>(wha
   const codec = struct(fields);
   return {
     encode(value) {
-      const to = new Writer(roomFor(value, Number.POSITIVE_INFINITY));
+      const to = new Writer();
       to.u8(1);
       codec.write(to, value);
       return to.done();
