@@ -23,9 +23,23 @@ const HEAP_HINT_BYTES = 160 * 1_024 * 1_024;
  */
 const DAEMON_HEAP_HINT_BYTES = 400 * 1_024 * 1_024;
 
+/**
+ * For a daemon alone, whose clients wait whenever it does: its code is compiled early, its heap lies in large pages, and no thread
+ * of the runtime takes pages away or makes them ready. It keeps some 20 MiB more, and one client's puts are a tenth faster.
+ */
+const DAEMON_SETTINGS = {
+  BUN_JSC_thresholdForJITAfterWarmUp: "50",
+  BUN_JSC_thresholdForOptimizeAfterWarmUp: "200",
+  BUN_JSC_thresholdForOptimizeAfterLongWarmUp: "200",
+  BUN_JSC_useWarmUpMarkedBlocks: "0",
+  MIMALLOC_ALLOW_LARGE_OS_PAGES: "1",
+  MIMALLOC_PURGE_HOLES: "0",
+};
+
 /** Our environment, less what would change how the child's runtime itself behaves, but for that hint. */
 export function selfEnvironment(heapHintBytes = HEAP_HINT_BYTES): Record<string, string | undefined> {
   const { BUN_OPTIONS: _options, BUN_BE_BUN: _bun, ...rest } = process.env;
+  for (const name in DAEMON_SETTINGS) delete rest[name];
   return { ...rest, BUN_JSC_forceRAMSize: String(heapHintBytes) }; // not the parent's, which may be of another kind
 }
 
@@ -43,7 +57,7 @@ export function nodeEnvironment(freedKeptMs = FREED_KEPT_MS, heapHintBytes = HEA
   return { BUN_JSC_useFTLJIT: "0", ...allocator, ...selfEnvironment(heapHintBytes) };
 }
 
-export const daemonEnvironment = (): Record<string, string | undefined> => nodeEnvironment(FREED_KEPT_MS, DAEMON_HEAP_HINT_BYTES);
+export const daemonEnvironment = (): Record<string, string | undefined> => ({ ...nodeEnvironment(FREED_KEPT_MS, DAEMON_HEAP_HINT_BYTES), ...DAEMON_SETTINGS });
 
 /** The same for a process that needs little memory, and the same memory in each of its runs: it keeps it. */
 export const stepEnvironment = (): Record<string, string | undefined> => nodeEnvironment(-1);
