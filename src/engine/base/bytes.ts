@@ -51,7 +51,10 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
 }
 
 /** One new array holding the parts in order. */
-export function concatBytes(...parts: readonly Uint8Array[]): Uint8Array {
+export const concatBytes = (...parts: readonly Uint8Array[]): Uint8Array => joinBytes(parts);
+
+/** The same of a list. */
+export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   let total = 0;
   for (const part of parts) total += part.length;
   const joined = new Uint8Array(total);
@@ -101,11 +104,28 @@ export function fromBase64(text: string): Uint8Array | null {
  */
 export const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 
-const PIECE_COPY_BYTES_MAX = 512;
+/** So long is a short array at most. */
+const PIECE_COPY_BYTES_MAX = 1_000;
 
 /** Bytes `[from, to)`, not to be changed: a copy where that is cheaper than a view. */
 export const piece = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
   to - from <= PIECE_COPY_BYTES_MAX ? bytes.slice(from, to) : bytes.subarray(from, to);
+
+/** The same as a plain array, whatever came: a `Buffer`'s `slice` is no copy. */
+export function plainPiece(bytes: Uint8Array, from: number, to: number): Uint8Array {
+  if (to - from > PIECE_COPY_BYTES_MAX) return new Uint8Array(bytes.buffer, bytes.byteOffset + from, to - from);
+  const copy = new Uint8Array(to - from);
+  if (copy.length === bytes.length) copy.set(bytes);
+  else for (let at = from; at < to; at++) copy[at - from] = bytes[at] as number;
+  return copy;
+}
+
+/** A plain copy, of a `Buffer` too. */
+export function copyOf(bytes: Uint8Array): Uint8Array {
+  const copy = new Uint8Array(bytes.length);
+  copy.set(bytes);
+  return copy;
+}
 
 const WORD = 0x1_0000_0000;
 /** The upper half of a safe integer is below this. */
@@ -129,7 +149,7 @@ export const readU32be = (bytes: Uint8Array, at: number): number =>
 /** 8 bytes of a safe integer. */
 export function writeU64be(target: Uint8Array, at: number, value: number): void {
   writeU32be(target, at, Math.floor(value / WORD));
-  writeU32be(target, at + 4, value % WORD);
+  writeU32be(target, at + 4, value >>> 0);
 }
 
 /** Big-endian bytes of a safe integer: 8 bytes sort as the numbers do. */

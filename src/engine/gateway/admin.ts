@@ -57,18 +57,14 @@ export function answerAdmin(request: HttpRequest, view: AdminView): HttpAnswer |
   checkCaller(request, view);
   const { path } = splitTarget(request.target);
   const patienceMs = patienceOf(request);
-  const patiently =
-    (ask: AskReplica): AskReplica =>
-    (body) =>
-      ask(body, patienceMs);
-  const patient = (): AdminReplica => {
-    const replica = openReplica(view);
-    return { ...replica, ask: patiently(replica.ask) };
-  };
   if (path.startsWith(KV_PATH)) {
     const { ask, store } = openReplica(view);
-    return answerKv(request, patiently(ask), store);
+    return answerKv(request, patiently(ask, patienceMs), store);
   }
+  const patient = (): AdminReplica => {
+    const replica = openReplica(view);
+    return { ...replica, ask: patiently(replica.ask, patienceMs) };
+  };
   if (OPERATE_PATHS.includes(path)) return answerOperate(request, patient);
   const [answer, reader] = [routes.get(path), readers.get(path)];
   if (answer === undefined && reader === undefined)
@@ -78,6 +74,8 @@ export function answerAdmin(request: HttpRequest, view: AdminView): HttpAnswer |
   invariant(reader !== undefined, `${path} is a path of the admin port`);
   return reader(request, patient());
 }
+
+const patiently = (ask: AskReplica, patienceMs: number | undefined): AskReplica => (patienceMs === undefined ? ask : (body) => ask(body, patienceMs));
 
 /** How long the caller waits: what is not decided by then is answered by what is known, while there is still somebody to hear it. */
 function patienceOf(request: Pick<HttpRequest, "header">): number | undefined {
@@ -129,9 +127,16 @@ function checkCaller(request: Pick<HttpRequest, "header">, { token, hosts }: Adm
   }
   // a browser sends it with whatever a page of another site posts here, and asks nobody before
   if (request.header("origin") !== undefined) throw new EngineError("NOT_ALLOWED", "no web page may ask this port without the node's token");
-  const host = (request.header("host") ?? "").toLowerCase().replace(/:[0-9]{1,5}$/, "");
+  const host = hostIn(request.header("host") ?? "");
   if (!LOOPBACK_HOSTS.includes(host) && !hosts.includes(host))
     throw new EngineError("NOT_ALLOWED", `the Host header is ${JSON.stringify(host)}, which is not this machine`);
+}
+
+/** Nearly every request has the Host header of the one before. */
+let lastHost = { header: "", name: "" };
+function hostIn(header: string): string {
+  if (header !== lastHost.header) lastHost = { header, name: header.toLowerCase().replace(/:[0-9]{1,5}$/, "") };
+  return lastHost.name;
 }
 
 /** Compares digests, so that neither the token's length nor its first letters show in the time taken. */

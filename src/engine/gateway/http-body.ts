@@ -3,7 +3,7 @@
  * section 7.1), whose extensions and trailers are passed over. Nothing is allocated for what was only announced, and what
  * belongs to the next request is left. What is longer than the path takes is refused when a chunk announces it.
  */
-import { concatBytes } from "../base/bytes.ts";
+import { concatBytes, plainPiece } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 
 /** A line that announces a chunk, or one trailer. */
@@ -50,9 +50,9 @@ export class BodyReader {
     return this.data.length;
   }
 
-  /** Takes what is the body's and returns how much that was. A body in one piece is kept, not copied. Throws where they make no body. */
-  push(bytes: Uint8Array): number {
-    let at = 0;
+  /** Takes what is the body's from `from` on, and returns where that ends. A long body in one piece is kept, not copied. Throws where they make no body. */
+  push(bytes: Uint8Array, from = 0): number {
+    let at = from;
     while (at < bytes.length && this.phase !== "done") at = this.phase === "data" ? this.takeData(bytes, at) : this.takeLine(bytes, at);
     return at;
   }
@@ -64,7 +64,7 @@ export class BodyReader {
 
   private takeData(bytes: Uint8Array, at: number): number {
     const end = Math.min(bytes.length, at + this.leftBytes);
-    const piece = new Uint8Array(bytes.buffer, bytes.byteOffset + at, end - at); // plain, whatever came: a Buffer's slice is no copy
+    const piece = plainPiece(bytes, at, end);
     if (this.takenBytes === 0) this.data = piece;
     else this.append(piece);
     this.takenBytes += piece.length;

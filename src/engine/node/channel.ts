@@ -5,7 +5,7 @@
  * is a goodbye, so that a cut connection cannot pass for a finished one. It stands on the runtime's own sockets: a message over
  * `node:net` cost some 10 µs more on each side, and a copy of what waits. Never decides who is allowed, and never reconnects.
  */
-import { concatBytes, letGo } from "../base/bytes.ts";
+import { concatBytes, joinBytes, letGo } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { FRAME_BYTES_MAX, FrameDecoder } from "../wire/frame.ts";
 import { type Handshake, type HandshakeStep, type Session, takeHandshake, wantedBytes } from "../wire/handshake.ts";
@@ -23,13 +23,14 @@ export type ChannelSocket = Pick<Bun.Socket<unknown>, "write" | "shutdown" | "en
 
 /** What the runtime tells a socket's channel, beside `open`. Null: a connection that was not taken. */
 export const channelHandlers = {
-  data: ({ data }, bytes) => data?.take(bytes),
+  binaryType: "uint8array", // a piece of a `Buffer` is always a view (see `viewOf`)
+  data: ({ data }, bytes: Uint8Array) => data?.take(bytes),
   drain: ({ data }) => data?.drain(),
   close: ({ data }, cause) => data?.gone(cause),
   error: (_, error) => {
     throw error; // of ours: those of a connection close it
   },
-} satisfies Bun.SocketHandler<Channel | null>;
+} satisfies Bun.SocketHandler<Channel | null, "uint8array">;
 
 export type ChannelLimits = {
   /** From the socket's birth until both sides are proven. */
@@ -276,13 +277,15 @@ export class Channel {
     if (this.isFlushPlanned || this.isBlocked) return;
     this.isFlushPlanned = true;
     this.flush();
-    queueMicrotask(() => {
-      this.isFlushPlanned = false;
-      if (this.outbox.length > 0) this.flush();
-      this.sealer?.prepare(); // the other side is at work now
-      this.opener?.prepare();
-    });
+    queueMicrotask(this.flushRest);
   }
+
+  private readonly flushRest = (): void => {
+    this.isFlushPlanned = false;
+    if (this.outbox.length > 0) this.flush();
+    this.sealer?.prepare(); // the other side is at work now
+    this.opener?.prepare();
+  };
 
   private flush(): void {
     const { socket } = this;
@@ -314,8 +317,9 @@ export class Channel {
       bytes += length;
       count += 1;
     }
-    const front = this.outbox.splice(0, Math.max(1, count));
-    return front.length === 1 ? (front[0] as Uint8Array) : concatBytes(...front);
+    const front = count === this.outbox.length ? this.outbox : this.outbox.splice(0, Math.max(1, count));
+    if (front === this.outbox) this.outbox = [];
+    return front.length === 1 ? (front[0] as Uint8Array) : joinBytes(front);
   }
 
   drain(): void {

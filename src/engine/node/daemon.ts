@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
-import { answerAdmin, type Health, type Missing } from "../gateway/admin.ts";
+import { type AdminReplica, answerAdmin, type Health, type Missing } from "../gateway/admin.ts";
 import { type LogStatus, logStatus } from "../gateway/log-status.ts";
 import type { MemberKeys, NewMember } from "../gateway/operate.ts";
 import type { MergeConfig } from "../merge/config.ts";
@@ -252,6 +252,7 @@ class NodeDaemon implements Daemon {
 
   private async listenAdmin(): Promise<HttpServer> {
     const { listen, adminToken } = this.node;
+    let asked: AdminReplica | null = null;
     const view = {
       token: adminToken,
       hosts: [listen.admin.host.includes(":") ? `[${listen.admin.host}]` : listen.admin.host],
@@ -262,7 +263,7 @@ class NodeDaemon implements Daemon {
         const { replica, disk } = this;
         if (replica === null || disk === null || this.closing !== null) return null;
         const { ask, store, trees, trace } = replica;
-        return {
+        asked ??= {
           ask,
           force: () => mustBeClearable(disk, () => this.closing !== null).then(() => replica.force()),
           takeKeys: async (told: MemberKeys | null) => {
@@ -276,6 +277,7 @@ class NodeDaemon implements Daemon {
           trees,
           trace,
         };
+        return asked;
       },
     };
     return this.serve(await listenHttp(listen.admin, (request) => answerAdmin(request, view)));

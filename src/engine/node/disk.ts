@@ -123,10 +123,13 @@ class RealDisk implements Disk {
 
   snapshot(): Snapshot & Disposable {
     this.checkOpen();
-    const open = (name: EnvironmentName): EnvironmentSnapshot<LmdbName> | null =>
-      name === "small" && !existsSync(join(this.dir, name)) ? null : this.environment(name).snapshot();
-    return new DiskSnapshot(this.dir, open, () => this.journal().snapshot(), this.pages);
+    return new DiskSnapshot(this.dir, this.openEnvironment, this.openAccepts, this.pages);
   }
+
+  private readonly openEnvironment = (name: EnvironmentName): EnvironmentSnapshot<LmdbName> | null =>
+    name === "small" && !existsSync(join(this.dir, name)) ? null : this.environment(name).snapshot();
+
+  private readonly openAccepts = (): StoreSnapshot => this.journal().snapshot();
 
   private journal(): Store {
     this.accepts ??= openJournal(join(this.dir, JOURNAL_FILE), this.journalCalls);
@@ -245,7 +248,7 @@ class RealDisk implements Disk {
   }
 
   private checkOpen(): void {
-    invariant(!this.closed, `the disk ${this.dir} is open`);
+    if (this.closed) invariant(false, `the disk ${this.dir} is open`);
   }
 }
 

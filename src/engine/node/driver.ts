@@ -91,6 +91,9 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private stepping = false;
   /** The end of this turn of the event loop is waited for. */
   private gathering = false;
+  /** Requests that could join others, in this turn; whether there was but one in the last turn that had some. */
+  private joinCount = 0;
+  private wasAlone = false;
   private ending: Ending<Reply> | null = null;
   private readonly waiters = new Map<number, Waiter<Reply>>();
   /** Runs while somebody waits. */
@@ -140,7 +143,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.waiters.set(id, { untilMs: performance.now() + this.requestMs + (patienceMs ?? 0), resolve, reject });
     this.expiryTimer ??= setInterval(() => this.expire(), this.requestMs / EXPIRY_CHECKS).unref();
     const event: Waiting<Request, Answer> = { kind: "request", timeMs: Date.now(), upMs: 0, id, from, body, patienceMs, more: false };
-    if (this.joins(body)) this.gather(event);
+    if (this.joins(body)) this.join(event);
     else this.push(event);
     return promise;
   }
@@ -167,15 +170,24 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.expiryTimer = undefined;
   }
 
-  private gather(event: Waiting<Request, Answer>): void {
-    this.queue.push({ event });
-    if (this.gathering || this.stepping) return;
-    this.gathering = true;
-    atTurnsEnd(() => {
-      this.gathering = false;
-      this.goOn();
-    });
+  /** One client alone does not wait for the turn's end. */
+  private join(event: Waiting<Request, Answer>): void {
+    if (this.joinCount++ === 0 && this.wasAlone && this.waiters.size === 1) this.push(event);
+    else this.queue.push({ event });
+    this.gather();
   }
+
+  private gather(): void {
+    if (!this.gathering) atTurnsEnd(this.gathered);
+    this.gathering = true;
+  }
+
+  private readonly gathered = (): void => {
+    this.gathering = false;
+    if (this.joinCount > 0) this.wasAlone = this.joinCount === 1;
+    this.joinCount = 0;
+    this.goOn();
+  };
 
   private readonly goOn = (): void => {
     if (!this.stepping && this.queue.length > 0 && this.ending === null) this.pump();
@@ -346,12 +358,10 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     if (!segment.step.refused) for (const { effect, order } of segment.after) if (this.ending === null) this.perform(effect, order);
     this.stepping = false;
     const event: Waiting<Request, Answer> = { kind: "stored", timeMs: Date.now(), upMs: 0, ticket };
-    if (segment.after.length === 0) this.push(event);
-    else if (!segment.accepts) this.gather(event);
-    else {
-      this.queue.push({ event });
-      void AT_ONCE.then(this.goOn); // a vote is on its link by then: one more turn would cost as much as the step
-    }
+    this.queue.push({ event });
+    if (segment.after.length === 0) this.goOn();
+    else if (!segment.accepts) this.gather();
+    else void AT_ONCE.then(this.goOn); // a vote is on its link by then: one more turn would cost as much as the step
   }
 
   /** Duty 4: only a lack of space is survived, and then nothing that waited for this step's writes ever happens. */

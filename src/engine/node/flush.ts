@@ -99,7 +99,7 @@ function byKernel(): Flush | null {
   };
   const fetchEnded = (): number => Number(libc.syscall(calls.events, ring, 0, SLOTS, ptr(events), 0));
   const take = (): void => {
-    libc.read(ended, ptr(endedCount), endedCount.byteLength);
+    libc.read(ended, endedCount, endedCount.byteLength);
     let count = fetchEnded();
     for (let left = FETCHES_MAX - 1; count < 0 && left > 0; left--) count = fetchEnded();
     for (let at = 0; at < count * EVENT_BYTES; at += EVENT_BYTES) end(events.getUint32(at, true), events.getInt32(at + 16, true));
@@ -126,15 +126,16 @@ function byKernel(): Flush | null {
 
 /** The fields of a request that differ from one to the next. */
 function describe(requests: DataView, at: number, fd: number, pages: Pages | null): void {
-  const setU64 = (field: number, value: number): void => {
-    requests.setUint32(at + field, value % WORD, true);
-    requests.setUint32(at + field + 4, Math.floor(value / WORD), true);
-  };
   requests.setUint16(at + 16, pages === null ? FDSYNC : PWRITE, true);
   requests.setInt32(at + 20, fd, true);
-  setU64(24, pages === null ? 0 : ptr(pages.bytes));
-  setU64(32, pages?.length ?? 0);
-  setU64(40, pages?.at ?? 0);
+  setU64(requests, at + 24, pages === null ? 0 : ptr(pages.bytes));
+  setU64(requests, at + 32, pages?.length ?? 0);
+  setU64(requests, at + 40, pages?.at ?? 0);
+}
+
+function setU64(view: DataView, at: number, value: number): void {
+  view.setUint32(at, value >>> 0, true);
+  view.setUint32(at + 4, Math.floor(value / WORD), true);
 }
 
 /** What the runtime waits on, which can itself be waited for (epoll(7)). */

@@ -5,9 +5,11 @@
  * Hot path: a small answer is one write, and a request arms no timer.
  */
 import { STATUS_CODES } from "node:http";
-import { BrokenInvariant, invariant } from "../base/invariant.ts";
+import { BrokenInvariant } from "../base/invariant.ts";
+import type { BodyReader } from "../gateway/http-body.ts";
 import { HEAD_BYTES_MAX, type HttpFields, type HttpHead, parseHead } from "../gateway/http-head.ts";
 import type { HttpAnswer, HttpRequest } from "../gateway/http-types.ts";
+import { Writer } from "../wire/codec.ts";
 import { Exchange, type ExchangeHost } from "./http-exchange.ts";
 import { atTurnsEnd } from "./turn.ts";
 
@@ -36,7 +38,6 @@ const HEAD_END = Buffer.from("\r\n\r\n");
 const NOTHING = Buffer.alloc(0);
 const LINE_END = Buffer.from("\r\n");
 const LAST_CHUNK = Buffer.from("0\r\n\r\n");
-const NOT_IN_A_FIELD = /[^\t -~]/;
 
 export class HttpConnection {
   /** When it is cut off, on the monotonic clock: whoever owns it looks. */
@@ -47,6 +48,8 @@ export class HttpConnection {
   private readonly host: ConnectionHost;
   private phase: "open" | "lingers" | "over" = "open";
   private inbox: Buffer = NOTHING;
+  /** So much of the inbox is the head of the request under way: no view is made of a body that came with it. */
+  private headBytes = 0;
   private isPaused = false;
   /** The request that is being answered. */
   private exchange: Exchange | null = null;
@@ -73,7 +76,7 @@ export class HttpConnection {
     if (left.length === 0) return;
     this.inbox = this.inbox.length === 0 ? left : Buffer.concat([this.inbox, left]);
     if (this.exchange === null) this.next();
-    else if (this.inbox.length > AHEAD_BYTES_MAX) {
+    else if (this.inbox.length - this.headBytes > AHEAD_BYTES_MAX) {
       this.isPaused = true;
       this.socket.pause();
     }
@@ -148,7 +151,7 @@ export class HttpConnection {
       return;
     }
     this.fields = head.fields;
-    this.inbox = behind(this.inbox, end + HEAD_END.length);
+    this.headBytes = end + HEAD_END.length;
     void this.serve(head);
   }
 
@@ -181,18 +184,12 @@ export class HttpConnection {
 
   private respond({ head, isLast }: Exchange, answer: HttpAnswer): void {
     const { status, body, stream } = answer;
-    const length = status === 204 || status === 304 || stream !== undefined ? "" : `content-length: ${body.length}\r\n`;
-    const text = headText(answer, length, isLast);
+    const length = status === 204 || status === 304 || stream !== undefined ? null : body.length;
+    const to = writeHead(answer, length, isLast);
     const bodyBytes = head.method === "HEAD" ? 0 : body.length;
-    if (bodyBytes > JOINED_BYTES_MAX) {
-      this.write(Buffer.from(text, "latin1"));
-      this.write(body);
-      return;
-    }
-    const bytes = Buffer.allocUnsafe(text.length + bodyBytes);
-    bytes.write(text, 0, "latin1");
-    if (bodyBytes > 0) bytes.set(body, text.length);
-    this.write(bytes);
+    if (bodyBytes > 0 && bodyBytes <= JOINED_BYTES_MAX) to.raw(body);
+    this.write(to.done());
+    if (bodyBytes > JOINED_BYTES_MAX) this.write(body);
   }
 
   /** One piece after the other, each taken in time. A stream that fails is cut off: its client must not take that for the end. */
@@ -201,7 +198,7 @@ export class HttpConnection {
     exchange.isLast ||= !isChunked;
     exchange.isStream = true;
     if (this.host.isClosing) exchange.stopStream();
-    this.write(Buffer.from(headText(answer, isChunked ? "transfer-encoding: chunked\r\n" : "", exchange.isLast), "latin1"));
+    this.write(writeHead(answer, isChunked ? "chunked" : null, exchange.isLast).done());
     try {
       for await (const bytes of pieces) {
         if (this.exchange !== exchange) break;
@@ -261,6 +258,7 @@ export class HttpConnection {
     const { exchange } = this;
     if (exchange === null) return;
     this.exchange = null;
+    this.dropInbox(this.headBytes);
     this.isAnswered = false;
     exchange.end();
     this.host.ended();
@@ -303,26 +301,38 @@ export class HttpConnection {
   }
 
   /** What was sent behind a head before its handler asked for the body. */
-  takeInbox(into: (bytes: Buffer) => number): void {
-    this.inbox = behind(this.inbox, into(this.inbox));
+  takeInbox(body: BodyReader): void {
+    this.dropInbox(body.push(this.inbox, this.headBytes));
     this.read();
+  }
+
+  /** Mostly nothing is left, and no view is made of that. */
+  private dropInbox(bytes: number): void {
+    this.inbox = bytes < this.inbox.length ? this.inbox.subarray(bytes) : NOTHING;
+    this.headBytes = 0;
   }
 }
 
-/** Mostly nothing is left, and no view is made of that. */
-const behind = (bytes: Buffer, at: number): Buffer => (at < bytes.length ? bytes.subarray(at) : NOTHING);
-
 // ------------------------------------------------------------------ text
 
-/** `framing`: how the client knows where the body ends. */
-function headText({ status, headers }: HttpAnswer, framing: string, isLast: boolean): string {
-  let text = `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}\r\n`;
-  for (const name in headers) {
-    const value = headers[name] as string;
-    invariant(!NOT_IN_A_FIELD.test(value), "a header of an answer is one line of ASCII");
-    text += `${name}: ${value}\r\n`;
-  }
-  return `${text}x-content-type-options: nosniff\r\n${framing}date: ${dateText()}\r\n${isLast ? "connection: close\r\n" : ""}\r\n`;
+/** `framing`: how the client knows where the body ends, by its length or by its chunks. */
+function writeHead({ status, headers }: HttpAnswer, framing: number | "chunked" | null, isLast: boolean): Writer {
+  const to = new Writer();
+  to.ascii(status === 200 ? "HTTP/1.1 200 OK" : `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}`);
+  for (const name in headers) writeField(to, name, headers[name] as string);
+  writeField(to, "x-content-type-options", "nosniff");
+  if (framing !== null) writeField(to, framing === "chunked" ? "transfer-encoding" : "content-length", String(framing));
+  writeField(to, "date", dateText());
+  if (isLast) writeField(to, "connection", "close");
+  to.raw(HEAD_END);
+  return to;
+}
+
+function writeField(to: Writer, name: string, value: string): void {
+  to.raw(LINE_END);
+  to.ascii(name);
+  to.ascii(": ");
+  to.ascii(value);
 }
 
 let dateSecond = 0;

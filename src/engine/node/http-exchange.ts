@@ -29,7 +29,7 @@ type Carrier = {
   /** A new deadline. */
   expect(withinMs: number): void;
   /** What was sent behind the head is offered; what is not taken is another request's. */
-  takeInbox(into: (bytes: Buffer) => number): void;
+  takeInbox(body: BodyReader): void;
 };
 
 const CONTINUE = Buffer.from("HTTP/1.1 100 Continue\r\n\r\n");
@@ -87,7 +87,7 @@ export class Exchange implements HttpRequest {
     if (bodyBytes !== null && bodyBytes > bytesMax) throw new EngineError(tooLarge, `the body has ${bodyBytes} bytes, at most ${bytesMax}`);
     const body = new BodyReader(bodyBytes, { bytesMax, tooLarge });
     if (wantsContinue) this.connection.write(CONTINUE);
-    this.connection.takeInbox((bytes) => body.push(bytes));
+    this.connection.takeInbox(body);
     this.reserveFor(body);
     if (!body.isDone) {
       this.connection.expect(this.host.limits.bodyMs);
@@ -132,7 +132,7 @@ export class Exchange implements HttpRequest {
   /** The answer is out, or its client went away. */
   end(): void {
     this.isOver = true;
-    this.stopReading(({ reject }) => reject(goneError()));
+    if (this.isReading) this.stopReading(({ reject }) => reject(goneError()));
     this.host.release(this.reservedBytes);
     this.gone?.abort();
   }

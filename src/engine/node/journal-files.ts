@@ -10,7 +10,7 @@ import { applyBatch } from "../store/memory.ts";
 import { emptyTree, type Tree, treeBytes } from "../store/tree.ts";
 
 /** From here on the rows go to the other file, unless they themselves are so long. */
-const SEGMENT_BYTES = 4 * 1_024 * 1_024;
+export const SEGMENT_BYTES = 4 * 1_024 * 1_024;
 export const isLongEnough = (end: number, rows: () => Tree): boolean => end >= SEGMENT_BYTES && end >= 2 * treeBytes(rows());
 /** A file grows by so much at a time: only such a flush has metadata to write. */
 export const GROW_BYTES = 1_024 * 1_024;
@@ -84,7 +84,7 @@ function beginning(bytes: Uint8Array): JournalRecord | null {
 }
 
 /** Rows outlive the bytes that they were read from. */
-export const copied = (batch: Batch): Batch => batch.map((op): Op => (op.op === "put" ? { ...op, key: op.key.slice() } : op));
+const copied = (batch: Batch): Batch => batch.map((op): Op => (op.op === "put" ? { ...op, key: op.key.slice() } : op));
 
 function readOr(path: string): Uint8Array {
   try {

@@ -14,15 +14,16 @@ import { dirname } from "node:path";
 import type { Batch, Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
-import { copiedOps, decodeBatch, encodeBatch, encodedOpBytes } from "../store/batch.ts";
+import { copiedOps, encodeBatch, encodedOpBytes } from "../store/batch.ts";
 import { encodeRecord } from "../store/journal-record.ts";
+import { JournalRows, ownOp } from "../store/journal-rows.ts";
 import { isNoSpace, syncFolder } from "../store/lmdb-file.ts";
-import { applyBatch, treeSnapshot } from "../store/memory.ts";
+import { treeSnapshot } from "../store/memory.ts";
 import { type Tree, treeBytes, treeCount, treeIterate } from "../store/tree.ts";
 import type { Store, StoreSnapshot, StoreStat } from "../store/types.ts";
 import { payloadOf, wroteAtOf } from "../store/value.ts";
 import { closeDirect, makeDurable, openDirect, PAGE_BYTES, writeAt } from "./direct.ts";
-import { copied, GROW_BYTES, isLongEnough, type Recovered, recovered } from "./journal-files.ts";
+import { GROW_BYTES, isLongEnough, type Recovered, recovered, SEGMENT_BYTES } from "./journal-files.ts";
 
 /** In a node's folder: the journal of the database `accepts`, whose files are `accepts.0` and `accepts.1`. */
 export const JOURNAL_FILE = "accepts";
@@ -34,8 +35,8 @@ const PAGE = new Uint8Array(PAGE_BYTES);
 const NO_RECORD = new Uint8Array(8);
 /** What one flush takes of what waits. */
 const GROUP_BYTES_MAX = 4 * 1_024 * 1_024;
-/** Batches become rows when somebody reads, or so many at a time: one alone finds the caches cold, and takes three times as long. */
-const UNFOLDED_MAX = 32;
+/** The files take turns when so few new rows are to be carried over, as behind an erasure: two thousand hold up the node for 30 ms. */
+const CARRIED_COUNT = 256;
 /** Rows of a whole record are cut into batches of so much. */
 const PART_BYTES = 2 * 1_024 * 1_024;
 
@@ -115,7 +116,7 @@ function keepLast(path: string, { last, end }: Recovered, calls: JournalCalls): 
 
 // ------------------------------------------------------------------ the open store
 
-type Pending = { readonly encoded: Uint8Array; readonly resolve: () => void; readonly reject: (error: unknown) => void };
+type Pending = { readonly batch: Batch; readonly encoded: Uint8Array; readonly resolve: () => void; readonly reject: (error: unknown) => void };
 type Segment = { readonly path: string; fd: number | null /** As far as it is allocated, known once something was written. */; size: number };
 
 class Journal {
@@ -123,9 +124,7 @@ class Journal {
   private readonly calls: JournalCalls;
   private readonly segments: readonly [Segment, Segment];
   private current: 0 | 1;
-  private root: Tree;
-  /** Encoded batches that are durable and not in `root` yet. */
-  private readonly unfolded: Uint8Array[] = [];
+  private readonly rows: JournalRows;
   private sequence: number;
   private end: number;
   private readonly queue: Pending[] = [];
@@ -142,7 +141,7 @@ class Journal {
       { path: `${path}.1`, fd: null, size: 0 },
     ];
     this.current = current;
-    this.root = root;
+    this.rows = new JournalRows(root);
     this.sequence = sequence;
     this.end = end;
   }
@@ -157,29 +156,24 @@ class Journal {
     };
   }
 
-  private readonly rows = (): Tree => {
-    for (const part of this.unfolded.splice(0)) this.root = applyBatch(this.root, copied(decodeBatch(part).batch), 0);
-    return this.root;
-  };
-
   private snapshot(): StoreSnapshot {
     invariant(!this.closed, `${this.path} is open`);
     this.openCount++;
-    return treeSnapshot(this.rows(), this.path, () => this.openCount--);
+    return treeSnapshot(this.rows.tree(), this.path, () => this.openCount--);
   }
 
   private stat(): StoreStat {
     invariant(!this.closed, `${this.path} is open`);
     const fileBytes = this.segments.reduce((sum, { size }) => sum + size, 0);
-    return { keyCount: treeCount(this.rows()), fileBytes, liveBytes: treeBytes(this.rows()), openSnapshotCount: this.openCount };
+    return { keyCount: treeCount(this.rows.tree()), fileBytes, liveBytes: treeBytes(this.rows.tree()), openSnapshotCount: this.openCount };
   }
 
   private commit(batch: Batch, wroteAt: number): Promise<void> {
     return new Promise((resolve, reject) => {
-      invariant(!this.closed, `${this.path} is open`);
+      invariant(!this.closed, "a journal is written while it is open");
       if (batch.length === 0) return resolve();
-      const encoded = encodeBatch(wroteAt === 0 ? batch : batch.map((op) => (op.op === "put" ? { wroteAt, ...op } : op)), null);
-      this.queue.push({ encoded, resolve, reject });
+      const own = batch.map((op) => ownOp(op, wroteAt));
+      this.queue.push({ batch: own, encoded: encodeBatch(own, null), resolve, reject });
       this.running ??= this.drain();
     });
   }
@@ -208,14 +202,13 @@ class Journal {
   private async write(group: readonly Pending[]): Promise<EngineError | null> {
     const parts = group.map(({ encoded }) => encoded);
     const sequence = this.sequence + 1;
-    const turns = isLongEnough(this.end, this.rows);
+    const mayTurn = this.rows.unreadCount <= CARRIED_COUNT || this.end >= 2 * SEGMENT_BYTES;
+    const turns = mayTurn && isLongEnough(this.end, this.rows.tree);
     const into = turns ? (this.current === 0 ? 1 : 0) : this.current;
     const at = turns ? 0 : this.end;
-    const record = encodeRecord(sequence, turns, turns ? [...wholeParts(this.rows()), ...parts] : parts);
-    const stored = this.store(this.segments[into], record, at);
-    if (this.unfolded.length >= UNFOLDED_MAX) this.rows(); // while the disk is at work
+    const record = encodeRecord(sequence, turns, turns ? [...wholeParts(this.rows.tree()), ...parts] : parts);
     try {
-      await stored;
+      await this.store(this.segments[into], record, at);
       if (turns) await this.leave(sequence);
     } catch (error) {
       return this.failed(error);
@@ -223,7 +216,7 @@ class Journal {
     this.current = into;
     this.sequence = sequence;
     this.end = at + record.length;
-    for (const part of parts) this.unfolded.push(part);
+    for (const { batch } of group) this.rows.add(batch);
     return null;
   }
 

@@ -78,9 +78,8 @@ function numbered(prefix: string): (n: number) => Uint8Array {
 function ofService<Key>(make: (service: string) => Key): (service: string) => Key {
   const made = new Map<string, Key>();
   return (service) => {
-    const key = made.get(service) ?? make(service);
-    made.set(service, key);
-    return key;
+    if (!made.has(service)) made.set(service, make(service));
+    return made.get(service) as Key;
   };
 }
 const historyOf = ofService((service) => numbered(`${service}/hist/`));

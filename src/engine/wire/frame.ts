@@ -4,7 +4,7 @@
  * before anything is allocated, and what is allocated follows what has arrived, not what was announced.
  * Frames know nothing of keys: `sealed.ts` says what is inside.
  */
-import { readU32be, writeU32be } from "../base/bytes.ts";
+import { piece, readU32be, writeU32be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 
 /** Everything behind the length: the largest message is a bundle a little above 1 MiB, a stored value is up to 4 MiB. */
@@ -71,11 +71,11 @@ export class FrameDecoder {
   private readBody(chunk: Uint8Array, wanted: number): Uint8Array | null {
     const left = chunk.length - this.at;
     const taken = Math.min(wanted - this.bodyUsed, left);
-    const piece = chunk.subarray(this.at, this.at + taken);
+    const part = piece(chunk, this.at, this.at + taken);
     this.at += taken;
-    if (taken === wanted) return this.finish(piece);
+    if (taken === wanted) return this.finish(part);
     this.grow(this.bodyUsed + taken, wanted);
-    this.body.set(piece, this.bodyUsed);
+    this.body.set(part, this.bodyUsed);
     this.bodyUsed += taken;
     return this.bodyUsed === wanted ? this.finish(this.body.subarray(0, wanted)) : null;
   }

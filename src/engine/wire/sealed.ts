@@ -6,7 +6,7 @@
  * Never goes on after a frame that did not open.
  */
 import { type CipherGCM, createCipheriv, createDecipheriv, type DecipherGCM, hkdfSync } from "node:crypto";
-import { concatBytes, utf8, writeU32be, writeU64be } from "../base/bytes.ts";
+import { joinBytes, piece, plainPiece, utf8, writeU32be, writeU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { FRAME_BYTES_MAX, FRAME_HEADER_BYTES, setFrameLength } from "./frame.ts";
@@ -84,7 +84,7 @@ export class Sealer {
 
   /** A whole frame, length included, whose plaintext is the parts one after the other. */
   seal(...parts: readonly Uint8Array[]): Uint8Array {
-    return concatBytes(...this.sealPieces(parts));
+    return joinBytes(this.sealPieces(parts));
   }
 
   /** The same frame in pieces, to be sent one behind the other: a megabyte is not copied only to lie beside its length. */
@@ -99,7 +99,7 @@ export class Sealer {
     this.schedule.count(length);
     cipher.setAAD(header);
     const pieces: Uint8Array[] = [header];
-    if (length <= JOINED_BYTES_MAX) pieces.push(cipher.update(concatBytes(...parts)));
+    if (length <= JOINED_BYTES_MAX) pieces.push(cipher.update(joinBytes(parts)));
     else for (const part of parts) pieces.push(cipher.update(part));
     cipher.final();
     pieces.push(cipher.getAuthTag());
@@ -134,14 +134,14 @@ export class Opener {
     this.decipher = null;
     this.schedule.count(length);
     decipher.setAAD(this.header);
-    decipher.setAuthTag(sealed.subarray(length));
-    const plain = decipher.update(sealed.subarray(0, length));
+    decipher.setAuthTag(piece(sealed, length, sealed.length));
+    const plain = decipher.update(piece(sealed, 0, length));
     try {
       decipher.final();
     } catch (cause) {
       throw this.corrupt("changed, repeated, left out or out of order", cause);
     }
-    return new Uint8Array(plain.buffer, plain.byteOffset, plain.byteLength);
+    return plainPiece(plain, 0, plain.length);
   }
 
   private corrupt(detail: string, cause?: unknown): EngineError {

@@ -1,0 +1,60 @@
+/**
+ * The rows of an open journal: a tree, and behind it the operations that nobody has looked at. Nearly all rows of a journal are
+ * erased before anybody reads them, and those never become part of the tree. Hot path. Never writes: `node/journal.ts` does.
+ */
+import { compareBytes, copyOf, equalBytes } from "../base/bytes.ts";
+import type { Batch, Op } from "../base/effects.ts";
+import { applyBatch } from "./memory.ts";
+import type { Tree } from "./tree.ts";
+
+/** A row that each batch writes anew is found among so many operations. */
+const RECENT_COUNT = 4;
+
+export class JournalRows {
+  private root: Tree;
+  /** In order, and no range among them. */
+  private unread: Op[] = [];
+
+  constructor(root: Tree) {
+    this.root = root;
+  }
+
+  /** Its bytes are kept: nobody changes them. */
+  add(batch: Batch): void {
+    for (const op of batch) {
+      if (op.op === "delRange") this.erase(op);
+      else {
+        this.dropRecent(op.key);
+        this.unread.push(op);
+      }
+    }
+  }
+
+  /** What `tree` would have to work through. */
+  get unreadCount(): number {
+    return this.unread.length;
+  }
+
+  readonly tree = (): Tree => {
+    this.root = applyBatch(this.root, this.unread.splice(0), 0);
+    return this.root;
+  };
+
+  private erase(range: Extract<Op, { op: "delRange" }>): void {
+    this.root = applyBatch(this.root, [range], 0);
+    this.unread = this.unread.filter(({ key }) => compareBytes(key, range.end) >= 0 || compareBytes(key, range.key) < 0);
+  }
+
+  private dropRecent(key: Uint8Array): void {
+    const { unread } = this;
+    for (let at = unread.length - 1; at >= Math.max(0, unread.length - RECENT_COUNT); at--) if (equalBytes((unread[at] as Op).key, key)) unread.splice(at, 1);
+  }
+}
+
+/** With bytes of its own, and the version that writes it where it names none. */
+export function ownOp(op: Op, version: number): Op {
+  const key = copyOf(op.key);
+  if (op.op !== "put") return op.op === "del" ? { op: "del", key } : { op: "delRange", key, end: copyOf(op.end) };
+  const value = copyOf(op.value);
+  return op.wroteAt === undefined && version === 0 ? { op: "put", key, value } : { op: "put", key, value, wroteAt: op.wroteAt ?? version };
+}
