@@ -15,7 +15,7 @@ import { type Context, command } from "./spec.ts";
 import { checkApart } from "./store-check.ts";
 import { mustBeWhole, nodeFolder, type OpenDatabase, withDatabases } from "./store-open.ts";
 
-/** A running node applies what is decided within a second; what it writes meanwhile is looked at so often. */
+/** A running node applies what is decided within two seconds; what it writes meanwhile is looked at so often. */
 const AGAIN_MS = 20;
 
 type Copied = { readonly version: number; readonly logSize: number; readonly rows: number; readonly bytes: number };

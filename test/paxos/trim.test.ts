@@ -10,7 +10,7 @@ const [B, C] = [2, 3];
 
 function trimAt(state: Partial<PaxosState>, leading: Partial<Leading> = {}): unknown {
   const held = new Map([B, C].map((number) => [number, NOW + 1]));
-  const leads = { ownVersion: 1, sinceMs: 0, trimVersion: 0, reached: new Map(), heardAt: new Map(), heldUntilMs: held, ...leading } as Leading;
+  const leads = { ownVersion: 1, sinceMs: 0, trimVersion: 0, reached: new Map(), heardAtVersion: new Map(), heldUntilMs: held, ...leading } as Leading;
   const facts = trimFacts({ ...replicaOn().state, first: 1, last: 1_200, applied: 1_200, ...state, leading: leads }, NOW);
   return facts === null ? null : [facts.next, facts.by];
 }
@@ -33,7 +33,7 @@ test("what is held, not applied here or not yet taken by a member that can still
     [C, NOW + 1],
   ]);
   expect(trimAt({}, { reached: new Map([[B, 200]]), heldUntilMs: away })).toEqual([501, "count"]);
-  const leftAt = (version: number): unknown => trimAt({}, { reached: new Map([[B, 200]]), heardAt: new Map([[B, version]]), heldUntilMs: away });
+  const leftAt = (version: number): unknown => trimAt({}, { reached: new Map([[B, 200]]), heardAtVersion: new Map([[B, version]]), heldUntilMs: away });
   expect(leftAt(700)).toEqual([201, "b"]); // with all of that in its store it would need no sync
   expect(leftAt(699)).toEqual([501, "count"]);
 });

@@ -148,7 +148,7 @@ export const readU32be = (bytes: Uint8Array, at: number): number =>
 
 /** 8 bytes of a safe integer. */
 export function writeU64be(target: Uint8Array, at: number, value: number): void {
-  writeU32be(target, at, Math.floor(value / WORD));
+  writeU32be(target, at, value < WORD ? 0 : Math.floor(value / WORD));
   writeU32be(target, at + 4, value >>> 0);
 }
 
@@ -162,5 +162,6 @@ export function u64be(value: number): Uint8Array {
 /** The safe integer of 8 big-endian bytes at an offset, or null above 2^53 − 1. The caller knows that they are there. */
 export function readU64be(bytes: Uint8Array, offset = 0): number | null {
   const upper = readU32be(bytes, offset);
+  if (upper === 0) return readU32be(bytes, offset + 4); // a product is kept as a float, and code that was compiled for integers is thrown away
   return upper < UPPER_MAX ? upper * WORD + readU32be(bytes, offset + 4) : null;
 }

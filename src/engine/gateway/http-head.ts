@@ -25,7 +25,7 @@ export type HttpFields = {
   readonly isLast: boolean;
 };
 
-const REQUEST_LINE = /^([!#$%&'*+.^_`|~0-9A-Za-z-]+) ([!-~]+) HTTP\/(\d)\.(\d)$/;
+const REQUEST_LINE = /^[!#$%&'*+.^_`|~0-9A-Za-z-]+ [!-~]+ HTTP\/\d\.\d$/;
 const NAME = /^[!#$%&'*+.^_`|~0-9A-Za-z-]+$/;
 /** Control characters: a lone CR or LF is among them, since lines were split at CRLF. */
 const FORBIDDEN = /[^\t -~\x80-\xff]/;
@@ -42,10 +42,12 @@ const ONCE = new Set(["host", "content-length"]);
  */
 export function parseHead(text: string, before: HttpFields | null = null): HttpHead | number {
   const end = text.indexOf("\r\n");
-  const [, method, target, major, minorText] = REQUEST_LINE.exec(end < 0 ? text : text.slice(0, end)) ?? [];
-  if (method === undefined || target === undefined) return 400;
-  if (major !== "1") return 505;
-  const minor = minorText === "0" ? 0 : 1;
+  const line = end < 0 ? text : text.slice(0, end);
+  if (!REQUEST_LINE.test(line)) return 400;
+  if (line[line.length - 3] !== "1") return 505;
+  const minor = line[line.length - 1] === "0" ? 0 : 1;
+  const method = line.slice(0, line.indexOf(" "));
+  const target = line.slice(method.length + 1, -" HTTP/1.1".length);
   const said = end < 0 ? "" : text.slice(end);
   const fields = said === before?.text && minor === before.minor ? before : parseFields(said, minor);
   return typeof fields === "number" ? fields : { method, target: target[0] === "/" ? target : target.replace(ORIGIN, "/"), fields };

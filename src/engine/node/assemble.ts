@@ -25,7 +25,7 @@ import { initialPaxos, type PaxosConfig, type PaxosState } from "../paxos/state.
 import type { SyncCall, SyncPorts, SyncState } from "../sync/state.ts";
 import { stepSync } from "../sync/sync.ts";
 import { type Answer, type Request, refused } from "../wire/messages.ts";
-import { numbered, routed } from "./parts.ts";
+import { EVERY_PART, numbered, partFor, unnumbered } from "./parts.ts";
 
 /** What a daemon is asked: by peers, and by its own node's HTTP side. */
 export type DaemonRequest = Request | AddRequest | SpaceRequest;
@@ -61,8 +61,9 @@ export function assembleDaemon(config: MergeConfig): DaemonCore {
 }
 
 function stepParts(parts: readonly Part[], event: Event<DaemonRequest, Answer>, snap: Snapshot): readonly Effect<Request, DaemonAnswer>[] {
-  const steps = routed(event, parts.length, (body) => parts.findIndex((part) => part.handles(body)));
-  return steps.flatMap(([part, own]) => (parts[part] as Part).step(own, snap).map((effect) => numbered(effect, part, parts.length)));
+  const to = partFor(event, parts.length, (body) => parts.findIndex((part) => part.handles(body)));
+  const own = unnumbered(event, parts.length);
+  return parts.flatMap(({ step }, part) => (to === part || to === EVERY_PART ? step(own, snap).map((effect) => numbered(effect, part, parts.length)) : []));
 }
 
 function stepFind(config: MergeConfig, event: Event<DaemonRequest, Answer>, snap: Snapshot): readonly Effect<Request, DaemonAnswer>[] {

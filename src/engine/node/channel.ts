@@ -126,7 +126,7 @@ export class Channel {
   }
 
   /** Queues one frame made of the parts. False: before the handshake's end the parts themselves are kept. */
-  send(...parts: readonly Uint8Array[]): boolean {
+  send(parts: readonly Uint8Array[]): boolean {
     if (this.isOver) return true;
     if (this.sealer === null) {
       this.early.push(parts);
@@ -162,7 +162,7 @@ export class Channel {
       return;
     }
     this.isFlushPlanned = true; // below, with what is queued
-    this.send();
+    this.send([]);
     this.phase = "leaves";
     this.stopTimers();
     this.deadline = setTimeout(() => this.finish(), LINGER_MS);
@@ -239,7 +239,7 @@ export class Channel {
     const early = this.early;
     this.early = [];
     for (const part of early.flat()) this.waitingBytes -= part.length;
-    for (const parts of early) this.send(...parts);
+    for (const parts of early) this.send(parts);
     this.hooks.opened(session);
   }
 

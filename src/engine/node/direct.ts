@@ -6,7 +6,7 @@
  */
 import { ptr } from "bun:ffi";
 import { closeSync, constants, openSync, readSync, statfsSync, writeSync } from "node:fs";
-import { invariant } from "../base/invariant.ts";
+import { EngineError } from "../base/errors.ts";
 import { flush, writeThrough } from "./flush.ts";
 
 /** A multiple of every disk's sector. */
@@ -16,7 +16,7 @@ const KEPT_BYTES = 256 * 1_024;
 /** ext4 and XFS, as statfs(2) names them. */
 const DIRECT_TYPES = [0xef53, 0x5846_5342];
 
-/** The last write of a file: `pages` begins with its bytes `[from, to)`. Invariant: `from` is a page's first byte. */
+/** The last write of a file: `pages` begins with its bytes `[from, to)`; `to` is -1 where they are not known. Invariant: `from` is a page's first byte. */
 type Staged = { readonly kept: Uint8Array; pages: Uint8Array; from: number; to: number };
 
 /** By descriptor. */
@@ -41,7 +41,7 @@ export function closeDirect(fd: number): void {
   closeSync(fd);
 }
 
-/** Into memory, ours or the kernel's. */
+/** Into memory, ours or the kernel's; `makeDurable` comes before the next one. Throws STORE_TRUNCATED where the file was cut meanwhile. */
 export function writeAt(fd: number, bytes: Uint8Array, at: number): void {
   const last = staged.get(fd);
   if (last !== undefined) stage(fd, last, bytes, at);
@@ -61,7 +61,8 @@ function stage(fd: number, last: Staged, bytes: Uint8Array, at: number): void {
   const pages = length <= KEPT_BYTES ? last.kept : alignedPages(length);
   if (at < last.from || at > last.to) {
     last.to = -1; // a read that fails may have changed the pages
-    if (before > 0) invariant(readSync(fd, pages, 0, PAGE_BYTES, from) === PAGE_BYTES, "a file has the pages that are written past the cache");
+    if (before > 0 && readSync(fd, pages, 0, PAGE_BYTES, from) < PAGE_BYTES)
+      throw new EngineError("STORE_TRUNCATED", `the file ends before ${from + PAGE_BYTES}, where it is written`);
   } else if (pages !== last.pages || from !== last.from) pages.set(last.pages.subarray(from - last.from, at - last.from));
   pages.set(bytes, before);
   pages.fill(0, before + bytes.length, length);

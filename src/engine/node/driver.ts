@@ -8,7 +8,7 @@ import type { Clocks, Core, Db, Effect, Happening } from "../base/effects.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
-import type { Disk } from "./disk.ts";
+import type { Disk, DiskWrite } from "./disk.ts";
 import { atTurnsEnd } from "./turn.ts";
 
 /** Requests that wait for an answer. Above it new ones are refused with LOG_BUSY: memory stays bounded under any load. */
@@ -45,8 +45,10 @@ export type DriverOptions<Request, Answer, Send, Reply> = {
   readonly disk: Pick<Disk, "snapshot" | "write">;
   readonly connect: Connect<Answer, Send>;
   readonly mark?: (name: string, text: string | undefined) => void;
-  /** Requests that wait for the end of the event loop's turn, so that those which came in it are stepped together (duty 11). */
+  /** Requests that wait for the end of the event loop's turn, unless they come alone: those of one turn are stepped together (duty 11). */
   readonly joins?: (body: Request) => boolean;
+  /** What a request that was taken is rejected with, in place of TIMEOUT or NOT_READY. */
+  readonly unanswered?: (body: Request, cause: EngineError) => EngineError;
   /** Longest wait for an answer, beside the asker's patience; 90 s. */
   readonly requestMs?: number;
 };
@@ -65,7 +67,7 @@ export type Driver<Request, Reply> = {
 
 /** An event before its turn, which fills in the rest. */
 type Waiting<Request, Answer> = Happening<Request, Answer> & Pick<Clocks, "timeMs"> & { upMs: number; more?: boolean };
-type Waiter<Reply> = { readonly untilMs: number; resolve(body: Reply): void; reject(error: EngineError): void };
+type Waiter<Request, Reply> = { readonly body: Request; readonly untilMs: number; resolve(body: Reply): void; reject(error: EngineError): void };
 type Armed = { readonly token: number; readonly cancel: () => void };
 /** One write of a step and the effects listed between it and the step's next write. `step` is shared by all of them. */
 type Segment<Send, Reply> = { readonly step: { refused: boolean }; readonly after: Late<Send, Reply>[]; readonly accepts: boolean; ended: Promise<void> };
@@ -84,6 +86,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private readonly transport: Transport<Send>;
   private readonly mark: (name: string, text: string | undefined) => void;
   private readonly joins: (body: Request) => boolean;
+  private readonly unanswered: (body: Request, cause: EngineError) => EngineError;
   private readonly requestMs: number;
   private readonly end: (ending: Ending<Reply>) => void;
   /** Events that wait for their turn; with a token where a timer may be disarmed before its turn comes. */
@@ -95,7 +98,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private joinCount = 0;
   private wasAlone = false;
   private ending: Ending<Reply> | null = null;
-  private readonly waiters = new Map<number, Waiter<Reply>>();
+  private readonly waiters = new Map<number, Waiter<Request, Reply>>();
   /** Runs while somebody waits. */
   private expiryTimer: NodeJS.Timeout | undefined;
   private lastRequestId = 0;
@@ -123,6 +126,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.disk = options.disk;
     this.mark = options.mark ?? (() => {});
     this.joins = options.joins ?? (() => false);
+    this.unanswered = options.unanswered ?? ((_, cause) => cause);
     this.requestMs = options.requestMs ?? REQUEST_MS;
     this.transport = options.connect({
       message: (from, requestId, body) => this.push({ kind: "message", timeMs: Date.now(), upMs: 0, from, requestId, body }),
@@ -140,7 +144,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
       return Promise.reject(new EngineError("LOG_BUSY", `${this.waiters.size} requests are open, at most ${REQUESTS_OPEN_MAX}`));
     const { promise, resolve, reject } = Promise.withResolvers<Reply>();
     const id = ++this.lastRequestId;
-    this.waiters.set(id, { untilMs: performance.now() + this.requestMs + (patienceMs ?? 0), resolve, reject });
+    this.waiters.set(id, { body, untilMs: performance.now() + this.requestMs + (patienceMs ?? 0), resolve, reject });
     this.expiryTimer ??= setInterval(() => this.expire(), this.requestMs / EXPIRY_CHECKS).unref();
     const event: Waiting<Request, Answer> = { kind: "request", timeMs: Date.now(), upMs: 0, id, from, body, patienceMs, more: false };
     if (this.joins(body)) this.join(event);
@@ -160,10 +164,10 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   /** Rejects requests whose deadline has passed, so that their places come free. */
   private expire(): void {
     const nowMs = performance.now();
-    for (const [id, { untilMs, reject }] of this.waiters) {
+    for (const [id, { body, untilMs, reject }] of this.waiters) {
       if (untilMs > nowMs) continue;
       this.waiters.delete(id);
-      reject(new EngineError("TIMEOUT", "nothing was answered: whether it was done is not known"));
+      reject(this.unanswered(body, new EngineError("TIMEOUT", "nothing was answered: whether it was done is not known")));
     }
     if (this.waiters.size > 0) return;
     clearInterval(this.expiryTimer);
@@ -321,33 +325,29 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     segment: Segment<Send, Reply>,
     before: Segment<Send, Reply> | null,
   ): void {
-    const hand = (): Promise<void> => (this.ending === null ? this.disk.write({ db, batch }) : Promise.resolve());
     const behind = before === null || before.accepts ? null : before.ended;
-    const isHanded = behind === null && this.unhandedAccepts === 0;
-    if (!isHanded) this.unhandedAccepts++;
-    const done = isHanded
-      ? hand()
-      : this.accepts
-          .then(() => behind)
-          .then(() => {
-            this.unhandedAccepts--;
-            return hand();
-          });
-    const hear = (): Promise<void> =>
-      done.then(
-        () => {
-          this.inFlightAccepts--;
-          this.stored(ticket, segment);
-        },
-        (error: unknown) => {
-          this.inFlightAccepts--;
-          this.unstored(ticket, segment, error);
-        },
-      );
+    const done = behind === null && this.unhandedAccepts === 0 ? this.disk.write({ db, batch }) : this.handLater({ db, batch }, behind);
     const isFirst = this.inFlightAccepts++ === 0;
     if (!isFirst) done.catch(() => {}); // heard once the writes before it have ended
-    this.accepts = isFirst ? hear() : this.accepts.then(hear);
+    this.accepts = (isFirst ? done : this.accepts.then(() => done)).then(
+      () => {
+        this.inFlightAccepts--;
+        this.stored(ticket, segment);
+      },
+      (error: unknown) => {
+        this.inFlightAccepts--;
+        this.unstored(ticket, segment, error);
+      },
+    );
     segment.ended = this.accepts;
+  }
+
+  private async handLater(write: DiskWrite, behind: Promise<void> | null): Promise<void> {
+    this.unhandedAccepts++;
+    await this.accepts;
+    await behind;
+    this.unhandedAccepts--;
+    if (this.ending === null) await this.disk.write(write);
   }
 
   private stored(ticket: number, segment: Segment<Send, Reply>): void {
@@ -410,7 +410,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     for (const { cancel } of this.timers.values()) cancel();
     this.timers.clear();
     this.transport.close();
-    for (const waiter of this.waiters.values()) waiter.reject(endingError(ending));
+    for (const waiter of this.waiters.values()) waiter.reject(this.unanswered(waiter.body, endingError(ending)));
     this.waiters.clear();
     clearInterval(this.expiryTimer);
     this.end(ending);

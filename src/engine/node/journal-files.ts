@@ -9,7 +9,7 @@ import { decodeRecord, holdsRecordFrom, type JournalRecord } from "../store/jour
 import { applyBatch } from "../store/memory.ts";
 import { emptyTree, type Tree, treeBytes } from "../store/tree.ts";
 
-/** From here on the rows go to the other file, unless they themselves are so long. */
+/** From here on the rows may go to the other file, unless they themselves are so long. */
 export const SEGMENT_BYTES = 4 * 1_024 * 1_024;
 export const isLongEnough = (end: number, rows: () => Tree): boolean => end >= SEGMENT_BYTES && end >= 2 * treeBytes(rows());
 /** A file grows by so much at a time: only such a flush has metadata to write. */

@@ -37,6 +37,8 @@ const NO_RECORD = new Uint8Array(8);
 const GROUP_BYTES_MAX = 4 * 1_024 * 1_024;
 /** The files take turns when so few new rows are to be carried over, as behind an erasure: two thousand hold up the node for 30 ms. */
 const CARRIED_COUNT = 256;
+/** From here on no erasure is waited for. */
+const OVERDUE_BYTES = 2 * SEGMENT_BYTES;
 /** Rows of a whole record are cut into batches of so much. */
 const PART_BYTES = 2 * 1_024 * 1_024;
 
@@ -202,7 +204,7 @@ class Journal {
   private async write(group: readonly Pending[]): Promise<EngineError | null> {
     const parts = group.map(({ encoded }) => encoded);
     const sequence = this.sequence + 1;
-    const mayTurn = this.rows.unreadCount <= CARRIED_COUNT || this.end >= 2 * SEGMENT_BYTES;
+    const mayTurn = this.rows.unreadCount <= CARRIED_COUNT || this.end >= OVERDUE_BYTES;
     const turns = mayTurn && isLongEnough(this.end, this.rows.tree);
     const into = turns ? (this.current === 0 ? 1 : 0) : this.current;
     const at = turns ? 0 : this.end;

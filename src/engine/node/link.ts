@@ -138,19 +138,20 @@ class OpenLink implements Link {
 
   send(requestId: number, body: Request): boolean {
     if (this.channel.isOver) return true;
-    const pieces = requests.encodePieces(body);
+    const pieces = requests.encodePieces(body, [u64be(requestId)]);
     if (this.queuedBytes() + lengthOf(pieces) > this.limits.queueBytesMax) {
       const detail = `${this.channel.name}: ${this.queuedBytes()} bytes wait, at most ${this.limits.queueBytesMax}`;
       queueMicrotask(() => this.channel.fail(new EngineError("UNAVAILABLE", detail)));
       return true;
     }
+    const isCopied = this.channel.send(pieces); // first: the peer is at work while its deadline is noted
     if (mayTakeLong(body)) this.wait(requestId);
     else {
       this.unanswered.delete(requestId); // sent again: it moves to the end
       this.unanswered.set(requestId, performance.now() + this.limits.answerMs);
       this.watch();
     }
-    return this.channel.send(u64be(requestId), ...pieces);
+    return isCopied;
   }
 
   queuedBytes(): number {

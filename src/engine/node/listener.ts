@@ -224,7 +224,7 @@ class Connections {
       if (!(error instanceof EngineError)) throw error;
       answer = refused(error.code, error.message, { retry: error.row.retryable });
     }
-    connection.channel.send(u64be(requestId), ...answers.encodePieces(answer));
+    connection.channel.send(answers.encodePieces(answer, [u64be(requestId)]));
     connection.inFlightCount -= 1;
     connection.heldBytes -= bytes;
     this.regulate(connection);

@@ -14,7 +14,7 @@ import { initialSync, type PaxosFacts, type SyncCall, type SyncConfig, type Sync
 import { isSyncRequest, mustAbstain, stepSync, takeSynced } from "../sync/sync.ts";
 import type { Answer, Request } from "../wire/messages.ts";
 import { assembleReplica, type ReplicaCore } from "./assemble.ts";
-import { numbered, routed } from "./parts.ts";
+import { numbered, partFor, unnumbered } from "./parts.ts";
 
 export type MemberRequest = Request | SyncCall;
 type MemberEvent = Event<MemberRequest, Answer>;
@@ -26,7 +26,7 @@ export type MemberCore = Core<MemberRequest, Answer, Request, Answer> & {
   /** Whether a request is the member's. */
   handles(body: Request): boolean;
   /** Whether a client's request may write. */
-  mayWrite(body: Request): boolean;
+  mayWrite(body: MemberRequest): boolean;
 };
 
 export type MemberOptions = {
@@ -57,7 +57,7 @@ export function assembleMember(options: MemberOptions): MemberCore {
     state: member.replica.state,
     sync: member.sync,
     handles: (body) => isSyncRequest(body) || member.replica.handles(body),
-    mayWrite: (body) => member.replica.mayWrite(body),
+    mayWrite: (body) => partOf(body) === PAXOS && member.replica.mayWrite(body as Request),
     step: (event, snap) => member.step(event, snap),
   };
 }
@@ -109,7 +109,10 @@ class Member {
   step(event: MemberEvent, snap: Snapshot): readonly MemberEffect[] {
     const out: Effects = [[], []];
     if (event.kind === "request" && event.body.kind === "paxos.lease") this.toldP99Us = event.body.commitP99Us;
-    for (const [part, own] of routed(event, PARTS, partOf)) this.stepPart(part, own, snap, out);
+    const part = partFor(event, PARTS, partOf);
+    const own = unnumbered(event, PARTS);
+    if (part !== SYNC) this.stepPart(PAXOS, own, snap, out);
+    if (part !== PAXOS) this.stepPart(SYNC, own, snap, out);
     // a peer that recovers by Paxos keeps the transfer alive that brought it so far
     if (event.kind === "request" && event.body.kind === "paxos.recent-req") this.tell({ kind: "sync.recent-asked", peer: event.from }, event, snap, out);
     if (event.kind !== "request" || event.more !== true) this.carry(event, snap, out); // else with the request that follows

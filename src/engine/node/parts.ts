@@ -4,26 +4,40 @@
  */
 import type { Effect, Event } from "../base/effects.ts";
 
-/** The parts that an event is for, as each of them knows it. `ofRequest` says which part a request is for. */
-export function routed<Request, Answer>(
-  event: Event<Request, Answer>,
-  count: number,
-  ofRequest: (body: Request) => number,
-): readonly (readonly [part: number, event: Event<Request, Answer>])[] {
-  const { timeMs, upMs } = event;
+/** In place of a part's number. */
+export const EVERY_PART = -1;
+
+/** The part that an event is for. `ofRequest` says so of a request. */
+export function partFor<Request, Answer>(event: Event<Request, Answer>, count: number, ofRequest: (body: Request) => number): number {
   switch (event.kind) {
     case "request":
-      return [[ofRequest(event.body), event]];
+      return ofRequest(event.body);
     case "stored":
     case "full":
-      return [[event.ticket % count, { kind: event.kind, timeMs, upMs, ticket: Math.floor(event.ticket / count) }]];
+      return event.ticket % count;
     case "message":
-      return [[event.requestId % count, { kind: "message", timeMs, upMs, from: event.from, requestId: Math.floor(event.requestId / count), body: event.body }]];
+      return event.requestId % count;
     case "timer":
-      return [[Number(event.timer.slice(0, 1)), { kind: "timer", timeMs, upMs, timer: event.timer.slice(2) }]];
+      return Number(event.timer.slice(0, 1));
     case "start":
     case "lost":
-      return Array.from({ length: count }, (_, part) => [part, event] as const);
+      return EVERY_PART;
+  }
+}
+
+/** An event as its part knows it. */
+export function unnumbered<Request, Answer>(event: Event<Request, Answer>, count: number): Event<Request, Answer> {
+  const { timeMs, upMs } = event;
+  switch (event.kind) {
+    case "stored":
+    case "full":
+      return { kind: event.kind, timeMs, upMs, ticket: Math.floor(event.ticket / count) };
+    case "message":
+      return { kind: "message", timeMs, upMs, from: event.from, requestId: Math.floor(event.requestId / count), body: event.body };
+    case "timer":
+      return { kind: "timer", timeMs, upMs, timer: event.timer.slice(2) };
+    default:
+      return event;
   }
 }
 
@@ -31,6 +45,7 @@ export function routed<Request, Answer>(
 export function numbered<Send, Reply>(effect: Effect<Send, Reply>, part: number, count: number): Effect<Send, Reply> {
   switch (effect.kind) {
     case "write":
+      if (effect.db === "accepts") return { kind: "write", ticket: effect.ticket * count + part, db: "accepts", batch: effect.batch }; // nothing lies beside these
       return { ...effect, ticket: effect.ticket * count + part };
     case "send":
       return { kind: "send", to: effect.to, requestId: effect.requestId * count + part, body: effect.body };

@@ -24,7 +24,7 @@ import { acceptsKeys, replicatedKeys } from "../store/keys.ts";
 import { hasGrown } from "../sync/provider.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../sync/state.ts";
 import { explain, type SyncStatus, statusOf } from "../sync/status.ts";
-import { mustAbstain } from "../sync/sync.ts";
+import { mustAbstain, waitsForStore } from "../sync/sync.ts";
 import type { Answer, Request } from "../wire/messages.ts";
 import { BIRTH_BYTES, birthOf } from "./birth.ts";
 import { type Member, type NodeConfig, votersOf } from "./config.ts";
@@ -32,7 +32,7 @@ import type { Disk } from "./disk.ts";
 import { type Driver, openDriver } from "./driver.ts";
 import { MemberLinks } from "./hosting.ts";
 import { listsInTurn } from "./list-turns.ts";
-import { assembleMember, joinsOthers, type MemberCore } from "./member.ts";
+import { assembleMember, joinsOthers, type MemberCore, type MemberRequest } from "./member.ts";
 import { setBackground } from "./priority.ts";
 import { ReplicaTrace } from "./replica-trace.ts";
 
@@ -93,23 +93,17 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
   const links = new MemberLinks(node, hooks.linkLost);
   const applied = new AppliedReplica(core, disk);
   const trace = new ReplicaTrace();
-  const driver = openDriver({ core: trace.watch(applied.watched), disk, connect: links.connect, mark: hooks.mark, joins: joinsOthers });
+  /** What this node took before it ended, or never answered, may be with the others: nobody is told that it was surely not done. */
+  const unanswered = (body: MemberRequest, cause: EngineError): EngineError =>
+    core.mayWrite(body) ? new EngineError("PAXOS_OUTCOME_UNKNOWN", cause.message, { cause }) : cause;
+  const driver = openDriver({ core: trace.watch(applied.watched), disk, connect: links.connect, mark: hooks.mark, joins: joinsOthers, unanswered });
   driver.start();
   let isRunning = true;
   void driver.ended.then(() => {
     isRunning = false;
     setBackground(false);
   });
-  /** What this node took before it ended, or never answered, may be with the others: nobody is told that it was surely not done. */
-  const request: Replica["request"] = (from, body, patienceMs) => {
-    const answer = driver.request(from, body, patienceMs);
-    if (!isRunning || !core.mayWrite(body)) return answer;
-    return answer.catch((cause: unknown) => {
-      if (cause instanceof EngineError && (cause.code === "NOT_READY" || cause.code === "TIMEOUT"))
-        throw new EngineError("PAXOS_OUTCOME_UNKNOWN", cause.message, { cause });
-      throw cause;
-    });
-  };
+  const request: Replica["request"] = (from, body, patienceMs) => driver.request(from, body, patienceMs);
   const facts = (): ReplicaFacts => factsOf(core.state, performance.now());
   return {
     request,
@@ -222,7 +216,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
 
   private step(...[event, snap]: Parameters<MemberCore["step"]>): ReturnType<MemberCore["step"]> {
     const { applied, phase } = this.core.state;
-    setFollowed(this.core.state, this.waiting.size > 0);
+    setFollowed(this.core.state, this.waiting.size > 0 || waitsForStore(this.core.sync));
     const effects = this.core.step(event, snap);
     const { state, sync } = this.core;
     setBackground(mustAbstain(sync) && sync.requester.phase !== "replaying"); // there it must be faster than the writers

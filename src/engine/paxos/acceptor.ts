@@ -31,6 +31,9 @@ export function onCollect(turn: Turn, id: number, from: NodeId, body: RequestOf<
   if (why !== null) return refuse(turn, id, why, `no promise of ${ballotText(body.ballot)} to ${from}`);
   if (body.last + 1 < state.first) return refuse(turn, id, "behind", `${from} has last ${body.last}, the first here is ${state.first}`);
   if (compareBallots(body.ballot, state.promised) < 0) return refuse(turn, id, "promised", `${ballotText(state.promised)} is promised`);
+  // a leader takes all that it finds, beside what it has not applied: behind its crash that may be more than one LAST carries
+  if (state.accepted.has(Math.max(body.last, state.last) + ACCEPTED_COUNT_MAX + 1))
+    return refuse(turn, id, "behind", `${from} has last ${body.last}, and more than ${ACCEPTED_COUNT_MAX} versions above are accepted here`);
   if (!compareHistory(turn, from, body.last, body.hash)) return;
   fall(turn);
   state.promised = body.ballot;
@@ -125,9 +128,10 @@ function hasRoom(turn: Turn, id: number, entry: Entry): boolean {
   const { accepted, applied, unapplied, unappliedBytes } = turn.state;
   const count = accepted.size + unapplied.length;
   let bytes = entry.batch.length + unappliedBytes;
-  for (const other of accepted.values()) if (other.version !== entry.version) bytes += other.batch.length;
+  if (accepted.has(entry.version)) return true;
+  for (const other of accepted.values()) bytes += other.batch.length;
   const [countLeft, bytesLeft] = entry.ops.length === 1 ? [0, 0] : [OWN_COUNT, OWN_BYTES];
-  if (accepted.has(entry.version) || (count < ACCEPTED_COUNT_MAX - countLeft && bytes <= ACCEPTED_BYTES_MAX - bytesLeft)) return true;
+  if (count < ACCEPTED_COUNT_MAX - countLeft && bytes <= ACCEPTED_BYTES_MAX - bytesLeft) return true;
   refuse(turn, id, "busy", `${count} versions above ${applied} are accepted and not applied`);
   return false;
 }
@@ -149,8 +153,8 @@ export function accept(turn: Turn, entry: Entry, asked: number | null): void {
   state.accepted.set(entry.version, entry);
   if (mutant("paxos.trim-uncommitted-first")) state.first = firstIn(entry.ops) ?? state.first;
   // one that is refused for space leaves those behind it: each brings the promise along until that is known to be on disk
-  const vote = compareBallots(entry.ballot, state.storedPromise) > 0 ? [putVote(state)] : [];
-  writeVote(turn, { kind: "accept", version, ballot, asked }, [...vote, putAccepted(entry)]);
+  const rows = compareBallots(entry.ballot, state.storedPromise) > 0 ? [putVote(state), putAccepted(entry)] : [putAccepted(entry)];
+  writeVote(turn, { kind: "accept", version, ballot, asked }, rows);
   if (reply !== null) out.push(reply);
 }
 

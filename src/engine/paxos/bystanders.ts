@@ -5,12 +5,17 @@
  */
 import type { NodeId } from "../base/ids.ts";
 import { majorityOf } from "./cluster-map.ts";
-import { isSettled, type Leading, newestMap, othersOf, type Turn } from "./state.ts";
+import { isSettled, type Leading, newestMap, othersOf, type PaxosState, type Turn } from "./state.ts";
 
-/** Bystanders learn what was chosen every so often, and are asked for what then is in flight for as long. */
+/** Bystanders learn what was chosen every so often. */
 export const BYSTANDER_MS = 25;
+/** Members count the same versions, so mostly they write their stores when the leader does: another one is no faster for so long. */
+const APPLYING_MS = 150;
 /** Below so many versions a renewal nothing is to be saved: the more disks have one, and the sooner, the better. */
 const BUSY_COUNT = 8;
+
+/** After so long in flight a version goes to everybody. */
+export const askAllAfterMs = ({ applying }: PaxosState): number => (applying === "asked" ? APPLYING_MS : BYSTANDER_MS);
 
 /** At each renewal: those stay asked whose ACCEPT was waited for most often since the last. */
 export function pickBystanders({ state, upMs }: Turn, leading: Leading): void {

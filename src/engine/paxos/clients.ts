@@ -167,8 +167,11 @@ export function settleOutcomes(turn: Turn, entry: Entry): void {
  */
 export function awaitVersion(turn: Turn, entry: Entry, list: readonly Outcome[]): void {
   const { outcomes } = turn.state;
-  for (const outcome of outcomes.get(entry.version)?.list ?? []) giveUp(turn, outcome, "PAXOS_OUTCOME_UNKNOWN");
-  outcomes.delete(entry.version);
+  const older = outcomes.get(entry.version);
+  if (older !== undefined) {
+    for (const outcome of older.list) giveUp(turn, outcome, "PAXOS_OUTCOME_UNKNOWN");
+    outcomes.delete(entry.version);
+  }
   if (list.length > 0) outcomes.set(entry.version, { hash: entry.hash, list });
 }
 

@@ -128,12 +128,13 @@ function hasMajority(state: PaxosState, { lasts }: Collecting, found: ClusterMap
 /** Values that are to be proposed again, without a gap above `last`. */
 function select({ state }: Turn, { lasts }: Collecting): Entry[] {
   const reported = [...state.accepted.values(), ...[...lasts.values()].flatMap(({ accepted }) => accepted)];
+  const byVersion = Map.groupBy(reported, ({ version }) => version);
   const found: Entry[] = [];
   let tip = state.lastHash;
   for (let version = state.last + 1; ; version++) {
     let best: Entry | null = null;
-    for (const entry of reported) {
-      if (entry.version !== version || !(follows(entry, tip) || mutant("paxos.keep-broken-chain"))) continue;
+    for (const entry of byVersion.get(version) ?? []) {
+      if (!(follows(entry, tip) || mutant("paxos.keep-broken-chain"))) continue;
       if (best === null || compareBallots(entry.ballot, best.ballot) > 0) best = entry;
     }
     if (best === null) break;

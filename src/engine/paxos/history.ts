@@ -8,6 +8,7 @@ import { arm, halt } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { lastOp } from "../store/versions.ts";
+import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { settleOutcomes } from "./clients.ts";
 import { mapIn } from "./cluster-map.ts";
 import { newerFormat } from "./formats.ts";
@@ -17,8 +18,8 @@ import { type Entry, type PaxosState, type Turn, writeApply } from "./state.ts";
 import { firstIn } from "./trim.ts";
 import { waitingLayer } from "./view.ts";
 
-/** `lagCount` of a real node: a second of one client's puts. Members accept 2,528 versions that they have not applied. */
-export const LAG_COUNT = 2_432;
+/** `lagCount` of a real node: a second of one client's puts. The rest of what members accept is for versions in flight, and for leaders to come. */
+export const LAG_COUNT = ACCEPTED_COUNT_MAX - 128;
 /** Applying may lag by so many bytes, or by `lagCount` versions: reads lay what waits over the snapshot. */
 const LAG_BYTES_MAX = 8 * 1_024 * 1_024;
 /**
@@ -37,7 +38,7 @@ const FOLLOWED_WAITS_MAX = 2;
 const COMES_MS = 5;
 const COMES_MS_MAX = 50;
 /** Versions are laid over the snapshot when somebody reads, or so many at a time: one alone finds the processor's caches cold. */
-const UNLAID_MAX = 32;
+const UNLAID_COUNT_MAX = 32;
 export const APPLY_TIMER = "apply";
 
 /** Whether one more version may become visible before older ones are applied. */
@@ -66,7 +67,7 @@ export function learn(turn: Turn, entry: Entry): boolean {
   state.unapplied.push({ version: entry.version, ballot: entry.ballot, batch: entry.batch });
   state.unappliedBytes += entry.batch.length;
   state.comesUntilMs = turn.upMs + Math.min(COMES_MS * state.unapplied.length, COMES_MS_MAX);
-  if (state.unlaid.push(entry) >= UNLAID_MAX) waitingLayer(state);
+  if (state.unlaid.push(entry) >= UNLAID_COUNT_MAX) waitingLayer(state);
   state.first = firstIn(entry.ops) ?? state.first;
   state.map = mapIn(entry.ops) ?? state.map;
   settleOutcomes(turn, entry);

@@ -124,7 +124,7 @@ export function onLeaseAck(turn: Turn, from: NodeId, requestId: number, body: An
   leading.leases.delete(requestId);
   leading.reached.set(member.number, Math.max(body.last, leading.reached.get(member.number) ?? 0));
   if (!birthCounts(map, member.number, body.birth)) return mark(turn, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
-  leading.heardAt.set(member.number, state.last);
+  leading.heardAtVersion.set(member.number, state.last);
   const { leaseMs } = state.config.timing;
   const untilMs = mutant("paxos.lease-too-long") ? upMs + 2 * leaseMs : sentMs + leaseMs * (1 - CLOCK_MARGIN);
   leading.heldUntilMs.set(member.number, Math.max(untilMs, leading.heldUntilMs.get(member.number) ?? 0));

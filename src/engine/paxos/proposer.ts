@@ -1,7 +1,7 @@
 /**
  * The leader's half of deciding (sync.md 3.3 and 3.4): batches go out to members while they become durable here; a
  * version is chosen when a majority of all voting members has it on disk, and versions are chosen in order. At most four
- * are in flight; everything that waits becomes one proposal, and nobody waits for a batch to fill.
+ * new ones are in flight; everything that waits becomes one proposal, and nobody waits for a batch to fill.
  */
 import { utf8 } from "../base/bytes.ts";
 import { answer, arm, mark } from "../base/effect-list.ts";
@@ -13,7 +13,7 @@ import { replicatedKeys } from "../store/keys.ts";
 import { type Answer, type AnswerOf, refused } from "../wire/messages.ts";
 import { accept } from "./acceptor.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
-import { BYSTANDER_MS, involveAll } from "./bystanders.ts";
+import { askAllAfterMs, BYSTANDER_MS, involveAll } from "./bystanders.ts";
 import { awaitVersion, holdBack, respond, setQueue, sweepLater } from "./clients.ts";
 import { birthCounts, type ClusterMap, type Member, majorityOf, mapIn, memberOf, putMap } from "./cluster-map.ts";
 import { hasLagRoomForClients, learn } from "./history.ts";
@@ -21,7 +21,7 @@ import { entryOf } from "./records.ts";
 import { remember } from "./remembered.ts";
 import { evaluate, PROPOSAL_BYTES_MAX, serviceOf } from "./services.ts";
 import { silenceText } from "./silence.ts";
-import { fall, see } from "./standing.ts";
+import { fall, see, WRITING_MAX } from "./standing.ts";
 import {
   type Entry,
   isSettled,
@@ -43,8 +43,8 @@ import { dueTrim, trimFacts } from "./trim.ts";
 import { viewAt } from "./view.ts";
 
 const IN_FLIGHT_MAX = 4;
-/** What a new leader found may be thousands: they leave so far ahead of the chosen one, since members refuse beyond 32 writes. */
-const AHEAD_MAX = 16;
+/** What a new leader found may be thousands: they leave so far ahead of the chosen one, or members would refuse them. */
+const AHEAD_COUNT_MAX = WRITING_MAX / 2;
 /**
  * While a version is in flight, what comes waits so long for its end, and goes as one with what came meanwhile: a version costs
  * every member a flush and some fifty times the CPU of one more operation in it. A link slower than this still fills the window.
@@ -65,6 +65,7 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
   const { state, upMs } = turn;
   const leading: Leading = {
     ballot,
+    name: utf8(ballotText(ballot)),
     sinceMs: upMs,
     ownVersion: state.last + found.length + 1,
     newest: state.last,
@@ -74,7 +75,7 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
     heldUntilMs: new Map(),
     leases: new Map(),
     reached: new Map(),
-    heardAt: new Map(),
+    heardAtVersion: new Map(),
     lastHeldMs: upMs,
     bystanders: new Set(),
     away: new Set(),
@@ -104,7 +105,7 @@ function propose(turn: Turn, leading: Leading, operations: readonly Op[], outcom
   const { state } = turn;
   const version = leading.newest + 1;
   const prev = version === 1 ? null : version === state.last + 1 ? state.lastHash : (state.accepted.get(version - 1)?.hash ?? null);
-  const batch: Op[] = [...operations, { op: "put", key: replicatedKeys.proposer(), value: utf8(ballotText(leading.ballot)) }];
+  const batch: Op[] = [...operations, { op: "put", key: replicatedKeys.proposer(), value: leading.name }];
   const entry = entryOf(version, leading.ballot, encodeBatch(batch, prev), { batch, prev });
   awaitVersion(turn, entry, outcomes);
   begin(turn, leading, entry);
@@ -116,7 +117,7 @@ function begin(turn: Turn, leading: Leading, entry: Entry): void {
   leading.accepts.set(entry.version, new Map());
   const map = mapIn(entry.ops);
   if (map !== null) involveAll(leading);
-  if (entry.version <= state.last + AHEAD_MAX) sendBegins(turn, leading, entry);
+  if (entry.version <= state.last + AHEAD_COUNT_MAX) sendBegins(turn, leading, entry);
   if (map !== null) leading.maps.push({ version: entry.version, map });
   accept(turn, entry, null);
 }
@@ -155,7 +156,7 @@ export function beginAgain(turn: Turn, leading: Leading): void {
 /** What is in flight for so long goes to those of these members that did not accept it. */
 function beginFor(turn: Turn, leading: Leading, members: readonly Member[], sinceMs: number): void {
   const { state, upMs } = turn;
-  for (let version = state.last + 1; version <= Math.min(leading.newest, state.last + AHEAD_MAX); version++) {
+  for (let version = state.last + 1; version <= Math.min(leading.newest, state.last + AHEAD_COUNT_MAX); version++) {
     const entry = state.accepted.get(version);
     if (entry === undefined || upMs - (leading.sentAtMs.get(version) ?? upMs) < sinceMs) continue;
     for (const { id, number } of members) if (leading.accepts.get(version)?.has(number) !== true) sendBegin(turn, id, entry);
@@ -166,9 +167,10 @@ function beginFor(turn: Turn, leading: Leading, members: readonly Member[], sinc
 export function beginBehind(turn: Turn, to: NodeId): void {
   const { state } = turn;
   const { leading } = state;
-  if (leading === null || leading.bystanders.has(to) || leading.away.has(to)) return;
   const member = memberOf(state.map, to);
-  if (member !== null) beginFor(turn, leading, [member], 0);
+  if (leading === null || member === null || leading.away.has(to)) return;
+  leading.heardAtVersion.set(member.number, state.last);
+  if (!leading.bystanders.has(to)) beginFor(turn, leading, [member], 0);
 }
 
 function passBy(turn: Turn, leading: Leading): void {
@@ -182,7 +184,7 @@ export function onBystanderTimer(turn: Turn): void {
   const { leading } = state;
   if (leading === null) return;
   leading.isPassingBy = false;
-  if (leading.passedBy > state.last && upMs - (leading.sentAtMs.get(state.last + 1) ?? upMs) >= BYSTANDER_MS) {
+  if (leading.passedBy > state.last && upMs - (leading.sentAtMs.get(state.last + 1) ?? upMs) >= askAllAfterMs(state)) {
     involveAll(leading);
     leading.passedBy = 0;
     const present = othersOf(state).filter(({ id }) => !leading.away.has(id));
@@ -320,6 +322,7 @@ export function onAccept(turn: Turn, from: NodeId, body: AnswerOf<"paxos.accept"
   const member = memberOf(mapOf(state, from), from);
   if (leading === null || !sameBallot(leading.ballot, body.ballot) || member === null) return mark(turn, "paxos.late-accept");
   remember(state.memory, member.number, body.birth, body.ballot, body.version);
+  leading.heardAtVersion.set(member.number, state.last);
   const accepts = leading.accepts.get(body.version);
   accepts?.set(member.number, body.birth);
   if (accepts !== undefined) leading.helped.set(from, 1 + (leading.helped.get(from) ?? 0));
@@ -342,7 +345,7 @@ export function choose(turn: Turn, leading: Leading): void {
     leading.accepts.delete(version);
     leading.sentAtMs.delete(version);
     while (leading.maps[0] !== undefined && leading.maps[0].version <= version) leading.maps.shift();
-    const ahead = version + AHEAD_MAX <= leading.newest ? state.accepted.get(version + AHEAD_MAX) : undefined;
+    const ahead = version + AHEAD_COUNT_MAX <= leading.newest ? state.accepted.get(version + AHEAD_COUNT_MAX) : undefined;
     if (ahead !== undefined) sendBegins(turn, leading, ahead);
   }
 }

@@ -44,13 +44,12 @@ export function knownOf({ rows }: Memory, number: number, birth: Uint8Array): Re
 /** Whether a disk reports less than it once acked. */
 export const showsLess = (memory: Memory, number: number, birth: Uint8Array, version: number): boolean => version < knownOf(memory, number, birth).version;
 
-/** Rows that the next write takes along. */
-export function takeUnwritten({ rows, unwritten }: Memory): Op[] {
-  const ops: Op[] = [];
+/** Adds the rows that the next write takes along. */
+export function takeUnwritten({ rows, unwritten }: Memory, ops: Op[]): void {
+  if (unwritten.size === 0) return;
   for (const number of unwritten) {
     const known = rows.get(number);
     if (known !== undefined) ops.push({ op: "put", key: acceptsKeys.peer(number), value: row.encode(known) });
   }
   unwritten.clear();
-  return ops;
 }

@@ -62,7 +62,7 @@ export function evaluate(
   const outcomes: Outcome[] = [];
   const left: Command[] = [];
   const rows = commands.length > 1 ? new Set<string>() : null;
-  const touched = new Map<Service, Op[]>();
+  const touched: Touched[] = [];
   const opsMax = PROPOSAL_OPS_MAX - services.length * SERVICE_ROWS;
   let bytes = 0;
   let isEnded = false; // by a command that travels alone
@@ -84,15 +84,23 @@ export function evaluate(
     }
     const { ops, outcome } = service.evaluate(command, view, version);
     outcomes.push({ id: command.id, isForwarded: command.isForwarded, deadlineMs: command.deadlineMs, body: outcome });
-    if (ops.length === 0) continue;
-    for (const op of ops) bytes += encodedOpBytes(op);
-    operations.push(...ops);
-    const own = touched.get(service);
-    if (own === undefined) touched.set(service, [...ops]);
-    else own.push(...ops);
+    for (const op of ops) {
+      bytes += encodedOpBytes(op);
+      operations.push(op);
+      opsOf(touched, service).push(op);
+    }
   }
-  for (const [service, ops] of touched) operations.push(...ownRows(service, ops, view, version, histories));
+  for (const { service, ops } of touched) for (const row of ownRows(service, ops, view, version, histories)) operations.push(row);
   return { operations, outcomes, left };
+}
+
+type Touched = { readonly service: Service; readonly ops: Op[] };
+
+function opsOf(touched: Touched[], service: Service): Op[] {
+  for (const each of touched) if (each.service === service) return each.ops;
+  const ops: Op[] = [];
+  touched.push({ service, ops });
+  return ops;
 }
 
 /** Adds the keys; true where one of them was there before. */

@@ -24,7 +24,7 @@ export function quietMs({ config }: PaxosState): number {
  * Votes whose flushes are waited for. Each is a request without an answer, and at 64 of them a leader's connection is not read: its
  * leases and commits would not be heard. Behind a disk that stalls while others stand again and again, no vote would be in time.
  */
-const WRITING_MAX = 32;
+export const WRITING_MAX = 32;
 export const isBehindDisk = ({ writing }: PaxosState): boolean => writing.size >= WRITING_MAX;
 
 /** Why this member acks, promises and collects nothing now, itself included; or null. */

@@ -81,6 +81,8 @@ export type Collecting = {
 
 export type Leading = {
   readonly ballot: Ballot;
+  /** Its text, which each version carries. */
+  readonly name: Uint8Array;
   readonly sinceMs: number;
   /** The first version that is this leader's own: it is settled once that is chosen. */
   readonly ownVersion: number;
@@ -97,8 +99,8 @@ export type Leading = {
   readonly leases: Map<number, number>;
   /** Newest version each member said it has applied. An ACCEPT says nothing of the versions below. */
   readonly reached: Map<number, number>;
-  /** What was chosen when each member said so: so far it may have come in memory. */
-  readonly heardAt: Map<number, number>;
+  /** What was chosen when each member last answered or caught up: so far it may have come in memory. */
+  readonly heardAtVersion: Map<number, number>;
   lastHeldMs: number;
   /** Members that a version does not go to at once (`bystanders.ts`). */
   readonly bystanders: Set<NodeId>;
@@ -414,15 +416,17 @@ export function refuse(turn: Turn, id: number, why: Refusal, text: string): void
  * Entries that are applied go with it: until then they lie there and say nothing that the versions do not.
  */
 export function writeVote({ state, out, upMs }: Turn, purpose: Purpose, rows: Batch): void {
-  const drop: Op[] = [];
+  const batch: Op[] = [];
   if (state.applied > state.dropped && !state.isRegressed) {
-    drop.push(
+    batch.push(
       { op: "delRange", key: acceptsKeys.accepted(0), end: acceptsKeys.accepted(state.applied + 1) },
       { op: "put", key: acceptsKeys.applied(), value: u64be(state.applied) },
     );
     state.dropped = state.applied;
   }
-  out.push({ kind: "write", ticket: ticketOf(state, purpose, upMs), db: "accepts", batch: [...drop, ...rows, ...takeUnwritten(state.memory)] });
+  for (const row of rows) batch.push(row);
+  takeUnwritten(state.memory, batch);
+  out.push({ kind: "write", ticket: ticketOf(state, purpose, upMs), db: "accepts", batch });
 }
 
 /** One commit of chosen versions to the store. It waits for no vote, and no vote for it. */

@@ -40,7 +40,7 @@ function trimLimit(state: PaxosState, upMs: number): { readonly limit: number; r
     const reached = leading?.reached.get(number);
     const isJoined = (leading?.heldUntilMs.get(number) ?? 0) > upMs;
     // what it had not applied went with its process: it needs no sync for that alone
-    const hasJustLeft = (leading?.heardAt.get(number) ?? 0) >= last - config.keepCount;
+    const hasJustLeft = (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
     if (reached !== undefined && (isJoined || hasJustLeft) && last - reached <= config.lagCount + CATCH_UP_COUNT_MAX) lower(best, reached + 1, id);
   }
   return best;

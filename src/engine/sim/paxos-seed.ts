@@ -17,7 +17,7 @@ import { MemberMoves } from "./member-moves.ts";
 import { PERFECT_LINK } from "./network.ts";
 import { PaxosCheckers } from "./paxos-checkers.ts";
 import { drawTogether, PaxosClients, put, read, remove } from "./paxos-clients.ts";
-import { PaxosCluster } from "./paxos-world.ts";
+import { lagCountOf, PaxosCluster } from "./paxos-world.ts";
 import { endOneFault, healLinks, healNode, replayOne, safetyPhase, seedReport, storesEqual } from "./seed-run.ts";
 import { runFor } from "./steer.ts";
 import type { Tape } from "./tape.ts";
@@ -75,7 +75,7 @@ class SeedRun {
       nodeCount: nodeCount ?? drawnCount,
       recording: false,
       keepCount: KEEP_COUNT,
-      lagCount: 8,
+      lagCount: lagCountOf(seed, 8),
       timing: { trimWaitMs: 1_000, requestMs: 3_000 },
       sharesRank: nextChance(this.dice, 0.3),
       flushMs: [0, slow ? 40 : 4],

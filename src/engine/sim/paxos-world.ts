@@ -254,3 +254,6 @@ function digest(text: string): Uint8Array {
   Bun.SHA256.hash(utf8(text), out);
   return out;
 }
+
+/** In each fourth seed more versions wait for the store than a trim leaves, and than a new leader sends ahead: as on a real node. */
+export const lagCountOf = (seed: number, usual: number): number => (seed % 4 === 3 ? 8 * usual : usual);

@@ -13,7 +13,7 @@ import { stuckWrite } from "./liveness.ts";
 import { MemberMoves } from "./member-moves.ts";
 import { PaxosCheckers } from "./paxos-checkers.ts";
 import { drawTogether, PaxosClients, put, remove } from "./paxos-clients.ts";
-import { PaxosCluster } from "./paxos-world.ts";
+import { lagCountOf, PaxosCluster } from "./paxos-world.ts";
 import { endOneFault, healLinks, healNode, safetyPhase, seedReport, storesEqual } from "./seed-run.ts";
 import { runFor } from "./steer.ts";
 import { SyncFaults } from "./sync-faults.ts";
@@ -65,7 +65,7 @@ class SyncSeedRun {
       nodeCount: nodeCount ?? drawnCount,
       recording: false,
       keepCount: 6,
-      lagCount: 6,
+      lagCount: lagCountOf(seed, 6),
       timing: { trimWaitMs: TIMING.holdWaitMs },
       sync: {
         limits: { chunkBytes: 1_024, chunkKeys: 1 + nextBelow(this.dice, 8), windowChunks: isSeedProfile ? 1 : 4, windowBytes: 8_192 },

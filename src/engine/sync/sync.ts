@@ -399,3 +399,6 @@ export function takeSynced(state: SyncState): number | null {
   state.synced = null;
   return synced;
 }
+
+/** A provider's stream begins when its store has what the leader had. */
+export const waitsForStore = ({ transfers }: SyncState): boolean => transfers.size > 0 && transfers.values().some(({ phase }) => phase === "holding");

@@ -37,21 +37,22 @@ export class Writer {
   private room(length: number): number {
     const at = this.used;
     this.used += length;
-    if (this.used > this.parts.length) {
-      const grown = new Uint8Array(Math.max(this.used + SLACK_BYTES, this.parts.length * 2));
-      grown.set(at === this.parts.length ? this.parts : piece(this.parts, 0, at));
-      if (this.parts.length === SCRATCH_BYTES) scratch = this.parts;
-      this.parts = grown;
-    }
+    if (this.used > this.parts.length) this.grow(at);
     return at;
   }
+  private grow(keptBytes: number): void {
+    const grown = new Uint8Array(Math.max(this.used + SLACK_BYTES, this.parts.length * 2));
+    grown.set(piece(this.parts, 0, keptBytes));
+    if (this.parts.length === SCRATCH_BYTES) scratch = this.parts;
+    this.parts = grown;
+  }
   u8(value: number): void {
-    invariant(Number.isInteger(value) && value >= 0 && value <= 0xff, "a u8 is written with a value that fits");
+    invariant((value & 0xff) === value, "a u8 is written with a value that fits");
     const at = this.room(1);
     this.parts[at] = value;
   }
   u32(value: number): void {
-    invariant(Number.isInteger(value) && value >= 0 && value <= 0xffff_ffff, "a u32 is written with a value that fits");
+    invariant(value >>> 0 === value, "a u32 is written with a value that fits");
     const at = this.room(4);
     writeU32be(this.parts, at, value);
   }
@@ -273,9 +274,8 @@ export function messages<Table extends Record<string, readonly [tag: number, fie
     encode(message: Message): Uint8Array {
       return write(message, new Writer()).done();
     },
-    /** The same bytes in pieces. Long fields are lent, not copied: nobody changes them until the pieces were used. */
-    encodePieces(message: Message): Uint8Array[] {
-      const pieces: Uint8Array[] = [];
+    /** The same bytes in pieces, behind those given. Long fields are lent, not copied: nobody changes them until the pieces were used. */
+    encodePieces(message: Message, pieces: Uint8Array[] = []): Uint8Array[] {
       pieces.push(write(message, new Writer(pieces)).done());
       return pieces;
     },
