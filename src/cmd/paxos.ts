@@ -2,7 +2,7 @@
  * `cairn paxos`: how the cluster decides (sync.md section 3): who leads, and which versions each member holds. Asks every
  * node for its own view; where views differ, that is the answer.
  */
-import { askNodes, mustHaveAnswered, resolveCluster } from "./cluster.ts";
+import { askNodes, type Cluster, mustHaveAnswered, resolveCluster } from "./cluster.ts";
 import { type Fields, fieldsOf } from "./http-answer.ts";
 import { postCluster } from "./operate.ts";
 import { type Context, command } from "./spec.ts";
@@ -59,7 +59,8 @@ const trim = command({
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
     const untilMs = performance.now() + ctx.timeoutMs;
-    let done = await postCluster(cluster, "/paxos/trim", {}, ctx.timeoutMs);
+    await untilApplied(cluster, Math.min(APPLIED_MS, ctx.timeoutMs / 4));
+    let done = await postCluster(cluster, "/paxos/trim", {}, Math.max(1, untilMs - performance.now()));
     const from = Number(done["first"]);
     let versions = done["version"] === 0 ? [] : [done["version"]];
     // one proposal removes so many at most; what is in flight ends by itself
@@ -68,10 +69,7 @@ const trim = command({
       done = await postCluster(cluster, "/paxos/trim", {}, Math.max(1, untilMs - performance.now()));
       if (done["version"] !== 0) versions = [...versions, done["version"]];
     }
-    const [leader] = (await askNodes(cluster, "/status", Math.min(ctx.timeoutMs, REASON_MS))).filter(
-      ({ value }) => fieldsOf(value?.["paxos"])["phase"] === "leading",
-    );
-    const reason = reasonOf(done, leader?.value ?? {});
+    const reason = reasonOf(done, await leaderStatus(cluster, ctx.timeoutMs));
     const next = Number(done["next"]);
     const what = next > from ? `trimmed [${from}, ${next}) in version ${versions.join(", ")}` : `nothing was trimmed: versions from ${from} on stay`;
     await ctx.answer({ first: from, next, versions, by: done["by"], waitMs: done["waitMs"], reason }, `${what}: ${reason}`);
@@ -83,6 +81,23 @@ const GOES_ON: readonly string[] = ["count", "trim", "proposals"];
 const AGAIN_MS = 50;
 /** It is done by then: a node that hangs keeps nobody. */
 const REASON_MS = 1_000;
+
+/** What was just written is in every store by then, and the leader has heard so. */
+const APPLIED_MS = 2_500;
+
+/** Empty where nobody leads. */
+async function leaderStatus(cluster: Cluster, timeoutMs: number): Promise<Fields> {
+  const answers = await askNodes(cluster, "/status", Math.min(timeoutMs, REASON_MS));
+  return answers.find(({ value }) => fieldsOf(value?.["paxos"])["phase"] === "leading")?.value ?? {};
+}
+
+/** While it is the leader's store, or a member's, that holds trimming back. */
+async function untilApplied(cluster: Cluster, withinMs: number): Promise<void> {
+  for (const untilMs = performance.now() + withinMs; performance.now() < untilMs; await Bun.sleep(AGAIN_MS)) {
+    const { by } = fieldsOf(fieldsOf((await leaderStatus(cluster, withinMs))["paxos"])["trim"]);
+    if (by === undefined || [...GOES_ON, "keep", "hold", "new-leader"].includes(String(by))) return;
+  }
+}
 
 /** Why trimming goes no further, by the leader's status. */
 export function reasonOf({ by, waitMs }: Fields, status: Fields): string {
