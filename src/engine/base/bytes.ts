@@ -50,6 +50,12 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   return true;
 }
 
+/** `target.set(bytes, at)`, where there is room for them. */
+export function putBytes(target: Uint8Array, at: number, bytes: Uint8Array): void {
+  if (bytes.length > SHORT_BYTES_MAX) target.set(bytes, at);
+  else for (let i = 0; i < bytes.length; i++) target[at + i] = bytes[i] as number;
+}
+
 /** One new array holding the parts in order. */
 export const concatBytes = (...parts: readonly Uint8Array[]): Uint8Array => joinBytes(parts);
 
@@ -60,7 +66,7 @@ export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   const joined = new Uint8Array(total);
   let at = 0;
   for (const part of parts) {
-    joined.set(part, at);
+    putBytes(joined, at, part);
     at += part.length;
   }
   return joined;

@@ -329,7 +329,8 @@ function writeHead({ status, headers }: HttpAnswer, framing: number | "chunked" 
 }
 
 function writeField(to: Writer, name: string, value: string): void {
-  to.raw(LINE_END);
+  to.u8(0x0d);
+  to.u8(0x0a);
   to.ascii(name);
   to.ascii(": ");
   to.ascii(value);

@@ -53,7 +53,7 @@ const GATHER_MS = 2;
 /** So much does not wait. */
 const GATHER_BYTES = 64 * 1_024;
 export const GATHER_TIMER = "gather";
-/** COMMIT waits so long for a BEGIN that says the same: a client that writes one value after the other sends the next by then. */
+/** COMMIT waits so long for a BEGIN that says the same: a client that writes one value after the other sends the next by then. Under load, as long as for bystanders. */
 const TELL_MS = 5;
 export const TELL_TIMER = "tell";
 export const BYSTANDER_TIMER = "bystanders";
@@ -379,7 +379,7 @@ export function tell(turn: Turn): void {
     return;
   }
   if (leading.telling !== "now") {
-    if (leading.telling === "never") arm(turn, TELL_TIMER, TELL_MS);
+    if (leading.telling === "never") arm(turn, TELL_TIMER, leading.bystanders.size > 0 ? BYSTANDER_MS : TELL_MS);
     leading.telling = "soon";
     return;
   }

@@ -38,10 +38,11 @@ function trimLimit(state: PaxosState, upMs: number): { readonly limit: number; r
   if (held !== null) lower(best, held, "hold");
   for (const { id, number } of state.map.members) {
     const reached = leading?.reached.get(number);
+    if (reached === undefined) continue;
     const isJoined = (leading?.heldUntilMs.get(number) ?? 0) > upMs;
     // what it had not applied went with its process: it needs no sync for that alone
-    const hasJustLeft = (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
-    if (reached !== undefined && (isJoined || hasJustLeft) && last - reached <= config.lagCount + CATCH_UP_COUNT_MAX) lower(best, reached + 1, id);
+    const hasJustLeft = reached + 1 >= first && (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
+    if ((isJoined || hasJustLeft) && last - reached <= config.lagCount + CATCH_UP_COUNT_MAX) lower(best, reached + 1, id);
   }
   return best;
 }

@@ -2,17 +2,14 @@
  * The rows of an open journal: a tree, and behind it the operations that nobody has looked at. Nearly all rows of a journal are
  * erased before anybody reads them, and those never become part of the tree. Hot path. Never writes: `node/journal.ts` does.
  */
-import { compareBytes, copyOf, equalBytes } from "../base/bytes.ts";
+import { compareBytes, copyOf, toHex } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
 import { applyBatch } from "./memory.ts";
 import type { Tree } from "./tree.ts";
 
-/** A row that each batch writes anew is found among so many operations. */
-const RECENT_COUNT = 4;
-
 export class JournalRows {
   private root: Tree;
-  /** In order, and no range among them. */
+  /** No range is among them; those of one key are in order. */
   private unread: Op[] = [];
 
   constructor(root: Tree) {
@@ -23,10 +20,7 @@ export class JournalRows {
   add(batch: Batch): void {
     for (const op of batch) {
       if (op.op === "delRange") this.erase(op);
-      else {
-        this.dropRecent(op.key);
-        this.unread.push(op);
-      }
+      else this.unread.push(op);
     }
   }
 
@@ -42,12 +36,8 @@ export class JournalRows {
 
   private erase(range: Extract<Op, { op: "delRange" }>): void {
     this.root = applyBatch(this.root, [range], 0);
-    this.unread = this.unread.filter(({ key }) => compareBytes(key, range.end) >= 0 || compareBytes(key, range.key) < 0);
-  }
-
-  private dropRecent(key: Uint8Array): void {
-    const { unread } = this;
-    for (let at = unread.length - 1; at >= Math.max(0, unread.length - RECENT_COUNT); at--) if (equalBytes((unread[at] as Op).key, key)) unread.splice(at, 1);
+    const left = this.unread.filter(({ key }) => compareBytes(key, range.end) >= 0 || compareBytes(key, range.key) < 0);
+    this.unread = [...new Map(left.map((op) => [toHex(op.key), op])).values()]; // of a row that each batch writes, the newest
   }
 }
 

@@ -3,7 +3,7 @@
  * length against its cap and against what remains before it allocates, and refuses what it does not know
  * (FRAME_CORRUPT, and nothing else). An encoder's input is our own: a value out of its form is a broken invariant.
  */
-import { piece, readU32be, readU64be, utf8, writeU32be, writeU64be } from "../base/bytes.ts";
+import { piece, putBytes, readU32be, readU64be, utf8, writeU32be, writeU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 
@@ -64,10 +64,11 @@ export class Writer {
   /** A byte a character. */
   ascii(line: string): void {
     const at = this.room(line.length);
+    const { parts } = this;
     for (let i = 0; i < line.length; i++) {
       const code = line.charCodeAt(i);
       if ((code < 0x20 && code !== 0x09) || code > 0x7e) invariant(false, "a text that is written as it is, is one line of ASCII");
-      this.parts[at + i] = code;
+      parts[at + i] = code;
     }
   }
   raw(bytes: Uint8Array): void {
@@ -78,7 +79,7 @@ export class Writer {
       return;
     }
     const at = this.room(bytes.length);
-    this.parts.set(bytes, at);
+    putBytes(this.parts, at, bytes);
   }
   /** What was written; the writer is not used again. */
   done(): Uint8Array {
