@@ -277,3 +277,21 @@ test("duty 11: requests that join wait for the end of the turn and are stepped a
   expect(heard.slice(5)).toEqual(["6"]);
   await driver.close();
 });
+
+test("behind a request that came alone the next one waits for nobody, until several come in a turn", async () => {
+  const heard: number[] = [];
+  const core: Core<readonly ToyEffect[], never, never, string> = {
+    name: "answering",
+    step: (event) => (event.kind === "request" ? [{ kind: "answer", id: event.id, body: String(heard.push(event.id)) }] : []),
+  };
+  const driver = openDriver({ core, disk: new HandDisk().disk, connect: nowhere, joins: () => true });
+  const steppedAtOnce: number[] = [];
+  for (const count of [1, 1, 3, 3, 1, 1]) {
+    const before = heard.length;
+    const answers = Array.from({ length: count }, () => driver.request(CLIENT, []));
+    steppedAtOnce.push(heard.length - before);
+    await Promise.all([...answers, soon()]);
+  }
+  expect(steppedAtOnce).toEqual([0, 1, 1, 0, 0, 1]);
+  await driver.close();
+});

@@ -70,6 +70,24 @@ describe("files take turns", () => {
     expect(await reopened(path)).toEqual(rows);
   });
 
+  test("not while many new rows would be carried over, but behind their erasure, or at twice the length", async () => {
+    const many = Array.from({ length: 300 }, (_, n) => put(`v/${n}`, "entry"));
+    const mebibyte = put("long", new Uint8Array(2 ** 20));
+    for (const [erasedAt, turnsAt] of [
+      [5, 6],
+      [99, 8],
+    ]) {
+      const path = await fresh();
+      const store = openJournal(path);
+      await store.commit(many);
+      let n = 0;
+      for (; n < 20 && !existsSync(`${path}.1`); n++) await store.commit([n === erasedAt ? delRange("v/", "v0") : mebibyte]);
+      const rows = rowsOf(store);
+      await store.close();
+      expect([n - 1, await reopened(path)]).toEqual([turnsAt!, rows]);
+    }
+  });
+
   test("a torn first record leaves the other file in force, and commits go on", async () => {
     const path = await fresh();
     const store = openJournal(path);
@@ -324,15 +342,17 @@ describe("a call that fails", () => {
     };
   }
 
-  for (const [code, wanted] of [
-    ["EIO", "STORE_SYNC_FAILED"],
-    ["ENOSPC", "STORE_FULL"],
+  for (const [code, wanted, open] of [
+    ["EIO", "STORE_SYNC_FAILED", journalCalls.open],
+    ["ENOSPC", "STORE_FULL", journalCalls.open],
+    ["EIO", "STORE_SYNC_FAILED", throughCache],
+    ["ENOSPC", "STORE_FULL", throughCache],
   ] as const)
-    test(`${code} is ${wanted}: what was acknowledged stays, what was refused is not seen`, async () => {
+    test(`${code} is ${wanted} (${open.name}): what was acknowledged stays, what was refused is not seen`, async () => {
       for (let n = 1; ; n += n < 3 ? 1 : 89) {
         const path = await fresh();
         const { calls, wasHit } = failing(n, code);
-        const store = openJournal(path, calls);
+        const store = openJournal(path, { ...calls, open });
         const acknowledged = new SortedArray();
         let failures = 0;
         const kept: number[] = [];

@@ -5,6 +5,7 @@ import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../src/engine/base/ids.ts";
 import { assembleReplica } from "../../src/engine/node/assemble.ts";
 import { beginSync, endSync } from "../../src/engine/paxos/paxos.ts";
+import { entryOf } from "../../src/engine/paxos/records.ts";
 import { silentMembers } from "../../src/engine/paxos/silence.ts";
 import { applyFlush } from "../../src/engine/sim/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
@@ -230,6 +231,8 @@ describe("versions", () => {
     expect(ACCEPTED_COUNT_MAX + 1 - taken).toBe(32); // left to leaders to come
     const last = answerTo(replicaOn(bench.disk), C, collect(5));
     expect(answers.decode(answers.encode(last as Answer))).toEqual(last as Answer);
+    bench.state.accepted.set(version, entryOf(version, ballot(1), batch)); // as a leader may, who takes all that it finds
+    expect(refusal(answerTo(bench, C, collect(5)))).toBe("behind");
   });
 
   test("3.7: a store that is older than the votes beside it votes no more", () => {
