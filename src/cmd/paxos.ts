@@ -2,7 +2,7 @@
  * `cairn paxos`: how the cluster decides (sync.md section 3): who leads, and which versions each member holds. Asks every
  * node for its own view; where views differ, that is the answer.
  */
-import { askNodes, type Cluster, mustHaveAnswered, resolveCluster } from "./cluster.ts";
+import { askNodes, type ClientCluster, mustHaveAnswered, resolveCluster } from "./cluster.ts";
 import { type Fields, fieldsOf } from "./http-answer.ts";
 import { postCluster } from "./operate.ts";
 import { type Context, command } from "./spec.ts";
@@ -69,7 +69,7 @@ const trim = command({
       done = await postCluster(cluster, "/paxos/trim", {}, Math.max(1, untilMs - performance.now()));
       if (done["version"] !== 0) versions = [...versions, done["version"]];
     }
-    const reason = reasonOf(done, await leaderStatus(cluster, ctx.timeoutMs));
+    const reason = reasonOf(done, (await askLeader(cluster, ctx.timeoutMs)).status);
     const next = Number(done["next"]);
     const what = next > from ? `trimmed [${from}, ${next}) in version ${versions.join(", ")}` : `nothing was trimmed: versions from ${from} on stay`;
     await ctx.answer({ first: from, next, versions, by: done["by"], waitMs: done["waitMs"], reason }, `${what}: ${reason}`);
@@ -85,17 +85,18 @@ const REASON_MS = 1_000;
 /** What was just written is in every store by then, and the leader has heard so. */
 const APPLIED_MS = 2_500;
 
-/** Empty where nobody leads. */
-async function leaderStatus(cluster: Cluster, timeoutMs: number): Promise<Fields> {
-  const answers = await askNodes(cluster, "/status", Math.min(timeoutMs, REASON_MS));
-  return answers.find(({ value }) => fieldsOf(value?.["paxos"])["phase"] === "leading")?.value ?? {};
+/** The leader's status, empty where nobody leads, and who answered. */
+async function askLeader(cluster: ClientCluster, timeoutMs: number): Promise<{ readonly status: Fields; readonly present: readonly unknown[] }> {
+  const statuses = (await askNodes(cluster, "/status", Math.min(timeoutMs, REASON_MS))).flatMap(({ value }) => (value === null ? [] : [value]));
+  return { status: statuses.find(({ paxos }) => fieldsOf(paxos)["phase"] === "leading") ?? {}, present: statuses.map(({ id }) => id) };
 }
 
-/** While it is the leader's store, or a member's, that holds trimming back. */
-async function untilApplied(cluster: Cluster, withinMs: number): Promise<void> {
+/** While the store of a node that runs holds trimming back: that of one that is gone comes no further. */
+async function untilApplied(cluster: ClientCluster, withinMs: number): Promise<void> {
   for (const untilMs = performance.now() + withinMs; performance.now() < untilMs; await Bun.sleep(AGAIN_MS)) {
-    const { by } = fieldsOf(fieldsOf((await leaderStatus(cluster, withinMs))["paxos"])["trim"]);
-    if (by === undefined || [...GOES_ON, "keep", "hold", "new-leader"].includes(String(by))) return;
+    const { status, present } = await askLeader(cluster, withinMs);
+    const { by } = fieldsOf(fieldsOf(status["paxos"])["trim"]);
+    if (by !== "apply" && !present.includes(by)) return;
   }
 }
 

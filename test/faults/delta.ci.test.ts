@@ -39,7 +39,7 @@ test(
     for (let at = 0; at < CHANGED_COUNT; at++) await put(`large/${at * 5}`, new Uint8Array(VALUE_BYTES).fill(255 - at));
     await eventually(
       async () => {
-        await Promise.all(Array.from({ length: 40 }, (_, at) => put(`small/${at}`, `${performance.now()}`)));
+        for (let at = 0; at < 40; at++) await put(`small/${at}`, `${performance.now()}`); // a version each
         await live.bench.run("paxos", "trim");
         return (await statusOf(node(0)))?.paxos.first ?? 0;
       },
