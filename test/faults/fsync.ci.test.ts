@@ -34,7 +34,8 @@ const CALLS = [
 ] as const;
 const WRITES_MS = 20_000;
 const WRITES_FAST = 100;
-const PAUSE_MS = 10;
+/** Behind such a pause the store is written: while versions follow each other that is once in two seconds, by any of its threads. */
+const PAUSE_MS = 100;
 
 test("a leader's or a follower's n-th flush fails once: it ends, nothing acknowledged is lost, and it rechecks before it serves", async () => {
   const acknowledged = new Map<string, string>();
