@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { failureAnswer, type HttpAnswer, type HttpHandler, textAnswer } from "../../src/engine/gateway/http-types.ts";
 import { HTTP_LIMITS } from "../../src/engine/node/http.ts";
-import { type ClientSocket, type ConnectionHost, HttpConnection } from "../../src/engine/node/http-connection.ts";
+import { type ClientSocket, type ConnectionHost, HttpConnection, headText } from "../../src/engine/node/http-connection.ts";
 
 const AHEAD = Buffer.alloc(65 * 1_024, "x");
 
@@ -59,6 +59,12 @@ const plain = (text: string): HttpAnswer => textAnswer(200, "text/plain", text);
 const streamed = (make: (signal: AbortSignal) => AsyncIterable<Uint8Array>): HttpHandler => {
   return ({ signal }) => ({ status: 200, headers: {}, body: utf8(""), stream: make(signal) });
 };
+
+test("no line's end, and nothing but ASCII, is written as the value of a header", () => {
+  const answerWith = (etag: string): HttpAnswer => ({ status: 200, headers: { etag }, body: utf8("") });
+  expect(headText(answerWith('"1"'), 0, false)).toStartWith('HTTP/1.1 200 OK\r\netag: "1"\r\ncontent-length: 0\r\n');
+  for (const text of ["a\rb", "a\nb", "\x7f", "\u010a"]) expect(() => headText(answerWith(text), 0, false)).toThrow("one line of ASCII");
+});
 
 test("what comes behind an unread body is no request, whenever it comes", async () => {
   const asked: string[] = [];

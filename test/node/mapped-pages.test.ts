@@ -47,6 +47,18 @@ onLinux("pages that were read are let go, and read again as they were", async ()
   expect(mappingsOf(join(dir, "log", "data.mdb"))).toEqual([]);
 });
 
+onLinux("rows that clients ask for stay resident", async () => {
+  const disk = await openDisk(dir);
+  {
+    using snap = disk.snapshot();
+    for (let i = 0; i < ROWS; i++) expect(snap.row("log", key(i))?.value.length).toBe(ROW_BYTES);
+  }
+  const keptKib = await residentKib();
+  for (const mapping of mappingsOf(join(dir, "log", "data.mdb"))) releasePages(mapping);
+  expect(keptKib - (await residentKib())).toBeGreaterThan(ALL_KIB * 0.75);
+  await disk.close();
+});
+
 onLinux("one long step through a store keeps a part of it resident", async () => {
   const disk = await openDisk(dir);
   const walk = (): void => {

@@ -38,7 +38,3 @@ test("writers that are at work together, or later, leave each other's bytes alon
     }),
   );
 });
-
-test("no line's end, and nothing but ASCII, is written as a line of ASCII", () => {
-  for (const text of ["a\rb", "a\nb", "\x7f", "\u010a"]) expect(() => new Writer().ascii(text)).toThrow("one line of ASCII");
-});

@@ -120,10 +120,7 @@ export const piece = (bytes: Uint8Array, from: number, to: number): Uint8Array =
 /** The same as a plain array, whatever came: a `Buffer`'s `slice` is no copy. */
 export function plainPiece(bytes: Uint8Array, from: number, to: number): Uint8Array {
   if (to - from > PIECE_COPY_BYTES_MAX) return new Uint8Array(bytes.buffer, bytes.byteOffset + from, to - from);
-  const copy = new Uint8Array(to - from);
-  if (copy.length === bytes.length) copy.set(bytes);
-  else for (let at = from; at < to; at++) copy[at - from] = bytes[at] as number;
-  return copy;
+  return copyOf(to - from === bytes.length ? bytes : bytes.subarray(from, to));
 }
 
 /** A plain copy, of a `Buffer` too. */

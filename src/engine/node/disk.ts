@@ -281,7 +281,7 @@ class DiskSnapshot implements Snapshot, Disposable {
   }
 
   row(db: Db, key: Uint8Array): Row | undefined {
-    this.pages.reading(1);
+    this.pages.asked();
     return this.store(db)?.row(key);
   }
 

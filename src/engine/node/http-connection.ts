@@ -5,11 +5,10 @@
  * Hot path: a small answer is one write, and a request arms no timer.
  */
 import { STATUS_CODES } from "node:http";
-import { BrokenInvariant } from "../base/invariant.ts";
+import { BrokenInvariant, invariant } from "../base/invariant.ts";
 import type { BodyReader } from "../gateway/http-body.ts";
 import { HEAD_BYTES_MAX, type HttpFields, type HttpHead, parseHead } from "../gateway/http-head.ts";
 import type { HttpAnswer, HttpRequest } from "../gateway/http-types.ts";
-import { Writer } from "../wire/codec.ts";
 import { Exchange, type ExchangeHost } from "./http-exchange.ts";
 import { atTurnsEnd } from "./turn.ts";
 
@@ -37,6 +36,7 @@ const JOINED_BYTES_MAX = 64 * 1_024;
 const HEAD_END = Buffer.from("\r\n\r\n");
 const NOTHING = Buffer.alloc(0);
 const LINE_END = Buffer.from("\r\n");
+const NO_FIELD = /[^\t -~]/;
 const LAST_CHUNK = Buffer.from("0\r\n\r\n");
 
 export class HttpConnection {
@@ -185,10 +185,8 @@ export class HttpConnection {
   private respond({ head, isLast }: Exchange, answer: HttpAnswer): void {
     const { status, body, stream } = answer;
     const length = status === 204 || status === 304 || stream !== undefined ? null : body.length;
-    const to = writeHead(answer, length, isLast);
     const bodyBytes = head.method === "HEAD" ? 0 : body.length;
-    if (bodyBytes > 0 && bodyBytes <= JOINED_BYTES_MAX) to.raw(body);
-    this.write(to.done());
+    this.write(headWith(headText(answer, length, isLast), bodyBytes > 0 && bodyBytes <= JOINED_BYTES_MAX ? body : NOTHING));
     if (bodyBytes > JOINED_BYTES_MAX) this.write(body);
   }
 
@@ -198,7 +196,7 @@ export class HttpConnection {
     exchange.isLast ||= !isChunked;
     exchange.isStream = true;
     if (this.host.isClosing) exchange.stopStream();
-    this.write(writeHead(answer, isChunked ? "chunked" : null, exchange.isLast).done());
+    this.write(headWith(headText(answer, isChunked ? "chunked" : null, exchange.isLast), NOTHING));
     try {
       for await (const bytes of pieces) {
         if (this.exchange !== exchange) break;
@@ -316,24 +314,24 @@ export class HttpConnection {
 // ------------------------------------------------------------------ text
 
 /** `framing`: how the client knows where the body ends, by its length or by its chunks. */
-function writeHead({ status, headers }: HttpAnswer, framing: number | "chunked" | null, isLast: boolean): Writer {
-  const to = new Writer();
-  to.ascii(status === 200 ? "HTTP/1.1 200 OK" : `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}`);
-  for (const name in headers) writeField(to, name, headers[name] as string);
-  writeField(to, "x-content-type-options", "nosniff");
-  if (framing !== null) writeField(to, framing === "chunked" ? "transfer-encoding" : "content-length", String(framing));
-  writeField(to, "date", dateText());
-  if (isLast) writeField(to, "connection", "close");
-  to.raw(HEAD_END);
-  return to;
+export function headText({ status, headers }: HttpAnswer, framing: number | "chunked" | null, isLast: boolean): string {
+  let text = status === 200 ? "HTTP/1.1 200 OK" : `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}`;
+  for (const name in headers) {
+    const value = headers[name] as string;
+    invariant(!NO_FIELD.test(value), "the value of a header is one line of ASCII");
+    text += `\r\n${name}: ${value}`;
+  }
+  if (framing !== null) text += framing === "chunked" ? "\r\ntransfer-encoding: chunked" : `\r\ncontent-length: ${framing}`;
+  if (isLast) text += "\r\nconnection: close";
+  return `${text}\r\nx-content-type-options: nosniff\r\ndate: ${dateText()}\r\n\r\n`;
 }
 
-function writeField(to: Writer, name: string, value: string): void {
-  to.u8(0x0d);
-  to.u8(0x0a);
-  to.ascii(name);
-  to.ascii(": ");
-  to.ascii(value);
+/** The runtime copies the text: a character at a time it was a tenth of a read. */
+function headWith(head: string, body: Uint8Array): Uint8Array {
+  const bytes = Buffer.allocUnsafe(head.length + body.length);
+  bytes.write(head, "latin1");
+  bytes.set(body, head.length);
+  return bytes;
 }
 
 let dateSecond = 0;

@@ -19,6 +19,8 @@ const REGROWN_SHARE = 0.5;
 
 /** How much of its mappings a process keeps: what is read again and again stays, a walk through the store does not pile up. */
 const KEPT_BYTES = 8 * 1_024 * 1_024;
+/** So much where nothing but single rows were asked for since the last look: to map them again and again was a twelfth of a read. */
+const ASKED_KEPT_BYTES = 64 * 1_024 * 1_024;
 /** It is looked after so long … */
 const LOOK_MS = 10;
 /** … and within one long step after so many reads: a read needs a few pages, and the system maps sixteen around each. */
@@ -30,6 +32,7 @@ export class MappedPages {
   /** Of all files, the program's own among them, when the mappings were last let go. */
   private lowBytes = 0;
   private readCount = 0;
+  private keptBytes = KEPT_BYTES;
   private writingCount = 0;
   private timer: NodeJS.Timeout | null = null;
 
@@ -43,6 +46,16 @@ export class MappedPages {
 
   /** So many more values are about to be read. */
   reading(count: number): void {
+    this.keptBytes = KEPT_BYTES;
+    this.count(count);
+  }
+
+  /** A row is about to be read for a client, who may ask for it again. */
+  asked(): void {
+    this.count(1);
+  }
+
+  private count(count: number): void {
     this.readCount += count;
     if (this.readCount >= READS_MAX) this.look();
     else this.lookSoon();
@@ -51,6 +64,7 @@ export class MappedPages {
   /** A commit reads pages too, on a thread of its own: what it changes, and what it frees. */
   async whileWriting<T>(write: () => Promise<T>): Promise<T> {
     this.writingCount++;
+    this.keptBytes = KEPT_BYTES;
     this.lookSoon();
     try {
       return await write();
@@ -76,7 +90,9 @@ export class MappedPages {
 
   private look(): void {
     this.readCount = 0;
-    if (residentFileBytes() < this.lowBytes + KEPT_BYTES) return;
+    const { keptBytes } = this;
+    if (this.writingCount === 0) this.keptBytes = ASKED_KEPT_BYTES;
+    if (residentFileBytes() < this.lowBytes + keptBytes) return;
     for (const mapping of this.mappings) releasePages(mapping);
     this.lowBytes = residentFileBytes();
   }

@@ -61,16 +61,6 @@ export class Writer {
     const at = this.room(8);
     writeU64be(this.parts, at, value);
   }
-  /** A byte a character. */
-  ascii(line: string): void {
-    const at = this.room(line.length);
-    const { parts } = this;
-    for (let i = 0; i < line.length; i++) {
-      const code = line.charCodeAt(i);
-      if ((code < 0x20 && code !== 0x09) || code > 0x7e) invariant(false, "a text that is written as it is, is one line of ASCII");
-      parts[at + i] = code;
-    }
-  }
   raw(bytes: Uint8Array): void {
     if (this.lent !== null && bytes.length >= LENT_BYTES_MIN) {
       this.lent.push(this.done(), bytes);
