@@ -24,15 +24,20 @@ const CALLS: Partial<Record<string, { readonly setup: number; readonly submit: n
 };
 /** Flushes at once; a process has one journal that is written all the time. */
 const SLOTS = 8;
-/** struct iocb and struct io_event of linux/aio_abi.h, and struct pollfd. */
+/** struct iocb and struct io_event of linux/aio_abi.h, and struct epoll_event where it is largest. */
 const REQUEST_BYTES = 64;
 const EVENT_BYTES = 32;
-const POLLED_BYTES = 8;
+const WATCH_BYTES = 16;
+/** Within its `data`, be the struct packed or not. */
+const WATCH_TAG_AT = 8;
 const PWRITE = 1;
 const FDSYNC = 3;
 const TELLS_BY_FD = 1;
-const EVENTFD_FLAGS = 0o2_000_000 | 0o4_000; // EFD_CLOEXEC | EFD_NONBLOCK
-const POLLIN = 1;
+const CLOEXEC = 0o2_000_000;
+const EPOLL_ADD = 1;
+const EPOLLIN = 1;
+/** Told once for each end of a flush: nobody has to read the counter, a call that a vote would wait for. */
+const EPOLLET = 2 ** 31;
 const WORD = 2 ** 32;
 /** A signal may interrupt the call that fetches what ended. */
 const FETCHES_MAX = 3;
@@ -64,14 +69,22 @@ function byKernel(): Flush | null {
   const libc = fromLibc({
     syscall: { args: [FFIType.i64, FFIType.u64, FFIType.u64, FFIType.u64, FFIType.u64, FFIType.u64], returns: FFIType.i64_fast },
     eventfd: { args: [FFIType.u32, FFIType.i32], returns: FFIType.i32 },
-    poll: { args: [FFIType.ptr, FFIType.u64, FFIType.i32], returns: FFIType.i32 },
-    read: { args: [FFIType.i32, FFIType.ptr, FFIType.u64], returns: FFIType.i64_fast },
+    epoll_create1: { args: [FFIType.i32], returns: FFIType.i32 },
+    epoll_ctl: { args: [FFIType.i32, FFIType.i32, FFIType.i32, FFIType.ptr], returns: FFIType.i32 },
+    epoll_wait: { args: [FFIType.i32, FFIType.ptr, FFIType.i32, FFIType.i32], returns: FFIType.i32 },
   });
   const context = new BigUint64Array(1);
   if (libc === null || libc.syscall(calls.setup, SLOTS, ptr(context), 0, 0, 0) !== 0) return null;
   const ring = Number(context[0]);
-  const ended = libc.eventfd(0, EVENTFD_FLAGS);
-  if (ended < 0) return null;
+  const ended = libc.eventfd(0, CLOEXEC);
+  const watcher = libc.epoll_create1(CLOEXEC);
+  const watched = new DataView(new ArrayBuffer(WATCH_BYTES));
+  const watch = (fd: number): boolean => {
+    watched.setUint32(0, fd === ended ? EPOLLIN + EPOLLET : EPOLLIN, true);
+    watched.setInt32(WATCH_TAG_AT, fd, true);
+    return libc.epoll_ctl(watcher, EPOLL_ADD, fd, ptr(watched)) === 0;
+  };
+  if (![ended, ...loops].every(watch)) return null;
 
   const requests = new DataView(new ArrayBuffer(SLOTS * REQUEST_BYTES));
   const addresses = new BigUint64Array(SLOTS);
@@ -82,12 +95,6 @@ function byKernel(): Flush | null {
     requests.setInt32(at + 60, ended, true);
     addresses[slot] = BigInt(ptr(requests) + at);
   }
-  const polled = new DataView(new ArrayBuffer((1 + loops.length) * POLLED_BYTES));
-  for (const [at, fd] of [ended, ...loops].entries()) {
-    polled.setInt32(at * POLLED_BYTES, fd, true);
-    polled.setInt16(at * POLLED_BYTES + 4, POLLIN, true);
-  }
-  const endedCount = new BigUint64Array(1);
   const events = new DataView(new ArrayBuffer(SLOTS * EVENT_BYTES));
   const waiters: (Waiter | null)[] = Array.from({ length: SLOTS }, () => null);
 
@@ -99,7 +106,6 @@ function byKernel(): Flush | null {
   };
   const fetchEnded = (): number => Number(libc.syscall(calls.events, ring, 0, SLOTS, ptr(events), 0));
   const take = (): void => {
-    libc.read(ended, endedCount, endedCount.byteLength);
     let count = fetchEnded();
     for (let left = FETCHES_MAX - 1; count < 0 && left > 0; left--) count = fetchEnded();
     for (let at = 0; at < count * EVENT_BYTES; at += EVENT_BYTES) end(events.getUint32(at, true), events.getInt32(at + 16, true));
@@ -108,8 +114,7 @@ function byKernel(): Flush | null {
     for (const slot of waiters.keys()) end(slot, -constants.errno.EIO);
   };
   const wait: Wait = (forMs) => {
-    libc.poll(ptr(polled), 1 + loops.length, forMs);
-    if ((polled.getInt16(6, true) & POLLIN) !== 0) take();
+    if (libc.epoll_wait(watcher, ptr(watched), 1, forMs) === 1 && watched.getInt32(WATCH_TAG_AT, true) === ended) take();
     return waiters.some((waiter) => waiter !== null);
   };
   return (fd, pages) => {
