@@ -213,6 +213,25 @@ describe("versions", () => {
     expect(bench.answers.get(newer)).toMatchObject({ kind: "paxos.accept", ballot: ballot(2) });
   });
 
+  test("3.5: who had no room for a version asks its leader behind the next commit of the store", () => {
+    const bench = replicaOn();
+    bench.cloning = false;
+    let [batch, version] = [one, 1];
+    for (; refusal(answerTo(bench, B, begin(version, batch, 1, 1))) === "paxos.accept"; version++) batch = batchOf(`v${version}`, hashOf(batch));
+    expect(bench.takeSent()).toEqual([]);
+    applyAll(bench);
+    expect(bench.takeSent()).toMatchObject([{ to: B, body: { kind: "paxos.recent-req" } }]);
+  });
+
+  test("3.7: a member that returns is told no more of its own entries than an answer carries, and the newest", () => {
+    const bench = replicaOn();
+    bench.cloning = false;
+    for (let version = ACCEPTED_COUNT_MAX + 1; version > 0; version--) bench.state.accepted.set(version, entryOf(version, ballot(1), one));
+    const own = answerTo(bench, B, { kind: "paxos.return", ...scopeOf(B), isAnew: true }) as AnswerOf<"paxos.own">;
+    const { entries } = answers.decode(answers.encode(own)) as typeof own;
+    expect([entries.length, entries.at(-1)?.version]).toEqual([ACCEPTED_COUNT_MAX, ACCEPTED_COUNT_MAX + 1]);
+  });
+
   test("3.5: what is accepted and not applied is bounded: one LAST carries all of it after a restart", () => {
     const bench = replicaOn();
     bench.cloning = false; // thousands of entries at each of thousands of steps

@@ -111,20 +111,20 @@ function again(turn: Turn, id: number, from: NodeId, { version, ballot, hash }: 
 function fits(turn: Turn, id: number, from: NodeId, entry: Entry, reached: number): boolean {
   const { state } = turn;
   if (entry.version === state.last + 1) {
-    if (follows(entry, state.lastHash) || mutant("paxos.keep-broken-chain")) return hasRoom(turn, id, entry);
+    if (follows(entry, state.lastHash) || mutant("paxos.keep-broken-chain")) return hasRoom(turn, id, from, entry);
     const text = `version ${entry.version} of ${from} does not follow the ${state.last} chosen here`;
     if (reached >= state.last) halt(turn, "PAXOS_FORK", text);
     else refuse(turn, id, "stale", text);
     return false;
   }
   const before = state.accepted.get(entry.version - 1);
-  if (before !== undefined && sameBallot(before.ballot, entry.ballot) && follows(entry, before.hash)) return hasRoom(turn, id, entry);
+  if (before !== undefined && sameBallot(before.ballot, entry.ballot) && follows(entry, before.hash)) return hasRoom(turn, id, from, entry);
   refuse(turn, id, "gap", `version ${entry.version} of ${from} comes before the one below it`);
   if (before === undefined) fetchFrom(turn, from);
   return false;
 }
 
-function hasRoom(turn: Turn, id: number, entry: Entry): boolean {
+function hasRoom(turn: Turn, id: number, from: NodeId, entry: Entry): boolean {
   const { accepted, applied, unapplied, unappliedBytes } = turn.state;
   const count = accepted.size + unapplied.length;
   let bytes = entry.batch.length + unappliedBytes;
@@ -133,6 +133,7 @@ function hasRoom(turn: Turn, id: number, entry: Entry): boolean {
   const [countLeft, bytesLeft] = entry.ops.length === 1 ? [0, 0] : [OWN_COUNT, OWN_BYTES];
   if (count < ACCEPTED_COUNT_MAX - countLeft && bytes <= ACCEPTED_BYTES_MAX - bytesLeft) return true;
   refuse(turn, id, "busy", `${count} versions above ${applied} are accepted and not applied`);
+  turn.state.fetchNext = from; // asked behind the next commit of the store, it sends this again at once, not with a renewal
   return false;
 }
 

@@ -8,6 +8,7 @@ import { answer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { acceptsKeys } from "../store/keys.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
+import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { accept } from "./acceptor.ts";
 import { ballotText, compareBallots } from "./ballot.ts";
 import { memberOf } from "./cluster-map.ts";
@@ -42,14 +43,15 @@ export function onReturn(turn: Turn, id: number, from: NodeId, { birth, isAnew }
   const member = memberOf(newestMap(state), from);
   if (member === null) return refuse(turn, id, "stranger", `${from} is no member`);
   if (isAnew) endEarlierRun(state, from, member.number);
-  const own = [...state.accepted.values()].filter(({ ballot }) => ballot.member === member.number);
+  const own = [...state.accepted.values()].filter(({ ballot }) => ballot.member === member.number).sort((a, b) => a.version - b.version);
   const { round, member: by, version } = knownOf(state.memory, member.number, birth);
   answer(turn, id, {
     kind: "paxos.own",
     ...scopeOf(state),
     known: { round, member: by },
     version,
-    entries: own.map((entry) => ({ version: entry.version, ballot: entry.ballot, batch: entry.batch })),
+    // who led may hold more than one answer carries; an old copy lacks the newest
+    entries: own.slice(-ACCEPTED_COUNT_MAX).map((entry) => ({ version: entry.version, ballot: entry.ballot, batch: entry.batch })),
   });
 }
 
