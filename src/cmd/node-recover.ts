@@ -66,8 +66,8 @@ async function mustBeNewest(cluster: ClientCluster, { plan, entries }: Pick<Reco
   const reached = accepted.at(-1) ?? last;
   const whole: string[] = [];
   for (const { id: other, dir } of others.nodes) {
-    const { top: theirs, contested } = await foundIn(dir, entries);
-    if (theirs > 0) whole.push(other);
+    const { top: theirs, isThere, contested } = await foundIn(dir, entries);
+    if (isThere) whole.push(other);
     if (contested !== null) throw new EngineError("SYNC_BEHIND", `${other} has another version ${contested} than ${id}, decided later: recover that one`);
     if (theirs > reached) throw new EngineError("SYNC_BEHIND", `${other} has version ${theirs}, ${id} only ${reached}: recover that one`);
   }
@@ -79,11 +79,13 @@ async function mustBeNewest(cluster: ClientCluster, { plan, entries }: Pick<Reco
   return others.nodes.flatMap((node) => (node.dir === null ? [node.id] : []));
 }
 
-type Found = { readonly top: number /** The first of the entries that is another one there, and outweighs it. */; readonly contested: number | null };
+/** Of one database: its newest chosen version or its accepted ones, and the first of the entries that is another one there, and outweighs it. */
+type Found = { readonly versions: readonly number[]; readonly contested: number | null };
+const NOTHING: Found = { versions: [], contested: null };
 
-/** The newest version that a folder holds, chosen or accepted; one that is lost has nothing. */
-async function foundIn(dir: string | null, entries: Recovery["entries"]): Promise<Found> {
-  if (dir === null) return { top: 0, contested: null };
+/** `top`: how far a folder would come if it were recovered. What it accepted behind a gap, as a bystander may have, does not count. */
+async function foundIn(dir: string | null, entries: Recovery["entries"]): Promise<{ top: number; isThere: boolean; contested: number | null }> {
+  if (dir === null) return { top: 0, isThere: false, contested: null };
   const { batchOf, hashOf, historyOf } = await import("../engine/store/versions.ts");
   const { readAccepted } = await import("../engine/paxos/records.ts");
   const { compareBallots } = await import("../engine/paxos/ballot.ts");
@@ -93,28 +95,30 @@ async function foundIn(dir: string | null, entries: Recovery["entries"]): Promis
       const batch = batchOf(rows, version);
       return batch !== undefined && isOther(hash, batch);
     };
-    return { top: historyOf(rows).last, contested: entries.find(outweighs)?.version ?? null };
+    return { versions: [historyOf(rows).last], contested: entries.find(outweighs)?.version ?? null };
   });
   const accepted = await readOrLost(dir, "accepts", (rows) => {
     const theirs = [...rows.iterate(acceptsKeys.accepted(0), acceptsKeys.accepted(Number.MAX_SAFE_INTEGER))].map(([key, value]) => readAccepted(key, value));
     const outweighs = ({ version, ballot, hash }: Recovery["entries"][number]): boolean =>
       theirs.some((each) => each.version === version && compareBallots(each.ballot, ballot) > 0 && isOther(hash, each.batch));
-    return { top: theirs.at(-1)?.version ?? 0, contested: entries.find(outweighs)?.version ?? null };
+    return { versions: theirs.map(({ version }) => version), contested: entries.find(outweighs)?.version ?? null };
   });
-  return { top: Math.max(chosen.top, accepted.top), contested: chosen.contested ?? accepted.contested };
+  const top = accepted.versions.reduce((reached, version) => (version === reached + 1 ? version : reached), chosen.versions[0] ?? 0);
+  return { top, isThere: top > 0 || accepted.versions.length > 0, contested: chosen.contested ?? accepted.contested };
 }
 
 /** What is missing, cut off or damaged is given up; the other database still counts. */
 async function readOrLost(dir: string, db: "replicated" | "accepts", read: (rows: StoreSnapshot) => Found): Promise<Found> {
   try {
-    return await withDatabases(dir, [db], async ([database]) => (database === undefined ? { top: 0, contested: null } : read(database.snapshot)));
+    return await withDatabases(dir, [db], async ([database]) => (database === undefined ? NOTHING : read(database.snapshot)));
   } catch (error) {
-    if (error instanceof EngineError) return { top: 0, contested: null };
+    if (error instanceof EngineError) return NOTHING;
     throw error;
   }
 }
 
 function planText({ id, last, accepted, leaving }: RecoveryPlan, dir: string, unseen: readonly string[]): string {
-  const kept = accepted.length === 0 ? "" : `, and ${accepted.join(", ")}, which it accepted and nobody can ask about any more,`;
+  const range = accepted.length > 1 ? `${accepted[0]} to ${accepted.at(-1)}` : accepted[0];
+  const kept = range === undefined ? "" : `, and ${range}, which it accepted and nobody can ask about any more,`;
   return `${leaving.join(", ")} leave the cluster for good, and ${id} in ${dir} goes on alone. Versions up to ${last}${kept} stay. What was acknowledged by the others alone is lost, and so is what an old disk of theirs may still say: never start one again.${unseen.length === 0 ? "" : ` Not looked into, for their folders are not known here: ${unseen.join(", ")}.`}`;
 }

@@ -14,7 +14,7 @@ import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { hashOf, lastOp, versionOps } from "../../src/engine/store/versions.ts";
 import { UpBench } from "./up-bench.ts";
 
-type Survivor = { readonly accepts: string; readonly round: number; readonly chose?: boolean; readonly isTorn?: boolean };
+type Survivor = { readonly accepts: string; readonly round: number; readonly chose?: boolean; readonly isTorn?: boolean; readonly alsoAccepts?: number };
 
 /** The survivor as a command names it. */
 const byName = (data: string): string[] => ["a", "--cluster", data];
@@ -32,12 +32,14 @@ async function recovered(e: Survivor, wordsFor = byName): Promise<{ status: numb
       for (const lost of ["store", "accepts.0", "accepts.1", "log"]) rmSync(join(dirOf(id), lost), { recursive: true, force: true });
       continue;
     }
-    const { accepts, round, chose = false, isTorn = false } = id === "a" ? { accepts: "of a", round: 1 } : e;
+    const { accepts, round, chose = false, isTorn = false, alsoAccepts }: Survivor = id === "a" ? { accepts: "of a", round: 1 } : e;
     const ops = second(accepts);
     const batch = encodeBatch(ops, hashOf(firstBatch));
     const disk = await openDisk(dirOf(id), { create: false });
     await disk.write({ db: "replicated", batch: [...versionOps(1, firstBatch, first), lastOp(1)] });
     await disk.write({ db: "accepts", batch: [putAccepted(entryOf(2, { round, member: 1 }, batch))] });
+    if (alsoAccepts !== undefined)
+      await disk.write({ db: "accepts", batch: [putAccepted(entryOf(alsoAccepts, { round, member: 1 }, encodeBatch(ops, hashOf(batch))))] });
     if (chose) await disk.write({ db: "replicated", batch: [...versionOps(2, batch, ops), lastOp(2)] });
     await disk.close();
     if (isTorn) truncateSync(join(dirOf(id), "accepts.0"), 10);
@@ -58,6 +60,12 @@ test("the other disk is looked into also where the survivor is named by its path
 
 test("nor where the other disk's votes are damaged and its store is whole", async () => {
   expect(await recovered({ accepts: "of e", round: 2, chose: true, isTorn: true })).toMatchObject(isContested);
+});
+
+test("another disk has come further by what it accepted next, not by what it accepted behind a gap", async () => {
+  const { stderr } = await recovered({ accepts: "of a", round: 1, alsoAccepts: 3 });
+  expect(stderr).toContain("e has version 3, a only 2: recover that one");
+  expect((await recovered({ accepts: "of a", round: 1, alsoAccepts: 4 })).stderr).toContain("NEEDS_ANSWER");
 });
 
 test("what was accepted before, or is the same, gives way", async () => {
