@@ -1,16 +1,18 @@
 /**
  * The binary's entry: argv → command → exit status. Compiled or from source, the words begin at index 2.
  */
+import { restartAsDaemon } from "../engine/node/self.ts";
 import { giveBackPipes } from "./pipes.ts";
 import { registry } from "./registry.ts";
 import { endOnStrayErrors, runWords } from "./run.ts";
 
 const LAST_MOMENT_MS = 1_000;
 const { env } = process;
+const words = process.argv.slice(2);
+if (words[0] === "node" && words[1] === "run") restartAsDaemon(words); // before anything is open, or any signal caught
 giveBackPipes();
 // what is said to this machine's own nodes is for no proxy; both spellings, since the runtime looks at one of them
 env["no_proxy"] = env["NO_PROXY"] = [env["no_proxy"] ?? env["NO_PROXY"], "localhost,127.0.0.1,::1"].filter(Boolean).join(",");
-const words = process.argv.slice(2);
 endOnStrayErrors(words);
 await runWords(words, registry);
 // all is said and done: what still keeps the process (a connection to a machine that is off) may do so for a moment

@@ -45,6 +45,8 @@ const NONCE_BYTES = 8;
 const WOKEN_MAX = 16;
 /** Snapshots open for comparisons: each keeps the pages that commits free meanwhile. */
 const PINNED_MAX = 4;
+/** A node that stops waits so long for what is chosen to be in its store. */
+const LAST_COMMIT_MS = 2_000;
 
 export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close"> & {
   /** For this node's own clients. */
@@ -128,6 +130,8 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     trees: new StoreTrees(applied),
     trace,
     close: async () => {
+      // a bystander has what it learned nowhere else on its disk
+      if (isRunning) await applied.moved(core.state.last - 1, LAST_COMMIT_MS, new AbortController().signal);
       trace.close();
       applied.close();
       links.close();

@@ -62,6 +62,12 @@ export const daemonEnvironment = (): Record<string, string | undefined> => ({ ..
 /** The same for a process that needs little memory, and the same memory in each of its runs: it keeps it. */
 export const stepEnvironment = (): Record<string, string | undefined> => nodeEnvironment(-1);
 
+/** The runtime reads its settings when it begins: a node that was started without them begins again, as the same process. */
+export function restartAsDaemon(words: readonly string[]): void {
+  if (process.env["BUN_JSC_forceRAMSize"] === String(DAEMON_HEAP_HINT_BYTES)) return;
+  process.execve?.(process.execPath, selfCommand(...words), daemonEnvironment());
+}
+
 /** A line for a child of ours. One that is ending may have closed its end already: whoever waits for the child hears of that. */
 export async function tellChild({ stdin }: { readonly stdin: Bun.FileSink }, line: string): Promise<void> {
   try {
