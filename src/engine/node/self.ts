@@ -33,6 +33,7 @@ const DAEMON_SETTINGS = {
   BUN_JSC_thresholdForOptimizeAfterLongWarmUp: "200",
   BUN_JSC_useWarmUpMarkedBlocks: "0",
   MIMALLOC_ALLOW_LARGE_OS_PAGES: "1",
+  MIMALLOC_ALLOW_THP: "1", // asks for them, where the system gives them only to who does
   MIMALLOC_PURGE_HOLES: "0",
 };
 

@@ -37,7 +37,7 @@ const FOLLOWED_WAITS_MAX = 2;
 /** Versions still come while one came within so much for each that waits: the more there are, the more a commit too early costs. */
 const COMES_MS = 5;
 const COMES_MS_MAX = 50;
-/** Versions are laid over the snapshot when somebody reads, or so many at a time: one alone finds the processor's caches cold. */
+/** Versions are laid over the snapshot when somebody reads, behind a vote, or so many at a time. */
 const UNLAID_COUNT_MAX = 32;
 export const APPLY_TIMER = "apply";
 

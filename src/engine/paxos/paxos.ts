@@ -57,6 +57,7 @@ import { serviceOf } from "./services.ts";
 import { COLLECT_TIMER, demote, ELECT_TIMER, fall, lookLater, probe, quietMs, RENEW_TIMER, see } from "./standing.ts";
 import { enter, isSettled, leaseHolds, leasesHold, othersOf, type PaxosEffect, type PaxosState, refuse, scopeOf, type Turn } from "./state.ts";
 import { trimInFlight } from "./trim.ts";
+import { waitingLayer } from "./view.ts";
 
 const SPACE_TIMER = "space";
 const SPACE_MS = 500;
@@ -263,8 +264,10 @@ function onStored(turn: Turn, ticket: number): void {
     onApplied(turn, purpose.upTo);
     fetchOn(turn);
   } else if (state.isInDoubt) readAgain(turn);
-  else if (purpose.kind === "accept") onAcceptStored(turn, purpose.version, purpose.ballot);
-  else onPromiseStored(turn, purpose.ballot);
+  else if (purpose.kind === "accept") {
+    onAcceptStored(turn, purpose.version, purpose.ballot);
+    waitingLayer(state); // here no client waits for this member
+  } else onPromiseStored(turn, purpose.ballot);
   if (state.isInDoubt) readAgain(turn);
 }
 
