@@ -30,13 +30,13 @@ func (c *cairn) name() string {
 
 func (c *cairn) close() {}
 
-func (c *cairn) client(i int) (client, error) {
+func (c *cairn) client(i int, alone bool) (client, error) {
 	node := c.nodes[0]
 	if c.spread {
 		node = c.nodes[i%len(c.nodes)]
 	}
 	if c.lean {
-		return dialHTTP(node)
+		return dialHTTP(node, alone)
 	}
 	transport := &http.Transport{MaxIdleConnsPerHost: 1, MaxConnsPerHost: 1, DisableCompression: true, IdleConnTimeout: time.Minute}
 	return &httpClient{http: &http.Client{Transport: transport}, url: node + "/kv/"}, nil

@@ -196,7 +196,7 @@ func (c *etcd) statusOf(ctx context.Context, node *etcdNode) (*clientv3.StatusRe
 type etcdClient struct{ client *clientv3.Client }
 
 // client shares connections as far as the settings say.
-func (c *etcd) client(i int) (client, error) {
+func (c *etcd) client(i int, alone bool) (client, error) {
 	conns := c.settings.conns
 	if conns > 0 && i >= conns && !c.settings.lean {
 		return &etcdClient{c.clients[i%conns]}, nil
@@ -209,7 +209,7 @@ func (c *etcd) client(i int) (client, error) {
 		}
 	}
 	if c.settings.lean {
-		return dialGRPC(node.client)
+		return dialGRPC(node.client, alone)
 	}
 	made, err := c.connect(node)
 	return &etcdClient{made}, err

@@ -1,13 +1,34 @@
 package main
 
 import (
+	"io"
 	"net"
 	"os"
 	"syscall"
+	"time"
 )
 
-// dialBlocking gives a connection whose client waits in the kernel, operationMax at most: a client that the runtime's scheduler
-// wakes adds a tenth to what a put takes.
+// dialLean gives a connection whose client waits for operationMax at most, in the way that leaves most of the machine to the store.
+// One client alone waits in the kernel: to be woken by the runtime's scheduler adds a tenth to a put. Many wait in that scheduler:
+// with a thread each they took a quarter of the store's processor from it, while the other one was idle for half of the time.
+func dialLean(host string, alone bool) (io.ReadWriteCloser, error) {
+	if alone {
+		return dialBlocking(host)
+	}
+	conn, err := net.Dial("tcp", host)
+	return limitedConn{conn}, err
+}
+
+// limitedConn begins a new deadline with each request.
+type limitedConn struct{ net.Conn }
+
+func (c limitedConn) Write(request []byte) (int, error) {
+	if err := c.SetDeadline(time.Now().Add(operationMax)); err != nil {
+		return 0, err
+	}
+	return c.Conn.Write(request)
+}
+
 func dialBlocking(host string) (*os.File, error) {
 	address, err := net.ResolveTCPAddr("tcp4", host)
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 
 	"golang.org/x/net/http2"
@@ -15,7 +14,7 @@ import (
 
 // leanGRPC is the same for etcd: gRPC's frames over a connection of its own, one call after the other, without its goroutines.
 type leanGRPC struct {
-	conn      *os.File
+	conn      io.ReadWriteCloser
 	out       *bufio.Writer
 	framer    *http2.Framer
 	authority string
@@ -34,9 +33,9 @@ const (
 	field1, field2 = 0x0a, 0x12
 )
 
-func dialGRPC(url string) (*leanGRPC, error) {
+func dialGRPC(url string, alone bool) (*leanGRPC, error) {
 	host := strings.TrimPrefix(url, "http://")
-	conn, err := dialBlocking(host)
+	conn, err := dialLean(host, alone)
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -18,21 +17,22 @@ const idleMax = 5 * time.Second
 // leanHTTP speaks just enough HTTP/1.1 over a connection of its own: a request is one write, its answer is read where it lies.
 // What net/http does around that costs a client more than the store's nodes together, on the cores that they share.
 type leanHTTP struct {
-	host string
-	conn *os.File
-	in   *bufio.Reader
-	out  []byte
-	used time.Time
+	host  string
+	alone bool
+	conn  io.ReadWriteCloser
+	in    *bufio.Reader
+	out   []byte
+	used  time.Time
 }
 
-func dialHTTP(url string) (*leanHTTP, error) {
+func dialHTTP(url string, alone bool) (*leanHTTP, error) {
 	host := strings.TrimPrefix(url, "http://")
-	c := &leanHTTP{host: host}
+	c := &leanHTTP{host: host, alone: alone}
 	return c, c.dial()
 }
 
 func (c *leanHTTP) dial() error {
-	conn, err := dialBlocking(c.host)
+	conn, err := dialLean(c.host, c.alone)
 	if err != nil {
 		return err
 	}

@@ -35,9 +35,13 @@ func load(ctx context.Context, s settings, c cluster) (result, error) {
 	clients := make([]client, many)
 	for i := range clients {
 		var err error
-		if clients[i], err = c.client(i); err != nil {
+		if clients[i], err = c.client(i, false); err != nil {
 			return result{}, err
 		}
+	}
+	single, err := c.client(0, true)
+	if err != nil {
+		return result{}, err
 	}
 	value := make([]byte, s.bytes)
 	for i := range value {
@@ -55,8 +59,8 @@ func load(ctx context.Context, s settings, c cluster) (result, error) {
 		clients []client
 		do      func(context.Context, client) error
 	}{
-		{"put1", &line.Put1, clients[:1], put}, {"put64", &line.Put64, clients, put},
-		{"read1", &line.Read1, clients[:1], read}, {"read64", &line.Read64, clients, read},
+		{"put1", &line.Put1, []client{single}, put}, {"put64", &line.Put64, clients, put},
+		{"read1", &line.Read1, []client{single}, read}, {"read64", &line.Read64, clients, read},
 	} {
 		if s.only != "" && s.only != each.name {
 			continue

@@ -45,9 +45,9 @@ type client interface {
 	read(ctx context.Context, key string) error
 }
 
-// cluster hands out clients. At the leader, or client i at node i modulo 3.
+// cluster hands out clients. At the leader, or client i at node i modulo 3; alone, where no other one will be at work beside it.
 type cluster interface {
-	client(i int) (client, error)
+	client(i int, alone bool) (client, error)
 	name() string
 	close()
 }
