@@ -60,10 +60,11 @@ const streamed = (make: (signal: AbortSignal) => AsyncIterable<Uint8Array>): Htt
   return ({ signal }) => ({ status: 200, headers: {}, body: utf8(""), stream: make(signal) });
 };
 
-test("no line's end, and nothing but ASCII, is written as the value of a header", () => {
+test("no line's end, and nothing but ASCII, is written as a header", () => {
   const answerWith = (etag: string): HttpAnswer => ({ status: 200, headers: { etag }, body: utf8("") });
   expect(headText(answerWith('"1"'), 0, false)).toStartWith('HTTP/1.1 200 OK\r\netag: "1"\r\ncontent-length: 0\r\n');
   for (const text of ["a\rb", "a\nb", "\x7f", "\u010a"]) expect(() => headText(answerWith(text), 0, false)).toThrow("one line of ASCII");
+  expect(() => headText({ ...answerWith(""), headers: { "a\r\nb": "c" } }, 0, false)).toThrow("one line of ASCII");
 });
 
 test("what comes behind an unread body is no request, whenever it comes", async () => {

@@ -318,7 +318,7 @@ export function headText({ status, headers }: HttpAnswer, framing: number | "chu
   let text = status === 200 ? "HTTP/1.1 200 OK" : `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}`;
   for (const name in headers) {
     const value = headers[name] as string;
-    invariant(!NO_FIELD.test(value), "the value of a header is one line of ASCII");
+    invariant(!NO_FIELD.test(name) && !NO_FIELD.test(value), "a header is one line of ASCII");
     text += `\r\n${name}: ${value}`;
   }
   if (framing !== null) text += framing === "chunked" ? "\r\ntransfer-encoding: chunked" : `\r\ncontent-length: ${framing}`;
