@@ -1,7 +1,8 @@
 /**
  * `cairn node replace`: a member whose disk is lost begins anew with another one (sync.md 3.7). Its folder is made again, the
  * others learn its new keys, and one proposal, decided without its vote, puts the new disk into the cluster map: the old one
- * never votes again, and the new one votes from there on. It gets its store by synchronisation once it is started.
+ * never votes again, and the new one votes from there on. It gets its store by synchronisation once it is started. The command
+ * ends when a majority's stores have that proposal.
  */
 import { join } from "node:path";
 import { EngineError } from "../engine/base/errors.ts";
@@ -13,6 +14,10 @@ import { majorityOf, membersNow, namesOf, nextRank } from "./members-now.ts";
 import { viewOf } from "./merge-view.ts";
 import { postCluster, postNode } from "./operate.ts";
 import { command } from "./spec.ts";
+
+/** A node that hangs keeps the others' answers for so long. */
+const STATUS_MS = 1_000;
+const AGAIN_MS = 50;
 
 export const nodeReplace = command({
   name: "node replace",
@@ -30,6 +35,7 @@ export const nodeReplace = command({
     "NOT_FOUND",
     "UNAVAILABLE",
     "NOT_READY",
+    "TIMEOUT",
   ],
   examples: ["cairn node replace c", "cairn node replace c --dir ./cluster/c --yes"],
   async run(ctx) {
@@ -54,6 +60,7 @@ export const nodeReplace = command({
     const { birth, keys, areKeysKnown, lacksLog, done } = await replaceNode(dir, id, siblings);
     const deaf = await tellKeys(others, { id, ...keys }, ctx.timeoutMs);
     const map = await postCluster(others, "/members/change", { ...changeOf(members, member ?? null), id, birth: birth.toHex(), ...keys }, ctx.timeoutMs);
+    if (member !== undefined) await untilStored(others, members, id, Number(map["version"]), ctx.timeoutMs);
     await done();
     if (lacksLog)
       ctx.note(
@@ -95,6 +102,22 @@ async function mustBeMajority(others: ClientCluster, members: readonly Fields[],
   if (silent.length === 0) throw new EngineError("PAXOS_NO_QUORUM", `${text} there is only ${rest.join(", ")}. Start ${id}; where its disk is lost, ${way}`);
   const lacking = `${silent.join(", ")} ${silent.length === 1 ? "is" : "are"} not there either: what only their disks hold would be lost with them`;
   throw new EngineError("PAXOS_NO_QUORUM", `${text} ${lacking}. Start them; where their disks are lost too, ${way}`);
+}
+
+/** Chosen is not yet known: with the leader's disk lost before another store has this version, nobody would count the new one's vote. */
+async function untilStored(others: ClientCluster, members: readonly Fields[], id: string, version: number, timeoutMs: number): Promise<void> {
+  const wanted = majorityOf(members.length);
+  const untilMs = performance.now() + timeoutMs;
+  const stored = new Set<unknown>();
+  while (performance.now() < untilMs) {
+    for (const { value } of await askNodes(others, "/status", Math.min(timeoutMs, STATUS_MS)))
+      if (Number(fieldsOf(value?.["paxos"])["applied"]) >= version) stored.add(value?.["id"]);
+    if (members.filter((member) => stored.has(member["id"])).length >= wanted) return;
+    await Bun.sleep(AGAIN_MS);
+  }
+  const lacking = namesOf(members.filter((member) => member["id"] !== id && !stored.has(member["id"])));
+  const text = `version ${version} replaces the disk of ${id}, and is not in ${wanted} stores after ${timeoutMs} ms: not in that of ${lacking}`;
+  throw new EngineError("TIMEOUT", `${text}. Until it is, no other disk may be lost; see \`cairn paxos status\`, and run this again`);
 }
 
 function planText(id: string, dir: string, member: Fields | null, isNewIdentity: boolean): string {

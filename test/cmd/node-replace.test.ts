@@ -38,7 +38,7 @@ test("the signer that lost its log is told who has most of it: one that began an
   for (const lost of ["store", "accepts.0"]) rmSync(join(dir, lost), { recursive: true });
   const members = ["a", "b", "c"].map((id, at) => ({ id, number: at + 1, rank: at + 1, birth: "00" }));
   const has = (id: string, verifiedSize: number): FakeNode => {
-    const said = JSON.stringify({ id, members, version: 9, paxos: { phase: "following" }, log: { verifiedSize } });
+    const said = JSON.stringify({ id, members, version: 9, paxos: { phase: "following", applied: 9 }, log: { verifiedSize } });
     return new FakeNode(id, () => answer(said));
   };
   using b = has("b", 0);
@@ -48,4 +48,21 @@ test("the signer that lost its log is told who has most of it: one that began an
     0,
     expect.stringContaining("has no copy of it: stop c, and put a copy of its folder `log` in the place of"),
   ]);
+});
+
+test("a replacement that one store alone has is not called done, and is finished by the same command", async () => {
+  await using bench = await UpBench.open();
+  const [, , { dir }] = (await createCluster(bench.data, { nodeCount: 3, knobs: {} })).nodes as unknown as [never, never, { dir: string }];
+  for (const lost of ["store", "accepts.0"]) rmSync(join(dir, lost), { recursive: true });
+  const members = ["a", "b", "c"].map((id, at) => ({ id, number: at + 1, rank: at + 1, birth: "00" }));
+  const applied = { a: 9, b: 8 };
+  const node = (id: "a" | "b"): FakeNode =>
+    new FakeNode(id, () => answer(JSON.stringify({ id, members, version: 9, paxos: { phase: "following", applied: applied[id] } })));
+  using a = node("a");
+  using b = node("b");
+  const words = ["node", "replace", "c", "--dir", dir, "--cluster", `${a.client.admin},${b.client.admin}`, "--yes"];
+  const early = await bench.run(...words, "--timeout", "1s");
+  expect(early.stderr).toContain("error[TIMEOUT]: version 9 replaces the disk of c, and is not in 2 stores after 1000 ms: not in that of b.");
+  applied.b = 9;
+  expect((await bench.run(...words)).stdout).toContain("from version 9 on");
 });

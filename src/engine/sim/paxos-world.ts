@@ -9,7 +9,7 @@ import { assembleReplica, type ReplicaCore } from "../node/assemble.ts";
 import { assembleMember, joinsOthers, type MemberCore, type MemberRequest } from "../node/member.ts";
 import { type Ballot, ballotText } from "../paxos/ballot.ts";
 import { SWEEP_TIMER } from "../paxos/clients.ts";
-import type { Member } from "../paxos/cluster-map.ts";
+import type { ClusterMap, Member } from "../paxos/cluster-map.ts";
 import { LAG_COUNT } from "../paxos/history.ts";
 import { RENEW_TIMER } from "../paxos/standing.ts";
 import { PAXOS_TIMING, type PaxosConfig, type PaxosState, type PaxosTiming } from "../paxos/state.ts";
@@ -195,6 +195,14 @@ export class PaxosCluster {
     const snap = this.snapOf(id);
     const first = Math.max(...this.nodeIds.map((other) => this.stateOf(other)?.first ?? 1));
     return !isFlagged(snap) && historyIn(snap).last + 1 >= first;
+  }
+
+  /**
+   * Another store has the version that changed the members last. Before that a replacement is not over, and `cairn node replace` has
+   * not ended: a disk that is lost then is the second one (story `replaced-and-nobody-knows`).
+   */
+  isKnownWithout(id: NodeId, map: ClusterMap | null): boolean {
+    return this.nodeIds.some((other) => other !== id && !isFlagged(this.snapOf(other)) && historyIn(this.snapOf(other)).last >= (map?.version ?? 0));
   }
 
   /** Every node works again, and runs. */
