@@ -4,7 +4,7 @@
  * until it is lost, which is told once; whoever wants another opens one. Nothing is sent twice, and nothing waits without a
  * bound. Never retries, and never knows what a message means.
  */
-import { readU64be, u64be } from "../base/bytes.ts";
+import { readU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { FRAME_BYTES_MAX } from "../wire/frame.ts";
@@ -138,7 +138,7 @@ class OpenLink implements Link {
 
   send(requestId: number, body: Request): boolean {
     if (this.channel.isOver) return true;
-    const pieces = requests.encodePieces(body, [u64be(requestId)]);
+    const pieces = requests.encodePieces(body, requestId);
     if (this.queuedBytes() + lengthOf(pieces) > this.limits.queueBytesMax) {
       const detail = `${this.channel.name}: ${this.queuedBytes()} bytes wait, at most ${this.limits.queueBytesMax}`;
       queueMicrotask(() => this.channel.fail(new EngineError("UNAVAILABLE", detail)));

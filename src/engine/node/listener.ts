@@ -3,7 +3,7 @@
  * asked for again with each request. Bounded are the requests in flight, the bytes held and queued, the connections of one peer
  * and of all, and those that have not proven who they are.
  */
-import { toHex, u64be } from "../base/bytes.ts";
+import { toHex } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { FRAME_BYTES_MAX } from "../wire/frame.ts";
@@ -224,7 +224,7 @@ class Connections {
       if (!(error instanceof EngineError)) throw error;
       answer = refused(error.code, error.message, { retry: error.row.retryable });
     }
-    connection.channel.send(answers.encodePieces(answer, [u64be(requestId)]));
+    connection.channel.send(answers.encodePieces(answer, requestId));
     connection.inFlightCount -= 1;
     connection.heldBytes -= bytes;
     this.regulate(connection);

@@ -265,9 +265,12 @@ export function messages<Table extends Record<string, readonly [tag: number, fie
     encode(message: Message): Uint8Array {
       return write(message, new Writer()).done();
     },
-    /** The same bytes in pieces, behind those given. Long fields are lent, not copied: nobody changes them until the pieces were used. */
-    encodePieces(message: Message, pieces: Uint8Array[] = []): Uint8Array[] {
-      pieces.push(write(message, new Writer(pieces)).done());
+    /** The same bytes in pieces, behind a request's id where one is given. Long fields are lent, not copied: nobody changes them until the pieces were used. */
+    encodePieces(message: Message, requestId?: number): Uint8Array[] {
+      const pieces: Uint8Array[] = [];
+      const to = new Writer(pieces);
+      if (requestId !== undefined) to.u53(requestId);
+      pieces.push(write(message, to).done());
       return pieces;
     },
     /** The message that begins at `at`. Throws FRAME_CORRUPT; large byte fields are views of `raw`. */

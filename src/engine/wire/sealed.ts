@@ -99,7 +99,7 @@ export class Sealer {
     this.schedule.count(length);
     cipher.setAAD(header);
     const pieces: Uint8Array[] = [header];
-    if (length <= JOINED_BYTES_MAX) pieces.push(cipher.update(joinBytes(parts)));
+    if (parts.length > 1 && length <= JOINED_BYTES_MAX) pieces.push(cipher.update(joinBytes(parts)));
     else for (const part of parts) pieces.push(cipher.update(part));
     cipher.final();
     pieces.push(cipher.getAuthTag());
