@@ -38,6 +38,12 @@ test("what is held, not applied here or not yet taken by a member that can still
   expect(leftAt(699)).toEqual([501, "count"]);
 });
 
+test("a new leader leaves everything to a member that it has not heard, until it has chosen as much as a trim leaves", () => {
+  const ledFrom = (ownVersion: number): unknown => trimAt({}, { ownVersion, reached: new Map([[B, 1_200]]) });
+  expect(ledFrom(700)).toEqual([1, "c"]);
+  expect(ledFrom(699)).toEqual([501, "count"]);
+});
+
 test("nothing is trimmed beside another trim, by a leader that is not settled, or by one without a majority's leases", () => {
   expect(trimAt({}, { trimVersion: 1_201 })).toEqual([1, "trim"]);
   expect(trimAt({}, { ownVersion: 1_201 })).toBeNull();

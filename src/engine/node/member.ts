@@ -6,12 +6,13 @@
 import type { Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { birthCounts, majorityOf, memberOf } from "../paxos/cluster-map.ts";
+import { setFollowed } from "../paxos/paxos.ts";
 import { commitP99Us } from "../paxos/proposer.ts";
 import type { RegisterOwner } from "../paxos/service-log.ts";
 import { isFirstReign, isSettled, leasesHold, type PaxosConfig, type PaxosState } from "../paxos/state.ts";
 import { heldFrom } from "../sync/hold.ts";
 import { initialSync, type PaxosFacts, type SyncCall, type SyncConfig, type SyncPorts, type SyncState, type Views } from "../sync/state.ts";
-import { isSyncRequest, mustAbstain, stepSync, takeSynced } from "../sync/sync.ts";
+import { isSyncRequest, mustAbstain, stepSync, takeSynced, waitsForStore } from "../sync/sync.ts";
 import type { Answer, Request } from "../wire/messages.ts";
 import { assembleReplica, type ReplicaCore } from "./assemble.ts";
 import { numbered, partFor, unnumbered } from "./parts.ts";
@@ -36,6 +37,8 @@ export type MemberOptions = {
   readonly views: Views;
   /** Whether the disk is too full to keep versions for others. */
   readonly isCrowded: () => boolean;
+  /** Whether a client waits for changes of the store. */
+  readonly isWatched?: () => boolean;
 };
 
 const PAXOS = 0;
@@ -109,6 +112,7 @@ class Member {
   step(event: MemberEvent, snap: Snapshot): readonly MemberEffect[] {
     const out: Effects = [[], []];
     if (event.kind === "request" && event.body.kind === "paxos.lease") this.toldP99Us = event.body.commitP99Us;
+    setFollowed(this.replica.state, this.options.isWatched?.() === true || waitsForStore(this.sync));
     const part = partFor(event, PARTS, partOf);
     const own = unnumbered(event, PARTS);
     if (part !== SYNC) this.stepPart(PAXOS, own, snap, out);

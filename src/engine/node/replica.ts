@@ -15,7 +15,7 @@ import { StoreTrees } from "../gateway/store-trees.ts";
 import type { Tracer } from "../gateway/trace.ts";
 import { invitationRow } from "../paxos/cluster-map.ts";
 import { LAG_COUNT } from "../paxos/history.ts";
-import { factsOf, type ReplicaFacts, setFollowed } from "../paxos/paxos.ts";
+import { factsOf, type ReplicaFacts } from "../paxos/paxos.ts";
 import { silentMembers } from "../paxos/silence.ts";
 import { voteless } from "../paxos/standing.ts";
 import { PAXOS_TIMING, type PaxosConfig, selfOf } from "../paxos/state.ts";
@@ -24,7 +24,7 @@ import { acceptsKeys, replicatedKeys } from "../store/keys.ts";
 import { hasGrown } from "../sync/provider.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../sync/state.ts";
 import { explain, type SyncStatus, statusOf } from "../sync/status.ts";
-import { mustAbstain, waitsForStore } from "../sync/sync.ts";
+import { mustAbstain } from "../sync/sync.ts";
 import type { Answer, Request } from "../wire/messages.ts";
 import { BIRTH_BYTES, birthOf } from "./birth.ts";
 import { type Member, type NodeConfig, votersOf } from "./config.ts";
@@ -91,7 +91,8 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
   readAccepts(disk);
   const paxos = paxosConfig(node, birthOf(disk, node.dir));
   const registers = [{ log: node.merge.log, epoch: node.merge.epoch, primary: node.merge.primary }];
-  const core = assembleMember({ paxos, registers, sync: syncConfig(paxos, node), views: disk.views(), isCrowded: hooks.isCrowded });
+  const isWatched = (): boolean => applied.isWatched;
+  const core = assembleMember({ paxos, registers, sync: syncConfig(paxos, node), views: disk.views(), isCrowded: hooks.isCrowded, isWatched });
   const links = new MemberLinks(node, hooks.linkLost);
   const applied = new AppliedReplica(core, disk);
   const trace = new ReplicaTrace();
@@ -158,6 +159,10 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     this.watched = { ...core, step: (event, snap) => this.step(event, snap) };
   }
 
+  get isWatched(): boolean {
+    return this.waiting.size > 0;
+  }
+
   read<T>(work: (snap: Snapshot) => T): T {
     this.mustBeWhole();
     using snap = this.disk.snapshot();
@@ -220,7 +225,6 @@ class AppliedReplica implements AppliedStore, PinnedStore {
 
   private step(...[event, snap]: Parameters<MemberCore["step"]>): ReturnType<MemberCore["step"]> {
     const { applied, phase } = this.core.state;
-    setFollowed(this.core.state, this.waiting.size > 0 || waitsForStore(this.core.sync));
     const effects = this.core.step(event, snap);
     const { state, sync } = this.core;
     setBackground(mustAbstain(sync) && sync.requester.phase !== "replaying"); // there it must be faster than the writers

@@ -38,7 +38,11 @@ function trimLimit(state: PaxosState, upMs: number): { readonly limit: number; r
   if (held !== null) lower(best, held, "hold");
   for (const { id, number } of state.map.members) {
     const reached = leading?.reached.get(number);
-    if (reached === undefined) continue;
+    if (reached === undefined) {
+      // it may have left with the leader before, or been that one
+      if (id !== config.self && leading !== null && !isFirstReign(leading) && leading.ownVersion >= last - config.keepCount) lower(best, first, id);
+      continue;
+    }
     const isJoined = (leading?.heldUntilMs.get(number) ?? 0) > upMs;
     // what it had not applied went with its process: it needs no sync for that alone
     const hasJustLeft = reached + 1 >= first && (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
