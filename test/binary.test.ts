@@ -1,5 +1,5 @@
 /**
- * The compiled binary (platform.md, "Building one binary" and "Command line"): transcripts, hostile values, pipes that
+ * The compiled binary (platform.md, "Building one binary" and "Command line"): hostile values, pipes that
  * close, folders with files it must not read. Runs dist/cairn as `npm test` built it.
  */
 import { describe, expect, test } from "bun:test";
@@ -12,19 +12,6 @@ import { formatEnd, playTranscript } from "./cli/transcript.ts";
 import { hostileWords } from "./cmd/hostile-words.ts";
 
 const root = join(import.meta.dir, "..");
-const stories = join(root, "fixtures/scenarios/cli");
-
-describe("transcripts", () => {
-  for (const name of [...new Bun.Glob("*.txt").scanSync(stories)].sort()) {
-    const text = readFileSync(join(stories, name), "utf8");
-    test(`${name}: ${text.split("\n", 1)[0]?.replace(/^# /, "")}`, async () => {
-      await using folder = await emptyFolder();
-      const played = await playTranscript(text, folder.path);
-      if (process.env["REWRITE"] === "1") writeFileSync(join(stories, name), played);
-      else expect(played).toBe(text);
-    });
-  }
-});
 
 test("a transcript that differs is seen", async () => {
   await using folder = await emptyFolder();

@@ -1,12 +1,14 @@
 /** Writes past the kernel's cache, beside an array that is written plainly: at the edges of pages, longer than what is kept, and by threads. */
 import { afterAll, expect, test } from "bun:test";
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { constants, existsSync, mkdtempSync, readFileSync, rmSync, statfsSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
 import { closeDirect, makeDurable, openDirect, PAGE_BYTES, writeAt } from "../../src/engine/node/direct.ts";
 
-const folder = mkdtempSync(join(tmpdir(), "cairn-direct-"));
+/** ext4 and XFS. Elsewhere, as on tmpfs, the usual calls are made. */
+const isDirect = (path: string): boolean => existsSync(path) && [0xef53, 0x5846_5342].includes(statfsSync(path).type);
+const folder = mkdtempSync(join([tmpdir(), "/var/tmp"].find(isDirect) ?? tmpdir(), "cairn-direct-"));
 afterAll(() => rmSync(folder, { recursive: true }));
 
 type Write = { readonly length: number; readonly backBytes: number; readonly reopens: boolean };
@@ -35,6 +37,16 @@ async function compare(name: string, writes: readonly Write[]): Promise<void> {
   }
   closeDirect(fd);
 }
+
+test("a file is opened past the cache where its file system does that, and only there", () => {
+  const path = join(folder, "flags");
+  writeFileSync(path, "");
+  const fd = openDirect(path);
+  const [, octal] = /^flags:\s+(\d+)$/m.exec(readFileSync(`/proc/self/fdinfo/${fd}`, "utf8")) ?? [];
+  closeDirect(fd);
+  const wanted = constants.O_DIRECT | constants.O_DSYNC;
+  expect(Number.parseInt(octal!, 8) & wanted).toBe(isDirect(folder) ? wanted : 0);
+});
 
 test("a file has all that was written up to the last write's end, and is as long as it was", async () => {
   const length = fc.oneof(fc.integer({ min: 1, max: 9_000 }), fc.constantFrom(1, PAGE_BYTES - 1, PAGE_BYTES, PAGE_BYTES + 1, 64 * PAGE_BYTES, 300_000));
