@@ -32,11 +32,18 @@ test("of two members one cannot decide alone, and nobody else is missing", async
   expect(await refusal("b", ["a"], ["a", "b"])).toContain("2 members must decide this without b, and there is only a. Start b; where its disk is lost, see");
 });
 
+const members = ["a", "b", "c"].map((id, at) => ({ id, number: at + 1, rank: at + 1, birth: "00" }));
+
+/** The folder of one member of a new cluster of three, without what its disk held. */
+async function withLostDisk(bench: UpBench, at: number): Promise<string> {
+  const { dir } = (await createCluster(bench.data, { nodeCount: 3, knobs: {} })).nodes[at] as { dir: string };
+  for (const lost of ["store", "accepts.0"]) rmSync(join(dir, lost), { recursive: true });
+  return dir;
+}
+
 test("the signer that lost its log is told who has most of it: one that began anew itself has none to copy", async () => {
   await using bench = await UpBench.open();
-  const [{ dir }] = (await createCluster(bench.data, { nodeCount: 3, knobs: {} })).nodes as unknown as [{ dir: string }];
-  for (const lost of ["store", "accepts.0"]) rmSync(join(dir, lost), { recursive: true });
-  const members = ["a", "b", "c"].map((id, at) => ({ id, number: at + 1, rank: at + 1, birth: "00" }));
+  const dir = await withLostDisk(bench, 0);
   const has = (id: string, verifiedSize: number): FakeNode => {
     const said = JSON.stringify({ id, members, version: 9, paxos: { phase: "following", applied: 9 }, log: { verifiedSize } });
     return new FakeNode(id, () => answer(said));
@@ -52,9 +59,7 @@ test("the signer that lost its log is told who has most of it: one that began an
 
 test("a replacement that one store alone has is not called done, and is finished by the same command", async () => {
   await using bench = await UpBench.open();
-  const [, , { dir }] = (await createCluster(bench.data, { nodeCount: 3, knobs: {} })).nodes as unknown as [never, never, { dir: string }];
-  for (const lost of ["store", "accepts.0"]) rmSync(join(dir, lost), { recursive: true });
-  const members = ["a", "b", "c"].map((id, at) => ({ id, number: at + 1, rank: at + 1, birth: "00" }));
+  const dir = await withLostDisk(bench, 2);
   const applied = { a: 9, b: 8 };
   const node = (id: "a" | "b"): FakeNode =>
     new FakeNode(id, () => answer(JSON.stringify({ id, members, version: 9, paxos: { phase: "following", applied: applied[id] } })));

@@ -202,7 +202,8 @@ export class PaxosCluster {
    * not ended: a disk that is lost then is the second one (story `replaced-and-nobody-knows`).
    */
   isKnownWithout(id: NodeId, map: ClusterMap | null): boolean {
-    return this.nodeIds.some((other) => other !== id && !isFlagged(this.snapOf(other)) && historyIn(this.snapOf(other)).last >= (map?.version ?? 0));
+    const hasIt = (snap: DiskSnapshot): boolean => !isFlagged(snap) && historyIn(snap).last >= (map?.version ?? 0);
+    return this.nodeIds.some((other) => other !== id && hasIt(this.snapOf(other)));
   }
 
   /** Every node works again, and runs. */
