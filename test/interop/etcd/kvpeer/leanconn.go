@@ -6,6 +6,7 @@ import (
 	"os"
 	"syscall"
 	"time"
+	"unsafe"
 )
 
 // dialLean gives a connection whose client waits for operationMax at most, in the way that leaves most of the machine to the store.
@@ -29,7 +30,40 @@ func (c limitedConn) Write(request []byte) (int, error) {
 	return c.Conn.Write(request)
 }
 
-func dialBlocking(host string) (*os.File, error) {
+// blockingConn waits without telling the runtime, whose monitor would else wake some five times a put to look after the thread.
+type blockingConn int
+
+func (c blockingConn) Read(into []byte) (int, error) {
+	count, err := c.call(syscall.SYS_READ, into)
+	if count == 0 && err == nil {
+		return 0, io.EOF
+	}
+	return count, err
+}
+
+func (c blockingConn) Write(request []byte) (done int, err error) {
+	for count := 0; done < len(request) && err == nil; done += count {
+		count, err = c.call(syscall.SYS_WRITE, request[done:])
+	}
+	return done, err
+}
+
+func (c blockingConn) Close() error { return syscall.Close(int(c)) }
+
+func (c blockingConn) call(number uintptr, bytes []byte) (int, error) {
+	for until := time.Now().Add(operationMax); time.Now().Before(until); {
+		count, _, errno := syscall.RawSyscall(number, uintptr(c), uintptr(unsafe.Pointer(unsafe.SliceData(bytes))), uintptr(len(bytes)))
+		if errno == 0 {
+			return int(count), nil
+		}
+		if errno != syscall.EINTR {
+			return 0, errno
+		}
+	}
+	return 0, os.ErrDeadlineExceeded
+}
+
+func dialBlocking(host string) (io.ReadWriteCloser, error) {
 	address, err := net.ResolveTCPAddr("tcp4", host)
 	if err != nil {
 		return nil, err
@@ -38,7 +72,7 @@ func dialBlocking(host string) (*os.File, error) {
 	if err != nil {
 		return nil, os.NewSyscallError("socket", err)
 	}
-	conn := os.NewFile(uintptr(fd), host)
+	conn := blockingConn(fd)
 	to := &syscall.SockaddrInet4{Port: address.Port}
 	copy(to.Addr[:], address.IP.To4())
 	limit := syscall.NsecToTimeval(int64(operationMax))

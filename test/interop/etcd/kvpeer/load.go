@@ -83,6 +83,9 @@ func measure(ctx context.Context, length time.Duration, clients []client, do fun
 	from := time.Now().Add(min(warmUpMax, length/2))
 	to := from.Add(length)
 	took := make([][]time.Duration, len(clients))
+	// One deadline for all: a timer for each operation wakes another thread, on the cores that the store works on.
+	ctx, cancel := context.WithDeadline(ctx, to.Add(operationMax))
+	defer cancel()
 	group, ctx := errgroup.WithContext(ctx)
 	for i, c := range clients {
 		group.Go(func() error {
@@ -91,10 +94,7 @@ func measure(ctx context.Context, length time.Duration, clients []client, do fun
 				if began.After(to) {
 					return nil
 				}
-				limited, cancel := context.WithTimeout(ctx, operationMax)
-				err := do(limited, c)
-				cancel()
-				if err != nil {
+				if err := do(ctx, c); err != nil {
 					return err
 				}
 				if ended := time.Now(); began.After(from) && ended.Before(to) {
