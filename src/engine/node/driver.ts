@@ -9,7 +9,7 @@ import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
 import type { Disk, DiskWrite } from "./disk.ts";
-import { atTurnsEnd } from "./turn.ts";
+import { asPiece, atTurnsEnd } from "./turn.ts";
 
 /** Requests that wait for an answer. Above it new ones are refused with LOG_BUSY: memory stays bounded under any load. */
 const REQUESTS_OPEN_MAX = 16_384;
@@ -420,7 +420,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
 /** Behind what came meanwhile, and not a millisecond later, which the shortest timeout is: work cut in pieces goes on so. */
 function soon(fire: () => void): () => void {
   let isWanted = true;
-  atTurnsEnd(() => isWanted && fire());
+  asPiece(() => isWanted && fire());
   return () => {
     isWanted = false;
   };

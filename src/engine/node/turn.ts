@@ -1,15 +1,21 @@
 /**
  * The end of a turn of the event loop. First what was put off until all that the turn brought is heard; then, while somebody waits
  * for the kernel, a wait for that or for whatever else the runtime waits for. It is short, and there is none where more is to be done.
+ * Pieces of long work stand back for such a wait, a moment each: a vote takes a tenth of the time of a chunk that it would wait for.
  */
 
 /** Waits for so long at most; false where there is nothing to wait for any more. */
 export type Wait = (forMs: number) => boolean;
 
-/** So much later may a timer be meanwhile. */
+/** So much later may a timer be meanwhile, and a piece. */
 const WAIT_MS = 1;
 
 const due: (() => void)[] = [];
+const pieces: (() => void)[] = [];
+/** When the pieces stand back no longer; null until they have begun to. */
+let piecesDueMs: number | null = null;
+/** They stood back in vain for what is waited for: the disk is busy, and they go on beside it. */
+let isSlow = false;
 let waiting: Wait | null = null;
 let isEndPlanned = false;
 
@@ -18,9 +24,16 @@ export function atTurnsEnd(work: () => void): void {
   planEnd();
 }
 
+/** At the end of this turn, or of a later one while somebody waits for the kernel. */
+export function asPiece(work: () => void): void {
+  pieces.push(work);
+  planEnd();
+}
+
 /** Each turn ends in this wait until there is nothing to wait for. */
 export function waitInTurns(wait: Wait): void {
   waiting = wait;
+  isSlow = false;
   planEnd();
 }
 
@@ -33,9 +46,21 @@ function planEnd(): void {
 function endTurn(): void {
   isEndPlanned = false;
   const works = due.splice(0);
+  if (pieces.length > 0) takePieces(works);
   for (const work of works) work();
   if (waiting === null) return;
   const hasMore = works.length + due.length > 0; // what waited for these works goes on behind this function
   if (waiting(hasMore ? 0 : WAIT_MS)) planEnd();
   else waiting = null;
+}
+
+function takePieces(works: (() => void)[]): void {
+  const nowMs = performance.now();
+  piecesDueMs ??= nowMs + WAIT_MS;
+  isSlow ||= nowMs >= piecesDueMs;
+  if (waiting !== null && !isSlow) planEnd();
+  else {
+    piecesDueMs = null;
+    works.push(...pieces.splice(0));
+  }
 }

@@ -19,7 +19,7 @@ import { begin, chunkAck, isOurs } from "./requester.ts";
 import { MIB, scopeOf, type Turn, type WaitingChunk, write } from "./state.ts";
 
 /** Chunks that share one commit: an fsync of more holds up everybody else's. */
-const GROUP_BYTES_MAX = 4 * MIB;
+const GROUP_BYTES_MAX = 3 * MIB;
 
 export function onChunk(turn: Turn, id: number, from: NodeId, body: RequestOf<"sync.chunk">): void {
   const { config, requester } = turn.state;

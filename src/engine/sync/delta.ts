@@ -15,7 +15,7 @@ import { readOwnRows } from "./finish.ts";
 import { count } from "./progress.ts";
 import { type CursorRow, syncRows } from "./records.ts";
 import { scanOn } from "./scan.ts";
-import { SCAN_BLOCKS_MAX, SCAN_LIMITS, scopeOf, send, type Turn, timingOf, write } from "./state.ts";
+import { SCAN_LIMITS, scopeOf, send, type Turn, timingOf, write } from "./state.ts";
 import { eraseBehind, erasures, nextNodes, type RunBatch, readOwn, takeDigests, takeRows, type Walk, wantedRuns } from "./walk.ts";
 
 /** Rows that one question wants; the provider's answer is one chunk. */
@@ -51,7 +51,7 @@ function compareNext(turn: Turn, walk: Walk): void {
 /** Own rows are read in steps; then what is missing is asked for, and what is too much goes. */
 function workOn(turn: Turn, walk: Walk, batch: RunBatch): void {
   if (batch.readCount < batch.runs.length) {
-    const isRead = readOwnRows(turn, () => readOwn(walk, batch, turn.ports.views.read(walk.view), SCAN_LIMITS.keys * SCAN_BLOCKS_MAX));
+    const isRead = readOwnRows(turn, () => readOwn(walk, batch, turn.ports.views.read(walk.view), SCAN_LIMITS.keys));
     if (isRead === null) return;
     if (!isRead) {
       arm(turn, "x.walk", 0);

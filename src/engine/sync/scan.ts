@@ -6,7 +6,7 @@ import { readU32be } from "../base/bytes.ts";
 import { digestRow, newDigestBuild } from "../store/digest.ts";
 import { RowBlock } from "../store/row-block.ts";
 import { mustBeAll } from "../store/steps.ts";
-import { SCAN_BLOCKS_MAX, SCAN_LIMITS, type Scan, type SyncConfig, type Turn } from "./state.ts";
+import { SCAN_LIMITS, type Scan, type SyncConfig, type Turn } from "./state.ts";
 
 /** So that no stranger can choose keys that end no run. */
 export const seedOf = ({ cluster }: SyncConfig): number => readU32be(cluster, 0);
@@ -26,14 +26,9 @@ const block = new RowBlock();
 /** Reads on; true when the last row is digested. Throws STORE_CORRUPT. */
 export function scanOn({ ports }: Turn, scan: Scan): boolean {
   const view = ports.views.read(scan.view);
-  for (let blocks = 0; blocks < SCAN_BLOCKS_MAX; blocks++) {
-    const next = view.fill(block, scan.at, SCAN_LIMITS, (key, bytes, storedAt) => digestRow(scan.build, key, bytes, storedAt));
-    scan.rowCount += block.count;
-    if (next === null) {
-      mustBeAll(view, scan.rowCount);
-      return true;
-    }
-    scan.at = next;
-  }
-  return false;
+  const next = view.fill(block, scan.at, SCAN_LIMITS, (key, bytes, storedAt) => digestRow(scan.build, key, bytes, storedAt));
+  scan.rowCount += block.count;
+  if (next === null) mustBeAll(view, scan.rowCount);
+  else scan.at = next;
+  return next === null;
 }

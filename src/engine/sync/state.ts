@@ -89,9 +89,8 @@ export const DEFAULT_LIMITS: Limits = { chunkBytes: MIB / 4, chunkKeys: 2_000, w
 /** The letter of the seed: one chunk, then its ack. */
 export const SEED_LIMITS: Limits = { ...DEFAULT_LIMITS, windowChunks: 1 };
 
-/** Rows read at a time, and how often in one step, while a store is digested: some milliseconds. */
+/** Rows read in one step while a store is digested: about as long as a chunk takes, for votes wait meanwhile. */
 export const SCAN_LIMITS = { bytes: MIB, keys: 1_024 };
-export const SCAN_BLOCKS_MAX = 4;
 
 export const TRANSFERS_MAX = 2;
 export const HOLDS_MAX = 8;
