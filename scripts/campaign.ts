@@ -255,7 +255,7 @@ function kvBench(options: readonly string[]): Promise<Outcome> {
     let ratios: Readonly<Record<string, number>> = {};
     const own = options.filter((word) => word !== "--lean");
     const beside = own.length < options.length ? `${peer} -lean` : peer; // clients of both that write to the socket themselves
-    const words = ["bench", "kv", "--beside", beside, ...withDefaults(own, { "--rounds": 5, "--kills": 20 })];
+    const words = ["bench", "kv", "--beside", beside, ...withDefaults(own, { "--seconds": 16, "--rounds": 5, "--kills": 20 })];
     const status = await rowsOf([BINARY, ...words, "--json"], (row) => {
       says.push(...kvLines(row));
       ratios = (row as KvTotal).ratios ?? {};
@@ -269,7 +269,7 @@ function syncBench(options: readonly string[]): Promise<Outcome> {
   return besideEtcd(async (peer) => {
     const says: string[] = [];
     let total: Row = {};
-    const words = ["bench", "sync", "--beside", peer, ...withDefaults(options, { "--rounds": 3 })];
+    const words = ["bench", "sync", "--beside", peer, ...withDefaults(options, { "--rounds": 5 })];
     const status = await rowsOf([BINARY, ...words, "--json"], (row) => {
       if (row["event"] === "total") total = row;
       says.push(syncLine(row));

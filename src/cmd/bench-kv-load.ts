@@ -17,8 +17,8 @@ type Load = { readonly urls: readonly string[]; readonly bytes: number; readonly
 
 const KEYS = 10_000;
 const CLIENTS = 64;
-/** At most half of what is measured: connections are open then, and code is compiled. */
-const WARM_UP_MS_MAX = 1_500;
+/** Before the clock starts, of what is measured: connections are opened and code is compiled, which takes a node some eight seconds of load. */
+const WARM_UP_SHARE = 0.5;
 const REQUEST_MS = 10_000;
 /** While nobody leads, a write is tried for so long, and again after a pause. */
 const TRY_MS = 500;
@@ -53,7 +53,7 @@ async function fill(load: Load, put: Operation): Promise<void> {
 
 /** What began after the warm-up and ended within the time counts. */
 async function measure(load: Load, clients: number, operation: Operation): Promise<Rate> {
-  const fromMs = performance.now() + Math.min(WARM_UP_MS_MAX, load.seconds * 500);
+  const fromMs = performance.now() + load.seconds * 1_000 * WARM_UP_SHARE;
   const toMs = fromMs + load.seconds * 1_000;
   const took: number[] = [];
   const client = async (_: unknown, at: number): Promise<void> => {

@@ -169,7 +169,7 @@ const kv = command({
   summary: "Measure puts and linearizable reads of the replicated store on a cluster of its own, and how soon it writes again without its leader",
   args: [],
   options: [
-    { name: "seconds", form: "count", value: "N", default: "3", means: "how long each of the four is measured" },
+    { name: "seconds", form: "count", value: "N", default: "3", means: "how long each of the four is measured, behind a warm-up half as long" },
     { name: "bytes", form: "count", value: "N", default: "256", means: "bytes of each value" },
     { name: "rounds", form: "count", value: "N", default: "4", means: "rounds, each on a fresh cluster" },
     { name: "kills", form: "count", value: "N", default: "0", means: "kills of the leader in the last round" },

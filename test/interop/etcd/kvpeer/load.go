@@ -13,8 +13,6 @@ import (
 const (
 	keyCount = 10_000
 	many     = 64
-	// Before the clock starts, at most half of what is measured: connections are open then, and code is compiled.
-	warmUpMax = 1500 * time.Millisecond
 	// An operation that takes longer has failed.
 	operationMax = 10 * time.Second
 )
@@ -78,9 +76,9 @@ func fill(ctx context.Context, clients []client, value []byte) error {
 	return fillWith(ctx, len(clients), keyCount, func(key int) error { return clients[key%len(clients)].put(ctx, keyOf(key), value) })
 }
 
-// measure counts what ended within the time; what began in the warm-up does not count.
+// measure counts what ended within the time; what began in the warm-up, which is half as long, does not count.
 func measure(ctx context.Context, length time.Duration, clients []client, do func(context.Context, client) error) (rate, error) {
-	from := time.Now().Add(min(warmUpMax, length/2))
+	from := time.Now().Add(length / 2)
 	to := from.Add(length)
 	took := make([][]time.Duration, len(clients))
 	// One deadline for all: a timer for each operation wakes another thread, on the cores that the store works on.

@@ -66,7 +66,7 @@ type result struct {
 
 func main() {
 	var s settings
-	flag.Float64Var(&s.seconds, "seconds", float64(asked("BENCH_SECONDS", 3)), "how long each of the four is measured")
+	flag.Float64Var(&s.seconds, "seconds", float64(asked("BENCH_SECONDS", 3)), "how long each of the four is measured, behind a warm-up half as long")
 	flag.IntVar(&s.bytes, "bytes", asked("BENCH_BYTES", 256), "bytes of each value")
 	via := flag.String("via", os.Getenv("BENCH_VIA"), "leader: every client asks the leader; spread: clients are spread over the nodes")
 	flag.IntVar(&s.kills, "kills", asked("BENCH_KILLS", 0), "times that etcd's leader is killed, after the load")
