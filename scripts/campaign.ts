@@ -50,7 +50,7 @@ const campaigns: readonly Campaign[] = [
     run: syncTrim,
   },
   { name: "merge-bench", means: "three rounds of a million entries beside Tessera, which wants Go (or: merge-bench --entries N …)", run: mergeBench },
-  { name: "sync-bench", means: "a node copies 200,000 values while clients write, three rounds (or: sync-bench --rounds N …)", run: syncBench },
+  { name: "sync-bench", means: "a node copies 200,000 values while clients write, five rounds (or: sync-bench --rounds N …)", run: syncBench },
   { name: "kv-bench", means: "puts and reads of the replicated store beside etcd, which wants Go (or: kv-bench --lean --rounds N …)", run: kvBench },
 ];
 
@@ -298,6 +298,7 @@ function kvLines(row: Row): readonly string[] {
     const figures = rates.map(([key, { perSecond, p50Ms, p99Ms }]) => `${key} ${Math.round(perSecond)}/s (p50 ${p50Ms} ms, p99 ${p99Ms} ms)`);
     return [`round ${row["round"]} ${row["who"]}: ${figures.join(", ")}`];
   }
+  if (row["event"] !== "total") return ["it ended with an error, before its last round"];
   const { cairn, peer, ratios } = row as KvTotal;
   const killed = [cairn, peer].flatMap((side) =>
     side === undefined || side.killed === null

@@ -31,6 +31,7 @@ func (c limitedConn) Write(request []byte) (int, error) {
 }
 
 // blockingConn waits without telling the runtime, whose monitor would else wake some five times a put to look after the thread.
+// The collector can stop it only because the socket has timeouts: with them a signal ends the call instead of restarting it.
 type blockingConn int
 
 func (c blockingConn) Read(into []byte) (int, error) {

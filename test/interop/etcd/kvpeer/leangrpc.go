@@ -139,8 +139,13 @@ func (c *leanGRPC) call(path string) ([]byte, error) {
 			if !frame.IsAck() {
 				err = c.framer.WritePing(true, frame.Data)
 			}
-		case *http2.GoAwayFrame, *http2.RSTStreamFrame:
-			return nil, io.ErrUnexpectedEOF
+		case *http2.RSTStreamFrame:
+			// A server that answered before it saw the request's end resets that stream, without an error (RFC 9113 section 8.1).
+			if frame.StreamID == id || frame.ErrCode != http2.ErrCodeNo {
+				err = fmt.Errorf("etcd reset stream %d in call %d: %v", frame.StreamID, id, frame.ErrCode)
+			}
+		case *http2.GoAwayFrame:
+			err = fmt.Errorf("etcd went away: %v %s", frame.ErrCode, frame.DebugData())
 		}
 		if err == nil {
 			err = c.out.Flush()

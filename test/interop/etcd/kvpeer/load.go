@@ -95,7 +95,11 @@ func measure(ctx context.Context, length time.Duration, clients []client, do fun
 				if err := do(ctx, c); err != nil {
 					return err
 				}
-				if ended := time.Now(); began.After(from) && ended.Before(to) {
+				ended := time.Now()
+				if ended.Sub(began) > operationMax {
+					return fmt.Errorf("an operation took %s, at most %s", ended.Sub(began), operationMax)
+				}
+				if began.After(from) && ended.Before(to) {
 					took[i] = append(took[i], ended.Sub(began))
 				}
 			}
