@@ -17,7 +17,7 @@ type Load = { readonly urls: readonly string[]; readonly bytes: number; readonly
 
 const KEYS = 10_000;
 const CLIENTS = 64;
-/** Before the clock starts, of what is measured: connections are opened and code is compiled, which takes a node some eight seconds of load. */
+/** The warm-up, of the time that is measured. A node compiles for some eight seconds of load: a shorter run measures that too. */
 const WARM_UP_SHARE = 0.5;
 const REQUEST_MS = 10_000;
 /** While nobody leads, a write is tried for so long, and again after a pause. */

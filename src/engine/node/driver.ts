@@ -417,7 +417,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   }
 }
 
-/** Behind what came meanwhile, and not a millisecond later, which the shortest timeout is: work cut in pieces goes on so. */
+/** Work cut in pieces goes on so: behind what came meanwhile and a vote that is being written, without the millisecond of the shortest timeout. */
 function soon(fire: () => void): () => void {
   let isWanted = true;
   asPiece(() => isWanted && fire());

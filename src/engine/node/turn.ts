@@ -7,7 +7,7 @@
 /** Waits for so long at most; false where there is nothing to wait for any more. */
 export type Wait = (forMs: number) => boolean;
 
-/** So much later may a timer be meanwhile, and a piece. */
+/** So much later may a timer be meanwhile; a piece stands back for as long, and for the rest of the wait in which that ends. */
 const WAIT_MS = 1;
 
 const due: (() => void)[] = [];
