@@ -199,10 +199,11 @@ export class PaxosCluster {
 
   /**
    * Another store has the version that changed the members last. Before that a replacement is not over, and `cairn node replace` has
-   * not ended: a disk that is lost then is the second one (story `replaced-and-nobody-knows`).
+   * not ended: a disk that is lost then is the second one (story `replaced-and-nobody-knows`). The first map changes nobody.
    */
   isKnownWithout(id: NodeId, map: ClusterMap | null): boolean {
-    const hasIt = (snap: DiskSnapshot): boolean => !isFlagged(snap) && historyIn(snap).last >= (map?.version ?? 0);
+    if (map === null || Bun.deepEquals(map.members, this.members)) return true;
+    const hasIt = (snap: DiskSnapshot): boolean => !isFlagged(snap) && historyIn(snap).last >= map.version;
     return this.nodeIds.some((other) => other !== id && hasIt(this.snapOf(other)));
   }
 
