@@ -72,3 +72,14 @@ onLinux("one long step through a store keeps a part of it resident", async () =>
   expect((await residentKib()) - beforeKib).toBeLessThan(ALL_KIB * 0.75);
   await disk.close();
 });
+
+test("whoever watches the pages hears of each row that a commit changes, those of a range too", async () => {
+  let rowCount = 0;
+  const environment = await openEnvironment(join(dir, "told"), ["log"], { create: true, onRow: () => rowCount++ });
+  const { log } = environment.stores;
+  await log.commit(Array.from({ length: ROWS }, (_, i) => ({ op: "put", key: key(i), value: key(i) }) as const));
+  expect(rowCount).toBe(ROWS);
+  await log.commit([{ op: "delRange", key: key(1), end: key(101) }]);
+  expect(rowCount).toBe(ROWS + 1 + 100);
+  await environment.close();
+});

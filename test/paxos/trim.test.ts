@@ -1,9 +1,13 @@
 /** How far a leader may trim (sync.md 3.6): one case for each thing that holds it back, on a state that says just that. */
 import { expect, test } from "bun:test";
+import { utf8 } from "../../src/engine/base/bytes.ts";
+import { CLIENT } from "../../src/engine/base/ids.ts";
 import { LAG_COUNT } from "../../src/engine/paxos/history.ts";
 import type { Leading, PaxosState } from "../../src/engine/paxos/state.ts";
 import { trimFacts } from "../../src/engine/paxos/trim.ts";
-import { replicaOn } from "./replica-bench.ts";
+import { historyIn, NUMBERED_MAX } from "../../src/engine/store/versions.ts";
+import { newDisk } from "../merge/core-bench.ts";
+import { applyAll, config, replicaOn } from "./replica-bench.ts";
 
 const NOW = 1_000_000;
 const [B, C] = [2, 3];
@@ -24,6 +28,8 @@ test("a trim leaves 500 versions, removes at most 500, and never goes back", () 
 test("what is held, not applied here or not yet taken by a member that can still catch up stays", () => {
   expect(trimAt({ held: 40 })).toEqual([40, "hold"]);
   expect(trimAt({ applied: 60 })).toEqual([61, "apply"]);
+  expect(trimAt({ erasedCount: NUMBERED_MAX - 500 })).toEqual([501, "count"]);
+  expect(trimAt({ erasedCount: NUMBERED_MAX - 499 })).toEqual([1, "apply"]);
   expect(trimAt({}, { reached: new Map([[B, 200]]) })).toEqual([201, "b"]);
   const far = { last: 1_200 + LAG_COUNT, applied: 1_200 };
   expect(trimAt(far, { reached: new Map([[B, 200]]) })).toEqual([201, "b"]);
@@ -48,4 +54,21 @@ test("nothing is trimmed beside another trim, by a leader that is not settled, o
   expect(trimAt({}, { trimVersion: 1_201 })).toEqual([1, "trim"]);
   expect(trimAt({}, { ownVersion: 1_201 })).toBeNull();
   expect(trimAt({}, { heldUntilMs: new Map([[B, NOW]]) })).toBeNull();
+});
+
+test("behind a long hold the store is written between the trims, so that no commit erases all that was held", () => {
+  const bench = replicaOn(newDisk(), { ...config, members: config.members.slice(0, 1) });
+  bench.cloning = false;
+  while (bench.state.phase !== "leading" && bench.fire("elect")) bench.storeAll();
+  bench.state.held = 1;
+  const put = (): number => bench.request(CLIENT, { kind: "kv.put", key: utf8("k"), value: utf8("v"), ifMatch: null, ifNoneMatch: false });
+  for (; bench.state.last < 3 * NUMBERED_MAX; bench.storeAll()) put();
+  applyAll(bench);
+  bench.state.held = null;
+  put();
+  const erasedCounts: number[] = [];
+  for (let first = 1; bench.storeNext() || (bench.state.applied < bench.state.last && bench.fire("apply")); first = historyIn(bench.snap).first)
+    erasedCounts.push(historyIn(bench.snap).first - first);
+  expect(bench.state.last - historyIn(bench.snap).first).toBeLessThan(750);
+  expect(Math.max(...erasedCounts)).toBeLessThanOrEqual(NUMBERED_MAX);
 });

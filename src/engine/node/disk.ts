@@ -113,7 +113,7 @@ class RealDisk implements Disk {
     let found = this.environments.get(name);
     if (found === undefined) {
       found = this.pages.opening(join(this.dir, name, "data.mdb"), () =>
-        openEnvironmentSync<LmdbName>(join(this.dir, name), DATABASES[name], { create: this.create || name === "small" }),
+        openEnvironmentSync<LmdbName>(join(this.dir, name), DATABASES[name], { create: this.create || name === "small", onRow: () => this.pages.changing() }),
       );
       if (this.paranoidBytesMax !== undefined && name === "store") found = mirrorEnvironment<LmdbName>(found, ["replicated"], this.paranoidBytesMax);
       this.environments.set(name, found);

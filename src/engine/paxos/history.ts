@@ -15,7 +15,7 @@ import { newerFormat } from "./formats.ts";
 import { emptyLayer, layOver, opsOf } from "./layer.ts";
 import { follows } from "./records.ts";
 import { type Entry, type PaxosState, type Turn, writeApply } from "./state.ts";
-import { firstIn } from "./trim.ts";
+import { firstIn, hasErasedEnough } from "./trim.ts";
 import { waitingLayer } from "./view.ts";
 
 /** `lagCount` of a real node: a second of one client's puts. The rest of what members accept is for versions in flight, and for leaders to come. */
@@ -68,7 +68,9 @@ export function learn(turn: Turn, entry: Entry): boolean {
   state.unappliedBytes += entry.batch.length;
   state.comesUntilMs = turn.upMs + Math.min(COMES_MS * state.unapplied.length, COMES_MS_MAX);
   if (state.unlaid.push(entry) >= UNLAID_COUNT_MAX) waitingLayer(state);
-  state.first = firstIn(entry.ops) ?? state.first;
+  const first = firstIn(entry.ops) ?? state.first;
+  state.erasedCount += first - state.first;
+  state.first = first;
   state.map = mapIn(entry.ops) ?? state.map;
   settleOutcomes(turn, entry);
   return true;
@@ -80,13 +82,15 @@ const enoughOf = (lagCount: number): number => Math.max(lagCount * APPLY_SHARE, 
 export function apply(turn: Turn): void {
   const { state } = turn;
   if (state.applying === "asked" || state.isFull || state.unapplied.length === 0) return;
-  if (state.applying !== "due" && state.unapplied.length < enoughOf(state.config.lagCount) && state.unappliedBytes < APPLY_BYTES) {
+  const isEnough = state.unapplied.length >= enoughOf(state.config.lagCount) || state.unappliedBytes >= APPLY_BYTES || hasErasedEnough(state);
+  if (state.applying !== "due" && !isEnough) {
     if (state.applying === "idle") arm(turn, APPLY_TIMER, APPLY_MS);
     state.applying = "waits";
     return;
   }
   state.applying = "asked";
   state.applyWaits = 0;
+  state.erasedCount = 0;
   if (state.leaving.rows.size + state.leaving.ranges.length === 0) state.leaving = waitingLayer(state);
   else layOver(state.leaving, waitingLayer(state)); // the last commit found no room
   state.waiting = emptyLayer();

@@ -93,6 +93,7 @@ export function load(state: PaxosState, snap: Snapshot): void {
   state.lastHash = state.last === 0 || isMixed ? ZERO_HASH : checkedChain(snap, state.first, state.last);
   state.unapplied.length = 0;
   state.unappliedBytes = 0;
+  state.erasedCount = 0;
   state.leaving = emptyLayer();
   state.waiting = emptyLayer();
   state.unlaid.length = 0;

@@ -161,6 +161,8 @@ export type PaxosState = {
   /** Chosen versions that are not applied, without a gap, the first behind `applied`. */
   readonly unapplied: Chosen[];
   unappliedBytes: number;
+  /** Versions that trims erased since the store's last commit began: the next one deletes their rows. */
+  erasedCount: number;
   /** What these make of rows, laid over the snapshot by reads: those of the commit under way, and those that came since. */
   leaving: Layer;
   waiting: Layer;
@@ -276,6 +278,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     accepted: new Map(),
     unapplied: [],
     unappliedBytes: 0,
+    erasedCount: 0,
     leaving: emptyLayer(),
     waiting: emptyLayer(),
     unlaid: [],

@@ -7,6 +7,7 @@ import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
 import { mutant } from "../base/mutant.ts";
 import { replicatedKeys } from "../store/keys.ts";
+import { NUMBERED_MAX } from "../store/versions.ts";
 import { putNumber } from "./records.ts";
 import { firstRowSince, historyVersion, type Service } from "./services.ts";
 import { isFirstReign, isSettled, leasesHold, type PaxosState, type Turn } from "./state.ts";
@@ -17,6 +18,12 @@ const slackOf = (keepCount: number): number => Math.ceil(keepCount / 2);
 export const TRIM_COUNT_MAX = 500;
 /** A member that lags by more, beside what may wait to be applied, is not waited for: it will be synchronised. */
 const CATCH_UP_COUNT_MAX = 1_000;
+
+/**
+ * One more trim might be more than a commit deletes row by row: the store is written first. Behind a hold, trims would else follow
+ * each other so fast that one commit erases all that was held, and stops every node for as long as that takes.
+ */
+export const hasErasedEnough = ({ erasedCount }: PaxosState): boolean => erasedCount + TRIM_COUNT_MAX > NUMBERED_MAX;
 
 const FIRST_KEY = replicatedKeys.first();
 
@@ -34,7 +41,7 @@ function trimLimit(state: PaxosState, upMs: number): { readonly limit: number; r
   const keepCount = mutant("paxos.trim-below-min") ? Math.ceil(config.keepCount / 2) : config.keepCount;
   const best = { limit: last + 1 - keepCount, by: "keep" };
   lower(best, first + TRIM_COUNT_MAX, "count");
-  lower(best, applied + 1, "apply");
+  lower(best, hasErasedEnough(state) ? first : applied + 1, "apply");
   if (held !== null) lower(best, held, "hold");
   for (const { id, number } of state.map.members) {
     const reached = leading?.reached.get(number);

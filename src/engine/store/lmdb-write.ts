@@ -20,7 +20,7 @@ export type EncodedOps = {
   /** The first key of copied rows, which are in key order; null where there are others. */
   readonly copiedFrom: Uint8Array | null;
   /** Inside a transaction, or inside a list of operations that becomes one. A range must be inside a transaction. */
-  apply(db: Native, append: boolean): void;
+  apply(db: Native, append: boolean, onRow: () => void): void;
 };
 export type Part = { readonly db: Native; readonly encoded: EncodedOps };
 
@@ -28,8 +28,8 @@ export type Part = { readonly db: Native; readonly encoded: EncodedOps };
 type Encoded = { readonly op: Op["op"]; readonly keyAt: number; readonly keyEnd: number; readonly end: number };
 
 const APPEND = { append: true };
-/** Keys removed at a time by a range deletion: bounds the list of them, not the range. */
-const RANGE_KEYS_MAX = 10_000;
+/** Keys removed at a time by a range deletion: bounds the list of them and the pages that are mapped to make it, not the range. */
+const RANGE_KEYS_MAX = 512;
 
 /** What is asked of one database, in order. */
 export function partsOf(db: Native, wroteAt: number, batch: Batch = [], copied: CopiedRows = []): Part[] {
@@ -62,13 +62,14 @@ function encodeOps(batch: Batch, wroteAt: number): EncodedOps {
     hasRange ||= op.op === "delRange";
     return { op: op.op, keyAt, keyEnd, end: at };
   });
-  const apply = (db: Native): void => {
+  const apply = (db: Native, _append: boolean, onRow: () => void): void => {
     const lent = new LentRow(buffer);
     for (const { op, keyAt, keyEnd, end } of ops) {
       const row = lent.move(keyAt, keyEnd, keyEnd, end);
+      onRow();
       if (op === "put") void db.put(row, row);
       else if (op === "del") void db.remove(row);
-      else deleteRange(db, buffer.subarray(keyAt, keyEnd), buffer.subarray(keyEnd, end));
+      else deleteRange(db, buffer.subarray(keyAt, keyEnd), buffer.subarray(keyEnd, end), onRow);
     }
   };
   const longest = (): number => ops.reduce((length, { op, keyEnd, end }) => (op === "put" ? Math.max(length, end - keyEnd) : length), 0);
@@ -112,7 +113,7 @@ export function goesBehind(db: Native, { copiedFrom: first }: EncodedOps): boole
   return last === undefined || compareBytes(last, first) < 0;
 }
 
-function deleteRange(db: Native, from: Uint8Array, to: Uint8Array): void {
+function deleteRange(db: Native, from: Uint8Array, to: Uint8Array, onRow: () => void): void {
   if (to.length === 0 || compareBytes(from, to) >= 0) return;
   const start = from.length === 0 ? Uint8Array.of(0) : from;
   if (isWithin(db, start, to)) {
@@ -121,7 +122,10 @@ function deleteRange(db: Native, from: Uint8Array, to: Uint8Array): void {
   }
   for (let full = true; full; ) {
     const keys = Array.from(db.getKeys({ start, end: to, limit: RANGE_KEYS_MAX }));
-    for (const key of keys) void db.remove(key);
+    for (const key of keys) {
+      onRow();
+      void db.remove(key);
+    }
     full = keys.length === RANGE_KEYS_MAX;
   }
 }

@@ -69,7 +69,7 @@ export function versionOps(version: number, encoded: Uint8Array, batch: Batch): 
 }
 
 /** Rows of numbered keys that one trim, or some that follow each other, may erase one by one. */
-const NUMBERED_MAX = 4_096;
+export const NUMBERED_MAX = 4_096;
 const NUMBER_BYTES = 8;
 
 /**
