@@ -137,7 +137,8 @@ export class SyncCluster implements SyncClusterView {
       close: (view) => {
         if (!open.delete(view)) throw new Error(`view ${view} of ${id} is closed twice`);
       },
-      stat: () => ({ ...treeStat(this.world.node(id).disk.dbs.replicated), fileBytes: this.fileBytes }),
+      stat: () => treeStat(this.world.node(id).disk.dbs.replicated),
+      fileBytes: () => this.fileBytes,
     };
   }
 

@@ -11,7 +11,7 @@ import type { Batch, CopiedRows, Db, FileChange, Row, Snapshot } from "../base/e
 import { EngineError } from "../base/errors.ts";
 import { BrokenInvariant, invariant } from "../base/invariant.ts";
 import { type Environment, type EnvironmentSnapshot, type EnvironmentStat, openEnvironmentSync } from "../store/lmdb.ts";
-import { roomBytesOf } from "../store/lmdb-file.ts";
+import { fileBytesOf, roomBytesOf } from "../store/lmdb-file.ts";
 import { mirrorEnvironment } from "../store/mirrored.ts";
 import type { RangeOptions, Store, StoreSnapshot } from "../store/types.ts";
 import type { Views } from "../sync/state.ts";
@@ -112,7 +112,7 @@ class RealDisk implements Disk {
   environment(name: EnvironmentName): Environment<LmdbName> {
     let found = this.environments.get(name);
     if (found === undefined) {
-      found = this.pages.opening(join(this.dir, name, "data.mdb"), () =>
+      found = this.pages.opening(this.dataPath(name), () =>
         openEnvironmentSync<LmdbName>(join(this.dir, name), DATABASES[name], { create: this.create || name === "small", onRow: () => this.pages.changing() }),
       );
       if (this.paranoidBytesMax !== undefined && name === "store") found = mirrorEnvironment<LmdbName>(found, ["replicated"], this.paranoidBytesMax);
@@ -134,6 +134,10 @@ class RealDisk implements Disk {
   private journal(): Store {
     this.accepts ??= openJournal(join(this.dir, JOURNAL_FILE), this.journalCalls);
     return this.accepts;
+  }
+
+  private dataPath(name: EnvironmentName): string {
+    return join(this.dir, name, "data.mdb");
   }
 
   views(): Views {
@@ -160,6 +164,7 @@ class RealDisk implements Disk {
         this.checkOpen();
         return this.environment("store").stores.replicated.stat();
       },
+      fileBytes: () => fileBytesOf(this.dataPath("store")),
     };
   }
 

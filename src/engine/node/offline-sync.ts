@@ -100,7 +100,7 @@ class Source {
     this.rows = rows;
     this.history = historyOf(rows);
     let lastView = 0;
-    this.views = { open: () => ++lastView, read: () => rows, close: () => {}, stat: () => views.stat() };
+    this.views = { ...views, open: () => ++lastView, read: () => rows, close: () => {} };
     this.snapshot = {
       get: (db, key) => (db === "replicated" ? rows.get(key) : undefined),
       peek: (db, key) => (db === "replicated" ? rows.peek(key) : undefined),

@@ -174,7 +174,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     if (this.pinned >= PINNED_MAX) throw new EngineError("LOG_BUSY", `${PINNED_MAX} others compare this node's store`);
     const views = this.disk.views();
     const view = views.open();
-    const [sinceMs, { fileBytes }] = [performance.now(), views.stat()];
+    const [sinceMs, fileBytes] = [performance.now(), views.fileBytes()];
     this.pinned++;
     const close = (): void => {
       this.pinned--;
@@ -183,7 +183,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     const stepped = (): void => {
       this.mustBeOpen();
       const ageMs = performance.now() - sinceMs;
-      const grownBytes = views.stat().fileBytes - fileBytes;
+      const grownBytes = views.fileBytes() - fileBytes;
       if (ageMs > SYNC_TIMING.snapshotAgeMaxMs || hasGrown(fileBytes, grownBytes))
         throw new EngineError("TIMEOUT", `what is compared is ${Math.round(ageMs / 1_000)} s old, and the store has grown by ${grownBytes} bytes meanwhile`);
       views.read(view);

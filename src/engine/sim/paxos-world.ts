@@ -163,6 +163,7 @@ export class PaxosCluster {
       read: (view) => treeSnapshot(open.get(view) ?? null, `${id} view ${view}`),
       close: (view) => invariant(open.delete(view), `view ${view} of ${id} is closed once`),
       stat: () => treeStat(this.world.node(id).disk.dbs.replicated),
+      fileBytes: () => treeStat(this.world.node(id).disk.dbs.replicated).fileBytes,
     };
   }
 

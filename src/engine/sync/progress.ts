@@ -4,7 +4,7 @@
  */
 
 /** What a store's own accounting says, without a scan. */
-export type ViewStat = { readonly keyCount: number; readonly liveBytes: number; readonly fileBytes: number };
+export type ViewStat = { readonly keyCount: number; readonly liveBytes: number };
 
 export type Progress = {
   /** Of the provider's snapshot, as it told them. */

@@ -277,8 +277,8 @@ export function takeView(turn: Turn, transfer: Transfer): void {
   const rows = views.read(transfer.view);
   const { first, last } = historyOf(rows);
   transfer.version = last;
-  const { keyCount: keys, liveBytes: bytes, fileBytes } = views.stat();
-  transfer.viewFileBytes = fileBytes;
+  const { keyCount: keys, liveBytes: bytes } = views.stat();
+  transfer.viewFileBytes = views.fileBytes();
   transfer.grownBytes = 0;
   transfer.tree = null;
   transfer.isWalked = false;
@@ -295,7 +295,7 @@ export function takeView(turn: Turn, transfer: Transfer): void {
 
 export function isViewOld(turn: Turn, transfer: Transfer): boolean {
   const { viewSinceMs, viewFileBytes } = transfer;
-  transfer.grownBytes = turn.ports.views.stat().fileBytes - viewFileBytes;
+  transfer.grownBytes = turn.ports.views.fileBytes() - viewFileBytes;
   return turn.upMs - viewSinceMs > timingOf(turn).snapshotAgeMaxMs || hasGrown(viewFileBytes, transfer.grownBytes);
 }
 

@@ -126,6 +126,8 @@ export interface Views {
   close(view: number): void;
   /** Of the store now. */
   stat(): ViewStat;
+  /** Of the file that it lies in: asked for at each chunk. */
+  fileBytes(): number;
 }
 
 export type SyncPorts = {
