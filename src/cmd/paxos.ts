@@ -77,7 +77,7 @@ const trim = command({
 });
 
 /** What does not hold trimming back, but only this proposal. */
-const GOES_ON: readonly string[] = ["count", "trim", "proposals"];
+const GOES_ON: readonly string[] = ["count", "trim", "proposals", "commit"];
 const AGAIN_MS = 50;
 /** It is done by then: a node that hangs keeps nobody. */
 const REASON_MS = 1_000;
@@ -111,6 +111,8 @@ export function reasonOf({ by, waitMs }: Fields, status: Fields): string {
       return `a new leader trims nothing for ${Math.ceil(Number(waitMs) / 1_000)} s, holds of the last one may live`;
     case "apply":
       return "the leader has not applied more";
+    case "commit":
+      return "the leader writes the trims so far to its store";
     case "count":
       return "one proposal removes no more";
     case "trim":

@@ -1,10 +1,12 @@
 /** Resident memory does not follow the store: what a process has read is let go, and reads again as it was. */
-import { afterAll, beforeAll, expect, test } from "bun:test";
-import { mkdtemp, readFile, rm } from "node:fs/promises";
+import { afterAll, beforeAll, expect, spyOn, test } from "bun:test";
+import { readFileSync } from "node:fs";
+import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { u64be } from "../../src/engine/base/bytes.ts";
 import { openDisk } from "../../src/engine/node/disk.ts";
-import { mappingsOf, releasePages } from "../../src/engine/node/mapped-pages.ts";
+import { MappedPages, mappingsOf, releasePages } from "../../src/engine/node/mapped-pages.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb.ts";
 
 const ROWS = 256;
@@ -25,8 +27,8 @@ beforeAll(async () => {
 afterAll(() => rm(dir, { recursive: true, force: true }));
 
 /** KiB of mapped files that are resident in this process. */
-async function residentKib(): Promise<number> {
-  const status = await readFile("/proc/self/status", "utf8");
+function residentKib(): number {
+  const status = readFileSync("/proc/self/status", "utf8");
   return Number(/^RssFile:\s+(\d+)/m.exec(status)?.[1]);
 }
 
@@ -39,9 +41,9 @@ onLinux("pages that were read are let go, and read again as they were", async ()
     for (let i = 0; i < ROWS; i++) expect(snap.get(key(i))).toEqual(value(i));
   };
   readAll();
-  const beforeKib = await residentKib();
+  const beforeKib = residentKib();
   for (const mapping of mappings) releasePages(mapping);
-  expect(beforeKib - (await residentKib())).toBeGreaterThan(ALL_KIB / 2);
+  expect(beforeKib - residentKib()).toBeGreaterThan(ALL_KIB / 2);
   readAll();
   await environment.close();
   expect(mappingsOf(join(dir, "log", "data.mdb"))).toEqual([]);
@@ -53,9 +55,9 @@ onLinux("rows that clients ask for stay resident", async () => {
     using snap = disk.snapshot();
     for (let i = 0; i < ROWS; i++) expect(snap.row("log", key(i))?.value.length).toBe(ROW_BYTES);
   }
-  const keptKib = await residentKib();
+  const keptKib = residentKib();
   for (const mapping of mappingsOf(join(dir, "log", "data.mdb"))) releasePages(mapping);
-  expect(keptKib - (await residentKib())).toBeGreaterThan(ALL_KIB * 0.75);
+  expect(keptKib - residentKib()).toBeGreaterThan(ALL_KIB * 0.75);
   await disk.close();
 });
 
@@ -67,19 +69,24 @@ onLinux("one long step through a store keeps a part of it resident", async () =>
   };
   walk();
   for (const mapping of mappingsOf(join(dir, "log", "data.mdb"))) releasePages(mapping);
-  const beforeKib = await residentKib();
+  const beforeKib = residentKib();
   walk();
-  expect((await residentKib()) - beforeKib).toBeLessThan(ALL_KIB * 0.75);
+  expect(residentKib() - beforeKib).toBeLessThan(ALL_KIB * 0.75);
   await disk.close();
 });
 
-test("whoever watches the pages hears of each row that a commit changes, those of a range too", async () => {
-  let rowCount = 0;
-  const environment = await openEnvironment(join(dir, "told"), ["log"], { create: true, onRow: () => rowCount++ });
-  const { log } = environment.stores;
-  await log.commit(Array.from({ length: ROWS }, (_, i) => ({ op: "put", key: key(i), value: key(i) }) as const));
-  expect(rowCount).toBe(ROWS);
-  await log.commit([{ op: "delRange", key: key(1), end: key(101) }]);
-  expect(rowCount).toBe(ROWS + 1 + 100);
-  await environment.close();
+onLinux("a range that is erased keeps a part of its pages resident", async () => {
+  const rowCount = 32 * 1_024; // of a KiB
+  const disk = await openDisk(join(dir, "erased"));
+  await disk.write({ db: "log", batch: Array.from({ length: rowCount }, (_, i) => ({ op: "put", key: u64be(i), value: new Uint8Array(1_000) }) as const) });
+  const seenKib = [residentKib()];
+  const { erased } = MappedPages.prototype;
+  using told = spyOn(MappedPages.prototype, "erased").mockImplementation(function (this: MappedPages) {
+    if (told.mock.calls.length % 256 === 0) seenKib.push(residentKib());
+    erased.call(this);
+  });
+  await disk.write({ db: "log", batch: [{ op: "delRange", key: u64be(1), end: u64be(rowCount) }] });
+  expect(told).toHaveBeenCalledTimes(rowCount - 1);
+  expect(Math.max(...seenKib) - Math.min(...seenKib)).toBeLessThan(rowCount / 2);
+  await disk.close();
 });

@@ -29,7 +29,8 @@ test("what is held, not applied here or not yet taken by a member that can still
   expect(trimAt({ held: 40 })).toEqual([40, "hold"]);
   expect(trimAt({ applied: 60 })).toEqual([61, "apply"]);
   expect(trimAt({ erasedCount: NUMBERED_MAX - 500 })).toEqual([501, "count"]);
-  expect(trimAt({ erasedCount: NUMBERED_MAX - 499 })).toEqual([1, "apply"]);
+  expect(trimAt({ erasedCount: NUMBERED_MAX - 499 })).toEqual([1, "commit"]);
+  expect(trimAt({ erasedCount: NUMBERED_MAX - 499, held: 1 })).toEqual([1, "hold"]);
   expect(trimAt({}, { reached: new Map([[B, 200]]) })).toEqual([201, "b"]);
   const far = { last: 1_200 + LAG_COUNT, applied: 1_200 };
   expect(trimAt(far, { reached: new Map([[B, 200]]) })).toEqual([201, "b"]);

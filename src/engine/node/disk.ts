@@ -113,7 +113,7 @@ class RealDisk implements Disk {
     let found = this.environments.get(name);
     if (found === undefined) {
       found = this.pages.opening(this.dataPath(name), () =>
-        openEnvironmentSync<LmdbName>(join(this.dir, name), DATABASES[name], { create: this.create || name === "small", onRow: () => this.pages.changing() }),
+        openEnvironmentSync<LmdbName>(join(this.dir, name), DATABASES[name], { create: this.create || name === "small", onErased: () => this.pages.erased() }),
       );
       if (this.paranoidBytesMax !== undefined && name === "store") found = mirrorEnvironment<LmdbName>(found, ["replicated"], this.paranoidBytesMax);
       this.environments.set(name, found);

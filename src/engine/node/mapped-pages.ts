@@ -25,8 +25,8 @@ const ASKED_KEPT_BYTES = 64 * 1_024 * 1_024;
 const LOOK_MS = 10;
 /** … and within one long step after so many reads: a read needs a few pages, and the system maps sixteen around each. */
 const READS_MAX = 32;
-/** What a changed row counts as: most share their pages with the one before. */
-const CHANGE_READS = 1 / 4;
+/** What an erased row counts as: most share their pages with the one before. */
+const ERASED_READS = 1 / 4;
 
 /** The mappings of one disk, and how much was read of them since somebody looked. */
 export class MappedPages {
@@ -57,9 +57,9 @@ export class MappedPages {
     this.count(1);
   }
 
-  /** A commit is about to change a row: thousands are one long step. */
-  changing(): void {
-    this.count(CHANGE_READS);
+  /** A range has erased a row: all of its rows are one long step. */
+  erased(): void {
+    this.count(ERASED_READS);
   }
 
   private count(count: number): void {

@@ -2,6 +2,7 @@
  * Trimming (sync.md 3.6): old versions go only by a committed proposal, which erases `[first, t)` of Paxos and of every
  * service's history in one batch. `t` is computed from committed state alone, keeps the newest `keepCount` versions, removes
  * at most 500 at a time, and never passes a live hold, nor a member that is joined, or has just left, and may still catch up.
+ * A long backlog goes over several commits of the store.
  */
 import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
@@ -20,8 +21,8 @@ export const TRIM_COUNT_MAX = 500;
 const CATCH_UP_COUNT_MAX = 1_000;
 
 /**
- * One more trim might be more than a commit deletes row by row: the store is written first. Behind a hold, trims would else follow
- * each other so fast that one commit erases all that was held, and stops every node for as long as that takes.
+ * With one more trim the next commit would erase more rows than it deletes one by one, so the store is written first. Behind a hold
+ * trims follow each other at once: one commit would erase all that was held, as a range, and stop the node for as long as that takes.
  */
 export const hasErasedEnough = ({ erasedCount }: PaxosState): boolean => erasedCount + TRIM_COUNT_MAX > NUMBERED_MAX;
 
@@ -41,7 +42,7 @@ function trimLimit(state: PaxosState, upMs: number): { readonly limit: number; r
   const keepCount = mutant("paxos.trim-below-min") ? Math.ceil(config.keepCount / 2) : config.keepCount;
   const best = { limit: last + 1 - keepCount, by: "keep" };
   lower(best, first + TRIM_COUNT_MAX, "count");
-  lower(best, hasErasedEnough(state) ? first : applied + 1, "apply");
+  lower(best, applied + 1, "apply");
   if (held !== null) lower(best, held, "hold");
   for (const { id, number } of state.map.members) {
     const reached = leading?.reached.get(number);
@@ -55,6 +56,7 @@ function trimLimit(state: PaxosState, upMs: number): { readonly limit: number; r
     const hasJustLeft = reached + 1 >= first && (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
     if ((isJoined || hasJustLeft) && last - reached <= config.lagCount + CATCH_UP_COUNT_MAX) lower(best, reached + 1, id);
   }
+  if (hasErasedEnough(state)) lower(best, first, "commit");
   return best;
 }
 

@@ -120,6 +120,11 @@ export class PaxosCheckers {
     return this.maps.at(-1) ?? null;
   }
 
+  /** The same unless it is the first, which changes nobody. */
+  get change(): ClusterMap | null {
+    return this.maps.length > 1 ? this.map : null;
+  }
+
   /** Who decided a version: a change is in force from the next one on. */
   private mapFor(version: number): ClusterMap {
     return this.maps.findLast((map) => map.version < version) ?? configMap(this.cluster.members);

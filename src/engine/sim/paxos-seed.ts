@@ -195,7 +195,7 @@ class SeedRun {
   }
 
   private wipe(id: NodeId): void {
-    if (!this.cluster.isKnownWithout(id, this.clients.checkers.map)) return;
+    if (!this.cluster.isKnownWithout(id, this.clients.checkers.change)) return;
     this.lost = id;
     this.clients.checkers.diskReplaced(id);
     this.cluster.loseDisk(id);

@@ -200,11 +200,11 @@ export class PaxosCluster {
 
   /**
    * Another store has the version that changed the members last. Before that a replacement is not over, and `cairn node replace` has
-   * not ended: a disk that is lost then is the second one (story `replaced-and-nobody-knows`). The first map changes nobody.
+   * not ended: a disk that is lost then is the second one (story `replaced-and-nobody-knows`).
    */
-  isKnownWithout(id: NodeId, map: ClusterMap | null): boolean {
-    if (map === null || Bun.deepEquals(map.members, this.members)) return true;
-    const hasIt = (snap: DiskSnapshot): boolean => !isFlagged(snap) && historyIn(snap).last >= map.version;
+  isKnownWithout(id: NodeId, change: ClusterMap | null): boolean {
+    if (change === null) return true;
+    const hasIt = (snap: DiskSnapshot): boolean => !isFlagged(snap) && historyIn(snap).last >= change.version;
     return this.nodeIds.some((other) => other !== id && hasIt(this.snapOf(other)));
   }
 

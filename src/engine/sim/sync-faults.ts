@@ -194,7 +194,7 @@ export class SyncFaults {
     const others = cluster.nodeIds.filter((other) => other !== id && !lost.has(other) && !misled.has(other) && cluster.isWhole(other));
     // two of three stores are no majority, whoever has the third
     if (lost.has(id) || misled.has(id) || others.length * 2 <= cluster.nodeIds.length) return;
-    if (cluster.isKnownWithout(id, this.paxos.map)) lost.set(id, this.putDisk(id, null));
+    if (cluster.isKnownWithout(id, this.paxos.change)) lost.set(id, this.putDisk(id, null));
   }
 
   /** In place of what the node has: the disk of this birth, or an empty one. Returns the birth of the one that was there. */

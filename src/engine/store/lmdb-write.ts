@@ -20,7 +20,7 @@ export type EncodedOps = {
   /** The first key of copied rows, which are in key order; null where there are others. */
   readonly copiedFrom: Uint8Array | null;
   /** Inside a transaction, or inside a list of operations that becomes one. A range must be inside a transaction. */
-  apply(db: Native, append: boolean, onRow: () => void): void;
+  apply(db: Native, append: boolean, onErased: () => void): void;
 };
 export type Part = { readonly db: Native; readonly encoded: EncodedOps };
 
@@ -62,14 +62,13 @@ function encodeOps(batch: Batch, wroteAt: number): EncodedOps {
     hasRange ||= op.op === "delRange";
     return { op: op.op, keyAt, keyEnd, end: at };
   });
-  const apply = (db: Native, _append: boolean, onRow: () => void): void => {
+  const apply = (db: Native, _append: boolean, onErased: () => void): void => {
     const lent = new LentRow(buffer);
     for (const { op, keyAt, keyEnd, end } of ops) {
       const row = lent.move(keyAt, keyEnd, keyEnd, end);
-      onRow();
       if (op === "put") void db.put(row, row);
       else if (op === "del") void db.remove(row);
-      else deleteRange(db, buffer.subarray(keyAt, keyEnd), buffer.subarray(keyEnd, end), onRow);
+      else deleteRange(db, buffer.subarray(keyAt, keyEnd), buffer.subarray(keyEnd, end), onErased);
     }
   };
   const longest = (): number => ops.reduce((length, { op, keyEnd, end }) => (op === "put" ? Math.max(length, end - keyEnd) : length), 0);
@@ -113,7 +112,7 @@ export function goesBehind(db: Native, { copiedFrom: first }: EncodedOps): boole
   return last === undefined || compareBytes(last, first) < 0;
 }
 
-function deleteRange(db: Native, from: Uint8Array, to: Uint8Array, onRow: () => void): void {
+function deleteRange(db: Native, from: Uint8Array, to: Uint8Array, onErased: () => void): void {
   if (to.length === 0 || compareBytes(from, to) >= 0) return;
   const start = from.length === 0 ? Uint8Array.of(0) : from;
   if (isWithin(db, start, to)) {
@@ -123,8 +122,8 @@ function deleteRange(db: Native, from: Uint8Array, to: Uint8Array, onRow: () => 
   for (let full = true; full; ) {
     const keys = Array.from(db.getKeys({ start, end: to, limit: RANGE_KEYS_MAX }));
     for (const key of keys) {
-      onRow();
       void db.remove(key);
+      onErased();
     }
     full = keys.length === RANGE_KEYS_MAX;
   }

@@ -25,8 +25,8 @@ export type EnvironmentOptions = {
   readonly create?: boolean;
   /** Address space to begin with. LMDB grows it by itself where a commit needs more, at the price of a second mapping. */
   readonly mapBytes?: number;
-  /** Told of each row that a commit changes, copied ones aside, while no timer can run: LMDB maps the pages that lead to it. */
-  readonly onRow?: () => void;
+  /** Told of each row that a range erases, for which LMDB maps pages while no timer can run. What it throws undoes the commit. */
+  readonly onErased?: () => void;
 };
 
 export type EnvironmentStat = {
@@ -104,7 +104,7 @@ export function openEnvironmentSync<Name extends string>(dir: string, names: rea
   }) as unknown as NativeRoot;
   if (isNew) for (const folder of [dir, dirname(dir)]) syncFolder(folder); // LMDB syncs the file, not its name
   try {
-    return new LmdbEnvironment(dir, dataPath, native, names, options.onRow).face();
+    return new LmdbEnvironment(dir, dataPath, native, names, options.onErased).face();
   } catch (error) {
     void native.close().catch(() => {}); // why it did not open is what matters
     throw pageFailure(dir, error);
@@ -126,7 +126,7 @@ class LmdbEnvironment<Name extends string> {
   private readonly space: FileSpace;
   private readonly root: NativeRoot;
   private readonly names: readonly Name[];
-  private readonly onRow: () => void;
+  private readonly onErased: () => void;
   private readonly places = new Map<Name, Place>();
   private readonly queue: Pending[] = [];
   private readonly reading = new Set<ReadTransaction>();
@@ -136,9 +136,9 @@ class LmdbEnvironment<Name extends string> {
   private broken: EngineError | null = null;
   private closed = false;
 
-  constructor(dir: string, dataPath: string, root: NativeRoot, names: readonly Name[], onRow = (): void => {}) {
+  constructor(dir: string, dataPath: string, root: NativeRoot, names: readonly Name[], onErased = (): void => {}) {
     this.dir = dir;
-    this.onRow = onRow;
+    this.onErased = onErased;
     this.dataPath = dataPath;
     this.root = root;
     this.names = names;
@@ -302,7 +302,7 @@ class LmdbEnvironment<Name extends string> {
   private async write(group: readonly Pending[]): Promise<EngineError | null> {
     const appending = new Set<EncodedOps>();
     const apply = (): void => {
-      for (const { parts } of group) for (const { db, encoded } of parts) encoded.apply(db, appending.has(encoded), this.onRow);
+      for (const { parts } of group) for (const { db, encoded } of parts) encoded.apply(db, appending.has(encoded), this.onErased);
     };
     // under LMDB's lock, where nobody else uses up the room that is found
     const applyWhereRoom = (): void => {
