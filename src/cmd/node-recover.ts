@@ -51,15 +51,16 @@ async function clusterOf(dir: string, given: string | undefined): Promise<Client
 
 /** Others are asked, and where they do not run, their folders are looked into; returns those whose folder is not known here. */
 async function mustBeNewest(cluster: ClientCluster, { plan, entries }: Pick<Recovery, "plan" | "entries">, timeoutMs: number): Promise<readonly string[]> {
-  const { id, last, accepted, leaving } = plan;
-  const others = { ...cluster, nodes: cluster.nodes.filter((node) => leaving.some((each) => each === node.id)) };
+  const { id, last, accepted, voters, leaving } = plan;
+  const votes = (other: string): boolean => voters.some((each) => each === other);
+  const others = { ...cluster, nodes: cluster.nodes.filter((node) => votes(node.id) || leaving.some((each) => each === node.id)) };
   const answers = await askNodes(others, "/status", timeoutMs);
   const up = answers.filter(({ error }) => error === null).map(({ node }) => node.id);
-  const majority = majorityOf(leaving.length + 1);
-  if (up.length + 1 >= majority)
+  const majority = majorityOf(voters.length + 1);
+  if (up.filter(votes).length + 1 >= majority)
     throw new EngineError(
       "PAXOS_QUORUM",
-      `${[...up, id].join(" and ")} ${up.length === 0 ? "is" : "are"} ${up.length + 1} of ${leaving.length + 1}: they decide together, start ${id}`,
+      `${[...up, id].join(" and ")} ${up.length === 0 ? "is" : "are"} ${up.length + 1} of ${voters.length + 1}: they decide together, start ${id}`,
     );
   if (up.length > 0)
     throw new EngineError("NODE_RUNNING", `${up.join(", ")} ${up.length === 1 ? "runs" : "run"}: stop it, so that what it accepted can be compared`);
@@ -67,14 +68,14 @@ async function mustBeNewest(cluster: ClientCluster, { plan, entries }: Pick<Reco
   const whole: string[] = [];
   for (const { id: other, dir } of others.nodes) {
     const { top: theirs, isThere, contested } = await foundIn(dir, entries);
-    if (isThere) whole.push(other);
+    if (isThere && votes(other)) whole.push(other);
     if (contested !== null) throw new EngineError("SYNC_BEHIND", `${other} has another version ${contested} than ${id}, decided later: recover that one`);
     if (theirs > reached) throw new EngineError("SYNC_BEHIND", `${other} has version ${theirs}, ${id} only ${reached}: recover that one`);
   }
   if (whole.length + 1 >= majority)
     throw new EngineError(
       "PAXOS_QUORUM",
-      `the disks of ${whole.join(", ")} and ${id} are there, ${whole.length + 1} of ${leaving.length + 1}: start them, they decide together`,
+      `the disks of ${whole.join(", ")} and ${id} are there, ${whole.length + 1} of ${voters.length + 1}: start them, they decide together`,
     );
   return others.nodes.flatMap((node) => (node.dir === null ? [node.id] : []));
 }

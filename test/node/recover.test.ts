@@ -4,10 +4,12 @@ import { rmSync, truncateSync } from "node:fs";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
+import type { NodeId } from "../../src/engine/base/ids.ts";
 import { createCluster } from "../../src/engine/node/cluster-folder.ts";
 import { loadNode, votersOf } from "../../src/engine/node/config.ts";
 import { openDisk } from "../../src/engine/node/disk.ts";
-import { configMap, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import { openRecovery } from "../../src/engine/node/recover-node.ts";
+import { configMap, decodeMap, type Member, putMap } from "../../src/engine/paxos/cluster-map.ts";
 import { entryOf, putAccepted } from "../../src/engine/paxos/records.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
@@ -72,4 +74,37 @@ test("what was accepted before, or is the same, gives way", async () => {
   const wantsAnswer = { status: 2, stderr: expect.stringContaining("NEEDS_ANSWER") };
   expect(await recovered({ accepts: "of e", round: 0 })).toMatchObject(wantsAnswer);
   expect(await recovered({ accepts: "of a", round: 2, chose: true })).toMatchObject(wantsAnswer);
+});
+
+const NEW_DISK = new Uint8Array(8).fill(7);
+const changes: [string, (members: readonly Member[]) => Member[]][] = [
+  ["replaces", (members) => members.map((member) => (member.id === "c" ? { ...member, birth: NEW_DISK } : member))], // seed 9253
+  ["removes", (members) => members.filter(({ id }) => id !== "c")],
+  ["adds", (members) => [...members, { id: "d" as NodeId, number: 4, rank: 3, birth: NEW_DISK }]],
+];
+
+test.each(changes)("a survivor that has only accepted the version that %s a member decides alone afterwards", async (_, change) => {
+  await using bench = await UpBench.open();
+  await createCluster(bench.data, { nodeCount: 3, knobs: {} });
+  const node = await loadNode(join(bench.data, "b"));
+  const map = { ...configMap(votersOf(node)), version: 1 };
+  const members = change(map.members);
+  const first = encodeBatch([putMap(map)], null);
+  const second = encodeBatch([putMap({ version: 2, lastNumber: Math.max(3, members.length), members })], hashOf(first));
+  const before = await openDisk(node.dir, { create: false });
+  await before.write({ db: "replicated", batch: [...versionOps(1, first, [putMap(map)]), lastOp(1)] });
+  await before.write({ db: "accepts", batch: [putAccepted(entryOf(2, { round: 1, member: 1 }, second))] });
+  await before.close();
+  {
+    await using recovery = await openRecovery(node);
+    await recovery.run();
+    expect<readonly string[]>(recovery.plan.voters).toEqual(["a", "c"]);
+    expect(recovery.plan.leaving).toEqual(members.map(({ id }) => id).filter((id) => id !== "b"));
+  }
+  const after = await openDisk(node.dir, { create: false });
+  {
+    using snap = after.snapshot();
+    expect(decodeMap(snap.get("replicated", replicatedKeys.clusterMap()) as Uint8Array).members).toMatchObject([{ id: "b" }]);
+  }
+  await after.close();
 });

@@ -10,7 +10,7 @@ import type { Op, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import { configMap, decodeMap, type Member, memberOf, putMap } from "../paxos/cluster-map.ts";
+import { configMap, decodeMap, type Member, mapIn, memberOf, putMap } from "../paxos/cluster-map.ts";
 import { entryOf, follows, isOldCopy, storedAccepted } from "../paxos/records.ts";
 import { clusterService } from "../paxos/service-cluster.ts";
 import { evaluate } from "../paxos/services.ts";
@@ -39,7 +39,9 @@ export type RecoveryPlan = {
   readonly last: number;
   /** Versions above it that this disk accepted, and that become chosen. */
   readonly accepted: readonly number[];
-  /** Members that leave the map. */
+  /** The other members as of `last`: with enough of them nothing is lost. */
+  readonly voters: readonly NodeId[];
+  /** Members that leave the map, as it is behind what was accepted. */
   readonly leaving: readonly NodeId[];
 };
 
@@ -71,8 +73,12 @@ function planned(node: NodeConfig, disk: Disk): RecoveryPlan {
   if (isFlagged(snap)) throw new EngineError("NOT_READY", `${node.dir} is half a store: its copy was not finished`);
   const { last } = historyIn(snap);
   if (isOldCopy(snap, last)) throw new EngineError("PAXOS_REGRESSED", `${node.dir} is an old copy of its disk`);
-  const leaving = membersOf(node, snap).flatMap(({ id }) => (id === node.self.name ? [] : [id]));
-  return { id: node.self.name, last, accepted: acceptedAbove(snap, last).map(({ version }) => version), leaving };
+  const accepted = acceptedAbove(snap, last);
+  const othersOf = (members: readonly Member[]): NodeId[] => members.flatMap(({ id }) => (id === node.self.name ? [] : [id]));
+  const voters = othersOf(membersOf(node, snap));
+  const changed = accepted.flatMap(({ ops }) => mapIn(ops) ?? []).at(-1);
+  const leaving = changed === undefined ? voters : othersOf(changed.members);
+  return { id: node.self.name, last, accepted: accepted.map(({ version }) => version), voters, leaving };
 }
 
 /** As they follow the newest version, without a gap: others can not have been chosen. */
