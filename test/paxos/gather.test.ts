@@ -215,3 +215,15 @@ test("a write whose version is proposed anew is in doubt: a member that was not 
   expect([bench.state.phase, bench.state.leading?.newest]).toEqual(["leading", 2]);
   expect(bench.answers.get(id)).toMatchObject({ kind: "refused", code: "PAXOS_OUTCOME_UNKNOWN" });
 });
+
+test("large values that many want at once are read some megabytes a step, also where more comes meanwhile", () => {
+  const bench = leader();
+  bench.request(CLIENT, put("k", { value: new Uint8Array(1_024 * 1_024) }));
+  bench.storeAll();
+  accepted(bench, 2);
+  const ids = Array.from({ length: 10 }, (_, at) => bench.request(CLIENT, read("k"), at < 8));
+  const answeredCounts: number[] = [];
+  do answeredCounts.push(ids.filter((id) => bench.answers.get(id)?.kind === "kv.value").length);
+  while (bench.fire("read"));
+  expect(answeredCounts).toEqual([4, 8, 10]);
+});

@@ -13,6 +13,8 @@ import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { treeGet } from "../../src/engine/store/tree.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
+import { SCAN_LIMITS } from "../../src/engine/sync/state.ts";
+import { newWalk, type RunBatch, readOwn } from "../../src/engine/sync/walk.ts";
 import { type Options, SyncCluster } from "./sync-cluster.ts";
 
 const C = nodeId("c");
@@ -239,4 +241,15 @@ describe("a row that is damaged on the laggard's own disk", () => {
     cluster.runUntil(() => cluster.isJoined(C), 120_000);
     expect([cluster.world.violations, cluster.isJoined(C), marks(cluster, "sync.alarm"), marks(cluster, "sync.cleared")]).toEqual([[], true, 1, 2]);
   });
+});
+
+test("large own rows are held against the lists a megabyte a step", () => {
+  const rows = Array.from({ length: 6 }, (_, n): Op => ({ op: "put", key: keyOf(n), value: new Uint8Array(600 * 1_024) }));
+  const view = treeSnapshot(applyBatch(null, rows, 1), "own");
+  const walk = newWalk({ version: 2, salt: new Uint8Array(8), view: 1, seed: SEED });
+  const run = { after: null, end: keyOf(5), items: [], missing: new Map() };
+  const batch: RunBatch = { runs: [run], readCount: 0, readAt: null, stale: [], wanted: [] };
+  const erasedCounts: number[] = [];
+  while (!readOwn(walk, batch, view, SCAN_LIMITS)) erasedCounts.push(walk.erasedCount);
+  expect([...erasedCounts, walk.erasedCount]).toEqual([2, 4, 6]);
 });

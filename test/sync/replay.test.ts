@@ -6,6 +6,7 @@ import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import type { Frame } from "../../src/engine/sim/network.ts";
+import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { MIB, SYNC_TIMING } from "../../src/engine/sync/state.ts";
 import { type AnswerOf, answers } from "../../src/engine/wire/messages.ts";
 import { SyncCluster } from "./sync-cluster.ts";
@@ -147,4 +148,17 @@ test("versions that nobody waits for any more change nothing while the own root 
   for (const frame of [...held(cluster, "sync.verify"), again!]) courier.launch(frame, 0);
   joins(cluster);
   expect(cluster.markCount("sync.late-recent")).toBe(1);
+});
+
+test("the trims behind a long hold are replayed in several commits", () => {
+  const cluster = copyOfTwo();
+  const asked = held(cluster, "sync.recent-req");
+  const rowOf = (n: number): Uint8Array => replicatedKeys.history("kv", n);
+  const before = cluster.last;
+  for (let n = 0; n < 40; n++) cluster.decide([{ op: "delRange", key: rowOf(500 * n), end: rowOf(500 * (n + 1)) }]);
+  for (const frame of asked) cluster.world.courier.launch(frame, 0);
+  const positions = new Set<number>();
+  cluster.runUntil(() => positions.add(Math.max(before, cluster.state(C).requester.durable?.position ?? 0)).has(cluster.last), 8_000);
+  expect([...positions].map((position) => position - before)).toEqual([0, 9, 18, 27, 36, 40]);
+  joins(cluster);
 });

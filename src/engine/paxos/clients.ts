@@ -44,6 +44,9 @@ const CALLS_REMEMBERED = 32_768;
 const RUNS_REMEMBERED = 4;
 const SWEEP_MS = 250;
 export const SWEEP_TIMER = "sweep";
+/** Of values that one step reads: hundreds of clients may want a megabyte each, and votes come in between. */
+const READ_BYTES_MAX = 4 * 1_024 * 1_024;
+export const READ_TIMER = "read";
 
 /** A client of this node asks. */
 export function onClient(turn: Turn, id: number, from: NodeId, body: Request, patienceMs = Number.POSITIVE_INFINITY) {
@@ -202,13 +205,20 @@ export function pumpReads(turn: Turn): void {
   if (state.due.length > 0) state.due = readAll(turn, state.due);
 }
 
-/** Answers those that this node has come so far for, from one view; returns the others. */
-function readAll(turn: Turn, reads: readonly Read[]): Read[] {
+/** Answers those that this node has come so far for, from one view; returns the others, and those that are too much for one step. */
+function readAll(turn: Turn, reads: Read[]): Read[] {
+  const { state } = turn;
+  if (state.isReadingLater) return reads;
   const later: Read[] = [];
-  const view = viewAt(turn, turn.state.last);
+  const view = viewAt(turn, state.last);
+  let bytes = 0;
   for (const read of reads)
-    if (read.onVersion <= turn.state.last) readNow(turn, read, view);
+    if (read.onVersion <= state.last && bytes < READ_BYTES_MAX) bytes += readNow(turn, read, view);
     else later.push(read);
+  if (bytes >= READ_BYTES_MAX) {
+    state.isReadingLater = true;
+    arm(turn, READ_TIMER, 0);
+  }
   return later;
 }
 
@@ -221,13 +231,19 @@ function askVersion(turn: Turn, leader: NodeId): void {
   } else if (mutant("paxos.read-joins-sent-request")) state.asked = { ...state.asked, reads: [...state.asked.reads, ...state.reads.splice(0)] };
 }
 
-function readNow(turn: Turn, read: Read, view: View) {
+/** Returns the bytes of the value that it read. */
+function readNow(turn: Turn, read: Read, view: View): number {
   const { state, services } = turn;
-  if (read.outcome !== null) return respond(turn, read, read.outcome, Math.min(read.onVersion, state.last));
+  if (read.outcome !== null) {
+    respond(turn, read, read.outcome, Math.min(read.onVersion, state.last));
+    return 0;
+  }
   invariant(read.ask !== null, "a read asks for something");
   const service = serviceOf(services, read.ask);
   invariant(service !== null, `a read of a service, not ${read.ask.kind}`);
-  respond(turn, read, service.read(read.ask, view, state.last), state.last);
+  const body = service.read(read.ask, view, state.last);
+  respond(turn, read, body, state.last);
+  return body.kind === "kv.value" ? (body.value?.length ?? 0) : 0;
 }
 
 /** A member asks for the version that its reads must see: it is a read itself, answered like one. */

@@ -23,7 +23,7 @@ import {
   onVersion,
   onVersionReq,
   pumpReads,
-  SWEEP_TIMER,
+  READ_TIMER, SWEEP_TIMER,
   sweep,
   sweepLater,
 } from "./clients.ts";
@@ -241,6 +241,10 @@ function onTimer(turn: Turn, timer: string) {
   if (timer === SWEEP_TIMER) return sweep(turn);
   if (timer === SPACE_TIMER) {
     turn.state.isFull = false;
+    return;
+  }
+  if (timer === READ_TIMER) {
+    turn.state.isReadingLater = false;
     return;
   }
   if (timer === APPLY_TIMER) return onApplyTimer(turn);

@@ -20,6 +20,8 @@ import { type Entry, type PaxosState, unappliedAt } from "./state.ts";
 
 /** Versions whose chain a start checks: a torn or swapped store shows itself near its end. */
 const CHECKED_COUNT = 1_000;
+/** Of large ones no more than this: it is one step. */
+const CHECKED_BYTES = 8 * 1_024 * 1_024;
 
 const voteFields = { epoch: u53, round: u53, member: u32 };
 const voteRow = record("paxos vote", voteFields);
@@ -140,12 +142,13 @@ function checkedChain(snap: Snapshot, first: number, last: number): Hash {
   if (newest === undefined) throw new EngineError("STORE_CORRUPT", `paxos/last says ${last}, there is no such version`);
   let entry = entryOf(last, NO_BALLOT, newest);
   const hash = entry.hash;
-  for (let version = last - 1; version >= first && last - version < CHECKED_COUNT; version--) {
+  for (let version = last - 1, bytes = 0; version >= first && last - version < CHECKED_COUNT && bytes < CHECKED_BYTES; version--) {
     const batch = batchOf(rows, version);
     if (batch === undefined) throw new EngineError("STORE_CORRUPT", `versions ${first} to ${last} are held, ${version} is missing`);
     const before = entryOf(version, NO_BALLOT, batch);
     if (!follows(entry, before.hash)) throw new EngineError("STORE_CORRUPT", `version ${entry.version} does not follow the ${version} that is stored`);
     entry = before;
+    bytes += batch.length;
   }
   return hash;
 }

@@ -254,6 +254,8 @@ export type PaxosState = {
   /** Reads that wait until this node has come to a version. */
   due: Read[];
   isSweeping: boolean;
+  /** A step has read as much as one may: reads go on by a timer. */
+  isReadingLater: boolean;
 };
 
 export type PaxosEffect = Effect<Request, Answer>;
@@ -329,6 +331,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     asked: null,
     due: [],
     isSweeping: false,
+    isReadingLater: false,
   };
 }
 

@@ -8,7 +8,7 @@
 import { compareBytes, equalBytes } from "../base/bytes.ts";
 import type { Batch } from "../base/effects.ts";
 import { mutant } from "../base/mutant.ts";
-import type { StoreSnapshot } from "./types.ts";
+import type { RangeOptions, StoreSnapshot } from "./types.ts";
 import { lowHash, STORED_HEADER_BYTES } from "./value.ts";
 
 export const DIGEST_BYTES = 16;
@@ -106,9 +106,9 @@ export function findNode(root: DigestNode, level: number, end: Uint8Array): { re
   return node.level === level && node.end !== null && equalBytes(node.end, end) ? { node, after } : null;
 }
 
-/** The rows of a run. */
-export const rowsBetween = (snapshot: StoreSnapshot, after: Uint8Array | null, end: Uint8Array, limit?: number): ReturnType<StoreSnapshot["stored"]> =>
-  snapshot.stored(after === null ? undefined : justBehind(after), justBehind(end), limit === undefined ? {} : { limit });
+/** The rows of a run; each value is lent until the next one. */
+export const rowsBetween = (snapshot: StoreSnapshot, after: Uint8Array | null, end: Uint8Array, options: RangeOptions): ReturnType<StoreSnapshot["stored"]> =>
+  snapshot.peekStored(after === null ? undefined : justBehind(after), justBehind(end), options);
 
 /** A short digest of one row, for lists that are compared once: SHA-256 over salt, key and stamp, cut to `length` bytes. */
 export function itemDigest(salt: Uint8Array, key: Uint8Array, stored: Uint8Array, length: number): Uint8Array {

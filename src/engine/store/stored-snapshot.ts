@@ -68,7 +68,7 @@ export abstract class StoredSnapshot implements StoreSnapshot {
   *peekStored(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Generator<readonly [Uint8Array, Uint8Array]> {
     this.checkOpen();
     for (const row of this.rows(from, to, options)) {
-      checkStored(this.name, row[0], row[1]);
+      if (options?.isUnchecked !== true) checkStored(this.name, row[0], row[1]);
       yield row;
       this.checkOpen();
     }

@@ -25,6 +25,8 @@ export type RangeOptions = {
   readonly limit?: number;
   /** Of `iterate`: hears of each row whose checksum is wrong, and the walk goes on behind it; without, it ends there. */
   readonly onDamaged?: (error: EngineError) => void;
+  /** Of rows in stored form, for who has read this snapshot before and wants stamps alone: no value is looked into. */
+  readonly isUnchecked?: boolean;
 };
 
 /** The state after one commit, whatever follows. Close exactly once (`using`). Reads check the value's checksum. */

@@ -77,17 +77,23 @@ const NUMBER_BYTES = 8;
  * store does those beside everything else; a range makes it read first, and holds up the whole process meanwhile.
  */
 export function numberedDeletes(from: Uint8Array, end: Uint8Array): Op[] | null {
-  const at = from.length - NUMBER_BYTES;
-  if (at < 1 || end.length !== from.length || !equalBytes(from.subarray(0, at), end.subarray(0, at))) return null;
-  const [first, last] = [readU64be(from, at), readU64be(end, at)];
-  if (first === null || last === null || last - first > NUMBERED_MAX) return null;
+  const span = numberedSpan(from, end);
+  if (span === null || span.count > NUMBERED_MAX) return null;
   const ops: Op[] = [];
-  for (let number = first; number < last; number++) {
+  for (let at = 0; at < span.count; at++) {
     const key = from.slice();
-    writeU64be(key, at, number);
+    writeU64be(key, key.length - NUMBER_BYTES, span.first + at);
     ops.push({ op: "del", key });
   }
   return ops;
+}
+
+/** The numbers of such a range; null where it is none. */
+export function numberedSpan(from: Uint8Array, end: Uint8Array): { readonly first: number; readonly count: number } | null {
+  const at = from.length - NUMBER_BYTES;
+  if (at < 1 || end.length !== from.length || !equalBytes(from.subarray(0, at), end.subarray(0, at))) return null;
+  const [first, last] = [readU64be(from, at), readU64be(end, at)];
+  return first === null || last === null ? null : { first, count: last - first };
 }
 
 /** Whether this version was given up with the disks that had it (sync.md 3.7): no store that went on without them has it. */

@@ -51,7 +51,7 @@ function compareNext(turn: Turn, walk: Walk): void {
 /** Own rows are read in steps; then what is missing is asked for, and what is too much goes. */
 function workOn(turn: Turn, walk: Walk, batch: RunBatch): void {
   if (batch.readCount < batch.runs.length) {
-    const isRead = readOwnRows(turn, () => readOwn(walk, batch, turn.ports.views.read(walk.view), SCAN_LIMITS.keys));
+    const isRead = readOwnRows(turn, () => readOwn(walk, batch, turn.ports.views.read(walk.view), SCAN_LIMITS));
     if (isRead === null) return;
     if (!isRead) {
       arm(turn, "x.walk", 0);

@@ -10,7 +10,7 @@ import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { mutant } from "../base/mutant.ts";
 import { finishDigest } from "../store/digest.ts";
-import { hashAt, hashOf, historyIn, replicatedOf } from "../store/versions.ts";
+import { hashAt, hashOf, historyIn, replicatedOf, NUMBERED_MAX, numberedSpan } from "../store/versions.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { abandon, closeScan, forget } from "./abandon.ts";
 import { applyOps, decodeNext, syncRows } from "./records.ts";
@@ -76,10 +76,13 @@ export function onRecent(turn: Turn, body: AnswerOf<"sync.recent">): void {
   const upTo = verify?.version ?? Number.POSITIVE_INFINITY;
   const ops: Op[] = [];
   let { position, positionHash } = cursor;
+  let erasedCount = 0;
   try {
     for (const raw of body.batches) {
-      if (position === upTo) break;
+      // the trims behind a hold follow each other, and a range is erased in one step
+      if (position === upTo || erasedCount >= NUMBERED_MAX) break;
       const decoded = decodeNext(raw, position + 1, positionHash);
+      for (const op of decoded.batch) if (op.op === "delRange") erasedCount += numberedSpan(op.key, op.end)?.count ?? 0;
       for (const op of applyOps(position + 1, raw, decoded)) if (op.op === "put" || !mutant("sync.forgotten-erase")) ops.push(op);
       position++;
       positionHash = hashOf(raw);

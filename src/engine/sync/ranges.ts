@@ -8,7 +8,7 @@ import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { encodeBatch, encodedOpBytes } from "../store/batch.ts";
 import { type DigestNode, findNode, finishDigest, itemDigest, rowsBetween } from "../store/digest.ts";
-import { payloadOf, wroteAtOf } from "../store/value.ts";
+import { openStored, wroteAtOf } from "../store/value.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ITEM_BYTES, RANGE_BELOW_MAX } from "../wire/sync-messages.ts";
 import { abort, adjustRate, isViewOld, takeView, timerOf } from "./provider.ts";
@@ -23,6 +23,8 @@ type Groups = AnswerOf<"sync.range-digests">["groups"];
 const ANSWER_BYTES_MAX = MIB;
 const READ_BYTES_MAX = 8 * MIB;
 const NODE_BYTES = 24;
+/** The tree's scan has checked every row, and a run may have a hundred of a megabyte: only those that are sent are checked again. */
+const STAMPS = { isUnchecked: true };
 
 export function onTreeScan(turn: Turn, transfer: Transfer): void {
   const { treeScan } = transfer;
@@ -122,7 +124,7 @@ function listItems({ ports }: Turn, { view, id }: Transfer, after: Uint8Array | 
   let at = 0;
   let bytes = 0;
   if (view === null) return bytes;
-  for (const [key, stored] of rowsBetween(ports.views.read(view), after, end)) {
+  for (const [key, stored] of rowsBetween(ports.views.read(view), after, end, STAMPS)) {
     items.set(itemDigest(id, key, stored, ITEM_BYTES), at);
     at += ITEM_BYTES;
     bytes += stored.length;
@@ -144,9 +146,10 @@ function rowsOf(turn: Turn, transfer: Transfer, tree: DigestNode, runs: RequestO
     const wanted = new Set(items);
     const last = items.at(-1) ?? 0;
     let at = 0;
-    for (const [key, stored] of rowsBetween(turn.ports.views.read(transfer.view), found.after, end)) {
+    const rows = turn.ports.views.read(transfer.view);
+    for (const [key, stored] of rowsBetween(rows, found.after, end, STAMPS)) {
       if (!wanted.has(at++)) continue;
-      const op: Op = { op: "put", key, value: payloadOf(stored), wroteAt: wroteAtOf(stored) };
+      const op: Op = { op: "put", key, value: openStored(rows.name, key, stored), wroteAt: wroteAtOf(stored) };
       bytes += encodedOpBytes(op);
       if (ops.length > 0 && (ops.length === chunkKeys || bytes > chunkBytes)) return encodeBatch(ops, null);
       ops.push(op);

@@ -11,6 +11,7 @@ import { mutant } from "../base/mutant.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { type DigestBuild, type DigestNode, findNode, itemDigest, newDigestBuild, rowsBetween } from "../store/digest.ts";
 import { keyBehind, LAST_KEY } from "../store/keys.ts";
+import type { BlockLimits } from "../store/row-block.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { encodeStored } from "../store/value.ts";
 import type { AnswerOf } from "../wire/messages.ts";
@@ -130,18 +131,20 @@ function runOf({ after, end }: FarNode, packed: Uint8Array): FarRun {
 
 const newBatch = (runs: readonly FarRun[]): RunBatch => ({ runs, readCount: 0, readAt: null, stale: [], wanted: [] });
 
-/** Holds own rows against the lists, so many at most; true when all were. */
-export function readOwn(walk: Walk, batch: RunBatch, view: StoreSnapshot, rowsMax: number): boolean {
-  let left = rowsMax;
+/** Holds own rows against the lists, until either limit is reached; true when all were. */
+export function readOwn(walk: Walk, batch: RunBatch, view: StoreSnapshot, limits: BlockLimits): boolean {
+  let left = limits.keys;
+  let bytes = 0;
   for (let run = batch.runs[batch.readCount]; run !== undefined; run = batch.runs[batch.readCount]) {
     let span: { from: Uint8Array; to: Uint8Array } | null = null;
     const rows =
-      batch.readAt === null ? rowsBetween(view, run.after, run.end, left + 1) : view.stored(batch.readAt, keyBehind(run.end) ?? undefined, { limit: left + 1 });
+      batch.readAt === null ? rowsBetween(view, run.after, run.end, { limit: left + 1 }) : view.peekStored(batch.readAt, keyBehind(run.end) ?? undefined, { limit: left + 1 });
     for (const [key, stored] of rows) {
-      if (left-- === 0) {
+      if (left-- === 0 || bytes >= limits.bytes) {
         batch.readAt = key;
         return false;
       }
+      bytes += stored.length;
       if (run.missing.delete(itemDigest(walk.salt, key, stored, ITEM_BYTES).toHex())) {
         span = null;
         continue;
