@@ -3,7 +3,11 @@
  * says: its own limits, one transfer to one node, and an end.
  */
 import { describe, expect, test } from "bun:test";
+import { concatBytes, u64be } from "../../src/engine/base/bytes.ts";
+import type { Op } from "../../src/engine/base/effects.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
+import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
+import { applyBatch } from "../../src/engine/store/memory.ts";
 import { hashOf } from "../../src/engine/store/versions.ts";
 import { MIB, SYNC_TIMING, type Transfer } from "../../src/engine/sync/state.ts";
 import type { Answer, Request, RequestOf } from "../../src/engine/wire/messages.ts";
@@ -102,4 +106,19 @@ test("a laggard that recovers for ever does not keep trimming back for ever", ()
     cluster.runFor(10_000);
   }
   expect(cluster.state(B).transfers.size).toBe(0);
+});
+
+test.each([
+  [null, true],
+  [6, false],
+])("behind a recovery that passed over 5 to 9, a disk at 4 that accepted %p is copied to: %p", (version, isCopied) => {
+  const cluster = new SyncCluster({ keys: 30 });
+  cluster.begin();
+  cluster.restarts = false;
+  cluster.decide([{ op: "put", key: replicatedKeys.passedOver(), value: concatBytes(u64be(5), u64be(10)) }]);
+  const accepted: Op[] = version === null ? [] : [{ op: "put", key: acceptsKeys.accepted(version), value: u64be(0) }];
+  cluster.world.changeDisk(C, (disk) => ({ ...disk, dbs: { ...disk.dbs, accepts: applyBatch(disk.dbs.accepts, accepted, 0) } }));
+  cluster.start("c");
+  cluster.runFor(10_000);
+  expect([cluster.isUp(C), cluster.history(C).last]).toEqual([isCopied, isCopied ? cluster.last : 4]);
 });

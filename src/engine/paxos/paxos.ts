@@ -23,7 +23,8 @@ import {
   onVersion,
   onVersionReq,
   pumpReads,
-  READ_TIMER, SWEEP_TIMER,
+  READ_TIMER,
+  SWEEP_TIMER,
   sweep,
   sweepLater,
 } from "./clients.ts";

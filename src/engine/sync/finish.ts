@@ -10,7 +10,7 @@ import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { mutant } from "../base/mutant.ts";
 import { finishDigest } from "../store/digest.ts";
-import { hashAt, hashOf, historyIn, replicatedOf, NUMBERED_MAX, numberedSpan } from "../store/versions.ts";
+import { hashAt, hashOf, historyIn, NUMBERED_MAX, numberedSpan, replicatedOf } from "../store/versions.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { abandon, closeScan, forget } from "./abandon.ts";
 import { applyOps, decodeNext, syncRows } from "./records.ts";

@@ -3,12 +3,12 @@
  * floor durable, and only then clears `replicated`, and nothing else. Until a grant came it still owns its data; from the
  * flag on it abstains, whatever happens, until `finish.ts` has proved the copy. A flagged node that starts goes on here.
  */
-import { equalBytes, utf8 } from "../base/bytes.ts";
+import { equalBytes, readU64be, utf8 } from "../base/bytes.ts";
 import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import type { Batch } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { mutant } from "../base/mutant.ts";
-import { LAST_KEY } from "../store/keys.ts";
+import { acceptsKeys, LAST_KEY } from "../store/keys.ts";
 import { historyIn } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { MODE_DELTA, MODE_FULL } from "../wire/sync-messages.ts";
@@ -126,6 +126,13 @@ export function decide(turn: Turn): void {
   ask(turn, best.peer);
 }
 
+/** What this disk has, were it only accepted: that too may have been acknowledged, and be nowhere else behind a recovery. */
+function newestOwn({ state, snap }: Turn, last: number): number {
+  if (state.requester.flag !== null) return last;
+  const [[key] = []] = snap.range("accepts", acceptsKeys.accepted(last + 1), acceptsKeys.accepted(Number.MAX_SAFE_INTEGER), { reverse: true, limit: 1 });
+  return key === undefined ? last : (readU64be(key, key.length - 8) ?? last);
+}
+
 function ask(turn: Turn, peer: NodeId): void {
   const { config, requester } = turn.state;
   const own = historyIn(turn.snap);
@@ -133,7 +140,13 @@ function ask(turn: Turn, peer: NodeId): void {
   const resume = requester.isDelta ? null : resumeOf(turn.state);
   enterRequester(turn.state, "requested");
   requester.provider = peer;
-  const wants = { mode: requester.isDelta ? MODE_DELTA : MODE_FULL, last: own.last, floor: askedFloor(turn.state, own), resume, limits: config.limits };
+  const wants = {
+    mode: requester.isDelta ? MODE_DELTA : MODE_FULL,
+    last: newestOwn(turn, own.last),
+    floor: askedFloor(turn.state, own),
+    resume,
+    limits: config.limits,
+  };
   requester.grantRequest = send(turn, peer, { kind: "sync.req", ...scopeOf(turn), ...wants }, { what: "grant" });
   arm(turn, "x.patience", timingOf(turn).patienceMs);
 }

@@ -214,7 +214,7 @@ function onAnswer(turn: Turn, from: NodeId, requestId: number, body: Answer): vo
     case "sync.aborted":
       if (requestId !== turn.state.requester.grantRequest || turn.state.requester.phase !== "requested") return;
       if (body.reason === GIVEN_UP)
-        halt(turn, "PAXOS_FORK", `version ${historyIn(turn.snap).last} of this disk was given up by \`cairn node recover\`, and ${from} went on without it`);
+        halt(turn, "PAXOS_FORK", `this disk has versions that were given up by \`cairn node recover\`, and ${from} went on without them`);
       else endedBy(turn, body.reason, Math.max(timingOf(turn).backoffMs, body.retryAfterMs));
       return;
     case "sync.recent":

@@ -138,7 +138,9 @@ export function readOwn(walk: Walk, batch: RunBatch, view: StoreSnapshot, limits
   for (let run = batch.runs[batch.readCount]; run !== undefined; run = batch.runs[batch.readCount]) {
     let span: { from: Uint8Array; to: Uint8Array } | null = null;
     const rows =
-      batch.readAt === null ? rowsBetween(view, run.after, run.end, { limit: left + 1 }) : view.peekStored(batch.readAt, keyBehind(run.end) ?? undefined, { limit: left + 1 });
+      batch.readAt === null
+        ? rowsBetween(view, run.after, run.end, { limit: left + 1 })
+        : view.peekStored(batch.readAt, keyBehind(run.end) ?? undefined, { limit: left + 1 });
     for (const [key, stored] of rows) {
       if (left-- === 0 || bytes >= limits.bytes) {
         batch.readAt = key;
