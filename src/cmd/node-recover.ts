@@ -5,11 +5,13 @@
  */
 import { dirname } from "node:path";
 import { equalBytes } from "../engine/base/bytes.ts";
+import type { Db } from "../engine/base/effects.ts";
 import { EngineError } from "../engine/base/errors.ts";
 import type { Recovery, RecoveryPlan } from "../engine/node/recover-node.ts";
-import { acceptsKeys } from "../engine/store/keys.ts";
+import { acceptsKeys, localKeys } from "../engine/store/keys.ts";
 import type { StoreSnapshot } from "../engine/store/types.ts";
 import { askNodes, type ClientCluster, resolveCluster } from "./cluster.ts";
+import { fieldsOf } from "./http-answer.ts";
 import { majorityOf } from "./members-now.ts";
 import { command } from "./spec.ts";
 import { nodeFolder, withDatabases } from "./store-open.ts";
@@ -50,25 +52,29 @@ async function clusterOf(dir: string, given: string | undefined): Promise<Client
 }
 
 /** Others are asked, and where they do not run, their folders are looked into; returns those whose folder is not known here. */
-async function mustBeNewest(cluster: ClientCluster, { plan, entries }: Pick<Recovery, "plan" | "entries">, timeoutMs: number): Promise<readonly string[]> {
-  const { id, last, accepted, voters, leaving } = plan;
-  const votes = (other: string): boolean => voters.some((each) => each === other);
-  const others = { ...cluster, nodes: cluster.nodes.filter((node) => votes(node.id) || leaving.some((each) => each === node.id)) };
-  const answers = await askNodes(others, "/status", timeoutMs);
-  const up = answers.filter(({ error }) => error === null).map(({ node }) => node.id);
+async function mustBeNewest(cluster: ClientCluster, recovery: Recovery, timeoutMs: number): Promise<readonly string[]> {
+  const { plan, voters } = recovery;
+  const { id, last, accepted, leaving } = plan;
+  const birthOf = (other: string): Uint8Array | undefined => voters.find((each) => each.id === other)?.birth;
+  const others = { ...cluster, nodes: cluster.nodes.filter((node) => birthOf(node.id) !== undefined || leaving.some((each) => each === node.id)) };
+  const answers = (await askNodes(others, "/status", timeoutMs)).filter(({ error }) => error === null);
+  const up = answers.map(({ node }) => node.id);
+  const voting = answers.flatMap(({ node, value }) =>
+    birthOf(node.id) === undefined || typeof fieldsOf(value?.["paxos"])["voteless"] === "string" ? [] : [node.id],
+  );
   const majority = majorityOf(voters.length + 1);
-  if (up.filter(votes).length + 1 >= majority)
+  if (voting.length + 1 >= majority)
     throw new EngineError(
       "PAXOS_QUORUM",
-      `${[...up, id].join(" and ")} ${up.length === 0 ? "is" : "are"} ${up.length + 1} of ${voters.length + 1}: they decide together, start ${id}`,
+      `${[...voting, id].join(" and ")} ${voting.length === 0 ? "is" : "are"} ${voting.length + 1} of ${voters.length + 1}: they decide together, start ${id}`,
     );
   if (up.length > 0)
     throw new EngineError("NODE_RUNNING", `${up.join(", ")} ${up.length === 1 ? "runs" : "run"}: stop it, so that what it accepted can be compared`);
   const reached = accepted.at(-1) ?? last;
   const whole: string[] = [];
   for (const { id: other, dir } of others.nodes) {
-    const { top: theirs, isThere, contested } = await foundIn(dir, entries);
-    if (isThere && votes(other)) whole.push(other);
+    const { top: theirs, isThere, contested } = await foundIn(dir, recovery, reached);
+    if (isThere && (await votesIn(dir, birthOf(other)))) whole.push(other);
     if (contested !== null) throw new EngineError("SYNC_BEHIND", `${other} has another version ${contested} than ${id}, decided later: recover that one`);
     if (theirs > reached) throw new EngineError("SYNC_BEHIND", `${other} has version ${theirs}, ${id} only ${reached}: recover that one`);
   }
@@ -81,14 +87,21 @@ async function mustBeNewest(cluster: ClientCluster, { plan, entries }: Pick<Reco
 }
 
 /** Of one database: its newest chosen version or its accepted ones, and the first of the entries that is another one there, and outweighs it. */
-type Found = { readonly versions: readonly number[]; readonly contested: number | null };
+type Found = { readonly versions: readonly number[]; readonly contested: number | null; readonly goesOn?: boolean };
 const NOTHING: Found = { versions: [], contested: null };
 
-/** `top`: how far a folder would come if it were recovered. What it accepted behind a gap, as a bystander may have, does not count. */
-async function foundIn(dir: string | null, entries: Recovery["entries"]): Promise<{ top: number; isThere: boolean; contested: number | null }> {
+/**
+ * `top`: how far a folder would come if it were recovered. What it accepted behind a gap, as a bystander may have, does not count,
+ * nor what it accepted beyond `reached` behind another version than the survivor's.
+ */
+async function foundIn(
+  dir: string | null,
+  { entries, hash: head }: Recovery,
+  reached: number,
+): Promise<{ top: number; isThere: boolean; contested: number | null }> {
   if (dir === null) return { top: 0, isThere: false, contested: null };
   const { batchOf, hashOf, historyOf } = await import("../engine/store/versions.ts");
-  const { readAccepted } = await import("../engine/paxos/records.ts");
+  const { entryOf, follows, readAccepted } = await import("../engine/paxos/records.ts");
   const { compareBallots } = await import("../engine/paxos/ballot.ts");
   const isOther = (hash: Uint8Array, batch: Uint8Array): boolean => !equalBytes(hash, hashOf(batch));
   const chosen = await readOrLost(dir, "replicated", (rows) => {
@@ -102,10 +115,30 @@ async function foundIn(dir: string | null, entries: Recovery["entries"]): Promis
     const theirs = [...rows.iterate(acceptsKeys.accepted(0), acceptsKeys.accepted(Number.MAX_SAFE_INTEGER))].map(([key, value]) => readAccepted(key, value));
     const outweighs = ({ version, ballot, hash }: Recovery["entries"][number]): boolean =>
       theirs.some((each) => each.version === version && compareBallots(each.ballot, ballot) > 0 && isOther(hash, each.batch));
-    return { versions: theirs.map(({ version }) => version), contested: entries.find(outweighs)?.version ?? null };
+    const goesOn = theirs.some(({ version, ballot, batch }) => version === reached + 1 && follows(entryOf(version, ballot, batch), head));
+    return { versions: theirs.map(({ version }) => version), contested: entries.find(outweighs)?.version ?? null, goesOn };
   });
-  const top = accepted.versions.reduce((reached, version) => (version === reached + 1 ? version : reached), chosen.versions[0] ?? 0);
+  const counted = accepted.versions.filter((version) => version <= reached || accepted.goesOn === true);
+  const top = counted.reduce((upTo, version) => (version === upTo + 1 ? version : upTo), chosen.versions[0] ?? 0);
   return { top, isThere: top > 0 || accepted.versions.length > 0, contested: chosen.contested ?? accepted.contested };
+}
+
+/** Whether a folder would vote if it were started: it is the disk of this birth, and neither damaged nor an old copy. Half a store is copied first. */
+async function votesIn(dir: string | null, birth: Uint8Array | undefined): Promise<boolean> {
+  if (dir === null || birth === undefined) return false;
+  const { historyOf } = await import("../engine/store/versions.ts");
+  const { isOldCopy } = await import("../engine/paxos/records.ts");
+  try {
+    return await withDatabases(dir, ["replicated", "local", "accepts"], async (databases) => {
+      const get = (db: Db, key: Uint8Array): Uint8Array | undefined => databases.find((each) => each.db === db)?.snapshot.get(key);
+      const isHalf = get("local", localKeys.synchronizing()) !== undefined;
+      const last = isHalf ? Number.POSITIVE_INFINITY : historyOf({ get: (key) => get("replicated", key) }).last;
+      return equalBytes(get("local", localKeys.birth()) ?? new Uint8Array(0), birth) && !isOldCopy({ get }, last);
+    });
+  } catch (error) {
+    if (error instanceof EngineError) return false;
+    throw error;
+  }
 }
 
 /** What is missing, cut off or damaged is given up; the other database still counts. */

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { rmSync, truncateSync } from "node:fs";
 import { join } from "node:path";
-import { utf8 } from "../../src/engine/base/bytes.ts";
-import type { Op } from "../../src/engine/base/effects.ts";
+import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
+import type { Db, Op } from "../../src/engine/base/effects.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { createCluster } from "../../src/engine/node/cluster-folder.ts";
 import { loadNode, votersOf } from "../../src/engine/node/config.ts";
@@ -12,7 +12,7 @@ import { openRecovery } from "../../src/engine/node/recover-node.ts";
 import { configMap, decodeMap, type Member, putMap } from "../../src/engine/paxos/cluster-map.ts";
 import { entryOf, putAccepted } from "../../src/engine/paxos/records.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
-import { replicatedKeys } from "../../src/engine/store/keys.ts";
+import { acceptsKeys, localKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { hashOf, lastOp, versionOps } from "../../src/engine/store/versions.ts";
 import { UpBench } from "./up-bench.ts";
 
@@ -76,10 +76,39 @@ test("what was accepted before, or is the same, gives way", async () => {
   expect(await recovered({ accepts: "of a", round: 2, chose: true })).toMatchObject(wantsAnswer);
 });
 
+test("nor by what it accepted behind another version than this disk's, which outweighs its own", async () => {
+  expect((await recovered({ accepts: "of e", round: 0, alsoAccepts: 3 })).stderr).toContain("NEEDS_ANSWER");
+});
+
+/** Of three members a lost its disk, and c has version 1 as b has. */
+async function recoveredBeside(spoil: (dir: string) => unknown): Promise<string> {
+  await using bench = await UpBench.open();
+  await createCluster(bench.data, { nodeCount: 3, knobs: {} });
+  const first: Op[] = [putMap({ ...configMap(votersOf(await loadNode(join(bench.data, "b")))), version: 1 })];
+  for (const id of ["b", "c"]) await writeTo(join(bench.data, id), "replicated", [...versionOps(1, encodeBatch(first, null), first), lastOp(1)]);
+  rmSync(join(bench.data, "a"), { recursive: true });
+  await spoil(join(bench.data, "c"));
+  return (await bench.run("node", "recover", "b", "--cluster", bench.data)).stderr;
+}
+
+async function writeTo(dir: string, db: Db, batch: readonly Op[]): Promise<void> {
+  const disk = await openDisk(dir, { create: false });
+  await disk.write({ db, batch });
+  await disk.close();
+}
+
+test("a disk that would vote makes a majority with the survivor; a damaged one, an old copy and another one do not", async () => {
+  expect(await recoveredBeside(() => {})).toContain("the disks of c and b are there, 2 of 3");
+  expect(await recoveredBeside((dir) => truncateSync(join(dir, "accepts.0"), 10))).toContain("NEEDS_ANSWER");
+  expect(await recoveredBeside((dir) => writeTo(dir, "accepts", [{ op: "put", key: acceptsKeys.applied(), value: u64be(9) }]))).toContain("NEEDS_ANSWER");
+  expect(await recoveredBeside((dir) => writeTo(dir, "local", [{ op: "put", key: localKeys.birth(), value: NEW_DISK }]))).toContain("NEEDS_ANSWER");
+});
+
 const NEW_DISK = new Uint8Array(8).fill(7);
 const changes: [string, (members: readonly Member[]) => Member[]][] = [
   ["replaces", (members) => members.map((member) => (member.id === "c" ? { ...member, birth: NEW_DISK } : member))], // seed 9253
   ["removes", (members) => members.filter(({ id }) => id !== "c")],
+  ["removes it as", (members) => members.filter(({ id }) => id !== "b")],
   ["adds", (members) => [...members, { id: "d" as NodeId, number: 4, rank: 3, birth: NEW_DISK }]],
 ];
 
@@ -91,14 +120,12 @@ test.each(changes)("a survivor that has only accepted the version that %s a memb
   const members = change(map.members);
   const first = encodeBatch([putMap(map)], null);
   const second = encodeBatch([putMap({ version: 2, lastNumber: Math.max(3, members.length), members })], hashOf(first));
-  const before = await openDisk(node.dir, { create: false });
-  await before.write({ db: "replicated", batch: [...versionOps(1, first, [putMap(map)]), lastOp(1)] });
-  await before.write({ db: "accepts", batch: [putAccepted(entryOf(2, { round: 1, member: 1 }, second))] });
-  await before.close();
+  await writeTo(node.dir, "replicated", [...versionOps(1, first, [putMap(map)]), lastOp(1)]);
+  await writeTo(node.dir, "accepts", [putAccepted(entryOf(2, { round: 1, member: 1 }, second))]);
   {
     await using recovery = await openRecovery(node);
     await recovery.run();
-    expect<readonly string[]>(recovery.plan.voters).toEqual(["a", "c"]);
+    expect<string[]>(recovery.voters.map(({ id }) => id)).toEqual(["a", "c"]);
     expect(recovery.plan.leaving).toEqual(members.map(({ id }) => id).filter((id) => id !== "b"));
   }
   const after = await openDisk(node.dir, { create: false });

@@ -2,15 +2,16 @@
  * The way on after a majority of the disks is lost (sync.md 3.7): nobody is left to decide, so one survivor's store decides
  * alone, offline and by an operator's word. What it accepted is taken as chosen, for it may have been acknowledged; then the
  * others leave the cluster map, one version each, written as a proposal would have. What only their disks held is lost, and the
- * numbers of its versions are not used again. Never done to a store that is half, an old copy, or runs.
+ * numbers of its versions are not used again. All of it is one commit. Never done to a store that is half, an old copy, or runs.
  */
 import { join } from "node:path";
-import { compareBytes, concatBytes, u64be, utf8 } from "../base/bytes.ts";
+import { concatBytes, equalBytes, u64be, utf8 } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
-import type { NodeId } from "../base/ids.ts";
+import type { Hash, NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import { configMap, decodeMap, type Member, mapIn, memberOf, putMap } from "../paxos/cluster-map.ts";
+import { type ClusterMap, configMap, decodeMap, type Member, memberOf, putMap } from "../paxos/cluster-map.ts";
+import { emptyLayer, laidAt, lay, opsOf } from "../paxos/layer.ts";
 import { entryOf, follows, isOldCopy, storedAccepted } from "../paxos/records.ts";
 import { clusterService } from "../paxos/service-cluster.ts";
 import { evaluate } from "../paxos/services.ts";
@@ -19,7 +20,7 @@ import { trimVersions } from "../paxos/trim.ts";
 import type { View } from "../paxos/view.ts";
 import { encodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { type History, hashAt, historyIn, lastOp, replicatedOf, versionOps, ZERO_HASH } from "../store/versions.ts";
+import { type History, hashAt, historyIn, historyOf, lastOp, type Reads, replicatedOf, versionOps, ZERO_HASH } from "../store/versions.ts";
 import { isFlagged } from "../sync/records.ts";
 import type { RequestOf } from "../wire/messages.ts";
 import { birthOf } from "./birth.ts";
@@ -39,20 +40,23 @@ export type RecoveryPlan = {
   readonly last: number;
   /** Versions above it that this disk accepted, and that become chosen. */
   readonly accepted: readonly number[];
-  /** The other members as of `last`: with enough of them nothing is lost. */
-  readonly voters: readonly NodeId[];
   /** Members that leave the map, as it is behind what was accepted. */
   readonly leaving: readonly NodeId[];
 };
 
 export type Recovery = AsyncDisposable & {
   readonly plan: RecoveryPlan;
+  /** The other members as of `last`: with enough of their disks nothing is lost. */
+  readonly voters: readonly Member[];
   /** What the plan's `accepted` names. */
-  readonly entries: readonly Pick<Entry, "version" | "ballot" | "hash">[] /** Returns the version from which on this member decides alone. */;
+  readonly entries: readonly Pick<Entry, "version" | "ballot" | "hash">[];
+  /** Of the last of them, or of `last`. */
+  readonly hash: Hash;
+  /** Returns the version from which on this member decides alone. */
   run(): Promise<number>;
 };
 
-/** Opens the folder under its node's lock. Throws NODE_RUNNING, NOT_READY, PAXOS_REGRESSED. */
+/** Opens the folder under its node's lock. Throws NODE_RUNNING, NOT_READY, PAXOS_REGRESSED, UNKNOWN_NODE. */
 export async function openRecovery(node: NodeConfig): Promise<Recovery> {
   const closers = new AsyncDisposableStack();
   try {
@@ -60,25 +64,40 @@ export async function openRecovery(node: NodeConfig): Promise<Recovery> {
     closers.defer(() => lock.release());
     const disk = await openDisk(node.dir, { create: false });
     closers.defer(() => disk.close());
-    const plan = planned(node, disk);
-    return { plan, entries: readEntries(disk, plan.last), run: () => recover(node, disk, plan), [Symbol.asyncDispose]: () => closers.disposeAsync() };
+    return { ...planned(node, disk), [Symbol.asyncDispose]: () => closers.disposeAsync() };
   } catch (error) {
     await closers.disposeAsync();
     throw error;
   }
 }
 
-function planned(node: NodeConfig, disk: Disk): RecoveryPlan {
+function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDisposable> {
   using snap = disk.snapshot();
+  const id = node.self.name;
   if (isFlagged(snap)) throw new EngineError("NOT_READY", `${node.dir} is half a store: its copy was not finished`);
   const { last } = historyIn(snap);
   if (isOldCopy(snap, last)) throw new EngineError("PAXOS_REGRESSED", `${node.dir} is an old copy of its disk`);
-  const accepted = acceptedAbove(snap, last);
-  const othersOf = (members: readonly Member[]): NodeId[] => members.flatMap(({ id }) => (id === node.self.name ? [] : [id]));
-  const voters = othersOf(membersOf(node, snap));
-  const changed = accepted.flatMap(({ ops }) => mapIn(ops) ?? []).at(-1);
-  const leaving = changed === undefined ? voters : othersOf(changed.members);
-  return { id: node.self.name, last, accepted: accepted.map(({ version }) => version), voters, leaving };
+  const stored = mapOf(node, replicatedOf(snap));
+  const self = memberOf(stored, id);
+  if (self === null) throw new EngineError("UNKNOWN_NODE", `${id} is no member any more: ${stored.members.map((each) => each.id).join(", ")} are`);
+  const entries = acceptedAbove(snap, last);
+  const draft = new Draft(snap, `recovered by ${id}, disk ${birthOf(disk, node.dir).toHex()}`);
+  for (const { version, batch, ops } of entries) draft.add(version, batch, ops);
+  const { hash } = draft;
+  const map = mapOf(node, draft.rows);
+  const leaving = map.members.flatMap((each) => (each.id === id ? [] : [each.id]));
+  const from = last + LOST_VERSIONS_MAX;
+  draft.decide(from, (version) => settledMap(map, { ...self, birth: birthOf(disk, node.dir) }, version));
+  for (const other of leaving) draft.decide(from, (version) => removal(draft.view, id, other, version));
+  const [batch, version] = [opsOf(draft.layer), historyOf(draft.rows).last];
+  const plan = { id, last, accepted: entries.map((each) => each.version), leaving };
+  return {
+    plan,
+    voters: stored.members.filter((each) => each !== self),
+    entries,
+    hash,
+    run: () => disk.write({ db: "replicated", batch }).then(() => version),
+  };
 }
 
 /** As they follow the newest version, without a gap: others can not have been chosen. */
@@ -93,82 +112,71 @@ function acceptedAbove(snap: Snapshot, last: number): Entry[] {
   return entries;
 }
 
-function membersOf(node: NodeConfig, snap: Snapshot): readonly Member[] {
-  const raw = snap.get("replicated", replicatedKeys.clusterMap());
-  if (raw !== undefined) return decodeMap(raw).members;
-  return votersOf(node);
+function mapOf(node: NodeConfig, rows: Reads): ClusterMap {
+  const raw = rows.get(replicatedKeys.clusterMap());
+  return raw === undefined ? configMap(votersOf(node)) : decodeMap(raw);
 }
 
-async function recover(node: NodeConfig, disk: Disk, { last, leaving }: RecoveryPlan): Promise<number> {
-  for (const { version, batch, ops } of readEntries(disk, last)) await apply(disk, version, batch, ops);
-  const from = last + LOST_VERSIONS_MAX;
-  await settleMap(node, disk, from);
-  for (const id of leaving) {
-    const body: RequestOf<"cluster.change"> = { kind: "cluster.change", what: "remove", id, rank: 0, birth: new Uint8Array(8) };
-    await decide(node, disk, from, (view, version) => {
-      const command = { id: 0, isForwarded: false, deadlineMs: 0, from: node.self.name, body };
-      const { operations, outcomes } = evaluate([clusterService], [command], view, version);
-      const [outcome] = outcomes;
-      invariant(outcome?.body.kind === "cluster.is", `${id} leaves the map: ${JSON.stringify(outcome?.body.kind)}`);
-      return operations;
-    });
+/** The map names this disk, also where nothing was decided yet, another disk had its place, or its removal was accepted. */
+function settledMap(map: ClusterMap, self: Member, version: number): Op[] {
+  const known = memberOf(map, self.id);
+  if (map.version > 0 && known !== null && equalBytes(known.birth, self.birth)) return [];
+  if (known !== null) return [putMap({ ...map, version, members: map.members.map((each) => (each === known ? { ...known, birth: self.birth } : each)) })];
+  const number = map.lastNumber + 1;
+  return [putMap({ version, lastNumber: number, members: [...map.members, { ...self, number }] })];
+}
+
+function removal(view: View, from: NodeId, id: NodeId, version: number): readonly Op[] {
+  const body: RequestOf<"cluster.change"> = { kind: "cluster.change", what: "remove", id, rank: 0, birth: new Uint8Array(8) };
+  const { operations, outcomes } = evaluate([clusterService], [{ id: 0, isForwarded: false, deadlineMs: 0, from, body }], view, version);
+  const [outcome] = outcomes;
+  invariant(outcome?.body.kind === "cluster.is", `${id} leaves the map: ${JSON.stringify(outcome?.body.kind)}`);
+  return operations;
+}
+
+/** Versions over a snapshot, before any of them is written. */
+class Draft {
+  readonly layer = emptyLayer();
+  readonly view: View = { get: (key) => this.row(key), range: () => [] };
+  readonly rows: Reads = { get: (key) => this.row(key)?.value };
+  private readonly snap: Snapshot;
+  private readonly proposer: string;
+
+  constructor(snap: Snapshot, proposer: string) {
+    this.snap = snap;
+    this.proposer = proposer;
   }
-  using snap = disk.snapshot();
-  return historyIn(snap).last;
-}
 
-function readEntries(disk: Disk, last: number): Entry[] {
-  using snap = disk.snapshot();
-  return acceptedAbove(snap, last);
-}
+  /** Of the newest version. */
+  get hash(): Hash {
+    return hashAt(this.rows, historyOf(this.rows).last) ?? ZERO_HASH;
+  }
 
-/** The map names this disk, also where nothing was decided yet, or another disk had its place. */
-async function settleMap(node: NodeConfig, disk: Disk, from: number): Promise<void> {
-  const birth = birthOf(disk, node.dir);
-  await decide(node, disk, from, (view, version) => {
-    const found = view.get(replicatedKeys.clusterMap());
-    const map = found === null ? configMap(votersOf(node)) : decodeMap(found.value);
-    const self = memberOf(map, node.self.name);
-    if (self === null) throw new EngineError("UNKNOWN_NODE", `${node.self.name} is no member any more: ${map.members.map(({ id }) => id).join(", ")} are`);
-    if (found !== null && compareBytes(self.birth, birth) === 0) return [];
-    return [putMap({ ...map, version, members: map.members.map((member) => (member.id === self.id ? { ...member, birth } : member)) })];
-  });
-}
+  add(version: number, batch: Uint8Array, ops: readonly Op[]): void {
+    lay(this.layer, version, [...versionOps(version, batch, ops), lastOp(version)]);
+  }
 
-/** One version from a number on, as a leader would have proposed it; none where it would change nothing. */
-async function decide(node: NodeConfig, disk: Disk, from: number, operationsOf: (view: View, version: number) => readonly Op[]): Promise<void> {
-  const { version, operations, batch } = (() => {
-    using snap = disk.snapshot();
-    const { first, last } = historyIn(snap);
-    const version = Math.max(last + 1, from);
-    const view: View = {
-      get(key) {
-        const row = snap.row("replicated", key);
-        return row === undefined ? null : { value: row.value, version: row.wroteAt };
-      },
-      range: () => [],
-    };
-    const changes = operationsOf(view, version);
-    const signed: Op[] = [
-      ...changes,
-      ...(version > last + 1 ? passOver(snap, { first, last }, version) : []),
-      { op: "put", key: replicatedKeys.proposer(), value: utf8(`recovered by ${node.self.name}, disk ${birthOf(disk, node.dir).toHex()}`) },
-    ];
-    const prev = hashAt(replicatedOf(snap), last);
-    return { version, operations: changes.length === 0 ? [] : signed, batch: encodeBatch(signed, prev) };
-  })();
-  if (operations.length > 0) await apply(disk, version, batch, operations);
+  /** One version from a number on, as a leader would have proposed it; none where it would change nothing. */
+  decide(from: number, changesOf: (version: number) => readonly Op[]): void {
+    const history = historyOf(this.rows);
+    const version = Math.max(history.last + 1, from);
+    const changes = changesOf(version);
+    if (changes.length === 0) return;
+    const passed = version > history.last + 1 ? passOver(this.rows, history, version) : [];
+    const ops: Op[] = [...changes, ...passed, { op: "put", key: replicatedKeys.proposer(), value: utf8(this.proposer) }];
+    this.add(version, encodeBatch(ops, this.hash), ops);
+  }
+
+  private row(key: Uint8Array): ReturnType<View["get"]> {
+    const laid = laidAt(this.layer, key, key.toHex());
+    const row = laid === undefined ? this.snap.row("replicated", key) : laid.op === "put" ? laid : undefined;
+    return row === undefined ? null : { value: row.value, version: row.wroteAt };
+  }
 }
 
 /** Versions that are held follow each other, so those below go; and the lost disks are known by the numbers between. */
-function passOver(snap: Snapshot, { first, last }: History, version: number): Op[] {
-  const before = snap.get("replicated", replicatedKeys.passedOver()) ?? new Uint8Array(0);
+function passOver(rows: Reads, { first, last }: History, version: number): Op[] {
+  const before = rows.get(replicatedKeys.passedOver()) ?? new Uint8Array(0);
   const numbers = concatBytes(before, u64be(last + 1), u64be(version));
   return [...trimVersions(first, version), { op: "put", key: replicatedKeys.passedOver(), value: numbers }];
 }
-
-const apply = (disk: Disk, version: number, batch: Uint8Array, ops: readonly Op[]): Promise<void> =>
-  disk.write({
-    db: "replicated",
-    batch: [...versionOps(version, batch, ops), lastOp(version)],
-  });
