@@ -66,17 +66,22 @@ async function mustBeNewest(cluster: ClientCluster, recovery: Recovery, timeoutM
   if (voting.length + 1 >= majority)
     throw new EngineError(
       "PAXOS_QUORUM",
-      `${[...voting, id].join(" and ")} ${voting.length === 0 ? "is" : "are"} ${voting.length + 1} of ${voters.length + 1}: they decide together, start ${id}`,
+      `${[...voting, id].join(" and ")} ${voting.length === 0 ? "is" : "are"} ${voting.length + 1} of ${voters.length + 1}: they decide together, start ${id}; if they elect nobody, stop them and try again`,
     );
   if (up.length > 0)
     throw new EngineError("NODE_RUNNING", `${up.join(", ")} ${up.length === 1 ? "runs" : "run"}: stop it, so that what it accepted can be compared`);
   const reached = accepted.at(-1) ?? last;
   const whole: string[] = [];
   for (const { id: other, dir } of others.nodes) {
-    const { top: theirs, isThere, contested } = await foundIn(dir, recovery, reached);
+    const { top: theirs, isThere, contested, goesOn } = await foundIn(dir, recovery, reached);
     if (isThere && (await votesIn(dir, birthOf(other)))) whole.push(other);
     if (contested !== null) throw new EngineError("SYNC_BEHIND", `${other} has another version ${contested} than ${id}, decided later: recover that one`);
     if (theirs > reached) throw new EngineError("SYNC_BEHIND", `${other} has version ${theirs}, ${id} only ${reached}: recover that one`);
+    if (goesOn && !(await votesIn(dir, birthOf(other))))
+      throw new EngineError(
+        "SYNC_BEHIND",
+        `${other} has accepted version ${reached + 1}, ${id} only ${reached}, and cannot be recovered: to give that up, move ${dir} away`,
+      );
   }
   if (whole.length + 1 >= majority)
     throw new EngineError(
@@ -98,8 +103,8 @@ async function foundIn(
   dir: string | null,
   { entries, hash: head }: Recovery,
   reached: number,
-): Promise<{ top: number; isThere: boolean; contested: number | null }> {
-  if (dir === null) return { top: 0, isThere: false, contested: null };
+): Promise<{ top: number; isThere: boolean; contested: number | null; goesOn: boolean }> {
+  if (dir === null) return { top: 0, isThere: false, contested: null, goesOn: false };
   const { batchOf, hashOf, historyOf } = await import("../engine/store/versions.ts");
   const { entryOf, follows, readAccepted } = await import("../engine/paxos/records.ts");
   const { compareBallots } = await import("../engine/paxos/ballot.ts");
@@ -120,7 +125,7 @@ async function foundIn(
   });
   const counted = accepted.versions.filter((version) => version <= reached || accepted.goesOn === true);
   const top = counted.reduce((upTo, version) => (version === upTo + 1 ? version : upTo), chosen.versions[0] ?? 0);
-  return { top, isThere: top > 0 || accepted.versions.length > 0, contested: chosen.contested ?? accepted.contested };
+  return { top, isThere: top > 0 || accepted.versions.length > 0, contested: chosen.contested ?? accepted.contested, goesOn: accepted.goesOn === true };
 }
 
 /** Whether a folder would vote if it were started: it is the disk of this birth, and neither damaged nor an old copy. Half a store is copied first. */

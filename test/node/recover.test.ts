@@ -81,13 +81,13 @@ test("nor by what it accepted behind another version than this disk's, which out
 });
 
 /** Of three members a lost its disk, and c has version 1 as b has. */
-async function recoveredBeside(spoil: (dir: string) => unknown): Promise<string> {
+async function recoveredBeside(spoil: (dir: string, hash: Uint8Array) => unknown): Promise<string> {
   await using bench = await UpBench.open();
   await createCluster(bench.data, { nodeCount: 3, knobs: {} });
   const first: Op[] = [putMap({ ...configMap(votersOf(await loadNode(join(bench.data, "b")))), version: 1 })];
   for (const id of ["b", "c"]) await writeTo(join(bench.data, id), "replicated", [...versionOps(1, encodeBatch(first, null), first), lastOp(1)]);
   rmSync(join(bench.data, "a"), { recursive: true });
-  await spoil(join(bench.data, "c"));
+  await spoil(join(bench.data, "c"), hashOf(encodeBatch(first, null)));
   return (await bench.run("node", "recover", "b", "--cluster", bench.data)).stderr;
 }
 
@@ -102,6 +102,14 @@ test("a disk that would vote makes a majority with the survivor; a damaged one, 
   expect(await recoveredBeside((dir) => truncateSync(join(dir, "accepts.0"), 10))).toContain("NEEDS_ANSWER");
   expect(await recoveredBeside((dir) => writeTo(dir, "accepts", [{ op: "put", key: acceptsKeys.applied(), value: u64be(9) }]))).toContain("NEEDS_ANSWER");
   expect(await recoveredBeside((dir) => writeTo(dir, "local", [{ op: "put", key: localKeys.birth(), value: NEW_DISK }]))).toContain("NEEDS_ANSWER");
+});
+
+test("what lies in a journal whose store is lost is not given up without a word", async () => {
+  const said = await recoveredBeside(async (dir, hash) => {
+    await writeTo(dir, "accepts", [putAccepted(entryOf(2, { round: 1, member: 1 }, encodeBatch([], hash)))]);
+    rmSync(join(dir, "store"), { recursive: true });
+  });
+  expect(said).toContain("c has accepted version 2, b only 1, and cannot be recovered");
 });
 
 const NEW_DISK = new Uint8Array(8).fill(7);

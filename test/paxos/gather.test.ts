@@ -2,8 +2,9 @@
 import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
-import { decodeBatch } from "../../src/engine/store/batch.ts";
-import { ZERO_HASH } from "../../src/engine/store/versions.ts";
+import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
+import { replicatedKeys } from "../../src/engine/store/keys.ts";
+import { hashOf, ZERO_HASH } from "../../src/engine/store/versions.ts";
 import type { Answer, AnswerOf, Request, RequestOf } from "../../src/engine/wire/messages.ts";
 import { newDisk } from "../merge/core-bench.ts";
 import { A, B, batchOf, C, config, type ReplicaBench, replicaOn, scopeOf } from "./replica-bench.ts";
@@ -226,4 +227,25 @@ test("large values that many want at once are read some megabytes a step, also w
   do answeredCounts.push(ids.filter((id) => bench.answers.get(id)?.kind === "kv.value").length);
   while (bench.fire("read"));
   expect(answeredCounts).toEqual([4, 8, 10]);
+});
+
+test("they keep no local read waiting, and go on behind a vote that finds no room", () => {
+  const bench = leader();
+  bench.request(CLIENT, put("k", { value: new Uint8Array(1_024 * 1_024) }));
+  bench.storeAll();
+  accepted(bench, 2);
+  for (let at = 0; at < 12; at++) bench.request(CLIENT, read("k"), true);
+  const local = bench.request(CLIENT, { kind: "kv.read", key: utf8("l"), local: true, minVersion: 0 });
+  expect(bench.answers.get(local)?.kind).toBe("kv.value");
+
+  const member = replicaOn();
+  const scope = { ...scopeOf(B, 2), ballot: { round: 1, member: 2 } };
+  const large = encodeBatch([{ op: "put", key: replicatedKeys.kv(utf8("k")), value: new Uint8Array(1_024 * 1_024) }], null);
+  member.request(B, { kind: "paxos.begin", ...scope, version: 1, batch: large, reached: 0 });
+  member.storeAll();
+  const ids = Array.from({ length: 5 }, () => member.request(CLIENT, { kind: "kv.read", key: utf8("k"), local: true, minVersion: 1 }));
+  member.request(B, { kind: "paxos.begin", ...scope, version: 2, batch: batchOf("next", hashOf(large)), reached: 1 });
+  member.refuseNext();
+  expect(member.fire("read")).toBe(true);
+  expect(member.answers.get(ids[4] as number)?.kind).toBe("kv.value");
 });

@@ -200,15 +200,15 @@ export function mayRead(state: PaxosState, upMs: number): boolean {
 /** Answers what may be answered, and asks the leader once for everything that waits. */
 export function pumpReads(turn: Turn): void {
   const { state, upMs } = turn;
-  if (state.reads.length > 0 && state.leading !== null && mayRead(state, upMs)) state.reads = readAll(turn, state.reads);
+  const mayNow = !state.isReadingLater; // once for both kinds, or the first could keep the other waiting for ever
+  if (mayNow && state.reads.length > 0 && state.leading !== null && mayRead(state, upMs)) state.reads = readAll(turn, state.reads);
   if (state.reads.length > 0 && state.phase === "following" && state.leader !== null) askVersion(turn, state.leader);
-  if (state.due.length > 0) state.due = readAll(turn, state.due);
+  if (mayNow && state.due.length > 0) state.due = readAll(turn, state.due);
 }
 
 /** Answers those that this node has come so far for, from one view; returns the others, and those that are too much for one step. */
-function readAll(turn: Turn, reads: Read[]): Read[] {
+function readAll(turn: Turn, reads: readonly Read[]): Read[] {
   const { state } = turn;
-  if (state.isReadingLater) return reads;
   const later: Read[] = [];
   const view = viewAt(turn, state.last);
   let bytes = 0;
@@ -217,7 +217,7 @@ function readAll(turn: Turn, reads: Read[]): Read[] {
     else later.push(read);
   if (bytes >= READ_BYTES_MAX) {
     state.isReadingLater = true;
-    arm(turn, READ_TIMER, 0);
+    turn.out.unshift({ kind: "arm", timer: READ_TIMER, afterMs: 0 }); // behind a write that is refused it would never be armed
   }
   return later;
 }

@@ -128,7 +128,7 @@ export function decide(turn: Turn): void {
 
 /** What this disk has, were it only accepted: that too may have been acknowledged, and be nowhere else behind a recovery. */
 function newestOwn({ state, snap }: Turn, last: number): number {
-  if (state.requester.flag !== null) return last;
+  if (state.requester.flag?.isCleared === true) return last;
   const [[key] = []] = snap.range("accepts", acceptsKeys.accepted(last + 1), acceptsKeys.accepted(Number.MAX_SAFE_INTEGER), { reverse: true, limit: 1 });
   return key === undefined ? last : (readU64be(key, key.length - 8) ?? last);
 }
