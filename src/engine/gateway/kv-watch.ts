@@ -20,6 +20,8 @@ export type AppliedStore = {
   read<T>(work: (snap: Snapshot) => T): T;
   /** Resolves when a version behind this one is applied, when the time is over, or when it is aborted. */
   moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void>;
+  /** Why what is decided has not come into this store for longer than an election takes; else null. */
+  stuck(): string | null;
 };
 
 export type Watch = { readonly prefix: Uint8Array /** Changes behind this version are told. */; readonly after: number };
@@ -99,6 +101,9 @@ export async function* watchLines(store: AppliedStore, first: Told, signal: Abor
     if (signal.aborted) return;
     try {
       page = pageBehind(store, { prefix: page.prefix, after: page.upTo });
+      const why = page.upTo > page.after ? null : store.stuck();
+      // a line that says how far everything was told would keep the client from asking another node
+      if (why !== null) throw new EngineError("NOT_READY", `changes behind version ${page.upTo} do not come to this node: ${why}`);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       yield errorLine(error);

@@ -18,7 +18,7 @@ import { LAG_COUNT } from "../paxos/history.ts";
 import { factsOf, type ReplicaFacts } from "../paxos/paxos.ts";
 import { silentMembers } from "../paxos/silence.ts";
 import { voteless } from "../paxos/standing.ts";
-import { PAXOS_TIMING, type PaxosConfig, selfOf } from "../paxos/state.ts";
+import { PAXOS_TIMING, type PaxosConfig, type PaxosState, selfOf } from "../paxos/state.ts";
 import { type TrimFacts, trimFacts } from "../paxos/trim.ts";
 import { acceptsKeys, replicatedKeys } from "../store/keys.ts";
 import { hasGrown } from "../sync/provider.ts";
@@ -45,6 +45,8 @@ const NONCE_BYTES = 8;
 const WOKEN_MAX = 16;
 /** Snapshots open for comparisons: each keeps the pages that commits free meanwhile. */
 const PINNED_MAX = 4;
+/** Longer than an election. */
+const STUCK_MS = 4_000;
 /** A node that stops waits so long for what is chosen to be in its store. */
 const LAST_COMMIT_MS = 2_000;
 
@@ -150,6 +152,8 @@ class AppliedReplica implements AppliedStore, PinnedStore {
   private readonly waiting = new Set<{ behind: number; resolve(): void }>();
   /** Some were woken, and the next ones wait for their turn. */
   private isWaking = false;
+  /** When nothing kept versions from its store last. */
+  private followedMs = performance.now();
   private pinned = 0;
   private isClosed = false;
 
@@ -167,6 +171,10 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     this.mustBeWhole();
     using snap = this.disk.snapshot();
     return work(snap);
+  }
+
+  stuck(): string | null {
+    return performance.now() - this.followedMs > STUCK_MS ? hindranceOf(this.core.state) : null;
   }
 
   pin(): Pinned {
@@ -227,6 +235,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     const { applied, phase } = this.core.state;
     const effects = this.core.step(event, snap);
     const { state, sync } = this.core;
+    if (hindranceOf(state) === null) this.followedMs = event.upMs;
     setBackground(mustAbstain(sync) && sync.requester.phase !== "replaying"); // there it must be faster than the writers
     if (this.waiting.size > 0 && (state.applied !== applied || state.phase !== phase)) this.wake(state.phase !== phase);
     return effects;
@@ -253,6 +262,11 @@ class AppliedReplica implements AppliedStore, PinnedStore {
       waiter.resolve();
     }
   }
+}
+
+function hindranceOf({ phase, refusedUpTo }: PaxosState): string | null {
+  if (refusedUpTo !== null) return "its store is full";
+  return phase === "following" || phase === "leading" ? null : "it knows no leader";
 }
 
 /** What is wrong with the journal is said before the node says that it is ready. */
