@@ -289,10 +289,8 @@ class Journal {
 }
 
 function openSegment(path: string, calls: JournalCalls): number {
-  if (!existsSync(path)) {
-    closeSync(openSync(path, "wx"));
-    syncFolder(dirname(path));
-  }
+  if (!existsSync(path)) closeSync(openSync(path, "wx"));
+  syncFolder(dirname(path)); // also where it was there: who made it may have been killed before this
   return calls.open(path);
 }
 
