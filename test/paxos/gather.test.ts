@@ -245,6 +245,7 @@ test("they keep no local read waiting, and go on behind a vote that finds no roo
   member.storeAll();
   const ids = Array.from({ length: 5 }, () => member.request(CLIENT, { kind: "kv.read", key: utf8("k"), local: true, minVersion: 1 }));
   member.request(B, { kind: "paxos.begin", ...scope, version: 2, batch: batchOf("next", hashOf(large)), reached: 1 });
+  expect([member.answers.get(ids[0] as number)?.kind, member.timers.has("apply")]).toEqual(["kv.value", true]); // while the vote is on no disk
   member.refuseNext();
   expect(member.fire("read")).toBe(true);
   expect(member.answers.get(ids[4] as number)?.kind).toBe("kv.value");

@@ -17,6 +17,7 @@ import { involve } from "./bystanders.ts";
 import { bytesOf, serviceOf } from "./services.ts";
 import { silenceText } from "./silence.ts";
 import {
+  armAhead,
   type Call,
   type Command,
   type Entry,
@@ -217,7 +218,7 @@ function readAll(turn: Turn, reads: readonly Read[]): Read[] {
     else later.push(read);
   if (bytes >= READ_BYTES_MAX) {
     state.isReadingLater = true;
-    turn.out.unshift({ kind: "arm", timer: READ_TIMER, afterMs: 0 }); // behind a write that is refused it would never be armed
+    armAhead(turn, READ_TIMER, 0);
   }
   return later;
 }

@@ -311,7 +311,6 @@ function onStoreFull(turn: Turn, upTo: number): void {
 /** A promise or an entry did not fit. What was asked for behind it may have: nothing is said before all is known. */
 function onVotesFull(turn: Turn): void {
   const { state } = turn;
-  if (state.applying === "waits") state.applying = "idle"; // its timer may have been listed behind this write
   state.isInDoubt = true;
   state.fetchNext = null;
   state.fetching = null; // its request and its timer may have been listed behind this write

@@ -91,6 +91,6 @@ function regress(turn: Turn, from: NodeId, what: string): void {
   if (state.isRegressed) return;
   mark(turn, "paxos.old-copy", `${from} remembers ${what}, here it is ${topOf(state)} under ${ballotText(state.promised)}: votes no more`);
   state.isRegressed = true;
+  fall(turn); // ahead of the write: its timer must not be lost with that
   writeVote(turn, { kind: "vote", ballot: state.promised }, [{ op: "put", key: acceptsKeys.regressed(), value: new Uint8Array(1) }]);
-  fall(turn);
 }

@@ -435,6 +435,11 @@ export function writeVote({ state, out, upMs }: Turn, purpose: Purpose, rows: Ba
   out.push({ kind: "write", ticket: ticketOf(state, purpose, upMs), db: "accepts", batch });
 }
 
+/** A timer that waits for no write of this step: one may stall, or be refused. */
+export function armAhead({ out }: Turn, timer: string, afterMs: number): void {
+  out.unshift({ kind: "arm", timer, afterMs, jitterMs: 0 });
+}
+
 /** One commit of chosen versions to the store. It waits for no vote, and no vote for it. */
 export function writeApply({ state, out, upMs }: Turn, upTo: number, batch: Batch): void {
   out.push({ kind: "write", ticket: ticketOf(state, { kind: "apply", upTo }, upMs), db: "replicated", batch });
