@@ -3,12 +3,11 @@
  * its process, however that dies; the file itself is never deleted, since a second locker may already have it open.
  * flock is reached through the C library; a waiting locker asks again at intervals, so that the event loop never blocks.
  */
-import { FFIType } from "bun:ffi";
 import { mkdirSync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
 import { dirname } from "node:path";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
-import { fromLibc } from "../store/libc.ts";
+import { flock } from "../store/libc.ts";
 import { isNoSpace } from "../store/lmdb-file.ts";
 
 export type Lock = {
@@ -28,7 +27,6 @@ export type LockOptions = {
   readonly busy: ErrorCode | (() => EngineError);
 };
 
-const LOCK_EXCLUSIVE_NOW = 2 | 4; // LOCK_EX | LOCK_NB
 /** A step of a loop ends within this; a person who waits longer asks again. */
 const WAIT_MS = 10 * 60_000;
 /** Short enough that a waiter is not noticed, long enough to cost nothing. */
@@ -41,7 +39,7 @@ export async function lockFile(path: string, options: LockOptions): Promise<Lock
   const file = await open(path, "a+", 0o644);
   try {
     const untilMs = performance.now() + (options.wait === true ? (options.waitMs ?? WAIT_MS) : 0);
-    while (!tryLock(file.fd)) {
+    while (!flock(file.fd, "exclusive")) {
       if (performance.now() >= untilMs) throw await busy(path, file, options.busy);
       if (options.signal?.aborted === true) throw new EngineError("NOT_READY", `${path}: the process is stopping`);
       await Bun.sleep(RETRY_MS);
@@ -78,19 +76,4 @@ async function busy(path: string, file: FileHandle, say: LockOptions["busy"]): P
   const { bytesRead, buffer } = await file.read(new Uint8Array(OWNER_BYTES_MAX), 0, OWNER_BYTES_MAX, 0);
   const owner = new TextDecoder().decode(buffer.subarray(0, bytesRead)).trim();
   return new EngineError(say, `${path} is locked by process ${owner === "" ? "unknown" : owner}`);
-}
-
-type Flock = (fd: number, operation: number) => number;
-let flock: Flock | null = null;
-
-/** False where another process, or another open of the file in this one, holds it. */
-function tryLock(fd: number): boolean {
-  flock ??= openFlock();
-  return flock(fd, LOCK_EXCLUSIVE_NOW) === 0;
-}
-
-function openFlock(): Flock {
-  const found = fromLibc({ flock: { args: [FFIType.i32, FFIType.i32], returns: FFIType.i32 } });
-  if (found === null) throw new EngineError("FAILED", "no C library with flock is found on this system");
-  return found.flock;
 }

@@ -2,7 +2,8 @@
  * Functions of the system's C library, for the few calls on files and memory that the runtime does not offer: locks, room
  * on a disk, pages that are let go. Never loads another library.
  */
-import { dlopen, type FFIFunction, type Library } from "bun:ffi";
+import { dlopen, type FFIFunction, FFIType, type Library } from "bun:ffi";
+import { EngineError } from "../base/errors.ts";
 
 /** Null where no library is found that has them all. */
 export function fromLibc<const Functions extends Record<string, FFIFunction>>(functions: Functions): Library<Functions>["symbols"] | null {
@@ -16,4 +17,15 @@ export function fromLibc<const Functions extends Record<string, FFIFunction>>(fu
     }
   }
   return null;
+}
+
+/** LOCK_SH and LOCK_EX with LOCK_NB, and LOCK_UN. */
+const LOCKS = { shared: 1 | 4, exclusive: 2 | 4, none: 8 };
+let flockCall: ((fd: number, operation: number) => number) | undefined;
+
+/** flock(2) without waiting. False where another process, or another open of the file in this one, is in the way. */
+export function flock(fd: number, lock: keyof typeof LOCKS): boolean {
+  flockCall ??= fromLibc({ flock: { args: [FFIType.i32, FFIType.i32], returns: FFIType.i32 } })?.flock;
+  if (flockCall === undefined) throw new EngineError("FAILED", "no C library with flock is found on this system");
+  return flockCall(fd, LOCKS[lock]) === 0;
 }

@@ -18,6 +18,7 @@ import { PageReader } from "./lmdb-pages.ts";
 import { LmdbSnapshot, type Native, type NativeRoot, type Place, pageFailure, ReadTransaction, rawBytes } from "./lmdb-read.ts";
 import { FileSpace } from "./lmdb-space.ts";
 import { type EncodedOps, goesBehind, type Part, partsOf } from "./lmdb-write.ts";
+import { OpenLock } from "./open-lock.ts";
 import type { Store, StoreSnapshot, StoreStat } from "./types.ts";
 
 export type EnvironmentOptions = {
@@ -86,12 +87,24 @@ export async function openEnvironment<Name extends string>(dir: string, names: r
 /** The same for a caller that found the environment missing in the middle of a read. */
 export function openEnvironmentSync<Name extends string>(dir: string, names: readonly Name[], options: EnvironmentOptions = {}): Environment<Name> {
   const dataPath = join(dir, "data.mdb");
-  const create = options.create === true;
-  // a power cut while it was made may leave its name and none of its bytes
-  const isNew = !existsSync(dataPath) || (create && fileBytesOf(dataPath) === 0);
-  if (!isNew) checkDataFile(dataPath);
-  else if (!create) throw new EngineError("NOT_FOUND", `${dir}: there is no store`);
+  if (options.create !== true && !existsSync(dataPath)) throw new EngineError("NOT_FOUND", `${dir}: there is no store`);
   mkdirSync(dir, { recursive: true });
+  const lock = new OpenLock(dataPath);
+  try {
+    return lock.opening(() => openAlone({ dir, dataPath, lock }, names, options));
+  } catch (error) {
+    lock.close();
+    throw error;
+  }
+}
+
+type Files = { readonly dir: string; readonly dataPath: string; readonly lock: OpenLock };
+
+function openAlone<Name extends string>(files: Files, names: readonly Name[], options: EnvironmentOptions): Environment<Name> {
+  const { dir, dataPath } = files;
+  // a power cut while it was made may leave its name and none of its bytes
+  const isNew = options.create === true && (!existsSync(dataPath) || fileBytesOf(dataPath) === 0);
+  if (!isNew) checkDataFile(dataPath);
   const native = open({
     path: dir,
     noSubdir: false,
@@ -104,7 +117,7 @@ export function openEnvironmentSync<Name extends string>(dir: string, names: rea
   }) as unknown as NativeRoot;
   if (isNew) for (const folder of [dir, dirname(dir)]) syncFolder(folder); // LMDB syncs the file, not its name
   try {
-    return new LmdbEnvironment(dir, dataPath, native, names, options.onErased).face();
+    return new LmdbEnvironment(files, native, names, options.onErased).face();
   } catch (error) {
     void native.close().catch(() => {}); // why it did not open is what matters
     throw pageFailure(dir, error);
@@ -123,6 +136,7 @@ type Pending = {
 class LmdbEnvironment<Name extends string> {
   private readonly dir: string;
   private readonly dataPath: string;
+  private readonly lock: OpenLock;
   private readonly space: FileSpace;
   private readonly root: NativeRoot;
   private readonly names: readonly Name[];
@@ -136,10 +150,11 @@ class LmdbEnvironment<Name extends string> {
   private broken: EngineError | null = null;
   private closed = false;
 
-  constructor(dir: string, dataPath: string, root: NativeRoot, names: readonly Name[], onErased = (): void => {}) {
+  constructor({ dir, dataPath, lock }: Files, root: NativeRoot, names: readonly Name[], onErased = (): void => {}) {
     this.dir = dir;
     this.onErased = onErased;
     this.dataPath = dataPath;
+    this.lock = lock;
     this.root = root;
     this.names = names;
     const pages = (): PageReader => {
@@ -252,7 +267,7 @@ class LmdbEnvironment<Name extends string> {
     await null; // batches asked for in the same turn go together
     while (this.queue.length > 0) {
       const group = this.nextGroup();
-      const failure = this.broken ?? (await this.write(group));
+      const failure = this.broken ?? (await this.lock.committing(() => this.write(group)));
       for (const pending of group) failure === null ? pending.resolve() : pending.reject(failure);
     }
     this.running = null;
@@ -374,6 +389,7 @@ class LmdbEnvironment<Name extends string> {
     await this.root.close();
     this.pageReader?.close();
     this.space.close();
+    this.lock.close();
   }
 
   private checkOpen(): void {

@@ -1,0 +1,83 @@
+/**
+ * Keeps the opening of an LMDB environment apart from the commits of other processes. LMDB 3.5.6 (`mdb_env_open2`) reads the
+ * newest commit's number from the file and writes it to the table that all processes share, without the writer's lock: a commit
+ * in between, durable and acknowledged, is undone by the next one. So commits share a lock (flock(2)) on the folder, and an opening
+ * has it alone. That first closes a gate, a lock on the data file, or commits that follow each other would never let it in.
+ * Never touches `lock.mdb`: a process that closes that loses LMDB's own locks.
+ */
+import { closeSync, existsSync, fstatSync, openSync } from "node:fs";
+import { dirname } from "node:path";
+import { EngineError } from "../base/errors.ts";
+import { flock } from "./libc.ts";
+
+/** An opening holds up its process, and waits for one commit of each other one. */
+const OPEN_WAIT_MS = 30_000;
+const RETRY_MS = 1;
+
+/** Folders whose environment is open in this process: LMDB does not open it again, and a wait for our own commit would never end. */
+const openCounts = new Map<string, number>();
+
+export class OpenLock {
+  private readonly dataPath: string;
+  private readonly folder: number;
+  private readonly name: string;
+  /** Null while there is no data file, to which nobody commits. */
+  private gate: number | null = null;
+
+  constructor(dataPath: string) {
+    this.dataPath = dataPath;
+    this.folder = openSync(dirname(dataPath), "r");
+    const { dev, ino } = fstatSync(this.folder, { bigint: true });
+    this.name = `${dev} ${ino}`;
+    openCounts.set(this.name, (openCounts.get(this.name) ?? 0) + 1);
+  }
+
+  /** Throws TIMEOUT where another process neither ends its commit nor its opening, and what `open` throws. */
+  opening<T>(open: () => T): T {
+    try {
+      if (existsSync(this.dataPath)) this.gate = openSync(this.dataPath, "r");
+      if (openCounts.get(this.name) === 1) this.waitForAll();
+      const opened = open();
+      this.gate ??= openSync(this.dataPath, "r");
+      return opened;
+    } finally {
+      flock(this.folder, "none");
+      if (this.gate !== null) flock(this.gate, "none");
+    }
+  }
+
+  /** Begins at once where nobody opens. */
+  async committing<T>(commit: () => Promise<T>): Promise<T> {
+    while (!this.tryShared()) await Bun.sleep(RETRY_MS);
+    try {
+      return await commit();
+    } finally {
+      flock(this.folder, "none");
+    }
+  }
+
+  /** Behind the environment's own end. */
+  close(): void {
+    const count = (openCounts.get(this.name) ?? 1) - 1;
+    if (count === 0) openCounts.delete(this.name);
+    else openCounts.set(this.name, count);
+    closeSync(this.folder);
+    if (this.gate !== null) closeSync(this.gate);
+  }
+
+  private waitForAll(): void {
+    const untilMs = performance.now() + OPEN_WAIT_MS;
+    for (const fd of this.gate === null ? [this.folder] : [this.gate, this.folder])
+      for (; !flock(fd, "exclusive"); Bun.sleepSync(RETRY_MS))
+        if (performance.now() > untilMs)
+          throw new EngineError("TIMEOUT", `${this.dataPath} cannot be opened: another process has been writing or opening it for ${OPEN_WAIT_MS} ms`);
+  }
+
+  private tryShared(): boolean {
+    if (this.gate === null) return flock(this.folder, "shared");
+    if (!flock(this.gate, "shared")) return false;
+    const isTaken = flock(this.folder, "shared");
+    flock(this.gate, "none");
+    return isTaken;
+  }
+}
