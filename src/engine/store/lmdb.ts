@@ -87,24 +87,25 @@ export async function openEnvironment<Name extends string>(dir: string, names: r
 /** The same for a caller that found the environment missing in the middle of a read. */
 export function openEnvironmentSync<Name extends string>(dir: string, names: readonly Name[], options: EnvironmentOptions = {}): Environment<Name> {
   const dataPath = join(dir, "data.mdb");
-  if (options.create !== true && !existsSync(dataPath)) throw new EngineError("NOT_FOUND", `${dir}: there is no store`);
+  const create = options.create === true;
+  // a power cut while it was made may leave its name and none of its bytes
+  const isNew = !existsSync(dataPath) || (create && fileBytesOf(dataPath) === 0);
+  if (!isNew) checkDataFile(dataPath);
+  else if (!create) throw new EngineError("NOT_FOUND", `${dir}: there is no store`);
   mkdirSync(dir, { recursive: true });
   const lock = new OpenLock(dataPath);
   try {
-    return lock.opening(() => openAlone({ dir, dataPath, lock }, names, options));
+    return lock.opening(() => openAlone({ dir, dataPath, lock, isNew }, names, options));
   } catch (error) {
     lock.close();
     throw error;
   }
 }
 
-type Files = { readonly dir: string; readonly dataPath: string; readonly lock: OpenLock };
+type Files = { readonly dir: string; readonly dataPath: string; readonly lock: OpenLock; readonly isNew: boolean };
 
 function openAlone<Name extends string>(files: Files, names: readonly Name[], options: EnvironmentOptions): Environment<Name> {
-  const { dir, dataPath } = files;
-  // a power cut while it was made may leave its name and none of its bytes
-  const isNew = options.create === true && (!existsSync(dataPath) || fileBytesOf(dataPath) === 0);
-  if (!isNew) checkDataFile(dataPath);
+  const { dir, isNew } = files;
   const native = open({
     path: dir,
     noSubdir: false,

@@ -3,7 +3,8 @@
  * newest commit's number from the file and writes it to the table that all processes share, without the writer's lock: a commit
  * in between, durable and acknowledged, is undone by the next one. So commits share a lock (flock(2)) on the folder, and an opening
  * has it alone. That first closes a gate, a lock on the data file, or commits that follow each other would never let it in.
- * Never touches `lock.mdb`: a process that closes that loses LMDB's own locks.
+ * Never touches `lock.mdb`: a process that closes that loses LMDB's own locks. Gap: a process that is stopped while it opens holds up
+ * all commits until it goes on or ends, as one that is stopped in its own commit does.
  */
 import { closeSync, existsSync, fstatSync, openSync } from "node:fs";
 import { dirname } from "node:path";
@@ -35,10 +36,10 @@ export class OpenLock {
   /** Throws TIMEOUT where another process neither ends its commit nor its opening, and what `open` throws. */
   opening<T>(open: () => T): T {
     try {
-      if (existsSync(this.dataPath)) this.gate = openSync(this.dataPath, "r");
+      if (existsSync(this.dataPath)) this.gate = openSync(this.dataPath, "r+");
       if (openCounts.get(this.name) === 1) this.waitForAll();
       const opened = open();
-      this.gate ??= openSync(this.dataPath, "r");
+      this.gate ??= openSync(this.dataPath, "r+");
       return opened;
     } finally {
       flock(this.folder, "none");
