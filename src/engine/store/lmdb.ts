@@ -14,11 +14,11 @@ import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { mutant } from "../base/mutant.ts";
 import { checkDataFile, commitMetFullDisk, fileBytesOf, syncFolder } from "./lmdb-file.ts";
+import { OpenLock } from "./lmdb-lock.ts";
 import { PageReader } from "./lmdb-pages.ts";
 import { LmdbSnapshot, type Native, type NativeRoot, type Place, pageFailure, ReadTransaction, rawBytes } from "./lmdb-read.ts";
 import { FileSpace } from "./lmdb-space.ts";
 import { type EncodedOps, goesBehind, type Part, partsOf } from "./lmdb-write.ts";
-import { OpenLock } from "./open-lock.ts";
 import type { Store, StoreSnapshot, StoreStat } from "./types.ts";
 
 export type EnvironmentOptions = {
