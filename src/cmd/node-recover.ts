@@ -21,7 +21,7 @@ export const nodeRecover = command({
   summary: "After a majority of disks is lost: let one stopped survivor go on alone, without what only the others held",
   args: [{ name: "node", means: "the survivor that has come furthest" }],
   options: [],
-  errors: ["PAXOS_QUORUM", "SYNC_BEHIND", "NODE_RUNNING", "NEEDS_ANSWER", "NOT_READY", "PAXOS_REGRESSED", "UNKNOWN_NODE", "NOT_FOUND", "TIMEOUT"],
+  errors: ["PAXOS_QUORUM", "SYNC_BEHIND", "NODE_RUNNING", "NEEDS_ANSWER", "NOT_READY", "PAXOS_REGRESSED", "UNKNOWN_NODE", "NOT_FOUND"],
   examples: ["cairn node recover a", "cairn node recover ./cluster/a --yes"],
   async run(ctx) {
     const { loadNode } = await import("../engine/node/config.ts");
@@ -141,7 +141,7 @@ async function votesIn(dir: string | null, birth: Uint8Array | undefined): Promi
       return equalBytes(get("local", localKeys.birth()) ?? new Uint8Array(0), birth) && !isOldCopy({ get }, last);
     });
   } catch (error) {
-    if (isLost(error)) return false;
+    if (error instanceof EngineError) return false;
     throw error;
   }
 }
@@ -151,13 +151,10 @@ async function readOrLost(dir: string, db: "replicated" | "accepts", read: (rows
   try {
     return await withDatabases(dir, [db], async ([database]) => (database === undefined ? NOTHING : read(database.snapshot)));
   } catch (error) {
-    if (isLost(error)) return NOTHING;
+    if (error instanceof EngineError) return NOTHING;
     throw error;
   }
 }
-
-/** A store that cannot be opened in time is there: its node hangs in a commit. */
-const isLost = (error: unknown): boolean => error instanceof EngineError && error.code !== "TIMEOUT";
 
 function planText({ id, last, accepted, leaving }: RecoveryPlan, dir: string, unseen: readonly string[]): string {
   const range = accepted.length > 1 ? `${accepted[0]} to ${accepted.at(-1)}` : accepted[0];

@@ -71,6 +71,8 @@ const DATABASES: Readonly<Record<EnvironmentName, readonly LmdbName[]>> = { stor
 const NEARLY_FULL_SHARE = 0.05;
 const NEARLY_FULL_BYTES = 1_024 ** 3;
 const CROWDED_SHARE = 0.1;
+/** A commit asks so often whether another process has opened its environment by now. */
+const OPENED_MS = 1;
 /** Rows taken to be read of a range that has no limit: most are of a few. */
 const RANGE_READS = 4;
 /** Asked for beyond the bytes of a write that has both parts, so that its files do not fail after its batch is stored. */
@@ -113,7 +115,11 @@ class RealDisk implements Disk {
     let found = this.environments.get(name);
     if (found === undefined) {
       found = this.pages.opening(this.dataPath(name), () =>
-        openEnvironmentSync<LmdbName>(join(this.dir, name), DATABASES[name], { create: this.create || name === "small", onErased: () => this.pages.erased() }),
+        openEnvironmentSync<LmdbName>(join(this.dir, name), DATABASES[name], {
+          create: this.create || name === "small",
+          onErased: () => this.pages.erased(),
+          pause: () => Bun.sleep(OPENED_MS),
+        }),
       );
       if (this.paranoidBytesMax !== undefined && name === "store") found = mirrorEnvironment<LmdbName>(found, ["replicated"], this.paranoidBytesMax);
       this.environments.set(name, found);

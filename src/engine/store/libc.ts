@@ -19,13 +19,13 @@ export function fromLibc<const Functions extends Record<string, FFIFunction>>(fu
   return null;
 }
 
-/** LOCK_SH and LOCK_EX with LOCK_NB, and LOCK_UN. */
-const LOCKS = { shared: 1 | 4, exclusive: 2 | 4, none: 8 };
+const LOCKS = { shared: 1, exclusive: 2, none: 8 };
+const LOCK_NB = 4;
 let flockCall: ((fd: number, operation: number) => number) | undefined;
 
-/** flock(2) without waiting. False where another process, or another open of the file in this one, is in the way. */
-export function flock(fd: number, lock: keyof typeof LOCKS): boolean {
+/** flock(2). False where another process, or another open of the file in this one, is in the way. */
+export function flock(fd: number, lock: keyof typeof LOCKS, waits = false): boolean {
   flockCall ??= fromLibc({ flock: { args: [FFIType.i32, FFIType.i32], returns: FFIType.i32 } })?.flock;
   if (flockCall === undefined) throw new EngineError("FAILED", "no C library with flock is found on this system");
-  return flockCall(fd, LOCKS[lock]) === 0;
+  return flockCall(fd, LOCKS[lock] | (waits ? 0 : LOCK_NB)) === 0;
 }

@@ -11,9 +11,8 @@ import { dirname } from "node:path";
 import { EngineError } from "../base/errors.ts";
 import { flock } from "./libc.ts";
 
-/** An opening holds up its process, and waits for one commit of each other one. */
-const OPEN_WAIT_MS = 30_000;
-const RETRY_MS = 1;
+/** A signal may end a wait for a lock. */
+const WAITS_MAX = 1_000;
 
 /** Folders whose environment is open in this process: LMDB does not open it again, and a wait for our own commit would never end. */
 const openCounts = new Map<string, number>();
@@ -33,11 +32,11 @@ export class OpenLock {
     openCounts.set(this.name, (openCounts.get(this.name) ?? 0) + 1);
   }
 
-  /** Throws TIMEOUT where another process neither ends its commit nor its opening, and what `open` throws. */
+  /** Holds up this process for one commit of each other one, as LMDB's own lock does. Throws what `open` throws. */
   opening<T>(open: () => T): T {
     try {
       if (existsSync(this.dataPath)) this.gate = openSync(this.dataPath, "r+");
-      if (openCounts.get(this.name) === 1) this.waitForAll();
+      if (openCounts.get(this.name) === 1) for (const fd of [this.gate, this.folder]) if (fd !== null) this.takeAlone(fd);
       const opened = open();
       this.gate ??= openSync(this.dataPath, "r+");
       return opened;
@@ -47,9 +46,9 @@ export class OpenLock {
     }
   }
 
-  /** Begins at once where nobody opens. */
-  async committing<T>(commit: () => Promise<T>): Promise<T> {
-    while (!this.tryShared()) await Bun.sleep(RETRY_MS);
+  /** Begins at once where nobody opens; else behind pauses, and without those it holds up this process meanwhile. */
+  async committing<T>(commit: () => Promise<T>, pause?: () => Promise<void>): Promise<T> {
+    while (!this.takeShared(pause === undefined)) await pause?.();
     try {
       return await commit();
     } finally {
@@ -66,18 +65,15 @@ export class OpenLock {
     if (this.gate !== null) closeSync(this.gate);
   }
 
-  private waitForAll(): void {
-    const untilMs = performance.now() + OPEN_WAIT_MS;
-    for (const fd of this.gate === null ? [this.folder] : [this.gate, this.folder])
-      for (; !flock(fd, "exclusive"); Bun.sleepSync(RETRY_MS))
-        if (performance.now() > untilMs)
-          throw new EngineError("TIMEOUT", `${this.dataPath} cannot be opened: another process has been writing or opening it for ${OPEN_WAIT_MS} ms`);
+  private takeAlone(fd: number): void {
+    for (let left = WAITS_MAX; !flock(fd, "exclusive", true); left--)
+      if (left === 0) throw new EngineError("FAILED", `${this.dataPath} cannot be locked: its file system has no flock`);
   }
 
-  private tryShared(): boolean {
-    if (this.gate === null) return flock(this.folder, "shared");
-    if (!flock(this.gate, "shared")) return false;
-    const isTaken = flock(this.folder, "shared");
+  private takeShared(waits: boolean): boolean {
+    if (this.gate === null) return flock(this.folder, "shared", waits);
+    if (!flock(this.gate, "shared", waits)) return false;
+    const isTaken = flock(this.folder, "shared", waits);
     flock(this.gate, "none");
     return isTaken;
   }

@@ -28,6 +28,8 @@ export type EnvironmentOptions = {
   readonly mapBytes?: number;
   /** Told of each row that a range erases, for which LMDB maps pages while no timer can run. What it throws undoes the commit. */
   readonly onErased?: () => void;
+  /** A moment, for a commit that must wait while another process opens the environment; without it the whole process waits. */
+  readonly pause?: () => Promise<void>;
 };
 
 export type EnvironmentStat = {
@@ -118,7 +120,7 @@ function openAlone<Name extends string>(files: Files, names: readonly Name[], op
   }) as unknown as NativeRoot;
   if (isNew) for (const folder of [dir, dirname(dir)]) syncFolder(folder); // LMDB syncs the file, not its name
   try {
-    return new LmdbEnvironment(files, native, names, options.onErased).face();
+    return new LmdbEnvironment(files, native, names, options).face();
   } catch (error) {
     void native.close().catch(() => {}); // why it did not open is what matters
     throw pageFailure(dir, error);
@@ -142,6 +144,7 @@ class LmdbEnvironment<Name extends string> {
   private readonly root: NativeRoot;
   private readonly names: readonly Name[];
   private readonly onErased: () => void;
+  private readonly pause: EnvironmentOptions["pause"];
   private readonly places = new Map<Name, Place>();
   private readonly queue: Pending[] = [];
   private readonly reading = new Set<ReadTransaction>();
@@ -151,9 +154,10 @@ class LmdbEnvironment<Name extends string> {
   private broken: EngineError | null = null;
   private closed = false;
 
-  constructor({ dir, dataPath, lock }: Files, root: NativeRoot, names: readonly Name[], onErased = (): void => {}) {
+  constructor({ dir, dataPath, lock }: Files, root: NativeRoot, names: readonly Name[], { onErased = () => {}, pause }: EnvironmentOptions) {
     this.dir = dir;
     this.onErased = onErased;
+    this.pause = pause;
     this.dataPath = dataPath;
     this.lock = lock;
     this.root = root;
@@ -268,7 +272,7 @@ class LmdbEnvironment<Name extends string> {
     await null; // batches asked for in the same turn go together
     while (this.queue.length > 0) {
       const group = this.nextGroup();
-      const failure = this.broken ?? (await this.lock.committing(() => this.write(group)));
+      const failure = this.broken ?? (await this.lock.committing(() => this.write(group), this.pause));
       for (const pending of group) failure === null ? pending.resolve() : pending.reject(failure);
     }
     this.running = null;
