@@ -86,7 +86,28 @@ test("a read that is asked for anew is not answered by the older answer: that ma
   expect(bench.answers.get(id)?.kind).toBe("kv.value");
 });
 
+test("a disk that is told to be an old copy while it is full notes that once there is room, and a start knows it", () => {
+  const bench = replicaOn();
+  bench.message(B, 1_000, { kind: "paxos.own", ...scopeOf(B), known: ballot(5), version: 9, entries: [] });
+  for (let round = 0; round < 2; round++) {
+    bench.refuseNext();
+    expect(replicaOn(bench.disk).state.isRegressed).toBe(false);
+    expect(bench.fire("space")).toBe(true);
+  }
+  bench.storeAll();
+  expect(replicaOn(bench.disk).state.isRegressed).toBe(true);
+});
+
 describe("leases", () => {
+  test("catching up, clients' writes and their reads do not wait for the write of a new leader's epoch", () => {
+    const bench = replicaOn();
+    bench.request(CLIENT, { kind: "kv.put", key: utf8("k"), value: utf8("v"), ifMatch: null, ifNoneMatch: false });
+    bench.request(CLIENT, { kind: "kv.read", key: utf8("k"), local: false, minVersion: 0 });
+    bench.request(B, lease(1, 3));
+    expect(bench.writes).toHaveLength(1);
+    expect(bench.takeSent().map(({ body }) => body.kind)).toEqual(["paxos.recent-req", "paxos.call", "paxos.version-req"]);
+  });
+
   test("3.2: while a lease runs nobody else is promised, and after it anybody is", () => {
     const bench = replicaOn();
     expect(answerTo(bench, B, lease(1))?.kind).toBe("paxos.lease-ack");

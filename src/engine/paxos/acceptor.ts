@@ -10,7 +10,6 @@ import { mutant } from "../base/mutant.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
-import { pumpReads } from "./clients.ts";
 import { memberOf } from "./cluster-map.ts";
 import { commitUpTo, compareHistory, fetchFrom } from "./learner.ts";
 import { decodedEntry, follows, heldHash, putAccepted, putVote } from "./records.ts";
@@ -82,7 +81,6 @@ export function onBegin(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
   if (version <= state.last) return again(turn, id, from, entry);
   if (!fits(turn, id, from, entry, body.reached)) return;
   if (isUnderWay(state, entry)) return refuse(turn, id, "busy", `version ${version} of ${from} is on its way to disk`);
-  pumpReads(turn); // what this BEGIN told to be chosen is answered ahead of its write
   accept(turn, entry, id);
 }
 

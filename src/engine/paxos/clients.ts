@@ -17,7 +17,6 @@ import { involve } from "./bystanders.ts";
 import { bytesOf, serviceOf } from "./services.ts";
 import { silenceText } from "./silence.ts";
 import {
-  armAhead,
   type Call,
   type Command,
   type Entry,
@@ -218,7 +217,7 @@ function readAll(turn: Turn, reads: readonly Read[]): Read[] {
     else later.push(read);
   if (bytes >= READ_BYTES_MAX) {
     state.isReadingLater = true;
-    armAhead(turn, READ_TIMER, 0);
+    arm(turn, READ_TIMER, 0);
   }
   return later;
 }

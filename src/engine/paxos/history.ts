@@ -14,7 +14,7 @@ import { mapIn } from "./cluster-map.ts";
 import { newerFormat } from "./formats.ts";
 import { emptyLayer, layOver, opsOf } from "./layer.ts";
 import { follows } from "./records.ts";
-import { armAhead, type Entry, type PaxosState, type Turn, writeApply } from "./state.ts";
+import { type Entry, moveAhead, type PaxosState, type Turn, writeApply } from "./state.ts";
 import { firstIn, hasErasedEnough } from "./trim.ts";
 import { waitingLayer } from "./view.ts";
 
@@ -84,7 +84,9 @@ export function apply(turn: Turn): void {
   if (state.applying === "asked" || state.isFull || state.unapplied.length === 0) return;
   const isEnough = state.unapplied.length >= enoughOf(state.config.lagCount) || state.unappliedBytes >= APPLY_BYTES || hasErasedEnough(state);
   if (state.applying !== "due" && !isEnough) {
-    if (state.applying === "idle") armAhead(turn, APPLY_TIMER, APPLY_MS);
+    const from = turn.out.length;
+    if (state.applying === "idle") arm(turn, APPLY_TIMER, APPLY_MS);
+    moveAhead(turn, from);
     state.applying = "waits";
     return;
   }

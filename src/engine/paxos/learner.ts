@@ -13,7 +13,7 @@ import { RECENT_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, NO_BALLOT, sameBallot } from "./ballot.ts";
 import { hasLagRoom, learn } from "./history.ts";
 import { decodedEntry, heldHash } from "./records.ts";
-import { refuse, scopeOf, send, type Turn, unappliedAt } from "./state.ts";
+import { moveAhead, refuse, scopeOf, send, type Turn, unappliedAt } from "./state.ts";
 
 export const FETCH_TIMER = "fetch";
 /** After it somebody is asked anew: a trim may pass whoever waits long. A late answer is as good. */
@@ -39,9 +39,11 @@ export function fetchFrom(turn: Turn, peer: NodeId): void {
     return;
   }
   state.fetchNext = null;
+  const from = turn.out.length;
   const requestId = send(turn, peer, { kind: "paxos.recent-req", ...scopeOf(state), from: state.last + 1 });
   state.fetching = { peer, requestId };
   arm(turn, FETCH_TIMER, FETCH_MS);
+  moveAhead(turn, from);
 }
 
 /** There is room again: goes on where catching up had to wait for the disk. */

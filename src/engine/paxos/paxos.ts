@@ -35,7 +35,7 @@ import { checkFormats } from "./formats.ts";
 import { APPLY_TIMER, apply, applySoon, onApplied, onApplyTimer } from "./history.ts";
 import { FETCH_TIMER, fetchOn, onFetchTimer, onRecent, onRecentRefused, onRecentReq } from "./learner.ts";
 import { onCommit, onLease, onLeaseAck, renew, takeUp } from "./lease.ts";
-import { announce, askAnew, isOfEarlierRun, onOwn, onReturn } from "./peers.ts";
+import { announce, askAnew, isOfEarlierRun, keepRegressed, onOwn, onReturn } from "./peers.ts";
 import {
   BYSTANDER_TIMER,
   beginBehind,
@@ -56,7 +56,7 @@ import { knownOf } from "./remembered.ts";
 import type { Service } from "./services.ts";
 import { serviceOf } from "./services.ts";
 import { COLLECT_TIMER, demote, ELECT_TIMER, fall, lookLater, probe, quietMs, RENEW_TIMER, see } from "./standing.ts";
-import { enter, isSettled, leaseHolds, leasesHold, othersOf, type PaxosEffect, type PaxosState, refuse, scopeOf, type Turn } from "./state.ts";
+import { enter, isSettled, leaseHolds, leasesHold, moveAhead, othersOf, type PaxosEffect, type PaxosState, refuse, scopeOf, type Turn } from "./state.ts";
 import { trimInFlight } from "./trim.ts";
 import { waitingLayer } from "./view.ts";
 
@@ -109,10 +109,11 @@ function goOn(turn: Turn): void {
   if (state.phase === "syncing") return;
   if (state.leading !== null) choose(turn, state.leading);
   if (state.collecting !== null) chooseFound(turn, state.collecting);
-  pumpReads(turn); // ahead of a proposal's write, which their answers would wait for
   pump(turn);
+  const from = turn.out.length;
   if (state.phase === "following" && state.leader !== null && state.queue.length > 0) forward(turn, state.leader);
   pumpReads(turn);
+  moveAhead(turn, from);
   tell(turn);
   apply(turn);
 }
@@ -242,7 +243,7 @@ function onTimer(turn: Turn, timer: string) {
   if (timer === SWEEP_TIMER) return sweep(turn);
   if (timer === SPACE_TIMER) {
     turn.state.isFull = false;
-    return;
+    return keepRegressed(turn);
   }
   if (timer === READ_TIMER) {
     turn.state.isReadingLater = false;
@@ -313,8 +314,7 @@ function onVotesFull(turn: Turn): void {
   const { state } = turn;
   state.isInDoubt = true;
   state.fetchNext = null;
-  state.fetching = null; // its request and its timer may have been listed behind this write
-  state.isSweeping = false; // and so may the timer of all deadlines
+  state.isSweeping = false; // the timer of all deadlines may have been listed behind this write
   sweepLater(turn);
   mark(turn, "paxos.full", "disk full: votes nothing until it has been read again");
   demote(turn, "its disk is full");

@@ -91,6 +91,14 @@ function regress(turn: Turn, from: NodeId, what: string): void {
   if (state.isRegressed) return;
   mark(turn, "paxos.old-copy", `${from} remembers ${what}, here it is ${topOf(state)} under ${ballotText(state.promised)}: votes no more`);
   state.isRegressed = true;
+  state.isToldRegressed = true;
   fall(turn); // ahead of the write: its timer must not be lost with that
+  keepRegressed(turn);
+}
+
+/** Again behind each refusal for space: a start that has caught up meanwhile would vote. */
+export function keepRegressed(turn: Turn): void {
+  const { state, snap } = turn;
+  if (!state.isToldRegressed || snap.get("accepts", acceptsKeys.regressed()) !== undefined) return;
   writeVote(turn, { kind: "vote", ballot: state.promised }, [{ op: "put", key: acceptsKeys.regressed(), value: new Uint8Array(1) }]);
 }

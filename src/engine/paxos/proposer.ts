@@ -30,6 +30,7 @@ import {
   leasesHold,
   mapFor,
   mapOf,
+  moveAhead,
   newestMap,
   type Outcome,
   othersOf,
@@ -130,14 +131,13 @@ function sendBegins(turn: Turn, leading: Leading, entry: Entry): void {
   const { out, state, upMs } = turn;
   leading.sentAtMs.set(entry.version, upMs);
   leading.told = state.last;
-  const write = out.findIndex(({ kind }) => kind === "write");
   const from = out.length;
   for (const { id } of state.map.members) if (id !== state.config.self && !leading.bystanders.has(id) && !leading.away.has(id)) sendBegin(turn, id, entry);
   if (leading.bystanders.size > 0) {
     leading.passedBy = entry.version;
     passBy(turn, leading);
   }
-  if (write >= 0) out.splice(write, 0, ...out.splice(from));
+  moveAhead(turn, from);
 }
 
 function sendBegin(turn: Turn, to: NodeId, { ballot, version, batch }: Entry): void {

@@ -106,7 +106,7 @@ export function load(state: PaxosState, snap: Snapshot): void {
     state.map.members.map(({ number }) => number),
     snap,
   );
-  state.isRegressed = isOldCopy(snap, isMixed ? Number.POSITIVE_INFINITY : state.last);
+  state.isRegressed = state.isToldRegressed || isOldCopy(snap, isMixed ? Number.POSITIVE_INFINITY : state.last);
   state.refusedUpTo = null;
   loadVotes(state, snap);
 }

@@ -227,6 +227,8 @@ export type PaxosState = {
   readonly askedBefore: Map<NodeId, number>;
   /** This disk is an old copy: it votes no more. On disk. */
   isRegressed: boolean;
+  /** It was a peer that said so: nothing on this disk shows it but the row `paxos/regressed`, which may have found no room yet. */
+  isToldRegressed: boolean;
   /** A write was refused for lack of space, or may be under way since before a sync: nothing is voted until the disk has been read again. */
   isInDoubt: boolean;
   /** By ticket, the oldest first. */
@@ -317,6 +319,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     remindedMs: new Map(),
     askedBefore: new Map(),
     isRegressed: false,
+    isToldRegressed: false,
     isInDoubt: false,
     writing: new Map(),
     lastTicket: 0,
@@ -435,9 +438,11 @@ export function writeVote({ state, out, upMs }: Turn, purpose: Purpose, rows: Ba
   out.push({ kind: "write", ticket: ticketOf(state, purpose, upMs), db: "accepts", batch });
 }
 
-/** A timer that waits for no write of this step: one may stall, or be refused. */
-export function armAhead({ out }: Turn, timer: string, afterMs: number): void {
-  out.unshift({ kind: "arm", timer, afterMs, jitterMs: 0 });
+/** What was listed from this place on rests on no write of this step, and waits for none: one may stall, or be refused. */
+export function moveAhead({ out }: Turn, from: number): void {
+  if (from === out.length) return;
+  const write = out.findIndex(({ kind }) => kind === "write");
+  if (write >= 0 && write < from) out.splice(write, 0, ...out.splice(from));
 }
 
 /** One commit of chosen versions to the store. It waits for no vote, and no vote for it. */
