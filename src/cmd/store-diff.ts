@@ -1,8 +1,8 @@
 /**
  * `cairn store diff`: how two stores differ (sync.md, table B row 5): data folders, running nodes, or one of each. Two folders
  * are read side by side; where a node is asked, two digest trees tell first which rows are worth it. With --at running nodes
- * first come to a version; then both sides are compared at the newest one that both have, whatever is written meanwhile: keys
- * that newer versions touched are counted and left out.
+ * first come to a version; then the side that is behind is brought to the other's, whatever is written meanwhile. Where it
+ * cannot be, as a folder, they are compared at its own: keys that newer versions touched are counted and left out.
  */
 import { compareBytes, equalBytes, toHex } from "../engine/base/bytes.ts";
 import { EngineError } from "../engine/base/errors.ts";
@@ -37,7 +37,12 @@ export const storeDiff = command({
     { name: "limit", form: "count", value: "N", default: LIST_COUNT, means: "list at most so many; all are counted" },
     { name: "values", form: "flag", means: "show both values, as hex" },
     liveOption,
-    { name: "at", form: "count", value: "V", means: "wait until both have version V, and compare what both have; nodes that are named are asked live" },
+    {
+      name: "at",
+      form: "count",
+      value: "V",
+      means: "wait until both have version V, and compare at one version from V on; nodes that are named are asked live",
+    },
   ],
   errors: ["DIFFERENCES", "STORE_CORRUPT", "STORE_TRUNCATED", "SYNC_TRIMMED", "NOT_FOUND", "UNKNOWN_NODE", "NOT_READY", "UNAVAILABLE", "TIMEOUT"],
   examples: ["cairn store diff a b", "cairn store diff ./cluster/a ./restored/a --db log --values", "cairn store diff a c --at 120"],
@@ -54,29 +59,29 @@ export const storeDiff = command({
       seed: crypto.getRandomValues(new Uint32Array(1))[0] ?? 0,
       isLive: live || at !== undefined,
       at: at ?? 0,
+      isAtOne: at !== undefined,
     };
-    await withSide(ctx.args.a, asked, (a) =>
-      withSide(ctx.args.b, asked, async (b) => {
-        const common = at === undefined ? null : await commonOf(a, b, at);
-        const found = { count: 0, left: 0, rows: 0, a: 0, b: 0 };
-        const tell = longWork(ctx.note);
-        for await (const each of differences(a, b, common, found, tell)) {
-          if (found.count++ >= limit) continue;
-          await ctx.answer(differenceRow(db, each, values), differenceText(db, each, { a, b, hasValues: values }));
-        }
-        if (found.count > limit) ctx.note(`${found.count - limit} more are not listed: --limit is ${limit}`);
-        const where = common === null ? "" : ` at version ${common.version}`;
-        if (found.left > 0) ctx.note(`${found.left} keys were written behind it and are not compared`);
-        if (found.count > 0)
-          throw new EngineError(
-            "DIFFERENCES",
-            `${a.name} and ${b.name} differ in ${found.count} ${found.count === 1 ? "key" : "keys"} of ${db}${where || behindText(a, b)}`,
-          );
-        const version = common === null ? {} : { version: common.version, left: found.left };
-        const text = `${db} of ${a.name} and ${b.name}: equal${where}${found.rows === 0 ? ", no key on either side" : ""}`;
-        await ctx.answer({ db, equal: true, a: a.name, b: b.name, ...version }, text);
-      }),
-    );
+    await withSides(ctx.args, asked, ctx.note, async (a, b) => {
+      const common = at === undefined ? null : await commonOf(a, b, at);
+      const found = { count: 0, left: 0, rows: 0, a: 0, b: 0 };
+      const tell = longWork(ctx.note);
+      for await (const each of differences(a, b, common, found, tell)) {
+        if (found.count++ >= limit) continue;
+        await ctx.answer(differenceRow(db, each, values), differenceText(db, each, { a, b, hasValues: values }));
+      }
+      if (found.count > limit) ctx.note(`${found.count - limit} more are not listed: --limit is ${limit}`);
+      const where = common === null ? "" : ` at version ${common.version}`;
+      if (found.left > 0) ctx.note(`${found.left} keys were written behind it and are not compared`);
+      if (found.count > 0)
+        throw new EngineError(
+          "DIFFERENCES",
+          `${a.name} and ${b.name} differ in ${found.count} ${found.count === 1 ? "key" : "keys"} of ${db}${where || behindText(a, b)}`,
+        );
+      const version = common === null ? {} : { version: common.version, left: found.left };
+      const but = found.left > 0 ? `, ${found.left} keys left out` : "";
+      const text = `${db} of ${a.name} and ${b.name}: equal${where}${but}${found.rows === 0 ? ", no key on either side" : ""}`;
+      await ctx.answer({ db, equal: true, a: a.name, b: b.name, ...version }, text);
+    });
   },
 });
 
@@ -94,7 +99,23 @@ type Asked = Pick<AnyContext, "cluster" | "timeoutMs"> & {
   readonly seed: number;
   readonly isLive: boolean;
   readonly at: number;
+  /** Both sides are wanted at one version. */
+  readonly isAtOne: boolean;
 };
+
+function withSides(given: { readonly a: string; readonly b: string }, asked: Asked, note: Note, work: (a: Side, b: Side) => Promise<void>): Promise<void> {
+  return withSide(given.a, asked, (a) =>
+    withSide(given.b, asked, async (b) => {
+      const version = asked.isAtOne ? Math.max(a.last ?? 0, b.last ?? 0) : 0;
+      const sides = [await brought(a, version, note), await brought(b, version, note)] as const;
+      try {
+        await work(...sides);
+      } finally {
+        for (const side of sides) side.close();
+      }
+    }),
+  );
+}
 
 async function withSide(given: string, asked: Asked, work: (side: Side) => Promise<void>): Promise<void> {
   const node = await namedLive(given, asked);
@@ -112,6 +133,24 @@ async function withSide(given: string, asked: Asked, work: (side: Side) => Promi
 }
 
 // ------------------------------------------------------------------ one version for both
+
+type Note = AnyContext["note"];
+/** The node does not come to that version, has trimmed those between, or has no room for them: what it showed before still holds. */
+const NOT_BROUGHT: readonly string[] = ["NOT_READY", "TIMEOUT", "SYNC_TRIMMED", "USAGE", "LOG_BUSY"];
+
+/** In the place of a side that is behind this version, where it can come to it. */
+async function brought(side: Side, version: number, note: Note): Promise<Side> {
+  if (side.broughtTo === null || (side.last ?? 0) >= version) return side;
+  try {
+    const later = await side.broughtTo(version);
+    side.close(); // or its node would go on reading every row for it
+    return later;
+  } catch (error) {
+    if (!(error instanceof EngineError) || !NOT_BROUGHT.includes(error.code)) throw error;
+    note(`${side.name} stays at version ${side.last}: ${error.message}`);
+    return side;
+  }
+}
 
 type Common = { readonly version: number; has(key: Uint8Array): boolean };
 

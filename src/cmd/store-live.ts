@@ -54,10 +54,12 @@ export type LiveOptions = SideOptions & {
   readonly timeoutMs: number;
 };
 
-/** Its version is known with the first line; the tree comes when every row was read. */
-export async function liveSide(node: ClientNode, { bounds, hasValues, seed, at, timeoutMs }: LiveOptions): Promise<Side> {
+/** Its version is known with the first line; the tree comes when every row was read. `of`: the tree whose snapshot is brought to `at`. */
+export async function liveSide(node: ClientNode, options: LiveOptions, of?: string): Promise<Side> {
+  const { bounds, hasValues, seed, at, timeoutMs } = options;
   const tree = crypto.getRandomValues(new Uint8Array(8)).toHex();
   const query = new URLSearchParams({ tree, seed: String(seed), at: String(at), wait: String(Math.ceil(Math.max(timeoutMs - ANSWER_MS, timeoutMs / 2))) });
+  if (of !== undefined) query.set("of", of);
   for (const bound of ["from", "to"] as const) {
     const key = bounds[bound];
     if (key !== undefined) query.set(bound, key.toHex());
@@ -101,6 +103,7 @@ export async function liveSide(node: ClientNode, { bounds, hasValues, seed, at, 
     below,
     rows,
     touchedBehind: (after) => askTouched(node, after, last, timeoutMs),
+    broughtTo: (version) => liveSide(node, { ...options, at: version }, tree),
     close: () => isOver.abort(),
   };
 }

@@ -35,6 +35,8 @@ export type Side = DigestSource & {
   rows(nodes: NodeSet): AsyncIterable<SideRow>;
   /** Keys that versions `(after, last]` touched. */
   touchedBehind(after: number): Promise<Touched>;
+  /** The same store at a later version, once it has that one: another side, to be closed too. Null for a folder, which comes to none. */
+  readonly broughtTo: ((version: number) => Promise<Side>) | null;
   close(): void;
 };
 
@@ -98,6 +100,7 @@ export function folderSide(dir: string, { db, file, snapshot }: OpenDatabase, { 
     below: async (nodes) => (await levels()).below(nodes),
     rows,
     touchedBehind: async (after) => readOr(file, () => touched(snapshot, after, last ?? 0)),
+    broughtTo: null,
     close: () => {},
   };
 }

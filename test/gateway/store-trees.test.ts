@@ -16,6 +16,7 @@ import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { finish } from "../../src/engine/store/steps.ts";
 import { emptyTree, type Tree, treePut } from "../../src/engine/store/tree.ts";
+import { lastOp, versionOps } from "../../src/engine/store/versions.ts";
 import { put } from "../contract/store.ts";
 
 const NAME = "00112233aabbccdd";
@@ -204,7 +205,7 @@ test("keys that versions touched are not looked for any more once the client is 
   // a step to read each
   const { open, store } = bench(versionRows(Array.from({ length: 4 }, (_, at) => [put(`k/${at}`, new Uint8Array(1_048_576))])));
   const path = "/store/touched?after=0&upTo=4";
-  expect(JSON.parse(new TextDecoder().decode((await answerTouched(request(path), store)).body))).toMatchObject({ keys: { length: 12 } });
+  expect(JSON.parse(new TextDecoder().decode((await answerTouched(request(path), store)).body))).toMatchObject({ keys: { length: 9 } }); // `last` once
   expect([open.steps, open.count]).toEqual([4, 0]);
   const gone = new AbortController();
   const asked = answerTouched(request(path, gone.signal), store);
@@ -231,4 +232,61 @@ test("versions that are gone, are not there yet, or touch too much are refused",
   ] as const)
     await expect(asked(after, upTo)).rejects.toMatchObject({ code });
   expect(open.count).toBe(0);
+});
+
+test("a key counts once against the limit, however often it was written", async () => {
+  const same: Batch = Array.from({ length: 50_001 }, (_, at) => ({ op: "del", key: utf8(`k/${at}`) }));
+  const { body } = await answerTouched(request("/store/touched?after=0&upTo=2"), bench(versionRows([same, same])).store);
+  expect(JSON.parse(new TextDecoder().decode(body)).keys.length).toBe(50_001 + 3);
+});
+
+/** The rows behind each of these versions, from 10 on. */
+function statesBehind(batches: readonly Batch[]): Tree[] {
+  let rows = ROWS;
+  return batches.map((batch, at) => {
+    rows = applyBatch(rows, [...versionOps(10 + at, encodeBatch(batch, null), batch), lastOp(10 + at)], 0);
+    return rows;
+  });
+}
+
+/** A tree was opened at version 9; since then the store has come to these rows. */
+async function movedOn(rows: Tree) {
+  const [before, now] = [bench(), bench(rows)];
+  const pins = [before.store.pin];
+  const trees = new StoreTrees({ ...now.store, pin: () => (pins.pop() ?? now.store.pin)() });
+  const earlier = linesOf(await trees.answerTree(request(`/store/tree?tree=${NAME}ee`)));
+  await earlier.next();
+  return { trees, earlier, openCount: () => before.open.count + now.open.count };
+}
+
+test("an earlier tree's snapshot is brought to any version that the store has passed, and outlives that tree", async () => {
+  const states = statesBehind([
+    [put("k/1", "changed"), put("a", "new"), put("z", "new"), { op: "del", key: utf8("k/2") }, { op: "del", key: utf8("never") }],
+    [put("k/31x", "new"), { op: "delRange", key: utf8("k/3"), end: utf8("k/4") }, put("k/33", "again")],
+    [put("k/2", "again"), { op: "del", key: utf8("z") }],
+  ]);
+  for (const [at, state] of states.entries()) {
+    const { trees, earlier, openCount } = await movedOn(states.at(-1) ?? null);
+    const [laid, written] = [await opened(trees, `&of=${NAME}ee&at=${10 + at}`), bench(state).trees];
+    await earlier.return(undefined);
+    const { root } = await opened(written);
+    expect([laid.root, openCount()]).toEqual([root, 1]);
+    const rows = request(`/store/rows?tree=${NAME}&level=${root["level"]}&nodes=0&values=1`);
+    expect(await allOf(trees.answerRows(rows))).toEqual(await allOf(written.answerRows(rows)));
+    await laid.lines.return(undefined);
+    expect(openCount()).toBe(0);
+  }
+});
+
+test("a snapshot is not brought to a version that is not there, nor over too many bytes, nor that of no tree", async () => {
+  const large = statesBehind(Array.from({ length: 17 }, (_, at) => [put(`k/${at}`, new Uint8Array(1_048_576))]));
+  const { trees, earlier, openCount } = await movedOn(large.at(-1) ?? null);
+  for (const [query, code] of [
+    [`of=${NAME}ee&at=27`, "NOT_READY"],
+    [`of=${NAME}ee&at=26`, "USAGE"],
+    [`of=${NAME}ff&at=10`, "NOT_FOUND"],
+  ])
+    expect(await allOf(await trees.answerTree(request(`/store/tree?tree=${NAME}&${query}`)))).toMatchObject([{ error: { code } }]);
+  await earlier.return(undefined);
+  expect(openCount()).toBe(0);
 });

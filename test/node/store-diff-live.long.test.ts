@@ -35,7 +35,7 @@ test("nodes that are written to all the while are equal at a version that both h
   for (let round = 0; round < 4; round++) {
     const wanted = version + 20; // not there yet
     const diff = await live.bench.run("store", "diff", "a", "c", "--at", String(wanted), "--json");
-    expect([diff.status, JSON.parse(diff.stdout)]).toMatchObject([0, { equal: true, a: "a", b: "c" }]);
+    expect([diff.status, JSON.parse(diff.stdout)]).toMatchObject([0, { equal: true, a: "a", b: "c", left: 0 }]);
     expect((JSON.parse(diff.stdout) as { version: number }).version).toBeGreaterThanOrEqual(wanted);
   }
   isOver = true;
@@ -61,6 +61,7 @@ test("a node tells more than a MiB of keys that newer versions touched", async (
   for (let from = 0; from < 600; from += 50) await Promise.all(Array.from({ length: 50 }, (_, at) => put(`${name}/${from + at}`, "")));
   const diff = await live.bench.run("store", "diff", live.ready.nodes[1]?.dir ?? "", admin(2), "--at", String(last));
   expect([diff.status, diff.stderr]).toEqual([0, expect.stringMatching(/^6\d\d keys were written behind it/)]);
+  expect(diff.stdout).toMatch(/equal at version \d+, 6\d\d keys left out\n$/);
   live.start(1);
   await live.serves(1);
 });

@@ -1,13 +1,15 @@
 /**
  * The replicated store of a running node, for a comparison from afar (sync.md, table B row 5): rows without their values,
- * each with the version that wrote it and its checksum, which says as much as the bytes; and the keys that versions touched,
- * so that two nodes can be compared at the version that both have. Which rows are asked for is found out by
- * `store-trees.ts`.
+ * each with the version that wrote it and its checksum, which says as much as the bytes. So that two stores are compared at
+ * one version, a node lays its later versions over a snapshot, or tells the keys that they touched. Which rows are asked for
+ * is found out by `store-trees.ts`.
  */
 import { fromHex } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { decodeBatch } from "../store/batch.ts";
-import { inSteps, type StoredRows } from "../store/steps.ts";
+import { LaidSnapshot } from "../store/laid-snapshot.ts";
+import { finish, inSteps, type StoredRows } from "../store/steps.ts";
 import { KEY_BYTES_MAX, type StoreSnapshot } from "../store/types.ts";
 import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../store/value.ts";
 import { batchOf, historyOf, lastOp, versionOps } from "../store/versions.ts";
@@ -32,9 +34,12 @@ export type PinnedStore = {
 };
 
 /** Versions between two nodes that are compared. */
-const TOUCHED_VERSIONS_MAX = 10_000;
+const BETWEEN_VERSIONS_MAX = 10_000;
 const TOUCHED_KEYS_MAX = 100_000;
+/** In memory for one comparison. A store is written when 4 MiB wait, and each value lies in its version's row too. */
+const LAID_BYTES_MAX = 32 * 1_024 * 1_024;
 const STEP_BYTES = 1_024 * 1_024;
+const STEP_OPS = 512;
 
 /** The rows, then how many there were: without that line the answer is not whole. */
 export async function* rowLines(rows: StoredRows, hasValues: boolean, stepped: () => void): AsyncGenerator<Uint8Array> {
@@ -57,17 +62,34 @@ export async function* rowLines(rows: StoredRows, hasValues: boolean, stepped: (
 /** Keys and ranges that the versions `(after, upTo]` wrote or removed, their own rows included. */
 export async function answerTouched(request: HttpRequest, store: PinnedStore): Promise<HttpAnswer> {
   const { query } = splitTarget(request.target);
+  const [after, upTo] = [numberOf(query, "after") ?? 0, numberOf(query, "upTo") ?? 0];
+  const { keys, ranges } = await inTurns(store, request.signal, (rows) => touchedInSteps(rows, after, upTo));
+  return jsonAnswer(200, { keys: keys.map((key) => key.toHex()), ranges: ranges.map(([low, high]) => [low.toHex(), high.toHex()]) });
+}
+
+/** An earlier snapshot of this store as of a later version. Throws as `opsInSteps` does, and USAGE where too much lies between. */
+export async function laidUpTo(store: PinnedStore, earlier: StoreSnapshot, upTo: number, signal: AbortSignal): Promise<StoreSnapshot> {
+  const after = historyOf(earlier).last;
+  const laid = new LaidSnapshot(earlier);
+  const lay = (op: Op): void => {
+    laid.lay(op);
+    if (laid.laidBytes > LAID_BYTES_MAX) throw new EngineError("USAGE", `versions ${after} to ${upTo} write more than ${LAID_BYTES_MAX} bytes`);
+  };
+  await inTurns(store, signal, (rows) => opsInSteps(rows, after, upTo, lay));
+  return laid;
+}
+
+/** Steps over the store as it is now, with a pause behind each. */
+async function inTurns<T>(store: PinnedStore, signal: AbortSignal, stepsOf: (rows: StoreSnapshot) => Generator<void, T>): Promise<T> {
   const pinned = store.pin();
   try {
-    const steps = touchedInSteps(pinned.rows, numberOf(query, "after") ?? 0, numberOf(query, "upTo") ?? 0);
-    let step = steps.next();
-    for (; !step.done; step = steps.next()) {
-      await store.pause(0, request.signal); // votes go first
-      if (request.signal.aborted) throw new EngineError("UNAVAILABLE", "the client went away"); // and no pause is one any more
+    const steps = stepsOf(pinned.rows);
+    for (let step = steps.next(); ; step = steps.next()) {
+      if (step.done) return step.value;
+      await store.pause(0, signal); // votes go first
+      if (signal.aborted) throw new EngineError("UNAVAILABLE", "the client went away"); // and no pause is one any more
       pinned.stepped();
     }
-    const { keys, ranges } = step.value;
-    return jsonAnswer(200, { keys: keys.map((key) => key.toHex()), ranges: ranges.map(([low, high]) => [low.toHex(), high.toHex()]) });
   } finally {
     pinned.close();
   }
@@ -75,33 +97,38 @@ export async function answerTouched(request: HttpRequest, store: PinnedStore): P
 
 export type Touched = { readonly keys: readonly Uint8Array[]; readonly ranges: readonly (readonly [from: Uint8Array, to: Uint8Array])[] };
 
-export function touched(rows: StoreSnapshot, after: number, upTo: number): Touched {
-  const steps = touchedInSteps(rows, after, upTo);
-  for (let step = steps.next(); ; step = steps.next()) if (step.done) return step.value;
+export const touched = (rows: StoreSnapshot, after: number, upTo: number): Touched => finish(touchedInSteps(rows, after, upTo));
+
+/** Each key once, however often it was written. */
+function* touchedInSteps(rows: StoreSnapshot, after: number, upTo: number): Generator<void, Touched> {
+  const keys = new Map<string, Uint8Array>();
+  const ranges: (readonly [Uint8Array, Uint8Array])[] = [];
+  yield* opsInSteps(rows, after, upTo, (op) => {
+    if (op.op === "delRange") ranges.push([op.key, op.end]);
+    else keys.set(op.key.toHex(), op.key);
+    if (keys.size > TOUCHED_KEYS_MAX) throw new EngineError("USAGE", `versions ${after} to ${upTo} touch more than ${TOUCHED_KEYS_MAX} keys`);
+  });
+  return { keys: [...keys.values()], ranges };
 }
 
-/** A step reads 1 MiB of versions, or one. Throws SYNC_TRIMMED where those versions are gone, NOT_READY where they are not there yet. */
-function* touchedInSteps(rows: StoreSnapshot, after: number, upTo: number): Generator<void, Touched> {
+/** What applying the versions `(after, upTo]` writes, in order. Throws SYNC_TRIMMED where they are gone, NOT_READY where they are not there yet. */
+function* opsInSteps(rows: StoreSnapshot, after: number, upTo: number, take: (op: Op) => void): Generator<void, void> {
   const { first, last } = historyOf(rows);
   if (after + 1 < first) throw new EngineError("SYNC_TRIMMED", `versions behind ${after} are asked for, the first one kept is ${first}`);
-  if (upTo - after > TOUCHED_VERSIONS_MAX) throw new EngineError("USAGE", `versions ${after} to ${upTo}: more than ${TOUCHED_VERSIONS_MAX}`);
+  if (upTo - after > BETWEEN_VERSIONS_MAX) throw new EngineError("USAGE", `versions ${after} to ${upTo}: more than ${BETWEEN_VERSIONS_MAX}`);
   if (upTo > last) throw new EngineError("NOT_READY", `versions up to ${upTo} are asked for, the newest one here is ${last}`);
-  const keys: Uint8Array[] = [];
-  const ranges: (readonly [Uint8Array, Uint8Array])[] = [];
-  let bytes = 0;
+  let [bytes, opCount] = [0, 0];
   for (let version = after + 1; version <= upTo; version++) {
     const raw = batchOf(rows, version);
     if (raw === undefined) throw new EngineError("STORE_CORRUPT", `version ${version} is missing`);
-    for (const op of [...versionOps(version, raw, decodeBatch(raw).batch), lastOp(version)])
-      if (op.op === "delRange") ranges.push([op.key, op.end]);
-      else keys.push(op.key);
-    if (keys.length > TOUCHED_KEYS_MAX) throw new EngineError("USAGE", `versions ${after} to ${upTo} touch more than ${TOUCHED_KEYS_MAX} keys`);
+    const ops = [...versionOps(version, raw, decodeBatch(raw).batch), lastOp(version)];
+    for (const op of ops) take(op);
     bytes += raw.length;
-    if (bytes < STEP_BYTES) continue;
-    bytes = 0;
+    opCount += ops.length;
+    if (bytes < STEP_BYTES && opCount < STEP_OPS) continue;
+    [bytes, opCount] = [0, 0];
     yield;
   }
-  return { keys, ranges };
 }
 
 export function keyOf(query: URLSearchParams, name: string): Uint8Array | undefined {

@@ -2,7 +2,8 @@
  * Digests of a running node's replicated store over its admin port (sync.md section 2.6 and table B row 5), so that a
  * comparison from afar costs what differs. `GET /store/tree` pins a snapshot and reads every row of the range once, in steps
  * beside whatever else the node does; tree and snapshot live as long as that answer goes on, and under the name that its
- * client chose are asked for digests (`/store/digests`) and rows (`/store/rows`). `GET /store/digest` is one digest of all rows.
+ * client chose are asked for digests (`/store/digests`) and rows (`/store/rows`). With `of=TREE` it is made of that tree's snapshot,
+ * brought to version `at` exactly. `GET /store/digest` is one digest of all rows.
  */
 import { EngineError } from "../base/errors.ts";
 import { digestInSteps } from "../store/diff.ts";
@@ -11,7 +12,7 @@ import type { StoredRows } from "../store/steps.ts";
 import { historyOf } from "../store/versions.ts";
 import { type HttpAnswer, type HttpRequest, jsonAnswer, NO_STORE, splitTarget } from "./http-types.ts";
 import { errorLine, jsonLine } from "./kv-line.ts";
-import { keyOf, numberOf, type Pinned, type PinnedStore, rowLines } from "./store-rows.ts";
+import { keyOf, laidUpTo, numberOf, type Pinned, type PinnedStore, rowLines } from "./store-rows.ts";
 
 export const TREE_PATH = "/store/tree";
 export const DIGESTS_PATH = "/store/digests";
@@ -30,20 +31,24 @@ const IDLE_BEATS_MAX = 24;
 /** Nothing is sent, and others have their turn. */
 const NOTHING = new Uint8Array(0);
 
-type OpenTree = {
+type Held = {
   readonly pinned: Pinned;
+  /** Answers that read the snapshot: the last one closes it. */
+  userCount: number;
+};
+type OpenTree = Held & {
   readonly from: Uint8Array | undefined;
   readonly to: Uint8Array | undefined;
   readonly levels: DigestLevels;
-  /** Answers that read the snapshot: the last one closes it. */
-  userCount: number;
   idleBeats: number;
 };
-type Wanted = Pick<OpenTree, "from" | "to"> & { readonly name: string; readonly seed: number; readonly at: number };
+type Wanted = Pick<OpenTree, "from" | "to"> & { readonly name: string; readonly of: string | null; readonly seed: number; readonly at: number };
 
 export class StoreTrees {
   private readonly store: PinnedStore;
   private readonly trees = new Map<string, OpenTree>();
+  /** Their snapshots, from before the rows are read. */
+  private readonly held = new Map<string, Held>();
 
   constructor(store: PinnedStore) {
     this.store = store;
@@ -52,7 +57,8 @@ export class StoreTrees {
   async answerTree({ target, signal }: HttpRequest): Promise<HttpAnswer> {
     const { query } = splitTarget(target);
     const at = numberOf(query, "at") ?? 0;
-    const wanted = { name: nameOf(query), seed: numberOf(query, "seed") ?? 0, from: keyOf(query, "from"), to: keyOf(query, "to"), at };
+    const of = query.has("of") ? nameOf(query, "of") : null;
+    const wanted = { name: nameOf(query), of, seed: numberOf(query, "seed") ?? 0, from: keyOf(query, "from"), to: keyOf(query, "to"), at };
     await this.store.moved(at - 1, Math.min(numberOf(query, "wait") ?? 0, WAIT_MS_MAX), signal);
     return lines(this.keepTree(wanted, signal));
   }
@@ -77,12 +83,13 @@ export class StoreTrees {
   }
 
   /** The versions held; how far the scan is; the root; then signs of life, until the client leaves. */
-  private async *keepTree({ name, seed, from, to, at }: Wanted, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-    const pinned = this.store.pin();
+  private async *keepTree({ name, of, seed, from, to, at }: Wanted, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+    const pinned = of === null ? this.store.pin() : await this.brought(of, at, signal);
     const tree = { pinned, from, to, userCount: 1, idleBeats: 0 };
     try {
       const { first, last } = historyOf(pinned.rows);
       if (last < at) throw new EngineError("NOT_READY", `version ${at} is asked for, and ${last} is the newest one applied here`);
+      if (!this.held.has(name)) this.held.set(name, tree);
       yield jsonLine({ first, last });
       const levels = yield* told(digestLevelsOf(pinned.rows, { from, to }, seed), pinned);
       if (this.trees.has(name)) throw new EngineError("USAGE", `tree ${name} is another one's`);
@@ -98,7 +105,21 @@ export class StoreTrees {
       throw new EngineError("TIMEOUT", `nothing was asked of tree ${name} for ${(IDLE_BEATS_MAX * KEEPALIVE_MS) / 1_000} s`);
     } finally {
       if (this.trees.get(name) === tree) this.trees.delete(name);
+      if (this.held.get(name) === tree) this.held.delete(name);
       leave(tree);
+    }
+  }
+
+  /** A new snapshot would be at whatever version the store was written last. */
+  private async brought(of: string, at: number, signal: AbortSignal): Promise<Pinned> {
+    const earlier = this.held.get(of);
+    if (earlier === undefined) throw notOpen(of);
+    earlier.userCount++;
+    try {
+      return { rows: await laidUpTo(this.store, earlier.pinned.rows, at, signal), stepped: earlier.pinned.stepped, close: () => leave(earlier) };
+    } catch (error) {
+      leave(earlier);
+      throw error;
     }
   }
 
@@ -114,13 +135,15 @@ export class StoreTrees {
 
   private named(name: string): OpenTree {
     const found = this.trees.get(name);
-    if (found === undefined) throw new EngineError("NOT_FOUND", `tree ${name} is not open here: it lives as long as the answer of ${TREE_PATH}`);
+    if (found === undefined) throw notOpen(name);
     found.idleBeats = 0;
     return found;
   }
 }
 
-function leave(tree: Pick<OpenTree, "userCount" | "pinned">): void {
+const notOpen = (name: string): EngineError => new EngineError("NOT_FOUND", `tree ${name} is not open here: it lives as long as the answer of ${TREE_PATH}`);
+
+function leave(tree: Held): void {
   tree.userCount--;
   if (tree.userCount === 0) tree.pinned.close();
 }
@@ -196,8 +219,8 @@ function nodesOf(query: URLSearchParams, levels: DigestLevels, countMax: number)
 
 const shownDigests = (set: DigestSet): object => ({ level: set.level, nodes: nodesText(set), digests: set.digests.join("") });
 
-function nameOf(query: URLSearchParams): string {
-  const name = query.get("tree") ?? "";
-  if (!/^[0-9a-f]{16,64}$/.test(name)) throw new EngineError("USAGE", `tree is ${JSON.stringify(name)}: want 16 to 64 hex digits of the client's choice`);
+function nameOf(query: URLSearchParams, field = "tree"): string {
+  const name = query.get(field) ?? "";
+  if (!/^[0-9a-f]{16,64}$/.test(name)) throw new EngineError("USAGE", `${field} is ${JSON.stringify(name)}: want 16 to 64 hex digits of the client's choice`);
   return name;
 }
