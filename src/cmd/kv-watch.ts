@@ -18,7 +18,7 @@ const AGAIN_MS = 200;
 export const kvWatch = command({
   name: "kv watch",
   summary: "Print changes of keys as they are decided, until interrupted",
-  details: `${CELLS_TOLD}\n--timeout is how long it goes on without any node that answers; for a change it waits as long as it takes.`,
+  details: `${CELLS_TOLD}\n--timeout is how long it goes on without any node that answers; for a change it waits as long as it takes.\nTo follow a list: \`kv scan --read-version\` tells the version for --from.`,
   args: [{ name: "prefix", optional: true, means: "only keys that begin with this" }],
   options: [
     { name: "from", form: "count", value: "V", means: "changes behind this version, which must be there; else behind the newest there is now" },

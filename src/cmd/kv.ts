@@ -157,25 +157,36 @@ type Row = { readonly key?: string; readonly keyBase64?: string; readonly versio
 /** Keys that a node is asked for at a time. */
 const PAGE_COUNT = 1_024;
 
+const WATCH_TOLD = "`kv watch --from` the version that --read-version tells misses no change; behind a list of several pages it may repeat some.";
+
 const scan = command({
   name: "kv scan",
   summary: "List keys with their versions and values, in key order",
-  details: `${CELLS_TOLD}\n--timeout is for each page of ${PAGE_COUNT} keys: a long list may take longer in all.`,
+  details: `${CELLS_TOLD}\n--timeout is for each page of ${PAGE_COUNT} keys: a long list may take longer in all.\n${WATCH_TOLD}`,
   args: [{ name: "prefix", optional: true, means: "only keys that begin with this" }],
   options: [
     { name: "after", form: "string", value: "KEY", means: "only keys behind this one, written as an earlier list printed it" },
     { name: "limit", form: "count", value: "N", means: "so many at most (all)" },
+    { name: "read-version", form: "flag", means: "begin with a line that tells the version at which the first page was read" },
     localOption,
   ],
   errors,
-  examples: ["cairn kv scan", "cairn kv scan users/ --limit 10 --json"],
+  examples: ["cairn kv scan", "cairn kv scan users/ --limit 10 --json", "cairn kv scan users/ --read-version"],
   async run(ctx) {
     const { after, limit = Number.POSITIVE_INFINITY, local } = ctx.options;
     if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: want at least 1");
     const query = `prefix=${encodeKey(bytesOf("the prefix", ctx.args.prefix ?? ""))}${local ? "&consistency=local" : ""}`;
     let behind = after === undefined ? "" : `&after=${encodeKey(keyOfCell(after))}`;
+    let headers: Record<string, string> = {};
+    let mustTell = ctx.options["read-version"];
     for (let left = limit; ; ) {
-      const { body, hasMore } = await ask(ctx, { method: "GET", path: `?${query}${behind}&limit=${Math.min(left, PAGE_COUNT)}` });
+      const { body, hasMore, header } = await ask(ctx, { method: "GET", path: `?${query}${behind}&limit=${Math.min(left, PAGE_COUNT)}`, headers });
+      if (mustTell) {
+        mustTell = false;
+        const readVersion = header("x-cairn-read-version");
+        await ctx.answer({ readVersion }, String(readVersion));
+        headers = { "x-cairn-min-version": String(readVersion) }; // with --local the next page may be of another node, which is behind
+      }
       const page = parseRows(body);
       const text = page.map(({ key, keyBase64, version, value, valueBase64 }) => `${cellOf(key, keyBase64)}\t${version}\t${cellOf(value, valueBase64)}`);
       await ctx.answer(page, text.join("\n"));

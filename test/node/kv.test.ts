@@ -125,6 +125,13 @@ describe("with all nodes", () => {
     expect([whole.status, whole.stderr, keysIn(whole.stdout)]).toEqual([0, "", keys]);
   });
 
+  test("a list tells the version to watch from where that is asked for: once, before its rows, and also without any", async () => {
+    const readVersion = versionOf(await put(0, "listed", "x"));
+    const paged = (await bench.run("kv", "scan", "--after", "\x7f", "--read-version", "--json")).stdout; // the pages of the test before
+    expect(paged).toBe(`{"readVersion":${readVersion}}\n${(await bench.run("kv", "scan", "--after", "\x7f", "--json")).stdout}`);
+    expect((await bench.run("kv", "scan", "unlisted", "--read-version")).stdout).toBe(`${readVersion}\n`);
+  });
+
   test("a byte order mark at the beginning of a key and of a value is told with them", async () => {
     const [key, value] = ["\ufeffmarked", "\ufeffvalue"];
     const version = versionOf(await put(0, encodeURIComponent(key), value));
