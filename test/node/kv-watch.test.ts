@@ -7,7 +7,7 @@ import fc from "fast-check";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Snapshot } from "../../src/engine/base/effects.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { changesAfter } from "../../src/engine/gateway/kv-watch.ts";
+import { type AppliedStore, changesAfter, changesOfVersion, pageBehind } from "../../src/engine/gateway/kv-watch.ts";
 import { kvService } from "../../src/engine/paxos/service-kv.ts";
 import { evaluate } from "../../src/engine/paxos/services.ts";
 import type { Command } from "../../src/engine/paxos/state.ts";
@@ -254,12 +254,12 @@ test("pages behind any version are the changes that were made behind it", () => 
       for (let after = 0; after <= store.last + 1; after++) {
         const watch = { prefix: utf8(prefix), after };
         if (after + 1 < first) {
-          expect(() => changesAfter(store.snapshot, watch)).toThrow(`the first version kept is ${first}`);
+          expect(() => changesAfter(store.snapshot, watch, changesOfVersion)).toThrow(`the first version kept is ${first}`);
           continue;
         }
         const told: string[] = [];
         for (let at = after, more = true; more; ) {
-          const page = changesAfter(store.snapshot, { ...watch, after: at });
+          const page = changesAfter(store.snapshot, { ...watch, after: at }, changesOfVersion);
           for (const { key, version, value } of page.changes) told.push(`${version} ${new TextDecoder().decode(key)} ${value?.length ?? "-"}`);
           expect(page.upTo).toBeGreaterThanOrEqual(at);
           ({ upTo: at, more } = page);
@@ -270,4 +270,31 @@ test("pages behind any version are the changes that were made behind it", () => 
     }),
     { numRuns: 60 },
   );
+});
+
+test("a large value is encoded once for watchers of any prefix and at any place, and only so many are kept", () => {
+  const rows = new Rows();
+  const value = "x".repeat(1_000_000);
+  const putOf = (key: string, text: string): Request => ({ kind: "kv.put", key: utf8(key), value: utf8(text), ifMatch: null, ifNoneMatch: false });
+  for (let at = 0; at < 40; at++) rows.decide([putOf("small", "1"), putOf("large", value), putOf("last", "2")]);
+  const store: AppliedStore = { read: (work) => work(rows.snapshot), moved: async () => {}, stuck: () => null };
+  const piecesBehind = (after: number, prefix: string) => pageBehind(store, { prefix: utf8(prefix), after }).pieces;
+  const largeBehind = (after: number, prefix: string) => piecesBehind(after, prefix).find(({ length }) => length > value.length);
+  const told = Array.from({ length: 40 }, (_, after) => largeBehind(after, "l"));
+  expect(told.includes(undefined)).toBe(false);
+  for (let after = 20; after < 40; after++) expect([after, largeBehind(after, "la") === told[after]]).toEqual([after, true]);
+  expect(largeBehind(0, "l") === told[0]).toBe(false);
+  const lines = (prefix: string): unknown[] =>
+    Buffer.concat(piecesBehind(0, prefix))
+      .toString()
+      .trimEnd()
+      .split("\n")
+      .map((line) => JSON.parse(line));
+  const [small, large, last] = [
+    ["small", "1"],
+    ["large", value],
+    ["last", "2"],
+  ].map(([key, value]) => ({ key, version: 1, value }));
+  expect(lines("")).toEqual([small, large, last, { upTo: 1 }]);
+  expect(lines("s")).toEqual([small, { upTo: 1 }]);
 });

@@ -3,15 +3,15 @@
  * The service's history says which versions touched which keys, the batches of those versions say what became of them: a
  * watcher sees each value, not only the newest. It holds one page at a time and asks for the next when its client took that,
  * so one that is too slow for the trimming is told `SYNC_TRIMMED`, and never costs memory; one that reads nothing may be cut off
- * where others need the room. It reads applied state alone.
+ * where others need the room. A large value is encoded once for all who are near it. It reads applied state alone.
  */
-import { concatBytes, equalBytes, utf8 } from "../base/bytes.ts";
+import { equalBytes, utf8 } from "../base/bytes.ts";
 import type { Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { firstRowSince, historyNames, historyVersion } from "../paxos/services.ts";
 import { decodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
-import { batchOf, historyIn, replicatedOf, storedNumber } from "../store/versions.ts";
+import { batchOf, historyIn, type Reads, replicatedOf, storedNumber } from "../store/versions.ts";
 import { errorLine, type KvLine, kvLine } from "./kv-line.ts";
 
 /** The applied state of a node's replica, as a watcher reads it. */
@@ -25,7 +25,10 @@ export type AppliedStore = {
 };
 
 export type Watch = { readonly prefix: Uint8Array /** Changes behind this version are told. */; readonly after: number };
-export type Page = { readonly changes: readonly KvLine[] /** Everything up to here was told. */; readonly upTo: number; readonly more: boolean };
+type Reach = { /** Everything up to here was told. */ readonly upTo: number; readonly more: boolean };
+type Keyed = Pick<KvLine, "key">;
+/** What one version did to keys. */
+type Changes<Change> = { readonly changes: readonly Change[]; readonly batchBytes: number };
 
 /** A page ends behind the version that reaches either. */
 const PAGE_BYTES = 256 * 1_024;
@@ -33,16 +36,24 @@ const PAGE_VERSIONS = 1_024;
 /** A line that says how far everything was told, where nothing happens: shorter than any deadline of a connection. */
 const KEEPALIVE_MS = 5_000;
 
+/** A batch from this size on is encoded for all watchers, a line is sent as a piece of its own. */
+const LARGE_BYTES = 16 * 1_024;
+/** Of such batches' lines: who is further behind the others has them encoded again. */
+const SHARED_BYTES_MAX = 32 * 1_024 * 1_024;
+
 const KV = "kv";
 const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
 
 /** Throws SYNC_TRIMMED where versions behind `after` are gone. */
-export function changesAfter(snap: Snapshot, { prefix, after }: Watch): Page {
+export function changesAfter<Change extends Keyed>(
+  snap: Snapshot,
+  { prefix, after }: Watch,
+  read: (rows: Reads, version: number) => Changes<Change>,
+): Reach & { readonly changes: readonly Change[] } {
   const { first, last } = historyIn(snap);
   if (after + 1 < first) throw new EngineError("SYNC_TRIMMED", `changes behind version ${after} are asked for, the first version kept is ${first}`);
   const rows = replicatedOf(snap);
-  const wanted = concatBytes(KEY_PREFIX, prefix);
-  const changes: KvLine[] = [];
+  const changes: Change[] = [];
   let bytes = 0;
   let versions = 0;
   const newest = storedNumber(rows.get(replicatedKeys.serviceLast(KV))) ?? 0;
@@ -52,14 +63,21 @@ export function changesAfter(snap: Snapshot, { prefix, after }: Watch): Page {
     if (bytes >= PAGE_BYTES || versions >= PAGE_VERSIONS) return { changes, upTo: version - 1, more: true };
     versions++;
     if (!historyNames(row).some((name) => begins(name, prefix))) continue;
-    const batch = batchOf(rows, version);
-    if (batch === undefined) throw new EngineError("STORE_CORRUPT", `versions ${first} to ${last} are held, ${version} is missing`);
-    bytes += batch.length;
-    for (const op of decodeBatch(batch).batch)
-      if (op.op !== "delRange" && begins(op.key, wanted))
-        changes.push({ key: op.key.slice(KEY_PREFIX.length), version, value: op.op === "put" ? op.value : null });
+    const found = read(rows, version);
+    bytes += found.batchBytes;
+    for (const change of found.changes) if (begins(change.key, prefix)) changes.push(change);
   }
   return { changes, upTo: Math.max(after, last), more: false };
+}
+
+export function changesOfVersion(rows: Reads, version: number): Changes<KvLine> {
+  const batch = batchOf(rows, version);
+  if (batch === undefined) throw new EngineError("STORE_CORRUPT", `version ${version} is among those held, and is missing`);
+  const changes: KvLine[] = [];
+  for (const op of decodeBatch(batch).batch)
+    if (op.op !== "delRange" && begins(op.key, KEY_PREFIX))
+      changes.push({ key: op.key.slice(KEY_PREFIX.length), version, value: op.op === "put" ? op.value : null });
+  return { changes, batchBytes: batch.length };
 }
 
 /** Number of the first history row about a version behind this one. */
@@ -77,33 +95,93 @@ function historyRow(snap: Snapshot, n: number): Uint8Array {
 const begins = (key: Uint8Array, head: Uint8Array): boolean => key.length >= head.length && head.every((byte, at) => key[at] === byte);
 
 /** A page as its watchers read it. */
-export type Told = Watch & Pick<Page, "upTo" | "more"> & { readonly text: Uint8Array };
-/** Pages of each store that were made last: many watchers wait for the same one. */
-const lately = new WeakMap<AppliedStore, Told[]>();
+export type Told = Watch & Reach & { readonly pieces: readonly Uint8Array[] };
+/** A change as it is told; as bytes where it is large. */
+type Line = Keyed & { readonly text: string | Uint8Array };
+/** What the watchers of one store have in common. */
+type Shared = {
+  /** Pages that were made last: many watchers wait for the same one. */
+  pages: readonly Told[];
+  /** Large versions, whatever prefix was asked for; the one that was wanted last is the last. */
+  readonly versions: Map<number, Changes<Line>>;
+  versionsBytes: number;
+};
+const sharedBy = new WeakMap<AppliedStore, Shared>();
 const LATELY_MAX = 4;
 
 /** `first` is the first version kept. Throws as `changesAfter` does. */
 export function pageBehind(store: AppliedStore, watch: Watch, first = 0): Told {
-  const known = lately.get(store) ?? [];
-  const found = known.find(({ after, prefix }) => after === watch.after && after + 1 >= first && equalBytes(prefix, watch.prefix));
+  const shared = sharedBy.get(store) ?? { pages: [], versions: new Map(), versionsBytes: 0 };
+  sharedBy.set(store, shared);
+  const found = shared.pages.find(({ after, prefix }) => after === watch.after && after + 1 >= first && equalBytes(prefix, watch.prefix));
   if (found !== undefined) return found;
-  const { changes, upTo, more } = store.read((snap) => changesAfter(snap, watch));
-  const told = { ...watch, upTo, more, text: utf8(changes.map(kvLine).join("") + progress(upTo)) };
-  if (upTo > watch.after) lately.set(store, [told, ...known.slice(0, LATELY_MAX - 1)]); // else the next look may find more
+  const { changes, upTo, more } = store.read((snap) => changesAfter(snap, watch, (rows, version) => linesOf(rows, version, watch.prefix, shared)));
+  const told = { ...watch, upTo, more, pieces: piecesOf(changes, upTo) };
+  if (upTo > watch.after) shared.pages = [told, ...shared.pages.slice(0, LATELY_MAX - 1)]; // else the next look may find more
   return told;
 }
 
+/** At least those of this prefix. */
+function linesOf(rows: Reads, version: number, prefix: Uint8Array, shared: Shared): Changes<Line> {
+  const known = shared.versions.get(version);
+  if (known !== undefined) return share(shared, version, known);
+  const { changes, batchBytes } = changesOfVersion(rows, version);
+  if (batchBytes >= LARGE_BYTES) return share(shared, version, { changes: changes.map(lineOf), batchBytes });
+  return { changes: changes.filter(({ key }) => begins(key, prefix)).map(lineOf), batchBytes };
+}
+
+function lineOf(change: KvLine): Line {
+  const text = kvLine(change);
+  return { key: change.key, text: text.length >= LARGE_BYTES ? utf8(text) : text };
+}
+
+function share(shared: Shared, version: number, lines: Changes<Line>): Changes<Line> {
+  if (!shared.versions.delete(version)) shared.versionsBytes += bytesOf(lines);
+  shared.versions.set(version, lines);
+  for (const [oldest, its] of shared.versions) {
+    if (shared.versionsBytes <= SHARED_BYTES_MAX) break;
+    shared.versions.delete(oldest);
+    shared.versionsBytes -= bytesOf(its);
+  }
+  return lines;
+}
+
+const bytesOf = ({ changes }: Changes<Line>): number => changes.reduce((sum, { key, text }) => sum + key.length + text.length, 0);
+
+/** Small lines are joined, a large one is not copied. */
+function piecesOf(lines: readonly Line[], upTo: number): Uint8Array[] {
+  const pieces: Uint8Array[] = [];
+  let small = "";
+  for (const { text } of lines) {
+    if (typeof text === "string") small += text;
+    else {
+      if (small !== "") pieces.push(utf8(small));
+      pieces.push(text);
+      small = "";
+    }
+  }
+  return [...pieces, utf8(small + progress(upTo))];
+}
+
+/** A watcher's own: a piece that was sent is not kept, though it may wait for days. */
+type Place = Reach & { readonly unsent: Uint8Array[] };
+const placeAt = ({ upTo, more, pieces }: Told): Place => ({ upTo, more, unsent: [...pieces] });
+
 /** The first page was read before the answer began: what refuses it is the answer's status. Later it is the last line. */
-export async function* watchLines(store: AppliedStore, first: Told, signal: AbortSignal): AsyncGenerator<Uint8Array> {
-  for (let page = first; ; ) {
-    yield page.text;
-    if (!page.more) await store.moved(page.upTo, KEEPALIVE_MS, signal);
+export const watchLines = (store: AppliedStore, first: Told, signal: AbortSignal): AsyncGenerator<Uint8Array> =>
+  linesFrom(store, first.prefix, placeAt(first), signal);
+
+async function* linesFrom(store: AppliedStore, prefix: Uint8Array, first: Place, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+  for (let place = first; ; ) {
+    for (let piece = place.unsent.shift(); piece !== undefined; piece = place.unsent.shift()) yield piece;
+    const after = place.upTo;
+    if (!place.more) await store.moved(after, KEEPALIVE_MS, signal);
     if (signal.aborted) return;
     try {
-      page = pageBehind(store, { prefix: page.prefix, after: page.upTo });
-      const why = page.upTo > page.after ? null : store.stuck();
+      place = placeAt(pageBehind(store, { prefix, after }));
+      const why = place.upTo > after ? null : store.stuck();
       // a line that says how far everything was told would keep the client from asking another node
-      if (why !== null) throw new EngineError("NOT_READY", `changes behind version ${page.upTo} do not come to this node: ${why}`);
+      if (why !== null) throw new EngineError("NOT_READY", `changes behind version ${after} do not come to this node: ${why}`);
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       yield errorLine(error);
