@@ -11,10 +11,10 @@ import { flipBit } from "../../src/engine/sim/disk.ts";
 import { type DigestNode, digestTreeOf } from "../../src/engine/store/digest.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
-import { treeGet } from "../../src/engine/store/tree.ts";
+import { treeCount, treeGet } from "../../src/engine/store/tree.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 import { SCAN_LIMITS } from "../../src/engine/sync/state.ts";
-import { newWalk, type RunBatch, readOwn } from "../../src/engine/sync/walk.ts";
+import { ERASE_ROWS_MAX, newWalk, type RunBatch, readOwn } from "../../src/engine/sync/walk.ts";
 import { type Options, SyncCluster } from "./sync-cluster.ts";
 
 const C = nodeId("c");
@@ -248,8 +248,31 @@ test("large own rows are held against the lists a megabyte a step", () => {
   const view = treeSnapshot(applyBatch(null, rows, 1), "own");
   const walk = newWalk({ version: 2, salt: new Uint8Array(8), view: 1, seed: SEED });
   const run = { after: null, end: keyOf(5), items: [], missing: new Map() };
-  const batch: RunBatch = { runs: [run], readCount: 0, readAt: null, stale: [], wanted: [] };
+  const batch: RunBatch = { runs: [run], readCount: 0, readAt: null, stale: [], wanted: [], taken: [] };
   const erasedCounts: number[] = [];
   while (!readOwn(walk, batch, view, SCAN_LIMITS)) erasedCounts.push(walk.erasedCount);
   expect([...erasedCounts, walk.erasedCount]).toEqual([2, 4, 6]);
+});
+
+describe("many own rows that the provider has not go in several commits", () => {
+  const ROWS = 3 * ERASE_ROWS_MAX;
+  const places: Record<string, (n: number) => string> = {
+    "between two of its keys": (n) => `kv/007/${n}`,
+    "between all of them": (n) => `kv/${String(n % 30).padStart(3, "0")}/${n}`,
+    "behind its last key": (n) => `zz/${n}`,
+  };
+  for (const [name, place] of Object.entries(places))
+    test(name, () => {
+      const cluster = clusterWith(Array.from({ length: ROWS }, (_, n): Op => ({ op: "put", key: utf8(place(n)), value: utf8("of nobody") })));
+      const rowCount = (): number => treeCount(cluster.diskOf(C).dbs.replicated);
+      let [before, lostMax] = [rowCount(), 0];
+      cluster.start("c");
+      cluster.runUntil(() => {
+        lostMax = Math.max(lostMax, before - rowCount());
+        before = rowCount();
+        return cluster.isJoined(C);
+      }, 120_000);
+      expect([cluster.world.violations, cluster.isJoined(C), marks(cluster, "sync.walked"), marks(cluster, "sync.abandoned")]).toEqual([[], true, 1, 0]);
+      expect(lostMax).toBeLessThanOrEqual(ERASE_ROWS_MAX);
+    });
 });

@@ -125,7 +125,7 @@ describe("what does not ascend is refused before anything here is erased for it"
     const rows = ["b", "a"].map((key) => ({ op: "put", key: utf8(key), value: utf8("v"), wroteAt: 1 }) as const);
     const items = rows.map(({ key, value, wroteAt }) => itemDigest(id, key, encodeStored(key, value, wroteAt), ITEM_BYTES).toHex());
     const run = { after: null, end: utf8("b"), items, missing: new Map() };
-    const batch = { runs: [run], readCount: 1, readAt: null, stale: [], wanted: [0, 1].map((item) => ({ run, item })) };
+    const batch = { runs: [run], readCount: 1, readAt: null, stale: [], taken: [], wanted: [0, 1].map((item) => ({ run, item })) };
     expect(() => takeRows(walk, batch, encodeBatch(rows, null))).toThrow("61 is not the row that was listed");
   });
 });

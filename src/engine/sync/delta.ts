@@ -4,6 +4,7 @@
  * become durable in one commit with the cursor, so that a crash needs no case of its own: the next transfer walks again.
  */
 
+import { compareBytes } from "../base/bytes.ts";
 import { arm, disarm, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
@@ -14,9 +15,9 @@ import { abandon, closeWalk } from "./abandon.ts";
 import { readOwnRows } from "./finish.ts";
 import { count } from "./progress.ts";
 import { type CursorRow, syncRows } from "./records.ts";
-import { scanOn } from "./scan.ts";
+import { keyAfterStep, scanOn } from "./scan.ts";
 import { SCAN_LIMITS, scopeOf, send, type Turn, timingOf, write } from "./state.ts";
-import { eraseBehind, erasures, nextNodes, type RunBatch, readOwn, takeDigests, takeRows, type Walk, wantedRuns } from "./walk.ts";
+import { eraseFrom, erasures, nextNodes, type RunBatch, reachOf, readOwn, takeDigests, takeRows, type Walk, wantedRuns } from "./walk.ts";
 
 /** Rows that one question wants; the provider's answer is one chunk. */
 const WANT_ITEMS_MAX = 2_000;
@@ -58,8 +59,8 @@ function workOn(turn: Turn, walk: Walk, batch: RunBatch): void {
       return;
     }
   }
-  if (batch.wanted.length > 0) ask(turn, { kind: "sync.range-want", runs: wantedRuns(batch, WANT_ITEMS_MAX) });
-  else apply(turn, batch, []);
+  if (batch.wanted.length > 0 && batch.taken.length === 0) ask(turn, { kind: "sync.range-want", runs: wantedRuns(batch, WANT_ITEMS_MAX) });
+  else apply(turn, batch);
 }
 
 export function onRangeDigests(turn: Turn, requestId: number, body: AnswerOf<"sync.range-digests">): void {
@@ -72,7 +73,9 @@ export function onRangeRows(turn: Turn, requestId: number, body: AnswerOf<"sync.
   const batch = walk?.batch ?? null;
   if (walk === null || batch === null) return;
   const rows = believed(turn, () => takeRows(walk, batch, body.batch));
-  if (rows !== null) apply(turn, batch, rows);
+  if (rows === null) return;
+  batch.taken = rows;
+  apply(turn, batch);
 }
 
 /** The walk, where this answers what it asked last. */
@@ -100,15 +103,18 @@ function believed<T>(turn: Turn, take: () => T): T | null {
   }
 }
 
-/** Rows of a batch, and what must go up to the last of them, in one commit with the cursor. */
-function apply(turn: Turn, batch: RunBatch, rows: readonly Op[]): void {
+/** Rows of a batch, and what must go up to the last of them, in one commit with the cursor; where much must go, the first of both. */
+function apply(turn: Turn, batch: RunBatch): void {
   const { requester } = turn.state;
   const { walk, cursor } = requester;
   if (walk === null || cursor === null) return;
-  const isDone = batch.wanted.length === 0;
-  const upTo = (isDone ? batch.runs.at(-1)?.end : rows.at(-1)?.key) ?? new Uint8Array(0);
+  const hasAll = batch.wanted.length === 0;
+  const goal = (hasAll ? batch.runs.at(-1)?.end : batch.taken.at(-1)?.key) ?? new Uint8Array(0);
+  const upTo = reachOf(batch, goal);
+  const rows = batch.taken.filter(({ key }) => compareBytes(key, upTo) <= 0);
+  batch.taken = batch.taken.slice(rows.length);
   const ops = [...erasures(batch, upTo), ...rows];
-  if (isDone) {
+  if (hasAll && upTo === goal) {
     walk.batch = null;
     for (const { items } of batch.runs) settle(turn, items.length);
   }
@@ -121,14 +127,23 @@ function store(turn: Turn, row: CursorRow, batch: readonly Op[]): void {
   write(turn, "copy", { db: "replicated", batch, local: [syncRows.putCursor(row)] });
 }
 
-/** Every node was compared: what is behind the provider's last key is nothing of it. */
+/** Every node was compared: what is behind the provider's last key is nothing of it, and goes a step's rows at a time. */
 function finish(turn: Turn, walk: Walk, root: NonNullable<Walk["root"]>): void {
   const { requester } = turn.state;
   if (requester.cursor === null) return;
+  const from = walk.restAt ?? keyBehind(root.end);
+  const rest = readOwnRows(turn, () => ({ at: from === null ? null : keyAfterStep(turn.ports.views.read(walk.view), from) }));
+  if (rest === null) return;
+  const row = { ...requester.cursor, number: requester.cursor.number + 1, cursor: rest.at };
+  if (from !== null && rest.at !== null) {
+    walk.restAt = rest.at;
+    store(turn, row, [{ op: "delRange", key: from, end: rest.at }]);
+    return;
+  }
   mark(turn, "sync.walked", `runs that differed: ${walk.runCount}, rows taken: ${walk.takenCount}, dropped: ${walk.erasedCount}`);
   requester.root = root.digest;
   closeWalk(turn);
-  store(turn, { ...requester.cursor, number: requester.cursor.number + 1, cursor: null }, eraseBehind(root.end));
+  store(turn, row, eraseFrom(from));
 }
 
 export function onWalkTimer(turn: Turn): void {

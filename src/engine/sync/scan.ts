@@ -6,6 +6,7 @@ import { readU32be } from "../base/bytes.ts";
 import { digestRow, newDigestBuild } from "../store/digest.ts";
 import { RowBlock } from "../store/row-block.ts";
 import { mustBeAll } from "../store/steps.ts";
+import type { StoreSnapshot } from "../store/types.ts";
 import { SCAN_LIMITS, type Scan, type SyncConfig, type Turn } from "./state.ts";
 
 /** So that no stranger can choose keys that end no run. */
@@ -22,6 +23,9 @@ export const newScan = (config: SyncConfig, view: number, version: number, isTre
 
 /** Small enough to stay in a processor's cache from the page to the digest. */
 const block = new RowBlock();
+
+/** The first key behind one step's rows; null where they are the last. Throws STORE_CORRUPT. */
+export const keyAfterStep = (view: StoreSnapshot, from: Uint8Array): Uint8Array | null => view.fill(block, from, SCAN_LIMITS, () => {});
 
 /** Reads on; true when the last row is digested. Throws STORE_CORRUPT. */
 export function scanOn({ ports }: Turn, scan: Scan): boolean {

@@ -17,11 +17,17 @@ import { encodeStored } from "../store/value.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { ITEM_BYTES, RANGE_NODES_MAX } from "../wire/sync-messages.ts";
 
+/** Rows that go in one commit: a store removes them one by one, and the event loop waits meanwhile. Invariant: no fewer than a step reads. */
+export const ERASE_ROWS_MAX = 4_096;
+
 /** A node of the provider's tree: keys `(after, end]`. */
 export type FarNode = { readonly level: number; readonly after: Uint8Array | null; readonly end: Uint8Array; readonly digest: Uint8Array };
 
 /** `missing`: digests of rows that were not found here, with their places; all of them before the own rows are read. */
 type FarRun = { readonly after: Uint8Array | null; readonly end: Uint8Array; readonly items: readonly string[]; readonly missing: Map<string, number> };
+
+/** Own rows `[from, to]` with none in between that stays: `rowCount` at most, and all read in one step. */
+type Span = { readonly from: Uint8Array; to: Uint8Array; rowCount: number };
 
 /** Runs that are made equal together. */
 export type RunBatch = {
@@ -29,10 +35,12 @@ export type RunBatch = {
   /** Runs whose own rows were read; in the next one, the first own key that was not. */
   readCount: number;
   readAt: Uint8Array | null;
-  /** Own rows that the provider has not, in key order: `[from, to]` with none in between that stays. */
-  stale: { from: Uint8Array; to: Uint8Array }[];
+  /** Own rows that the provider has not, in key order. */
+  stale: Span[];
   /** Rows to fetch, in key order. */
   wanted: { readonly run: FarRun; readonly item: number }[];
+  /** Rows that came, and wait for what must go before them. */
+  taken: readonly Op[];
 };
 
 export type Walk = {
@@ -53,6 +61,8 @@ export type Walk = {
   /** What the question on its way is about. */
   asked: readonly FarNode[];
   batch: RunBatch | null;
+  /** Behind the provider's last key: the first own row that is left; null before any of them went. */
+  restAt: Uint8Array | null;
   /** Of what differed, for people. */
   runCount: number;
   takenCount: number;
@@ -61,7 +71,7 @@ export type Walk = {
 
 export const newWalk = (about: { version: number; salt: Uint8Array; view: number; seed: number }): Walk => ({
   ...{ version: about.version, salt: about.salt, view: about.view, build: newDigestBuild(about.seed), at: new Uint8Array(0) },
-  ...{ rowCount: 0, own: null, root: null, stack: [], asked: [], batch: null, runCount: 0, takenCount: 0, erasedCount: 0 },
+  ...{ rowCount: 0, own: null, root: null, stack: [], asked: [], batch: null, restAt: null, runCount: 0, takenCount: 0, erasedCount: 0 },
 });
 
 /** The nodes to ask about next: the first that differ, all of one level. None: everything was compared. `onEqual` is told of what is passed. */
@@ -129,14 +139,14 @@ function runOf({ after, end }: FarNode, packed: Uint8Array): FarRun {
   return { after, end, items, missing: new Map(items.map((item, at) => [item, at])) };
 }
 
-const newBatch = (runs: readonly FarRun[]): RunBatch => ({ runs, readCount: 0, readAt: null, stale: [], wanted: [] });
+const newBatch = (runs: readonly FarRun[]): RunBatch => ({ runs, readCount: 0, readAt: null, stale: [], wanted: [], taken: [] });
 
 /** Holds own rows against the lists, until either limit is reached; true when all were. */
 export function readOwn(walk: Walk, batch: RunBatch, view: StoreSnapshot, limits: BlockLimits): boolean {
   let left = limits.keys;
   let bytes = 0;
   for (let run = batch.runs[batch.readCount]; run !== undefined; run = batch.runs[batch.readCount]) {
-    let span: { from: Uint8Array; to: Uint8Array } | null = null;
+    let span: Span | null = null;
     const rows =
       batch.readAt === null
         ? rowsBetween(view, run.after, run.end, { limit: left + 1 })
@@ -152,11 +162,12 @@ export function readOwn(walk: Walk, batch: RunBatch, view: StoreSnapshot, limits
         continue;
       }
       walk.erasedCount++;
-      if (span !== null) span.to = key;
-      else {
-        span = { from: key, to: key };
+      if (span === null) {
+        span = { from: key, to: key, rowCount: 0 };
         batch.stale.push(span);
       }
+      span.to = key;
+      span.rowCount++;
     }
     for (const item of run.missing.values()) batch.wanted.push({ run, item });
     batch.readCount++;
@@ -193,29 +204,41 @@ export function takeRows(walk: Walk, batch: RunBatch, raw: Uint8Array): readonly
   return ops;
 }
 
+/** How far one commit gets on the way to a key: to that very one, unless too many rows go before it. */
+export function reachOf({ stale }: RunBatch, goal: Uint8Array): Uint8Array {
+  let rowCount = 0;
+  let reached = goal;
+  for (const span of stale) {
+    if (compareBytes(span.from, goal) > 0) break;
+    rowCount += span.rowCount;
+    if (rowCount > ERASE_ROWS_MAX) return reached;
+    reached = span.to;
+  }
+  return goal;
+}
+
 /** Deletions up to a key: what is behind it stays for later. */
 export function erasures(batch: RunBatch, upTo: Uint8Array): Op[] {
-  if (mutant("sync.delta-keeps-stale")) return [];
   const ops: Op[] = [];
-  const later: RunBatch["stale"] = [];
-  for (const { from, to } of batch.stale) {
+  const later: Span[] = [];
+  for (const span of batch.stale) {
+    const { from, to } = span;
     const next = compareBytes(to, upTo) <= 0 ? null : keyBehind(upTo);
-    if (compareBytes(from, upTo) > 0) later.push({ from, to });
+    if (compareBytes(from, upTo) > 0) later.push(span);
     else if (next === null) ops.push(...erase(from, to));
     else {
       ops.push({ op: "delRange", key: from, end: next });
-      later.push({ from: next, to });
+      later.push({ ...span, from: next });
     }
   }
   batch.stale = later;
-  return ops;
+  return mutant("sync.delta-keeps-stale") ? [] : ops;
 }
 
 const erase = (from: Uint8Array, to: Uint8Array): Op[] => (from === to ? [] : [{ op: "delRange", key: from, end: to } as Op]).concat({ op: "del", key: to });
 
-/** Everything behind the provider's last key. */
-export function eraseBehind(last: Uint8Array): readonly Op[] {
-  const from = keyBehind(last);
+/** Everything from a key on. */
+export function eraseFrom(from: Uint8Array | null): readonly Op[] {
   return from === null
     ? []
     : [
