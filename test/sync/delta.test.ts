@@ -61,15 +61,20 @@ describe("delta copies", () => {
   );
   test("whatever is here, what is there comes of it", () => {
     fc.assert(
-      fc.property(fc.array(change, { maxLength: 120, size: "max" }), fc.integer({ min: 1, max: 300 }), (changes, keys) => {
-        // paxos/last stays: without it the store counts as empty, and is copied whole
-        const kept = changes.filter((each) => each.op !== "delRange" || !covers(each, replicatedKeys.last()));
-        const cluster = clusterWith(kept, { keys, writeMs: null });
-        join(cluster);
-        expect(marks(cluster, "sync.walked")).toBe(1);
-        expect(marks(cluster, "sync.cleared")).toBe(0);
-      }),
-      { numRuns: 60 },
+      fc.property(
+        fc.array(change, { maxLength: 120, size: "max" }),
+        fc.integer({ min: 1, max: 300 }),
+        fc.constantFrom(undefined, 1, 32),
+        (changes, keys, treeRowsMax) => {
+          // paxos/last stays: without it the store counts as empty, and is copied whole
+          const kept = changes.filter((each) => each.op !== "delRange" || !covers(each, replicatedKeys.last()));
+          const cluster = clusterWith(kept, { keys, treeRowsMax, writeMs: null });
+          join(cluster);
+          expect(marks(cluster, "sync.walked")).toBe(1);
+          expect(marks(cluster, "sync.cleared")).toBe(0);
+        },
+      ),
+      { numRuns: 180 },
     );
   }, 60_000);
 
@@ -275,4 +280,38 @@ describe("many own rows that the provider has not go in several commits", () => 
       expect([cluster.world.violations, cluster.isJoined(C), marks(cluster, "sync.walked"), marks(cluster, "sync.abandoned")]).toEqual([[], true, 1, 0]);
       expect(lostMax).toBeLessThanOrEqual(ERASE_ROWS_MAX);
     });
+});
+
+describe("a provider keeps no more of its tree than it may", () => {
+  const nodeCount = ({ children }: DigestNode): number => children.reduce((sum, child) => sum + nodeCount(child), 1);
+  /** Of 30,000 rows, every hundredth is another one here. */
+  function copied(treeRowsMax: number | undefined): { nodesMax: number; runCount: number; takenCount: number } {
+    const changes = Array.from({ length: 300 }, (_, n): Op => ({ op: "put", key: keyOf(n * 100), value: utf8("of nobody") }));
+    const cluster = clusterWith(changes, { limits: { ...limits, chunkKeys: 2_000 }, keys: 30_000, treeRowsMax });
+    const seen = { nodesMax: 0, runCount: 0, takenCount: 0 };
+    cluster.start("c");
+    cluster.runUntil(() => {
+      for (const { tree } of cluster.ids.flatMap((id) => [...cluster.state(id).transfers.values()])) {
+        const roots = tree === null ? [] : [tree.root, ...tree.opened.values()];
+        seen.nodesMax = Math.max(
+          seen.nodesMax,
+          roots.reduce((sum, root) => sum + nodeCount(root), 0),
+        );
+      }
+      const { walk } = cluster.state(C).requester;
+      if (walk !== null) [seen.runCount, seen.takenCount] = [walk.runCount, walk.takenCount];
+      return cluster.isJoined(C);
+    }, 120_000);
+    expect([cluster.world.violations, cluster.isJoined(C), marks(cluster, "sync.walked"), marks(cluster, "sync.abandoned")]).toEqual([[], true, 1, 0]);
+    return seen;
+  }
+
+  test("and tells the same", () => {
+    const [whole, runless, top] = [copied(undefined), copied(4_096), copied(1_024)];
+    expect(whole.takenCount).toBeGreaterThanOrEqual(300);
+    for (const { runCount, takenCount } of [runless, top]) expect([runCount, takenCount]).toEqual([whole.runCount, whole.takenCount]);
+    expect(whole.nodesMax).toBeGreaterThan(30_000 / 16);
+    expect(runless.nodesMax).toBeLessThan(4_096 / 16);
+    expect(top.nodesMax).toBeLessThan(whole.nodesMax / 2); // one node is opened however large it is
+  }, 60_000);
 });

@@ -34,6 +34,7 @@ for (const [profile, options] of [
   ["seed profile", SEED_PROFILE],
   ["window and resume", DEFAULT],
   ["differences only", DELTA],
+  ["differences, from the top of a tree", { ...DELTA, treeRowsMax: 16 }],
 ] satisfies [string, Options][])
   describe(profile, () => {
     const boundaries: Boundary[] = [];

@@ -34,11 +34,17 @@ export type DigestNode = {
   dirty: boolean;
 };
 
+/** With the last key before it. */
+export type FoundNode = { readonly node: DigestNode; readonly after: Uint8Array | null };
+
+/** As the lowest level of a build: no more than the root and its children. */
+export const TOP_ONLY = LEVEL_MAX + 1;
+
 /** A tree that is being built from rows in key order. Plain data: a scan may be cut into steps. */
 export type DigestBuild = {
   readonly seed: number;
-  /** Every node is kept; else the root and its children. */
-  readonly isTree: boolean;
+  /** The lowest level whose nodes are kept. The root's children always are. */
+  readonly lowest: number;
   /** Bytes of the run that is open: `[0, used)`. */
   run: Uint8Array;
   used: number;
@@ -49,8 +55,8 @@ export type DigestBuild = {
 };
 
 /** `seed` (u32, from the cluster's id) keeps strangers from choosing keys that end no run. */
-export const newDigestBuild = (seed: number, isTree = true): DigestBuild => ({
-  ...{ seed, isTree, run: new Uint8Array(RUN_BYTES), used: 1, rowCount: 0, lastKey: null, groups: [] },
+export const newDigestBuild = (seed: number, lowest = 0): DigestBuild => ({
+  ...{ seed, lowest, run: new Uint8Array(RUN_BYTES), used: 1, rowCount: 0, lastKey: null, groups: [] },
 });
 
 /** The next row; its value lies in stored form at `storedAt`. The key is kept. */
@@ -71,16 +77,16 @@ export function digestRow(build: DigestBuild, key: Uint8Array, stored: Uint8Arra
   if (level > 0) closeRun(build, level);
 }
 
-/** The root. The build is of no further use. */
-export function finishDigest(build: DigestBuild): DigestNode {
+/** The root: of `levelMin` at least, as the last node of a larger tree is. The build is of no further use. */
+export function finishDigest(build: DigestBuild, levelMin = 0): DigestNode {
   if (build.rowCount > 0) closeRun(build, 0);
   for (let level = 0; level < build.groups.length; level++) {
     const group = build.groups[level] as DigestNode[];
     const [only] = group;
     if (only === undefined) continue;
-    if (group.length === 1 && level === build.groups.length - 1) return only;
+    if (group.length === 1 && level === build.groups.length - 1 && level >= levelMin) return only;
     build.groups[level] = [];
-    addNode(build, parentOf(group, build.isTree));
+    addNode(build, parentOf(group, build.lowest));
   }
   return { level: 0, end: null, endLevel: 0, rowCount: 0, digest: digestOf(build.run.subarray(0, 1)), children: [], dirty: false };
 }
@@ -92,18 +98,23 @@ export function digestTreeOf(snapshot: StoreSnapshot, seed: number): DigestNode 
   return finishDigest(build);
 }
 
-/** A node of a tree by its level and last key, and the last key before it. Null where there is no such node. */
-export function findNode(root: DigestNode, level: number, end: Uint8Array): { readonly node: DigestNode; readonly after: Uint8Array | null } | null {
+/** A node of a tree by its level and last key. Null where there is no such node. */
+export function findNode(root: DigestNode, level: number, end: Uint8Array): FoundNode | null {
+  const found = nodeOver(root, level, end);
+  const { node } = found;
+  return node.level === level && node.end !== null && equalBytes(node.end, end) ? found : null;
+}
+
+/** The node of a level that a key belongs to; where the tree has not that level, the nearest one. */
+export function nodeOver(root: DigestNode, level: number, key: Uint8Array): FoundNode {
   let node = root;
   let after: Uint8Array | null = null;
-  while (node.level > level) {
-    const at = childAt(node.children, end);
+  while (node.level > level && node.children.length > 0) {
+    const at = childAt(node.children, key);
     after = node.children[at - 1]?.end ?? after;
-    const child = node.children[at];
-    if (child === undefined) return null;
-    node = child;
+    node = node.children[at] as DigestNode;
   }
-  return node.level === level && node.end !== null && equalBytes(node.end, end) ? { node, after } : null;
+  return { node, after };
 }
 
 /** The rows of a run; each value is lent until the next one. */
@@ -172,11 +183,11 @@ function addNode(build: DigestBuild, node: DigestNode): void {
   group.push(node);
   if (node.endLevel < node.level + 2) return;
   build.groups[node.level] = [];
-  addNode(build, parentOf(group, build.isTree));
+  addNode(build, parentOf(group, build.lowest));
 }
 
-function parentOf(group: readonly DigestNode[], isTree: boolean): DigestNode {
-  const children = isTree ? group : group.map((child) => ({ ...child, children: [] }));
+function parentOf(group: readonly DigestNode[], lowest: number): DigestNode {
+  const children = group.map((child) => (child.level > lowest || child.level === 0 ? child : { ...child, children: [] }));
   const last = children.at(-1) as DigestNode;
   const level = last.level + 1;
   const joined = new Uint8Array(1 + children.length * DIGEST_BYTES);

@@ -7,10 +7,11 @@ import { answer, arm, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { encodeBatch, encodedOpBytes } from "../store/batch.ts";
-import { type DigestNode, findNode, finishDigest, itemDigest, rowsBetween } from "../store/digest.ts";
+import { type DigestNode, itemDigest, rowsBetween } from "../store/digest.ts";
 import { openStored, wroteAtOf } from "../store/value.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ITEM_BYTES, RANGE_BELOW_MAX } from "../wire/sync-messages.ts";
+import { findKept, type KeptTree, keptTreeOf, openOn, prepare } from "./kept-tree.ts";
 import { abort, adjustRate, isViewOld, takeView, timerOf } from "./provider.ts";
 import { spend, waitMs } from "./rate.ts";
 import { scanOn } from "./scan.ts";
@@ -26,16 +27,17 @@ const NODE_BYTES = 24;
 /** The tree's scan has checked every row, and a run may have a hundred of a megabyte: only those that are sent are checked again. */
 const STAMPS = { isUnchecked: true };
 
+/** One step of the whole tree, or of the parts of it that a question waits for. */
 export function onTreeScan(turn: Turn, transfer: Transfer): void {
-  const { treeScan } = transfer;
-  if (treeScan === null) return;
-  if (!scanOn(turn, treeScan)) {
-    arm(turn, timerOf(transfer, "tree"), 0);
-    return;
+  const { treeScan, tree, view } = transfer;
+  if (tree !== null && view !== null) openOn(tree, turn.ports.views.read(view));
+  else if (treeScan === null) return;
+  else if (scanOn(turn, treeScan)) {
+    transfer.tree = keptTreeOf(turn.state.config, treeScan.build);
+    transfer.treeScan = null;
   }
-  transfer.tree = finishDigest(treeScan.build);
-  transfer.treeScan = null;
-  replyRange(turn, transfer);
+  if (transfer.tree?.wanted.length === 0) replyRange(turn, transfer);
+  else arm(turn, timerOf(transfer, "tree"), 0);
 }
 
 export function onRangeAsk(turn: Turn, id: number, from: NodeId, body: RangeAsk): void {
@@ -61,7 +63,20 @@ export function onRangeAsk(turn: Turn, id: number, from: NodeId, body: RangeAsk)
 /** When the tree is there and the rate allows. */
 export function replyRange(turn: Turn, transfer: Transfer): void {
   const { tree, view, question } = transfer;
-  if (tree === null || view === null || question === null) return;
+  if (tree === null || view === null || question === null || tree.wanted.length > 0) return;
+  const { id, body } = question;
+  const count =
+    body.kind === "sync.range-want"
+      ? prepare(
+          tree,
+          0,
+          body.runs.map(({ end }) => end),
+        )
+      : prepare(tree, body.level, body.ends);
+  if (tree.wanted.length > 0) {
+    arm(turn, timerOf(transfer, "tree"), 0);
+    return;
+  }
   adjustRate(turn);
   const pauseMs = waitMs(turn.state.rate, turn.upMs);
   if (pauseMs > 0) {
@@ -71,20 +86,19 @@ export function replyRange(turn: Turn, transfer: Transfer): void {
   }
   transfer.question = null;
   transfer.limitedBy = "window";
-  const { id, body } = question;
   transfer.isWalked ||= body.kind === "sync.range-want" || body.ends.length > 0;
   const about = { ...scopeOf(turn), transfer: transfer.id, version: transfer.version };
   if (body.kind === "sync.range-want") {
-    const batch = rowsOf(turn, transfer, tree, body.runs);
+    const batch = rowsOf(turn, transfer, tree, body.runs.slice(0, count));
     if (batch === null) return;
     account(turn, transfer, batch.length);
     answer(turn, id, { kind: "sync.range-rows", ...about, batch });
     return;
   }
-  const groups = body.ends.length === 0 ? rootOf(tree) : below(turn, transfer, tree, body);
+  const groups = body.ends.length === 0 ? rootOf(tree.root) : below(turn, transfer, tree, body.level, body.ends.slice(0, count));
   if (groups === null) return;
   account(turn, transfer, bytesOf(groups));
-  const level = body.ends.length === 0 ? tree.level : Math.max(0, body.level - 1);
+  const level = body.ends.length === 0 ? tree.root.level : Math.max(0, body.level - 1);
   answer(turn, id, { kind: "sync.range-digests", ...about, level, groups });
 }
 
@@ -99,12 +113,12 @@ const bytesOf = (groups: Groups): number =>
   groups.reduce((sum, { nodes, items }) => sum + items.length + nodes.reduce((all, { end }) => all + end.length + NODE_BYTES, 0), 0);
 
 /** Children of nodes, or digests of the rows of runs: of the first of them, as many as one answer holds. Null: the transfer is over. */
-function below(turn: Turn, transfer: Transfer, tree: DigestNode, { level, ends }: RequestOf<"sync.range-req">): Groups | null {
+function below(turn: Turn, transfer: Transfer, tree: KeptTree, level: number, ends: readonly Uint8Array[]): Groups | null {
   const groups: Groups[number][] = [];
   let bytes = 0;
   let readBytes = 0;
   for (const end of ends) {
-    const found = findNode(tree, level, end);
+    const found = findKept(tree, level, end);
     if (found === null || Math.max(found.node.children.length, level === 0 ? found.node.rowCount : 0) > RANGE_BELOW_MAX) {
       abort(turn, transfer, found === null ? "digest-mismatch" : "no-delta");
       return null;
@@ -133,12 +147,12 @@ function listItems({ ports }: Turn, { view, id }: Transfer, after: Uint8Array | 
 }
 
 /** The first of the rows wanted: one chunk's worth. Null: the transfer is over. */
-function rowsOf(turn: Turn, transfer: Transfer, tree: DigestNode, runs: RequestOf<"sync.range-want">["runs"]): Uint8Array | null {
+function rowsOf(turn: Turn, transfer: Transfer, tree: KeptTree, runs: RequestOf<"sync.range-want">["runs"]): Uint8Array | null {
   const { chunkBytes, chunkKeys } = transfer.limits;
   const ops: Op[] = [];
   let bytes = 0;
   for (const { end, items } of runs) {
-    const found = findNode(tree, 0, end);
+    const found = findKept(tree, 0, end);
     if (found === null || transfer.view === null) {
       abort(turn, transfer, "digest-mismatch");
       return null;

@@ -3,7 +3,7 @@
  * neither may stop its event loop for it. A scan is plain data beside a view; whoever opened the view closes it.
  */
 import { readU32be } from "../base/bytes.ts";
-import { digestRow, newDigestBuild } from "../store/digest.ts";
+import { digestRow, newDigestBuild, TOP_ONLY } from "../store/digest.ts";
 import { RowBlock } from "../store/row-block.ts";
 import { mustBeAll } from "../store/steps.ts";
 import type { StoreSnapshot } from "../store/types.ts";
@@ -12,11 +12,11 @@ import { SCAN_LIMITS, type Scan, type SyncConfig, type Turn } from "./state.ts";
 /** So that no stranger can choose keys that end no run. */
 export const seedOf = ({ cluster }: SyncConfig): number => readU32be(cluster, 0);
 
-/** `isTree`: of a delta copy, whose every node is asked for; else the root is enough, and no store is too large for it. */
-export const newScan = (config: SyncConfig, view: number, version: number, isTree = false): Scan => ({
+/** `lowest`: of a delta copy, whose nodes are asked for; else the root is enough, and no store is too large for it. */
+export const newScan = (config: SyncConfig, view: number, version: number, lowest = TOP_ONLY): Scan => ({
   view,
   version,
-  build: newDigestBuild(seedOf(config), isTree),
+  build: newDigestBuild(seedOf(config), lowest),
   at: new Uint8Array(0),
   rowCount: 0,
 });
@@ -27,10 +27,14 @@ const block = new RowBlock();
 /** The first key behind one step's rows; null where they are the last. Throws STORE_CORRUPT. */
 export const keyAfterStep = (view: StoreSnapshot, from: Uint8Array): Uint8Array | null => view.fill(block, from, SCAN_LIMITS, () => {});
 
+/** Digests one step's rows, none from `to` on; the first key that was not, or null. Throws STORE_CORRUPT. */
+export const digestStep = (view: StoreSnapshot, { build, at }: Pick<Scan, "build" | "at">, to?: Uint8Array): Uint8Array | null =>
+  view.fill(block, at, { ...SCAN_LIMITS, to }, (key, bytes, storedAt) => digestRow(build, key, bytes, storedAt));
+
 /** Reads on; true when the last row is digested. Throws STORE_CORRUPT. */
 export function scanOn({ ports }: Turn, scan: Scan): boolean {
   const view = ports.views.read(scan.view);
-  const next = view.fill(block, scan.at, SCAN_LIMITS, (key, bytes, storedAt) => digestRow(scan.build, key, bytes, storedAt));
+  const next = digestStep(view, scan);
   scan.rowCount += block.count;
   if (next === null) mustBeAll(view, scan.rowCount);
   else scan.at = next;

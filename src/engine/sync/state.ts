@@ -7,9 +7,10 @@
 import type { Effect, Event, Snapshot } from "../base/effects.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import type { DigestBuild, DigestNode } from "../store/digest.ts";
+import type { DigestBuild } from "../store/digest.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import type { Answer, AnswerOf, Request, RequestOf } from "../wire/messages.ts";
+import type { KeptTree } from "./kept-tree.ts";
 import { type HoldPhase, type ProviderPhase, type RequesterPhase, requesterTransitions } from "./phases.ts";
 import { beginWrite, type Progress, type ViewStat } from "./progress.ts";
 import { newRate, type Rate } from "./rate.ts";
@@ -82,6 +83,8 @@ export type SyncConfig = {
   readonly holdsAll: boolean;
   /** What a node asks for that has a store: all of another's, or what differs. */
   readonly mode: "full" | "delta";
+  /** In place of `TREE_ROWS_MAX`: so that a small store is provided as a large one is. */
+  readonly treeRowsMax?: number | undefined;
 };
 
 export const MIB = 1_024 * 1_024;
@@ -270,7 +273,7 @@ export type Transfer = {
   /** The requester walks this node's digest tree of the snapshot. */
   readonly isDelta: boolean;
   treeScan: Scan | null;
-  tree: DigestNode | null;
+  tree: KeptTree | null;
   /** Something below its root was asked for. */
   isWalked: boolean;
   /** What the requester asked and was not answered yet. */

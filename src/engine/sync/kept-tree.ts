@@ -1,0 +1,95 @@
+/**
+ * What the provider of a delta copy keeps of its digest tree (sync.md sections 4.5 and 7). A whole one takes 19 bytes a row, so
+ * of a large store only the upper levels stay. What is below one of their lowest nodes is digested again when it is asked for,
+ * in steps and from the same snapshot: that node is opened. The requester is told the same either way.
+ */
+import { compareBytes, equalBytes } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import { type DigestBuild, type DigestNode, type FoundNode, findNode, finishDigest, newDigestBuild, nodeOver } from "../store/digest.ts";
+import { keyBehind } from "../store/keys.ts";
+import type { StoreSnapshot } from "../store/types.ts";
+import { keyText } from "../store/value.ts";
+import { digestStep } from "./scan.ts";
+import type { SyncConfig } from "./state.ts";
+
+/** Rows whose whole tree is kept, 5 MiB with short keys; a larger store keeps no more nodes than these have. */
+const TREE_ROWS_MAX = 262_144;
+/** Members of a node, on average. */
+const FAN_OUT = 16;
+/** Of those rows, how many may be open besides: what one question about the level above the runs covers. */
+const OPEN_SHARE = 1 / 4;
+
+export type KeptTree = {
+  readonly root: DigestNode;
+  readonly seed: number;
+  /** The lowest level that is kept; 0: all are. */
+  readonly lowest: number;
+  readonly openRowsMax: number;
+  /** Nodes of that level, each with the whole tree of its rows. */
+  opened: Map<DigestNode, DigestNode>;
+  /** Those that a question waits for, and how far the first of them is read. */
+  wanted: FoundNode[];
+  reading: { readonly build: DigestBuild; at: Uint8Array } | null;
+};
+
+export function lowestLevelFor({ treeRowsMax = TREE_ROWS_MAX }: SyncConfig, rowCount: number): number {
+  let level = 0;
+  while (rowCount > treeRowsMax * FAN_OUT ** level) level++;
+  return level;
+}
+
+export const keptTreeOf = ({ treeRowsMax = TREE_ROWS_MAX }: SyncConfig, build: DigestBuild): KeptTree => ({
+  ...{ root: finishDigest(build), seed: build.seed, lowest: build.lowest, openRowsMax: treeRowsMax * OPEN_SHARE },
+  ...{ opened: new Map(), wanted: [], reading: null },
+});
+
+const isKept = ({ lowest }: KeptTree, level: number): boolean => lowest === 0 || level > lowest;
+
+/** How many of these nodes one answer tells of, one at least; what must be opened for them is `wanted` then. */
+export function prepare(tree: KeptTree, level: number, ends: readonly Uint8Array[]): number {
+  if (isKept(tree, level)) return ends.length;
+  const needed = new Map<DigestNode, FoundNode>();
+  let rowCount = 0;
+  let count = 0;
+  for (const end of ends) {
+    const over = nodeOver(tree.root, tree.lowest, end);
+    if (!needed.has(over.node)) {
+      rowCount += over.node.rowCount;
+      if (count > 0 && rowCount > tree.openRowsMax) break;
+      needed.set(over.node, over);
+    }
+    count++;
+  }
+  tree.wanted = [...needed.values()].filter(({ node }) => !tree.opened.has(node));
+  // until room is needed the others stay: the next questions are about what is below them
+  if (tree.wanted.length > 0) tree.opened = new Map([...tree.opened].filter(([node]) => needed.has(node)));
+  return count;
+}
+
+/** One step of opening what is wanted. Throws STORE_CORRUPT. */
+export function openOn(tree: KeptTree, view: StoreSnapshot): void {
+  const [first] = tree.wanted;
+  if (first === undefined) return;
+  const { node, after } = first;
+  const end = node.end ?? new Uint8Array(0);
+  tree.reading ??= { build: newDigestBuild(tree.seed), at: (after === null ? null : keyBehind(after)) ?? new Uint8Array(0) };
+  const next = digestStep(view, tree.reading, keyBehind(end) ?? undefined);
+  if (next !== null && compareBytes(next, end) <= 0) {
+    tree.reading.at = next;
+    return;
+  }
+  const whole = finishDigest(tree.reading.build, node.level);
+  if (!equalBytes(nodeOver(whole, node.level, end).node.digest, node.digest))
+    throw new EngineError("STORE_CORRUPT", `${view.name}: the rows up to key ${keyText(end)} are not those that were read before`);
+  tree.opened.set(node, whole);
+  tree.wanted.shift();
+  tree.reading = null;
+}
+
+/** As `findNode`, of one that was prepared: with its children. */
+export function findKept(tree: KeptTree, level: number, end: Uint8Array): FoundNode | null {
+  if (isKept(tree, level)) return findNode(tree.root, level, end);
+  const over = nodeOver(tree.root, tree.lowest, end);
+  const found = findNode(tree.opened.get(over.node) ?? over.node, level, end);
+  return found === null ? null : { node: found.node, after: found.after ?? over.after };
+}
