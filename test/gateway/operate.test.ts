@@ -12,7 +12,7 @@ const done: Answer = { kind: "cluster.is", version: 7, members: [] };
 async function removal(change: Answer, isKnown: boolean | EngineError): Promise<{ readonly asked: string[]; readonly end: number | string }> {
   const asked: string[] = [];
   const ask = async (body: Request): Promise<Answer> => {
-    if (body.kind !== "cluster.read") asked.push(body.kind === "cluster.address" ? `address ${JSON.stringify(body.address)}` : body.kind);
+    if (body.kind !== "cluster.read") asked.push(body.kind);
     return body.kind === "cluster.change" ? change : done;
   };
   const checkRemoved = async (): Promise<boolean> => {
@@ -29,7 +29,7 @@ async function removal(change: Answer, isKnown: boolean | EngineError): Promise<
   }
 }
 
-const both = ["cluster.change", "address null"];
+const both = ["cluster.change", "cluster.forget"];
 const gone = refused("UNKNOWN_NODE", "c is no member");
 
 test("it leaves the map, then the configs; what was cut off between the two is finished", async () => {

@@ -70,6 +70,20 @@ test("what would not be done is said before anything is made", async () => {
   expect(await members()).toBe("abc");
 });
 
+test("of two that are added at once with one name or one address, one is invited", async () => {
+  const add = (id: string, folder: string, ...words: string[]): ReturnType<typeof cairn> =>
+    cairn("node", "add", id, "--dir", join(live.bench.folder, folder), ...words, "--yes");
+  const named = await Promise.all([add("x", "x1"), add("x", "x2")]);
+  expect(named.map(({ status }) => status).sort()).toEqual([0, 5]);
+  const placed = await Promise.all(["y", "z"].map((id) => add(id, id, "--host", "127.0.0.9")));
+  expect(placed.filter(({ status }) => status === 0).length).toBe(1); // by the leader, or by a config that knows already
+  const invited = ["x", placed[0]?.status === 0 ? "y" : "z"];
+  const known = (): number => live.ready.nodes.flatMap(({ dir }) => invited.filter((id) => knows(dir, id))).length;
+  await eventually(known, (count) => count === 6);
+  for (const id of invited) expect((await cairn("node", "remove", id, "--yes")).status).toBe(0);
+  await eventually(known, (count) => count === 0);
+});
+
 test("three become five while clients write; a member that was away learns of it later", async () => {
   const stop = writes();
   await live.kill(2);
@@ -161,7 +175,9 @@ test("a folder that was half made is finished with the same identity and disk; o
   const voters = votersOf(await loadNode(a));
   const add = async (): ReturnType<typeof makeAdded> => makeAdded(await planAdded(nodeId("c"), dir, a, undefined), voters);
   const listed = async (): Promise<string[] | undefined> => (await readCluster(bench.data))?.nodes.map(({ id }) => String(id));
+  const rival = await planAdded(nodeId("d"), dir, a, undefined); // while nothing is there
   const first = await add();
+  await expect(makeAdded(rival, voters)).rejects.toMatchObject({ code: "NODE_EXISTS" });
   expect(await listed()).toEqual(["a", "b"]); // `cairn up` would wait in vain for a node that nobody invited
   const second = await add();
   expect([second.birth, second.member]).toEqual([first.birth, first.member]);

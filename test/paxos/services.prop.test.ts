@@ -13,7 +13,7 @@ import { evaluate, PROPOSAL_OPS_MAX } from "../../src/engine/paxos/services.ts";
 import type { Command } from "../../src/engine/paxos/state.ts";
 import type { Found, View } from "../../src/engine/paxos/view.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import type { Request } from "../../src/engine/wire/messages.ts";
+import type { Request, RequestOf } from "../../src/engine/wire/messages.ts";
 import { KV_ROWS_MAX } from "../../src/engine/wire/paxos-messages.ts";
 import { services } from "./replica-bench.ts";
 
@@ -140,6 +140,13 @@ test("a deletion of what is not there writes nothing", () => {
   expect([operations, outcomes[0]?.body]).toEqual([[], { kind: "kv.written", version: 8 }]);
 });
 
+/** Nodes of two numbers have nothing alike. */
+function inviteOf(id: string, number: number): RequestOf<"cluster.invite"> {
+  const [key, birth] = [new Uint8Array(32).fill(number), new Uint8Array(8).fill(number)];
+  const address = { peer: `h${number}:1`, log: `h${number}:2`, admin: `h${number}:3` };
+  return { kind: "cluster.invite", id, rank: 0, address, birth, key, cosignerKey: key, receiptKey: key };
+}
+
 test("a map holds one to sixteen members, each once", () => {
   const view = new MapView();
   const birth = new Uint8Array(8);
@@ -155,9 +162,8 @@ test("a map holds one to sixteen members, each once", () => {
   expect([change("add", "x", 15), change("add", "x", 16), change("add", "m1", 3)]).toEqual(["cluster.is", "USAGE", "NODE_EXISTS"]);
   expect([change("remove", "m0", 2), change("remove", "m0", 1), change("remove", "x", 2)]).toEqual(["cluster.is", "USAGE", "UNKNOWN_NODE"]);
   expect([change("replace", "x", 2), change("rename", "m0", 2)]).toEqual(["UNKNOWN_NODE", "USAGE"]);
-  const there = { peer: "x:1", log: "x:2", admin: "x:3" };
-  const reached = (id: string, address: typeof there | null): string => ask({ kind: "cluster.address", id, address }, 16);
-  expect([reached("x", there), reached("m1", there), reached("x", null)]).toEqual(["USAGE", "NODE_EXISTS", "cluster.is"]);
+  const told = [inviteOf("x", 1), inviteOf("m1", 1), { kind: "cluster.forget", id: "x" } as const];
+  expect(told.map((body) => ask(body, 16))).toEqual(["USAGE", "NODE_EXISTS", "cluster.is"]);
 });
 
 test("who was invited and has not joined is uninvited, and nobody else is touched", () => {
@@ -179,4 +185,29 @@ test("who was invited and has not joined is uninvited, and nobody else is touche
   };
   expect([ask("add"), ask("remove"), ask("join"), ask("remove")]).toEqual(["cluster.is", "cluster.is", "NOT_ALLOWED", "UNKNOWN_NODE"]);
   expect(view.get(replicatedKeys.clusterMap())?.value).toEqual(map.op === "put" ? map.value : new Uint8Array(0));
+});
+
+test("of two that are invited together with one name, address or key, the second is refused until the first is removed", () => {
+  const [d, e] = [inviteOf("d", 1), inviteOf("e", 2)];
+  const removal: Request = { kind: "cluster.change", what: "remove", id: "d", rank: 0, birth: d.birth };
+  const decided = (...bodies: Request[]): string[] => {
+    const view = new MapView();
+    const said: string[] = [];
+    const apply = (op: Op): unknown => (op.op === "put" ? view.rows.set(toHex(op.key), { value: op.value, version: 1 }) : view.rows.delete(toHex(op.key)));
+    apply(putMap({ version: 1, lastNumber: 1, members: [{ id: "a" as NodeId, number: 1, rank: 1, birth: new Uint8Array(8) }] }));
+    for (let queue = bodies.map(bodyOf); queue.length > 0; ) {
+      const { operations, outcomes, left } = evaluate(services, queue, view, 2);
+      for (const op of operations) apply(op);
+      for (const { body } of outcomes) said.push(body.kind === "refused" ? `${body.code}, ${operations.length} rows` : "done");
+      queue = left;
+    }
+    return said;
+  };
+  expect(decided(d, e, d)).toEqual(["done", "done", "done"]);
+  for (const second of [
+    { ...e, id: "d" },
+    { ...e, address: d.address },
+    { ...e, key: d.key },
+  ])
+    expect(decided(d, second, removal, second)).toEqual(["done", "NODE_EXISTS, 0 rows", "done", "done"]);
 });

@@ -78,7 +78,16 @@ const requestRows: Rows<Request> = {
   "cluster.change": { what: name, id: name, rank: u32, birth: fc.uint8Array({ minLength: 8, maxLength: 8 }) },
   "cluster.read": {},
   "cluster.boot": { id: name },
-  "cluster.address": { id: name, address: fc.option(fc.record({ peer: name, log: name, admin: name })) },
+  "cluster.forget": { id: name },
+  "cluster.invite": {
+    id: name,
+    rank: u32,
+    address: fc.record({ peer: name, log: name, admin: name }),
+    birth: id,
+    key: hash,
+    cosignerKey: hash,
+    receiptKey: hash,
+  },
   "cluster.keys": { id: name, birth: id, key: hash, cosignerKey: hash, receiptKey: hash },
   "sync.req": {
     ...paxosScope,

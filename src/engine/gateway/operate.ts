@@ -48,8 +48,8 @@ export async function answerMembers(ask: AskReplica): Promise<HttpAnswer> {
 const BODY_BYTES_MAX = 4_096;
 
 /**
- * `{"what", "id", "rank", "birth"}`: decided by a proposal of its own; behind those of the member's keys and addresses, where they
- * are told. The change comes last: whoever finds it in his store finds the others there too.
+ * `{"what", "id", "rank", "birth"}`: decided by a proposal of its own, with the addresses and keys of a node that nobody knows yet.
+ * Keys alone are decided before it: whoever finds the change in his store finds them there too.
  */
 async function change({ ask, checkAdded }: Operator, request: HttpRequest): Promise<object> {
   const { what, id, rank = 0, birth, peer, log, admin, ...keys } = await readBody(request);
@@ -59,9 +59,10 @@ async function change({ ask, checkAdded }: Operator, request: HttpRequest): Prom
     throw new EngineError("USAGE", `want {"what": "add" or "replace", "id": …, "rank": 0 to ${RANK_MAX}, "birth": ${2 * BIRTH_BYTES} hex digits}`);
   if (what !== "replace" && what !== "add") throw new EngineError("USAGE", `${what}: members are added or replaced here`);
   if (peer !== undefined) {
+    if (what !== "add") throw new EngineError("USAGE", `${id} is replaced where it is: addresses are told of who is added`);
     const address = { peer: String(peer), log: String(log), admin: String(admin) };
     await checkAdded({ id: nodeId(id), ...publicKeyTexts(publicKeys(keys)), ...address });
-    mustBe(await ask({ kind: "cluster.address", id, address }), "cluster.is");
+    return shownMap(mustBe(await ask({ kind: "cluster.invite", id, rank: Number(rank), address, birth: disk, ...publicKeys(keys) }), "cluster.is"));
   }
   if (keys["key"] !== undefined) mustBe(await ask({ kind: "cluster.keys", id: nodeId(id), birth: disk, ...publicKeys(keys) }), "cluster.is");
   return shownMap(mustBe(await ask({ kind: "cluster.change", what, id: nodeId(id), rank: Number(rank), birth: disk }), "cluster.is"));
@@ -77,7 +78,7 @@ async function remove({ ask, checkRemoved }: Operator, request: HttpRequest): Pr
   );
   const said = await ask({ kind: "cluster.change", what: "remove", id, rank: 0, birth: new Uint8Array(BIRTH_BYTES) });
   if (!isKnown || said.kind !== "refused" || said.code !== "UNKNOWN_NODE") mustBe(said, "cluster.is");
-  return shownMap(mustBe(await ask({ kind: "cluster.address", id, address: null }), "cluster.is"));
+  return shownMap(mustBe(await ask({ kind: "cluster.forget", id }), "cluster.is"));
 }
 
 const BIRTH_BYTES = 8;

@@ -61,10 +61,11 @@ export type Added = {
   done(): Promise<void>;
 };
 
-/** Makes what is missing of the folder; `voters` are the members of now. Throws NODE_RUNNING, and what a start would. */
+/** Makes what is missing of the folder; `voters` are the members of now. Throws NODE_RUNNING, and what the plan or a start would. */
 export async function makeAdded({ id, dir, sibling, host }: AddPlan, voters: readonly Voter[]): Promise<Added> {
   await mkdir(dir, { recursive: true, mode: 0o700 });
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
+  await planAdded(id, dir, sibling, host ?? undefined); // another run may have made the folder since the plan
   const birth = await createStore(dir);
   const keys = publicKeysOf(keptSeed(join(dir, IDENTITY_FILE)));
   if (!existsSync(join(dir, CONFIG_FILE))) {

@@ -9,7 +9,7 @@ import type { Snapshot } from "../base/effects.ts";
 import { type NodeId, nodeId } from "../base/ids.ts";
 import type { MemberKeys, NewMember } from "../gateway/operate.ts";
 import { decodeMap, memberAddressRow, memberKeysRow, memberOf, type Member as Voter } from "../paxos/cluster-map.ts";
-import { replicatedKeys } from "../store/keys.ts";
+import { BEHIND_NAMES, replicatedKeys } from "../store/keys.ts";
 import { publicKeyText, publicKeyTexts } from "../wire/identity.ts";
 import { putClusterNode } from "./cluster-folder.ts";
 import { CONFIG_FILE, type NodeConfig } from "./config.ts";
@@ -155,6 +155,3 @@ function addressed(snap: Snapshot): NodeId[] {
   const rows = snap.range("replicated", from, replicatedKeys.memberAddress(BEHIND_NAMES));
   return [...rows].map(([key]) => nodeId(fromUtf8(key.subarray(from.length))));
 }
-
-/** No node's name comes behind it. */
-const BEHIND_NAMES = "~";

@@ -8,7 +8,7 @@ import type { NodeId } from "../base/ids.ts";
 import { mutant } from "../base/mutant.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { fixed, list, nullable, struct, text, u32, u53 } from "../wire/codec.ts";
-import { memberAddress } from "../wire/paxos-messages.ts";
+import { memberAddress, memberKeys } from "../wire/paxos-messages.ts";
 import { record } from "../wire/record.ts";
 
 /** `number` is never given to another member; the lowest `rank` that can leads; `birth` names the disk it votes with. */
@@ -25,8 +25,7 @@ const row = record("cluster map", {
   members: list(struct({ id: text(32), number: u32, rank: u32, birth: fixed(8) }), 16),
 });
 
-/** Of a member's links, cosignatures and receipts, and the disk that it got them with. */
-export const memberKeysRow = record("member keys", { birth: fixed(8), key: fixed(32), cosignerKey: fixed(32), receiptKey: fixed(32) });
+export const memberKeysRow = record("member keys", memberKeys);
 
 /** Where others reach a node that was added; null: it was removed. Members that no such row is about are where the config says. */
 export const memberAddressRow = record("member address", { address: nullable(memberAddress) });

@@ -4,10 +4,11 @@
  * process. A change is in force from the next version on; the member that comes back with another disk is taken in by a proposal that is decided without its vote. A node
  * that is added is invited: it copies the store without a vote, finds the invitation there, and asks to join.
  */
-import { equalBytes, readU64be } from "../base/bytes.ts";
+import { equalBytes, fromUtf8, readU64be } from "../base/bytes.ts";
+import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import { replicatedKeys } from "../store/keys.ts";
+import { BEHIND_NAMES, replicatedKeys } from "../store/keys.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../wire/messages.ts";
 import { type ClusterMap, decodeMap, invitationRow, memberAddressRow, memberKeysRow, memberOf, putMap } from "./cluster-map.ts";
 import { putNumber } from "./records.ts";
@@ -17,45 +18,56 @@ import type { View } from "./view.ts";
 
 const MEMBERS_MAX = 16;
 type Change = RequestOf<"cluster.change">;
-type Write = RequestOf<"cluster.change" | "cluster.boot" | "cluster.keys" | "cluster.address">;
+type Invite = RequestOf<"cluster.invite">;
+type Write = Change | Invite | RequestOf<"cluster.boot" | "cluster.keys" | "cluster.forget">;
 
 const isWrite = (body: Request): body is Write =>
-  body.kind === "cluster.change" || body.kind === "cluster.boot" || body.kind === "cluster.keys" || body.kind === "cluster.address";
+  body.kind === "cluster.change" ||
+  body.kind === "cluster.boot" ||
+  body.kind === "cluster.keys" ||
+  body.kind === "cluster.forget" ||
+  body.kind === "cluster.invite";
 
 export const clusterService: Service = {
   name: "cluster",
   format: 1,
   handles: (body) => isWrite(body) || body.kind === "cluster.read",
-  keysOf: (body) => (isWrite(body) ? [keyOf(body)] : []),
-  isAlone: (body) => body.kind === "cluster.change",
+  keysOf: (body) => (isWrite(body) ? keysOf(body) : []),
+  isAlone: (body) => body.kind === "cluster.change" || body.kind === "cluster.invite", // two in one proposal would not see each other
   evaluate: ({ body }: Command, view, version) => {
     invariant(isWrite(body), `cluster does not write ${body.kind}`);
     if (body.kind === "cluster.boot") return boot(body.id, view, version);
     const map = mapOf(view);
     if (body.kind === "cluster.change") return change(body, map, view, version);
-    if (body.kind === "cluster.address" && body.address !== null) {
-      const added = changed({ kind: "cluster.change", what: "add", id: body.id, rank: 0, birth: new Uint8Array(8) }, map, version);
-      if ("kind" in added) return { ops: [], outcome: added }; // else all would link to who cannot be invited
-    }
-    const value = body.kind === "cluster.keys" ? memberKeysRow.encode(body) : memberAddressRow.encode(body);
-    return { ops: [{ op: "put", key: keyOf(body), value }], outcome: said(map) };
+    if (body.kind === "cluster.invite") return invite(body, map, view, version);
+    return { ops: [body.kind === "cluster.keys" ? putKeys(body) : putAddress(body.id, null)], outcome: said(map) };
   },
   read: (_, view) => said(mapOf(view)),
   nameOf: behind("cluster/"),
 };
 
-function keyOf(body: Write): Uint8Array {
+function keysOf(body: Write): Uint8Array[] {
   switch (body.kind) {
     case "cluster.change":
-      return replicatedKeys.clusterMap();
+      return [replicatedKeys.clusterMap()];
     case "cluster.boot":
-      return replicatedKeys.boot(body.id);
+      return [replicatedKeys.boot(body.id)];
     case "cluster.keys":
-      return replicatedKeys.memberKeys(body.id);
-    case "cluster.address":
-      return replicatedKeys.memberAddress(body.id);
+      return [replicatedKeys.memberKeys(body.id)];
+    case "cluster.forget":
+      return [replicatedKeys.memberAddress(body.id)];
+    case "cluster.invite":
+      return [replicatedKeys.memberAddress(body.id), replicatedKeys.memberKeys(body.id), replicatedKeys.invitation(body.id)];
   }
 }
+
+const putKeys = (body: RequestOf<"cluster.keys"> | Invite): Op => ({ op: "put", key: replicatedKeys.memberKeys(body.id), value: memberKeysRow.encode(body) });
+
+const putAddress = (id: string, address: Invite["address"] | null): Op => ({
+  op: "put",
+  key: replicatedKeys.memberAddress(id),
+  value: memberAddressRow.encode({ address }),
+});
 
 /** The first leader put the config's map into its first version. */
 function mapOf(view: View): ClusterMap {
@@ -70,6 +82,34 @@ function boot(id: string, view: View, version: number): Effected {
   const found = view.get(replicatedKeys.boot(id));
   const next = (found === null ? 0 : (readU64be(found.value) ?? 0)) + 1;
   return { ops: [putNumber(replicatedKeys.boot(id), next)], outcome: { kind: "cluster.booted", boot: next, version } };
+}
+
+function invite(body: Invite, map: ClusterMap, view: View, version: number): Effected {
+  const { id, rank, birth, address } = body;
+  const { ops, outcome } = change({ kind: "cluster.change", what: "add", id, rank, birth }, map, view, version);
+  const refusal = outcome.kind === "refused" ? outcome : clashOf(body, view);
+  return refusal === null ? { ops: [putAddress(id, address), putKeys(body), ...ops], outcome } : { ops: [], outcome: refusal };
+}
+
+/**
+ * With those that are invited already, of whom a config knows seconds later. Members are for the config to compare: one may have
+ * been moved since its row was written. The same disk may be invited again, for its answer may have been lost.
+ */
+function clashOf({ id, birth, address, key }: Invite, view: View): Answer | null {
+  const from = replicatedKeys.invitation("");
+  for (const row of view.range(from, replicatedKeys.invitation(BEHIND_NAMES))) {
+    const other = fromUtf8(row.key.subarray(from.length));
+    const clash = (how: string): Answer => refused("NODE_EXISTS", `${other} is invited already, ${how}: to give that up, \`cairn node remove ${other}\``);
+    if (other === id) {
+      const invited = invitationRow.decode(row.value).birth;
+      if (!equalBytes(invited, birth)) return clash(`with disk ${invited.toHex()}, not ${birth.toHex()}`);
+      continue;
+    }
+    const [there, keys] = [view.get(replicatedKeys.memberAddress(other)), view.get(replicatedKeys.memberKeys(other))];
+    if (there !== null && memberAddressRow.decode(there.value).address?.peer === address.peer) return clash(`at ${address.peer}`);
+    if (keys !== null && equalBytes(memberKeysRow.decode(keys.value).key, key)) return clash(`with the key of ${id}`);
+  }
+  return null;
 }
 
 function change(body: Change, map: ClusterMap, view: View, version: number): Effected {

@@ -111,6 +111,9 @@ export const acceptsKeys = {
   regressed: fixed("paxos/regressed"),
 } as const;
 
+/** No node's name comes behind it. */
+export const BEHIND_NAMES = "~";
+
 /** `replicated` database: what Paxos decides, equal on all nodes at equal version (sync.md 3.8). */
 export const replicatedKeys = {
   /** The encoded batch of a version. */

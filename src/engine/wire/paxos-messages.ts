@@ -32,6 +32,8 @@ const member = struct({ id: name, number: u32, rank: u32, birth: fixed(8) });
 /** `HOST:PORT` each, as `config.toml` has them. */
 const endpoint = text(ENDPOINT_BYTES_MAX);
 export const memberAddress = struct({ peer: endpoint, log: endpoint, admin: endpoint });
+/** Of a member's links, cosignatures and receipts, and the disk that it got them with. */
+export const memberKeys = { birth: fixed(8), key: fixed(32), cosignerKey: fixed(32), receiptKey: fixed(32) };
 const kvKey = bytes(KV_KEY_BYTES_MAX);
 const kvValue = bytes(KV_VALUE_BYTES_MAX);
 /** `ifMatch`: the version that the key must have, 0 for any there is. `ifNoneMatch`: there must be no such key. */
@@ -61,9 +63,11 @@ export const paxosRequests = {
   /** A run of a node's process begins: its number is raised. */
   "cluster.boot": [56, { id: name }],
   /** Public keys of the member that votes, or is about to, with the disk of this birth: for members that are away when it gets them. */
-  "cluster.keys": [59, { id: name, birth: fixed(8), key: fixed(32), cosignerKey: fixed(32), receiptKey: fixed(32) }],
-  /** Where a node that is added is reached; null: it left for good, and nobody links to it any more. */
-  "cluster.address": [80, { id: name, address: nullable(memberAddress) }],
+  "cluster.keys": [59, { id: name, ...memberKeys }],
+  /** It left for good: nobody links to it any more. */
+  "cluster.forget": [80, { id: name }],
+  /** A node is added that nobody knows yet: its address, its keys and its invitation are decided together. */
+  "cluster.invite": [81, { id: name, rank: u32, address: memberAddress, ...memberKeys }],
   /** What is known of the asker's disk? `isAnew`: its process begins. */
   "paxos.return": [57, { ...scope, isAnew: flag }],
   /** A person wants what may be trimmed to be trimmed now. */
