@@ -8,7 +8,7 @@ import type { Batch } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { type JournalCalls, journalCalls, makeJournal, openJournal } from "../../src/engine/node/journal.ts";
 import { journalExists } from "../../src/engine/node/journal-files.ts";
-import { encodeBatch } from "../../src/engine/store/batch.ts";
+import { BATCH_OPS_MAX, encodeBatch } from "../../src/engine/store/batch.ts";
 import { decodeRecord, encodeRecord, holdsRecordFrom } from "../../src/engine/store/journal-record.ts";
 import type { Store } from "../../src/engine/store/types.ts";
 import { delRange, hexRows, put, SortedArray, storeContract } from "../contract/store.ts";
@@ -87,6 +87,17 @@ describe("files take turns", () => {
       expect([n - 1, await reopened(path)]).toEqual([turnsAt!, rows]);
     }
   });
+
+  test("with more short rows than one batch may have", async () => {
+    const path = await fresh();
+    const store = openJournal(path);
+    await store.commit(Array.from({ length: BATCH_OPS_MAX }, (_, n) => put(String(n), "")));
+    for (let n = 0; !existsSync(`${path}.1`); n++) await churn(store, n, n + 1, 1_000_000);
+    const rows = rowsOf(store);
+    await store.close();
+    expect(rows.length).toBeGreaterThan(BATCH_OPS_MAX);
+    expect(await reopened(path)).toEqual(rows);
+  }, 30_000);
 
   test("a torn first record leaves the other file in force, and commits go on", async () => {
     const path = await fresh();
@@ -415,6 +426,44 @@ test("a record that found no room at its flush is not there after the next start
   await expect(store.commit([put("a", "2")])).rejects.toMatchObject({ code: "STORE_FULL" });
   await store.close();
   expect(await reopened(path)).toEqual(rows);
+});
+
+test("nor after a power cut, where it had reached the disk: it is taken back durably before it is refused", async () => {
+  const path = await fresh();
+  let isFull = false;
+  let onDisk = readFileSync(`${path}.0`);
+  const store = openJournal(path, {
+    ...journalCalls,
+    async datasync(fd) {
+      await journalCalls.datasync(fd);
+      onDisk = readFileSync(`${path}.0`);
+      if (isFull) throw Object.assign(new Error("planted ENOSPC"), { code: "ENOSPC" });
+    },
+  });
+  await store.commit([put("a", "1")]);
+  const rows = rowsOf(store);
+  isFull = true;
+  await expect(store.commit([put("a", "2")])).rejects.toMatchObject({ code: "STORE_FULL" });
+  const left = onDisk;
+  await store.close();
+  writeFileSync(`${path}.0`, left);
+  expect(await reopened(path)).toEqual(rows);
+});
+
+test("a flush that fails otherwise while a record is taken back is final", async () => {
+  const codes: string[] = [];
+  const store = openJournal(await fresh(), {
+    ...journalCalls,
+    async datasync(fd) {
+      await journalCalls.datasync(fd);
+      const code = codes.shift();
+      if (code !== undefined) throw Object.assign(new Error(`planted ${code}`), { code });
+    },
+  });
+  await store.commit([put("a", "1")]);
+  codes.push("ENOSPC", "EIO");
+  await expect(store.commit([put("a", "2")])).rejects.toMatchObject({ code: "STORE_SYNC_FAILED" });
+  await store.close();
 });
 
 test("records of any batches are read back, and nothing else is", () => {

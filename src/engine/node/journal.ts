@@ -14,7 +14,7 @@ import { dirname } from "node:path";
 import type { Batch, Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
-import { copiedOps, encodeBatch, encodedOpBytes } from "../store/batch.ts";
+import { BATCH_OPS_MAX, copiedOps, encodeBatch, encodedOpBytes } from "../store/batch.ts";
 import { encodeRecord } from "../store/journal-record.ts";
 import { JournalRows, ownOp } from "../store/journal-rows.ts";
 import { isNoSpace, syncFolder } from "../store/lmdb-file.ts";
@@ -238,7 +238,7 @@ class Journal {
       this.calls.write(segment.fd, record, at);
       await this.calls.datasync(segment.fd);
     } catch (error) {
-      if (isNoSpace(error)) this.takeBack(segment.path, at);
+      if (isNoSpace(error)) await this.takeBack(segment.path, at);
       throw error;
     }
   }
@@ -258,12 +258,19 @@ class Journal {
     }
   }
 
-  /** Thin volumes find no room only at the flush. The record lies in memory then, as whole as any other: the next process would read what was refused. */
-  private takeBack(path: string, at: number): void {
+  /**
+   * Thin volumes find no room only at the flush. The record lies in memory then, or on the disk, as whole as any other: the next
+   * process would read what was refused. Gap: where this flush finds no room either, a power cut may bring the record back, as a
+   * vote that was never told.
+   */
+  private async takeBack(path: string, at: number): Promise<void> {
     try {
       const fd = openSync(path, "r+");
       try {
         this.calls.write(fd, NO_RECORD, at);
+        await this.calls.datasync(fd).catch((error: unknown) => {
+          if (!isNoSpace(error)) throw error;
+        });
       } finally {
         closeSync(fd);
       }
@@ -308,7 +315,7 @@ function wholeParts(root: Tree): Uint8Array[] {
     const op: Op = { op: "put", key, value: payloadOf(stored), wroteAt: wroteAtOf(stored) };
     batch.push(op);
     bytes += encodedOpBytes(op);
-    if (bytes >= PART_BYTES) cut();
+    if (bytes >= PART_BYTES || batch.length === BATCH_OPS_MAX) cut();
   }
   cut();
   return parts;
