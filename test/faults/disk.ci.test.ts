@@ -1,6 +1,6 @@
 /** Disks that fail below real nodes and steps: full and free again, and an fsync that fails once (architecture.md section 5, rule 6). */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { existsSync, rmSync } from "node:fs";
+import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { COMPILED, eventually, healthOf } from "../node/up-bench.ts";
 import { HandCluster } from "./hand-cluster.ts";
@@ -96,6 +96,43 @@ test.skipIf(!canMount)("a node starts on a full disk: it serves what it has, and
     expect(existsSync(join(inside, "running.json"))).toBe(false);
     rmSync(join(inside, "fill"));
     await eventually(() => existsSync(join(inside, "running.json")), Boolean, 30_000);
+  } finally {
+    await node.stdin.end();
+    await node.exited;
+  }
+});
+
+test.skipIf(!canMount)("a watch at a node whose store is full ends with NOT_READY, and goes on from there once there is room", async () => {
+  await using cluster = await HandCluster.open("--nodes", "3");
+  const { dir, admin } = cluster.node("c");
+  const put = (key: string, body: string): Promise<boolean> =>
+    eventually(async () => (await fetch(`${cluster.node("a").admin}/kv/${key}`, { method: "PUT", body })).ok, Boolean);
+  await put("colour", "blue");
+  await cluster.killNode("c");
+  const node = startOnTmpfs(dir, 64);
+  try {
+    const watch = (after: number): Promise<Response> => fetch(`${admin}/kv/?prefix=watched&watch=${after}`);
+    const has = (key: string): Promise<boolean> => eventually(async () => (await fetch(`${admin}/kv/${key}`).catch(() => null))?.status === 200, Boolean);
+    await has("colour");
+    const fill = join(`/proc/${await cluster.pidOf("c")}/root`, dir, "fill");
+    expect(() => writeFileSync(fill, new Uint8Array(64 * 2 ** 20))).toThrow("ENOSPC");
+    for (let n = 0; n < 12; n++) await put(`large${n}`, "x".repeat(1_000_000)); // more than the store has reserved
+    await put("watched", "meanwhile");
+    const told = await eventually(
+      async () => (await watch(0)).text(),
+      (text) => !text.includes("it knows no leader"), // its votes find no room either, and sooner
+    );
+    const lines = told.trimEnd().split("\n");
+    const [before, last] = lines.slice(-2).map((line) => JSON.parse(line) as { upTo: number });
+    expect(last).toMatchObject({ error: { code: "NOT_READY", message: expect.stringContaining("its store is full") } });
+    rmSync(fill);
+    await has("watched");
+    let text = "";
+    for await (const bytes of (await watch(before!.upTo)).body!) {
+      text += Buffer.from(bytes).toString();
+      if (text.includes("meanwhile")) break;
+    }
+    expect(text).toContain('"value":"meanwhile"');
   } finally {
     await node.stdin.end();
     await node.exited;
