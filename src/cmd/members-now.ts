@@ -25,5 +25,3 @@ export const namesOf = (members: readonly Fields[]): string => members.map(({ id
 
 /** A number that no member's rank has: who comes last leads last. */
 export const nextRank = (members: readonly Fields[]): number => Math.max(0, ...members.map(({ rank }) => Number(rank))) + 1;
-
-export const majorityOf = (count: number): number => Math.floor(count / 2) + 1;

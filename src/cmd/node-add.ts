@@ -7,13 +7,14 @@ import { dirname, join } from "node:path";
 import { fromHex } from "../engine/base/bytes.ts";
 import { EngineError } from "../engine/base/errors.ts";
 import type { NodeId } from "../engine/base/ids.ts";
+import { majorityAmong } from "../engine/base/majority.ts";
 import type { AddPlan } from "../engine/node/add-node.ts";
 import { startCommand } from "../engine/node/start-command.ts";
 import { resolveCluster } from "./cluster.ts";
 import type { Fields } from "./http-answer.ts";
 import { machineName } from "./machine-name.ts";
 import { makeFolder, namedFolder } from "./make-folder.ts";
-import { majorityOf, membersNow, namesOf, nextRank } from "./members-now.ts";
+import { membersNow, namesOf, nextRank } from "./members-now.ts";
 import { postCluster } from "./operate.ts";
 import { command } from "./spec.ts";
 
@@ -60,7 +61,7 @@ function planText({ id, dir, host }: AddPlan, members: readonly Fields[]): strin
   const count = members.length + 1;
   const where = host === null ? "" : `, to run on ${host}`;
   const even = count % 2 === 0 ? `; with ${count} no more may be away than with ${count - 1}` : "";
-  return `${id} joins ${namesOf(members)}, in ${dir}${where}. Once it has copied the store, ${majorityOf(count)} of ${count} decide${even}. It serves the log too, and neither orders nor keeps entries for others.`;
+  return `${id} joins ${namesOf(members)}, in ${dir}${where}. Once it has copied the store, ${majorityAmong(count)} of ${count} decide${even}. It serves the log too, and neither orders nor keeps entries for others.`;
 }
 
 const voterOf = ({ id, number, rank, birth }: Fields): { id: NodeId; number: number; rank: number; birth: Uint8Array } => ({

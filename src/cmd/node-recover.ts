@@ -7,12 +7,12 @@ import { dirname } from "node:path";
 import { equalBytes } from "../engine/base/bytes.ts";
 import type { Db } from "../engine/base/effects.ts";
 import { EngineError } from "../engine/base/errors.ts";
+import { majorityAmong } from "../engine/base/majority.ts";
 import type { Recovery, RecoveryPlan } from "../engine/node/recover-node.ts";
 import { acceptsKeys, localKeys } from "../engine/store/keys.ts";
 import type { StoreSnapshot } from "../engine/store/types.ts";
 import { askNodes, type ClientCluster, resolveCluster } from "./cluster.ts";
 import { fieldsOf } from "./http-answer.ts";
-import { majorityOf } from "./members-now.ts";
 import { command } from "./spec.ts";
 import { nodeFolder, withDatabases } from "./store-open.ts";
 
@@ -62,7 +62,7 @@ async function mustBeNewest(cluster: ClientCluster, recovery: Recovery, timeoutM
   const voting = answers.flatMap(({ node, value }) =>
     birthOf(node.id) === undefined || typeof fieldsOf(value?.["paxos"])["voteless"] === "string" ? [] : [node.id],
   );
-  const majority = majorityOf(voters.length + 1);
+  const majority = majorityAmong(voters.length + 1);
   if (voting.length + 1 >= majority)
     throw new EngineError(
       "PAXOS_QUORUM",
@@ -74,10 +74,11 @@ async function mustBeNewest(cluster: ClientCluster, recovery: Recovery, timeoutM
   const whole: string[] = [];
   for (const { id: other, dir } of others.nodes) {
     const { top: theirs, isThere, contested, goesOn } = await foundIn(dir, recovery, reached);
-    if (isThere && (await votesIn(dir, birthOf(other)))) whole.push(other);
+    const votes = isThere && (await votesIn(dir, birthOf(other)));
+    if (votes) whole.push(other);
     if (contested !== null) throw new EngineError("SYNC_BEHIND", `${other} has another version ${contested} than ${id}, decided later: recover that one`);
     if (theirs > reached) throw new EngineError("SYNC_BEHIND", `${other} has version ${theirs}, ${id} only ${reached}: recover that one`);
-    if (goesOn && !(await votesIn(dir, birthOf(other))))
+    if (goesOn && !votes)
       throw new EngineError(
         "SYNC_BEHIND",
         `${other} has accepted version ${reached + 1}, ${id} only ${reached}, and cannot be recovered: to give that up, move ${dir} away`,

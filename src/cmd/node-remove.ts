@@ -3,10 +3,12 @@
  * and link to it no more; where it runs, it says of itself that it is no member. Never stops its process, and never touches its
  * folder.
  */
+
 import { EngineError } from "../engine/base/errors.ts";
+import { majorityAmong } from "../engine/base/majority.ts";
 import { askNodes, type NodeAnswer, resolveCluster } from "./cluster.ts";
 import { type Fields, fieldsOf } from "./http-answer.ts";
-import { majorityOf, membersNow, namesOf } from "./members-now.ts";
+import { membersNow, namesOf } from "./members-now.ts";
 import { postCluster } from "./operate.ts";
 import { command } from "./spec.ts";
 
@@ -65,7 +67,7 @@ const rolesOf = (answers: readonly NodeAnswer[]): Roles =>
 
 function planText(id: string, members: readonly Fields[], roles: Roles): string {
   const rest = members.filter((each) => each["id"] !== id);
-  const wanted = majorityOf(rest.length);
+  const wanted = majorityAmong(rest.length);
   const spare = rest.length - wanted;
   const away = spare === 0 ? "none may be away" : `${spare} may be away`;
   return `${id} leaves the cluster for good, and its disk never votes again. ${wanted} of ${namesOf(rest)} ${wanted === 1 ? "decides" : "decide"} from then on: ${away}.${logText(id, rest, roles)}`;

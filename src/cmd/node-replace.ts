@@ -6,11 +6,12 @@
  */
 import { join } from "node:path";
 import { EngineError } from "../engine/base/errors.ts";
+import { majorityAmong } from "../engine/base/majority.ts";
 import { startCommand } from "../engine/node/start-command.ts";
 import { askNode, askNodes, type ClientCluster, type ClientNode, resolveCluster } from "./cluster.ts";
 import { type Fields, fieldsOf } from "./http-answer.ts";
 import { makeFolder, namedFolder } from "./make-folder.ts";
-import { majorityOf, membersNow, namesOf, nextRank } from "./members-now.ts";
+import { membersNow, namesOf, nextRank } from "./members-now.ts";
 import { viewOf } from "./merge-view.ts";
 import { postCluster, postNode } from "./operate.ts";
 import { command } from "./spec.ts";
@@ -95,7 +96,7 @@ async function mustBeMajority(others: ClientCluster, members: readonly Fields[],
   const up = answers.flatMap(({ value }) => (["leading", "following"].includes(String(fieldsOf(value?.["paxos"])["phase"])) ? value?.["id"] : []));
   const rest = members.flatMap((member) => (member["id"] === id ? [] : [member["id"]]));
   const silent = rest.filter((each) => !up.includes(each));
-  const wanted = majorityOf(members.length);
+  const wanted = majorityAmong(members.length);
   if (rest.length - silent.length >= wanted) return;
   const text = `${wanted} members must decide this without ${id}, and`;
   const way = "see `cairn node recover`";
@@ -106,7 +107,7 @@ async function mustBeMajority(others: ClientCluster, members: readonly Fields[],
 
 /** Chosen is not yet known: with the leader's disk lost before another store has this version, nobody would count the new one's vote. */
 async function untilStored(others: ClientCluster, members: readonly Fields[], id: string, version: number, timeoutMs: number): Promise<void> {
-  const wanted = majorityOf(members.length);
+  const wanted = majorityAmong(members.length);
   const untilMs = performance.now() + timeoutMs;
   const stored = new Set<unknown>();
   while (performance.now() < untilMs) {

@@ -2,9 +2,11 @@
  * The size a head may have: `desc([currentsize, …positions])[k]`, zero-based (merge.md section 1), with what each
  * position is worth and who the next one waits for. Pure; `merge explain` and the signer share it.
  */
+
 import { equalBytes, toHex } from "../base/bytes.ts";
 import type { Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
+import { majorityAmong } from "../base/majority.ts";
 import { mutant } from "../base/mutant.ts";
 import { LogReader } from "../log/reader.ts";
 import type { MergeConfig } from "./config.ts";
@@ -95,7 +97,7 @@ function standing(snap: Snapshot, config: MergeConfig, reader: LogReader, second
  */
 export function gateCount(secondaryCount: number, k: number, register: MergeConfig["register"]): number {
   if (register === "replicated") return k;
-  const majority = secondaryCount === 0 ? 0 : Math.floor(secondaryCount / 2) + 1;
+  const majority = secondaryCount === 0 ? 0 : majorityAmong(secondaryCount);
   return k === 0 ? majority : Math.max(secondaryCount - k + 1, majority);
 }
 

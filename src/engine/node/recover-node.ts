@@ -11,13 +11,13 @@ import { EngineError } from "../base/errors.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { type ClusterMap, configMap, decodeMap, type Member, memberOf, putMap } from "../paxos/cluster-map.ts";
-import { emptyLayer, laidAt, lay, opsOf } from "../paxos/layer.ts";
+import { emptyLayer, lay, opsOf } from "../paxos/layer.ts";
 import { entryOf, follows, isOldCopy, storedAccepted } from "../paxos/records.ts";
 import { clusterService } from "../paxos/service-cluster.ts";
 import { evaluate } from "../paxos/services.ts";
 import type { Entry } from "../paxos/state.ts";
 import { trimVersions } from "../paxos/trim.ts";
-import type { View } from "../paxos/view.ts";
+import { foundIn, type View } from "../paxos/view.ts";
 import { encodeBatch } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type History, hashAt, historyIn, historyOf, lastOp, type Reads, replicatedOf, versionOps, ZERO_HASH } from "../store/versions.ts";
@@ -81,13 +81,14 @@ function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDispos
   const self = memberOf(stored, id);
   if (self === null) throw new EngineError("UNKNOWN_NODE", `${id} is no member any more: ${stored.members.map((each) => each.id).join(", ")} are`);
   const entries = acceptedAbove(snap, last);
-  const draft = new Draft(snap, `recovered by ${id}, disk ${birthOf(disk, node.dir).toHex()}`);
+  const birth = birthOf(disk, node.dir);
+  const draft = new Draft(snap, `recovered by ${id}, disk ${birth.toHex()}`);
   for (const { version, batch, ops } of entries) draft.add(version, batch, ops);
   const { hash } = draft;
   const map = mapOf(node, draft.rows);
   const leaving = map.members.flatMap((each) => (each.id === id ? [] : [each.id]));
   const from = last + LOST_VERSIONS_MAX;
-  draft.decide(from, (version) => settledMap(map, { ...self, birth: birthOf(disk, node.dir) }, version));
+  draft.decide(from, (version) => settledMap(map, { ...self, birth }, version));
   for (const other of leaving) draft.decide(from, (version) => removal(draft.view, id, other, version));
   const [batch, version] = [opsOf(draft.layer), historyOf(draft.rows).last];
   const plan = { id, last, accepted: entries.map((each) => each.version), leaving };
@@ -137,8 +138,8 @@ function removal(view: View, from: NodeId, id: NodeId, version: number): readonl
 /** Versions over a snapshot, before any of them is written. */
 class Draft {
   readonly layer = emptyLayer();
-  readonly view: View = { get: (key) => this.row(key), range: () => [] };
-  readonly rows: Reads = { get: (key) => this.row(key)?.value };
+  readonly view: View = { get: (key) => foundIn(this.snap, [this.layer], key), range: () => [] };
+  readonly rows: Reads = { get: (key) => this.view.get(key)?.value };
   private readonly snap: Snapshot;
   private readonly proposer: string;
 
@@ -165,12 +166,6 @@ class Draft {
     const passed = version > history.last + 1 ? passOver(this.rows, history, version) : [];
     const ops: Op[] = [...changes, ...passed, { op: "put", key: replicatedKeys.proposer(), value: utf8(this.proposer) }];
     this.add(version, encodeBatch(ops, this.hash), ops);
-  }
-
-  private row(key: Uint8Array): ReturnType<View["get"]> {
-    const laid = laidAt(this.layer, key, key.toHex());
-    const row = laid === undefined ? this.snap.row("replicated", key) : laid.op === "put" ? laid : undefined;
-    return row === undefined ? null : { value: row.value, version: row.wroteAt };
   }
 }
 

@@ -2,9 +2,11 @@
  * The cluster map (sync.md 3.7): who votes, under which number and rank, and which disk each of them has. It is a row of
  * the service `cluster`, decided like everything else; before the first version it is what the node's config says.
  */
+
 import { equalBytes } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
+import { majorityAmong } from "../base/majority.ts";
 import { mutant } from "../base/mutant.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { fixed, list, nullable, struct, text, u32, u53 } from "../wire/codec.ts";
@@ -58,7 +60,7 @@ export function memberOf({ members }: ClusterMap, id: string): Member | null {
 }
 
 /** Most of all voting members, not of those that happen to be up. */
-export const majorityOf = (map: ClusterMap): number => Math.floor(map.members.length / 2) + 1;
+export const majorityOf = (map: ClusterMap): number => majorityAmong(map.members.length);
 
 /** Whether what this disk says counts: it is the one that the map names. */
 export function birthCounts(map: ClusterMap, number: number, birth: Uint8Array): boolean {

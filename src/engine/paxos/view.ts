@@ -3,6 +3,7 @@
  * not applied yet and, for the leader's own evaluation, what it has proposed. Read only; valid until another version is proposed or learned.
  */
 import { toHex } from "../base/bytes.ts";
+import type { Snapshot } from "../base/effects.ts";
 import { emptyLayer, type Layer, laidAt, lay, layOver } from "./layer.ts";
 import type { Entry, PaxosState, Turn } from "./state.ts";
 
@@ -21,15 +22,20 @@ export function viewAt(turn: Turn, version: number): View {
   const { snap } = turn;
   const get = (key: Uint8Array): Found | null => {
     laidOver ??= layersOf(turn, version);
-    const name = laidOver.length > 0 ? toHex(key) : "";
-    for (const layer of laidOver) {
-      const laid = laidAt(layer, key, name);
-      if (laid !== undefined) return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
-    }
-    const row = snap.row("replicated", key);
-    return row === undefined ? null : { value: row.value, version: row.wroteAt };
+    return foundIn(snap, laidOver, key);
   };
   return { get, range: (from, to) => rangeOf(turn, layersOf(turn, version), get, from, to) };
+}
+
+/** A row of the snapshot with these layers over it, newest first. */
+export function foundIn(snap: Snapshot, layers: readonly Layer[], key: Uint8Array): Found | null {
+  const name = layers.length > 0 ? toHex(key) : "";
+  for (const layer of layers) {
+    const laid = laidAt(layer, key, name);
+    if (laid !== undefined) return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
+  }
+  const row = snap.row("replicated", key);
+  return row === undefined ? null : { value: row.value, version: row.wroteAt };
 }
 
 /** Everything above the applied state, newest first. */

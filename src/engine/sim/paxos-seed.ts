@@ -6,6 +6,7 @@
 
 import { equalBytes, utf8 } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
+import { majorityAmong } from "../base/majority.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../base/prng.ts";
 import { storedAccepted } from "../paxos/records.ts";
 import { firstIn } from "../paxos/trim.ts";
@@ -286,7 +287,7 @@ class SeedRun {
 
   private drawMajority(): NodeId[] {
     const nodeIds = this.cluster.nodeIds.filter((id) => this.moves.isMember(id));
-    const least = Math.floor(nodeIds.length / 2) + 1;
+    const least = majorityAmong(nodeIds.length);
     // whoever is behind what others trimmed needs the store's synchronisation, which is not what this phase is about
     const first = Math.max(...nodeIds.map((id) => this.firstLeftBy(id)));
     const left = nodeIds.filter((id) => historyIn(this.cluster.snapOf(id)).last + 1 >= first && !this.isForeign(id));

@@ -9,6 +9,7 @@
 import { closeSync, existsSync, fstatSync, openSync } from "node:fs";
 import { dirname } from "node:path";
 import { EngineError } from "../base/errors.ts";
+import { invariant } from "../base/invariant.ts";
 import { flock } from "./libc.ts";
 
 /** A signal may end a wait for a lock. */
@@ -71,7 +72,7 @@ export class OpenLock {
   }
 
   private takeShared(waits: boolean): boolean {
-    if (this.gate === null) return flock(this.folder, "shared", waits);
+    invariant(this.gate !== null, "a commit comes behind the opening");
     if (!flock(this.gate, "shared", waits)) return false;
     const isTaken = flock(this.folder, "shared", waits);
     flock(this.gate, "none");
