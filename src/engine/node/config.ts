@@ -14,6 +14,7 @@ import { derivedSeed, keyPairOf, parsePublicKey, publicKeyText } from "../wire/i
 import { BIRTH_BYTES } from "./birth.ts";
 import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "./endpoint.ts";
 import { readSeedFile } from "./identity-file.ts";
+import { POLL_US, POLL_US_MAX } from "./poll.ts";
 import { readRunning } from "./running.ts";
 import { choiceForm, countForm, type Form, listForm, type Setting, TomlFile, type TomlSection, textForm } from "./toml-section.ts";
 
@@ -63,6 +64,8 @@ export type NodeConfig = {
   readonly merge: MergeConfig;
   /** What this node asks for where it must copy another one's store: all of it, or what differs (sync.md section 4.5). */
   readonly syncMode: "full" | "delta";
+  /** While its votes follow each other within so long, the node does not sleep between them (`poll.ts`); 0: it always does. */
+  readonly pollUs: number;
   /** Every setting in force, in the order of the file, with its origin. */
   readonly settings: readonly Setting[];
 };
@@ -98,6 +101,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   const logPublicKey = cluster.take("logKey", keyForm);
   const node = file.root.table("node");
   const name = node.take("name", nameForm);
+  const pollUs = node.takeOr("pollUs", countForm(0, POLL_US_MAX), POLL_US);
   const listening = readListen(file.root.table("listen"));
   const mergeSection = file.root.table("merge");
   const syncSection = file.root.table("sync");
@@ -137,7 +141,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     cosignerSeed: derivedSeed(seed, "cosigner"),
     receiptSeed: derivedSeed(seed, "receipt"),
   };
-  return { dir, clusterId, self, members, ...listening, seed, merge, syncMode, settings: file.settings };
+  return { dir, clusterId, self, members, ...listening, seed, merge, syncMode, pollUs, settings: file.settings };
 }
 
 /** The members as Paxos knows them before its first version: their order of rank is that of their numbers. */

@@ -19,6 +19,7 @@ import { type DecidedMembers, watchDecidedMembers } from "./decided-members.ts";
 import { type Disk, openDisk } from "./disk.ts";
 import { type Driver, describeFailure, openDriver } from "./driver.ts";
 import { endpointText } from "./endpoint.ts";
+import { pollBetweenFlushes } from "./flush.ts";
 import { missingOf, step } from "./health.ts";
 import { identityOf, MemberLinks } from "./hosting.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "./http.ts";
@@ -142,6 +143,7 @@ class NodeDaemon implements Daemon {
     await this.recheck(disk);
     this.missing = this.missing.filter(({ task }) => task !== "store");
     const core = this.openCore(disk);
+    pollBetweenFlushes(node.pollUs);
     const replica = this.openReplica(disk);
     const listener = await this.listenPeers(core, replica);
     const log = await this.listenLog(disk, core);

@@ -8,7 +8,8 @@ import { fdatasync, readdirSync, readlinkSync, write } from "node:fs";
 import { constants } from "node:os";
 import { promisify } from "node:util";
 import { fromLibc } from "../store/libc.ts";
-import { type Wait, waitInTurns } from "./turn.ts";
+import { Poller } from "./poll.ts";
+import { pollInTurns, type Wait, waitInTurns } from "./turn.ts";
 
 /** The first `length` of these bytes, for the file's offset `at`. */
 type Pages = { readonly bytes: Uint8Array; readonly length: number; readonly at: number };
@@ -43,6 +44,12 @@ const WORD = 2 ** 32;
 const FETCHES_MAX = 3;
 
 let flushing: Flush | null = null;
+let pollMs = 0;
+
+/** From now on this process does not sleep while its flushes follow each other within so long (`poll.ts`); 0: it always does. */
+export function pollBetweenFlushes(withinUs: number): void {
+  pollMs = withinUs / 1_000;
+}
 
 /** Durable when it resolves, as after fdatasync(2); rejects with the system's error, its name as `code`. */
 export function flush(fd: number): Promise<void> {
@@ -68,6 +75,7 @@ function byKernel(): Flush | null {
   if (calls === undefined || loops.length === 0) return null;
   const libc = fromLibc({
     syscall: { args: [FFIType.i64, FFIType.u64, FFIType.u64, FFIType.u64, FFIType.u64, FFIType.u64], returns: FFIType.i64_fast },
+    sched_yield: { args: [], returns: FFIType.i32 },
     eventfd: { args: [FFIType.u32, FFIType.i32], returns: FFIType.i32 },
     epoll_create1: { args: [FFIType.i32], returns: FFIType.i32 },
     epoll_ctl: { args: [FFIType.i32, FFIType.i32, FFIType.i32, FFIType.ptr], returns: FFIType.i32 },
@@ -113,15 +121,22 @@ function byKernel(): Flush | null {
     flushing = byThread; // whose end a later event would tell is not known
     for (const slot of waiters.keys()) end(slot, -constants.errno.EIO);
   };
+  const hasCome = (withinMs = 0): boolean => {
+    if (libc.epoll_wait(watcher, ptr(watched), 1, withinMs) !== 1) return false;
+    if (watched.getInt32(WATCH_TAG_AT, true) === ended) take();
+    return true;
+  };
   const wait: Wait = (forMs) => {
-    if (libc.epoll_wait(watcher, ptr(watched), 1, forMs) === 1 && watched.getInt32(WATCH_TAG_AT, true) === ended) take();
+    hasCome(forMs);
     return waiters.some((waiter) => waiter !== null);
   };
+  const poller = new Poller({ hasCome, giveWay: libc.sched_yield, nowMs: () => performance.now() });
   return (fd, pages) => {
     const slot = waiters.indexOf(null);
     if (slot < 0) return byThread(fd, pages);
     describe(requests, slot * REQUEST_BYTES, fd, pages);
     if (libc.syscall(calls.submit, ring, 1, ptr(addresses) + slot * addresses.BYTES_PER_ELEMENT, 0, 0) !== 1) return byThread(fd, pages);
+    if (poller.asked(pollMs)) pollInTurns(poller.poll);
     return new Promise((resolve, reject) => {
       waiters[slot] = { pages, resolve, reject };
       waitInTurns(wait);

@@ -17,6 +17,7 @@ let piecesDueMs: number | null = null;
 /** They stood back in vain for what is waited for: the disk is busy, and they go on beside it. */
 let isSlow = false;
 let waiting: Wait | null = null;
+let polling: (() => boolean) | null = null;
 let isEndPlanned = false;
 
 export function atTurnsEnd(work: () => void): void {
@@ -37,6 +38,12 @@ export function waitInTurns(wait: Wait): void {
   planEnd();
 }
 
+/** Each turn with nothing more to do ends in this, which returns when something has come, until it says false. No piece stands back for it. */
+export function pollInTurns(poll: () => boolean): void {
+  polling = poll;
+  planEnd();
+}
+
 function planEnd(): void {
   if (isEndPlanned) return;
   isEndPlanned = true;
@@ -48,10 +55,10 @@ function endTurn(): void {
   const works = due.splice(0);
   if (pieces.length > 0) takePieces(works);
   for (const work of works) work();
-  if (waiting === null) return;
   const hasMore = works.length + due.length > 0; // what waited for these works goes on behind this function
-  if (waiting(hasMore ? 0 : WAIT_MS)) planEnd();
-  else waiting = null;
+  if (!hasMore && polling?.() === false) polling = null;
+  if (waiting?.(hasMore || polling !== null ? 0 : WAIT_MS) === false) waiting = null;
+  if (waiting !== null || polling !== null) planEnd();
 }
 
 function takePieces(works: (() => void)[]): void {

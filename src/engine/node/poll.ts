@@ -1,0 +1,64 @@
+/**
+ * When a node looks for what comes instead of sleeping until it does, as qemu's AioContext and KVM's halt polling do: while its votes
+ * follow each other closely. A put wakes a process six times, and a processor that has halted is slow to wake: that was a third of
+ * its time. Between two looks it gives way to whoever wants the processor, and where somebody kept that, it sleeps as usual for a while:
+ * only who sleeps is let in ahead of others. Knows no system call, and no clock but the one that it is given.
+ */
+
+/** `[node] pollUs` where the config has none. */
+export const POLL_US = 1_000;
+/** As much later may a timer be. */
+export const POLL_US_MAX = 2_000;
+/** Who keeps the processor for longer does more than its part of a put. */
+const KEPT_MS = 0.4;
+/** A collection or a compilation is over by then. The pause doubles as long as the processor is wanted again right behind it. */
+const PAUSE_MS = 4;
+const PAUSE_MS_MAX = 1_024;
+
+export type PollCalls = {
+  /** Never waits. */
+  hasCome(): boolean;
+  giveWay(): void;
+  nowMs(): number;
+};
+
+export class Poller {
+  private readonly calls: PollCalls;
+  private askedMs = Number.NEGATIVE_INFINITY;
+  private untilMs = Number.NEGATIVE_INFINITY;
+  private pauseMs = PAUSE_MS;
+  private pausedUntilMs = Number.NEGATIVE_INFINITY;
+
+  constructor(calls: PollCalls) {
+    this.calls = calls;
+  }
+
+  /** A flush was asked for. True where the one before was within the window: then it polls for as long from now on. */
+  asked(windowMs: number): boolean {
+    const nowMs = this.calls.nowMs();
+    const isClose = nowMs - this.askedMs < windowMs;
+    this.askedMs = nowMs;
+    if (!isClose || nowMs < this.pausedUntilMs) return false;
+    this.untilMs = nowMs + windowMs;
+    return true;
+  }
+
+  /** Until something has come; false where the window ended first, or the processor is wanted. */
+  readonly poll = (): boolean => {
+    const { calls } = this;
+    for (let nowMs = calls.nowMs(); nowMs < this.untilMs; ) {
+      if (calls.hasCome()) return true;
+      calls.giveWay();
+      const beforeMs = nowMs;
+      nowMs = calls.nowMs();
+      if (nowMs - beforeMs > KEPT_MS) this.pause(beforeMs, nowMs);
+    }
+    return false;
+  };
+
+  private pause(sinceMs: number, nowMs: number): void {
+    this.pauseMs = sinceMs < this.pausedUntilMs + PAUSE_MS ? Math.min(2 * this.pauseMs, PAUSE_MS_MAX) : PAUSE_MS;
+    this.pausedUntilMs = nowMs + this.pauseMs;
+    this.untilMs = nowMs;
+  }
+}
