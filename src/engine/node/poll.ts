@@ -9,11 +9,13 @@
 export const POLL_US = 1_000;
 /** As much later may a timer be. */
 export const POLL_US_MAX = 2_000;
-/** Who keeps the processor for longer does more than its part of a put. */
-const KEPT_MS = 0.4;
-/** A collection or a compilation is over by then. The pause doubles as long as the processor is wanted again right behind it. */
+/** Who keeps the processor for longer has more to do than its part of a put. */
+const KEPT_MS = 1;
+/** A collection or a compilation is over by then. */
 const PAUSE_MS = 4;
 const PAUSE_MS_MAX = 1_024;
+/** So many flushes gain what one slice of another program costs: behind fewer, the pause doubles. */
+const WORTH_COUNT = 32;
 
 export type PollCalls = {
   /** Never waits. */
@@ -26,6 +28,8 @@ export class Poller {
   private readonly calls: PollCalls;
   private askedMs = Number.NEGATIVE_INFINITY;
   private untilMs = Number.NEGATIVE_INFINITY;
+  /** Flushes with polling since the last pause. */
+  private polledCount = WORTH_COUNT;
   private pauseMs = PAUSE_MS;
   private pausedUntilMs = Number.NEGATIVE_INFINITY;
 
@@ -40,6 +44,7 @@ export class Poller {
     this.askedMs = nowMs;
     if (!isClose || nowMs < this.pausedUntilMs) return false;
     this.untilMs = nowMs + windowMs;
+    this.polledCount++;
     return true;
   }
 
@@ -51,14 +56,15 @@ export class Poller {
       calls.giveWay();
       const beforeMs = nowMs;
       nowMs = calls.nowMs();
-      if (nowMs - beforeMs > KEPT_MS) this.pause(beforeMs, nowMs);
+      if (nowMs - beforeMs > KEPT_MS) this.pause(nowMs);
     }
     return false;
   };
 
-  private pause(sinceMs: number, nowMs: number): void {
-    this.pauseMs = sinceMs < this.pausedUntilMs + PAUSE_MS ? Math.min(2 * this.pauseMs, PAUSE_MS_MAX) : PAUSE_MS;
+  private pause(nowMs: number): void {
+    this.pauseMs = this.polledCount < WORTH_COUNT ? Math.min(2 * this.pauseMs, PAUSE_MS_MAX) : PAUSE_MS;
     this.pausedUntilMs = nowMs + this.pauseMs;
     this.untilMs = nowMs;
+    this.polledCount = 0;
   }
 }
