@@ -314,7 +314,8 @@ function onVotesFull(turn: Turn): void {
   const { state } = turn;
   state.isInDoubt = true;
   state.fetchNext = null;
-  state.isSweeping = false; // the timer of all deadlines may have been listed behind this write
+  state.fetching = null; // its request and its timer may have been listed behind a write of the synchronisation, refused as well
+  state.isSweeping = false; // and the timer of all deadlines behind this one
   sweepLater(turn);
   mark(turn, "paxos.full", "disk full: votes nothing until it has been read again");
   demote(turn, "its disk is full");
