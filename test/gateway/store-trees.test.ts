@@ -290,3 +290,27 @@ test("a snapshot is not brought to a version that is not there, nor over too man
   await earlier.return(undefined);
   expect(openCount()).toBe(0);
 });
+
+/** The first line of another tree's answer, which ends there. */
+async function firstLine(trees: StoreTrees, query: string): Promise<Line | undefined> {
+  for await (const line of linesOf(await trees.answerTree(request(`/store/tree?tree=${NAME}aa&${query}`)))) return line;
+  return undefined;
+}
+
+test("a snapshot is brought for one tree at a time, and that one's no further: the node counts snapshots alone", async () => {
+  const { trees, earlier, openCount } = await movedOn(statesBehind([[put("a", "1")], [put("a", "2")]]).at(-1) ?? null);
+  const asked = (at: number) => firstLine(trees, `of=${NAME}ee&at=${at}`);
+  const busy = { error: { code: "LOG_BUSY" } };
+  expect(await Promise.all([asked(10), asked(10)])).toMatchObject([{ last: 10 }, busy]);
+  expect(await asked(12)).toMatchObject({ error: { code: "NOT_READY" } });
+  const { lines } = await opened(trees, `&of=${NAME}ee&at=10`);
+  expect(await firstLine(trees, `of=${NAME}&at=11`)).toMatchObject({ error: { code: "NOT_FOUND" } });
+  const rows = linesOf(trees.answerRows(request(`/store/rows?tree=${NAME}&level=0&nodes=0`)));
+  await rows.next();
+  await lines.return(undefined);
+  expect(await asked(11)).toMatchObject(busy); // what was laid is still read
+  await rows.return(undefined);
+  expect(await asked(11)).toMatchObject({ last: 11 });
+  await earlier.return(undefined);
+  expect(openCount()).toBe(0);
+});

@@ -35,6 +35,8 @@ type Held = {
   readonly pinned: Pinned;
   /** Answers that read the snapshot: the last one closes it. */
   userCount: number;
+  /** Versions are laid over it for another tree. The node counts snapshots, so one for each is what bounds such trees. */
+  isBrought: boolean;
 };
 type OpenTree = Held & {
   readonly from: Uint8Array | undefined;
@@ -47,7 +49,7 @@ type Wanted = Pick<OpenTree, "from" | "to"> & { readonly name: string; readonly 
 export class StoreTrees {
   private readonly store: PinnedStore;
   private readonly trees = new Map<string, OpenTree>();
-  /** Their snapshots, from before the rows are read. */
+  /** The snapshots that they pinned themselves, from before the rows are read. */
   private readonly held = new Map<string, Held>();
 
   constructor(store: PinnedStore) {
@@ -85,11 +87,11 @@ export class StoreTrees {
   /** The versions held; how far the scan is; the root; then signs of life, until the client leaves. */
   private async *keepTree({ name, of, seed, from, to, at }: Wanted, signal: AbortSignal): AsyncGenerator<Uint8Array> {
     const pinned = of === null ? this.store.pin() : await this.brought(of, at, signal);
-    const tree = { pinned, from, to, userCount: 1, idleBeats: 0 };
+    const tree = { pinned, from, to, userCount: 1, isBrought: false, idleBeats: 0 };
     try {
       const { first, last } = historyOf(pinned.rows);
       if (last < at) throw new EngineError("NOT_READY", `version ${at} is asked for, and ${last} is the newest one applied here`);
-      if (!this.held.has(name)) this.held.set(name, tree);
+      if (of === null && !this.held.has(name)) this.held.set(name, tree);
       yield jsonLine({ first, last });
       const levels = yield* told(digestLevelsOf(pinned.rows, { from, to }, seed), pinned);
       if (this.trees.has(name)) throw new EngineError("USAGE", `tree ${name} is another one's`);
@@ -114,11 +116,17 @@ export class StoreTrees {
   private async brought(of: string, at: number, signal: AbortSignal): Promise<Pinned> {
     const earlier = this.held.get(of);
     if (earlier === undefined) throw notOpen(of);
+    if (earlier.isBrought) throw new EngineError("LOG_BUSY", `the snapshot of tree ${of} is brought to a version for another tree`);
+    earlier.isBrought = true;
     earlier.userCount++;
-    try {
-      return { rows: await laidUpTo(this.store, earlier.pinned.rows, at, signal), stepped: earlier.pinned.stepped, close: () => leave(earlier) };
-    } catch (error) {
+    const close = (): void => {
+      earlier.isBrought = false;
       leave(earlier);
+    };
+    try {
+      return { rows: await laidUpTo(this.store, earlier.pinned.rows, at, signal), stepped: earlier.pinned.stepped, close };
+    } catch (error) {
+      close();
       throw error;
     }
   }
