@@ -278,12 +278,15 @@ test("an earlier tree's snapshot is brought to any version that the store has pa
   }
 });
 
-test("a snapshot is not brought to a version that is not there, nor over too many bytes, nor that of no tree", async () => {
+test("a snapshot is not brought to a version that is not there or no later, nor over too many bytes, nor that of no tree", async () => {
   const large = statesBehind(Array.from({ length: 17 }, (_, at) => [put(`k/${at}`, new Uint8Array(1_048_576))]));
   const { trees, earlier, openCount } = await movedOn(large.at(-1) ?? null);
   for (const [query, code] of [
     [`of=${NAME}ee&at=27`, "NOT_READY"],
     [`of=${NAME}ee&at=26`, "USAGE"],
+    [`of=${NAME}ee&at=9`, "USAGE"],
+    [`of=${NAME}ee&at=8`, "USAGE"],
+    [`of=${NAME}ee`, "USAGE"],
     [`of=${NAME}ff&at=10`, "NOT_FOUND"],
   ])
     expect(await allOf(await trees.answerTree(request(`/store/tree?tree=${NAME}&${query}`)))).toMatchObject([{ error: { code } }]);
