@@ -283,6 +283,9 @@ export function storeContract(title: string, make: () => Promise<StoreBench>): v
           expect(hexRows(snap.iterate(from ?? undefined, to ?? undefined, options))).toEqual(
             hexRows(oracle.range(from ?? undefined, to ?? undefined, reverse, limit ?? undefined)),
           );
+          expect(Array.from(snap.keys(from ?? undefined, to ?? undefined), (key) => key.toHex())).toEqual(
+            Array.from(oracle.range(from ?? undefined, to ?? undefined), ([key]) => key.toHex()),
+          );
           expectScanned(snap, from ?? undefined, to ?? undefined);
         }
         expect(Array.from(snap.peekStored(), (row) => hexRows([row])).flat()).toEqual(hexRows(snap.stored())); // each read while it is lent

@@ -7,7 +7,7 @@ import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Batch } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { HttpAnswer, HttpRequest } from "../../src/engine/gateway/http-types.ts";
-import { answerTouched, type PinnedStore } from "../../src/engine/gateway/store-rows.ts";
+import { answerTouched, laidUpTo, type PinnedStore } from "../../src/engine/gateway/store-rows.ts";
 import { StoreTrees } from "../../src/engine/gateway/store-trees.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { digestSnapshot } from "../../src/engine/store/diff.ts";
@@ -15,7 +15,7 @@ import { digestLevelsOf } from "../../src/engine/store/digest-levels.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { finish } from "../../src/engine/store/steps.ts";
-import { emptyTree, type Tree, treePut } from "../../src/engine/store/tree.ts";
+import { emptyTree, type Tree, treeCount, treePut } from "../../src/engine/store/tree.ts";
 import { lastOp, versionOps } from "../../src/engine/store/versions.ts";
 import { put } from "../contract/store.ts";
 
@@ -316,4 +316,14 @@ test("a snapshot is brought for one tree at a time, and that one's no further: t
   expect(await asked(11)).toMatchObject({ last: 11 });
   await earlier.return(undefined);
   expect(openCount()).toBe(0);
+});
+
+test("rows that are removed or replaced are not read, and those of a range count towards a step", async () => {
+  const trims = [1, 2, 3].map((n): Batch => [{ op: "delRange", key: utf8(`k/${n}`), end: utf8(`k/${n + 1}`) }]); // 1,111 rows each
+  const state = statesBehind([...trims, [put("k/4", "changed"), { op: "del", key: utf8("k/5") }, { op: "del", key: utf8("k/1") }]]).at(-1) ?? null;
+  const { store, open } = bench(state);
+  const damaged = ["k/1", "k/4", "k/5"].reduce<Tree>((rows, key) => treePut(rows, utf8(key), new Uint8Array(17)), ROWS);
+  using earlier = treeSnapshot(damaged, "memory");
+  const laid = await laidUpTo(store, earlier, 13, new AbortController().signal);
+  expect([open.steps, laid.rowCount()]).toEqual([3, treeCount(state)]);
 });

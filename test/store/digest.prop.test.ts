@@ -136,6 +136,7 @@ function bound(snap: ReturnType<typeof treeSnapshot>): ReturnType<typeof treeSna
     rowCount: () => snap.rowCount(),
     peekStored: (...range) => snap.peekStored(...range),
     fill: (...how) => snap.fill(...how),
+    keys: (from, to) => snap.keys(from, to),
     checkedKeys: () => snap.checkedKeys(),
     [Symbol.dispose]: () => {},
   };

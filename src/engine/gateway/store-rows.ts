@@ -72,9 +72,10 @@ export async function laidUpTo(store: PinnedStore, earlier: StoreSnapshot, upTo:
   const after = historyOf(earlier).last;
   if (upTo <= after) throw new EngineError("USAGE", `at is ${upTo}: want a version behind ${after}, which the snapshot shows`);
   const laid = new LaidSnapshot(earlier);
-  const lay = (op: Op): void => {
-    laid.lay(op);
+  const lay = (op: Op): number => {
+    const goneCount = laid.lay(op);
     if (laid.laidBytes > LAID_BYTES_MAX) throw new EngineError("USAGE", `versions ${after} to ${upTo} write more than ${LAID_BYTES_MAX} bytes`);
+    return Math.max(1, goneCount);
   };
   await inTurns(store, signal, (rows) => opsInSteps(rows, after, upTo, lay));
   return laid;
@@ -108,12 +109,16 @@ function* touchedInSteps(rows: StoreSnapshot, after: number, upTo: number): Gene
     if (op.op === "delRange") ranges.push([op.key, op.end]);
     else keys.set(op.key.toHex(), op.key);
     if (keys.size > TOUCHED_KEYS_MAX) throw new EngineError("USAGE", `versions ${after} to ${upTo} touch more than ${TOUCHED_KEYS_MAX} keys`);
+    return 1;
   });
   return { keys: [...keys.values()], ranges };
 }
 
-/** What applying the versions `(after, upTo]` writes, in order. Throws SYNC_TRIMMED where they are gone, NOT_READY where they are not there yet. */
-function* opsInSteps(rows: StoreSnapshot, after: number, upTo: number, take: (op: Op) => void): Generator<void, void> {
+/**
+ * What applying the versions `(after, upTo]` writes, in order; `take` tells for how many operations of a step each one counts.
+ * Throws SYNC_TRIMMED where they are gone, NOT_READY where they are not there yet.
+ */
+function* opsInSteps(rows: StoreSnapshot, after: number, upTo: number, take: (op: Op) => number): Generator<void, void> {
   const { first, last } = historyOf(rows);
   if (after + 1 < first) throw new EngineError("SYNC_TRIMMED", `versions behind ${after} are asked for, the first one kept is ${first}`);
   if (upTo - after > BETWEEN_VERSIONS_MAX) throw new EngineError("USAGE", `versions ${after} to ${upTo}: more than ${BETWEEN_VERSIONS_MAX}`);
@@ -123,9 +128,8 @@ function* opsInSteps(rows: StoreSnapshot, after: number, upTo: number, take: (op
     const raw = batchOf(rows, version);
     if (raw === undefined) throw new EngineError("STORE_CORRUPT", `version ${version} is missing`);
     const ops = [...versionOps(version, raw, decodeBatch(raw).batch), lastOp(version)];
-    for (const op of ops) take(op);
+    for (const op of ops) opCount += take(op);
     bytes += raw.length;
-    opCount += ops.length;
     if (bytes < STEP_BYTES && opCount < STEP_OPS) continue;
     [bytes, opCount] = [0, 0];
     yield;

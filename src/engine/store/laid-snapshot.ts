@@ -32,19 +32,24 @@ export class LaidSnapshot extends StoredSnapshot {
     return treeBytes(this.laid);
   }
 
-  /** Its key is kept as given. */
-  lay(op: Op): void {
-    if (op.op === "delRange") for (const key of Array.from(this.rows(op.key, op.end), ([key]) => key)) this.set(key, REMOVED);
-    else this.set(op.key, op.op === "put" ? encodeStored(op.key, op.value, op.wroteAt ?? 0) : REMOVED);
+  /** Its key is kept as given. Tells how many rows it removed or replaced. */
+  lay(op: Op): number {
+    const gone = this.keysIn(op.key, op.op === "delRange" ? op.end : (keyBehind(op.key) ?? undefined));
+    if (op.op === "put") this.laid = treePut(this.laid, op.key, encodeStored(op.key, op.value, op.wroteAt ?? 0));
+    else for (const key of gone) this.laid = treePut(this.laid, key, REMOVED);
+    this.count += Number(op.op === "put") - gone.length;
+    return gone.length;
   }
 
   override rowCount(): number {
     return this.count;
   }
 
-  private set(key: Uint8Array, stored: Uint8Array): void {
-    this.count += Number(stored !== REMOVED) - Number(this.find(key) !== undefined);
-    this.laid = treePut(this.laid, key, stored);
+  /** In no order, and without a look at a value: one trim removes hundreds of rows of a megabyte. */
+  private keysIn(from: Uint8Array, to: Uint8Array | undefined): Uint8Array[] {
+    const keys = Array.from(this.below.keys(from, to)).filter((key) => treeGet(this.laid, key) === undefined);
+    for (const [key, stored] of treeIterate(this.laid, from, to)) if (stored !== REMOVED) keys.push(key);
+    return keys;
   }
 
   protected override find(key: Uint8Array): Uint8Array | undefined {

@@ -141,16 +141,17 @@ export class ReadTransaction {
   /** Keys are copies; a value is a view that the next read of any store overwrites. */
   rows({ name, db }: Named, from?: Uint8Array, to?: Uint8Array, options: RangeOptions = {}): Iterable<readonly [Uint8Array, Uint8Array]> {
     this.checkOpen();
-    if (to !== undefined && (to.length === 0 || (from !== undefined && compareBytes(from, to) >= 0))) return [];
-    const low = from === undefined || from.length === 0 ? LEAST_KEY : from;
+    if (isEmpty(from, to)) return [];
+    const low = startOf(from);
     const bounds = options.reverse ? { start: to, end: low, reverse: true, exclusiveStart: to !== undefined, inclusiveEnd: true } : { start: low, end: to };
     const range = db.getRange({ ...bounds, transaction: this.transaction, ...(options.limit === undefined ? {} : { limit: options.limit }) });
     return this.walk(name, range, ({ key, value }) => [key, value] as const);
   }
   /** As copies. */
-  keys({ name, db }: Named): Iterable<Uint8Array> {
+  keys({ name, db }: Named, from?: Uint8Array, to?: Uint8Array): Iterable<Uint8Array> {
     this.checkOpen();
-    return this.walk(name, db.getKeys({ start: LEAST_KEY, end: undefined, transaction: this.transaction }), (key) => key);
+    if (isEmpty(from, to)) return [];
+    return this.walk(name, db.getKeys({ start: startOf(from), end: to, transaction: this.transaction }), (key) => key);
   }
   /** LMDB's cursor must be gone before its transaction: who ends that ends this too. */
   private *walk<Found, Told>(name: string, range: Iterable<Found>, tell: (found: Found) => Told): Generator<Told> {
@@ -186,6 +187,9 @@ export class ReadTransaction {
   }
 }
 
+const isEmpty = (from?: Uint8Array, to?: Uint8Array): boolean => to !== undefined && (to.length === 0 || (from !== undefined && compareBytes(from, to) >= 0));
+const startOf = (from?: Uint8Array): Uint8Array => (from === undefined || from.length === 0 ? LEAST_KEY : from);
+
 /** Where the rows of one database are found. */
 export type Place = { readonly label: string; readonly name: string; readonly db: Native; readonly pages: () => PageReader };
 
@@ -212,6 +216,9 @@ export class LmdbSnapshot extends StoredSnapshot {
   }
   protected override rows(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Iterable<readonly [Uint8Array, Uint8Array]> {
     return this.transaction.rows(this, from, to, options);
+  }
+  override *keys(from?: Uint8Array, to?: Uint8Array): Generator<Uint8Array> {
+    yield* this.transaction.keys(this, from, to);
   }
   /** A damaged page above a row may lead past it, or a lookup elsewhere. */
   override *checkedKeys(): Generator<Uint8Array> {

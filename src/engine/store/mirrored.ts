@@ -169,6 +169,10 @@ class MirroredSnapshot implements StoreSnapshot {
     return this.real.rowCount();
   }
   /** Of the real one: the twin has no pages. */
+  keys(from?: Uint8Array, to?: Uint8Array): Iterable<Uint8Array> {
+    return this.real.keys(from, to);
+  }
+
   checkedKeys(): Iterable<Uint8Array> {
     return this.real.checkedKeys();
   }

@@ -86,9 +86,13 @@ export abstract class StoredSnapshot implements StoreSnapshot {
 
   abstract rowCount(): number;
 
-  *checkedKeys(): Generator<Uint8Array> {
+  *keys(from?: Uint8Array, to?: Uint8Array): Generator<Uint8Array> {
     this.checkOpen();
-    for (const [key] of this.rows()) yield key;
+    for (const [key] of this.rows(from, to)) yield key;
+  }
+
+  checkedKeys(): Iterable<Uint8Array> {
+    return this.keys();
   }
 
   protected addRows(block: RowBlock, from: Uint8Array): void {

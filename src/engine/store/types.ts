@@ -47,6 +47,8 @@ export interface StoreSnapshot extends Disposable {
   stored(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Iterable<readonly [Uint8Array, Uint8Array]>;
   /** The same, but each value is lent: not to be changed, and gone with the next row or any other read. */
   peekStored(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Iterable<readonly [Uint8Array, Uint8Array]>;
+  /** The keys of `[from, to)`, as copies: what it costs does not depend on their values. */
+  keys(from?: Uint8Array, to?: Uint8Array): Iterable<Uint8Array>;
   /** How many rows there are, as the store itself keeps count of them: a walk that finds fewer met a damaged page. */
   rowCount(): number;
   /** Rows from a key on, as many as the block takes: the quickest way through a store. The first key that is not in it; null: none is left. */
