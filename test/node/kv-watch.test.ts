@@ -7,7 +7,7 @@ import fc from "fast-check";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Snapshot } from "../../src/engine/base/effects.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { type AppliedStore, changesAfter, changesOfVersion, pageBehind } from "../../src/engine/gateway/kv-watch.ts";
+import { type AppliedStore, changesAfter, changesOfVersion, pageBehind, watchLines } from "../../src/engine/gateway/kv-watch.ts";
 import { kvService } from "../../src/engine/paxos/service-kv.ts";
 import { evaluate } from "../../src/engine/paxos/services.ts";
 import type { Command } from "../../src/engine/paxos/state.ts";
@@ -297,4 +297,35 @@ test("a large value is encoded once for watchers of any prefix and at any place,
   ].map(([key, value]) => ({ key, version: 1, value }));
   expect(lines("")).toEqual([small, large, last, { upTo: 1 }]);
   expect(lines("s")).toEqual([small, { upTo: 1 }]);
+});
+
+/** Versions of one large value and so many empty ones. */
+function largeVersions({ versionCount, smallCount }: { readonly versionCount: number; readonly smallCount: number }) {
+  const rows = new Rows();
+  const putOf = (key: string, text: string): Request => ({ kind: "kv.put", key: utf8(key), value: utf8(text), ifMatch: null, ifNoneMatch: false });
+  const puts = [putOf("large", "x".repeat(20_000)), ...Array.from({ length: smallCount }, (_, n) => putOf(`${n}`, ""))];
+  for (let at = 0; at < versionCount; at++) rows.decide(puts);
+  const store: AppliedStore = { read: (work) => work(rows.snapshot), moved: async () => {}, stuck: () => null };
+  return { store, pageOf: (prefix: string, after = 0) => pageBehind(store, { prefix: utf8(prefix), after }) };
+}
+
+test("many short lines count for more than their bytes among those kept", () => {
+  const { pageOf } = largeVersions({ versionCount: 200, smallCount: 1_000 }); // some 12 MB of text
+  const first = pageOf("l");
+  expect(pageOf("la").pieces[0] === first.pieces[0]).toBe(true);
+  for (let page = first; page.more; ) page = pageOf("l", page.upTo);
+  expect(pageOf("lar").pieces[0] === first.pieces[0]).toBe(false);
+});
+
+test("lines are kept until the last watcher ends", async () => {
+  const { store, pageOf } = largeVersions({ versionCount: 1, smallCount: 0 });
+  const first = pageOf("l");
+  const watchers = [0, 1].map(() => watchLines(store, first, new AbortController().signal));
+  for (const lines of watchers) await lines.next();
+  const kept: boolean[] = [];
+  for (const lines of watchers) {
+    await lines.return(undefined);
+    kept.push(pageOf("l").pieces[0] === first.pieces[0]);
+  }
+  expect(kept).toEqual([true, false]);
 });

@@ -40,6 +40,8 @@ const KEEPALIVE_MS = 5_000;
 const LARGE_BYTES = 16 * 1_024;
 /** Of such batches' lines: who is further behind the others has them encoded again. */
 const SHARED_BYTES_MAX = 32 * 1_024 * 1_024;
+/** About what a line's objects take beside its bytes: more than a short line itself. */
+const LINE_COST_BYTES = 160;
 
 const KV = "kv";
 const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
@@ -105,14 +107,21 @@ type Shared = {
   /** Large versions, whatever prefix was asked for; the one that was wanted last is the last. */
   readonly versions: Map<number, Changes<Line>>;
   versionsBytes: number;
+  /** All of this goes with the last one. */
+  watcherCount: number;
 };
 const sharedBy = new WeakMap<AppliedStore, Shared>();
 const LATELY_MAX = 4;
 
+function sharedOf(store: AppliedStore): Shared {
+  const shared = sharedBy.get(store) ?? { pages: [], versions: new Map(), versionsBytes: 0, watcherCount: 0 };
+  sharedBy.set(store, shared);
+  return shared;
+}
+
 /** `first` is the first version kept. Throws as `changesAfter` does. */
 export function pageBehind(store: AppliedStore, watch: Watch, first = 0): Told {
-  const shared = sharedBy.get(store) ?? { pages: [], versions: new Map(), versionsBytes: 0 };
-  sharedBy.set(store, shared);
+  const shared = sharedOf(store);
   const found = shared.pages.find(({ after, prefix }) => after === watch.after && after + 1 >= first && equalBytes(prefix, watch.prefix));
   if (found !== undefined) return found;
   const { changes, upTo, more } = store.read((snap) => changesAfter(snap, watch, (rows, version) => linesOf(rows, version, watch.prefix, shared)));
@@ -146,7 +155,7 @@ function share(shared: Shared, version: number, lines: Changes<Line>): Changes<L
   return lines;
 }
 
-const bytesOf = ({ changes }: Changes<Line>): number => changes.reduce((sum, { key, text }) => sum + key.length + text.length, 0);
+const bytesOf = ({ changes }: Changes<Line>): number => changes.reduce((sum, { key, text }) => sum + LINE_COST_BYTES + key.length + text.length, 0);
 
 /** Small lines are joined, a large one is not copied. */
 function piecesOf(lines: readonly Line[], upTo: number): Uint8Array[] {
@@ -169,7 +178,18 @@ const placeAt = ({ upTo, more, pieces }: Told): Place => ({ upTo, more, unsent: 
 
 /** The first page was read before the answer began: what refuses it is the answer's status. Later it is the last line. */
 export const watchLines = (store: AppliedStore, first: Told, signal: AbortSignal): AsyncGenerator<Uint8Array> =>
-  linesFrom(store, first.prefix, placeAt(first), signal);
+  counted(store, linesFrom(store, first.prefix, placeAt(first), signal));
+
+/** From its first line on: an answer that never begins has no end either. */
+async function* counted(store: AppliedStore, lines: AsyncGenerator<Uint8Array>): AsyncGenerator<Uint8Array> {
+  const shared = sharedOf(store);
+  shared.watcherCount++;
+  try {
+    yield* lines;
+  } finally {
+    if (--shared.watcherCount === 0) sharedBy.delete(store);
+  }
+}
 
 async function* linesFrom(store: AppliedStore, prefix: Uint8Array, first: Place, signal: AbortSignal): AsyncGenerator<Uint8Array> {
   for (let place = first; ; ) {
