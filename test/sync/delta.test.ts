@@ -259,6 +259,10 @@ test("large own rows are held against the lists a megabyte a step", () => {
   expect([...erasedCounts, walk.erasedCount]).toEqual([2, 4, 6]);
 });
 
+test("a commit may erase all that a step reads: a span is not cut, and a longer one would go in one commit", () => {
+  expect(ERASE_ROWS_MAX).toBeGreaterThanOrEqual(SCAN_LIMITS.keys);
+});
+
 describe("many own rows that the provider has not go in several commits", () => {
   const ROWS = 3 * ERASE_ROWS_MAX;
   const places: Record<string, (n: number) => string> = {
