@@ -7,7 +7,7 @@ import fc from "fast-check";
 import { compareBytes, fromUtf8, toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
-import { putMap } from "../../src/engine/paxos/cluster-map.ts";
+import { memberAddressRow, putMap } from "../../src/engine/paxos/cluster-map.ts";
 import { kvService } from "../../src/engine/paxos/service-kv.ts";
 import { evaluate, PROPOSAL_OPS_MAX } from "../../src/engine/paxos/services.ts";
 import type { Command } from "../../src/engine/paxos/state.ts";
@@ -187,27 +187,41 @@ test("who was invited and has not joined is uninvited, and nobody else is touche
   expect(view.get(replicatedKeys.clusterMap())?.value).toEqual(map.op === "put" ? map.value : new Uint8Array(0));
 });
 
+const [d, e] = [inviteOf("d", 1), inviteOf("e", 2)];
+const changeOfD = (what: string): Request => ({ kind: "cluster.change", what, id: "d", rank: 0, birth: d.birth });
+const removal = changeOfD("remove");
+const CLASH = "NODE_EXISTS, 0 rows";
+
+/** What each is told by a cluster of one, and the rows in the end. */
+function decide(...bodies: Request[]): { readonly said: string[]; readonly view: View } {
+  const view = new MapView();
+  const said: string[] = [];
+  const apply = (op: Op): unknown => (op.op === "put" ? view.rows.set(toHex(op.key), { value: op.value, version: 1 }) : view.rows.delete(toHex(op.key)));
+  apply(putMap({ version: 1, lastNumber: 1, members: [{ id: "a" as NodeId, number: 1, rank: 1, birth: new Uint8Array(8) }] }));
+  for (let queue = bodies.map(bodyOf); queue.length > 0; ) {
+    const { operations, outcomes, left } = evaluate(services, queue, view, 2);
+    for (const op of operations) apply(op);
+    for (const { body } of outcomes) said.push(body.kind === "refused" ? `${body.code}, ${operations.length} rows` : "done");
+    queue = left;
+  }
+  return { said, view };
+}
+const decided = (...bodies: Request[]): string[] => decide(...bodies).said;
+
 test("of two that are invited together with one name, address or key, the second is refused until the first is removed", () => {
-  const [d, e] = [inviteOf("d", 1), inviteOf("e", 2)];
-  const removal: Request = { kind: "cluster.change", what: "remove", id: "d", rank: 0, birth: d.birth };
-  const decided = (...bodies: Request[]): string[] => {
-    const view = new MapView();
-    const said: string[] = [];
-    const apply = (op: Op): unknown => (op.op === "put" ? view.rows.set(toHex(op.key), { value: op.value, version: 1 }) : view.rows.delete(toHex(op.key)));
-    apply(putMap({ version: 1, lastNumber: 1, members: [{ id: "a" as NodeId, number: 1, rank: 1, birth: new Uint8Array(8) }] }));
-    for (let queue = bodies.map(bodyOf); queue.length > 0; ) {
-      const { operations, outcomes, left } = evaluate(services, queue, view, 2);
-      for (const op of operations) apply(op);
-      for (const { body } of outcomes) said.push(body.kind === "refused" ? `${body.code}, ${operations.length} rows` : "done");
-      queue = left;
-    }
-    return said;
-  };
   expect(decided(d, e, d)).toEqual(["done", "done", "done"]);
   for (const second of [
     { ...e, id: "d" },
     { ...e, address: d.address },
     { ...e, key: d.key },
   ])
-    expect(decided(d, second, removal, second)).toEqual(["done", "NODE_EXISTS, 0 rows", "done", "done"]);
+    expect(decided(d, second, removal, second)).toEqual(["done", CLASH, "done", "done"]);
+});
+
+test("who is invited between the two steps of a removal keeps its address", () => {
+  const addressAfter = (...between: Request[]): unknown => {
+    const { view } = decide(d, removal, ...between, { kind: "cluster.forget", id: "d" });
+    return memberAddressRow.decode(view.get(replicatedKeys.memberAddress("d"))!.value).address;
+  };
+  expect([addressAfter(), addressAfter(d), addressAfter(d, changeOfD("join"))]).toEqual([null, d.address, d.address]);
 });

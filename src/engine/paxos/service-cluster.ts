@@ -40,7 +40,8 @@ export const clusterService: Service = {
     const map = mapOf(view);
     if (body.kind === "cluster.change") return change(body, map, view, version);
     if (body.kind === "cluster.invite") return invite(body, map, view, version);
-    return { ops: [body.kind === "cluster.keys" ? putKeys(body) : putAddress(body.id, null)], outcome: said(map) };
+    if (body.kind === "cluster.forget") return forget(body.id, map, view);
+    return { ops: [putKeys(body)], outcome: said(map) };
   },
   read: (_, view) => said(mapOf(view)),
   nameOf: behind("cluster/"),
@@ -82,6 +83,12 @@ function boot(id: string, view: View, version: number): Effected {
   const found = view.get(replicatedKeys.boot(id));
   const next = (found === null ? 0 : (readU64be(found.value) ?? 0)) + 1;
   return { ops: [putNumber(replicatedKeys.boot(id), next)], outcome: { kind: "cluster.booted", boot: next, version } };
+}
+
+/** The second step of a removal: the name may have been invited anew since the first. */
+function forget(id: string, map: ClusterMap, view: View): Effected {
+  const isBack = memberOf(map, id) !== null || view.get(replicatedKeys.invitation(id)) !== null;
+  return { ops: isBack ? [] : [putAddress(id, null)], outcome: said(map) };
 }
 
 function invite(body: Invite, map: ClusterMap, view: View, version: number): Effected {
