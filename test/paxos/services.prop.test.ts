@@ -225,3 +225,13 @@ test("who is invited between the two steps of a removal keeps its address", () =
   };
   expect([addressAfter(), addressAfter(d), addressAfter(d, changeOfD("join"))]).toEqual([null, d.address, d.address]);
 });
+
+test("the same disk is invited again only with the same addresses and keys", () => {
+  for (const second of [
+    { ...d, address: { ...d.address, peer: e.address.peer } },
+    { ...d, address: { ...d.address, admin: e.address.admin } },
+    { ...d, key: e.key },
+    { ...d, receiptKey: e.key },
+  ])
+    expect(decided(d, second, removal, second)).toEqual(["done", CLASH, "done", "done"]);
+});

@@ -19,6 +19,7 @@ import type { View } from "./view.ts";
 const MEMBERS_MAX = 16;
 type Change = RequestOf<"cluster.change">;
 type Invite = RequestOf<"cluster.invite">;
+type Address = Invite["address"];
 type Write = Change | Invite | RequestOf<"cluster.boot" | "cluster.keys" | "cluster.forget">;
 
 const isWrite = (body: Request): body is Write =>
@@ -64,7 +65,7 @@ function keysOf(body: Write): Uint8Array[] {
 
 const putKeys = (body: RequestOf<"cluster.keys"> | Invite): Op => ({ op: "put", key: replicatedKeys.memberKeys(body.id), value: memberKeysRow.encode(body) });
 
-const putAddress = (id: string, address: Invite["address"] | null): Op => ({
+const putAddress = (id: string, address: Address | null): Op => ({
   op: "put",
   key: replicatedKeys.memberAddress(id),
   value: memberAddressRow.encode({ address }),
@@ -100,24 +101,41 @@ function invite(body: Invite, map: ClusterMap, view: View, version: number): Eff
 
 /**
  * With those that are invited already, of whom a config knows seconds later. Members are for the config to compare: one may have
- * been moved since its row was written. The same disk may be invited again, for its answer may have been lost.
+ * been moved since its row was written.
  */
-function clashOf({ id, birth, address, key }: Invite, view: View): Answer | null {
+function clashOf(body: Invite, view: View): Answer | null {
   const from = replicatedKeys.invitation("");
   for (const row of view.range(from, replicatedKeys.invitation(BEHIND_NAMES))) {
     const other = fromUtf8(row.key.subarray(from.length));
-    const clash = (how: string): Answer => refused("NODE_EXISTS", `${other} is invited already, ${how}: to give that up, \`cairn node remove ${other}\``);
-    if (other === id) {
-      const invited = invitationRow.decode(row.value).birth;
-      if (!equalBytes(invited, birth)) return clash(`with disk ${invited.toHex()}, not ${birth.toHex()}`);
-      continue;
-    }
-    const [there, keys] = [view.get(replicatedKeys.memberAddress(other)), view.get(replicatedKeys.memberKeys(other))];
-    if (there !== null && memberAddressRow.decode(there.value).address?.peer === address.peer) return clash(`at ${address.peer}`);
-    if (keys !== null && equalBytes(memberKeysRow.decode(keys.value).key, key)) return clash(`with the key of ${id}`);
+    const how = other === body.id ? differenceOf(body, invitationRow.decode(row.value).birth, view) : likenessOf(body, other, view);
+    if (how !== null) return refused("NODE_EXISTS", `${other} is invited already, ${how}: to give that up, \`cairn node remove ${other}\``);
   }
   return null;
 }
+
+/** An invitation may be repeated, for its answer may have been lost, but not altered: members that took it would not look again. */
+function differenceOf(body: Invite, invited: Uint8Array, view: View): string | null {
+  const { id, birth, address } = body;
+  if (!equalBytes(invited, birth)) return `with disk ${invited.toHex()}, not ${birth.toHex()}`;
+  const [there, here] = [addressText(addressOf(id, view)), addressText(address)];
+  if (there !== here) return `at ${there}, not ${here}`;
+  const keys = view.get(replicatedKeys.memberKeys(id));
+  return keys !== null && equalBytes(keys.value, memberKeysRow.encode(body)) ? null : "with other keys";
+}
+
+function likenessOf({ id, address, key }: Invite, other: string, view: View): string | null {
+  if (addressOf(other, view)?.peer === address.peer) return `at ${address.peer}`;
+  const keys = view.get(replicatedKeys.memberKeys(other));
+  return keys !== null && equalBytes(memberKeysRow.decode(keys.value).key, key) ? `with the key of ${id}` : null;
+}
+
+function addressOf(id: string, view: View): Address | null {
+  const found = view.get(replicatedKeys.memberAddress(id));
+  return found === null ? null : memberAddressRow.decode(found.value).address;
+}
+
+const addressText = (address: Address | null): string =>
+  address === null ? "its old address" : `${address.peer} (log ${address.log}, admin ${address.admin})`;
 
 function change(body: Change, map: ClusterMap, view: View, version: number): Effected {
   const { what, id, rank, birth } = body;
