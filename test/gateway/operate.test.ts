@@ -1,9 +1,10 @@
-/** Removing a member over the admin port: two decisions, of which the first may have been all that an earlier try came to. */
+/** Changing members over the admin port: two decisions, of which the first may have been all that an earlier try came to. */
 import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { HttpRequest } from "../../src/engine/gateway/http-types.ts";
 import { answerOperate, type Operator } from "../../src/engine/gateway/operate.ts";
+import { publicKeysOf, publicKeyTexts } from "../../src/engine/wire/identity.ts";
 import { type Answer, type Request, refused } from "../../src/engine/wire/messages.ts";
 
 const done: Answer = { kind: "cluster.is", version: 7, members: [] };
@@ -19,13 +20,16 @@ async function removal(change: Answer, isKnown: boolean | EngineError): Promise<
     if (typeof isKnown === "boolean") return isKnown;
     throw isKnown;
   };
-  const request = { method: "POST", target: "/members/remove", body: async () => utf8('{"id":"c"}') } as unknown as HttpRequest;
+  return { asked, end: await endOf("/members/remove", { id: "c" }, { ask, checkRemoved }) };
+}
+
+async function endOf(target: string, body: object, operator: Partial<Operator>): Promise<number | string> {
+  const request = { method: "POST", target, body: async () => utf8(JSON.stringify(body)) } as unknown as HttpRequest;
   try {
-    const { status } = await answerOperate(request, () => ({ ask, checkRemoved }) as unknown as Operator);
-    return { asked, end: status };
+    return (await answerOperate(request, () => operator as Operator)).status;
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
-    return { asked, end: error.code };
+    return error.code;
   }
 }
 
@@ -41,4 +45,21 @@ test("who is known to nobody, who is needed, and who the others could not decide
   expect(await removal(gone, false)).toEqual({ asked: ["cluster.change"], end: "UNKNOWN_NODE" });
   expect(await removal(refused("PAXOS_NO_QUORUM", "b is away"), true)).toEqual({ asked: ["cluster.change"], end: "PAXOS_NO_QUORUM" });
   expect(await removal(done, new EngineError("MERGE_PRIMARY_STAYS", "c signs"))).toEqual({ asked: [], end: "MERGE_PRIMARY_STAYS" });
+});
+
+test("without addresses nobody is added past the check of its keys, and no keys are written for a change that is refused", async () => {
+  const keys = publicKeyTexts(publicKeysOf(new Uint8Array(32)));
+  const changed = async (fields: object): Promise<unknown[]> => {
+    const asked: string[] = [];
+    const ask = async (body: Request): Promise<Answer> => {
+      if (body.kind !== "cluster.read") asked.push(body.kind);
+      return { kind: "cluster.is", version: 7, members: [{ id: "a", number: 1, rank: 1, birth: new Uint8Array(8) }] };
+    };
+    return [await endOf("/members/change", { birth: "11".repeat(8), ...fields }, { ask }), ...asked];
+  };
+  expect(await changed({ what: "add", id: "d" })).toEqual(["USAGE"]);
+  expect(await changed({ what: "add", id: "a", ...keys })).toEqual(["NODE_EXISTS"]);
+  expect(await changed({ what: "replace", id: "d", ...keys })).toEqual(["UNKNOWN_NODE"]);
+  expect(await changed({ what: "add", id: "d", ...keys })).toEqual([200, "cluster.keys", "cluster.change"]);
+  expect(await changed({ what: "replace", id: "a", ...keys })).toEqual([200, "cluster.keys", "cluster.change"]);
 });

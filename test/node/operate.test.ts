@@ -3,6 +3,7 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { openDisk } from "../../src/engine/node/disk.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
+import { publicKeysOf, publicKeyTexts } from "../../src/engine/wire/identity.ts";
 import { liveCluster } from "./live-cluster.ts";
 import { eventually, statusOf } from "./up-bench.ts";
 
@@ -62,6 +63,7 @@ test("what nothing needs is trimmed at once, and a watch behind it is told so", 
 
 test("a member with a rank or a name that no map can hold is refused, and the node goes on", async () => {
   const birth = "0011223344556677";
+  const keys = publicKeyTexts(publicKeysOf(new Uint8Array(32)));
   for (const wrong of [
     { rank: -1 },
     { rank: 2 ** 32 },
@@ -73,10 +75,10 @@ test("a member with a rank or a name that no map can hold is refused, and the no
     { birth: { toString: 1 } },
   ])
     for (const at of [0, 1]) {
-      const answer = await post(at, "/members/change", { what: "add", id: "x", rank: 3, birth, ...wrong });
+      const answer = await post(at, "/members/change", { what: "add", id: "x", rank: 3, birth, ...keys, ...wrong });
       expect([wrong, answer.status]).toEqual([wrong, 400]);
     }
-  expect((await post(1, "/members/change", { what: "add", id: "a", rank: 3, birth })).status).toBeGreaterThanOrEqual(400);
+  expect((await post(1, "/members/change", { what: "add", id: "a", rank: 3, birth, ...keys })).status).toBeGreaterThanOrEqual(400);
   expect((await live.bench.run("kv", "put", "after", "1")).status).toBe(0);
 });
 

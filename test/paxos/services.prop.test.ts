@@ -235,3 +235,16 @@ test("the same disk is invited again only with the same addresses and keys", () 
   ])
     expect(decided(d, second, removal, second)).toEqual(["done", CLASH, "done", "done"]);
 });
+
+const keysOf = ({ address: _, rank: __, ...keys }: RequestOf<"cluster.invite">): Request => ({ ...keys, kind: "cluster.keys" });
+
+test("keys alone do not alter an invitation; who comes back at its old address may lose its disk again", () => {
+  for (const second of [
+    { ...d, birth: e.birth },
+    { ...d, key: e.key },
+    { ...e, key: d.key },
+  ])
+    expect(decided(d, keysOf(second))).toEqual(["done", CLASH]);
+  expect(decided(d, keysOf(d))).toEqual(["done", "done"]);
+  expect(decided(keysOf(d), changeOfD("add"), keysOf({ ...e, id: "d" }))).toEqual(["done", "done", "done"]);
+});

@@ -8,7 +8,7 @@ import { EngineError } from "../base/errors.ts";
 import { nodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { type PublicKeys, parsePublicKey, publicKeyTexts } from "../wire/identity.ts";
-import type { Answer, AnswerOf } from "../wire/messages.ts";
+import type { Answer, AnswerOf, RequestOf } from "../wire/messages.ts";
 import { type HttpAnswer, type HttpRequest, jsonAnswer, methodRefused, splitTarget } from "./http-types.ts";
 import { type AskReplica, mustBe } from "./kvhttp.ts";
 
@@ -49,7 +49,9 @@ const BODY_BYTES_MAX = 4_096;
 
 /**
  * `{"what", "id", "rank", "birth"}`: decided by a proposal of its own, with the addresses and keys of a node that nobody knows yet.
- * Keys alone are decided before it: whoever finds the change in his store finds them there too.
+ * Keys alone are decided before it: whoever finds the change in his store finds them there too. They are what the leader
+ * compares with the invitations, so nobody is added without them.
+ * Gap: an invitation of the same name that is decided between the keys and their "add" loses its disk to that one.
  */
 async function change({ ask, checkAdded }: Operator, request: HttpRequest): Promise<object> {
   const { what, id, rank = 0, birth, peer, log, admin, ...keys } = await readBody(request);
@@ -64,8 +66,19 @@ async function change({ ask, checkAdded }: Operator, request: HttpRequest): Prom
     await checkAdded({ id: nodeId(id), ...publicKeyTexts(publicKeys(keys)), ...address });
     return shownMap(mustBe(await ask({ kind: "cluster.invite", id, rank: Number(rank), address, birth: disk, ...publicKeys(keys) }), "cluster.is"));
   }
-  if (keys["key"] !== undefined) mustBe(await ask({ kind: "cluster.keys", id: nodeId(id), birth: disk, ...publicKeys(keys) }), "cluster.is");
+  if (keys["key"] !== undefined) await decideKeys(ask, what, { kind: "cluster.keys", id: nodeId(id), birth: disk, ...publicKeys(keys) });
+  else if (what === "add") throw new EngineError("USAGE", `${id} is added with its keys: want "key", "cosignerKey" and "receiptKey"`);
   return shownMap(mustBe(await ask({ kind: "cluster.change", what, id: nodeId(id), rank: Number(rank), birth: disk }), "cluster.is"));
+}
+
+/** Not for a change that would be refused: they would stay, in the place of those that count. */
+async function decideKeys(ask: AskReplica, what: "add" | "replace", keys: RequestOf<"cluster.keys">): Promise<void> {
+  const { members } = mustBe(await ask({ kind: "cluster.read" }), "cluster.is");
+  const known = members.find(({ id }) => id === keys.id);
+  if (what === "add" && known !== undefined) throw new EngineError("NODE_EXISTS", `${keys.id} is a member: number ${known.number}`);
+  if (what === "replace" && known === undefined)
+    throw new EngineError("UNKNOWN_NODE", `${keys.id} is no member: there are ${members.map(({ id }) => id).join(", ")}`);
+  mustBe(await ask(keys), "cluster.is");
 }
 
 /** `{"id"}`: it votes no more, then nobody links to it any more. What was cut off between the two is finished by the next one. */

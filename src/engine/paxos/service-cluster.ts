@@ -19,8 +19,9 @@ import type { View } from "./view.ts";
 const MEMBERS_MAX = 16;
 type Change = RequestOf<"cluster.change">;
 type Invite = RequestOf<"cluster.invite">;
+type Keys = RequestOf<"cluster.keys">;
 type Address = Invite["address"];
-type Write = Change | Invite | RequestOf<"cluster.boot" | "cluster.keys" | "cluster.forget">;
+type Write = Change | Invite | Keys | RequestOf<"cluster.boot" | "cluster.forget">;
 
 const isWrite = (body: Request): body is Write =>
   body.kind === "cluster.change" ||
@@ -42,7 +43,8 @@ export const clusterService: Service = {
     if (body.kind === "cluster.change") return change(body, map, view, version);
     if (body.kind === "cluster.invite") return invite(body, map, view, version);
     if (body.kind === "cluster.forget") return forget(body.id, map, view);
-    return { ops: [putKeys(body)], outcome: said(map) };
+    const refusal = clashOf(body, view);
+    return refusal === null ? { ops: [putKeys(body)], outcome: said(map) } : { ops: [], outcome: refusal };
   },
   read: (_, view) => said(mapOf(view)),
   nameOf: behind("cluster/"),
@@ -63,7 +65,7 @@ function keysOf(body: Write): Uint8Array[] {
   }
 }
 
-const putKeys = (body: RequestOf<"cluster.keys"> | Invite): Op => ({ op: "put", key: replicatedKeys.memberKeys(body.id), value: memberKeysRow.encode(body) });
+const putKeys = (body: Keys | Invite): Op => ({ op: "put", key: replicatedKeys.memberKeys(body.id), value: memberKeysRow.encode(body) });
 
 const putAddress = (id: string, address: Address | null): Op => ({
   op: "put",
@@ -103,7 +105,7 @@ function invite(body: Invite, map: ClusterMap, view: View, version: number): Eff
  * With those that are invited already, of whom a config knows seconds later. Members are for the config to compare: one may have
  * been moved since its row was written.
  */
-function clashOf(body: Invite, view: View): Answer | null {
+function clashOf(body: Invite | Keys, view: View): Answer | null {
   const from = replicatedKeys.invitation("");
   for (const row of view.range(from, replicatedKeys.invitation(BEHIND_NAMES))) {
     const other = fromUtf8(row.key.subarray(from.length));
@@ -114,19 +116,22 @@ function clashOf(body: Invite, view: View): Answer | null {
 }
 
 /** An invitation may be repeated, for its answer may have been lost, but not altered: members that took it would not look again. */
-function differenceOf(body: Invite, invited: Uint8Array, view: View): string | null {
-  const { id, birth, address } = body;
+function differenceOf(body: Invite | Keys, invited: Uint8Array, view: View): string | null {
+  const { id, birth } = body;
+  const address = addressOf(id, view);
+  // invited by `node replace`, which must be able to give it yet another disk: the primary cannot be removed
+  if (body.kind === "cluster.keys" && address === null) return null;
   if (!equalBytes(invited, birth)) return `with disk ${invited.toHex()}, not ${birth.toHex()}`;
-  const [there, here] = [addressText(addressOf(id, view)), addressText(address)];
-  if (there !== here) return `at ${there}, not ${here}`;
+  if (body.kind === "cluster.invite" && addressText(address) !== addressText(body.address))
+    return `at ${addressText(address)}, not ${addressText(body.address)}`;
   const keys = view.get(replicatedKeys.memberKeys(id));
   return keys !== null && equalBytes(keys.value, memberKeysRow.encode(body)) ? null : "with other keys";
 }
 
-function likenessOf({ id, address, key }: Invite, other: string, view: View): string | null {
-  if (addressOf(other, view)?.peer === address.peer) return `at ${address.peer}`;
+function likenessOf(body: Invite | Keys, other: string, view: View): string | null {
+  if (body.kind === "cluster.invite" && addressOf(other, view)?.peer === body.address.peer) return `at ${body.address.peer}`;
   const keys = view.get(replicatedKeys.memberKeys(other));
-  return keys !== null && equalBytes(memberKeysRow.decode(keys.value).key, key) ? `with the key of ${id}` : null;
+  return keys !== null && equalBytes(memberKeysRow.decode(keys.value).key, body.key) ? `with the key of ${body.id}` : null;
 }
 
 function addressOf(id: string, view: View): Address | null {
