@@ -248,3 +248,11 @@ test("keys alone do not alter an invitation; who comes back at its old address m
   expect(decided(d, keysOf(d))).toEqual(["done", "done"]);
   expect(decided(keysOf(d), changeOfD("add"), keysOf({ ...e, id: "d" }))).toEqual(["done", "done", "done"]);
 });
+
+test("who has just joined keeps its key, as long as it has the disk that the key came with", () => {
+  const [join, second] = [changeOfD("join"), { ...e, key: d.key }];
+  const replace: Request = { kind: "cluster.change", what: "replace", id: "d", rank: 0, birth: new Uint8Array(8).fill(9) };
+  expect(decided(d, join, second, e)).toEqual(["done", "done", CLASH, "done"]);
+  expect(decided(d, join, replace, second)).toEqual(["done", "done", "done", "done"]);
+  expect(decided(d, join, keysOf({ ...d, birth: e.birth }))).toEqual(["done", "done", "done"]);
+});

@@ -21,6 +21,7 @@ type Change = RequestOf<"cluster.change">;
 type Invite = RequestOf<"cluster.invite">;
 type Keys = RequestOf<"cluster.keys">;
 type Address = Invite["address"];
+type Disk = Pick<Invite, "id" | "birth">;
 type Write = Change | Invite | Keys | RequestOf<"cluster.boot" | "cluster.forget">;
 
 const isWrite = (body: Request): body is Write =>
@@ -43,7 +44,7 @@ export const clusterService: Service = {
     if (body.kind === "cluster.change") return change(body, map, view, version);
     if (body.kind === "cluster.invite") return invite(body, map, view, version);
     if (body.kind === "cluster.forget") return forget(body.id, map, view);
-    const refusal = clashOf(body, view);
+    const refusal = clashOf(body, map, view);
     return refusal === null ? { ops: [putKeys(body)], outcome: said(map) } : { ops: [], outcome: refusal };
   },
   read: (_, view) => said(mapOf(view)),
@@ -97,22 +98,32 @@ function forget(id: string, map: ClusterMap, view: View): Effected {
 function invite(body: Invite, map: ClusterMap, view: View, version: number): Effected {
   const { id, rank, birth, address } = body;
   const { ops, outcome } = change({ kind: "cluster.change", what: "add", id, rank, birth }, map, view, version);
-  const refusal = outcome.kind === "refused" ? outcome : clashOf(body, view);
+  const refusal = outcome.kind === "refused" ? outcome : clashOf(body, map, view);
   return refusal === null ? { ops: [putAddress(id, address), putKeys(body), ...ops], outcome } : { ops: [], outcome: refusal };
 }
 
 /**
- * With those that are invited already, of whom a config knows seconds later. Members are for the config to compare: one may have
- * been moved since its row was written.
+ * With those that are invited already, of whom a config knows seconds later. So it is with one that has just joined.
+ * Gap: the addresses of members are for the config to compare, since one may have been moved since its row was written. For some
+ * three seconds that of a node which joined at once is compared by nobody.
  */
-function clashOf(body: Invite | Keys, view: View): Answer | null {
+function clashOf(body: Invite | Keys, map: ClusterMap, view: View): Answer | null {
   const from = replicatedKeys.invitation("");
   for (const row of view.range(from, replicatedKeys.invitation(BEHIND_NAMES))) {
     const other = fromUtf8(row.key.subarray(from.length));
-    const how = other === body.id ? differenceOf(body, invitationRow.decode(row.value).birth, view) : likenessOf(body, other, view);
+    const { birth } = invitationRow.decode(row.value);
+    const how = other === body.id ? differenceOf(body, birth, view) : likenessOf(body, { id: other, birth }, view);
     if (how !== null) return refused("NODE_EXISTS", `${other} is invited already, ${how}: to give that up, \`cairn node remove ${other}\``);
   }
-  return null;
+  const owner = map.members.find((member) => member.id !== body.id && hasKey(member, body.key, view));
+  return owner === undefined ? null : refused("NODE_EXISTS", `${owner.id} is a member, with the key of ${body.id}`);
+}
+
+/** Keys count as long as the disk that they came with does. */
+function hasKey({ id, birth }: Disk, key: Uint8Array, view: View): boolean {
+  const found = view.get(replicatedKeys.memberKeys(id));
+  const keys = found === null ? null : memberKeysRow.decode(found.value);
+  return keys !== null && equalBytes(keys.birth, birth) && equalBytes(keys.key, key);
 }
 
 /** An invitation may be repeated, for its answer may have been lost, but not altered: members that took it would not look again. */
@@ -128,10 +139,9 @@ function differenceOf(body: Invite | Keys, invited: Uint8Array, view: View): str
   return keys !== null && equalBytes(keys.value, memberKeysRow.encode(body)) ? null : "with other keys";
 }
 
-function likenessOf(body: Invite | Keys, other: string, view: View): string | null {
-  if (body.kind === "cluster.invite" && addressOf(other, view)?.peer === body.address.peer) return `at ${body.address.peer}`;
-  const keys = view.get(replicatedKeys.memberKeys(other));
-  return keys !== null && equalBytes(memberKeysRow.decode(keys.value).key, body.key) ? `with the key of ${body.id}` : null;
+function likenessOf(body: Invite | Keys, other: Disk, view: View): string | null {
+  if (body.kind === "cluster.invite" && addressOf(other.id, view)?.peer === body.address.peer) return `at ${body.address.peer}`;
+  return hasKey(other, body.key, view) ? `with the key of ${body.id}` : null;
 }
 
 function addressOf(id: string, view: View): Address | null {
