@@ -208,6 +208,8 @@ test("where each node has a machine, that of a new one is named", async () => {
   });
   await expect(planAdded(id, dir, a, "beta")).rejects.toMatchObject({ code: "BAD_OPTION", message: expect.stringContaining("b runs there, at beta:7101") });
   const { member } = await makeAdded(await planAdded(id, dir, a, "gamma"), votersOf(await loadNode(a)));
+  const here = { id, dir, sibling: a, host: null }; // of a run that planned before the folder was made for gamma
+  await expect(makeAdded(here, [])).rejects.toMatchObject({ code: "NODE_EXISTS", message: expect.stringContaining("made for gamma") });
   const { listen, adminToken } = await loadNode(dir);
   expect([member.peer, listen.peer, adminToken]).toEqual(["gamma:7101", { host: "gamma", port: 7_101 }, (await loadNode(a)).adminToken]);
 });

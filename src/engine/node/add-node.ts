@@ -65,7 +65,9 @@ export type Added = {
 export async function makeAdded({ id, dir, sibling, host }: AddPlan, voters: readonly Voter[]): Promise<Added> {
   await mkdir(dir, { recursive: true, mode: 0o700 });
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
-  await planAdded(id, dir, sibling, host ?? undefined); // another run may have made the folder since the plan
+  const now = await planAdded(id, dir, sibling, host ?? undefined); // another run may have made the folder since the plan
+  if (now.host !== host)
+    throw new EngineError("NODE_EXISTS", `${dir} was made for ${now.host} meanwhile, not for this machine: name another folder with --dir`);
   const birth = await createStore(dir);
   const keys = publicKeysOf(keptSeed(join(dir, IDENTITY_FILE)));
   if (!existsSync(join(dir, CONFIG_FILE))) {
