@@ -3,7 +3,6 @@
  * and link to it no more; where it runs, it says of itself that it is no member. Never stops its process, and never touches its
  * folder.
  */
-
 import { EngineError } from "../engine/base/errors.ts";
 import { majorityAmong } from "../engine/base/majority.ts";
 import { askNodes, type NodeAnswer, resolveCluster } from "./cluster.ts";

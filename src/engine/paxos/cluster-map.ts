@@ -2,7 +2,6 @@
  * The cluster map (sync.md 3.7): who votes, under which number and rank, and which disk each of them has. It is a row of
  * the service `cluster`, decided like everything else; before the first version it is what the node's config says.
  */
-
 import { equalBytes } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
