@@ -3,12 +3,13 @@
  * what only the lost ones held. Refused while enough members are there to decide, and where another survivor has come further.
  * The others begin anew afterwards, with `cairn node replace`.
  */
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import { equalBytes } from "../engine/base/bytes.ts";
 import type { Db } from "../engine/base/effects.ts";
 import { EngineError } from "../engine/base/errors.ts";
 import { majorityAmong } from "../engine/base/majority.ts";
 import type { Recovery, RecoveryPlan } from "../engine/node/recover-node.ts";
+import { shellWord, startCommand } from "../engine/node/start-command.ts";
 import { acceptsKeys, localKeys } from "../engine/store/keys.ts";
 import type { StoreSnapshot } from "../engine/store/types.ts";
 import { askNodes, type ClientCluster, resolveCluster } from "./cluster.ts";
@@ -22,7 +23,7 @@ export const nodeRecover = command({
   args: [{ name: "node", means: "the survivor that has come furthest" }],
   options: [],
   errors: ["PAXOS_QUORUM", "SYNC_BEHIND", "NODE_RUNNING", "NEEDS_ANSWER", "NOT_READY", "PAXOS_REGRESSED", "UNKNOWN_NODE", "NOT_FOUND"],
-  examples: ["cairn node recover a", "cairn node recover ./cluster/a --yes"],
+  examples: ["cairn node recover ./cluster/a", "cairn node recover a --cluster ./cluster --yes"],
   async run(ctx) {
     const { loadNode } = await import("../engine/node/config.ts");
     const { openRecovery } = await import("../engine/node/recover-node.ts");
@@ -34,10 +35,18 @@ export const nodeRecover = command({
     const unseen = await mustBeNewest(cluster, recovery, ctx.timeoutMs);
     if (!(await ctx.confirm(planText(plan, dir, unseen)))) return;
     const version = await recovery.run();
-    const text = `${plan.id} decides alone from version ${version} on; start it, then let the others begin anew, one after the other: ${plan.leaving.map((id) => `cairn node replace ${id}, start ${id}`).join(", ")}`;
-    await ctx.answer({ ...plan, version }, text);
+    const text = `${plan.id} decides alone from version ${version} on. Start it, then let the others begin anew, one after the other:`;
+    const steps = [startCommand(dir), ...plan.leaving.flatMap((id) => stepsFor(id, cluster, dir))];
+    await ctx.answer({ ...plan, version }, [text, ...steps].join("\n  "));
   },
 });
+
+/** To be pasted: no `cairn up` runs that would say which cluster is meant. A folder that is not known here is made beside the survivor's. */
+function stepsFor(id: string, { name, nodes }: ClientCluster, survivor: string): string[] {
+  const known = nodes.find((node) => node.id === id)?.dir ?? null;
+  const dir = known ?? join(dirname(survivor), id);
+  return [`cairn node replace ${id} --cluster ${shellWord(name)}${known === null ? ` --dir ${shellWord(dir)}` : ""}`, startCommand(dir)];
+}
 
 /**
  * The cluster that is addressed, or whose data folder this one lies in: it knows the folders of the others, which must be looked
