@@ -67,7 +67,7 @@ export const nodeReplace = command({
       ctx.note(
         `${id} signs the log and has no copy of it: stop ${await keeperOf(others, ctx.timeoutMs)}, and put a copy of its folder \`log\` in the place of ${join(dir, "log")}, before you start ${id}`,
       );
-    for (const { id: other, error } of areKeysKnown ? [] : deaf)
+    for (const { id: other, error } of areKeysKnown ? [] : deaf.filter((each) => mayBeMember(each.id, members)))
       ctx.note(
         `${other} has not taken the new keys of ${id}: ${error.message}. It takes them from the cluster once it is back; until then it does not talk to ${id}. Where only these two are left, put the [[member]] of ${id} from this one's config.toml into that of ${other}`,
       );
@@ -84,6 +84,9 @@ async function mustBeStopped(node: ClientNode, timeoutMs: number): Promise<void>
   });
   if (status !== null && status["id"] === node.id) throw new EngineError("NODE_RUNNING", `${node.id} answers at ${node.admin}: stop it first`);
 }
+
+/** A config still names those that left the map when a survivor was recovered. Of a node that is known by its address alone nobody can tell. */
+const mayBeMember = (id: string, members: readonly Fields[]): boolean => id.includes(":") || members.some((member) => member["id"] === id);
 
 /** One that left the map when a survivor was recovered comes back as a new member: its number is never used again. */
 function changeOf(members: readonly Fields[], member: Fields | null): { readonly what: "add" | "replace"; readonly rank: number } {

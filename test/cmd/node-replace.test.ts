@@ -1,6 +1,6 @@
 /** Whether `cairn node replace` finds the majority that must decide, where its nodes are known by their addresses alone. */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { rmSync } from "node:fs";
+import { rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/cluster-folder.ts";
@@ -8,6 +8,8 @@ import { FROM_SOURCE, UpBench } from "../node/up-bench.ts";
 import { answer, FakeNode } from "./fake-node.ts";
 
 setDefaultTimeout(30_000);
+
+const NOBODY = "http://127.0.0.1:1";
 
 /** What replacing `lost` says, with the others up and telling of these members. */
 async function refusal(lost: string, others: readonly string[], members: readonly string[]): Promise<string> {
@@ -70,4 +72,25 @@ test("a replacement that one store alone has is not called done, and is finished
   expect(early.stderr).toContain("error[TIMEOUT]: version 9 replaces the disk of c, and is not in 2 stores after 1000 ms: not in that of b.");
   applied.b = 9;
   expect((await bench.run(...words)).stdout).toContain("from version 9 on");
+});
+
+test("of those that did not take the new keys, only members are named", async () => {
+  await using bench = await UpBench.open();
+  const dir = await withLostDisk(bench, 2);
+  rmSync(join(dir, "identity"));
+  const five = [...members, { id: "e" }, { id: "f" }];
+  const up = ["a", "b", "f"].map(
+    (id) => new FakeNode(id, () => answer(JSON.stringify({ id, members: five, version: 9, paxos: { phase: "following", applied: 9 } }))),
+  );
+  const ready = join(bench.folder, "ready");
+  writeFileSync(
+    ready,
+    JSON.stringify({
+      event: "ready",
+      nodes: [...up.map(({ client }) => ({ ...client, dir: join(bench.data, client.id) })), { id: "d", admin: NOBODY }, { id: "e", admin: NOBODY }],
+    }),
+  );
+  const { stderr } = await bench.run("node", "replace", "c", "--dir", dir, "--cluster", ready, "--yes");
+  for (const node of up) node[Symbol.dispose]();
+  expect(stderr.match(/\w+(?= has not taken the new keys)/g)).toEqual(["e"]);
 });
