@@ -58,7 +58,7 @@ async function givesSign(node: ClientNode, withinMs: number): Promise<EngineErro
 }
 
 /** A node that says who is silent knows more than one that was not reached; else all of them are named. */
-function told(failed: readonly EngineError[], name: string): EngineError {
+export function told(failed: readonly EngineError[], name: string): EngineError {
   const knows = failed.findLast(({ code }) => code !== "UNAVAILABLE" && code !== "TIMEOUT");
   const last = failed.at(-1);
   if (knows !== undefined || last === undefined) return knows ?? new EngineError("UNAVAILABLE", `${name}: it has no nodes`);

@@ -94,3 +94,10 @@ test("of those that did not take the new keys, only members are named", async ()
   for (const node of up) node[Symbol.dispose]();
   expect(stderr.match(/\w+(?= has not taken the new keys)/g)).toEqual(["e"]);
 });
+
+test("where no majority answers, that is said with the way on, whoever was asked last", async () => {
+  await using bench = await UpBench.open();
+  using a = new FakeNode("a", () => answer(JSON.stringify({ error: { code: "PAXOS_NO_QUORUM", message: "b, d are silent" } })));
+  const { stderr } = await bench.run("node", "replace", "b", "--dir", bench.data, "--cluster", `${a.client.admin},${NOBODY}`, "--yes");
+  expect(stderr).toMatch(/^error\[PAXOS_NO_QUORUM\]: no majority answers: b, d are silent.*`cairn node recover`/);
+});
