@@ -2,6 +2,7 @@
  * `cairn config show`: the settings of a node's folder as they are in force, and where each came from.
  */
 import { resolve } from "node:path";
+import { EngineError } from "../engine/base/errors.ts";
 import { command } from "./spec.ts";
 import { formatTable } from "./table.ts";
 
@@ -10,14 +11,14 @@ export const configShow = command({
   summary: "Print a node's settings as they are in force",
   args: [],
   options: [
-    { name: "dir", form: "string", value: "DIR", default: ".", means: "the node's folder" },
+    { name: "dir", form: "string", value: "DIR", means: "the node's folder; else the one that --cluster names, else this one" },
     { name: "origin", form: "flag", means: "say of each setting where it came from" },
   ],
   errors: ["BAD_CONFIG", "NOT_FOUND", "IDENTITY_MODE", "MERGE_QUORUM_IMPOSSIBLE"],
   examples: ["cairn config show --dir ./cluster/a --origin"],
   async run(ctx) {
     const { loadNode } = await import("../engine/node/config.ts");
-    const { settings } = await loadNode(resolve(ctx.options.dir));
+    const { settings } = await loadNode(resolve(ctx.options.dir ?? (await folderOf(ctx.cluster))));
     const isShown = ctx.options.origin;
     const shown = settings.map(({ key, value, origin }) => ({ key, value: key.endsWith("Token") ? '"…"' : value, origin }));
     const rows = shown.map(({ key, value, origin }) => ({ key, value: JSON.parse(value) as unknown, ...(isShown ? { origin } : {}) }));
@@ -25,3 +26,12 @@ export const configShow = command({
     await ctx.answer(rows, text);
   },
 });
+
+/** A cluster may also be named by what is no node's folder: that says nothing of which node is meant. */
+async function folderOf(cluster: string | undefined): Promise<string> {
+  if (cluster === undefined) return ".";
+  const { hasConfig } = await import("../engine/node/replace-node.ts");
+  const dir = [cluster, "."].find(hasConfig);
+  if (dir === undefined) throw new EngineError("NOT_FOUND", "neither --cluster or CAIRN_CLUSTER nor this folder is a node's: name one with --dir");
+  return dir;
+}

@@ -117,6 +117,12 @@ test("config show names each setting's origin and never a token", async () => {
   expect((await bench.run("config", "show", "--dir", bench.folder)).status).toBe(3);
 });
 
+test("config show takes a node's folder from --cluster, and asks for one where that names none", async () => {
+  const dir = ready.nodes[1]?.dir ?? "";
+  expect(await bench.run("config", "show", "--cluster", dir)).toEqual(await bench.run("config", "show", "--dir", dir));
+  expect((await bench.run("config", "show", "--cluster", bench.data)).stderr).toContain("name one with --dir");
+});
+
 test("a node runs on where nobody reads its ready line", async () => {
   await using other = await UpBench.open();
   expect((await other.run("up", "--data", other.data, "--nodes", "1", "--no-merge", "--run", "true")).status).toBe(0);
