@@ -114,7 +114,7 @@ function wanted({ what, kind, part, peer, isSync }: Line, filter: TraceFilter): 
   if (filter.peer !== null && peer !== filter.peer) return false;
   if (filter.kind !== null) return typeof kind === "string" && kind.startsWith(filter.kind);
   if (filter.isAll) return true;
-  if (what === "message") return typeof kind === "string" && /^(sync|hold)\.|^paxos\.(probe|recent)/.test(kind);
+  if (what === "message") return typeof kind === "string" && /^(sync|hold)\.|^paxos\.probe/.test(kind);
   return what === "state" ? true : what === "mark" ? true : isSync === true || part === "sync";
 }
 
