@@ -20,6 +20,8 @@ import { nodeFolder, withDatabases } from "./store-open.ts";
 export const nodeRecover = command({
   name: "node recover",
   summary: "After a majority of disks is lost: let one stopped survivor go on alone, without what only the others held",
+  details:
+    "Versions leap ahead by ten thousand million, so that no lost one's number is used again, and the history before is gone: who watches must list anew.",
   args: [{ name: "node", means: "the survivor that has come furthest" }],
   options: [],
   errors: ["PAXOS_QUORUM", "SYNC_BEHIND", "NODE_RUNNING", "NEEDS_ANSWER", "NOT_READY", "PAXOS_REGRESSED", "UNKNOWN_NODE", "NOT_FOUND"],
