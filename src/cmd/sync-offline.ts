@@ -45,11 +45,11 @@ export const syncOffline = command({
     const had = plan.to.isHalf ? "half a copy" : plan.to.last === 0 ? "nothing" : `versions ${plan.to.first} to ${plan.to.last}`;
     const isDelta = ctx.options.mode === "delta" && !plan.to.isHalf && plan.to.last > 0;
     const how = isDelta
-      ? `gets what it lacks and loses what is not there any more: it has ${had}`
+      ? `would get what it lacks and lose what is not there any more: it has ${had}`
       : plan.resumes
-        ? "goes on with the copy that was cut off"
-        : `is cleared: it has ${had}`;
-    const text = `the store of ${plan.to.id} in ${toDir} ${how}; in the end it is that of ${plan.from.id} in ${fromDir}, versions ${plan.from.first} to ${plan.from.last}. Its identity, promises and log stay. Until then it counts for no majority: a write that only ${plan.to.id} and ${plan.from.id} have is on one disk.`;
+        ? "would go on with the copy that was cut off"
+        : `would be cleared: it has ${had}`;
+    const text = `the store of ${plan.to.id} in ${toDir} ${how}; in the end it would be that of ${plan.from.id} in ${fromDir}, versions ${plan.from.first} to ${plan.from.last}. Its identity, promises and log stay. Until then it counts for no majority: a write that only ${plan.to.id} and ${plan.from.id} have is on one disk.`;
     if (ctx.options["dry-run"]) return ctx.answer({ dryRun: true, ...plan }, text);
     if (!(await ctx.confirm(text))) return;
     const done = await sync.run(ctx.note, ctx.signal); // read here and not before: a signal at the question ends the command

@@ -83,6 +83,7 @@ test("a stopped node gets the store of a running one, keeps what is its own, and
   const own = await ownRows(2);
   const dry = await live.bench.run("sync", "offline", "a", "c", "--dry-run", "--json");
   expect([dry.status, JSON.parse(dry.stdout)]).toMatchObject([0, { dryRun: true, from: { id: "a" }, to: { id: "c", isHalf: false }, resumes: false }]);
+  expect((await live.bench.run("sync", "offline", "a", "c", "--dry-run")).stdout).toContain("would be cleared");
   expect((await live.bench.run("sync", "offline", "a", "c")).status).toBe(2); // it wants to be asked
   expect((await live.bench.run("store", "diff", "a", "c")).status).toBe(8); // nothing was done so far
   const back = await live.bench.run("sync", "offline", "c", "b", "--dry-run");
