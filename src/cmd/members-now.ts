@@ -31,6 +31,18 @@ export async function membersNow({ nodes, name }: ClientCluster, timeoutMs: numb
   );
 }
 
+/**
+ * A plan may wait at its question for any time, and holds for the disk that it named alone. Throws NODE_CHANGED.
+ * Gap: a change that is decided between this answer and our own proposal is not seen, since `cluster.change` carries no condition:
+ * of two runs that overlap, the later one wins. Nor is one invitation told from another of the same name: neither is in the map.
+ */
+export async function mustBeAsPlanned(cluster: ClientCluster, planned: readonly Fields[], id: string, timeoutMs: number): Promise<void> {
+  const [was, is] = [planned, await membersNow(cluster, timeoutMs)].map((members) => members.find((each) => each["id"] === id)?.["birth"]);
+  if (was !== is) throw new EngineError("NODE_CHANGED", `${id} was ${memberText(was)} when the plan was made, and is ${memberText(is)} now`);
+}
+
+const memberText = (birth: unknown): string => (birth === undefined ? "no member" : `a member with disk ${birth}`);
+
 export const namesOf = (members: readonly Fields[]): string => members.map(({ id }) => id).join(", ");
 
 /** A number that no member's rank has: who comes last leads last. */

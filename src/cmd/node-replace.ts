@@ -11,7 +11,7 @@ import { startCommand } from "../engine/node/start-command.ts";
 import { askNode, askNodes, type ClientCluster, type ClientNode, resolveCluster } from "./cluster.ts";
 import { type Fields, fieldsOf } from "./http-answer.ts";
 import { makeFolder, namedFolder } from "./make-folder.ts";
-import { membersNow, namesOf, nextRank } from "./members-now.ts";
+import { membersNow, mustBeAsPlanned, namesOf, nextRank } from "./members-now.ts";
 import { viewOf } from "./merge-view.ts";
 import { postCluster, postNode } from "./operate.ts";
 import { command } from "./spec.ts";
@@ -28,6 +28,7 @@ export const nodeReplace = command({
   errors: [
     "NODE_EXISTS",
     "NODE_RUNNING",
+    "NODE_CHANGED",
     "NEEDS_ANSWER",
     "BAD_OPTION",
     "PAXOS_NO_QUORUM",
@@ -56,6 +57,8 @@ export const nodeReplace = command({
     const siblings = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
     const { isNewIdentity } = await checkReplaceable(dir, id, siblings);
     if (!(await ctx.confirm(planText(id, dir, member ?? null, isNewIdentity)))) return;
+    await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
+    if (known !== undefined) await mustBeStopped(known, ctx.timeoutMs); // it may have been started while the question waited
 
     await makeFolder("--dir", dir);
     const { birth, keys, areKeysKnown, lacksLog, done } = await replaceNode(dir, id, siblings);
