@@ -7,7 +7,7 @@ import { EngineError } from "../engine/base/errors.ts";
 import { majorityAmong } from "../engine/base/majority.ts";
 import { askNodes, type NodeAnswer, resolveCluster } from "./cluster.ts";
 import { type Fields, fieldsOf } from "./http-answer.ts";
-import { membersNow, namesOf } from "./members-now.ts";
+import { membersNow, mustBeAsPlanned, namesOf } from "./members-now.ts";
 import { postCluster } from "./operate.ts";
 import { command } from "./spec.ts";
 
@@ -18,6 +18,7 @@ export const nodeRemove = command({
   options: [],
   errors: [
     "UNKNOWN_NODE",
+    "NODE_CHANGED",
     "MERGE_PRIMARY_STAYS",
     "NEEDS_ANSWER",
     "PAXOS_NO_QUORUM",
@@ -42,6 +43,7 @@ export const nodeRemove = command({
     if (!members.some((each) => each["id"] === id) && !roles.has(id) && !isListed)
       throw new EngineError("UNKNOWN_NODE", `${id} is no member: there are ${namesOf(members)}`);
     if (!(await ctx.confirm(planText(id, members, roles)))) return;
+    await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
 
     const map = await postCluster(others, "/members/remove", { id }, ctx.timeoutMs).catch((error: unknown) => {
       if (isListed && error instanceof EngineError && error.code === "UNKNOWN_NODE") return { version: null }; // an earlier run came so far

@@ -2,6 +2,7 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { nodeRemove } from "../../src/cmd/node-remove.ts";
 import { nodeReplace } from "../../src/cmd/node-replace.ts";
 import type { AnyContext, CommandSpec } from "../../src/cmd/spec.ts";
 import { createCluster } from "../../src/engine/node/cluster-folder.ts";
@@ -38,7 +39,7 @@ async function confirmedLate(spec: CommandSpec, planned: State, later: State): P
   return { error, isChanged: existsSync(join(dir, "store")) || [...a.asked, ...b.asked].some((request) => request.startsWith("POST")) };
 }
 
-for (const spec of [nodeReplace]) {
+for (const spec of [nodeReplace, nodeRemove]) {
   test(`${spec.name} goes on with the disk of its plan`, async () => {
     expect(await confirmedLate(spec, { birth: "01" }, { birth: "01" })).toEqual({ error: undefined, isChanged: true });
   });
