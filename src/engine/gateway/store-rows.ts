@@ -70,7 +70,7 @@ export async function answerTouched(request: HttpRequest, store: PinnedStore): P
 /** An earlier snapshot of this store as of a later version. Throws as `opsInSteps` does, and USAGE where nothing or too much lies between. */
 export async function laidUpTo(store: PinnedStore, earlier: StoreSnapshot, upTo: number, signal: AbortSignal): Promise<StoreSnapshot> {
   const after = historyOf(earlier).last;
-  if (upTo <= after) throw new EngineError("USAGE", `at is ${upTo}: want a version behind ${after}, which the snapshot shows`);
+  if (upTo <= after) throw new EngineError("USAGE", `at is ${upTo}: want a version above ${after}, which the snapshot shows`);
   const laid = new LaidSnapshot(earlier);
   const lay = (op: Op): number => {
     const goneCount = laid.lay(op);
