@@ -23,6 +23,8 @@ const KEPT_BYTES = 8 * 1_024 * 1_024;
 const ASKED_KEPT_BYTES = 64 * 1_024 * 1_024;
 /** It is looked after so long … */
 const LOOK_MS = 10;
+/** … sooner beside a commit, whose thread may map 20 MiB in that time where it erases rows all over the file … */
+const WRITING_LOOK_MS = 1;
 /** … and within one long step after so many reads: a read needs a few pages, and the system maps sixteen around each. */
 const READS_MAX = 32;
 /** What an erased row counts as: most share their pages with the one before. */
@@ -72,6 +74,7 @@ export class MappedPages {
   async whileWriting<T>(write: () => Promise<T>): Promise<T> {
     this.writingCount++;
     this.keptBytes = KEPT_BYTES;
+    this.stopTimer();
     this.lookSoon();
     try {
       return await write();
@@ -82,17 +85,24 @@ export class MappedPages {
 
   /** Before the environments are closed: their addresses may then be anybody's. */
   close(): void {
-    if (this.timer !== null) clearTimeout(this.timer);
-    this.timer = null;
+    this.stopTimer();
     this.mappings.length = 0;
   }
 
+  private stopTimer(): void {
+    if (this.timer !== null) clearTimeout(this.timer);
+    this.timer = null;
+  }
+
   private lookSoon(): void {
-    this.timer ??= setTimeout(() => {
-      this.timer = null;
-      this.look();
-      if (this.writingCount > 0) this.lookSoon();
-    }, LOOK_MS).unref();
+    this.timer ??= setTimeout(
+      () => {
+        this.timer = null;
+        this.look();
+        if (this.writingCount > 0) this.lookSoon();
+      },
+      this.writingCount > 0 ? WRITING_LOOK_MS : LOOK_MS,
+    ).unref();
   }
 
   private look(): void {
