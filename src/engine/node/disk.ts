@@ -199,11 +199,8 @@ class RealDisk implements Disk {
     if (hasBatch && files.length > 0) this.requireRoom(batch, files);
     invariant(local.length === 0 || db === "replicated", "local rows go beside replicated ones");
     const batches = local.length === 0 ? { [db]: batch } : { [db]: batch, local };
-    if (hasBatch)
-      await this.orDie(
-        () => this.pages.whileWriting(() => this.environment(ENVIRONMENTS[db]).commit(batches, wroteAt, copied.length === 0 ? undefined : { [db]: copied })),
-        true,
-      );
+    const commit = (): Promise<void> => this.environment(ENVIRONMENTS[db]).commit(batches, wroteAt, copied.length === 0 ? undefined : { [db]: copied });
+    if (hasBatch) await this.orDie(() => this.pages.whileWriting(commit, db === "replicated"), true);
     // With a stored batch a lack of space is final too: "full" would say that nothing of this write is there.
     for (const change of files) await this.orDie(() => changeFile(this.dir, change, this.calls), !hasBatch);
   }

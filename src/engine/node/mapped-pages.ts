@@ -23,8 +23,8 @@ const KEPT_BYTES = 8 * 1_024 * 1_024;
 const ASKED_KEPT_BYTES = 64 * 1_024 * 1_024;
 /** It is looked after so long … */
 const LOOK_MS = 10;
-/** … sooner beside a commit, whose thread may map 20 MiB in that time where it erases rows all over the file … */
-const WRITING_LOOK_MS = 1;
+/** … sooner beside a commit of rows all over its file, whose thread may map 20 MiB in that time … */
+const SCATTERED_LOOK_MS = 1;
 /** … and within one long step after so many reads: a read needs a few pages, and the system maps sixteen around each. */
 const READS_MAX = 32;
 /** What an erased row counts as: most share their pages with the one before. */
@@ -38,6 +38,7 @@ export class MappedPages {
   private readCount = 0;
   private keptBytes = KEPT_BYTES;
   private writingCount = 0;
+  private scatteredCount = 0;
   private timer: NodeJS.Timeout | null = null;
 
   /** Runs `open`, and keeps watch over the mappings of the file that it makes. */
@@ -71,15 +72,17 @@ export class MappedPages {
   }
 
   /** A commit reads pages too, on a thread of its own: what it changes, and what it frees. */
-  async whileWriting<T>(write: () => Promise<T>): Promise<T> {
+  async whileWriting<T>(write: () => Promise<T>, isScattered = false): Promise<T> {
     this.writingCount++;
+    if (isScattered) this.scatteredCount++;
     this.keptBytes = KEPT_BYTES;
-    this.stopTimer();
+    if (isScattered) this.stopTimer();
     this.lookSoon();
     try {
       return await write();
     } finally {
       this.writingCount--;
+      if (isScattered) this.scatteredCount--;
     }
   }
 
@@ -101,7 +104,7 @@ export class MappedPages {
         this.look();
         if (this.writingCount > 0) this.lookSoon();
       },
-      this.writingCount > 0 ? WRITING_LOOK_MS : LOOK_MS,
+      this.scatteredCount > 0 ? SCATTERED_LOOK_MS : LOOK_MS,
     ).unref();
   }
 
