@@ -44,6 +44,11 @@ test("nodes that are written to all the while are equal at a version that both h
 
 test("a folder and a node, and nodes by address, are compared", async () => {
   const last = await put("quiet", "now");
+  // a folder is read as it is: only a node is waited for
+  await eventually(
+    async () => (await statusOf(live.node(1)))?.paxos.applied ?? 0,
+    (applied) => applied >= last - 1,
+  );
   const mixed = await live.bench.run("store", "diff", live.ready.nodes[1]?.dir ?? "", admin(2), "--at", String(last - 1));
   expect([mixed.status, mixed.stdout]).toEqual([0, expect.stringContaining("equal at version")]);
   const asked = await live.bench.run("store", "diff", admin(0), "c", "--live", "--prefix", "kv/key/quiet", "--values");
