@@ -168,11 +168,11 @@ class MirroredSnapshot implements StoreSnapshot {
   rowCount(): number {
     return this.real.rowCount();
   }
-  /** Of the real one: the twin has no pages. */
   keys(from?: Uint8Array, to?: Uint8Array): Iterable<Uint8Array> {
     return this.real.keys(from, to);
   }
 
+  /** Of the real one: the twin has no pages. */
   checkedKeys(): Iterable<Uint8Array> {
     return this.real.checkedKeys();
   }
