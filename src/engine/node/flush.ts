@@ -4,7 +4,7 @@
  * hangs keeps nobody but who waits for it, while its queue has room. Where the system or its sandbox has no such calls, a thread does it.
  */
 import { FFIType, ptr } from "bun:ffi";
-import { fdatasync, readdirSync, readlinkSync, write } from "node:fs";
+import { fdatasync, readdirSync, readFileSync, readlinkSync, write } from "node:fs";
 import { constants } from "node:os";
 import { promisify } from "node:util";
 import { fromLibc } from "../store/libc.ts";
@@ -158,7 +158,10 @@ function setU64(view: DataView, at: number, value: number): void {
   view.setUint32(at + 4, Math.floor(value / WORD), true);
 }
 
-/** What the runtime waits on, which can itself be waited for (epoll(7)). */
+/**
+ * What the runtime waits on, which can itself be waited for (epoll(7)). Not the watchers of earlier loads of this module:
+ * the kernel refuses a chain of more than five.
+ */
 function loopFds(): number[] {
   const isLoop = (fd: string): boolean => {
     try {
@@ -167,8 +170,10 @@ function loopFds(): number[] {
       return false; // the one that listed them
     }
   };
+  const watchedBy = (fd: string): string[] => readFileSync(`/proc/self/fdinfo/${fd}`, "latin1").match(/(?<=^tfd: +)\d+/gm) ?? [];
   try {
-    return readdirSync("/proc/self/fd").filter(isLoop).map(Number);
+    const loops = readdirSync("/proc/self/fd").filter(isLoop);
+    return loops.filter((fd) => !watchedBy(fd).some((watched) => loops.includes(watched))).map(Number);
   } catch {
     return [];
   }
