@@ -33,8 +33,8 @@ export async function membersNow({ nodes, name }: ClientCluster, timeoutMs: numb
 
 /**
  * A plan may wait at its question for any time, and holds for the disk that it named alone. Throws NODE_CHANGED.
- * Gap: a change that is decided between this answer and our own proposal is not seen, since `cluster.change` carries no condition:
- * of two runs that overlap, the later one wins. Nor is one invitation told from another of the same name: neither is in the map.
+ * It spares the folder; whether a replacement is still the planned one is decided with it (`cluster.renew`).
+ * Gap: a removal carries no such condition, and one invitation is not told from another of the same name: neither is in the map.
  */
 export async function mustBeAsPlanned(cluster: ClientCluster, planned: readonly Fields[], id: string, timeoutMs: number): Promise<void> {
   const [was, is] = [planned, await membersNow(cluster, timeoutMs)].map((members) => members.find((each) => each["id"] === id)?.["birth"]);

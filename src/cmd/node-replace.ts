@@ -1,6 +1,6 @@
 /**
- * `cairn node replace`: a member whose disk is lost begins anew with another one (sync.md 3.7). Its folder is made again, the
- * others learn its new keys, and one proposal, decided without its vote, puts the new disk into the cluster map: the old one
+ * `cairn node replace`: a member whose disk is lost begins anew with another one (sync.md 3.7). Its folder is made again,
+ * and one proposal, decided without its vote, puts the new disk and its keys in the place of those that the plan named: the old one
  * never votes again, and the new one votes from there on. It gets its store by synchronisation once it is started. The command
  * ends when a majority's stores have that proposal.
  */
@@ -62,8 +62,8 @@ export const nodeReplace = command({
 
     await makeFolder("--dir", dir);
     const { birth, keys, areKeysKnown, lacksLog, done } = await replaceNode(dir, id, siblings);
-    const deaf = await tellKeys(others, { id, ...keys }, ctx.timeoutMs);
     const map = await postCluster(others, "/members/change", { ...changeOf(members, member ?? null), id, birth: birth.toHex(), ...keys }, ctx.timeoutMs);
+    const deaf = await tellKeys(others, { id, ...keys }, ctx.timeoutMs); // not before: told keys stand against decided ones
     if (member !== undefined) await untilStored(others, members, id, Number(map["version"]), ctx.timeoutMs);
     await done();
     if (lacksLog)
@@ -92,8 +92,8 @@ async function mustBeStopped(node: ClientNode, timeoutMs: number): Promise<void>
 const mayBeMember = (id: string, members: readonly Fields[]): boolean => id.includes(":") || members.some((member) => member["id"] === id);
 
 /** One that left the map when a survivor was recovered comes back as a new member: its number is never used again. */
-function changeOf(members: readonly Fields[], member: Fields | null): { readonly what: "add" | "replace"; readonly rank: number } {
-  return member === null ? { what: "add", rank: nextRank(members) } : { what: "replace", rank: Number(member["rank"]) };
+function changeOf(members: readonly Fields[], member: Fields | null): Fields {
+  return member === null ? { what: "add", rank: nextRank(members) } : { what: "replace", rank: member["rank"], was: member["birth"] };
 }
 
 /** A read may still be answered under leases that are running out: whoever is to decide must be there. Nodes may be known by address alone. */

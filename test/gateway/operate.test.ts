@@ -47,19 +47,19 @@ test("who is known to nobody, who is needed, and who the others could not decide
   expect(await removal(done, new EngineError("MERGE_PRIMARY_STAYS", "c signs"))).toEqual({ asked: [], end: "MERGE_PRIMARY_STAYS" });
 });
 
-test("without addresses nobody is added past the check of its keys, and no keys are written for a change that is refused", async () => {
+test("a disk comes with its keys in one decision, and a replacement names the disk that it replaces", async () => {
   const keys = publicKeyTexts(publicKeysOf(new Uint8Array(32)));
   const changed = async (fields: object): Promise<unknown[]> => {
     const asked: string[] = [];
     const ask = async (body: Request): Promise<Answer> => {
-      if (body.kind !== "cluster.read") asked.push(body.kind);
-      return { kind: "cluster.is", version: 7, members: [{ id: "a", number: 1, rank: 1, birth: new Uint8Array(8) }] };
+      asked.push(body.kind === "cluster.renew" ? `renew from ${body.was?.toHex() ?? "none"}` : body.kind);
+      return done;
     };
-    return [await endOf("/members/change", { birth: "11".repeat(8), ...fields }, { ask }), ...asked];
+    return [await endOf("/members/change", { id: "d", birth: "11".repeat(8), ...fields }, { ask }), ...asked];
   };
-  expect(await changed({ what: "add", id: "d" })).toEqual(["USAGE"]);
-  expect(await changed({ what: "add", id: "a", ...keys })).toEqual(["NODE_EXISTS"]);
-  expect(await changed({ what: "replace", id: "d", ...keys })).toEqual(["UNKNOWN_NODE"]);
-  expect(await changed({ what: "add", id: "d", ...keys })).toEqual([200, "cluster.keys", "cluster.change"]);
-  expect(await changed({ what: "replace", id: "a", ...keys })).toEqual([200, "cluster.keys", "cluster.change"]);
+  const was = "22".repeat(8);
+  for (const lacking of [{ what: "add" }, { what: "replace", was }, { what: "replace", ...keys }, { what: "replace", was: "22", ...keys }])
+    expect(await changed(lacking)).toEqual(["USAGE"]);
+  expect(await changed({ what: "add", ...keys })).toEqual([200, "renew from none"]);
+  expect(await changed({ what: "replace", was, ...keys })).toEqual([200, `renew from ${was}`]);
 });

@@ -74,6 +74,9 @@ test("its folder is deleted: it begins anew, is synchronised, and votes; what is
   expect([replaced.stderr, replaced.status]).toEqual([expect.not.stringContaining("has not taken the new keys"), 0]);
   const said = JSON.parse(replaced.stdout) as { birth: string; was: string; key: string; isNewIdentity: boolean };
   expect(said).toMatchObject({ was: before, isNewIdentity: true });
+  const rival = JSON.stringify({ ...said, what: "replace", birth: "77".repeat(8) }); // planned beside it, for the same old disk
+  const late = await fetch(`${node(1).admin}/members/change`, { method: "POST", body: rival });
+  expect([late.status, await late.text()]).toEqual([409, expect.stringContaining(`was to give up disk ${before}, and has disk ${said.birth} now`)]);
   expect(await birthOf("c")).toBe(said.birth);
   expect(said.birth).not.toBe(before);
   for (const at of [0, 1, 2]) expect(readFileSync(join(node(at).dir, "config.toml"), "utf8")).toContain(said.key);

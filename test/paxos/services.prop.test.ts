@@ -7,7 +7,7 @@ import fc from "fast-check";
 import { compareBytes, fromUtf8, toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
-import { memberAddressRow, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import { decodeMap, memberAddressRow, memberKeysRow, memberOf, putMap } from "../../src/engine/paxos/cluster-map.ts";
 import { kvService } from "../../src/engine/paxos/service-kv.ts";
 import { evaluate, PROPOSAL_OPS_MAX } from "../../src/engine/paxos/services.ts";
 import type { Command } from "../../src/engine/paxos/state.ts";
@@ -236,17 +236,29 @@ test("the same disk is invited again only with the same addresses and keys", () 
     expect(decided(d, second, removal, second)).toEqual(["done", CLASH, "done", "done"]);
 });
 
-const keysOf = ({ address: _, rank: __, ...keys }: RequestOf<"cluster.invite">): Request => ({ ...keys, kind: "cluster.keys" });
+const renewal = ({ address: _, ...node }: RequestOf<"cluster.invite">, was: Uint8Array | null = null): Request => ({ ...node, was, kind: "cluster.renew" });
 
-test("keys alone do not alter an invitation; who comes back at its old address may lose its disk again", () => {
+test("a renewal does not alter an invitation; who comes back at its old address may lose its disk again", () => {
   for (const second of [
     { ...d, birth: e.birth },
     { ...d, key: e.key },
     { ...e, key: d.key },
   ])
-    expect(decided(d, keysOf(second))).toEqual(["done", CLASH]);
-  expect(decided(d, keysOf(d))).toEqual(["done", "done"]);
-  expect(decided(keysOf(d), changeOfD("add"), keysOf({ ...e, id: "d" }))).toEqual(["done", "done", "done"]);
+    expect(decided(d, renewal(second))).toEqual(["done", CLASH]);
+  expect(decided(d, renewal(d))).toEqual(["done", "done"]);
+  expect(decided(renewal(d), renewal({ ...e, id: "d" }))).toEqual(["done", "done"]);
+});
+
+test("of two that replace one disk the second is refused, and its keys are not written; the first may come again", () => {
+  const [first, second] = [2, 3].map((number) => renewal(inviteOf("d", number), d.birth)) as [Request, Request];
+  const { said, view } = decide(d, changeOfD("join"), first, second, first);
+  expect(said).toEqual(["done", "done", "done", "NODE_CHANGED, 0 rows", "done"]);
+  expect(memberOf(decodeMap(view.get(replicatedKeys.clusterMap())!.value), "d")?.birth).toEqual(e.birth);
+  expect(memberKeysRow.decode(view.get(replicatedKeys.memberKeys("d"))!.value)).toMatchObject({ birth: e.birth, key: e.key });
+});
+
+test("no keys are written for a member that is to be invited, or a stranger that is to be replaced", () => {
+  expect(decided(renewal({ ...d, id: "a" }), renewal(d, e.birth))).toEqual([CLASH, "UNKNOWN_NODE, 0 rows"]);
 });
 
 test("who has just joined keeps its key, as long as it has the disk that the key came with", () => {
@@ -254,5 +266,5 @@ test("who has just joined keeps its key, as long as it has the disk that the key
   const replace: Request = { kind: "cluster.change", what: "replace", id: "d", rank: 0, birth: new Uint8Array(8).fill(9) };
   expect(decided(d, join, second, e)).toEqual(["done", "done", CLASH, "done"]);
   expect(decided(d, join, replace, second)).toEqual(["done", "done", "done", "done"]);
-  expect(decided(d, join, keysOf({ ...d, birth: e.birth }))).toEqual(["done", "done", "done"]);
+  expect(decided(d, join, renewal({ ...d, birth: e.birth }, d.birth))).toEqual(["done", "done", "done"]);
 });

@@ -88,7 +88,7 @@ const requestRows: Rows<Request> = {
     cosignerKey: hash,
     receiptKey: hash,
   },
-  "cluster.keys": { id: name, birth: id, key: hash, cosignerKey: hash, receiptKey: hash },
+  "cluster.renew": { id: name, rank: u32, was: fc.option(id), birth: id, key: hash, cosignerKey: hash, receiptKey: hash },
   "sync.req": {
     ...paxosScope,
     mode: u8,

@@ -96,7 +96,13 @@ export const errorTable = {
   // 5: conflict or failed condition
   NODE_RUNNING: row(5, 409, false, "the folder is in use by a running node or cluster", "stop it first, or use another folder"),
   NODE_EXISTS: row(5, 409, false, "the folder already holds a node", "use another folder, or run the node that is there"),
-  NODE_CHANGED: row(5, 409, false, "a member is not the one that the confirmed plan named", "nothing was changed; run the command again for a new plan"),
+  NODE_CHANGED: row(
+    5,
+    409,
+    false,
+    "a member is not the one that the confirmed plan named",
+    "the cluster was not changed; run the command again for a new plan",
+  ),
   MERGE_FENCED: row(
     5,
     409,

@@ -8,7 +8,7 @@ import { EngineError } from "../base/errors.ts";
 import { nodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { type PublicKeys, parsePublicKey, publicKeyTexts } from "../wire/identity.ts";
-import type { Answer, AnswerOf, RequestOf } from "../wire/messages.ts";
+import type { Answer, AnswerOf } from "../wire/messages.ts";
 import { type HttpAnswer, type HttpRequest, jsonAnswer, methodRefused, splitTarget } from "./http-types.ts";
 import { type AskReplica, mustBe } from "./kvhttp.ts";
 
@@ -48,37 +48,26 @@ export async function answerMembers(ask: AskReplica): Promise<HttpAnswer> {
 const BODY_BYTES_MAX = 4_096;
 
 /**
- * `{"what", "id", "rank", "birth"}`: decided by a proposal of its own, with the addresses and keys of a node that nobody knows yet.
- * Keys alone are decided before it: whoever finds the change in his store finds them there too. They are what the leader
- * compares with the invitations, so nobody is added without them.
- * Gap: an invitation of the same name that is decided between the keys and their "add" loses its disk to that one.
+ * `{"what", "id", "rank", "birth"}` and the node's keys, decided together by a proposal of their own. With them the addresses of a node
+ * that nobody knows yet, or in `"was"` the disk that is replaced.
  */
 async function change({ ask, checkAdded }: Operator, request: HttpRequest): Promise<object> {
-  const { what, id, rank = 0, birth, peer, log, admin, ...keys } = await readBody(request);
-  const disk = fromHex(String(birth));
+  const { what, id, rank = 0, birth, was, peer, log, admin, ...keys } = await readBody(request);
   const isRank = Number.isSafeInteger(rank) && Number(rank) >= 0 && Number(rank) <= RANK_MAX;
-  if (typeof what !== "string" || typeof id !== "string" || disk?.length !== BIRTH_BYTES || !isRank)
-    throw new EngineError("USAGE", `want {"what": "add" or "replace", "id": …, "rank": 0 to ${RANK_MAX}, "birth": ${2 * BIRTH_BYTES} hex digits}`);
-  if (what !== "replace" && what !== "add") throw new EngineError("USAGE", `${what}: members are added or replaced here`);
-  if (peer !== undefined) {
-    if (what !== "add") throw new EngineError("USAGE", `${id} is replaced where it is: addresses are told of who is added`);
-    const address = { peer: String(peer), log: String(log), admin: String(admin) };
-    await checkAdded({ id: nodeId(id), ...publicKeyTexts(publicKeys(keys)), ...address });
-    return shownMap(mustBe(await ask({ kind: "cluster.invite", id, rank: Number(rank), address, birth: disk, ...publicKeys(keys) }), "cluster.is"));
-  }
-  if (keys["key"] !== undefined) await decideKeys(ask, what, { kind: "cluster.keys", id: nodeId(id), birth: disk, ...publicKeys(keys) });
-  else if (what === "add") throw new EngineError("USAGE", `${id} is added with its keys: want "key", "cosignerKey" and "receiptKey"`);
-  return shownMap(mustBe(await ask({ kind: "cluster.change", what, id: nodeId(id), rank: Number(rank), birth: disk }), "cluster.is"));
+  if ((what !== "add" && what !== "replace") || typeof id !== "string" || !isRank || keys["key"] === undefined)
+    throw new EngineError("USAGE", `want {"what": "add" or "replace", "id", "rank": 0 to ${RANK_MAX}, "birth", "key", "cosignerKey", "receiptKey"}`);
+  const node = { id: nodeId(id), rank: Number(rank), birth: diskOf("birth", birth), ...publicKeys(keys) };
+  if (peer === undefined) return shownMap(mustBe(await ask({ kind: "cluster.renew", ...node, was: what === "add" ? null : diskOf("was", was) }), "cluster.is"));
+  if (what !== "add") throw new EngineError("USAGE", `${id} is replaced where it is: addresses are told of who is added`);
+  const address = { peer: String(peer), log: String(log), admin: String(admin) };
+  await checkAdded({ id: node.id, ...publicKeyTexts(node), ...address });
+  return shownMap(mustBe(await ask({ kind: "cluster.invite", ...node, address }), "cluster.is"));
 }
 
-/** Not for a change that would be refused: they would stay, in the place of those that count. */
-async function decideKeys(ask: AskReplica, what: "add" | "replace", keys: RequestOf<"cluster.keys">): Promise<void> {
-  const { members } = mustBe(await ask({ kind: "cluster.read" }), "cluster.is");
-  const known = members.find(({ id }) => id === keys.id);
-  if (what === "add" && known !== undefined) throw new EngineError("NODE_EXISTS", `${keys.id} is a member: number ${known.number}`);
-  if (what === "replace" && known === undefined)
-    throw new EngineError("UNKNOWN_NODE", `${keys.id} is no member: there are ${members.map(({ id }) => id).join(", ")}`);
-  mustBe(await ask(keys), "cluster.is");
+function diskOf(field: string, value: unknown): Uint8Array {
+  const birth = typeof value === "string" ? fromHex(value) : null;
+  if (birth?.length !== BIRTH_BYTES) throw new EngineError("USAGE", `"${field}" is ${JSON.stringify(value)}, want a disk's ${2 * BIRTH_BYTES} hex digits`);
+  return birth;
 }
 
 /** `{"id"}`: it votes no more, then nobody links to it any more. What was cut off between the two is finished by the next one. */

@@ -33,7 +33,7 @@ export type Replacement = {
   readonly areKeysKnown: boolean;
   /** It signs the log, and will not before it has its entries again. */
   readonly lacksLog: boolean;
-  /** The member is in the cluster map with the new disk: from here on the folder is a node's like any other. */
+  /** The member is in the cluster map with the new disk: the other folders get its keys, and this one is a node's like any other. */
   done(): Promise<void>;
 };
 
@@ -91,10 +91,14 @@ export async function replaceNode(dir: string, id: NodeId, siblings: readonly st
   const keys = publicKeyTexts(publicKeysOf(isNewIdentity ? createSeedFile(path) : readSeedFile(path)));
   const [sibling] = siblings;
   if (!hasConfig(dir) && sibling !== undefined) await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id), 0o600);
-  for (const each of [dir, ...siblings]) await putKeys(join(each, CONFIG_FILE), id, keys);
+  await putKeys(join(dir, CONFIG_FILE), id, keys);
   const node = await loadNode(dir); // whoever starts it later should not be the first to hear of a mistake
   const lacksLog = node.merge.primary === id && !(await hasLog(node));
-  return { birth, keys, isNewIdentity, areKeysKnown, lacksLog, done: () => rm(join(dir, MARK_FILE), { force: true }) };
+  const done = async (): Promise<void> => {
+    for (const each of siblings) await putKeys(join(each, CONFIG_FILE), id, keys);
+    await rm(join(dir, MARK_FILE), { force: true });
+  };
+  return { birth, keys, isNewIdentity, areKeysKnown, lacksLog, done };
 }
 
 /** Another member's file, where this one listens as that file says it is reached. */

@@ -19,15 +19,15 @@ import type { View } from "./view.ts";
 const MEMBERS_MAX = 16;
 type Change = RequestOf<"cluster.change">;
 type Invite = RequestOf<"cluster.invite">;
-type Keys = RequestOf<"cluster.keys">;
+type Renew = RequestOf<"cluster.renew">;
 type Address = Invite["address"];
 type Disk = Pick<Invite, "id" | "birth">;
-type Write = Change | Invite | Keys | RequestOf<"cluster.boot" | "cluster.forget">;
+type Write = Change | Invite | Renew | RequestOf<"cluster.boot" | "cluster.forget">;
 
 const isWrite = (body: Request): body is Write =>
   body.kind === "cluster.change" ||
   body.kind === "cluster.boot" ||
-  body.kind === "cluster.keys" ||
+  body.kind === "cluster.renew" ||
   body.kind === "cluster.forget" ||
   body.kind === "cluster.invite";
 
@@ -36,16 +36,15 @@ export const clusterService: Service = {
   format: 1,
   handles: (body) => isWrite(body) || body.kind === "cluster.read",
   keysOf: (body) => (isWrite(body) ? keysOf(body) : []),
-  isAlone: (body) => body.kind === "cluster.change" || body.kind === "cluster.invite", // two in one proposal would not see each other
+  isAlone: (body) => body.kind === "cluster.change" || body.kind === "cluster.invite" || body.kind === "cluster.renew", // two in one proposal would not see each other
   evaluate: ({ body }: Command, view, version) => {
     invariant(isWrite(body), `cluster does not write ${body.kind}`);
     if (body.kind === "cluster.boot") return boot(body.id, view, version);
     const map = mapOf(view);
     if (body.kind === "cluster.change") return change(body, map, view, version);
     if (body.kind === "cluster.invite") return invite(body, map, view, version);
-    if (body.kind === "cluster.forget") return forget(body.id, map, view);
-    const refusal = clashOf(body, map, view);
-    return refusal === null ? { ops: [putKeys(body)], outcome: said(map) } : { ops: [], outcome: refusal };
+    if (body.kind === "cluster.renew") return renew(body, map, view, version);
+    return forget(body.id, map, view);
   },
   read: (_, view) => said(mapOf(view)),
   nameOf: behind("cluster/"),
@@ -57,8 +56,8 @@ function keysOf(body: Write): Uint8Array[] {
       return [replicatedKeys.clusterMap()];
     case "cluster.boot":
       return [replicatedKeys.boot(body.id)];
-    case "cluster.keys":
-      return [replicatedKeys.memberKeys(body.id)];
+    case "cluster.renew":
+      return [replicatedKeys.clusterMap(), replicatedKeys.memberKeys(body.id), replicatedKeys.invitation(body.id)];
     case "cluster.forget":
       return [replicatedKeys.memberAddress(body.id)];
     case "cluster.invite":
@@ -66,7 +65,7 @@ function keysOf(body: Write): Uint8Array[] {
   }
 }
 
-const putKeys = (body: Keys | Invite): Op => ({ op: "put", key: replicatedKeys.memberKeys(body.id), value: memberKeysRow.encode(body) });
+const putKeys = (body: Invite | Renew): Op => ({ op: "put", key: replicatedKeys.memberKeys(body.id), value: memberKeysRow.encode(body) });
 
 const putAddress = (id: string, address: Address | null): Op => ({
   op: "put",
@@ -96,10 +95,25 @@ function forget(id: string, map: ClusterMap, view: View): Effected {
 }
 
 function invite(body: Invite, map: ClusterMap, view: View, version: number): Effected {
-  const { id, rank, birth, address } = body;
-  const { ops, outcome } = change({ kind: "cluster.change", what: "add", id, rank, birth }, map, view, version);
+  const { ops, outcome } = changeWithKeys("add", body, map, view, version);
+  return { ops: outcome.kind === "refused" ? [] : [putAddress(body.id, body.address), ...ops], outcome };
+}
+
+/** Of two that would take the place of one disk, the second is refused. The same one may come again, for its answer may have been lost. */
+function renew(body: Renew, map: ClusterMap, view: View, version: number): Effected {
+  const { id, was, birth } = body;
+  const is = memberOf(map, id)?.birth;
+  if (was !== null && is !== undefined && !equalBytes(is, was) && !equalBytes(is, birth))
+    return { ops: [], outcome: refused("NODE_CHANGED", `${id} was to give up disk ${was.toHex()}, and has disk ${is.toHex()} now`) };
+  return changeWithKeys(was === null ? "add" : "replace", body, map, view, version);
+}
+
+/** Both or neither: keys of a change that was refused would stand in the place of those that count. */
+function changeWithKeys(what: "add" | "replace", body: Invite | Renew, map: ClusterMap, view: View, version: number): Effected {
+  const { id, rank, birth } = body;
+  const { ops, outcome } = change({ kind: "cluster.change", what, id, rank, birth }, map, view, version);
   const refusal = outcome.kind === "refused" ? outcome : clashOf(body, map, view);
-  return refusal === null ? { ops: [putAddress(id, address), putKeys(body), ...ops], outcome } : { ops: [], outcome: refusal };
+  return refusal === null ? { ops: [putKeys(body), ...ops], outcome } : { ops: [], outcome: refusal };
 }
 
 /**
@@ -107,7 +121,7 @@ function invite(body: Invite, map: ClusterMap, view: View, version: number): Eff
  * Gap: the addresses of members are for the config to compare, since one may have been moved since its row was written. For some
  * three seconds that of a node which joined at once is compared by nobody.
  */
-function clashOf(body: Invite | Keys, map: ClusterMap, view: View): Answer | null {
+function clashOf(body: Invite | Renew, map: ClusterMap, view: View): Answer | null {
   const from = replicatedKeys.invitation("");
   for (const row of view.range(from, replicatedKeys.invitation(BEHIND_NAMES))) {
     const other = fromUtf8(row.key.subarray(from.length));
@@ -127,11 +141,11 @@ function hasKey({ id, birth }: Disk, key: Uint8Array, view: View): boolean {
 }
 
 /** An invitation may be repeated, for its answer may have been lost, but not altered: members that took it would not look again. */
-function differenceOf(body: Invite | Keys, invited: Uint8Array, view: View): string | null {
+function differenceOf(body: Invite | Renew, invited: Uint8Array, view: View): string | null {
   const { id, birth } = body;
   const address = addressOf(id, view);
   // invited by `node replace`, which must be able to give it yet another disk: the primary cannot be removed
-  if (body.kind === "cluster.keys" && address === null) return null;
+  if (body.kind === "cluster.renew" && address === null) return null;
   if (!equalBytes(invited, birth)) return `with disk ${invited.toHex()}, not ${birth.toHex()}`;
   if (body.kind === "cluster.invite" && addressText(address) !== addressText(body.address))
     return `at ${addressText(address)}, not ${addressText(body.address)}`;
@@ -139,7 +153,7 @@ function differenceOf(body: Invite | Keys, invited: Uint8Array, view: View): str
   return keys !== null && equalBytes(keys.value, memberKeysRow.encode(body)) ? null : "with other keys";
 }
 
-function likenessOf(body: Invite | Keys, other: Disk, view: View): string | null {
+function likenessOf(body: Invite | Renew, other: Disk, view: View): string | null {
   if (body.kind === "cluster.invite" && addressOf(other.id, view)?.peer === body.address.peer) return `at ${body.address.peer}`;
   return hasKey(other, body.key, view) ? `with the key of ${body.id}` : null;
 }

@@ -62,8 +62,8 @@ export const paxosRequests = {
   "cluster.read": [55, {}],
   /** A run of a node's process begins: its number is raised. */
   "cluster.boot": [56, { id: name }],
-  /** Public keys of the member that votes, or is about to, with the disk of this birth: for members that are away when it gets them. */
-  "cluster.keys": [59, { id: name, ...memberKeys }],
+  /** A node that the configs know begins anew, with this disk and these keys. `was`: the disk that it has in the map; null where it is no member, and is invited. */
+  "cluster.renew": [59, { id: name, rank: u32, was: nullable(fixed(8)), ...memberKeys }],
   /** It left for good: nobody links to it any more. */
   "cluster.forget": [80, { id: name }],
   /** A node is added that nobody knows yet: its address, its keys and its invitation are decided together. */
