@@ -40,7 +40,10 @@ const ESCAPED_CHARS = new Map(Object.entries(NAMED_ESCAPES).map(([char, escaped]
 export const cellOf = (text: unknown, base64: unknown): string =>
   text === undefined
     ? `base64:${base64}`
-    : String(text).replace(/(?<=^base64):|[\\\p{Cc}\p{Zl}\p{Zp}]/gu, (char) => NAMED_ESCAPES[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`);
+    : String(text).replace(
+        /(?<=^base64):|[\\\p{Cc}\p{Zl}\p{Zp}\ufffd]/gu,
+        (char) => NAMED_ESCAPES[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`,
+      );
 
 /** The bytes that `cellOf` told so. Throws USAGE where it tells nothing so. */
 export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
@@ -50,8 +53,8 @@ export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
     if (bytes === null) throw new EngineError("USAGE", `${JSON.stringify(cell)}: no base64 follows`);
     return new Uint8Array(bytes);
   }
-  return bytesOf(
-    "the key",
+  mustBeText("the key", cell);
+  return new TextEncoder().encode(
     cell.replace(/\\(u[0-9a-f]{4}|.?)/gs, (escaped, code: string) => {
       const char = code.length === 5 ? String.fromCharCode(Number.parseInt(code.slice(1), 16)) : ESCAPED_CHARS.get(escaped);
       if (char === undefined) throw new EngineError("USAGE", `${JSON.stringify(cell)}: ${escaped} stands for nothing; a backslash is written as \\\\`);
@@ -68,7 +71,12 @@ const NO_TEXT = "\ufffd";
 
 /** The bytes of a word of the command line. Throws USAGE where they are not known any more. */
 export function bytesOf(what: string, text: string): Uint8Array<ArrayBuffer> {
-  if (!text.includes(NO_TEXT)) return new TextEncoder().encode(text);
+  mustBeText(what, text);
+  return new TextEncoder().encode(text);
+}
+
+function mustBeText(what: string, text: string): void {
+  if (!text.includes(NO_TEXT)) return;
   throw new EngineError(
     "USAGE",
     `${what} ${JSON.stringify(text)} is not UTF-8: values of any bytes are read from stdin, keys of any bytes are written over HTTP`,

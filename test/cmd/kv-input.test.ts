@@ -29,8 +29,9 @@ test("a key is taken back as a list printed it, whatever bytes it has", () => {
       const text = textOf(key);
       expect(keyOfCell(text === null ? cellOf(undefined, key.toBase64()) : cellOf(text, undefined))).toEqual(new Uint8Array(key));
     }),
+    { examples: [[utf8("a\ufffd")]] },
   );
-  for (const none of ["base64:x", "a\\q", "a\\"]) expect(() => keyOfCell(none)).toThrow(JSON.stringify(none));
+  for (const none of ["base64:x", "a\\q", "a\\", "a\ufffd"]) expect(() => keyOfCell(none)).toThrow(JSON.stringify(none));
 });
 
 function textOf(bytes: Uint8Array): string | null {
