@@ -56,7 +56,7 @@ const files = [...new Bun.Glob("test/**/*.test.ts").scanSync()]
   .filter((file) => (values.tier === "ci" || isQuick(file)) && (positionals.length === 0 || positionals.some((part) => file.includes(part))))
   .sort();
 const [together, slow] = [files.filter((file) => !isSlow(file)), files.filter(isSlow)];
-if (together.length > 0) await runTests(together, `--parallel=${Math.max(WORKERS_MIN, availableParallelism())}`);
+if (together.length > 0) await runTests(together, `--preload=${import.meta.dir}/own-ports.ts`, `--parallel=${Math.max(WORKERS_MIN, availableParallelism())}`);
 if (slow.length > 0) await runTests(slow);
 if (files.length === 0 && positionals.length > 0) {
   total.failed += 1;

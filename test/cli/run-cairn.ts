@@ -20,7 +20,7 @@ export const shell = (line: string, options: Options = {}): Promise<Ended> => ru
 async function run(command: readonly string[], { folder, env = {} }: Options): Promise<Ended> {
   const child = Bun.spawn([...command], {
     cwd: folder ?? tmpdir(),
-    env: { HOME: folder ?? tmpdir(), PATH: `${dirname(BINARY)}:/usr/bin:/bin`, LC_ALL: "C.UTF-8", ...env },
+    env: { HOME: folder ?? tmpdir(), PATH: `${dirname(BINARY)}:/usr/bin:/bin`, LC_ALL: "C.UTF-8", CAIRN_PORTS: process.env["CAIRN_PORTS"], ...env },
     stdin: "ignore",
     stdout: "pipe",
     stderr: "pipe",

@@ -2,8 +2,10 @@
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { cp, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
+import { freePorts } from "../../src/engine/node/cluster-folder.ts";
 import { loadNode } from "../../src/engine/node/config.ts";
 import { endpointText } from "../../src/engine/node/endpoint.ts";
+import { cairn } from "../cli/run-cairn.ts";
 import { eventually, FROM_SOURCE, type Ready, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(30_000);
@@ -156,6 +158,18 @@ test("up makes no cluster inside a node's folder, and names the one around it", 
   const detail = `--data ${dir} is the folder of node b; its cluster is one level up: --data ${bench.data}`;
   expect([status, stderr.split("\n")[0]]).toEqual([5, `error[NODE_EXISTS]: ${detail}`]);
   expect(await readdir(dir)).toEqual(before);
+});
+
+test("new nodes get their ports from CAIRN_PORTS; a range that is none, or too small, is refused", async () => {
+  const [first = 0] = await freePorts(3);
+  const upWith = async (range: string): Promise<[number, string]> => {
+    const words = ["up", "--data", join(bench.folder, "ranged"), "--nodes", "1", "--no-merge", "--run", 'echo "$CAIRN_READY"'];
+    const { status, stdout, stderr } = await cairn(words, { folder: bench.folder, env: { CAIRN_PORTS: range } });
+    return [status, status === 0 ? stdout : stderr];
+  };
+  for (const none of ["20000", "9-1", "0-9", "1-65536"]) expect(await upWith(none)).toEqual([2, expect.stringContaining(`CAIRN_PORTS is "${none}"`)]);
+  expect(await upWith(`${first}-${first + 1}`)).toEqual([6, expect.stringContaining("no 3 free ports")]);
+  expect(await upWith(`${first}-${first + 2}`)).toEqual([0, expect.stringContaining(`"peer":"127.0.0.1:${first}"`)]);
 });
 
 test("a folder cannot be made where a file is, and the option that named it is told", async () => {

@@ -28,8 +28,7 @@ const MARK_FILE = "making";
 /** Nodes are named a to z. */
 export const CLUSTER_NODES_MAX = 26;
 /** Above the last that browsers refuse, below those that systems give to outgoing connections, which could take a node's port while it is down. */
-const PORT_FIRST = 10_100;
-const PORT_LAST = 32_000;
+const USUAL_PORTS: PortRange = { first: 10_100, last: 32_000 };
 const PORT_TRIES = 100;
 
 export type ClusterNode = { readonly id: NodeId; readonly dir: string; readonly peer: Endpoint; readonly admin: Endpoint; readonly log: Endpoint };
@@ -137,20 +136,36 @@ export function keptSeed(path: string): Uint8Array {
   }
 }
 
+/** Both ends belong to it. */
+type PortRange = { readonly first: number; readonly last: number };
+
+function portRange(): PortRange {
+  const text = process.env["CAIRN_PORTS"];
+  if (text === undefined || text === "") return USUAL_PORTS;
+  const [first = 0, last = 0] = /^(\d+)-(\d+)$/.exec(text)?.slice(1).map(Number) ?? [];
+  if (first >= 1 && first <= last && last <= 65_535) return { first, last };
+  throw new EngineError("USAGE", `CAIRN_PORTS is ${JSON.stringify(text)}, want FIRST-LAST from 1 to 65535, as in 20000-20099`);
+}
+
 /**
  * Ports side by side that were free together a moment ago. Another cluster may take them while this one is down: in blocks, that
- * is ten times rarer than one by one.
+ * is ten times rarer than one by one, and with ranges of their own in CAIRN_PORTS it does not happen. Throws USAGE, UNAVAILABLE.
  */
 export async function freePorts(count: number): Promise<number[]> {
-  const blocks = Math.floor((PORT_LAST - PORT_FIRST + 1) / count);
-  for (let tries = 0; tries < PORT_TRIES; tries++) {
-    const first = PORT_FIRST + count * Math.floor(Math.random() * blocks);
+  const range = portRange();
+  const blocks = Math.floor((range.last - range.first + 1) / count);
+  const drawn = Math.floor(Math.random() * blocks);
+  for (let tries = 0; tries < Math.min(blocks, PORT_TRIES); tries++) {
+    const first = range.first + count * ((drawn + tries) % blocks);
     const ports = Array.from({ length: count }, (_, at) => first + at);
     const servers = await Promise.all(ports.map(listenOn));
     for (const server of servers) if (server !== null) await new Promise((resolve) => server.close(resolve));
     if (!servers.includes(null)) return ports;
   }
-  throw new EngineError("UNAVAILABLE", `no ${count} free ports side by side on ${LOOPBACK_HOST} from ${PORT_FIRST} to ${PORT_LAST}`);
+  throw new EngineError(
+    "UNAVAILABLE",
+    `no ${count} free ports side by side on ${LOOPBACK_HOST} from ${range.first} to ${range.last}; CAIRN_PORTS names another range`,
+  );
 }
 
 /** Null where the port is taken. */
