@@ -4,7 +4,7 @@ import { FROM_SOURCE } from "../node/up-bench.ts";
 import { until } from "../repl/until.ts";
 import { answer, FakeNode } from "./fake-node.ts";
 
-const TIMEOUT_MS = 300;
+const TIMEOUT_MS = 1_500;
 
 function trace({ client }: FakeNode) {
   const words = ["sync", "trace", client.admin.replace("http://", ""), "--cluster", client.admin, "--timeout", `${TIMEOUT_MS}ms`];
@@ -25,7 +25,7 @@ test("a node that answers and has nothing to tell is followed on", async () => {
     () => quiet.asked.length > 0,
     () => "nobody asked",
   );
-  await Bun.sleep(3 * TIMEOUT_MS);
+  await Bun.sleep(2 * TIMEOUT_MS);
   expect(child.exitCode).toBeNull();
   child.kill("SIGINT");
   expect([await child.stderr.text(), await child.exited]).toEqual([expect.stringMatching(/^follows .* from here on\n$/), 130]);

@@ -73,12 +73,7 @@ test(
     await look();
     expect(seen.cleared).toBe(0);
     expect(seen.kept).toBeGreaterThan(0);
-    const last = (await statusOf(node(0)))?.paxos.last ?? 0;
-    for (const at of [0, 1, 2])
-      await eventually(
-        async () => (await statusOf(node(at)))?.paxos.applied ?? 0,
-        (applied) => applied >= last,
-      );
+    await live.settled();
     expect(await live.bench.differences(live.ready.nodes)).toEqual([]);
   },
   LIMIT_MS,

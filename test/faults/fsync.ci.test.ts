@@ -83,5 +83,6 @@ test("a leader's or a follower's n-th flush fails once: it ends, nothing acknowl
   for (const key of undone) expect([key, (await fetch(`${live.node(1).admin}/kv/${key}`)).status]).toEqual([key, 404]);
   expect(await healthOf(live.node(1))).toBe(200);
   expect((await statusOf(live.node(0)))?.paxos.leader).not.toBe(null);
+  await live.settled();
   expect(await live.bench.differences(live.ready.nodes)).toEqual([]);
 });

@@ -23,17 +23,12 @@ function flip(path: string, text: string, nth: number): void {
   for (let at = bytes.indexOf(text); at >= 0; at = bytes.indexOf(text, at + 1)) places.push(at);
   const wanted = nth < 0 ? places : [places[nth] as number];
   for (const at of wanted) bytes[at + text.length] = (bytes[at + text.length] as number) ^ 1;
-  writeFileSync(path, bytes);
+  writeFileSync(path, bytes, { flag: "r+" }); // cut off for a moment, it would end a node that has it mapped
 }
 
 async function written(): Promise<void> {
   for (let at = 0; at < KEYS; at++) expect((await fetch(`${live.node(0).admin}/kv/key-${at}`, { method: "PUT", body: textOf(at) })).status).toBe(200);
-  const last = (await statusOf(live.node(0)))?.paxos.last ?? 0;
-  for (const at of live.ready.nodes.keys())
-    await eventually(
-      async () => (await statusOf(live.node(at)))?.paxos.applied ?? 0,
-      (applied) => applied >= last,
-    );
+  await live.settled();
 }
 
 /** c is stopped, its folder damaged, and started: it must end, saying why. */
@@ -82,6 +77,7 @@ test("each damaged file is named, the others go on, and the hint's ways back wor
   expect([copied.status, copied.stdout]).toEqual([0, expect.stringContaining("c is equal to a at")]);
   live.start(2);
   await live.serves(2);
+  await live.settled();
   expect(await live.bench.differences(live.ready.nodes)).toEqual([]);
 
   // a copy of the store gives no votes back
@@ -94,6 +90,7 @@ test("each damaged file is named, the others go on, and the hint's ways back wor
   expect([replaced.stderr, replaced.status]).toEqual([expect.not.stringContaining("error"), 0]);
   live.start(2);
   await live.serves(2);
+  await live.settled();
   expect(await live.bench.differences(live.ready.nodes)).toEqual([]);
 });
 

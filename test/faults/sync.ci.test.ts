@@ -65,12 +65,7 @@ test(
       (status) => status === 200,
       60_000,
     );
-    const last = (await statusOf(node(0)))?.paxos.last ?? 0;
-    for (const at of [0, 1, 2])
-      await eventually(
-        async () => (await statusOf(node(at)))?.paxos.applied ?? 0,
-        (applied) => applied >= last,
-      );
+    await live.settled();
     expect(await (await fetch(`${node(2).admin}/kv/between%2F4?consistency=local`)).text()).toBe("written while c was down");
     expect(await live.bench.differences(live.ready.nodes)).toEqual([]);
   },

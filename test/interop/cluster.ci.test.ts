@@ -9,6 +9,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { bundleOf } from "../../src/engine/log/entry.ts";
 import { tilePath, tilesOf } from "../../src/engine/log/tile.ts";
+import { eventually } from "../node/up-bench.ts";
 
 const SIZES = [0, 1, 255, 256, 257, 1_000, 65_536, 70_000];
 const CAIRN = join(import.meta.dir, "../../dist/cairn");
@@ -57,9 +58,12 @@ async function addUpTo(size: number, from: number): Promise<void> {
   for (let at = from; at < size; at += ADD_COUNT) {
     const bundle = bundleOf(Array.from({ length: Math.min(ADD_COUNT, size - at) }, (_, i) => entry(at + i)));
     const node = ready.nodes[((at / ADD_COUNT) % ready.nodes.length) | 0] as Ready["nodes"][number];
-    const answer = await fetch(`${node.log}/add-many`, { method: "POST", body: bundle });
-    expect(answer.status).toBe(202);
-    await answer.arrayBuffer();
+    const add = async (): Promise<number> => {
+      const answer = await fetch(`${node.log}/add-many`, { method: "POST", body: bundle });
+      await answer.arrayBuffer();
+      return answer.status;
+    };
+    expect(await eventually(add, (status) => status !== 503)).toBe(202); // as a client should, where too few were quick enough to promise
   }
 }
 

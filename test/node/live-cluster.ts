@@ -51,6 +51,21 @@ export class LiveCluster {
     );
   }
 
+  /** The node's folder has this version: a store is written a little behind the answer, and `/health` does not wait for that. */
+  async stored(at: number, version: number): Promise<void> {
+    await eventually(
+      async () => (await statusOf(this.node(at)))?.paxos.applied ?? 0,
+      (applied) => applied >= version,
+    );
+  }
+
+  /** The folders of these nodes have all that any node knows to be chosen. */
+  async settled(ats: Iterable<number> = this.ready.nodes.keys()): Promise<void> {
+    const statuses = await Promise.all(this.ready.nodes.map(statusOf));
+    const last = Math.max(...statuses.map((status) => status?.paxos.last ?? 0));
+    for (const at of ats) await this.stored(at, last);
+  }
+
   private now(): { readonly bench: UpBench; readonly ready: Ready } {
     if (this.opened === null) throw new Error("the cluster is up once the tests run");
     return this.opened;

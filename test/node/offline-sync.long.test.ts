@@ -68,6 +68,7 @@ test("a signal ends it at its question", async () => {
 test("told to stop while it reads what it is to clear, it clears nothing", async () => {
   await live.kill(2);
   expect((await put("one", "more")).status).toBe(200);
+  await live.settled([0]);
   const stop = new AbortController();
   await using copy = await openOfflineSync(await loadNode(dir(0)), await loadNode(dir(2)), "full");
   expect(await copy.run(() => stop.abort(), stop.signal)).toBeNull();
@@ -80,6 +81,7 @@ test("a stopped node gets the store of a running one, keeps what is its own, and
   for (let at = 0; at < 30; at++) expect((await put(`early/${at}`, `value ${at}`)).status).toBe(200);
   await live.kill(2);
   for (let at = 0; at < 12; at++) expect((await put(`late/${at}`, new Uint8Array(300_000).fill(at))).status).toBe(200);
+  await live.settled([0]);
   const own = await ownRows(2);
   const dry = await live.bench.run("sync", "offline", "a", "c", "--dry-run", "--json");
   expect([dry.status, JSON.parse(dry.stdout)]).toMatchObject([0, { dryRun: true, from: { id: "a" }, to: { id: "c", isHalf: false }, resumes: false }]);
@@ -118,6 +120,7 @@ test("a stopped node gets the store of a running one, keeps what is its own, and
 test("of two stores that hardly differ only the difference is copied", async () => {
   await live.kill(2);
   expect((await put("early/3", "changed")).status).toBe(200);
+  await live.settled([0]);
   const copied = await live.bench.run("sync", "offline", "a", "c", "--mode", "delta", "--yes", "--json");
   expect([copied.status, copied.stderr]).toEqual([0, expect.not.stringContaining("every key cleared")]);
   const { bytes } = JSON.parse(copied.stdout) as { bytes: number };

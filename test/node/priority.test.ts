@@ -30,7 +30,13 @@ test("a process that is started meanwhile does not yield", () => {
 
 /** Field 19 of `stat`, counted behind the name, which may hold spaces. */
 const nicenessOfThreads = (): number[] =>
-  readdirSync("/proc/self/task").map((thread) => Number(readFileSync(`/proc/self/task/${thread}/stat`, "utf8").split(") ").at(-1)?.split(" ")[16]));
+  readdirSync("/proc/self/task").flatMap((thread) => {
+    try {
+      return Number(readFileSync(`/proc/self/task/${thread}/stat`, "utf8").split(") ").at(-1)?.split(" ")[16]);
+    } catch {
+      return []; // one that just ended
+    }
+  });
 
 function isPrivileged(usual: number): boolean {
   try {

@@ -6,7 +6,7 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb.ts";
 import { liveCluster } from "./live-cluster.ts";
-import { eventually, statusOf } from "./up-bench.ts";
+import { eventually } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 const live = liveCluster();
@@ -44,11 +44,7 @@ test("nodes that are written to all the while are equal at a version that both h
 
 test("a folder and a node, and nodes by address, are compared", async () => {
   const last = await put("quiet", "now");
-  // a folder is read as it is: only a node is waited for
-  await eventually(
-    async () => (await statusOf(live.node(1)))?.paxos.applied ?? 0,
-    (applied) => applied >= last - 1,
-  );
+  await live.settled(); // only a node that is asked for a version is waited for
   const mixed = await live.bench.run("store", "diff", live.ready.nodes[1]?.dir ?? "", admin(2), "--at", String(last - 1));
   expect([mixed.status, mixed.stdout]).toEqual([0, expect.stringContaining("equal at version")]);
   const asked = await live.bench.run("store", "diff", admin(0), "c", "--live", "--prefix", "kv/key/quiet", "--values");
@@ -56,17 +52,18 @@ test("a folder and a node, and nodes by address, are compared", async () => {
 });
 
 test("a node tells more than a MiB of keys that newer versions touched", async () => {
+  expect((await live.bench.run("paxos", "trim")).status).toBe(0); // none falls due among the puts: what it erases would be counted too
   const last = await put("before", "now");
-  await eventually(
-    async () => (await statusOf(live.node(1)))?.paxos.applied ?? 0,
-    (applied) => applied >= last,
-  );
+  await live.stored(1, last);
   await live.kill(1);
   const name = "x".repeat(900);
-  for (let from = 0; from < 600; from += 50) await Promise.all(Array.from({ length: 50 }, (_, at) => put(`${name}/${from + at}`, "")));
+  let newest = last;
+  for (let from = 0; from < 600; from += 50) newest = Math.max(...(await Promise.all(Array.from({ length: 50 }, (_, at) => put(`${name}/${from + at}`, "")))));
+  await live.stored(2, newest);
   const diff = await live.bench.run("store", "diff", live.ready.nodes[1]?.dir ?? "", admin(2), "--at", String(last));
-  expect([diff.status, diff.stderr]).toEqual([0, expect.stringMatching(/^6\d\d keys were written behind it/)]);
-  expect(diff.stdout).toMatch(/equal at version \d+, 6\d\d keys left out\n$/);
+  const left = Number(/^(\d+) keys were written behind it/.exec(diff.stderr)?.[1]);
+  expect([diff.status, diff.stdout]).toEqual([0, expect.stringContaining(`equal at version ${last}, ${left} keys left out\n`)]);
+  expect(left).toBeWithin(600, 604 + 2 * (newest - last)); // a version has a batch and a row of history; three counters
   live.start(1);
   await live.serves(1);
 });
@@ -74,10 +71,7 @@ test("a node tells more than a MiB of keys that newer versions touched", async (
 test("one digest of a running node is its folder's, and a comparison leaves no snapshot open", async () => {
   const { bench, ready } = live;
   const last = await put("digested", "now");
-  await eventually(
-    async () => (await statusOf(live.node(1)))?.paxos.applied ?? 0,
-    (applied) => applied >= last,
-  );
+  await live.stored(1, last);
   const [asked, folder] = [
     await bench.run("store", "digest", "b", "--live", "--json"),
     await bench.run("store", "digest", "b", "--db", "replicated", "--json"),
@@ -103,10 +97,7 @@ test("what a node can not tell is refused", async () => {
 
 test("rows that were changed, removed or added behind a node's back are found, with the versions that wrote them", async () => {
   const [changed, removed] = [await put("twisted", "right"), await put("removed", "here")];
-  await eventually(
-    async () => ((await (await fetch(`${admin(2)}/status`)).json()) as { paxos: { applied: number } }).paxos.applied,
-    (applied) => applied >= removed,
-  );
+  await live.stored(2, removed);
   await live.kill(2);
   const dir = live.ready.nodes[2]?.dir ?? "";
   // written without it: what the further side changed since is left out
@@ -151,10 +142,7 @@ test("a value damaged on the disk of a running node is named, whatever else diff
   const value = `rotten ${"x".repeat(2_000)}`;
   const last = await put("rot", value);
   await put("more", "behind it");
-  await eventually(
-    async () => ((await (await fetch(`${admin(2)}/status`)).json()) as { paxos: { applied: number } }).paxos.applied,
-    (applied) => applied > last,
-  );
+  await live.stored(2, last + 1);
   // else that reading finds it first, and the node ends
   await eventually(
     async () => (await fetch(`${admin(2)}/metrics`)).text(),

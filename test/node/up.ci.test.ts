@@ -51,11 +51,15 @@ test("what was signed or promised before everything is killed is in the same log
   for (let at = 0; at < 6; at++) expect(await signed(again.ready, 0, at)).toBe(indexes[at] as number);
   for (let at = 0; at < 20; at++) await signed(again.ready, at % 3, 100 + at);
   const vkey = parseVkey(again.ready.log.vkey);
-  const sizes = again.ready.nodes.map(async ({ log }) => {
+  const sizeAt = async ({ log }: { readonly log: string }): Promise<number> => {
     const note = new Uint8Array(await (await fetch(`${log}/checkpoint`)).arrayBuffer());
     return openCheckpoint(note, { origin: vkey.name, publicKey: vkey.publicKey }).size;
-  });
-  expect(await Promise.all(sizes)).toEqual([26, 26, 26]);
+  };
+  const sizes = await eventually(
+    () => Promise.all(again.ready.nodes.map(sizeAt)),
+    (all) => all.every((size) => size >= 26), // the last entry was waited for at one frontend
+  );
+  expect(sizes).toEqual([26, 26, 26]);
 });
 
 test("with one secondary dead the log goes on, and the dead one catches up when it is back", async () => {

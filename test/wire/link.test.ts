@@ -239,10 +239,11 @@ describe("ends", () => {
     expect(server.requests).toEqual([ask(1), ask(2)]); // what was queued left before the goodbye
   });
   test("a link closed before its handshake leaves nothing behind", async () => {
-    const server = await listen();
+    const server = await listen({ limits: { handshakeMs: 600_000 } }); // it is not the deadline that tidies up
     const client = dial(server.port);
     client.close();
     await Bun.sleep(50);
+    await until(() => server.stats().halfOpenCount === 0, "the end of the half-open link");
     expect(client.lost).toEqual([]);
     expect(server.stats()).toMatchObject({ openCount: 0, halfOpenCount: 0 });
   });
