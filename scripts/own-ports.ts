@@ -4,5 +4,7 @@ import { availableParallelism } from "node:os";
 /** Two ranges at least, for there are two workers on one core too. */
 const count = availableParallelism() + 1;
 const worker = Number(process.env["BUN_TEST_WORKER_ID"] ?? 0) % count;
-const size = Math.floor((32_000 - 10_100) / count);
-process.env["CAIRN_PORTS"] = `${10_100 + worker * size}-${10_100 + (worker + 1) * size - 1}`;
+/** Below the ports of outgoing connections. Not read from the environment: a worker finds there what it put for the file before. */
+const [first, end] = [10_100, 32_000];
+const size = Math.floor((end - first) / count);
+process.env["CAIRN_PORTS"] = `${first + worker * size}-${first + (worker + 1) * size - 1}`;

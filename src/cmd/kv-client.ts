@@ -36,7 +36,7 @@ const NAMED_ESCAPES: Readonly<Record<string, string>> = { "\\": "\\\\", "\n": "\
 
 const ESCAPED_CHARS = new Map(Object.entries(NAMED_ESCAPES).map(([char, escaped]) => [escaped, char]));
 
-/** A key or value in a row for people: others wrote it, so nothing in it may end the row, steer the terminal or pass for bytes in base64. */
+/** A key or value in a row for people: others wrote it, so nothing in it may end the row, steer the terminal or pass for bytes that are no text. */
 export const cellOf = (text: unknown, base64: unknown): string =>
   text === undefined
     ? `base64:${base64}`

@@ -63,7 +63,8 @@ export const nodeReplace = command({
     await makeFolder("--dir", dir);
     const { birth, keys, areKeysKnown, lacksLog, done } = await replaceNode(dir, id, siblings);
     const map = await postCluster(others, "/members/change", { ...changeOf(members, member ?? null), id, birth: birth.toHex(), ...keys }, ctx.timeoutMs);
-    const deaf = await tellKeys(others, { id, ...keys }, ctx.timeoutMs); // not before: told keys stand against decided ones
+    // Not before: told keys stand against decided ones. Gap: so do those of a run that stalls here while another one is decided, until a node is started again.
+    const deaf = await tellKeys(others, { id, ...keys }, ctx.timeoutMs);
     if (member !== undefined) await untilStored(others, members, id, Number(map["version"]), ctx.timeoutMs);
     await done();
     if (lacksLog)

@@ -33,7 +33,7 @@ test("a write whose connection breaks off is sent once, and its outcome is unkno
 
 test("what answers 200 and is no node's store is not believed", async () => {
   using stranger = new FakeNode("a", () => answer('{"name":"other"}'));
-  const oneRoundMs = 690;
+  const oneRoundMs = 690; // from 700 on there is time for a pause and a second one
   const outcomeOf = (method: "GET" | "PUT"): Promise<unknown> => askKv(clusterOf(stranger), { method, path: "k" }, oneRoundMs).catch(({ code }) => code);
   expect([await outcomeOf("PUT"), await outcomeOf("GET")]).toEqual(["PAXOS_OUTCOME_UNKNOWN", "UNAVAILABLE"]);
 });

@@ -1,6 +1,6 @@
 /** Whether `cairn node replace` finds the majority that must decide, where its nodes are known by their addresses alone. */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { rmSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/cluster-folder.ts";
@@ -72,6 +72,38 @@ test("a replacement that one store alone has is not called done, and is finished
   expect(early.stderr).toContain("error[TIMEOUT]: version 9 replaces the disk of c, and is not in 2 stores after 1000 ms: not in that of b.");
   applied.b = 9;
   expect((await bench.run(...words)).stdout).toContain("from version 9 on");
+});
+
+/** Replaces c, whose identity is lost too, beside the folders of a and b, where the change is answered so. */
+async function besideFolders(bench: UpBench, decided: object): Promise<{ readonly status: number; readonly posted: string[] }> {
+  rmSync(join(bench.data, "c", "identity"));
+  const said = (id: string, head: string): object =>
+    head.startsWith("POST /members/change") ? decided : { id, members, paxos: { phase: "following", applied: 9 } };
+  using a = new FakeNode("a", (head) => answer(JSON.stringify(said("a", head))));
+  using b = new FakeNode("b", (head) => answer(JSON.stringify(said("b", head))));
+  const ready = join(bench.folder, "ready");
+  writeFileSync(ready, JSON.stringify({ event: "ready", nodes: [a, b].map(({ client }) => ({ ...client, dir: join(bench.data, client.id) })) }));
+  const { status } = await bench.run("node", "replace", "c", "--dir", join(bench.data, "c"), "--cluster", ready, "--yes");
+  return { status, posted: [...a.asked, ...b.asked].filter((request) => request.startsWith("POST")) };
+}
+
+const configOf = ({ data }: UpBench, id: string): string => readFileSync(join(data, id, "config.toml"), "utf8");
+
+test("a replacement that is refused has told nobody its keys", async () => {
+  await using bench = await UpBench.open();
+  await withLostDisk(bench, 2);
+  const before = configOf(bench, "a");
+  const refused = await besideFolders(bench, { error: { code: "NODE_CHANGED", message: "another one came first" } });
+  expect([refused, configOf(bench, "a")]).toEqual([{ status: 5, posted: ["POST /members/change"] }, before]);
+});
+
+test("a replacement that is decided is done, also where the config of another folder cannot be written", async () => {
+  await using bench = await UpBench.open();
+  const dir = await withLostDisk(bench, 2);
+  const before = configOf(bench, "b");
+  mkdirSync(join(bench.data, "a", ".config.toml.tmp")); // where the file is written before it takes its place
+  expect((await besideFolders(bench, { version: 9 })).status).toBe(0);
+  expect([existsSync(join(dir, "replacing")), configOf(bench, "b") === before]).toEqual([false, false]);
 });
 
 test("of those that did not take the new keys, only members are named", async () => {

@@ -9,7 +9,6 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { bundleOf } from "../../src/engine/log/entry.ts";
 import { tilePath, tilesOf } from "../../src/engine/log/tile.ts";
-import { eventually } from "../node/up-bench.ts";
 
 const SIZES = [0, 1, 255, 256, 257, 1_000, 65_536, 70_000];
 const CAIRN = join(import.meta.dir, "../../dist/cairn");
@@ -54,6 +53,9 @@ async function firstLine(stream: ReadableStream<Uint8Array>): Promise<string> {
 /** Entry i is not entry j, and lengths differ, so that no tile or bundle looks like another. */
 const entry = (i: number): Uint8Array => new TextEncoder().encode(`interop entry ${i} ${"x".repeat(i % 7)}`);
 
+/** In the whole run: once the machine may stall, so that too few nodes are quick enough to promise. */
+let retriesLeft = 1;
+
 async function addUpTo(size: number, from: number): Promise<void> {
   for (let at = from; at < size; at += ADD_COUNT) {
     const bundle = bundleOf(Array.from({ length: Math.min(ADD_COUNT, size - at) }, (_, i) => entry(at + i)));
@@ -63,7 +65,8 @@ async function addUpTo(size: number, from: number): Promise<void> {
       await answer.arrayBuffer();
       return answer.status;
     };
-    expect(await eventually(add, (status) => status !== 503)).toBe(202); // as a client should, where too few were quick enough to promise
+    const status = await add();
+    expect(status === 503 && retriesLeft-- > 0 ? await add() : status).toBe(202);
   }
 }
 

@@ -12,7 +12,7 @@ import { watchDecidedMembers } from "../../src/engine/node/decided-members.ts";
 import { openDisk } from "../../src/engine/node/disk.ts";
 import { LiveConfig } from "../../src/engine/node/live-config.ts";
 import { type MemberText, withMember } from "../../src/engine/node/member-text.ts";
-import { memberAddressRow, memberKeysRow, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import { invitationRow, memberAddressRow, memberKeysRow, putMap } from "../../src/engine/paxos/cluster-map.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";
 import { eventually } from "./up-bench.ts";
@@ -83,6 +83,27 @@ test("where the file cannot be written one line says why, and it is tried again"
 test("one that was removed, and added again, begins anew", async () => {
   expect(await rolesOfD({ ...d, number: 3, birth: "03".repeat(8) })).toEqual(["frontend"]);
   expect(await rolesOfD({ ...d, peer: "127.0.0.1:9004" })).toEqual(["frontend"]);
+});
+
+test("one that comes back behind a recovery is invited at its old address: its new keys are taken without anybody telling them", async () => {
+  const data = await mkdtemp(join(tmpdir(), "cairn-decided-"));
+  await createCluster(data, { nodeCount: 2, knobs: {} });
+  const config = new LiveConfig(await loadNode(join(data, "a")));
+  const birth = new Uint8Array(8).fill(4);
+  const batch: Op[] = [
+    putMap({ version: 9, lastNumber: 2, members: votersOf(config.node).slice(0, 1) }),
+    { op: "put", key: replicatedKeys.invitation("b"), value: invitationRow.encode({ rank: 2, birth }) },
+    { op: "put", key: replicatedKeys.memberKeys("b"), value: memberKeysRow.encode({ birth, ...keysFrom(7) }) },
+  ];
+  const disk = await openDisk(config.node.dir, { create: false });
+  await disk.write({ db: "replicated", batch });
+  const said = Promise.withResolvers<string>();
+  const watch = watchDecidedMembers(disk, config.node, { isWhole: () => true, take: (edit) => config.take(edit), note: said.resolve });
+  expect(await said.promise).toStartWith("b has a new identity");
+  expect((await loadNode(config.node.dir)).members[1]?.key).toEqual(key(7));
+  watch.close();
+  await disk.close();
+  await rm(data, { recursive: true });
 });
 
 test("who was removed a moment ago, and is in the config still, does not count for the next removal", async () => {

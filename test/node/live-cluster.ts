@@ -63,6 +63,7 @@ export class LiveCluster {
   async settled(ats: Iterable<number> = this.ready.nodes.keys()): Promise<void> {
     const statuses = await Promise.all(this.ready.nodes.map(statusOf));
     const last = Math.max(...statuses.map((status) => status?.paxos.last ?? 0));
+    if (last === 0) throw new Error("no node tells of a version");
     for (const at of ats) await this.stored(at, last);
   }
 

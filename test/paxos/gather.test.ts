@@ -183,7 +183,11 @@ test("a disk that is only now taken in is not there yet: with another member awa
   for (const { to, requestId, body } of bench.takeSent())
     if (to === C && body.kind === "paxos.lease") bench.message(C, requestId, { kind: "paxos.lease-ack", ...scopeOf(C, 2), ballot, first: 1, last: 0 });
   bench.timeMs += 400;
-  const replace = (id: NodeId): Request => ({ kind: "cluster.change", what: "replace", id, rank: 0, birth: new Uint8Array(8).fill(7) });
+  const key = new Uint8Array(32);
+  const replace = (id: NodeId): Request => {
+    const was = config.members.find((member) => member.id === id)?.birth ?? null;
+    return { kind: "cluster.renew", id, rank: 0, was, birth: new Uint8Array(8).fill(7), key, cosignerKey: key, receiptKey: key };
+  };
   const text = "2 of 3 members would have to decide from then on, and b, c would not be there";
   expect(bench.answers.get(bench.request(CLIENT, replace(C)))).toMatchObject({ code: "PAXOS_NO_QUORUM", text });
   const alone = replicaOn(newDisk(), { ...config, members: config.members.slice(0, 1) });

@@ -1,7 +1,7 @@
 /**
  * What the cluster decided about its members and this node's `config.toml` does not say yet (sync.md 3.7): the keys of those that
  * lost their identities, who was added, and who was removed. Commands tell the cluster; every member finds it in its replicated
- * store, one that was away too. Keys that count belong to the disk that the map names. Never decides anything.
+ * store, one that was away too. Keys that count belong to the disk that the map names, or that is invited. Never decides anything.
  */
 import { join } from "node:path";
 import { equalBytes, fromUtf8 } from "../base/bytes.ts";
@@ -128,7 +128,8 @@ function decidedIn(snap: Snapshot, node: Watched): Decided {
 function takenOf(snap: Snapshot, { members, dir }: Watched, id: NodeId, voter: Voter | null): Taken | null {
   const row = snap.get("replicated", replicatedKeys.memberKeys(id));
   const address = addressOf(snap, id) ?? null;
-  if (row === undefined || (voter === null && address === null)) return null;
+  const isWanted = voter !== null || address !== null || snap.get("replicated", replicatedKeys.invitation(id)) !== undefined;
+  if (row === undefined || !isWanted) return null;
   const keys = memberKeysRow.decode(row);
   if (voter !== null && !equalBytes(keys.birth, voter.birth)) return null; // another disk has its place since, or is about to
   const known = members.find(({ name }) => name === id);

@@ -163,19 +163,18 @@ function setU64(view: DataView, at: number, value: number): void {
  * the kernel refuses a chain of more than five.
  */
 function loopFds(): number[] {
-  const isLoop = (fd: string): boolean => {
-    try {
-      return readlinkSync(`/proc/self/fd/${fd}`) === "anon_inode:[eventpoll]";
-    } catch {
-      return false; // the one that listed them
-    }
-  };
-  const watchedBy = (fd: string): string[] => readFileSync(`/proc/self/fdinfo/${fd}`, "latin1").match(/(?<=^tfd: +)\d+/gm) ?? [];
+  const isLoop = (fd: string): boolean => told(() => readlinkSync(`/proc/self/fd/${fd}`)) === "anon_inode:[eventpoll]";
+  const watchedBy = (fd: string): string[] => told(() => readFileSync(`/proc/self/fdinfo/${fd}`, "latin1"))?.match(/(?<=^tfd: +)\d+/gm) ?? [];
+  const loops = told(() => readdirSync("/proc/self/fd"))?.filter(isLoop) ?? [];
+  return loops.filter((fd) => !watchedBy(fd).some((watched) => loops.includes(watched))).map(Number);
+}
+
+/** Null where the system does not tell, or the descriptor is closed by now, as the one is that listed them. */
+function told<T>(read: () => T): T | null {
   try {
-    const loops = readdirSync("/proc/self/fd").filter(isLoop);
-    return loops.filter((fd) => !watchedBy(fd).some((watched) => loops.includes(watched))).map(Number);
+    return read();
   } catch {
-    return [];
+    return null;
   }
 }
 

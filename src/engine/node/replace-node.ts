@@ -27,7 +27,7 @@ const MARK_FILE = "replacing";
 export type Replacement = {
   readonly birth: Uint8Array;
   readonly keys: Pick<NodeKeys, "key" | "cosignerKey" | "receiptKey">;
-  /** Whether the others must learn these keys. */
+  /** This run made these keys. */
   readonly isNewIdentity: boolean;
   /** They are those of before. Of a run that follows one that was cut off nobody can tell: that one may have made them. */
   readonly areKeysKnown: boolean;
@@ -95,7 +95,8 @@ export async function replaceNode(dir: string, id: NodeId, siblings: readonly st
   const node = await loadNode(dir); // whoever starts it later should not be the first to hear of a mistake
   const lacksLog = node.merge.primary === id && !(await hasLog(node));
   const done = async (): Promise<void> => {
-    for (const each of siblings) await putKeys(join(each, CONFIG_FILE), id, keys);
+    // one that cannot be written undoes nothing: its node takes them from the cluster, or says why not
+    await Promise.allSettled(siblings.map((each) => putKeys(join(each, CONFIG_FILE), id, keys)));
     await rm(join(dir, MARK_FILE), { force: true });
   };
   return { birth, keys, isNewIdentity, areKeysKnown, lacksLog, done };
