@@ -172,6 +172,18 @@ test("new nodes get their ports from CAIRN_PORTS; a range that is none, or too s
   expect(await upWith(`${first}-${first + 2}`)).toEqual([0, expect.stringContaining(`"peer":"127.0.0.1:${first}"`)]);
 });
 
+test("the ports of a member that is down are not given to another", async () => {
+  const usual = process.env["CAIRN_PORTS"];
+  const [one, other] = (await freePorts(2)) as [number, number];
+  process.env["CAIRN_PORTS"] = `${one}-${other}`;
+  try {
+    expect([await freePorts(1, [one]), await freePorts(1, [other])]).toEqual([[other], [one]]);
+    await expect(freePorts(2, [other])).rejects.toMatchObject({ code: "UNAVAILABLE" });
+  } finally {
+    process.env["CAIRN_PORTS"] = usual ?? "";
+  }
+});
+
 test("a folder cannot be made where a file is, and the option that named it is told", async () => {
   const file = join(bench.folder, "plain-file");
   await Bun.write(file, "mine\n");

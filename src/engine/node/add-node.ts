@@ -72,7 +72,8 @@ export async function makeAdded({ id, dir, sibling, host }: AddPlan, voters: rea
   const keys = publicKeysOf(keptSeed(join(dir, IDENTITY_FILE)));
   if (!existsSync(join(dir, CONFIG_FILE))) {
     const known = await loadNode(sibling);
-    const addresses = host === null ? portsOn(known.self.peer.host, await freePorts(HOST_PORTS.length)) : portsOn(host, HOST_PORTS);
+    const taken = known.members.flatMap(({ peer, admin, log }) => [peer.port, admin.port, log.port]);
+    const addresses = host === null ? portsOn(known.self.peer.host, await freePorts(HOST_PORTS.length, taken)) : portsOn(host, HOST_PORTS);
     const own: Member = { name: id, roles: ADDED_ROLES, ...addresses, ...keys, voter: null };
     const text = textFor(withMembers(await readFile(join(sibling, CONFIG_FILE), "utf8"), [...membersNow(known, voters), own]), id);
     await loadNode(dir, text); // whoever starts it later should not be the first to hear of a mistake

@@ -149,15 +149,17 @@ function portRange(): PortRange {
 
 /**
  * Ports side by side that were free together a moment ago. Another cluster may take them while this one is down: in blocks, that
- * is ten times rarer than one by one, and with ranges of their own in CAIRN_PORTS it does not happen. Throws USAGE, UNAVAILABLE.
+ * is ten times rarer than one by one, and with ranges of their own in CAIRN_PORTS it does not happen.
+ * `taken`: those of nodes that may be down. Throws USAGE, UNAVAILABLE.
  */
-export async function freePorts(count: number): Promise<number[]> {
+export async function freePorts(count: number, taken: readonly number[] = []): Promise<number[]> {
   const range = portRange();
   const blocks = Math.floor((range.last - range.first + 1) / count);
   const drawn = Math.floor(Math.random() * blocks);
   for (let tries = 0; tries < Math.min(blocks, PORT_TRIES); tries++) {
     const first = range.first + count * ((drawn + tries) % blocks);
     const ports = Array.from({ length: count }, (_, at) => first + at);
+    if (ports.some((port) => taken.includes(port))) continue;
     const servers = await Promise.all(ports.map(listenOn));
     for (const server of servers) if (server !== null) await new Promise((resolve) => server.close(resolve));
     if (!servers.includes(null)) return ports;
