@@ -63,10 +63,9 @@ export const nodeReplace = command({
     await makeFolder("--dir", dir);
     const { birth, keys, areKeysKnown, lacksLog, done } = await replaceNode(dir, id, siblings);
     const map = await postCluster(others, "/members/change", { ...changeOf(members, member ?? null), id, birth: birth.toHex(), ...keys }, ctx.timeoutMs);
-    // Not before: told keys stand against decided ones. Gap: so do those of a run that stalls here while another one is decided, until a node is started again.
-    const deaf = await tellKeys(others, { id, ...keys }, ctx.timeoutMs);
     if (member !== undefined) await untilStored(others, members, id, Number(map["version"]), ctx.timeoutMs);
     await done();
+    const deaf = await tellKeys(others, { id, ...keys, isDecided: true }, ctx.timeoutMs); // last: they compare their configs with their stores behind it
     if (lacksLog)
       ctx.note(
         `${id} signs the log and has no copy of it: stop ${await keeperOf(others, ctx.timeoutMs)}, and put a copy of its folder \`log\` in the place of ${join(dir, "log")}, before you start ${id}`,

@@ -81,6 +81,15 @@ test("its folder is deleted: it begins anew, is synchronised, and votes; what is
   expect(said.birth).not.toBe(before);
   for (const at of [0, 1, 2]) expect(readFileSync(join(node(at).dir, "config.toml"), "utf8")).toContain(said.key);
 
+  // a run that was overtaken tells its keys late
+  const key = `ed25519:${Buffer.alloc(32, 8).toString("base64")}`;
+  const overtaken = JSON.stringify({ id: "c", key: key, cosignerKey: key, receiptKey: key, isDecided: true });
+  expect(await (await fetch(`${node(0).admin}/members/keys`, { method: "POST", body: overtaken })).json()).toEqual({ changed: ["c"] });
+  await eventually(
+    () => readFileSync(join(node(0).dir, "config.toml"), "utf8"),
+    (config) => config.includes(said.key),
+  );
+
   live.bench.spawn("node", "run", "--dir", dir, "--no-merge", "--stdin");
   await live.serves(2);
   const last = (await statusOf(node(0)))?.paxos.last ?? 0;

@@ -17,7 +17,7 @@ export type Operator = {
   /** Its store is to be replaced by another one's. */
   force(): Promise<Answer>;
   /** Reads the members' keys from the config again, with those of one member put into it first; returns whose are others now. */
-  takeKeys(told: MemberKeys | null): Promise<readonly string[]>;
+  takeKeys(told: MemberKeys | null, isDecided: boolean): Promise<readonly string[]>;
   /** Throws where this node's config has no place for a new member. */
   checkAdded(member: NewMember): Promise<void>;
   /** Throws where this node cannot be without a member; says whether its config knows one of this name. `voters` are the members of now. */
@@ -37,7 +37,7 @@ const operations: Readonly<Record<string, Operation>> = {
   },
   "/members/change": change,
   "/members/remove": remove,
-  "/members/keys": async ({ takeKeys }, request) => ({ changed: await takeKeys(toldKeys(await readBody(request))) }),
+  "/members/keys": tell,
 };
 
 /** Members with their disks, by the newest map: a linearizable read. */
@@ -87,9 +87,14 @@ const BIRTH_BYTES = 8;
 /** The next one is that of a member that ranks itself last. */
 const RANK_MAX = 2 ** 32 - 2;
 
-/** `{"id", "key", "cosignerKey", "receiptKey"}` of a member that was lost with its identity, or `{}`: what the config says. */
-function toldKeys({ id, ...keys }: Fields): MemberKeys | null {
-  return id === undefined ? null : { id: String(id), ...publicKeyTexts(publicKeys(keys)) };
+/**
+ * `{"id", "key", "cosignerKey", "receiptKey"}` of a member that was lost with its identity, or `{}`: what the config says.
+ * With `"isDecided": true` they are those of a replacement, and give way to what the cluster decided last.
+ */
+async function tell({ takeKeys }: Operator, request: HttpRequest): Promise<object> {
+  const { id, isDecided, ...keys } = await readBody(request);
+  const told = id === undefined ? null : { id: String(id), ...publicKeyTexts(publicKeys(keys)) };
+  return { changed: await takeKeys(told, isDecided === true) };
 }
 
 function publicKeys(keys: Fields): PublicKeys<Uint8Array> {

@@ -268,9 +268,9 @@ class NodeDaemon implements Daemon {
         asked ??= {
           ask,
           force: () => mustBeClearable(disk, () => this.closing !== null).then(() => replica.force()),
-          takeKeys: async (told: MemberKeys | null) => {
+          takeKeys: async (told: MemberKeys | null, isDecided: boolean) => {
             const changed = await this.relink(this.config.takeKeys(told));
-            if (told !== null) this.decided?.told(told.id);
+            if (told !== null) this.decided?.told(told.id, isDecided);
             return changed;
           },
           checkAdded: (member: NewMember) => this.config.checkAdded(member),

@@ -32,8 +32,11 @@ export type DecidedHooks = {
 };
 
 export type DecidedMembers = {
-  /** An operator tells other keys of this member: they stand until the cluster decides anew. */
-  told(id: string): void;
+  /**
+   * Other keys of this member were told. An operator's stand until the cluster decides anew; those of a decision are compared
+   * with the store again, since a later one may have overtaken it.
+   */
+  told(id: string, isDecided: boolean): void;
   close(): void;
 };
 
@@ -93,9 +96,12 @@ export function watchDecidedMembers(disk: Pick<Disk, "snapshot">, node: Watched,
     isLooking = false;
   }, LOOK_EVERY_MS);
   return {
-    told(id) {
+    told(id, isDecided) {
       const row = read(disk, (snap) => snap.get("replicated", replicatedKeys.memberKeys(id)));
-      if (row !== undefined) passed.add(publicKeyText(memberKeysRow.decode(row).key));
+      if (row === undefined) return;
+      const key = publicKeyText(memberKeysRow.decode(row).key);
+      if (isDecided) passed.delete(key);
+      else passed.add(key);
     },
     close: () => clearInterval(timer),
   };
