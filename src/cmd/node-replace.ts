@@ -64,8 +64,8 @@ export const nodeReplace = command({
     const { birth, keys, areKeysKnown, lacksLog, done } = await replaceNode(dir, id, siblings);
     const map = await postCluster(others, "/members/change", { ...changeOf(members, member ?? null), id, birth: birth.toHex(), ...keys }, ctx.timeoutMs);
     if (member !== undefined) await untilStored(others, members, id, Number(map["version"]), ctx.timeoutMs);
-    await done();
-    const deaf = await tellKeys(others, { id, ...keys, isDecided: true }, ctx.timeoutMs); // last: they compare their configs with their stores behind it
+    const deaf = await tellKeys(others, { id, ...keys, isDecided: true }, ctx.timeoutMs); // behind it they compare with their stores
+    await done(deaf.flatMap((node) => node.dir ?? []));
     if (lacksLog)
       ctx.note(
         `${id} signs the log and has no copy of it: stop ${await keeperOf(others, ctx.timeoutMs)}, and put a copy of its folder \`log\` in the place of ${join(dir, "log")}, before you start ${id}`,
@@ -143,14 +143,14 @@ async function keeperOf(others: ClientCluster, timeoutMs: number): Promise<strin
 }
 
 /** Those that run take the keys, into their config too where that is on another machine; returns those that could not be told. */
-async function tellKeys({ nodes }: ClientCluster, keys: object, timeoutMs: number): Promise<{ readonly id: string; readonly error: EngineError }[]> {
+async function tellKeys({ nodes }: ClientCluster, keys: object, timeoutMs: number): Promise<(ClientNode & { readonly error: EngineError })[]> {
   const told = nodes.map(async (node) => {
     try {
       await postNode(node, "/members/keys", keys, timeoutMs);
       return [];
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
-      return [{ id: node.id, error }];
+      return [{ ...node, error }];
     }
   });
   return (await Promise.all(told)).flat();

@@ -74,11 +74,14 @@ test("a replacement that one store alone has is not called done, and is finished
   expect((await bench.run(...words)).stdout).toContain("from version 9 on");
 });
 
-/** Replaces c, whose identity is lost too, beside the folders of a and b, where the change is answered so. */
-async function besideFolders(bench: UpBench, decided: object): Promise<{ readonly status: number; readonly posted: string[] }> {
+/** Replaces c, whose identity is lost too, beside the folders of a and b, where the change is answered so and the `deaf` take no keys. */
+async function besideFolders(bench: UpBench, decided: object, deaf = ["a", "b"]): Promise<{ readonly status: number; readonly posted: string[] }> {
   rmSync(join(bench.data, "c", "identity"));
-  const said = (id: string, head: string): object =>
-    head.startsWith("POST /members/change") ? decided : { id, members, paxos: { phase: "following", applied: 9 } };
+  const said = (id: string, head: string): object => {
+    if (head.startsWith("POST /members/change")) return decided;
+    if (head.startsWith("POST /members/keys") && deaf.includes(id)) return { error: { code: "NOT_READY", message: "it starts" } };
+    return { id, members, paxos: { phase: "following", applied: 9 } };
+  };
   using a = new FakeNode("a", (head) => answer(JSON.stringify(said("a", head))));
   using b = new FakeNode("b", (head) => answer(JSON.stringify(said("b", head))));
   const ready = join(bench.folder, "ready");
@@ -95,6 +98,14 @@ test("a replacement that is refused has told nobody its keys", async () => {
   const before = configOf(bench, "a");
   const refused = await besideFolders(bench, { error: { code: "NODE_CHANGED", message: "another one came first" } });
   expect([refused, configOf(bench, "a")]).toEqual([{ status: 5, posted: ["POST /members/change"] }, before]);
+});
+
+test("the config of a member that took the keys is left to it: two writers would spoil the file", async () => {
+  await using bench = await UpBench.open();
+  await withLostDisk(bench, 2);
+  const [a, b] = [configOf(bench, "a"), configOf(bench, "b")];
+  expect((await besideFolders(bench, { version: 9 }, ["b"])).status).toBe(0);
+  expect([configOf(bench, "a") === a, configOf(bench, "b") === b]).toEqual([true, false]);
 });
 
 test("a replacement that is decided is done, also where the config of another folder cannot be written", async () => {

@@ -135,7 +135,7 @@ test("what was cut off is finished by the next run, with the same disk and ident
   const first = await replaceNode(b, nodeId("b"), [a]);
   const again = await replaceNode(b, nodeId("b"), [a]);
   expect([again.birth, again.keys, again.isNewIdentity, again.lacksLog]).toEqual([first.birth, first.keys, false, false]);
-  await again.done();
+  await again.done([a]);
   await expect(checkReplaceable(b, nodeId("b"), [a])).rejects.toMatchObject({ code: "NODE_EXISTS" });
   const [own, others] = await Promise.all([loadNode(b), loadNode(a)]);
   expect(own.self).toEqual(others.members.find(({ name }) => name === "b") as typeof own.self);

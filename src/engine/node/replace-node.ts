@@ -33,8 +33,11 @@ export type Replacement = {
   readonly areKeysKnown: boolean;
   /** It signs the log, and will not before it has its entries again. */
   readonly lacksLog: boolean;
-  /** The member is in the cluster map with the new disk: the other folders get its keys, and this one is a node's like any other. */
-  done(): Promise<void>;
+  /**
+   * The member is in the cluster map with the new disk: from here on the folder is a node's like any other. `untold`: folders of
+   * members that could not be told its keys, and get them written. One that runs writes its config itself.
+   */
+  done(untold: readonly string[]): Promise<void>;
 };
 
 export const hasConfig = (dir: string): boolean => existsSync(join(dir, CONFIG_FILE));
@@ -94,9 +97,9 @@ export async function replaceNode(dir: string, id: NodeId, siblings: readonly st
   await putKeys(join(dir, CONFIG_FILE), id, keys);
   const node = await loadNode(dir); // whoever starts it later should not be the first to hear of a mistake
   const lacksLog = node.merge.primary === id && !(await hasLog(node));
-  const done = async (): Promise<void> => {
+  const done = async (untold: readonly string[]): Promise<void> => {
     // one that cannot be written undoes nothing: its node takes them from the cluster, or says why not
-    await Promise.allSettled(siblings.map((each) => putKeys(join(each, CONFIG_FILE), id, keys)));
+    await Promise.allSettled(untold.map((each) => putKeys(join(each, CONFIG_FILE), id, keys)));
     await rm(join(dir, MARK_FILE), { force: true });
   };
   return { birth, keys, isNewIdentity, areKeysKnown, lacksLog, done };
