@@ -1,8 +1,8 @@
 /**
  * The README's table of commands, made from the CommandSpecs: `npm run docs` writes it, test/docs.test.ts compares it.
  */
-import { argUsage } from "../src/cmd/parse.ts";
-import type { CommandSpec } from "../src/cmd/spec.ts";
+import { argUsage } from "../src/cmd/cli/parse.ts";
+import type { CommandSpec } from "../src/cmd/cli/spec.ts";
 
 const SECTION = /(<!-- commands -->\n)[\s\S]*(<!-- \/commands -->)/;
 

@@ -6,11 +6,11 @@ import { describe, expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { withCommandTable } from "../scripts/command-table.ts";
-import { parseWords } from "../src/cmd/parse.ts";
+import { parseWords } from "../src/cmd/cli/parse.ts";
 import { registry } from "../src/cmd/registry.ts";
 import { isErrorCode } from "../src/engine/base/errors.ts";
 import { areas } from "../src/engine/sim/areas.ts";
-import { checkScript } from "../src/engine/sim/script.ts";
+import { checkScript } from "../src/engine/sim/story/script.ts";
 import { emptyFolder } from "./cli/run-cairn.ts";
 import { playTranscript } from "./cli/transcript.ts";
 

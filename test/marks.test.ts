@@ -8,15 +8,15 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { EMPTY_ROOT } from "../src/engine/log/merkle.ts";
 import { NO_HELD, putCursor } from "../src/engine/merge/cursor.ts";
-import { initialFetch, stepFetch } from "../src/engine/merge/fetch.ts";
-import { initialQueue, stepQueue } from "../src/engine/merge/queue.ts";
-import { QUEUE_BYTES_MAX, queueHeader, queueLines } from "../src/engine/merge/queue-file.ts";
+import { initialFetch, stepFetch } from "../src/engine/merge/queue/fetch.ts";
+import { QUEUE_BYTES_MAX, queueHeader, queueLines } from "../src/engine/merge/queue/file.ts";
+import { initialQueue, stepQueue } from "../src/engine/merge/queue/queue.ts";
 import { rows } from "../src/engine/merge/records.ts";
 import { areas } from "../src/engine/sim/areas.ts";
-import { applyFlush, setFile } from "../src/engine/sim/disk.ts";
-import { parseStory } from "../src/engine/sim/grammar.ts";
-import { runMergeSeed } from "../src/engine/sim/merge-seed.ts";
-import { Story } from "../src/engine/sim/script.ts";
+import { runMergeSeed } from "../src/engine/sim/merge/seed.ts";
+import { parseStory } from "../src/engine/sim/story/grammar.ts";
+import { Story } from "../src/engine/sim/story/script.ts";
+import { applyFlush, setFile } from "../src/engine/sim/world/disk.ts";
 import { CoreBench, newDisk } from "./merge/core-bench.ts";
 import { A, configOf, hashesOf, P } from "./merge/fixture.ts";
 import { QueueCluster } from "./merge/queue-cluster.ts";
@@ -63,7 +63,7 @@ const BY_CORE: Readonly<Record<string, () => readonly string[]>> = {
 function marksInSources(): string[] {
   const messages = new Set([...read("src/engine/wire/messages.ts").matchAll(/"([a-z]+\.[a-z]+)": \[/g)].map(([, kind]) => kind));
   const marks = new Set<string>();
-  for (const file of new Bun.Glob("src/engine/merge/*.ts").scanSync(root)) {
+  for (const file of new Bun.Glob("src/engine/merge/**/*.ts").scanSync(root)) {
     const text = read(file);
     for (const [, name = ""] of text.matchAll(/"([a-z]+\.[a-z][a-z-]*)"/g)) if (!messages.has(name) && !name.startsWith("merge.")) marks.add(name);
     for (const [, name = ""] of text.matchAll(/kind: "mark", name: "([a-z.-]+)"/g)) marks.add(name); // one may be called like a message

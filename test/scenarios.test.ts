@@ -6,8 +6,8 @@ import { expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { areas } from "../src/engine/sim/areas.ts";
-import { parseStory } from "../src/engine/sim/grammar.ts";
-import { checkScript, titleOf } from "../src/engine/sim/script.ts";
+import { parseStory } from "../src/engine/sim/story/grammar.ts";
+import { checkScript, titleOf } from "../src/engine/sim/story/script.ts";
 import { answerPipe } from "../src/repl/pipe.ts";
 import { simulatedSession } from "../src/repl/session.ts";
 

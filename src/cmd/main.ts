@@ -1,10 +1,10 @@
 /**
  * The binary's entry: argv → command → exit status. Compiled or from source, the words begin at index 2.
  */
-import { restartAsDaemon } from "../engine/node/self.ts";
-import { giveBackPipes } from "./pipes.ts";
+import { restartAsDaemon } from "../engine/node/os/self.ts";
+import { giveBackPipes } from "./cli/pipes.ts";
+import { endOnStrayErrors, runWords } from "./cli/run.ts";
 import { registry } from "./registry.ts";
-import { endOnStrayErrors, runWords } from "./run.ts";
 
 const LAST_MOMENT_MS = 1_000;
 const { env } = process;

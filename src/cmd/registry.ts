@@ -2,25 +2,25 @@
  * Every command of the binary, in the order help shows them. A command group's file exports its specs; adding one is one
  * import and one line here.
  */
-import { benchCommands } from "./bench.ts";
-import { completeCommand } from "./complete.ts";
-import { completion } from "./completion.ts";
-import { configShow } from "./config.ts";
-import { demo } from "./demo.ts";
-import { explain } from "./explain.ts";
-import { kvCommands } from "./kv.ts";
-import { logCommands } from "./log.ts";
-import { mergeCommands } from "./merge.ts";
-import { mergeExplain, mergeStatus } from "./merge-status.ts";
-import { nodeCommands } from "./node.ts";
-import { paxosCommands } from "./paxos.ts";
-import { repl } from "./repl.ts";
-import { simRun } from "./sim.ts";
-import { simGrid } from "./sim-grid.ts";
-import type { CommandSpec } from "./spec.ts";
-import { storeCommands } from "./store.ts";
-import { syncCommands } from "./sync.ts";
-import { up } from "./up.ts";
+import { benchCommands } from "./bench/bench.ts";
+import { completeCommand } from "./cli/complete.ts";
+import { completion } from "./cli/completion.ts";
+import { explain } from "./cli/explain.ts";
+import type { CommandSpec } from "./cli/spec.ts";
+import { demo } from "./demo/demo.ts";
+import { kvCommands } from "./kv/kv.ts";
+import { logCommands } from "./log/log.ts";
+import { mergeCommands } from "./merge/merge.ts";
+import { mergeExplain, mergeStatus } from "./merge/status.ts";
+import { configShow } from "./node/config.ts";
+import { nodeCommands } from "./node/node.ts";
+import { up } from "./node/up.ts";
+import { simGrid } from "./sim/grid.ts";
+import { repl } from "./sim/repl.ts";
+import { simRun } from "./sim/sim.ts";
+import { storeCommands } from "./store/store.ts";
+import { paxosCommands } from "./sync/paxos.ts";
+import { syncCommands } from "./sync/sync.ts";
 
 export const registry: readonly CommandSpec[] = [
   up,

@@ -9,7 +9,7 @@ import mergeWide from "../../fixtures/clusters/merge-wide.toml";
 import paxosThree from "../../fixtures/clusters/paxos-three.toml";
 import syncBehind from "../../fixtures/clusters/sync-behind.toml";
 import { EngineError } from "../engine/base/errors.ts";
-import { printCalls } from "../engine/sim/grammar.ts";
+import { printCalls } from "../engine/sim/story/grammar.ts";
 
 const builtIn: ReadonlyMap<string, unknown> = new Map(
   Object.entries({

@@ -3,7 +3,7 @@
  * as they came, `----`, what was answered now, an empty line between. No prompt, banner or colour. Expected text in the
  * input is skipped. Ends with PARSE at a line that is none, such as an open quote, after everything before it was answered.
  */
-import { printStanza, type Stanza, StanzaReader } from "../engine/sim/grammar.ts";
+import { printStanza, type Stanza, StanzaReader } from "../engine/sim/story/grammar.ts";
 import type { Session } from "./session.ts";
 
 export type Answered = Stanza & {

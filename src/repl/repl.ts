@@ -4,8 +4,8 @@
  */
 import { createInterface, type Interface } from "node:readline";
 import { EngineError } from "../engine/base/errors.ts";
-import { ANSWER_MARK, goesOn, isComment, parseLine } from "../engine/sim/grammar.ts";
-import { errorLine } from "../engine/sim/verbs.ts";
+import { ANSWER_MARK, goesOn, isComment, parseLine } from "../engine/sim/story/grammar.ts";
+import { errorLine } from "../engine/sim/story/verbs.ts";
 import { HISTORY_COUNT_MAX, readHistory, writeHistory } from "./history.ts";
 import type { Session } from "./session.ts";
 

@@ -3,9 +3,9 @@
  * the line loop and the pipe know no more than this face.
  */
 import { EngineError } from "../engine/base/errors.ts";
-import type { Area } from "../engine/sim/area.ts";
-import { type Call, parseCalls } from "../engine/sim/grammar.ts";
-import { Story } from "../engine/sim/script.ts";
+import type { Area } from "../engine/sim/story/area.ts";
+import { type Call, parseCalls } from "../engine/sim/story/grammar.ts";
+import { Story } from "../engine/sim/story/script.ts";
 
 export type Session = {
   /** Shown before the prompt's mark: what is talked to. */

@@ -1,8 +1,8 @@
 /** What becomes of a request whose node breaks off or hangs: nothing is done twice, and a node that says nothing leaves time for the next. */
 import { expect, spyOn, test } from "bun:test";
-import { askNode } from "../../src/cmd/cluster.ts";
-import { askKv } from "../../src/cmd/kv-client.ts";
-import { postCluster } from "../../src/cmd/operate.ts";
+import { askNode } from "../../src/cmd/client/cluster.ts";
+import { askKv } from "../../src/cmd/client/kv.ts";
+import { postCluster } from "../../src/cmd/client/operate.ts";
 import { UpBench } from "../node/up-bench.ts";
 import { answer, clusterOf, FakeNode } from "./fake-node.ts";
 

@@ -1,13 +1,13 @@
 /** `bench merge`, `bench kv` and `bench sync` on real clusters: what a round tells, and that what does not verify or fails gets no numbers. */
 import { expect, test } from "bun:test";
-import { runBeside } from "../../src/cmd/bench-beside.ts";
-import type { BenchNode } from "../../src/cmd/bench-cluster.ts";
-import { benchKv, type KvOptions } from "../../src/cmd/bench-kv.ts";
-import type { Rate } from "../../src/cmd/bench-kv-load.ts";
-import { type MergeBench, runMergeRound } from "../../src/cmd/bench-merge.ts";
-import { benchSync } from "../../src/cmd/bench-sync.ts";
-import { loadNode } from "../../src/engine/node/config.ts";
-import { openDisk } from "../../src/engine/node/disk.ts";
+import { runBeside } from "../../src/cmd/bench/beside.ts";
+import type { BenchNode } from "../../src/cmd/bench/cluster.ts";
+import { benchKv, type KvOptions } from "../../src/cmd/bench/kv.ts";
+import type { Rate } from "../../src/cmd/bench/kv-load.ts";
+import { type MergeBench, runMergeRound } from "../../src/cmd/bench/merge.ts";
+import { benchSync } from "../../src/cmd/bench/sync.ts";
+import { loadNode } from "../../src/engine/node/config/config.ts";
+import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { eventually, processesOf } from "../node/up-bench.ts";
 

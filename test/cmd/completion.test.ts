@@ -3,8 +3,8 @@
  */
 import { expect, test } from "bun:test";
 import { readdir } from "node:fs/promises";
-import { type Completion, complete } from "../../src/cmd/complete.ts";
-import { command } from "../../src/cmd/spec.ts";
+import { type Completion, complete } from "../../src/cmd/cli/complete.ts";
+import { command } from "../../src/cmd/cli/spec.ts";
 import { BINARY, cairn, emptyFolder, until } from "../cli/run-cairn.ts";
 import { hostileWords } from "./hostile-words.ts";
 

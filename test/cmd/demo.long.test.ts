@@ -3,8 +3,8 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { mkdir, mkdtemp, readdir, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { demoEntries } from "../../src/cmd/demo-entries.ts";
-import { selfEnvironment } from "../../src/engine/node/self.ts";
+import { demoEntries } from "../../src/cmd/demo/entries.ts";
+import { selfEnvironment } from "../../src/engine/node/os/self.ts";
 import { eventually } from "../node/up-bench.ts";
 
 /** Where the leader changes on a busy machine, the demo waits for a minute until versions are trimmed. */

@@ -3,7 +3,7 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { createCluster } from "../../src/engine/node/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { eventually, FROM_SOURCE } from "../node/up-bench.ts";
 import { foreignVkey } from "./crafted-log.ts";
 import { answer, FakeNode } from "./fake-node.ts";

@@ -1,7 +1,7 @@
 /** What `cairn kv` refuses to write: nothing at all from a stdin that is closed, and words that are no text. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { cellOf, keyOfCell } from "../../src/cmd/kv-client.ts";
+import { cellOf, keyOfCell } from "../../src/cmd/client/kv.ts";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { FROM_SOURCE } from "../node/up-bench.ts";
 

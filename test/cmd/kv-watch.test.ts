@@ -1,6 +1,6 @@
 /** `kv watch` beside a node that hangs: it goes on at the next one, however long the silence was. The clock is the test's. */
 import { afterEach, beforeEach, expect, spyOn, test } from "bun:test";
-import { changes } from "../../src/cmd/kv-watch.ts";
+import { changes } from "../../src/cmd/kv/watch.ts";
 import { clusterOf, FakeNode } from "./fake-node.ts";
 
 const SILENCE_MS = 50;

@@ -9,9 +9,9 @@ import { fromBase64, fromHex, toHex, utf8 } from "../../src/engine/base/bytes.ts
 import { bundleOf } from "../../src/engine/log/entry.ts";
 import { certificatesOf } from "../../src/engine/log/pem.ts";
 import { tilePath, tilesOf } from "../../src/engine/log/tile.ts";
-import { createCluster } from "../../src/engine/node/cluster-folder.ts";
-import { loadNode } from "../../src/engine/node/config.ts";
-import { openDisk } from "../../src/engine/node/disk.ts";
+import { loadNode } from "../../src/engine/node/config/config.ts";
+import { openDisk } from "../../src/engine/node/disk/disk.ts";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { naiveLeaf, naiveProof, naiveRoot } from "../log/naive.ts";
 import { eventually, type Ready, UpBench } from "../node/up-bench.ts";

@@ -1,6 +1,6 @@
 /** Words about long work: none while it is young, then one for each span of time, made only when it is said. */
 import { expect, test } from "bun:test";
-import { longWork } from "../../src/cmd/long-work.ts";
+import { longWork } from "../../src/cmd/cli/long-work.ts";
 
 test("short work says nothing, long work a word at a time", () => {
   const said: string[] = [];

@@ -2,10 +2,10 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { nodeRemove } from "../../src/cmd/node-remove.ts";
-import { nodeReplace } from "../../src/cmd/node-replace.ts";
-import type { AnyContext, CommandSpec } from "../../src/cmd/spec.ts";
-import { createCluster } from "../../src/engine/node/cluster-folder.ts";
+import type { AnyContext, CommandSpec } from "../../src/cmd/cli/spec.ts";
+import { nodeRemove } from "../../src/cmd/node/remove.ts";
+import { nodeReplace } from "../../src/cmd/node/replace.ts";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { UpBench } from "../node/up-bench.ts";
 import { answer, FakeNode } from "./fake-node.ts";
 

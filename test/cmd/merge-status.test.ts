@@ -1,12 +1,12 @@
 /** `merge status` and `merge explain`: pictures, words, and what is made of answers that are not as expected. */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { burn, burnText } from "../../src/cmd/burn.ts";
-import type { NodeAnswer } from "../../src/cmd/cluster.ts";
-import { LiveBlock } from "../../src/cmd/live-block.ts";
-import { explain, explainText, headLine } from "../../src/cmd/merge-status.ts";
-import { type MergeView, viewOf } from "../../src/cmd/merge-view.ts";
-import { bar, colours, drawMerge } from "../../src/cmd/picture.ts";
+import { LiveBlock } from "../../src/cmd/cli/live-block.ts";
+import type { NodeAnswer } from "../../src/cmd/client/cluster.ts";
+import { burn, burnText } from "../../src/cmd/merge/burn.ts";
+import { bar, colours, drawMerge } from "../../src/cmd/merge/picture.ts";
+import { explain, explainText, headLine } from "../../src/cmd/merge/status.ts";
+import { type MergeView, viewOf } from "../../src/cmd/merge/view.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 
 const NOW_MS = 1_700_000_000_000;

@@ -3,7 +3,7 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { createCluster } from "../../src/engine/node/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { FROM_SOURCE, UpBench } from "../node/up-bench.ts";
 import { answer, FakeNode } from "./fake-node.ts";
 

@@ -4,9 +4,9 @@
  */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { parseWords } from "../../src/cmd/parse.ts";
+import { parseWords } from "../../src/cmd/cli/parse.ts";
+import { type CommandSpec, command, commonOptions } from "../../src/cmd/cli/spec.ts";
 import { registry } from "../../src/cmd/registry.ts";
-import { type CommandSpec, command, commonOptions } from "../../src/cmd/spec.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { hostileWords } from "./hostile-words.ts";
 

@@ -3,7 +3,7 @@
  * with each piece that is read changed in turn: none of the changes may reach an entry, a root or a proof.
  */
 import { describe, expect, test } from "bun:test";
-import { ProvenTiles } from "../../src/cmd/proven-tiles.ts";
+import { ProvenTiles } from "../../src/cmd/log/proven-tiles.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { checkConsistency, checkInclusion } from "../../src/engine/log/proof.ts";
 import { LogReader } from "../../src/engine/log/reader.ts";

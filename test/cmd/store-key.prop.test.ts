@@ -1,6 +1,6 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { describeKey, parseKey, prefixRange } from "../../src/cmd/store-key.ts";
+import { describeKey, parseKey, prefixRange } from "../../src/cmd/store/key.ts";
 import { concatBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { localKeys, logKeys } from "../../src/engine/store/keys.ts";
 

@@ -5,12 +5,12 @@
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
 import { cpSync, mkdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import type { AnyContext, CommandSpec } from "../../src/cmd/spec.ts";
-import { storeCommands } from "../../src/cmd/store.ts";
+import type { AnyContext, CommandSpec } from "../../src/cmd/cli/spec.ts";
+import { storeCommands } from "../../src/cmd/store/store.ts";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import { bundleOf } from "../../src/engine/log/entry.ts";
-import { loadNode } from "../../src/engine/node/config.ts";
-import { openDisk } from "../../src/engine/node/disk.ts";
+import { loadNode } from "../../src/engine/node/config/config.ts";
+import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb.ts";
 import { eventually, type Ready, UpBench } from "../node/up-bench.ts";

@@ -1,8 +1,8 @@
 /**
  * A program of a few toy commands behind the real wrapper, to be run as a process: for statuses, signals and streams.
  */
-import { endOnStrayErrors, runWords } from "../../src/cmd/run.ts";
-import { command } from "../../src/cmd/spec.ts";
+import { endOnStrayErrors, runWords } from "../../src/cmd/cli/run.ts";
+import { command } from "../../src/cmd/cli/spec.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 
 const base = { summary: "A toy", args: [], options: [], errors: [], examples: [] };

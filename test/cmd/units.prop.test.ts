@@ -4,7 +4,7 @@
  */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { formatDuration, formatSize, parseCount, parseDuration, parseSize } from "../../src/cmd/units.ts";
+import { formatDuration, formatSize, parseCount, parseDuration, parseSize } from "../../src/cmd/cli/units.ts";
 
 const whole = fc.oneof(fc.nat(10_000), fc.maxSafeNat());
 

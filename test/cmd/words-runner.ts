@@ -1,5 +1,5 @@
 /** Commands of the source tree as processes beside a cluster: stdin is what is given, and ends. */
-import { selfEnvironment } from "../../src/engine/node/self.ts";
+import { selfEnvironment } from "../../src/engine/node/os/self.ts";
 import type { UpBench } from "../node/up-bench.ts";
 
 const MAIN = `${import.meta.dir}/../../src/cmd/main.ts`;

@@ -3,7 +3,7 @@ import { afterEach, beforeEach, expect, test } from "bun:test";
 import { lstatSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { writeNamedFile } from "../../src/cmd/write-file.ts";
+import { writeNamedFile } from "../../src/cmd/cli/write-file.ts";
 
 let folder: string;
 const at = (name: string): string => join(folder, name);

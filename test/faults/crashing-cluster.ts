@@ -7,7 +7,7 @@ import { openSync } from "node:fs";
 import { copyFile, mkdtemp, readFile, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { selfEnvironment } from "../../src/engine/node/self.ts";
+import { selfEnvironment } from "../../src/engine/node/os/self.ts";
 import { isAlive, type Ready, type ReadyNode, UpBench } from "../node/up-bench.ts";
 import { straceInject } from "./strace.ts";
 

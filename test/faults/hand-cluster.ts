@@ -4,7 +4,7 @@
  */
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { selfEnvironment } from "../../src/engine/node/self.ts";
+import { selfEnvironment } from "../../src/engine/node/os/self.ts";
 import { COMPILED, eventually, healthOf, isAlive, type Ready, type ReadyNode, UpBench } from "../node/up-bench.ts";
 
 export type Step = {

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { type AppliedStore, pageBehind, watchLines } from "../../src/engine/gateway/kv-watch.ts";
-import { DiskSnapshot, emptyDisk } from "../../src/engine/sim/disk.ts";
+import { DiskSnapshot, emptyDisk } from "../../src/engine/sim/world/disk.ts";
 
 test("a node that changes do not come to says so, where it would say that there are none", async () => {
   const reasons = [null, "its store is full"];

@@ -4,8 +4,8 @@ import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
 import { leafHashes } from "../../src/engine/log/merkle.ts";
-import { checkReceipt } from "../../src/engine/merge/check-receipt.ts";
-import { lineBytesMax, putReceiptLine, receiptPrinter, signReceipts } from "../../src/engine/merge/receipt.ts";
+import { checkReceipt } from "../../src/engine/merge/storage/check-receipt.ts";
+import { lineBytesMax, putReceiptLine, receiptPrinter, signReceipts } from "../../src/engine/merge/storage/receipt.ts";
 import { A, B, bundle, configOf, entries, range } from "./fixture.ts";
 
 const config = configOf(A);

@@ -5,7 +5,7 @@
  */
 import type { Effect, Event, Snapshot } from "../../src/engine/base/effects.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { applyFlush, type DiskImage, DiskSnapshot, emptyDisk, type Flush, flushesOf, tearFlush } from "../../src/engine/sim/disk.ts";
+import { applyFlush, type DiskImage, DiskSnapshot, emptyDisk, type Flush, flushesOf, tearFlush } from "../../src/engine/sim/world/disk.ts";
 
 export type Step<State, Request, Answer, Send, Reply> = (state: State, event: Event<Request, Answer>, snap: Snapshot) => readonly Effect<Send, Reply>[];
 type Held<Send, Reply> = { readonly ticket: number; readonly flushes: readonly Flush[]; readonly waiting: Effect<Send, Reply>[] };

@@ -16,9 +16,9 @@ import {
   readSth,
   sthFile,
 } from "../../src/engine/merge/files.ts";
-import { ORDER_LINE_BYTES, orderFileSize, orderLines, readOrderLine } from "../../src/engine/merge/order-file.ts";
-import { queueFile, queueHeader, queueLines, readQueueLines, readQueueStart } from "../../src/engine/merge/queue-file.ts";
-import { DiskSnapshot, emptyDisk, setFile } from "../../src/engine/sim/disk.ts";
+import { queueFile, queueHeader, queueLines, readQueueLines, readQueueStart } from "../../src/engine/merge/queue/file.ts";
+import { ORDER_LINE_BYTES, orderFileSize, orderLines, readOrderLine } from "../../src/engine/merge/queue/order-file.ts";
+import { DiskSnapshot, emptyDisk, setFile } from "../../src/engine/sim/world/disk.ts";
 import { configOf, P } from "./fixture.ts";
 
 const config = configOf(P);

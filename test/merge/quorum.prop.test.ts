@@ -1,8 +1,8 @@
 /** `desc([currentsize, …positions])[k]` against an oracle that only counts (merge.md section 1): all k, 0 to 4 secondaries. */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { nextSize, readingOf, type Sizes, waitFor } from "../../src/cmd/quorum.ts";
-import { gateCount, quorumSize } from "../../src/engine/merge/choose.ts";
+import { nextSize, readingOf, type Sizes, waitFor } from "../../src/cmd/merge/quorum.ts";
+import { gateCount, quorumSize } from "../../src/engine/merge/publish/choose.ts";
 
 const SECONDARIES_MAX = 4;
 

@@ -2,10 +2,10 @@
 import { describe, expect, test } from "bun:test";
 import { EMPTY_ROOT, rootOf } from "../../src/engine/log/merkle.ts";
 import type { MergeConfig } from "../../src/engine/merge/config.ts";
-import { initialReceiver, type ReceiverState } from "../../src/engine/merge/copy-state.ts";
+import { stepReceiver } from "../../src/engine/merge/copy/receiver.ts";
+import { initialReceiver, type ReceiverState } from "../../src/engine/merge/copy/state.ts";
 import { findEntries } from "../../src/engine/merge/find.ts";
-import { stepReceiver } from "../../src/engine/merge/receiver.ts";
-import { flipBit } from "../../src/engine/sim/disk.ts";
+import { flipBit } from "../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { treeIterate } from "../../src/engine/store/tree.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";

@@ -1,9 +1,9 @@
 /** A node that a person or a service manager starts, and stops: it runs as those of `cairn up` do, and leaves all that it knew in its store. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
-import { createCluster } from "../../src/engine/node/cluster-folder.ts";
-import { loadNode } from "../../src/engine/node/config.ts";
-import { endpointText } from "../../src/engine/node/endpoint.ts";
+import { loadNode } from "../../src/engine/node/config/config.ts";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { endpointText } from "../../src/engine/node/os/endpoint.ts";
 import { eventually, healthOf, UpBench } from "./up-bench.ts";
 
 /** One behind the other: the store waits for more. */

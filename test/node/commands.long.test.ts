@@ -2,9 +2,9 @@
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { cp, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { freePorts } from "../../src/engine/node/cluster-folder.ts";
-import { loadNode } from "../../src/engine/node/config.ts";
-import { endpointText } from "../../src/engine/node/endpoint.ts";
+import { loadNode } from "../../src/engine/node/config/config.ts";
+import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { endpointText } from "../../src/engine/node/os/endpoint.ts";
 import { cairn } from "../cli/run-cairn.ts";
 import { eventually, FROM_SOURCE, type Ready, UpBench } from "./up-bench.ts";
 

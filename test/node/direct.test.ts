@@ -4,7 +4,7 @@ import { constants, existsSync, mkdtempSync, readFileSync, rmSync, statfsSync, w
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
-import { closeDirect, makeDurable, openDirect, PAGE_BYTES, writeAt } from "../../src/engine/node/direct.ts";
+import { closeDirect, makeDurable, openDirect, PAGE_BYTES, writeAt } from "../../src/engine/node/disk/direct.ts";
 
 /** ext4 and XFS. Elsewhere, as on tmpfs, the usual calls are made. */
 const isDirect = (path: string): boolean => existsSync(path) && [0xef53, 0x5846_5342].includes(statfsSync(path).type);

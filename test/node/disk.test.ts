@@ -5,8 +5,8 @@ import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { FileChange } from "../../src/engine/base/effects.ts";
-import { openDisk } from "../../src/engine/node/disk.ts";
-import { type FileCalls, fileCalls } from "../../src/engine/node/file-changes.ts";
+import { openDisk } from "../../src/engine/node/disk/disk.ts";
+import { type FileCalls, fileCalls } from "../../src/engine/node/disk/file-changes.ts";
 import { put } from "../contract/store.ts";
 
 const folders: string[] = [];

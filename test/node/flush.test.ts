@@ -3,8 +3,8 @@ import { expect, test } from "bun:test";
 import { closeSync, existsSync, mkdtempSync, openSync, rmSync, writeSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { flush } from "../../src/engine/node/flush.ts";
-import { atTurnsEnd } from "../../src/engine/node/turn.ts";
+import { flush } from "../../src/engine/node/disk/flush.ts";
+import { atTurnsEnd } from "../../src/engine/node/os/turn.ts";
 
 test("flushes of many files at once all end, again and again", async () => {
   const folder = mkdtempSync(join(tmpdir(), "cairn-flush-"));
@@ -58,7 +58,7 @@ byKernel("what came in a turn is heard before the loop waits for a flush", async
 
 byKernel("so it is however often a process has loaded the module, as one does that runs many files of tests", async () => {
   for (let load = 0; load < 8; load++) {
-    const loaded: { flush: typeof flush } = await import(`../../src/engine/node/flush.ts?${load}`);
+    const loaded: { flush: typeof flush } = await import(`../../src/engine/node/disk/flush.ts?${load}`);
     expect([load, ...(await heardFirst(loaded.flush))]).toEqual([load, "first", "second"]);
   }
 });

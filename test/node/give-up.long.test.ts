@@ -4,9 +4,9 @@ import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import { leafHash } from "../../src/engine/log/merkle.ts";
-import { readCounters } from "../../src/engine/merge/storage-state.ts";
-import { loadNode } from "../../src/engine/node/config.ts";
-import { openDisk } from "../../src/engine/node/disk.ts";
+import { readCounters } from "../../src/engine/merge/storage/state.ts";
+import { loadNode } from "../../src/engine/node/config/config.ts";
+import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { eventually, UpBench } from "./up-bench.ts";
 

@@ -6,9 +6,9 @@ import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { makeAdded, planAdded } from "../../src/engine/node/add-node.ts";
-import { createCluster, readCluster } from "../../src/engine/node/cluster-folder.ts";
-import { loadNode, votersOf } from "../../src/engine/node/config.ts";
+import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
+import { makeAdded, planAdded } from "../../src/engine/node/folder/add.ts";
+import { createCluster, readCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { liveCluster } from "./live-cluster.ts";
 import { eventually, healthOf, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
 

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { missingOf } from "../../src/engine/node/health.ts";
-import type { Replica } from "../../src/engine/node/replica.ts";
+import { missingOf } from "../../src/engine/node/replica/health.ts";
+import type { Replica } from "../../src/engine/node/replica/replica.ts";
 
 type Seen = Parameters<typeof missingOf>[0];
 const facts = { phase: "following", leader: nodeId("a"), epoch: 2, round: 1, first: 1, last: 9, applied: 9, mustSync: null } as const;

@@ -2,8 +2,8 @@
 import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { failureAnswer, type HttpAnswer, type HttpHandler, textAnswer } from "../../src/engine/gateway/http-types.ts";
-import { HTTP_LIMITS } from "../../src/engine/node/http.ts";
-import { type ClientSocket, type ConnectionHost, HttpConnection, headText } from "../../src/engine/node/http-connection.ts";
+import { type ClientSocket, type ConnectionHost, HttpConnection, headText } from "../../src/engine/node/http/connection.ts";
+import { HTTP_LIMITS } from "../../src/engine/node/http/server.ts";
 
 const AHEAD = Buffer.alloc(65 * 1_024, "x");
 

@@ -3,7 +3,7 @@ import { afterEach, describe, expect, spyOn, test } from "bun:test";
 import { connect } from "node:net";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { type HttpHandler, textAnswer } from "../../src/engine/gateway/http-types.ts";
-import { HTTP_LIMITS, type HttpLimits, type HttpServer, listenHttp } from "../../src/engine/node/http.ts";
+import { HTTP_LIMITS, type HttpLimits, type HttpServer, listenHttp } from "../../src/engine/node/http/server.ts";
 import { eventually } from "./up-bench.ts";
 
 const BODY_MAX = 1_000;

@@ -1,7 +1,7 @@
 /** Lists wait for each other, nothing else waits for them, and what a list waited is taken from its caller's patience. */
 import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { listsInTurn } from "../../src/engine/node/list-turns.ts";
+import { listsInTurn } from "../../src/engine/node/replica/list-turns.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 
 const scan = (local: boolean): Request => ({ kind: "kv.scan", prefix: utf8(""), after: null, limit: 1, local, minVersion: 0 });

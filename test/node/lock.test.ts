@@ -4,7 +4,7 @@ import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { lockFile } from "../../src/engine/node/lock.ts";
+import { lockFile } from "../../src/engine/node/os/lock.ts";
 import { lines, startChild } from "../store/children.ts";
 
 async function withFolder(run: (path: string) => Promise<void>): Promise<void> {

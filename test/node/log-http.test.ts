@@ -10,9 +10,9 @@ import { bundleOf } from "../../src/engine/log/entry.ts";
 import { leafHashes, rootOf } from "../../src/engine/log/merkle.ts";
 import { parseVkey } from "../../src/engine/log/note.ts";
 import { openProof, parseProof } from "../../src/engine/log/proof-file.ts";
-import { loadNode } from "../../src/engine/node/config.ts";
+import { loadNode } from "../../src/engine/node/config/config.ts";
 import type { ReadyLine } from "../../src/engine/node/daemon.ts";
-import { openSteps } from "../../src/engine/node/steps.ts";
+import { openSteps } from "../../src/engine/node/merge/steps.ts";
 import { distributed } from "./distributed.ts";
 import { type Ready, UpBench } from "./up-bench.ts";
 

@@ -1,7 +1,7 @@
 /** What people are told of a merge loop's steps: once when a failure lasts, once when it is over, never about a blip. */
 import { expect, test } from "bun:test";
 import type { StepResult } from "../../src/engine/merge/config.ts";
-import { LoopTrouble } from "../../src/engine/node/loop-trouble.ts";
+import { LoopTrouble } from "../../src/engine/node/merge/loop-trouble.ts";
 
 const fine: StepResult = { step: "dist", changed: false, counts: {}, notes: [] } as unknown as StepResult;
 const failed = (detail: string): StepResult => ({ ...fine, error: { code: "NOT_READY", detail } });

@@ -4,12 +4,12 @@ import { existsSync, readdirSync } from "node:fs";
 import { mkdtemp, rename, rm, truncate } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { createCluster } from "../../src/engine/node/cluster-folder.ts";
-import { loadNode, type NodeConfig } from "../../src/engine/node/config.ts";
+import { loadNode, type NodeConfig } from "../../src/engine/node/config/config.ts";
 import { startDaemon } from "../../src/engine/node/daemon.ts";
-import { initNode } from "../../src/engine/node/init-node.ts";
-import { replaceNode } from "../../src/engine/node/replace-node.ts";
-import { runStep } from "../../src/engine/node/steps.ts";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { initNode } from "../../src/engine/node/folder/init.ts";
+import { replaceNode } from "../../src/engine/node/folder/replace.ts";
+import { runStep } from "../../src/engine/node/merge/steps.ts";
 import { eventually } from "./up-bench.ts";
 
 let folder: string;

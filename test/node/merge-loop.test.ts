@@ -3,7 +3,7 @@ import { afterEach, expect, test } from "bun:test";
 import { chmod, mkdtemp, rename, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { type LoopStep, runParallel } from "../../src/engine/node/merge-loop.ts";
+import { type LoopStep, runParallel } from "../../src/engine/node/merge/loop.ts";
 import { configOf, names, P } from "../merge/fixture.ts";
 
 /** Called as `SCRIPT main.ts merge STEP …`. Each `go` takes the step's next ending from `STEP.next`, if there is one. */

@@ -2,9 +2,9 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { loadNode } from "../../src/engine/node/config.ts";
-import { openJournal } from "../../src/engine/node/journal.ts";
-import { openOfflineSync } from "../../src/engine/node/offline-sync.ts";
+import { loadNode } from "../../src/engine/node/config/config.ts";
+import { openJournal } from "../../src/engine/node/disk/journal.ts";
+import { openOfflineSync } from "../../src/engine/node/folder/offline-sync.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 import { liveCluster } from "./live-cluster.ts";

@@ -1,6 +1,6 @@
 /** When a node looks instead of sleeping: on a clock that moves only while it gives way. */
 import { expect, test } from "bun:test";
-import { Poller } from "../../src/engine/node/poll.ts";
+import { Poller } from "../../src/engine/node/os/poll.ts";
 
 const WINDOW_MS = 1;
 

@@ -5,7 +5,7 @@
 import { afterEach, expect, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { getPriority, setPriority } from "node:os";
-import { atUsualPriority, setBackground } from "../../src/engine/node/priority.ts";
+import { atUsualPriority, setBackground } from "../../src/engine/node/os/priority.ts";
 
 afterEach(() => setBackground(false));
 

@@ -1,7 +1,7 @@
 /** A majority of the disks is lost (sync.md 3.7), on real nodes: one survivor goes on with all it had, and the others begin anew. */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { renameSync, rmSync } from "node:fs";
-import { createCluster } from "../../src/engine/node/cluster-folder.ts";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { liveCluster } from "./live-cluster.ts";
 import { eventually, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
 

@@ -1,7 +1,7 @@
 /** What a follower of a live node is told, with and without a wish for everything. */
 import { expect, test } from "bun:test";
-import type { MemberCore } from "../../src/engine/node/member.ts";
-import { ReplicaTrace } from "../../src/engine/node/replica-trace.ts";
+import type { MemberCore } from "../../src/engine/assembly/member.ts";
+import { ReplicaTrace } from "../../src/engine/node/replica/trace.ts";
 
 /** The first that is told of these messages, which a node hears and does nothing about. */
 async function firstTold(kinds: readonly string[], isAll: boolean): Promise<unknown> {

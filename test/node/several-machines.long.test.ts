@@ -2,8 +2,8 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { createCluster } from "../../src/engine/node/cluster-folder.ts";
-import { lockFile } from "../../src/engine/node/lock.ts";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { lockFile } from "../../src/engine/node/os/lock.ts";
 import { eventually, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);

@@ -1,6 +1,6 @@
 /** What messages tell a person to type, taken by a real shell: one word for the folder, whatever its name has in it. */
 import { expect, test } from "bun:test";
-import { startCommand } from "../../src/engine/node/start-command.ts";
+import { startCommand } from "../../src/engine/node/os/start-command.ts";
 
 test("a shell finds the folder that was meant", () => {
   for (const dir of ["/var/lib/cairn/a", "/a folder/b", 'it\'s; echo $HOME `id` "x" *', "-x", "ü\n"]) {

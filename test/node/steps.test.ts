@@ -5,9 +5,9 @@ import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { bundleOf } from "../../src/engine/log/entry.ts";
-import { loadNode, type NodeConfig } from "../../src/engine/node/config.ts";
-import { lockFile } from "../../src/engine/node/lock.ts";
-import { openSteps, runStep, type StepHost } from "../../src/engine/node/steps.ts";
+import { loadNode, type NodeConfig } from "../../src/engine/node/config/config.ts";
+import { openSteps, runStep, type StepHost } from "../../src/engine/node/merge/steps.ts";
+import { lockFile } from "../../src/engine/node/os/lock.ts";
 import { distributed } from "./distributed.ts";
 import { type Ready, UpBench } from "./up-bench.ts";
 

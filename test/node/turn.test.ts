@@ -1,6 +1,6 @@
 /** The end of a turn: a piece of long work lets what the kernel is about to end go first, and is not kept back for good by anybody. */
 import { expect, spyOn, test } from "bun:test";
-import { asPiece, atTurnsEnd, pollInTurns, waitInTurns } from "../../src/engine/node/turn.ts";
+import { asPiece, atTurnsEnd, pollInTurns, waitInTurns } from "../../src/engine/node/os/turn.ts";
 
 /** What was done, in order, beside a wait that ends at its n-th call; each call takes so long and then does `meanwhile`. */
 async function played(callsMax: number, callMs: number, meanwhile: (wait: () => boolean) => void = () => {}): Promise<string> {

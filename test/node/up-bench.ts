@@ -3,7 +3,7 @@ import { readdirSync, readFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { selfEnvironment } from "../../src/engine/node/self.ts";
+import { selfEnvironment } from "../../src/engine/node/os/self.ts";
 
 export type ReadyNode = { id: string; pid: number; dir: string; admin: string; peer: string; s3: null; nbd: null; log: string };
 export type Ready = { event: string; nodes: ReadyNode[]; s3: null; log: { origin: string; vkey: string } };

@@ -4,11 +4,11 @@
  */
 import { describe, expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { diffDisks } from "../../src/engine/sim/disk.ts";
-import { PaxosCheckers } from "../../src/engine/sim/paxos-checkers.ts";
-import { PaxosClients, put } from "../../src/engine/sim/paxos-clients.ts";
-import { PaxosCluster } from "../../src/engine/sim/paxos-world.ts";
-import { runFor } from "../../src/engine/sim/steer.ts";
+import { PaxosCheckers } from "../../src/engine/sim/paxos/checkers.ts";
+import { PaxosClients, put } from "../../src/engine/sim/paxos/clients.ts";
+import { PaxosCluster } from "../../src/engine/sim/paxos/world.ts";
+import { diffDisks } from "../../src/engine/sim/world/disk.ts";
+import { runFor } from "../../src/engine/sim/world/steer.ts";
 
 const NODES = ["a", "b", "c"] as NodeId[];
 const [LEADER, MEMBER] = NODES as [NodeId, NodeId, NodeId];

@@ -2,7 +2,7 @@
 import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { endSync } from "../../src/engine/paxos/paxos.ts";
-import { applyFlush } from "../../src/engine/sim/disk.ts";
+import { applyFlush } from "../../src/engine/sim/world/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { type Disk, newDisk } from "../merge/core-bench.ts";

@@ -5,7 +5,7 @@ import type { Op } from "../../src/engine/base/effects.ts";
 import type { Hash } from "../../src/engine/base/ids.ts";
 import { load } from "../../src/engine/paxos/records.ts";
 import { initialPaxos } from "../../src/engine/paxos/state.ts";
-import { applyFlush, DiskSnapshot, emptyDisk } from "../../src/engine/sim/disk.ts";
+import { applyFlush, DiskSnapshot, emptyDisk } from "../../src/engine/sim/world/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { hashOf, lastOp, versionOps } from "../../src/engine/store/versions.ts";
 import { config } from "./replica-bench.ts";

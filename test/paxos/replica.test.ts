@@ -1,13 +1,13 @@
 /** Single rules of sync.md 3.2 to 3.7 that need one replica only, and the facts that assembly carries for the synchronisation. */
 
 import { describe, expect, test } from "bun:test";
+import { assembleReplica } from "../../src/engine/assembly/assemble.ts";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../src/engine/base/ids.ts";
-import { assembleReplica } from "../../src/engine/node/assemble.ts";
 import { beginSync, endSync } from "../../src/engine/paxos/paxos.ts";
 import { entryOf } from "../../src/engine/paxos/records.ts";
 import { silentMembers } from "../../src/engine/paxos/silence.ts";
-import { applyFlush } from "../../src/engine/sim/disk.ts";
+import { applyFlush } from "../../src/engine/sim/world/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { localKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { hashOf, ZERO_HASH } from "../../src/engine/store/versions.ts";

@@ -1,9 +1,10 @@
 /**
  * `cairn repl` and `cairn sim run` on the toy area, behind the real wrapper, to be run as a process: in a pipe and on a terminal.
  */
-import { replOn } from "../../src/cmd/repl.ts";
-import { runWords } from "../../src/cmd/run.ts";
-import { simRunOn } from "../../src/cmd/sim.ts";
+
+import { runWords } from "../../src/cmd/cli/run.ts";
+import { replOn } from "../../src/cmd/sim/repl.ts";
+import { simRunOn } from "../../src/cmd/sim/sim.ts";
 import { toyArea } from "../sim/toy-area.ts";
 
 const areas = async () => [toyArea];

@@ -6,8 +6,8 @@
 import { fromUtf8, u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Core, Effect, Event, Snapshot } from "../../src/engine/base/effects.ts";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
-import { DiskSnapshot } from "../../src/engine/sim/disk.ts";
-import { World, type WorldOptions } from "../../src/engine/sim/world.ts";
+import { DiskSnapshot } from "../../src/engine/sim/world/disk.ts";
+import { World, type WorldOptions } from "../../src/engine/sim/world/world.ts";
 import { type Answer, answers, type Request, requests } from "../../src/engine/wire/messages.ts";
 
 export type ChatterIn = Request | { readonly kind: "count" };

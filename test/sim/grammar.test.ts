@@ -1,7 +1,7 @@
 /** The text of stories: what is read is what is printed (style.md section 4). */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { type Call, parseCalls, parseStory, printCalls, printStory, type Stanza, StanzaReader } from "../../src/engine/sim/grammar.ts";
+import { type Call, parseCalls, parseStory, printCalls, printStory, type Stanza, StanzaReader } from "../../src/engine/sim/story/grammar.ts";
 
 const value = fc.oneof(
   fc.constantFrom("b→a", "50ms", "64M", "1.2", "a;b", "x=y", "a:60,b:40", "", "#", ";", "\\", '"', "two words", "tab\there", "ünïcode"),

@@ -4,7 +4,7 @@
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { join } from "node:path";
-import { gridBoundaries, runCell } from "../../src/engine/sim/merge-grid.ts";
+import { gridBoundaries, runCell } from "../../src/engine/sim/merge/grid.ts";
 import { rowsOf } from "../cmd/words-runner.ts";
 
 setDefaultTimeout(60_000);

@@ -1,10 +1,10 @@
 /** The merge as an area: what its stories cannot show themselves, because it is about verbs, words and worlds. */
 import { describe, expect, test } from "bun:test";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { parseCalls } from "../../src/engine/sim/grammar.ts";
-import { logArea, mergeArea } from "../../src/engine/sim/merge-area.ts";
-import { runMergeSeed } from "../../src/engine/sim/merge-seed.ts";
-import { runScript, Story } from "../../src/engine/sim/script.ts";
+import { logArea, mergeArea } from "../../src/engine/sim/merge/area.ts";
+import { runMergeSeed } from "../../src/engine/sim/merge/seed.ts";
+import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
+import { runScript, Story } from "../../src/engine/sim/story/script.ts";
 import { worldLineOf } from "../../src/repl/fixtures.ts";
 
 const WORLD = "world merge storage=a,b primary=p secondaries=s1,s2,s3 frontends=f quorum=2 seed=7";

@@ -5,7 +5,7 @@
 import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { firstWord, isHuntedBy, parseMutants, runWithMutant } from "../../src/engine/sim/mutants.ts";
+import { firstWord, isHuntedBy, parseMutants, runWithMutant } from "../../src/engine/sim/seeds/mutants.ts";
 
 const kept = parseMutants(readFileSync(new URL("../../fixtures/mutants.txt", import.meta.url), "utf8"));
 describe("planted mistakes", () => {

@@ -1,7 +1,7 @@
 /** Stories on a toy area: every verb of the world, errors as answers, undo, and what a check reports. */
 import { describe, expect, test } from "bun:test";
-import { parseCalls } from "../../src/engine/sim/grammar.ts";
-import { checkScript, runScript, runToBreak, Story, titleOf } from "../../src/engine/sim/script.ts";
+import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
+import { checkScript, runScript, runToBreak, Story, titleOf } from "../../src/engine/sim/story/script.ts";
 import { toyArea } from "./toy-area.ts";
 
 const areas = [toyArea];

@@ -2,11 +2,11 @@
 import { afterEach, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { setMutant } from "../../src/engine/base/mutant.ts";
-import { mergeArea } from "../../src/engine/sim/merge-area.ts";
-import { parseMutants } from "../../src/engine/sim/mutants.ts";
-import { parseDeeds, printDeeds, runDeeds, shrinkSeed } from "../../src/engine/sim/shrink.ts";
-import { syncArea } from "../../src/engine/sim/sync-area.ts";
-import { Tape } from "../../src/engine/sim/tape.ts";
+import { mergeArea } from "../../src/engine/sim/merge/area.ts";
+import { parseMutants } from "../../src/engine/sim/seeds/mutants.ts";
+import { parseDeeds, printDeeds, runDeeds, shrinkSeed } from "../../src/engine/sim/seeds/shrink.ts";
+import { syncArea } from "../../src/engine/sim/sync/area.ts";
+import { Tape } from "../../src/engine/sim/world/tape.ts";
 import { codeOf } from "../thrown.ts";
 
 const quietly = async (): Promise<void> => {};

@@ -1,6 +1,6 @@
 /** The wire of toy worlds: real messages; commands and texts of local clients never leave a node. */
-import type { WireCodec } from "../../src/engine/sim/courier.ts";
-import type { World } from "../../src/engine/sim/world.ts";
+import type { WireCodec } from "../../src/engine/sim/world/courier.ts";
+import type { World } from "../../src/engine/sim/world/world.ts";
 import { type Answer, answers, type Request, requests } from "../../src/engine/wire/messages.ts";
 import type { ToyCommand, ToyReply } from "../contract/toy-core.ts";
 

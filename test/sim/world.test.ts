@@ -5,10 +5,10 @@ import type { Snapshot } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { BrokenInvariant } from "../../src/engine/base/invariant.ts";
-import { applyFlush, diffDisks, emptyDisk, fileOf, flipBit, setFile, tearFlush } from "../../src/engine/sim/disk.ts";
-import { joinHashes, runSeeds } from "../../src/engine/sim/seeds.ts";
-import { runFor, settle } from "../../src/engine/sim/steer.ts";
-import { Trace } from "../../src/engine/sim/trace.ts";
+import { joinHashes, runSeeds } from "../../src/engine/sim/seeds/seeds.ts";
+import { applyFlush, diffDisks, emptyDisk, fileOf, flipBit, setFile, tearFlush } from "../../src/engine/sim/world/disk.ts";
+import { runFor, settle } from "../../src/engine/sim/world/steer.ts";
+import { Trace } from "../../src/engine/sim/world/trace.ts";
 import { chatterWorld, countOnDisk } from "./chatter.ts";
 import { toyArea } from "./toy-area.ts";
 

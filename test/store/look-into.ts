@@ -7,7 +7,7 @@ import { LogReader } from "../../src/engine/log/reader.ts";
 import { readerSource } from "../../src/engine/log/reader-source.ts";
 import { verifyLog } from "../../src/engine/log/verify.ts";
 import { readEdge, rows } from "../../src/engine/merge/records.ts";
-import { openDisk } from "../../src/engine/node/disk.ts";
+import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { storedAccepted, storedVote } from "../../src/engine/paxos/records.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { batchOf, historyIn, replicatedOf } from "../../src/engine/store/versions.ts";

@@ -7,7 +7,7 @@ import fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { flipBit } from "../../src/engine/sim/disk.ts";
+import { flipBit } from "../../src/engine/sim/world/disk.ts";
 import { type DigestNode, digestTreeOf } from "../../src/engine/store/digest.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";

@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { DiskSnapshot, emptyDisk } from "../../src/engine/sim/disk.ts";
+import { DiskSnapshot, emptyDisk } from "../../src/engine/sim/world/disk.ts";
 import { heldFrom } from "../../src/engine/sync/hold.ts";
 import { DEFAULT_LIMITS, initialSync, type PaxosFacts, SYNC_TIMING, type SyncCall, type SyncEffect } from "../../src/engine/sync/state.ts";
 import { stepSync } from "../../src/engine/sync/sync.ts";

@@ -5,7 +5,7 @@
 import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { DAEMON } from "../../src/engine/sim/process.ts";
+import { DAEMON } from "../../src/engine/sim/world/process.ts";
 import { applyBatch } from "../../src/engine/store/memory.ts";
 import { type Tree, treeGet, treePut } from "../../src/engine/store/tree.ts";
 import { CHECKSUM_AT, encodeStored, payloadOf, STORED_HEADER_BYTES, WROTE_AT } from "../../src/engine/store/value.ts";

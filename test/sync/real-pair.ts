@@ -6,12 +6,12 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { assembleSync } from "../../src/engine/assembly/assemble.ts";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { nextChance, prng } from "../../src/engine/base/prng.ts";
-import { assembleSync } from "../../src/engine/node/assemble.ts";
-import { type Disk, openDisk } from "../../src/engine/node/disk.ts";
+import { type Disk, openDisk } from "../../src/engine/node/disk/disk.ts";
 import { type Driver, openDriver } from "../../src/engine/node/driver.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";

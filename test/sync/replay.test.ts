@@ -5,7 +5,7 @@
 import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import type { Frame } from "../../src/engine/sim/network.ts";
+import type { Frame } from "../../src/engine/sim/world/network.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { MIB, SYNC_TIMING } from "../../src/engine/sync/state.ts";
 import { type AnswerOf, answers } from "../../src/engine/wire/messages.ts";

@@ -1,6 +1,6 @@
 /** Seeds of members that must be copied to: nothing breaks, a seed is a run, and copies do happen in them. */
 import { describe, expect, test } from "bun:test";
-import { runSyncSeed } from "../../src/engine/sim/sync-seed.ts";
+import { runSyncSeed } from "../../src/engine/sim/sync/seed.ts";
 
 const SEEDS = 12;
 

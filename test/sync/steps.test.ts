@@ -5,7 +5,7 @@
  */
 import { describe, expect, test } from "bun:test";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
-import type { Boundary } from "../../src/engine/sim/process.ts";
+import type { Boundary } from "../../src/engine/sim/world/process.ts";
 import { SEED_LIMITS } from "../../src/engine/sync/state.ts";
 import { type Options, SyncCluster } from "./sync-cluster.ts";
 

@@ -4,16 +4,16 @@
  * and trims as far as the leader's holds let it. The model keeps the store at every version, so any node can be compared.
  */
 
+import { assembleSync } from "../../src/engine/assembly/assemble.ts";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Core, Op } from "../../src/engine/base/effects.ts";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
-import { assembleSync } from "../../src/engine/node/assemble.ts";
-import type { WireCodec } from "../../src/engine/sim/courier.ts";
-import { type DiskImage, DiskSnapshot } from "../../src/engine/sim/disk.ts";
-import type { LinkFaults } from "../../src/engine/sim/network.ts";
-import { DAEMON } from "../../src/engine/sim/process.ts";
-import { SyncCheckers, type SyncClusterView } from "../../src/engine/sim/sync-checkers.ts";
-import { World } from "../../src/engine/sim/world.ts";
+import { SyncCheckers, type SyncClusterView } from "../../src/engine/sim/sync/checkers.ts";
+import type { WireCodec } from "../../src/engine/sim/world/courier.ts";
+import { type DiskImage, DiskSnapshot } from "../../src/engine/sim/world/disk.ts";
+import type { LinkFaults } from "../../src/engine/sim/world/network.ts";
+import { DAEMON } from "../../src/engine/sim/world/process.ts";
+import { World } from "../../src/engine/sim/world/world.ts";
 import { decodeBatch, encodeBatch } from "../../src/engine/store/batch.ts";
 import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot, treeStat } from "../../src/engine/store/memory.ts";

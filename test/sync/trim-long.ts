@@ -4,12 +4,12 @@
  * event; at the end of each turn all stores are compared, and none may hold more than trimming leaves.
  */
 import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
-import { diffDisks } from "../../src/engine/sim/disk.ts";
-import { PaxosCheckers } from "../../src/engine/sim/paxos-checkers.ts";
-import { PaxosClients, put, remove } from "../../src/engine/sim/paxos-clients.ts";
-import { PaxosCluster } from "../../src/engine/sim/paxos-world.ts";
-import { runFor } from "../../src/engine/sim/steer.ts";
-import { watchSync } from "../../src/engine/sim/sync-watch.ts";
+import { PaxosCheckers } from "../../src/engine/sim/paxos/checkers.ts";
+import { PaxosClients, put, remove } from "../../src/engine/sim/paxos/clients.ts";
+import { PaxosCluster } from "../../src/engine/sim/paxos/world.ts";
+import { watchSync } from "../../src/engine/sim/sync/watch.ts";
+import { diffDisks } from "../../src/engine/sim/world/disk.ts";
+import { runFor } from "../../src/engine/sim/world/steer.ts";
 import { treeIterate } from "../../src/engine/store/tree.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING } from "../../src/engine/sync/state.ts";
 

@@ -22,8 +22,9 @@ type Import = {
 const LAYERS: readonly (readonly string[])[] = [
   ["base"],
   ["store", "wire"],
-  ["paxos", "sync", "log", "volume"],
-  ["merge", "table"],
+  ["paxos", "sync", "log"],
+  ["merge", "table", "volume"],
+  ["assembly"],
   ["gateway"],
   ["node"],
   ["sim"],
@@ -31,7 +32,7 @@ const LAYERS: readonly (readonly string[])[] = [
   ["cmd"],
 ];
 /** The simulator runs the shipping cores without ever touching what performs effects for real. */
-const NOT_FOR_SIM = /^src\/engine\/node\/(driver|listen|daemon|link|disk)\.ts$/;
+const NOT_FOR_SIM = /^src\/engine\/node\//;
 /** Computation only: these built-ins know no clock, socket, file or process. */
 const PURE_BUILTINS: readonly string[] = ["node:crypto", "node:zlib", "node:path"];
 /** The store on disk is LMDB, its data file and their bytes, and the system's calls for them; all else in store/ is computation. */
@@ -83,7 +84,7 @@ function layerRules(imports: readonly Import[]): Finding[] {
     if (to.startsWith("fixtures/") && TOP.test(from.path)) return []; // fixture clusters are embedded in the binary
     if (!to.startsWith("src/")) return finding(`imports ${wanted}, outside src`, "what ships lives in src");
     if (from.path.startsWith("src/engine/sim/") && NOT_FOR_SIM.test(to))
-      return finding(`the simulator imports ${to}`, "build nodes through node/assemble.ts; effects are performed by sim/world.ts");
+      return finding(`the simulator imports ${to}`, "build nodes through assembly/; effects are performed by sim/world/world.ts");
     const [mine, theirs] = [rankOf(from.path), rankOf(to)];
     if (mine === null || theirs === null)
       return finding(`${mine === null ? from.path : to} is in no layer`, "put it in a folder of architecture.md section 2, or add the folder to LAYERS here");
@@ -91,7 +92,7 @@ function layerRules(imports: readonly Import[]): Finding[] {
     if (theirs > mine)
       return finding(
         `${folderOf(from.path)} imports ${folderOf(to)}, which lies above it`,
-        "imports go down only: move what is shared to the lower layer, or pass it in from node/assemble.ts",
+        "imports go down only: move what is shared to the lower layer, or pass it in from assembly/assemble.ts",
       );
     if (theirs === mine)
       return finding(`${folderOf(from.path)} imports ${folderOf(to)} of the same layer`, "neighbours never import each other: move what is shared down");

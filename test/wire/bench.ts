@@ -3,8 +3,8 @@
  * Both ends run in this one process and share its core, so a link's number is that of client and server together.
  */
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { type Link, type LinkIdentity, openLink } from "../../src/engine/node/link.ts";
-import { listenLinks } from "../../src/engine/node/listener.ts";
+import { type Link, type LinkIdentity, openLink } from "../../src/engine/node/link/link.ts";
+import { listenLinks } from "../../src/engine/node/link/listener.ts";
 import { keyPairOf } from "../../src/engine/wire/identity.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 import { Opener, Sealer } from "../../src/engine/wire/sealed.ts";

@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
 import nacl from "tweetnacl";
-import { createSeedFile, readSeedFile } from "../../src/engine/node/identity-file.ts";
+import { createSeedFile, readSeedFile } from "../../src/engine/node/config/identity-file.ts";
 import { derivedSeed, exchangeKeyOf, exchangeSecretOf, keyPairOf, parsePublicKey, publicKeyText } from "../../src/engine/wire/identity.ts";
 import { codeOf } from "../thrown.ts";
 import { hex, vectors } from "./vectors.ts";

@@ -5,8 +5,8 @@
 import { connect, createServer, type Socket } from "node:net";
 import type { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { type Link, type LinkIdentity, type LinkLimits, openLink } from "../../src/engine/node/link.ts";
-import { type Listener, type ListenOptions, listenLinks } from "../../src/engine/node/listener.ts";
+import { type Link, type LinkIdentity, type LinkLimits, openLink } from "../../src/engine/node/link/link.ts";
+import { type Listener, type ListenOptions, listenLinks } from "../../src/engine/node/link/listener.ts";
 import { type Handshake, handshakeKeys, startClient, takeHandshake, wantedBytes } from "../../src/engine/wire/handshake.ts";
 import { keyPairOf } from "../../src/engine/wire/identity.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";

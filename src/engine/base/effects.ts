@@ -2,7 +2,7 @@
  * What a core may ask of the world, and what the world tells it. A core is `step(state, event, snap): Effect[]`:
  * no clock, no dice, no I/O; state is plain data (`structuredClone` works between any two steps).
  *
- * The driver's duties. Both drivers (node/driver.ts, sim/world.ts) pass one contract suite that cites these numbers.
+ * The driver's duties. Both drivers (node/driver.ts, sim/world/world.ts) pass one contract suite that cites these numbers.
  *  1. One event at a time: `step` is never re-entered; effects of one step are taken in the order listed.
  *  2. A `send`, `answer`, `arm`, `done` or `halt` listed after writes of the same step happens only once they are stored.
  *     If one of them fails, it never happens.

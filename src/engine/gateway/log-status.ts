@@ -3,10 +3,10 @@
  * primary the positions and the signed head. For `GET /status`, `GET /metrics` and the log's `GET /`. Pure reads.
  */
 import type { Snapshot } from "../base/effects.ts";
-import { choose, formula, type Standing } from "../merge/choose.ts";
 import type { MergeConfig } from "../merge/config.ts";
 import { readCursor } from "../merge/cursor.ts";
 import { readCurrentSize, readLatch, readPosition, readSth } from "../merge/files.ts";
+import { choose, formula, type Standing } from "../merge/publish/choose.ts";
 import { readEdge, rows } from "../merge/records.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { logVkey } from "./loghttp.ts";

@@ -2,7 +2,7 @@
  * The small hand-over files of the merge (merge.md section 3): `currentsize`, `position.<secondary>`, `sth` and
  * `latch`, each one JSON object on one line that a shell script can read. LMDB stays the truth; each file can be rebuilt.
  * A reader never throws on what it finds and never guesses: a line is what our writer would have written, or it is torn.
- * The two appended files are in `queue-file.ts` and `order-file.ts`.
+ * The two appended files are in `merge/queue/file.ts` and `merge/queue/order-file.ts`.
  */
 import { fromHex, fromUtf8, toHex, utf8 } from "../base/bytes.ts";
 import type { FileChange, Snapshot } from "../base/effects.ts";

@@ -8,8 +8,8 @@ import type { Clocks, Core, Db, Effect, Happening } from "../base/effects.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
-import type { Disk, DiskWrite } from "./disk.ts";
-import { asPiece, atTurnsEnd } from "./turn.ts";
+import type { Disk, DiskWrite } from "./disk/disk.ts";
+import { asPiece, atTurnsEnd } from "./os/turn.ts";
 
 /** Requests that wait for an answer. Above it new ones are refused with LOG_BUSY: memory stays bounded under any load. */
 const REQUESTS_OPEN_MAX = 16_384;

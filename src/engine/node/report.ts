@@ -6,9 +6,9 @@ import { toHex } from "../base/bytes.ts";
 import type { Health, Metric } from "../gateway/admin.ts";
 import type { LogStatus } from "../gateway/log-status.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
-import type { NodeConfig } from "./config.ts";
-import type { Listener } from "./listener.ts";
-import type { Replica } from "./replica.ts";
+import type { NodeConfig } from "./config/config.ts";
+import type { Listener } from "./link/listener.ts";
+import type { Replica } from "./replica/replica.ts";
 
 /** A node as it is now. What is null is not open yet, or not any more. */
 export type NodeView = {

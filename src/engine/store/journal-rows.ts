@@ -1,6 +1,6 @@
 /**
  * The rows of an open journal: a tree, and behind it the operations that nobody has looked at. Nearly all rows of a journal are
- * erased before anybody reads them, and those never become part of the tree. Hot path. Never writes: `node/journal.ts` does.
+ * erased before anybody reads them, and those never become part of the tree. Hot path. Never writes: `node/disk/journal.ts` does.
  */
 import { compareBytes, copyOf, toHex } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";

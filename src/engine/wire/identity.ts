@@ -1,7 +1,7 @@
 /**
  * Who a node is: an Ed25519 key pair (RFC 8032) made from a seed of 32 bytes, its text form, the seeds derived from it
  * for other duties, and the X25519 keys that the handshake needs of it (RFC 7748: u = (1 + y) / (1 − y)).
- * Never reads a file: `node/identity-file.ts` does, and refuses one that others may read.
+ * Never reads a file: `node/config/identity-file.ts` does, and refuses one that others may read.
  */
 import { createHmac } from "node:crypto";
 import nacl from "tweetnacl";

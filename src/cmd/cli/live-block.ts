@@ -1,0 +1,88 @@
+/**
+ * Some lines at the end of a terminal that are drawn again in place, with ordinary lines going by above them. Where the
+ * stream is no terminal there is no block: only the ordinary lines are written. Never wider than the terminal, since a
+ * wrapped line could not be taken back; escapes only ever reach a terminal.
+ */
+import { pause } from "../../engine/node/os/pause.ts";
+import type { Context } from "./spec.ts";
+import { untilTold } from "./until-told.ts";
+
+export type LiveStream = { readonly isTTY?: boolean; readonly columns?: number; write(text: string): unknown };
+
+const COLUMNS = 80;
+const HIDE_CURSOR = "\u001b[?25l";
+const SHOW_CURSOR = "\u001b[?25h";
+const CLEAR_BELOW = "\u001b[J";
+
+export class LiveBlock {
+  readonly isTerminal: boolean;
+  private readonly stream: LiveStream;
+  private lines: readonly string[] = [];
+
+  constructor(stream: LiveStream) {
+    this.stream = stream;
+    this.isTerminal = stream.isTTY === true;
+  }
+
+  get columns(): number {
+    return this.stream.columns || COLUMNS; // 0 where the terminal does not know
+  }
+
+  /** Takes the place of the block drawn last. */
+  show(lines: readonly string[]): void {
+    if (!this.isTerminal) return;
+    const back = this.back();
+    this.lines = lines.map((line) => Bun.sliceAnsi(line, 0, this.columns - 1));
+    this.stream.write(`${back}${HIDE_CURSOR}${this.lines.map((line) => `${line}\n`).join("")}`);
+  }
+
+  /** Ordinary lines above the block. */
+  say(text: string): void {
+    const back = this.back();
+    this.stream.write(`${back}${text}\n${this.lines.map((line) => `${line}\n`).join("")}`);
+  }
+
+  /** The block stays as it was drawn last, and what follows goes below it. */
+  end(): void {
+    if (this.isTerminal && this.lines.length > 0) this.stream.write(SHOW_CURSOR);
+    this.lines = [];
+  }
+
+  private back(): string {
+    return this.lines.length === 0 ? "" : `\u001b[${this.lines.length}A\r${CLEAR_BELOW}`;
+  }
+}
+
+export type Look = {
+  /** What a terminal shows. */
+  readonly lines: readonly string[];
+  /** An answer of its own elsewhere, where `state` is not that of the last look. */
+  readonly row: object;
+  readonly text: string;
+  readonly state: string;
+};
+
+/** Of one look: a node that hangs is shown as one, and the others go on. */
+export const LOOK_MS = 1_000;
+
+/** `--watch`: looks again and again until the signal, for so many columns. */
+export async function watchAnswer(
+  { answer, json, signal }: Pick<Context, "answer" | "json" | "signal">,
+  everyMs: number,
+  look: (columns: number) => Promise<Look>,
+): Promise<void> {
+  const block = new LiveBlock(process.stdout);
+  const isDrawn = block.isTerminal && !json;
+  try {
+    for (let last = ""; !signal.aborted; await pause(everyMs, signal)) {
+      const found = await untilTold(look(block.columns), signal);
+      if (found === null) return;
+      const { lines, row, text, state } = found;
+      if (isDrawn) block.show(lines);
+      else if (state !== last) await answer(row, text);
+      last = state;
+    }
+  } finally {
+    block.end();
+  }
+}

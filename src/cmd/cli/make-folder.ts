@@ -1,0 +1,24 @@
+/**
+ * A folder that an option names, made where it is missing (architecture.md section 7): what stands in its way is said of the
+ * option, with the way out. Never changes what is there. Not a command itself.
+ */
+import { mkdir, stat } from "node:fs/promises";
+import { resolve } from "node:path";
+import { EngineError } from "../../engine/base/errors.ts";
+
+/** What an option names. Throws BAD_OPTION where that is nothing: it would be the folder that the shell is in. */
+export function namedFolder(option: string, dir: string): string {
+  if (dir === "") throw new EngineError("BAD_OPTION", `${option} is empty, want DIR: is a variable not set?`);
+  return resolve(dir);
+}
+
+/** Throws BAD_OPTION. */
+export async function makeFolder(option: string, dir: string): Promise<void> {
+  try {
+    await mkdir(dir, { recursive: true, mode: 0o700 });
+  } catch (cause) {
+    const isFile = (await stat(dir).catch(() => null))?.isFile() === true;
+    const what = isFile ? "is a file, want a folder, or a name that is free" : `cannot be made: ${cause instanceof Error ? cause.message : String(cause)}`;
+    throw new EngineError("BAD_OPTION", `${option} ${dir} ${what}`, { cause });
+  }
+}

@@ -1,0 +1,33 @@
+/**
+ * Pipes of stdout and stderr, left as a shell gives them. The runtime turns a pipe non-blocking for everybody who has it:
+ * in `(cairn kv get key; cat big) | slow` it is `cat` that would lose what it writes.
+ */
+import { FFIType } from "bun:ffi";
+import { fstatSync } from "node:fs";
+import { fromLibc } from "../../engine/store/libc.ts";
+
+const F_GETFL = 3;
+const F_SETFL = 4;
+const O_NONBLOCK = 0o4000;
+
+/** When the process ends. On Linux alone: elsewhere numbers differ, and how a third argument is passed. */
+export function giveBackPipes(): void {
+  if (process.platform !== "linux") return;
+  process.on("exit", () => {
+    const pipes = [1, 2].filter(isPipe);
+    if (pipes.length === 0) return;
+    const libc = fromLibc({ fcntl: { args: [FFIType.i32, FFIType.i32, FFIType.i32], returns: FFIType.i32 } });
+    for (const fd of pipes) {
+      const flags = libc?.fcntl(fd, F_GETFL, 0) ?? -1;
+      if (flags >= 0) libc?.fcntl(fd, F_SETFL, flags & ~O_NONBLOCK);
+    }
+  });
+}
+
+function isPipe(fd: number): boolean {
+  try {
+    return fstatSync(fd).isFIFO();
+  } catch {
+    return false; // closed
+  }
+}

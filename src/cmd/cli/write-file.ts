@@ -1,0 +1,35 @@
+/**
+ * Writes a file that a person named: one that is there is replaced whole, through links, and what is none (a device, a
+ * pipe) is written to, never put out of its place. Not a command itself.
+ */
+import { lstat, realpath, stat, writeFile } from "node:fs/promises";
+import { resolve } from "node:path";
+import { EngineError, errorCodeOf } from "../../engine/base/errors.ts";
+import { replaceFile } from "../../engine/node/os/replace-file.ts";
+
+/** Throws STORE_FULL, STORE_SYNC_FAILED, or what `fileError` makes of a failed call. */
+export async function writeNamedFile(path: string, text: string): Promise<void> {
+  try {
+    const found = await stat(path).catch(() => null);
+    const leadsNowhere = found === null && (await lstat(path).catch(() => null)) !== null; // a link: the file is made where it points
+    if (leadsNowhere || found?.isFile() === false) await writeFile(path, text);
+    else await replaceFile(found === null ? resolve(path) : await realpath(path), text, found === null ? 0o644 : found.mode & 0o777);
+  } catch (cause) {
+    throw cause instanceof EngineError ? cause : fileError(path, cause);
+  }
+}
+
+const FILE_CODES: Readonly<Record<string, string>> = {
+  ENOENT: "NOT_FOUND",
+  ENOTDIR: "NOT_FOUND",
+  EACCES: "NOT_ALLOWED",
+  EPERM: "NOT_ALLOWED",
+  EISDIR: "USAGE",
+  EEXIST: "USAGE",
+};
+
+/** A failed call on a file that the user named. */
+export function fileError(file: string, cause: unknown): EngineError {
+  const code = cause instanceof Error && "code" in cause ? (FILE_CODES[String(cause.code)] ?? "FAILED") : "FAILED";
+  return new EngineError(errorCodeOf(code), `${file}: ${cause instanceof Error ? cause.message : String(cause)}`, { cause });
+}

@@ -1,0 +1,254 @@
+/**
+ * Which cluster a client command speaks to: `--cluster DIR|FILE|URL,…`, else CAIRN_CLUSTER, else the newest running `up`
+ * (architecture.md section 7); and questions to the admin ports of its nodes. Not a command itself.
+ * An answer is parsed and bounded here, and never believed further: the node may be newer than we are.
+ */
+import { readFile, stat } from "node:fs/promises";
+import { dirname, join, resolve } from "node:path";
+import { EngineError } from "../../engine/base/errors.ts";
+import { PATIENCE_HEADER, PATIENCE_MS_MAX } from "../../engine/gateway/admin.ts";
+import { endpointText, fetchReason } from "../../engine/node/os/endpoint.ts";
+import { boundedBody, type Fields, fieldsOf, parseObject, toldError } from "./http-answer.ts";
+
+/** A node as a client reaches it; what was not told is null. */
+export type ClientNode = {
+  /** Its name, or its address where only that is known. */
+  readonly id: string;
+  /** `http://host:port` */
+  readonly admin: string;
+  /** `http://host:port/log` */
+  readonly log: string | null;
+  readonly dir: string | null;
+  readonly token: string | null;
+};
+export type ClientCluster = {
+  /** What was addressed, for messages. */
+  readonly name: string;
+  readonly vkey: string | null;
+  readonly nodes: readonly ClientNode[];
+};
+
+export type NodeAnswer = { readonly node: ClientNode } & (
+  | { readonly value: Fields; readonly error: null }
+  | { readonly value: null; readonly error: EngineError }
+);
+
+/** A status answer is a few kilobytes; this leaves room for a large cluster. */
+const ANSWER_BYTES_MAX = 1_024 * 1_024;
+
+/** Throws NOT_FOUND where nothing is addressed and nothing runs. */
+export async function resolveCluster(given: string | undefined): Promise<ClientCluster> {
+  if (given === "") throw new EngineError("BAD_OPTION", "--cluster is empty, want DIR|FILE|URL,…: is a variable not set?");
+  if (given !== undefined) return /^https?:\/\//.test(given) ? fromUrls(given) : fromPath(resolve(given));
+  const { newestCluster } = await import("../../engine/node/up/running-clusters.ts");
+  const dir = await newestCluster();
+  if (dir === null) throw new EngineError("NOT_FOUND", "no `cairn up` is running here: name a cluster with --cluster or CAIRN_CLUSTER");
+  return fromPath(dir);
+}
+
+/** Folder of the cluster's primary, which must be on this machine: the steps of the merge work on its files. */
+export async function primaryDir(given: string | undefined): Promise<string> {
+  const { loadNode } = await import("../../engine/node/config/config.ts");
+  const cluster = await resolveCluster(given);
+  for (const { dir } of cluster.nodes) {
+    if (dir === null) continue;
+    const { merge } = await loadNode(dir);
+    const primary = cluster.nodes.find(({ id }) => id === merge.primary);
+    if (primary?.dir != null) return primary.dir;
+  }
+  throw new EngineError("NOT_FOUND", `${cluster.name}: the primary's folder is not known here; name it with --dir`);
+}
+
+/** Throws UNKNOWN_NODE. */
+export function namedNode({ nodes }: ClientCluster, name: string): ClientNode {
+  const found = nodes.find(({ id }) => id === name);
+  if (found === undefined) throw new EngineError("UNKNOWN_NODE", `${name} is none of ${nodes.map(({ id }) => id).join(", ")}`);
+  return found;
+}
+
+/** A node looks at its deadlines four times a second; this leaves it time to say who is silent. */
+const MARGIN_MS = 400;
+/** A node that runs answers within milliseconds. */
+const LATE_MS = 2_000;
+
+/** The answers of all nodes to one question, in the order of the nodes; a silent node is an answer with an error. `note` hears whom it waits for. */
+export async function askNodes(cluster: ClientCluster, path: string, timeoutMs: number, note?: (text: string) => void): Promise<NodeAnswer[]> {
+  const silent = new Set(cluster.nodes.map(({ id }) => id));
+  const late = note && setTimeout(() => note(`no answer yet from ${[...silent].join(", ")}`), LATE_MS);
+  try {
+    return await Promise.all(
+      cluster.nodes.map(async (node): Promise<NodeAnswer> => {
+        try {
+          return { node, value: await askNode(node, path, timeoutMs), error: null };
+        } catch (error) {
+          if (!(error instanceof EngineError)) throw error;
+          return { node, value: null, error };
+        } finally {
+          silent.delete(node.id);
+        }
+      }),
+    );
+  } finally {
+    clearTimeout(late);
+  }
+}
+
+/** Where every answer is an error, the list of them was no answer. Throws what a node said, or UNAVAILABLE where none said anything. */
+export function mustHaveAnswered(answers: readonly NodeAnswer[]): void {
+  const errors = answers.flatMap(({ error }) => error ?? []);
+  if (errors.length < answers.length) return;
+  throw (
+    errors.find(({ code }) => code !== "UNAVAILABLE" && code !== "TIMEOUT") ?? new EngineError("UNAVAILABLE", `none of the ${answers.length} nodes answered`)
+  );
+}
+
+export type LogAddresses = {
+  readonly addresses: readonly string[];
+  /** One for each node whose log is not known. */
+  readonly unknown: readonly EngineError[];
+};
+
+/** Addresses of the log on the cluster's nodes: those that are known, and for nodes given by URL those that they tell. Throws where there is none. */
+export async function logAddresses(cluster: ClientCluster, timeoutMs: number): Promise<LogAddresses> {
+  const known = cluster.nodes.flatMap(({ log }) => log ?? []);
+  if (known.length === cluster.nodes.length) return { addresses: known, unknown: [] };
+  const addresses: string[] = [];
+  const unknown: EngineError[] = [];
+  for (const { node, value, error } of await askNodes(cluster, "/status", timeoutMs)) {
+    const log = node.log ?? logOf(value?.["addresses"]);
+    if (log === null) unknown.push(error ?? new EngineError("UNAVAILABLE", `${node.id} at ${node.admin} does not tell where its log is`));
+    else addresses.push(log);
+  }
+  if (addresses.length === 0 && unknown[0] !== undefined) throw unknown[0];
+  return { addresses, unknown };
+}
+
+function logOf(addresses: unknown): string | null {
+  const { log } = fieldsOf(addresses);
+  return typeof log === "string" ? log : null;
+}
+
+/** Nodes that hang are asked one after the other, and all of them within the time. */
+export const shareMs = (timeoutMs: number, asked: readonly unknown[]): number => Math.ceil(timeoutMs / Math.max(1, asked.length));
+
+/** The header that an admin port of a node with a token asks for. */
+export const tokenOf = ({ token }: ClientNode): Record<string, string> => (token === null ? {} : { authorization: `Bearer ${token}` });
+
+/** With a request that a node's replica answers: so much sooner than the client gives up that the answer arrives. */
+export const patienceFor = (node: ClientNode, leftMs: number): Record<string, string> => ({
+  ...tokenOf(node),
+  [PATIENCE_HEADER]: String(Math.min(PATIENCE_MS_MAX, Math.max(1, Math.floor(Math.max(leftMs - MARGIN_MS, leftMs / 2))))),
+});
+
+/** One node's answer, also where it is 503 and says what is missing. Throws UNAVAILABLE, TIMEOUT, or the node's own error. */
+export async function askNode(node: ClientNode, path: string, timeoutMs: number, bytesMax = ANSWER_BYTES_MAX): Promise<Fields> {
+  try {
+    const answer = await fetch(`${node.admin}${path}`, { headers: patienceFor(node, timeoutMs), signal: AbortSignal.timeout(timeoutMs), redirect: "error" });
+    const fields = parseObject(await boundedBody(answer, `${node.id} at ${node.admin}`, bytesMax));
+    if (fields === null) throw new SyntaxError(`HTTP ${answer.status} with no JSON object`);
+    const told = toldError(fields);
+    if (told !== null) throw told;
+    return fields;
+  } catch (cause) {
+    if (cause instanceof EngineError && cause.code !== "FRAME_CORRUPT") throw cause; // too long an answer is no node's
+    if (cause instanceof Error && cause.name === "TimeoutError")
+      throw new EngineError("TIMEOUT", `${node.id} at ${node.admin} did not answer within ${timeoutMs} ms`, { cause });
+    throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: ${fetchReason(cause)}`, { cause });
+  }
+}
+
+function fromUrls(text: string): ClientCluster {
+  const nodes = text.split(",").map((each) => {
+    const url = URL.canParse(each) ? new URL(each) : null;
+    if (url === null || !/^https?:$/.test(url.protocol) || (url.pathname !== "/" && url.pathname !== ""))
+      throw new EngineError("BAD_OPTION", `--cluster ${JSON.stringify(each.replace(/\/\/[^/]*@/, "//"))}: want http://HOST:PORT of a node's admin port`);
+    return { id: url.host, admin: url.origin, log: null, dir: null, token: tokenInUrl(url) };
+  });
+  return { name: nodes.map(({ admin }) => admin).join(","), vkey: null, nodes }; // a URL may hold a token
+}
+
+/** Null where there is none. It is no part of the error. */
+function tokenInUrl({ password, origin }: URL): string | null {
+  try {
+    return password === "" ? null : decodeURIComponent(password);
+  } catch (cause) {
+    throw new EngineError("BAD_OPTION", `--cluster ${origin}: its token has a % with no two hex digits behind it: want %25 for a % itself`, { cause });
+  }
+}
+
+async function fromPath(path: string): Promise<ClientCluster> {
+  const found = await stat(path).catch(() => null);
+  if (found === null) throw new EngineError("NOT_FOUND", `--cluster ${path}: no such file or folder`);
+  if (!found.isDirectory()) return fromFile(path);
+  return (await fromDataFolder(path)) ?? (await fromNodeFolder(path));
+}
+
+async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
+  const { readCluster } = await import("../../engine/node/folder/cluster-folder.ts");
+  const cluster = await readCluster(dir);
+  if (cluster === null) return null;
+  const nodes = cluster.nodes.map(async ({ id, dir, admin, log }) => ({
+    id,
+    admin: `http://${endpointText(admin)}`,
+    log: `http://${endpointText(log)}/log`,
+    dir,
+    token: await tokenIn(dir),
+  }));
+  return { name: dir, vkey: cluster.vkey, nodes: await Promise.all(nodes) };
+}
+
+/** What a node's own config has, where this user may read it. The node says what is wrong with a config. */
+async function tokenIn(dir: string): Promise<string | null> {
+  const { CONFIG_FILE } = await import("../../engine/node/config/config.ts");
+  try {
+    const { adminToken } = fieldsOf(fieldsOf(Bun.TOML.parse(await readFile(join(dir, CONFIG_FILE), "utf8")))["listen"]);
+    return typeof adminToken === "string" ? adminToken : null;
+  } catch {
+    return null;
+  }
+}
+
+/** A node's folder knows all members; its own token is used for all, as a cluster that needs one shares it. */
+async function fromNodeFolder(dir: string): Promise<ClientCluster> {
+  const { loadNode } = await import("../../engine/node/config/config.ts");
+  const { logVkey } = await import("../../engine/gateway/loghttp.ts");
+  const node = await loadNode(dir);
+  const nodes = node.members.map(({ name, admin, log }) => ({
+    id: name,
+    admin: `http://${endpointText(admin)}`,
+    log: `http://${endpointText(log)}/log`,
+    dir: name === node.self.name ? dir : null,
+    token: node.adminToken,
+  }));
+  return { name: dir, vkey: logVkey(node.merge), nodes };
+}
+
+/** `cluster.json`, or a file that holds the ready line of `up`. */
+async function fromFile(path: string): Promise<ClientCluster> {
+  const text = await readFile(path, "utf8");
+  const ready = parseReady(text);
+  if (ready !== null) return { name: path, ...ready };
+  const { CLUSTER_FILE } = await import("../../engine/node/folder/cluster-folder.ts");
+  const cluster = path === join(dirname(path), CLUSTER_FILE) ? await fromDataFolder(dirname(path)) : null;
+  if (cluster === null) throw new EngineError("BAD_OPTION", `--cluster ${path}: neither ${CLUSTER_FILE} of a data folder nor a ready line of \`up\``);
+  return cluster;
+}
+
+function parseReady(text: string): Pick<ClientCluster, "vkey" | "nodes"> | null {
+  try {
+    const value = JSON.parse(text) as Fields;
+    if (value["event"] !== "ready" || !Array.isArray(value["nodes"])) return null;
+    const nodes = value["nodes"].map((each: unknown) => readyNode(each as Fields));
+    const log = value["log"] as Fields | undefined;
+    return { vkey: typeof log?.["vkey"] === "string" ? log["vkey"] : null, nodes };
+  } catch {
+    return null; // the caller names the file
+  }
+}
+
+function readyNode(fields: Fields): ClientNode {
+  const text = (name: string): string | null => (typeof fields[name] === "string" ? fields[name] : null);
+  const admin = text("admin");
+  if (admin === null) throw new TypeError("a node without an admin address");
+  return { id: text("id") ?? admin, admin, log: text("log"), dir: text("dir"), token: null };
+}

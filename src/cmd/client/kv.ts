@@ -1,0 +1,111 @@
+/**
+ * The KV endpoints of a cluster as a client uses them: its nodes are asked one after the other until one answers or the
+ * time is over. A read may be asked anywhere again. A write goes to the next node only where it was surely not done;
+ * whatever broke off in the middle is PAXOS_OUTCOME_UNKNOWN, never a quiet second try. Not a command itself.
+ */
+import { fromBase64 } from "../../engine/base/bytes.ts";
+import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
+import { askInTurn, brokenOff, SENT_ONCE } from "./ask-in-turn.ts";
+import { type ClientCluster, type ClientNode, patienceFor } from "./cluster.ts";
+import { boundedBody, parseObject, toldError } from "./http-answer.ts";
+
+export type KvReply = {
+  readonly status: number;
+  readonly body: Uint8Array;
+  /** Of a list: there are rows behind the last. */
+  readonly hasMore: boolean;
+  header(name: string): number | null;
+};
+export type KvAsk = {
+  readonly method: "GET" | "PUT" | "DELETE";
+  /** Behind `/kv/`, encoded. */
+  readonly path: string;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: Uint8Array<ArrayBuffer>;
+};
+
+/** A page of a scan is up to 4 MiB of keys and values, six characters a byte where JSON escapes each of them. */
+const ANSWER_BYTES_MAX = 32 * 1_024 * 1_024;
+/** Another node may do what this one could not. */
+const TRY_NEXT: readonly ErrorCode[] = ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "LOG_BUSY"];
+
+/** A key as a path or a query says it. */
+export const encodeKey = (key: Uint8Array): string => key.toHex().replace(/../g, "%$&");
+
+const NAMED_ESCAPES: Readonly<Record<string, string>> = { "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
+
+const ESCAPED_CHARS = new Map(Object.entries(NAMED_ESCAPES).map(([char, escaped]) => [escaped, char]));
+
+/** A key or value in a row for people: others wrote it, so nothing in it may end the row, steer the terminal or pass for bytes that are no text. */
+export const cellOf = (text: unknown, base64: unknown): string =>
+  text === undefined
+    ? `base64:${base64}`
+    : String(text).replace(
+        /(?<=^base64):|[\\\p{Cc}\p{Zl}\p{Zp}\ufffd]/gu,
+        (char) => NAMED_ESCAPES[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`,
+      );
+
+/** The bytes that `cellOf` told so. Throws USAGE where it tells nothing so. */
+export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
+  const [, base64] = /^base64:(.*)$/s.exec(cell) ?? [];
+  if (base64 !== undefined) {
+    const bytes = fromBase64(base64);
+    if (bytes === null) throw new EngineError("USAGE", `${JSON.stringify(cell)}: no base64 follows`);
+    return new Uint8Array(bytes);
+  }
+  mustBeText("the key", cell);
+  return new TextEncoder().encode(
+    cell.replace(/\\(u[0-9a-f]{4}|.?)/gs, (escaped, code: string) => {
+      const char = code.length === 5 ? String.fromCharCode(Number.parseInt(code.slice(1), 16)) : ESCAPED_CHARS.get(escaped);
+      if (char === undefined) throw new EngineError("USAGE", `${JSON.stringify(cell)}: ${escaped} stands for nothing; a backslash is written as \\\\`);
+      return char;
+    }),
+  );
+}
+
+/** For the help of commands that print such rows. */
+export const CELLS_TOLD = "Keys and values are told as in JSON: \\n, \\t, \\\\, \\u001b for what would break the line; bytes that are no text as base64:….";
+
+/** What is no UTF-8 comes as this character: two keys would become one, and a value another one, with nobody told. */
+const NO_TEXT = "\ufffd";
+
+/** The bytes of a word of the command line. Throws USAGE where they are not known any more. */
+export function bytesOf(what: string, text: string): Uint8Array<ArrayBuffer> {
+  mustBeText(what, text);
+  return new TextEncoder().encode(text);
+}
+
+function mustBeText(what: string, text: string): void {
+  if (!text.includes(NO_TEXT)) return;
+  throw new EngineError(
+    "USAGE",
+    `${what} ${JSON.stringify(text)} is not UTF-8: values of any bytes are read from stdin, keys of any bytes are written over HTTP`,
+  );
+}
+
+/** An answer of 200, 204 or 404. Throws the node's error, UNAVAILABLE or TIMEOUT. */
+export const askKv = (cluster: ClientCluster, ask: KvAsk, timeoutMs: number): Promise<KvReply> =>
+  askInTurn(cluster, { timeoutMs, tryNext: TRY_NEXT, ask: (node, leftMs) => askOne(node, ask, leftMs) });
+
+async function askOne(node: ClientNode, { method, path, headers = {}, body }: KvAsk, timeoutMs: number): Promise<KvReply> {
+  const told = { ...headers, ...patienceFor(node, timeoutMs) };
+  const init = { method, headers: told, signal: AbortSignal.timeout(timeoutMs), redirect: "error", ...(method === "GET" ? {} : SENT_ONCE) } as const;
+  const at = `${node.id} at ${node.admin}`;
+  let answer: Response;
+  let bytes: Uint8Array;
+  try {
+    answer = await fetch(`${node.admin}/kv/${path}`, body === undefined ? init : { ...init, body });
+    bytes = await boundedBody(answer, at, ANSWER_BYTES_MAX);
+  } catch (cause) {
+    throw brokenOff(at, method, cause);
+  }
+  if (!answer.ok && !(answer.status === 404 && answer.headers.has("x-cairn-read-version")))
+    throw toldError(parseObject(bytes)) ?? new EngineError("FAILED", `${at}: HTTP ${answer.status}`);
+  if (!answer.headers.has("x-cairn-read-version"))
+    throw new EngineError(method === "GET" ? "UNAVAILABLE" : "PAXOS_OUTCOME_UNKNOWN", `${at}: what answers there is no node's store`);
+  const header = (name: string): number | null => {
+    const text = answer.headers.get(name);
+    return text === null || !/^[0-9]+$/.test(text) ? null : Number(text);
+  };
+  return { status: answer.status, body: bytes, hasMore: answer.headers.get("x-cairn-more") === "true", header };
+}

@@ -1,0 +1,49 @@
+/**
+ * Who the members are, for the commands that change it: asked of the running nodes, and answered only where a majority stands
+ * behind the answer. Never changes anything, and is no command itself.
+ */
+import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
+import { told } from "./ask-in-turn.ts";
+import { askNode, type ClientCluster } from "./cluster.ts";
+import { type Fields, fieldsOf } from "./http-answer.ts";
+
+const NO_MAJORITY: readonly ErrorCode[] = ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "TIMEOUT"];
+
+/** The newest map, by a majority's word: without one, nothing can be decided and nothing should be made. */
+export async function membersNow({ nodes, name }: ClientCluster, timeoutMs: number): Promise<readonly Fields[]> {
+  if (nodes.length === 0) throw new EngineError("UNAVAILABLE", `${name}: there is no other node`);
+  const failed: EngineError[] = [];
+  for (const node of nodes) {
+    try {
+      const { members } = await askNode(node, "/members", timeoutMs);
+      return Array.isArray(members) ? members.map(fieldsOf) : [];
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      failed.push(error);
+    }
+  }
+  const cause = told(failed, name);
+  if (!NO_MAJORITY.includes(cause.code)) throw cause;
+  throw new EngineError(
+    cause.code,
+    `no majority answers: ${cause.message}. Start those that are stopped; where most disks are lost, see \`cairn node recover\``,
+    { cause },
+  );
+}
+
+/**
+ * A plan may wait at its question for any time, and holds for the disk that it named alone. Throws NODE_CHANGED.
+ * It spares the folder; whether a replacement is still the planned one is decided with it (`cluster.renew`).
+ * Gap: a removal carries no such condition, and one invitation is not told from another of the same name: neither is in the map.
+ */
+export async function mustBeAsPlanned(cluster: ClientCluster, planned: readonly Fields[], id: string, timeoutMs: number): Promise<void> {
+  const [was, is] = [planned, await membersNow(cluster, timeoutMs)].map((members) => members.find((each) => each["id"] === id)?.["birth"]);
+  if (was !== is) throw new EngineError("NODE_CHANGED", `${id} was ${memberText(was)} when the plan was made, and is ${memberText(is)} now`);
+}
+
+const memberText = (birth: unknown): string => (birth === undefined ? "no member" : `a member with disk ${birth}`);
+
+export const namesOf = (members: readonly Fields[]): string => members.map(({ id }) => id).join(", ");
+
+/** A number that no member's rank has: who comes last leads last. */
+export const nextRank = (members: readonly Fields[]): number => Math.max(0, ...members.map(({ rank }) => Number(rank))) + 1;

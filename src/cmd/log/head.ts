@@ -1,0 +1,106 @@
+/**
+ * The head of a log as a client takes it: read from whoever serves it, its signature verified, and its cosignatures where
+ * the cosigners are known. Also `cairn log checkpoint`, which prints it, to be kept for a later `log verify --old`.
+ */
+import { toHex } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import { type Checkpoint, openCheckpoint } from "../../engine/log/checkpoint.ts";
+import { cosignedAt } from "../../engine/log/cosignature.ts";
+import { noteText, parseNote, signaturesOf, type Vkey } from "../../engine/log/note.ts";
+import { parseProof } from "../../engine/log/proof-file.ts";
+import type { LogSource } from "../../engine/log/verify.ts";
+import { command } from "../cli/spec.ts";
+import { askedFirst, clusterSource, knownCosigners, type LogAccess, logOption, openLogAccess, urlSource, worstOf } from "../client/log.ts";
+
+type FoundHead = VerifiedHead & { readonly address: string };
+export type VerifiedHead = { readonly checkpoint: Checkpoint; readonly note: Uint8Array };
+
+/** How much later than the first head others may come: a frontend that lags behind answers as fast as one that does not. */
+const LATER_MS = 500;
+
+/** The log as files, its head the newest that any frontend has; who gave it is asked first for the rest. */
+export function newestSource(access: LogAccess, signal?: AbortSignal): LogSource {
+  const { addresses } = access;
+  let files = clusterSource(access, signal);
+  return {
+    async read(path) {
+      if (path !== "checkpoint") return files.read(path);
+      const newest = await newestHead(access, signal);
+      if (newest === null) return null;
+      files = clusterSource({ ...access, addresses: askedFirst(newest.address, addresses) }, signal);
+      return newest.note;
+    },
+  };
+}
+
+/** All are asked at once, so one that hangs is not waited for; one that gives a head which does not verify is passed over. */
+async function newestHead({ addresses, timeoutMs, vkey }: LogAccess, signal?: AbortSignal): Promise<FoundHead | null> {
+  const over = new AbortController();
+  const until = signal === undefined ? over.signal : AbortSignal.any([signal, over.signal]);
+  const later = Promise.withResolvers<void>();
+  const found: FoundHead[] = [];
+  const failures: EngineError[] = [];
+  const ask = async (address: string): Promise<void> => {
+    try {
+      const note = await urlSource(address, timeoutMs, until).read("checkpoint");
+      if (note === null) return;
+      found.push({ address, note, checkpoint: openCheckpoint(note, { origin: vkey.name, publicKey: vkey.publicKey }) });
+      setTimeout(later.resolve, LATER_MS).unref();
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      failures.push(error);
+    }
+  };
+  await Promise.race([Promise.all(addresses.map(ask)), later.promise]);
+  over.abort();
+  const [newest] = found.sort((a, b) => b.checkpoint.size - a.checkpoint.size);
+  if (newest === undefined && failures.length > 0) throw worstOf(failures);
+  return newest ?? null;
+}
+
+/** The newest head, or that of an exact size where `size` is given and was published. */
+export async function readHead(source: LogSource, vkey: Vkey, size?: number): Promise<VerifiedHead> {
+  const newest = await source.read("checkpoint");
+  if (newest === null) throw new EngineError("NOT_FOUND", `there is no checkpoint of ${vkey.name} here`);
+  const verified = (note: Uint8Array): VerifiedHead => ({ note, checkpoint: openCheckpoint(note, { origin: vkey.name, publicKey: vkey.publicKey }) });
+  const head = verified(newest);
+  if (size === undefined || size === head.checkpoint.size) return head;
+  if (size > head.checkpoint.size) throw new EngineError("LOG_RANGE", `size ${size}: the newest head has ${head.checkpoint.size}`);
+  // A proof in an older head carries that head: the one way to ask for it.
+  const proof = size === 0 ? null : await source.read(`proof?index=0&size=${size}`);
+  if (proof === null) throw new EngineError("LOG_RANGE", `no head of size ${size} is known here; the newest has ${head.checkpoint.size}`);
+  const older = verified(new TextEncoder().encode(parseProof(new TextDecoder().decode(proof)).checkpoint));
+  mustHaveSize(older.checkpoint, size);
+  return older;
+}
+
+/** Any head that the log ever signed verifies: one that was asked for by its size must have it. */
+export function mustHaveSize({ size }: Checkpoint, wanted: number | undefined): void {
+  if (wanted !== undefined && size !== wanted) throw new EngineError("LOG_PROOF", `the head of size ${wanted} was asked for, the answer is in that of ${size}`);
+}
+
+/** Those of the known cosigners that signed this head; a cosignature that does not verify is LOG_SIGNATURE. */
+export function cosignedBy(note: Uint8Array, known: readonly Vkey[]): { readonly name: string; readonly timeSeconds: number }[] {
+  const text = noteText(note);
+  const parsed = parseNote(text);
+  return known.flatMap((vkey) => {
+    const timeSeconds = signaturesOf(parsed, vkey).length === 0 ? null : cosignedAt(text, vkey);
+    return timeSeconds === null ? [] : [{ name: vkey.name, timeSeconds }];
+  });
+}
+
+export const logCheckpoint = command({
+  name: "log checkpoint",
+  summary: "Print the log's signed head after checking its signatures",
+  args: [],
+  options: [{ name: "size", form: "count", value: "N", means: "the head of this size instead of the newest" }, logOption],
+  errors: ["UNAVAILABLE", "LOG_SIGNATURE", "LOG_PROOF", "LOG_RANGE", "LOG_UNINITIALISED", "NOT_FOUND"],
+  examples: ["cairn log checkpoint", "cairn log checkpoint --json"],
+  async run(ctx) {
+    const access = await openLogAccess(ctx);
+    const { checkpoint, note } = await readHead(newestSource(access), access.vkey, ctx.options.size);
+    const cosigned = cosignedBy(note, await knownCosigners(access.cluster));
+    const text = noteText(note);
+    await ctx.answer({ origin: checkpoint.origin, size: checkpoint.size, root: toHex(checkpoint.root), cosigned, note: text }, text);
+  },
+});

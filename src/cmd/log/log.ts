@@ -1,0 +1,43 @@
+/**
+ * `cairn log …` (merge.md section 4): the log as its users see it. What feeds it is in add.ts, what reads it in
+ * proof.ts, tail.ts and head.ts, what checks it in verify.ts. Here: making its first head.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { type CommandSpec, command } from "../cli/spec.ts";
+import { primaryDir } from "../client/cluster.ts";
+import { logOption, mustBeMain } from "../client/log.ts";
+import { failureOf, resultText } from "../merge/merge.ts";
+import { logAdd } from "./add.ts";
+import { logDiff } from "./diff.ts";
+import { logCheckpoint } from "./head.ts";
+import { logProof } from "./proof.ts";
+import { logTail } from "./tail.ts";
+import { logVerify } from "./verify.ts";
+
+const logInit = command({
+  name: "log init",
+  summary: "Sign the log's first head, of size 0",
+  args: [],
+  options: [
+    { name: "dir", form: "string", value: "DIR", means: "the primary's folder; else that of the cluster" },
+    { name: "wait", form: "flag", means: "kept for scripts: a running dist step is waited for in any case" },
+    logOption,
+  ],
+  errors: ["LOG_EXISTS", "MERGE_STEP_BUSY", "MERGE_GATE", "NOT_ALLOWED", "NOT_FOUND"],
+  examples: ["cairn log init", "cairn log init --dir ./cluster/a"],
+  async run(ctx) {
+    const { loadNode } = await import("../../engine/node/config/config.ts");
+    const { makeFirstHead } = await import("../../engine/node/merge/steps.ts");
+    const dir = ctx.options.dir ?? (await primaryDir(ctx.cluster));
+    const node = await loadNode(dir);
+    mustBeMain(ctx.options.log, dir);
+    const { self, primary } = node.merge;
+    if (self !== primary) throw new EngineError("NOT_ALLOWED", `${self} in ${dir} is not the primary, ${primary} is: only its key signs`);
+    const result = await makeFirstHead(node, ctx.timeoutMs);
+    const failure = failureOf(result);
+    if (failure !== null) throw failure;
+    return ctx.answer(result, resultText(result));
+  },
+});
+
+export const logCommands: readonly CommandSpec[] = [logInit, logAdd, logProof, logVerify, logTail, logDiff, logCheckpoint];

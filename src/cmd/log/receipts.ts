@@ -1,0 +1,45 @@
+/**
+ * The receipts that `cairn log add` is given (merge.md section 4), held against the keys in a node's folder where one is here.
+ * A node may have got new keys since that folder was written: receipts under a key that is not known there are shown all the
+ * same, and that is said once a node. What claims a known key and does not check is refused.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { nodeId } from "../../engine/base/ids.ts";
+import { parseNote, signaturesOf, verifyNote } from "../../engine/log/note.ts";
+import type { MergeConfig } from "../../engine/merge/config.ts";
+import { checkReceiptFields, type Receipted, type ReceiptSigner, receiptVkey } from "../../engine/merge/storage/check-receipt.ts";
+import { knownKeys, type LogAccess } from "../client/log.ts";
+
+/** Throws LOG_ENCODING, LOG_SIGNATURE or LOG_PROOF. */
+export type ReceiptCheck = (receipt: Readonly<Record<string, unknown>>, entry: Receipted) => void;
+type Opened = ReceiptSigner & { readonly note: string; readonly text: string };
+
+export async function openReceiptCheck({ cluster }: Pick<LogAccess, "cluster">, tell: (text: string) => void): Promise<ReceiptCheck> {
+  const keys = await knownKeys(cluster).catch((error: unknown) => {
+    if (error instanceof EngineError) return null; // another user's folder: no key is known
+    throw error;
+  });
+  const strangers = new Set<unknown>();
+  let opened: Opened | null = null; // up to 256 receipts share a note: it is verified once
+  return (receipt, entry) => {
+    const { storage, note } = receipt;
+    if (keys === null || strangers.has(storage)) return;
+    if (opened?.note !== note) opened = openNote(keys, String(storage), String(note));
+    if (opened !== null) {
+      const { text } = opened;
+      checkReceiptFields(receipt, entry, opened, () => text);
+      return;
+    }
+    strangers.add(storage);
+    tell(`receipts of ${storage} are not checked: they are signed with a key that the node's folder here does not name`);
+  };
+}
+
+/** Null where none of its signatures claims to be of the key that is known. */
+function openNote({ origin, receiptKeys }: Pick<MergeConfig, "origin" | "receiptKeys">, storage: string, note: string): Opened | null {
+  const publicKey = Object.hasOwn(receiptKeys, storage) ? receiptKeys[storage] : undefined;
+  if (publicKey === undefined) return null;
+  const signer = { origin, storage: nodeId(storage), publicKey };
+  const vkey = receiptVkey(signer);
+  return signaturesOf(parseNote(note), vkey).length === 0 ? null : { ...signer, note, text: verifyNote(note, vkey) };
+}

@@ -1,0 +1,189 @@
+/**
+ * `cairn log tail`: entries as they get signed. Each head's signature is verified, its tiles are proven up to its root,
+ * each entry is hashed into its place, and each head must extend the one before: what is printed is in the log.
+ */
+import { X509Certificate } from "node:crypto";
+import { equalBytes, fromUtf8, toBase64, toHex } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import type { Checkpoint } from "../../engine/log/checkpoint.ts";
+import { BUNDLE_COUNT } from "../../engine/log/entry.ts";
+import type { Vkey } from "../../engine/log/note.ts";
+import type { LogSource } from "../../engine/log/verify.ts";
+import { pause } from "../../engine/node/os/pause.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { unlessTold, untilTold } from "../cli/until-told.ts";
+import { logOption, openLogAccess } from "../client/log.ts";
+import { newestSource, readHead } from "./head.ts";
+import { type ProvenEntry, ProvenTiles } from "./proven-tiles.ts";
+
+/** Without --from: as many as `tail` shows. */
+const LAST_COUNT = 10;
+const POLL_MS = 250;
+
+export const logTail = command({
+  name: "log tail",
+  summary: "Print entries as they get signed, each one verified",
+  args: [],
+  options: [
+    { name: "from", form: "count", value: "N", means: `begin at this index (else the last ${LAST_COUNT} entries)` },
+    { name: "text", form: "flag", means: "show certificates, JSON and other text readable" },
+    { name: "follow", short: "f", form: "flag", means: "go on with what is signed from now on, until a signal" },
+    logOption,
+  ],
+  errors: ["UNAVAILABLE", "LOG_RANGE", "LOG_SIGNATURE", "LOG_ROOT_MISMATCH", "LOG_ENTRY_MISMATCH", "LOG_ENCODING"],
+  examples: ["cairn log tail", "cairn log tail --from 0 --text", "cairn log tail --follow --json"],
+  async run(ctx) {
+    if (!ctx.options.follow) return tail(ctx);
+    await unlessTold(tail(ctx, ctx.signal), ctx.signal);
+  },
+});
+
+type TailContext = Pick<Context, "cluster" | "timeoutMs" | "answer"> & {
+  readonly options: { readonly from: number | undefined; readonly text: boolean; readonly log: string };
+};
+
+/** Without a signal only what is signed now. The signal also breaks off a read: a node that hangs would keep the command. */
+async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
+  const { from, text } = ctx.options;
+  const isOver = (): boolean => signal?.aborted === true;
+  const opening = openLogAccess(ctx);
+  const access = signal === undefined ? await opening : await untilTold(opening, signal);
+  if (access === null) return;
+  const source = newestSource(access, signal);
+  let { checkpoint: head } = await readHead(source, access.vkey);
+  let next = from ?? Math.max(0, head.size - LAST_COUNT);
+  if (next > head.size && signal === undefined) throw new EngineError("LOG_RANGE", `--from ${next}: the log has ${head.size} signed entries`);
+  let shown: Checkpoint | null = null;
+  const showNew = async (): Promise<void> => {
+    const tiles = await ProvenTiles.open(source, head);
+    if (shown !== null) await mustExtend(tiles, shown);
+    shown = head;
+    while (next < head.size && !isOver()) {
+      const to = Math.min(head.size, (Math.floor(next / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
+      const entries = await tiles.entries(next, to);
+      await ctx.answer(
+        entries.map((each) => entryRow(each, text)),
+        entries.map((each) => entryLine(each, text)).join("\n"),
+      );
+      next = to;
+    }
+  };
+  const isAllShown = (): boolean => shown === head && next >= head.size;
+  if (signal === undefined) return showNew();
+  while (!isOver()) {
+    if (!isAllShown()) await unlessAway(showNew());
+    await pause(POLL_MS, signal);
+    if (!isOver()) head = (await unlessAway(newerHead(head, source, access.vkey))) ?? head;
+  }
+}
+
+/** Null where nobody gives an answer now: a frontend that is away for a moment is no end, and the next look goes on from here. */
+async function unlessAway<T>(work: Promise<T>): Promise<T | null> {
+  try {
+    return await work;
+  } catch (error) {
+    if (error instanceof EngineError && (error.code === "UNAVAILABLE" || error.code === "TIMEOUT")) return null;
+    throw error;
+  }
+}
+
+/** A frontend that lags behind the one asked before is no rollback. */
+async function newerHead(head: Checkpoint, source: LogSource, vkey: Vkey): Promise<Checkpoint> {
+  const { checkpoint: found } = await readHead(source, vkey);
+  if (found.size === head.size && !equalBytes(found.root, head.root))
+    throw new EngineError("LOG_HEAD_FORK", `size ${head.size}: one head has root ${toHex(head.root)}, another ${toHex(found.root)}`);
+  return found.size > head.size ? found : head;
+}
+
+async function mustExtend(tiles: ProvenTiles, old: Checkpoint): Promise<void> {
+  const root = await tiles.compute((reader) => reader.rootAt(old.size));
+  if (!equalBytes(root, old.root))
+    throw new EngineError("LOG_HEAD_FORK", `size ${tiles.head.size} begins with root ${toHex(root)} at ${old.size}, shown before was ${toHex(old.root)}`);
+}
+
+// ------------------------------------------------------------------ showing
+
+type Readable =
+  | {
+      readonly kind: "certificate";
+      readonly subject: string;
+      readonly issuer: string;
+      readonly validFrom: string;
+      readonly validTo: string;
+      readonly serial: string;
+    }
+  | { readonly kind: "json"; readonly text: string; readonly value: unknown }
+  | { readonly kind: "text"; readonly text: string }
+  | { readonly kind: "bytes" };
+
+export const entryRow = ({ index, leafHash, entry }: ProvenEntry, withText: boolean): object => ({
+  index,
+  leafHash: toHex(leafHash),
+  bytes: entry.length,
+  entry: toBase64(entry),
+  ...(withText ? { content: readable(entry) } : {}),
+});
+
+export function entryLine({ index, leafHash, entry }: ProvenEntry, withText: boolean): string {
+  return withText ? `${index}  ${readableLine(readable(entry), entry)}` : `${index}  ${toHex(leafHash)}  ${entry.length}`;
+}
+
+export function readable(entry: Uint8Array): Readable {
+  const certificate = certificateOf(entry);
+  if (certificate !== null) return certificate;
+  const text = printable(entry);
+  if (text === null) return { kind: "bytes" };
+  if (/^[[{]/.test(text)) {
+    try {
+      return { kind: "json", text, value: JSON.parse(text) };
+    } catch {
+      // a text that begins like JSON
+    }
+  }
+  return { kind: "text", text };
+}
+
+function certificateOf(entry: Uint8Array): Readable | null {
+  if (entry[0] !== 0x30) return null; // DER of a sequence
+  try {
+    const { subject, issuer, validFromDate, validToDate, serialNumber } = new X509Certificate(entry);
+    const [validFrom, validTo] = [validFromDate, validToDate].map((date) => date.toISOString()) as [string, string];
+    return { kind: "certificate", subject: oneLine(subject), issuer: oneLine(issuer), validFrom, validTo, serial: serialNumber.toLowerCase() };
+  } catch {
+    return null; // not a certificate after all
+  }
+}
+
+/** Names come from strangers: no line of theirs may look like one of ours. */
+const oneLine = (name: string | undefined): string =>
+  (name ?? "")
+    .split("\n")
+    .map((part) => part.replaceAll(CONTROL, "�"))
+    .join(", ");
+
+const CONTROL = /[\p{Cc}\p{Cf}\u2028\u2029]/gu;
+
+/** Text without control characters other than tab and line ends, or null. */
+function printable(entry: Uint8Array): string | null {
+  try {
+    const text = fromUtf8(entry);
+    return text.replaceAll(/[\t\r\n]/g, "").search(CONTROL) < 0 ? text : null;
+  } catch {
+    return null;
+  }
+}
+
+function readableLine(content: Readable, entry: Uint8Array): string {
+  switch (content.kind) {
+    case "certificate":
+      return `certificate ${content.subject}\n    issuer ${content.issuer}\n    valid ${content.validFrom} to ${content.validTo}, serial ${content.serial}`;
+    case "json": // as it was written: a number may have more digits than we can hold
+    case "text":
+      return content.text
+        .trimEnd()
+        .replaceAll(/\r(?!\n)/g, "\\r") // on a terminal it would write over the line
+        .replaceAll("\n", "\n    ");
+    default:
+      return `${entry.length} bytes  ${toHex(entry.subarray(0, 32))}${entry.length > 32 ? "…" : ""}`;
+  }
+}

@@ -1,0 +1,72 @@
+/**
+ * `cairn node add`: a running cluster takes in one more member (sync.md 3.7). Its folder is made, with an identity and an empty
+ * store; the cluster decides its address and keys, which every member finds in its store, and invites it. Started, it copies the
+ * store and joins by itself. Never starts it: that is for whoever keeps the processes of that machine.
+ */
+import { dirname, join } from "node:path";
+import { fromHex } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import type { NodeId } from "../../engine/base/ids.ts";
+import { majorityAmong } from "../../engine/base/majority.ts";
+import type { AddPlan } from "../../engine/node/folder/add.ts";
+import { startCommand } from "../../engine/node/os/start-command.ts";
+import { makeFolder, namedFolder } from "../cli/make-folder.ts";
+import { command } from "../cli/spec.ts";
+import { resolveCluster } from "../client/cluster.ts";
+import type { Fields } from "../client/http-answer.ts";
+import { membersNow, namesOf, nextRank } from "../client/members-now.ts";
+import { postCluster } from "../client/operate.ts";
+import { machineName } from "./machine-name.ts";
+
+export const nodeAdd = command({
+  name: "node add",
+  summary: "Make the folder of a new member, and have the running cluster take it in",
+  args: [{ name: "node", means: "its name, which no member has" }],
+  options: [
+    { name: "dir", form: "string", value: "DIR", means: "its folder; else one beside the folder of a member that is here" },
+    { name: "host", form: "string", value: "HOST", means: "the machine that it will run on, where each node has one; the folder is to be moved there" },
+  ],
+  errors: ["NODE_EXISTS", "NODE_RUNNING", "NEEDS_ANSWER", "BAD_OPTION", "PAXOS_NO_QUORUM", "PAXOS_OUTCOME_UNKNOWN", "NOT_FOUND", "UNAVAILABLE"],
+  examples: ["cairn node add d", "cairn node add d --host delta --cluster /var/lib/cairn/a --dir ./d --yes"],
+  async run(ctx) {
+    const { makeAdded, planAdded } = await import("../../engine/node/folder/add.ts");
+    const { hasConfig } = await import("../../engine/node/folder/replace.ts");
+    const { nodeId } = await import("../../engine/base/ids.ts");
+    const cluster = await resolveCluster(ctx.cluster);
+    const id = nodeId(ctx.args.node);
+    const members = await membersNow(cluster, ctx.timeoutMs);
+    const member = members.find((each) => each["id"] === id);
+    if (member !== undefined) throw new EngineError("NODE_EXISTS", `${id} is a member already: number ${member["number"]}`);
+    const sibling = cluster.nodes.find((node) => node.id !== id && node.dir !== null && hasConfig(node.dir))?.dir;
+    if (sibling == null) throw new EngineError("NOT_FOUND", `${cluster.name}: no member's folder is here to make a config from; name one with --cluster`);
+    const dir = ctx.options.dir === undefined ? join(dirname(sibling), id) : namedFolder("--dir", ctx.options.dir);
+    const host = ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
+    const plan = await planAdded(id, dir, sibling, host);
+    if (!(await ctx.confirm(planText(plan, members)))) return;
+
+    await makeFolder("--dir", dir);
+    const { member: added, birth, done } = await makeAdded(plan, members.map(voterOf));
+    const invitation = { what: "add", rank: nextRank(members), birth: birth.toHex(), ...added };
+    const { version } = await postCluster(cluster, "/members/change", invitation, ctx.timeoutMs);
+    await done();
+    const where = plan.host === null ? "" : `move ${dir} to ${plan.host}, and there `;
+    await ctx.answer(
+      { ...added, dir, birth: birth.toHex(), version },
+      `${id} is invited, and votes once it has the store; ${where}start it: ${startCommand(dir)}`,
+    );
+  },
+});
+
+function planText({ id, dir, host }: AddPlan, members: readonly Fields[]): string {
+  const count = members.length + 1;
+  const where = host === null ? "" : `, to run on ${host}`;
+  const even = count % 2 === 0 ? `; with ${count} no more may be away than with ${count - 1}` : "";
+  return `${id} joins ${namesOf(members)}, in ${dir}${where}. Once it has copied the store, ${majorityAmong(count)} of ${count} decide${even}. It serves the log too, and neither orders nor keeps entries for others.`;
+}
+
+const voterOf = ({ id, number, rank, birth }: Fields): { id: NodeId; number: number; rank: number; birth: Uint8Array } => ({
+  id: String(id) as NodeId,
+  number: Number(number),
+  rank: Number(rank),
+  birth: fromHex(String(birth)) ?? new Uint8Array(0),
+});

@@ -1,0 +1,146 @@
+/**
+ * `cairn node backup`: a copy of a node's folder from which a cluster can be started again when every machine is lost. Its
+ * databases are read as of one moment, beside the node that writes to them, in an order that a crash could have left: first
+ * the store, then the votes, then the log. Votes that rest on a newer store than the copy's would make it an old copy, which
+ * nobody can recover; and a store that knows a head of which the log lacks entries would never sign again. Never stops a node.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import type { NodeConfig } from "../../engine/node/config/config.ts";
+import { localKeys } from "../../engine/store/keys.ts";
+import { longWork } from "../cli/long-work.ts";
+import { makeFolder, namedFolder } from "../cli/make-folder.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { resolveCluster } from "../client/cluster.ts";
+import { askKv } from "../client/kv.ts";
+import { checkApart } from "../store/check.ts";
+import { mustBeWhole, nodeFolder, type OpenDatabase, withDatabases } from "../store/open.ts";
+
+/** A running node applies what is decided within two seconds; what it writes meanwhile is looked at so often. */
+const AGAIN_MS = 20;
+
+type Copied = { readonly version: number; readonly logSize: number; readonly rows: number; readonly bytes: number };
+
+export const nodeBackup = command({
+  name: "node backup",
+  summary: "Copy a node's folder while it runs, so that a cluster can be started again from the copy when every disk is lost",
+  args: [{ name: "node", means: "the node, or its folder; the first one signs the log, and nothing else has its key" }],
+  options: [{ name: "to", form: "string", value: "DIR", means: "the folder to make the copy in: a new or empty one, or one where a backup was cut off" }],
+  errors: [
+    "NODE_EXISTS",
+    "STORE_FULL",
+    "STORE_CORRUPT",
+    "STORE_TRUNCATED",
+    "STORE_SYNC_FAILED",
+    "NOT_READY",
+    "PAXOS_REGRESSED",
+    "BAD_OPTION",
+    "NOT_FOUND",
+    "UNKNOWN_NODE",
+  ],
+  examples: ["cairn node backup a --to /mnt/backup/a-monday", "cairn node backup /var/lib/cairn/a --to ./copy-of-a --json"],
+  async run(ctx) {
+    const { loadNode } = await import("../../engine/node/config/config.ts");
+    const { beginBackup, finishBackup } = await import("../../engine/node/folder/backup.ts");
+    if (ctx.options.to === undefined) throw new EngineError("USAGE", "name the folder of the copy with --to");
+    const startMs = performance.now();
+    const to = namedFolder("--to", ctx.options.to);
+    const node = await loadNode(await nodeFolder(ctx.args.node, ctx.cluster));
+    await makeFolder("--to", to);
+    const { mark, copied } = await atOneMoment(node, ctx, async (databases) => {
+      const mark = await beginBackup(
+        to,
+        databases.reduce((bytes, each) => bytes + each.liveBytes(), 0),
+      );
+      return { mark, copied: await copyAll(node, to, databases, ctx.note) };
+    });
+    if (!(await isWhole(ctx, to, copied))) return ctx.note(`told to stop: ${to} is no backup, the next run begins it anew`);
+    const secrets = await finishBackup(node, to, mark);
+    await mark.release();
+    const id = node.self.name;
+    const ms = Math.round(performance.now() - startMs);
+    const { version, logSize, rows, bytes } = copied;
+    const text = `${id} as of version ${version}, with ${logSize} entries of the log, is in ${to}: ${rows} rows, ${bytes} bytes in ${(ms / 1_000).toFixed(1)} s, every checksum right. Keep it as safe as the node: ${secrets.join(" and ")} ${secrets.length === 1 ? "is a secret" : "are secrets"}, with mode 0600`;
+    await ctx.answer({ id, dir: node.dir, to, ...copied, ms, secrets }, text);
+  },
+});
+
+/** Holds the databases as they were together at one moment, with all that was acknowledged before. */
+async function atOneMoment<T>(
+  node: NodeConfig,
+  ctx: Pick<Context, "timeoutMs" | "note">,
+  work: (databases: readonly OpenDatabase[]) => Promise<T>,
+): Promise<T> {
+  const { readRunning } = await import("../../engine/node/config/running.ts");
+  const isRunning = (await readRunning(node.dir)) !== null;
+  const wanted = isRunning ? await versionNow(node, ctx) : 0;
+  for (const untilMs = performance.now() + (isRunning ? ctx.timeoutMs : 0); ; await Bun.sleep(AGAIN_MS)) {
+    const done = await withDatabases(node.dir, ["replicated", "local", "accepts"], async (store) => {
+      const no = await objection(node.dir, store, wanted);
+      if (no !== null && performance.now() >= untilMs) throw no;
+      if (no !== null) return null;
+      const result = await withDatabases(node.dir, ["log", "small"], (log) => {
+        mustBeWhole(node.dir, [...store, ...log]);
+        return work([...store, ...log]);
+      });
+      return { result };
+    });
+    if (done !== null) return done.result;
+  }
+}
+
+/** What is decided now, by a majority's word: a node may learn of it later than the client that wrote it. 0 where nobody can say. */
+async function versionNow({ dir, self }: NodeConfig, { timeoutMs, note }: Pick<Context, "timeoutMs" | "note">): Promise<number> {
+  const cluster = await resolveCluster(dir);
+  try {
+    const reply = await askKv({ ...cluster, nodes: cluster.nodes.filter(({ id }) => id === self.name) }, { method: "GET", path: "?limit=1" }, timeoutMs);
+    return reply.header("x-cairn-read-version") ?? 0;
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    note(`${self.name} runs and cannot say what is decided now (${error.code}): the copy has what it has itself, others may have more`);
+    return 0;
+  }
+}
+
+/** Why these are no state to copy, or not yet. */
+async function objection(dir: string, databases: readonly OpenDatabase[], wanted: number): Promise<EngineError | null> {
+  const { isOldCopy } = await import("../../engine/paxos/records.ts");
+  const { historyOf } = await import("../../engine/store/versions.ts");
+  const get = (db: string, key: Uint8Array): Uint8Array | undefined => databases.find((each) => each.db === db)?.snapshot.get(key);
+  if (get("local", localKeys.synchronizing()) !== undefined) return new EngineError("NOT_READY", `${dir} is half a store: its copy was not finished`);
+  const { last } = historyOf({ get: (key) => get("replicated", key) });
+  if (isOldCopy({ get }, last)) return new EngineError("PAXOS_REGRESSED", `${dir} is an old copy of its disk: nobody could recover a backup of it`);
+  return last < wanted ? new EngineError("NOT_READY", `${dir} has version ${last}, and ${wanted} is decided`) : null;
+}
+
+async function copyAll(node: NodeConfig, to: string, databases: readonly OpenDatabase[], note: (text: string) => void): Promise<Copied> {
+  const { copyRows } = await import("../../engine/node/folder/backup.ts");
+  const { openDisk } = await import("../../engine/node/disk/disk.ts");
+  const { readEdge } = await import("../../engine/merge/records.ts");
+  const { historyIn } = await import("../../engine/store/versions.ts");
+  const tell = longWork(note);
+  let [rows, bytes] = [0, 0];
+  const disk = await openDisk(to);
+  try {
+    for (const { db, snapshot } of databases)
+      rows += await copyRows(disk, db, snapshot, (more) => {
+        bytes += more;
+        tell(() => `${Math.round(bytes / 2 ** 20)} MiB are copied, now of ${db}`);
+      });
+    using snap = disk.snapshot();
+    return { version: historyIn(snap).last, logSize: readEdge(snap, node.merge.log).size, rows, bytes };
+  } finally {
+    await disk.close();
+  }
+}
+
+/** Reads the copy as `store check` does. False where it was told to stop. */
+async function isWhole({ note, signal }: Pick<Context, "note" | "signal">, to: string, copied: Copied): Promise<boolean> {
+  let rows = 0;
+  const answer = async (value: object): Promise<void> => {
+    rows += (value as { readonly rows: number }).rows;
+  };
+  await checkApart({ answer, note, signal }, to);
+  if (signal.aborted) return false;
+  if (rows !== copied.rows) throw new EngineError("STORE_CORRUPT", `${to}: ${rows} rows are found of ${copied.rows} that were copied`);
+  return true;
+}

@@ -1,0 +1,37 @@
+/**
+ * `cairn config show`: the settings of a node's folder as they are in force, and where each came from.
+ */
+import { resolve } from "node:path";
+import { EngineError } from "../../engine/base/errors.ts";
+import { command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+
+export const configShow = command({
+  name: "config show",
+  summary: "Print a node's settings as they are in force",
+  args: [],
+  options: [
+    { name: "dir", form: "string", value: "DIR", means: "the node's folder; else the one that --cluster names, else this one" },
+    { name: "origin", form: "flag", means: "say of each setting where it came from" },
+  ],
+  errors: ["BAD_CONFIG", "NOT_FOUND", "IDENTITY_MODE", "MERGE_QUORUM_IMPOSSIBLE"],
+  examples: ["cairn config show --dir ./cluster/a --origin"],
+  async run(ctx) {
+    const { loadNode } = await import("../../engine/node/config/config.ts");
+    const { settings } = await loadNode(resolve(ctx.options.dir ?? (await folderOf(ctx.cluster))));
+    const isShown = ctx.options.origin;
+    const shown = settings.map(({ key, value, origin }) => ({ key, value: key.endsWith("Token") ? '"…"' : value, origin }));
+    const rows = shown.map(({ key, value, origin }) => ({ key, value: JSON.parse(value) as unknown, ...(isShown ? { origin } : {}) }));
+    const text = formatTable(shown.map(({ key, value, origin }) => [key, value, ...(isShown ? [origin] : [])]));
+    await ctx.answer(rows, text);
+  },
+});
+
+/** A cluster may also be named by what is no node's folder: that says nothing of which node is meant. */
+async function folderOf(cluster: string | undefined): Promise<string> {
+  if (cluster === undefined) return ".";
+  const { hasConfig } = await import("../../engine/node/folder/replace.ts");
+  const dir = [cluster, "."].find(hasConfig);
+  if (dir === undefined) throw new EngineError("NOT_FOUND", "neither --cluster or CAIRN_CLUSTER nor this folder is a node's: name one with --dir");
+  return dir;
+}

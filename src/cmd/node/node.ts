@@ -1,0 +1,155 @@
+/**
+ * `cairn node`: one node of a cluster. `init` makes an identity, `run` runs the node of a folder in the foreground,
+ * `status` asks running nodes how they are.
+ */
+import { join, resolve } from "node:path";
+import { EngineError } from "../../engine/base/errors.ts";
+import { makeFolder, namedFolder } from "../cli/make-folder.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { aborted, inputEnd } from "../cli/until-told.ts";
+import { versionLine } from "../cli/version.ts";
+import { askNodes, mustHaveAnswered, resolveCluster } from "../client/cluster.ts";
+import { type Fields, fieldsOf } from "../client/http-answer.ts";
+import { tellVoteless } from "../sync/paxos.ts";
+import { nodeAdd } from "./add.ts";
+import { nodeBackup } from "./backup.ts";
+import { machineName } from "./machine-name.ts";
+import { nodeRecover } from "./recover.ts";
+import { nodeRemove } from "./remove.ts";
+import { nodeReplace } from "./replace.ts";
+
+const nodeInit = command({
+  name: "node init",
+  summary: "Make a node's folder with a new identity, and print its public keys; or the folders of a cluster on several machines",
+  args: [],
+  options: [
+    { name: "dir", form: "string", value: "DIR", default: ".", means: "the node's folder, or the one to make all of them in" },
+    {
+      name: "hosts",
+      form: "string",
+      value: "HOST,…",
+      means: "make a whole cluster with a node on each of these machines; the first one orders and signs the log",
+    },
+  ],
+  errors: ["NODE_EXISTS", "BAD_OPTION"],
+  examples: ["cairn node init --dir ./node-a", "cairn node init --dir ./cluster --hosts alpha,beta,gamma"],
+  async run(ctx) {
+    const dir = namedFolder("--dir", ctx.options.dir);
+    await makeFolder("--dir", dir);
+    if (ctx.options.hosts !== undefined) return initCluster(ctx, dir, ctx.options.hosts);
+    const { initNode } = await import("../../engine/node/folder/init.ts");
+    const keys = await initNode(dir);
+    await ctx.answer(
+      keys,
+      Object.entries(keys)
+        .map(([name, value]) => `${name} = ${JSON.stringify(value)}`)
+        .join("\n"),
+    );
+  },
+});
+
+async function initCluster(ctx: Pick<Context, "answer" | "note">, dir: string, text: string): Promise<void> {
+  const { CLUSTER_NODES_MAX, createCluster } = await import("../../engine/node/folder/cluster-folder.ts");
+  const { endpointText } = await import("../../engine/node/os/endpoint.ts");
+  const hosts = text.split(",").map((host) => machineName("--hosts", host));
+  if (new Set(hosts).size < hosts.length || hosts.length > CLUSTER_NODES_MAX)
+    throw new EngineError("BAD_OPTION", `--hosts ${text}: want up to ${CLUSTER_NODES_MAX} different machines`);
+  const { nodes, origin, vkey } = await createCluster(dir, { nodeCount: hosts.length, knobs: {}, hosts });
+  const rows = nodes.map(({ id, dir, peer, admin, log }) => ({
+    id,
+    host: peer.host,
+    dir,
+    peer: endpointText(peer),
+    admin: `http://${endpointText(admin)}`,
+    log: `http://${endpointText(log)}/log`,
+  }));
+  await ctx.answer({ nodes: rows, log: { origin, vkey } }, formatTable([["NODE", "HOST", "FOLDER"], ...rows.map((row) => [row.id, row.host, row.dir])]));
+  ctx.note("move each folder to its machine, `cairn node run --dir FOLDER` there, and once all run `cairn log init --cluster FOLDER` on the first");
+  ctx.note(`keep a copy of ${join(rows[0]?.dir ?? dir, "log.key")} in a safe place: nothing else can sign the log`);
+}
+
+export const paranoidMaxOption = {
+  name: "paranoid-max",
+  form: "size",
+  value: "SIZE",
+  default: "256M",
+  means: "with --paranoid: do not start with a larger store",
+} as const;
+
+const nodeRun = command({
+  name: "node run",
+  finishesUnread: true,
+  summary: "Run the node of a folder until it is told to stop",
+  args: [],
+  options: [
+    { name: "dir", form: "string", value: "DIR", default: ".", means: "the node's folder" },
+    { name: "no-merge", form: "flag", means: "on the primary: do not run the merge loop" },
+    { name: "paranoid", form: "flag", means: "keep the replicated store in memory too, compare every read of it, and stop at the first difference" },
+    paranoidMaxOption,
+    { name: "stdin", form: "flag", means: "stop when stdin ends: for a parent process" },
+  ],
+  errors: ["NOT_FOUND", "NODE_RUNNING", "BAD_CONFIG", "IDENTITY_MODE", "STORE_CORRUPT", "STORE_TRUNCATED", "STORE_SYNC_FAILED", "CANNOT_LISTEN"],
+  examples: ["cairn node run --dir ./cluster/a"],
+  async run(ctx) {
+    const { loadNode } = await import("../../engine/node/config/config.ts");
+    const { startDaemon } = await import("../../engine/node/daemon.ts");
+    const { signal } = ctx;
+    const stdinEnd = ctx.options.stdin ? inputEnd() : new Promise<null>(() => {});
+    try {
+      const node = await loadNode(resolve(ctx.options.dir));
+      const daemon = await startDaemon(node, {
+        merge: !ctx.options["no-merge"],
+        paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
+        version: versionLine,
+        note: ctx.note,
+      });
+      try {
+        await ctx.answer(daemon.ready, JSON.stringify(daemon.ready));
+        await Promise.race([daemon.ended, stdinEnd, aborted(signal)]);
+      } finally {
+        await daemon.close();
+      }
+      await daemon.ended;
+    } finally {
+      process.stdin.pause(); // one that is read keeps the process, also of a node that did not start
+    }
+  },
+});
+
+const nodeStatus = command({
+  name: "node status",
+  summary: "Say of each node whether it is ready, and what it has of the log",
+  args: [],
+  options: [],
+  errors: ["UNAVAILABLE", "NOT_FOUND"],
+  examples: ["cairn node status", "cairn node status --json"],
+  async run(ctx) {
+    const cluster = await resolveCluster(ctx.cluster);
+    const answers = await askNodes(cluster, "/status", ctx.timeoutMs, ctx.note);
+    const rows = answers.map(({ node, value, error }) =>
+      error === null ? value : { id: node.id, ready: false, error: { code: error.code, message: error.message } },
+    );
+    const text = formatTable([["NODE", "READY", "ROLES", "ORDER", "VERIFIED", "PUBLISHED", "ADMIN"], ...answers.map(statusRow)]);
+    await ctx.answer(rows, text);
+    for (const { node, value } of answers) {
+      for (const each of missingIn(value)) ctx.note(`${node.id} is not ready: ${each}`);
+      if (value?.["ready"] === true) tellVoteless(ctx, node.id, value);
+    }
+    mustHaveAnswered(answers);
+  },
+});
+
+const missingIn = (status: Fields | null): unknown[] => (Array.isArray(status?.["missing"]) ? status["missing"].map((each) => fieldsOf(each)["detail"]) : []);
+
+type Row = Awaited<ReturnType<typeof askNodes>>[number];
+
+function statusRow({ node, value, error }: Row): (string | number)[] {
+  if (error !== null) return [node.id, error.code, "", "", "", "", node.admin];
+  const log = fieldsOf(value["log"]);
+  const cell = (name: string): string => String(log[name] ?? "-");
+  const roles = Array.isArray(value["roles"]) ? value["roles"].join(",") : "";
+  return [String(value["id"]), value["ready"] === true ? "yes" : "no", roles, cell("orderSize"), cell("verifiedSize"), cell("publishedSize"), node.admin];
+}
+
+export const nodeCommands = [nodeInit, nodeRun, nodeStatus, nodeAdd, nodeRemove, nodeReplace, nodeRecover, nodeBackup];

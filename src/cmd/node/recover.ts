@@ -1,0 +1,175 @@
+/**
+ * `cairn node recover`: a cluster that lost a majority of its disks goes on with one survivor (sync.md 3.7), which gives up
+ * what only the lost ones held. Refused while enough members are there to decide, and where another survivor has come further.
+ * The others begin anew afterwards, with `cairn node replace`.
+ */
+import { dirname, join } from "node:path";
+import { equalBytes } from "../../engine/base/bytes.ts";
+import type { Db } from "../../engine/base/effects.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import { majorityAmong } from "../../engine/base/majority.ts";
+import type { Recovery, RecoveryPlan } from "../../engine/node/folder/recover.ts";
+import { shellWord, startCommand } from "../../engine/node/os/start-command.ts";
+import { acceptsKeys, localKeys } from "../../engine/store/keys.ts";
+import type { StoreSnapshot } from "../../engine/store/types.ts";
+import { command } from "../cli/spec.ts";
+import { askNodes, type ClientCluster, resolveCluster } from "../client/cluster.ts";
+import { fieldsOf } from "../client/http-answer.ts";
+import { nodeFolder, withDatabases } from "../store/open.ts";
+
+export const nodeRecover = command({
+  name: "node recover",
+  summary: "After a majority of disks is lost: let one stopped survivor go on alone, without what only the others held",
+  details:
+    "Versions leap ahead by ten thousand million, so that no lost one's number is used again, and the history before is gone: who watches must list anew.",
+  args: [{ name: "node", means: "the survivor that has come furthest" }],
+  options: [],
+  errors: ["PAXOS_QUORUM", "SYNC_BEHIND", "NODE_RUNNING", "NEEDS_ANSWER", "NOT_READY", "PAXOS_REGRESSED", "UNKNOWN_NODE", "NOT_FOUND"],
+  examples: ["cairn node recover ./cluster/a", "cairn node recover a --cluster ./cluster --yes"],
+  async run(ctx) {
+    const { loadNode } = await import("../../engine/node/config/config.ts");
+    const { openRecovery } = await import("../../engine/node/folder/recover.ts");
+    const dir = await nodeFolder(ctx.args.node, ctx.cluster);
+    const node = await loadNode(dir);
+    const cluster = await clusterOf(dir, ctx.cluster);
+    await using recovery = await openRecovery(node);
+    const { plan } = recovery;
+    const unseen = await mustBeNewest(cluster, recovery, ctx.timeoutMs);
+    if (!(await ctx.confirm(planText(plan, dir, unseen)))) return;
+    const version = await recovery.run();
+    const text = `${plan.id} decides alone from version ${version} on. Start it, then let the others begin anew, one after the other:`;
+    const steps = [startCommand(dir), ...plan.leaving.flatMap((id) => stepsFor(id, cluster, dir))];
+    await ctx.answer({ ...plan, version }, [text, ...steps].join("\n  "));
+  },
+});
+
+/** To be pasted: no `cairn up` runs that would say which cluster is meant. A folder that is not known here is made beside the survivor's. */
+function stepsFor(id: string, { name, nodes }: ClientCluster, survivor: string): string[] {
+  const known = nodes.find((node) => node.id === id)?.dir ?? null;
+  const dir = known ?? join(dirname(survivor), id);
+  return [`cairn node replace ${id} --cluster ${shellWord(name)}${known === null ? ` --dir ${shellWord(dir)}` : ""}`, startCommand(dir)];
+}
+
+/**
+ * The cluster that is addressed, or whose data folder this one lies in: it knows the folders of the others, which must be looked
+ * into before a majority is given up. Else what the folder itself says.
+ */
+async function clusterOf(dir: string, given: string | undefined): Promise<ClientCluster> {
+  for (const each of [given, dirname(dir)]) {
+    const found = await resolveCluster(each).catch(() => null); // a folder says enough of its cluster
+    if (found?.nodes.some((node) => node.dir === dir) === true) return found;
+  }
+  return resolveCluster(dir);
+}
+
+/** Others are asked, and where they do not run, their folders are looked into; returns those whose folder is not known here. */
+async function mustBeNewest(cluster: ClientCluster, recovery: Recovery, timeoutMs: number): Promise<readonly string[]> {
+  const { plan, voters } = recovery;
+  const { id, last, accepted, leaving } = plan;
+  const birthOf = (other: string): Uint8Array | undefined => voters.find((each) => each.id === other)?.birth;
+  const others = { ...cluster, nodes: cluster.nodes.filter((node) => birthOf(node.id) !== undefined || leaving.some((each) => each === node.id)) };
+  const answers = (await askNodes(others, "/status", timeoutMs)).filter(({ error }) => error === null);
+  const up = answers.map(({ node }) => node.id);
+  const voting = answers.flatMap(({ node, value }) =>
+    birthOf(node.id) === undefined || typeof fieldsOf(value?.["paxos"])["voteless"] === "string" ? [] : [node.id],
+  );
+  const majority = majorityAmong(voters.length + 1);
+  if (voting.length + 1 >= majority)
+    throw new EngineError(
+      "PAXOS_QUORUM",
+      `${[...voting, id].join(" and ")} ${voting.length === 0 ? "is" : "are"} ${voting.length + 1} of ${voters.length + 1}: they decide together, start ${id}; if they elect nobody, stop them and try again`,
+    );
+  if (up.length > 0)
+    throw new EngineError("NODE_RUNNING", `${up.join(", ")} ${up.length === 1 ? "runs" : "run"}: stop it, so that what it accepted can be compared`);
+  const reached = accepted.at(-1) ?? last;
+  const whole: string[] = [];
+  for (const { id: other, dir } of others.nodes) {
+    const { top: theirs, isThere, contested, goesOn } = await foundIn(dir, recovery, reached);
+    const votes = isThere && (await votesIn(dir, birthOf(other)));
+    if (votes) whole.push(other);
+    if (contested !== null) throw new EngineError("SYNC_BEHIND", `${other} has another version ${contested} than ${id}, decided later: recover that one`);
+    if (theirs > reached) throw new EngineError("SYNC_BEHIND", `${other} has version ${theirs}, ${id} only ${reached}: recover that one`);
+    if (goesOn && !votes)
+      throw new EngineError(
+        "SYNC_BEHIND",
+        `${other} has accepted version ${reached + 1}, ${id} only ${reached}, and cannot be recovered: to give that up, move ${dir} away`,
+      );
+  }
+  if (whole.length + 1 >= majority)
+    throw new EngineError(
+      "PAXOS_QUORUM",
+      `the disks of ${whole.join(", ")} and ${id} are there, ${whole.length + 1} of ${voters.length + 1}: start them, they decide together`,
+    );
+  return others.nodes.flatMap((node) => (node.dir === null ? [node.id] : []));
+}
+
+/** Of one database: its newest chosen version or its accepted ones, and the first of the entries that is another one there, and outweighs it. */
+type Found = { readonly versions: readonly number[]; readonly contested: number | null; readonly goesOn?: boolean };
+const NOTHING: Found = { versions: [], contested: null };
+
+/**
+ * `top`: how far a folder would come if it were recovered. What it accepted behind a gap, as a bystander may have, does not count,
+ * nor what it accepted beyond `reached` behind another version than the survivor's.
+ */
+async function foundIn(
+  dir: string | null,
+  { entries, hash: head }: Recovery,
+  reached: number,
+): Promise<{ top: number; isThere: boolean; contested: number | null; goesOn: boolean }> {
+  if (dir === null) return { top: 0, isThere: false, contested: null, goesOn: false };
+  const { batchOf, hashOf, historyOf } = await import("../../engine/store/versions.ts");
+  const { entryOf, follows, readAccepted } = await import("../../engine/paxos/records.ts");
+  const { compareBallots } = await import("../../engine/paxos/ballot.ts");
+  const isOther = (hash: Uint8Array, batch: Uint8Array): boolean => !equalBytes(hash, hashOf(batch));
+  const chosen = await readOrLost(dir, "replicated", (rows) => {
+    const outweighs = ({ version, hash }: Recovery["entries"][number]): boolean => {
+      const batch = batchOf(rows, version);
+      return batch !== undefined && isOther(hash, batch);
+    };
+    return { versions: [historyOf(rows).last], contested: entries.find(outweighs)?.version ?? null };
+  });
+  const accepted = await readOrLost(dir, "accepts", (rows) => {
+    const theirs = [...rows.iterate(acceptsKeys.accepted(0), acceptsKeys.accepted(Number.MAX_SAFE_INTEGER))].map(([key, value]) => readAccepted(key, value));
+    const outweighs = ({ version, ballot, hash }: Recovery["entries"][number]): boolean =>
+      theirs.some((each) => each.version === version && compareBallots(each.ballot, ballot) > 0 && isOther(hash, each.batch));
+    const goesOn = theirs.some(({ version, ballot, batch }) => version === reached + 1 && follows(entryOf(version, ballot, batch), head));
+    return { versions: theirs.map(({ version }) => version), contested: entries.find(outweighs)?.version ?? null, goesOn };
+  });
+  const counted = accepted.versions.filter((version) => version <= reached || accepted.goesOn === true);
+  const top = counted.reduce((upTo, version) => (version === upTo + 1 ? version : upTo), chosen.versions[0] ?? 0);
+  return { top, isThere: top > 0 || accepted.versions.length > 0, contested: chosen.contested ?? accepted.contested, goesOn: accepted.goesOn === true };
+}
+
+/** Whether a folder would vote if it were started: it is the disk of this birth, and neither damaged nor an old copy. Half a store is copied first. */
+async function votesIn(dir: string | null, birth: Uint8Array | undefined): Promise<boolean> {
+  if (dir === null || birth === undefined) return false;
+  const { historyOf } = await import("../../engine/store/versions.ts");
+  const { isOldCopy } = await import("../../engine/paxos/records.ts");
+  try {
+    return await withDatabases(dir, ["replicated", "local", "accepts"], async (databases) => {
+      const get = (db: Db, key: Uint8Array): Uint8Array | undefined => databases.find((each) => each.db === db)?.snapshot.get(key);
+      const isHalf = get("local", localKeys.synchronizing()) !== undefined;
+      const last = isHalf ? Number.POSITIVE_INFINITY : historyOf({ get: (key) => get("replicated", key) }).last;
+      return equalBytes(get("local", localKeys.birth()) ?? new Uint8Array(0), birth) && !isOldCopy({ get }, last);
+    });
+  } catch (error) {
+    if (error instanceof EngineError) return false;
+    throw error;
+  }
+}
+
+/** What is missing, cut off or damaged is given up; the other database still counts. */
+async function readOrLost(dir: string, db: "replicated" | "accepts", read: (rows: StoreSnapshot) => Found): Promise<Found> {
+  try {
+    return await withDatabases(dir, [db], async ([database]) => (database === undefined ? NOTHING : read(database.snapshot)));
+  } catch (error) {
+    if (error instanceof EngineError) return NOTHING;
+    throw error;
+  }
+}
+
+function planText({ id, last, accepted, leaving }: RecoveryPlan, dir: string, unseen: readonly string[]): string {
+  const range = accepted.length > 1 ? `${accepted[0]} to ${accepted.at(-1)}` : accepted[0];
+  const kept = range === undefined ? "" : `, and ${range}, which it accepted and nobody can ask about any more,`;
+  return `${leaving.join(", ")} leave the cluster for good, and ${id} in ${dir} goes on alone. Versions up to ${last}${kept} stay. What was acknowledged by the others alone is lost, and so is what an old disk of theirs may still say: never start one again.${unseen.length === 0 ? "" : ` Not looked into, for their folders are not known here: ${unseen.join(", ")}.`}`;
+}

@@ -1,0 +1,84 @@
+/**
+ * `cairn node remove`: a member leaves a running cluster for good (sync.md 3.7). The others decide it, drop it from their configs
+ * and link to it no more; where it runs, it says of itself that it is no member. Never stops its process, and never touches its
+ * folder.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { majorityAmong } from "../../engine/base/majority.ts";
+import { command } from "../cli/spec.ts";
+import { askNodes, type NodeAnswer, resolveCluster } from "../client/cluster.ts";
+import { type Fields, fieldsOf } from "../client/http-answer.ts";
+import { membersNow, mustBeAsPlanned, namesOf } from "../client/members-now.ts";
+import { postCluster } from "../client/operate.ts";
+
+export const nodeRemove = command({
+  name: "node remove",
+  summary: "Take a member out of the running cluster for good",
+  args: [{ name: "node", means: "the member; it may run, be stopped or be lost" }],
+  options: [],
+  errors: [
+    "UNKNOWN_NODE",
+    "NODE_CHANGED",
+    "MERGE_PRIMARY_STAYS",
+    "NEEDS_ANSWER",
+    "PAXOS_NO_QUORUM",
+    "PAXOS_OUTCOME_UNKNOWN",
+    "MERGE_QUORUM_IMPOSSIBLE",
+    "BAD_CONFIG",
+    "UNAVAILABLE",
+  ],
+  examples: ["cairn node remove d", "cairn node remove d --yes"],
+  async run(ctx) {
+    const { nodeId } = await import("../../engine/base/ids.ts");
+    const cluster = await resolveCluster(ctx.cluster);
+    const id = nodeId(ctx.args.node);
+    const answers = await askNodes(cluster, "/status", ctx.timeoutMs, ctx.note);
+    // known by its address alone, a node says who it is: one does not decide about itself
+    const others = { ...cluster, nodes: answers.flatMap(({ node, value }) => ((value?.["id"] ?? node.id) === id ? [] : [node])) };
+    const roles = rolesOf(answers);
+    if (roles.get(id)?.includes("primary") === true)
+      throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log, which no other node can take over`);
+    const members = await membersNow(others, ctx.timeoutMs);
+    const isListed = cluster.nodes.some((node) => node.id === id);
+    if (!members.some((each) => each["id"] === id) && !roles.has(id) && !isListed)
+      throw new EngineError("UNKNOWN_NODE", `${id} is no member: there are ${namesOf(members)}`);
+    if (!(await ctx.confirm(planText(id, members, roles)))) return;
+    await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
+
+    const map = await postCluster(others, "/members/remove", { id }, ctx.timeoutMs).catch((error: unknown) => {
+      if (isListed && error instanceof EngineError && error.code === "UNKNOWN_NODE") return { version: null }; // an earlier run came so far
+      throw error;
+    });
+    const { putClusterNode } = await import("../../engine/node/folder/cluster-folder.ts");
+    for (const { dir } of others.nodes) if (dir !== null) await putClusterNode(dir, id, null); // the next `cairn up` does not start it
+    await ctx.answer({ id, version: map["version"] }, `${id} is no member any more; stop it where it runs. Its folder is yours to delete`);
+  },
+});
+
+type Roles = ReadonlyMap<unknown, readonly unknown[]>;
+
+/** Of all nodes, as the configs have them that can be asked. */
+const rolesOf = (answers: readonly NodeAnswer[]): Roles =>
+  new Map(
+    answers.flatMap(({ value }) => {
+      const members: readonly Fields[] = Array.isArray(value?.["members"]) ? value["members"].map(fieldsOf) : [];
+      return members.map(({ id, roles }) => [id, Array.isArray(roles) ? roles : []] as const);
+    }),
+  );
+
+function planText(id: string, members: readonly Fields[], roles: Roles): string {
+  const rest = members.filter((each) => each["id"] !== id);
+  const wanted = majorityAmong(rest.length);
+  const spare = rest.length - wanted;
+  const away = spare === 0 ? "none may be away" : `${spare} may be away`;
+  return `${id} leaves the cluster for good, and its disk never votes again. ${wanted} of ${namesOf(rest)} ${wanted === 1 ? "decides" : "decide"} from then on: ${away}.${logText(id, rest, roles)}`;
+}
+
+/** What the log loses with it. */
+function logText(id: string, rest: readonly Fields[], roles: Roles): string {
+  const lost = (role: string): boolean => roles.get(id)?.includes(role) === true;
+  if (!lost("storage") && !lost("secondary")) return "";
+  const keeps = rest.filter((other) => roles.get(other["id"])?.includes("secondary") === true);
+  const left = keeps.length === 0 ? "is signed without a copy on any other node" : `has its copies on ${namesOf(keeps)}`;
+  return ` The log ${left}; entries that ${id} alone has stored, and nobody merged yet, are lost.`;
+}

@@ -1,0 +1,77 @@
+/**
+ * Seeds over several processes: a range is cut into jobs, each is `cairn sim run` on its own and tells of each seed, and the
+ * hash over all seeds is the same however it was cut.
+ */
+import { availableParallelism } from "node:os";
+import { EngineError } from "../../engine/base/errors.ts";
+import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
+import { boundWords, joinHashes, type SeedRange, type SeedsReport } from "../../engine/sim/seeds/seeds.ts";
+import type { SeedBounds } from "../../engine/sim/story/area.ts";
+
+/** So few run in the process that was asked. */
+const SEEDS_ALONE_MAX = 50;
+/** Four minutes of work. A job's first ten seeds take three times as long as later ones, until the runtime has compiled what they run. */
+const SEEDS_A_JOB_MAX = 500;
+/** A job collects its garbage less often than a node, and may take more memory for it. */
+const HEAP_HINT_BYTES = 1_024 * 1_024 * 1_024;
+
+type Job = { readonly area: string; readonly bounds: SeedBounds; readonly signal: AbortSignal };
+
+/** Set for a job. */
+const JOB = "CAIRN_SEEDS_JOB";
+const isJob = process.env[JOB] !== undefined;
+
+/** Whether a process runs these seeds itself: a few, or those of its job. */
+export const runsAlone = ({ from, to }: SeedRange): boolean => isJob || to - from <= SEEDS_ALONE_MAX;
+
+/** In a job: whoever began it hears of each seed. */
+export const tellSeed = (): void => void (isJob && process.send?.("seed"));
+
+export async function runJobs(range: SeedRange, job: Job, onProgress: (seeds: number) => void): Promise<SeedsReport> {
+  const count = range.to - range.from;
+  const each = Math.min(SEEDS_A_JOB_MAX, Math.ceil(count / availableParallelism()));
+  const starts = Array.from({ length: Math.ceil(count / each) }, (_, i) => range.from + i * each);
+  const reports: SeedsReport[] = new Array(starts.length);
+  let next = 0;
+  let done = 0;
+  const worker = async (): Promise<void> => {
+    while (next < starts.length && !job.signal.aborted) {
+      const at = next++;
+      const from = starts[at] as number;
+      const part = { from, to: Math.min(from + each, range.to) };
+      let untold = part.to - from;
+      const tell = (): void => {
+        if (untold-- > 0) onProgress(++done);
+      };
+      reports[at] = await runJob(part, job, tell);
+      while (untold > 0) tell(); // what a job tells at its end may come after it, or not at all
+    }
+  };
+  await Promise.all(Array.from({ length: availableParallelism() }, worker));
+  return joined(reports.filter((report) => report !== undefined));
+}
+
+async function runJob({ from, to }: SeedRange, { area, bounds, signal }: Job, onSeed: () => void): Promise<SeedsReport> {
+  const words = ["sim", "run", "--area", area, "--seeds", `${from}..${to - 1}`, "--json", ...boundWords(bounds)];
+  const env = { ...selfEnvironment(HEAP_HINT_BYTES), [JOB]: "1" };
+  const child = Bun.spawn(selfCommand(...words), { stdin: "ignore", stdout: "pipe", stderr: "inherit", env, ipc: onSeed });
+  const stop = (): void => child.kill();
+  signal.addEventListener("abort", stop, { once: true });
+  const text = await new Response(child.stdout).text();
+  const status = await child.exited;
+  signal.removeEventListener("abort", stop);
+  if (status !== 0 && status !== 8) throw new EngineError("FAILED", `seeds ${from}..${to - 1} ended with status ${child.signalCode ?? status}`);
+  return JSON.parse(text) as SeedsReport;
+}
+
+function joined(reports: readonly SeedsReport[]): SeedsReport {
+  const marks = new Map<string, number>();
+  for (const report of reports) for (const [name, count] of Object.entries(report.marks)) marks.set(name, (marks.get(name) ?? 0) + count);
+  return {
+    seeds: reports.reduce((sum, report) => sum + report.seeds, 0),
+    events: reports.reduce((sum, report) => sum + report.events, 0),
+    traceHash: joinHashes(reports.map(({ traceHash }) => traceHash)),
+    violations: reports.flatMap((report) => report.violations),
+    marks: Object.fromEntries([...marks].sort(([a], [b]) => (a < b ? -1 : 1))),
+  };
+}

@@ -1,0 +1,106 @@
+/**
+ * One side of `store diff`: a node's folder, read from its databases, or a running node, asked over its admin port. Either
+ * tells as of one moment the digests of its tree and the rows below some of its nodes; and the keys that versions behind an
+ * earlier one touched, so that sides which stand at two versions can be compared at the one that both have. Not a command itself.
+ */
+import { type Touched, touched } from "../../engine/gateway/store-rows.ts";
+import type { FillBlock } from "../../engine/store/diff.ts";
+import { type DigestLevels, type DigestSource, digestLevelsOf, type NodeSet } from "../../engine/store/digest-levels.ts";
+import { type Bounds, mustBeAll, scanStep } from "../../engine/store/steps.ts";
+import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../../engine/store/value.ts";
+import { historyOf } from "../../engine/store/versions.ts";
+import { type OpenDatabase, readOr } from "./open.ts";
+
+export type SideRow = {
+  readonly key: Uint8Array;
+  readonly wroteAt: number;
+  /** Covers the value, seeded by key and version. */
+  readonly checksum: Uint8Array;
+  readonly valueBytes: number;
+  /** The value in its stored form, where it is here. */
+  readonly stored: Uint8Array | null;
+  /** Null where it was not asked for. */
+  readonly value: Uint8Array | null;
+};
+
+export type Side = DigestSource & {
+  readonly name: string;
+  /** Where its rows are in this process's reach. */
+  readonly folder: FolderRows | null;
+  /** The newest version that the rows show; null in a database without versions. */
+  readonly last: number | null;
+  /** How many rows were read for the tree so far; all of them, once the root is told. */
+  readCount(): number;
+  /** Those below some nodes of the tree, in key order. */
+  rows(nodes: NodeSet): AsyncIterable<SideRow>;
+  /** Keys that versions `(after, last]` touched. */
+  touchedBehind(after: number): Promise<Touched>;
+  /** The same store at a later version, once it has that one: another side, to be closed too. Null for a folder, which comes to none. */
+  readonly broughtTo: ((version: number) => Promise<Side>) | null;
+  close(): void;
+};
+
+/** Of one moment. */
+export type FolderRows = {
+  readonly fill: FillBlock;
+  between(bounds: Bounds): Iterable<SideRow>;
+  /** So many rows were found. Throws STORE_CORRUPT where a damaged page lost some. */
+  found(rowCount: number): void;
+};
+
+export type SideOptions = {
+  readonly bounds: Bounds;
+  readonly hasValues: boolean;
+  /** Of both trees: one that nobody could choose keys against. */
+  readonly seed: number;
+};
+
+export function folderSide(dir: string, { db, file, snapshot }: OpenDatabase, { bounds, hasValues, seed }: SideOptions): Side {
+  const last = db === "replicated" ? readOr(file, () => historyOf(snapshot).last) : null;
+  let tree: DigestLevels | null = null;
+  let read = 0;
+  async function levels(): Promise<DigestLevels> {
+    if (tree !== null) return tree;
+    const steps = digestLevelsOf(snapshot, bounds, seed);
+    for (let next = readOr(file, () => steps.next()); ; next = readOr(file, () => steps.next())) {
+      if (next.done === true) {
+        tree = next.value;
+        read = tree.root.rowCount;
+        return tree;
+      }
+      read = next.value;
+      await new Promise(setImmediate); // the other side's answers come in meanwhile
+    }
+  }
+  function* between({ from = bounds.from, to = bounds.to }: Bounds): Generator<SideRow> {
+    const stored = snapshot.stored(from, to)[Symbol.iterator]();
+    try {
+      for (let next = readOr(file, () => stored.next()); next.done !== true; next = readOr(file, () => stored.next())) {
+        const [key, value] = next.value;
+        const valueBytes = value.length - STORED_HEADER_BYTES;
+        yield { key, wroteAt: wroteAtOf(value), checksum: checksumOf(value), valueBytes, stored: value, value: hasValues ? payloadOf(value) : null };
+      }
+    } finally {
+      stored.return?.();
+    }
+  }
+  async function* rows(nodes: NodeSet): AsyncGenerator<SideRow> {
+    for (const range of (await levels()).ranges(nodes)) yield* between(range);
+  }
+  const fill: FillBlock = (block, from = bounds.from) => readOr(file, () => scanStep(snapshot, block, { from, to: bounds.to }, () => {}));
+  const found = (rowCount: number): void => {
+    if (bounds.from === undefined && bounds.to === undefined) readOr(file, () => mustBeAll(snapshot, rowCount));
+  };
+  return {
+    name: dir,
+    folder: { fill, between, found },
+    last,
+    readCount: () => read,
+    root: async () => (await levels()).top(),
+    below: async (nodes) => (await levels()).below(nodes),
+    rows,
+    touchedBehind: async (after) => readOr(file, () => touched(snapshot, after, last ?? 0)),
+    broughtTo: null,
+    close: () => {},
+  };
+}

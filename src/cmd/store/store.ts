@@ -1,0 +1,162 @@
+/**
+ * `cairn store …`: what a node's store holds, row by row, its digests, and (`check.ts`) whether it is whole; and
+ * how two stores differ (Table B, row 5). Works on data folders, of nodes that run or not; a running node is read as of one
+ * moment. Never writes.
+ */
+import { toHex } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import { keyOwner } from "../../engine/store/keys.ts";
+import { eachCopy } from "../cli/each-copy.ts";
+import { command, type OptionSpec } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { type ClientNode, resolveCluster, shareMs } from "../client/cluster.ts";
+import { storeCheck } from "./check.ts";
+import { storeDiff } from "./diff.ts";
+import { describeKey, parseKey } from "./key.ts";
+import { liveDigest, liveOption, mustBeReplicated, namedLive } from "./live.ts";
+import { DATABASES, databaseNamed, nodeFolder, nodeFolders, readOr, rowsOf, withDatabase, withDatabases } from "./open.ts";
+import { LIST_COUNT, prefixOption, rangeOf } from "./range.ts";
+
+/** Rows printed at a time: as few writes as memory allows. */
+const PAGE_COUNT = 1_000;
+/** Of their values: hex and the text around it take several times as much. */
+const PAGE_BYTES = 1_024 * 1_024;
+/** Of a value in a list. */
+const VALUE_SHOWN_BYTES = 24;
+
+const nodeOption = {
+  name: "node",
+  form: "string",
+  value: "DIR|NODE",
+  means: "a node's folder, or its name in the cluster; else the cluster's first node",
+} as const satisfies OptionSpec;
+const dbArg = { name: "db", means: DATABASES.join(", ") } as const;
+
+async function oneFolder(node: string | undefined, cluster: string | undefined): Promise<string> {
+  if (node !== undefined) return nodeFolder(node, cluster);
+  const [first] = await nodeFolders(undefined, { cluster, note: () => {} });
+  return first ?? "";
+}
+
+const rowFields = (db: string, key: Uint8Array): { key: string; owner: string; what: string } => ({ key: describeKey(db, key), ...keyOwner(db, key) });
+const shortHex = (value: Uint8Array): string => toHex(value.subarray(0, VALUE_SHOWN_BYTES)) + (value.length > VALUE_SHOWN_BYTES ? "…" : "");
+
+const storeGet = command({
+  name: "store get",
+  summary: "Print one value of a node's store, as hex",
+  args: [dbArg, { name: "key", means: "as `store ls` writes it, or 0x and hex" }],
+  options: [nodeOption],
+  errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
+  examples: ["cairn store get replicated kv/key/motd", "cairn store get replicated kv/key/motd --node ./cluster/b --json"],
+  async run(ctx) {
+    const db = databaseNamed(ctx.args.db);
+    const key = parseKey(db, ctx.args.key);
+    const dir = await oneFolder(ctx.options.node, ctx.cluster);
+    await withDatabase(dir, db, async ({ file, snapshot }) => {
+      const value = readOr(file, () => snapshot.get(key));
+      if (value === undefined) throw new EngineError("NOT_FOUND", `${dir}: no key ${describeKey(db, key)} in ${db}`);
+      const hex = toHex(value);
+      await ctx.answer({ db, ...rowFields(db, key), wroteAt: snapshot.wroteAt(key), bytes: value.length, value: hex }, `${hex}\n`);
+    });
+  },
+});
+
+const storeList = command({
+  name: "store ls",
+  summary: "List keys of a node's store, with who wrote them",
+  args: [dbArg],
+  options: [nodeOption, prefixOption, { name: "limit", form: "count", value: "N", default: LIST_COUNT, means: "at most so many" }],
+  errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
+  examples: ["cairn store ls local", "cairn store ls log --prefix be6cfa06f0ebe200/tile --limit 10"],
+  async run(ctx) {
+    const db = databaseNamed(ctx.args.db);
+    const bounds = rangeOf(db, ctx.options.prefix);
+    const { limit } = ctx.options;
+    const dir = await oneFolder(ctx.options.node, ctx.cluster);
+    await withDatabase(dir, db, async (database) => {
+      const { snapshot } = database;
+      const found = [...rowsOf(database, bounds, { limit: limit + 1 })];
+      const shown = found.slice(0, limit);
+      await ctx.answer(
+        shown.map(([key, value]) => ({ db, ...rowFields(db, key), wroteAt: snapshot.wroteAt(key), bytes: value.length })),
+        shown.length === 0
+          ? ""
+          : formatTable([
+              ["KEY", "OWNER", "BYTES", "VALUE"],
+              ...shown.map(([key, value]) => [describeKey(db, key), keyOwner(db, key).owner, value.length, shortHex(value)]),
+            ]),
+      );
+      if (found.length > limit) ctx.note(`there are more: --limit is ${limit}`);
+    });
+  },
+});
+
+const storeDump = command({
+  name: "store dump",
+  summary: "Print every row of a database: key, and value as hex",
+  args: [dbArg],
+  options: [nodeOption, prefixOption],
+  errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
+  examples: ["cairn store dump local", "cairn store dump log --node b --json"],
+  async run(ctx) {
+    const db = databaseNamed(ctx.args.db);
+    const bounds = rangeOf(db, ctx.options.prefix);
+    const dir = await oneFolder(ctx.options.node, ctx.cluster);
+    await withDatabase(dir, db, async (database) => {
+      let page: (readonly [Uint8Array, Uint8Array])[] = [];
+      let pageBytes = 0;
+      const print = async (): Promise<void> => {
+        await ctx.answer(
+          page.map(([key, value]) => ({ db, ...rowFields(db, key), bytes: value.length, value: toHex(value) })),
+          page.map(([key, value]) => `${describeKey(db, key)} ${toHex(value)}`).join("\n"),
+        );
+        page = [];
+        pageBytes = 0;
+      };
+      for (const row of rowsOf(database, bounds)) {
+        page.push(row);
+        pageBytes += row[1].length;
+        if (page.length === PAGE_COUNT || pageBytes >= PAGE_BYTES) await print();
+      }
+      await print();
+    });
+  },
+});
+
+const storeDigest = command({
+  name: "store digest",
+  summary: "Print a digest of each database: equal digests are equal stores",
+  args: [{ name: "dir", optional: true, means: "a node's folder, name or http://HOST:PORT, or a cluster's folder; else every node of the cluster" }],
+  options: [{ name: "db", form: DATABASES, value: "DB", means: "only this database; of a node that is asked live there is `replicated`" }, liveOption],
+  errors: ["STORE_CORRUPT", "STORE_TRUNCATED", "NOT_FOUND", "UNKNOWN_NODE", "NOT_READY", "UNAVAILABLE", "TIMEOUT"],
+  examples: ["cairn store digest", "cairn store digest ./cluster/b --db replicated", "cairn store digest --live"],
+  async run(ctx) {
+    const { db: only, live } = ctx.options;
+    const nodes = await liveNodes(ctx.args.dir, { isLive: live, cluster: ctx.cluster });
+    if (nodes.length > 0)
+      return eachCopy(ctx, nodes, async (node) => {
+        mustBeReplicated(only ?? "replicated", node.id);
+        const { version, digest } = await liveDigest(node, shareMs(ctx.timeoutMs, nodes));
+        await ctx.answer({ node: node.id, db: "replicated", version, digest }, `${digest}  ${node.id} replicated at version ${version}`);
+      });
+    const { digestSnapshot } = await import("../../engine/store/diff.ts");
+    const wanted = only === undefined ? DATABASES : [only];
+    await eachCopy(ctx, await nodeFolders(ctx.args.dir, ctx), (dir) =>
+      withDatabases(dir, wanted, async (databases) => {
+        for (const { db, file, snapshot } of databases) {
+          const digest = toHex(readOr(file, () => digestSnapshot(snapshot)));
+          await ctx.answer({ dir, db, digest }, `${digest}  ${dir} ${db}`);
+        }
+      }),
+    );
+  },
+});
+
+/** Those to be asked over their admin ports: one that is named, or all where it is wished or no folder is known. */
+async function liveNodes(given: string | undefined, how: { readonly isLive: boolean; readonly cluster: string | undefined }): Promise<readonly ClientNode[]> {
+  if (given !== undefined) return [await namedLive(given, how)].filter((node) => node !== null);
+  const { nodes } = await resolveCluster(how.cluster);
+  return how.isLive || nodes.every(({ dir }) => dir === null) ? nodes : [];
+}
+
+export const storeCommands = [storeGet, storeList, storeDump, storeCheck, storeDigest, storeDiff];

@@ -1,0 +1,137 @@
+/**
+ * `cairn paxos`: how the cluster decides (sync.md section 3): who leads, and which versions each member holds. Asks every
+ * node for its own view; where views differ, that is the answer.
+ */
+
+import { type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { askNodes, type ClientCluster, mustHaveAnswered, resolveCluster } from "../client/cluster.ts";
+import { type Fields, fieldsOf } from "../client/http-answer.ts";
+import { postCluster } from "../client/operate.ts";
+
+const status = command({
+  name: "paxos status",
+  summary: "Say who leads, and which versions each member holds",
+  args: [],
+  options: [],
+  errors: ["UNAVAILABLE", "NOT_FOUND"],
+  examples: ["cairn paxos status", "cairn paxos status --json"],
+  async run(ctx) {
+    const answers = await askNodes(await resolveCluster(ctx.cluster), "/status", ctx.timeoutMs, ctx.note);
+    const rows = answers.map(({ node, value, error }) =>
+      error === null
+        ? { id: String(value["id"]), ...fieldsOf(value["paxos"]), error: null }
+        : { id: node.id, error: { code: error.code, message: error.message } },
+    );
+    const table = answers.map(({ node, value, error }) => {
+      if (error !== null) return [node.id, error.code];
+      const facts = fieldsOf(value["paxos"]);
+      const isVoteless = typeof facts["voteless"] === "string" || facts["isMember"] === false || facts["phase"] === "syncing";
+      return [String(value["id"]), ...COLUMNS.map((name) => String(facts[name] ?? "-")), isVoteless ? "no" : "yes", trimCell(value)];
+    });
+    await ctx.answer(rows, formatTable([["NODE", "PHASE", "LEADER", "ROUND", "FIRST", "LAST", "APPLIED", "VOTES", "TRIM"], ...table]));
+    for (const { node, value } of answers) tellVoteless(ctx, node.id, value);
+    mustHaveAnswered(answers);
+  },
+});
+
+/** It is ready all the same: until another member is gone, nothing is missing. */
+export function tellVoteless({ note }: Pick<Context, "note">, id: string, status: Fields | null): void {
+  const why = fieldsOf(status?.["paxos"])["voteless"];
+  if (typeof why === "string")
+    note(`nobody counts the vote of ${id}: ${why}; stop it, then \`cairn node replace ${id}\`, or \`cairn node add\` where it was removed`);
+}
+
+const COLUMNS = ["phase", "leader", "round", "first", "last", "applied"] as const;
+
+/** As the leader sees it; nobody else decides it. */
+function trimCell(value: Fields): string {
+  const trim = fieldsOf(value["paxos"])["trim"];
+  return trim === null || trim === undefined ? "-" : `to ${fieldsOf(trim)["next"]}: ${reasonOf(fieldsOf(trim), value)}`;
+}
+
+const trim = command({
+  name: "paxos trim",
+  summary: "Trim old versions now, as far as nothing needs them, and say what keeps the rest",
+  args: [],
+  options: [],
+  errors: ["PAXOS_NO_QUORUM", "PAXOS_OUTCOME_UNKNOWN", "NOT_READY", "UNAVAILABLE", "NOT_FOUND"],
+  examples: ["cairn paxos trim", "cairn paxos trim --json"],
+  async run(ctx) {
+    const cluster = await resolveCluster(ctx.cluster);
+    const untilMs = performance.now() + ctx.timeoutMs;
+    await untilApplied(cluster, Math.min(APPLIED_MS, ctx.timeoutMs / 4));
+    let done = await postCluster(cluster, "/paxos/trim", {}, Math.max(1, untilMs - performance.now()));
+    const from = Number(done["first"]);
+    let versions = done["version"] === 0 ? [] : [done["version"]];
+    // one proposal removes so many at most; what is in flight ends by itself
+    while (GOES_ON.includes(String(done["by"])) && performance.now() < untilMs) {
+      if (done["version"] === 0) await Bun.sleep(AGAIN_MS);
+      done = await postCluster(cluster, "/paxos/trim", {}, Math.max(1, untilMs - performance.now()));
+      if (done["version"] !== 0) versions = [...versions, done["version"]];
+    }
+    const reason = reasonOf(done, (await askLeader(cluster, ctx.timeoutMs)).status);
+    const next = Number(done["next"]);
+    const what = next > from ? `trimmed [${from}, ${next}) in version ${versions.join(", ")}` : `nothing was trimmed: versions from ${from} on stay`;
+    await ctx.answer({ first: from, next, versions, by: done["by"], waitMs: done["waitMs"], reason }, `${what}: ${reason}`);
+  },
+});
+
+/** What does not hold trimming back, but only this proposal. */
+const GOES_ON: readonly string[] = ["count", "trim", "proposals", "commit"];
+const AGAIN_MS = 50;
+/** It is done by then: a node that hangs keeps nobody. */
+const REASON_MS = 1_000;
+
+/** What was just written is in every store by then, and the leader has heard so. */
+const APPLIED_MS = 2_500;
+
+/** The leader's status, empty where nobody leads, and who answered. */
+async function askLeader(cluster: ClientCluster, timeoutMs: number): Promise<{ readonly status: Fields; readonly present: readonly unknown[] }> {
+  const statuses = (await askNodes(cluster, "/status", Math.min(timeoutMs, REASON_MS))).flatMap(({ value }) => (value === null ? [] : [value]));
+  return { status: statuses.find(({ paxos }) => fieldsOf(paxos)["phase"] === "leading") ?? {}, present: statuses.map(({ id }) => id) };
+}
+
+/** While the store of a node that runs holds trimming back: that of one that is gone comes no further. */
+async function untilApplied(cluster: ClientCluster, withinMs: number): Promise<void> {
+  for (const untilMs = performance.now() + withinMs; performance.now() < untilMs; await Bun.sleep(AGAIN_MS)) {
+    const { status, present } = await askLeader(cluster, withinMs);
+    const { by } = fieldsOf(fieldsOf(status["paxos"])["trim"]);
+    if (by !== "apply" && !present.includes(by)) return;
+  }
+}
+
+/** Why trimming goes no further, by the leader's status. */
+export function reasonOf({ by, waitMs }: Fields, status: Fields): string {
+  switch (by) {
+    case "keep":
+      return "the newest versions stay";
+    case "hold":
+      return holdsOf(status) || "it is held, and nobody says for whom";
+    case "new-leader":
+      return `a new leader trims nothing for ${Math.ceil(Number(waitMs) / 1_000)} s, holds of the last one may live`;
+    case "apply":
+      return "the leader has not applied more";
+    case "commit":
+      return "the leader writes the trims so far to its store";
+    case "count":
+      return "one proposal removes no more";
+    case "trim":
+      return "a trim is under way";
+    case "proposals":
+      return "proposals are under way";
+    default:
+      return `member ${by} has not come further`;
+  }
+}
+
+function holdsOf(status: Fields): string {
+  const holds = fieldsOf(status["sync"])["holds"];
+  if (!Array.isArray(holds)) return "";
+  return holds
+    .map(fieldsOf)
+    .map((hold) => `held from ${hold["lowest"]} on for ${hold["for"]}, ${hold["phase"]}, ${Math.ceil(Number(hold["leftMs"]) / 1_000)} s left unless renewed`)
+    .join("; ");
+}
+
+export const paxosCommands = [status, trim];

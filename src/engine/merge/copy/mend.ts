@@ -1,0 +1,46 @@
+/**
+ * How a copy of the log gets over a damaged row that its tree ends in (merge.md section 6): the last tile of the order is made
+ * from its entries, an upper one from the tiles below it, the edge from the tiles. None of it is stored unless it leads to the
+ * root that was proven here. What was not proven yet goes, and is copied once more. Never for the primary: its order is its own.
+ */
+import { concatBytes, equalBytes, toHex } from "../../base/bytes.ts";
+import type { Op, Snapshot } from "../../base/effects.ts";
+import { EngineError, unlessDamaged } from "../../base/errors.ts";
+import type { LogId } from "../../base/ids.ts";
+import { orderCutOps } from "../../log/append.ts";
+import { edgeRoot, rootOf } from "../../log/merkle.ts";
+import { LogReader } from "../../log/reader.ts";
+import { TILE_WIDTH, tilesOf } from "../../log/tile.ts";
+import { logKeys } from "../../store/keys.ts";
+import { putEdge, readEdge, rows } from "../records.ts";
+
+/** Back to what was proven, with every row whole that the next entry is put behind. Throws where too little is left for that. */
+export function mendOps(snap: Snapshot, log: LogId): Op[] {
+  const sizes = rows.copy(snap, log);
+  const edge = unlessDamaged(() => readEdge(snap, log));
+  const { size, root } = edge === undefined ? { size: sizes.verifiedSize, root: sizes.verifiedRoot } : { size: edge.size, root: edgeRoot(edge) };
+  const reader = new LogReader(snap, log);
+  const tiles = tileOps(snap, log, reader, size);
+  const mended = reader.edgeAt(size);
+  if (!equalBytes(edgeRoot(mended), root))
+    throw new EngineError("STORE_CORRUPT", `what is left of the tree of size ${size} has root ${toHex(edgeRoot(mended))}, proven was ${toHex(root)}`);
+  if (edge !== undefined && tiles.length === 0 && sizes.orderSize <= size) return [];
+  const kept = { ...sizes, orderSize: size, storedSize: Math.min(sizes.storedSize, size) };
+  return [...orderCutOps(snap, log, size, sizes.orderSize), ...tiles, putEdge(log, mended), rows.putCopy(log, kept)];
+}
+
+/** The partial tiles that do not read, from the leaves up. The reader knows them from then on. */
+function tileOps(snap: Snapshot, log: LogId, reader: LogReader, size: number): Op[] {
+  const ops: Op[] = [];
+  for (const { level, fullCount: n, width } of tilesOf(size)) {
+    const key = level === 0 ? logKeys.order(log, n) : logKeys.tile(log, level, n);
+    if (width === 0 || unlessDamaged(() => snap.get("log", key) ?? null) !== undefined) continue;
+    const value = level === 0 ? reader.entryHashes(n * TILE_WIDTH, size, Number.POSITIVE_INFINITY).hashes : rootsBelow(reader, level, n, width);
+    reader.suppose(level, n, value);
+    ops.push({ op: "put", key, value });
+  }
+  return ops;
+}
+
+const rootsBelow = (reader: LogReader, level: number, n: number, width: number): Uint8Array =>
+  concatBytes(...Array.from({ length: width }, (_, i) => rootOf(reader.tile(level - 1, n * TILE_WIDTH + i, TILE_WIDTH))));

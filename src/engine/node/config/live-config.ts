@@ -1,0 +1,118 @@
+/**
+ * The config of a node while it runs: as it was loaded, but for who the other members are and which keys they have, which changes
+ * in `config.toml` when one is added, removed, or lost with its identity (sync.md 3.7), and with them the log's quorums. Links and
+ * allow lists ask here each time. Everything else of the file waits for the next start. What a start would refuse is never written.
+ */
+import { readFile } from "node:fs/promises";
+import { join } from "node:path";
+import { equalBytes, toHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { MemberKeys, NewMember } from "../../gateway/operate.ts";
+import { type PublicKeys, publicKeyText } from "../../wire/identity.ts";
+import { rewriteFile } from "../os/replace-file.ts";
+import { CONFIG_FILE, loadNode, type Member, type NodeConfig } from "./config.ts";
+import { ADDED_ROLES, withKeys, withMember, withoutMember } from "./member-text.ts";
+
+/** From the text of `config.toml` to the one that it is to have. */
+export type EditConfig = (text: string) => string;
+
+export class LiveConfig {
+  /** Its `members` and `merge` are those of now. */
+  readonly node: NodeConfig;
+  private readonly now: { members: readonly Member[]; merge: NodeConfig["merge"] };
+  private allowedKeys: ReadonlyMap<string, NodeId>;
+  private taking: Promise<unknown> = Promise.resolve();
+
+  constructor(loaded: NodeConfig) {
+    const now = { members: loaded.members, merge: loaded.merge };
+    this.now = now;
+    this.allowedKeys = allowedOf(loaded.members);
+    this.node = {
+      ...loaded,
+      get members() {
+        return now.members;
+      },
+      get merge() {
+        return now.merge;
+      },
+    };
+  }
+
+  /** Who may open a link, by key in hex. */
+  allowed(): ReadonlyMap<string, NodeId> {
+    return this.allowedKeys;
+  }
+
+  /** Reads the file again, with the keys put into it that were told; returns whose are others now. Throws BAD_CONFIG as a start would. */
+  takeKeys(told: MemberKeys | null): Promise<readonly NodeId[]> {
+    if (told === null) return this.take((text) => text);
+    const { id, ...keys } = told;
+    return this.take((text) => {
+      const { members, self, dir } = this.node;
+      if (id === self.name) throw new EngineError("NOT_ALLOWED", `${id} is this node: its keys are those of its identity`);
+      const owner = members.find(({ name, key }) => name !== id && publicKeyText(key) === keys.key);
+      if (owner !== undefined) throw new EngineError("NOT_ALLOWED", `the key told for ${id} is that of ${owner.name}`);
+      return withKeys(text, id, keys, join(dir, CONFIG_FILE));
+    });
+  }
+
+  /** Changes the file, and goes by it; returns the members that are new, gone, or have other keys. */
+  take(edit: EditConfig): Promise<readonly NodeId[]> {
+    const taken = this.taking.then(() => this.takeNext(edit)); // one after the other: each changes what the one before wrote
+    this.taking = taken.catch(() => {});
+    return taken;
+  }
+
+  /** Throws what a start with this member would. */
+  async checkAdded({ id: name, ...texts }: NewMember): Promise<void> {
+    await this.check((text) => withMember(text, { name, roles: ADDED_ROLES, ...texts }));
+  }
+
+  /**
+   * Throws what a start without this member would; says whether there is one. Who is no voter any more is on its way out of the config
+   * too: a role that only the two of them have would be left to nobody. Or it waits to be replaced, after `node recover`: then that comes first.
+   */
+  async checkRemoved(id: string, voters: readonly string[]): Promise<boolean> {
+    const { members, self } = this.node;
+    if (id === self.name) throw new EngineError("NOT_ALLOWED", `${id} is this node: ask another one to remove it`);
+    const member = members.find(({ name }) => name === id);
+    if (member?.roles.includes("primary") === true)
+      throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log, which no other node can take over`);
+    const stays = ({ name, roles }: Member): boolean => name !== id && (voters.includes(name) || name === self.name || roles.includes("primary"));
+    const leaving = members.filter((each) => !stays(each));
+    await this.check((text) => leaving.reduce((rest, { name }) => withoutMember(rest, name), text));
+    return member !== undefined;
+  }
+
+  private async check(edit: EditConfig): Promise<void> {
+    const { dir } = this.node;
+    await loadNode(dir, edit(await readFile(join(dir, CONFIG_FILE), "utf8")));
+  }
+
+  private async takeNext(edit: EditConfig): Promise<readonly NodeId[]> {
+    const { now, node } = this;
+    const path = join(node.dir, CONFIG_FILE);
+    const text = await readFile(path, "utf8");
+    const next = edit(text);
+    const { members, merge } = await loadNode(node.dir, next);
+    if (next !== text) await rewriteFile(path, next);
+    const known = new Map(now.members.map((member) => [member.name, member]));
+    const changed = now.members.filter(({ name }) => !members.some((member) => member.name === name)).map(({ name }) => name);
+    now.members = members.map((member) => {
+      const before = known.get(member.name);
+      if (before !== undefined && (member.name === node.self.name || sameKeys(before, member))) return before;
+      changed.push(member.name);
+      return member;
+    });
+    const { cosignerKeys, receiptKeys, secondaries, storages, frontends, backupquorum, storagequorum } = merge;
+    now.merge = { ...now.merge, cosignerKeys, receiptKeys, secondaries, storages, frontends, backupquorum, storagequorum };
+    this.allowedKeys = allowedOf(now.members);
+    return changed;
+  }
+}
+
+const allowedOf = (members: readonly Member[]): ReadonlyMap<string, NodeId> => new Map(members.map(({ key, name }) => [toHex(key), name]));
+
+export const sameKeys = (a: PublicKeys<Uint8Array>, b: PublicKeys<Uint8Array>): boolean =>
+  equalBytes(a.key, b.key) && equalBytes(a.cosignerKey, b.cosignerKey) && equalBytes(a.receiptKey, b.receiptKey);

@@ -1,0 +1,114 @@
+/**
+ * The `[[member]]` sections of `config.toml` as text: a running node and the commands about members change one of them, and
+ * leave the rest of a file that people write in as it is. Only text comes and goes here: nothing is read or written, and what a
+ * section means is for `config.ts` to say.
+ */
+import { toHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { publicKeyTexts } from "../../wire/identity.ts";
+import { endpointText } from "../os/endpoint.ts";
+import type { Member, Role } from "./config.ts";
+import { headerIn, keyIn } from "./toml-section.ts";
+
+/** A section's values as they stand in the file. */
+export type MemberText = {
+  readonly name: string;
+  readonly roles: readonly Role[];
+  readonly peer: string;
+  readonly log: string;
+  readonly admin: string;
+  readonly key: string;
+  readonly cosignerKey: string;
+  readonly receiptKey: string;
+  readonly number?: number;
+  readonly birth?: string;
+};
+
+/**
+ * Of a node that was added: it serves the log, and has no other part in it. Who orders, copies and stores entries is counted by
+ * quorums, which a person sets.
+ */
+export const ADDED_ROLES: readonly Role[] = ["frontend"];
+
+export const textOf = ({ name, roles, voter, ...member }: Member): MemberText => ({
+  name,
+  roles,
+  peer: endpointText(member.peer),
+  log: endpointText(member.log),
+  admin: endpointText(member.admin),
+  ...publicKeyTexts(member),
+  ...(voter === null ? {} : { number: voter.number, birth: toHex(voter.birth) }),
+});
+
+/** A JSON string is a TOML basic string, as long as no control character is in it: none of ours has one. */
+const valueText = (value: string | number | readonly string[]): string =>
+  Array.isArray(value) ? `[${value.map(valueText).join(", ")}]` : JSON.stringify(value);
+
+export const pair = (key: string, value: string | number | readonly string[]): string => `${key} = ${valueText(value)}`;
+
+export const memberLines = (member: MemberText): string[] => ["[[member]]", ...Object.entries(member).map(([key, value]) => pair(key, value))];
+
+/** The member's section as given, in the place of the one that is there, or behind all others. */
+export function withMember(text: string, member: MemberText): string {
+  const section = sectionOf(text, member.name);
+  if (section === null) return `${text.trimEnd()}\n\n${memberLines(member).join("\n")}\n`;
+  return spliced(text, section, memberLines(member));
+}
+
+export function withoutMember(text: string, name: string): string {
+  const section = sectionOf(text, name);
+  return section === null ? text : `${spliced(text, section, []).trimEnd()}\n`;
+}
+
+/** The member's keys as text of its section. Throws UNKNOWN_NODE, naming the file. */
+export function withKeys(text: string, name: string, keys: Readonly<Record<string, string>>, path: string): string {
+  const section = sectionOf(text, name);
+  if (section === null) throw new EngineError("UNKNOWN_NODE", `${name} is no member in ${path}`);
+  const lines = section.lines.map((line) => {
+    const key = keyIn(line) ?? "";
+    // the value alone: behind it may be somebody's comment
+    return Object.hasOwn(keys, key) ? line.replace(/(?<==\s*)(?:"[^"]*"|'[^']*')/, JSON.stringify(keys[key])) : line;
+  });
+  return spliced(text, section, lines);
+}
+
+/** Another member's file as that of this one, which is in it: it listens as the file says that it is reached. */
+export function textFor(text: string, name: string): string {
+  const own = sectionOf(text, name);
+  const address = (port: string): string => own?.lines.find((line) => keyIn(line) === port) ?? "";
+  let section: string | null = null;
+  return text
+    .split("\n")
+    .map((line) => {
+      section = headerIn(line) ?? section;
+      const key = keyIn(line) ?? "";
+      if (section === "node" && key === "name") return pair("name", name);
+      return section === "listen" && ["peer", "admin", "log"].includes(key) ? address(key) : line;
+    })
+    .join("\n");
+}
+
+type Section = { readonly from: number; readonly lines: readonly string[] };
+
+const spliced = (text: string, { from, lines }: Section, next: readonly string[]): string =>
+  text
+    .split("\n")
+    .toSpliced(from, lines.length, ...next)
+    .join("\n");
+
+/** The member's `[[member]]` up to its last value: what people wrote behind it may be about the next section. */
+function sectionOf(text: string, name: string): Section | null {
+  const all = text.split("\n");
+  for (const [from, header] of all.entries()) {
+    if (headerIn(header) !== "member") continue;
+    const next = all.findIndex((line, at) => at > from && headerIn(line) !== null);
+    const lines = all.slice(from, next < 0 ? all.length : next);
+    if (nameIn(lines) === name) return { from, lines: lines.slice(0, lines.findLastIndex((line) => !/^\s*(?:#|$)/.test(line)) + 1) };
+  }
+  return null;
+}
+
+const nameIn = (lines: readonly string[]): string | null => {
+  const line = lines.find((each) => keyIn(each) === "name") ?? "";
+  return /=\s*["']([^"']*)["']/.exec(line)?.[1] ?? null;
+};

@@ -1,0 +1,79 @@
+/**
+ * Files that are written from front to back past the kernel's cache (O_DIRECT and O_DSYNC of open(2)): the disk is at work when the
+ * call returns, not when a thread of the kernel comes to it, and one that can force a write (FUA) needs no flush. Whole pages are
+ * written: before the bytes what lay there, behind them zeros. Never lets a file grow. On other file systems than those that do it
+ * without holding up the caller, and with files opened elsewhere, these are the usual calls. Hot path: one copy, no allocation.
+ */
+import { ptr } from "bun:ffi";
+import { closeSync, constants, openSync, readSync, statfsSync, writeSync } from "node:fs";
+import { EngineError } from "../../base/errors.ts";
+import { flush, writeThrough } from "./flush.ts";
+
+/** A multiple of every disk's sector. */
+export const PAGE_BYTES = 4_096;
+/** Memory for so much stays with a file; a longer write has its own, until the next one. */
+const KEPT_BYTES = 256 * 1_024;
+/** ext4 and XFS, as statfs(2) names them. */
+const DIRECT_TYPES = [0xef53, 0x5846_5342];
+
+/** The last write of a file: `pages` begins with its bytes `[from, to)`; `to` is -1 where they are not known. Invariant: `from` is a page's first byte. */
+type Staged = { readonly kept: Uint8Array; pages: Uint8Array; from: number; to: number };
+
+/** By descriptor. */
+const staged = new Map<number, Staged>();
+
+/** Of a file that exists, for `writeAt` and `makeDurable` in turn. */
+export function openDirect(path: string): number {
+  if (process.platform !== "linux" || !DIRECT_TYPES.includes(statfsSync(path).type)) return openSync(path, "r+");
+  try {
+    const fd = openSync(path, constants.O_RDWR | constants.O_DIRECT | constants.O_DSYNC);
+    const kept = alignedPages(KEPT_BYTES);
+    staged.set(fd, { kept, pages: kept, from: 0, to: 0 });
+    return fd;
+  } catch (error) {
+    if (error instanceof Error && "code" in error && error.code === "EINVAL") return openSync(path, "r+"); // not as it is mounted
+    throw error;
+  }
+}
+
+export function closeDirect(fd: number): void {
+  staged.delete(fd);
+  closeSync(fd);
+}
+
+/** Into memory, ours or the kernel's; `makeDurable` comes before the next one. Throws STORE_TRUNCATED where the file was cut meanwhile. */
+export function writeAt(fd: number, bytes: Uint8Array, at: number): void {
+  const last = staged.get(fd);
+  if (last !== undefined) stage(fd, last, bytes, at);
+  else for (let done = 0; done < bytes.length; ) done += writeSync(fd, bytes, done, bytes.length - done, at + done);
+}
+
+/** What `writeAt` was given is on the disk when it resolves; rejects with the system's error. */
+export function makeDurable(fd: number): Promise<void> {
+  const last = staged.get(fd);
+  return last === undefined ? flush(fd) : writeThrough(fd, { bytes: last.pages, length: wholePages(last.to - last.from), at: last.from });
+}
+
+function stage(fd: number, last: Staged, bytes: Uint8Array, at: number): void {
+  const before = at % PAGE_BYTES;
+  const from = at - before;
+  const length = wholePages(before + bytes.length);
+  const pages = length <= KEPT_BYTES ? last.kept : alignedPages(length);
+  if (at < last.from || at > last.to) {
+    last.to = -1; // a read that fails may have changed the pages
+    if (before > 0 && readSync(fd, pages, 0, PAGE_BYTES, from) < PAGE_BYTES)
+      throw new EngineError("STORE_TRUNCATED", `the file ends before ${from + PAGE_BYTES}, where it is written`);
+  } else if (pages !== last.pages || from !== last.from) pages.set(last.pages.subarray(from - last.from, at - last.from));
+  pages.set(bytes, before);
+  pages.fill(0, before + bytes.length, length);
+  last.pages = pages;
+  last.from = from;
+  last.to = at + bytes.length;
+}
+
+const wholePages = (bytes: number): number => Math.ceil(bytes / PAGE_BYTES) * PAGE_BYTES;
+
+function alignedPages(length: number): Uint8Array {
+  const buffer = new ArrayBuffer(length + PAGE_BYTES);
+  return new Uint8Array(buffer, wholePages(ptr(buffer)) - ptr(buffer), length);
+}

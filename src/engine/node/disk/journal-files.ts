@@ -1,0 +1,96 @@
+/**
+ * What the two files of a journal hold (`journal.ts`): the rows after the newest record that was written whole, or which of the
+ * files lacks what was acknowledged on it. Reads them as a start does; never writes.
+ */
+import { existsSync, readFileSync } from "node:fs";
+import type { Batch, Op } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import { decodeRecord, holdsRecordFrom, type JournalRecord } from "../../store/journal-record.ts";
+import { applyBatch } from "../../store/memory.ts";
+import { emptyTree, type Tree, treeBytes } from "../../store/tree.ts";
+
+/** From here on the rows may go to the other file, unless they themselves are so long. */
+export const SEGMENT_BYTES = 4 * 1_024 * 1_024;
+export const isLongEnough = (end: number, rows: () => Tree): boolean => end >= SEGMENT_BYTES && end >= 2 * treeBytes(rows());
+/** A file grows by so much at a time: only such a flush has metadata to write. */
+export const GROW_BYTES = 1_024 * 1_024;
+
+export const journalExists = (path: string): boolean => existsSync(`${path}.0`) || existsSync(`${path}.1`);
+
+export type Recovered = { readonly current: 0 | 1; readonly root: Tree; readonly sequence: number; readonly end: number; readonly last: Uint8Array };
+
+/** Throws STORE_CORRUPT and STORE_TRUNCATED. */
+export function recovered(path: string): Recovered {
+  const files = ([0, 1] as const).map((number) => {
+    const bytes = readOr(`${path}.${number}`);
+    return { number, bytes, first: beginning(bytes) };
+  });
+  const [newer, older] = files.toSorted((a, b) => (b.first?.sequence ?? 0) - (a.first?.sequence ?? 0)) as [(typeof files)[0], (typeof files)[0]];
+  if (newer.first === null)
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `${path}: ${journalExists(path) ? "neither file begins with a whole record" : `neither ${path}.0 nor ${path}.1 is there`}`,
+    );
+  let root: Tree = emptyTree;
+  let sequence = newer.first.sequence;
+  let end = 0;
+  const ends: number[] = [];
+  let isLeft = false;
+  for (let next: JournalRecord | null = newer.first; next !== null; next = decodeRecord(newer.bytes, end, sequence + 1)) {
+    for (const batch of next.batches) root = applyBatch(root, copied(batch), 0);
+    ({ sequence, end } = next);
+    ends.push(end);
+    isLeft = !next.isWhole && next.batches.length === 0;
+  }
+  mustHaveGrown(`${path}.${newer.number}`, newer.bytes.length, ends);
+  // a torn record is the last one there is: nothing was written behind it
+  if (holdsRecordFrom(newer.bytes, end, sequence + 1))
+    throw new EngineError("STORE_CORRUPT", `${path}.${newer.number}: record ${sequence + 1} at ${end} is damaged`);
+  if (older.first === null && holdsRecordFrom(older.bytes, 0, sequence + 1))
+    throw new EngineError("STORE_CORRUPT", `${path}.${older.number}: its first record is damaged`);
+  if (older.first === null && isLongEnough(end, () => root)) mustBeLeftWhole(`${path}.${older.number}`, older.bytes.length, newer.first);
+  if (isLeft) throw new EngineError("STORE_TRUNCATED", `${path}.${older.number}: ${older.bytes.length} bytes, and ${path}.${newer.number} was left for it`);
+  return { current: newer.number, root, sequence, end, last: newer.bytes.subarray(ends.at(-2) ?? 0, end) };
+}
+
+/**
+ * A file grows by whole pieces, durably, before anything is written to the new one: beyond them lies nothing but the record
+ * that the journal was made with. With more there, it was cut off, and acknowledged records with it.
+ */
+function mustHaveGrown(path: string, bytes: number, ends: readonly number[]): void {
+  const grown = bytes - (bytes % GROW_BYTES);
+  const beyond = ends.filter((end) => end > grown).length;
+  if (beyond > (grown === 0 ? 1 : 0))
+    throw new EngineError(
+      "STORE_TRUNCATED",
+      `${path}: ${bytes} bytes, and it was ${grown + GROW_BYTES} at least when the last of ${ends.length} records was written`,
+    );
+}
+
+/**
+ * The newer file is long enough to be left, and the other one begins with no whole record: a crash tore it as the files took
+ * turns, or it was the newest and is lost, with all that was acknowledged on it. Where the files took turns before, the other
+ * one is long and never gets shorter. Gap: where the process was killed in their first turn, before the last record of `leave`,
+ * nothing tells a lost file from one that was not begun.
+ */
+function mustBeLeftWhole(path: string, bytes: number, first: JournalRecord): void {
+  if (first.batches.length > 0 && bytes < SEGMENT_BYTES)
+    throw new EngineError("STORE_TRUNCATED", `${path}: ${bytes} bytes, and it was ${SEGMENT_BYTES} at least when the other file took over`);
+}
+
+function beginning(bytes: Uint8Array): JournalRecord | null {
+  const first = decodeRecord(bytes, 0);
+  return first?.isWhole === true ? first : null;
+}
+
+/** Rows outlive the bytes that they were read from. */
+const copied = (batch: Batch): Batch => batch.map((op): Op => (op.op === "put" ? { ...op, key: op.key.slice() } : op));
+
+function readOr(path: string): Uint8Array {
+  try {
+    return new Uint8Array(readFileSync(path));
+  } catch (error) {
+    if (error instanceof Error && "code" in error && error.code === "ENOENT") return new Uint8Array(0);
+    throw error;
+  }
+}

@@ -1,0 +1,322 @@
+/**
+ * A small store whose commits cost one flush (sync.md section 3.5): rows in memory, batches appended to one of two
+ * preallocated files, `<name>.0` and `<name>.1`. When one is long enough, all rows go to the other as its first record, and
+ * on it goes there: so a flush overwrites what is there and changes no metadata. What waits while a flush runs shares the
+ * next one. Opening replays the newer file. A tail that a crash tore is cut; a record that is damaged before later ones
+ * is STORE_CORRUPT, and a file that was cut off STORE_TRUNCATED, for what was acknowledged on it would be forgotten. Values lie
+ * in it as clients sent them: what tells a record from a value made to look like one is its number, which nobody can guess. Lack of
+ * space is STORE_FULL and leaves nothing; any other failed write or flush is final. One process a journal: the node's lock
+ * sees to that. Gap: a file system that was frozen (fsfreeze) holds up the whole process until it thaws, not only its votes.
+ */
+import { closeSync, existsSync, fdatasyncSync, fstatSync, openSync, renameSync } from "node:fs";
+import { rm } from "node:fs/promises";
+import { dirname } from "node:path";
+import type { Batch, Op } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import { invariant } from "../../base/invariant.ts";
+import { BATCH_OPS_MAX, copiedOps, encodeBatch, encodedOpBytes } from "../../store/batch.ts";
+import { encodeRecord } from "../../store/journal-record.ts";
+import { JournalRows, ownOp } from "../../store/journal-rows.ts";
+import { isNoSpace, syncFolder } from "../../store/lmdb-file.ts";
+import { treeSnapshot } from "../../store/memory.ts";
+import { type Tree, treeBytes, treeCount, treeIterate } from "../../store/tree.ts";
+import type { Store, StoreSnapshot, StoreStat } from "../../store/types.ts";
+import { payloadOf, wroteAtOf } from "../../store/value.ts";
+import { closeDirect, makeDurable, openDirect, PAGE_BYTES, writeAt } from "./direct.ts";
+import { GROW_BYTES, isLongEnough, type Recovered, recovered, SEGMENT_BYTES } from "./journal-files.ts";
+
+/** In a node's folder: the journal of the database `accepts`, whose files are `accepts.0` and `accepts.1`. */
+export const JOURNAL_FILE = "accepts";
+
+/** A read fails where a record is written meanwhile; so many failures in a row are damage. */
+const READS_MAX = 5;
+const PAGE = new Uint8Array(PAGE_BYTES);
+/** Where a record would begin. */
+const NO_RECORD = new Uint8Array(8);
+/** What one flush takes of what waits. */
+const GROUP_BYTES_MAX = 4 * 1_024 * 1_024;
+/** The files take turns when so few new rows are to be carried over, as behind an erasure: two thousand hold up the node for 30 ms. */
+const CARRIED_COUNT = 256;
+/** From here on no erasure is waited for. */
+const OVERDUE_BYTES = 2 * SEGMENT_BYTES;
+/** Rows of a whole record are cut into batches of so much. */
+const PART_BYTES = 2 * 1_024 * 1_024;
+
+/** The system calls that may fail; a test stands in for them. */
+export type JournalCalls = {
+  /** For records. */
+  open(path: string): number;
+  /** Into memory: durable with the next flush. */
+  write(fd: number, bytes: Uint8Array, at: number): void;
+  datasync(fd: number): Promise<void>;
+  /** That of the opening. */
+  datasyncNow(fd: number): void;
+};
+
+export const journalCalls: JournalCalls = {
+  open: openDirect,
+  write: writeAt,
+  datasync: makeDurable,
+  datasyncNow: fdatasyncSync,
+};
+
+/** An empty one, durable when it returns. `path` is that of the files without their number. */
+export async function makeJournal(path: string, calls: JournalCalls = journalCalls): Promise<void> {
+  const fd = openSync(`${path}.tmp`, "w");
+  try {
+    calls.write(fd, encodeRecord(randomSequence(), true, []), 0);
+    await calls.datasync(fd);
+  } finally {
+    closeSync(fd);
+  }
+  renameSync(`${path}.tmp`, `${path}.0`);
+  syncFolder(dirname(path));
+}
+
+/** Of 2^52, and as many are left for what follows. */
+const randomSequence = (): number => Number((crypto.getRandomValues(new BigUint64Array(1))[0] as bigint) >> 12n) + 1;
+
+export async function removeJournal(path: string): Promise<void> {
+  for (const number of [0, 1]) await rm(`${path}.${number}`, { force: true });
+  syncFolder(dirname(path));
+}
+
+/** Throws STORE_CORRUPT where a record is damaged, or no file begins with a whole one, STORE_TRUNCATED where the newer file was cut off. */
+export function openJournal(path: string, calls: JournalCalls = journalCalls): Store {
+  const found = recovered(path);
+  keepLast(`${path}.${found.current}`, found, calls);
+  return new Journal(path, calls, found).face();
+}
+
+/** For who reads beside the process whose journal it is: nothing is written, and the last record may be on no disk yet. */
+export function readJournal(path: string): Pick<Store, "snapshot" | "stat"> {
+  for (let left = READS_MAX; ; left--)
+    try {
+      return new Journal(path, journalCalls, recovered(path)).face();
+    } catch (error) {
+      if (left === 1) throw error; // else a record may have been written while this read
+    }
+}
+
+/**
+ * The last record counts as kept from now on, but may be in this machine's memory alone: its process was killed before the
+ * flush, or the flush failed, behind which Linux takes the pages for written. So it is written once more, in its place.
+ */
+function keepLast(path: string, { last, end }: Recovered, calls: JournalCalls): void {
+  const fd = openSync(path, "r+");
+  try {
+    calls.write(fd, last, end - last.length);
+    calls.datasyncNow(fd);
+  } catch (cause) {
+    throw new EngineError(isNoSpace(cause) ? "STORE_FULL" : "STORE_SYNC_FAILED", `${path}: ${cause instanceof Error ? cause.message : String(cause)}`, {
+      cause,
+    });
+  } finally {
+    closeSync(fd);
+  }
+}
+
+// ------------------------------------------------------------------ the open store
+
+type Pending = { readonly batch: Batch; readonly encoded: Uint8Array; readonly resolve: () => void; readonly reject: (error: unknown) => void };
+type Segment = { readonly path: string; fd: number | null /** As far as it is allocated, known once something was written. */; size: number };
+
+class Journal {
+  private readonly path: string;
+  private readonly calls: JournalCalls;
+  private readonly segments: readonly [Segment, Segment];
+  private current: 0 | 1;
+  private readonly rows: JournalRows;
+  private sequence: number;
+  private end: number;
+  private readonly queue: Pending[] = [];
+  private running: Promise<void> | null = null;
+  private broken: EngineError | null = null;
+  private openCount = 0;
+  private closed = false;
+
+  constructor(path: string, calls: JournalCalls, { current, root, sequence, end }: Recovered) {
+    this.path = path;
+    this.calls = calls;
+    this.segments = [
+      { path: `${path}.0`, fd: null, size: 0 },
+      { path: `${path}.1`, fd: null, size: 0 },
+    ];
+    this.current = current;
+    this.rows = new JournalRows(root);
+    this.sequence = sequence;
+    this.end = end;
+  }
+
+  face(): Store {
+    return {
+      name: this.path,
+      commit: (batch, wroteAt = 0, copied = []) => this.commit(copied.length === 0 ? batch : [...copiedOps(copied), ...batch], wroteAt),
+      snapshot: () => this.snapshot(),
+      stat: () => this.stat(),
+      close: () => this.close(),
+    };
+  }
+
+  private snapshot(): StoreSnapshot {
+    invariant(!this.closed, `${this.path} is open`);
+    this.openCount++;
+    return treeSnapshot(this.rows.tree(), this.path, () => this.openCount--);
+  }
+
+  private stat(): StoreStat {
+    invariant(!this.closed, `${this.path} is open`);
+    const fileBytes = this.segments.reduce((sum, { size }) => sum + size, 0);
+    return { keyCount: treeCount(this.rows.tree()), fileBytes, liveBytes: treeBytes(this.rows.tree()), openSnapshotCount: this.openCount };
+  }
+
+  private commit(batch: Batch, wroteAt: number): Promise<void> {
+    return new Promise((resolve, reject) => {
+      invariant(!this.closed, "a journal is written while it is open");
+      if (batch.length === 0) return resolve();
+      const own = batch.map((op) => ownOp(op, wroteAt));
+      this.queue.push({ batch: own, encoded: encodeBatch(own, null), resolve, reject });
+      this.running ??= this.drain();
+    });
+  }
+
+  /** Never rejects: each batch's promise is told. */
+  private async drain(): Promise<void> {
+    await null; // batches asked for in the same turn go together
+    while (this.queue.length > 0) {
+      const group = this.nextGroup();
+      const failure = this.broken ?? (await this.write(group));
+      for (const { resolve, reject } of group) failure === null ? resolve() : reject(failure);
+    }
+    this.running = null;
+  }
+
+  private nextGroup(): Pending[] {
+    let count = 0;
+    for (let bytes = 0; count < this.queue.length; count++) {
+      bytes += (this.queue[count] as Pending).encoded.length;
+      if (count > 0 && bytes > GROUP_BYTES_MAX) break;
+    }
+    return this.queue.splice(0, count);
+  }
+
+  /** One record and one flush. Null once it is durable: only then are its rows seen. */
+  private async write(group: readonly Pending[]): Promise<EngineError | null> {
+    const parts = group.map(({ encoded }) => encoded);
+    const sequence = this.sequence + 1;
+    const mayTurn = this.rows.unreadCount <= CARRIED_COUNT || this.end >= OVERDUE_BYTES;
+    const turns = mayTurn && isLongEnough(this.end, this.rows.tree);
+    const into = turns ? (this.current === 0 ? 1 : 0) : this.current;
+    const at = turns ? 0 : this.end;
+    const record = encodeRecord(sequence, turns, turns ? [...wholeParts(this.rows.tree()), ...parts] : parts);
+    try {
+      await this.store(this.segments[into], record, at);
+      if (turns) await this.leave(sequence);
+    } catch (error) {
+      return this.failed(error);
+    }
+    this.current = into;
+    this.sequence = sequence;
+    this.end = at + record.length;
+    for (const { batch } of group) this.rows.add(batch);
+    return null;
+  }
+
+  /** An empty record ends the file that is left, before anything is acknowledged on the other one: lost, that would not be missed. */
+  private async leave(sequence: number): Promise<void> {
+    try {
+      await this.store(this.segments[this.current], encodeRecord(sequence, false, []), this.end);
+    } catch (error) {
+      if (!isNoSpace(error)) throw error; // what was asked for is stored
+    }
+  }
+
+  private async store(segment: Segment, record: Uint8Array, at: number): Promise<void> {
+    segment.fd ??= openSegment(segment.path, this.calls);
+    if (at + record.length > segment.size) await this.grow(segment, at + record.length);
+    try {
+      this.calls.write(segment.fd, record, at);
+      await this.calls.datasync(segment.fd);
+    } catch (error) {
+      if (isNoSpace(error)) await this.takeBack(segment.path, at);
+      throw error;
+    }
+  }
+
+  /** Durable before a record lies there: else a power cut may leave it, and a file too short for it. What a killed process let grow may be in memory alone. */
+  private async grow(segment: Segment, wanted: number): Promise<void> {
+    const fd = openSync(segment.path, "r+");
+    try {
+      const before = fstatSync(fd).size;
+      const size = Math.ceil(Math.max(wanted, before) / GROW_BYTES) * GROW_BYTES;
+      // zeros, since space alone would be metadata again when used; page by page, since what is cached in one piece is written back in one
+      for (let from = before; from < size; from += PAGE_BYTES - (from % PAGE_BYTES)) this.calls.write(fd, PAGE.subarray(from % PAGE_BYTES), from);
+      await this.calls.datasync(fd);
+      segment.size = size;
+    } finally {
+      closeSync(fd);
+    }
+  }
+
+  /**
+   * Thin volumes find no room only at the flush. The record lies in memory then, or on the disk, as whole as any other: the next
+   * process would read what was refused. Gap: where this flush finds no room either, a power cut may bring the record back, as a
+   * vote that was never told.
+   */
+  private async takeBack(path: string, at: number): Promise<void> {
+    try {
+      const fd = openSync(path, "r+");
+      try {
+        this.calls.write(fd, NO_RECORD, at);
+        await this.calls.datasync(fd).catch((error: unknown) => {
+          if (!isNoSpace(error)) throw error;
+        });
+      } finally {
+        closeSync(fd);
+      }
+    } catch (cause) {
+      throw new EngineError("STORE_SYNC_FAILED", `${path}: a record that found no room cannot be taken back`, { cause });
+    }
+  }
+
+  /** What does not fit was taken back, and the next record goes over it. */
+  private failed(error: unknown): EngineError {
+    const what = error instanceof Error ? error.message : String(error);
+    if (isNoSpace(error)) return new EngineError("STORE_FULL", `${this.path}: no room for a record (${what})`, { cause: error });
+    this.broken = new EngineError("STORE_SYNC_FAILED", `${this.path}: a commit failed: ${what}`, { cause: error });
+    return this.broken;
+  }
+
+  private async close(): Promise<void> {
+    if (this.closed) return;
+    this.closed = true;
+    await this.running;
+    for (const { fd } of this.segments) if (fd !== null) closeDirect(fd);
+  }
+}
+
+function openSegment(path: string, calls: JournalCalls): number {
+  if (!existsSync(path)) closeSync(openSync(path, "wx"));
+  syncFolder(dirname(path)); // also where it was there: who made it may have been killed before this
+  return calls.open(path);
+}
+
+/** All rows as encoded batches. */
+function wholeParts(root: Tree): Uint8Array[] {
+  const parts: Uint8Array[] = [];
+  let batch: Op[] = [];
+  let bytes = 0;
+  const cut = (): void => {
+    if (batch.length > 0) parts.push(encodeBatch(batch, null));
+    batch = [];
+    bytes = 0;
+  };
+  for (const [key, stored] of treeIterate(root)) {
+    const op: Op = { op: "put", key, value: payloadOf(stored), wroteAt: wroteAtOf(stored) };
+    batch.push(op);
+    bytes += encodedOpBytes(op);
+    if (bytes >= PART_BYTES || batch.length === BATCH_OPS_MAX) cut();
+  }
+  cut();
+  return parts;
+}

@@ -1,0 +1,128 @@
+/**
+ * After a failed write (sync.md 2.2, rule 6): the process that met it halts and leaves a mark in the folder, and the next one
+ * reads every row of every database before it serves anybody, since what the disk said of that write proves nothing. Where
+ * one is damaged, the node ends with STORE_CORRUPT at each start until its store was mended or replaced. And while a node runs,
+ * what votes and clients' reads rest on is read slowly, at its start and every ten minutes: a damaged page may hide rows, and
+ * nobody misses them.
+ */
+import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { Db } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import { keyBehind } from "../../store/keys.ts";
+import { mustBeAll } from "../../store/steps.ts";
+import { keyText } from "../../store/value.ts";
+import { syncRows } from "../../sync/records.ts";
+import { pause } from "../os/pause.ts";
+import type { Disk } from "./disk.ts";
+
+const MARK_FILE = "recheck";
+const DATABASES: readonly Db[] = ["replicated", "local", "accepts", "log", "small"];
+/** In one turn of the event loop, whichever comes first: `/health` is asked meanwhile. */
+const PAGE: PageLimits = { count: 4_096, bytes: 16 * 1_024 * 1_024 };
+/** Beside everything else: some thousand rows a second, and no more than a fiftieth of the time where the disk is slow. */
+const SCRUBBED: readonly Db[] = ["replicated", "local"];
+const SCRUB_PAGE: PageLimits = { count: 128, bytes: 128 * 1_024 };
+const SCRUB_PAUSE_MS = 100;
+const SCRUB_SHARE = 50;
+/** Between the end of one reading and the next. */
+const SCRUB_REST_MS = 600_000;
+/** Behind every key: none is longer than 1,024 bytes. */
+const END = new Uint8Array(1_025).fill(0xff);
+
+type PageLimits = { readonly count: number; readonly bytes: number };
+
+/** Best effort: the disk that failed may fail again, and the halt is all that is left then. */
+export function markForRecheck(dir: string, detail: string): void {
+  try {
+    writeFileSync(join(dir, MARK_FILE), `${detail}\n`);
+  } catch {}
+}
+
+/** Rows read, told in between as well; null where no write had failed. Throws STORE_CORRUPT. */
+export async function recheck(dir: string, disk: Pick<Disk, "snapshot">, tell: (rows: number) => void): Promise<number | null> {
+  if (!existsSync(join(dir, MARK_FILE))) return null;
+  let rows = 0;
+  for (const db of DATABASES.filter((each) => isOwn(disk, each)))
+    for (let from: Uint8Array | null = Uint8Array.of(0); from !== null; await Bun.sleep(0)) {
+      const page = readPage(disk, db, from, PAGE);
+      rows += page.count;
+      tell(rows);
+      from = page.next;
+    }
+  rmSync(join(dir, MARK_FILE), { force: true });
+  return rows;
+}
+
+/**
+ * Until it is aborted; tells the rows of each whole reading. Throws STORE_CORRUPT, and leaves the mark: nobody is to be served
+ * from there before all was read.
+ */
+export async function scrub(dir: string, disk: Pick<Disk, "snapshot">, signal: AbortSignal, tell: (rows: number) => void): Promise<void> {
+  for (; !signal.aborted; await pause(SCRUB_REST_MS, signal)) {
+    let rows = 0;
+    for (const db of SCRUBBED.filter((each) => isOwn(disk, each)))
+      for (let from: Uint8Array | null = Uint8Array.of(0); from !== null && !signal.aborted; ) {
+        const beganMs = performance.now();
+        try {
+          const page = readPage(disk, db, from, SCRUB_PAGE);
+          rows += page.count;
+          from = page.next;
+        } catch (error) {
+          markForRecheck(dir, error instanceof Error ? error.message : String(error));
+          throw error;
+        }
+        await pause(Math.max(SCRUB_PAUSE_MS, SCRUB_SHARE * (performance.now() - beganMs)), signal);
+      }
+    if (!signal.aborted) tell(rows);
+  }
+}
+
+/**
+ * Before a store is cleared to copy another one: a damaged row does no harm there, but at a damaged page LMDB ends the process,
+ * or takes all memory. Throws STORE_CORRUPT, and NOT_READY where the node is stopping, since the disk is closed then.
+ */
+export async function mustBeClearable(disk: Pick<Disk, "views">, isStopping = (): boolean => false): Promise<void> {
+  const views = disk.views();
+  const view = views.open();
+  try {
+    let count = 0;
+    const rows = views.read(view);
+    for (const _ of rows.checkedKeys()) {
+      if (++count % PAGE.count !== 0) continue;
+      await Bun.sleep(0);
+      if (isStopping()) throw new EngineError("NOT_READY", "this node is stopping");
+    }
+    mustBeAll(rows, count);
+  } catch (cause) {
+    if (!(cause instanceof EngineError) || cause.code !== "STORE_CORRUPT") throw cause;
+    throw new EngineError("STORE_CORRUPT", `${cause.message}, so it cannot be cleared to copy another store`, { cause });
+  } finally {
+    views.close(view);
+  }
+}
+
+/** What a copy brought so far is not served, and read whole at the copy's end: a damaged row there is copied again, and must not keep the node down. */
+function isOwn(disk: Pick<Disk, "snapshot">, db: Db): boolean {
+  if (db !== "replicated") return true;
+  using snap = disk.snapshot();
+  return syncRows.flag(snap)?.isCleared !== true;
+}
+
+type Page = { readonly count: number; readonly next: Uint8Array | null };
+
+function readPage(disk: Pick<Disk, "snapshot">, db: Db, from: Uint8Array, limits: PageLimits): Page {
+  using snap = disk.snapshot();
+  let count = 0;
+  let bytes = 0;
+  let last = from;
+  for (const [key, value] of snap.range(db, from, END, { limit: limits.count })) {
+    // a damaged page above the row may lead a lookup elsewhere
+    if (snap.get(db, key) === undefined) throw new EngineError("STORE_CORRUPT", `${db}: key ${keyText(key)} is there, and is not found where it is looked up`);
+    last = key;
+    count++;
+    bytes += value.length;
+    if (bytes >= limits.bytes) return { count, next: keyBehind(last) };
+  }
+  return { count, next: count < limits.count ? null : keyBehind(last) };
+}

@@ -1,0 +1,79 @@
+/**
+ * The folder that a backup of a node is written to (README, "When something is lost"): rows of snapshots that the caller
+ * holds, then the secrets, and `config.toml` last, so that a folder which has one is whole. Until then a mark says that a backup
+ * was begun there: no node starts from it, and the next backup begins it anew. Never writes to the node's own folder, and never
+ * over anything that no backup left behind.
+ */
+import { existsSync } from "node:fs";
+import { mkdir, readdir, readFile, rm } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import type { Db } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import { filePath } from "../../merge/files.ts";
+import { roomBytesOf, syncFolder } from "../../store/lmdb-file.ts";
+import { RowBlock } from "../../store/row-block.ts";
+import { mustBeAll } from "../../store/steps.ts";
+import type { StoreSnapshot } from "../../store/types.ts";
+import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
+import type { Disk } from "../disk/disk.ts";
+import { type Lock, lockFile } from "../os/lock.ts";
+import { replaceFile } from "../os/replace-file.ts";
+
+const MARK_FILE = "unfinished-backup";
+/** One commit each. More rows would have the store reserve much more than they take. */
+const CHUNK_LIMITS = { bytes: 4 * 1_024 * 1_024, keys: 2_048 };
+/** What the databases reserve ahead of what they write. */
+const SPARE_BYTES = 64 * 1_024 * 1_024;
+const FIRST_KEY = new Uint8Array(0);
+const SECRETS = [IDENTITY_FILE, LOG_KEY_FILE];
+
+/** Takes an empty folder, or one whose backup was cut off, and empties that. Throws NODE_EXISTS, STORE_FULL. */
+export async function beginBackup(to: string, wantBytes: number): Promise<Lock> {
+  const mark = join(to, MARK_FILE);
+  const found = await readdir(to);
+  if (found.length > 0 && !existsSync(mark)) throw new EngineError("NODE_EXISTS", `${to} is not empty: it has ${found[0]}; a backup wants a folder of its own`);
+  const lock = await lockFile(mark, { busy: () => new EngineError("NODE_EXISTS", `${to}: another backup is being written there`) });
+  try {
+    if (existsSync(join(to, CONFIG_FILE))) throw new EngineError("NODE_EXISTS", `${to} has a whole backup already`); // finished since we looked, or all but the mark
+    for (const name of found) if (name !== MARK_FILE) await rm(join(to, name), { recursive: true });
+    const [freeBytes, needed] = [roomBytesOf(to), wantBytes + SPARE_BYTES];
+    if (freeBytes < needed) throw new EngineError("STORE_FULL", `${to}: ${freeBytes} bytes are free, a backup may take ${needed}`);
+    return lock;
+  } catch (error) {
+    await lock.release();
+    throw error;
+  }
+}
+
+/** Every row of a snapshot, durable when it returns how many there are. Throws STORE_CORRUPT where one is damaged or missing. */
+export async function copyRows(disk: Disk, db: Db, rows: StoreSnapshot, heard: (bytes: number) => void): Promise<number> {
+  const block = new RowBlock();
+  let count = 0;
+  for (let from: Uint8Array | null = FIRST_KEY; from !== null; ) {
+    from = rows.fill(block, from, CHUNK_LIMITS, () => {});
+    if (block.count === 0) break;
+    count += block.count;
+    const chunk = block.encode();
+    await disk.write({ db, batch: [], copied: [chunk] });
+    heard(chunk.length);
+  }
+  mustBeAll(rows, count);
+  return count;
+}
+
+/** What a node has beside its databases; the merge makes its files again from the log, but for what a person has to look at. Returns the names of the secrets. */
+export async function finishBackup({ dir, merge }: NodeConfig, to: string, mark: Lock): Promise<readonly string[]> {
+  const isThere = (name: string): boolean => existsSync(join(dir, name));
+  const copy = async (name: string): Promise<void> => replaceFile(join(to, name), await readFile(join(dir, name)), 0o600);
+  const secrets = SECRETS.filter(isThere);
+  for (const name of secrets) await copy(name);
+  const latch = filePath(merge, "latch");
+  if (isThere(latch)) {
+    await mkdir(join(to, merge.folder), { recursive: true });
+    await copy(latch);
+  }
+  await copy(CONFIG_FILE);
+  await rm(mark.path);
+  for (const folder of [to, dirname(to)]) syncFolder(folder);
+  return secrets;
+}

@@ -1,0 +1,214 @@
+/**
+ * The data folder of `cairn up`: one folder a node, and `cluster.json` beside them, which says who and where they are.
+ * Everything is made once and kept: identities, ports, the log's key. Creation may be broken off anywhere and run again;
+ * `cluster.json` is written last and says that it is whole. Folders are named relative to it, so the whole may be moved.
+ * A cluster for several machines has no such file.
+ */
+import { existsSync } from "node:fs";
+import { mkdir, readFile, rm } from "node:fs/promises";
+import { createServer, type Server } from "node:net";
+import { dirname, join, relative } from "node:path";
+import { fromHex, toHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { type NodeId, nodeId } from "../../base/ids.ts";
+import { vkeyOf } from "../../log/note.ts";
+import { keyPairOf, publicKeysOf } from "../../wire/identity.ts";
+import { CONFIG_FILE, defaultOrigin, IDENTITY_FILE, LOG_KEY_FILE, type Member, type Role } from "../config/config.ts";
+import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
+import { writeConfig } from "../config/write-config.ts";
+import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
+import { lockFile } from "../os/lock.ts";
+import { replaceFile } from "../os/replace-file.ts";
+import { startCommand } from "../os/start-command.ts";
+import { createStore } from "./init.ts";
+
+export const CLUSTER_FILE = "cluster.json";
+/** Lies beside it while a cluster is being made. */
+const MARK_FILE = "making";
+/** Nodes are named a to z. */
+export const CLUSTER_NODES_MAX = 26;
+/** Above the last that browsers refuse, below those that systems give to outgoing connections, which could take a node's port while it is down. */
+const USUAL_PORTS: PortRange = { first: 10_100, last: 32_000 };
+const PORT_TRIES = 100;
+
+export type ClusterNode = { readonly id: NodeId; readonly dir: string; readonly peer: Endpoint; readonly admin: Endpoint; readonly log: Endpoint };
+export type Cluster = {
+  readonly dir: string;
+  readonly id: Uint8Array;
+  readonly origin: string;
+  readonly vkey: string;
+  readonly nodes: readonly ClusterNode[];
+};
+
+export type ClusterDraft = {
+  readonly nodeCount: number;
+  readonly knobs: Readonly<Record<string, number | string>>;
+  /** A machine for each node, whose folder is to be copied there; else all run on this one. */
+  readonly hosts?: readonly string[];
+};
+/** Of a node that has a machine to itself. */
+export const HOST_PORTS = [7_101, 7_102, 7_103];
+const TOKEN_BYTES = 16;
+
+/** The cluster of a data folder, or null where there is none. Throws BAD_CONFIG where `cluster.json` is not ours. */
+export async function readCluster(dir: string): Promise<Cluster | null> {
+  const path = join(dir, CLUSTER_FILE);
+  const text = await readFile(path, "utf8").catch(() => null);
+  if (text === null) return null;
+  const cluster = parseCluster(dir, text);
+  if (cluster === null) throw new EngineError("BAD_CONFIG", `${path} is no cluster file of format 1`);
+  return cluster;
+}
+
+/** Makes all that a cluster is; nothing runs yet. Throws NODE_EXISTS where there are nodes that no making broken off left behind. */
+export async function createCluster(dir: string, draft: ClusterDraft): Promise<Cluster> {
+  const { hosts } = draft;
+  const names = Array.from({ length: draft.nodeCount }, (_, at) => nodeId(String.fromCharCode(97 + at)));
+  const id = crypto.getRandomValues(new Uint8Array(32));
+  const origin = defaultOrigin(id);
+  const ports = hosts === undefined ? await freePorts(names.length * 3) : names.flatMap(() => HOST_PORTS);
+  const adminToken = hosts === undefined ? null : toHex(crypto.getRandomValues(new Uint8Array(TOKEN_BYTES)));
+  const mark = join(dir, MARK_FILE);
+  const found = existsSync(mark) ? undefined : names.map((name) => join(dir, name)).find((each) => existsSync(join(each, CONFIG_FILE)));
+  if (found !== undefined)
+    throw new EngineError(
+      "NODE_EXISTS",
+      `${found} is a node's folder already, and ${join(dir, CLUSTER_FILE)} is not there; \`${startCommand(found)}\` runs it`,
+    );
+  await mkdir(dir, { recursive: true });
+  await replaceFile(mark, "", 0o600);
+  const members: Member[] = [];
+  for (const [at, name] of names.entries()) {
+    await mkdir(join(dir, name), { recursive: true, mode: 0o700 });
+    const birth = await createStore(join(dir, name));
+    const seed = keptSeed(join(dir, name, IDENTITY_FILE));
+    const [peer = 0, admin = 0, log = 0] = ports.slice(at * 3, at * 3 + 3);
+    const on = (port: number): Endpoint => ({ host: hosts?.[at] ?? LOOPBACK_HOST, port });
+    members.push({
+      ...memberOf(name, seed, at === 0 ? "primary" : "secondary"),
+      peer: on(peer),
+      admin: on(admin),
+      log: on(log),
+      voter: { number: at + 1, birth },
+    });
+  }
+  const logKey = keyPairOf(keptSeed(join(dir, names[0] ?? "a", LOG_KEY_FILE))).publicKey;
+  for (const { name, peer, admin, log } of members)
+    await writeConfig(join(dir, name), { clusterId: id, origin, logKey, self: name, listen: { peer, admin, log }, adminToken, members, knobs: draft.knobs });
+  const nodes = members.map(({ name, peer, admin, log }) => ({ id: name, dir: join(dir, name), peer, admin, log }));
+  const cluster = { dir, id, origin, vkey: vkeyOf(origin, 1, logKey), nodes };
+  if (hosts === undefined) await replaceFile(join(dir, CLUSTER_FILE), clusterText(cluster), 0o644); // else `up` would run them all here
+  await rm(mark);
+  return cluster;
+}
+
+/** The data folder that a node's folder belongs to; null where it is none's. */
+async function clusterAround(nodeDir: string): Promise<string | null> {
+  const cluster = await readCluster(dirname(nodeDir));
+  return cluster?.nodes.some(({ dir }) => dir === nodeDir) === true ? cluster.dir : null;
+}
+
+/**
+ * In the data folder that a member's folder lies in, where it lies in one: who is added, or moved, takes the place of the one of that
+ * name; `null` takes it out. Whoever starts the cluster next goes by it.
+ */
+export async function putClusterNode(memberDir: string, id: NodeId, node: ClusterNode | null): Promise<void> {
+  const dir = await clusterAround(memberDir);
+  if (dir === null) return;
+  await using _lock = await lockFile(join(dir, "lock.cluster"), { busy: "NODE_RUNNING", wait: true });
+  const cluster = await readCluster(dir);
+  if (cluster === null) return;
+  const nodes = [...cluster.nodes.filter((each) => each.id !== id), ...(node === null ? [] : [node])];
+  await replaceFile(join(dir, CLUSTER_FILE), clusterText({ ...cluster, nodes }), 0o644);
+}
+
+function memberOf(name: NodeId, seed: Uint8Array, role: Role): Pick<Member, "name" | "roles" | "key" | "cosignerKey" | "receiptKey"> {
+  return { name, roles: [role, "storage", "frontend"], ...publicKeysOf(seed) };
+}
+
+/** The seed of the file; a new one where there is no file. */
+export function keptSeed(path: string): Uint8Array {
+  try {
+    return createSeedFile(path);
+  } catch (error) {
+    if (error instanceof EngineError && error.code === "NODE_EXISTS") return readSeedFile(path);
+    throw error;
+  }
+}
+
+/** Both ends belong to it. */
+type PortRange = { readonly first: number; readonly last: number };
+
+function portRange(): PortRange {
+  const text = process.env["CAIRN_PORTS"];
+  if (text === undefined || text === "") return USUAL_PORTS;
+  const [first = 0, last = 0] = /^(\d+)-(\d+)$/.exec(text)?.slice(1).map(Number) ?? [];
+  if (first >= 1 && first <= last && last <= 65_535) return { first, last };
+  throw new EngineError("USAGE", `CAIRN_PORTS is ${JSON.stringify(text)}, want FIRST-LAST from 1 to 65535, as in 20000-20099`);
+}
+
+/**
+ * Ports side by side that were free together a moment ago. Another cluster may take them while this one is down: in blocks, that
+ * is ten times rarer than one by one, and with ranges of their own in CAIRN_PORTS it does not happen.
+ * `taken`: those of nodes that may be down. Throws USAGE, UNAVAILABLE.
+ */
+export async function freePorts(count: number, taken: readonly number[] = []): Promise<number[]> {
+  const range = portRange();
+  const blocks = Math.floor((range.last - range.first + 1) / count);
+  const drawn = Math.floor(Math.random() * blocks);
+  for (let tries = 0; tries < Math.min(blocks, PORT_TRIES); tries++) {
+    const first = range.first + count * ((drawn + tries) % blocks);
+    const ports = Array.from({ length: count }, (_, at) => first + at);
+    if (ports.some((port) => taken.includes(port))) continue;
+    const servers = await Promise.all(ports.map(listenOn));
+    for (const server of servers) if (server !== null) await new Promise((resolve) => server.close(resolve));
+    if (!servers.includes(null)) return ports;
+  }
+  throw new EngineError(
+    "UNAVAILABLE",
+    `no ${count} free ports side by side on ${LOOPBACK_HOST} from ${range.first} to ${range.last}; CAIRN_PORTS names another range`,
+  );
+}
+
+/** Null where the port is taken. */
+function listenOn(port: number): Promise<Server | null> {
+  const server = createServer();
+  return new Promise((resolve) => {
+    server.once("error", () => resolve(null));
+    server.listen(port, LOOPBACK_HOST, () => resolve(server));
+  });
+}
+
+function clusterText({ dir, id, origin, vkey, nodes }: Cluster): string {
+  const rows = nodes.map((node) => ({
+    id: node.id,
+    dir: relative(dir, node.dir),
+    peer: endpointText(node.peer),
+    admin: endpointText(node.admin),
+    log: endpointText(node.log),
+  }));
+  return `${JSON.stringify({ format: 1, id: toHex(id), origin, vkey, nodes: rows }, null, 2)}\n`;
+}
+
+function parseCluster(dir: string, text: string): Cluster | null {
+  try {
+    const { format, id, origin, vkey, nodes } = JSON.parse(text) as Record<string, unknown>;
+    const clusterId = typeof id === "string" ? fromHex(id) : null;
+    if (format !== 1 || clusterId?.length !== 32 || typeof origin !== "string" || typeof vkey !== "string" || !Array.isArray(nodes)) return null;
+    const parsed = nodes.map((each: unknown) => parseNode(dir, each));
+    return { dir, id: clusterId, origin, vkey, nodes: parsed };
+  } catch {
+    return null; // the caller names the file
+  }
+}
+
+/** Throws where it is none: `parseCluster` answers null then. */
+function parseNode(dir: string, value: unknown): ClusterNode {
+  const fields = value as Readonly<Record<string, unknown>>;
+  const at = (name: string): Endpoint => {
+    const endpoint = parseEndpoint(String(fields[name]));
+    if (endpoint === null) throw new TypeError(name);
+    return endpoint;
+  };
+  return { id: nodeId(String(fields["id"])), dir: join(dir, String(fields["dir"])), peer: at("peer"), admin: at("admin"), log: at("log") };
+}

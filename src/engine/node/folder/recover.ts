@@ -1,0 +1,177 @@
+/**
+ * The way on after a majority of the disks is lost (sync.md 3.7): nobody is left to decide, so one survivor's store decides
+ * alone, offline and by an operator's word. What it accepted is taken as chosen, for it may have been acknowledged; then the
+ * others leave the cluster map, one version each, written as a proposal would have. What only their disks held is lost, and the
+ * numbers of its versions are not used again. All of it is one commit. Never done to a store that is half, an old copy, or runs.
+ */
+import { join } from "node:path";
+import { concatBytes, equalBytes, u64be, utf8 } from "../../base/bytes.ts";
+import type { Op, Snapshot } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { Hash, NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
+import { type ClusterMap, configMap, decodeMap, type Member, memberOf, putMap } from "../../paxos/cluster-map.ts";
+import { emptyLayer, lay, opsOf } from "../../paxos/layer.ts";
+import { entryOf, follows, isOldCopy, storedAccepted } from "../../paxos/records.ts";
+import { clusterService } from "../../paxos/service-cluster.ts";
+import { evaluate } from "../../paxos/services.ts";
+import type { Entry } from "../../paxos/state.ts";
+import { trimVersions } from "../../paxos/trim.ts";
+import { foundIn, type View } from "../../paxos/view.ts";
+import { encodeBatch } from "../../store/batch.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import { type History, hashAt, historyIn, historyOf, lastOp, type Reads, replicatedOf, versionOps, ZERO_HASH } from "../../store/versions.ts";
+import { isFlagged } from "../../sync/records.ts";
+import type { RequestOf } from "../../wire/messages.ts";
+import { type NodeConfig, votersOf } from "../config/config.ts";
+import { birthOf } from "../disk/birth.ts";
+import { type Disk, openDisk } from "../disk/disk.ts";
+import { lockFile } from "../os/lock.ts";
+
+/**
+ * The lost disks may have been ahead by fewer versions than this, surely. Clients know some of those by number: given to another
+ * value, a watch would pass over it in silence, and `If-Match` would take it for the one that was read.
+ */
+const LOST_VERSIONS_MAX = 10_000_000_000;
+
+export type RecoveryPlan = {
+  readonly id: NodeId;
+  /** The newest version that is known to be chosen. */
+  readonly last: number;
+  /** Versions above it that this disk accepted, and that become chosen. */
+  readonly accepted: readonly number[];
+  /** Members that leave the map, as it is behind what was accepted. */
+  readonly leaving: readonly NodeId[];
+};
+
+export type Recovery = AsyncDisposable & {
+  readonly plan: RecoveryPlan;
+  /** The other members as of `last`: with enough of their disks nothing is lost. */
+  readonly voters: readonly Member[];
+  /** What the plan's `accepted` names. */
+  readonly entries: readonly Pick<Entry, "version" | "ballot" | "hash">[];
+  /** Of the last of them, or of `last`. */
+  readonly hash: Hash;
+  /** Returns the version from which on this member decides alone. */
+  run(): Promise<number>;
+};
+
+/** Opens the folder under its node's lock. Throws NODE_RUNNING, NOT_READY, PAXOS_REGRESSED, UNKNOWN_NODE. */
+export async function openRecovery(node: NodeConfig): Promise<Recovery> {
+  const closers = new AsyncDisposableStack();
+  try {
+    const lock = await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
+    closers.defer(() => lock.release());
+    const disk = await openDisk(node.dir, { create: false });
+    closers.defer(() => disk.close());
+    return { ...planned(node, disk), [Symbol.asyncDispose]: () => closers.disposeAsync() };
+  } catch (error) {
+    await closers.disposeAsync();
+    throw error;
+  }
+}
+
+function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDisposable> {
+  using snap = disk.snapshot();
+  const id = node.self.name;
+  if (isFlagged(snap)) throw new EngineError("NOT_READY", `${node.dir} is half a store: its copy was not finished`);
+  const { last } = historyIn(snap);
+  if (isOldCopy(snap, last)) throw new EngineError("PAXOS_REGRESSED", `${node.dir} is an old copy of its disk`);
+  const stored = mapOf(node, replicatedOf(snap));
+  const self = memberOf(stored, id);
+  if (self === null) throw new EngineError("UNKNOWN_NODE", `${id} is no member any more: ${stored.members.map((each) => each.id).join(", ")} are`);
+  const entries = acceptedAbove(snap, last);
+  const birth = birthOf(disk, node.dir);
+  const draft = new Draft(snap, `recovered by ${id}, disk ${birth.toHex()}`);
+  for (const { version, batch, ops } of entries) draft.add(version, batch, ops);
+  const { hash } = draft;
+  const map = mapOf(node, draft.rows);
+  const leaving = map.members.flatMap((each) => (each.id === id ? [] : [each.id]));
+  const from = last + LOST_VERSIONS_MAX;
+  draft.decide(from, (version) => settledMap(map, { ...self, birth }, version));
+  for (const other of leaving) draft.decide(from, (version) => removal(draft.view, id, other, version));
+  const [batch, version] = [opsOf(draft.layer), historyOf(draft.rows).last];
+  const plan = { id, last, accepted: entries.map((each) => each.version), leaving };
+  return {
+    plan,
+    voters: stored.members.filter((each) => each !== self),
+    entries,
+    hash,
+    run: () => disk.write({ db: "replicated", batch }).then(() => version),
+  };
+}
+
+/** As they follow the newest version, without a gap: others can not have been chosen. */
+function acceptedAbove(snap: Snapshot, last: number): Entry[] {
+  const known = new Map([...storedAccepted(snap)].map(({ version, ballot, batch }) => [version, entryOf(version, ballot, batch.slice())]));
+  const entries: Entry[] = [];
+  let hash = hashAt(replicatedOf(snap), last) ?? ZERO_HASH;
+  for (let next = known.get(last + 1); next !== undefined && follows(next, hash); next = known.get(next.version + 1)) {
+    entries.push(next);
+    hash = next.hash;
+  }
+  return entries;
+}
+
+function mapOf(node: NodeConfig, rows: Reads): ClusterMap {
+  const raw = rows.get(replicatedKeys.clusterMap());
+  return raw === undefined ? configMap(votersOf(node)) : decodeMap(raw);
+}
+
+/** The map names this disk, also where nothing was decided yet, another disk had its place, or its removal was accepted. */
+function settledMap(map: ClusterMap, self: Member, version: number): Op[] {
+  const known = memberOf(map, self.id);
+  if (map.version > 0 && known !== null && equalBytes(known.birth, self.birth)) return [];
+  if (known !== null) return [putMap({ ...map, version, members: map.members.map((each) => (each === known ? { ...known, birth: self.birth } : each)) })];
+  const number = map.lastNumber + 1;
+  return [putMap({ version, lastNumber: number, members: [...map.members, { ...self, number }] })];
+}
+
+function removal(view: View, from: NodeId, id: NodeId, version: number): readonly Op[] {
+  const body: RequestOf<"cluster.change"> = { kind: "cluster.change", what: "remove", id, rank: 0, birth: new Uint8Array(8) };
+  const { operations, outcomes } = evaluate([clusterService], [{ id: 0, isForwarded: false, deadlineMs: 0, from, body }], view, version);
+  const [outcome] = outcomes;
+  invariant(outcome?.body.kind === "cluster.is", `${id} leaves the map: ${JSON.stringify(outcome?.body.kind)}`);
+  return operations;
+}
+
+/** Versions over a snapshot, before any of them is written. */
+class Draft {
+  readonly layer = emptyLayer();
+  readonly view: View = { get: (key) => foundIn(this.snap, [this.layer], key), range: () => [] };
+  readonly rows: Reads = { get: (key) => this.view.get(key)?.value };
+  private readonly snap: Snapshot;
+  private readonly proposer: string;
+
+  constructor(snap: Snapshot, proposer: string) {
+    this.snap = snap;
+    this.proposer = proposer;
+  }
+
+  /** Of the newest version. */
+  get hash(): Hash {
+    return hashAt(this.rows, historyOf(this.rows).last) ?? ZERO_HASH;
+  }
+
+  add(version: number, batch: Uint8Array, ops: readonly Op[]): void {
+    lay(this.layer, version, [...versionOps(version, batch, ops), lastOp(version)]);
+  }
+
+  /** One version from a number on, as a leader would have proposed it; none where it would change nothing. */
+  decide(from: number, changesOf: (version: number) => readonly Op[]): void {
+    const history = historyOf(this.rows);
+    const version = Math.max(history.last + 1, from);
+    const changes = changesOf(version);
+    if (changes.length === 0) return;
+    const passed = version > history.last + 1 ? passOver(this.rows, history, version) : [];
+    const ops: Op[] = [...changes, ...passed, { op: "put", key: replicatedKeys.proposer(), value: utf8(this.proposer) }];
+    this.add(version, encodeBatch(ops, this.hash), ops);
+  }
+}
+
+/** Versions that are held follow each other, so those below go; and the lost disks are known by the numbers between. */
+function passOver(rows: Reads, { first, last }: History, version: number): Op[] {
+  const before = rows.get(replicatedKeys.passedOver()) ?? new Uint8Array(0);
+  const numbers = concatBytes(before, u64be(last + 1), u64be(version));
+  return [...trimVersions(first, version), { op: "put", key: replicatedKeys.passedOver(), value: numbers }];
+}

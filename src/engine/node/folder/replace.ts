@@ -1,0 +1,121 @@
+/**
+ * A folder for a member whose disk is lost (sync.md 3.7): the config of another member with this one as itself, a new identity
+ * where the old one is gone too, and an empty store with a new birth, which has no vote until the cluster map names it. What is
+ * there stays as it is: a folder with a store is refused, unless an earlier run of this was cut off, which its mark says.
+ */
+import { existsSync } from "node:fs";
+import { mkdir, readFile, rm } from "node:fs/promises";
+import { join } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { readEdge } from "../../merge/records.ts";
+import { openEnvironment } from "../../store/lmdb.ts";
+import { checkDataFile } from "../../store/lmdb-file.ts";
+import { historyOf } from "../../store/versions.ts";
+import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
+import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, loadNode, type NodeConfig } from "../config/config.ts";
+import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
+import { textFor, withKeys } from "../config/member-text.ts";
+import { openDisk } from "../disk/disk.ts";
+import { JOURNAL_FILE, removeJournal } from "../disk/journal.ts";
+import { lockFile } from "../os/lock.ts";
+import { replaceFile, rewriteFile } from "../os/replace-file.ts";
+import { createStore, type NodeKeys } from "./init.ts";
+
+const MARK_FILE = "replacing";
+
+export type Replacement = {
+  readonly birth: Uint8Array;
+  readonly keys: Pick<NodeKeys, "key" | "cosignerKey" | "receiptKey">;
+  /** This run made these keys. */
+  readonly isNewIdentity: boolean;
+  /** They are those of before. Of a run that follows one that was cut off nobody can tell: that one may have made them. */
+  readonly areKeysKnown: boolean;
+  /** It signs the log, and will not before it has its entries again. */
+  readonly lacksLog: boolean;
+  /**
+   * The member is in the cluster map with the new disk: from here on the folder is a node's like any other. `untold`: folders of
+   * members that could not be told its keys, and get them written. One that runs writes its config itself.
+   */
+  done(untold: readonly string[]): Promise<void>;
+};
+
+export const hasConfig = (dir: string): boolean => existsSync(join(dir, CONFIG_FILE));
+
+/** What `replaceNode` would find; throws what it would refuse. */
+export async function checkReplaceable(dir: string, id: NodeId, siblings: readonly string[]): Promise<{ readonly isNewIdentity: boolean }> {
+  const isBegun = existsSync(join(dir, MARK_FILE));
+  if (existsSync(join(dir, "store", "data.mdb")) && (!isBegun || (await wasUsed(dir))))
+    throw new EngineError("NODE_EXISTS", `${join(dir, "store")} is there: move it away, if it is an old copy or damaged`);
+  const log = join(dir, "log", "data.mdb"); // it stays, and would keep the node from starting
+  if (existsSync(log)) checkDataFile(log);
+  if (!hasConfig(dir) && siblings.length === 0)
+    throw new EngineError("NOT_FOUND", `${join(dir, CONFIG_FILE)} is lost, and no other member's folder is here to make it from`);
+  const [sibling] = siblings;
+  const { merge } = await loadNode(sibling ?? dir);
+  if (merge.primary === id && !existsSync(join(dir, LOG_KEY_FILE)))
+    throw new EngineError("NOT_FOUND", `${id} signs the log, and ${join(dir, LOG_KEY_FILE)} is lost: bring it back first, nothing else can sign`);
+  return { isNewIdentity: !existsSync(join(dir, IDENTITY_FILE)) };
+}
+
+/** The mark of a run whose last answer was lost stays, and its node may have been started since: then the store is one like any other. */
+export async function wasUsed(dir: string): Promise<boolean> {
+  const environment = await openEnvironment(join(dir, "store"), ["replicated"]);
+  try {
+    using snapshot = environment.snapshot();
+    return historyOf(snapshot.stores.replicated).last > 0;
+  } finally {
+    await environment.close();
+  }
+}
+
+/** Whether the folder has entries of the log. */
+async function hasLog({ dir, merge }: NodeConfig): Promise<boolean> {
+  const disk = await openDisk(dir, { create: false });
+  try {
+    using snap = disk.snapshot();
+    return readEdge(snap, merge.log).size > 0;
+  } finally {
+    await disk.close();
+  }
+}
+
+/** Throws NODE_RUNNING, and what `checkReplaceable` does. */
+export async function replaceNode(dir: string, id: NodeId, siblings: readonly string[]): Promise<Replacement> {
+  const { isNewIdentity } = await checkReplaceable(dir, id, siblings);
+  await mkdir(dir, { recursive: true, mode: 0o700 });
+  await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
+  const areKeysKnown = !isNewIdentity && !existsSync(join(dir, MARK_FILE));
+  await replaceFile(join(dir, MARK_FILE), `${id}\n`, 0o600);
+  // what the lost disk promised is not this one's
+  if (!existsSync(join(dir, "store", "data.mdb"))) await removeJournal(join(dir, JOURNAL_FILE));
+  const birth = await createStore(dir);
+  const path = join(dir, IDENTITY_FILE);
+  const keys = publicKeyTexts(publicKeysOf(isNewIdentity ? createSeedFile(path) : readSeedFile(path)));
+  const [sibling] = siblings;
+  if (!hasConfig(dir) && sibling !== undefined) await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id), 0o600);
+  await putKeys(join(dir, CONFIG_FILE), id, keys);
+  const node = await loadNode(dir); // whoever starts it later should not be the first to hear of a mistake
+  const lacksLog = node.merge.primary === id && !(await hasLog(node));
+  const done = async (untold: readonly string[]): Promise<void> => {
+    // one that cannot be written undoes nothing: its node takes them from the cluster, or says why not
+    await Promise.allSettled(untold.map((each) => putKeys(join(each, CONFIG_FILE), id, keys)));
+    await rm(join(dir, MARK_FILE), { force: true });
+  };
+  return { birth, keys, isNewIdentity, areKeysKnown, lacksLog, done };
+}
+
+/** Another member's file, where this one listens as that file says it is reached. */
+async function configFrom(sibling: string, id: NodeId): Promise<string> {
+  const { members } = await loadNode(sibling);
+  if (!members.some(({ name }) => name === id))
+    throw new EngineError("UNKNOWN_NODE", `${id} is no member in ${join(sibling, CONFIG_FILE)}: ${members.map(({ name }) => name).join(", ")}`);
+  return textFor(await readFile(join(sibling, CONFIG_FILE), "utf8"), id);
+}
+
+/** The member's keys into its section, and nothing else of a file that people write in. Throws UNKNOWN_NODE. */
+export async function putKeys(path: string, id: NodeId, keys: Readonly<Record<string, string>>): Promise<void> {
+  const text = await readFile(path, "utf8");
+  const next = withKeys(text, id, keys, path);
+  if (next !== text) await rewriteFile(path, next);
+}

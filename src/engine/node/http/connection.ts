@@ -1,0 +1,346 @@
+/**
+ * One client's connection to the HTTP server: requests one after the other, each read whole by its handler's wish and answered
+ * before the next is looked at, however many were sent ahead. One deadline runs at any time: for a head, a body, an answer
+ * being taken. A body that nobody read ends its connection, so that it is never taken for a request.
+ * Hot path: a small answer is one write, and a request arms no timer.
+ */
+import { STATUS_CODES } from "node:http";
+import { BrokenInvariant, invariant } from "../../base/invariant.ts";
+import type { BodyReader } from "../../gateway/http-body.ts";
+import { HEAD_BYTES_MAX, type HttpFields, type HttpHead, parseHead } from "../../gateway/http-head.ts";
+import type { HttpAnswer, HttpRequest } from "../../gateway/http-types.ts";
+import { atTurnsEnd } from "../os/turn.ts";
+import { Exchange, type ExchangeHost } from "./exchange.ts";
+
+/** What a connection needs of its server. */
+export type ConnectionHost = ExchangeHost & {
+  readonly isClosing: boolean;
+  /** Never rejects. */
+  answer(request: HttpRequest): Promise<HttpAnswer>;
+  began(): void;
+  ended(): void;
+  /** So many bytes more, or fewer, wait for clients to take them. */
+  unread(bytes: number): void;
+  /** For so many bytes of a stream, at the cost of streams that nobody reads. */
+  makeRoom(bytes: number): void;
+};
+
+export type ClientSocket = Pick<Bun.Socket<unknown>, "write" | "end" | "shutdown" | "terminate" | "pause" | "resume">;
+
+/** A client that still sends has this long to read why it is refused; cut off at once it might see a reset instead. */
+const LINGER_MS = 200;
+/** Sent ahead of its turn: above it the socket is not read. */
+const AHEAD_BYTES_MAX = 64 * 1_024;
+/** Up to here an answer's body is copied behind its head, and leaves with it. */
+const JOINED_BYTES_MAX = 64 * 1_024;
+const HEAD_END = Buffer.from("\r\n\r\n");
+const NOTHING = Buffer.alloc(0);
+const LINE_END = Buffer.from("\r\n");
+const NO_FIELD = /[^\t -~]/;
+const LAST_CHUNK = Buffer.from("0\r\n\r\n");
+
+export class HttpConnection {
+  /** When it is cut off, on the monotonic clock: whoever owns it looks. */
+  private deadlineMs = 0;
+  /** When its client took something last, or was given a piece of a stream. */
+  tookMs = 0;
+  private readonly socket: ClientSocket;
+  private readonly host: ConnectionHost;
+  private phase: "open" | "lingers" | "over" = "open";
+  private inbox: Buffer = NOTHING;
+  /** So much of the inbox is the head of the request under way: no view is made of a body that came with it. */
+  private headBytes = 0;
+  private isPaused = false;
+  /** The request that is being answered. */
+  private exchange: Exchange | null = null;
+  /** Its answer is written as far as it is known, and the rest is the client's matter. */
+  private isAnswered = false;
+  /** The client closed its side (FIN) and may still read. */
+  isHalfClosed = false;
+  /** Of the last request. */
+  private fields: HttpFields | null = null;
+  private outbox: Uint8Array[] = [];
+  private whenTaken: (() => void) | null = null;
+
+  constructor(socket: ClientSocket, host: ConnectionHost) {
+    this.socket = socket;
+    this.host = host;
+    this.expect(host.limits.headersMs);
+  }
+
+  // ---------------------------------------------------------------- what the socket tells
+
+  take(bytes: Buffer): void {
+    if (this.phase !== "open") return;
+    const left = this.exchange?.isReading === true ? bytes.subarray(this.exchange.take(bytes)) : bytes;
+    if (left.length === 0) return;
+    this.inbox = this.inbox.length === 0 ? left : Buffer.concat([this.inbox, left]);
+    if (this.exchange === null) this.next();
+    else if (this.inbox.length - this.headBytes > AHEAD_BYTES_MAX) {
+      this.isPaused = true;
+      this.socket.pause();
+    }
+  }
+
+  /** The client took something of what waits for it. */
+  drain(): void {
+    while (this.outbox.length > 0) {
+      const [first] = this.outbox as [Uint8Array];
+      const taken = this.offer(first);
+      this.host.unread(-taken);
+      if (taken > 0) this.tookMs = performance.now();
+      this.outbox[0] = first.subarray(taken);
+      if (taken < first.length) return;
+      this.outbox.shift();
+    }
+    this.whenTaken?.();
+    this.whenTaken = null;
+    if (this.isAnswered) this.finish();
+  }
+
+  /** The client closed its side: a request that came whole is still answered. A stream is not: only a side that is open tells when its client leaves. */
+  peerEnded(): void {
+    this.isHalfClosed = true;
+    if (this.exchange === null || this.exchange.isReading || this.exchange.isStream) this.hangUp();
+  }
+
+  /** The socket is gone, or nobody waits for it any more. */
+  over(): void {
+    this.phase = "over";
+    for (const { length } of this.outbox) this.host.unread(-length);
+    this.outbox = [];
+    this.inbox = NOTHING;
+    this.whenTaken?.();
+    this.whenTaken = null;
+    this.leave();
+  }
+
+  /** Cuts off who took too long. */
+  look(nowMs: number): void {
+    if (nowMs < this.deadlineMs) return;
+    if (this.exchange?.isReading === true) this.exchange.tooSlow();
+    else this.cut();
+  }
+
+  cut(): void {
+    this.socket.terminate();
+    this.over();
+  }
+
+  /** The server closes: an answer without an end comes to one. */
+  stop(): void {
+    this.exchange?.stopStream();
+  }
+
+  // ---------------------------------------------------------------- requests
+
+  expect(withinMs: number): void {
+    this.deadlineMs = performance.now() + withinMs;
+  }
+
+  private next(): void {
+    let from = 0;
+    while (this.inbox[from] === 0x0d && this.inbox[from + 1] === 0x0a) from += 2; // an old client's empty line
+    if (from > 0) this.inbox = this.inbox.subarray(from); // and nobody fills the memory with them
+    const end = this.inbox.indexOf(HEAD_END);
+    const isLong = (end < 0 ? this.inbox.length : end) > HEAD_BYTES_MAX;
+    const head = isLong ? 431 : end < 0 ? this.begun() : parseHead(this.inbox.toString("latin1", 0, end), this.fields);
+    if (head === null) return;
+    if (typeof head === "number") {
+      this.refuse(head);
+      return;
+    }
+    this.fields = head.fields;
+    this.headBytes = end + HEAD_END.length;
+    void this.serve(head);
+  }
+
+  /** A head that is not whole: null, or the status of one that will not become one. */
+  private begun(): 400 | null {
+    const lf = this.inbox.indexOf(0x0a);
+    return lf >= 0 && this.inbox[lf - 1] !== 0x0d ? 400 : null;
+  }
+
+  /** What is no request has no answer but its status, and nothing behind it can be trusted. */
+  private refuse(status: number): void {
+    this.write(Buffer.from(`HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n`));
+    this.linger();
+  }
+
+  private async serve(head: HttpHead): Promise<void> {
+    const { host } = this;
+    const exchange = new Exchange(head, this, host);
+    this.exchange = exchange;
+    this.isAnswered = false;
+    host.began();
+    this.expect(host.limits.answerMs);
+    const answer = await host.answer(exchange);
+    if (this.exchange !== exchange) return; // the client is gone
+    exchange.isLast = exchange.isLast || host.isClosing || exchange.isUnread;
+    if (answer.stream !== undefined && head.method !== "HEAD") return this.isHalfClosed ? this.hangUp() : this.stream(exchange, answer, answer.stream);
+    this.respond(exchange, answer);
+    this.answered();
+  }
+
+  private respond({ head, isLast }: Exchange, answer: HttpAnswer): void {
+    const { status, body, stream } = answer;
+    const length = status === 204 || status === 304 || stream !== undefined ? null : body.length;
+    const bodyBytes = head.method === "HEAD" ? 0 : body.length;
+    this.write(headWith(headText(answer, length, isLast), bodyBytes > 0 && bodyBytes <= JOINED_BYTES_MAX ? body : NOTHING));
+    if (bodyBytes > JOINED_BYTES_MAX) this.write(body);
+  }
+
+  /** One piece after the other, each taken in time. A stream that fails is cut off: its client must not take that for the end. */
+  private async stream(exchange: Exchange, answer: HttpAnswer, pieces: AsyncIterable<Uint8Array>): Promise<void> {
+    const isChunked = exchange.head.fields.minor === 1;
+    exchange.isLast ||= !isChunked;
+    exchange.isStream = true;
+    if (this.host.isClosing) exchange.stopStream();
+    this.write(headWith(headText(answer, isChunked ? "chunked" : null, exchange.isLast), NOTHING));
+    try {
+      for await (const bytes of pieces) {
+        if (this.exchange !== exchange) break;
+        this.expect(this.host.limits.answerMs);
+        if (bytes.length > 0) this.writePiece(bytes, isChunked);
+        if (this.outbox.length > 0) await this.taken();
+        await new Promise<void>(atTurnsEnd); // others too, where there is always a next piece
+      }
+    } catch (error) {
+      if (error instanceof BrokenInvariant) throw error; // nobody waits for it: the process ends
+      process.stderr.write(`a stream failed: ${error instanceof Error ? error.stack : String(error)}\n`);
+      this.cut();
+    }
+    if (isChunked) this.write(LAST_CHUNK);
+    this.answered();
+  }
+
+  /** A large piece may be that of other streams too, and is not copied. */
+  private writePiece(bytes: Uint8Array, isChunked: boolean): void {
+    this.host.makeRoom(bytes.length);
+    this.tookMs = performance.now();
+    const parts = isChunked ? [Buffer.from(`${bytes.length.toString(16)}\r\n`), bytes, LINE_END] : [bytes];
+    for (const part of bytes.length > JOINED_BYTES_MAX ? parts : [Buffer.concat(parts)]) this.write(part);
+  }
+
+  /** Something of a stream waits for its client. */
+  get isUnreadStream(): boolean {
+    return this.exchange?.isStream === true && this.outbox.length > 0;
+  }
+
+  private answered(): void {
+    this.isAnswered = true;
+    if (this.outbox.length === 0) this.finish();
+  }
+
+  /** The answer is out: on to the next request, where there may be one. */
+  private finish(): void {
+    const { exchange } = this;
+    if (exchange === null) return;
+    this.leave();
+    if (exchange.isUnread) this.linger();
+    else if (exchange.isLast) this.hangUp();
+    else {
+      this.expect(this.host.limits.headersMs);
+      this.read();
+      if (this.inbox.length > 0) this.next();
+      if (this.isHalfClosed && this.exchange === null) this.hangUp();
+    }
+  }
+
+  private hangUp(): void {
+    this.socket.end();
+    this.over();
+  }
+
+  private leave(): void {
+    const { exchange } = this;
+    if (exchange === null) return;
+    this.exchange = null;
+    this.dropInbox(this.headBytes);
+    this.isAnswered = false;
+    exchange.end();
+    this.host.ended();
+  }
+
+  /** Says no more, and reads nothing of what still comes. */
+  private linger(): void {
+    this.phase = "lingers";
+    this.inbox = NOTHING;
+    this.socket.shutdown();
+    this.read();
+    this.expect(LINGER_MS);
+  }
+
+  private read(): void {
+    if (this.isPaused) this.socket.resume();
+    this.isPaused = false;
+  }
+
+  // ---------------------------------------------------------------- output
+
+  write(bytes: Uint8Array): void {
+    if (this.phase !== "open") return;
+    const taken = this.outbox.length > 0 ? 0 : this.offer(bytes);
+    if (taken === bytes.length) return;
+    this.outbox.push(bytes.subarray(taken));
+    this.host.unread(bytes.length - taken);
+  }
+
+  /** How much was taken: the socket says -1 where it is gone. */
+  private offer(bytes: Uint8Array): number {
+    return Math.max(0, this.socket.write(bytes));
+  }
+
+  /** Until the client took what waits, or went away. */
+  private taken(): Promise<void> {
+    return new Promise((resolve) => {
+      this.whenTaken = resolve;
+    });
+  }
+
+  /** What was sent behind a head before its handler asked for the body. */
+  takeInbox(body: BodyReader): void {
+    this.dropInbox(body.push(this.inbox, this.headBytes));
+    this.read();
+  }
+
+  /** Mostly nothing is left, and no view is made of that. */
+  private dropInbox(bytes: number): void {
+    this.inbox = bytes < this.inbox.length ? this.inbox.subarray(bytes) : NOTHING;
+    this.headBytes = 0;
+  }
+}
+
+// ------------------------------------------------------------------ text
+
+/** `framing`: how the client knows where the body ends, by its length or by its chunks. */
+export function headText({ status, headers }: HttpAnswer, framing: number | "chunked" | null, isLast: boolean): string {
+  let text = status === 200 ? "HTTP/1.1 200 OK" : `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}`;
+  for (const name in headers) {
+    const value = headers[name] as string;
+    invariant(!NO_FIELD.test(name) && !NO_FIELD.test(value), "a header is one line of ASCII");
+    text += `\r\n${name}: ${value}`;
+  }
+  if (framing !== null) text += framing === "chunked" ? "\r\ntransfer-encoding: chunked" : `\r\ncontent-length: ${framing}`;
+  if (isLast) text += "\r\nconnection: close";
+  return `${text}\r\nx-content-type-options: nosniff\r\ndate: ${dateText()}\r\n\r\n`;
+}
+
+/** The runtime copies the text: a character at a time it was a tenth of a read. */
+function headWith(head: string, body: Uint8Array): Uint8Array {
+  const bytes = Buffer.allocUnsafe(head.length + body.length);
+  bytes.write(head, "latin1");
+  bytes.set(body, head.length);
+  return bytes;
+}
+
+let dateSecond = 0;
+let date = "";
+function dateText(): string {
+  const second = Math.floor(Date.now() / 1_000);
+  if (second !== dateSecond) {
+    dateSecond = second;
+    date = new Date(second * 1_000).toUTCString();
+  }
+  return date;
+}

@@ -1,0 +1,195 @@
+/**
+ * Links between nodes (merge.md section 2): one sealed connection a direction of asking. The node that opened it sends
+ * requests, the other answers (`listener.ts`), in any order; a frame is 8 bytes of request id and one message. A link is used
+ * until it is lost, which is told once; whoever wants another opens one. Nothing is sent twice, and nothing waits without a
+ * bound. Never retries, and never knows what a message means.
+ */
+import { readU64be } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
+import { EPHEMERAL_SEED_BYTES, type HandshakeKeys, handshakeKeys, startClient } from "../../wire/handshake.ts";
+import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
+import { CHANNEL_LIMITS, Channel, type ChannelLimits, channelHandlers } from "./channel.ts";
+
+export type LinkIdentity = {
+  readonly node: NodeId;
+  readonly seed: Uint8Array;
+  /** 32 bytes. */
+  readonly cluster: Uint8Array;
+};
+
+export type LinkLimits = ChannelLimits & {
+  /** From `send` to its answer; the link is lost with the first that takes longer. */
+  readonly answerMs: number;
+  /** Waiting requests of a link: beyond it the peer is too slow to be worth asking, and the link is lost. */
+  readonly queueBytesMax: number;
+};
+
+const LINK_LIMITS: LinkLimits = {
+  ...CHANNEL_LIMITS,
+  answerMs: 10_000, // merge.md section 2
+  queueBytesMax: 4 * FRAME_BYTES_MAX,
+};
+
+const REQUEST_ID_BYTES = 8;
+
+/** Key pairs cost milliseconds to derive, and an identity is the same for all its links. */
+const keysOf = new WeakMap<LinkIdentity, HandshakeKeys>();
+export function identityKeys(identity: LinkIdentity): HandshakeKeys {
+  let keys = keysOf.get(identity);
+  if (keys === undefined) {
+    keys = handshakeKeys(identity.seed, identity.cluster);
+    keysOf.set(identity, keys);
+  }
+  return keys;
+}
+
+export const freshEphemeral = (): Uint8Array => crypto.getRandomValues(new Uint8Array(EPHEMERAL_SEED_BYTES));
+
+const lengthOf = (pieces: readonly Uint8Array[]): number => pieces.reduce((sum, piece) => sum + piece.length, 0);
+
+/** Request id and message of a frame's plaintext. */
+export function readPayload<Body>(payload: Uint8Array, codec: { decode(raw: Uint8Array, at: number): Body }): { requestId: number; body: Body } {
+  const requestId = payload.length > REQUEST_ID_BYTES ? readU64be(payload) : null;
+  if (requestId === null) throw new EngineError("FRAME_CORRUPT", `a payload of ${payload.length} bytes without a request id below 2^53`);
+  return { requestId, body: codec.decode(payload, REQUEST_ID_BYTES) };
+}
+
+export type Link = {
+  /**
+   * Best effort. `requestId` comes back with the answer; sending one again while it is unanswered renews its deadline.
+   * True: what is in `body` was copied or dropped, and its bytes are the caller's again.
+   */
+  send(requestId: number, body: Request): boolean;
+  /** Bytes that wait to leave. */
+  queuedBytes(): number;
+  /** Hangs up; neither callback is called any more. */
+  close(): void;
+};
+
+export type LinkOptions = {
+  readonly to: NodeId;
+  readonly host: string;
+  readonly port: number;
+  readonly identity: LinkIdentity;
+  /** The Ed25519 key that `to` must prove. */
+  readonly peerKey: Uint8Array;
+  onAnswer(requestId: number, body: Answer): void;
+  /** Once, never from within `send`. Requests not yet answered may or may not have been carried out. */
+  onLost(reason: EngineError): void;
+  readonly limits?: Partial<LinkLimits>;
+};
+
+/** Requests without a deadline that are remembered: above it the oldest is forgotten, and its late answer dropped. */
+const PATIENT_MAX = 256;
+/**
+ * Before some of these are answered a whole store is read, which takes as long as the store is large. Whoever synchronises has
+ * timers of its own for all of them, and a KEEPALIVE that has a deadline like anything else.
+ */
+const mayTakeLong = ({ kind }: Request): boolean => kind.startsWith("sync.") && kind !== "sync.keepalive";
+
+/** Connects at once; what is sent before the handshake's end waits for it. */
+export function openLink(options: LinkOptions): Link {
+  return new OpenLink(options);
+}
+
+/** Whatever goes wrong is told later, never from within. */
+async function dial(channel: Channel, { host, port }: LinkOptions): Promise<void> {
+  const socket: Bun.SocketHandler<Channel | null> = { ...channelHandlers, open: (opened) => channel.connected(opened) };
+  await null; // an option that is refused is thrown at once: whoever opens the link must have it by then
+  try {
+    await Bun.connect<Channel | null>({ hostname: host, port, data: channel, socket });
+  } catch (cause) {
+    channel.fail(new EngineError("UNAVAILABLE", `${channel.name}: ${cause instanceof Error ? cause.message : String(cause)}`, { cause }));
+  }
+}
+
+class OpenLink implements Link {
+  private readonly options: LinkOptions;
+  private readonly limits: LinkLimits;
+  private readonly channel: Channel;
+  /** Deadlines by request id, on the monotonic clock, in the order sent: the first is the next to pass. */
+  private readonly unanswered = new Map<number, number>();
+  /** Requests without one, in the order sent. */
+  private readonly patient = new Set<number>();
+  private timer: NodeJS.Timeout | undefined;
+
+  constructor(options: LinkOptions) {
+    this.options = options;
+    this.limits = { ...LINK_LIMITS, ...options.limits };
+    this.channel = new Channel({
+      name: `${options.to} at ${options.host}:${options.port}`,
+      limits: this.limits,
+      first: startClient(identityKeys(options.identity), options.peerKey, freshEphemeral()),
+      allows: () => true, // the client's allow list is the one key that it asked for
+      hooks: {
+        opened: () => undefined,
+        frame: (payload) => this.take(payload),
+        drained: () => undefined,
+        closed: (reason) => {
+          clearTimeout(this.timer);
+          options.onLost(reason ?? new EngineError("UNAVAILABLE", `${this.channel.name}: closed the link`));
+        },
+      },
+    });
+    void dial(this.channel, options);
+  }
+
+  send(requestId: number, body: Request): boolean {
+    if (this.channel.isOver) return true;
+    const pieces = requests.encodePieces(body, requestId);
+    if (this.queuedBytes() + lengthOf(pieces) > this.limits.queueBytesMax) {
+      const detail = `${this.channel.name}: ${this.queuedBytes()} bytes wait, at most ${this.limits.queueBytesMax}`;
+      queueMicrotask(() => this.channel.fail(new EngineError("UNAVAILABLE", detail)));
+      return true;
+    }
+    const isCopied = this.channel.send(pieces); // first: the peer is at work while its deadline is noted
+    if (mayTakeLong(body)) this.wait(requestId);
+    else {
+      this.unanswered.delete(requestId); // sent again: it moves to the end
+      this.unanswered.set(requestId, performance.now() + this.limits.answerMs);
+      this.watch();
+    }
+    return isCopied;
+  }
+
+  queuedBytes(): number {
+    return this.channel.queuedBytes();
+  }
+
+  close(): void {
+    clearTimeout(this.timer);
+    this.unanswered.clear();
+    this.patient.clear();
+    this.channel.close();
+  }
+
+  private wait(requestId: number): void {
+    const [oldest] = this.patient;
+    if (this.patient.size >= PATIENT_MAX && oldest !== undefined) this.patient.delete(oldest); // asked again meanwhile, or given up
+    this.patient.add(requestId);
+  }
+
+  private take(payload: Uint8Array): void {
+    const answer = this.channel.attempt(() => readPayload(payload, answers));
+    // an answer to nothing open: the second one of a request that was sent twice
+    if (answer === null || !(this.unanswered.delete(answer.requestId) || this.patient.delete(answer.requestId))) return;
+    this.options.onAnswer(answer.requestId, answer.body);
+  }
+
+  /** One timer, for the oldest; answers do not touch it, it looks when it fires. */
+  private watch(): void {
+    if (this.timer !== undefined) return;
+    const first = this.unanswered.entries().next().value;
+    if (first === undefined) return;
+    this.timer = setTimeout(() => this.onTimer(), Math.max(0, first[1] - performance.now()));
+  }
+
+  private onTimer(): void {
+    this.timer = undefined;
+    const first = this.unanswered.entries().next().value;
+    if (first === undefined || first[1] > performance.now()) this.watch();
+    else this.channel.fail(new EngineError("TIMEOUT", `${this.channel.name}: request ${first[0]} was not answered within ${this.limits.answerMs} ms`));
+  }
+}

@@ -1,0 +1,241 @@
+/**
+ * The side of the links that answers (`link.ts`): everybody who connects to this node. Each proves who he is, and his right is
+ * asked for again with each request. Bounded are the requests in flight, the bytes held and queued, the connections of one peer
+ * and of all, and those that have not proven who they are.
+ */
+import { toHex } from "../../base/bytes.ts";
+import { EngineError, type ErrorCode } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
+import { type HandshakeKeys, type Session, startServer } from "../../wire/handshake.ts";
+import { type Answer, answers, type Request, refused, requests } from "../../wire/messages.ts";
+import { listenError } from "../os/endpoint.ts";
+import { CHANNEL_LIMITS, Channel, type ChannelLimits, channelHandlers } from "./channel.ts";
+import { freshEphemeral, identityKeys, type LinkIdentity, readPayload } from "./link.ts";
+
+export type ListenLimits = ChannelLimits & {
+  /** Unproven connections; a further one takes the place of the oldest that has not shown it knows the cluster. */
+  readonly halfOpenCountMax: number;
+  /** Proven connections of one peer; a further one replaces the oldest, which a peer that lost its power left behind. */
+  readonly peerCountMax: number;
+  /** Connections of all kinds; a further one is refused. */
+  readonly connectionCountMax: number;
+  /** Requests that one connection may have in work; at the bound its socket is not read. */
+  readonly inFlightCountMax: number;
+  /** Bytes of requests in work and of answers not yet taken, of one connection; at the bound its socket is not read. */
+  readonly heldBytesMax: number;
+};
+
+const LISTEN_LIMITS: ListenLimits = {
+  ...CHANNEL_LIMITS,
+  halfOpenCountMax: 64,
+  peerCountMax: 16,
+  connectionCountMax: 512,
+  inFlightCountMax: 64,
+  heldBytesMax: 2 * FRAME_BYTES_MAX,
+};
+
+export type ListenOptions = {
+  readonly host: string;
+  /** 0: any that is free. */
+  readonly port: number;
+  readonly identity: LinkIdentity;
+  /** Who may ask, by public key in hex. Asked at each handshake and each request: a key taken out is cut off at once. */
+  allow(): ReadonlyMap<string, NodeId>;
+  /** An EngineError becomes a `refused`; any other error is ours and stops the node. */
+  onRequest(from: NodeId, body: Request): Promise<Answer>;
+  /** Why a connection was not taken, or ended without a goodbye. For logs. */
+  onRefused?(reason: EngineError): void;
+  readonly limits?: Partial<ListenLimits>;
+};
+
+export type ListenStats = {
+  readonly openCount: number;
+  readonly halfOpenCount: number;
+  readonly inFlightCount: number;
+  /** Since the start: unproven connections that made room, and ends without a goodbye by reason. */
+  readonly evictedCount: number;
+  readonly endedCount: Readonly<Partial<Record<ErrorCode, number>>>;
+};
+
+export type Listener = { readonly port: number; close(): Promise<void>; stats(): ListenStats };
+
+export async function listenLinks(options: ListenOptions): Promise<Listener> {
+  const connections = new Connections(options);
+  const listener = listening(options, connections);
+  const close = (): Promise<void> => {
+    listener.stop();
+    return connections.close();
+  };
+  return { port: listener.port, close, stats: () => connections.stats() };
+}
+
+function listening({ host, port }: ListenOptions, connections: Connections): Bun.TCPSocketListener<Channel | null> {
+  const close: typeof channelHandlers.close = (socket, cause) => {
+    channelHandlers.close(socket, cause);
+    connections.left();
+  };
+  try {
+    return Bun.listen<Channel | null>({ hostname: host, port, socket: { ...channelHandlers, open: (socket) => connections.accept(socket), close } });
+  } catch (cause) {
+    throw listenError({ host, port }, cause);
+  }
+}
+
+type Connection = {
+  readonly channel: Channel;
+  /** Null until the handshake is done. */
+  peer: { readonly node: NodeId; readonly keyHex: string } | null;
+  inFlightCount: number;
+  heldBytes: number;
+};
+
+/** All connections of a listener. Sets keep the order of arrival, so the first is the oldest. */
+class Connections {
+  private readonly options: ListenOptions;
+  private readonly limits: ListenLimits;
+  private readonly keys: HandshakeKeys;
+  private readonly halfOpen = new Set<Connection>();
+  private readonly open = new Set<Connection>();
+  private evictedCount = 0;
+  private readonly endedCount: Partial<Record<ErrorCode, number>> = {};
+  /** Whatever became of their channels. */
+  private socketCount = 0;
+  private whenEmpty: (() => void) | null = null;
+
+  constructor(options: ListenOptions) {
+    this.options = options;
+    this.limits = { ...LISTEN_LIMITS, ...options.limits };
+    this.keys = identityKeys(options.identity);
+  }
+
+  accept(socket: Bun.Socket<Channel | null>): void {
+    this.socketCount++;
+    const name = `${socket.remoteAddress}:${socket.remotePort}`;
+    if (this.halfOpen.size >= this.limits.halfOpenCountMax) this.evict();
+    if (this.halfOpen.size + this.open.size >= this.limits.connectionCountMax) {
+      socket.data = null;
+      socket.terminate();
+      this.count(new EngineError("UNAVAILABLE", `${name}: ${this.limits.connectionCountMax} connections are open already`));
+      return;
+    }
+    const channel: Channel = new Channel({
+      name,
+      limits: this.limits,
+      first: { send: new Uint8Array(0), next: startServer(this.keys, freshEphemeral()) },
+      allows: (publicKey) => this.options.allow().has(toHex(publicKey)),
+      hooks: {
+        opened: (session) => this.opened(connection, session),
+        frame: (payload) => this.take(connection, payload),
+        drained: () => this.regulate(connection),
+        closed: (reason) => {
+          this.forget(connection);
+          if (reason !== null) this.count(reason);
+        },
+      },
+    });
+    const connection: Connection = { channel, peer: null, inFlightCount: 0, heldBytes: 0 };
+    this.halfOpen.add(connection);
+    socket.data = channel;
+    channel.connected(socket);
+  }
+
+  left(): void {
+    if (--this.socketCount === 0) this.whenEmpty?.();
+  }
+
+  stats(): ListenStats {
+    let inFlightCount = 0;
+    for (const each of this.open) inFlightCount += each.inFlightCount;
+    return { openCount: this.open.size, halfOpenCount: this.halfOpen.size, inFlightCount, evictedCount: this.evictedCount, endedCount: { ...this.endedCount } };
+  }
+
+  /** Resolves when the last one has hung up. */
+  close(): Promise<void> {
+    const empty = new Promise<void>((resolve) => {
+      this.whenEmpty = resolve;
+    });
+    for (const each of [...this.halfOpen, ...this.open]) {
+      this.forget(each);
+      each.channel.close();
+    }
+    return this.socketCount === 0 ? Promise.resolve() : empty;
+  }
+
+  private forget(connection: Connection): void {
+    this.halfOpen.delete(connection);
+    this.open.delete(connection);
+  }
+
+  private count(reason: EngineError): void {
+    this.endedCount[reason.code] = (this.endedCount[reason.code] ?? 0) + 1;
+    this.options.onRefused?.(reason);
+  }
+
+  /** Strangers first: to be more than one a flood needs the cluster id. */
+  private evict(): void {
+    let victim: Connection | undefined;
+    for (const each of this.halfOpen) {
+      victim ??= each;
+      if (!each.channel.isStranger) continue;
+      victim = each;
+      break;
+    }
+    if (victim === undefined) return;
+    this.evictedCount += 1;
+    this.forget(victim);
+    victim.channel.close();
+  }
+
+  private opened(connection: Connection, session: Session): void {
+    const keyHex = toHex(session.peerKey);
+    const node = this.options.allow().get(keyHex);
+    if (node === undefined) {
+      this.cutOff(connection, keyHex);
+      return;
+    }
+    connection.peer = { node, keyHex };
+    const others = [...this.open].filter((each) => each.peer?.keyHex === keyHex);
+    if (others.length >= this.limits.peerCountMax)
+      others[0]?.channel.fail(new EngineError("UNAVAILABLE", `${others[0].channel.name}: replaced, ${node} has ${others.length} connections already`));
+    this.halfOpen.delete(connection);
+    this.open.add(connection);
+  }
+
+  private take(connection: Connection, payload: Uint8Array): void {
+    const { channel, peer } = connection;
+    const request = channel.attempt(() => readPayload(payload, requests));
+    if (request === null || peer === null) return;
+    if (this.options.allow().get(peer.keyHex) !== peer.node) {
+      this.cutOff(connection, peer.keyHex);
+      return;
+    }
+    void this.serve(connection, peer.node, request, payload.length);
+  }
+
+  private async serve(connection: Connection, from: NodeId, { requestId, body }: { requestId: number; body: Request }, bytes: number): Promise<void> {
+    connection.inFlightCount += 1;
+    connection.heldBytes += bytes;
+    this.regulate(connection);
+    let answer: Answer;
+    try {
+      answer = await this.options.onRequest(from, body);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      answer = refused(error.code, error.message, { retry: error.row.retryable });
+    }
+    connection.channel.send(answers.encodePieces(answer, requestId));
+    connection.inFlightCount -= 1;
+    connection.heldBytes -= bytes;
+    this.regulate(connection);
+  }
+
+  /** Reads on only while the peer's requests and the answers it has not taken are within bounds. */
+  private regulate({ channel, inFlightCount, heldBytes }: Connection): void {
+    channel.setReading(inFlightCount < this.limits.inFlightCountMax && heldBytes + channel.queuedBytes() < this.limits.heldBytesMax);
+  }
+
+  private cutOff(connection: Connection, keyHex: string): void {
+    connection.channel.fail(new EngineError("PEER_UNKNOWN", `${connection.channel.name}: the key ${keyHex} is no longer in the allow list`));
+  }
+}

@@ -1,0 +1,44 @@
+/**
+ * Addresses as `host:port`. An IPv6 host stands in brackets. Loopback is decided by the text alone: a name other than
+ * `localhost` is never trusted to be local.
+ */
+import { EngineError } from "../../base/errors.ts";
+
+export type Endpoint = { readonly host: string; readonly port: number };
+
+export const LOOPBACK_HOST = "127.0.0.1";
+
+/** Of a name (RFC 1035 section 2.3.4). */
+const HOST_LENGTH_MAX = 253;
+
+export function parseEndpoint(text: string): Endpoint | null {
+  const match = /^(?:\[([0-9a-fA-F:.]+)\]|([A-Za-z0-9.-]+)):(0|[1-9][0-9]{0,4})$/.exec(text);
+  const host = match?.[1] ?? match?.[2];
+  const port = Number(match?.[3]);
+  return host === undefined || host.length > HOST_LENGTH_MAX || port > 65_535 ? null : { host, port };
+}
+
+export const endpointText = ({ host, port }: Endpoint): string => `${host.includes(":") ? `[${host}]` : host}:${port}`;
+
+/** Why nobody can listen there: the runtime's own text does not say. */
+export function listenError(endpoint: Endpoint, cause: unknown): EngineError {
+  const code = cause instanceof Error && "code" in cause ? cause.code : undefined;
+  const why =
+    code === "EADDRINUSE"
+      ? "another process has that port"
+      : code === "EADDRNOTAVAIL"
+        ? "this machine has no such address"
+        : cause instanceof Error
+          ? cause.message
+          : String(cause);
+  return new EngineError("CANNOT_LISTEN", `cannot listen on ${endpointText(endpoint)}: ${why}`, { cause });
+}
+
+/** What the runtime says of a request that failed, without its advice to whoever wrote the program. */
+export const fetchReason = (cause: unknown): string =>
+  (cause instanceof Error ? cause.message : String(cause)).replace(
+    /\. (?:Is the computer able to access the url\?|For more information, pass `verbose: true`.*)$/s,
+    "",
+  );
+
+export const isLoopback = (host: string): boolean => host === "localhost" || host === "::1" || /^127(?:\.[0-9]{1,3}){3}$/.test(host);

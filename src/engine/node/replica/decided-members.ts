@@ -1,0 +1,164 @@
+/**
+ * What the cluster decided about its members and this node's `config.toml` does not say yet (sync.md 3.7): the keys of those that
+ * lost their identities, who was added, and who was removed. Commands tell the cluster; every member finds it in its replicated
+ * store, one that was away too. Keys that count belong to the disk that the map names, or that is invited. Never decides anything.
+ */
+import { join } from "node:path";
+import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
+import type { Snapshot } from "../../base/effects.ts";
+import { type NodeId, nodeId } from "../../base/ids.ts";
+import type { MemberKeys, NewMember } from "../../gateway/operate.ts";
+import { decodeMap, memberAddressRow, memberKeysRow, memberOf, type Member as Voter } from "../../paxos/cluster-map.ts";
+import { BEHIND_NAMES, replicatedKeys } from "../../store/keys.ts";
+import { publicKeyText, publicKeyTexts } from "../../wire/identity.ts";
+import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
+import { type EditConfig, sameKeys } from "../config/live-config.ts";
+import { ADDED_ROLES, withKeys, withMember, withoutMember } from "../config/member-text.ts";
+import type { Disk } from "../disk/disk.ts";
+import { describeFailure } from "../driver.ts";
+import { putClusterNode } from "../folder/cluster-folder.ts";
+import { endpointText } from "../os/endpoint.ts";
+
+/** How often they are looked at: until then a new member, or one with a new identity, is a stranger. */
+const LOOK_EVERY_MS = 1_000;
+/** So many looks later a removed member is linked to no more: it needs somebody to hear from that it was removed. */
+const FAREWELL_LOOKS = 5;
+
+export type DecidedHooks = {
+  /** Half a store says nothing. */
+  isWhole(): boolean;
+  take(edit: EditConfig): Promise<unknown>;
+  note(text: string): void;
+};
+
+export type DecidedMembers = {
+  /**
+   * Other keys of this member were told. An operator's stand until the cluster decides anew; those of a decision are compared
+   * with the store again, since a later one may have overtaken it.
+   */
+  told(id: string, isDecided: boolean): void;
+  close(): void;
+};
+
+type Watched = Pick<NodeConfig, "members" | "self" | "dir">;
+
+export function watchDecidedMembers(disk: Pick<Disk, "snapshot">, node: Watched, hooks: DecidedHooks): DecidedMembers {
+  /** Keys that were taken, or that an operator knew better than. */
+  const passed = new Set<string>();
+  /** How often each member was seen to be removed. */
+  const farewells = new Map<NodeId, number>();
+  let wasMember = false;
+  const look = async (): Promise<void> => {
+    if (!hooks.isWhole()) return;
+    const { isMember, taken, removed } = read(disk, (snap) => decidedIn(snap, node));
+    if (wasMember && !isMember) hooks.note(`${node.self.name} is no member of the cluster any more: stop it`);
+    wasMember = isMember;
+    const failures: unknown[] = [];
+    /** One that fails keeps nobody else waiting, and is tried again: it may wait for a removal, whose address it has. */
+    const attempt = (work: Promise<void>): Promise<void> => work.catch((error: unknown) => void failures.push(error));
+    for (const each of taken) await attempt(take(each));
+    for (const id of removed) await attempt(letGo(id));
+    if (failures.length > 0) throw failures[0];
+  };
+  const take = async ({ member, isNew, edit }: Taken): Promise<void> => {
+    if (!isNew && passed.has(member.key)) return;
+    await hooks.take(edit);
+    passed.add(member.key);
+    hooks.note(
+      isNew
+        ? `${member.id} was added to the cluster: it is in config.toml now`
+        : `${member.id} has a new identity, as the cluster decided: its keys are in config.toml now`,
+    );
+  };
+  const letGo = async (id: NodeId): Promise<void> => {
+    const looks = (farewells.get(id) ?? 0) + 1;
+    farewells.set(id, looks);
+    if (looks < FAREWELL_LOOKS) return;
+    await putClusterNode(node.dir, id, null); // whoever removed it may not have known this folder, or was cut off
+    await hooks.take((text) => withoutMember(text, id)); // last: from then on nobody looks for it
+    farewells.delete(id);
+    hooks.note(`${id} was removed from the cluster: it is in config.toml no more`);
+  };
+  let isLooking = false;
+  let trouble = ""; // told once, not every second
+  const timer = setInterval(async () => {
+    if (isLooking) return;
+    isLooking = true;
+    try {
+      await look();
+      trouble = "";
+    } catch (error) {
+      // of a file that cannot be written the system says enough
+      const detail = error instanceof Error && "code" in error ? error.message : describeFailure(error).detail;
+      if (detail !== trouble) hooks.note(`what the cluster decided about its members was not taken: ${detail}`);
+      trouble = detail;
+    }
+    isLooking = false;
+  }, LOOK_EVERY_MS);
+  return {
+    told(id, isDecided) {
+      const row = read(disk, (snap) => snap.get("replicated", replicatedKeys.memberKeys(id)));
+      if (row === undefined) return;
+      const key = publicKeyText(memberKeysRow.decode(row).key);
+      if (isDecided) passed.delete(key);
+      else passed.add(key);
+    },
+    close: () => clearInterval(timer),
+  };
+}
+
+function read<T>(disk: Pick<Disk, "snapshot">, work: (snap: Snapshot) => T): T {
+  using snap = disk.snapshot();
+  return work(snap);
+}
+
+type Taken = { readonly member: MemberKeys; readonly isNew: boolean; readonly edit: EditConfig };
+type Decided = { readonly isMember: boolean; readonly taken: readonly Taken[]; readonly removed: readonly NodeId[] };
+
+/** What differs from the config. Throws STORE_CORRUPT. */
+function decidedIn(snap: Snapshot, node: Watched): Decided {
+  const raw = snap.get("replicated", replicatedKeys.clusterMap());
+  if (raw === undefined) return { isMember: false, taken: [], removed: [] };
+  const map = decodeMap(raw);
+  const known = node.members.map(({ name }) => name);
+  const others = [...new Set([...known, ...addressed(snap)])].filter((id) => id !== node.self.name);
+  const isRemoved = (id: NodeId): boolean => known.includes(id) && memberOf(map, id) === null && addressOf(snap, id) === null;
+  return {
+    isMember: memberOf(map, node.self.name) !== null,
+    taken: others.flatMap((id) => takenOf(snap, node, id, memberOf(map, id)) ?? []),
+    removed: others.filter(isRemoved),
+  };
+}
+
+/** What is to be taken of a member: all that there is, or of one that was never added its keys. */
+function takenOf(snap: Snapshot, { members, dir }: Watched, id: NodeId, voter: Voter | null): Taken | null {
+  const row = snap.get("replicated", replicatedKeys.memberKeys(id));
+  const address = addressOf(snap, id) ?? null;
+  const isWanted = voter !== null || address !== null || snap.get("replicated", replicatedKeys.invitation(id)) !== undefined;
+  if (row === undefined || !isWanted) return null;
+  const keys = memberKeysRow.decode(row);
+  if (voter !== null && !equalBytes(keys.birth, voter.birth)) return null; // another disk has its place since, or is about to
+  const known = members.find(({ name }) => name === id);
+  if (known !== undefined && sameKeys(keys, known)) return null;
+  const texts = publicKeyTexts(keys);
+  // one that has another disk now keeps what people gave it; one that was removed, and added again, begins anew
+  const isReplaced = address === null || (known?.voter === null && endpointText(known.peer) === address.peer);
+  const edit: EditConfig = (text) =>
+    isReplaced ? withKeys(text, id, texts, join(dir, CONFIG_FILE)) : withMember(text, { name: id, roles: ADDED_ROLES, ...address, ...texts });
+  return { member: { id, ...texts }, isNew: known === undefined, edit };
+}
+
+/** Null: it was removed. Undefined: it is where the config says. */
+function addressOf(snap: Snapshot, id: NodeId): Address | null | undefined {
+  const row = snap.get("replicated", replicatedKeys.memberAddress(id));
+  return row === undefined ? undefined : memberAddressRow.decode(row).address;
+}
+
+type Address = Pick<NewMember, "peer" | "log" | "admin">;
+
+/** Who was ever added or removed. */
+function addressed(snap: Snapshot): NodeId[] {
+  const from = replicatedKeys.memberAddress("");
+  const rows = snap.range("replicated", from, replicatedKeys.memberAddress(BEHIND_NAMES));
+  return [...rows].map(([key]) => nodeId(fromUtf8(key.subarray(from.length))));
+}

@@ -1,0 +1,316 @@
+/**
+ * The replica of a node as it runs beside the daemon (sync.md sections 3 and 4): Paxos and synchronisation as one core, with
+ * a driver of its own over the same disk, so that no chunk of the merge stands before a vote, and links of its own for the
+ * same reason. The store is its alone.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { assembleMember, joinsOthers, type MemberCore, type MemberRequest } from "../../assembly/member.ts";
+import { equalBytes } from "../../base/bytes.ts";
+import type { Snapshot } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import { CLIENT, type NodeId } from "../../base/ids.ts";
+import type { AppliedStore } from "../../gateway/kv-watch.ts";
+import type { AskReplica } from "../../gateway/kvhttp.ts";
+import type { Pinned, PinnedStore } from "../../gateway/store-rows.ts";
+import { StoreTrees } from "../../gateway/store-trees.ts";
+import type { Tracer } from "../../gateway/trace.ts";
+import { invitationRow } from "../../paxos/cluster-map.ts";
+import { LAG_COUNT } from "../../paxos/history.ts";
+import { factsOf, type ReplicaFacts } from "../../paxos/paxos.ts";
+import { silentMembers } from "../../paxos/silence.ts";
+import { voteless } from "../../paxos/standing.ts";
+import { PAXOS_TIMING, type PaxosConfig, type PaxosState, selfOf } from "../../paxos/state.ts";
+import { type TrimFacts, trimFacts } from "../../paxos/trim.ts";
+import { acceptsKeys, replicatedKeys } from "../../store/keys.ts";
+import { hasGrown } from "../../sync/provider.ts";
+import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
+import { explain, type SyncStatus, statusOf } from "../../sync/status.ts";
+import { mustAbstain } from "../../sync/sync.ts";
+import type { Answer, Request } from "../../wire/messages.ts";
+import { type Member, type NodeConfig, votersOf } from "../config/config.ts";
+import { BIRTH_BYTES, birthOf } from "../disk/birth.ts";
+import type { Disk } from "../disk/disk.ts";
+import { type Driver, openDriver } from "../driver.ts";
+import { MemberLinks } from "../link/member-links.ts";
+import { setBackground } from "../os/priority.ts";
+import { listsInTurn } from "./list-turns.ts";
+import { ReplicaTrace } from "./trace.ts";
+
+/** Trim leaves so many versions (sync.md 3.6). */
+const KEEP_COUNT = 500;
+/** The first bytes of the cluster's id that every message carries. */
+const CLUSTER_BYTES = 8;
+const NONCE_BYTES = 8;
+/** Followers that are woken at once: votes are heard before the next ones, and get as much of the time. */
+const WOKEN_MAX = 16;
+/** Snapshots open for comparisons: each keeps the pages that commits free meanwhile. */
+const PINNED_MAX = 4;
+/** Longer than an election. */
+const STUCK_MS = 4_000;
+/** A node that stops waits so long for what is chosen to be in its store. */
+const LAST_COMMIT_MS = 2_000;
+
+export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close"> & {
+  /** For this node's own clients. */
+  readonly ask: AskReplica;
+  /** Whether a peer's request is the replica's. */
+  handles(body: Request): boolean;
+  facts(): ReplicaFacts;
+  /** How far trimming could go, where this node leads; else null. */
+  trim(): TrimFacts | null;
+  sync(): SyncStatus;
+  /** Why it synchronises, or need not, a line each. */
+  explainSync(): readonly string[];
+  /** This node leads, or follows a leader it heard of within a lease. */
+  hasQuorum(): boolean;
+  /** Members of whom nothing is heard. */
+  silent(): readonly NodeId[];
+  /** Why trying to reach a member is of no use: it proves another identity, or takes this node for a stranger. */
+  refusalOf(member: NodeId): EngineError | undefined;
+  /** Whether it has a place in the newest map that it knows. Who was added has none before it has the store. */
+  isMember(): boolean;
+  /** Why this node's disk has no vote; null where it has one, or may have it and knows no better yet. */
+  voteless(): string | null;
+  /** Links to these members are those of lost disks: they are opened anew. */
+  cutLinks(members: readonly NodeId[]): void;
+  /** An operator wants this store replaced by another one's; its rules decide. */
+  force(): Promise<Answer>;
+  /** What is applied here, for those who follow it. */
+  readonly store: AppliedStore & PinnedStore;
+  /** Digests of it, for comparisons from afar. */
+  readonly trees: StoreTrees;
+  readonly trace: Tracer;
+};
+
+export type ReplicaHooks = {
+  readonly mark: (name: string, text?: string) => void;
+  readonly linkLost: (peer: NodeId, reason: EngineError) => void;
+  /** As the node saw it last: the core asks at every step, so nobody asks the disk for it. */
+  readonly isCrowded: () => boolean;
+};
+
+export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): Replica {
+  readAccepts(disk);
+  const paxos = paxosConfig(node, birthOf(disk, node.dir));
+  const registers = [{ log: node.merge.log, epoch: node.merge.epoch, primary: node.merge.primary }];
+  const isWatched = (): boolean => applied.isWatched;
+  const core = assembleMember({ paxos, registers, sync: syncConfig(paxos, node), views: disk.views(), isCrowded: hooks.isCrowded, isWatched });
+  const links = new MemberLinks(node, hooks.linkLost);
+  const applied = new AppliedReplica(core, disk);
+  const trace = new ReplicaTrace();
+  /** What this node took before it ended, or never answered, may be with the others: nobody is told that it was surely not done. */
+  const unanswered = (body: MemberRequest, cause: EngineError): EngineError =>
+    core.mayWrite(body) ? new EngineError("PAXOS_OUTCOME_UNKNOWN", cause.message, { cause }) : cause;
+  const driver = openDriver({ core: trace.watch(applied.watched), disk, connect: links.connect, mark: hooks.mark, joins: joinsOthers, unanswered });
+  driver.start();
+  let isRunning = true;
+  void driver.ended.then(() => {
+    isRunning = false;
+    setBackground(false);
+  });
+  const request: Replica["request"] = (from, body, patienceMs) => driver.request(from, body, patienceMs);
+  const facts = (): ReplicaFacts => factsOf(core.state, performance.now());
+  return {
+    request,
+    ask: listsInTurn((body, patienceMs) => request(CLIENT, body, patienceMs)),
+    ended: driver.ended,
+    handles: core.handles,
+    facts,
+    trim: () => trimFacts(core.state, performance.now()),
+    sync: () => statusOf(core.sync, performance.now()),
+    explainSync: () => explain(core.sync, facts(), performance.now()),
+    hasQuorum: () => {
+      const { phase, leader, isSettledLeader } = facts();
+      return phase === "leading" ? isSettledLeader : phase === "following" && leader !== null;
+    },
+    silent: () => silentMembers(core.state, performance.now()),
+    refusalOf: (member) => links.refusalOf(member),
+    isMember: () => selfOf(core.state) !== null,
+    voteless: () => (isRunning ? voteless(core.state, () => isInvited(disk, paxos)) : null), // behind its end the disk is closed
+    cutLinks: (members) => links.cut(members),
+    force: () => driver.request(CLIENT, { kind: "sync.force" }),
+    store: applied,
+    trees: new StoreTrees(applied),
+    trace,
+    close: async () => {
+      // a bystander has what it learned nowhere else on its disk
+      if (isRunning) await applied.moved(core.state.last - 1, LAST_COMMIT_MS, new AbortController().signal);
+      trace.close();
+      applied.close();
+      links.close();
+      await driver.close();
+    },
+  };
+}
+
+/** Followers of the applied state wake when a step of the core applied something. They read the disk, never the core. */
+class AppliedReplica implements AppliedStore, PinnedStore {
+  /** The core, with every step seen. */
+  readonly watched: MemberCore;
+  private readonly core: MemberCore;
+  private readonly disk: Disk;
+  private readonly waiting = new Set<{ behind: number; resolve(): void }>();
+  /** Some were woken, and the next ones wait for their turn. */
+  private isWaking = false;
+  /** When nothing kept versions from its store last. */
+  private followedMs = performance.now();
+  private pinned = 0;
+  private isClosed = false;
+
+  constructor(core: MemberCore, disk: Disk) {
+    this.core = core;
+    this.disk = disk;
+    this.watched = { ...core, step: (event, snap) => this.step(event, snap) };
+  }
+
+  get isWatched(): boolean {
+    return this.waiting.size > 0;
+  }
+
+  read<T>(work: (snap: Snapshot) => T): T {
+    this.mustBeWhole();
+    using snap = this.disk.snapshot();
+    return work(snap);
+  }
+
+  stuck(): string | null {
+    return performance.now() - this.followedMs > STUCK_MS ? hindranceOf(this.core.state) : null;
+  }
+
+  pin(): Pinned {
+    this.mustBeWhole();
+    if (this.pinned >= PINNED_MAX) throw new EngineError("LOG_BUSY", `${PINNED_MAX} others compare this node's store`);
+    const views = this.disk.views();
+    const view = views.open();
+    const [sinceMs, fileBytes] = [performance.now(), views.fileBytes()];
+    this.pinned++;
+    const close = (): void => {
+      this.pinned--;
+      views.close(view);
+    };
+    const stepped = (): void => {
+      this.mustBeOpen();
+      const ageMs = performance.now() - sinceMs;
+      const grownBytes = views.fileBytes() - fileBytes;
+      if (ageMs > SYNC_TIMING.snapshotAgeMaxMs || hasGrown(fileBytes, grownBytes))
+        throw new EngineError("TIMEOUT", `what is compared is ${Math.round(ageMs / 1_000)} s old, and the store has grown by ${grownBytes} bytes meanwhile`);
+      views.read(view);
+    };
+    return { rows: views.read(view), stepped, close };
+  }
+
+  private mustBeOpen(): void {
+    if (this.isClosed) throw new EngineError("NOT_READY", "this node is stopping");
+  }
+
+  private mustBeWhole(): void {
+    this.mustBeOpen();
+    if (mustAbstain(this.core.sync)) throw new EngineError("NOT_READY", "this node's store is being replaced by another one's");
+  }
+
+  async pause(ms: number, signal: AbortSignal): Promise<void> {
+    await sleep(ms, undefined, { signal, ref: false }).catch(() => {}); // aborted: it is over
+  }
+
+  async moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void> {
+    if (this.isClosed || signal.aborted || (this.core.state.applied > behind && !this.isWaking)) return;
+    const { promise, resolve: end } = Promise.withResolvers<void>();
+    const resolve = (): void => end();
+    const timer = setTimeout(resolve, withinMs);
+    const waiter = { behind, resolve };
+    this.waiting.add(waiter);
+    signal.addEventListener("abort", resolve, { once: true });
+    await promise;
+    signal.removeEventListener("abort", resolve);
+    clearTimeout(timer);
+    this.waiting.delete(waiter);
+  }
+
+  close(): void {
+    this.isClosed = true;
+    this.wake(true);
+  }
+
+  private step(...[event, snap]: Parameters<MemberCore["step"]>): ReturnType<MemberCore["step"]> {
+    const { applied, phase } = this.core.state;
+    const effects = this.core.step(event, snap);
+    const { state, sync } = this.core;
+    if (hindranceOf(state) === null) this.followedMs = event.upMs;
+    setBackground(mustAbstain(sync) && sync.requester.phase !== "replaying"); // there it must be faster than the writers
+    if (this.waiting.size > 0 && (state.applied !== applied || state.phase !== phase)) this.wake(state.phase !== phase);
+    return effects;
+  }
+
+  private wake(all: boolean): void {
+    if (all) for (const each of this.waiting) each.behind = -1;
+    if (this.isClosed || !this.isWaking) this.wakeSome();
+  }
+
+  /** Who waited longest comes first. */
+  private wakeSome(): void {
+    const beganMs = performance.now();
+    this.isWaking = false;
+    let count = 0;
+    for (const waiter of this.waiting) {
+      if (waiter.behind >= this.core.state.applied) continue;
+      if (++count > WOKEN_MAX && !this.isClosed) {
+        this.isWaking = true;
+        setImmediate(() => setTimeout(() => this.wakeSome(), performance.now() - beganMs)); // by then they have read
+        return;
+      }
+      this.waiting.delete(waiter);
+      waiter.resolve();
+    }
+  }
+}
+
+function hindranceOf({ phase, refusedUpTo }: PaxosState): string | null {
+  if (refusedUpTo !== null) return "its store is full";
+  return phase === "following" || phase === "leading" ? null : "it knows no leader";
+}
+
+/** What is wrong with the journal is said before the node says that it is ready. */
+function readAccepts(disk: Disk): void {
+  using snap = disk.snapshot();
+  snap.get("accepts", acceptsKeys.vote());
+}
+
+/** Whether this disk is about to join: its own store says so. */
+function isInvited(disk: Disk, { self, birth }: PaxosConfig): boolean {
+  using snap = disk.snapshot();
+  const row = snap.get("replicated", replicatedKeys.invitation(self));
+  return row !== undefined && equalBytes(invitationRow.decode(row).birth, birth);
+}
+
+/** What any member answers in every state. */
+export const probeOf = ({ clusterId }: NodeConfig): Request => ({
+  kind: "paxos.probe",
+  cluster: clusterId.slice(0, CLUSTER_BYTES),
+  epoch: 0,
+  birth: new Uint8Array(BIRTH_BYTES),
+});
+
+function paxosConfig(node: NodeConfig, birth: Uint8Array): PaxosConfig {
+  return {
+    cluster: node.clusterId.slice(0, CLUSTER_BYTES),
+    self: node.self.name,
+    birth,
+    members: votersOf(node),
+    timing: PAXOS_TIMING,
+    keepCount: KEEP_COUNT,
+    lagCount: LAG_COUNT,
+  };
+}
+
+/** Its members are those of now: who was added can provide a store, also to one whose own store says nothing of it. */
+function syncConfig({ cluster, self, birth }: PaxosConfig, node: NodeConfig): SyncConfig {
+  const nonce = crypto.getRandomValues(new Uint8Array(NONCE_BYTES));
+  const fixed = { cluster, self, birth, nonce, limits: DEFAULT_LIMITS, timing: SYNC_TIMING, isResuming: true, holdsAll: false, mode: node.syncMode };
+  return {
+    ...fixed,
+    get members() {
+      const rankOf = ({ voter }: Member): number => voter?.number ?? Number.MAX_SAFE_INTEGER;
+      return node.members.toSorted((a, b) => rankOf(a) - rankOf(b)).map(({ name }) => name);
+    },
+  };
+}

@@ -1,0 +1,91 @@
+/**
+ * Members that leave and join while a seed runs, in a few seeds of many: from dice of its own, so that the others run as they
+ * did. Asked of any node, like an operator who does not know who leads; a change that was refused is asked for again some time.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import type { Member } from "../../paxos/cluster-map.ts";
+import { runFor } from "../world/steer.ts";
+import type { PaxosCheckers } from "./checkers.ts";
+import type { PaxosCluster } from "./world.ts";
+
+const SHARE = 0.12;
+/** Of what a seed does. */
+const MOVES_PERCENT = 3;
+/** With fewer, one fault more and nothing is decided. */
+const MEMBERS_MIN = 2;
+const AGAIN_MS = 500;
+/** Longer than a client's call waits. */
+const SETTLE_MS = 5_000;
+
+export class MemberMoves {
+  /** Whether this seed has any. */
+  readonly areDrawn: boolean;
+  private readonly dice: Prng;
+  private readonly cluster: PaxosCluster;
+  private readonly checkers: PaxosCheckers;
+
+  constructor(seed: number, cluster: PaxosCluster, checkers: PaxosCheckers) {
+    this.dice = prng(seed ^ 0x3e3b);
+    this.areDrawn = nextChance(this.dice, SHARE);
+    this.cluster = cluster;
+    this.checkers = checkers;
+  }
+
+  /** Who votes, by the newest map that was chosen. */
+  get members(): readonly Member[] {
+    return this.checkers.map?.members ?? this.cluster.members;
+  }
+
+  isMember(id: NodeId): boolean {
+    return this.members.some((member) => member.id === id);
+  }
+
+  /** Whoever left is taken in again; false where that is not done within `withinMs`. */
+  bringBack(withinMs: number): boolean {
+    const { cluster } = this;
+    const { world } = cluster;
+    this.settle(); // else somebody may still be removed
+    const missing = (): NodeId[] => cluster.nodeIds.filter((id) => !this.isMember(id));
+    for (const endMs = world.nowMs + withinMs; missing().length > 0 && world.nowMs < endMs && world.violations.length === 0; ) {
+      const at = cluster.leader();
+      const [id] = missing();
+      if (at !== null && id !== undefined) this.ask(at, "add", id);
+      runFor(world, AGAIN_MS, () => world.violations.length > 0);
+    }
+    this.settle();
+    return missing().length === 0;
+  }
+
+  /**
+   * Every node runs until what is under way is decided, and heard of: a change is chosen by those who voted before it, and while
+   * a new member does not know of it, one death among two may leave nobody who can be elected.
+   */
+  settle(): void {
+    const { world } = this.cluster;
+    this.cluster.reviveNodes();
+    runFor(world, SETTLE_MS, () => world.violations.length > 0);
+  }
+
+  /** Now and then. */
+  maybe(): void {
+    if (!this.areDrawn || nextBelow(this.dice, 100) >= MOVES_PERCENT) return;
+    const { cluster, dice } = this;
+    const outside = cluster.nodeIds.filter((id) => !this.isMember(id));
+    const joins = outside.length > 0 && (this.members.length <= MEMBERS_MIN || nextChance(dice, 0.6));
+    const id = joins ? nextOf(dice, outside) : nextOf(dice, this.members).id;
+    const at = nextOf(dice, cluster.nodeIds);
+    if (cluster.isUp(at) && (joins || this.mayLeave(id))) this.ask(at, joins ? "add" : "remove", id);
+  }
+
+  /** Those who stay must be able to decide: a laggard is copied to by a leader, whom only a majority elects. */
+  private mayLeave(id: NodeId): boolean {
+    const others = this.members.filter((member) => member.id !== id);
+    return others.length >= MEMBERS_MIN && others.filter((member) => this.cluster.isWhole(member.id)).length * 2 > others.length;
+  }
+
+  private ask(at: NodeId, what: "add" | "remove", id: NodeId): void {
+    const { cluster } = this;
+    cluster.request(at, { kind: "cluster.change", what, id, rank: cluster.nodeIds.indexOf(id), birth: cluster.birthOf(id) });
+  }
+}

@@ -1,0 +1,179 @@
+/**
+ * The text of stories (style.md section 4), the same in file, REPL, pipe and test: stanzas of comments and verbs, a line
+ * `----`, what is expected as the answer. `parse(print(x))` is x, and printing keeps comments and verbs as they were read.
+ * Knows no verb: a call is a list of words, and whoever runs it gives them meaning.
+ */
+import { EngineError } from "../../base/errors.ts";
+
+/** `word`, or `key=value`; quotes are already taken off. */
+export type Word = { readonly key: string | null; readonly value: string };
+/** A verb with its words; the first has no key. */
+export type Call = readonly Word[];
+
+export type StoryLine =
+  | { readonly kind: "comment"; readonly text: string }
+  | { readonly kind: "verbs"; readonly text: string; readonly calls: readonly Call[] };
+export type Stanza = {
+  /** Number of its first line in the file, from 1. */
+  readonly lineNumber: number;
+  readonly lines: readonly StoryLine[];
+  /** Expected, or given: no line is empty. */
+  readonly answer: readonly string[];
+};
+
+export const ANSWER_MARK = "----";
+/** An empty line would end the answer: this stands for it. */
+const EMPTY_ANSWER = ".";
+const KEY = /^[A-Za-z][\w.-]*$/;
+/** More than a world remembers to say. A pipe that never sends an empty line would fill the memory. */
+const STANZA_LINES_MAX = 200_000;
+
+export function parseStory(text: string): Stanza[] {
+  const stanzas: Stanza[] = [];
+  const reader = new StanzaReader();
+  for (const line of text.split("\n")) {
+    const stanza = reader.take(line);
+    if (stanza !== null) stanzas.push(stanza);
+  }
+  const last = reader.end();
+  return last === null ? stanzas : [...stanzas, last];
+}
+
+/** Takes a story line by line, and gives each stanza when its last line is known: a pipe need not end first. */
+export class StanzaReader {
+  private lineNumber = 0;
+  private firstLine = 0;
+  private lines: StoryLine[] = [];
+  /** Lines of a call that goes on, as they came. */
+  private begun: string[] = [];
+  private begunLine = 0;
+  private answer: string[] | null = null;
+
+  take(raw: string): Stanza | null {
+    this.lineNumber++;
+    const line = raw.endsWith("\r") ? raw.slice(0, -1) : raw;
+    if (line.trim() === "") return this.end();
+    if (this.lines.length + this.begun.length + (this.answer?.length ?? 0) >= STANZA_LINES_MAX)
+      throw parseError(this.lineNumber, `an empty line is missing: a stanza has at most ${STANZA_LINES_MAX} lines`);
+    if (this.answer !== null) this.answer.push(line);
+    else if (line === ANSWER_MARK) {
+      this.endLine();
+      if (this.lines.length === 0) throw parseError(this.lineNumber, `${ANSWER_MARK} with no verb before it`);
+      this.answer = [];
+    } else {
+      if (this.lines.length + this.begun.length === 0) this.firstLine = this.lineNumber;
+      if (this.begun.length === 0) this.begunLine = this.lineNumber;
+      const isOpen = isComment(line) ? this.begun.length > 0 : goesOn(line);
+      this.begun.push(line);
+      if (!isOpen) this.endLine();
+    }
+    return null;
+  }
+
+  private endLine(): void {
+    const { begun, begunLine } = this;
+    if (begun.length === 0) return;
+    this.begun = [];
+    this.lines.push(parseLine(begun.join("\n"), begunLine));
+  }
+
+  /** The stanza that was begun, if any. */
+  end(): Stanza | null {
+    this.endLine();
+    const { lines, answer } = this;
+    this.lines = [];
+    this.answer = null;
+    return lines.length === 0 ? null : { lineNumber: this.firstLine, lines, answer: answer ?? [] };
+  }
+}
+
+export function printStory(stanzas: readonly Stanza[]): string {
+  return stanzas.map(printStanza).join("\n");
+}
+
+/** One stanza, each line with its LF; stories put an empty line between two. */
+export function printStanza({ lines, answer }: Stanza): string {
+  return [...lines.map(({ text }) => text), ANSWER_MARK, ...answer.map(answerLine)].map((line) => `${line}\n`).join("");
+}
+
+/** An answer as it is printed: one line, never empty. */
+export const answerLine = (text: string): string => (text.trim() === "" ? EMPTY_ANSWER : text.replaceAll(/\s*\n\s*/g, " "));
+
+/** Whether a line waits for its next verb or word: it ends with `;` or `\`. */
+export const goesOn = (line: string): boolean => /[;\\]\s*$/.test(line);
+
+export const isComment = (line: string): boolean => line.trimStart().startsWith("#");
+
+/** One line, or all lines of a call that goes on, with the comments between them. */
+export function parseLine(text: string, lineNumber = 1): StoryLine {
+  if (isComment(text)) return { kind: "comment", text };
+  const code = text.split("\n").filter((line) => !isComment(line));
+  return { kind: "verbs", text, calls: parseCalls(code.map((line) => line.replace(/\\\s*$/, "")).join("\n"), lineNumber) };
+}
+
+/** Verbs of one line, separated by `; `. */
+export function parseCalls(line: string, lineNumber = 1): Call[] {
+  const calls: Word[][] = [[]];
+  let at = 0;
+  while (at < line.length) {
+    if (/\s/.test(line[at] as string)) at++;
+    else if (line[at] === ";" && endsWord(line, at + 1)) {
+      calls.push([]);
+      at++;
+    } else {
+      const { word, end } = readWord(line, at, lineNumber);
+      calls.at(-1)?.push(word);
+      at = end;
+    }
+  }
+  for (const call of calls) {
+    if (call[0] === undefined) throw parseError(lineNumber, "a verb is missing beside `;`");
+    if (call[0].key !== null) throw parseError(lineNumber, `${call[0].key}=${call[0].value}: a verb comes first`);
+  }
+  return calls;
+}
+
+export function printCalls(calls: readonly Call[]): string {
+  return calls.map((call) => call.map(printWord).join(" ")).join("; ");
+}
+
+function printWord({ key, value }: Word): string {
+  const plain = /^[^\s";#\\]+$/.test(value) && (key !== null || !value.includes("="));
+  const text = plain ? value : `"${value.replaceAll(/["\\]/g, "\\$&")}"`;
+  return key === null ? text : `${key}=${text}`;
+}
+
+const endsWord = (line: string, at: number): boolean => at >= line.length || /\s/.test(line[at] as string);
+
+/** A word runs to a blank, or to a `;` before one; what is quoted in it hides both, and `=`. */
+function readWord(line: string, start: number, lineNumber: number): { word: Word; end: number } {
+  let key: string | null = null;
+  let value = "";
+  let isQuoted = false;
+  let at = start;
+  while (at < line.length && !endsWord(line, at) && !(line[at] === ";" && endsWord(line, at + 1))) {
+    if (line[at] === '"') {
+      const quoted = readQuoted(line, at, lineNumber);
+      value += quoted.text;
+      at = quoted.end;
+      isQuoted = true;
+    } else if (line[at] === "=" && key === null && !isQuoted && KEY.test(value)) {
+      key = value;
+      value = "";
+      at++;
+    } else value += line[at++];
+  }
+  return { word: { key, value }, end: at };
+}
+
+function readQuoted(line: string, start: number, lineNumber: number): { text: string; end: number } {
+  let text = "";
+  for (let at = start + 1; at < line.length; at++) {
+    if (line[at] === '"') return { text, end: at + 1 };
+    if (line[at] === "\\" && (line[at + 1] === '"' || line[at + 1] === "\\")) at++;
+    text += line[at];
+  }
+  throw parseError(lineNumber, `a quote that begins at column ${start + 1} does not end`);
+}
+
+const parseError = (lineNumber: number, what: string): EngineError => new EngineError("PARSE", `line ${lineNumber}: ${what}`);

@@ -1,0 +1,386 @@
+/**
+ * The verbs that every simulated world has (style.md section 4), as data: help, completion and the checks are made from
+ * this table. They steer time, messages, nodes and links, and know nothing of what messages mean.
+ */
+import type { Db } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { keyOwner } from "../../store/keys.ts";
+import { keyText } from "../../store/value.ts";
+import { crashPointText } from "../world/crash-points.ts";
+import { DB_NAMES, diffDisks } from "../world/disk.ts";
+import { type Frame, matches, matchText } from "../world/network.ts";
+import type { BoundaryKind, CrashPoint } from "../world/process.ts";
+import { type RunEnd, runFor, runNow, runUntil } from "../world/steer.ts";
+import { foldMarks, isNeverHidden } from "../world/trace.ts";
+import type { WorldFace } from "../world/world-face.ts";
+import { type OpenScene, type Scene, traced, type Verb } from "./area.ts";
+import type { Break } from "./breaks.ts";
+import { diskVerbs } from "./disk-verbs.ts";
+import { nodeAmong, type Words } from "./words.ts";
+
+/** What the world verbs act on: the open scene, and where runs are to stop. */
+export type StoryScene = Scene & { readonly open: OpenScene; readonly breaks: Break[] };
+
+const KEEPS = ["none", "torn", "all", "random"] as const;
+const DIFFERENCES_SHOWN_MAX = 8;
+
+export const worldVerbs: readonly Verb<StoryScene>[] = [
+  {
+    name: "status",
+    forms: [""],
+    example: "status",
+    summary: "what the cluster looks like now",
+    isReading: true,
+    run: ({ open }) => open.status(),
+  },
+  {
+    name: "queue",
+    forms: [""],
+    example: "queue",
+    summary: "the time, messages in flight and held, armed timers, and what will be held, lost or crash",
+    isReading: true,
+    run: ({ world }) => queueLines(world),
+  },
+  {
+    name: "step",
+    forms: ["[COUNT]"],
+    example: "step 3",
+    summary: "let the next thing happen, or so many",
+    run({ world }, words) {
+      const count = Number(words.next(/^\d{1,6}$/) ?? "1");
+      words.done();
+      return traced(world, () => {
+        for (let i = 0; i < count && world.step(); i++);
+      });
+    },
+  },
+  {
+    name: "run",
+    forms: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
+    example: "run 50ms until=signed(100)",
+    summary: "let time pass: so long, until a condition holds, or until only periodic timers are left; show=sync,sync.chunk,commits: marks, messages, commits",
+    run: (scene, words) => run(scene, words),
+  },
+  {
+    name: "deliver",
+    forms: ["KIND b→a"],
+    example: "deliver copy.where p→s1",
+    summary: "the oldest such message in flight or held arrives now",
+    run({ world }, words) {
+      const frame = oneFrame(world, words);
+      return traced(world, () => {
+        world.courier.pluck(frame);
+        world.courier.launch(frame, 0); // a paused node takes it when it goes on
+        runNow(world);
+      });
+    },
+  },
+  {
+    name: "drop",
+    forms: ["KIND b→a [next=COUNT]"],
+    example: "drop backup.verified s1→p",
+    summary: "the oldest such message in flight or held is lost; with next=, so many that will be sent",
+    run({ world }, words) {
+      if (words.has("next")) {
+        const count = words.count("next", 1);
+        const match = words.frames(world.nodeIds());
+        words.done();
+        world.network.dropNext(match, count);
+        return [`the next ${count} ${matchText(match)} will be lost`];
+      }
+      const frame = oneFrame(world, words);
+      world.courier.pluck(frame);
+      return [`${world.courier.lineOf(frame)}  (dropped)`];
+    },
+  },
+  {
+    name: "dup",
+    forms: ["KIND b→a"],
+    example: "dup storage.list p→a",
+    summary: "a copy of the oldest such message in flight, or else of the last one delivered, arrives now",
+    run({ world }, words) {
+      const match = words.frames(world.nodeIds());
+      words.done();
+      const frame = world.courier.frames().find((each) => matches(match, each.frame))?.frame ?? world.network.lastDelivered(match);
+      if (frame === undefined) throw new EngineError("NOT_FOUND", `no message ${matchText(match)} is in flight or was delivered`);
+      return traced(world, () => {
+        world.courier.launch(world.courier.copyOf(frame), 0);
+        runNow(world);
+      });
+    },
+  },
+  {
+    name: "delay",
+    forms: ["KIND b→a 50ms", "b→a 50ms"],
+    example: "delay a→b 50ms",
+    summary: "the oldest such message arrives so much later; with a route alone, everything on that link from now on",
+    run: ({ world }, words) => delay(world, words),
+  },
+  {
+    name: "hold",
+    forms: ["[KIND] [b→a]"],
+    example: "hold backup.verified s1→p",
+    summary: "such messages are kept back from now on, until they are released",
+    run({ world }, words) {
+      const match = words.frames(world.nodeIds());
+      words.done();
+      world.network.hold(match);
+      for (const { frame, atMs } of world.courier.frames()) if (atMs !== null && matches(match, frame)) holdFrame(world, frame);
+      return [`holding ${matchText(match)}`];
+    },
+  },
+  {
+    name: "release",
+    forms: ["[KIND] [b→a]"],
+    example: "release backup.verified s1→p",
+    summary: "what was held goes on its way, and is held no longer",
+    run({ world }, words) {
+      const match = words.frames(world.nodeIds());
+      words.done();
+      const frames = world.network.release(match);
+      for (const frame of frames) world.courier.launch(frame, 0);
+      return [`released ${frames.length} ${matchText(match)}`];
+    },
+  },
+  {
+    name: "partition",
+    forms: ["b→a", "a,b c [d …]"],
+    example: "partition a b",
+    summary: "cut one direction of a link, or all links between groups of nodes",
+    run: ({ world }, words) => partition(world, words),
+  },
+  {
+    name: "heal",
+    forms: ["[b→a]"],
+    example: "heal",
+    summary: "mend one direction of a link, or every cut, delay and loss, also those to come",
+    run({ world }, words) {
+      const route = words.route(world.nodeIds());
+      words.done();
+      if (route === null) world.network.heal();
+      else world.network.heal(route.from, route.to);
+      return [route === null ? "all links are whole" : `${route.from}→${route.to} is whole`];
+    },
+  },
+  {
+    name: "crash",
+    forms: [
+      "NODE [process=NAME] [keep=none|torn|all|random]",
+      "NODE at=KIND[:WHAT] [when=before|after] [nth=N] [process=NAME] [keep=none|torn|all|random]",
+      "off",
+    ],
+    example: "crash p at=commit:log when=after",
+    summary:
+      "power cut, or the end of one process: at once, or when it gets to a point: send, answer, commit, append, replace, mark, …; off forgets such points",
+    run: ({ world }, words) => crash(world, words),
+  },
+  {
+    name: "start",
+    forms: ["NODE"],
+    example: "start a",
+    summary: "start what a node runs, on the disk it left",
+    run({ world }, words) {
+      const node = words.node("node");
+      words.done();
+      return traced(world, () => {
+        world.startNode(node);
+        runNow(world);
+      });
+    },
+  },
+  {
+    name: "pause",
+    forms: ["NODE"],
+    example: "pause b",
+    summary: "stop a node in its tracks, as SIGSTOP does",
+    run({ world }, words) {
+      const node = words.node("node");
+      words.done();
+      world.pauseNode(node);
+      return [`${node}: paused`];
+    },
+  },
+  {
+    name: "resume",
+    forms: ["NODE"],
+    example: "resume b",
+    summary: "let a paused node go on",
+    run({ world }, words) {
+      const node = words.node("node");
+      words.done();
+      world.resumeNode(node);
+      return [`${node}: goes on`];
+    },
+  },
+  {
+    name: "diff",
+    forms: ["NODE NODE [db=NAME]"],
+    example: "diff p s1 db=log",
+    summary: "keys whose values differ on two nodes' disks",
+    isReading: true,
+    run: ({ world }, words) => diff(world, words),
+  },
+  ...diskVerbs,
+];
+
+/** An error as a story shows it. */
+export const errorLine = (code: string, detail: string): string => `error[${code}]: ${detail}`;
+
+function run({ world, open, breaks }: StoryScene, words: Words): readonly string[] {
+  const forMs = words.duration();
+  const until = words.key("until");
+  const show = words.key("show") ?? "all";
+  words.done();
+  const isMet = until === null ? () => false : open.condition(until);
+  if (forMs === null && until === null && breaks.length === 0 && open.isRestless)
+    throw words.refuse("these nodes never rest: say how long, as in `run 5s`, or until=");
+  const watched = breaks.map(({ watch }) => watch());
+  let met: readonly string[] = [];
+  const stops = (): boolean => {
+    met = watched.flatMap((seen) => seen() ?? []); // each is asked: two may be met by one event
+    return met.length > 0 || isMet();
+  };
+  const [beforeMs, before] = [world.nowMs, world.trace.position];
+  using shown = world.trace.follow(isShown(show));
+  const end: RunEnd = forMs === null ? runUntil(world, stops) : runFor(world, forMs, stops);
+  const said = show === "all" ? world.trace.since(before) : show === "marks" ? shown.lines : foldMarks(shown.lines);
+  const told = [...said, ...met.map((text) => `break: ${text}`)];
+  if (met.length > 0 || (until !== null && isMet())) return told;
+  const busy = `still busy after ${world.nowMs - beforeMs} ms of virtual time`;
+  if (until !== null) {
+    const why = end === "bound" ? busy : end === "time" ? `${forMs} ms have passed` : "nothing is left to happen";
+    return [...told, errorLine("TIMEOUT", `${until} does not hold: ${why}`)];
+  }
+  return end === "bound" ? [...told, errorLine("TIMEOUT", busy)] : told;
+}
+
+const MARK = /\[([\w-]+)\.([\w-]+)\]$/;
+const ORDINARY = /^(late-|unheard$)/;
+const MESSAGE = /^\S+ → \S+ +(\S+)/;
+const COMMIT = /^\S+: \w+ committed, /;
+
+/**
+ * `show=` beside `all`: nothing, every mark, or a list: areas of marks (without what comes late in ordinary traffic), marks
+ * and kinds of messages by their name, and `commits`. But for `none`, what went down is told always.
+ */
+function isShown(show: string): (line: string) => boolean {
+  if (show === "all" || show === "none") return () => false;
+  if (show === "marks") return (line) => MARK.test(line) || isNeverHidden(line);
+  const wanted = new Set(show.split(","));
+  return (line) => {
+    if (isNeverHidden(line)) return true;
+    const [, area = "", name = ""] = MARK.exec(line) ?? [];
+    if ((wanted.has(area) && !ORDINARY.test(name)) || wanted.has(`${area}.${name}`)) return true;
+    return wanted.has(MESSAGE.exec(line)?.[1] ?? "") || (wanted.has("commits") && COMMIT.test(line));
+  };
+}
+
+export function queueLines(world: WorldFace): string[] {
+  const whenText = (atMs: number): string => (atMs < world.nowMs ? "waits for a paused node" : `in ${atMs - world.nowMs}ms`);
+  const frames = world.courier.frames().map(({ frame, atMs }) => `${world.courier.lineOf(frame)}  (${atMs === null ? "held" : whenText(atMs)})`);
+  const timers = world.timers().map(({ owner, timer, atMs }) => `${owner}: timer ${timer} ${whenText(atMs)}`);
+  const rules = world.network.holdList().map((rule) => `holding ${rule}`);
+  const now = `at ${world.nowMs}ms${frames.length + timers.length === 0 ? ": nothing is in flight, no timer is armed" : ""}`;
+  return [now, ...frames, ...timers, ...rules, ...world.network.faultList(), ...world.crashPoints.list()];
+}
+
+function oneFrame(world: WorldFace, words: Words): Frame {
+  const match = words.frames(world.nodeIds());
+  words.done();
+  const found = world.courier.frames().find(({ frame }) => matches(match, frame));
+  if (found === undefined) throw new EngineError("NOT_FOUND", `no message ${matchText(match)} is in flight or held`);
+  return found.frame;
+}
+
+function holdFrame(world: WorldFace, frame: Frame): void {
+  world.courier.pluck(frame);
+  world.network.held.push(frame);
+}
+
+function delay(world: WorldFace, words: Words): string[] {
+  const route = words.route(world.nodeIds());
+  const match = route === null ? words.frames(world.nodeIds()) : null;
+  const ms = words.duration();
+  if (ms === null) throw words.refuse("how long is missing: 50ms");
+  words.done();
+  if (route !== null) {
+    world.network.setLink(route.from, route.to, { ...world.network.linkOf(route.from, route.to), delayMs: [ms, ms] });
+    return [`${route.from}→${route.to} takes ${ms}ms`];
+  }
+  const found = world.courier.frames().find(({ frame }) => match !== null && matches(match, frame));
+  if (found === undefined || match === null) throw new EngineError("NOT_FOUND", `no message ${match === null ? "" : matchText(match)} is in flight or held`);
+  world.courier.pluck(found.frame);
+  world.courier.launch(found.frame, msUntil(world, found.atMs) + ms);
+  return [`${world.courier.lineOf(found.frame)}  (${ms}ms later)`];
+}
+
+/** What waits for a paused node was due before. */
+const msUntil = (world: WorldFace, atMs: number | null): number => Math.max(0, (atMs ?? 0) - world.nowMs);
+
+function partition(world: WorldFace, words: Words): string[] {
+  const route = words.route(world.nodeIds());
+  if (route !== null) {
+    words.done();
+    world.network.cut(route.from, route.to);
+    return [`${route.from}→${route.to} is cut`];
+  }
+  const groups = words.rest().map((group) => group.split(",").map((name) => knownNode(world, name)));
+  words.done();
+  if (groups.length < 2) throw words.refuse("want two groups or more, `a,b c`, or a route, `b→a`");
+  for (const group of groups) for (const other of groups) if (group !== other) for (const from of group) for (const to of other) world.network.cut(from, to);
+  return [`${groups.map((group) => group.join(",")).join(" | ")} cannot reach each other`];
+}
+
+const knownNode = (world: WorldFace, name: string): NodeId => nodeAmong(world.nodeIds(), name);
+
+function crash(world: WorldFace, words: Words): string[] {
+  if (words.flag("off")) {
+    words.done();
+    world.crashPoints.clear();
+    return ["nothing will crash by itself"];
+  }
+  const node = knownNode(world, words.text("node"));
+  const at = words.key("at");
+  const process = words.key("process");
+  const keep = words.oneOf("keep", KEEPS, "none");
+  const when = words.oneOf("when", ["before", "after"], "after");
+  const nth = words.count("nth", 1);
+  words.done();
+  if (at === null) {
+    return traced(world, () => {
+      if (process === null) world.crashNode(node, keep);
+      else world.killByName(node, process, keep);
+    });
+  }
+  const [kind = "", ...what] = at.split(":");
+  const anyPoint: CrashPoint = { node, kind: boundaryKind(words, kind), when, nth, keep, scope: process === null ? "node" : "process" };
+  const point = { ...anyPoint, ...(process === null ? {} : { process }), ...(what.length === 0 ? {} : { what: what.join(":") }) };
+  world.crashAt(point);
+  return [crashPointText(point)];
+}
+
+export const BOUNDARY_KINDS: readonly BoundaryKind[] = ["send", "answer", "arm", "disarm", "done", "halt", "mark", "commit", "append", "replace", "rename"];
+
+function boundaryKind(words: Words, text: string): BoundaryKind {
+  const kind = BOUNDARY_KINDS.find((each) => each === text);
+  if (kind === undefined) throw words.refuse(`at=${text}: want one of ${BOUNDARY_KINDS.join(", ")}`);
+  return kind;
+}
+
+function diff(world: WorldFace, words: Words): string[] {
+  const [left, right] = [knownNode(world, words.text("node")), knownNode(world, words.text("node"))];
+  const wanted = words.key("db");
+  words.done();
+  const dbs: readonly Db[] = DB_NAMES.filter((db) => wanted === null || db === wanted);
+  if (dbs.length === 0) throw words.refuse(`db=${wanted}: want one of ${DB_NAMES.join(", ")}`);
+  return dbs.flatMap((db) => {
+    const found = diffDisks(world.diskOf(left), world.diskOf(right), db, DIFFERENCES_SHOWN_MAX + 1);
+    if (found.length === 0) return [`${db}: equal`];
+    const lines = found.slice(0, DIFFERENCES_SHOWN_MAX).map((each) => {
+      const where = each.left === null ? `only on ${right}` : each.right === null ? `only on ${left}` : "differs";
+      return `${db}: ${keyOwner(db, each.key).what} ${keyText(each.key)}: ${where}`;
+    });
+    return found.length > DIFFERENCES_SHOWN_MAX ? [...lines, `${db}: and more`] : lines;
+  });
+}

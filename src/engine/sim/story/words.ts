@@ -1,0 +1,166 @@
+/**
+ * The words of one call as its verb reads them: by name where the call says `name=value`, else the next bare word. Every
+ * reader names what it wants in its refusal, and `done` refuses what nobody read.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
+import { answers, requests } from "../../wire/messages.ts";
+import type { FrameMatch } from "../world/network.ts";
+import type { Call } from "./grammar.ts";
+
+const DURATION_UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
+const ARROW = /^([\w*-]+)(?:→|->)([\w*-]+)$/;
+
+export type Route = { readonly from: NodeId; readonly to: NodeId };
+
+export class Words {
+  private readonly verb: string;
+  private readonly bare: string[] = [];
+  private readonly keyed = new Map<string, string>();
+
+  constructor(verb: string, call: Call) {
+    this.verb = verb;
+    for (const { key, value } of call) {
+      if (key === null) this.bare.push(value);
+      else if (this.keyed.has(key)) throw this.refuse(`${key} is given twice`);
+      else this.keyed.set(key, value);
+    }
+  }
+
+  /** The next word, or what is said under this name; refused when missing. */
+  text(name: string): string {
+    const value = this.optional(name);
+    if (value === null) throw this.refuse(`${name} is missing`);
+    return value;
+  }
+
+  optional(name: string): string | null {
+    return this.key(name) ?? this.bare.shift() ?? null;
+  }
+
+  /** Only as `name=value`. */
+  key(name: string): string | null {
+    const value = this.keyed.get(name) ?? null;
+    this.keyed.delete(name);
+    return value;
+  }
+
+  /** Whether `name=` is given. */
+  has(name: string): boolean {
+    return this.keyed.has(name);
+  }
+
+  /** Whether the next bare word is this one; then it is read. */
+  flag(word: string): boolean {
+    if (this.bare[0] !== word) return false;
+    this.bare.shift();
+    return true;
+  }
+
+  /** Whether the next bare word is the first of two; refused where it is neither. */
+  either(yes: string, no: string): boolean {
+    const isYes = this.flag(yes);
+    if (!isYes && !this.flag(no)) throw this.refuse(`want ${yes} or ${no}`);
+    return isYes;
+  }
+
+  /** The next bare word if it has this form. */
+  next(form: RegExp): string | null {
+    return this.bare[0] !== undefined && form.test(this.bare[0]) ? (this.bare.shift() ?? null) : null;
+  }
+
+  /** All bare words that are left. */
+  rest(): string[] {
+    return this.bare.splice(0);
+  }
+
+  node(name: string): NodeId {
+    return this.asNode(this.text(name));
+  }
+
+  optionalNode(name: string): NodeId | null {
+    const value = this.optional(name);
+    return value === null ? null : this.asNode(value);
+  }
+
+  /** A comma-separated list of names. */
+  nodes(name: string, absent: string): NodeId[] {
+    const value = this.key(name) ?? absent;
+    return value === "" ? [] : value.split(",").map((each) => this.asNode(each));
+  }
+
+  count(name: string, absent?: number, max = Number.MAX_SAFE_INTEGER): number {
+    const value = absent === undefined ? this.text(name) : this.key(name);
+    if (value === null) return absent as number;
+    if (!/^(0|[1-9]\d*)$/.test(value) || !Number.isSafeInteger(Number(value))) throw this.refuse(`${name} is ${value}, want a count`);
+    if (Number(value) > max) throw this.refuse(`${name} is ${value}, at most ${max}`);
+    return Number(value);
+  }
+
+  /** One of a few words. */
+  oneOf<const T extends readonly string[]>(name: string, words: T, absent: T[number]): T[number] {
+    const value = this.key(name) ?? absent;
+    const found = words.find((word) => word === value);
+    if (found === undefined) throw this.refuse(`${name} is ${value}, want ${words.join(", ")}`);
+    return found;
+  }
+
+  /** The next bare word if it is a duration: `50ms`, `10s`. A number alone is refused. */
+  duration(): number | null {
+    const bare = this.next(/^\d+$/);
+    if (bare !== null) throw this.refuse(`${bare} has no unit: ${bare}ms, ${bare}s, ${bare}m or ${bare}h`);
+    const value = this.next(/^\d+(ms|s|m|h)$/);
+    return value === null ? null : toMs(value);
+  }
+
+  /** The next bare word if it is a route between two of these nodes: `b→a` or `b->a`. */
+  route(nodes: readonly NodeId[]): Route | null {
+    const value = this.next(ARROW);
+    const [, from = "", to = ""] = ARROW.exec(value ?? "") ?? [];
+    return value === null ? null : { from: nodeAmong(nodes, from), to: nodeAmong(nodes, to) };
+  }
+
+  /** `KIND b→a`, `KIND` or `b→a`, of these nodes; `*` stands for any kind or node. A name that is none would wait for ever. */
+  frames(nodes: readonly NodeId[]): FrameMatch {
+    const kind = this.next(/^(?!.*(→|->)).+$/) ?? "*";
+    if (kind !== "*" && !messageKinds().includes(kind)) throw this.refuse(`no message is called ${kind}: there are ${kindsLike(kind).join(", ")}`);
+    const [, from = "*", to = "*"] = ARROW.exec(this.next(ARROW) ?? "") ?? [];
+    for (const name of [from, to]) if (name !== "*" && name !== REGISTER) nodeAmong(nodes, name);
+    return { kind, from, to };
+  }
+
+  /** Refuses words that nobody read. */
+  done(): void {
+    const [key] = this.keyed.keys();
+    if (key !== undefined) throw this.refuse(`${key}= is not one of its words`);
+    if (this.bare[0] !== undefined) throw this.refuse(`${this.bare[0]} is one word too many`);
+  }
+
+  refuse(what: string): EngineError {
+    return new EngineError("PARSE", `${this.verb}: ${what}`);
+  }
+
+  private asNode(text: string): NodeId {
+    return text === REGISTER ? REGISTER : nodeId(text);
+  }
+}
+
+export const messageKinds = (): readonly string[] => [...requests.kinds, ...answers.kinds];
+
+/** Those of the same area, or the areas. */
+function kindsLike(kind: string): readonly string[] {
+  const areaOf = (name: string): string => name.split(".")[0] ?? name;
+  const near = messageKinds().filter((each) => areaOf(each) === areaOf(kind));
+  return near.length > 0 ? near : [...new Set(messageKinds().map((each) => each.replace(/\..*/, ".…")))];
+}
+
+export function nodeAmong(nodes: readonly NodeId[], name: string): NodeId {
+  const found = nodes.find((id) => id === name);
+  if (found === undefined) throw new EngineError("UNKNOWN_NODE", `node ${name}: there are ${nodes.join(", ")}`);
+  return found;
+}
+
+function toMs(text: string): number {
+  const unit = /[a-z]+$/.exec(text)?.[0] ?? "ms";
+  return Number.parseInt(text, 10) * (DURATION_UNITS_MS[unit] ?? 1);
+}

@@ -1,0 +1,91 @@
+/**
+ * A replaced disk that comes back (sync.md 3.7): in few seeds of three members, once, by dice of their own, so that the others run as
+ * they did. Of the two that stay one accepts the replacement and never hears that it is chosen. When the other one has decided more
+ * with the new disk, that one is left alone with the old disk: whoever goes by what he knows to be chosen decides all that anew.
+ */
+import { equalBytes } from "../../base/bytes.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { nextBelow, nextChance, type Prng, prng } from "../../base/prng.ts";
+import { mapIn } from "../../paxos/cluster-map.ts";
+import { type PaxosClients, put } from "../paxos/clients.ts";
+import type { PaxosCluster } from "../paxos/world.ts";
+import { runFor } from "../world/steer.ts";
+import type { SyncFaults } from "./faults.ts";
+
+const SHARE = 0.06;
+/** Of what a seed does, until it is done. */
+const PERCENT = 2;
+/** Elections, the copy of a small store, and some versions. */
+const TURN_MS = 4_000;
+const WRITE_MS = 100;
+const OPEN_MAX = 4;
+
+export class DiskSwap {
+  private readonly cluster: PaxosCluster;
+  private readonly clients: PaxosClients;
+  private readonly faults: SyncFaults;
+  private readonly dice: Prng;
+  private isDue: boolean;
+
+  constructor(seed: number, cluster: PaxosCluster, clients: PaxosClients, faults: SyncFaults) {
+    this.cluster = cluster;
+    this.clients = clients;
+    this.faults = faults;
+    this.dice = prng(seed ^ 0x5a4b);
+    this.isDue = nextChance(this.dice, SHARE) && cluster.nodeIds.length === 3;
+  }
+
+  maybe(): void {
+    if (!this.isDue || nextBelow(this.dice, 100) >= PERCENT) return;
+    this.isDue = false;
+    this.calm();
+    const leader = this.cluster.leader();
+    const others = this.cluster.nodeIds.filter((id) => id !== leader);
+    if (nextChance(this.dice, 0.5)) others.reverse();
+    const [swapped, deaf] = others;
+    if (leader === null || swapped === undefined || deaf === undefined) return;
+    const birth = this.cluster.freshBirth(swapped);
+    this.swap(leader, swapped, birth, deaf);
+    this.calm();
+    if (this.isMember(swapped, birth)) this.faults.putDisk(swapped, birth);
+  }
+
+  private swap(leader: NodeId, swapped: NodeId, birth: Uint8Array, deaf: NodeId): void {
+    const { cluster } = this;
+    const { world } = cluster;
+    world.crashNode(swapped);
+    cluster.request(leader, { kind: "cluster.change", what: "replace", id: swapped, rank: 0, birth });
+    this.run(() => [...(cluster.stateOf(deaf)?.accepted.values() ?? [])].some(({ ops, stored }) => stored && mapIn(ops) !== null));
+    world.network.cut(leader, deaf);
+    this.run(() => this.isMember(swapped, birth));
+    world.crashNode(deaf);
+    if (!this.isMember(swapped, birth)) return;
+    const old = this.faults.putDisk(swapped, birth);
+    this.run();
+    world.crashNode(leader);
+    this.faults.putDisk(swapped, old);
+    world.startNode(deaf);
+    this.run();
+  }
+
+  private isMember(id: NodeId, birth: Uint8Array): boolean {
+    return this.clients.checkers.map?.members.some((member) => member.id === id && equalBytes(member.birth, birth)) === true;
+  }
+
+  /** Clients write all the while. */
+  private run(isMet: () => boolean = () => false, withinMs = TURN_MS): void {
+    const { world } = this.cluster;
+    const isOver = (): boolean => isMet() || world.violations.length > 0;
+    for (const endMs = world.nowMs + withinMs; world.nowMs < endMs && !isOver(); runFor(world, WRITE_MS, isOver)) {
+      const at = this.cluster.leader();
+      if (at !== null && this.clients.openCount < OPEN_MAX) this.clients.ask(at, put("swap", this.clients.nextValue()));
+    }
+  }
+
+  /** Everybody is there, and well. */
+  private calm(): void {
+    this.cluster.world.network.heal();
+    this.cluster.reviveNodes();
+    this.run(undefined, 2 * TURN_MS);
+  }
+}

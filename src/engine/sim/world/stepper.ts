@@ -1,0 +1,158 @@
+/**
+ * One step of one simulated core, and what comes of it (duties 1, 2, 5, 6, 8 and 10): effects in the order listed, those
+ * behind a write once it is durable, every one of them a boundary at which something may crash.
+ */
+import type { Effect, Happening } from "../../base/effects.ts";
+import type { ErrorCode } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { unreachable } from "../../base/invariant.ts";
+import { nextBelow, type Prng } from "../../base/prng.ts";
+import type { Agenda } from "./agenda.ts";
+import type { Courier } from "./courier.ts";
+import { DiskSnapshot, flushesOf } from "./disk.ts";
+import { type BoundaryKind, type Caller, type Item, labelOf, type PendingWrite, type Process, type ProcessEnd, type SimNode, whatOf } from "./process.ts";
+import { type Trace, withMark } from "./trace.ts";
+
+/** What a step needs of its world. */
+export type StepperHost<In, Ans, Send, Reply> = {
+  readonly agenda: Agenda<Item<In, Ans>>;
+  readonly trace: Trace;
+  readonly dice: Prng;
+  readonly courier: Courier<In, Ans, Send, Reply>;
+  readonly writes: { ask(process: Process<In, Ans, Send, Reply>, write: PendingWrite<Send, Reply>): void };
+  node(id: NodeId): SimNode<In, Ans, Send, Reply>;
+  crashesHere(process: Process<In, Ans, Send, Reply>, kind: BoundaryKind, what: string, when: "before" | "after"): boolean;
+  end(process: Process<In, Ans, Send, Reply>, end: ProcessEnd<Reply>): void;
+  halt(process: Process<In, Ans, Send, Reply>, code: ErrorCode, detail: string): void;
+  fail(process: Process<In, Ans, Send, Reply>, error: unknown): void;
+};
+
+/** Wall clock at virtual time 0: 2025-01-01T00:00:00Z. */
+export const EPOCH_MS = 1_735_689_600_000;
+const NO_EFFECTS: readonly never[] = [];
+
+export class Stepper<In, Ans, Send, Reply> {
+  private readonly host: StepperHost<In, Ans, Send, Reply>;
+  private readonly describe: (body: unknown) => string;
+
+  constructor(host: StepperHost<In, Ans, Send, Reply>, { describe }: { readonly describe: (body: unknown) => string }) {
+    this.host = host;
+    this.describe = describe;
+  }
+
+  /** `start` is the first event of every process, also where something else was on its way to a node that just came up. */
+  deliver(process: Process<In, Ans, Send, Reply>, event: Happening<In, Ans>): void {
+    if (process.stepCount > 0 && event.kind === "start") return;
+    if (process.stepCount === 0 && event.kind !== "start") this.stepOnce(process, { kind: "start" });
+    if (process.end === null) this.stepOnce(process, event);
+  }
+
+  private stepOnce(process: Process<In, Ans, Send, Reply>, event: Happening<In, Ans>): void {
+    const node = this.host.node(process.node);
+    const snapshot = new DiskSnapshot(node.disk, node.id);
+    process.stepCount++;
+    let effects: readonly Effect<Send, Reply>[] = NO_EFFECTS;
+    try {
+      const clocks = { timeMs: EPOCH_MS + this.host.agenda.nowMs + node.clockSkewMs, upMs: this.host.agenda.nowMs * node.clockRate };
+      effects = process.core.step(Object.assign(event, clocks), snapshot);
+    } catch (error) {
+      this.host.fail(process, error);
+    } finally {
+      snapshot.expire();
+    }
+    if (process.end === null) this.perform(process, effects);
+  }
+
+  /** Duties 1 and 2: in the order listed; what may not overtake the write before it waits with that write. */
+  private perform(process: Process<In, Ans, Send, Reply>, effects: readonly Effect<Send, Reply>[]): void {
+    let barrier: PendingWrite<Send, Reply> | null = null;
+    for (const effect of effects) {
+      if (process.end !== null) return;
+      if (effect.kind === "write") {
+        barrier = {
+          ticket: effect.ticket,
+          step: process.stepCount,
+          lane: effect.db === "accepts" ? "accepts" : "store",
+          flushes: flushesOf(effect),
+          next: 0,
+          waiting: [],
+        };
+        this.host.writes.ask(process, barrier);
+      } else if (barrier === null || effect.kind === "disarm" || effect.kind === "mark") this.performOne(process, effect);
+      else barrier.waiting.push(effect);
+    }
+  }
+
+  performOne(process: Process<In, Ans, Send, Reply>, effect: Exclude<Effect<Send, Reply>, { kind: "write" }>): void {
+    const what = whatOf(effect);
+    if (this.host.crashesHere(process, effect.kind, what, "before")) return;
+    switch (effect.kind) {
+      case "send":
+        this.host.courier.sendRequest(process, effect.to, effect.requestId, effect.body);
+        break;
+      case "answer":
+        this.answer(process, effect.id, effect.body);
+        break;
+      case "arm":
+        forgetWaitingArms(process, effect.timer);
+        this.arm(process, effect.timer, effect.afterMs + (effect.jitterMs === undefined ? 0 : nextBelow(this.host.dice, effect.jitterMs + 1)));
+        break;
+      case "disarm":
+        forgetWaitingArms(process, effect.timer);
+        process.timers.delete(effect.timer);
+        break;
+      case "mark":
+        this.host.trace.mark(effect.name);
+        if (this.host.trace.recording) this.host.trace.say(withMark(`${labelOf(process)}: ${effect.text ?? markWords(effect.name)}`, effect.name));
+        break;
+      case "done":
+        if (this.host.trace.recording) this.host.trace.say(`${labelOf(process)}: done, ${this.describe(effect.body)}`);
+        this.host.end(process, { kind: "done", body: effect.body });
+        break;
+      case "halt":
+        this.host.halt(process, effect.code, effect.detail);
+        break;
+      default:
+        unreachable(effect);
+    }
+    this.host.crashesHere(process, effect.kind, what, "after");
+  }
+
+  private arm(process: Process<In, Ans, Send, Reply>, timer: string, ownMs: number): void {
+    const afterMs = Math.ceil(ownMs / this.host.node(process.node).clockRate);
+    const armed = this.host.agenda.lastSeq + 1;
+    process.timers.set(timer, { armed, atMs: this.host.agenda.nowMs + afterMs });
+    this.host.agenda.push(afterMs, { kind: "timer", process: process.id, timer, armed });
+  }
+
+  /** Duty 8: at most once, and silently dropped where nobody waits any more. */
+  private answer(process: Process<In, Ans, Send, Reply>, id: number, body: Reply): void {
+    const caller = process.requests.get(id);
+    if (caller === undefined) return;
+    process.requests.delete(id);
+    if (caller.kind === "process") {
+      this.host.courier.sendAnswer(caller, body);
+      return;
+    }
+    caller.call.state = "answered";
+    caller.call.body = body;
+    if (this.host.trace.recording) this.host.trace.say(`${labelOf(process)}: answers ${this.describe(body)}`);
+  }
+}
+
+/** Registers who asked, and makes the event of it: `answer` finds the way back. */
+export function asked<In, Ans, Send, Reply>(process: Process<In, Ans, Send, Reply>, caller: Caller<Reply>, from: NodeId, body: In): Happening<In, Ans> {
+  const id = ++process.lastRequestId;
+  process.requests.set(id, caller);
+  return { kind: "request", id, from, body };
+}
+
+/** Duty 6: an arm that still waits for its write is replaced or disarmed like one that does not. */
+function forgetWaitingArms<In, Ans, Send, Reply>(process: Process<In, Ans, Send, Reply>, timer: string): void {
+  for (const write of process.writes) {
+    if (write.waiting.length > 0) write.waiting = write.waiting.filter((effect) => effect.kind !== "arm" || effect.timer !== timer);
+  }
+}
+
+/** `hold.late-ask` as words: `late ask`. */
+const markWords = (name: string): string => name.slice(name.indexOf(".") + 1).replaceAll("-", " ");
