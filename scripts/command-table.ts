@@ -8,13 +8,19 @@ const SECTION = /(<!-- commands -->\n)[\s\S]*(<!-- \/commands -->)/;
 
 /** The text with the section between the two marks written anew. */
 export function withCommandTable(readme: string, specs: readonly CommandSpec[]): string {
-  return readme.replace(SECTION, (_, open: string, close: string) => `${open}${commandTable(specs)}\n${close}`);
+  return readme.replace(
+    SECTION,
+    (_, open: string, close: string) => `${open}${commandTable(specs)}\n${close}`,
+  );
 }
 
 function commandTable(specs: readonly CommandSpec[]): string {
   const rows = specs
     .filter((spec) => spec.hidden !== true)
-    .map((spec) => `| ${code([spec.name, ...spec.args.map(argUsage)].join(" "))} | ${cell(spec.summary)} | ${spec.examples.slice(0, 1).map(code).join("")} |`);
+    .map(
+      (spec) =>
+        `| ${code([spec.name, ...spec.args.map(argUsage)].join(" "))} | ${cell(spec.summary)} | ${spec.examples.slice(0, 1).map(code).join("")} |`,
+    );
   return ["| command | does | for example |", "|---|---|---|", ...rows].join("\n");
 }
 

@@ -13,11 +13,14 @@ for (const entry of Object.values(lock.packages)) {
     const words = name.split(/[/-]/);
     const os = systems.find((word) => words.includes(word));
     const cpu = processors.find((word) => words.includes(word));
-    if (os === undefined || cpu === undefined) throw new Error(`${name}: no platform in its name; add it by hand`);
+    if (os === undefined || cpu === undefined)
+      throw new Error(`${name}: no platform in its name; add it by hand`);
     const libc = name.includes("musl") ? { libc: ["musl"] } : {};
     lock.packages[place] = { version, cpu: [cpu], ...libc, dev: true, optional: true, os: [os] };
     process.stderr.write(`added ${name} ${version}\n`);
   }
 }
-lock.packages = Object.fromEntries(Object.entries(lock.packages).sort(([a], [b]) => (a < b ? -1 : 1)));
+lock.packages = Object.fromEntries(
+  Object.entries(lock.packages).sort(([a], [b]) => (a < b ? -1 : 1)),
+);
 writeFileSync("package-lock.json", `${JSON.stringify(lock, null, 2)}\n`);

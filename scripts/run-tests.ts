@@ -23,7 +23,10 @@ const REPEATS_LINE = /^\d+ tests? failed:$/; // bun's own list, of names alone
 const ERROR_LINES_MAX = 60; // of what was printed before a test that failed
 
 const { values, positionals } = parseArgs({
-  options: { tier: { type: "string", default: "quick" }, "forbid-skips": { type: "boolean", default: false } },
+  options: {
+    tier: { type: "string", default: "quick" },
+    "forbid-skips": { type: "boolean", default: false },
+  },
   allowPositionals: true,
 });
 if (values.tier !== "quick" && values.tier !== "ci") {
@@ -53,10 +56,19 @@ for (const [name, command] of positionals.length === 0 ? checks : checks.slice(0
 const isSlow = (file: string): boolean => file.endsWith(".ci.test.ts");
 const isQuick = (file: string): boolean => !isSlow(file) && !file.endsWith(".long.test.ts");
 const files = [...new Bun.Glob("test/**/*.test.ts").scanSync()]
-  .filter((file) => (values.tier === "ci" || isQuick(file)) && (positionals.length === 0 || positionals.some((part) => file.includes(part))))
+  .filter(
+    (file) =>
+      (values.tier === "ci" || isQuick(file)) &&
+      (positionals.length === 0 || positionals.some((part) => file.includes(part))),
+  )
   .sort();
 const [together, slow] = [files.filter((file) => !isSlow(file)), files.filter(isSlow)];
-if (together.length > 0) await runTests(together, `--preload=${import.meta.dir}/own-ports.ts`, `--parallel=${Math.max(WORKERS_MIN, availableParallelism())}`);
+if (together.length > 0)
+  await runTests(
+    together,
+    `--preload=${import.meta.dir}/own-ports.ts`,
+    `--parallel=${Math.max(WORKERS_MIN, availableParallelism())}`,
+  );
 if (slow.length > 0) await runTests(slow);
 if (files.length === 0 && positionals.length > 0) {
   total.failed += 1;
@@ -64,19 +76,31 @@ if (files.length === 0 && positionals.length > 0) {
 }
 
 const skips = total.skipped > 0 ? `, ${total.skipped} skipped` : "";
-if (total.skipped > 0) process.stderr.write(`\n${total.skipped} tests were SKIPPED: the lines marked (skip) say which, and what is missing\n`);
+if (total.skipped > 0)
+  process.stderr.write(
+    `\n${total.skipped} tests were SKIPPED: the lines marked (skip) say which, and what is missing\n`,
+  );
 if (failures.length > 0) process.stderr.write(`\nWhat failed:\n\n${failures.join("\n\n")}\n\n`);
 process.exitCode = total.failed > 0 || (values["forbid-skips"] && total.skipped > 0) ? 1 : 0;
 process.stdout.write(`${total.passed} passed, ${total.failed} failed${skips}\n`);
 
 /** Bun's summary goes to stderr, which is read on its way through. */
 async function runTests(paths: readonly string[], ...options: readonly string[]): Promise<void> {
-  const child = Bun.spawn([process.execPath, "test", `--timeout=${TEST_TIMEOUT_MS}`, ...options, ...paths.map((path) => `./${path}`)], {
-    env: { ...process.env, CAIRN_TIER: values.tier },
-    stdin: "ignore",
-    stdout: "inherit",
-    stderr: "pipe",
-  });
+  const child = Bun.spawn(
+    [
+      process.execPath,
+      "test",
+      `--timeout=${TEST_TIMEOUT_MS}`,
+      ...options,
+      ...paths.map((path) => `./${path}`),
+    ],
+    {
+      env: { ...process.env, CAIRN_TIER: values.tier },
+      stdin: "ignore",
+      stdout: "inherit",
+      stderr: "pipe",
+    },
+  );
   const counted = new Map<string, number>();
   let rest = "";
   let ended = false;
@@ -92,10 +116,12 @@ async function runTests(paths: readonly string[], ...options: readonly string[])
       if (FILE_LINE.test(plain)) file = plain;
       else if (REPEATS_LINE.test(plain)) file = "";
       const result = RESULT_LINE.exec(plain)?.[1];
-      if (result === "fail" && file !== "") failures.push([file, ...said.slice(-ERROR_LINES_MAX)].join("\n"));
+      if (result === "fail" && file !== "")
+        failures.push([file, ...said.slice(-ERROR_LINES_MAX)].join("\n"));
       if (result !== undefined || plain === file) said = [];
       const [, count, what] = COUNT_LINE.exec(plain) ?? [];
-      if (count !== undefined && what !== undefined) counted.set(what === "errors" ? "error" : what, Number(count));
+      if (count !== undefined && what !== undefined)
+        counted.set(what === "errors" ? "error" : what, Number(count));
       else if (END_LINE.test(line)) ended = true;
       else if (!ended && !line.endsWith("expect() calls")) counted.clear(); // not yet the summary: a test printed it
     }

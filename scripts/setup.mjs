@@ -15,7 +15,9 @@ const stat = (file) => statSync(file, { throwIfNoEntry: false });
 function run(command, args) {
   const { status, error } = spawnSync(command, args, { stdio: ["ignore", 2, 2] }); // stdout is for the command that follows
   if (status === 0) return;
-  process.stderr.write(`setup: ${[command, ...args].join(" ")} failed${error === undefined ? "" : `: ${error.message}`}\n`);
+  process.stderr.write(
+    `setup: ${[command, ...args].join(" ")} failed${error === undefined ? "" : `: ${error.message}`}\n`,
+  );
   process.exit(1);
 }
 
@@ -27,4 +29,5 @@ if (installed < (stat("package-lock.json")?.mtimeMs ?? 0)) {
   if (npm === undefined) run("npm", ["ci"]);
   else run(process.execPath, [npm, "ci"]);
 }
-if ((stat("node_modules/bun/bin/bun.exe")?.size ?? 0) < STUB_BYTES_MAX) run(process.execPath, ["node_modules/bun/install.js"]);
+if ((stat("node_modules/bun/bin/bun.exe")?.size ?? 0) < STUB_BYTES_MAX)
+  run(process.execPath, ["node_modules/bun/install.js"]);

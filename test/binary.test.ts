@@ -15,7 +15,9 @@ const root = join(import.meta.dir, "..");
 
 test("a transcript that differs is seen", async () => {
   await using folder = await emptyFolder();
-  expect(await playTranscript("$ echo a; echo; echo b >&2; exit 3\nb\n", folder.path)).toBe("$ echo a; echo; echo b >&2; exit 3\na\n.\n! b\n= 3\n");
+  expect(await playTranscript("$ echo a; echo; echo b >&2; exit 3\nb\n", folder.path)).toBe(
+    "$ echo a; echo; echo b >&2; exit 3\na\n.\n! b\n= 3\n",
+  );
   expect(await playTranscript("$ echo a1b\na…b\n", folder.path)).toBe("$ echo a1b\na…b\n");
 });
 
@@ -23,9 +25,13 @@ describe("hostile values reach the command as they were typed", () => {
   for (const value of hostileWords)
     test(JSON.stringify(value), async () => {
       const option = await cairn(["explain", `--timeout=${value}`, "--json"]);
-      expect(JSON.parse(option.stdout).error.message).toBe(`--timeout is ${JSON.stringify(value)}, want a time such as 500ms, 10s or 5m`);
+      expect(JSON.parse(option.stdout).error.message).toBe(
+        `--timeout is ${JSON.stringify(value)}, want a time such as 500ms, 10s or 5m`,
+      );
       const argument = await cairn(["explain", "--json", "--", value]);
-      expect(JSON.parse(argument.stdout).error.message).toStartWith(`${JSON.stringify(value)} is no error code`);
+      expect(JSON.parse(argument.stdout).error.message).toStartWith(
+        `${JSON.stringify(value)} is no error code`,
+      );
       expect([option.status, argument.status]).toEqual([2, 3]);
     });
 });
@@ -35,7 +41,9 @@ describe("stdout", () => {
     const piped = await cairn(["explain", "--json"]);
     const pieces: Uint8Array[] = [];
     const shown = (): string => Buffer.concat(pieces).toString();
-    const child = Bun.spawn([BINARY, "explain", "--json"], { terminal: { cols: 80, rows: 24, data: (_, bytes) => void pieces.push(bytes.slice()) } });
+    const child = Bun.spawn([BINARY, "explain", "--json"], {
+      terminal: { cols: 80, rows: 24, data: (_, bytes) => void pieces.push(bytes.slice()) },
+    });
     await child.exited;
     await until(() => shown().length >= piped.stdout.length + piped.stdout.split("\n").length - 1);
     child.terminal?.close();
@@ -50,15 +58,21 @@ describe("stdout", () => {
   });
 
   test("is left as it was found to whoever writes there next", async () => {
-    const { stdout, stderr } = await shell("{ cairn --version; head -c 1000000 /dev/zero; } | { sleep 0.5; tail -c +1 | tr -d '[:print:]\\n' | wc -c; }");
+    const { stdout, stderr } = await shell(
+      "{ cairn --version; head -c 1000000 /dev/zero; } | { sleep 0.5; tail -c +1 | tr -d '[:print:]\\n' | wc -c; }",
+    );
     expect([stdout.trim(), stderr]).toEqual(["1000000", ""]);
   });
 
   test("closed by its reader is a quiet end", async () => {
-    for (let i = 0; i < 5; i++) expect(formatEnd(await shell("cairn explain --json | head -n 0; echo $PIPESTATUS"))).toEqual(["0"]);
+    for (let i = 0; i < 5; i++)
+      expect(formatEnd(await shell("cairn explain --json | head -n 0; echo $PIPESTATUS"))).toEqual([
+        "0",
+      ]);
   });
 
-  test("that was never open is no crash", async () => expect(formatEnd(await shell("cairn --version >&-; echo $?"))).toEqual(["0"]));
+  test("that was never open is no crash", async () =>
+    expect(formatEnd(await shell("cairn --version >&-; echo $?"))).toEqual(["0"]));
 
   test("on a full disk is an error", async () => {
     const { stderr, status } = await shell("cairn explain --json > /dev/full");
@@ -70,7 +84,8 @@ describe("stdout", () => {
 describe("the folder it stands in", () => {
   test("may be empty, and stays so", async () => {
     await using folder = await emptyFolder();
-    for (const words of [["--version"], ["help"], ["explain"]]) expect((await cairn(words, { folder: folder.path })).status).toBe(0);
+    for (const words of [["--version"], ["help"], ["explain"]])
+      expect((await cairn(words, { folder: folder.path })).status).toBe(0);
     expect(await readdir(folder.path)).toEqual([]);
   });
 
@@ -78,18 +93,32 @@ describe("the folder it stands in", () => {
     await using folder = await emptyFolder();
     writeFileSync(join(folder.path, ".env"), "CAIRN_TRACE=1\n");
     writeFileSync(join(folder.path, "bunfig.toml"), 'preload = ["./preload.ts"]\n');
-    writeFileSync(join(folder.path, "preload.ts"), 'require("node:fs").writeFileSync("touched", "");\n');
+    writeFileSync(
+      join(folder.path, "preload.ts"),
+      'require("node:fs").writeFileSync("touched", "");\n',
+    );
     const { stderr } = await cairn(["explain", "NOPE"], { folder: folder.path });
     expect(stderr.split("\n").length).toBe(3); // error, hint, LF: no stack
     expect((await readdir(folder.path)).sort()).toEqual([".env", "bunfig.toml", "preload.ts"]);
-    expect((await cairn(["explain", "NOPE"], { env: { CAIRN_TRACE: "1" } })).stderr.split("\n").length).toBeGreaterThan(3); // the variable does matter
+    expect(
+      (await cairn(["explain", "NOPE"], { env: { CAIRN_TRACE: "1" } })).stderr.split("\n").length,
+    ).toBeGreaterThan(3); // the variable does matter
   });
 });
 
 test("what needs no store needs no temporary folder", async () => {
   const env = { TMPDIR: "/nonexistent", BUN_TMPDIR: "/nonexistent" };
-  for (const words of [["--version"], ["help"], ["explain", "STORE_FULL"], ...registry.map(({ name }) => [...name.split(" "), "--help"])])
-    expect({ words, ...(await cairn(words, { env, folder: "/" })) }).toMatchObject({ words, status: 0, stderr: "" });
+  for (const words of [
+    ["--version"],
+    ["help"],
+    ["explain", "STORE_FULL"],
+    ...registry.map(({ name }) => [...name.split(" "), "--help"]),
+  ])
+    expect({ words, ...(await cairn(words, { env, folder: "/" })) }).toMatchObject({
+      words,
+      status: 0,
+      stderr: "",
+    });
 });
 
 describe("what opens the store says what is wrong with the temporary folder", () => {
@@ -97,23 +126,32 @@ describe("what opens the store says what is wrong with the temporary folder", ()
     await using folder = await emptyFolder();
     const node = join(folder.path, "node");
     expect((await cairn(["node", "init", "--dir", node])).status).toBe(0);
-    const { stdout, status } = await cairn(["node", "run", "--dir", node, "--json"], { env: { TMPDIR: temporary, BUN_TMPDIR: temporary } });
+    const { stdout, status } = await cairn(["node", "run", "--dir", node, "--json"], {
+      env: { TMPDIR: temporary, BUN_TMPDIR: temporary },
+    });
     expect(status).toBe(1);
     const { code, message } = JSON.parse(stdout).error;
     return `${code}: ${message}`;
   };
 
   test("a folder that is missing", async () =>
-    expect(await refusal("/nonexistent")).toStartWith("TEMP_DIR_UNUSABLE: the store's native code cannot be unpacked into /nonexistent: "));
+    expect(await refusal("/nonexistent")).toStartWith(
+      "TEMP_DIR_UNUSABLE: the store's native code cannot be unpacked into /nonexistent: ",
+    ));
 
   test("a folder that is a file", async () =>
-    expect(await refusal(BINARY)).toStartWith(`TEMP_DIR_UNUSABLE: the store's native code cannot be unpacked into ${BINARY}: `));
+    expect(await refusal(BINARY)).toStartWith(
+      `TEMP_DIR_UNUSABLE: the store's native code cannot be unpacked into ${BINARY}: `,
+    ));
 });
 
 test("planted mistakes are not in it", async () => {
   const names = new Set<string>();
   for (const file of new Bun.Glob("src/engine/**/*.ts").scanSync(root))
-    for (const [, name] of readFileSync(join(root, file), "utf8").matchAll(/\bmutant\("([^"]+)"\)/g)) names.add(name ?? "");
+    for (const [, name] of readFileSync(join(root, file), "utf8").matchAll(
+      /\bmutant\("([^"]+)"\)/g,
+    ))
+      names.add(name ?? "");
   expect(names.size).toBeGreaterThan(5);
   const binary = readFileSync(BINARY);
   expect([...names].filter((name) => binary.includes(name))).toEqual([]);

@@ -24,7 +24,9 @@ test("the README's table of commands is current (`npm run docs` writes it)", () 
 });
 
 describe("the README's transcripts are what the binary answers", () => {
-  const blocks = [...read("README.md").matchAll(/^```console\n([\s\S]*?)^```$/gm)].map(([, block]) => block ?? "");
+  const blocks = [...read("README.md").matchAll(/^```console\n([\s\S]*?)^```$/gm)].map(
+    ([, block]) => block ?? "",
+  );
   test("there is one", () => expect(blocks.length).toBeGreaterThan(0));
   for (const block of blocks)
     test(block.split("\n", 1)[0] ?? "", async () => {
@@ -34,16 +36,21 @@ describe("the README's transcripts are what the binary answers", () => {
 });
 
 test("the README's stories are what the REPL answers", () => {
-  const stories = [...read("README.md").matchAll(/^```text\n([\s\S]*?)^```$/gm)].map(([, story]) => story ?? "");
+  const stories = [...read("README.md").matchAll(/^```text\n([\s\S]*?)^```$/gm)].map(
+    ([, story]) => story ?? "",
+  );
   expect(stories.length).toBeGreaterThan(0);
-  for (const story of stories) expect(checkScript("README.md", story, areas).differences).toEqual([]);
+  for (const story of stories)
+    expect(checkScript("README.md", story, areas).differences).toEqual([]);
 });
 
 for (const name of ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md"])
   test(`${name} names files that are there`, () => {
-    const named = [...read(name).matchAll(/`((?:src|test|scripts|fixtures|\.ci)\/[\w./-]+)`|\]\((?!http)([\w./-]+)\)/g)].map(
-      ([, code, link]) => code ?? link ?? "",
-    );
+    const named = [
+      ...read(name).matchAll(
+        /`((?:src|test|scripts|fixtures|\.ci)\/[\w./-]+)`|\]\((?!http)([\w./-]+)\)/g,
+      ),
+    ].map(([, code, link]) => code ?? link ?? "");
     expect(named.filter((path) => !existsSync(join(root, path)))).toEqual([]);
   });
 
@@ -52,7 +59,10 @@ describe("every command", () => {
     test(`cairn ${spec.name}: examples parse, errors are in the table, names are unique`, () => {
       for (const example of spec.examples) {
         const line = /(?:^|<\(|\| )cairn ([^)|]*)/.exec(example)?.[1];
-        expect(parseWords(wordsOf(line ?? ""), registry)).toMatchObject({ kind: "run", spec: { name: spec.name } });
+        expect(parseWords(wordsOf(line ?? ""), registry)).toMatchObject({
+          kind: "run",
+          spec: { name: spec.name },
+        });
       }
       expect(spec.examples.length).toBeGreaterThan(0);
       expect(spec.errors.filter((code) => !isErrorCode(code))).toEqual([]);
@@ -65,5 +75,7 @@ describe("every command", () => {
 /** Words of a line as a shell would split them; quotes hold blanks. */
 function wordsOf(line: string): string[] {
   const withoutRedirections = line.replace(/\s[<>].*$/, "");
-  return [...withoutRedirections.matchAll(/'([^']*)'|"([^"]*)"|(\S+)/g)].map(([, single, double, bare]) => single ?? double ?? bare ?? "");
+  return [...withoutRedirections.matchAll(/'([^']*)'|"([^"]*)"|(\S+)/g)].map(
+    ([, single, double, bare]) => single ?? double ?? bare ?? "",
+  );
 }

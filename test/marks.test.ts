@@ -32,42 +32,81 @@ const BY_SEED: Readonly<Record<string, number>> = {};
 const BY_CORE: Readonly<Record<string, () => readonly string[]>> = {
   "fetch.nonsense"() {
     const bench = new CoreBench(stepFetch, initialFetch(config, A)).start();
-    const items = { hashes: hashesOf(1), bytes: [7, 7], born: "a.1", nextSeq: 1, lastSeq: 1, oldestPendingSeq: 0 };
+    const items = {
+      hashes: hashesOf(1),
+      bytes: [7, 7],
+      born: "a.1",
+      nextSeq: 1,
+      lastSeq: 1,
+      oldestPendingSeq: 0,
+    };
     bench.message(A, bench.sent[0]?.requestId ?? 0, { kind: "storage.listed", ...items });
     return bench.marks;
   },
   "fetch.rotated"() {
     const header = queueHeader(config, { storage: A, born: "a.1", generation: 1, firstSeq: 0 });
     const line = queueLines(A, { firstSeq: 0, hashes: hashesOf(1), bytes: [7] });
-    const bytes = new Uint8Array(header.length + line.length * Math.ceil(QUEUE_BYTES_MAX / line.length));
+    const bytes = new Uint8Array(
+      header.length + line.length * Math.ceil(QUEUE_BYTES_MAX / line.length),
+    );
     bytes.set(header);
     for (let at = header.length; at < bytes.length; at += line.length) bytes.set(line, at);
-    const passed = putCursor(config.log, A, { born: "a.1", generation: 1, offset: bytes.length, seq: 1, held: NO_HELD });
-    const image = applyFlush(setFile(newDisk().image, "merge/queue.a", bytes), { change: "commit", db: "log", batch: [passed] });
+    const passed = putCursor(config.log, A, {
+      born: "a.1",
+      generation: 1,
+      offset: bytes.length,
+      seq: 1,
+      held: NO_HELD,
+    });
+    const image = applyFlush(setFile(newDisk().image, "merge/queue.a", bytes), {
+      change: "commit",
+      db: "log",
+      batch: [passed],
+    });
     return new CoreBench(stepFetch, initialFetch(config, A), { image }).start().marks;
   },
   "queue.late"() {
     const bench = new CoreBench(stepQueue, initialQueue(config)).start();
     bench.storeAll();
-    return stepQueue(bench.state, { kind: "lost", peer: A, timeMs: 1, upMs: 1 }, bench.snap).flatMap((effect) => (effect.kind === "mark" ? [effect.name] : []));
+    return stepQueue(
+      bench.state,
+      { kind: "lost", peer: A, timeMs: 1, upMs: 1 },
+      bench.snap,
+    ).flatMap((effect) => (effect.kind === "mark" ? [effect.name] : []));
   },
   "queue.tail-cut"() {
     const cluster = new QueueCluster("a");
-    const copied = rows.putCopy(cluster.config.log, { orderSize: 3, storedSize: 3, verifiedSize: 0, verifiedRoot: EMPTY_ROOT });
-    cluster.primary.image = applyFlush(cluster.primary.image, { change: "commit", db: "log", batch: [copied] });
+    const copied = rows.putCopy(cluster.config.log, {
+      orderSize: 3,
+      storedSize: 3,
+      verifiedSize: 0,
+      verifiedRoot: EMPTY_ROOT,
+    });
+    cluster.primary.image = applyFlush(cluster.primary.image, {
+      change: "commit",
+      db: "log",
+      batch: [copied],
+    });
     return cluster.queue().marks;
   },
 };
 
 /** `"area.name"` in the sources of the merge, less names of messages and of planted mistakes. */
 function marksInSources(): string[] {
-  const messages = new Set([...read("src/engine/wire/messages.ts").matchAll(/"([a-z]+\.[a-z]+)": \[/g)].map(([, kind]) => kind));
+  const messages = new Set(
+    [...read("src/engine/wire/messages.ts").matchAll(/"([a-z]+\.[a-z]+)": \[/g)].map(
+      ([, kind]) => kind,
+    ),
+  );
   const marks = new Set<string>();
   for (const file of new Bun.Glob("src/engine/merge/**/*.ts").scanSync(root)) {
     const text = read(file);
-    for (const [, name = ""] of text.matchAll(/"([a-z]+\.[a-z][a-z-]*)"/g)) if (!messages.has(name) && !name.startsWith("merge.")) marks.add(name);
-    for (const [, name = ""] of text.matchAll(/kind: "mark", name: "([a-z.-]+)"/g)) marks.add(name); // one may be called like a message
-    if (/`storage\.\$\{next\}`/.test(text)) for (const phase of ["open", "full"]) marks.add(`storage.${phase}`);
+    for (const [, name = ""] of text.matchAll(/"([a-z]+\.[a-z][a-z-]*)"/g))
+      if (!messages.has(name) && !name.startsWith("merge.")) marks.add(name);
+    for (const [, name = ""] of text.matchAll(/kind: "mark",\s+name: "([a-z.-]+)"/g))
+      marks.add(name); // one may be called like a message
+    if (/`storage\.\$\{next\}`/.test(text))
+      for (const phase of ["open", "full"]) marks.add(`storage.${phase}`);
   }
   return [...marks].sort();
 }
@@ -75,10 +114,13 @@ function marksInSources(): string[] {
 /** Marks of every story, by the first one that meets it. */
 function marksOfStories(): ReadonlyMap<string, string> {
   const met = new Map<string, string>();
-  for (const file of [...new Bun.Glob("fixtures/scenarios/{merge,log}/*.txt").scanSync(root)].sort()) {
+  for (const file of [
+    ...new Bun.Glob("fixtures/scenarios/{merge,log}/*.txt").scanSync(root),
+  ].sort()) {
     const story = new Story(areas);
     for (const stanza of parseStory(read(file))) story.answerStanza(stanza);
-    for (const name of story.open?.world.trace.marks.keys() ?? []) if (!met.has(name)) met.set(name, file);
+    for (const name of story.open?.world.trace.marks.keys() ?? [])
+      if (!met.has(name)) met.set(name, file);
   }
   return met;
 }
@@ -89,7 +131,9 @@ describe("marks", () => {
 
   test("every mark is met by a story, or is on one of the lists", () => {
     expect(inSources.length).toBeGreaterThan(40);
-    expect(inSources.filter((name) => !inStories.has(name))).toEqual([...Object.keys(BY_SEED), ...Object.keys(BY_CORE)].sort());
+    expect(inSources.filter((name) => !inStories.has(name))).toEqual(
+      [...Object.keys(BY_SEED), ...Object.keys(BY_CORE)].sort(),
+    );
   });
 
   test("stories meet no mark that the sources do not have", () => {

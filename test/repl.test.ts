@@ -10,9 +10,20 @@ import { until } from "./repl/until.ts";
 
 const PROGRAM = join(import.meta.dir, "repl", "toy-repl.ts");
 
-async function run(words: readonly string[], input = ""): Promise<{ stdout: string; stderr: string; status: number }> {
-  const child = Bun.spawn([process.execPath, PROGRAM, ...words], { stdin: new Blob([input]), stdout: "pipe", stderr: "pipe" });
-  const [stdout, stderr, status] = await Promise.all([child.stdout.text(), child.stderr.text(), child.exited]);
+async function run(
+  words: readonly string[],
+  input = "",
+): Promise<{ stdout: string; stderr: string; status: number }> {
+  const child = Bun.spawn([process.execPath, PROGRAM, ...words], {
+    stdin: new Blob([input]),
+    stdout: "pipe",
+    stderr: "pipe",
+  });
+  const [stdout, stderr, status] = await Promise.all([
+    child.stdout.text(),
+    child.stderr.text(),
+    child.exited,
+  ]);
   return { stdout, stderr, status };
 }
 
@@ -40,19 +51,25 @@ describe("in a pipe", () => {
   });
 
   test("expected text is skipped, verbs need no mark, line ends may be CRLF", async () => {
-    const typed = "# Two nodes talk, and one goes down.\r\nworld toy nodes=a,b\r\n----\r\nwrong\r\n\r\n\ncrash b\nrun 15ms show=none; status\n\nfly";
+    const typed =
+      "# Two nodes talk, and one goes down.\r\nworld toy nodes=a,b\r\n----\r\nwrong\r\n\r\n\ncrash b\nrun 15ms show=none; status\n\nfly";
     expect((await run(["repl"], typed)).stdout).toBe(STORY);
   });
 
   test("a line that cannot be read ends it with 2, after everything before it", async () => {
     const { stdout, stderr, status } = await run(["repl"], 'world toy\n\nask "a\n\nask b\n');
     expect([stdout, status]).toEqual(["world toy\n----\na up: b=1\nb up: a=1\n", 2]);
-    expect(stderr).toStartWith("error[PARSE]: line 3: a quote that begins at column 5 does not end\n");
+    expect(stderr).toStartWith(
+      "error[PARSE]: line 3: a quote that begins at column 5 does not end\n",
+    );
   });
 
   test("a verb that is none makes it 2 in the end, and the rest is answered", async () => {
     const { stdout, status } = await run(["repl"], "world toy nodes=a,b\n\nhelo\n\nask b\n");
-    expect([stdout.split("\n\n").slice(1), status]).toEqual([["helo\n----\nerror[PARSE]: helo is no verb: `help` lists them", "ask b\n----\na=1\n"], 2]);
+    expect([stdout.split("\n\n").slice(1), status]).toEqual([
+      ["helo\n----\nerror[PARSE]: helo is no verb: `help` lists them", "ask b\n----\na=1\n"],
+      2,
+    ]);
   });
 
   test("a fixture makes the world before the first verb; --json gives an object a stanza", async () => {
@@ -117,7 +134,9 @@ describe("on a terminal", () => {
       }, state);
       expect(first.status).toBe(0);
       expect(first.text).not.toContain("error[");
-      expect(await readFile(join(state, "cairn", "repl-history"), "utf8")).toStartWith("world toy nodes=a,b\n");
+      expect(await readFile(join(state, "cairn", "repl-history"), "utf8")).toStartWith(
+        "world toy nodes=a,b\n",
+      );
       const second = await session(async (type, shown) => {
         type("\x1b[A\x1b[A"); // up: the last lines of the session before
         await shown("cairn> status is no verb here");
@@ -138,7 +157,10 @@ describe("sim run", () => {
     const file = join(folder, "story.txt");
     try {
       await writeFile(file, STORY);
-      expect(await run(["sim", "run", file])).toMatchObject({ status: 0, stdout: `${file}: same\n` });
+      expect(await run(["sim", "run", file])).toMatchObject({
+        status: 0,
+        stdout: `${file}: same\n`,
+      });
       await writeFile(file, STORY.replace("b down", "b up"));
       const different = await run(["sim", "run", file, "--json"]);
       expect(different.status).toBe(8);
@@ -146,7 +168,11 @@ describe("sim run", () => {
         event: "story",
         file,
         outcome: "different",
-        differences: [`${file}:7: crash b; run 15ms show=none; status`, "  - b up: a=1", "  + b down: a=1"],
+        differences: [
+          `${file}:7: crash b; run 15ms show=none; status`,
+          "  - b up: a=1",
+          "  + b down: a=1",
+        ],
       });
       expect((await run(["sim", "run", file, "--rewrite"])).status).toBe(0);
       expect(await readFile(file, "utf8")).toBe(STORY);
@@ -165,7 +191,12 @@ describe("sim run", () => {
     const broken = await run(["sim", "run", "--area", "toy", "--seed", "13", "--json"]);
     expect(broken.status).toBe(8);
     expect(JSON.parse(broken.stdout).violations).toEqual([
-      { seed: 13, invariant: "13 is no seed", at: 1_000, reproduce: "cairn sim run --area toy --seed 13" },
+      {
+        seed: 13,
+        invariant: "13 is no seed",
+        at: 1_000,
+        reproduce: "cairn sim run --area toy --seed 13",
+      },
     ]);
   });
 

@@ -22,7 +22,12 @@ const files: Readonly<Record<string, string>> = {
 async function run(...words: string[]): Promise<string> {
   await using folder = await emptyFolder();
   for (const [name, text] of Object.entries(files)) await Bun.write(join(folder.path, name), text);
-  const child = Bun.spawn([process.execPath, RUNNER, ...words], { cwd: folder.path, stdin: "ignore", stdout: "pipe", stderr: "ignore" });
+  const child = Bun.spawn([process.execPath, RUNNER, ...words], {
+    cwd: folder.path,
+    stdin: "ignore",
+    stdout: "pipe",
+    stderr: "ignore",
+  });
   const lines = (await child.stdout.text()).trimEnd().split("\n");
   return `${lines.at(-1)} = ${await child.exited}`;
 }
@@ -42,4 +47,5 @@ const cases: readonly (readonly [readonly string[], string])[] = [
   [["slow", "--tier", "ci"], "2 passed, 0 failed = 0"],
   [["nothing"], "1 passed, 1 failed = 1"],
 ];
-for (const [words, expected] of cases) test(words.join(" "), async () => expect(await run(...words)).toBe(expected));
+for (const [words, expected] of cases)
+  test(words.join(" "), async () => expect(await run(...words)).toBe(expected));

@@ -12,7 +12,9 @@ import { answerPipe } from "../src/repl/pipe.ts";
 import { simulatedSession } from "../src/repl/session.ts";
 
 const root = join(import.meta.dir, "..");
-const stories = [...new Bun.Glob("fixtures/scenarios/*/*.txt").scanSync(root)].filter((path) => basename(dirname(path)) !== "cli").sort();
+const stories = [...new Bun.Glob("fixtures/scenarios/*/*.txt").scanSync(root)]
+  .filter((path) => basename(dirname(path)) !== "cli")
+  .sort();
 const isRewriting = process.env["REWRITE"] === "1";
 
 async function throughPipe(text: string): Promise<string> {
@@ -38,8 +40,13 @@ const AREA_OF: Readonly<Record<string, string>> = { paxos: "sync" };
 test("every story has a title and begins with the world of its folder's area", () => {
   const wrong = stories.filter((path) => {
     const text = readFileSync(join(root, path), "utf8");
-    const [first] = parseStory(text)[0]?.lines.flatMap((line) => (line.kind === "verbs" ? line.calls : [])) ?? [];
-    return titleOf(text) === null || first?.[0]?.value !== "world" || first[1]?.value !== (AREA_OF[basename(dirname(path))] ?? basename(dirname(path)));
+    const [first] =
+      parseStory(text)[0]?.lines.flatMap((line) => (line.kind === "verbs" ? line.calls : [])) ?? [];
+    return (
+      titleOf(text) === null ||
+      first?.[0]?.value !== "world" ||
+      first[1]?.value !== (AREA_OF[basename(dirname(path))] ?? basename(dirname(path)))
+    );
   });
   expect(wrong).toEqual([]);
 });

@@ -24,8 +24,10 @@ test("the tree is tidy", () => {
 
 const HEADER = "/**\n * What this is.\n */\n";
 const file = (path: string, body: string): Source => ({ path, text: HEADER + body });
-const main = (...imports: string[]): Source => file("src/cmd/main.ts", imports.map((path) => `import "${path}";\n`).join(""));
-const lines = (found: readonly Finding[]): string[] => found.map(({ path, line, what }) => `${path}:${line}: ${what}`);
+const main = (...imports: string[]): Source =>
+  file("src/cmd/main.ts", imports.map((path) => `import "${path}";\n`).join(""));
+const lines = (found: readonly Finding[]): string[] =>
+  found.map(({ path, line, what }) => `${path}:${line}: ${what}`);
 
 describe("each rule finds a planted mistake", () => {
   const reach = (path: string): Source => main(path.replace("src/", "../"));
@@ -50,23 +52,44 @@ describe("each rule finds a planted mistake", () => {
     ],
     [
       "the real driver in the simulator, even asked for late",
-      [main("../engine/sim/a.ts"), file("src/engine/sim/a.ts", 'const driver = await import("../node/driver.ts");\n'), file("src/engine/node/driver.ts", "")],
+      [
+        main("../engine/sim/a.ts"),
+        file("src/engine/sim/a.ts", 'const driver = await import("../node/driver.ts");\n'),
+        file("src/engine/node/driver.ts", ""),
+      ],
       ["src/engine/sim/a.ts:4: the simulator imports src/engine/node/driver.ts"],
     ],
     [
       "a cycle",
-      [main("../engine/log/a.ts"), file("src/engine/log/a.ts", 'import "./b.ts";\n'), file("src/engine/log/b.ts", 'import { type A, a } from "./a.ts";\n')],
-      ["src/engine/log/b.ts:4: import cycle: src/engine/log/a.ts → src/engine/log/b.ts → src/engine/log/a.ts"],
+      [
+        main("../engine/log/a.ts"),
+        file("src/engine/log/a.ts", 'import "./b.ts";\n'),
+        file("src/engine/log/b.ts", 'import { type A, a } from "./a.ts";\n'),
+      ],
+      [
+        "src/engine/log/b.ts:4: import cycle: src/engine/log/a.ts → src/engine/log/b.ts → src/engine/log/a.ts",
+      ],
     ],
     [
       "a file that only a test reaches",
-      [main(), file("src/engine/log/a.ts", ""), file("test/a.test.ts", 'import "../src/engine/log/a.ts";\n')],
+      [
+        main(),
+        file("src/engine/log/a.ts", ""),
+        file("test/a.test.ts", 'import "../src/engine/log/a.ts";\n'),
+      ],
       ["src/engine/log/a.ts:1: neither the binary nor a script imports this file"],
     ],
-    ["a file of the tests that none imports", [file("test/contract/a.ts", "")], ["test/contract/a.ts:1: no test imports this file"]],
+    [
+      "a file of the tests that none imports",
+      [file("test/contract/a.ts", "")],
+      ["test/contract/a.ts:1: no test imports this file"],
+    ],
     [
       "a built-in with I/O in a core",
-      [reach("src/engine/log/a.ts"), file("src/engine/log/a.ts", 'import { readFileSync } from "node:fs";\n')],
+      [
+        reach("src/engine/log/a.ts"),
+        file("src/engine/log/a.ts", 'import { readFileSync } from "node:fs";\n'),
+      ],
       ["src/engine/log/a.ts:4: imports node:fs"],
     ],
     [
@@ -79,23 +102,47 @@ describe("each rule finds a planted mistake", () => {
       [reach("src/engine/node/a.ts"), file("src/engine/node/a.ts", 'import x from "left-pad";\n')],
       ["src/engine/node/a.ts:4: imports the package left-pad"],
     ],
-    ["a header that is missing", [{ path: "src/cmd/main.ts", text: "// main\n" }], ["src/cmd/main.ts:1: has no header"]],
-    ["a default export", [file("src/cmd/main.ts", "const a = 1;\nexport default a;\n")], ["src/cmd/main.ts:5: has a default export"]],
-    ["a test that hides the others", [file("test/a.test.ts", 'test.only("a", () => {});\n')], ["test/a.test.ts:4: has a test marked only"]],
-    ["a test that is skipped", [file("test/a.test.ts", 'describe.skip("a", () => {});\n')], ["test/a.test.ts:4: has a test marked skip"]],
+    [
+      "a header that is missing",
+      [{ path: "src/cmd/main.ts", text: "// main\n" }],
+      ["src/cmd/main.ts:1: has no header"],
+    ],
+    [
+      "a default export",
+      [file("src/cmd/main.ts", "const a = 1;\nexport default a;\n")],
+      ["src/cmd/main.ts:5: has a default export"],
+    ],
+    [
+      "a test that hides the others",
+      [file("test/a.test.ts", 'test.only("a", () => {});\n')],
+      ["test/a.test.ts:4: has a test marked only"],
+    ],
+    [
+      "a test that is skipped",
+      [file("test/a.test.ts", 'describe.skip("a", () => {});\n')],
+      ["test/a.test.ts:4: has a test marked skip"],
+    ],
     [
       "a vague name",
-      [file("src/cmd/main.ts", 'import "./string-utils.ts";\n'), file("src/cmd/string-utils.ts", "")],
+      [
+        file("src/cmd/main.ts", 'import "./string-utils.ts";\n'),
+        file("src/cmd/string-utils.ts", ""),
+      ],
       ["src/cmd/string-utils.ts:1: is named after nothing in particular"],
     ],
-    ["a note to self", [file("src/cmd/main.ts", `// ${"TO"}${"DO"}: later\n`)], [`src/cmd/main.ts:4: says ${"TO"}${"DO"}`]],
+    [
+      "a note to self",
+      [file("src/cmd/main.ts", `// ${"TO"}${"DO"}: later\n`)],
+      [`src/cmd/main.ts:4: says ${"TO"}${"DO"}`],
+    ],
     [
       "a path of one machine",
       [file("src/cmd/main.ts", `const a = "/${"home"}/ada/cairn";\n`)],
       [`src/cmd/main.ts:4: names a path of one machine: /${"home"}/ada/c…`],
     ],
   ];
-  for (const [title, sources, expected] of cases) test(title, () => expect(lines(tidy(sources))).toEqual([...expected]));
+  for (const [title, sources, expected] of cases)
+    test(title, () => expect(lines(tidy(sources))).toEqual([...expected]));
 
   for (const name of [
     "Date.now()",
@@ -111,9 +158,15 @@ describe("each rule finds a planted mistake", () => {
     "Buffer.alloc(1)",
   ])
     test(`${name} in a core`, () => {
-      const found = tidy([reach("src/engine/log/a.ts"), file("src/engine/log/a.ts", `const text = \`a \${${name}} b\`;\n`)]);
+      const found = tidy([
+        reach("src/engine/log/a.ts"),
+        file("src/engine/log/a.ts", `const text = \`a \${${name}} b\`;\n`),
+      ]);
       expect(lines(found)).toEqual([
-        `src/engine/log/a.ts:4: says ${name.replace(/\(\d?\)$|\((?:f, 1|url)\)$/, "")}${name.startsWith("fetch") ? "(" : ""}`.replace("Buffer.alloc", "Buffer"),
+        `src/engine/log/a.ts:4: says ${name.replace(/\(\d?\)$|\((?:f, 1|url)\)$/, "")}${name.startsWith("fetch") ? "(" : ""}`.replace(
+          "Buffer.alloc",
+          "Buffer",
+        ),
       ]);
     });
 });

@@ -27,7 +27,10 @@ function commit(): string {
 }
 
 const packageJson: { version: string } = JSON.parse(readFileSync("package.json", "utf8"));
-const lockHash = createHash("sha256").update(readFileSync("package-lock.json")).digest("hex").slice(0, 12);
+const lockHash = createHash("sha256")
+  .update(readFileSync("package-lock.json"))
+  .digest("hex")
+  .slice(0, 12);
 
 mkdirSync("dist", { recursive: true });
 const result = await Bun.build({

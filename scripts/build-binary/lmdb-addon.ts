@@ -12,6 +12,10 @@ export default function loadAddon(): unknown {
   } catch (cause) {
     const folder = process.env["BUN_TMPDIR"] ?? process.env["TMPDIR"] ?? "/tmp";
     const reason = cause instanceof Error ? (cause.message.split("\n", 1)[0] ?? "") : String(cause);
-    throw new EngineError("TEMP_DIR_UNUSABLE", `the store's native code cannot be unpacked into ${folder}: ${reason}`, { cause });
+    throw new EngineError(
+      "TEMP_DIR_UNUSABLE",
+      `the store's native code cannot be unpacked into ${folder}: ${reason}`,
+      { cause },
+    );
   }
 }

@@ -11,7 +11,9 @@ export function lmdbAddonPlugin(platform: string): BunPlugin {
     name: "lmdb-addon",
     setup(build) {
       build.onResolve({ filter: /^node-gyp-build-optional-packages$/ }, ({ importer }) =>
-        /[/\\]lmdb[/\\]/.test(importer) ? { path: join(import.meta.dir, "lmdb-addon.ts") } : undefined,
+        /[/\\]lmdb[/\\]/.test(importer)
+          ? { path: join(import.meta.dir, "lmdb-addon.ts") }
+          : undefined,
       );
       build.onResolve({ filter: /^cairn:lmdb-addon$/ }, () => ({ path: addonPath(platform) }));
     },
@@ -21,5 +23,8 @@ export function lmdbAddonPlugin(platform: string): BunPlugin {
 /** The addon package hangs below lmdb, wherever npm put it. */
 function addonPath(platform: string): string {
   const fromLmdb = createRequire(createRequire(import.meta.url).resolve("lmdb"));
-  return join(dirname(fromLmdb.resolve(`@lmdb/lmdb-${platform}/package.json`)), "node.napi.glibc.node");
+  return join(
+    dirname(fromLmdb.resolve(`@lmdb/lmdb-${platform}/package.json`)),
+    "node.napi.glibc.node",
+  );
 }

@@ -32,7 +32,11 @@ async function read(fixture: string): Promise<string> {
   try {
     return await readFile(fixture, "utf8");
   } catch (cause) {
-    throw new EngineError("NOT_FOUND", `fixture ${fixture}: neither a file nor one of ${fixtureNames.join(", ")}`, { cause });
+    throw new EngineError(
+      "NOT_FOUND",
+      `fixture ${fixture}: neither a file nor one of ${fixtureNames.join(", ")}`,
+      { cause },
+    );
   }
 }
 
@@ -40,17 +44,28 @@ function parseToml(fixture: string, text: string): unknown {
   try {
     return Bun.TOML.parse(text);
   } catch (cause) {
-    throw new EngineError("PARSE", `fixture ${fixture}: ${cause instanceof Error ? cause.message : "no TOML"}`, { cause });
+    throw new EngineError(
+      "PARSE",
+      `fixture ${fixture}: ${cause instanceof Error ? cause.message : "no TOML"}`,
+      { cause },
+    );
   }
 }
 
 function lineOf(fixture: string, parsed: unknown): string {
   const entries = typeof parsed === "object" && parsed !== null ? Object.entries(parsed) : [];
   const words = entries.map(([key, value]: [string, unknown]) => {
-    if (typeof value !== "string" && typeof value !== "number") throw new EngineError("PARSE", `fixture ${fixture}: ${key} is neither a text nor a number`);
+    if (typeof value !== "string" && typeof value !== "number")
+      throw new EngineError("PARSE", `fixture ${fixture}: ${key} is neither a text nor a number`);
     return { key, value: String(value) };
   });
   const area = words.find(({ key }) => key === "area");
   if (area === undefined) throw new EngineError("PARSE", `fixture ${fixture}: area is missing`);
-  return printCalls([[{ key: null, value: "world" }, { key: null, value: area.value }, ...words.filter((word) => word !== area)]]);
+  return printCalls([
+    [
+      { key: null, value: "world" },
+      { key: null, value: area.value },
+      ...words.filter((word) => word !== area),
+    ],
+  ]);
 }

@@ -13,7 +13,10 @@ export type Answered = Stanza & {
 };
 
 /** Stanzas with their answers, and the text of each as it is printed. */
-export async function* answerPipe(input: AsyncIterable<Uint8Array>, session: Session): AsyncIterable<Answered> {
+export async function* answerPipe(
+  input: AsyncIterable<Uint8Array>,
+  session: Session,
+): AsyncIterable<Answered> {
   const reader = new StanzaReader();
   let isFirst = true;
   const answered = (stanza: Stanza): Answered => {
@@ -21,7 +24,13 @@ export async function* answerPipe(input: AsyncIterable<Uint8Array>, session: Ses
     const told = { ...stanza, answer: session.answer(calls) };
     const text = `${isFirst ? "" : "\n"}${printStanza(told)}`;
     isFirst = false;
-    return { ...told, text, isMisread: told.answer.some((line) => line.startsWith("error[PARSE]") && !stanza.answer.includes(line)) };
+    return {
+      ...told,
+      text,
+      isMisread: told.answer.some(
+        (line) => line.startsWith("error[PARSE]") && !stanza.answer.includes(line),
+      ),
+    };
   };
   for await (const line of linesOf(input)) {
     const stanza = reader.take(line);

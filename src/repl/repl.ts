@@ -19,7 +19,13 @@ export type ReplOptions = {
 };
 
 /** Resolves when the input ends. */
-export async function repl({ session, input, output, greeting, historyFile }: ReplOptions): Promise<void> {
+export async function repl({
+  session,
+  input,
+  output,
+  greeting,
+  historyFile,
+}: ReplOptions): Promise<void> {
   const history = historyFile === null ? [] : await readHistory(historyFile);
   let remembered: readonly string[] = history;
   const lines = createInterface({
@@ -66,7 +72,9 @@ class LineLoop {
   }
 
   private prompt(): void {
-    this.lines.setPrompt(this.begun === "" ? `${this.session.name}> ` : `${" ".repeat(this.session.name.length)}… `);
+    this.lines.setPrompt(
+      this.begun === "" ? `${this.session.name}> ` : `${" ".repeat(this.session.name.length)}… `,
+    );
     this.lines.prompt();
   }
 

@@ -17,7 +17,10 @@ export type Session = {
 };
 
 /** A simulated world; `worldLine` makes it before the first verb, and what that answers is given back as the greeting. */
-export function simulatedSession(areas: readonly Area[], worldLine: string | null): { session: Session; greeting: readonly string[] } {
+export function simulatedSession(
+  areas: readonly Area[],
+  worldLine: string | null,
+): { session: Session; greeting: readonly string[] } {
   const story = new Story(areas);
   const session: Session = {
     name: "cairn",
@@ -25,6 +28,7 @@ export function simulatedSession(areas: readonly Area[], worldLine: string | nul
     completions: (words) => story.completions(words),
   };
   const greeting = worldLine === null ? [] : session.answer(parseCalls(worldLine));
-  if (worldLine !== null && story.open === null) throw new EngineError("PARSE", `${worldLine}: ${greeting.join(" ")}`);
+  if (worldLine !== null && story.open === null)
+    throw new EngineError("PARSE", `${worldLine}: ${greeting.join(" ")}`);
   return { session, greeting };
 }

@@ -9,7 +9,11 @@
  */
 import { type Ended, shell } from "./run-cairn.ts";
 
-type Stanza = { readonly head: readonly string[]; readonly line: string; readonly expected: readonly string[] };
+type Stanza = {
+  readonly head: readonly string[];
+  readonly line: string;
+  readonly expected: readonly string[];
+};
 
 export async function playTranscript(text: string, folder: string): Promise<string> {
   const played: string[] = [];
@@ -34,9 +38,14 @@ function parseTranscript(text: string): Stanza[] {
 }
 
 export function formatEnd({ stdout, stderr, status }: Ended): string[] {
-  const lines = (text: string): string[] => (text === "" ? [] : text.replace(/\n$/, "").split("\n"));
+  const lines = (text: string): string[] =>
+    text === "" ? [] : text.replace(/\n$/, "").split("\n");
   const shown = lines(stdout).map((line) => (line === "" ? "." : line));
-  return [...shown, ...lines(stderr).map((line) => `! ${line}`), ...(status === 0 ? [] : [`= ${status}`])];
+  return [
+    ...shown,
+    ...lines(stderr).map((line) => `! ${line}`),
+    ...(status === 0 ? [] : [`= ${status}`]),
+  ];
 }
 
 /** Line by line, an expected line that fits stays as it is written. */

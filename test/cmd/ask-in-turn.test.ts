@@ -9,7 +9,8 @@ import { answer, clusterOf, FakeNode } from "./fake-node.ts";
 const TIMEOUT_MS = 20_000;
 
 const isRead = (head: string): boolean => head.startsWith("GET ");
-const effects = ({ asked }: FakeNode): string[] => asked.filter((request) => !request.startsWith("GET "));
+const effects = ({ asked }: FakeNode): string[] =>
+  asked.filter((request) => !request.startsWith("GET "));
 
 test("a write whose connection breaks off is sent once, and its outcome is unknown, also where the node is gone behind it", async () => {
   for (const isGone of [false, true])
@@ -21,21 +22,36 @@ test("a write whose connection breaks off is sent once, and its outcome is unkno
       });
       using second = new FakeNode("b", () => answer("{}", { "x-cairn-version": 9 }));
       const cluster = clusterOf(first, second);
-      await Promise.all(Array.from({ length: 4 }, () => askNode(first.client, "/status", TIMEOUT_MS))); // connections that may be used again
-      const done = method === "POST" ? postCluster(cluster, "/do", {}, TIMEOUT_MS) : askKv(cluster, { method, path: "k" }, TIMEOUT_MS);
+      await Promise.all(
+        Array.from({ length: 4 }, () => askNode(first.client, "/status", TIMEOUT_MS)),
+      ); // connections that may be used again
+      const done =
+        method === "POST"
+          ? postCluster(cluster, "/do", {}, TIMEOUT_MS)
+          : askKv(cluster, { method, path: "k" }, TIMEOUT_MS);
       const outcome = await done.then(
         () => "done",
         ({ code }) => code,
       );
-      expect([method, isGone, outcome, effects(first).length, effects(second)]).toEqual([method, isGone, "PAXOS_OUTCOME_UNKNOWN", 1, []]);
+      expect([method, isGone, outcome, effects(first).length, effects(second)]).toEqual([
+        method,
+        isGone,
+        "PAXOS_OUTCOME_UNKNOWN",
+        1,
+        [],
+      ]);
     }
 });
 
 test("what answers 200 and is no node's store is not believed", async () => {
   using stranger = new FakeNode("a", () => answer('{"name":"other"}'));
   const oneRoundMs = 690; // from 700 on there is time for a pause and a second one
-  const outcomeOf = (method: "GET" | "PUT"): Promise<unknown> => askKv(clusterOf(stranger), { method, path: "k" }, oneRoundMs).catch(({ code }) => code);
-  expect([await outcomeOf("PUT"), await outcomeOf("GET")]).toEqual(["PAXOS_OUTCOME_UNKNOWN", "UNAVAILABLE"]);
+  const outcomeOf = (method: "GET" | "PUT"): Promise<unknown> =>
+    askKv(clusterOf(stranger), { method, path: "k" }, oneRoundMs).catch(({ code }) => code);
+  expect([await outcomeOf("PUT"), await outcomeOf("GET")]).toEqual([
+    "PAXOS_OUTCOME_UNKNOWN",
+    "UNAVAILABLE",
+  ]);
 });
 
 test("a node that hangs has its share of a short timeout, not all of it", async () => {
@@ -44,7 +60,9 @@ test("a node that hangs has its share of a short timeout, not all of it", async 
   gone.stopListening();
   using clock = spyOn(performance, "now").mockReturnValue(0); // the shares are those of a machine that loses no time
   const asked = askKv(clusterOf(hung, gone), { method: "GET", path: "k" }, 600);
-  expect(await asked.catch(({ message }) => message)).toStartWith(`a at ${hung.client.admin} did not answer within 300 ms; b at`);
+  expect(await asked.catch(({ message }) => message)).toStartWith(
+    `a at ${hung.client.admin} did not answer within 300 ms; b at`,
+  );
   expect(clock).toHaveBeenCalled();
 });
 
@@ -54,11 +72,23 @@ test("a value that is compared before it is written has one timeout for both", a
   using node = new FakeNode("a", async (head) => {
     if (head.startsWith("GET /health")) return answer("{}");
     patiencesMs.push(Number(/x-cairn-timeout-ms: (\d+)/i.exec(head)?.[1]));
-    for (const untilMs = performance.now() + GIVEN_MS; performance.now() < untilMs; ) await Bun.sleep(GIVEN_MS);
+    for (const untilMs = performance.now() + GIVEN_MS; performance.now() < untilMs; )
+      await Bun.sleep(GIVEN_MS);
     return answer("old", { "x-cairn-version": 3, "x-cairn-read-version": 3 });
   });
   await using bench = await UpBench.open();
-  const { status } = await bench.run("kv", "cas", "k", "new", "--expect", "old", "--cluster", node.client.admin, "--timeout", `${TIMEOUT_MS}ms`);
+  const { status } = await bench.run(
+    "kv",
+    "cas",
+    "k",
+    "new",
+    "--expect",
+    "old",
+    "--cluster",
+    node.client.admin,
+    "--timeout",
+    `${TIMEOUT_MS}ms`,
+  );
   const [readMs = 0, writtenMs = 0] = patiencesMs;
   expect([status, patiencesMs.length]).toEqual([0, 2]);
   expect(writtenMs).toBeLessThanOrEqual(readMs - GIVEN_MS);

@@ -29,16 +29,59 @@ test(
   "a round tells what it cost, and that every copy verifies",
   async () => {
     const result = await round();
-    expect(result.fsck).toEqual({ "frontend c": "ok", "primary a": "ok", "secondary b": "ok", "secondary c": "ok" });
+    expect(result.fsck).toEqual({
+      "frontend c": "ok",
+      "primary a": "ok",
+      "secondary b": "ok",
+      "secondary c": "ok",
+    });
     if (!result.verified) throw new Error("unreachable: all verdicts are ok");
     expect(Object.keys(result)).toEqual([
-      ...["entries", "bytes", "seconds", "signedSeconds", "entriesPerSecond", "cpuMicrosPerEntry", "peakMemoryBytes", "copies", "verified"],
-      ...["ratesPerSecond", "clientCpuMicrosPerEntry", "cpuMicrosPerEntryByPart", "peakMemoryBytesByPart", "writtenBytesPerEntry", "tenths"],
+      ...[
+        "entries",
+        "bytes",
+        "seconds",
+        "signedSeconds",
+        "entriesPerSecond",
+        "cpuMicrosPerEntry",
+        "peakMemoryBytes",
+        "copies",
+        "verified",
+      ],
+      ...[
+        "ratesPerSecond",
+        "clientCpuMicrosPerEntry",
+        "cpuMicrosPerEntryByPart",
+        "peakMemoryBytesByPart",
+        "writtenBytesPerEntry",
+        "tenths",
+      ],
       ...["addMs", "submitToSignedMs", "fsck", "loadBefore", "loadAfter"],
     ]);
-    const { seconds, signedSeconds, entriesPerSecond, ratesPerSecond, cpuMicrosPerEntryByPart, peakMemoryBytesByPart, peakMemoryBytes } = result;
+    const {
+      seconds,
+      signedSeconds,
+      entriesPerSecond,
+      ratesPerSecond,
+      cpuMicrosPerEntryByPart,
+      peakMemoryBytesByPart,
+      peakMemoryBytes,
+    } = result;
     expect(Object.keys(cpuMicrosPerEntryByPart)).toEqual(
-      ["backup.b", "backup.c", "dist", "fetch.a", "fetch.b", "fetch.c", "loop", "node.a", "node.b", "node.c", "queue", "up"].sort(),
+      [
+        "backup.b",
+        "backup.c",
+        "dist",
+        "fetch.a",
+        "fetch.b",
+        "fetch.c",
+        "loop",
+        "node.a",
+        "node.b",
+        "node.c",
+        "queue",
+        "up",
+      ].sort(),
     );
     expect(entriesPerSecond).toBeCloseTo(1_500 / seconds, 1);
     expect(signedSeconds).toBeLessThanOrEqual(seconds);
@@ -71,7 +114,10 @@ test(
   "a log that does not verify has no numbers",
   async () => {
     const result = await round(damage);
-    expect(result).toEqual({ verified: false, fsck: { ...result.fsck, "primary a": "ok", "secondary c": "ok" } });
+    expect(result).toEqual({
+      verified: false,
+      fsck: { ...result.fsck, "primary a": "ok", "secondary c": "ok" },
+    });
     expect(result.fsck["secondary b"]).toStartWith("LOG_ENTRY_MISMATCH: entry 0 ");
   },
   LIMIT_MS,
@@ -79,7 +125,13 @@ test(
 
 test("another program is told to stop with all that its shell waits for", async () => {
   const stop = new AbortController();
-  const beside = runBeside({ command: "sleep 300.5; true", env: {}, signal: stop.signal, wants: "nothing", read: () => null });
+  const beside = runBeside({
+    command: "sleep 300.5; true",
+    env: {},
+    signal: stop.signal,
+    wants: "nothing",
+    read: () => null,
+  });
   await eventually(
     () => processesOf("sleep\u0000300.5").length,
     (count) => count === 1,
@@ -105,7 +157,10 @@ async function kvRows(options: Partial<KvOptions>): Promise<Record<string, unkno
 test(
   "kv: a round tells what was measured, and how long writes were away without their leader",
   async () => {
-    const [round, total] = (await kvRows({ kills: 1 })) as [Record<string, unknown>, Record<string, unknown>];
+    const [round, total] = (await kvRows({ kills: 1 })) as [
+      Record<string, unknown>,
+      Record<string, unknown>,
+    ];
     for (const key of ["put1", "put64", "read1", "read64"]) {
       const { perSecond, p50Ms, p99Ms } = round[key] as Rate;
       expect(perSecond).toBeGreaterThan(1);
@@ -125,9 +180,16 @@ test(
       JSON.stringify({
         peer: "stub",
         killedMs: [],
-        ...Object.fromEntries(["put1", "put64", "read1", "read64"].map((key) => [key, { perSecond: rate, p50Ms: 1, p99Ms: 2 }])),
+        ...Object.fromEntries(
+          ["put1", "put64", "read1", "read64"].map((key) => [
+            key,
+            { perSecond: rate, p50Ms: 1, p99Ms: 2 },
+          ]),
+        ),
       });
-    const rows = await kvRows({ beside: `if [ -n "$BENCH_NODES" ]; then echo '${line(300)}'; else echo '${line(100)}'; fi` });
+    const rows = await kvRows({
+      beside: `if [ -n "$BENCH_NODES" ]; then echo '${line(300)}'; else echo '${line(100)}'; fi`,
+    });
     expect(rows.map(({ event, who }) => [event, who])).toEqual([
       ["round", "cairn"],
       ["round", "peer"],
@@ -159,7 +221,10 @@ test(
       during: { p99Ms: expect.any(Number) },
     });
     expect(round["payloadMiBPerSecond"] as number).toBeGreaterThan(0);
-    expect(total).toMatchObject({ event: "total", payloadMiBPerSecond: round["payloadMiBPerSecond"] });
+    expect(total).toMatchObject({
+      event: "total",
+      payloadMiBPerSecond: round["payloadMiBPerSecond"],
+    });
   },
   LIMIT_MS,
 );

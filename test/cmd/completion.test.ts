@@ -11,7 +11,12 @@ import { hostileWords } from "./hostile-words.ts";
 const none = async (): Promise<void> => {};
 const base = { summary: "Does it", errors: [], examples: [], run: none };
 const specs = [
-  command({ ...base, name: "merge fetch", args: [], options: [{ name: "storage", form: "string", means: "which" }] }),
+  command({
+    ...base,
+    name: "merge fetch",
+    args: [],
+    options: [{ name: "storage", form: "string", means: "which" }],
+  }),
   command({ ...base, name: "merge status", args: [], options: [] }),
   command({
     ...base,
@@ -21,7 +26,8 @@ const specs = [
   }),
   command({ ...base, name: "complete", hidden: true, args: [], options: [] }),
 ];
-const values = ({ candidates, files }: Completion): string => [...candidates.map(({ value }) => value), ...(files ? ["<files>"] : [])].join(" ");
+const values = ({ candidates, files }: Completion): string =>
+  [...candidates.map(({ value }) => value), ...(files ? ["<files>"] : [])].join(" ");
 
 const cases: readonly (readonly [readonly string[], string])[] = [
   [[""], "merge log help"],
@@ -42,16 +48,22 @@ const cases: readonly (readonly [readonly string[], string])[] = [
   [["help", "merge", ""], "fetch status"],
   [["nothing", ""], ""],
 ];
-for (const [words, expected] of cases) test(`after ${JSON.stringify(words)}`, () => expect(values(complete(words, specs))).toBe(expected));
+for (const [words, expected] of cases)
+  test(`after ${JSON.stringify(words)}`, () =>
+    expect(values(complete(words, specs))).toBe(expected));
 
 test("hostile words are compared, nothing more", () => {
-  for (const word of hostileWords) if (word !== "") expect(complete([word, word, ""], specs).candidates).toEqual([]);
+  for (const word of hostileWords)
+    if (word !== "") expect(complete([word, word, ""], specs).candidates).toEqual([]);
 });
 
 test("TAB in bash completes, and never runs a typed word", async () => {
   await using folder = await emptyFolder();
   const { stdout: script } = await cairn(["completion", "bash"]);
-  await Bun.write(`${folder.path}/rc`, `PS1='> '\nPATH='${BINARY.replace(/\/cairn$/, "")}':$PATH\nbind 'set bell-style none'\n${script}`);
+  await Bun.write(
+    `${folder.path}/rc`,
+    `PS1='> '\nPATH='${BINARY.replace(/\/cairn$/, "")}':$PATH\nbind 'set bell-style none'\n${script}`,
+  );
   const pieces: Uint8Array[] = [];
   const screen = (): string => Buffer.concat(pieces).toString();
   const bash = Bun.spawn(["bash", "--noprofile", "--rcfile", "rc", "-i"], {
@@ -75,7 +87,15 @@ test("TAB in bash completes, and never runs a typed word", async () => {
   };
   await until(() => screen().includes("> "));
   expect(await typed("cairn expl\t")).toContain("cairn explain ");
-  for (const word of ["$(touch x)", "`touch x`", "'$(touch x)'", '"$(touch x)', "a;touch x", "--cluster=$(touch x)", "$(touch x)/cairn"]) {
+  for (const word of [
+    "$(touch x)",
+    "`touch x`",
+    "'$(touch x)'",
+    '"$(touch x)',
+    "a;touch x",
+    "--cluster=$(touch x)",
+    "$(touch x)/cairn",
+  ]) {
     await typed(`cairn ${word} \t\t`);
     await typed(`cairn explain ${word}\t\t`);
   }

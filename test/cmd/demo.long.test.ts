@@ -30,11 +30,20 @@ class DemoBench implements AsyncDisposable {
   }
 
   private get env(): Record<string, string | undefined> {
-    return { ...selfEnvironment(), XDG_STATE_HOME: join(this.folder, "state"), TMPDIR: join(this.folder, "tmp") };
+    return {
+      ...selfEnvironment(),
+      XDG_STATE_HOME: join(this.folder, "state"),
+      TMPDIR: join(this.folder, "tmp"),
+    };
   }
 
   demo(...words: string[]): Bun.Subprocess<"ignore", "pipe", "pipe"> {
-    const child = Bun.spawn([process.execPath, MAIN, "demo", ...words], { stdin: "ignore", stdout: "pipe", stderr: "pipe", env: this.env });
+    const child = Bun.spawn([process.execPath, MAIN, "demo", ...words], {
+      stdin: "ignore",
+      stdout: "pipe",
+      stderr: "pipe",
+      env: this.env,
+    });
     this.children.push(child);
     return child;
   }
@@ -42,7 +51,8 @@ class DemoBench implements AsyncDisposable {
   /** The demo on a terminal of its own; `show` gets what it writes there. */
   terminal(show: (text: string) => void, pem: string): Bun.Subprocess {
     const decoder = new TextDecoder();
-    const data = (_: unknown, bytes: Uint8Array): void => show(decoder.decode(bytes, { stream: true }));
+    const data = (_: unknown, bytes: Uint8Array): void =>
+      show(decoder.decode(bytes, { stream: true }));
     const child = Bun.spawn([process.execPath, MAIN, "demo", "--pem", pem], {
       env: { ...this.env, TERM: "xterm", NO_COLOR: undefined },
       terminal: { cols: 100, rows: 40, data },
@@ -53,7 +63,9 @@ class DemoBench implements AsyncDisposable {
 
   /** What a demo left in the temporary folder. */
   async leftovers(): Promise<string[]> {
-    return (await readdir(join(this.folder, "tmp"))).filter((name) => name.startsWith("cairn-demo-"));
+    return (await readdir(join(this.folder, "tmp"))).filter((name) =>
+      name.startsWith("cairn-demo-"),
+    );
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -68,7 +80,11 @@ class DemoBench implements AsyncDisposable {
 test("demo: all acts in order on stderr, without an escape; the report on stdout; nothing left behind", async () => {
   await using bench = await DemoBench.open();
   const child = bench.demo("--pem", CERTIFICATES, "--json");
-  const [stdout, stderr, status] = await Promise.all([child.stdout.text(), child.stderr.text(), child.exited]);
+  const [stdout, stderr, status] = await Promise.all([
+    child.stdout.text(),
+    child.stderr.text(),
+    child.exited,
+  ]);
   expect([status, stderr.includes("\u001b")]).toEqual([0, false]);
   const report = JSON.parse(stdout);
   expect(report).toMatchObject({
@@ -132,7 +148,10 @@ test("demo: on a terminal the picture is drawn in place, and the REPL opens at t
 test("demo: a file without certificates is refused before anything runs", async () => {
   await using bench = await DemoBench.open();
   const child = bench.demo("--pem", import.meta.path, "--json");
-  expect([await child.exited, JSON.parse(await child.stdout.text()).error.code]).toEqual([2, "BAD_OPTION"]);
+  expect([await child.exited, JSON.parse(await child.stdout.text()).error.code]).toEqual([
+    2,
+    "BAD_OPTION",
+  ]);
 });
 
 test("demo: its entries are the machine's certificates or the fixtures, each once", async () => {

@@ -26,7 +26,13 @@ export class FakeNode implements Disposable {
         },
       },
     });
-    this.client = { id, admin: `http://127.0.0.1:${this.server.port}`, log: null, dir: null, token: null };
+    this.client = {
+      id,
+      admin: `http://127.0.0.1:${this.server.port}`,
+      log: null,
+      dir: null,
+      token: null,
+    };
   }
 
   /** New connections are refused; those that are there stay. */
@@ -39,7 +45,20 @@ export class FakeNode implements Disposable {
   }
 }
 
-export const clusterOf = (...nodes: readonly FakeNode[]): ClientCluster => ({ name: "made-up", vkey: null, nodes: nodes.map(({ client }) => client) });
+export const clusterOf = (...nodes: readonly FakeNode[]): ClientCluster => ({
+  name: "made-up",
+  vkey: null,
+  nodes: nodes.map(({ client }) => client),
+});
 
-export const answer = (body: string, headers: Readonly<Record<string, string | number>> = {}): string =>
-  ["HTTP/1.1 200 OK", `content-length: ${body.length}`, ...Object.entries(headers).map(([name, value]) => `${name}: ${value}`), "", body].join("\r\n");
+export const answer = (
+  body: string,
+  headers: Readonly<Record<string, string | number>> = {},
+): string =>
+  [
+    "HTTP/1.1 200 OK",
+    `content-length: ${body.length}`,
+    ...Object.entries(headers).map(([name, value]) => `${name}: ${value}`),
+    "",
+    body,
+  ].join("\r\n");

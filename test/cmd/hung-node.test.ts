@@ -11,11 +11,21 @@ import { answer, FakeNode } from "./fake-node.ts";
 setDefaultTimeout(30_000);
 
 function start(words: readonly string[], nodes: readonly FakeNode[]) {
-  const child = Bun.spawn([...FROM_SOURCE, ...words, "--cluster", nodes.map(({ client }) => client.admin).join(","), "--timeout", "60s"], {
-    stdin: "ignore",
-    stdout: "pipe",
-    stderr: "pipe",
-  });
+  const child = Bun.spawn(
+    [
+      ...FROM_SOURCE,
+      ...words,
+      "--cluster",
+      nodes.map(({ client }) => client.admin).join(","),
+      "--timeout",
+      "60s",
+    ],
+    {
+      stdin: "ignore",
+      stdout: "pipe",
+      stderr: "pipe",
+    },
+  );
   let shown = "";
   void (async () => {
     for await (const part of child.stdout) shown += new TextDecoder().decode(part);
@@ -40,7 +50,8 @@ for (const command of ["merge status", "sync status"])
 test("log tail --follow: another node tells at once where the log is, and a read that hangs ends with the signal", async () => {
   using hung = new FakeNode("a", () => "");
   using next: FakeNode = new FakeNode("b", (head) => {
-    if (head.startsWith("GET /status ")) return answer(JSON.stringify({ addresses: { log: `${next.client.admin}/log` } }));
+    if (head.startsWith("GET /status "))
+      return answer(JSON.stringify({ addresses: { log: `${next.client.admin}/log` } }));
     return head.startsWith("GET /log/ ") ? answer(JSON.stringify({ vkey: foreignVkey })) : "";
   });
   const { child } = start(["log", "tail", "--follow"], [hung, next]);
@@ -57,8 +68,18 @@ test("merge fetch: --timeout cuts off a run that waits for a storage node", asyn
   const { nodes } = await createCluster(join(folder, "data"), { nodeCount: 2, knobs: {} });
   const [a, b] = nodes;
   if (a === undefined || b === undefined) throw new Error("no nodes");
-  using _hung = Bun.listen({ hostname: b.peer.host, port: b.peer.port, socket: { data: () => {} } });
-  const child = Bun.spawn([...FROM_SOURCE, "merge", "fetch", "--storage", "b", "--dir", a.dir, "--timeout", "300ms"], { stdout: "ignore", stderr: "pipe" });
-  expect([await child.stderr.text(), await child.exited]).toEqual([expect.stringContaining("not done within 300 ms"), 6]);
+  using _hung = Bun.listen({
+    hostname: b.peer.host,
+    port: b.peer.port,
+    socket: { data: () => {} },
+  });
+  const child = Bun.spawn(
+    [...FROM_SOURCE, "merge", "fetch", "--storage", "b", "--dir", a.dir, "--timeout", "300ms"],
+    { stdout: "ignore", stderr: "pipe" },
+  );
+  expect([await child.stderr.text(), await child.exited]).toEqual([
+    expect.stringContaining("not done within 300 ms"),
+    6,
+  ]);
   await rm(folder, { recursive: true });
 });

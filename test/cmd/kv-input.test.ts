@@ -9,29 +9,49 @@ import { FROM_SOURCE } from "../node/up-bench.ts";
 const NOWHERE = "--cluster http://127.0.0.1:1 --timeout 200ms";
 
 function said(line: string): [number, string] {
-  const { exitCode, stderr } = Bun.spawnSync(["/bin/sh", "-c", line.replaceAll("cairn", '"$0" "$1"'), ...FROM_SOURCE]);
+  const { exitCode, stderr } = Bun.spawnSync([
+    "/bin/sh",
+    "-c",
+    line.replaceAll("cairn", '"$0" "$1"'),
+    ...FROM_SOURCE,
+  ]);
   return [exitCode, stderr.toString().split("\n")[0] ?? ""];
 }
 
 test("a value from a closed or empty stdin is refused, an empty one is said", () => {
   for (const from of ["< /dev/null", "<&-"])
-    expect(said(`cairn kv put k ${NOWHERE} ${from}`)).toEqual([2, "error[USAGE]: stdin is closed or empty; an empty value is written as ''"]);
-  expect(said(`cairn kv put k '' ${NOWHERE}`)).toEqual([6, expect.stringContaining("error[UNAVAILABLE]")]);
+    expect(said(`cairn kv put k ${NOWHERE} ${from}`)).toEqual([
+      2,
+      "error[USAGE]: stdin is closed or empty; an empty value is written as ''",
+    ]);
+  expect(said(`cairn kv put k '' ${NOWHERE}`)).toEqual([
+    6,
+    expect.stringContaining("error[UNAVAILABLE]"),
+  ]);
 });
 
 test("a stdin longer than a value may be is not read to its end", () => {
-  expect(said(`yes | cairn kv put k ${NOWHERE}`)).toEqual([2, expect.stringContaining("error[HTTP_BODY_TOO_LARGE]")]);
+  expect(said(`yes | cairn kv put k ${NOWHERE}`)).toEqual([
+    2,
+    expect.stringContaining("error[HTTP_BODY_TOO_LARGE]"),
+  ]);
 });
 
 test("a key is taken back as a list printed it, whatever bytes it has", () => {
   fc.assert(
-    fc.property(fc.oneof(fc.uint8Array({ maxLength: 12 }), fc.string({ unit: "binary" }).map(utf8)), (key) => {
-      const text = textOf(key);
-      expect(keyOfCell(text === null ? cellOf(undefined, key.toBase64()) : cellOf(text, undefined))).toEqual(new Uint8Array(key));
-    }),
+    fc.property(
+      fc.oneof(fc.uint8Array({ maxLength: 12 }), fc.string({ unit: "binary" }).map(utf8)),
+      (key) => {
+        const text = textOf(key);
+        expect(
+          keyOfCell(text === null ? cellOf(undefined, key.toBase64()) : cellOf(text, undefined)),
+        ).toEqual(new Uint8Array(key));
+      },
+    ),
     { examples: [[utf8("a\ufffd")]] },
   );
-  for (const none of ["base64:x", "a\\q", "a\\", "a\ufffd"]) expect(() => keyOfCell(none)).toThrow(JSON.stringify(none));
+  for (const none of ["base64:x", "a\\q", "a\\", "a\ufffd"])
+    expect(() => keyOfCell(none)).toThrow(JSON.stringify(none));
 });
 
 function textOf(bytes: Uint8Array): string | null {
@@ -54,10 +74,18 @@ test("bytes that are no UTF-8 do not become another key or value", () => {
     `scan --after ${odd}`,
     `watch ${odd}`,
   ])
-    expect([words, ...said(`cairn kv ${words} ${NOWHERE}`)]).toEqual([words, 2, expect.stringContaining("is not UTF-8")]);
+    expect([words, ...said(`cairn kv ${words} ${NOWHERE}`)]).toEqual([
+      words,
+      2,
+      expect.stringContaining("is not UTF-8"),
+    ]);
 });
 
 test("a key that a URL would drop is refused: the address left is that of all keys", () => {
   for (const words of ["get .", "put .. v", "delete ."])
-    expect([words, ...said(`cairn kv ${words} ${NOWHERE}`)]).toEqual([words, 2, expect.stringContaining("cannot be part of a URL")]);
+    expect([words, ...said(`cairn kv ${words} ${NOWHERE}`)]).toEqual([
+      words,
+      2,
+      expect.stringContaining("cannot be part of a URL"),
+    ]);
 });

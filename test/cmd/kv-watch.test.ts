@@ -39,7 +39,10 @@ test("a node that told something and then hangs is left for the next one, though
     nowMs += TIMEOUT_MS + 1;
     if (told.length === 2) break;
   }
-  expect([told, notes[0]]).toEqual([[6, 7], expect.stringContaining(`said nothing for ${SILENCE_MS} ms; goes on behind version 5`)]);
+  expect([told, notes[0]]).toEqual([
+    [6, 7],
+    expect.stringContaining(`said nothing for ${SILENCE_MS} ms; goes on behind version 5`),
+  ]);
   expect(next.asked[0]).toBe("GET /kv/?prefix=&watch=5");
 });
 
@@ -47,7 +50,13 @@ test("a node that hangs from the start has its share of the timeout, not all of 
   using hung = new FakeNode("a", () => "");
   using next = new FakeNode("b", () => stream(change(6)));
   const notes: string[] = [];
-  const watch = { prefix: new Uint8Array(0), from: 5, timeoutMs: 1_000, signal: new AbortController().signal, note: (text: string) => notes.push(text) };
+  const watch = {
+    prefix: new Uint8Array(0),
+    from: 5,
+    timeoutMs: 1_000,
+    signal: new AbortController().signal,
+    note: (text: string) => notes.push(text),
+  };
   for await (const { version } of changes(clusterOf(hung, next), watch)) {
     expect(version).toBe(6);
     break;

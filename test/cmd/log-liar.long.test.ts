@@ -10,7 +10,15 @@ import { bundleOffsets, entryAt } from "../../src/engine/log/entry.ts";
 import { naiveLeaf } from "../log/naive.ts";
 import { eventually, UpBench } from "../node/up-bench.ts";
 import { foreignFiles, foreignProof, foreignVkey } from "./crafted-log.ts";
-import { commandWords, environmentOf, failureOf, type Run, type Runner, rowsOf, runnerOf } from "./words-runner.ts";
+import {
+  commandWords,
+  environmentOf,
+  failureOf,
+  type Run,
+  type Runner,
+  rowsOf,
+  runnerOf,
+} from "./words-runner.ts";
 
 setDefaultTimeout(20_000);
 
@@ -30,16 +38,32 @@ afterEach(async () => {
 
 /** A cluster of nodes that behave so, as the file that names it. */
 function cluster(...behaviours: Behaviour[]): string {
-  servers = behaviours.map((behave) => Bun.serve({ port: 0, hostname: "127.0.0.1", idleTimeout: 0, fetch: (request) => behave(request) }));
-  const nodes = servers.map((server, at) => ({ id: `n${at}`, admin: `http://127.0.0.1:${server.port}`, log: `http://127.0.0.1:${server.port}/log` }));
+  servers = behaviours.map((behave) =>
+    Bun.serve({
+      port: 0,
+      hostname: "127.0.0.1",
+      idleTimeout: 0,
+      fetch: (request) => behave(request),
+    }),
+  );
+  const nodes = servers.map((server, at) => ({
+    id: `n${at}`,
+    admin: `http://127.0.0.1:${server.port}`,
+    log: `http://127.0.0.1:${server.port}/log`,
+  }));
   const file = join(bench.folder, "ready.json");
   writeFileSync(file, JSON.stringify({ event: "ready", nodes, log: { vkey: foreignVkey } }));
   return file;
 }
-const add = (file: string, stdin: string, ...words: string[]): Promise<Run> => cairn(["log", "add", "--lines", "-", ...words], { stdin, cluster: file });
+const add = (file: string, stdin: string, ...words: string[]): Promise<Run> =>
+  cairn(["log", "add", "--lines", "-", ...words], { stdin, cluster: file });
 
-const refusal = (code: string, status: number): Response => Response.json({ error: { code, message: "the made-up node" } }, { status });
-const receipts = async (request: Request, change: (hash: string) => string = (hash) => hash): Promise<Response> => {
+const refusal = (code: string, status: number): Response =>
+  Response.json({ error: { code, message: "the made-up node" } }, { status });
+const receipts = async (
+  request: Request,
+  change: (hash: string) => string = (hash) => hash,
+): Promise<Response> => {
   const bundle = await request.bytes();
   const offsets = bundleOffsets(bundle);
   const lines = Array.from({ length: offsets.length - 1 }, (_, i) =>
@@ -51,11 +75,24 @@ const receipts = async (request: Request, change: (hash: string) => string = (ha
 describe("add", () => {
   test("a receipt for another entry, too few of them, or none at all is not believed", async () => {
     const cases: [Behaviour, string][] = [
-      [(request) => receipts(request, (hash) => hash.replace(/^./, (digit) => (digit === "0" ? "1" : "0"))), "LOG_ENTRY_MISMATCH 7"],
-      [async (request) => new Response(`${(await (await receipts(request)).text()).split("\n")[0]}\n`, { status: 202 }), "FRAME_CORRUPT 7"],
+      [
+        (request) =>
+          receipts(request, (hash) => hash.replace(/^./, (digit) => (digit === "0" ? "1" : "0"))),
+        "LOG_ENTRY_MISMATCH 7",
+      ],
+      [
+        async (request) =>
+          new Response(`${(await (await receipts(request)).text()).split("\n")[0]}\n`, {
+            status: 202,
+          }),
+        "FRAME_CORRUPT 7",
+      ],
       [() => new Response("<html>", { status: 200 }), "FRAME_CORRUPT 7"],
       [() => new Response("null\nnull\n", { status: 202 }), "FRAME_CORRUPT 7"],
-      [() => new Response('{"receipt":1}\n{"receipt":1}\n', { status: 202 }), "LOG_ENTRY_MISMATCH 7"],
+      [
+        () => new Response('{"receipt":1}\n{"receipt":1}\n', { status: 202 }),
+        "LOG_ENTRY_MISMATCH 7",
+      ],
     ];
     for (const [behaviour, failure] of cases) {
       const run = await add(cluster(behaviour), "one\ntwo\n");
@@ -68,14 +105,23 @@ describe("add", () => {
     (proof: string, index = 2): Behaviour =>
     async (request) => {
       const [receipt] = (await (await receipts(request)).text()).split("\n");
-      return new Response(`{"index":${index},"proof":${JSON.stringify(proof)},"receipt":${receipt}}\n`, { status: 200 });
+      return new Response(
+        `{"index":${index},"proof":${JSON.stringify(proof)},"receipt":${receipt}}\n`,
+        { status: 200 },
+      );
     };
 
   test("a proof of another log's, of another entry, or in a head that nobody signed is not believed", async () => {
     const good = foreignProof("entry", []);
     const believed = await add(cluster(signed(good)), "entry\n", "--wait", "signed");
     expect([believed.status, rowsOf(believed.stdout).length]).toEqual([0, 1]);
-    for (const proof of [foreignProof("other", []), good.replace(/\n7\n/, "\n8\n"), good.replace("index 2", "index 3"), "proof", ""]) {
+    for (const proof of [
+      foreignProof("other", []),
+      good.replace(/\n7\n/, "\n8\n"),
+      good.replace("index 2", "index 3"),
+      "proof",
+      "",
+    ]) {
       const run = await add(cluster(signed(proof)), "entry\n", "--wait", "signed");
       expect([run.status, run.stdout]).toEqual([7, ""]);
     }
@@ -84,8 +130,15 @@ describe("add", () => {
   });
 
   test("a proof that cannot be written takes no receipt away", async () => {
-    mkdirSync(join(bench.folder, "proofs", `${toHex(naiveLeaf(utf8("entry")))}.tlog-proof`), { recursive: true });
-    const run = await add(cluster(signed(foreignProof("entry", []))), "entry\n", "--proof-dir", "proofs");
+    mkdirSync(join(bench.folder, "proofs", `${toHex(naiveLeaf(utf8("entry")))}.tlog-proof`), {
+      recursive: true,
+    });
+    const run = await add(
+      cluster(signed(foreignProof("entry", []))),
+      "entry\n",
+      "--proof-dir",
+      "proofs",
+    );
     expect([failureOf(run), rowsOf(run.stdout).length]).toEqual(["USAGE 2", 1]);
     expect(run.stderr).toContain("1 entry kept: the receipts are on stdout");
   });
@@ -93,7 +146,12 @@ describe("add", () => {
   test("lines that come slowly are sent, and their receipts shown, before more come", async () => {
     let isWrong = false;
     const file = cluster((request) => (isWrong ? new Response("<html>") : receipts(request)));
-    const child = Bun.spawn(commandWords(["log", "add", "--lines", "-"]), { stdin: "pipe", stdout: "pipe", stderr: "pipe", env: environmentOf(bench, file) });
+    const child = Bun.spawn(commandWords(["log", "add", "--lines", "-"]), {
+      stdin: "pipe",
+      stdout: "pipe",
+      stderr: "pipe",
+      env: environmentOf(bench, file),
+    });
     let shown = "";
     for (const text of ["one", "two"]) {
       child.stdin.write(`${text}\n`);
@@ -106,7 +164,10 @@ describe("add", () => {
     isWrong = true;
     child.stdin.write("three\n");
     child.stdin.flush();
-    expect([await child.stderr.text(), await child.exited]).toEqual([expect.stringContaining("2 entries kept"), 7]); // its stdin is still open
+    expect([await child.stderr.text(), await child.exited]).toEqual([
+      expect.stringContaining("2 entries kept"),
+      7,
+    ]); // its stdin is still open
   });
 
   test("lines that come all the time are sent as well, long before a batch is full", async () => {
@@ -136,12 +197,15 @@ describe("add", () => {
 
   test("busy, full and silent nodes are asked again and the next ones too, until the time is over", async () => {
     let asked = 0;
-    const busyTwice: Behaviour = (request) => (++asked <= 2 ? refusal("LOG_BUSY", 503) : receipts(request));
+    const busyTwice: Behaviour = (request) =>
+      ++asked <= 2 ? refusal("LOG_BUSY", 503) : receipts(request);
     expect((await add(cluster(busyTwice), "one\n")).status).toBe(0);
     expect(asked).toBe(3);
     const silent: Behaviour = () => new Promise(() => {});
     const noStorage: Behaviour = () => refusal("NOT_FOUND", 404);
-    expect((await add(cluster(noStorage, silent, receipts), "one\n", "--timeout", "3s")).status).toBe(0);
+    expect(
+      (await add(cluster(noStorage, silent, receipts), "one\n", "--timeout", "3s")).status,
+    ).toBe(0);
     const cases: [Behaviour[], string][] = [
       [[() => refusal("STORE_FULL", 507), silent], "STORE_FULL 6"],
       [[silent], "TIMEOUT 6"],
@@ -151,12 +215,16 @@ describe("add", () => {
       [[() => refusal("USAGE", 400), receipts], "USAGE 2"],
     ];
     for (const [behaviours, failure] of cases)
-      expect([failure, failureOf(await add(cluster(...behaviours), "one\n", "--timeout", "600ms"))]).toEqual([failure, failure]);
+      expect([
+        failure,
+        failureOf(await add(cluster(...behaviours), "one\n", "--timeout", "600ms")),
+      ]).toEqual([failure, failure]);
   });
 
   test("what is kept behind a failure is shown all the same, in order", async () => {
     let asked = 0;
-    const second: Behaviour = async (request) => (++asked === 2 ? refusal("LOG_ENCODING", 422) : receipts(request));
+    const second: Behaviour = async (request) =>
+      ++asked === 2 ? refusal("LOG_ENCODING", 422) : receipts(request);
     const lines = Array.from({ length: 4_096 * 3 }, (_, i) => `${i}`);
     const run = await add(cluster(second), lines.join("\n"));
     expect(failureOf(run)).toBe("LOG_ENCODING 7");
@@ -179,8 +247,10 @@ describe("reading", () => {
       let polls = 0;
       const serve: Behaviour = (request) => {
         const path = new URL(request.url).pathname.slice("/log/".length);
-        if (path === "checkpoint" && ++polls === 3) files = foreignFiles(next.length > 0 ? next : ["a", "b"]);
-        if (path === "checkpoint" && polls === 6 && next.length === 0) files = foreignFiles([...abc, "d"]);
+        if (path === "checkpoint" && ++polls === 3)
+          files = foreignFiles(next.length > 0 ? next : ["a", "b"]);
+        if (path === "checkpoint" && polls === 6 && next.length === 0)
+          files = foreignFiles([...abc, "d"]);
         return new Response(files.get(path), { status: files.has(path) ? 200 : 404 });
       };
       const tail = Bun.spawn(commandWords(["log", "tail", "--follow", "--text"]), {
@@ -201,7 +271,8 @@ describe("reading", () => {
       }
       const [stderr, status] = await Promise.all([tail.stderr.text(), tail.exited, reading]);
       expect(shown.slice(0, 15)).toBe("0  a\n1  b\n2  c\n");
-      if (failure !== "") expect([failureOf({ stdout: shown, stderr, status }), shown.length]).toEqual([failure, 15]);
+      if (failure !== "")
+        expect([failureOf({ stdout: shown, stderr, status }), shown.length]).toEqual([failure, 15]);
     }
   });
 
@@ -221,7 +292,9 @@ describe("reading", () => {
       };
     const file = cluster(silent, serving(behind), serving(ahead));
     expect((await cairn(["log", "checkpoint"], { cluster: file })).stdout.split("\n")[1]).toBe("3");
-    expect((await cairn(["log", "tail", "--text"], { cluster: file })).stdout).toBe("0  a\n1  b\n2  c\n");
+    expect((await cairn(["log", "tail", "--text"], { cluster: file })).stdout).toBe(
+      "0  a\n1  b\n2  c\n",
+    );
     expect((await cairn(["log", "diff", "2", "--text"], { cluster: file })).stdout).toBe("2  c\n");
     expect(asked).toEqual(["/log/checkpoint", "/log/checkpoint", "/log/checkpoint"]);
   });
@@ -245,11 +318,16 @@ describe("reading", () => {
       (times: number): Behaviour =>
       (request) => {
         const path = new URL(request.url).pathname.slice("/log/".length);
-        if (path.startsWith("tile/") && ++tilesAsked <= times) return new Response("bad gateway", { status: 502 });
+        if (path.startsWith("tile/") && ++tilesAsked <= times)
+          return new Response("bad gateway", { status: 502 });
         return new Response(files.get(path), { status: files.has(path) ? 200 : 404 });
       };
     const late: Behaviour = () => refusal("NOT_FOUND", 404);
-    expect(failureOf(await cairn(["log", "tail"], { cluster: cluster(away(Number.POSITIVE_INFINITY), late) }))).toBe("UNAVAILABLE 6");
+    expect(
+      failureOf(
+        await cairn(["log", "tail"], { cluster: cluster(away(Number.POSITIVE_INFINITY), late) }),
+      ),
+    ).toBe("UNAVAILABLE 6");
     tilesAsked = 0;
     const tail = Bun.spawn(commandWords(["log", "tail", "--follow", "--text"]), {
       stdout: "pipe",
@@ -261,7 +339,11 @@ describe("reading", () => {
       shown += new TextDecoder().decode(part);
       if (shown.includes("2  c\n")) tail.kill("SIGTERM");
     }
-    expect([shown, await tail.stderr.text(), await tail.exited]).toEqual(["0  a\n1  b\n2  c\n", "", 143]);
+    expect([shown, await tail.stderr.text(), await tail.exited]).toEqual([
+      "0  a\n1  b\n2  c\n",
+      "",
+      143,
+    ]);
   });
 
   test("proof: a node that hangs has its share of the time once", async () => {
@@ -273,9 +355,13 @@ describe("reading", () => {
     };
     const serve: Behaviour = ({ url }) => {
       const path = new URL(url).pathname.slice("/log/".length);
-      return path === "proof" ? new Response(foreignProof("entry", [])) : new Response(files.get(path), { status: files.has(path) ? 200 : 404 });
+      return path === "proof"
+        ? new Response(foreignProof("entry", []))
+        : new Response(files.get(path), { status: files.has(path) ? 200 : 404 });
     };
-    const run = await cairn(["log", "proof", "2", "--timeout", "4s"], { cluster: cluster(silent, serve) });
+    const run = await cairn(["log", "proof", "2", "--timeout", "4s"], {
+      cluster: cluster(silent, serve),
+    });
     expect([run.status, asked]).toEqual([0, ["/log/proof"]]);
   });
 
@@ -296,12 +382,19 @@ describe("reading", () => {
       const run = await cairn(words, { cluster: cluster(serve) });
       expect([words, failureOf(run), run.stdout]).toEqual([words, "LOG_PROOF 7", ""]);
     }
-    for (const words of asked("7").slice(0, 2)) expect((await cairn(words, { cluster: cluster(serve) })).status).toBe(0);
+    for (const words of asked("7").slice(0, 2))
+      expect((await cairn(words, { cluster: cluster(serve) })).status).toBe(0);
   });
 
   test("a head that its log did not sign, and a node that answers without end", async () => {
-    const forged = foreignProof("x", []).split("\n\n").slice(1).join("\n\n").replace("\n7\n", "\n8\n");
-    expect(failureOf(await cairn(["log", "tail"], { cluster: cluster(() => new Response(forged)) }))).toBe("LOG_SIGNATURE 7");
+    const forged = foreignProof("x", [])
+      .split("\n\n")
+      .slice(1)
+      .join("\n\n")
+      .replace("\n7\n", "\n8\n");
+    expect(
+      failureOf(await cairn(["log", "tail"], { cluster: cluster(() => new Response(forged)) })),
+    ).toBe("LOG_SIGNATURE 7");
     const endless: Behaviour = () =>
       new Response(
         new ReadableStream({
@@ -310,7 +403,13 @@ describe("reading", () => {
       );
     expect((await cairn(["log", "checkpoint"], { cluster: cluster(endless) })).status).toBe(7);
     expect(
-      failureOf(await cairn(["log", "verify"], { cluster: cluster(() => new Response("", { status: 302, headers: { location: "http://127.0.0.1:1/" } })) })),
+      failureOf(
+        await cairn(["log", "verify"], {
+          cluster: cluster(
+            () => new Response("", { status: 302, headers: { location: "http://127.0.0.1:1/" } }),
+          ),
+        }),
+      ),
     ).toBe("UNAVAILABLE 6");
   });
 });

@@ -6,7 +6,12 @@ import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { bundleOffsets } from "../../src/engine/log/entry.ts";
 import { leafHashes } from "../../src/engine/log/merkle.ts";
 import type { MergeConfig } from "../../src/engine/merge/config.ts";
-import { lineBytesMax, putReceiptLine, receiptPrinter, signReceipts } from "../../src/engine/merge/storage/receipt.ts";
+import {
+  lineBytesMax,
+  putReceiptLine,
+  receiptPrinter,
+  signReceipts,
+} from "../../src/engine/merge/storage/receipt.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { UpBench } from "../node/up-bench.ts";
@@ -24,10 +29,17 @@ beforeEach(async () => {
   const dir = join(bench.folder, "known");
   await createCluster(dir, { nodeCount: 1, knobs: {} });
   signer = (await loadNode(join(dir, "a"))).merge;
-  server = Bun.serve({ port: 0, hostname: "127.0.0.1", fetch: async (request) => new Response(change(linesOf(await request.bytes())), { status: 202 }) });
+  server = Bun.serve({
+    port: 0,
+    hostname: "127.0.0.1",
+    fetch: async (request) => new Response(change(linesOf(await request.bytes())), { status: 202 }),
+  });
   const address = `http://127.0.0.1:${server.port}`;
   const nodes = [{ id: "a", admin: address, log: `${address}/log`, dir: join(dir, "a") }];
-  writeFileSync(join(bench.folder, "ready.json"), JSON.stringify({ event: "ready", nodes, log: { vkey: foreignVkey } }));
+  writeFileSync(
+    join(bench.folder, "ready.json"),
+    JSON.stringify({ event: "ready", nodes, log: { vkey: foreignVkey } }),
+  );
 });
 afterEach(async () => {
   await server.stop(true);
@@ -37,8 +49,13 @@ afterEach(async () => {
 /** What the storage role answers to these entries: one batch, one signature. */
 function linesOf(bundle: Uint8Array): string {
   const offsets = bundleOffsets(bundle);
-  const lengths = new Uint8Array([...offsets.subarray(0, -1)].flatMap((at) => [...bundle.subarray(at, at + 2)]));
-  const printer = receiptPrinter(signer, signReceipts(signer, { hashes: leafHashes(bundle), lengths, timeMs: 1_700_000_000_000 }));
+  const lengths = new Uint8Array(
+    [...offsets.subarray(0, -1)].flatMap((at) => [...bundle.subarray(at, at + 2)]),
+  );
+  const printer = receiptPrinter(
+    signer,
+    signReceipts(signer, { hashes: leafHashes(bundle), lengths, timeMs: 1_700_000_000_000 }),
+  );
   return Array.from({ length: offsets.length - 1 }, (_, at) => {
     const line = new Uint8Array(lineBytesMax(printer));
     return fromUtf8(line.subarray(0, putReceiptLine(line, 0, printer, at, -1)));
@@ -47,7 +64,10 @@ function linesOf(bundle: Uint8Array): string {
 
 const added = (changed: (lines: string) => string): Promise<Run> => {
   change = changed;
-  return runnerOf(bench)(["log", "add", "--lines", "-"], { stdin: "one\ntwo\nthree\n", cluster: join(bench.folder, "ready.json") });
+  return runnerOf(bench)(["log", "add", "--lines", "-"], {
+    stdin: "one\ntwo\nthree\n",
+    cluster: join(bench.folder, "ready.json"),
+  });
 };
 
 test("a receipt is believed where its node signed it for this entry", async () => {
@@ -68,5 +88,9 @@ test("a receipt is believed where its node signed it for this entry", async () =
 test("a node that has new keys since is believed, and that its receipts are not checked is said once", async () => {
   signer = { ...signer, receiptSeed: new Uint8Array(32).fill(7) };
   const run = await added((lines) => lines);
-  expect([run.status, rowsOf(run.stdout).length, run.stderr.trimEnd().split("\n")]).toEqual([0, 3, [expect.stringContaining("receipts of a are not checked")]]);
+  expect([run.status, rowsOf(run.stdout).length, run.stderr.trimEnd().split("\n")]).toEqual([
+    0,
+    3,
+    [expect.stringContaining("receipts of a are not checked")],
+  ]);
 });

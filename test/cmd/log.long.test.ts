@@ -15,8 +15,22 @@ import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { naiveLeaf, naiveProof, naiveRoot } from "../log/naive.ts";
 import { eventually, type Ready, UpBench } from "../node/up-bench.ts";
-import { foreignProof, foreignVkey, namesakeVkey, successorVkey, witnessVkey } from "./crafted-log.ts";
-import { commandWords, environmentOf, failureOf, type Run, type Runner, rowsOf, runnerOf } from "./words-runner.ts";
+import {
+  foreignProof,
+  foreignVkey,
+  namesakeVkey,
+  successorVkey,
+  witnessVkey,
+} from "./crafted-log.ts";
+import {
+  commandWords,
+  environmentOf,
+  failureOf,
+  type Run,
+  type Runner,
+  rowsOf,
+  runnerOf,
+} from "./words-runner.ts";
 
 setDefaultTimeout(30_000);
 
@@ -51,13 +65,18 @@ const ok = (run: Run): Run => {
   return run;
 };
 type Entry = { index: number; leafHash: string; bytes: number; entry: string };
-const allEntries = async (): Promise<Entry[]> => rowsOf<Entry>(ok(await cairn(["log", "tail", "--from", "0", "--json"])).stdout);
+const allEntries = async (): Promise<Entry[]> =>
+  rowsOf<Entry>(ok(await cairn(["log", "tail", "--from", "0", "--json"])).stdout);
 
 beforeAll(async () => {
   bench = await UpBench.open();
   ({ ready } = await bench.up());
   cairn = runnerOf(bench);
-  ok(await cairn(["log", "add", "--lines", "-", "--wait", "signed"], { stdin: `${LINES.join("\n")}\n` }));
+  ok(
+    await cairn(["log", "add", "--lines", "-", "--wait", "signed"], {
+      stdin: `${LINES.join("\n")}\n`,
+    }),
+  );
   // Every frontend has it: what follows may ask any of them.
   for (const log of logs())
     await eventually(
@@ -70,10 +89,17 @@ afterAll(() => bench[Symbol.asyncDispose]());
 describe("add", () => {
   test("a receipt a line; the same entry gets the same receipt; --wait gives index and proof", async () => {
     write("hello", "hello");
-    const [first, again] = [ok(await cairn(["log", "add", "hello"])), ok(await cairn(["log", "add", "hello", "--json"]))];
+    const [first, again] = [
+      ok(await cairn(["log", "add", "hello"])),
+      ok(await cairn(["log", "add", "hello", "--json"])),
+    ];
     expect(again.stdout).toBe(first.stdout);
-    expect(rowsOf(first.stdout)).toMatchObject([{ receipt: 1, log: ready.log.origin, leafHash: toHex(naiveLeaf(utf8("hello"))), bytes: 5 }]);
-    const [waited] = rowsOf<{ index: number; receipt: object }>(ok(await cairn(["log", "add", "hello", "--wait", "sequenced"])).stdout);
+    expect(rowsOf(first.stdout)).toMatchObject([
+      { receipt: 1, log: ready.log.origin, leafHash: toHex(naiveLeaf(utf8("hello"))), bytes: 5 },
+    ]);
+    const [waited] = rowsOf<{ index: number; receipt: object }>(
+      ok(await cairn(["log", "add", "hello", "--wait", "sequenced"])).stdout,
+    );
     expect(waited?.receipt).toEqual(rowsOf(first.stdout)[0] as object);
     expect(waited?.index).toBeGreaterThanOrEqual(LINES.length);
   });
@@ -89,7 +115,9 @@ describe("add", () => {
       cairn(["log", "add", "a.bin", "none", "most", "--wait", "signed"]),
       cairn(["log", "add", "--lines", "lines", "--wait", "signed"]),
       cairn(["log", "add", "--pem", "ca.pem", "--wait", "signed"]),
-      cairn(["log", "add", "--bundle", "-", "--wait", "signed"], { stdin: readFileSync(path("bundle")) }),
+      cairn(["log", "add", "--bundle", "-", "--wait", "signed"], {
+        stdin: readFileSync(path("bundle")),
+      }),
     ]);
     expect(runs.map((run) => rowsOf(ok(run).stdout).length)).toEqual([3, 5, 1, 2]);
     const [der] = certificatesOf(CERTIFICATE);
@@ -113,7 +141,10 @@ describe("add", () => {
     write("big", new Uint8Array(65_536));
     write("long", `short\n${"y".repeat(65_536)}\nafter\n`);
     write("cut", Uint8Array.of(0, 2, 65, 66, 0, 9, 67));
-    write("bad.pem", `${CERTIFICATE}-----BEGIN CERTIFICATE-----\nAA*A\n-----END CERTIFICATE-----\n`);
+    write(
+      "bad.pem",
+      `${CERTIFICATE}-----BEGIN CERTIFICATE-----\nAA*A\n-----END CERTIFICATE-----\n`,
+    );
     write("no.pem", "nothing here\n");
     const cases: [string[], string, string][] = [
       [["big"], "LOG_ENTRY_TOO_LARGE 2", "big: more than 65535 bytes"],
@@ -145,22 +176,52 @@ describe("add", () => {
 
   test("a reader that goes away does not end the adding", async () => {
     const words = commandWords(["log", "add", "--lines", "-"]).map((word) => `'${word}'`);
-    const child = Bun.spawn(["bash", "-c", `seq -f 'piped %.0f' 4500 | ${words.join(" ")} | head -n 1 > /dev/null; echo "\${PIPESTATUS[1]}"`], {
-      stdout: "pipe",
-      env: environmentOf(bench),
-    });
+    const child = Bun.spawn(
+      [
+        "bash",
+        "-c",
+        `seq -f 'piped %.0f' 4500 | ${words.join(" ")} | head -n 1 > /dev/null; echo "\${PIPESTATUS[1]}"`,
+      ],
+      {
+        stdout: "pipe",
+        env: environmentOf(bench),
+      },
+    );
     expect((await child.stdout.text()).trim()).toBe("0");
-    expect(rowsOf(ok(await cairn(["log", "add", "--lines", "-", "--wait", "signed"], { stdin: "piped 4500\n" })).stdout)).toHaveLength(1);
-    expect((await allEntries()).filter(({ entry }) => atob(entry).startsWith("piped ")).length).toBe(4_500);
+    expect(
+      rowsOf(
+        ok(
+          await cairn(["log", "add", "--lines", "-", "--wait", "signed"], {
+            stdin: "piped 4500\n",
+          }),
+        ).stdout,
+      ),
+    ).toHaveLength(1);
+    expect(
+      (await allEntries()).filter(({ entry }) => atob(entry).startsWith("piped ")).length,
+    ).toBe(4_500);
   });
 
   test("--proof-dir: each file verifies with the log's key and nothing else", async () => {
     ok(await cairn(["log", "add", "--lines", "-", "--proof-dir", "proofs"], { stdin: "p1\np2\n" }));
     const names = readdirSync(path("proofs"));
-    expect(names.sort()).toEqual(["p1", "p2"].map((text) => `${toHex(naiveLeaf(utf8(text)))}.tlog-proof`).sort());
+    expect(names.sort()).toEqual(
+      ["p1", "p2"].map((text) => `${toHex(naiveLeaf(utf8(text)))}.tlog-proof`).sort(),
+    );
     for (const name of names) {
-      const words = ["log", "verify", `proofs/${name}`, "--hash", name.slice(0, 64), "--vkey", ready.log.vkey, "--json"];
-      expect(rowsOf(ok(await cairn(words, { cluster: null })).stdout)).toMatchObject([{ ok: true, origin: ready.log.origin, leafHash: name.slice(0, 64) }]);
+      const words = [
+        "log",
+        "verify",
+        `proofs/${name}`,
+        "--hash",
+        name.slice(0, 64),
+        "--vkey",
+        ready.log.vkey,
+        "--json",
+      ];
+      expect(rowsOf(ok(await cairn(words, { cluster: null })).stdout)).toMatchObject([
+        { ok: true, origin: ready.log.origin, leafHash: name.slice(0, 64) },
+      ]);
     }
   });
 });
@@ -169,19 +230,30 @@ describe("proof", () => {
   test("by index, by hash and by file: one proof", async () => {
     write("line-7", LINES[7] as string);
     const found = (await allEntries()).find(({ entry }) => atob(entry) === LINES[7]);
-    const ways = [String(found?.index), found?.leafHash ?? "", "line-7"].map((word) => cairn(["log", "proof", word, "--size", "300"]));
+    const ways = [String(found?.index), found?.leafHash ?? "", "line-7"].map((word) =>
+      cairn(["log", "proof", word, "--size", "300"]),
+    );
     const [byIndex, byHash, byFile] = (await Promise.all(ways)).map((run) => ok(run).stdout);
     expect(byHash).toBe(byIndex as string);
     expect(byFile).toBe(byIndex as string);
-    expect(byIndex?.split("\n").slice(0, 2)).toEqual(["c2sp.org/tlog-proof@v1", `index ${found?.index}`]);
+    expect(byIndex?.split("\n").slice(0, 2)).toEqual([
+      "c2sp.org/tlog-proof@v1",
+      `index ${found?.index}`,
+    ]);
     ok(await cairn(["log", "proof", "line-7", "-o", "line-7.tlog-proof"]));
     ok(await cairn(["log", "verify", "line-7.tlog-proof", "--entry", "line-7"]));
   });
 
   test("--against: the consistency proof of RFC 6962, in the form a witness is asked in", async () => {
-    const leaves = (await allEntries()).slice(0, 300).map(({ leafHash }) => fromHex(leafHash) as Uint8Array);
+    const leaves = (await allEntries())
+      .slice(0, 300)
+      .map(({ leafHash }) => fromHex(leafHash) as Uint8Array);
     const sizes = [1, 2, 3, 128, 255, 256, 257, 299, 300];
-    const runs = await Promise.all(sizes.map((size) => cairn(["log", "proof", "--against", String(size), "--size", "300", "--json"])));
+    const runs = await Promise.all(
+      sizes.map((size) =>
+        cairn(["log", "proof", "--against", String(size), "--size", "300", "--json"]),
+      ),
+    );
     for (const [at, size] of sizes.entries()) {
       const [row] = rowsOf<{ oldRoot: string; proof: string }>(ok(runs[at] as Run).stdout);
       expect(row?.oldRoot).toBe(toHex(naiveRoot(leaves.slice(0, size))));
@@ -191,7 +263,9 @@ describe("proof", () => {
           ?.split("\n")
           .filter((line) => line !== "") ?? [];
       expect(head).toBe(`old ${size}`);
-      expect(hashes.map((each) => toHex(fromBase64(each) as Uint8Array))).toEqual(size === 300 ? [] : naiveProof(size, leaves).map(toHex));
+      expect(hashes.map((each) => toHex(fromBase64(each) as Uint8Array))).toEqual(
+        size === 300 ? [] : naiveProof(size, leaves).map(toHex),
+      );
     }
   });
 
@@ -212,7 +286,8 @@ describe("proof", () => {
 });
 
 describe("verify a proof", () => {
-  const verify = (file: string, ...words: string[]): Promise<Run> => cairn(["log", "verify", file, ...words], { cluster: null });
+  const verify = (file: string, ...words: string[]): Promise<Run> =>
+    cairn(["log", "verify", file, ...words], { cluster: null });
 
   test("every line of it counts", async () => {
     write("entry", "entry");
@@ -225,7 +300,11 @@ describe("verify a proof", () => {
       const changed = lines.with(at, `${line.slice(0, middle)}${other}${line.slice(middle + 1)}`);
       return [(at % 2 === 0 ? changed : lines.toSpliced(at, 1)).join("\n")];
     });
-    const runs = await Promise.all(damaged.map((text, at) => verify(write(`damaged-${at}`, text), "--entry", "entry", "--vkey", foreignVkey)));
+    const runs = await Promise.all(
+      damaged.map((text, at) =>
+        verify(write(`damaged-${at}`, text), "--entry", "entry", "--vkey", foreignVkey),
+      ),
+    );
     expect(runs.length).toBeGreaterThan(8);
     expect(runs.map(({ status }) => status)).toEqual(runs.map(() => 7));
   });
@@ -234,10 +313,20 @@ describe("verify a proof", () => {
     write("entry", "entry");
     const proof = foreignProof("entry", [1]);
     const policy = `log ${foreignVkey}\nwitness w1 ${witnessVkey(1)}\nquorum w1\n`;
-    const forms = [(text: string) => text.replaceAll("\n", "\r\n"), (text: string) => text.trimEnd(), (text: string) => `${text}\n \n`];
+    const forms = [
+      (text: string) => text.replaceAll("\n", "\r\n"),
+      (text: string) => text.trimEnd(),
+      (text: string) => `${text}\n \n`,
+    ];
     const runs = forms.map((form, at) => {
       write(`policy-${at}`, form(policy));
-      return verify(write(`edited-${at}`, form(proof)), "--entry", "entry", "--policy", `policy-${at}`);
+      return verify(
+        write(`edited-${at}`, form(proof)),
+        "--entry",
+        "entry",
+        "--policy",
+        `policy-${at}`,
+      );
     });
     for (const run of await Promise.all(runs)) ok(run);
   });
@@ -261,7 +350,9 @@ describe("verify a proof", () => {
     const runs = await Promise.all(cases.map(([words]) => verify("good.tlog-proof", ...words)));
     expect(runs.map(failureOf)).toEqual(cases.map(([, failure]) => failure));
     // The cluster's own key is at hand, and is not the one that signed.
-    expect(failureOf(await cairn(["log", "verify", "good.tlog-proof", "--entry", "entry"]))).toBe("LOG_SIGNATURE 7");
+    expect(failureOf(await cairn(["log", "verify", "good.tlog-proof", "--entry", "entry"]))).toBe(
+      "LOG_SIGNATURE 7",
+    );
   });
 
   test("a policy's quorum, and cosigners by key", async () => {
@@ -271,12 +362,24 @@ describe("verify a proof", () => {
     write("none.proof", foreignProof("entry", []));
     write("one.proof", foreignProof("entry", [1]));
     write("two.proof", foreignProof("entry", [1, 3]));
-    const names = (run: Run): string[] => (rowsOf<{ cosigned: { name: string }[] }>(run.stdout)[0]?.cosigned ?? []).map(({ name }) => name);
+    const names = (run: Run): string[] =>
+      (rowsOf<{ cosigned: { name: string }[] }>(run.stdout)[0]?.cosigned ?? []).map(
+        ({ name }) => name,
+      );
     const [none, one, two, required, missing] = await Promise.all([
       verify("none.proof", "--entry", "entry", "--policy", "policy", "--json"),
       verify("one.proof", "--entry", "entry", "--policy", "policy"),
       verify("two.proof", "--entry", "entry", "--policy", "policy", "--json"),
-      verify("one.proof", "--entry", "entry", "--vkey", foreignVkey, "--cosigner", witnessVkey(1), "--json"),
+      verify(
+        "one.proof",
+        "--entry",
+        "entry",
+        "--vkey",
+        foreignVkey,
+        "--cosigner",
+        witnessVkey(1),
+        "--json",
+      ),
       verify("one.proof", "--entry", "entry", "--vkey", foreignVkey, "--cosigner", witnessVkey(2)),
     ]);
     expect(rowsOf<{ error: { code: string } }>(none.stdout)[0]?.error.code).toBe("LOG_SIGNATURE");
@@ -290,7 +393,17 @@ describe("verify a proof", () => {
     // A name is anybody's: each key that is asked for must have signed.
     const namesakes = await Promise.all([
       verify("two.proof", "--entry", "entry", "--policy", "policy", "--cosigner", namesakeVkey(1)),
-      verify("one.proof", "--entry", "entry", "--vkey", foreignVkey, "--cosigner", witnessVkey(1), "--cosigner", namesakeVkey(1)),
+      verify(
+        "one.proof",
+        "--entry",
+        "entry",
+        "--vkey",
+        foreignVkey,
+        "--cosigner",
+        witnessVkey(1),
+        "--cosigner",
+        namesakeVkey(1),
+      ),
     ]);
     expect(namesakes.map(failureOf)).toEqual(["LOG_SIGNATURE 7", "LOG_SIGNATURE 7"]);
   });
@@ -301,11 +414,23 @@ describe("verify a log", () => {
 
   test("over every frontend, one address, every folder and one folder: the same root", async () => {
     const node = ready.nodes[1]?.dir ?? "";
-    const runs = await Promise.all([[], [logs()[0] ?? ""], [bench.data], [node]].map((words) => cairn(["log", "verify", ...words, "--size", "300", "--json"])));
+    const runs = await Promise.all(
+      [[], [logs()[0] ?? ""], [bench.data], [node]].map((words) =>
+        cairn(["log", "verify", ...words, "--size", "300", "--json"]),
+      ),
+    );
     const reports = runs.map((run) => rowsOf<Report>(ok(run).stdout));
     expect(reports.map((each) => each.length)).toEqual([3, 1, 3, 1]);
-    const leaves = (await allEntries()).slice(0, 300).map(({ leafHash }) => fromHex(leafHash) as Uint8Array);
-    for (const report of reports.flat()) expect(report).toMatchObject({ ok: true, size: 300, entries: 300, root: toHex(naiveRoot(leaves)) });
+    const leaves = (await allEntries())
+      .slice(0, 300)
+      .map(({ leafHash }) => fromHex(leafHash) as Uint8Array);
+    for (const report of reports.flat())
+      expect(report).toMatchObject({
+        ok: true,
+        size: 300,
+        entries: 300,
+        root: toHex(naiveRoot(leaves)),
+      });
   });
 
   test("an older head must be extended, and never another log's or a larger one", async () => {
@@ -314,7 +439,8 @@ describe("verify a log", () => {
     write("foreign", foreignProof("x", []).split("\n\n").slice(1).join("\n\n"));
     const forged = older.split("\n").with(1, "299").join("\n");
     write("forged", forged);
-    const verify = (...words: string[]): Promise<Run> => cairn(["log", "verify", ready.nodes[0]?.dir ?? "", ...words]);
+    const verify = (...words: string[]): Promise<Run> =>
+      cairn(["log", "verify", ready.nodes[0]?.dir ?? "", ...words]);
     ok(await cairn(["log", "add", "--lines", "-", "--wait", "signed"], { stdin: "one more\n" }));
     write("newer", ok(await cairn(["log", "checkpoint"])).stdout);
     const [good, rollback, foreign, fake, wrongKey] = await Promise.all([
@@ -325,14 +451,21 @@ describe("verify a log", () => {
       verify("--vkey", foreignVkey),
     ]);
     ok(good);
-    expect([rollback, foreign, fake, wrongKey].map(failureOf)).toEqual(["LOG_HEAD_ROLLBACK 7", "LOG_SIGNATURE 7", "LOG_SIGNATURE 7", "LOG_SIGNATURE 7"]);
+    expect([rollback, foreign, fake, wrongKey].map(failureOf)).toEqual([
+      "LOG_HEAD_ROLLBACK 7",
+      "LOG_SIGNATURE 7",
+      "LOG_SIGNATURE 7",
+      "LOG_SIGNATURE 7",
+    ]);
   });
 
   test("a C2SP folder needs a key; then each damaged file is found and named", async () => {
     await exportFolder("static");
     expect(failureOf(await cairn(["log", "verify", "static"]))).toBe("USAGE 2");
     ok(await cairn(["log", "verify", "static", "--vkey", ready.log.vkey]));
-    const upper = existsSync(path("static/tile/1/000")) ? "000" : `000.p/${readdirSync(path("static/tile/1/000.p"))[0]}`;
+    const upper = existsSync(path("static/tile/1/000"))
+      ? "000"
+      : `000.p/${readdirSync(path("static/tile/1/000.p"))[0]}`;
     for (const file of ["tile/0/000", "tile/entries/000", `tile/1/${upper}`]) {
       const bytes = new Uint8Array(readFileSync(path(`static/${file}`)));
       bytes[20] = (bytes[20] ?? 0) ^ 1;
@@ -356,13 +489,22 @@ describe("verify a log", () => {
       using snap = disk.snapshot();
       return snap.get("log", key) ?? utf8("");
     })();
-    await disk.write({ db: "log", batch: [{ op: "put", key, value: tile.with(5, (tile[5] ?? 0) ^ 1) }] });
+    await disk.write({
+      db: "log",
+      batch: [{ op: "put", key, value: tile.with(5, (tile[5] ?? 0) ^ 1) }],
+    });
     await disk.close();
     const lying = await cairn(["log", "verify", "copy"]);
-    expect([failureOf(lying), lying.stderr]).toEqual(["LOG_ROOT_MISMATCH 7", expect.stringContaining("tile/1/000")]);
+    expect([failureOf(lying), lying.stderr]).toEqual([
+      "LOG_ROOT_MISMATCH 7",
+      expect.stringContaining("tile/1/000"),
+    ]);
     flipAfter(path("copy/log/data.mdb"), tile.with(5, (tile[5] ?? 0) ^ 1), 40);
     const flipped = await cairn(["log", "verify", "copy"]);
-    expect([failureOf(flipped), flipped.stderr]).toEqual(["STORE_CORRUPT 7", expect.stringContaining("tile/1/000")]);
+    expect([failureOf(flipped), flipped.stderr]).toEqual([
+      "STORE_CORRUPT 7",
+      expect.stringContaining("tile/1/000"),
+    ]);
     // One damaged copy does not hide what the others are.
     cpSync(join(bench.data, "cluster.json"), path("three/cluster.json"));
     for (const [id, from] of [
@@ -392,7 +534,10 @@ describe("diff", () => {
       cairn(["log", "diff", "9", "7"]),
     ]);
     expect(rowsOf<Entry>(middle.stdout)).toEqual(all.slice(250, 260));
-    const roots = [250, 260].map((size) => `size ${size} root ${toHex(naiveRoot(all.slice(0, size).map(({ leafHash }) => fromHex(leafHash) as Uint8Array)))}`);
+    const roots = [250, 260].map(
+      (size) =>
+        `size ${size} root ${toHex(naiveRoot(all.slice(0, size).map(({ leafHash }) => fromHex(leafHash) as Uint8Array)))}`,
+    );
     expect(middle.stderr).toBe(`10 entries: ${roots.join(", ")}\n`);
     expect([none.stdout, none.status, failureOf(refused)]).toEqual(["", 0, "LOG_RANGE 3"]);
   });
@@ -405,7 +550,11 @@ describe("tail", () => {
     write("escape", "\u001b[31mred");
     ok(await cairn(["log", "add", "--pem", "cert.pem", "--wait", "signed"]));
     write("return", "over\rwritten\r\n");
-    ok(await cairn(["log", "add", "--lines", "-", "escape", "return", "--wait", "signed"], { stdin: '{"b": 1,  "a":[2]}\nplain text\n' }));
+    ok(
+      await cairn(["log", "add", "--lines", "-", "escape", "return", "--wait", "signed"], {
+        stdin: '{"b": 1,  "a":[2]}\nplain text\n',
+      }),
+    );
     const { stdout } = ok(await cairn(["log", "tail", "--from", "0", "--text"]));
     for (const text of [
       "certificate C=SE, O=Example Org, CN=example.org",
@@ -417,11 +566,17 @@ describe("tail", () => {
     ])
       expect(stdout).toContain(text);
     expect(stdout).not.toContain("\u001b");
-    expect(failureOf(await cairn(["log", "tail", "--from", String(size + 1_000)]))).toBe("LOG_RANGE 3");
+    expect(failureOf(await cairn(["log", "tail", "--from", String(size + 1_000)]))).toBe(
+      "LOG_RANGE 3",
+    );
   });
 
   test("--follow shows what is signed from now on, and ends with a signal", async () => {
-    const child = Bun.spawn(commandWords(["log", "tail", "--follow", "--json"]), { stdout: "pipe", stderr: "pipe", env: environmentOf(bench) });
+    const child = Bun.spawn(commandWords(["log", "tail", "--follow", "--json"]), {
+      stdout: "pipe",
+      stderr: "pipe",
+      env: environmentOf(bench),
+    });
     let seen = "";
     const reading = (async () => {
       for await (const part of child.stdout) seen += new TextDecoder().decode(part);
@@ -455,9 +610,15 @@ test("init: a log has one first head; before it there is nothing to read, and en
   );
   for (const words of ["tail", "checkpoint", "proof 0", "verify"])
     expect(failureOf(await cairn(["log", ...words.split(" ")], here))).toBe("LOG_UNINITIALISED 6");
-  expect(rowsOf(ok(await cairn(["log", "add", "--lines", "-"], { ...here, stdin: "early\n" })).stdout)).toHaveLength(1);
-  expect(rowsOf(ok(await cairn(["log", "init", "--dir", dir, "--wait", "--json"])).stdout)).toMatchObject([{ step: "init", changed: true }]);
-  ok(await cairn(["log", "add", "--lines", "-", "--wait", "signed"], { ...here, stdin: "early\n" }));
+  expect(
+    rowsOf(ok(await cairn(["log", "add", "--lines", "-"], { ...here, stdin: "early\n" })).stdout),
+  ).toHaveLength(1);
+  expect(
+    rowsOf(ok(await cairn(["log", "init", "--dir", dir, "--wait", "--json"])).stdout),
+  ).toMatchObject([{ step: "init", changed: true }]);
+  ok(
+    await cairn(["log", "add", "--lines", "-", "--wait", "signed"], { ...here, stdin: "early\n" }),
+  );
   expect(ok(await cairn(["log", "tail", "--text"], here)).stdout).toBe("0  early\n");
   node.kill("SIGTERM");
   await node.exited;
@@ -465,12 +626,16 @@ test("init: a log has one first head; before it there is nothing to read, and en
 
 test("a cluster known by its admin addresses only tells where its log is", async () => {
   const cluster = ready.nodes.map(({ admin }) => admin).join(",");
-  expect(rowsOf(ok(await cairn(["log", "checkpoint", "--json"], { cluster })).stdout)).toMatchObject([{ origin: ready.log.origin }]);
+  expect(
+    rowsOf(ok(await cairn(["log", "checkpoint", "--json"], { cluster })).stdout),
+  ).toMatchObject([{ origin: ready.log.origin }]);
 });
 
 test("no cluster: not found", async () => {
   const runs = await Promise.all(
-    ["add hello", "proof 0", "tail", "checkpoint", "verify", "init"].map((words) => cairn(["log", ...words.split(" ")], { cluster: null })),
+    ["add hello", "proof 0", "tail", "checkpoint", "verify", "init"].map((words) =>
+      cairn(["log", ...words.split(" ")], { cluster: null }),
+    ),
   );
   expect(runs.map(failureOf)).toEqual(runs.map(() => "NOT_FOUND 3"));
 });
@@ -481,7 +646,10 @@ describe("nodes that are gone", () => {
     process.kill(ready.nodes[0]?.pid ?? 0, "SIGKILL");
     const kept = ok(await cairn(["log", "add", "--lines", "-"], { stdin: "after a\n" }));
     expect(rowsOf(kept.stdout)).toMatchObject([{ storage: "b", bytes: 7 }]);
-    const waited = await cairn(["log", "add", "--lines", "-", "--wait", "signed", "--timeout", "1s"], { stdin: "after a\n" });
+    const waited = await cairn(
+      ["log", "add", "--lines", "-", "--wait", "signed", "--timeout", "1s"],
+      { stdin: "after a\n" },
+    );
     expect(failureOf(waited)).toBe("TIMEOUT 6");
     expect(waited.stdout).toBe(kept.stdout);
     expect(waited.stderr).toContain("1 entry kept");
@@ -490,7 +658,9 @@ describe("nodes that are gone", () => {
   });
 
   test("verify: a node known by its admin address only is a copy, also where it does not tell where its log is", async () => {
-    const run = await cairn(["log", "verify", "--json"], { cluster: ready.nodes.map(({ admin }) => admin).join(",") });
+    const run = await cairn(["log", "verify", "--json"], {
+      cluster: ready.nodes.map(({ admin }) => admin).join(","),
+    });
     expect(failureOf(run)).toBe("UNAVAILABLE 6");
     expect(run.stderr).toContain("1 of 3 copies failed");
     expect(rowsOf(run.stdout).map(({ ok }) => ok)).toEqual([true, true, false, undefined]);
@@ -498,11 +668,15 @@ describe("nodes that are gone", () => {
 
   test("too few storage nodes, and then none: unavailable, and nothing is said to be kept", async () => {
     process.kill(ready.nodes[1]?.pid ?? 0, "SIGKILL");
-    const few = await cairn(["log", "add", "--lines", "-", "--timeout", "1s"], { stdin: "after b\n" });
+    const few = await cairn(["log", "add", "--lines", "-", "--timeout", "1s"], {
+      stdin: "after b\n",
+    });
     expect([few.status, few.stdout]).toEqual([6, ""]);
     process.kill(ready.nodes[2]?.pid ?? 0, "SIGKILL");
     const none = await Promise.all(
-      ["add hello --timeout 300ms", "proof 0", "tail", "checkpoint", "verify"].map((words) => cairn(["log", ...words.split(" ")])),
+      ["add hello --timeout 300ms", "proof 0", "tail", "checkpoint", "verify"].map((words) =>
+        cairn(["log", ...words.split(" ")]),
+      ),
     );
     expect(none.map(failureOf)).toEqual(none.map(() => "UNAVAILABLE 6"));
     expect(none[0]?.stderr).toContain("no entry is known to be kept");
@@ -534,7 +708,11 @@ function flipAfter(file: string, needle: Uint8Array, offset: number): void {
   const bytes = readFileSync(file);
   const at = bytes.lastIndexOf(Buffer.from(needle));
   expect(at).toBeGreaterThan(0);
-  for (let from = bytes.indexOf(Buffer.from(needle)); from >= 0; from = bytes.indexOf(Buffer.from(needle), from + 1))
+  for (
+    let from = bytes.indexOf(Buffer.from(needle));
+    from >= 0;
+    from = bytes.indexOf(Buffer.from(needle), from + 1)
+  )
     bytes[from + (offset % needle.length)] = (bytes[from + (offset % needle.length)] ?? 0) ^ 4;
   writeFileSync(file, bytes);
 }

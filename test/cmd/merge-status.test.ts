@@ -12,10 +12,24 @@ import { EngineError } from "../../src/engine/base/errors.ts";
 const NOW_MS = 1_700_000_000_000;
 const answer = (id: string, log: object | null): NodeAnswer => {
   const node = { id, admin: `http://${id}.example.org`, log: null, dir: null, token: null };
-  if (log === null) return { node, value: null, error: new EngineError("UNAVAILABLE", `${id} is silent`) };
-  return { node, value: { id, roles: ["frontend"], log: { origin: "example.org/log", primary: "p", epoch: 1, ...log } }, error: null };
+  if (log === null)
+    return { node, value: null, error: new EngineError("UNAVAILABLE", `${id} is silent`) };
+  return {
+    node,
+    value: {
+      id,
+      roles: ["frontend"],
+      log: { origin: "example.org/log", primary: "p", epoch: 1, ...log },
+    },
+    error: null,
+  };
 };
-const standing = (secondary: string, size: number, ageMs = 0): object => ({ secondary, size, timeMs: NOW_MS - ageMs, why: null });
+const standing = (secondary: string, size: number, ageMs = 0): object => ({
+  secondary,
+  size,
+  timeMs: NOW_MS - ageMs,
+  why: null,
+});
 const merge = {
   currentSize: 100,
   signedSize: 70,
@@ -25,7 +39,12 @@ const merge = {
   gate: { open: true, floor: 0 },
   notes: [],
 };
-const view = viewOf([answer("p", { publishedSize: 70, merge }), answer("s1", { publishedSize: 70 }), answer("s2", { publishedSize: 60 }), answer("s3", null)]);
+const view = viewOf([
+  answer("p", { publishedSize: 70, merge }),
+  answer("s1", { publishedSize: 70 }),
+  answer("s2", { publishedSize: 60 }),
+  answer("s3", null),
+]);
 const primary = (of: MergeView) => {
   if (of.merge === null) throw new Error("no primary");
   return of.merge;
@@ -34,25 +53,41 @@ const primary = (of: MergeView) => {
 describe("bar", () => {
   test("is as wide as asked, full exactly where nothing is missing, and never shrinks", () => {
     fc.assert(
-      fc.property(fc.nat(1_000), fc.nat(1_000), fc.integer({ min: 2, max: 80 }), (a, b, columns) => {
-        const [value, max] = [Math.min(a, b), Math.max(a, b)];
-        const cells = bar({ value, max, columns, mark: null });
-        expect(cells).toHaveLength(columns);
-        const filled = cells.replaceAll("·", "").length;
-        if (max > 0) expect([filled === columns, filled === 0]).toEqual([value === max, value === 0]);
-        if (value < max) expect(bar({ value: value + 1, max, columns, mark: null }).replaceAll("·", "").length).toBeGreaterThanOrEqual(filled);
-      }),
+      fc.property(
+        fc.nat(1_000),
+        fc.nat(1_000),
+        fc.integer({ min: 2, max: 80 }),
+        (a, b, columns) => {
+          const [value, max] = [Math.min(a, b), Math.max(a, b)];
+          const cells = bar({ value, max, columns, mark: null });
+          expect(cells).toHaveLength(columns);
+          const filled = cells.replaceAll("·", "").length;
+          if (max > 0)
+            expect([filled === columns, filled === 0]).toEqual([value === max, value === 0]);
+          if (value < max)
+            expect(
+              bar({ value: value + 1, max, columns, mark: null }).replaceAll("·", "").length,
+            ).toBeGreaterThanOrEqual(filled);
+        },
+      ),
     );
   });
 
   test("the mark of a size stands in the last cell of that size", () => {
     fc.assert(
-      fc.property(fc.integer({ min: 1, max: 1_000 }), fc.nat(1_000), fc.integer({ min: 2, max: 80 }), (max, more, columns) => {
-        const mark = 1 + (more % max);
-        const cells = bar({ value: mark, max, columns, mark });
-        expect(cells).toMatch(/^█*│·*$/);
-        expect(cells.indexOf("│")).toBe(bar({ value: mark, max, columns, mark: null }).lastIndexOf("█"));
-      }),
+      fc.property(
+        fc.integer({ min: 1, max: 1_000 }),
+        fc.nat(1_000),
+        fc.integer({ min: 2, max: 80 }),
+        (max, more, columns) => {
+          const mark = 1 + (more % max);
+          const cells = bar({ value: mark, max, columns, mark });
+          expect(cells).toMatch(/^█*│·*$/);
+          expect(cells.indexOf("│")).toBe(
+            bar({ value: mark, max, columns, mark: null }).lastIndexOf("█"),
+          );
+        },
+      ),
     );
     expect(bar({ value: 0, max: 0, columns: 4, mark: 0 })).toBe("····");
   });
@@ -72,32 +107,52 @@ describe("picture", () => {
 
   test("fits the columns for any sizes, and colours change no letter", () => {
     fc.assert(
-      fc.property(fc.nat(10_000_000), fc.nat(10_000_000), fc.integer({ min: 80, max: 200 }), (a, b, columns) => {
-        const sizes = { currentSize: Math.max(a, b), signedSize: Math.min(a, b), standings: [standing("s1", Math.min(a, b)), standing("s2", 0)] };
-        const drawn = viewOf([answer("p", { publishedSize: Math.min(a, b), merge: { ...merge, ...sizes, k: 1 } }), answer("s1", {}), answer("s2", null)]);
-        const lines = drawMerge(drawn, { columns });
-        for (const line of lines.slice(0, 3)) expect(Bun.stringWidth(line)).toBeLessThan(columns);
-        const painted = drawMerge(drawn, { columns, paint: colours });
-        expect(painted.map((line) => Bun.stripANSI(line).trimEnd())).toEqual(lines.map((line) => line.trimEnd()));
-      }),
+      fc.property(
+        fc.nat(10_000_000),
+        fc.nat(10_000_000),
+        fc.integer({ min: 80, max: 200 }),
+        (a, b, columns) => {
+          const sizes = {
+            currentSize: Math.max(a, b),
+            signedSize: Math.min(a, b),
+            standings: [standing("s1", Math.min(a, b)), standing("s2", 0)],
+          };
+          const drawn = viewOf([
+            answer("p", { publishedSize: Math.min(a, b), merge: { ...merge, ...sizes, k: 1 } }),
+            answer("s1", {}),
+            answer("s2", null),
+          ]);
+          const lines = drawMerge(drawn, { columns });
+          for (const line of lines.slice(0, 3)) expect(Bun.stringWidth(line)).toBeLessThan(columns);
+          const painted = drawMerge(drawn, { columns, paint: colours });
+          expect(painted.map((line) => Bun.stripANSI(line).trimEnd())).toEqual(
+            lines.map((line) => line.trimEnd()),
+          );
+        },
+      ),
     );
   });
 
   test("without the primary there are no positions to show, only what each node serves", () => {
-    expect(drawMerge(viewOf([answer("p", null), answer("s1", { publishedSize: 3 })]), { columns: 80 })).toEqual([
-      "p does not answer: positions are not known",
-      "p: UNAVAILABLE",
-      "s1: serves 3",
-    ]);
+    expect(
+      drawMerge(viewOf([answer("p", null), answer("s1", { publishedSize: 3 })]), { columns: 80 }),
+    ).toEqual(["p does not answer: positions are not known", "p: UNAVAILABLE", "s1: serves 3"]);
   });
 });
 
 describe("gate", () => {
   const lineOf = (ownSize: number, open: boolean): string =>
-    headLine(viewOf([answer("p", { verifiedSize: ownSize, merge: { ...merge, gate: { open, floor: 0 } } }), answer("s1", { verifiedSize: 24 })]));
+    headLine(
+      viewOf([
+        answer("p", { verifiedSize: ownSize, merge: { ...merge, gate: { open, floor: 0 } } }),
+        answer("s1", { verifiedSize: 24 }),
+      ]),
+    );
 
   test("a primary whose log is older than a secondary's will not sign, and that is said; one that just started will", () => {
-    expect(lineOf(0, false)).toEndWith("   gate shut, MERGE_BEHIND_SECONDARY: the log of p ends at 0, s1 has verified 24");
+    expect(lineOf(0, false)).toEndWith(
+      "   gate shut, MERGE_BEHIND_SECONDARY: the log of p ends at 0, s1 has verified 24",
+    );
     expect(lineOf(24, false)).toEndWith("   gate not opened yet");
     expect(lineOf(24, true)).toEndWith("   gate open");
   });
@@ -129,7 +184,11 @@ describe("explain", () => {
 });
 
 describe("burn", () => {
-  const three = (signedSize: number, sizes: readonly [number, number, number], storagequorum = 2): MergeView => {
+  const three = (
+    signedSize: number,
+    sizes: readonly [number, number, number],
+    storagequorum = 2,
+  ): MergeView => {
     const [currentSize, b, c] = sizes;
     const roles = (id: string) => ({ id, roles: ["storage", "frontend"] });
     const answers = [
@@ -137,13 +196,25 @@ describe("burn", () => {
         primary: "a",
         storagequorum,
         publishedSize: 0,
-        merge: { ...merge, currentSize, signedSize, standings: [standing("b", b), standing("c", c)] },
+        merge: {
+          ...merge,
+          currentSize,
+          signedSize,
+          standings: [standing("b", b), standing("c", c)],
+        },
       }),
       answer("b", { publishedSize: 0 }),
       answer("c", null),
     ];
     return viewOf(
-      answers.map((each) => (each.value === null ? each : { ...each, value: { ...each.value, members: ["a", "b", "c"].map(roles), roles: ["storage"] } })),
+      answers.map((each) =>
+        each.value === null
+          ? each
+          : {
+              ...each,
+              value: { ...each.value, members: ["a", "b", "c"].map(roles), roles: ["storage"] },
+            },
+      ),
     );
   };
 
@@ -157,32 +228,54 @@ describe("burn", () => {
       "  signing   stops: a is the primary, and the log's key was in its folder",
       "Something signed is lost only with all of: a, b.",
     ]);
-    expect(burnText(burn(view, primary(view), ["a", "b"]), "a")).toContain("  signed    entries 40 to 69 are lost\n");
-    expect(burnText(burn(view, primary(view), []), "a")).toBe("Something signed is lost only with all of: a, b.");
+    expect(burnText(burn(view, primary(view), ["a", "b"]), "a")).toContain(
+      "  signed    entries 40 to 69 are lost\n",
+    );
+    expect(burnText(burn(view, primary(view), []), "a")).toBe(
+      "Something signed is lost only with all of: a, b.",
+    );
   });
 
   test("against every set of nodes, entry by entry", () => {
     const sets = [[], ["a"], ["b"], ["c"], ["a", "b"], ["a", "c"], ["b", "c"], ["a", "b", "c"]];
     fc.assert(
-      fc.property(fc.nat(12), fc.nat(12), fc.nat(12), fc.nat(12), fc.integer({ min: 1, max: 3 }), (current, b, c, signed, storagequorum) => {
-        const sizes = [current, Math.min(b, current), Math.min(c, current)] as const;
-        const signedSize = Math.min(signed, current);
-        const view = three(signedSize, sizes, storagequorum);
-        const [, , third] = view.nodes;
-        expect(third).toMatchObject({ id: "c", roles: ["storage", "frontend"], error: { code: "UNAVAILABLE" } });
-        let smallest: readonly string[] | null = null;
-        for (const set of sets) {
-          const kept = (entry: number): boolean => ["a", "b", "c"].some((id, at) => !set.includes(id) && entry < (sizes[at] as number));
-          const lost = Array.from({ length: current }, (_, entry) => entry).filter((entry) => !kept(entry));
-          const told = burn(view, primary(view), set);
-          const within = (range: { from: number; to: number } | null, entry: number): boolean => range !== null && entry >= range.from && entry < range.to;
-          for (let entry = 0; entry < current; entry++)
-            expect(within(entry < signedSize ? told.signedLost : told.unsignedLost, entry)).toBe(lost.includes(entry));
-          expect(told.receiptsBroken).toBe(set.length >= storagequorum);
-          if (told.signedLost !== null && (smallest === null || set.length < smallest.length)) smallest = set;
-        }
-        expect(burn(view, primary(view), []).smallest).toEqual(smallest ?? []);
-      }),
+      fc.property(
+        fc.nat(12),
+        fc.nat(12),
+        fc.nat(12),
+        fc.nat(12),
+        fc.integer({ min: 1, max: 3 }),
+        (current, b, c, signed, storagequorum) => {
+          const sizes = [current, Math.min(b, current), Math.min(c, current)] as const;
+          const signedSize = Math.min(signed, current);
+          const view = three(signedSize, sizes, storagequorum);
+          const [, , third] = view.nodes;
+          expect(third).toMatchObject({
+            id: "c",
+            roles: ["storage", "frontend"],
+            error: { code: "UNAVAILABLE" },
+          });
+          let smallest: readonly string[] | null = null;
+          for (const set of sets) {
+            const kept = (entry: number): boolean =>
+              ["a", "b", "c"].some((id, at) => !set.includes(id) && entry < (sizes[at] as number));
+            const lost = Array.from({ length: current }, (_, entry) => entry).filter(
+              (entry) => !kept(entry),
+            );
+            const told = burn(view, primary(view), set);
+            const within = (range: { from: number; to: number } | null, entry: number): boolean =>
+              range !== null && entry >= range.from && entry < range.to;
+            for (let entry = 0; entry < current; entry++)
+              expect(within(entry < signedSize ? told.signedLost : told.unsignedLost, entry)).toBe(
+                lost.includes(entry),
+              );
+            expect(told.receiptsBroken).toBe(set.length >= storagequorum);
+            if (told.signedLost !== null && (smallest === null || set.length < smallest.length))
+              smallest = set;
+          }
+          expect(burn(view, primary(view), []).smallest).toEqual(smallest ?? []);
+        },
+      ),
     );
   });
 });
@@ -197,7 +290,11 @@ describe("answers", () => {
           answer("p", { merge: { ...merge, standings, latch: log, gate: standings } }),
         ]);
         expect(() => drawMerge(odd, { columns: 80 })).not.toThrow();
-        for (const { size, secondary } of primary(odd).standings) expect([Number.isSafeInteger(size) && size >= 0, typeof secondary]).toEqual([true, "string"]);
+        for (const { size, secondary } of primary(odd).standings)
+          expect([Number.isSafeInteger(size) && size >= 0, typeof secondary]).toEqual([
+            true,
+            "string",
+          ]);
       }),
     );
   });
@@ -233,6 +330,8 @@ describe("live block", () => {
     block.say("line");
     block.end();
     block.say("after");
-    expect(read().replaceAll("\u001b", "^")).toBe("^[?25labcde\nx\n^[2A\r^[Jline\nabcde\nx\n^[?25hafter\n");
+    expect(read().replaceAll("\u001b", "^")).toBe(
+      "^[?25labcde\nx\n^[2A\r^[Jline\nabcde\nx\n^[?25hafter\n",
+    );
   });
 });

@@ -12,14 +12,40 @@ setDefaultTimeout(30_000);
 const NOBODY = "http://127.0.0.1:1";
 
 /** What replacing `lost` says, with the others up and telling of these members. */
-async function refusal(lost: string, others: readonly string[], members: readonly string[]): Promise<string> {
-  const told = answer(JSON.stringify({ members: members.map((id, at) => ({ id, number: at + 1, rank: at + 1, birth: "00" })) }));
+async function refusal(
+  lost: string,
+  others: readonly string[],
+  members: readonly string[],
+): Promise<string> {
+  const told = answer(
+    JSON.stringify({
+      members: members.map((id, at) => ({ id, number: at + 1, rank: at + 1, birth: "00" })),
+    }),
+  );
   const nodes = others.map(
-    (id) => new FakeNode(id, (head) => (head.startsWith("GET /members ") ? told : answer(JSON.stringify({ id, paxos: { phase: "following" } })))),
+    (id) =>
+      new FakeNode(id, (head) =>
+        head.startsWith("GET /members ")
+          ? told
+          : answer(JSON.stringify({ id, paxos: { phase: "following" } })),
+      ),
   );
   const addresses = nodes.map(({ client }) => client.admin).join(",");
-  const words = ["node", "replace", lost, "--dir", join(tmpdir(), "cairn-no-such-folder"), "--cluster", addresses, "--yes"];
-  const child = Bun.spawn([...FROM_SOURCE, ...words], { stdin: "ignore", stdout: "ignore", stderr: "pipe" });
+  const words = [
+    "node",
+    "replace",
+    lost,
+    "--dir",
+    join(tmpdir(), "cairn-no-such-folder"),
+    "--cluster",
+    addresses,
+    "--yes",
+  ];
+  const child = Bun.spawn([...FROM_SOURCE, ...words], {
+    stdin: "ignore",
+    stdout: "ignore",
+    stderr: "pipe",
+  });
   const text = await child.stderr.text();
   for (const node of nodes) node[Symbol.dispose]();
   return text;
@@ -27,18 +53,29 @@ async function refusal(lost: string, others: readonly string[], members: readonl
 
 test("nodes tell their names: two of three decide about the third", async () => {
   expect(await refusal("c", ["a", "b"], ["a", "b", "c"])).toStartWith("error[NOT_FOUND]"); // the next thing that is looked for
-  expect(await refusal("c", ["a"], ["a", "b", "c"])).toContain("2 members must decide this without c, and b is not there either");
+  expect(await refusal("c", ["a"], ["a", "b", "c"])).toContain(
+    "2 members must decide this without c, and b is not there either",
+  );
 });
 
 test("of two members one cannot decide alone, and nobody else is missing", async () => {
-  expect(await refusal("b", ["a"], ["a", "b"])).toContain("2 members must decide this without b, and there is only a. Start b; where its disk is lost, see");
+  expect(await refusal("b", ["a"], ["a", "b"])).toContain(
+    "2 members must decide this without b, and there is only a. Start b; where its disk is lost, see",
+  );
 });
 
-const members = ["a", "b", "c"].map((id, at) => ({ id, number: at + 1, rank: at + 1, birth: "00" }));
+const members = ["a", "b", "c"].map((id, at) => ({
+  id,
+  number: at + 1,
+  rank: at + 1,
+  birth: "00",
+}));
 
 /** The folder of one member of a new cluster of three, without what its disk held. */
 async function withLostDisk(bench: UpBench, at: number): Promise<string> {
-  const { dir } = (await createCluster(bench.data, { nodeCount: 3, knobs: {} })).nodes[at] as { dir: string };
+  const { dir } = (await createCluster(bench.data, { nodeCount: 3, knobs: {} })).nodes[at] as {
+    dir: string;
+  };
   for (const lost of ["store", "accepts.0"]) rmSync(join(dir, lost), { recursive: true });
   return dir;
 }
@@ -47,15 +84,32 @@ test("the signer that lost its log is told who has most of it: one that began an
   await using bench = await UpBench.open();
   const dir = await withLostDisk(bench, 0);
   const has = (id: string, verifiedSize: number): FakeNode => {
-    const said = JSON.stringify({ id, members, version: 9, paxos: { phase: "following", applied: 9 }, log: { verifiedSize } });
+    const said = JSON.stringify({
+      id,
+      members,
+      version: 9,
+      paxos: { phase: "following", applied: 9 },
+      log: { verifiedSize },
+    });
     return new FakeNode(id, () => answer(said));
   };
   using b = has("b", 0);
   using c = has("c", 24);
-  const replaced = await bench.run("node", "replace", "a", "--dir", dir, "--cluster", `${b.client.admin},${c.client.admin}`, "--yes");
+  const replaced = await bench.run(
+    "node",
+    "replace",
+    "a",
+    "--dir",
+    dir,
+    "--cluster",
+    `${b.client.admin},${c.client.admin}`,
+    "--yes",
+  );
   expect([replaced.status, replaced.stderr]).toEqual([
     0,
-    expect.stringContaining("has no copy of it: stop c, and put a copy of its folder `log` in the place of"),
+    expect.stringContaining(
+      "has no copy of it: stop c, and put a copy of its folder `log` in the place of",
+    ),
   ]);
 });
 
@@ -64,40 +118,89 @@ test("a replacement that one store alone has is not called done, and is finished
   const dir = await withLostDisk(bench, 2);
   const applied = { a: 9, b: 8 };
   const node = (id: "a" | "b"): FakeNode =>
-    new FakeNode(id, () => answer(JSON.stringify({ id, members, version: 9, paxos: { phase: "following", applied: applied[id] } })));
+    new FakeNode(id, () =>
+      answer(
+        JSON.stringify({
+          id,
+          members,
+          version: 9,
+          paxos: { phase: "following", applied: applied[id] },
+        }),
+      ),
+    );
   using a = node("a");
   using b = node("b");
-  const words = ["node", "replace", "c", "--dir", dir, "--cluster", `${a.client.admin},${b.client.admin}`, "--yes"];
+  const words = [
+    "node",
+    "replace",
+    "c",
+    "--dir",
+    dir,
+    "--cluster",
+    `${a.client.admin},${b.client.admin}`,
+    "--yes",
+  ];
   const early = await bench.run(...words, "--timeout", "1s");
-  expect(early.stderr).toContain("error[TIMEOUT]: version 9 replaces the disk of c, and is not in 2 stores after 1000 ms: not in that of b.");
+  expect(early.stderr).toContain(
+    "error[TIMEOUT]: version 9 replaces the disk of c, and is not in 2 stores after 1000 ms: not in that of b.",
+  );
   applied.b = 9;
   expect((await bench.run(...words)).stdout).toContain("from version 9 on");
 });
 
 /** Replaces c, whose identity is lost too, beside the folders of a and b, where the change is answered so and the `deaf` take no keys. */
-async function besideFolders(bench: UpBench, decided: object, deaf = ["a", "b"]): Promise<{ readonly status: number; readonly posted: string[] }> {
+async function besideFolders(
+  bench: UpBench,
+  decided: object,
+  deaf = ["a", "b"],
+): Promise<{ readonly status: number; readonly posted: string[] }> {
   rmSync(join(bench.data, "c", "identity"));
   const said = (id: string, head: string): object => {
     if (head.startsWith("POST /members/change")) return decided;
-    if (head.startsWith("POST /members/keys") && deaf.includes(id)) return { error: { code: "NOT_READY", message: "it starts" } };
+    if (head.startsWith("POST /members/keys") && deaf.includes(id))
+      return { error: { code: "NOT_READY", message: "it starts" } };
     return { id, members, paxos: { phase: "following", applied: 9 } };
   };
   using a = new FakeNode("a", (head) => answer(JSON.stringify(said("a", head))));
   using b = new FakeNode("b", (head) => answer(JSON.stringify(said("b", head))));
   const ready = join(bench.folder, "ready");
-  writeFileSync(ready, JSON.stringify({ event: "ready", nodes: [a, b].map(({ client }) => ({ ...client, dir: join(bench.data, client.id) })) }));
-  const { status } = await bench.run("node", "replace", "c", "--dir", join(bench.data, "c"), "--cluster", ready, "--yes");
-  return { status, posted: [...a.asked, ...b.asked].filter((request) => request.startsWith("POST")) };
+  writeFileSync(
+    ready,
+    JSON.stringify({
+      event: "ready",
+      nodes: [a, b].map(({ client }) => ({ ...client, dir: join(bench.data, client.id) })),
+    }),
+  );
+  const { status } = await bench.run(
+    "node",
+    "replace",
+    "c",
+    "--dir",
+    join(bench.data, "c"),
+    "--cluster",
+    ready,
+    "--yes",
+  );
+  return {
+    status,
+    posted: [...a.asked, ...b.asked].filter((request) => request.startsWith("POST")),
+  };
 }
 
-const configOf = ({ data }: UpBench, id: string): string => readFileSync(join(data, id, "config.toml"), "utf8");
+const configOf = ({ data }: UpBench, id: string): string =>
+  readFileSync(join(data, id, "config.toml"), "utf8");
 
 test("a replacement that is refused has told nobody its keys", async () => {
   await using bench = await UpBench.open();
   await withLostDisk(bench, 2);
   const before = configOf(bench, "a");
-  const refused = await besideFolders(bench, { error: { code: "NODE_CHANGED", message: "another one came first" } });
-  expect([refused, configOf(bench, "a")]).toEqual([{ status: 5, posted: ["POST /members/change"] }, before]);
+  const refused = await besideFolders(bench, {
+    error: { code: "NODE_CHANGED", message: "another one came first" },
+  });
+  expect([refused, configOf(bench, "a")]).toEqual([
+    { status: 5, posted: ["POST /members/change"] },
+    before,
+  ]);
 });
 
 test("the config of a member that took the keys is left to it: two writers would spoil the file", async () => {
@@ -114,7 +217,10 @@ test("a replacement that is decided is done, also where the config of another fo
   const before = configOf(bench, "b");
   mkdirSync(join(bench.data, "a", ".config.toml.tmp")); // where the file is written before it takes its place
   expect((await besideFolders(bench, { version: 9 })).status).toBe(0);
-  expect([existsSync(join(dir, "replacing")), configOf(bench, "b") === before]).toEqual([false, false]);
+  expect([existsSync(join(dir, "replacing")), configOf(bench, "b") === before]).toEqual([
+    false,
+    false,
+  ]);
 });
 
 test("of those that did not take the new keys, only members are named", async () => {
@@ -123,24 +229,60 @@ test("of those that did not take the new keys, only members are named", async ()
   rmSync(join(dir, "identity"));
   const five = [...members, { id: "e" }, { id: "f" }];
   const up = ["a", "b", "f"].map(
-    (id) => new FakeNode(id, () => answer(JSON.stringify({ id, members: five, version: 9, paxos: { phase: "following", applied: 9 } }))),
+    (id) =>
+      new FakeNode(id, () =>
+        answer(
+          JSON.stringify({
+            id,
+            members: five,
+            version: 9,
+            paxos: { phase: "following", applied: 9 },
+          }),
+        ),
+      ),
   );
   const ready = join(bench.folder, "ready");
   writeFileSync(
     ready,
     JSON.stringify({
       event: "ready",
-      nodes: [...up.map(({ client }) => ({ ...client, dir: join(bench.data, client.id) })), { id: "d", admin: NOBODY }, { id: "e", admin: NOBODY }],
+      nodes: [
+        ...up.map(({ client }) => ({ ...client, dir: join(bench.data, client.id) })),
+        { id: "d", admin: NOBODY },
+        { id: "e", admin: NOBODY },
+      ],
     }),
   );
-  const { stderr } = await bench.run("node", "replace", "c", "--dir", dir, "--cluster", ready, "--yes");
+  const { stderr } = await bench.run(
+    "node",
+    "replace",
+    "c",
+    "--dir",
+    dir,
+    "--cluster",
+    ready,
+    "--yes",
+  );
   for (const node of up) node[Symbol.dispose]();
   expect(stderr.match(/\w+(?= has not taken the new keys)/g)).toEqual(["e"]);
 });
 
 test("where no majority answers, that is said with the way on, whoever was asked last", async () => {
   await using bench = await UpBench.open();
-  using a = new FakeNode("a", () => answer(JSON.stringify({ error: { code: "PAXOS_NO_QUORUM", message: "b, d are silent" } })));
-  const { stderr } = await bench.run("node", "replace", "b", "--dir", bench.data, "--cluster", `${a.client.admin},${NOBODY}`, "--yes");
-  expect(stderr).toMatch(/^error\[PAXOS_NO_QUORUM\]: no majority answers: b, d are silent.*`cairn node recover`/);
+  using a = new FakeNode("a", () =>
+    answer(JSON.stringify({ error: { code: "PAXOS_NO_QUORUM", message: "b, d are silent" } })),
+  );
+  const { stderr } = await bench.run(
+    "node",
+    "replace",
+    "b",
+    "--dir",
+    bench.data,
+    "--cluster",
+    `${a.client.admin},${NOBODY}`,
+    "--yes",
+  );
+  expect(stderr).toMatch(
+    /^error\[PAXOS_NO_QUORUM\]: no majority answers: b, d are silent.*`cairn node recover`/,
+  );
 });

@@ -30,11 +30,31 @@ const sample = command({
   examples: [],
   run: none,
 });
-const merge = command({ name: "merge", summary: "Merge", args: [], options: [], errors: [], examples: [], run: none });
-const up = command({ name: "up", summary: "Up", args: [], options: [], errors: [], examples: [], run: none });
+const merge = command({
+  name: "merge",
+  summary: "Merge",
+  args: [],
+  options: [],
+  errors: [],
+  examples: [],
+  run: none,
+});
+const up = command({
+  name: "up",
+  summary: "Up",
+  args: [],
+  options: [],
+  errors: [],
+  examples: [],
+  run: none,
+});
 const specs: readonly CommandSpec[] = [merge, sample, up];
 
-function parsed(...words: string[]): { options: Record<string, unknown>; args: Record<string, unknown>; name: string } {
+function parsed(...words: string[]): {
+  options: Record<string, unknown>;
+  args: Record<string, unknown>;
+  name: string;
+} {
   const call = parseWords(words, specs);
   if (call.kind !== "run") throw new Error(`a ${call.kind} call`);
   return { options: call.options, args: call.args, name: call.spec.name };
@@ -53,14 +73,25 @@ function refusal(...words: string[]): string {
 
 describe("every string option of every command keeps hostile values", () => {
   for (const spec of [...registry, sample])
-    for (const option of [...spec.options, ...commonOptions].filter(({ form }) => form === "string"))
+    for (const option of [...spec.options, ...commonOptions].filter(
+      ({ form }) => form === "string",
+    ))
       test(`cairn ${spec.name} --${option.name}`, () => {
         const required = spec.args.filter((arg) => arg.optional !== true).map(() => "word");
         for (const value of hostileWords) {
-          const ways = [[`--${option.name}=${value}`], ...(/^-./.test(value) ? [] : [[`--${option.name}`, value]])];
+          const ways = [
+            [`--${option.name}=${value}`],
+            ...(/^-./.test(value) ? [] : [[`--${option.name}`, value]]),
+          ];
           for (const way of ways) {
-            const call = parseWords([...spec.name.split(" "), ...way, ...required], spec === sample ? specs : registry);
-            expect(call).toMatchObject({ kind: "run", options: { [option.name]: option.many === true ? [value] : value } });
+            const call = parseWords(
+              [...spec.name.split(" "), ...way, ...required],
+              spec === sample ? specs : registry,
+            );
+            expect(call).toMatchObject({
+              kind: "run",
+              options: { [option.name]: option.many === true ? [value] : value },
+            });
           }
         }
       });
@@ -78,7 +109,10 @@ test("any text survives as a value and as an argument", () => {
 test("the longest command name wins, and common options may stand before it", () => {
   expect(parsed("merge").name).toBe("merge");
   expect(parsed("merge", "fetch", "a").name).toBe("merge fetch");
-  expect(parsed("--json", "--timeout", "2s", "merge", "fetch", "a").options).toMatchObject({ json: true, timeout: 2_000 });
+  expect(parsed("--json", "--timeout", "2s", "merge", "fetch", "a").options).toMatchObject({
+    json: true,
+    timeout: 2_000,
+  });
 });
 
 test("values arrive in their form, defaults too", () => {
@@ -95,7 +129,23 @@ test("values arrive in their form, defaults too", () => {
     yes: false,
     help: false,
   });
-  expect(parsed("merge", "fetch", "-s", "a", "--old", "1", "--old=2", "--no-merge", "--wait", "signed", "x", "y", "z")).toMatchObject({
+  expect(
+    parsed(
+      "merge",
+      "fetch",
+      "-s",
+      "a",
+      "--old",
+      "1",
+      "--old=2",
+      "--no-merge",
+      "--wait",
+      "signed",
+      "x",
+      "y",
+      "z",
+    ),
+  ).toMatchObject({
     options: { storage: "a", old: ["1", "2"], "no-merge": true, wait: "signed" },
     args: { first: "x", rest: ["y", "z"] },
   });
@@ -103,38 +153,77 @@ test("values arrive in their form, defaults too", () => {
 
 test("help and version are found wherever they are asked for", () => {
   expect(parseWords(["--version"], specs)).toEqual({ kind: "version" });
-  expect(parseWords(["help", "merge", "fetch"], specs)).toEqual({ kind: "help", topic: "merge fetch" });
-  expect(parseWords(["merge", "fetch", "--help"], specs)).toEqual({ kind: "help", topic: "merge fetch" });
+  expect(parseWords(["help", "merge", "fetch"], specs)).toEqual({
+    kind: "help",
+    topic: "merge fetch",
+  });
+  expect(parseWords(["merge", "fetch", "--help"], specs)).toEqual({
+    kind: "help",
+    topic: "merge fetch",
+  });
   expect(parseWords(["merge", "--help"], specs)).toEqual({ kind: "help", topic: "merge" });
   expect(parseWords(["-h"], specs)).toEqual({ kind: "help", topic: "" });
 });
 
 test("an argument may begin with a dash behind --", () => {
-  expect(parsed("merge", "fetch", "--", "a", "-5")).toMatchObject({ args: { first: "a", rest: ["-5"] } });
+  expect(parsed("merge", "fetch", "--", "a", "-5")).toMatchObject({
+    args: { first: "a", rest: ["-5"] },
+  });
 });
 
 const refusals: readonly (readonly [readonly string[], string])[] = [
   [[], "USAGE: no command given"],
   [["merg"], 'USAGE: there is no command "merg"; did you mean `cairn merge`?'],
-  [["merge", "fetsh"], 'USAGE: there is no command "merge fetsh"; did you mean `cairn merge fetch`?'],
+  [
+    ["merge", "fetsh"],
+    'USAGE: there is no command "merge fetsh"; did you mean `cairn merge fetch`?',
+  ],
   [["merge", "fet"], 'USAGE: there is no command "merge fet"; did you mean `cairn merge fetch`?'],
   [["frobnicate"], 'USAGE: there is no command "frobnicate"'],
   [["--storage=a", "merge"], 'USAGE: `cairn` has no option "--storage"'],
-  [["merge", "fetch", "a", "--storge=a"], 'USAGE: `cairn merge fetch` has no option "--storge"; did you mean --storage?'],
+  [
+    ["merge", "fetch", "a", "--storge=a"],
+    'USAGE: `cairn merge fetch` has no option "--storge"; did you mean --storage?',
+  ],
   [
     ["merge", "fetch", "a", "-q"],
     'USAGE: `cairn merge fetch` has no option "-q"; as an argument it stands behind --: `cairn merge fetch -- <first> [...rest]`',
   ],
   [["merge", "fetch", "a", "--storage"], "BAD_OPTION: --storage needs a value: --storage a text"],
-  [["merge", "fetch", "a", "--storage", "--json"], 'BAD_OPTION: --storage needs a value and "--json" follows; if that is the value, write --storage=--json'],
-  [["merge", "fetch", "a", "--storage=a", "--storage=b"], 'BAD_OPTION: --storage is given twice: "a" and "b"'],
-  [["merge", "fetch", "a", "--no-merge=yes"], 'BAD_OPTION: --no-merge takes no value, "yes" was given'],
-  [["merge", "fetch", "a", "--count", "0012"], 'BAD_OPTION: --count is "0012", want a whole number'],
-  [["merge", "fetch", "a", "--timeout=5x"], 'BAD_OPTION: --timeout is "5x", want a time such as 500ms, 10s or 5m'],
-  [["merge", "fetch", "a", "--timeout", "0"], 'BAD_OPTION: --timeout is "0", which is over at once: want a time such as 500ms, 10s or 5m'],
-  [["merge", "fetch", "a", "--timeout=0.000s"], 'BAD_OPTION: --timeout is "0.000s", which is over at once: want a time such as 500ms, 10s or 5m'],
-  [["merge", "fetch", "a", "--wait=never"], 'BAD_OPTION: --wait is "never", want one of sequenced, signed'],
+  [
+    ["merge", "fetch", "a", "--storage", "--json"],
+    'BAD_OPTION: --storage needs a value and "--json" follows; if that is the value, write --storage=--json',
+  ],
+  [
+    ["merge", "fetch", "a", "--storage=a", "--storage=b"],
+    'BAD_OPTION: --storage is given twice: "a" and "b"',
+  ],
+  [
+    ["merge", "fetch", "a", "--no-merge=yes"],
+    'BAD_OPTION: --no-merge takes no value, "yes" was given',
+  ],
+  [
+    ["merge", "fetch", "a", "--count", "0012"],
+    'BAD_OPTION: --count is "0012", want a whole number',
+  ],
+  [
+    ["merge", "fetch", "a", "--timeout=5x"],
+    'BAD_OPTION: --timeout is "5x", want a time such as 500ms, 10s or 5m',
+  ],
+  [
+    ["merge", "fetch", "a", "--timeout", "0"],
+    'BAD_OPTION: --timeout is "0", which is over at once: want a time such as 500ms, 10s or 5m',
+  ],
+  [
+    ["merge", "fetch", "a", "--timeout=0.000s"],
+    'BAD_OPTION: --timeout is "0.000s", which is over at once: want a time such as 500ms, 10s or 5m',
+  ],
+  [
+    ["merge", "fetch", "a", "--wait=never"],
+    'BAD_OPTION: --wait is "never", want one of sequenced, signed',
+  ],
   [["merge", "fetch"], "USAGE: 0 arguments given, want `cairn merge fetch <first> [...rest]`"],
   [["up", "x"], "USAGE: 1 argument given, want `cairn up`"],
 ];
-for (const [words, expected] of refusals) test(`refused: cairn ${words.join(" ")}`, () => expect(refusal(...words)).toBe(expected));
+for (const [words, expected] of refusals)
+  test(`refused: cairn ${words.join(" ")}`, () => expect(refusal(...words)).toBe(expected));

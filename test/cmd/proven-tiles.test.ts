@@ -25,17 +25,39 @@ describe("an honest source", () => {
   for (const size of [1, 2, 255, 256, 257, 511, 512, 600, 65_535, 65_536, 65_537, LARGEST])
     test(`size ${size}: entries, roots and proofs`, async () => {
       const tiles = await ProvenTiles.open(honest, headOf(size));
-      for (const index of [0, 1, 255, 256, 257, size - 2, size - 1].filter((each) => each >= 0 && each < size)) {
+      for (const index of [0, 1, 255, 256, 257, size - 2, size - 1].filter(
+        (each) => each >= 0 && each < size,
+      )) {
         const [found] = await tiles.entries(index, index + 1);
-        expect(found).toEqual({ index, entry: entryOf(index), leafHash: naiveLeaf(entryOf(index)) });
+        expect(found).toEqual({
+          index,
+          entry: entryOf(index),
+          leafHash: naiveLeaf(entryOf(index)),
+        });
         expect(await tiles.leafHash(index)).toEqual(naiveLeaf(entryOf(index)));
         const path = await tiles.compute((each) => each.inclusion(index, size));
-        checkInclusion({ index, size, leaf: naiveLeaf(entryOf(index)), root: headOf(size).root, path });
+        checkInclusion({
+          index,
+          size,
+          leaf: naiveLeaf(entryOf(index)),
+          root: headOf(size).root,
+          path,
+        });
       }
       for (const old of [0, 1, 255, 256, 600].filter((each) => each <= size)) {
-        const [oldRoot, path] = await tiles.compute((each) => [each.rootAt(old), each.consistency(old, size)] as const);
-        expect(oldRoot).toEqual(naiveRoot(Array.from({ length: old }, (_, i) => naiveLeaf(entryOf(i)))));
-        checkConsistency({ oldSize: old, oldRoot, newSize: size, newRoot: headOf(size).root, path });
+        const [oldRoot, path] = await tiles.compute(
+          (each) => [each.rootAt(old), each.consistency(old, size)] as const,
+        );
+        expect(oldRoot).toEqual(
+          naiveRoot(Array.from({ length: old }, (_, i) => naiveLeaf(entryOf(i)))),
+        );
+        checkConsistency({
+          oldSize: old,
+          oldRoot,
+          newSize: size,
+          newRoot: headOf(size).root,
+          path,
+        });
       }
     });
 
@@ -47,7 +69,9 @@ describe("an honest source", () => {
   });
 
   test("a partial tile may have grown full where it lies", async () => {
-    const grown: LogSource = { read: async (path) => (path.includes(".p/") ? null : honest.read(path)) };
+    const grown: LogSource = {
+      read: async (path) => (path.includes(".p/") ? null : honest.read(path)),
+    };
     const tiles = await ProvenTiles.open(grown, headOf(256 + 255 + 1 - 100));
     expect((await tiles.entries(300, 301))[0]?.entry).toEqual(entryOf(300));
   });
@@ -96,6 +120,8 @@ test("another log that is whole in itself is not the one that was signed", async
   for (const size of [1, 3, 200]) {
     const files = foreignFiles(Array.from({ length: size }, (_, i) => `other ${i}`));
     const source: LogSource = { read: async (path) => files.get(path) ?? null };
-    await expect(ProvenTiles.open(source, headOf(size))).rejects.toMatchObject({ code: "LOG_ROOT_MISMATCH" });
+    await expect(ProvenTiles.open(source, headOf(size))).rejects.toMatchObject({
+      code: "LOG_ROOT_MISMATCH",
+    });
   }
 });

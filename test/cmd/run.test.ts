@@ -9,12 +9,21 @@ import { until } from "../repl/until.ts";
 const TOY = [process.execPath, join(import.meta.dir, "toy-cairn.ts")];
 
 function start(line: string, env: Record<string, string> = {}) {
-  return Bun.spawn([...TOY, ...line.split(" ")], { env: { PATH: process.env["PATH"] ?? "", ...env }, stdin: "ignore", stdout: "pipe", stderr: "pipe" });
+  return Bun.spawn([...TOY, ...line.split(" ")], {
+    env: { PATH: process.env["PATH"] ?? "", ...env },
+    stdin: "ignore",
+    stdout: "pipe",
+    stderr: "pipe",
+  });
 }
 
 async function run(line: string, env: Record<string, string> = {}): Promise<string[]> {
   const child = start(line, env);
-  const [stdout, stderr, status] = await Promise.all([child.stdout.text(), child.stderr.text(), child.exited]);
+  const [stdout, stderr, status] = await Promise.all([
+    child.stdout.text(),
+    child.stderr.text(),
+    child.exited,
+  ]);
   return formatEnd({ stdout, stderr, status });
 }
 
@@ -35,7 +44,10 @@ test("notes go to stderr, and a command may end with a status of its own", async
 });
 
 test("an error names code, detail and hint, and takes its status from the table", async () => {
-  const [error, hint] = ["! error[STORE_FULL]: store/ has 1 MiB free, wants 5 MiB", "! hint: free space; what was accepted is kept, reads go on"];
+  const [error, hint] = [
+    "! error[STORE_FULL]: store/ has 1 MiB free, wants 5 MiB",
+    "! hint: free space; what was accepted is kept, reads go on",
+  ];
   expect(await run("refuse")).toEqual(["half", error, hint, "= 6"]);
   const json =
     '{"error":{"code":"STORE_FULL","message":"store/ has 1 MiB free, wants 5 MiB","hint":"free space; what was accepted is kept, reads go on","exit":6,"retryable":true}}';
@@ -81,7 +93,10 @@ for (const [answer, keys, status] of [
     const data = (_: unknown, bytes: Uint8Array): void => {
       shown += new TextDecoder().decode(bytes);
     };
-    const child = Bun.spawn([...TOY, "destroy"], { env: { ...process.env, TERM: "xterm" }, terminal: { cols: 100, rows: 30, data } });
+    const child = Bun.spawn([...TOY, "destroy"], {
+      env: { ...process.env, TERM: "xterm" },
+      terminal: { cols: 100, rows: 30, data },
+    });
     await until(
       () => shown.includes("Go on?"),
       () => shown,
@@ -100,8 +115,12 @@ for (const [answer, keys, status] of [
 
 test("the common options reach every command, the cluster also from the environment", async () => {
   expect(await run("context --json")).toEqual(['{"json":true,"timeoutMs":10000,"yes":false}']);
-  expect(await run("context --json --timeout 1.5s --yes", { CAIRN_CLUSTER: "a" })).toEqual(['{"json":true,"cluster":"a","timeoutMs":1500,"yes":true}']);
-  expect(await run("context --json --cluster b", { CAIRN_CLUSTER: "a" })).toEqual(['{"json":true,"cluster":"b","timeoutMs":10000,"yes":false}']);
+  expect(await run("context --json --timeout 1.5s --yes", { CAIRN_CLUSTER: "a" })).toEqual([
+    '{"json":true,"cluster":"a","timeoutMs":1500,"yes":true}',
+  ]);
+  expect(await run("context --json --cluster b", { CAIRN_CLUSTER: "a" })).toEqual([
+    '{"json":true,"cluster":"b","timeoutMs":10000,"yes":false}',
+  ]);
 });
 
 for (const [signal, status] of [

@@ -5,9 +5,14 @@ import { concatBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { localKeys, logKeys } from "../../src/engine/store/keys.ts";
 
 const log = Uint8Array.fromHex("be6cfa06f0ebe200");
-const bytes = (maxLength: number): fc.Arbitrary<Uint8Array> => fc.uint8Array({ minLength: 1, maxLength });
+const bytes = (maxLength: number): fc.Arbitrary<Uint8Array> =>
+  fc.uint8Array({ minLength: 1, maxLength });
 const tagged = fc
-  .tuple(fc.uint8Array({ minLength: 8, maxLength: 8 }), fc.integer({ min: 0x60, max: 0x7b }), fc.uint8Array({ maxLength: 12 }))
+  .tuple(
+    fc.uint8Array({ minLength: 8, maxLength: 8 }),
+    fc.integer({ min: 0x60, max: 0x7b }),
+    fc.uint8Array({ maxLength: 12 }),
+  )
   .map(([id, tag, rest]) => concatBytes(id, Uint8Array.of(tag), rest));
 const textual = fc
   .stringMatching(/^[a-z/]{0,8}(0x)?[0-9a-f]{0,4}$/)
@@ -46,7 +51,8 @@ describe("keys are readable", () => {
     ["local", localKeys.register(log), "merge/register/0xbe6cfa06f0ebe200"],
     ["local", utf8("kv/0xab"), "0x6b762f30786162"],
   ];
-  for (const [db, key, text] of cases) test(text, () => expect([describeKey(db, key), parseKey(db, text)]).toEqual([text, key]));
+  for (const [db, key, text] of cases)
+    test(text, () => expect([describeKey(db, key), parseKey(db, text)]).toEqual([text, key]));
 });
 
 test("what is no key is refused", () => {
@@ -65,14 +71,20 @@ test("what is no key is refused", () => {
 });
 
 test("a prefix's range holds exactly the keys that begin so", () => {
-  const key = fc.uint8Array({ minLength: 1, maxLength: 4 }).map((each) => each.map((byte) => (byte % 2 === 0 ? 255 : byte)));
+  const key = fc
+    .uint8Array({ minLength: 1, maxLength: 4 })
+    .map((each) => each.map((byte) => (byte % 2 === 0 ? 255 : byte)));
   fc.assert(
     fc.property(
-      fc.uint8Array({ maxLength: 3 }).map((each) => each.map((byte) => (byte % 3 === 0 ? 255 : byte))),
+      fc
+        .uint8Array({ maxLength: 3 })
+        .map((each) => each.map((byte) => (byte % 3 === 0 ? 255 : byte))),
       key,
       (prefix, each) => {
         const { from, to } = prefixRange(prefix);
-        const isInside = (from === undefined || Buffer.compare(each, from) >= 0) && (to === undefined || Buffer.compare(each, to) < 0);
+        const isInside =
+          (from === undefined || Buffer.compare(each, from) >= 0) &&
+          (to === undefined || Buffer.compare(each, to) < 0);
         expect(isInside).toBe(Buffer.from(each).subarray(0, prefix.length).equals(prefix));
       },
     ),

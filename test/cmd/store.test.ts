@@ -40,7 +40,9 @@ beforeAll(async () => {
     await up.child.exited;
   };
   cairn = runnerOf(bench);
-  ok(await cairn(["log", "add", "--lines", "-", "--wait", "signed"], { stdin: ENTRIES.join("\n") }));
+  ok(
+    await cairn(["log", "add", "--lines", "-", "--wait", "signed"], { stdin: ENTRIES.join("\n") }),
+  );
   logId = toHex((await loadNode(node(0))).merge.log);
 });
 afterAll(() => bench[Symbol.asyncDispose]());
@@ -51,14 +53,40 @@ describe("of a running node", () => {
       ok(await cairn(["store", "ls", "log", "--limit", "100000", "--json"])).stdout,
     );
     const keys = listed.map(({ key }) => key);
-    for (const name of ["order/0", "tile/1/0", "bundle/0", "tail-entry/299", "edge", "head/0"]) expect(keys).toContain(`${logId}/${name}`);
+    for (const name of ["order/0", "tile/1/0", "bundle/0", "tail-entry/299", "edge", "head/0"])
+      expect(keys).toContain(`${logId}/${name}`);
     expect(listed.filter(({ owner }) => owner === "unknown")).toEqual([]);
     const bundle = toHex(bundleOf(ENTRIES.slice(0, 256).map(utf8)));
-    expect(ok(await cairn(["store", "get", "log", `${logId}/bundle/0`])).stdout).toBe(`${bundle}\n`);
-    expect(rowsOf(ok(await cairn(["store", "get", "log", `0x${logId}62${"0".repeat(16)}`, "--node", "a", "--json"])).stdout)).toMatchObject([
-      { db: "log", key: `${logId}/bundle/0`, owner: "log", what: "bundle", bytes: bundle.length / 2, value: bundle },
+    expect(ok(await cairn(["store", "get", "log", `${logId}/bundle/0`])).stdout).toBe(
+      `${bundle}\n`,
+    );
+    expect(
+      rowsOf(
+        ok(
+          await cairn([
+            "store",
+            "get",
+            "log",
+            `0x${logId}62${"0".repeat(16)}`,
+            "--node",
+            "a",
+            "--json",
+          ]),
+        ).stdout,
+      ),
+    ).toMatchObject([
+      {
+        db: "log",
+        key: `${logId}/bundle/0`,
+        owner: "log",
+        what: "bundle",
+        bytes: bundle.length / 2,
+        value: bundle,
+      },
     ]);
-    const dumped = rowsOf<{ key: string; value: string }>(ok(await cairn(["store", "dump", "log", "--json"])).stdout);
+    const dumped = rowsOf<{ key: string; value: string }>(
+      ok(await cairn(["store", "dump", "log", "--json"])).stdout,
+    );
     expect(dumped.find(({ key }) => key === `${logId}/bundle/0`)?.value).toBe(bundle);
     expect(dumped.length).toBeGreaterThanOrEqual(listed.length - 5); // the merge goes on beside us
   });
@@ -66,43 +94,71 @@ describe("of a running node", () => {
   test("dump prints large rows a few at a time", async () => {
     const { admin } = ready.nodes[0] as Ready["nodes"][0];
     const value = new Uint8Array(2 ** 19);
-    for (let i = 0; i < 6; i++) expect((await fetch(`${admin}/kv/large-${i}`, { method: "PUT", body: value })).status).toBe(200);
+    for (let i = 0; i < 6; i++)
+      expect((await fetch(`${admin}/kv/large-${i}`, { method: "PUT", body: value })).status).toBe(
+        200,
+      );
     const dump = storeCommands.find(({ name }) => name === "store dump") as CommandSpec;
     const rowsOfPages = async (): Promise<number[]> => {
       const pages: number[] = [];
-      const answer = async (_: object, text: string): Promise<void> => void pages.push(Math.floor(text.length / (2 * value.length)));
-      await dump.run({ args: { db: "replicated" }, options: { node: node(0), prefix: "kv/key/large" }, answer } as unknown as AnyContext);
+      const answer = async (_: object, text: string): Promise<void> =>
+        void pages.push(Math.floor(text.length / (2 * value.length)));
+      await dump.run({
+        args: { db: "replicated" },
+        options: { node: node(0), prefix: "kv/key/large" },
+        answer,
+      } as unknown as AnyContext);
       return pages.filter((rows) => rows > 0); // what is behind them is short
     };
     // values come to the folder up to a second after their answers
-    const rows = await eventually(rowsOfPages, (pages) => pages.reduce((sum, each) => sum + each, 0) === 6);
+    const rows = await eventually(
+      rowsOfPages,
+      (pages) => pages.reduce((sum, each) => sum + each, 0) === 6,
+    );
     expect(rows).toEqual([2, 2, 2]);
   });
 
   test("a prefix is a row's name, a log's id, or part of it; a limit says that there is more", async () => {
     const list = async (...words: string[]): Promise<string[]> =>
-      rowsOf<{ key: string }>(ok(await cairn(["store", "ls", "log", "--json", ...words])).stdout).map(({ key }) => key);
-    expect(await list("--prefix", `${logId}/tail-entry`)).toEqual(Array.from({ length: 44 }, (_, i) => `${logId}/tail-entry/${256 + i}`));
+      rowsOf<{ key: string }>(
+        ok(await cairn(["store", "ls", "log", "--json", ...words])).stdout,
+      ).map(({ key }) => key);
+    expect(await list("--prefix", `${logId}/tail-entry`)).toEqual(
+      Array.from({ length: 44 }, (_, i) => `${logId}/tail-entry/${256 + i}`),
+    );
     expect(await list("--prefix", `${logId}/tile/`)).toEqual([`${logId}/tile/1/0`]);
     expect((await list("--prefix", logId.slice(0, 6))).length).toBeGreaterThan(44);
     const few = ok(await cairn(["store", "ls", "log", "--limit", "3"]));
-    expect([few.stdout.trimEnd().split("\n").length, few.stderr]).toEqual([4, "there are more: --limit is 3\n"]);
+    expect([few.stdout.trimEnd().split("\n").length, few.stderr]).toEqual([
+      4,
+      "there are more: --limit is 3\n",
+    ]);
   });
 
   test("check and digest of a cluster, of a node by name and of its folder", async () => {
-    const all = rowsOf<{ dir: string; db: string; rows: number; ok: boolean }>(ok(await cairn(["store", "check", "--json"])).stdout);
+    const all = rowsOf<{ dir: string; db: string; rows: number; ok: boolean }>(
+      ok(await cairn(["store", "check", "--json"])).stdout,
+    );
     expect(all.map(({ dir, db, ok: isOk }) => [dir, db, isOk])).toEqual(
-      [0, 1].flatMap((at) => ["replicated", "local", "log", "accepts"].map((db) => [node(at), db, true])),
+      [0, 1].flatMap((at) =>
+        ["replicated", "local", "log", "accepts"].map((db) => [node(at), db, true]),
+      ),
     );
     expect(all.find(({ db }) => db === "log")?.rows).toBeGreaterThan(50);
-    const [byName, byFolder] = await Promise.all([cairn(["store", "digest", "b", "--db", "local"]), cairn(["store", "digest", node(1), "--db", "local"])]);
+    const [byName, byFolder] = await Promise.all([
+      cairn(["store", "digest", "b", "--db", "local"]),
+      cairn(["store", "digest", node(1), "--db", "local"]),
+    ]);
     expect(ok(byName).stdout).toBe(ok(byFolder).stdout);
   });
 
   test("a word that is a node's name and a folder here means neither: the wrong store might be cleared", async () => {
     mkdirSync(path("b"));
     const word = await cairn(["store", "digest", "b"]);
-    expect([failureOf(word), word.stderr]).toEqual(["USAGE 2", expect.stringContaining(`b is a folder here, and a node of`)]);
+    expect([failureOf(word), word.stderr]).toEqual([
+      "USAGE 2",
+      expect.stringContaining(`b is a folder here, and a node of`),
+    ]);
     expect(failureOf(await cairn(["store", "digest", "./b"]))).toBe("NOT_FOUND 3");
     rmSync(path("b"), { recursive: true });
   });
@@ -134,7 +190,11 @@ describe("of a stopped node", () => {
     expect(ok(await cairn(words)).stdout).toEndWith(": equal\n");
     const disk = await openDisk(path("b2"));
     const { merge } = await loadNode(path("b2"));
-    const [changed, removed, added] = [logKeys.edge(merge.log), logKeys.order(merge.log, 0), logKeys.order(merge.log, 77)];
+    const [changed, removed, added] = [
+      logKeys.edge(merge.log),
+      logKeys.order(merge.log, 0),
+      logKeys.order(merge.log, 77),
+    ];
     await disk.write({
       db: "log",
       batch: [
@@ -148,19 +208,34 @@ describe("of a stopped node", () => {
     const found = await cairn([...words, "--values", "--json"]);
     expect(found.status).toBe(8);
     expect(rowsOf(found.stdout)).toMatchObject([
-      { kind: "changed", key: `${logId}/edge`, owner: "log", what: "edge", a: { wroteAt: 0 }, b: { valueBytes: 5, wroteAt: 5, value: toHex(utf8("other")) } },
+      {
+        kind: "changed",
+        key: `${logId}/edge`,
+        owner: "log",
+        what: "edge",
+        a: { wroteAt: 0 },
+        b: { valueBytes: 5, wroteAt: 5, value: toHex(utf8("other")) },
+      },
       { kind: "only-in-a", key: `${logId}/order/0`, b: null },
       { kind: "only-in-b", key: `${logId}/order/77`, a: null, b: { value: toHex(utf8("new")) } },
       { error: { code: "DIFFERENCES", exit: 8 } },
     ]);
     const told = (await cairn(words)).stdout.split("\n").filter((line) => !line.startsWith(" "));
-    expect(told.slice(1, 3)).toEqual([`only in ${node(1)}: ${logId}/order/0 (log)`, `only in ${path("b2")}: ${logId}/order/77 (log)`]);
+    expect(told.slice(1, 3)).toEqual([
+      `only in ${node(1)}: ${logId}/order/0 (log)`,
+      `only in ${path("b2")}: ${logId}/order/77 (log)`,
+    ]);
     const limited = await cairn([...words, "--limit", "1"]);
-    expect([limited.status, limited.stdout.split("\n")[0]]).toEqual([8, `changed ${logId}/edge (log)`]);
+    expect([limited.status, limited.stdout.split("\n")[0]]).toEqual([
+      8,
+      `changed ${logId}/edge (log)`,
+    ]);
     expect(limited.stderr).toContain("differ in 3 keys of log");
     expect(ok(await cairn([...words, "--prefix", `${logId}/bundle`])).stdout).toContain("equal");
     expect(ok(await cairn(["store", "diff", node(0), node(1)])).stdout).toContain("replicated of");
-    const digests = await Promise.all([node(1), path("b2")].map((dir) => cairn(["store", "digest", dir, "--db", "log"])));
+    const digests = await Promise.all(
+      [node(1), path("b2")].map((dir) => cairn(["store", "digest", dir, "--db", "log"])),
+    );
     expect(digests[0]?.stdout.slice(0, 64)).not.toBe(digests[1]?.stdout.slice(0, 64));
   });
 
@@ -175,7 +250,8 @@ describe("of a stopped node", () => {
       cairn(["store", "digest", dir]),
       cairn(["log", "verify", dir]),
     ]);
-    for (const run of [check, get, diff, dump, digest, verify]) expect(failureOf(run)).toBe("STORE_CORRUPT 7");
+    for (const run of [check, get, diff, dump, digest, verify])
+      expect(failureOf(run)).toBe("STORE_CORRUPT 7");
     expect(get.stderr).toContain(`${dir}/log:log: key 0x${logId}62`);
     expect(verify.stderr).toContain("tile/entries/000");
   });
@@ -185,7 +261,10 @@ describe("of a stopped node", () => {
     truncateSync(join(cut, "log/data.mdb"), 8_192);
     expect(failureOf(await cairn(["store", "check", cut]))).toBe("STORE_TRUNCATED 7");
     const other = freshCopy("other");
-    writeFileSync(join(other, "log/data.mdb"), "this is no store, and never was one, but long enough for two pages".repeat(400));
+    writeFileSync(
+      join(other, "log/data.mdb"),
+      "this is no store, and never was one, but long enough for two pages".repeat(400),
+    );
     expect(failureOf(await cairn(["store", "check", other]))).toBe("STORE_CORRUPT 7");
   });
 
@@ -194,18 +273,26 @@ describe("of a stopped node", () => {
       const dir = freshCopy(`without-${lost}`);
       rmSync(join(dir, lost), { recursive: true });
       const run = await cairn(["store", "check", dir]);
-      expect([failureOf(run), run.stderr]).toEqual(["STORE_CORRUPT 7", expect.stringContaining(`${lost}/data.mdb is lost`)]);
+      expect([failureOf(run), run.stderr]).toEqual([
+        "STORE_CORRUPT 7",
+        expect.stringContaining(`${lost}/data.mdb is lost`),
+      ]);
       expect(run.stdout).toContain(" accepts: ");
     }
   });
 
   test("digest: a damaged copy does not hide what the others are", async () => {
     cpSync(join(bench.data, "cluster.json"), path("two/cluster.json"));
-    for (const [at, id] of ["a", "b"].entries()) cpSync(node(at), path(`two/${id}`), { recursive: true });
+    for (const [at, id] of ["a", "b"].entries())
+      cpSync(node(at), path(`two/${id}`), { recursive: true });
     truncateSync(path("two/a/log/data.mdb"), 8_192);
     const run = await cairn(["store", "digest", "two", "--db", "log", "--json"]);
     expect(failureOf(run)).toBe("STORE_TRUNCATED 7");
-    expect(rowsOf(run.stdout)).toMatchObject([{ ok: false }, { dir: path("two/b"), db: "log" }, { error: { code: "STORE_TRUNCATED" } }]);
+    expect(rowsOf(run.stdout)).toMatchObject([
+      { ok: false },
+      { dir: path("two/b"), db: "log" },
+      { error: { code: "STORE_TRUNCATED" } },
+    ]);
   });
 
   test("rows that a damaged page hides are missed by their number", async () => {
@@ -213,19 +300,32 @@ describe("of a stopped node", () => {
     mkdirSync(dir);
     const environment = await openEnvironment(join(dir, "log"), ["log"], { create: true });
     const key = (i: number): Uint8Array => utf8(`key ${String(i).padStart(4, "0")}`);
-    await environment.stores.log.commit(Array.from({ length: 400 }, (_, i) => ({ op: "put" as const, key: key(i), value: new Uint8Array(100) })));
+    await environment.stores.log.commit(
+      Array.from({ length: 400 }, (_, i) => ({
+        op: "put" as const,
+        key: key(i),
+        value: new Uint8Array(100),
+      })),
+    );
     await environment.close();
     ok(await cairn(["store", "check", dir]));
     hideLastLeaf(join(dir, "log/data.mdb"), key(399));
     const run = await cairn(["store", "check", dir]);
-    expect([failureOf(run), run.stderr]).toEqual(["STORE_CORRUPT 7", expect.stringContaining("400 are there")]);
+    expect([failureOf(run), run.stderr]).toEqual([
+      "STORE_CORRUPT 7",
+      expect.stringContaining("400 are there"),
+    ]);
     cpSync(dir, path("hidden2"), { recursive: true });
     for (const words of [
       ["digest", dir],
       ["diff", dir, path("hidden2")],
     ]) {
       const lossy = await cairn(["store", ...words, "--db", "log"]);
-      expect([words[0], failureOf(lossy), lossy.stderr]).toEqual([words[0], "STORE_CORRUPT 7", expect.stringContaining("of 400 rows are found")]);
+      expect([words[0], failureOf(lossy), lossy.stderr]).toEqual([
+        words[0],
+        "STORE_CORRUPT 7",
+        expect.stringContaining("of 400 rows are found"),
+      ]);
     }
   });
 
@@ -233,28 +333,40 @@ describe("of a stopped node", () => {
     const dir = path("deadly");
     mkdirSync(dir);
     const environment = await openEnvironment(join(dir, "log"), ["log"], { create: true });
-    await environment.stores.log.commit([{ op: "put", key: utf8("a key"), value: new Uint8Array(100) }]);
+    await environment.stores.log.commit([
+      { op: "put", key: utf8("a key"), value: new Uint8Array(100) },
+    ]);
     await environment.close();
     const bytes = readFileSync(join(dir, "log/data.mdb"));
     const nodeHeaderBytes = 8; // the value's length in its first half
-    for (let at = bytes.indexOf("a key"); at >= 0; at = bytes.indexOf("a key", at + 1)) bytes.writeUInt32LE(2 ** 26, at - nodeHeaderBytes);
+    for (let at = bytes.indexOf("a key"); at >= 0; at = bytes.indexOf("a key", at + 1))
+      bytes.writeUInt32LE(2 ** 26, at - nodeHeaderBytes);
     writeFileSync(join(dir, "log/data.mdb"), bytes);
     const run = await cairn(["store", "check", dir]);
-    expect([failureOf(run), run.stderr]).toEqual(["STORE_CORRUPT 7", expect.stringMatching(/deadly log: a process that reads it ends by SIG(BUS|SEGV)/)]);
+    expect([failureOf(run), run.stderr]).toEqual([
+      "STORE_CORRUPT 7",
+      expect.stringMatching(/deadly log: a process that reads it ends by SIG(BUS|SEGV)/),
+    ]);
   });
 
   test("rows that a damaged page leads away from are found by looking each up", async () => {
     const dir = path("misled");
     mkdirSync(dir);
     const environment = await openEnvironment(join(dir, "log"), ["log"], { create: true });
-    const rows = Array.from({ length: 400 }, (_, i) => ({ op: "put" as const, key: utf8(`key ${String(i).padStart(4, "0")}`), value: new Uint8Array(100) }));
+    const rows = Array.from({ length: 400 }, (_, i) => ({
+      op: "put" as const,
+      key: utf8(`key ${String(i).padStart(4, "0")}`),
+      value: new Uint8Array(100),
+    }));
     await environment.stores.log.commit(rows);
     await environment.close();
     misleadBranch(join(dir, "log/data.mdb"));
     const run = await cairn(["store", "check", dir]);
     expect([failureOf(run), run.stdout]).toEqual([
       "STORE_CORRUPT 7",
-      expect.stringMatching(/log: [0-9]+ of 400 rows damaged\n.* is not found where it is looked up/),
+      expect.stringMatching(
+        /log: [0-9]+ of 400 rows damaged\n.* is not found where it is looked up/,
+      ),
     ]);
   });
 });
@@ -285,7 +397,8 @@ function freshCopy(name: string): string {
 function flip(file: string, text: string): void {
   const bytes = readFileSync(file);
   let count = 0;
-  for (let at = bytes.indexOf(text); at >= 0; at = bytes.indexOf(text, at + text.length), count++) bytes[at + 3] = (bytes[at + 3] ?? 0) ^ 1;
+  for (let at = bytes.indexOf(text); at >= 0; at = bytes.indexOf(text, at + text.length), count++)
+    bytes[at + 3] = (bytes[at + 3] ?? 0) ^ 1;
   expect(count).toBeGreaterThan(0);
   writeFileSync(file, bytes);
 }
@@ -296,7 +409,8 @@ function hideLastLeaf(file: string, key: Uint8Array): void {
   const bytes = readFileSync(file);
   for (let at = bytes.indexOf(key); at >= 0; at = bytes.indexOf(key, at + 1)) {
     const page = Math.floor(at / PAGE_BYTES) * PAGE_BYTES;
-    if ((bytes.readUInt16LE(page + 18) & 2) !== 0) bytes.writeUInt16LE(bytes.readUInt16LE(page + 20) - 2, page + 20);
+    if ((bytes.readUInt16LE(page + 18) & 2) !== 0)
+      bytes.writeUInt16LE(bytes.readUInt16LE(page + 20) - 2, page + 20);
   }
   writeFileSync(file, bytes);
 }

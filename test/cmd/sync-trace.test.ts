@@ -7,19 +7,34 @@ import { answer, FakeNode } from "./fake-node.ts";
 const TIMEOUT_MS = 1_500;
 
 function trace({ client }: FakeNode) {
-  const words = ["sync", "trace", client.admin.replace("http://", ""), "--cluster", client.admin, "--timeout", `${TIMEOUT_MS}ms`];
+  const words = [
+    "sync",
+    "trace",
+    client.admin.replace("http://", ""),
+    "--cluster",
+    client.admin,
+    "--timeout",
+    `${TIMEOUT_MS}ms`,
+  ];
   return Bun.spawn([...FROM_SOURCE, ...words], { stdin: "ignore", stdout: "pipe", stderr: "pipe" });
 }
 
 test("a node that does not answer ends it with TIMEOUT", async () => {
   using hung = new FakeNode("a", () => "");
   const child = trace(hung);
-  expect([await child.stderr.text(), await child.exited]).toEqual([expect.stringContaining(`error[TIMEOUT]`), 6]);
+  expect([await child.stderr.text(), await child.exited]).toEqual([
+    expect.stringContaining(`error[TIMEOUT]`),
+    6,
+  ]);
 });
 
 test("a node that answers and has nothing to tell is followed on", async () => {
   const alive = '{"what":"alive"}\n';
-  using quiet = new FakeNode("a", () => `HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n${alive.length.toString(16)}\r\n${alive}\r\n`);
+  using quiet = new FakeNode(
+    "a",
+    () =>
+      `HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n${alive.length.toString(16)}\r\n${alive}\r\n`,
+  );
   const child = trace(quiet);
   await until(
     () => quiet.asked.length > 0,
@@ -28,18 +43,33 @@ test("a node that answers and has nothing to tell is followed on", async () => {
   await Bun.sleep(2 * TIMEOUT_MS);
   expect(child.exitCode).toBeNull();
   child.kill("SIGINT");
-  expect([await child.stderr.text(), await child.exited]).toEqual([expect.stringMatching(/^follows .* from here on\n$/), 130]);
+  expect([await child.stderr.text(), await child.exited]).toEqual([
+    expect.stringMatching(/^follows .* from here on\n$/),
+    130,
+  ]);
 });
 
 test("sync status tells below its table what each node does for others", async () => {
-  const sending = { to: "c", phase: "streaming", version: 36, chunksSent: 4, chunksAcknowledged: 2, bytesSent: 3_145_728, limitedBy: "window" };
+  const sending = {
+    to: "c",
+    phase: "streaming",
+    version: 36,
+    chunksSent: 4,
+    chunksAcknowledged: 2,
+    bytesSent: 3_145_728,
+    limitedBy: "window",
+  };
   const sync = {
     ...{ phase: "joined", synchronizing: false, floor: 0, provider: null, copy: null },
     provides: [{ ...sending, snapshotAgeMs: 2_100, fileGrowthBytes: 1_048_576 }],
     holds: [{ for: "b", phase: "active", lowest: 26, leftMs: 21_000 }],
   };
   using node = new FakeNode("a", () => answer(JSON.stringify({ id: "a", sync })));
-  const child = Bun.spawn([...FROM_SOURCE, "sync", "status", "--cluster", node.client.admin], { stdin: "ignore", stdout: "pipe", stderr: "pipe" });
+  const child = Bun.spawn([...FROM_SOURCE, "sync", "status", "--cluster", node.client.admin], {
+    stdin: "ignore",
+    stdout: "pipe",
+    stderr: "pipe",
+  });
   const id = node.client.admin.replace("http://", "");
   expect((await child.stdout.text()).split("\n").slice(2)).toEqual([
     `${id} sends version 36 to c: streaming, 2 of 4 chunks acknowledged, 3.0 MiB, limited by window; its snapshot is 2 s old, under which the file grew by 1.0 MiB`,
@@ -51,7 +81,14 @@ test("sync status tells below its table what each node does for others", async (
 test("sync explain --trim says of a hold in its grace that it is renewed too", async () => {
   const trim = { first: 26, next: 26, by: "hold", waitMs: 0 };
   const sync = { holds: [{ for: "b", phase: "grace", lowest: 26, leftMs: 21_000 }] };
-  using node = new FakeNode("a", () => answer(JSON.stringify({ id: "a", paxos: { trim, last: 900 }, sync })));
-  const child = Bun.spawn([...FROM_SOURCE, "sync", "explain", "--trim", "--cluster", node.client.admin], { stdin: "ignore", stdout: "pipe", stderr: "pipe" });
-  expect(await child.stdout.text()).toBe("nothing may go of 26 to 900: held from 26 on for b, grace, 21 s left unless renewed\n");
+  using node = new FakeNode("a", () =>
+    answer(JSON.stringify({ id: "a", paxos: { trim, last: 900 }, sync })),
+  );
+  const child = Bun.spawn(
+    [...FROM_SOURCE, "sync", "explain", "--trim", "--cluster", node.client.admin],
+    { stdin: "ignore", stdout: "pipe", stderr: "pipe" },
+  );
+  expect(await child.stdout.text()).toBe(
+    "nothing may go of 26 to 900: held from 26 on for b, grace, 21 s left unless renewed\n",
+  );
 });

@@ -40,7 +40,10 @@ await runWords(words, [
     name: "stray",
     async run({ answer }) {
       await answer({}, "ready");
-      setTimeout(() => void Promise.reject(new EngineError("STORE_FULL", "nobody waits for it")), 1);
+      setTimeout(
+        () => void Promise.reject(new EngineError("STORE_FULL", "nobody waits for it")),
+        1,
+      );
       await new Promise((resolve) => setTimeout(resolve, 60_000));
     },
   }),
@@ -51,7 +54,12 @@ await runWords(words, [
       if (await ctx.confirm("removes everything")) await ctx.answer({ gone: true }, "done");
     },
   }),
-  command({ ...base, name: "context", run: async ({ json, cluster, timeoutMs, yes, answer }) => answer({ json, cluster, timeoutMs, yes }, "") }),
+  command({
+    ...base,
+    name: "context",
+    run: async ({ json, cluster, timeoutMs, yes, answer }) =>
+      answer({ json, cluster, timeoutMs, yes }, ""),
+  }),
   command({
     ...base,
     name: "serve",

@@ -4,19 +4,55 @@
  */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { formatDuration, formatSize, parseCount, parseDuration, parseSize } from "../../src/cmd/cli/units.ts";
+import {
+  formatDuration,
+  formatSize,
+  parseCount,
+  parseDuration,
+  parseSize,
+} from "../../src/cmd/cli/units.ts";
 
 const whole = fc.oneof(fc.nat(10_000), fc.maxSafeNat());
 
 test("printed, then parsed, is the same value", () => {
-  fc.assert(fc.property(whole, (value) => parseDuration(formatDuration(value)) === value && parseSize(formatSize(value)) === value));
+  fc.assert(
+    fc.property(
+      whole,
+      (value) =>
+        parseDuration(formatDuration(value)) === value && parseSize(formatSize(value)) === value,
+    ),
+  );
 });
 
 test("a value and its unit multiply", () => {
-  const unit = fc.constantFrom(["ms", 1], ["s", 1_000], ["m", 60_000], ["h", 3_600_000], ["", 1_000]);
-  fc.assert(fc.property(fc.nat(1_000_000), unit, (value, [name, factor]) => parseDuration(`${value}${name}`) === value * Number(factor)));
-  const size = fc.constantFrom(["B", 1], ["K", 1_024], ["M", 1_048_576], ["G", 1_073_741_824], ["", 1]);
-  fc.assert(fc.property(fc.nat(1_000_000), size, (value, [name, factor]) => parseSize(`${value}${name}`) === value * Number(factor)));
+  const unit = fc.constantFrom(
+    ["ms", 1],
+    ["s", 1_000],
+    ["m", 60_000],
+    ["h", 3_600_000],
+    ["", 1_000],
+  );
+  fc.assert(
+    fc.property(
+      fc.nat(1_000_000),
+      unit,
+      (value, [name, factor]) => parseDuration(`${value}${name}`) === value * Number(factor),
+    ),
+  );
+  const size = fc.constantFrom(
+    ["B", 1],
+    ["K", 1_024],
+    ["M", 1_048_576],
+    ["G", 1_073_741_824],
+    ["", 1],
+  );
+  fc.assert(
+    fc.property(
+      fc.nat(1_000_000),
+      size,
+      (value, [name, factor]) => parseSize(`${value}${name}`) === value * Number(factor),
+    ),
+  );
 });
 
 test("a fraction is exact or refused", () => {
@@ -31,7 +67,12 @@ test("a fraction is exact or refused", () => {
 
 test("a count is its own decimal text and nothing else", () => {
   fc.assert(fc.property(whole, (value) => parseCount(String(value)) === value));
-  fc.assert(fc.property(fc.string(), (text) => parseCount(text) === null || String(parseCount(text)) === text));
+  fc.assert(
+    fc.property(
+      fc.string(),
+      (text) => parseCount(text) === null || String(parseCount(text)) === text,
+    ),
+  );
 });
 
 const refused = [
@@ -54,9 +95,20 @@ const refused = [
   "٣",
 ];
 for (const text of refused)
-  test(`${JSON.stringify(text)} is refused by all three`, () => expect([parseCount(text), parseDuration(text), parseSize(text)]).toEqual([null, null, null]));
+  test(`${JSON.stringify(text)} is refused by all three`, () =>
+    expect([parseCount(text), parseDuration(text), parseSize(text)]).toEqual([null, null, null]));
 
-for (const text of ["1x", "5S", "1constructor", "1 s", "1s1", "0.1ms", "9007199254740992ms", "300000000000000d"])
+for (const text of [
+  "1x",
+  "5S",
+  "1constructor",
+  "1 s",
+  "1s1",
+  "0.1ms",
+  "9007199254740992ms",
+  "300000000000000d",
+])
   test(`the duration ${text} is refused`, () => expect(parseDuration(text)).toBeNull());
 
-for (const text of ["64m", "1KB", "1KiB", "0.5B", "1.0001K", "9000000000T"]) test(`the size ${text} is refused`, () => expect(parseSize(text)).toBeNull());
+for (const text of ["64m", "1KB", "1KiB", "0.5B", "1.0001K", "9000000000T"])
+  test(`the size ${text} is refused`, () => expect(parseSize(text)).toBeNull());

@@ -5,12 +5,24 @@ import type { UpBench } from "../node/up-bench.ts";
 const MAIN = `${import.meta.dir}/../../src/cmd/main.ts`;
 
 export type Run = { readonly stdout: string; readonly stderr: string; readonly status: number };
-export type RunOptions = { readonly stdin?: string | Uint8Array; readonly cwd?: string; readonly cluster?: string | null };
+export type RunOptions = {
+  readonly stdin?: string | Uint8Array;
+  readonly cwd?: string;
+  readonly cluster?: string | null;
+};
 export type Runner = (words: readonly string[], options?: RunOptions) => Promise<Run>;
 
 /** The state folder is the bench's own, so that no cluster of this machine is found. */
-export function environmentOf(bench: UpBench, cluster: string | null = bench.data): Record<string, string | undefined> {
-  return { ...selfEnvironment(), XDG_STATE_HOME: `${bench.folder}/other-state`, CAIRN_CLUSTER: cluster ?? undefined, NO_COLOR: "1" };
+export function environmentOf(
+  bench: UpBench,
+  cluster: string | null = bench.data,
+): Record<string, string | undefined> {
+  return {
+    ...selfEnvironment(),
+    XDG_STATE_HOME: `${bench.folder}/other-state`,
+    CAIRN_CLUSTER: cluster ?? undefined,
+    NO_COLOR: "1",
+  };
 }
 
 /** A busy machine is no failure: where a test asks for no time of its own there is plenty. */
@@ -30,7 +42,11 @@ export function runnerOf(bench: UpBench): Runner {
       cwd,
       env: environmentOf(bench, cluster),
     });
-    const [stdout, stderr, status] = await Promise.all([child.stdout.text(), child.stderr.text(), child.exited]);
+    const [stdout, stderr, status] = await Promise.all([
+      child.stdout.text(),
+      child.stderr.text(),
+      child.exited,
+    ]);
     return { stdout, stderr, status };
   };
 }
@@ -43,4 +59,5 @@ export const rowsOf = <Row = Record<string, unknown>>(text: string): Row[] =>
     .map((line) => JSON.parse(line) as Row);
 
 /** `CODE status` of a failure, from what it printed on stderr. */
-export const failureOf = ({ stderr, status }: Run): string => `${/error\[(\w+)\]/.exec(stderr)?.[1] ?? stderr} ${status}`;
+export const failureOf = ({ stderr, status }: Run): string =>
+  `${/error\[(\w+)\]/.exec(stderr)?.[1] ?? stderr} ${status}`;

@@ -1,6 +1,14 @@
 /** Files that a person named: what is there, what a link leads to, and what is no file at all keep their place. */
 import { afterEach, beforeEach, expect, test } from "bun:test";
-import { lstatSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  lstatSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { writeNamedFile } from "../../src/cmd/cli/write-file.ts";
@@ -17,7 +25,10 @@ test("a link stays a link, also to a file that is not there yet", async () => {
   for (const name of ["old", "new"]) {
     symlinkSync(name, at(`to-${name}`));
     await writeNamedFile(at(`to-${name}`), "text");
-    expect([lstatSync(at(`to-${name}`)).isSymbolicLink(), readFileSync(at(name), "utf8")]).toEqual([true, "text"]);
+    expect([lstatSync(at(`to-${name}`)).isSymbolicLink(), readFileSync(at(name), "utf8")]).toEqual([
+      true,
+      "text",
+    ]);
   }
   expect(readdirSync(folder).sort()).toEqual(["new", "old", "to-new", "to-old"]);
 });

@@ -37,7 +37,8 @@ export const TOY_FILE = "merge/toy";
 const LOG = new Uint8Array(8);
 const NOTHING: readonly ToyEffect[] = [];
 
-export const toyJoins = (body: Request | ToyCommand): boolean => body.kind === "do" && body.joins === true;
+export const toyJoins = (body: Request | ToyCommand): boolean =>
+  body.kind === "do" && body.joins === true;
 
 export const newRecord = (): ToyRecord => ({ seen: [], reentered: false });
 
@@ -51,16 +52,25 @@ export function toyCore(record: ToyRecord): ToyCore {
       inside = true;
       const name = eventName(event);
       record.seen.push({ name, event, ...view(snap) });
-      const effects = event.kind === "request" && event.body.kind === "do" ? obey(later, event.id, event.body) : (later.get(name) ?? NOTHING);
+      const effects =
+        event.kind === "request" && event.body.kind === "do"
+          ? obey(later, event.id, event.body)
+          : (later.get(name) ?? NOTHING);
       inside = false;
       return effects;
     },
   };
 }
 
-function obey(later: Map<string, readonly ToyEffect[]>, id: number, command: ToyCommand): readonly ToyEffect[] {
+function obey(
+  later: Map<string, readonly ToyEffect[]>,
+  id: number,
+  command: ToyCommand,
+): readonly ToyEffect[] {
   const bind = (effects: readonly ToyEffect[]): ToyEffect[] =>
-    effects.map((effect) => (effect.kind === "answer" && effect.id === 0 ? { ...effect, id } : effect));
+    effects.map((effect) =>
+      effect.kind === "answer" && effect.id === 0 ? { ...effect, id } : effect,
+    );
   for (const [name, effects] of Object.entries(command.on ?? {})) later.set(name, bind(effects));
   return bind(command.effects);
 }
@@ -83,9 +93,18 @@ function eventName(event: Event<Request | ToyCommand, Answer>): string {
   }
 }
 
-function view(snap: Snapshot): { value: string | null; replicated: string | null; file: string | null } {
-  const text = (bytes: Uint8Array | null | undefined): string | null => (bytes == null ? null : fromUtf8(bytes));
-  return { value: text(snap.get("local", TOY_KEY)), replicated: text(snap.get("replicated", TOY_KEY)), file: text(snap.fileRead(TOY_FILE, 0, 1_000)) };
+function view(snap: Snapshot): {
+  value: string | null;
+  replicated: string | null;
+  file: string | null;
+} {
+  const text = (bytes: Uint8Array | null | undefined): string | null =>
+    bytes == null ? null : fromUtf8(bytes);
+  return {
+    value: text(snap.get("local", TOY_KEY)),
+    replicated: text(snap.get("replicated", TOY_KEY)),
+    file: text(snap.fileRead(TOY_FILE, 0, 1_000)),
+  };
 }
 
 /** A request that carries a number, and the answer to it. */
@@ -95,8 +114,16 @@ export const ping = (to: NodeId, number: number): ToyEffect => ({
   requestId: number,
   body: { kind: "storage.ready", log: LOG, epoch: 1, lastSeq: number },
 });
-export const pong = (id: number): ToyEffect => ({ kind: "answer", id, body: { kind: "storage.noted" } });
-export const say = (text: string): ToyEffect => ({ kind: "answer", id: 0, body: { kind: "said", text } });
+export const pong = (id: number): ToyEffect => ({
+  kind: "answer",
+  id,
+  body: { kind: "storage.noted" },
+});
+export const say = (text: string): ToyEffect => ({
+  kind: "answer",
+  id: 0,
+  body: { kind: "said", text },
+});
 export const arm = (timer: string, afterMs: number): ToyEffect => ({ kind: "arm", timer, afterMs });
 
 /** A write of `TOY_KEY`, and of `TOY_FILE` where `file` is given. */
@@ -105,9 +132,13 @@ export const put = (ticket: number, value: string, file?: string): ToyEffect => 
   ticket,
   db: "local",
   batch: [{ op: "put", key: TOY_KEY, value: utf8(value) }],
-  ...(file === undefined ? {} : { files: [{ change: "append", file: TOY_FILE, at: 0, bytes: utf8(file) }] }),
+  ...(file === undefined
+    ? {}
+    : { files: [{ change: "append", file: TOY_FILE, at: 0, bytes: utf8(file) }] }),
 });
 
 /** Numbers of the pings that a core got, in order. */
 export const pingsIn = (seen: readonly ToySeen[]): number[] =>
-  seen.flatMap(({ event }) => (event.kind === "request" && event.body.kind === "storage.ready" ? [event.body.lastSeq] : []));
+  seen.flatMap(({ event }) =>
+    event.kind === "request" && event.body.kind === "storage.ready" ? [event.body.lastSeq] : [],
+  );

@@ -20,7 +20,8 @@ export type Call = { readonly name: string; readonly nth: number };
 /** A warm step is asked to run again after this. */
 const GO_EVERY_MS = 100;
 
-const straceKill = ({ name, nth }: Call): string[] => straceInject(name, `signal=SIGKILL:when=${nth}`);
+const straceKill = ({ name, nth }: Call): string[] =>
+  straceInject(name, `signal=SIGKILL:when=${nth}`);
 
 type Child = Bun.Subprocess<"pipe", "pipe", number>;
 type Running = { readonly child: Child; readonly pid: number };
@@ -43,7 +44,16 @@ export class CrashingCluster implements AsyncDisposable {
     const copy = join(await mkdtemp(join(tmpdir(), "cairn-crash-")), "cairn");
     await copyFile(binary, copy);
     const bench = await UpBench.open([copy]);
-    const made = await bench.run("up", "--data", bench.data, "--nodes", "3", ...words, "--run", 'printf "%s" "$CAIRN_READY"');
+    const made = await bench.run(
+      "up",
+      "--data",
+      bench.data,
+      "--nodes",
+      "3",
+      ...words,
+      "--run",
+      'printf "%s" "$CAIRN_READY"',
+    );
     if (made.status !== 0) throw new Error(`up ended with ${made.status}: ${made.stderr}`);
     return new CrashingCluster(bench, JSON.parse(made.stdout) as Ready);
   }
@@ -75,35 +85,52 @@ export class CrashingCluster implements AsyncDisposable {
 
   /** For whoever must find out what went wrong: which daemons are gone, and what each said last. */
   async lastWords(): Promise<string> {
-    const said = await Promise.all(NODES.map((name) => readFile(this.saidFile(name), "utf8").catch(() => "")));
-    return NODES.map((name, at) => `${name} ${this.isUp(name) ? "runs" : "is gone"}: ${said[at]?.slice(-1_500)}`).join("\n");
+    const said = await Promise.all(
+      NODES.map((name) => readFile(this.saidFile(name), "utf8").catch(() => "")),
+    );
+    return NODES.map(
+      (name, at) => `${name} ${this.isUp(name) ? "runs" : "is gone"}: ${said[at]?.slice(-1_500)}`,
+    ).join("\n");
   }
 
   /** Starts what is down; resolves when all daemons are ready. */
   async startAll(): Promise<void> {
     await Promise.all(NODES.filter((name) => !this.isUp(name)).map((name) => this.startNode(name)));
-    if (this.loop === null || isOver(this.loop)) this.loop = this.spawn("loop", ["merge", "run", "--dir", this.node("a").dir, "--stdin"]);
+    if (this.loop === null || isOver(this.loop))
+      this.loop = this.spawn("loop", ["merge", "run", "--dir", this.node("a").dir, "--stdin"]);
   }
 
   /** Resolves when it is ready, or died on the way there. */
   async startNode(name: NodeName, at?: Call): Promise<void> {
-    const child = this.spawn(name, ["node", "run", "--dir", this.node(name).dir, "--no-merge", "--stdin", "--json"], at);
+    const child = this.spawn(
+      name,
+      ["node", "run", "--dir", this.node(name).dir, "--no-merge", "--stdin", "--json"],
+      at,
+    );
     const line = await firstLine(child.stdout);
     const pid = line.startsWith("{") ? (JSON.parse(line) as { pid: number }).pid : child.pid;
     this.nodes.set(name, { child, pid });
-    if (line === "" && at === undefined) throw new Error(`node ${name} did not start: ${await readFile(this.saidFile(name), "utf8")}`);
+    if (line === "" && at === undefined)
+      throw new Error(`node ${name} did not start: ${await readFile(this.saidFile(name), "utf8")}`);
   }
 
   /** Another instance of a step, kept warm beside the loop's own: it runs until it dies at the call; false where it did not. */
   async stepDies(words: readonly string[], at: Call, withinMs: number): Promise<boolean> {
-    const step = this.spawn("step", ["merge", ...words, "--dir", this.node("a").dir, "--warm", "--wait", "--json"], at);
+    const step = this.spawn(
+      "step",
+      ["merge", ...words, "--dir", this.node("a").dir, "--warm", "--wait", "--json"],
+      at,
+    );
     void new Response(step.stdout).text();
     const deadline = performance.now() + withinMs;
     while (!isOver(step) && performance.now() < deadline) {
       await say(step, "go\n");
       await Promise.race([step.exited, Bun.sleep(GO_EVERY_MS)]);
     }
-    if (step.exitCode !== null) throw new Error(`step ${words.join(" ")} ended with ${step.exitCode}: ${await readFile(this.saidFile("step"), "utf8")}`);
+    if (step.exitCode !== null)
+      throw new Error(
+        `step ${words.join(" ")} ended with ${step.exitCode}: ${await readFile(this.saidFile("step"), "utf8")}`,
+      );
     const died = isOver(step);
     for (const pid of died ? [] : await childrenOf(step.pid)) process.kill(pid, "SIGKILL");
     await step.exited;
@@ -114,7 +141,10 @@ export class CrashingCluster implements AsyncDisposable {
   async dies(name: NodeName, withinMs: number): Promise<boolean> {
     const running = this.nodes.get(name);
     if (running === undefined) return true;
-    return Promise.race([running.child.exited.then(() => true), Bun.sleep(withinMs).then(() => false)]);
+    return Promise.race([
+      running.child.exited.then(() => true),
+      Bun.sleep(withinMs).then(() => false),
+    ]);
   }
 
   async kill(name: NodeName): Promise<void> {
@@ -159,8 +189,18 @@ export class CrashingCluster implements AsyncDisposable {
   /** Each in a process group of its own: a signal to it reaches what it started, and a Ctrl-C of ours does not. */
   private spawn(name: string, words: readonly string[], at?: Call): Child {
     const command = [...(at === undefined ? [] : straceKill(at)), ...this.bench.program, ...words];
-    const env = { ...selfEnvironment(), XDG_STATE_HOME: join(this.bench.folder, "state"), CAIRN_CLUSTER: undefined };
-    return Bun.spawn(command, { stdin: "pipe", stdout: "pipe", stderr: openSync(this.saidFile(name), "a"), env, detached: true });
+    const env = {
+      ...selfEnvironment(),
+      XDG_STATE_HOME: join(this.bench.folder, "state"),
+      CAIRN_CLUSTER: undefined,
+    };
+    return Bun.spawn(command, {
+      stdin: "pipe",
+      stdout: "pipe",
+      stderr: openSync(this.saidFile(name), "a"),
+      env,
+      detached: true,
+    });
   }
 }
 
@@ -181,7 +221,10 @@ async function end(child: Child): Promise<void> {
 }
 
 const childrenOf = async (pid: number): Promise<number[]> =>
-  (await readFile(`/proc/${pid}/task/${pid}/children`, "utf8").catch(() => "")).split(" ").filter(Boolean).map(Number);
+  (await readFile(`/proc/${pid}/task/${pid}/children`, "utf8").catch(() => ""))
+    .split(" ")
+    .filter(Boolean)
+    .map(Number);
 
 /** The first line; empty where there is none. What follows is read and dropped. */
 async function firstLine(stream: ReadableStream<Uint8Array>): Promise<string> {

@@ -19,24 +19,31 @@ const live = liveCluster(COMPILED, LIMIT_MS);
 
 const node = (at: number): ReadyNode => live.node(at);
 const put = async (key: string, body: string | Uint8Array<ArrayBuffer>): Promise<void> => {
-  const answer = await fetch(`${node(0).admin}/kv/${encodeURIComponent(key)}`, { method: "PUT", body });
+  const answer = await fetch(`${node(0).admin}/kv/${encodeURIComponent(key)}`, {
+    method: "PUT",
+    body,
+  });
   if (answer.status !== 200) throw new Error(`${key}: ${answer.status} ${await answer.text()}`);
 };
 
 /** Of the process that runs now. */
 const markCount = async (name: string): Promise<number> => {
   const text = await (await fetch(`${node(2).admin}/metrics`)).text();
-  return Number(new RegExp(`^cairn_marks_total\\{mark="${name}"\\} (\\d+)`, "m").exec(text)?.[1] ?? 0);
+  return Number(
+    new RegExp(`^cairn_marks_total\\{mark="${name}"\\} (\\d+)`, "m").exec(text)?.[1] ?? 0,
+  );
 };
 
 test(
   "a laggard fetches what differs, killed again and again, and has what the others have",
   async () => {
-    for (let at = 0; at < VALUE_COUNT; at++) await put(`large/${at}`, new Uint8Array(VALUE_BYTES).fill(at));
+    for (let at = 0; at < VALUE_COUNT; at++)
+      await put(`large/${at}`, new Uint8Array(VALUE_BYTES).fill(at));
     const before = (await statusOf(node(2)))?.paxos.last ?? 0;
     await live.kill(2, node(2).pid);
     await appendFile(join(node(2).dir, "config.toml"), '\n[sync]\nmode = "delta"\n');
-    for (let at = 0; at < CHANGED_COUNT; at++) await put(`large/${at * 5}`, new Uint8Array(VALUE_BYTES).fill(255 - at));
+    for (let at = 0; at < CHANGED_COUNT; at++)
+      await put(`large/${at * 5}`, new Uint8Array(VALUE_BYTES).fill(255 - at));
     await eventually(
       async () => {
         for (let at = 0; at < 40; at++) await put(`small/${at}`, `${performance.now()}`); // a version each
@@ -49,7 +56,8 @@ test(
 
     const seen = { kept: 0, cleared: 0 };
     const look = async (): Promise<void> => {
-      for (const what of ["kept", "cleared"] as const) seen[what] += await markCount(`sync.${what}`);
+      for (const what of ["kept", "cleared"] as const)
+        seen[what] += await markCount(`sync.${what}`);
     };
     for (let round = 0; round < KILLS; round++) {
       live.start(2);

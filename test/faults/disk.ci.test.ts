@@ -11,17 +11,26 @@ setDefaultTimeout(120_000);
 /** Admission stops below 1 GiB free: a file system of a little more is full soon. */
 const TMPFS_MIB = 1_104;
 const FILL_MIB = 100;
-const canMount = Bun.spawnSync(["unshare", "--mount", "--map-root-user", "mount", "-t", "tmpfs", "none", "/mnt"]).exitCode === 0;
+const canMount =
+  Bun.spawnSync(["unshare", "--mount", "--map-root-user", "mount", "-t", "tmpfs", "none", "/mnt"])
+    .exitCode === 0;
 
 /** A node whose folder is on a file system of its own, of which a shell command may take some room before the node starts. */
-function startOnTmpfs(dir: string, mib: number, before = ":"): Bun.Subprocess<"pipe", "ignore", "ignore"> {
+function startOnTmpfs(
+  dir: string,
+  mib: number,
+  before = ":",
+): Bun.Subprocess<"pipe", "ignore", "ignore"> {
   const copy = `cp -a "$0" "$0.copy" && mount -t tmpfs -o size=${mib}m none "$0" && cp -a "$0.copy/." "$0"`;
   const script = `${copy} && { ${before}; exec "$1" node run --dir "$0" --no-merge --stdin; }`;
-  return Bun.spawn(["unshare", "--mount", "--map-root-user", "sh", "-c", script, dir, COMPILED[0] as string], {
-    stdin: "pipe",
-    stdout: "ignore",
-    stderr: "ignore",
-  });
+  return Bun.spawn(
+    ["unshare", "--mount", "--map-root-user", "sh", "-c", script, dir, COMPILED[0] as string],
+    {
+      stdin: "pipe",
+      stdout: "ignore",
+      stderr: "ignore",
+    },
+  );
 }
 
 test.skipIf(!canMount)(
@@ -70,8 +79,13 @@ test.skipIf(!canMount)(
       await cluster.round();
       expect(await cluster.served("c")).toBe(size + 1);
       const tail = await cluster.cairn("log", "tail", "--from", "0");
-      const entries = tail.stdout.split("\n").flatMap((line) => (line === "" ? [] : [atob((JSON.parse(line) as { entry: string }).entry)]));
-      for (const entry of ["before", "accepted", "to another node", "after"]) expect(entries).toContain(entry);
+      const entries = tail.stdout
+        .split("\n")
+        .flatMap((line) =>
+          line === "" ? [] : [atob((JSON.parse(line) as { entry: string }).entry)],
+        );
+      for (const entry of ["before", "accepted", "to another node", "after"])
+        expect(entries).toContain(entry);
     } finally {
       await node.stdin.end();
       await node.exited;
@@ -79,70 +93,88 @@ test.skipIf(!canMount)(
   },
 );
 
-test.skipIf(!canMount)("a node starts on a full disk: it serves what it has, and names itself in its folder once there is room", async () => {
-  await using cluster = await HandCluster.open("--nodes", "3");
-  const { dir, admin, log } = cluster.node("c");
-  expect((await fetch(`${admin}/kv/colour`, { method: "PUT", body: "blue" })).status).toBe(200);
-  await cluster.killNode("c");
-  const node = startOnTmpfs(dir, 64, 'rm "$0/running.json"; head -c 1G /dev/zero > "$0/fill"'); // as one that was told to end
-  try {
-    const read = async (): Promise<string> => {
-      const answer = await fetch(`${admin}/kv/colour?consistency=local`).catch(() => null);
-      return answer === null ? "" : answer.text();
-    };
-    await eventually(read, (text) => text === "blue", 30_000);
-    expect((await fetch(`${log}/checkpoint`)).status).toBe(200);
-    const inside = join(`/proc/${await cluster.pidOf("c")}/root`, dir);
-    expect(existsSync(join(inside, "running.json"))).toBe(false);
-    rmSync(join(inside, "fill"));
-    await eventually(() => existsSync(join(inside, "running.json")), Boolean, 30_000);
-  } finally {
-    await node.stdin.end();
-    await node.exited;
-  }
-});
-
-test.skipIf(!canMount)("a watch at a node whose store is full ends with NOT_READY, and goes on from there once there is room", async () => {
-  await using cluster = await HandCluster.open("--nodes", "3");
-  const { dir, admin } = cluster.node("c");
-  const put = (key: string, body: string): Promise<boolean> =>
-    eventually(async () => (await fetch(`${cluster.node("a").admin}/kv/${key}`, { method: "PUT", body })).ok, Boolean);
-  await put("colour", "blue");
-  await cluster.killNode("c");
-  const node = startOnTmpfs(dir, 64);
-  try {
-    const watch = (after: number): Promise<Response> => fetch(`${admin}/kv/?prefix=watched&watch=${after}`);
-    const has = (key: string): Promise<boolean> => eventually(async () => (await fetch(`${admin}/kv/${key}`).catch(() => null))?.status === 200, Boolean);
-    await has("colour");
-    const fill = join(`/proc/${await cluster.pidOf("c")}/root`, dir, "fill");
-    expect(() => writeFileSync(fill, new Uint8Array(64 * 2 ** 20))).toThrow("ENOSPC");
-    for (let n = 0; n < 12; n++) await put(`large${n}`, "x".repeat(1_000_000)); // more than the store has reserved
-    await put("watched", "meanwhile");
-    const told = await eventually(
-      async () => (await watch(0)).text(),
-      (text) => !text.includes("it knows no leader"), // its votes find no room either, and sooner
-    );
-    const lines = told.trimEnd().split("\n");
-    const [before, last] = lines.slice(-2).map((line) => JSON.parse(line) as { upTo: number });
-    expect(last).toMatchObject({ error: { code: "NOT_READY", message: expect.stringContaining("its store is full") } });
-    rmSync(fill);
-    await has("watched");
-    let text = "";
-    for await (const bytes of (await watch(before!.upTo)).body!) {
-      text += Buffer.from(bytes).toString();
-      if (text.includes("meanwhile")) break;
+test.skipIf(!canMount)(
+  "a node starts on a full disk: it serves what it has, and names itself in its folder once there is room",
+  async () => {
+    await using cluster = await HandCluster.open("--nodes", "3");
+    const { dir, admin, log } = cluster.node("c");
+    expect((await fetch(`${admin}/kv/colour`, { method: "PUT", body: "blue" })).status).toBe(200);
+    await cluster.killNode("c");
+    const node = startOnTmpfs(dir, 64, 'rm "$0/running.json"; head -c 1G /dev/zero > "$0/fill"'); // as one that was told to end
+    try {
+      const read = async (): Promise<string> => {
+        const answer = await fetch(`${admin}/kv/colour?consistency=local`).catch(() => null);
+        return answer === null ? "" : answer.text();
+      };
+      await eventually(read, (text) => text === "blue", 30_000);
+      expect((await fetch(`${log}/checkpoint`)).status).toBe(200);
+      const inside = join(`/proc/${await cluster.pidOf("c")}/root`, dir);
+      expect(existsSync(join(inside, "running.json"))).toBe(false);
+      rmSync(join(inside, "fill"));
+      await eventually(() => existsSync(join(inside, "running.json")), Boolean, 30_000);
+    } finally {
+      await node.stdin.end();
+      await node.exited;
     }
-    expect(text).toContain('"value":"meanwhile"');
-  } finally {
-    await node.stdin.end();
-    await node.exited;
-  }
-});
+  },
+);
+
+test.skipIf(!canMount)(
+  "a watch at a node whose store is full ends with NOT_READY, and goes on from there once there is room",
+  async () => {
+    await using cluster = await HandCluster.open("--nodes", "3");
+    const { dir, admin } = cluster.node("c");
+    const put = (key: string, body: string): Promise<boolean> =>
+      eventually(
+        async () =>
+          (await fetch(`${cluster.node("a").admin}/kv/${key}`, { method: "PUT", body })).ok,
+        Boolean,
+      );
+    await put("colour", "blue");
+    await cluster.killNode("c");
+    const node = startOnTmpfs(dir, 64);
+    try {
+      const watch = (after: number): Promise<Response> =>
+        fetch(`${admin}/kv/?prefix=watched&watch=${after}`);
+      const has = (key: string): Promise<boolean> =>
+        eventually(
+          async () => (await fetch(`${admin}/kv/${key}`).catch(() => null))?.status === 200,
+          Boolean,
+        );
+      await has("colour");
+      const fill = join(`/proc/${await cluster.pidOf("c")}/root`, dir, "fill");
+      expect(() => writeFileSync(fill, new Uint8Array(64 * 2 ** 20))).toThrow("ENOSPC");
+      for (let n = 0; n < 12; n++) await put(`large${n}`, "x".repeat(1_000_000)); // more than the store has reserved
+      await put("watched", "meanwhile");
+      const told = await eventually(
+        async () => (await watch(0)).text(),
+        (text) => !text.includes("it knows no leader"), // its votes find no room either, and sooner
+      );
+      const lines = told.trimEnd().split("\n");
+      const [before, last] = lines.slice(-2).map((line) => JSON.parse(line) as { upTo: number });
+      expect(last).toMatchObject({
+        error: { code: "NOT_READY", message: expect.stringContaining("its store is full") },
+      });
+      rmSync(fill);
+      await has("watched");
+      let text = "";
+      for await (const bytes of (await watch(before!.upTo)).body!) {
+        text += Buffer.from(bytes).toString();
+        if (text.includes("meanwhile")) break;
+      }
+      expect(text).toContain('"value":"meanwhile"');
+    } finally {
+      await node.stdin.end();
+      await node.exited;
+    }
+  },
+);
 
 test("an fsync that fails once under a step: it ends with STORE_SYNC_FAILED, nothing is signed from it, and the next run finishes", async () => {
   await using cluster = await HandCluster.open("--nodes", "3");
   await cluster.add("b", "one", "two");
-  const trace = 'strace -f -qq -o /dev/null -e trace=fdatasync -e inject=fdatasync:error=EIO:when=1 "$CAIRN" merge';
+  const trace =
+    'strace -f -qq -o /dev/null -e trace=fdatasync -e inject=fdatasync:error=EIO:when=1 "$CAIRN" merge';
   const heals: [step: string, then: string[][]][] = [
     [
       "fetch --storage b",
@@ -157,12 +189,15 @@ test("an fsync that fails once under a step: it ends with STORE_SYNC_FAILED, not
   for (const [step, then] of heals) {
     const failed = await cluster.shell(`${trace} ${step} --dir "$DIR" --json`);
     expect([step, failed.code, failed.status]).toEqual([step, "STORE_SYNC_FAILED", 1]);
-    if (existsSync(cluster.path("a", "merge/latch"))) expect((await cluster.merge("unlatch", "--yes")).status).toBe(0);
+    if (existsSync(cluster.path("a", "merge/latch")))
+      expect((await cluster.merge("unlatch", "--yes")).status).toBe(0);
     for (const words of then) expect((await cluster.merge(...words)).status).toBe(0);
   }
   expect([await cluster.served("a"), await cluster.served("b")]).toEqual([0, 0]);
   await cluster.round();
-  expect([await cluster.served("a"), await cluster.served("b"), await cluster.served("c")]).toEqual([2, 2, 2]);
+  expect([await cluster.served("a"), await cluster.served("b"), await cluster.served("c")]).toEqual(
+    [2, 2, 2],
+  );
   expect((await cluster.cairn("log", "verify")).status).toBe(0);
 });
 
@@ -172,7 +207,17 @@ test("an fsync that fails once under a secondary: the node ends with STORE_SYNC_
   await cluster.round();
   await cluster.killNode("c");
   const trace = straceInject("fdatasync", "error=EIO:when=2");
-  const words = [...trace, COMPILED[0] as string, "node", "run", "--dir", cluster.node("c").dir, "--no-merge", "--stdin", "--json"];
+  const words = [
+    ...trace,
+    COMPILED[0] as string,
+    "node",
+    "run",
+    "--dir",
+    cluster.node("c").dir,
+    "--no-merge",
+    "--stdin",
+    "--json",
+  ];
   const node = Bun.spawn(words, { stdin: "pipe", stdout: "pipe", stderr: "ignore" });
   const said = new Response(node.stdout).text();
   let added = 1;

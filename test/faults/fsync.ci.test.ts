@@ -45,17 +45,41 @@ test("a leader's or a follower's n-th flush fails once: it ends, nothing acknowl
     const at = round % 2 === 0 ? 0 : 2;
     const { dir } = live.node(at);
     await live.kill(at);
-    const journal = calls === LAST_RECORD ? ["accepts.0", "accepts.1"].flatMap((file) => ["-P", join(dir, file)]) : [];
-    const words = [...straceInject(calls, `${fault}:when=${nth}`), ...journal, ...COMPILED, "node", "run", "--dir", dir, "--no-merge", "--stdin"];
+    const journal =
+      calls === LAST_RECORD
+        ? ["accepts.0", "accepts.1"].flatMap((file) => ["-P", join(dir, file)])
+        : [];
+    const words = [
+      ...straceInject(calls, `${fault}:when=${nth}`),
+      ...journal,
+      ...COMPILED,
+      "node",
+      "run",
+      "--dir",
+      dir,
+      "--no-merge",
+      "--stdin",
+    ];
     const node = Bun.spawn(words, { stdin: "pipe", stdout: "ignore", stderr: "pipe" });
     const errors = node.stderr.text();
     // a member that is back needs a second to lead again, and flushes little before
-    for (let write = 0, untilMs = performance.now() + WRITES_MS; node.exitCode === null && performance.now() < untilMs; write++) {
+    for (
+      let write = 0, untilMs = performance.now() + WRITES_MS;
+      node.exitCode === null && performance.now() < untilMs;
+      write++
+    ) {
       const [key, value] = [`flush-${round}-${write}`, `${nth} of ${live.node(at).id}`];
-      const answer = await fetch(`${live.node(1).admin}/kv/${key}`, { method: "PUT", body: value }).catch(() => null);
+      const answer = await fetch(`${live.node(1).admin}/kv/${key}`, {
+        method: "PUT",
+        body: value,
+      }).catch(() => null);
       if (answer?.status === 200) acknowledged.set(key, value);
-      const own = await fetch(`${live.node(at).admin}/kv/own-${key}`, { method: "PUT", body: value }).catch(() => null);
-      if (own?.status === 503 && (await own.text()).includes('"NOT_READY"')) undone.push(`own-${key}`);
+      const own = await fetch(`${live.node(at).admin}/kv/own-${key}`, {
+        method: "PUT",
+        body: value,
+      }).catch(() => null);
+      if (own?.status === 503 && (await own.text()).includes('"NOT_READY"'))
+        undone.push(`own-${key}`);
       if (write > WRITES_FAST) await Bun.sleep(PAUSE_MS);
     }
     if (node.exitCode === null) node.stdin.end(); // its flush did not come: said below. A signal would end strace alone
@@ -63,7 +87,9 @@ test("a leader's or a follower's n-th flush fails once: it ends, nothing acknowl
       calls,
       nth,
       1,
-      expect.stringMatching(/error\[STORE_SYNC_FAILED\]: \S+\/(store|accepts(\.[01])?|running\.json): /),
+      expect.stringMatching(
+        /error\[STORE_SYNC_FAILED\]: \S+\/(store|accepts(\.[01])?|running\.json): /,
+      ),
     ]);
     const isMarked = existsSync(join(dir, "recheck"));
     const again = live.bench.spawn("node", "run", "--dir", dir, "--no-merge", "--stdin");
@@ -71,16 +97,20 @@ test("a leader's or a follower's n-th flush fails once: it ends, nothing acknowl
     if (isMarked) {
       rechecked++;
       const { value } = await notes.read();
-      expect(new TextDecoder().decode(value)).toMatch(/after a failed write or a damaged row \d+ rows were read, every checksum is right/);
+      expect(new TextDecoder().decode(value)).toMatch(
+        /after a failed write or a damaged row \d+ rows were read, every checksum is right/,
+      );
     }
     await live.serves(at);
     expect(existsSync(join(dir, "recheck"))).toBe(false);
   }
   expect(rechecked).toBeGreaterThan(2);
   expect(acknowledged.size).toBeGreaterThan(CALLS.length);
-  for (const [key, value] of acknowledged) expect(await (await fetch(`${live.node(1).admin}/kv/${key}`)).text()).toBe(value);
+  for (const [key, value] of acknowledged)
+    expect(await (await fetch(`${live.node(1).admin}/kv/${key}`)).text()).toBe(value);
   // who is told that it was not ready may ask another node
-  for (const key of undone) expect([key, (await fetch(`${live.node(1).admin}/kv/${key}`)).status]).toEqual([key, 404]);
+  for (const key of undone)
+    expect([key, (await fetch(`${live.node(1).admin}/kv/${key}`)).status]).toEqual([key, 404]);
   expect(await healthOf(live.node(1))).toBe(200);
   expect((await statusOf(live.node(0)))?.paxos.leader).not.toBe(null);
   await live.settled();

@@ -5,7 +5,15 @@
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { selfEnvironment } from "../../src/engine/node/os/self.ts";
-import { COMPILED, eventually, healthOf, isAlive, type Ready, type ReadyNode, UpBench } from "../node/up-bench.ts";
+import {
+  COMPILED,
+  eventually,
+  healthOf,
+  isAlive,
+  type Ready,
+  type ReadyNode,
+  UpBench,
+} from "../node/up-bench.ts";
 
 export type Step = {
   readonly step: string;
@@ -59,7 +67,12 @@ export class HandCluster implements AsyncDisposable {
 
   /** A command on this cluster. */
   async cairn(...words: string[]): Promise<Said> {
-    const { stdout, stderr, status } = await this.bench.run(...words, "--json", "--cluster", this.bench.data);
+    const { stdout, stderr, status } = await this.bench.run(
+      ...words,
+      "--json",
+      "--cluster",
+      this.bench.data,
+    );
     return said(stdout, stderr, status);
   }
 
@@ -69,7 +82,13 @@ export class HandCluster implements AsyncDisposable {
 
   /** A step in the folder of a node, the primary or not. */
   async step(name: string, ...words: string[]): Promise<Said> {
-    const { stdout, stderr, status } = await this.bench.run("merge", ...words, "--dir", this.node(name).dir, "--json");
+    const { stdout, stderr, status } = await this.bench.run(
+      "merge",
+      ...words,
+      "--dir",
+      this.node(name).dir,
+      "--json",
+    );
     return said(stdout, stderr, status);
   }
 
@@ -82,7 +101,11 @@ export class HandCluster implements AsyncDisposable {
     };
     await run("fetch");
     await run("backup");
-    for (let tries = 0, last = await run("dist"); last?.counts["published"] !== last?.counts["frontends"]; last = await run("dist"))
+    for (
+      let tries = 0, last = await run("dist");
+      last?.counts["published"] !== last?.counts["frontends"];
+      last = await run("dist")
+    )
       if (++tries > DIST_TRIES_MAX) throw new Error(`merge dist: ${JSON.stringify(last)}`);
   }
 
@@ -114,7 +137,11 @@ export class HandCluster implements AsyncDisposable {
   }
 
   /** Kills one daemon, does something to its folder, starts it again. */
-  async whileNodeIsDown(name: string, deed: () => Promise<void> | void, until: "ready" | "answers" = "ready"): Promise<void> {
+  async whileNodeIsDown(
+    name: string,
+    deed: () => Promise<void> | void,
+    until: "ready" | "answers" = "ready",
+  ): Promise<void> {
     await this.killNode(name);
     await deed();
     await this.startNode(name, until);
@@ -145,7 +172,12 @@ export class HandCluster implements AsyncDisposable {
   }
 
   /** Runs with a hand-over file changed, and puts it back. */
-  async withFile<T>(name: string, file: string, change: (text: string) => string, run: () => Promise<T>): Promise<T> {
+  async withFile<T>(
+    name: string,
+    file: string,
+    change: (text: string) => string,
+    run: () => Promise<T>,
+  ): Promise<T> {
     const path = this.path(name, file);
     const text = readFileSync(path, "utf8");
     writeFileSync(path, change(text));
@@ -165,8 +197,17 @@ export class HandCluster implements AsyncDisposable {
       CAIRN: COMPILED[0],
       DIR: this.node("a").dir,
     };
-    const child = Bun.spawn(["/bin/sh", "-c", line], { stdin: "ignore", stdout: "pipe", stderr: "pipe", env });
-    const [stdout, stderr, status] = await Promise.all([child.stdout.text(), child.stderr.text(), child.exited]);
+    const child = Bun.spawn(["/bin/sh", "-c", line], {
+      stdin: "ignore",
+      stdout: "pipe",
+      stderr: "pipe",
+      env,
+    });
+    const [stdout, stderr, status] = await Promise.all([
+      child.stdout.text(),
+      child.stderr.text(),
+      child.exited,
+    ]);
     return said(stdout, stderr, status);
   }
 
@@ -177,7 +218,9 @@ export class HandCluster implements AsyncDisposable {
 }
 
 function said(stdout: string, stderr: string, status: number): Said {
-  const rows = stdout.split("\n").flatMap((line) => (line.startsWith("{") ? [JSON.parse(line) as Record<string, unknown>] : []));
+  const rows = stdout
+    .split("\n")
+    .flatMap((line) => (line.startsWith("{") ? [JSON.parse(line) as Record<string, unknown>] : []));
   const error = rows.at(-1)?.["error"] as { code: string; message?: string } | undefined;
   const last = /error\[(\w+)\]: (.*)/.exec(stderr);
   return {
@@ -193,7 +236,10 @@ function said(stdout: string, stderr: string, status: number): Said {
 /** A killed child of a process that did not yet ask for it. Its ports are free once its last thread has ended too. */
 function isZombie(pid: number): boolean {
   try {
-    return readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1]?.startsWith("Z") === true && readdirSync(`/proc/${pid}/task`).length === 1;
+    return (
+      readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1]?.startsWith("Z") === true &&
+      readdirSync(`/proc/${pid}/task`).length === 1
+    );
   } catch {
     return true;
   }

@@ -14,14 +14,15 @@ import { type Call, CrashingCluster, NODES, type NodeName } from "./crashing-clu
 
 type CallName = "fdatasync" | "fsync" | "rename" | "pwrite64";
 /** Words of a step, as `cairn merge` takes them, and the calls it makes in a run: only queue and dist do all of them. */
-const STEPS: readonly { readonly words: readonly string[]; readonly calls: readonly CallName[] }[] = [
-  { words: ["fetch", "--storage", "a"], calls: ["fdatasync", "pwrite64"] },
-  { words: ["fetch", "--storage", "b"], calls: ["fdatasync", "pwrite64"] },
-  { words: ["queue"], calls: ["fdatasync", "fsync", "rename", "pwrite64"] },
-  { words: ["backup", "--secondary", "b"], calls: ["fsync", "rename", "pwrite64"] },
-  { words: ["backup", "--secondary", "c"], calls: ["fsync", "rename", "pwrite64"] },
-  { words: ["dist"], calls: ["fdatasync", "fsync", "rename", "pwrite64"] },
-];
+const STEPS: readonly { readonly words: readonly string[]; readonly calls: readonly CallName[] }[] =
+  [
+    { words: ["fetch", "--storage", "a"], calls: ["fdatasync", "pwrite64"] },
+    { words: ["fetch", "--storage", "b"], calls: ["fdatasync", "pwrite64"] },
+    { words: ["queue"], calls: ["fdatasync", "fsync", "rename", "pwrite64"] },
+    { words: ["backup", "--secondary", "b"], calls: ["fsync", "rename", "pwrite64"] },
+    { words: ["backup", "--secondary", "c"], calls: ["fsync", "rename", "pwrite64"] },
+    { words: ["dist"], calls: ["fdatasync", "fsync", "rename", "pwrite64"] },
+  ];
 /** A daemon renames once, when it starts; pages are written more often than synced. */
 const DAEMON_CALLS: readonly CallName[] = ["fdatasync", "fdatasync", "pwrite64"];
 /** A process that has not come to its call by then is killed where it is. */
@@ -59,7 +60,10 @@ export const pointText = ({ victim, call }: KillPoint): string =>
 /** Each step and each node at its calls, a third of them with the whole cluster, one in eight at a time instead; drawn from the seed. */
 export function planKills(count: number, seed: number): KillPoint[] {
   const dice = prng(seed);
-  const victims: readonly { readonly victim: KillPoint["victim"]; readonly calls: readonly CallName[] }[] = [
+  const victims: readonly {
+    readonly victim: KillPoint["victim"];
+    readonly calls: readonly CallName[];
+  }[] = [
     ...STEPS.map(({ words, calls }) => ({ victim: { kind: "step", words }, calls }) as const),
     ...NODES.map((name) => ({ victim: { kind: "node", name }, calls: DAEMON_CALLS }) as const),
     { victim: { kind: "loop" }, calls: [] },
@@ -69,7 +73,11 @@ export function planKills(count: number, seed: number): KillPoint[] {
     const name = calls[Math.floor(at / victims.length) % Math.max(1, calls.length)];
     const isTimed = nextBelow(dice, 8) === 0;
     const nth = 1 + nextBelow(dice, name === "pwrite64" ? 16 : 6);
-    return { victim, scope: nextBelow(dice, 3) === 0 ? "cluster" : "process", call: name === undefined || isTimed ? null : { name, nth } };
+    return {
+      victim,
+      scope: nextBelow(dice, 3) === 0 ? "cluster" : "process",
+      call: name === undefined || isTimed ? null : { name, nth },
+    };
   });
 }
 
@@ -113,12 +121,28 @@ export class KillRun implements AsyncDisposable {
     await this.settle(owed);
     await this.verify();
     if (this.wrong.length > 0) throw new Error(this.wrong.join("\n"));
-    const [acknowledged, size, settledMs] = [owed.size, this.leaves.length, Math.round(performance.now() - startedMs)];
-    return { event: "kill", point: pointText(point), scope: point.scope, died, acknowledged, size, settledMs };
+    const [acknowledged, size, settledMs] = [
+      owed.size,
+      this.leaves.length,
+      Math.round(performance.now() - startedMs),
+    ];
+    return {
+      event: "kill",
+      point: pointText(point),
+      scope: point.scope,
+      died,
+      acknowledged,
+      size,
+      settledMs,
+    };
   }
 
   /** Clients stop, everything is read once more from the disks of nodes that do not run, every head that was seen is folded anew. */
-  async finish(): Promise<{ readonly entries: number; readonly acknowledged: number; readonly heads: number }> {
+  async finish(): Promise<{
+    readonly entries: number;
+    readonly acknowledged: number;
+    readonly heads: number;
+  }> {
     this.stopping = true;
     await Promise.all(this.workers);
     await this.settle(this.acknowledged);
@@ -136,11 +160,19 @@ export class KillRun implements AsyncDisposable {
     }
     for (const [size, root] of rootsAt(this.leaves, new Set(this.heads.keys()))) {
       const seen = this.heads.get(size);
-      if (seen?.root !== root) this.wrong.push(`${seen?.node} served root ${seen?.root} for size ${size}; its entries have ${root}`);
+      if (seen?.root !== root)
+        this.wrong.push(
+          `${seen?.node} served root ${seen?.root} for size ${size}; its entries have ${root}`,
+        );
     }
-    if (this.inLog.size !== this.leaves.length) this.wrong.push(`${this.leaves.length - this.inLog.size} entries are in the log twice`);
+    if (this.inLog.size !== this.leaves.length)
+      this.wrong.push(`${this.leaves.length - this.inLog.size} entries are in the log twice`);
     if (this.wrong.length > 0) throw new Error(this.wrong.join("\n"));
-    return { entries: this.leaves.length, acknowledged: this.acknowledged.size, heads: this.heads.size };
+    return {
+      entries: this.leaves.length,
+      acknowledged: this.acknowledged.size,
+      heads: this.heads.size,
+    };
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -151,7 +183,14 @@ export class KillRun implements AsyncDisposable {
 
   private async die({ victim, call }: KillPoint): Promise<"call" | "time"> {
     const { cluster } = this;
-    if (victim.kind === "step") return (await cluster.stepDies(victim.words, call ?? NEVER, call === null ? this.randomMs() : REACH_MS)) ? "call" : "time";
+    if (victim.kind === "step")
+      return (await cluster.stepDies(
+        victim.words,
+        call ?? NEVER,
+        call === null ? this.randomMs() : REACH_MS,
+      ))
+        ? "call"
+        : "time";
     if (call !== null && victim.kind === "node") {
       await cluster.kill(victim.name);
       await cluster.startNode(victim.name, call);
@@ -170,12 +209,16 @@ export class KillRun implements AsyncDisposable {
     const { log } = this.cluster.node(name);
     while (!this.stopping) {
       const count = 1 + nextBelow(this.dice, ENTRIES_A_POST_MAX);
-      const entries = Array.from({ length: count }, () => utf8(`entry ${this.next++} ${"x".repeat(nextBelow(this.dice, 200))}`));
+      const entries = Array.from({ length: count }, () =>
+        utf8(`entry ${this.next++} ${"x".repeat(nextBelow(this.dice, 200))}`),
+      );
       const answer = await post(`${log}/add-many`, bundleOf(entries));
       if (answer?.status === 202) {
         const receipts = answer.body.trimEnd().split("\n");
-        if (receipts.length !== count) this.wrong.push(`${name} gave ${receipts.length} receipts for ${count} entries`);
-        for (const line of receipts) this.acknowledged.add((JSON.parse(line) as { leafHash: string }).leafHash);
+        if (receipts.length !== count)
+          this.wrong.push(`${name} gave ${receipts.length} receipts for ${count} entries`);
+        for (const line of receipts)
+          this.acknowledged.add((JSON.parse(line) as { leafHash: string }).leafHash);
       }
       await Bun.sleep(CLIENT_EVERY_MS);
     }
@@ -191,7 +234,8 @@ export class KillRun implements AsyncDisposable {
       const { size, root } = openCheckpoint(new Uint8Array(note), { origin, publicKey });
       const [before, seen] = [this.served.get(name) ?? 0, this.heads.get(size)];
       if (size < before) this.wrong.push(`${name} served ${size} after ${before}`);
-      if (seen !== undefined && seen.root !== toHex(root)) this.wrong.push(`size ${size}: ${name} served ${toHex(root)}, ${seen.node} ${seen.root}`);
+      if (seen !== undefined && seen.root !== toHex(root))
+        this.wrong.push(`size ${size}: ${name} served ${toHex(root)}, ${seen.node} ${seen.root}`);
       this.served.set(name, size);
       this.heads.set(size, { root: toHex(root), node: name });
     }
@@ -202,14 +246,22 @@ export class KillRun implements AsyncDisposable {
     const deadline = performance.now() + SETTLE_MS;
     const marks = NODES.map((name) => [name, utf8(`settled ${this.next++} ${name}`)] as const);
     for (const [name, entry] of marks)
-      while ((await post(`${this.cluster.node(name).log}/add?wait=signed&timeoutMs=20000`, entry))?.status !== 200)
-        if (performance.now() > deadline) throw new Error(`nothing new is signed for ${name} within ${SETTLE_MS} ms; ${await this.standing()}`);
+      while (
+        (await post(`${this.cluster.node(name).log}/add?wait=signed&timeoutMs=20000`, entry))
+          ?.status !== 200
+      )
+        if (performance.now() > deadline)
+          throw new Error(
+            `nothing new is signed for ${name} within ${SETTLE_MS} ms; ${await this.standing()}`,
+          );
     for (;;) {
       await this.readLog();
       const missing = [...owed].filter((hash) => !this.inLog.has(hash));
       if (missing.length === 0) return;
       if (performance.now() > deadline)
-        throw new Error(`${missing.length} acknowledged entries are not in the log, ${missing[0]} among them; ${await this.standing()}`);
+        throw new Error(
+          `${missing.length} acknowledged entries are not in the log, ${missing[0]} among them; ${await this.standing()}`,
+        );
       await Bun.sleep(WATCH_EVERY_MS);
     }
   }
@@ -220,12 +272,20 @@ export class KillRun implements AsyncDisposable {
   }
 
   private async readLog(): Promise<void> {
-    const { stdout, status, stderr } = await this.cluster.run("log", "tail", "--from", String(this.leaves.length), "--json");
-    if (status !== 0 && !stderr.includes("LOG_RANGE") && !stdout.includes("LOG_RANGE")) throw new Error(`log tail: ${status} ${stdout.slice(-500)}${stderr}`);
+    const { stdout, status, stderr } = await this.cluster.run(
+      "log",
+      "tail",
+      "--from",
+      String(this.leaves.length),
+      "--json",
+    );
+    if (status !== 0 && !stderr.includes("LOG_RANGE") && !stdout.includes("LOG_RANGE"))
+      throw new Error(`log tail: ${status} ${stdout.slice(-500)}${stderr}`);
     for (const line of stdout.split("\n")) {
       const row = line === "" ? {} : (JSON.parse(line) as { index?: number; leafHash?: string });
       if (row.leafHash === undefined) continue;
-      if (row.index !== this.leaves.length) throw new Error(`log tail: index ${row.index} after ${this.leaves.length}`);
+      if (row.index !== this.leaves.length)
+        throw new Error(`log tail: index ${row.index} after ${this.leaves.length}`);
       this.leaves.push(row.leafHash);
       this.inLog.add(row.leafHash);
     }
@@ -240,7 +300,10 @@ export class KillRun implements AsyncDisposable {
 /** More calls than any process makes. */
 const NEVER: Call = { name: "fdatasync", nth: 60_000 };
 
-async function post(url: string, body: Uint8Array): Promise<{ readonly status: number; readonly body: string } | null> {
+async function post(
+  url: string,
+  body: Uint8Array,
+): Promise<{ readonly status: number; readonly body: string } | null> {
   try {
     const answer = await fetch(url, { method: "POST", body, signal: AbortSignal.timeout(30_000) });
     return { status: answer.status, body: await answer.text() };
@@ -260,7 +323,11 @@ function rootsAt(leaves: readonly string[], sizes: ReadonlySet<number>): Map<num
       top = { width: 2 * top.width, hash: naiveNode(left.hash, top.hash) };
     }
     stack.push(top);
-    if (sizes.has(at + 1)) roots.set(at + 1, toHex(stack.map(({ hash }) => hash).reduceRight((right, left) => naiveNode(left, right))));
+    if (sizes.has(at + 1))
+      roots.set(
+        at + 1,
+        toHex(stack.map(({ hash }) => hash).reduceRight((right, left) => naiveNode(left, right))),
+      );
   }
   return roots;
 }

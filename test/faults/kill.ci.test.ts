@@ -4,9 +4,17 @@ import { COMPILED } from "../node/up-bench.ts";
 import { type KillPoint, KillRun } from "./kill-run.ts";
 
 const POINTS: readonly KillPoint[] = [
-  { victim: { kind: "step", words: ["queue"] }, call: { name: "fdatasync", nth: 2 }, scope: "process" },
+  {
+    victim: { kind: "step", words: ["queue"] },
+    call: { name: "fdatasync", nth: 2 },
+    scope: "process",
+  },
   { victim: { kind: "step", words: ["dist"] }, call: { name: "rename", nth: 1 }, scope: "cluster" },
-  { victim: { kind: "step", words: ["backup", "--secondary", "b"] }, call: { name: "fsync", nth: 2 }, scope: "process" },
+  {
+    victim: { kind: "step", words: ["backup", "--secondary", "b"] },
+    call: { name: "fsync", nth: 2 },
+    scope: "process",
+  },
   { victim: { kind: "node", name: "c" }, call: { name: "fdatasync", nth: 3 }, scope: "process" },
   { victim: { kind: "node", name: "a" }, call: { name: "pwrite64", nth: 4 }, scope: "cluster" },
   { victim: { kind: "loop" }, call: null, scope: "process" },

@@ -20,10 +20,15 @@ test.each([
     const script = `const { openEnvironment } = await import(${JSON.stringify(LMDB)});
     for (let i = 0; i < 60; i++, await Bun.sleep(5)) await (await openEnvironment(${JSON.stringify(dir)}, ["rows"])).close();`;
     // between reading the newest commit's number and telling it to all
-    const opener = Bun.spawn([...straceInject("pread64", "delay_exit=3000"), process.execPath, "-e", script], { stderr: "inherit" });
+    const opener = Bun.spawn(
+      [...straceInject("pread64", "delay_exit=3000"), process.execPath, "-e", script],
+      { stderr: "inherit" },
+    );
     let count = 0;
     while (opener.exitCode === null && opener.signalCode === null) {
-      await environment.stores.rows.commit([{ op: "put", key: u64be(++count), value: u64be(count) }]);
+      await environment.stores.rows.commit([
+        { op: "put", key: u64be(++count), value: u64be(count) },
+      ]);
       await Bun.sleep(1); // what is told during a commit does no harm
     }
     const { keyCount } = environment.stores.rows.stat();

@@ -3,7 +3,15 @@
  * with exit 7 and names file and key, the others go on and answer what it cannot, and each way back that the hint names works.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { cpSync, readFileSync, renameSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
+import {
+  cpSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { liveCluster } from "../node/live-cluster.ts";
 import { COMPILED, eventually, isAlive, statusOf } from "../node/up-bench.ts";
@@ -14,7 +22,8 @@ const live = liveCluster(COMPILED, 120_000);
 const KEYS = 60;
 const textOf = (at: number): string => `value-${String(at).padStart(4, "0")}-${"x".repeat(400)}`;
 const file = (...parts: string[]): string => join(live.node(2).dir, ...parts);
-const cairn = (words: string): ReturnType<typeof live.bench.run> => live.bench.run(...words.split(" "), "--timeout", "30s");
+const cairn = (words: string): ReturnType<typeof live.bench.run> =>
+  live.bench.run(...words.split(" "), "--timeout", "30s");
 
 /** The byte behind the `nth` place where the text lies, or behind each: some are in pages that nobody refers to any more. */
 function flip(path: string, text: string, nth: number): void {
@@ -27,7 +36,11 @@ function flip(path: string, text: string, nth: number): void {
 }
 
 async function written(): Promise<void> {
-  for (let at = 0; at < KEYS; at++) expect((await fetch(`${live.node(0).admin}/kv/key-${at}`, { method: "PUT", body: textOf(at) })).status).toBe(200);
+  for (let at = 0; at < KEYS; at++)
+    expect(
+      (await fetch(`${live.node(0).admin}/kv/key-${at}`, { method: "PUT", body: textOf(at) }))
+        .status,
+    ).toBe(200);
   await live.settled();
 }
 
@@ -43,7 +56,10 @@ async function refuses(damage: () => void, why: RegExp): Promise<void> {
   const others = await cairn("kv put key-0 others");
   expect([others.stderr, others.status]).toEqual(["", 0]);
   const check = await live.bench.run("store", "check", live.node(2).dir);
-  expect([check.status, check.stderr]).toEqual([7, expect.stringMatching(/STORE_(CORRUPT|TRUNCATED)/)]);
+  expect([check.status, check.stderr]).toEqual([
+    7,
+    expect.stringMatching(/STORE_(CORRUPT|TRUNCATED)/),
+  ]);
 }
 
 test("each damaged file is named, the others go on, and the hint's ways back work", async () => {
@@ -59,11 +75,23 @@ test("each damaged file is named, the others go on, and the hint's ways back wor
   const journal = file("accepts.0");
 
   const replaceable: [() => void, RegExp][] = [
-    [() => truncateSync(store, statSync(store).size / 2), /STORE_TRUNCATED\]: \S+data\.mdb: \d+ bytes, page \d+ is in use/],
-    [() => writeFileSync(store, new Uint8Array(statSync(store).size)), /STORE_CORRUPT\]: \S+data\.mdb: no meta page/],
-    [() => flip(store, "node/birth", -1), /STORE_CORRUPT\]: \S+store:local: (key node\/birth: |.*birth)/],
+    [
+      () => truncateSync(store, statSync(store).size / 2),
+      /STORE_TRUNCATED\]: \S+data\.mdb: \d+ bytes, page \d+ is in use/,
+    ],
+    [
+      () => writeFileSync(store, new Uint8Array(statSync(store).size)),
+      /STORE_CORRUPT\]: \S+data\.mdb: no meta page/,
+    ],
+    [
+      () => flip(store, "node/birth", -1),
+      /STORE_CORRUPT\]: \S+store:local: (key node\/birth: |.*birth)/,
+    ],
     [() => rmSync(journal), /STORE_CORRUPT\]: \S+accepts: neither \S+accepts\.0 nor/],
-    [() => flip(journal, "CJRN", 1), /STORE_CORRUPT\]: \S+accepts\.0: record \d+ at \d+ is damaged/],
+    [
+      () => flip(journal, "CJRN", 1),
+      /STORE_CORRUPT\]: \S+accepts\.0: record \d+ at \d+ is damaged/,
+    ],
     [() => truncateSync(journal, 4_096), /STORE_TRUNCATED\]: \S+accepts\.0: 4096 bytes/],
   ];
   for (const [damage, why] of replaceable) {
@@ -72,9 +100,15 @@ test("each damaged file is named, the others go on, and the hint's ways back wor
   }
 
   // a version of Paxos is read at each start, and named as `store get` takes it
-  await refuses(() => flip(store, textOf(30).slice(0, 10), -1), /STORE_CORRUPT\]: \S+store:replicated: key paxos\/0x[0-9a-f]{16}: checksum/);
+  await refuses(
+    () => flip(store, textOf(30).slice(0, 10), -1),
+    /STORE_CORRUPT\]: \S+store:replicated: key paxos\/0x[0-9a-f]{16}: checksum/,
+  );
   const copied = await cairn("sync offline a c --yes");
-  expect([copied.status, copied.stdout]).toEqual([0, expect.stringContaining("c is equal to a at")]);
+  expect([copied.status, copied.stdout]).toEqual([
+    0,
+    expect.stringContaining("c is equal to a at"),
+  ]);
   live.start(2);
   await live.serves(2);
   await live.settled();
@@ -84,8 +118,12 @@ test("each damaged file is named, the others go on, and the hint's ways back wor
   await live.kill(2);
   flip(journal, "CJRN", 1);
   const useless = await cairn("sync offline a c --yes");
-  expect([useless.status, useless.stderr]).toEqual([7, expect.stringContaining("accepts.0: record")]);
-  for (const part of ["store", "accepts.0"]) renameSync(file(part), join(live.bench.folder, `bad-${part}`));
+  expect([useless.status, useless.stderr]).toEqual([
+    7,
+    expect.stringContaining("accepts.0: record"),
+  ]);
+  for (const part of ["store", "accepts.0"])
+    renameSync(file(part), join(live.bench.folder, `bad-${part}`));
   const replaced = await cairn("node replace c --yes");
   expect([replaced.stderr, replaced.status]).toEqual([expect.not.stringContaining("error"), 0]);
   live.start(2);

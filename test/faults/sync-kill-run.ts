@@ -13,7 +13,11 @@ const VALUE_COUNT = 128;
 const VICTIMS = ["requester at a call", "requester", "provider", "leader"] as const;
 const PHASES = ["clearing", "copying", "verifying"] as const;
 /** Calls of one thread, from the first one behind a start to the last one of a copy. */
-const CALLS: readonly { readonly name: Call["name"]; readonly from: number; readonly count: number }[] = [
+const CALLS: readonly {
+  readonly name: Call["name"];
+  readonly from: number;
+  readonly count: number;
+}[] = [
   { name: "fdatasync", from: 6, count: 40 },
   { name: "pwrite64", from: 30, count: 400 },
 ];
@@ -30,7 +34,12 @@ export type SyncKill = {
   readonly backMs: number;
 };
 
-export async function runSyncKills(binary: string, count: number, seed: number, onKill: (kill: SyncKill) => void): Promise<{ readonly writes: number }> {
+export async function runSyncKills(
+  binary: string,
+  count: number,
+  seed: number,
+  onKill: (kill: SyncKill) => void,
+): Promise<{ readonly writes: number }> {
   await using cluster = await CrashingCluster.open(binary);
   for (const name of NODES) await cluster.startNode(name);
   const run = new SyncKillRun(cluster, prng(seed));
@@ -52,7 +61,8 @@ class SyncKillRun {
 
   async fill(): Promise<void> {
     await this.allReady();
-    for (let at = 0; at < VALUE_COUNT; at++) await this.write(`large/${at}`, String(at % 10).repeat(VALUE_BYTES));
+    for (let at = 0; at < VALUE_COUNT; at++)
+      await this.write(`large/${at}`, String(at % 10).repeat(VALUE_BYTES));
   }
 
   async kill(at: number): Promise<SyncKill> {
@@ -70,10 +80,13 @@ class SyncKillRun {
       );
     }
     const before = this.write(`between/${at}`, `kill ${at}`);
-    await fetch(`${cluster.node(copied).admin}/sync/force`, { method: "POST", body: "{}" }).catch(() => null); // it may die of it
+    await fetch(`${cluster.node(copied).admin}/sync/force`, { method: "POST", body: "{}" }).catch(
+      () => null,
+    ); // it may die of it
     const wanted = PHASES[Math.floor(at / VICTIMS.length) % PHASES.length] as string;
     const seen = await this.follow(copied, call === null ? wanted : null);
-    const node = who === "provider" ? seen.provider : who === "leader" ? await this.leader(copied) : copied;
+    const node =
+      who === "provider" ? seen.provider : who === "leader" ? await this.leader(copied) : copied;
     if (call !== null) await cluster.dies(copied, DIES_MS);
     const startMs = performance.now();
     await cluster.kill(node);
@@ -85,12 +98,16 @@ class SyncKillRun {
 
   /** All is there, on every node, and every two stores are equal. */
   async end(): Promise<number> {
-    const lasts = async (): Promise<(number | undefined)[]> => Promise.all(NODES.map(async (name) => (await statusOf(this.cluster.node(name)))?.paxos.applied));
+    const lasts = async (): Promise<(number | undefined)[]> =>
+      Promise.all(
+        NODES.map(async (name) => (await statusOf(this.cluster.node(name)))?.paxos.applied),
+      );
     await eventually(lasts, (applied) => new Set(applied).size === 1);
     for (const name of NODES)
       for (const [key, value] of this.written) {
         const answer = await fetch(`${this.cluster.node(name).admin}/kv/${key}?consistency=local`);
-        if (answer.status !== 200 || (await answer.text()) !== value) throw new Error(`${key} at ${name}: ${answer.status}, not what was acknowledged`);
+        if (answer.status !== 200 || (await answer.text()) !== value)
+          throw new Error(`${key} at ${name}: ${answer.status}, not what was acknowledged`);
       }
     const differences = await this.cluster.differences();
     if (differences.length > 0) throw new Error(differences.join("\n"));
@@ -103,10 +120,19 @@ class SyncKillRun {
   }
 
   /** Until the phase, or until its synchronisation or its process ended; half a store is never read meanwhile. */
-  private async follow(name: NodeName, wanted: string | null): Promise<{ phase: string | null; provider: NodeName }> {
+  private async follow(
+    name: NodeName,
+    wanted: string | null,
+  ): Promise<{ phase: string | null; provider: NodeName }> {
     const node = this.cluster.node(name);
-    let [phase, provider]: [string | null, NodeName] = [null, NODES.find((each) => each !== name) ?? "a"];
-    for (const untilMs = performance.now() + PHASE_MS; performance.now() < untilMs && this.cluster.isUp(name); ) {
+    let [phase, provider]: [string | null, NodeName] = [
+      null,
+      NODES.find((each) => each !== name) ?? "a",
+    ];
+    for (
+      const untilMs = performance.now() + PHASE_MS;
+      performance.now() < untilMs && this.cluster.isUp(name);
+    ) {
       const sync: NodeStatus["sync"] = (await statusOf(node))?.sync ?? null;
       if (sync?.synchronizing !== true) {
         if (phase !== null || wanted === null) break;
@@ -115,7 +141,8 @@ class SyncKillRun {
       phase = sync.phase;
       provider = NODES.find((each) => each === sync.provider) ?? provider;
       const read = await fetch(`${node.admin}/kv/large%2F1?consistency=local`).catch(() => null);
-      if (read?.status === 200 && (await statusOf(node))?.sync?.synchronizing === true) throw new Error(`${name} is read while its store is replaced`);
+      if (read?.status === 200 && (await statusOf(node))?.sync?.synchronizing === true)
+        throw new Error(`${name} is read while its store is replaced`);
       if (phase === wanted) break;
     }
     return { phase, provider };
@@ -128,9 +155,16 @@ class SyncKillRun {
   }
 
   private async write(key: string, value: string): Promise<void> {
-    for (const untilMs = performance.now() + BACK_MS; performance.now() < untilMs; await Bun.sleep(50)) {
+    for (
+      const untilMs = performance.now() + BACK_MS;
+      performance.now() < untilMs;
+      await Bun.sleep(50)
+    ) {
       const name = NODES[nextBelow(this.dice, NODES.length)] as NodeName;
-      const answer = await fetch(`${this.cluster.node(name).admin}/kv/${key}`, { method: "PUT", body: value }).catch(() => null);
+      const answer = await fetch(`${this.cluster.node(name).admin}/kv/${key}`, {
+        method: "PUT",
+        body: value,
+      }).catch(() => null);
       if (answer?.status !== 200) continue; // done or not, it is written again
       this.written.set(key, value);
       return;

@@ -4,7 +4,14 @@
  */
 import { expect, test } from "bun:test";
 import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED, eventually, healthOf, type NodeStatus, type ReadyNode, statusOf } from "../node/up-bench.ts";
+import {
+  COMPILED,
+  eventually,
+  healthOf,
+  type NodeStatus,
+  type ReadyNode,
+  statusOf,
+} from "../node/up-bench.ts";
 
 /** A leader trims nothing before a minute is over, since an earlier one's holds may last as long. */
 const TRIM_MS = 150_000;
@@ -24,14 +31,25 @@ const put = (at: number, key: string, body: string | Uint8Array<ArrayBuffer>): P
 test(
   "a laggard is killed at each phase of its sync, and in the end has what the others have",
   async () => {
-    for (let at = 0; at < VALUE_COUNT; at++) expect((await put(0, `large/${at}`, new Uint8Array(VALUE_BYTES).fill(at))).status).toBe(200);
+    for (let at = 0; at < VALUE_COUNT; at++)
+      expect((await put(0, `large/${at}`, new Uint8Array(VALUE_BYTES).fill(at))).status).toBe(200);
     const before = (await statusOf(node(2)))?.paxos.last ?? 0;
     await live.kill(2, node(2).pid);
     // writes go on until what c would need next is trimmed away
     let written = 0;
-    for (const untilMs = performance.now() + TRIM_MS; ((await statusOf(node(0)))?.paxos.first ?? 0) <= before + 1; ) {
-      if (performance.now() > untilMs) throw new Error(`nothing was trimmed: ${JSON.stringify(await statusOf(node(0)))}, c was at ${before}`);
-      await Promise.all(Array.from({ length: 20 }, (_, at) => put(at % 2, `small/${written + at}`, `value ${written + at}`)));
+    for (
+      const untilMs = performance.now() + TRIM_MS;
+      ((await statusOf(node(0)))?.paxos.first ?? 0) <= before + 1;
+    ) {
+      if (performance.now() > untilMs)
+        throw new Error(
+          `nothing was trimmed: ${JSON.stringify(await statusOf(node(0)))}, c was at ${before}`,
+        );
+      await Promise.all(
+        Array.from({ length: 20 }, (_, at) =>
+          put(at % 2, `small/${written + at}`, `value ${written + at}`),
+        ),
+      );
       written += 20;
     }
 
@@ -48,11 +66,18 @@ test(
           seen.add(now.sync.phase);
           // half a store is not read, whatever one asks
           const health = await healthOf(node(2));
-          const read = await fetch(`${node(2).admin}/kv/small%2F1?consistency=local`).catch(() => null);
-          if (read !== null && (await statusOf(node(2)))?.sync?.synchronizing === true) expect([health === 200, read.status]).toEqual([false, 503]); // else it ended meanwhile
+          const read = await fetch(`${node(2).admin}/kv/small%2F1?consistency=local`).catch(
+            () => null,
+          );
+          if (read !== null && (await statusOf(node(2)))?.sync?.synchronizing === true)
+            expect([health === 200, read.status]).toEqual([false, 503]); // else it ended meanwhile
         }
         status = now;
-        if ((now.sync?.synchronizing === true && now.sync.phase === wanted) || (await healthOf(node(2))) === 200) break;
+        if (
+          (now.sync?.synchronizing === true && now.sync.phase === wanted) ||
+          (await healthOf(node(2))) === 200
+        )
+          break;
       }
       await live.kill(2, status.pid);
       await put(round % 2, `between/${round}`, "written while c was down");
@@ -66,7 +91,9 @@ test(
       60_000,
     );
     await live.settled();
-    expect(await (await fetch(`${node(2).admin}/kv/between%2F4?consistency=local`)).text()).toBe("written while c was down");
+    expect(await (await fetch(`${node(2).admin}/kv/between%2F4?consistency=local`)).text()).toBe(
+      "written while c was down",
+    );
     expect(await live.bench.differences(live.ready.nodes)).toEqual([]);
   },
   LIMIT_MS,

@@ -5,7 +5,16 @@
  */
 import { stat } from "node:fs/promises";
 import { join } from "node:path";
-import { eventually, healthOf, isAlive, type NodeStatus, type Ready, type ReadyNode, statusOf, UpBench } from "../node/up-bench.ts";
+import {
+  eventually,
+  healthOf,
+  isAlive,
+  type NodeStatus,
+  type Ready,
+  type ReadyNode,
+  statusOf,
+  UpBench,
+} from "../node/up-bench.ts";
 
 const CLIENTS = 4;
 const KEYS = 500;
@@ -25,9 +34,18 @@ export type TrimTurn = {
   readonly backMs: number;
   readonly fileBytes: number;
 };
-export type TrimReport = { readonly writes: number; readonly versions: number; readonly first: number; readonly turns: readonly TrimTurn[] };
+export type TrimReport = {
+  readonly writes: number;
+  readonly versions: number;
+  readonly first: number;
+  readonly turns: readonly TrimTurn[];
+};
 
-export async function runTrimReal(binary: string, minutes: number, onTurn: (turn: TrimTurn) => void): Promise<TrimReport> {
+export async function runTrimReal(
+  binary: string,
+  minutes: number,
+  onTurn: (turn: TrimTurn) => void,
+): Promise<TrimReport> {
   await using bench = await UpBench.open([binary]);
   const { ready } = await bench.up("--no-merge");
   const run = new TrimRun(bench, ready);
@@ -107,9 +125,12 @@ class TrimRun {
     );
     const differences = await this.bench.differences(this.nodes);
     if (differences.length > 0) throw new Error(differences.join("\n"));
-    const sizes = await Promise.all(this.nodes.map(async ({ dir }) => (await stat(join(dir, "store", "data.mdb"))).size));
+    const sizes = await Promise.all(
+      this.nodes.map(async ({ dir }) => (await stat(join(dir, "store", "data.mdb"))).size),
+    );
     const largest = Math.max(...sizes);
-    if (largest > FILE_BYTES_MAX) throw new Error(`a store has ${largest} bytes, more than ${FILE_BYTES_MAX}`);
+    if (largest > FILE_BYTES_MAX)
+      throw new Error(`a store has ${largest} bytes, more than ${FILE_BYTES_MAX}`);
     this.isPaused = false;
     return largest;
   }
@@ -121,7 +142,10 @@ class TrimRun {
       this.writing += 1;
       const node = this.node(Math.floor(Math.random() * this.nodes.length));
       const body = crypto.getRandomValues(new Uint8Array(VALUE_BYTES));
-      const answer = await fetch(`${node.admin}/kv/key-${Math.floor(Math.random() * KEYS)}`, { method: "PUT", body }).catch(() => null);
+      const answer = await fetch(`${node.admin}/kv/key-${Math.floor(Math.random() * KEYS)}`, {
+        method: "PUT",
+        body,
+      }).catch(() => null);
       if (answer?.status === 200) this.writes += 1;
       this.writing -= 1;
     }

@@ -1,6 +1,12 @@
 /** The admin port's answers to requests as a handler sees them (engine/gateway/admin.ts): who may ask, with which method and patience, and when to ask again. */
 import { expect, test } from "bun:test";
-import { type AdminView, answerAdmin, healthAnswer, type Missing, metricsText } from "../../src/engine/gateway/admin.ts";
+import {
+  type AdminView,
+  answerAdmin,
+  healthAnswer,
+  type Missing,
+  metricsText,
+} from "../../src/engine/gateway/admin.ts";
 import { failureAnswer, type HttpAnswer } from "../../src/engine/gateway/http-types.ts";
 
 const VIEW: AdminView = {
@@ -12,11 +18,26 @@ const VIEW: AdminView = {
   replica: () => null,
 };
 
-async function asked(target: string, { method = "GET", headers = {}, view = {} }: { method?: string; headers?: object; view?: Partial<AdminView> } = {}) {
+async function asked(
+  target: string,
+  {
+    method = "GET",
+    headers = {},
+    view = {},
+  }: { method?: string; headers?: object; view?: Partial<AdminView> } = {},
+) {
   const all = new Map(Object.entries({ host: "localhost", ...headers }));
   const body = () => Promise.reject(new Error("no body"));
-  const request = { method, target, header: (name: string) => all.get(name), body, signal: new AbortController().signal };
-  const answer: HttpAnswer = await (async () => answerAdmin(request, { ...VIEW, ...view }))().catch(failureAnswer);
+  const request = {
+    method,
+    target,
+    header: (name: string) => all.get(name),
+    body,
+    signal: new AbortController().signal,
+  };
+  const answer: HttpAnswer = await (async () => answerAdmin(request, { ...VIEW, ...view }))().catch(
+    failureAnswer,
+  );
   return answer.status;
 }
 
@@ -30,8 +51,16 @@ test("with a token only who brings it may ask, whatever else the request says", 
     ["secret", 403],
     [undefined, 403],
   ] as const)
-    expect([authorization, await asked("/health", { view, headers: { authorization } })]).toEqual([authorization, status]);
-  expect(await asked("/health", { view, headers: { authorization: "Bearer secret", host: "gamma", origin: "http://gamma" } })).toBe(200);
+    expect([authorization, await asked("/health", { view, headers: { authorization } })]).toEqual([
+      authorization,
+      status,
+    ]);
+  expect(
+    await asked("/health", {
+      view,
+      headers: { authorization: "Bearer secret", host: "gamma", origin: "http://gamma" },
+    }),
+  ).toBe(200);
 });
 
 test("without one the Host header names this machine, in any case and with any port", async () => {
@@ -51,7 +80,10 @@ test("without one the Host header names this machine, in any case and with any p
 });
 
 test("what is read takes GET and HEAD, and a client's patience is whole milliseconds", async () => {
-  expect([await asked("/status", { method: "HEAD" }), await asked("/status", { method: "PUT" })]).toEqual([200, 405]);
+  expect([
+    await asked("/status", { method: "HEAD" }),
+    await asked("/status", { method: "PUT" }),
+  ]).toEqual([200, 405]);
   for (const [patience, status] of [
     ["1", 200],
     ["999999999", 200],
@@ -60,19 +92,35 @@ test("what is read takes GET and HEAD, and a client's patience is whole millisec
     ["1.5", 400],
     ["", 400],
   ] as const)
-    expect([patience, await asked("/status", { headers: { "x-cairn-timeout-ms": patience } })]).toEqual([patience, status]);
-  for (const target of ["/kv/x", "/members", "/store/digest"]) expect([target, await asked(target)]).toEqual([target, 503]); // no store yet
+    expect([
+      patience,
+      await asked("/status", { headers: { "x-cairn-timeout-ms": patience } }),
+    ]).toEqual([patience, status]);
+  for (const target of ["/kv/x", "/members", "/store/digest"])
+    expect([target, await asked(target)]).toEqual([target, 503]); // no store yet
 });
 
 test("a node that is not ready says when to ask again, between a second and half a minute", () => {
   const retryAfter = (...etasMs: (number | null)[]): string | undefined => {
-    const missing = etasMs.map((etaMs): Missing => ({ task: "store", step: "sync", percent: 0, etaMs, detail: "" }));
+    const missing = etasMs.map(
+      (etaMs): Missing => ({ task: "store", step: "sync", percent: 0, etaMs, detail: "" }),
+    );
     return healthAnswer({ ready: false, missing }).headers["retry-after"];
   };
-  expect([retryAfter(), retryAfter(null), retryAfter(10, 2_500), retryAfter(3_600_000)]).toEqual(["1", "1", "3", "30"]);
+  expect([retryAfter(), retryAfter(null), retryAfter(10, 2_500), retryAfter(3_600_000)]).toEqual([
+    "1",
+    "1",
+    "3",
+    "30",
+  ]);
 });
 
 test("a label of a metric is one, whatever stands in it", () => {
-  const metric = { name: "m", type: "gauge", help: "h", samples: [{ labels: { a: 'x"\\\ny' }, value: 1 }] } as const;
+  const metric = {
+    name: "m",
+    type: "gauge",
+    help: "h",
+    samples: [{ labels: { a: 'x"\\\ny' }, value: 1 }],
+  } as const;
   expect(metricsText([metric])).toBe('# HELP m h\n# TYPE m gauge\nm{a="x\\"\\\\\\ny"} 1\n');
 });

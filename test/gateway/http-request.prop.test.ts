@@ -23,11 +23,20 @@ function feed(reader: BodyReader, bytes: Uint8Array, sizes: readonly number[]): 
 }
 
 type Chunk = { readonly data: Uint8Array; readonly isUpper: boolean; readonly extension: string };
-const chunk: fc.Arbitrary<Chunk> = fc.record({ data: piece, isUpper: fc.boolean(), extension: fc.constantFrom("", ";a=b", " ; x", "\t") });
-const sizeOf = ({ data, isUpper }: Chunk): string => (isUpper ? `0${data.length.toString(16).toUpperCase()}` : data.length.toString(16));
+const chunk: fc.Arbitrary<Chunk> = fc.record({
+  data: piece,
+  isUpper: fc.boolean(),
+  extension: fc.constantFrom("", ";a=b", " ; x", "\t"),
+});
+const sizeOf = ({ data, isUpper }: Chunk): string =>
+  isUpper ? `0${data.length.toString(16).toUpperCase()}` : data.length.toString(16);
 const written = (chunks: readonly Chunk[], trailers: readonly string[]): Uint8Array =>
   concatBytes(
-    ...chunks.flatMap((each) => [utf8(`${sizeOf(each)}${each.extension}\r\n`), each.data, utf8("\r\n")]),
+    ...chunks.flatMap((each) => [
+      utf8(`${sizeOf(each)}${each.extension}\r\n`),
+      each.data,
+      utf8("\r\n"),
+    ]),
     utf8(`0\r\n${trailers.map((each) => `${each}\r\n`).join("")}\r\n`),
   );
 const trailers = fc.array(fc.constantFrom("x-sum: 7", 'etag: "1"', "x-empty:"), { maxLength: 3 });
@@ -35,13 +44,19 @@ const trailers = fc.array(fc.constantFrom("x-sum: 7", 'etag: "1"', "x-empty:"), 
 describe("a body in chunks", () => {
   test("is its data, wherever it is cut, and leaves what comes behind it", () => {
     fc.assert(
-      fc.property(fc.array(chunk, { maxLength: 8 }), trailers, cuts, piece, (chunks, ends, sizes, behind) => {
-        const bytes = written(chunks, ends);
-        const reader = new BodyReader(null, LIMIT);
-        expect(feed(reader, concatBytes(bytes, behind), sizes)).toBe(bytes.length);
-        expect(reader.isDone).toBe(true);
-        expect(reader.whole()).toEqual(concatBytes(...chunks.map(({ data }) => data)));
-      }),
+      fc.property(
+        fc.array(chunk, { maxLength: 8 }),
+        trailers,
+        cuts,
+        piece,
+        (chunks, ends, sizes, behind) => {
+          const bytes = written(chunks, ends);
+          const reader = new BodyReader(null, LIMIT);
+          expect(feed(reader, concatBytes(bytes, behind), sizes)).toBe(bytes.length);
+          expect(reader.isDone).toBe(true);
+          expect(reader.whole()).toEqual(concatBytes(...chunks.map(({ data }) => data)));
+        },
+      ),
     );
   });
 
@@ -107,22 +122,41 @@ test("a body may come in any number of pieces", () => {
 });
 
 describe("heads", () => {
-  const name = fc.constantFrom("x-a", "X-A", "If-Match", "Accept", "authorization", "x-cairn-min-version");
+  const name = fc.constantFrom(
+    "x-a",
+    "X-A",
+    "If-Match",
+    "Accept",
+    "authorization",
+    "x-cairn-min-version",
+  );
   const value = fc.stringMatching(/^[!-~]([ -~]{0,20}[!-~])?$/);
   const field = fc.tuple(name, value, fc.constantFrom("", " ", "\t ", "  "));
 
   test("say what was written: method and target as they were, names in lower case, values without what surrounds them", () => {
     const target = fc.stringMatching(/^\/[!-~]{0,40}$/);
     fc.assert(
-      fc.property(fc.constantFrom("GET", "PUT", "M-SEARCH", "get"), target, fc.array(field, { maxLength: 8 }), (method, path, fields) => {
-        const text = [`${method} ${path} HTTP/1.1`, "Host: a", ...fields.map(([key, said, space]) => `${key}:${space}${said}${space}`)].join("\r\n");
-        const head = parseHead(text);
-        if (typeof head === "number") throw new Error(`refused with ${head}`);
-        const wanted = new Map<string, string[]>([["host", ["a"]]]);
-        for (const [key, said] of fields) wanted.set(key.toLowerCase(), [...(wanted.get(key.toLowerCase()) ?? []), said]);
-        expect([head.method, head.target]).toEqual([method, path]);
-        expect([...head.fields.headers].sort()).toEqual([...wanted].map(([key, all]) => [key, all.join(", ")] as [string, string]).sort());
-      }),
+      fc.property(
+        fc.constantFrom("GET", "PUT", "M-SEARCH", "get"),
+        target,
+        fc.array(field, { maxLength: 8 }),
+        (method, path, fields) => {
+          const text = [
+            `${method} ${path} HTTP/1.1`,
+            "Host: a",
+            ...fields.map(([key, said, space]) => `${key}:${space}${said}${space}`),
+          ].join("\r\n");
+          const head = parseHead(text);
+          if (typeof head === "number") throw new Error(`refused with ${head}`);
+          const wanted = new Map<string, string[]>([["host", ["a"]]]);
+          for (const [key, said] of fields)
+            wanted.set(key.toLowerCase(), [...(wanted.get(key.toLowerCase()) ?? []), said]);
+          expect([head.method, head.target]).toEqual([method, path]);
+          expect([...head.fields.headers].sort()).toEqual(
+            [...wanted].map(([key, all]) => [key, all.join(", ")] as [string, string]).sort(),
+          );
+        },
+      ),
     );
   });
 
@@ -153,13 +187,17 @@ describe("heads", () => {
     [400, ["POST / HTTP/1.1", "Host: a", "Content-Length: 0x3"]],
     [400, ["POST / HTTP/1.1", "Host: a", "Content-Length:"]],
     [400, ["POST / HTTP/1.1", "Host: a", "Transfer-Encoding: gzip, chunked"]],
-    [400, ["POST / HTTP/1.1", "Host: a", "Transfer-Encoding: chunked", "Transfer-Encoding: chunked"]],
+    [
+      400,
+      ["POST / HTTP/1.1", "Host: a", "Transfer-Encoding: chunked", "Transfer-Encoding: chunked"],
+    ],
     [400, ["POST / HTTP/1.0", "Transfer-Encoding: chunked"]],
     [417, ["POST / HTTP/1.1", "Host: a", "Content-Length: 3", "Expect: miracles"]],
     [431, ["GET / HTTP/1.1", "Host: a", ...Array.from({ length: 100 }, (_, at) => `x-${at}: 1`)]],
   ];
   test("that are none, or could be two, have no fields but a status", () => {
-    for (const [status, lines] of refused) expect([lines, parseHead(lines.join("\r\n"))]).toEqual([lines, status]);
+    for (const [status, lines] of refused)
+      expect([lines, parseHead(lines.join("\r\n"))]).toEqual([lines, status]);
   });
 
   test("full of blanks cost no more than others: whoever sends one holds up the whole node meanwhile", () => {
@@ -169,13 +207,25 @@ describe("heads", () => {
   });
 
   test("are read alike beside the fields of the request before, whatever those were", () => {
-    const lines = fc.constantFrom("Host: a", "Host: b", "Content-Length: 3", "Connection: close", "Expect: 100-continue", "no colon");
-    const text = fc.tuple(fc.constantFrom("GET / HTTP/1.1", "PUT /b HTTP/1.1", "GET / HTTP/1.0"), fc.array(lines, { maxLength: 2 }));
+    const lines = fc.constantFrom(
+      "Host: a",
+      "Host: b",
+      "Content-Length: 3",
+      "Connection: close",
+      "Expect: 100-continue",
+      "no colon",
+    );
+    const text = fc.tuple(
+      fc.constantFrom("GET / HTTP/1.1", "PUT /b HTTP/1.1", "GET / HTTP/1.0"),
+      fc.array(lines, { maxLength: 2 }),
+    );
     fc.assert(
       fc.property(text, text, ([first, before], [line, fields]) => {
         const last = parseHead([first, ...before].join("\r\n"));
         const said = [line, ...fields].join("\r\n");
-        expect(parseHead(said, typeof last === "number" ? null : last.fields)).toEqual(parseHead(said));
+        expect(parseHead(said, typeof last === "number" ? null : last.fields)).toEqual(
+          parseHead(said),
+        );
       }),
       {
         examples: [
@@ -191,15 +241,29 @@ describe("heads", () => {
   test("tell where the body ends and whether another request may follow", () => {
     const seen = (...lines: string[]): unknown => {
       const head = parseHead(lines.join("\r\n"));
-      return typeof head === "number" ? head : [head.fields.bodyBytes, head.fields.wantsContinue, head.fields.isLast];
+      return typeof head === "number"
+        ? head
+        : [head.fields.bodyBytes, head.fields.wantsContinue, head.fields.isLast];
     };
     expect(seen("GET / HTTP/1.1", "Host: a")).toEqual([0, false, false]);
-    expect(seen("GET / HTTP/1.1", "Host: a", ...Array.from({ length: 99 }, (_, at) => `x-${at}: 1`))).toEqual([0, false, false]);
-    expect(seen("PUT / HTTP/1.1", "Host: a", "Content-Length: 12", "Expect: 100-Continue")).toEqual([12, true, false]);
-    expect(seen("PUT / HTTP/1.1", "Host: a", "Transfer-Encoding: Chunked")).toEqual([null, false, false]);
+    expect(
+      seen("GET / HTTP/1.1", "Host: a", ...Array.from({ length: 99 }, (_, at) => `x-${at}: 1`)),
+    ).toEqual([0, false, false]);
+    expect(seen("PUT / HTTP/1.1", "Host: a", "Content-Length: 12", "Expect: 100-Continue")).toEqual(
+      [12, true, false],
+    );
+    expect(seen("PUT / HTTP/1.1", "Host: a", "Transfer-Encoding: Chunked")).toEqual([
+      null,
+      false,
+      false,
+    ]);
     expect(seen("GET / HTTP/1.1", "Host: a", "Connection: x, Close")).toEqual([0, false, true]);
     expect(seen("GET / HTTP/1.1", "Host: a", "Connection: closed")).toEqual([0, false, false]);
     expect(seen("GET / HTTP/1.0")).toEqual([0, false, true]);
-    expect(seen("PUT / HTTP/1.0", "Content-Length: 12", "Expect: 100-continue")).toEqual([12, false, true]); // RFC 9110 section 10.1.1
+    expect(seen("PUT / HTTP/1.0", "Content-Length: 12", "Expect: 100-continue")).toEqual([
+      12,
+      false,
+      true,
+    ]); // RFC 9110 section 10.1.1
   });
 });

@@ -10,7 +10,10 @@ import { type Answer, type Request, refused } from "../../src/engine/wire/messag
 const done: Answer = { kind: "cluster.is", version: 7, members: [] };
 
 /** What the replica is asked when c is to be removed, and what comes of it. */
-async function removal(change: Answer, isKnown: boolean | EngineError): Promise<{ readonly asked: string[]; readonly end: number | string }> {
+async function removal(
+  change: Answer,
+  isKnown: boolean | EngineError,
+): Promise<{ readonly asked: string[]; readonly end: number | string }> {
   const asked: string[] = [];
   const ask = async (body: Request): Promise<Answer> => {
     if (body.kind !== "cluster.read") asked.push(body.kind);
@@ -23,8 +26,16 @@ async function removal(change: Answer, isKnown: boolean | EngineError): Promise<
   return { asked, end: await endOf("/members/remove", { id: "c" }, { ask, checkRemoved }) };
 }
 
-async function endOf(target: string, body: object, operator: Partial<Operator>): Promise<number | string> {
-  const request = { method: "POST", target, body: async () => utf8(JSON.stringify(body)) } as unknown as HttpRequest;
+async function endOf(
+  target: string,
+  body: object,
+  operator: Partial<Operator>,
+): Promise<number | string> {
+  const request = {
+    method: "POST",
+    target,
+    body: async () => utf8(JSON.stringify(body)),
+  } as unknown as HttpRequest;
   try {
     return (await answerOperate(request, () => operator as Operator)).status;
   } catch (error) {
@@ -43,8 +54,14 @@ test("it leaves the map, then the configs; what was cut off between the two is f
 
 test("who is known to nobody, who is needed, and who the others could not decide without stays as it is", async () => {
   expect(await removal(gone, false)).toEqual({ asked: ["cluster.change"], end: "UNKNOWN_NODE" });
-  expect(await removal(refused("PAXOS_NO_QUORUM", "b is away"), true)).toEqual({ asked: ["cluster.change"], end: "PAXOS_NO_QUORUM" });
-  expect(await removal(done, new EngineError("MERGE_PRIMARY_STAYS", "c signs"))).toEqual({ asked: [], end: "MERGE_PRIMARY_STAYS" });
+  expect(await removal(refused("PAXOS_NO_QUORUM", "b is away"), true)).toEqual({
+    asked: ["cluster.change"],
+    end: "PAXOS_NO_QUORUM",
+  });
+  expect(await removal(done, new EngineError("MERGE_PRIMARY_STAYS", "c signs"))).toEqual({
+    asked: [],
+    end: "MERGE_PRIMARY_STAYS",
+  });
 });
 
 test("a disk comes with its keys in one decision, and a replacement names the disk that it replaces", async () => {
@@ -52,13 +69,23 @@ test("a disk comes with its keys in one decision, and a replacement names the di
   const changed = async (fields: object): Promise<unknown[]> => {
     const asked: string[] = [];
     const ask = async (body: Request): Promise<Answer> => {
-      asked.push(body.kind === "cluster.renew" ? `renew from ${body.was?.toHex() ?? "none"}` : body.kind);
+      asked.push(
+        body.kind === "cluster.renew" ? `renew from ${body.was?.toHex() ?? "none"}` : body.kind,
+      );
       return done;
     };
-    return [await endOf("/members/change", { id: "d", birth: "11".repeat(8), ...fields }, { ask }), ...asked];
+    return [
+      await endOf("/members/change", { id: "d", birth: "11".repeat(8), ...fields }, { ask }),
+      ...asked,
+    ];
   };
   const was = "22".repeat(8);
-  for (const lacking of [{ what: "add" }, { what: "replace", was }, { what: "replace", ...keys }, { what: "replace", was: "22", ...keys }])
+  for (const lacking of [
+    { what: "add" },
+    { what: "replace", was },
+    { what: "replace", ...keys },
+    { what: "replace", was: "22", ...keys },
+  ])
     expect(await changed(lacking)).toEqual(["USAGE"]);
   expect(await changed({ what: "add", ...keys })).toEqual([200, "renew from none"]);
   expect(await changed({ what: "replace", was, ...keys })).toEqual([200, `renew from ${was}`]);

@@ -20,12 +20,24 @@ import { lastOp, versionOps } from "../../src/engine/store/versions.ts";
 import { put } from "../contract/store.ts";
 
 const NAME = "00112233aabbccdd";
-const ROWS = applyBatch(emptyTree, [put(replicatedKeys.last(), u64be(9)), ...Array.from({ length: 5_000 }, (_, n) => put(`k/${n}`, `value ${n}`))], 9);
+const ROWS = applyBatch(
+  emptyTree,
+  [
+    put(replicatedKeys.last(), u64be(9)),
+    ...Array.from({ length: 5_000 }, (_, n) => put(`k/${n}`, `value ${n}`)),
+  ],
+  9,
+);
 
 /** Versions of these operations; those below `first` are trimmed. */
 function versionRows(batches: readonly Batch[], first = 1): Tree {
-  const versions = batches.map((batch, at) => put(replicatedKeys.version(at + 1), encodeBatch(batch, null)));
-  const marks = [put(replicatedKeys.first(), u64be(first)), put(replicatedKeys.last(), u64be(batches.length))];
+  const versions = batches.map((batch, at) =>
+    put(replicatedKeys.version(at + 1), encodeBatch(batch, null)),
+  );
+  const marks = [
+    put(replicatedKeys.first(), u64be(first)),
+    put(replicatedKeys.last(), u64be(batches.length)),
+  ];
   return applyBatch(emptyTree, [...marks, ...versions.slice(first - 1)], batches.length);
 }
 
@@ -46,7 +58,11 @@ function bench(rows: Tree = ROWS) {
       },
     };
   };
-  const store: PinnedStore = { pin, moved: async (_, withinMs) => void open.waitsMs.push(withinMs), pause: async () => {} };
+  const store: PinnedStore = {
+    pin,
+    moved: async (_, withinMs) => void open.waitsMs.push(withinMs),
+    pause: async () => {},
+  };
   return { open, store, trees: new StoreTrees(store) };
 }
 
@@ -59,12 +75,17 @@ const request = (target: string, signal = new AbortController().signal): HttpReq
 });
 type Line = Record<string, unknown>;
 async function* linesOf({ stream }: HttpAnswer): AsyncGenerator<Line> {
-  for await (const piece of stream ?? []) for (const line of new TextDecoder().decode(piece).split("\n").filter(Boolean)) yield JSON.parse(line) as Line;
+  for await (const piece of stream ?? [])
+    for (const line of new TextDecoder().decode(piece).split("\n").filter(Boolean))
+      yield JSON.parse(line) as Line;
 }
 const allOf = (answer: HttpAnswer): Promise<Line[]> => Array.fromAsync(linesOf(answer));
 
 /** Until the root is told; the answer goes on. */
-async function opened(trees: StoreTrees, more = ""): Promise<{ readonly lines: AsyncGenerator<Line>; readonly root: Line }> {
+async function opened(
+  trees: StoreTrees,
+  more = "",
+): Promise<{ readonly lines: AsyncGenerator<Line>; readonly root: Line }> {
   const lines = linesOf(await trees.answerTree(request(`/store/tree?tree=${NAME}&seed=7${more}`)));
   for (let next = await lines.next(); next.done !== true; next = await lines.next())
     if (next.value["digests"] !== undefined) return { lines, root: next.value };
@@ -78,7 +99,9 @@ test("a tree that is asked for too long ends with its snapshot, also while its c
     told.push(line);
     if (line["digests"] === undefined) continue;
     open.stepsMax = open.steps;
-    expect(trees.answerDigests(request(`/store/digests?tree=${NAME}&level=1&nodes=0`)).status).toBe(200);
+    expect(trees.answerDigests(request(`/store/digests?tree=${NAME}&level=1&nodes=0`)).status).toBe(
+      200,
+    );
   }
   expect(told.at(-1)).toMatchObject({ error: { code: "TIMEOUT", message: "the snapshot is old" } });
   expect(open.count).toBe(0);
@@ -89,27 +112,56 @@ test("digests and rows are asked of a tree while its answer goes on, and its sna
   using snapshot = treeSnapshot(ROWS, "memory");
   const levels = finish(digestLevelsOf(snapshot, {}, 7));
   const { lines, root } = await opened(trees);
-  expect(root).toEqual({ level: levels.root.level, nodes: "0", digests: levels.root.digest.toHex(), rows: 5_001 });
+  expect(root).toEqual({
+    level: levels.root.level,
+    nodes: "0",
+    digests: levels.root.digest.toHex(),
+    rows: 5_001,
+  });
   expect(open.steps).toBeGreaterThan(5);
-  const below = JSON.parse(new TextDecoder().decode(trees.answerDigests(request(`/store/digests?tree=${NAME}&level=${root["level"]}&nodes=0`)).body));
-  expect(below).toMatchObject({ level: levels.root.level - 1, digests: levels.root.children.map(({ digest }) => digest.toHex()).join("") });
+  const below = JSON.parse(
+    new TextDecoder().decode(
+      trees.answerDigests(request(`/store/digests?tree=${NAME}&level=${root["level"]}&nodes=0`))
+        .body,
+    ),
+  );
+  expect(below).toMatchObject({
+    level: levels.root.level - 1,
+    digests: levels.root.children.map(({ digest }) => digest.toHex()).join(""),
+  });
 
-  const rows = linesOf(trees.answerRows(request(`/store/rows?tree=${NAME}&level=${root["level"]}&nodes=0&values=1`)));
-  expect((await rows.next()).value).toMatchObject({ key: utf8("k/0").toHex(), wroteAt: 9, bytes: 7, value: utf8("value 0").toHex() });
+  const rows = linesOf(
+    trees.answerRows(request(`/store/rows?tree=${NAME}&level=${root["level"]}&nodes=0&values=1`)),
+  );
+  expect((await rows.next()).value).toMatchObject({
+    key: utf8("k/0").toHex(),
+    wroteAt: 9,
+    bytes: 7,
+    value: utf8("value 0").toHex(),
+  });
   await lines.return(undefined); // the client leaves the tree, and still reads
   expect(open.count).toBe(1);
   const rest = await Array.fromAsync(rows);
   expect(rest.at(-1)).toEqual({ end: 5_001 });
   expect(open.count).toBe(0);
-  expect(() => trees.answerDigests(request(`/store/digests?tree=${NAME}&level=0&nodes=0`))).toThrow("is not open here");
+  expect(() => trees.answerDigests(request(`/store/digests?tree=${NAME}&level=0&nodes=0`))).toThrow(
+    "is not open here",
+  );
 });
 
 test("rows of a few runs are those runs' alone", async () => {
   const { trees } = bench();
   const { lines } = await opened(trees, `&from=${utf8("k/2").toHex()}&to=${utf8("k/3").toHex()}`);
   const asked = async (nodes: string) =>
-    (await allOf(trees.answerRows(request(`/store/rows?tree=${NAME}&level=0&nodes=${nodes}`)))).slice(0, -1).map(({ key }) => key);
-  const [first, both, third, all] = [await asked("0"), await asked("0,2"), await asked("2"), await asked("0-3")];
+    (await allOf(trees.answerRows(request(`/store/rows?tree=${NAME}&level=0&nodes=${nodes}`))))
+      .slice(0, -1)
+      .map(({ key }) => key);
+  const [first, both, third, all] = [
+    await asked("0"),
+    await asked("0,2"),
+    await asked("2"),
+    await asked("0-3"),
+  ];
   expect(first[0]).toBe(utf8("k/2").toHex());
   expect(both).toEqual([...first, ...third]);
   expect(all.length).toBeGreaterThan(both.length);
@@ -119,7 +171,8 @@ test("rows of a few runs are those runs' alone", async () => {
 test("what is no question about a tree is refused", async () => {
   const { trees, open } = bench();
   const { lines } = await opened(trees);
-  const digests = (query: string) => () => trees.answerDigests(request(`/store/digests?tree=${NAME}&${query}`));
+  const digests = (query: string) => () =>
+    trees.answerDigests(request(`/store/digests?tree=${NAME}&${query}`));
   for (const query of [
     "level=0&nodes=",
     "level=0&nodes=3-1",
@@ -131,10 +184,26 @@ test("what is no question about a tree is refused", async () => {
   ])
     expect(digests(query)).toThrow(expect.objectContaining({ code: "USAGE" }));
   expect(digests("level=0&nodes=0-1024")).toThrow(expect.objectContaining({ code: "USAGE" }));
-  for (const query of ["tree=short", "tree=0011", `tree=${"0".repeat(65)}`, `tree=${NAME}&from=6`, `tree=${NAME}&to=${"61".repeat(1_025)}`])
-    await expect(trees.answerTree(request(`/store/tree?${query}`))).rejects.toMatchObject({ code: "USAGE" });
-  expect((await allOf(await trees.answerTree(request(`/store/tree?tree=${NAME}`)))).at(-1)).toMatchObject({ error: { code: "USAGE" } });
-  expect((await allOf(await trees.answerTree(request("/store/tree?tree=ffffffffffffffff&at=10&wait=999999999")))).at(-1)).toMatchObject({
+  for (const query of [
+    "tree=short",
+    "tree=0011",
+    `tree=${"0".repeat(65)}`,
+    `tree=${NAME}&from=6`,
+    `tree=${NAME}&to=${"61".repeat(1_025)}`,
+  ])
+    await expect(trees.answerTree(request(`/store/tree?${query}`))).rejects.toMatchObject({
+      code: "USAGE",
+    });
+  expect(
+    (await allOf(await trees.answerTree(request(`/store/tree?tree=${NAME}`)))).at(-1),
+  ).toMatchObject({ error: { code: "USAGE" } });
+  expect(
+    (
+      await allOf(
+        await trees.answerTree(request("/store/tree?tree=ffffffffffffffff&at=10&wait=999999999")),
+      )
+    ).at(-1),
+  ).toMatchObject({
     error: { code: "NOT_READY" },
   });
   expect(open.count).toBe(1);
@@ -151,7 +220,9 @@ test("a tree lasts while it is asked or read, and a while longer", async () => {
     for (let at = 0; at < count; at++) expect((await lines.next()).value).toEqual({});
   };
   await beat(20);
-  expect((await allOf(await trees.answerTree(request(`/store/tree?tree=${NAME}`)))).at(-1)).toMatchObject({ error: { code: "USAGE" } });
+  expect(
+    (await allOf(await trees.answerTree(request(`/store/tree?tree=${NAME}`)))).at(-1),
+  ).toMatchObject({ error: { code: "USAGE" } });
   trees.answerDigests(request(`/store/digests?tree=${NAME}&level=0&nodes=0`)); // the refused one took nothing along
   await beat(20);
   const rows = linesOf(trees.answerRows(request(`/store/rows?tree=${NAME}&level=0&nodes=0`)));
@@ -159,7 +230,9 @@ test("a tree lasts while it is asked or read, and a while longer", async () => {
   await beat(50);
   await rows.return(undefined);
   await beat(24);
-  expect(await Array.fromAsync(lines)).toEqual([{ error: expect.objectContaining({ code: "TIMEOUT" }) }]);
+  expect(await Array.fromAsync(lines)).toEqual([
+    { error: expect.objectContaining({ code: "TIMEOUT" }) },
+  ]);
   expect(open.count).toBe(0);
 });
 
@@ -172,11 +245,16 @@ test("a long scan says how far it is, and no question is about more nodes than a
     ),
   );
   const lines = linesOf(await trees.answerTree(request(`/store/tree?tree=${NAME}`)));
-  expect([(await lines.next()).value, (await lines.next()).value]).toEqual([{ first: 1, last: 0 }, { read: 64 * 512 }]);
+  expect([(await lines.next()).value, (await lines.next()).value]).toEqual([
+    { first: 1, last: 0 },
+    { read: 64 * 512 },
+  ]);
   await lines.next();
-  const asked = (nodes: string) => () => trees.answerDigests(request(`/store/digests?tree=${NAME}&level=0&nodes=${nodes}`));
+  const asked = (nodes: string) => () =>
+    trees.answerDigests(request(`/store/digests?tree=${NAME}&level=0&nodes=${nodes}`));
   expect(asked("0-1023")).not.toThrow();
-  for (const nodes of ["0-1024", "0-1022,1024-1025"]) expect(asked(nodes)).toThrow(expect.objectContaining({ code: "USAGE" }));
+  for (const nodes of ["0-1024", "0-1022,1024-1025"])
+    expect(asked(nodes)).toThrow(expect.objectContaining({ code: "USAGE" }));
   await lines.return(undefined);
 });
 
@@ -189,23 +267,34 @@ test("a client that leaves is noticed, and a damaged row is told", async () => {
   expect((await Array.fromAsync(lines)).at(-1)).toMatchObject({ rows: 5_001 });
   expect(open.count).toBe(0);
   const damaged = bench(treePut(ROWS, utf8("k/3"), new Uint8Array(17)));
-  expect((await allOf(await damaged.trees.answerTree(request(`/store/tree?tree=${NAME}`)))).at(-1)).toMatchObject({ error: { code: "STORE_CORRUPT" } });
-  expect((await allOf(damaged.trees.answerDigest())).at(-1)).toMatchObject({ error: { code: "STORE_CORRUPT" } });
+  expect(
+    (await allOf(await damaged.trees.answerTree(request(`/store/tree?tree=${NAME}`)))).at(-1),
+  ).toMatchObject({ error: { code: "STORE_CORRUPT" } });
+  expect((await allOf(damaged.trees.answerDigest())).at(-1)).toMatchObject({
+    error: { code: "STORE_CORRUPT" },
+  });
   expect(damaged.open.count).toBe(0);
 });
 
 test("one digest of all rows is that of a folder", async () => {
   using snapshot = treeSnapshot(ROWS, "memory");
   const { trees, open } = bench();
-  expect(await allOf(trees.answerDigest())).toEqual([{ first: 1, last: 9 }, { digest: digestSnapshot(snapshot).toHex() }]);
+  expect(await allOf(trees.answerDigest())).toEqual([
+    { first: 1, last: 9 },
+    { digest: digestSnapshot(snapshot).toHex() },
+  ]);
   expect(open.count).toBe(0);
 });
 
 test("keys that versions touched are not looked for any more once the client is gone: nothing else would have its turn meanwhile", async () => {
   // a step to read each
-  const { open, store } = bench(versionRows(Array.from({ length: 4 }, (_, at) => [put(`k/${at}`, new Uint8Array(1_048_576))])));
+  const { open, store } = bench(
+    versionRows(Array.from({ length: 4 }, (_, at) => [put(`k/${at}`, new Uint8Array(1_048_576))])),
+  );
   const path = "/store/touched?after=0&upTo=4";
-  expect(JSON.parse(new TextDecoder().decode((await answerTouched(request(path), store)).body))).toMatchObject({ keys: { length: 9 } }); // `last` once
+  expect(
+    JSON.parse(new TextDecoder().decode((await answerTouched(request(path), store)).body)),
+  ).toMatchObject({ keys: { length: 9 } }); // `last` once
   expect([open.steps, open.count]).toEqual([4, 0]);
   const gone = new AbortController();
   const asked = answerTouched(request(path, gone.signal), store);
@@ -215,11 +304,17 @@ test("keys that versions touched are not looked for any more once the client is 
 });
 
 test("versions that are gone, are not there yet, or touch too much are refused", async () => {
-  const many = (from: number): Batch => Array.from({ length: 50_001 }, (_, at) => ({ op: "del", key: utf8(`k/${from + at}`) }));
+  const many = (from: number): Batch =>
+    Array.from({ length: 50_001 }, (_, at) => ({ op: "del", key: utf8(`k/${from + at}`) }));
   const range: Batch = [{ op: "delRange", key: utf8("a"), end: utf8("b") }];
-  const { store, open } = bench(versionRows([[put("k", "1")], [put("k", "2")], range, many(0), many(50_001)], 3));
+  const { store, open } = bench(
+    versionRows([[put("k", "1")], [put("k", "2")], range, many(0), many(50_001)], 3),
+  );
   const asked = async (after: number, upTo: number): Promise<unknown> => {
-    const { body } = await answerTouched(request(`/store/touched?after=${after}&upTo=${upTo}`), store);
+    const { body } = await answerTouched(
+      request(`/store/touched?after=${after}&upTo=${upTo}`),
+      store,
+    );
     return JSON.parse(new TextDecoder().decode(body));
   };
   expect(await asked(2, 3)).toMatchObject({ keys: { length: 2 }, ranges: [["61", "62"]] });
@@ -235,8 +330,14 @@ test("versions that are gone, are not there yet, or touch too much are refused",
 });
 
 test("a key counts once against the limit, however often it was written", async () => {
-  const same: Batch = Array.from({ length: 50_001 }, (_, at) => ({ op: "del", key: utf8(`k/${at}`) }));
-  const { body } = await answerTouched(request("/store/touched?after=0&upTo=2"), bench(versionRows([same, same])).store);
+  const same: Batch = Array.from({ length: 50_001 }, (_, at) => ({
+    op: "del",
+    key: utf8(`k/${at}`),
+  }));
+  const { body } = await answerTouched(
+    request("/store/touched?after=0&upTo=2"),
+    bench(versionRows([same, same])).store,
+  );
   expect(JSON.parse(new TextDecoder().decode(body)).keys.length).toBe(50_001 + 3);
 });
 
@@ -244,7 +345,11 @@ test("a key counts once against the limit, however often it was written", async 
 function statesBehind(batches: readonly Batch[]): Tree[] {
   let rows = ROWS;
   return batches.map((batch, at) => {
-    rows = applyBatch(rows, [...versionOps(10 + at, encodeBatch(batch, null), batch), lastOp(10 + at)], 0);
+    rows = applyBatch(
+      rows,
+      [...versionOps(10 + at, encodeBatch(batch, null), batch), lastOp(10 + at)],
+      0,
+    );
     return rows;
   });
 }
@@ -261,13 +366,26 @@ async function movedOn(rows: Tree) {
 
 test("an earlier tree's snapshot is brought to any version that the store has passed, and outlives that tree", async () => {
   const states = statesBehind([
-    [put("k/1", "changed"), put("a", "new"), put("z", "new"), { op: "del", key: utf8("k/2") }, { op: "del", key: utf8("never") }],
-    [put("k/31x", "new"), { op: "delRange", key: utf8("k/3"), end: utf8("k/4") }, put("k/33", "again")],
+    [
+      put("k/1", "changed"),
+      put("a", "new"),
+      put("z", "new"),
+      { op: "del", key: utf8("k/2") },
+      { op: "del", key: utf8("never") },
+    ],
+    [
+      put("k/31x", "new"),
+      { op: "delRange", key: utf8("k/3"), end: utf8("k/4") },
+      put("k/33", "again"),
+    ],
     [put("k/2", "again"), { op: "del", key: utf8("z") }],
   ]);
   for (const [at, state] of states.entries()) {
     const { trees, earlier, openCount } = await movedOn(states.at(-1) ?? null);
-    const [laid, written] = [await opened(trees, `&of=${NAME}ee&at=${10 + at}`), bench(state).trees];
+    const [laid, written] = [
+      await opened(trees, `&of=${NAME}ee&at=${10 + at}`),
+      bench(state).trees,
+    ];
     await earlier.return(undefined);
     const { root } = await opened(written);
     expect([laid.root, openCount()]).toEqual([root, 1]);
@@ -279,7 +397,9 @@ test("an earlier tree's snapshot is brought to any version that the store has pa
 });
 
 test("a snapshot is not brought to a version that is not there or no later, nor over too many bytes, nor that of no tree", async () => {
-  const large = statesBehind(Array.from({ length: 17 }, (_, at) => [put(`k/${at}`, new Uint8Array(1_048_576))]));
+  const large = statesBehind(
+    Array.from({ length: 17 }, (_, at) => [put(`k/${at}`, new Uint8Array(1_048_576))]),
+  );
   const { trees, earlier, openCount } = await movedOn(large.at(-1) ?? null);
   for (const [query, code] of [
     [`of=${NAME}ee&at=27`, "NOT_READY"],
@@ -289,26 +409,37 @@ test("a snapshot is not brought to a version that is not there or no later, nor 
     [`of=${NAME}ee`, "USAGE"],
     [`of=${NAME}ff&at=10`, "NOT_FOUND"],
   ])
-    expect(await allOf(await trees.answerTree(request(`/store/tree?tree=${NAME}&${query}`)))).toMatchObject([{ error: { code } }]);
-  expect(await firstLine(trees, `of=${NAME}ee&at=8`)).toMatchObject({ error: { message: expect.stringContaining("at is 8: want a version above 9") } });
+    expect(
+      await allOf(await trees.answerTree(request(`/store/tree?tree=${NAME}&${query}`))),
+    ).toMatchObject([{ error: { code } }]);
+  expect(await firstLine(trees, `of=${NAME}ee&at=8`)).toMatchObject({
+    error: { message: expect.stringContaining("at is 8: want a version above 9") },
+  });
   await earlier.return(undefined);
   expect(openCount()).toBe(0);
 });
 
 /** The first line of another tree's answer, which ends there. */
 async function firstLine(trees: StoreTrees, query: string): Promise<Line | undefined> {
-  for await (const line of linesOf(await trees.answerTree(request(`/store/tree?tree=${NAME}aa&${query}`)))) return line;
+  for await (const line of linesOf(
+    await trees.answerTree(request(`/store/tree?tree=${NAME}aa&${query}`)),
+  ))
+    return line;
   return undefined;
 }
 
 test("a snapshot is brought for one tree at a time, and that one's no further: the node counts snapshots alone", async () => {
-  const { trees, earlier, openCount } = await movedOn(statesBehind([[put("a", "1")], [put("a", "2")]]).at(-1) ?? null);
+  const { trees, earlier, openCount } = await movedOn(
+    statesBehind([[put("a", "1")], [put("a", "2")]]).at(-1) ?? null,
+  );
   const asked = (at: number) => firstLine(trees, `of=${NAME}ee&at=${at}`);
   const busy = { error: { code: "LOG_BUSY" } };
   expect(await Promise.all([asked(10), asked(10)])).toMatchObject([{ last: 10 }, busy]);
   expect(await asked(12)).toMatchObject({ error: { code: "NOT_READY" } });
   const { lines } = await opened(trees, `&of=${NAME}ee&at=10`);
-  expect(await firstLine(trees, `of=${NAME}&at=11`)).toMatchObject({ error: { code: "NOT_FOUND" } });
+  expect(await firstLine(trees, `of=${NAME}&at=11`)).toMatchObject({
+    error: { code: "NOT_FOUND" },
+  });
   const rows = linesOf(trees.answerRows(request(`/store/rows?tree=${NAME}&level=0&nodes=0`)));
   await rows.next();
   await lines.return(undefined);
@@ -320,10 +451,19 @@ test("a snapshot is brought for one tree at a time, and that one's no further: t
 });
 
 test("rows that are removed or replaced are not read, and those of a range count towards a step", async () => {
-  const trims = [1, 2, 3].map((n): Batch => [{ op: "delRange", key: utf8(`k/${n}`), end: utf8(`k/${n + 1}`) }]); // 1,111 rows each
-  const state = statesBehind([...trims, [put("k/4", "changed"), { op: "del", key: utf8("k/5") }, { op: "del", key: utf8("k/1") }]]).at(-1) ?? null;
+  const trims = [1, 2, 3].map(
+    (n): Batch => [{ op: "delRange", key: utf8(`k/${n}`), end: utf8(`k/${n + 1}`) }],
+  ); // 1,111 rows each
+  const state =
+    statesBehind([
+      ...trims,
+      [put("k/4", "changed"), { op: "del", key: utf8("k/5") }, { op: "del", key: utf8("k/1") }],
+    ]).at(-1) ?? null;
   const { store, open } = bench(state);
-  const damaged = ["k/1", "k/4", "k/5"].reduce<Tree>((rows, key) => treePut(rows, utf8(key), new Uint8Array(17)), ROWS);
+  const damaged = ["k/1", "k/4", "k/5"].reduce<Tree>(
+    (rows, key) => treePut(rows, utf8(key), new Uint8Array(17)),
+    ROWS,
+  );
   using earlier = treeSnapshot(damaged, "memory");
   const laid = await laidUpTo(store, earlier, 13, new AbortController().signal);
   expect([open.steps, laid.rowCount()]).toEqual([3, treeCount(state)]);

@@ -16,7 +16,10 @@ const CAIRN = join(import.meta.dir, "../../dist/cairn");
 const ADD_COUNT = 4_096;
 const SIGNED_WAIT_MS = 120_000;
 
-type Ready = { readonly nodes: readonly { readonly id: string; readonly log: string }[]; readonly log: { readonly origin: string; readonly vkey: string } };
+type Ready = {
+  readonly nodes: readonly { readonly id: string; readonly log: string }[];
+  readonly log: { readonly origin: string; readonly vkey: string };
+};
 
 let folder: string;
 let logcheck: string;
@@ -26,9 +29,16 @@ let ready: Ready;
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), "cairn-interop-"));
   logcheck = join(folder, "logcheck");
-  const built = Bun.spawnSync(["go", "build", "-o", logcheck, "./cmd/logcheck"], { cwd: import.meta.dir, stderr: "inherit" });
+  const built = Bun.spawnSync(["go", "build", "-o", logcheck, "./cmd/logcheck"], {
+    cwd: import.meta.dir,
+    stderr: "inherit",
+  });
   expect(built.exitCode).toBe(0);
-  cluster = Bun.spawn([CAIRN, "up", "--json", "--data", join(folder, "cluster")], { stdin: "ignore", stdout: "pipe", stderr: "inherit" });
+  cluster = Bun.spawn([CAIRN, "up", "--json", "--data", join(folder, "cluster")], {
+    stdin: "ignore",
+    stdout: "pipe",
+    stderr: "inherit",
+  });
   ready = JSON.parse(await firstLine(cluster.stdout)) as Ready;
 }, 300_000);
 
@@ -51,14 +61,17 @@ async function firstLine(stream: ReadableStream<Uint8Array>): Promise<string> {
 }
 
 /** Entry i is not entry j, and lengths differ, so that no tile or bundle looks like another. */
-const entry = (i: number): Uint8Array => new TextEncoder().encode(`interop entry ${i} ${"x".repeat(i % 7)}`);
+const entry = (i: number): Uint8Array =>
+  new TextEncoder().encode(`interop entry ${i} ${"x".repeat(i % 7)}`);
 
 /** In the whole run: once the machine may stall, so that too few nodes are quick enough to promise. */
 let retriesLeft = 1;
 
 async function addUpTo(size: number, from: number): Promise<void> {
   for (let at = from; at < size; at += ADD_COUNT) {
-    const bundle = bundleOf(Array.from({ length: Math.min(ADD_COUNT, size - at) }, (_, i) => entry(at + i)));
+    const bundle = bundleOf(
+      Array.from({ length: Math.min(ADD_COUNT, size - at) }, (_, i) => entry(at + i)),
+    );
     const node = ready.nodes[((at / ADD_COUNT) % ready.nodes.length) | 0] as Ready["nodes"][number];
     const add = async (): Promise<number> => {
       const answer = await fetch(`${node.log}/add-many`, { method: "POST", body: bundle });
@@ -70,21 +83,30 @@ async function addUpTo(size: number, from: number): Promise<void> {
   }
 }
 
-const servedSize = async (log: string): Promise<number> => Number((await (await fetch(`${log}/checkpoint`)).text()).split("\n")[1]);
+const servedSize = async (log: string): Promise<number> =>
+  Number((await (await fetch(`${log}/checkpoint`)).text()).split("\n")[1]);
 
 async function untilServed(size: number): Promise<void> {
   const endMs = Date.now() + SIGNED_WAIT_MS;
   for (const { id, log } of ready.nodes) {
     while ((await servedSize(log)) !== size) {
-      if (Date.now() > endMs) throw new Error(`${id} serves ${await servedSize(log)}, want ${size}`);
+      if (Date.now() > endMs)
+        throw new Error(`${id} serves ${await servedSize(log)}, want ${size}`);
       await Bun.sleep(50);
     }
   }
 }
 
 async function judge(place: string, ...flags: string[]): Promise<string> {
-  const child = Bun.spawn([logcheck, ...flags, place, ready.log.vkey], { stdout: "pipe", stderr: "pipe" });
-  const [said, complained, status] = await Promise.all([child.stdout.text(), child.stderr.text(), child.exited]);
+  const child = Bun.spawn([logcheck, ...flags, place, ready.log.vkey], {
+    stdout: "pipe",
+    stderr: "pipe",
+  });
+  const [said, complained, status] = await Promise.all([
+    child.stdout.text(),
+    child.stderr.text(),
+    child.exited,
+  ]);
   return `${status} ${said.trim()}${status === 0 ? "" : complained.trim()}`;
 }
 
@@ -95,7 +117,12 @@ test(`Go's tlog and note, and Tessera's fsck, verify every node at sizes ${SIZES
     await untilServed(size);
     seen.push(size);
     const old = seen.filter((each) => each > 0).join(",");
-    const flags = ["-served-proofs", "-sample", "200", ...(old === "" ? [] : ["-sizes", old, "-published", old])];
+    const flags = [
+      "-served-proofs",
+      "-sample",
+      "200",
+      ...(old === "" ? [] : ["-sizes", old, "-published", old]),
+    ];
     for (const { log } of ready.nodes) expect(await judge(log, ...flags)).toBe(`0 ok size ${size}`);
   }
 }, 900_000);
@@ -124,7 +151,13 @@ test("a downloaded copy verifies, and no copy with one flipped bit does", async 
   const copy = join(folder, "copy");
   const paths = await download(copy);
   expect(await judge(copy)).toBe(`0 ok size ${SIZES.at(-1)}`);
-  const damaged = ["checkpoint", "tile/0/000", "tile/1/000", "tile/entries/100", paths.findLast((path) => path.startsWith("tile/0/")) as string];
+  const damaged = [
+    "checkpoint",
+    "tile/0/000",
+    "tile/1/000",
+    "tile/entries/100",
+    paths.findLast((path) => path.startsWith("tile/0/")) as string,
+  ];
   for (const path of damaged) {
     const whole = new Uint8Array(await Bun.file(join(copy, path)).arrayBuffer());
     const flipped = whole.slice();

@@ -7,7 +7,16 @@ import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { Links } from "../node/links.ts";
-import { COMPILED, eventually, healthOf, isAlive, type Ready, type ReadyNode, statusOf, UpBench } from "../node/up-bench.ts";
+import {
+  COMPILED,
+  eventually,
+  healthOf,
+  isAlive,
+  type Ready,
+  type ReadyNode,
+  statusOf,
+  UpBench,
+} from "../node/up-bench.ts";
 
 const BUILD_MS_MAX = 300_000;
 const LIMIT_MS = 400_000;
@@ -32,7 +41,10 @@ let links: Links;
 
 beforeAll(async () => {
   bench = await UpBench.open(COMPILED);
-  const go = Bun.spawn(["go", "build", "-o", join(bench.folder, "linearizable"), "./cmd/linearizable"], { cwd: import.meta.dir, stderr: "inherit" });
+  const go = Bun.spawn(
+    ["go", "build", "-o", join(bench.folder, "linearizable"), "./cmd/linearizable"],
+    { cwd: import.meta.dir, stderr: "inherit" },
+  );
   expect(await go.exited).toBe(0);
   const first = await bench.up("--no-merge");
   first.child.kill("SIGTERM");
@@ -81,7 +93,8 @@ class Client {
     const known = this.seen.get(key);
     if (dice < 0.5) await this.get(key);
     else if (dice < 0.8 || known === undefined) await this.write("put", key, {});
-    else if (dice < 0.95) await this.write("cas", key, { "if-match": `"${known.version}"` }, known.value);
+    else if (dice < 0.95)
+      await this.write("cas", key, { "if-match": `"${known.version}"` }, known.value);
     else await this.write("delete", key, {});
   }
 
@@ -95,13 +108,22 @@ class Client {
     if (out !== null) this.seen.set(key, { value: out, version: answer.version });
   }
 
-  private async write(op: "put" | "cas" | "delete", key: string, headers: Record<string, string>, expected: string | null = null): Promise<void> {
+  private async write(
+    op: "put" | "cas" | "delete",
+    key: string,
+    headers: Record<string, string>,
+    expected: string | null = null,
+  ): Promise<void> {
     const value = `${this.number}.${++this.count}`;
     const call = nowNs();
-    const answer = await this.ask(key, op === "delete" ? { method: "DELETE" } : { method: "PUT", headers, body: value });
+    const answer = await this.ask(
+      key,
+      op === "delete" ? { method: "DELETE" } : { method: "PUT", headers, body: value },
+    );
     const done = { client: this.number, op, key, value, expected, call };
     if (answer === "unheard") return;
-    if (answer === "unknown" || answer.code === "PAXOS_OUTCOME_UNKNOWN") this.history.push({ ...done, return: null });
+    if (answer === "unknown" || answer.code === "PAXOS_OUTCOME_UNKNOWN")
+      this.history.push({ ...done, return: null });
     else if (answer.status === 412) this.history.push({ ...done, failed: true, return: nowNs() });
     else if (answer.status < 300) {
       this.history.push({ ...done, return: nowNs() });
@@ -109,14 +131,30 @@ class Client {
     } else expect(answer.code).toBeOneOf(["PAXOS_NO_QUORUM", "NOT_READY"]); // surely not done
   }
 
-  private async ask(key: string, init: RequestInit): Promise<"unheard" | "unknown" | { status: number; text: string; version: number; code: string }> {
+  private async ask(
+    key: string,
+    init: RequestInit,
+  ): Promise<
+    "unheard" | "unknown" | { status: number; text: string; version: number; code: string }
+  > {
     try {
-      const answer = await fetch(`${node(pick(3)).admin}/kv/${key}`, { ...init, signal: AbortSignal.timeout(ASK_MS) });
+      const answer = await fetch(`${node(pick(3)).admin}/kv/${key}`, {
+        ...init,
+        signal: AbortSignal.timeout(ASK_MS),
+      });
       const text = await answer.text();
-      const code = answer.status === 503 ? (JSON.parse(text) as { error: { code: string } }).error.code : "";
-      return { status: answer.status, text, version: Number(answer.headers.get("x-cairn-version")), code };
+      const code =
+        answer.status === 503 ? (JSON.parse(text) as { error: { code: string } }).error.code : "";
+      return {
+        status: answer.status,
+        text,
+        version: Number(answer.headers.get("x-cairn-version")),
+        code,
+      };
     } catch (error) {
-      return error instanceof Error && "code" in error && error.code === "ConnectionRefused" ? "unheard" : "unknown";
+      return error instanceof Error && "code" in error && error.code === "ConnectionRefused"
+        ? "unheard"
+        : "unknown";
     }
   }
 }
@@ -216,18 +254,25 @@ test(
     isOver = true;
     await Promise.all(clients);
     expect(history.length).toBeGreaterThanOrEqual(OPERATIONS_MIN);
-    expect(history.filter((each) => each.op !== "get" && each.return !== null).length).toBeGreaterThan(OPERATIONS_MIN / 10);
+    expect(
+      history.filter((each) => each.op !== "get" && each.return !== null).length,
+    ).toBeGreaterThan(OPERATIONS_MIN / 10);
 
     const judge = Bun.spawn([join(bench.folder, "linearizable")], {
       stdin: new Blob([history.map((each) => `${JSON.stringify(each)}\n`).join("")]),
       stdout: "pipe",
       stderr: "pipe",
     });
-    const [status, said, why] = await Promise.all([judge.exited, judge.stdout.text(), judge.stderr.text()]);
+    const [status, said, why] = await Promise.all([
+      judge.exited,
+      judge.stdout.text(),
+      judge.stderr.text(),
+    ]);
     expect([status, why]).toEqual([0, ""]);
     expect(JSON.parse(said)).toMatchObject({ operations: history.length, linearizable: true });
 
-    const applied = (): Promise<(number | undefined)[]> => Promise.all(ready.nodes.map(async (each) => (await statusOf(each))?.paxos.applied));
+    const applied = (): Promise<(number | undefined)[]> =>
+      Promise.all(ready.nodes.map(async (each) => (await statusOf(each))?.paxos.applied));
     await eventually(applied, (versions) => new Set(versions).size === 1);
     expect(await bench.differences(ready.nodes)).toEqual([]);
   },

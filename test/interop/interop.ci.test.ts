@@ -26,13 +26,19 @@ let folder = "";
 let taken = 0;
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), "interop-"));
-  expect(await run(["go", "build", "-o", `${folder}/`, "./cmd/logcheck", "./cmd/peer"], import.meta.dir)).toMatchObject({ status: 0, stdout: "" });
+  expect(
+    await run(["go", "build", "-o", `${folder}/`, "./cmd/logcheck", "./cmd/peer"], import.meta.dir),
+  ).toMatchObject({ status: 0, stdout: "" });
 }, BUILD_MS_MAX);
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
 async function run(argv: readonly string[], cwd: string = folder): Promise<Run> {
   const child = Bun.spawn([...argv], { cwd, stdin: "ignore", stdout: "pipe", stderr: "pipe" });
-  const [status, stdout, stderr] = await Promise.all([child.exited, child.stdout.text(), child.stderr.text()]);
+  const [status, stdout, stderr] = await Promise.all([
+    child.exited,
+    child.stdout.text(),
+    child.stderr.text(),
+  ]);
   return { status, stdout, stderr };
 }
 const logcheck = (...argv: readonly string[]): Promise<Run> => run(["./logcheck", ...argv, vkey]);
@@ -50,7 +56,15 @@ describe("our logs", () => {
       `of ${size} entries pass sumdb and Tessera's fsck`,
       async () => {
         const place = await written(filesOf(size));
-        expect(await logcheck("-sample", "300", "-sizes", "1,2,255,256,257,999,1000,65535,65536,69999", place)).toMatchObject({
+        expect(
+          await logcheck(
+            "-sample",
+            "300",
+            "-sizes",
+            "1,2,255,256,257,999,1000,65535,65536,69999",
+            place,
+          ),
+        ).toMatchObject({
           status: 0,
           stdout: `ok size ${size}\n`,
         });
@@ -64,31 +78,57 @@ describe("our logs", () => {
     "pass over HTTP, with served proofs, a cosignature, and the partial pieces of older heads",
     async () => {
       const files = filesOf(600);
-      for (const size of [100, 255, 300, 513]) for (const [path, bytes] of filesOf(size)) if (!files.has(path)) files.set(path, bytes);
+      for (const size of [100, 255, 300, 513])
+        for (const [path, bytes] of filesOf(size)) if (!files.has(path)) files.set(path, bytes);
       const note = fromUtf8(files.get("checkpoint") as Uint8Array);
       const name = `${LOG_KEY.origin}/s1`;
-      const cosigned = addCosignature(note, cosign({ name, seed: seedOf(5), note, timeSeconds: 1_700_000_000 }));
+      const cosigned = addCosignature(
+        note,
+        cosign({ name, seed: seedOf(5), note, timeSeconds: 1_700_000_000 }),
+      );
       files.set("checkpoint", utf8(cosigned));
       const leaves = split32(hashesOf(600));
       const proofOf = (index: number): string =>
-        encodeProof({ index, path: Uint8Array.from(naivePath(index, leaves).flatMap((hash) => [...hash])), checkpoint: cosigned, extra: null });
+        encodeProof({
+          index,
+          path: Uint8Array.from(naivePath(index, leaves).flatMap((hash) => [...hash])),
+          checkpoint: cosigned,
+          extra: null,
+        });
       using server = Bun.serve({
         hostname: "127.0.0.1",
         port: 0,
         fetch({ url }) {
           const { pathname, searchParams } = new URL(url);
-          if (pathname === "/log/proof") return new Response(proofOf(Number(searchParams.get("index"))));
+          if (pathname === "/log/proof")
+            return new Response(proofOf(Number(searchParams.get("index"))));
           const bytes = files.get(pathname.slice("/log/".length));
-          return bytes === undefined ? new Response(null, { status: 404 }) : new Response(bytes.slice());
+          return bytes === undefined
+            ? new Response(null, { status: 404 })
+            : new Response(bytes.slice());
         },
       });
       const url = `http://127.0.0.1:${server.port}/log/`;
       const cosigner = vkeyOf(name, 4, keyOf(name, 4, 5).publicKey);
-      const all = ["-served-proofs", "-sample", "20", "-published", "100,255,300,513,600", "-cosigner", cosigner, url];
+      const all = [
+        "-served-proofs",
+        "-sample",
+        "20",
+        "-published",
+        "100,255,300,513,600",
+        "-cosigner",
+        cosigner,
+        url,
+      ];
       expect(await logcheck(...all)).toMatchObject({ status: 0, stdout: "ok size 600\n" });
       files.delete("tile/0/001.p/44");
-      expect(await logcheck(...all)).toMatchObject({ status: 1, stdout: expect.stringContaining("published size 300: tile/0/001.p/44") });
-      expect(await logcheck("-cosigner", vkeyOf(`${LOG_KEY.origin}/s2`, 4, LOG_KEY.vkey.publicKey), url)).toMatchObject({ status: 1 });
+      expect(await logcheck(...all)).toMatchObject({
+        status: 1,
+        stdout: expect.stringContaining("published size 300: tile/0/001.p/44"),
+      });
+      expect(
+        await logcheck("-cosigner", vkeyOf(`${LOG_KEY.origin}/s2`, 4, LOG_KEY.vkey.publicKey), url),
+      ).toMatchObject({ status: 1 });
     },
     CHECK_MS_MAX,
   );
@@ -123,8 +163,13 @@ test(
     expect(JSON.parse(peer.stdout)).toMatchObject({ entries: 70_000, bytes: 60, verified: true });
     const key = parseVkey(peer.stderr.trim());
     for (const name of ["log", "copy0", "copy1"]) {
-      const read = async (path: string): Promise<Uint8Array | null> => new Uint8Array(await readFile(join(place, name, path)));
-      expect(await verifyLog({ read }, { vkey: key })).toMatchObject({ checkpoint: { size: 70_000 }, bundles: 274, tiles: 277 });
+      const read = async (path: string): Promise<Uint8Array | null> =>
+        new Uint8Array(await readFile(join(place, name, path)));
+      expect(await verifyLog({ read }, { vkey: key })).toMatchObject({
+        checkpoint: { size: 70_000 },
+        bundles: 274,
+        tiles: 277,
+      });
     }
   },
   CHECK_MS_MAX,

@@ -1,6 +1,13 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { decodeEdge, encodeEdge, entryOps, orderCutOps, orderOps, tileOps } from "../../src/engine/log/append.ts";
+import {
+  decodeEdge,
+  encodeEdge,
+  entryOps,
+  orderCutOps,
+  orderOps,
+  tileOps,
+} from "../../src/engine/log/append.ts";
 import { bundleOf } from "../../src/engine/log/entry.ts";
 import { EMPTY_EDGE, foldEdge, leafHashes } from "../../src/engine/log/merkle.ts";
 import { LogReader } from "../../src/engine/log/reader.ts";
@@ -11,7 +18,9 @@ import { cutTo, entriesOf, growOps, growTo, LOG, storedEdge } from "./grow.ts";
 import { MapSnapshot } from "./map-snapshot.ts";
 
 const sizes = fc.oneof(fc.nat(800), fc.constantFrom(0, 1, 255, 256, 257, 511, 512, 513, 768));
-const batches = fc.array(fc.oneof(fc.nat(300), fc.constantFrom(1, 255, 256, 257)), { maxLength: 6 });
+const batches = fc.array(fc.oneof(fc.nat(300), fc.constantFrom(1, 255, 256, 257)), {
+  maxLength: 6,
+});
 const grown = (size: number, split: readonly number[] = []): MapSnapshot => {
   const snap = new MapSnapshot();
   growTo(snap, size, split);
@@ -28,14 +37,22 @@ test("rows of a log of 600 entries (merge.md section 6)", () => {
     );
     count.set(what, (count.get(what) ?? 0) + 1);
   }
-  expect(Object.fromEntries(count)).toEqual({ order: 3, bundle: 2, "tail entry": 600 - 512, tile: 1, edge: 1 });
+  expect(Object.fromEntries(count)).toEqual({
+    order: 3,
+    bundle: 2,
+    "tail entry": 600 - 512,
+    tile: 1,
+    edge: 1,
+  });
   expect(snap.get("log", logKeys.order(LOG, 2))?.length).toBe(88 * 32);
   expect(snap.get("log", logKeys.tile(LOG, 1, 0))?.length).toBe(2 * 32);
 });
 
 test("a batch that covers whole bundles writes no single rows", () => {
   const ops = growOps(new MapSnapshot(), entriesOf(0, 1_024));
-  expect(ops.filter((op) => op.op === "put" && keyOwner("log", op.key).what === "tail entry")).toEqual([]);
+  expect(
+    ops.filter((op) => op.op === "put" && keyOwner("log", op.key).what === "tail entry"),
+  ).toEqual([]);
   expect(ops.length).toBe(4 + 4 + 1 + 1);
 });
 

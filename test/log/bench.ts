@@ -47,14 +47,20 @@ class Stopwatch {
   /** Microseconds an entry by name, and zero again. */
   report(count: number): string {
     const total = Object.values(this.spent).reduce((sum, ns) => sum + ns, 0);
-    const each = Object.entries(this.spent).map(([name, ns]) => `${name} ${(ns / count / 1_000).toFixed(2)}`);
+    const each = Object.entries(this.spent).map(
+      ([name, ns]) => `${name} ${(ns / count / 1_000).toFixed(2)}`,
+    );
     this.spent = {};
     return `µs an entry: ${each.join(", ")}; ${Math.round((count / total) * 1e9)} entries/s`;
   }
 }
 
 /** The operations of one batch, each kind on the watch. */
-function appendOps(snap: Snapshot, bundle: Uint8Array, watch: Stopwatch): { ops: Op[]; hashes: Uint8Array; start: number } {
+function appendOps(
+  snap: Snapshot,
+  bundle: Uint8Array,
+  watch: Stopwatch,
+): { ops: Op[]; hashes: Uint8Array; start: number } {
   const edge = storedEdge(snap);
   const hashes = leafHashes(bundle);
   watch.lap("hash");
@@ -93,7 +99,8 @@ async function stored(name: string, index: HashIndex): Promise<void> {
     const snap = snapshotOf(opened.stores.log);
     watch.start();
     const { ops, hashes, start } = appendOps(snap, bundle, watch);
-    if (index.find(snap, LOG, "i", hashes, () => null).some((at) => at >= 0)) throw new Error("found a new hash");
+    if (index.find(snap, LOG, "i", hashes, () => null).some((at) => at >= 0))
+      throw new Error("found a new hash");
     watch.lap("find new");
     ops.push(...index.insertOps(snap, LOG, "i", hashes, start));
     watch.lap("index");
@@ -102,7 +109,10 @@ async function stored(name: string, index: HashIndex): Promise<void> {
     using after = env.snapshot();
     const now = snapshotOf(after.stores.log);
     const reader = new LogReader(now, LOG);
-    if (index.find(now, LOG, "i", hashes, (at) => reader.hashAt(at)).some((at, i) => at !== start + i)) throw new Error("lost a hash");
+    if (
+      index.find(now, LOG, "i", hashes, (at) => reader.hashAt(at)).some((at, i) => at !== start + i)
+    )
+      throw new Error("lost a hash");
     watch.lap("find old");
     counted += BATCH;
     if (![10_000, 100_000, ENTRIES].some((mark) => size < mark && size + BATCH >= mark)) continue;

@@ -1,6 +1,13 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { bundleCount, bundleOf, bundleOffsets, entryAt, joinBundles, sliceBundle } from "../../src/engine/log/entry.ts";
+import {
+  bundleCount,
+  bundleOf,
+  bundleOffsets,
+  entryAt,
+  joinBundles,
+  sliceBundle,
+} from "../../src/engine/log/entry.ts";
 import { codeOf } from "../thrown.ts";
 
 const entries = fc.array(fc.uint8Array({ maxLength: 300 }), { maxLength: 30 });
@@ -32,7 +39,12 @@ test("property: entries come back, whole and from any slice", () => {
       expect(list.map((_, i) => entryAt(bundle, offsets, i))).toEqual(list);
       const [from, to] = [Math.min(a, b, list.length), Math.min(Math.max(a, b), list.length)];
       expect(sliceBundle(bundle, offsets, { from, to })).toEqual(bundleOf(list.slice(from, to)));
-      expect(joinBundles([sliceBundle(bundle, offsets, { from: 0, to: from }), sliceBundle(bundle, offsets, { from, to: list.length })])).toEqual(bundle);
+      expect(
+        joinBundles([
+          sliceBundle(bundle, offsets, { from: 0, to: from }),
+          sliceBundle(bundle, offsets, { from, to: list.length }),
+        ]),
+      ).toEqual(bundle);
     }),
   );
 });
@@ -41,7 +53,9 @@ test("offsets of many short entries behind one of another length", () => {
   for (const first of [0, 500]) {
     const count = 20_000;
     const entries = Array.from({ length: count }, (_, i) => new Uint8Array(i === 0 ? first : 3));
-    expect([...bundleOffsets(bundleOf(entries))]).toEqual(Array.from({ length: count + 1 }, (_, i) => (i === 0 ? 0 : 2 + first + 5 * (i - 1))));
+    expect([...bundleOffsets(bundleOf(entries))]).toEqual(
+      Array.from({ length: count + 1 }, (_, i) => (i === 0 ? 0 : 2 + first + 5 * (i - 1))),
+    );
   }
 });
 

@@ -1,6 +1,13 @@
 /** Appends batches of entries to a log in a MapSnapshot, as a primary does: order, entries, tiles and edge at once. */
 import type { Op, Snapshot } from "../../src/engine/base/effects.ts";
-import { decodeEdge, encodeEdge, entryOps, orderCutOps, orderOps, tileOps } from "../../src/engine/log/append.ts";
+import {
+  decodeEdge,
+  encodeEdge,
+  entryOps,
+  orderCutOps,
+  orderOps,
+  tileOps,
+} from "../../src/engine/log/append.ts";
 import { bundleOf } from "../../src/engine/log/entry.ts";
 import { type Edge, EMPTY_EDGE, leafHashes } from "../../src/engine/log/merkle.ts";
 import { LogReader } from "../../src/engine/log/reader.ts";
@@ -10,8 +17,10 @@ import type { MapSnapshot } from "./map-snapshot.ts";
 export const LOG = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 
 /** Entry i of the test log: its length varies with i, some are empty. */
-export const entryOf = (i: number): Uint8Array => new Uint8Array((i * 7) % 13).fill(i % 251).map((byte, at) => byte ^ (i >> at));
-export const entriesOf = (from: number, to: number): Uint8Array[] => Array.from({ length: to - from }, (_, i) => entryOf(from + i));
+export const entryOf = (i: number): Uint8Array =>
+  new Uint8Array((i * 7) % 13).fill(i % 251).map((byte, at) => byte ^ (i >> at));
+export const entriesOf = (from: number, to: number): Uint8Array[] =>
+  Array.from({ length: to - from }, (_, i) => entryOf(from + i));
 
 export function storedEdge(snap: Snapshot): Edge {
   const raw = snap.get("log", logKeys.edge(LOG));

@@ -5,7 +5,12 @@
 import { concatBytes, equalBytes, viewOf } from "../../src/engine/base/bytes.ts";
 import type { Op, Snapshot } from "../../src/engine/base/effects.ts";
 import { HASH_BYTES, type LogId } from "../../src/engine/base/ids.ts";
-import { confirm, type HashIndex, type IndexSpace, newSearch } from "../../src/engine/log/hash-record.ts";
+import {
+  confirm,
+  type HashIndex,
+  type IndexSpace,
+  newSearch,
+} from "../../src/engine/log/hash-record.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 
 const KEY_HASH_BYTES = 16;
@@ -23,7 +28,10 @@ function indexBytes(index: number): Uint8Array {
 
 function indexesOf(value: Uint8Array): number[] {
   const view = viewOf(value);
-  return Array.from({ length: value.length / INDEX_BYTES }, (_, i) => view.getUint16(i * INDEX_BYTES) * 0x1_0000_0000 + view.getUint32(i * INDEX_BYTES + 2));
+  return Array.from(
+    { length: value.length / INDEX_BYTES },
+    (_, i) => view.getUint16(i * INDEX_BYTES) * 0x1_0000_0000 + view.getUint32(i * INDEX_BYTES + 2),
+  );
 }
 
 export const treeIndex: HashIndex = {
@@ -49,9 +57,11 @@ export const treeIndex: HashIndex = {
   },
 };
 
-const stored = (snap: Snapshot, key: Uint8Array): Uint8Array => snap.get("log", key) ?? new Uint8Array(0);
+const stored = (snap: Snapshot, key: Uint8Array): Uint8Array =>
+  snap.get("log", key) ?? new Uint8Array(0);
 
 function holds(value: Uint8Array, index: Uint8Array): boolean {
-  for (let at = 0; at < value.length; at += INDEX_BYTES) if (equalBytes(value.subarray(at, at + INDEX_BYTES), index)) return true;
+  for (let at = 0; at < value.length; at += INDEX_BYTES)
+    if (equalBytes(value.subarray(at, at + INDEX_BYTES), index)) return true;
   return false;
 }

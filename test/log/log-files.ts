@@ -23,7 +23,8 @@ export function hashesOf(size: number): Uint8Array {
   known.set(size, hashes);
   return hashes;
 }
-export const headOf = (size: number): Uint8Array => signCheckpoint({ origin, size, root: rootOf(hashesOf(size)) }, seed);
+export const headOf = (size: number): Uint8Array =>
+  signCheckpoint({ origin, size, root: rootOf(hashesOf(size)) }, seed);
 
 export function filesOf(size: number): Files {
   const files: Files = new Map([["checkpoint", headOf(size)]]);
@@ -35,7 +36,11 @@ export function filesOf(size: number): Files {
       if (width === 0) break;
       const tile = nodes.slice(n * TILE_WIDTH * 32, (n * TILE_WIDTH + width) * 32);
       files.set(tilePath(level, n, width), tile);
-      if (level === 0) files.set(tilePath("entries", n, width), bundleOf(entriesOf(n * TILE_WIDTH, n * TILE_WIDTH + width)));
+      if (level === 0)
+        files.set(
+          tilePath("entries", n, width),
+          bundleOf(entriesOf(n * TILE_WIDTH, n * TILE_WIDTH + width)),
+        );
       if (width === TILE_WIDTH) roots.push(rootOf(tile));
     }
     nodes = Uint8Array.from(roots.flatMap((root) => [...root]));

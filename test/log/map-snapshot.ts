@@ -63,17 +63,27 @@ export class MapSnapshot implements Snapshot {
     return this.rows.get(nameOf(key))?.slice();
   }
 
-  *range(_db: Db, from: Uint8Array, to: Uint8Array, options: { reverse?: boolean; limit?: number } = {}): Iterable<readonly [Uint8Array, Uint8Array]> {
+  *range(
+    _db: Db,
+    from: Uint8Array,
+    to: Uint8Array,
+    options: { reverse?: boolean; limit?: number } = {},
+  ): Iterable<readonly [Uint8Array, Uint8Array]> {
     this.rangeCount++;
     this.spoilLent();
     const names = this.namesIn(from, to);
     if (options.reverse) names.reverse();
-    for (const name of names.slice(0, options.limit)) yield [bytesOf(name), (this.rows.get(name) as Uint8Array).slice()];
+    for (const name of names.slice(0, options.limit))
+      yield [bytesOf(name), (this.rows.get(name) as Uint8Array).slice()];
   }
 
   /** Every row, for comparing two stores. */
   dump(): Map<string, string> {
-    return new Map([...this.rows].sort(([a], [b]) => (a < b ? -1 : 1)).map(([name, value]) => [bytesOf(name).toHex(), value.toHex()]));
+    return new Map(
+      [...this.rows]
+        .sort(([a], [b]) => (a < b ? -1 : 1))
+        .map(([name, value]) => [bytesOf(name).toHex(), value.toHex()]),
+    );
   }
 
   fileSize(): null {

@@ -13,7 +13,8 @@ const ZERO = Uint8Array.of(0);
 const ONE = Uint8Array.of(1);
 
 export const naiveLeaf = (entry: Uint8Array): Uint8Array => sha256(ZERO, entry);
-export const naiveNode = (left: Uint8Array, right: Uint8Array): Uint8Array => sha256(ONE, left, right);
+export const naiveNode = (left: Uint8Array, right: Uint8Array): Uint8Array =>
+  sha256(ONE, left, right);
 
 function largestPowerBelow(n: number): number {
   let k = 1;
@@ -33,11 +34,14 @@ export function naiveRoot(leaves: readonly Uint8Array[]): Uint8Array {
 export function naivePath(m: number, leaves: readonly Uint8Array[]): Uint8Array[] {
   if (leaves.length <= 1) return [];
   const k = largestPowerBelow(leaves.length);
-  return m < k ? [...naivePath(m, leaves.slice(0, k)), naiveRoot(leaves.slice(k))] : [...naivePath(m - k, leaves.slice(k)), naiveRoot(leaves.slice(0, k))];
+  return m < k
+    ? [...naivePath(m, leaves.slice(0, k)), naiveRoot(leaves.slice(k))]
+    : [...naivePath(m - k, leaves.slice(k)), naiveRoot(leaves.slice(0, k))];
 }
 
 /** PROOF(m, D[n]) for 0 < m ≤ n. */
-export const naiveProof = (m: number, leaves: readonly Uint8Array[]): Uint8Array[] => subproof(m, leaves, true);
+export const naiveProof = (m: number, leaves: readonly Uint8Array[]): Uint8Array[] =>
+  subproof(m, leaves, true);
 
 function subproof(m: number, leaves: readonly Uint8Array[], whole: boolean): Uint8Array[] {
   if (m === leaves.length) return whole ? [] : [naiveRoot(leaves)];
@@ -47,10 +51,16 @@ function subproof(m: number, leaves: readonly Uint8Array[], whole: boolean): Uin
     : [...subproof(m - k, leaves.slice(k), false), naiveRoot(leaves.slice(0, k))];
 }
 
-export const split32 = (bytes: Uint8Array): Uint8Array[] => Array.from({ length: bytes.length / 32 }, (_, i) => bytes.slice(i * 32, i * 32 + 32));
+export const split32 = (bytes: Uint8Array): Uint8Array[] =>
+  Array.from({ length: bytes.length / 32 }, (_, i) => bytes.slice(i * 32, i * 32 + 32));
 
 /** The root that an audit path leads to, or null where it has the wrong length. */
-export function rootFromPath(leaf: Uint8Array, index: number, size: number, path: readonly Uint8Array[]): Uint8Array | null {
+export function rootFromPath(
+  leaf: Uint8Array,
+  index: number,
+  size: number,
+  path: readonly Uint8Array[],
+): Uint8Array | null {
   let [fn, sn, r] = [BigInt(index), BigInt(size) - 1n, leaf];
   for (const p of path) {
     if (sn === 0n) return null;
@@ -64,7 +74,12 @@ export function rootFromPath(leaf: Uint8Array, index: number, size: number, path
 }
 
 /** Old and new root that a consistency proof leads to, or null; 0 < oldSize < newSize. */
-export function rootsFromProof(oldSize: number, newSize: number, oldRoot: Uint8Array, proof: readonly Uint8Array[]): [old: Uint8Array, now: Uint8Array] | null {
+export function rootsFromProof(
+  oldSize: number,
+  newSize: number,
+  oldRoot: Uint8Array,
+  proof: readonly Uint8Array[],
+): [old: Uint8Array, now: Uint8Array] | null {
   const powerOfTwo = (BigInt(oldSize) & (BigInt(oldSize) - 1n)) === 0n;
   const [first, ...rest] = powerOfTwo ? [oldRoot, ...proof] : proof;
   if (first === undefined) return null;

@@ -4,7 +4,13 @@ import { publicKeyOf } from "../../src/engine/base/ed25519.ts";
 import type { ErrorCode } from "../../src/engine/base/errors.ts";
 import { type KeyType, parseVkey, type Vkey, vkeyOf } from "../../src/engine/log/note.ts";
 
-export type NoteVector = { readonly comment: string; readonly seed?: string; readonly vkey: string; readonly body: string; readonly note: string };
+export type NoteVector = {
+  readonly comment: string;
+  readonly seed?: string;
+  readonly vkey: string;
+  readonly body: string;
+  readonly note: string;
+};
 export type CosignatureVector = {
   readonly comment: string;
   readonly seed: string;
@@ -24,10 +30,17 @@ export type ProofVector = {
   readonly root: string;
   readonly path: readonly string[];
 };
-export type InvalidVector = { readonly kind: string; readonly comment: string; readonly text: string; readonly code: ErrorCode };
+export type InvalidVector = {
+  readonly kind: string;
+  readonly comment: string;
+  readonly text: string;
+  readonly code: ErrorCode;
+};
 
 export function vectors<T>(file: string): readonly T[] {
-  return JSON.parse(readFileSync(new URL(`../../fixtures/vectors/note/${file}`, import.meta.url), "utf8")) as readonly T[];
+  return JSON.parse(
+    readFileSync(new URL(`../../fixtures/vectors/note/${file}`, import.meta.url), "utf8"),
+  ) as readonly T[];
 }
 
 export const invalid = (kind: string): readonly InvalidVector[] => {
@@ -37,4 +50,5 @@ export const invalid = (kind: string): readonly InvalidVector[] => {
 };
 
 export const seedOf = (byte: number): Uint8Array => new Uint8Array(32).fill(byte);
-export const keyOf = (name: string, type: KeyType, byte: number): Vkey => parseVkey(vkeyOf(name, type, publicKeyOf(seedOf(byte))));
+export const keyOf = (name: string, type: KeyType, byte: number): Vkey =>
+  parseVkey(vkeyOf(name, type, publicKeyOf(seedOf(byte))));

@@ -3,7 +3,15 @@ import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { publicKeyOf } from "../../src/engine/base/ed25519.ts";
-import { NOTE_BYTES_MAX, noteText, parseNote, parseVkey, signNote, verifyNote, vkeyOf } from "../../src/engine/log/note.ts";
+import {
+  NOTE_BYTES_MAX,
+  noteText,
+  parseNote,
+  parseVkey,
+  signNote,
+  verifyNote,
+  vkeyOf,
+} from "../../src/engine/log/note.ts";
 import { codeOf, failure } from "../thrown.ts";
 import { invalid, keyOf, type NoteVector, seedOf, vectors } from "./note-vectors.ts";
 
@@ -27,7 +35,8 @@ describe("notes made by another implementation", () => {
 });
 
 describe("what is no note", () => {
-  for (const each of invalid("note")) test(each.comment, () => expect(codeOf(() => parseNote(each.text))).toBe(each.code));
+  for (const each of invalid("note"))
+    test(each.comment, () => expect(codeOf(() => parseNote(each.text))).toBe(each.code));
 
   test("bytes that are not UTF-8", () => {
     const bytes = utf8(note);
@@ -38,8 +47,10 @@ describe("what is no note", () => {
     const marked = Uint8Array.of(0xef, 0xbb, 0xbf, ...utf8(note));
     expect(codeOf(() => verifyNote(noteText(marked), vkey))).toBe("LOG_SIGNATURE");
   });
-  test("no empty line before the signatures", () => expect(codeOf(() => parseNote(`x${note.split("\n\n")[1]}`))).toBe("LOG_ENCODING"));
-  test("half a surrogate pair", () => expect(codeOf(() => parseNote(note.replace("hello", "\ud800")))).toBe("LOG_ENCODING"));
+  test("no empty line before the signatures", () =>
+    expect(codeOf(() => parseNote(`x${note.split("\n\n")[1]}`))).toBe("LOG_ENCODING"));
+  test("half a surrogate pair", () =>
+    expect(codeOf(() => parseNote(note.replace("hello", "\ud800")))).toBe("LOG_ENCODING"));
   test("longer than the limit, as text and as bytes", () => {
     const long = `${"x".repeat(NOTE_BYTES_MAX)}${note}`;
     expect(codeOf(() => parseNote(long))).toBe("LOG_ENCODING");
@@ -51,7 +62,10 @@ describe("signatures", () => {
   const line = (text: string): string => `${text.split("\n").at(-2)}\n`;
 
   test("16 signatures of 5 KB each are read, as C2SP asks", () => {
-    const large = Array.from({ length: 16 }, (_, i) => `\u2014 pq${i} ${new Uint8Array(5_000).fill(i).toBase64()}\n`).join("");
+    const large = Array.from(
+      { length: 16 },
+      (_, i) => `\u2014 pq${i} ${new Uint8Array(5_000).fill(i).toBase64()}\n`,
+    ).join("");
     expect(verifyNote(note + large, vkey)).toBe("hello\n");
   });
   test("one by a key that shares name or id, but not both, is ignored", () => {
@@ -80,7 +94,9 @@ describe("signatures", () => {
 });
 
 test("what is signed is what is read back, for any text of whole lines", () => {
-  const text = fc.string({ unit: "grapheme", maxLength: 40 }).map((each) => `${each.replace(/\p{Cc}/gu, "\n")}\n`);
+  const text = fc
+    .string({ unit: "grapheme", maxLength: 40 })
+    .map((each) => `${each.replace(/\p{Cc}/gu, "\n")}\n`);
   fc.assert(
     fc.property(text, (body) => {
       const signed = signNote(body, { name: NAME, type: 1, seed: seedOf(1) });
@@ -92,15 +108,28 @@ test("what is signed is what is read back, for any text of whole lines", () => {
 });
 
 describe("verifier keys", () => {
-  for (const each of invalid("vkey")) test(each.comment, () => expect(codeOf(() => parseVkey(each.text))).toBe(each.code));
+  for (const each of invalid("vkey"))
+    test(each.comment, () => expect(codeOf(() => parseVkey(each.text))).toBe(each.code));
 
   test("the text gives back name, type and key", () => {
     for (const type of [1, 4] as const) {
       const publicKey = publicKeyOf(seedOf(6));
-      expect(parseVkey(vkeyOf("a.example/b", type, publicKey))).toEqual({ name: "a.example/b", type, publicKey });
+      expect(parseVkey(vkeyOf("a.example/b", type, publicKey))).toEqual({
+        name: "a.example/b",
+        type,
+        publicKey,
+      });
     }
   });
   test("an upper-case key id is another spelling, and refused", () => {
-    expect(codeOf(() => parseVkey(vkeyOf(NAME, 1, publicKeyOf(seedOf(1))).replace(/\+[0-9a-f]{8}\+/, (id) => id.toUpperCase())))).toBe("LOG_ENCODING");
+    expect(
+      codeOf(() =>
+        parseVkey(
+          vkeyOf(NAME, 1, publicKeyOf(seedOf(1))).replace(/\+[0-9a-f]{8}\+/, (id) =>
+            id.toUpperCase(),
+          ),
+        ),
+      ),
+    ).toBe("LOG_ENCODING");
   });
 });

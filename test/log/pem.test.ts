@@ -26,12 +26,28 @@ test("no certificate is no error", () => expect(read("hello\n")).toEqual([]));
 
 describe("what is wrong is named with its line", () => {
   const cases: readonly [string, string, string][] = [
-    ["a character that is not base64", "x\n-----BEGIN CERTIFICATE-----\nAAAA\nAA*A\n-----END CERTIFICATE-----\n", "line 4"],
+    [
+      "a character that is not base64",
+      "x\n-----BEGIN CERTIFICATE-----\nAAAA\nAA*A\n-----END CERTIFICATE-----\n",
+      "line 4",
+    ],
     ["a block that does not end", `${block(1)}\n-----BEGIN CERTIFICATE-----\nAAAA\n`, "line 7"],
     ["a block inside a block", `-----BEGIN CERTIFICATE-----\nAAAA\n${block(1)}`, "line 3"],
-    ["the end of another block", "-----BEGIN CERTIFICATE-----\nAAAA\n-----END X509 CRL-----\n", "line 3"],
-    ["padding in the middle", "-----BEGIN CERTIFICATE-----\nAA==\nAAAA\n-----END CERTIFICATE-----\n", "line 1"],
-    ["a missing character", "-----BEGIN CERTIFICATE-----\nAAAAA\n-----END CERTIFICATE-----\n", "line 1"],
+    [
+      "the end of another block",
+      "-----BEGIN CERTIFICATE-----\nAAAA\n-----END X509 CRL-----\n",
+      "line 3",
+    ],
+    [
+      "padding in the middle",
+      "-----BEGIN CERTIFICATE-----\nAA==\nAAAA\n-----END CERTIFICATE-----\n",
+      "line 1",
+    ],
+    [
+      "a missing character",
+      "-----BEGIN CERTIFICATE-----\nAAAAA\n-----END CERTIFICATE-----\n",
+      "line 1",
+    ],
     ["nothing inside", "\n-----BEGIN CERTIFICATE-----\n-----END CERTIFICATE-----\n", "line 2"],
   ];
   for (const [what, text, place] of cases) {
@@ -45,7 +61,8 @@ test("certificates before the damage were already given", () => {
   const got: Uint8Array[] = [];
   expect(
     codeOf(() => {
-      for (const each of certificatesOf(`${block(1)}-----BEGIN CERTIFICATE-----\n?\n`)) got.push(each);
+      for (const each of certificatesOf(`${block(1)}-----BEGIN CERTIFICATE-----\n?\n`))
+        got.push(each);
     }),
   ).toBe("LOG_ENCODING");
   expect(got).toEqual([der(1)]);

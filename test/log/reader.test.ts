@@ -7,7 +7,15 @@ import { LogReader } from "../../src/engine/log/reader.ts";
 import { codeOf } from "../thrown.ts";
 import { cutTo, entriesOf, entryOf, growTo, LOG } from "./grow.ts";
 import { MapSnapshot } from "./map-snapshot.ts";
-import { naiveLeaf, naivePath, naiveProof, naiveRoot, rootFromPath, rootsFromProof, split32 } from "./naive.ts";
+import {
+  naiveLeaf,
+  naivePath,
+  naiveProof,
+  naiveRoot,
+  rootFromPath,
+  rootsFromProof,
+  split32,
+} from "./naive.ts";
 
 const SMALL = 300;
 const BIG = 140_000; // three tile levels
@@ -21,7 +29,8 @@ beforeAll(() => {
 
 test("every size up to 300: root and edge", () => {
   const reader = new LogReader(small, LOG);
-  for (let size = 0; size <= SMALL; size++) expect(reader.rootAt(size)).toEqual(naiveRoot(leaves.slice(0, size)));
+  for (let size = 0; size <= SMALL; size++)
+    expect(reader.rootAt(size)).toEqual(naiveRoot(leaves.slice(0, size)));
   expect(reader.rootAt(0)).toEqual(EMPTY_ROOT);
 });
 
@@ -44,8 +53,13 @@ test("sizes up to 300: consistency from every smaller size (RFC 6962 section 2.1
   for (const size of [1, 2, 3, 4, 5, 7, 8, 9, 31, 64, 65, 100, 255, 256, 257, 299, 300]) {
     for (let old = 1; old <= size; old++) {
       const proof = split32(reader.consistency(old, size));
-      if (size <= 9 || old % 17 === 0) expect(proof).toEqual(naiveProof(old, leaves.slice(0, size)));
-      if (old < size) expect(rootsFromProof(old, size, roots[old] as Uint8Array, proof)).toEqual([roots[old] as Uint8Array, roots[size] as Uint8Array]);
+      if (size <= 9 || old % 17 === 0)
+        expect(proof).toEqual(naiveProof(old, leaves.slice(0, size)));
+      if (old < size)
+        expect(rootsFromProof(old, size, roots[old] as Uint8Array, proof)).toEqual([
+          roots[old] as Uint8Array,
+          roots[size] as Uint8Array,
+        ]);
       else expect(proof).toEqual([]);
     }
     expect(reader.consistency(0, size).length).toBe(0);
@@ -58,11 +72,19 @@ test("property: proofs in a big log lead to its roots", () => {
   fc.assert(
     fc.property(fc.nat(BIG), fc.nat(BIG), fc.nat(BIG), (a, b, i) => {
       const reader = new LogReader(big, LOG);
-      const [old, size] = [Math.min(a, b) + 1, Math.max(a, b) + 1].map((each) => Math.min(each, BIG)) as [number, number];
+      const [old, size] = [Math.min(a, b) + 1, Math.max(a, b) + 1].map((each) =>
+        Math.min(each, BIG),
+      ) as [number, number];
       const [oldRoot, root] = [reader.rootAt(old), reader.rootAt(size)];
       const index = i % size;
-      expect(rootFromPath(all[index] as Uint8Array, index, size, split32(reader.inclusion(index, size)))).toEqual(root);
-      if (old < size) expect(rootsFromProof(old, size, oldRoot, split32(reader.consistency(old, size)))).toEqual([oldRoot, root]);
+      expect(
+        rootFromPath(all[index] as Uint8Array, index, size, split32(reader.inclusion(index, size))),
+      ).toEqual(root);
+      if (old < size)
+        expect(rootsFromProof(old, size, oldRoot, split32(reader.consistency(old, size)))).toEqual([
+          oldRoot,
+          root,
+        ]);
     }),
     { numRuns: 200 },
   );
@@ -109,15 +131,23 @@ test("what is handed out is a copy", () => {
 
 test("property: entries of any range, within the bytes allowed but never none", () => {
   fc.assert(
-    fc.property(fc.nat(SMALL - 1), fc.integer({ min: 1, max: SMALL }), fc.nat(3_000), (from, length, bytesMax) => {
-      const end = Math.min(from + length, SMALL);
-      const { bundle, to } = new LogReader(small, LOG).entries(from, end, bytesMax);
-      expect(bundle).toEqual(bundleOf(entriesOf(from, to)));
-      expect(new LogReader(small, LOG).entryHashes(from, end, bytesMax)).toEqual({ hashes: concatBytes(...entriesOf(from, to).map(naiveLeaf)), to });
-      expect(to > from && to <= end).toBe(true);
-      if (to > from + 1) expect(bundle.length).toBeLessThanOrEqual(bytesMax);
-      if (to < end) expect(bundleOf(entriesOf(from, to + 1)).length).toBeGreaterThan(bytesMax);
-    }),
+    fc.property(
+      fc.nat(SMALL - 1),
+      fc.integer({ min: 1, max: SMALL }),
+      fc.nat(3_000),
+      (from, length, bytesMax) => {
+        const end = Math.min(from + length, SMALL);
+        const { bundle, to } = new LogReader(small, LOG).entries(from, end, bytesMax);
+        expect(bundle).toEqual(bundleOf(entriesOf(from, to)));
+        expect(new LogReader(small, LOG).entryHashes(from, end, bytesMax)).toEqual({
+          hashes: concatBytes(...entriesOf(from, to).map(naiveLeaf)),
+          to,
+        });
+        expect(to > from && to <= end).toBe(true);
+        if (to > from + 1) expect(bundle.length).toBeLessThanOrEqual(bytesMax);
+        if (to < end) expect(bundleOf(entriesOf(from, to + 1)).length).toBeGreaterThan(bytesMax);
+      },
+    ),
   );
 });
 

@@ -1,10 +1,18 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { hashCount, parseTilePath, type TileLevel, tilePath, tilesOf, tileWidth } from "../../src/engine/log/tile.ts";
+import {
+  hashCount,
+  parseTilePath,
+  type TileLevel,
+  tilePath,
+  tilesOf,
+  tileWidth,
+} from "../../src/engine/log/tile.ts";
 import { vectorLines } from "./vectors.ts";
 
 const lines = vectorLines("tile-paths.txt");
-const levelOf = (text: string | undefined): TileLevel => (text === "entries" ? "entries" : Number(text));
+const levelOf = (text: string | undefined): TileLevel =>
+  text === "entries" ? "entries" : Number(text);
 
 test("paths of the vectors, both ways (C2SP tlog-tiles, Tiles)", () => {
   const paths = lines.map((line) => line.split(" ")).filter(([kind]) => kind === "path");
@@ -24,7 +32,10 @@ test("what is not the one path of a tile is refused", () => {
 
 test("tiles of the trees in the vectors", () => {
   for (const [kind, size, ...rows] of lines.map((line) => line.split(" "))) {
-    if (kind === "tree") expect(tilesOf(Number(size)).map((row) => `${row.level}:${row.fullCount}+${row.width}`)).toEqual(rows);
+    if (kind === "tree")
+      expect(
+        tilesOf(Number(size)).map((row) => `${row.level}:${row.fullCount}+${row.width}`),
+      ).toEqual(rows);
   }
 });
 
@@ -35,7 +46,19 @@ test("property: each tile has one path, and a path that parses is the one its ti
       expect(parseTilePath(tilePath(at, n, width))).toEqual({ level: at, n, width });
     }),
   );
-  const piece = fc.constantFrom("tile/", "0/", "x", "000", "001", "1", "/", ".p/", "entries", "7", "255");
+  const piece = fc.constantFrom(
+    "tile/",
+    "0/",
+    "x",
+    "000",
+    "001",
+    "1",
+    "/",
+    ".p/",
+    "entries",
+    "7",
+    "255",
+  );
   fc.assert(
     fc.property(fc.array(piece, { maxLength: 8 }), (pieces) => {
       const text = pieces.join("");

@@ -40,7 +40,9 @@ function exchange(from: NodeId, to: NodeId): void {
       cluster.storage(to).storeAll();
       return put;
     });
-    timed("receipts", () => cluster.storage(from).message(to, requestId, cluster.storage(to).answers.get(id) as Answer));
+    timed("receipts", () =>
+      cluster.storage(from).message(to, requestId, cluster.storage(to).answers.get(id) as Answer),
+    );
   }
   cluster.storage(to).takeSent();
 }
@@ -65,7 +67,10 @@ function run(part: string, step: StepBench): StepResult {
     const sent = step.takeSent();
     for (const { to, requestId, body } of sent) {
       const bench = cluster.storage(to);
-      const answer = timed(`${part}: storage`, () => bench.answers.get(bench.request(P, body)) as Answer);
+      const answer = timed(
+        `${part}: storage`,
+        () => bench.answers.get(bench.request(P, body)) as Answer,
+      );
       timed(part, () => step.message(to, requestId, answer));
     }
     if (sent.length === 0) timed(part, () => step.storeNext());
@@ -79,4 +84,6 @@ console.log(
   `${total} entries of ${ENTRY_BYTES} bytes, ${perAdd} an add; receipts ${Math.round(receiptBytes / total)} bytes each; ${JSON.stringify(result.counts)}`,
 );
 for (const [part, ms] of spent)
-  console.log(`${part.padEnd(16)} ${((ms * 1_000) / total).toFixed(2)} us an entry, ${Math.round((total / ms) * 1_000)} entries/s`);
+  console.log(
+    `${part.padEnd(16)} ${((ms * 1_000) / total).toFixed(2)} us an entry, ${Math.round((total / ms) * 1_000)} entries/s`,
+  );

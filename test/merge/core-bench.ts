@@ -5,10 +5,26 @@
  */
 import type { Effect, Event, Snapshot } from "../../src/engine/base/effects.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { applyFlush, type DiskImage, DiskSnapshot, emptyDisk, type Flush, flushesOf, tearFlush } from "../../src/engine/sim/world/disk.ts";
+import {
+  applyFlush,
+  type DiskImage,
+  DiskSnapshot,
+  emptyDisk,
+  type Flush,
+  flushesOf,
+  tearFlush,
+} from "../../src/engine/sim/world/disk.ts";
 
-export type Step<State, Request, Answer, Send, Reply> = (state: State, event: Event<Request, Answer>, snap: Snapshot) => readonly Effect<Send, Reply>[];
-type Held<Send, Reply> = { readonly ticket: number; readonly flushes: readonly Flush[]; readonly waiting: Effect<Send, Reply>[] };
+export type Step<State, Request, Answer, Send, Reply> = (
+  state: State,
+  event: Event<Request, Answer>,
+  snap: Snapshot,
+) => readonly Effect<Send, Reply>[];
+type Held<Send, Reply> = {
+  readonly ticket: number;
+  readonly flushes: readonly Flush[];
+  readonly waiting: Effect<Send, Reply>[];
+};
 export type Sent<Send> = { readonly to: NodeId; readonly requestId: number; readonly body: Send };
 
 /** A disk that several cores share, as the steps of a primary do. */
@@ -33,7 +49,11 @@ export class CoreBench<State, Request, Answer, Send, Reply> {
   /** Off for measuring. */
   cloning = true;
 
-  constructor(step: Step<State, Request, Answer, Send, Reply>, initial: State, disk: Disk = newDisk()) {
+  constructor(
+    step: Step<State, Request, Answer, Send, Reply>,
+    initial: State,
+    disk: Disk = newDisk(),
+  ) {
     this.step = step;
     this.state = initial;
     this.disk = disk;
@@ -50,7 +70,15 @@ export class CoreBench<State, Request, Answer, Send, Reply> {
 
   request(from: NodeId, body: Request, more = false): number {
     const id = ++this.requestCount;
-    this.take({ kind: "request", timeMs: this.timeMs, upMs: this.timeMs, id, from, body, ...(more ? { more } : {}) });
+    this.take({
+      kind: "request",
+      timeMs: this.timeMs,
+      upMs: this.timeMs,
+      id,
+      from,
+      body,
+      ...(more ? { more } : {}),
+    });
     return id;
   }
 
@@ -89,14 +117,16 @@ export class CoreBench<State, Request, Answer, Send, Reply> {
   /** Refuses the oldest write for lack of space: nothing of it is there, nothing behind it happens. */
   refuseNext(): void {
     const write = this.writes.shift();
-    if (write !== undefined) this.take({ kind: "full", timeMs: this.timeMs, upMs: this.timeMs, ticket: write.ticket });
+    if (write !== undefined)
+      this.take({ kind: "full", timeMs: this.timeMs, upMs: this.timeMs, ticket: write.ticket });
   }
 
   /** The process dies while the oldest write is under way: so many of its flushes are done, the next one is torn. */
   crash(flushCount: number, tornBytes = 0): void {
     for (const [at, flush] of (this.writes[0]?.flushes ?? []).entries()) {
       if (at < flushCount) this.disk.image = applyFlush(this.disk.image, flush);
-      else if (at === flushCount && tornBytes > 0) this.disk.image = tearFlush(this.disk.image, flush, tornBytes);
+      else if (at === flushCount && tornBytes > 0)
+        this.disk.image = tearFlush(this.disk.image, flush, tornBytes);
     }
     this.writes.length = 0;
     this.sent.length = 0;

@@ -23,7 +23,14 @@ const seed = new Uint8Array(32).fill(7);
 
 const root = rootOf(hashesOf(...range(0, SIZE)));
 const configWith = (change: Partial<MergeConfig>): MergeConfig =>
-  configOf(P, { secondaries: [S1, S2], frontends: [F, G], backupquorum: 2, boot: "now", logSeed: seed, ...change });
+  configOf(P, {
+    secondaries: [S1, S2],
+    frontends: [F, G],
+    backupquorum: 2,
+    boot: "now",
+    logSeed: seed,
+    ...change,
+  });
 
 /** A run whose gate is open and whose register holds a head that nobody has cosigned or published. */
 function releasing(change: Partial<MergeConfig> = {}): Bench {
@@ -49,17 +56,30 @@ function gated(change: Partial<MergeConfig> = {}, more: readonly Op[] = []): Ben
     putCovered(log, SIZE, [{ storage: A, born: "a.1", seq: SIZE }]),
     ...more,
   ];
-  for (const flush of flushesOf({ db: "log", batch: ops })) disk.image = applyFlush(disk.image, flush);
+  for (const flush of flushesOf({ db: "log", batch: ops }))
+    disk.image = applyFlush(disk.image, flush);
   return run(config, disk);
 }
 
 function run(config: MergeConfig, disk: Disk): Bench {
   const bench = new CoreBench(stepDist, initialDist(config), disk).start() as Bench;
-  const head: Head = { epoch: 1, size: SIZE, root, note: signCheckpoint({ origin: config.origin, size: SIZE, root }, seed), timeMs: 1 };
-  bench.message(REGISTER, bench.takeSent()[0]?.requestId as number, { kind: "register.is", head, epoch: 1, primary: P });
+  const head: Head = {
+    epoch: 1,
+    size: SIZE,
+    root,
+    note: signCheckpoint({ origin: config.origin, size: SIZE, root }, seed),
+    timeMs: 1,
+  };
+  bench.message(REGISTER, bench.takeSent()[0]?.requestId as number, {
+    kind: "register.is",
+    head,
+    epoch: 1,
+    primary: P,
+  });
   return bench;
 }
-const sentKinds = (bench: Bench): string[] => bench.takeSent().map(({ to, body }) => `${body.kind} ${to}`);
+const sentKinds = (bench: Bench): string[] =>
+  bench.takeSent().map(({ to, body }) => `${body.kind} ${to}`);
 
 describe("the gate after a start", () => {
   const answers = (change: Partial<MergeConfig>): Bench => {
@@ -125,10 +145,16 @@ describe("a crash after the swap", () => {
 test("a run that finishes an earlier one's head says that another has to look for a new size", () => {
   const alone = { secondaries: [], backupquorum: 0, frontends: [] };
   const { log } = configWith(alone);
-  for (const staged of [[], [rows.putStage(log, { epoch: 1, size: SIZE, root, timeMs: 1, counted: [] })]]) {
+  for (const staged of [
+    [],
+    [rows.putStage(log, { epoch: 1, size: SIZE, root, timeMs: 1, counted: [] })],
+  ]) {
     const bench = gated(alone, staged);
     bench.storeAll();
-    bench.message(A, bench.takeSent()[0]?.requestId as number, { kind: "storage.settled", settledSeq: SIZE });
+    bench.message(A, bench.takeSent()[0]?.requestId as number, {
+      kind: "storage.settled",
+      settledSeq: SIZE,
+    });
     expect(bench.done?.counts["resumed"]).toBe(staged.length === 0 ? undefined : 1);
   }
 });
@@ -143,7 +169,10 @@ describe("without frontends", () => {
     bench.message(S1, first?.requestId as number, refused("LOG_NOT_VERIFIED", ""));
     bench.message(S2, second?.requestId as number, refused("LOG_NOT_VERIFIED", ""));
     expect(sentKinds(bench)).toEqual([]);
-    bench.message(A, settles[0]?.requestId as number, { kind: "storage.settled", settledSeq: SIZE });
+    bench.message(A, settles[0]?.requestId as number, {
+      kind: "storage.settled",
+      settledSeq: SIZE,
+    });
     expect(bench.done).toMatchObject({ counts: { owed: 0 } });
   });
 });
@@ -155,7 +184,11 @@ describe("a storage node that cannot write down what is settled", () => {
       [false, 0],
     ] as const) {
       const bench = releasing({ secondaries: [], backupquorum: 0, frontends: [] });
-      bench.message(A, bench.takeSent()[0]?.requestId as number, refused("STORE_FULL", "a: disk full", { retry }));
+      bench.message(
+        A,
+        bench.takeSent()[0]?.requestId as number,
+        refused("STORE_FULL", "a: disk full", { retry }),
+      );
       expect(bench.done?.counts["owed"]).toBe(owed);
     }
   });
@@ -165,9 +198,27 @@ describe("a frontend that lies", () => {
   test("about sizes that cannot be is left alone, and the next one gets the head", () => {
     const bench = releasing({ secondaries: [], backupquorum: 0 });
     const [toF, toG] = bench.takeSent();
-    const at = { kind: "copy.at", verifiedRoot: EMPTY_ROOT, headSize: 0, headRoot: EMPTY_ROOT, publishedSize: 0, epoch: 1, pairs: [] } as const;
-    bench.message(F, toF?.requestId as number, { ...at, orderSize: 0, storedSize: 0, verifiedSize: SIZE });
-    bench.message(G, toG?.requestId as number, { ...at, orderSize: SIZE, storedSize: SIZE, verifiedSize: SIZE });
+    const at = {
+      kind: "copy.at",
+      verifiedRoot: EMPTY_ROOT,
+      headSize: 0,
+      headRoot: EMPTY_ROOT,
+      publishedSize: 0,
+      epoch: 1,
+      pairs: [],
+    } as const;
+    bench.message(F, toF?.requestId as number, {
+      ...at,
+      orderSize: 0,
+      storedSize: 0,
+      verifiedSize: SIZE,
+    });
+    bench.message(G, toG?.requestId as number, {
+      ...at,
+      orderSize: SIZE,
+      storedSize: SIZE,
+      verifiedSize: SIZE,
+    });
     expect(sentKinds(bench)).toEqual(["dist.publish g"]);
   });
 });

@@ -5,9 +5,26 @@ import { concatBytes, fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../src/engine/base/ids.ts";
 import type { StepResult } from "../../src/engine/merge/config.ts";
 import { NO_HELD, putCursor } from "../../src/engine/merge/cursor.ts";
-import { type FetchState, initialFetch, type QueueEnd, queueEnd, RECHECK_MS, stepFetch } from "../../src/engine/merge/queue/fetch.ts";
-import { QUEUE_BYTES_MAX, queueHeader, queueLines, readQueueLines, readQueueStart } from "../../src/engine/merge/queue/file.ts";
-import type { StorageReply, StorageRequest, StorageState } from "../../src/engine/merge/storage/state.ts";
+import {
+  type FetchState,
+  initialFetch,
+  type QueueEnd,
+  queueEnd,
+  RECHECK_MS,
+  stepFetch,
+} from "../../src/engine/merge/queue/fetch.ts";
+import {
+  QUEUE_BYTES_MAX,
+  queueHeader,
+  queueLines,
+  readQueueLines,
+  readQueueStart,
+} from "../../src/engine/merge/queue/file.ts";
+import type {
+  StorageReply,
+  StorageRequest,
+  StorageState,
+} from "../../src/engine/merge/storage/state.ts";
 import { initialStorage, stepStorage } from "../../src/engine/merge/storage/storage.ts";
 import { applyFlush, fileOf, setFile } from "../../src/engine/sim/world/disk.ts";
 import type { Answer, AnswerOf, Request, RequestOf } from "../../src/engine/wire/messages.ts";
@@ -26,19 +43,37 @@ function fetcher(disk: Disk, known: QueueEnd | null = null, laterMs = 0): Bench 
 const fileText = (disk: Disk): string => fromUtf8(fileOf(disk.image, FILE) ?? new Uint8Array(0));
 
 /** A storage node with so many entries: what it lists is what a real one lists. */
-function storageWith(count: number): CoreBench<StorageState, StorageRequest, Answer, Request, StorageReply> {
-  const bench = new CoreBench(stepStorage, initialStorage(configOf(A, { storagequorum: 1 }))).start();
+function storageWith(
+  count: number,
+): CoreBench<StorageState, StorageRequest, Answer, Request, StorageReply> {
+  const bench = new CoreBench(
+    stepStorage,
+    initialStorage(configOf(A, { storagequorum: 1 })),
+  ).start();
   if (count > 0) bench.request(CLIENT, { kind: "add", bundle: bundle(...range(0, count)) });
   bench.storeAll();
   return bench as CoreBench<StorageState, StorageRequest, Answer, Request, StorageReply>;
 }
 
 /** Lists as a storage node with entries numbered from 0 does, in pieces of at most `limit`. */
-function listed(ask: Request, total: number, limit = 8_192, born = "a.1"): AnswerOf<"storage.listed"> {
+function listed(
+  ask: Request,
+  total: number,
+  limit = 8_192,
+  born = "a.1",
+): AnswerOf<"storage.listed"> {
   const { fromSeq } = ask as RequestOf<"storage.list">;
   const nextSeq = Math.max(fromSeq, Math.min(total, fromSeq + limit));
   const numbers = range(fromSeq, nextSeq);
-  return { kind: "storage.listed", hashes: hashesOf(...numbers), bytes: numbers.map(() => 7), born, nextSeq, lastSeq: total, oldestPendingSeq: 0 };
+  return {
+    kind: "storage.listed",
+    hashes: hashesOf(...numbers),
+    bytes: numbers.map(() => 7),
+    born,
+    nextSeq,
+    lastSeq: total,
+    oldestPendingSeq: 0,
+  };
 }
 
 /** Answers and stores until the run ends. */
@@ -56,11 +91,16 @@ function linesIn(disk: Disk): [number, string][] {
   const snap = new CoreBench(stepFetch, initialFetch(config, A), disk).snap;
   const start = readQueueStart(snap, config, "a");
   if (start.kind !== "ok") return [];
-  const lines = readQueueLines(snap, config, "a", { offset: start.value.end, limit: fileOf(disk.image, FILE)?.length ?? 0, countMax: 100_000 });
+  const lines = readQueueLines(snap, config, "a", {
+    offset: start.value.end,
+    limit: fileOf(disk.image, FILE)?.length ?? 0,
+    countMax: 100_000,
+  });
   expect(lines.badAt).toBeNull();
   return hexes(lines.hashes).map((hash, i) => [lines.seqs[i] as number, hash]);
 }
-const whole = (from: number, to: number): [number, string][] => hexes(hashesOf(...range(from, to))).map((hash, i) => [from + i, hash]);
+const whole = (from: number, to: number): [number, string][] =>
+  hexes(hashesOf(...range(from, to))).map((hash, i) => [from + i, hash]);
 
 const withCursor = (disk: Disk, generation: number, offset: number, seq: number): void => {
   const op = putCursor(config.log, "a", { born: "a.1", generation, offset, seq, held: NO_HELD });
@@ -68,8 +108,15 @@ const withCursor = (disk: Disk, generation: number, offset: number, seq: number)
 };
 const filled = (count: number, generation = 1, firstSeq = 0): Uint8Array => {
   const numbers = range(firstSeq, firstSeq + count);
-  const lines = queueLines("a", { firstSeq, hashes: hashesOf(...numbers), bytes: numbers.map(() => 7) });
-  return concatBytes(queueHeader(config, { storage: "a", born: "a.1", generation, firstSeq }), lines);
+  const lines = queueLines("a", {
+    firstSeq,
+    hashes: hashesOf(...numbers),
+    bytes: numbers.map(() => 7),
+  });
+  return concatBytes(
+    queueHeader(config, { storage: "a", born: "a.1", generation, firstSeq }),
+    lines,
+  );
 };
 const diskWith = (bytes: Uint8Array): Disk => {
   const disk = newDisk();
@@ -80,20 +127,39 @@ const diskWith = (bytes: Uint8Array): Disk => {
 describe("a run", () => {
   test("lists all there is, then all that is new, and says so", () => {
     const disk = newDisk();
-    expect(finish(fetcher(disk), 5)).toEqual({ step: "fetch", log: "main", target: A, changed: true, counts: { fetched: 5, seq: 5 }, notes: [] });
+    expect(finish(fetcher(disk), 5)).toEqual({
+      step: "fetch",
+      log: "main",
+      target: A,
+      changed: true,
+      counts: { fetched: 5, seq: 5 },
+      notes: [],
+    });
     expect(linesIn(disk)).toEqual(whole(0, 5));
-    expect(finish(fetcher(disk), 9)).toMatchObject({ changed: true, counts: { fetched: 4, seq: 9 } });
+    expect(finish(fetcher(disk), 9)).toMatchObject({
+      changed: true,
+      counts: { fetched: 4, seq: 9 },
+    });
     expect(linesIn(disk)).toEqual(whole(0, 9));
-    expect(finish(fetcher(disk), 9)).toMatchObject({ changed: false, counts: { fetched: 0, seq: 9 } });
+    expect(finish(fetcher(disk), 9)).toMatchObject({
+      changed: false,
+      counts: { fetched: 0, seq: 9 },
+    });
     expect(
-      fileText(disk).startsWith(`{"format":1,"log":"example.org/log","storage":"a","born":"a.1","generation":1,"firstSeq":0}\n{"seq":0,"storage":"a",`),
+      fileText(disk).startsWith(
+        `{"format":1,"log":"example.org/log","storage":"a","born":"a.1","generation":1,"firstSeq":0}\n{"seq":0,"storage":"a",`,
+      ),
     ).toBe(true);
   });
 
   test("stops at what the node had when first asked", () => {
     const disk = newDisk();
     const bench = fetcher(disk);
-    bench.message(A, bench.takeSent()[0]!.requestId, listed({ kind: "storage.list", log: config.log, epoch: 1, fromSeq: 0, limit: 1 }, 4, 2));
+    bench.message(
+      A,
+      bench.takeSent()[0]!.requestId,
+      listed({ kind: "storage.list", log: config.log, epoch: 1, fromSeq: 0, limit: 1 }, 4, 2),
+    );
     expect(finish(bench, 900)).toMatchObject({ counts: { seq: 900 } }); // the node gives what it has, once more it is not asked
     expect(bench.sent).toEqual([]);
     const [first] = fetcher(disk).takeSent();
@@ -110,7 +176,14 @@ describe("a run", () => {
       if (sent.length === 1) bench.message(A, sent[0]!.requestId, listed(sent[0]!.body, 100, 10));
       else {
         const [write] = bench.writes;
-        writes.push(write!.flushes.reduce((sum, flush) => sum + (flush.change === "append" ? flush.bytes.filter((byte) => byte === 10).length : 0), 0));
+        writes.push(
+          write!.flushes.reduce(
+            (sum, flush) =>
+              sum +
+              (flush.change === "append" ? flush.bytes.filter((byte) => byte === 10).length : 0),
+            0,
+          ),
+        );
         bench.storeNext();
       }
     }
@@ -123,7 +196,8 @@ describe("a run", () => {
     const node = storageWith(20);
     const bench = fetcher(disk);
     for (let i = 0; i < 10 && bench.done === null; i++) {
-      for (const { body, requestId } of bench.takeSent()) bench.message(A, requestId, node.answers.get(node.request(P, body)) as Answer);
+      for (const { body, requestId } of bench.takeSent())
+        bench.message(A, requestId, node.answers.get(node.request(P, body)) as Answer);
       bench.storeNext();
     }
     expect(linesIn(disk)).toEqual(whole(0, 20));
@@ -149,7 +223,9 @@ describe("what can go wrong", () => {
     const result = finish(fetcher(disk), 9);
     expect(result.notes[0]).toContain("kept as merge/queue.a.bad-5");
     expect(fileOf(disk.image, "merge/queue.a.bad-5")).toEqual(bytes);
-    expect(fileText(disk)).toStartWith(`{"format":1,"log":"example.org/log","storage":"a","born":"a.1","generation":6,"firstSeq":2}\n`);
+    expect(fileText(disk)).toStartWith(
+      `{"format":1,"log":"example.org/log","storage":"a","born":"a.1","generation":6,"firstSeq":2}\n`,
+    );
     expect(linesIn(disk)).toEqual(whole(2, 9));
   });
 
@@ -166,7 +242,11 @@ describe("what can go wrong", () => {
 
     const second = fetcher(disk, known);
     expect(finish(second, 9)).toMatchObject({ counts: { fetched: 3, seq: 9 }, notes: [] });
-    expect(queueEnd(second.state)).toMatchObject({ nextSeq: 9, cursorMs: known?.cursorMs, offset: fileOf(disk.image, FILE)?.length });
+    expect(queueEnd(second.state)).toMatchObject({
+      nextSeq: 9,
+      cursorMs: known?.cursorMs,
+      offset: fileOf(disk.image, FILE)?.length,
+    });
 
     const later = fetcher(disk, queueEnd(second.state), RECHECK_MS);
     expect(finish(later, 9).notes[0]).toContain("bad line");
@@ -196,17 +276,30 @@ describe("what can go wrong", () => {
   test("a header that does not read is a bad file too; one of another log is foreign and stays", () => {
     const disk = diskWith(utf8("{\n"));
     finish(fetcher(disk), 3);
-    expect([linesIn(disk), fileOf(disk.image, "merge/queue.a.bad-0")]).toEqual([whole(0, 3), utf8("{\n")]);
-    const other = queueHeader(configOf(P, { origin: "example.org/other" }), { storage: "a", born: "a.1", generation: 1, firstSeq: 0 });
+    expect([linesIn(disk), fileOf(disk.image, "merge/queue.a.bad-0")]).toEqual([
+      whole(0, 3),
+      utf8("{\n"),
+    ]);
+    const other = queueHeader(configOf(P, { origin: "example.org/other" }), {
+      storage: "a",
+      born: "a.1",
+      generation: 1,
+      firstSeq: 0,
+    });
     const foreign = diskWith(other);
-    expect(finish(fetcher(foreign), 3)).toMatchObject({ changed: false, error: { code: "MERGE_FILE_FOREIGN" } });
+    expect(finish(fetcher(foreign), 3)).toMatchObject({
+      changed: false,
+      error: { code: "MERGE_FILE_FOREIGN" },
+    });
     expect(fileOf(foreign.image, FILE)).toEqual(other);
   });
 
   test("above 16 MiB the file is replaced, but only when the queue handler's cursor has passed its end", () => {
     const header = queueHeader(config, { storage: "a", born: "a.1", generation: 3, firstSeq: 0 });
     const line = queueLines("a", { firstSeq: 1, hashes: hashesOf(1), bytes: [7] });
-    const bytes = new Uint8Array(header.length + line.length * Math.ceil(QUEUE_BYTES_MAX / line.length));
+    const bytes = new Uint8Array(
+      header.length + line.length * Math.ceil(QUEUE_BYTES_MAX / line.length),
+    );
     bytes.set(header);
     for (let at = header.length; at < bytes.length; at += line.length) bytes.set(line, at);
     const behind = diskWith(bytes);
@@ -216,7 +309,9 @@ describe("what can go wrong", () => {
     const passed = diskWith(bytes);
     withCursor(passed, 3, bytes.length, 2);
     finish(fetcher(passed), 3);
-    expect(fileText(passed)).toStartWith(`{"format":1,"log":"example.org/log","storage":"a","born":"a.1","generation":4,"firstSeq":2}\n`);
+    expect(fileText(passed)).toStartWith(
+      `{"format":1,"log":"example.org/log","storage":"a","born":"a.1","generation":4,"firstSeq":2}\n`,
+    );
     expect(linesIn(passed)).toEqual(whole(2, 3));
   });
 
@@ -228,20 +323,31 @@ describe("what can go wrong", () => {
     const missing = newDisk();
     withCursor(missing, 4, 999, 5);
     finish(fetcher(missing), 7);
-    expect([linesIn(missing), fileText(missing).includes(`"generation":5`)]).toEqual([whole(5, 7), true]);
+    expect([linesIn(missing), fileText(missing).includes(`"generation":5`)]).toEqual([
+      whole(5, 7),
+      true,
+    ]);
   });
 
   test("silence and a lost link end the run with what was fetched kept", () => {
     for (const end of [(bench: Bench) => bench.fire("ask"), (bench: Bench) => bench.lost(A)]) {
       const disk = newDisk();
       const bench = fetcher(disk);
-      bench.message(A, bench.takeSent()[0]!.requestId, listed({ kind: "storage.list", log: config.log, epoch: 1, fromSeq: 0, limit: 1 }, 9, 2));
+      bench.message(
+        A,
+        bench.takeSent()[0]!.requestId,
+        listed({ kind: "storage.list", log: config.log, epoch: 1, fromSeq: 0, limit: 1 }, 9, 2),
+      );
       bench.takeSent();
       bench.lost(B);
       end(bench);
       expect(bench.done).toBeNull();
       bench.storeAll();
-      expect(bench.done).toMatchObject({ changed: true, error: { code: "UNAVAILABLE" }, counts: { fetched: 2 } });
+      expect(bench.done).toMatchObject({
+        changed: true,
+        error: { code: "UNAVAILABLE" },
+        counts: { fetched: 2 },
+      });
       expect(linesIn(disk)).toEqual(whole(0, 2));
     }
   });
@@ -255,11 +361,24 @@ describe("what can go wrong", () => {
     fenced.message(A, first, refused("MERGE_FENCED", "epoch 2"));
     expect(fenced.done).toMatchObject({ error: { code: "MERGE_FENCED", detail: "epoch 2" } });
     const [full, second] = ask();
-    full.message(A, second, listed({ kind: "storage.list", log: config.log, epoch: 1, fromSeq: 0, limit: 1 }, 2));
+    full.message(
+      A,
+      second,
+      listed({ kind: "storage.list", log: config.log, epoch: 1, fromSeq: 0, limit: 1 }, 2),
+    );
     full.refuseNext();
     expect(full.done).toMatchObject({ error: { code: "STORE_FULL" } });
-    const good = listed({ kind: "storage.list", log: config.log, epoch: 1, fromSeq: 0, limit: 9 }, 3);
-    for (const wrong of [{ bytes: [7, 7] }, { nextSeq: 4 }, { nextSeq: 2 }, { hashes: new Uint8Array(0), bytes: [], nextSeq: 0 }, { bytes: [7, 7, 70_000] }]) {
+    const good = listed(
+      { kind: "storage.list", log: config.log, epoch: 1, fromSeq: 0, limit: 9 },
+      3,
+    );
+    for (const wrong of [
+      { bytes: [7, 7] },
+      { nextSeq: 4 },
+      { nextSeq: 2 },
+      { hashes: new Uint8Array(0), bytes: [], nextSeq: 0 },
+      { bytes: [7, 7, 70_000] },
+    ]) {
       const [bench, id] = ask();
       bench.message(A, id, { ...good, ...wrong });
       expect(bench.done).toMatchObject({ error: { code: "FRAME_CORRUPT" } });
@@ -276,7 +395,10 @@ describe("what can go wrong", () => {
     bench.message(A, sent!.requestId, listed(sent!.body, 2));
     bench.storeAll();
     bench.message(A, sent!.requestId, listed(sent!.body, 2));
-    expect([linesIn(disk), bench.marks.filter((name) => name === "fetch.late").length]).toEqual([whole(0, 2), 3]);
+    expect([linesIn(disk), bench.marks.filter((name) => name === "fetch.late").length]).toEqual([
+      whole(0, 2),
+      3,
+    ]);
   });
 
   test("a node whose disk is an older copy is listed from 0 in a new generation", () => {
@@ -291,15 +413,26 @@ describe("what can go wrong", () => {
       const disk = diskWith(filled(50));
       const bench = fetcher(disk);
       expect(finish(bench, total, undefined, "a.2").notes[0]).toContain("another disk");
-      expect(fileText(disk)).toStartWith(`{"format":1,"log":"example.org/log","storage":"a","born":"a.2","generation":2,"firstSeq":0}\n`);
-      expect([linesIn(disk), bench.marks]).toEqual([whole(0, total), ["fetch.other-disk", "fetch.new-queue"]]);
-      expect(finish(fetcher(disk), total + 1, undefined, "a.2")).toMatchObject({ notes: [], counts: { fetched: 1 } });
+      expect(fileText(disk)).toStartWith(
+        `{"format":1,"log":"example.org/log","storage":"a","born":"a.2","generation":2,"firstSeq":0}\n`,
+      );
+      expect([linesIn(disk), bench.marks]).toEqual([
+        whole(0, total),
+        ["fetch.other-disk", "fetch.new-queue"],
+      ]);
+      expect(finish(fetcher(disk), total + 1, undefined, "a.2")).toMatchObject({
+        notes: [],
+        counts: { fetched: 1 },
+      });
     }
   });
 
   test("where nothing was listed before, another disk is worth no warning", () => {
     const disk = diskWith(filled(0));
-    expect(finish(fetcher(disk), 2, undefined, "a.2")).toMatchObject({ notes: [], counts: { fetched: 2 } });
+    expect(finish(fetcher(disk), 2, undefined, "a.2")).toMatchObject({
+      notes: [],
+      counts: { fetched: 2 },
+    });
     expect(linesIn(disk)).toEqual(whole(0, 2));
   });
 
@@ -308,7 +441,8 @@ describe("what can go wrong", () => {
     const bench = fetcher(disk);
     for (let disks = 2; bench.done === null && disks < 9; disks++) {
       const [sent] = bench.takeSent();
-      if (sent !== undefined) bench.message(A, sent.requestId, listed(sent.body, 7, 2, `a.${disks}`));
+      if (sent !== undefined)
+        bench.message(A, sent.requestId, listed(sent.body, 7, 2, `a.${disks}`));
       bench.storeAll();
     }
     expect(bench.done).toMatchObject({ error: { code: "FRAME_CORRUPT" } });
@@ -320,7 +454,10 @@ describe("what can go wrong", () => {
     const disk = newDisk();
     withCursor(disk, 4, 999, 5);
     finish(fetcher(disk), 7, undefined, "a.2");
-    expect([linesIn(disk), fileText(disk).includes(`"born":"a.2","generation":6`)]).toEqual([whole(0, 7), true]);
+    expect([linesIn(disk), fileText(disk).includes(`"born":"a.2","generation":6`)]).toEqual([
+      whole(0, 7),
+      true,
+    ]);
   });
 
   test("no file is begun before the node has said which disk it is for", () => {
@@ -333,7 +470,10 @@ describe("what can go wrong", () => {
     const other = fetcher(torn);
     other.storeAll();
     other.fire("ask");
-    expect([fileOf(torn.image, FILE), fileOf(torn.image, "merge/queue.a.bad-0")]).toEqual([undefined, utf8("{\n")]);
+    expect([fileOf(torn.image, FILE), fileOf(torn.image, "merge/queue.a.bad-0")]).toEqual([
+      undefined,
+      utf8("{\n"),
+    ]);
     finish(fetcher(torn), 3);
     expect(linesIn(torn)).toEqual(whole(0, 3));
   });
@@ -359,7 +499,8 @@ test("whatever a crash leaves, the next runs list everything once and in order, 
         const bench = fetcher(disk);
         for (let i = 0; i < steps && bench.done === null; i++) {
           const [sent] = bench.takeSent();
-          if (sent !== undefined) bench.message(A, sent.requestId, listed(sent.body, total, limit, `a.${disks}`));
+          if (sent !== undefined)
+            bench.message(A, sent.requestId, listed(sent.body, total, limit, `a.${disks}`));
           else bench.storeNext();
         }
         bench.crash(flushes, torn);

@@ -47,9 +47,13 @@ export function configOf(self: NodeId, change: Partial<MergeConfig> = {}): Merge
 }
 
 /** Entries with these numbers: equal numbers are equal entries. */
-export const entries = (...numbers: readonly number[]): Uint8Array[] => numbers.map((number) => utf8(`entry ${number}${"x".repeat(number % 40)}`));
+export const entries = (...numbers: readonly number[]): Uint8Array[] =>
+  numbers.map((number) => utf8(`entry ${number}${"x".repeat(number % 40)}`));
 export const bundle = (...numbers: readonly number[]): Uint8Array => bundleOf(entries(...numbers));
-export const hashesOf = (...numbers: readonly number[]): Uint8Array => leafHashes(bundle(...numbers));
-export const range = (from: number, to: number): number[] => Array.from({ length: to - from }, (_, i) => from + i);
+export const hashesOf = (...numbers: readonly number[]): Uint8Array =>
+  leafHashes(bundle(...numbers));
+export const range = (from: number, to: number): number[] =>
+  Array.from({ length: to - from }, (_, i) => from + i);
 /** Each 32-byte hash as hex. */
-export const hexes = (hashes: Uint8Array): string[] => range(0, hashes.length / 32).map((i) => hashes.subarray(i * 32, i * 32 + 32).toHex());
+export const hexes = (hashes: Uint8Array): string[] =>
+  range(0, hashes.length / 32).map((i) => hashes.subarray(i * 32, i * 32 + 32).toHex());

@@ -1,7 +1,13 @@
 /** The set of hashes behind every dedup: against a Map of texts, with hashes ground into few slots. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import { emptyTable, pickHashes, tableAdd, tableFind, tableHashes } from "../../src/engine/merge/hash-table.ts";
+import {
+  emptyTable,
+  pickHashes,
+  tableAdd,
+  tableFind,
+  tableHashes,
+} from "../../src/engine/merge/hash-table.ts";
 import { hexes } from "./fixture.ts";
 
 /** Few distinct bytes: equal hashes and equal slots are common. */
@@ -31,5 +37,7 @@ test("numbers hashes in the order they came, each once, however it grew", () => 
 test("picks hashes also out of a view that begins anywhere", () => {
   const bytes = new Uint8Array(1 + 32 * 4).map((_, i) => i);
   const picked = pickHashes(bytes.subarray(1), [3, 0, 3]);
-  expect(hexes(picked)).toEqual([3, 0, 3].map((i) => bytes.subarray(1 + i * 32, 33 + i * 32).toHex()));
+  expect(hexes(picked)).toEqual(
+    [3, 0, 3].map((i) => bytes.subarray(1 + i * 32, 33 + i * 32).toHex()),
+  );
 });

@@ -8,7 +8,11 @@ import { type FetchState, initialFetch, stepFetch } from "../../src/engine/merge
 import { initialQueue, stepQueue } from "../../src/engine/merge/queue/queue.ts";
 import type { QueueState } from "../../src/engine/merge/queue/state.ts";
 import { readEdge } from "../../src/engine/merge/records.ts";
-import type { StorageReply, StorageRequest, StorageState } from "../../src/engine/merge/storage/state.ts";
+import type {
+  StorageReply,
+  StorageRequest,
+  StorageState,
+} from "../../src/engine/merge/storage/state.ts";
 import { initialStorage, stepStorage } from "../../src/engine/merge/storage/storage.ts";
 import { applyFlush, DiskSnapshot } from "../../src/engine/sim/world/disk.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
@@ -31,7 +35,14 @@ export class QueueCluster {
     this.config = configOf(P, { storages: this.storages, storagequorum: 1, ...change });
     for (const id of this.storages) this.boot(id);
     // as `log init` leaves it: the first head is there
-    const sth = sthFile(this.config, { epoch: 1, size: 0, root: EMPTY_ROOT, counted: [], timeMs: 0, note: "the head of size 0" });
+    const sth = sthFile(this.config, {
+      epoch: 1,
+      size: 0,
+      root: EMPTY_ROOT,
+      counted: [],
+      timeMs: 0,
+      note: "the head of size 0",
+    });
     if (withHead) this.primary.image = applyFlush(this.primary.image, sth);
   }
 
@@ -53,11 +64,19 @@ export class QueueCluster {
   }
 
   fetcher(id: NodeId): StepBench {
-    return new CoreBench(stepFetch, initialFetch(this.config, id), this.primary).start() as unknown as StepBench;
+    return new CoreBench(
+      stepFetch,
+      initialFetch(this.config, id),
+      this.primary,
+    ).start() as unknown as StepBench;
   }
 
   queue(givenUp?: ReadonlySet<string>): StepBench {
-    return new CoreBench(stepQueue, initialQueue(this.config, givenUp), this.primary).start() as unknown as StepBench;
+    return new CoreBench(
+      stepQueue,
+      initialQueue(this.config, givenUp),
+      this.primary,
+    ).start() as unknown as StepBench;
   }
 
   /** Delivers what a step sent; false where nothing was. A silent node's part is dropped. */
@@ -73,7 +92,9 @@ export class QueueCluster {
 
   /** Runs a step to its end; timers fire when nothing else is left to do. */
   finish(step: StepBench): StepResult {
-    while (step.done === null) if (!this.deliver(step) && !step.storeNext() && !step.fire([...step.timers.keys()][0] ?? "")) break;
+    while (step.done === null)
+      if (!this.deliver(step) && !step.storeNext() && !step.fire([...step.timers.keys()][0] ?? ""))
+        break;
     return step.done as unknown as StepResult;
   }
 
@@ -93,6 +114,11 @@ export class QueueCluster {
 
   /** Hashes of the order, in hex. */
   order(): string[] {
-    return hexes(new LogReader(this.snap, this.config.log).orderHashes(0, readEdge(this.snap, this.config.log).size));
+    return hexes(
+      new LogReader(this.snap, this.config.log).orderHashes(
+        0,
+        readEdge(this.snap, this.config.log).size,
+      ),
+    );
   }
 }

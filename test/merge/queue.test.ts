@@ -9,12 +9,23 @@ import { leafHashes, rootOf } from "../../src/engine/log/merkle.ts";
 import { LogReader } from "../../src/engine/log/reader.ts";
 import { stepReceiver } from "../../src/engine/merge/copy/receiver.ts";
 import { initialReceiver } from "../../src/engine/merge/copy/state.ts";
-import { type Cursor, HELD_COUNT_MAX, readCovered, readCursor } from "../../src/engine/merge/cursor.ts";
+import {
+  type Cursor,
+  HELD_COUNT_MAX,
+  readCovered,
+  readCursor,
+} from "../../src/engine/merge/cursor.ts";
 import { currentSizeFile, latchFile, readCurrentSize } from "../../src/engine/merge/files.ts";
 import { queueHeader } from "../../src/engine/merge/queue/file.ts";
 import { orderLines } from "../../src/engine/merge/queue/order-file.ts";
 import { BATCH_BYTES_MAX, BATCH_COUNT_MAX } from "../../src/engine/merge/queue/read.ts";
-import { applyFlush, DiskSnapshot, fileOf, flipBit, setFile } from "../../src/engine/sim/world/disk.ts";
+import {
+  applyFlush,
+  DiskSnapshot,
+  fileOf,
+  flipBit,
+  setFile,
+} from "../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { type AnswerOf, type Request, refused } from "../../src/engine/wire/messages.ts";
 import { CoreBench, newDisk } from "./core-bench.ts";
@@ -22,7 +33,8 @@ import { A, B, bundle, hashesOf, hexes, names, P, range } from "./fixture.ts";
 import { QueueCluster, type StepBench } from "./queue-cluster.ts";
 
 const hex = (...numbers: readonly number[]): string[] => hexes(hashesOf(...numbers));
-const fileText = (cluster: QueueCluster, name: string): string => fromUtf8(fileOf(cluster.primary.image, `merge/${name}`) ?? new Uint8Array(0));
+const fileText = (cluster: QueueCluster, name: string): string =>
+  fromUtf8(fileOf(cluster.primary.image, `merge/${name}`) ?? new Uint8Array(0));
 
 /** Order, entries, tiles and files agree, by the slow way. */
 function checkLog(cluster: QueueCluster): void {
@@ -30,12 +42,16 @@ function checkLog(cluster: QueueCluster): void {
   expect(new Set(order).size).toBe(order.length); // I5
   const reader = new LogReader(cluster.snap, cluster.config.log);
   const hashes = reader.orderHashes(0, order.length);
-  expect(hexes(leafHashes(reader.entries(0, order.length, Number.POSITIVE_INFINITY).bundle))).toEqual(order);
+  expect(
+    hexes(leafHashes(reader.entries(0, order.length, Number.POSITIVE_INFINITY).bundle)),
+  ).toEqual(order);
   const root = rootOf(hashes);
   expect(reader.rootAt(order.length)).toEqual(root);
   const current = readCurrentSize(cluster.snap, cluster.config);
   expect(current).toMatchObject({ kind: "ok", value: { size: order.length, root, epoch: 1 } });
-  expect(fileOf(cluster.primary.image, "merge/logorder") ?? new Uint8Array(0)).toEqual(orderLines(0, hashes));
+  expect(fileOf(cluster.primary.image, "merge/logorder") ?? new Uint8Array(0)).toEqual(
+    orderLines(0, hashes),
+  );
 }
 
 afterEach(() => setMutant(null));
@@ -46,27 +62,43 @@ describe("a run", () => {
     cluster.add(A, 3, 1, 2);
     cluster.add(B, 9, 1, 7);
     const result = cluster.round();
-    expect(result).toEqual({ step: "queue", log: "main", changed: true, counts: { sequenced: 5, repeats: 1, size: 5, held: 0 }, notes: [] });
+    expect(result).toEqual({
+      step: "queue",
+      log: "main",
+      changed: true,
+      counts: { sequenced: 5, repeats: 1, size: 5, held: 0 },
+      notes: [],
+    });
     expect(cluster.order()).toEqual(hex(3, 1, 2, 9, 7));
     checkLog(cluster);
     expect(readCovered(cluster.snap, cluster.config.log, 5)).toEqual([
       { storage: "a", born: "a.1", seq: 3 },
       { storage: "b", born: "b.1", seq: 3 },
     ]);
-    expect(cluster.round()).toMatchObject({ changed: false, counts: { sequenced: 0, repeats: 0, size: 5 } });
+    expect(cluster.round()).toMatchObject({
+      changed: false,
+      counts: { sequenced: 0, repeats: 0, size: 5 },
+    });
   });
 
   test("that meets a damaged hash index fails, and the next one builds it anew before it looks for repeats", () => {
     const cluster = new QueueCluster();
     cluster.add(A, ...range(0, 12_000));
     cluster.round();
-    cluster.primary.image = flipBit(cluster.primary.image, "log", logKeys.index(cluster.config.log, "i", Uint8Array.of(0)), 99);
+    cluster.primary.image = flipBit(
+      cluster.primary.image,
+      "log",
+      logKeys.index(cluster.config.log, "i", Uint8Array.of(0)),
+      99,
+    );
     cluster.add(B, 5, 12_000, 11_999);
     cluster.fetchAll();
     const failing = cluster.queue();
     cluster.finish(failing);
     expect(failing.halted).toBe("STORE_CORRUPT");
-    expect(cluster.finish(cluster.queue())).toMatchObject({ counts: { sequenced: 1, repeats: 2, size: 12_001 } });
+    expect(cluster.finish(cluster.queue())).toMatchObject({
+      counts: { sequenced: 1, repeats: 2, size: 12_001 },
+    });
     checkLog(cluster);
   });
 
@@ -74,7 +106,11 @@ describe("a run", () => {
     const cluster = new QueueCluster("a,b", {}, false);
     cluster.add(A, 3, 1, 2);
     const result = cluster.round();
-    expect(result).toMatchObject({ changed: false, counts: { sequenced: 0, size: 0 }, notes: ["the log has no first head yet: `cairn log init` makes it"] });
+    expect(result).toMatchObject({
+      changed: false,
+      counts: { sequenced: 0, size: 0 },
+      notes: ["the log has no first head yet: `cairn log init` makes it"],
+    });
     expect(result.error).toBeUndefined();
     expect(cluster.order()).toEqual([]);
   });
@@ -117,7 +153,9 @@ describe("a run", () => {
   test("a batch that is full at 8 MiB leaves the rest to the next one of the same run", () => {
     const cluster = new QueueCluster("a");
     for (const from of [0, 100]) {
-      const large = bundleOf(range(from, from + 100).map((number) => new Uint8Array(60_000).fill(number)));
+      const large = bundleOf(
+        range(from, from + 100).map((number) => new Uint8Array(60_000).fill(number)),
+      );
       cluster.storage(A).request(CLIENT, { kind: "add", bundle: large });
       cluster.storage(A).storeAll();
     }
@@ -164,17 +202,31 @@ describe("listers", () => {
     expect(held).toMatchObject({ counts: { sequenced: 2, held: 3, size: 2 } });
     expect(held.notes[0]).toContain(`the first as seq 0: ${hex(1)[0]}`);
     expect(cluster.order()).toEqual(hex(4, 5));
-    expect(readCovered(cluster.snap, cluster.config.log, 2)).toEqual([{ storage: "a", born: "a.1", seq: 0 }]); // not to be settled
+    expect(readCovered(cluster.snap, cluster.config.log, 2)).toEqual([
+      { storage: "a", born: "a.1", seq: 0 },
+    ]); // not to be settled
     expect(cluster.round()).toMatchObject({ changed: false, counts: { held: 3 } });
     const row = applyFlush(disk.image, {
       change: "commit",
       db: "log",
-      batch: [{ op: "put", key: pending.key, value: new DiskSnapshot(whole, "test").get("log", pending.key)! }],
+      batch: [
+        {
+          op: "put",
+          key: pending.key,
+          value: new DiskSnapshot(whole, "test").get("log", pending.key)!,
+        },
+      ],
     });
     disk.image = row;
-    expect(cluster.round()).toMatchObject({ changed: true, counts: { sequenced: 3, held: 0 }, notes: [] });
+    expect(cluster.round()).toMatchObject({
+      changed: true,
+      counts: { sequenced: 3, held: 0 },
+      notes: [],
+    });
     expect(cluster.order()).toEqual(hex(4, 5, 1, 2, 3));
-    expect(readCovered(cluster.snap, cluster.config.log, 5)).toEqual([{ storage: "a", born: "a.1", seq: 5 }]);
+    expect(readCovered(cluster.snap, cluster.config.log, 5)).toEqual([
+      { storage: "a", born: "a.1", seq: 5 },
+    ]);
     checkLog(cluster);
   });
 
@@ -193,21 +245,34 @@ describe("listers", () => {
     const giving = cluster.queue(lost);
     expect(cluster.finish(giving)).toMatchObject({ counts: { held: 1 } });
     expect(giving.marks).toContain("queue.given-up");
-    expect(readCovered(cluster.snap, cluster.config.log, 0)).toEqual([{ storage: "a", born: "a.1", seq: 1 }]);
+    expect(readCovered(cluster.snap, cluster.config.log, 0)).toEqual([
+      { storage: "a", born: "a.1", seq: 1 },
+    ]);
     expect(cluster.finish(cluster.queue(new Set(hex(2))))).toMatchObject({ counts: { held: 0 } });
-    expect(readCovered(cluster.snap, cluster.config.log, 0)).toEqual([{ storage: "a", born: "a.1", seq: 3 }]);
+    expect(readCovered(cluster.snap, cluster.config.log, 0)).toEqual([
+      { storage: "a", born: "a.1", seq: 3 },
+    ]);
   });
 
   test("more lost entries than a cursor holds keep it where it is, and nothing behind them", () => {
     const cluster = new QueueCluster("a");
     const lost = 2 * HELD_COUNT_MAX + 100; // two batches by their bytes, and some
     const large = (from: number, to: number): Uint8Array =>
-      bundleOf(range(from, to).map((i) => new Uint8Array(BATCH_BYTES_MAX / HELD_COUNT_MAX).fill(i & 255, 0, 1).fill(i >> 8, 1)));
+      bundleOf(
+        range(from, to).map((i) =>
+          new Uint8Array(BATCH_BYTES_MAX / HELD_COUNT_MAX).fill(i & 255, 0, 1).fill(i >> 8, 1),
+        ),
+      );
     const { log } = cluster.config;
-    for (let from = 0; from < lost; from += 500) cluster.storage(A).request(CLIENT, { kind: "add", bundle: large(from, Math.min(lost, from + 500)) });
+    for (let from = 0; from < lost; from += 500)
+      cluster
+        .storage(A)
+        .request(CLIENT, { kind: "add", bundle: large(from, Math.min(lost, from + 500)) });
     cluster.storage(A).storeAll();
     const disk = cluster.storage(A).disk;
-    const batch = [{ op: "delRange", key: logKeys.pending(log, 0), end: logKeys.pending(log, lost) } as const];
+    const batch = [
+      { op: "delRange", key: logKeys.pending(log, 0), end: logKeys.pending(log, lost) } as const,
+    ];
     disk.image = applyFlush(disk.image, { change: "commit", db: "log", batch });
     cluster.add(A, 1, 2, 3);
     expect(cluster.round()).toMatchObject({ counts: { sequenced: 3, held: HELD_COUNT_MAX } });
@@ -228,8 +293,13 @@ describe("listers", () => {
     const moved = cluster.queue();
     const result = cluster.finish(moved);
     expect(result).toMatchObject({ counts: { sequenced: 2, held: 0 } });
-    expect([moved.marks.includes("queue.given-up"), result.notes.at(-1)?.endsWith(hex(1)[0] as string)]).toEqual([true, true]);
-    expect(readCovered(cluster.snap, cluster.config.log, 2)).toEqual([{ storage: "a", born: "a.2", seq: 2 }]);
+    expect([
+      moved.marks.includes("queue.given-up"),
+      result.notes.at(-1)?.endsWith(hex(1)[0] as string),
+    ]).toEqual([true, true]);
+    expect(readCovered(cluster.snap, cluster.config.log, 2)).toEqual([
+      { storage: "a", born: "a.2", seq: 2 },
+    ]);
     checkLog(cluster);
   });
 
@@ -280,9 +350,17 @@ describe("listers", () => {
       const toA = asked.find((each) => each.to === A)!;
       if (end === "lost") queue.lost(A);
       if (end === "refused") queue.message(A, toA.requestId, refused("NOT_READY", "starting"));
-      if (end === "nonsense") queue.message(A, toA.requestId, { kind: "storage.entries", bundle: Uint8Array.of(0, 9, 1), served: 1, absent: [] });
+      if (end === "nonsense")
+        queue.message(A, toA.requestId, {
+          kind: "storage.entries",
+          bundle: Uint8Array.of(0, 9, 1),
+          served: 1,
+          absent: [],
+        });
       for (const { to, requestId, body } of asked) {
-        const answer = cluster.storage(to).answers.get(cluster.storage(to).request(cluster.config.primary, body));
+        const answer = cluster
+          .storage(to)
+          .answers.get(cluster.storage(to).request(cluster.config.primary, body));
         queue.message(to, requestId, answer as never); // a's comes too late
       }
       expect(cluster.finish(queue)).toMatchObject({ counts: { sequenced: 1 } });
@@ -307,7 +385,9 @@ describe("listers", () => {
     queue.storeNext();
     for (let round = 0; queue.done === null && round < 20; round++) {
       for (const { to, requestId, body } of queue.takeSent()) {
-        const answer = cluster.storage(to).answers.get(cluster.storage(to).request(cluster.config.primary, body));
+        const answer = cluster
+          .storage(to)
+          .answers.get(cluster.storage(to).request(cluster.config.primary, body));
         if (to === A && answer?.kind === "storage.entries") {
           const bundle = answer.bundle.slice();
           bundle[bundle.length - 1]! ^= 1;
@@ -324,14 +404,20 @@ describe("listers", () => {
   test("one that lists entries as shorter than they are is left out before they fill the memory", () => {
     const cluster = new QueueCluster();
     for (const from of [0, 100, 200]) {
-      const large = bundleOf(range(from, from + 100).map((number) => new Uint8Array(60_000).fill(number).fill(number >> 8, 0, 1)));
+      const large = bundleOf(
+        range(from, from + 100).map((number) =>
+          new Uint8Array(60_000).fill(number).fill(number >> 8, 0, 1),
+        ),
+      );
       cluster.storage(A).request(CLIENT, { kind: "add", bundle: large });
       cluster.storage(A).storeAll();
     }
     cluster.add(B, 1, 2);
     const fetcher = cluster.fetcher(A);
     for (const { requestId, body } of fetcher.takeSent()) {
-      const listed = cluster.storage(A).answers.get(cluster.storage(A).request(P, body)) as AnswerOf<"storage.listed">;
+      const listed = cluster
+        .storage(A)
+        .answers.get(cluster.storage(A).request(P, body)) as AnswerOf<"storage.listed">;
       fetcher.message(A, requestId, { ...listed, bytes: listed.bytes.map(() => 0) });
     }
     fetcher.storeAll();
@@ -341,14 +427,18 @@ describe("listers", () => {
     let bytes = 0;
     for (let sent = queue.takeSent(); sent.length > 0; sent = queue.takeSent())
       for (const { to, requestId, body } of sent) {
-        const answer = cluster.storage(to).answers.get(cluster.storage(to).request(P, body)) as AnswerOf<"storage.entries">;
+        const answer = cluster
+          .storage(to)
+          .answers.get(cluster.storage(to).request(P, body)) as AnswerOf<"storage.entries">;
         bytes += answer.bundle.length;
         queue.message(to, requestId, answer);
       }
     expect(bytes).toBeLessThan(BATCH_BYTES_MAX);
     const result = cluster.finish(queue);
     expect(result).toMatchObject({ counts: { sequenced: 2, held: 0 } });
-    expect(result.notes).toEqual(["a: it listed entries as shorter than they are; what only it listed waits for the next run"]);
+    expect(result.notes).toEqual([
+      "a: it listed entries as shorter than they are; what only it listed waits for the next run",
+    ]);
     checkLog(cluster);
   });
 
@@ -358,11 +448,16 @@ describe("listers", () => {
     cluster.add(B, 39);
     const fetcher = cluster.fetcher(A);
     const [asked] = fetcher.takeSent();
-    const listed = cluster.storage(A).answers.get(cluster.storage(A).request(P, asked!.body)) as AnswerOf<"storage.listed">;
+    const listed = cluster
+      .storage(A)
+      .answers.get(cluster.storage(A).request(P, asked!.body)) as AnswerOf<"storage.listed">;
     fetcher.message(A, asked!.requestId, { ...listed, bytes: [0] });
     fetcher.storeAll();
     cluster.finish(cluster.fetcher(B));
-    expect(cluster.finish(cluster.queue())).toMatchObject({ counts: { sequenced: 1, repeats: 1 }, notes: [] });
+    expect(cluster.finish(cluster.queue())).toMatchObject({
+      counts: { sequenced: 1, repeats: 1 },
+      notes: [],
+    });
   });
 });
 
@@ -376,7 +471,8 @@ describe("what is found at the start", () => {
   const put = (cluster: QueueCluster, name: string, bytes: Uint8Array | null): void => {
     cluster.primary.image = setFile(cluster.primary.image, `merge/${name}`, bytes);
   };
-  const lines = (cluster: QueueCluster): Uint8Array => fileOf(cluster.primary.image, "merge/logorder") as Uint8Array;
+  const lines = (cluster: QueueCluster): Uint8Array =>
+    fileOf(cluster.primary.image, "merge/logorder") as Uint8Array;
 
   test("currentsize missing, torn or behind; logorder missing, short, torn: written again from LMDB", () => {
     const damages: ((cluster: QueueCluster) => void)[] = [
@@ -391,7 +487,10 @@ describe("what is found at the start", () => {
       const cluster = filled();
       damage(cluster);
       const queue = cluster.queue();
-      expect(cluster.finish(queue)).toMatchObject({ changed: true, counts: { size: 20, sequenced: 0 } });
+      expect(cluster.finish(queue)).toMatchObject({
+        changed: true,
+        counts: { size: 20, sequenced: 0 },
+      });
       expect(queue.marks).toContain("queue.recovered");
       checkLog(cluster);
     }
@@ -402,7 +501,10 @@ describe("what is found at the start", () => {
     cluster.add(A, ...range(20, 20 + BATCH_COUNT_MAX));
     cluster.round();
     put(cluster, "logorder", lines(cluster).fill(0, 96 * 20));
-    expect(cluster.finish(cluster.queue())).toMatchObject({ changed: true, counts: { size: 20 + BATCH_COUNT_MAX } });
+    expect(cluster.finish(cluster.queue())).toMatchObject({
+      changed: true,
+      counts: { size: 20 + BATCH_COUNT_MAX },
+    });
     checkLog(cluster);
   });
 
@@ -414,7 +516,11 @@ describe("what is found at the start", () => {
     put(cluster, "currentsize", utf8(old));
     cluster.finish(cluster.queue());
     checkLog(cluster);
-    put(cluster, "currentsize", utf8(fileText(cluster, "currentsize").replace('"epoch":1', '"epoch":0')));
+    put(
+      cluster,
+      "currentsize",
+      utf8(fileText(cluster, "currentsize").replace('"epoch":1', '"epoch":0')),
+    );
     cluster.finish(cluster.queue());
     checkLog(cluster);
   });
@@ -425,15 +531,30 @@ describe("what is found at the start", () => {
       [2_048, 4_000],
     ] as const) {
       const cluster = new QueueCluster("a,b", { secondaries: names("s"), backupquorum: 1 });
-      const secondary = new CoreBench(stepReceiver, initialReceiver({ ...cluster.config, self: nodeId("s") })).start();
+      const secondary = new CoreBench(
+        stepReceiver,
+        initialReceiver({ ...cluster.config, self: nodeId("s") }),
+      ).start();
       const ask = (body: object): void => {
-        const id = secondary.request(P, { log: cluster.config.log, epoch: 1, ...body } as unknown as Request);
+        const id = secondary.request(P, {
+          log: cluster.config.log,
+          epoch: 1,
+          ...body,
+        } as unknown as Request);
         secondary.storeAll();
         expect(secondary.answers.get(id)?.kind).not.toBe("refused");
       };
       ask({ kind: "copy.order", start: 0, hashes: hashesOf(...range(0, ordered)) });
       ask({ kind: "copy.entries", start: 0, bundle: bundle(...range(0, ordered)) });
-      ask({ kind: "backup.verify", size: verified, root: rootOf(hashesOf(...range(0, verified))), number: 1, k: 1, secondaries: ["s"], floor: 0 });
+      ask({
+        kind: "backup.verify",
+        size: verified,
+        root: rootOf(hashesOf(...range(0, verified))),
+        number: 1,
+        k: 1,
+        secondaries: ["s"],
+        floor: 0,
+      });
       cluster.primary.image = { ...cluster.primary.image, dbs: secondary.disk.image.dbs };
       cluster.add(A, ...range(0, verified), ...range(ordered - 100, ordered));
       cluster.add(B, ...range(verified, ordered - 100));
@@ -453,11 +574,20 @@ describe("what is found at the start", () => {
       cluster.round();
       cluster.primary.image = { ...cluster.primary.image, dbs };
       const noCursor = { op: "del", key: logKeys.cursor(cluster.config.log, "a") } as const;
-      if (!isOwn) cluster.primary.image = applyFlush(cluster.primary.image, { change: "commit", db: "log", batch: [noCursor] });
+      if (!isOwn)
+        cluster.primary.image = applyFlush(cluster.primary.image, {
+          change: "commit",
+          db: "log",
+          batch: [noCursor],
+        });
       // what said more than that log was moved away; the queue file had been replaced behind the last entry, as it is above 16 MiB
       put(cluster, "currentsize", null);
       put(cluster, "logorder", null);
-      put(cluster, "queue.a", queueHeader(cluster.config, { storage: "a", born: "a.1", generation: 2, firstSeq: 30 }));
+      put(
+        cluster,
+        "queue.a",
+        queueHeader(cluster.config, { storage: "a", born: "a.1", generation: 2, firstSeq: 30 }),
+      );
       cluster.add(A, 30);
       cluster.finish(cluster.queue());
       cluster.round();
@@ -478,16 +608,26 @@ describe("what is found at the start", () => {
       (cluster) => {
         const current = readCurrentSize(cluster.snap, cluster.config);
         if (current.kind !== "ok") throw new Error(current.why);
-        const change = currentSizeFile(cluster.config, { ...current.value, root: new Uint8Array(32) });
+        const change = currentSizeFile(cluster.config, {
+          ...current.value,
+          root: new Uint8Array(32),
+        });
         put(cluster, "currentsize", change.change === "replace" ? change.bytes : null);
       },
-      (cluster) => put(cluster, "currentsize", utf8(fileText(cluster, "currentsize").replace("example.org/log", "example.org/two"))),
+      (cluster) =>
+        put(
+          cluster,
+          "currentsize",
+          utf8(fileText(cluster, "currentsize").replace("example.org/log", "example.org/two")),
+        ),
     ];
     for (const damage of foreign) {
       const cluster = filled();
       damage(cluster);
       const before = cluster.primary.image;
-      expect(cluster.finish(cluster.queue())).toMatchObject({ error: { code: "MERGE_FILE_FOREIGN" } });
+      expect(cluster.finish(cluster.queue())).toMatchObject({
+        error: { code: "MERGE_FILE_FOREIGN" },
+      });
       expect(cluster.primary.image).toBe(before);
     }
   });
@@ -496,10 +636,17 @@ describe("what is found at the start", () => {
     const cluster = filled();
     cluster.add(A, 77);
     cluster.fetchAll();
-    const change = latchFile(cluster.config, { code: "LOG_ROOT_MISMATCH", detail: "index 4", timeMs: 1 });
+    const change = latchFile(cluster.config, {
+      code: "LOG_ROOT_MISMATCH",
+      detail: "index 4",
+      timeMs: 1,
+    });
     for (const bytes of [change.change === "replace" ? change.bytes : null, utf8("x")]) {
       put(cluster, "latch", bytes);
-      expect(cluster.finish(cluster.queue())).toMatchObject({ changed: false, error: { code: "MERGE_LATCHED" } });
+      expect(cluster.finish(cluster.queue())).toMatchObject({
+        changed: false,
+        error: { code: "MERGE_LATCHED" },
+      });
     }
     put(cluster, "latch", null);
     expect(cluster.finish(cluster.queue())).toMatchObject({ counts: { size: 21 } });
@@ -516,7 +663,10 @@ describe("what is found at the start", () => {
     const queue = cluster.queue();
     const result = cluster.finish(queue);
     expect(cluster.order()).toEqual(hex(1, 2, 4));
-    expect([result.notes[0], queue.marks.includes("queue.bad-line")]).toEqual([expect.stringContaining("queue.a: bad line at byte"), true]);
+    expect([result.notes[0], queue.marks.includes("queue.bad-line")]).toEqual([
+      expect.stringContaining("queue.a: bad line at byte"),
+      true,
+    ]);
     cluster.round();
     expect(cluster.order()).toEqual(hex(1, 2, 4, 3));
     checkLog(cluster);
@@ -537,7 +687,12 @@ describe("what is found at the start", () => {
 
 describe("crashes", () => {
   /** Runs the step until its n-th flush, and dies there with `torn` bytes of the next one written. */
-  function dieAt(cluster: QueueCluster, step: StepBench, flushCount: number, torn: number): boolean {
+  function dieAt(
+    cluster: QueueCluster,
+    step: StepBench,
+    flushCount: number,
+    torn: number,
+  ): boolean {
     let left = flushCount;
     while (step.done === null) {
       if (cluster.deliver(step)) continue;
@@ -609,7 +764,19 @@ describe("crashes", () => {
 /** The oracle knows only which hashes were accepted: in the end each stands in the order exactly once. */
 test("any interleaving of adds, copies, fetches, queue runs and crashes: each accepted entry once", () => {
   const action = fc.record({
-    what: fc.constantFrom("add", "add", "copy", "fetch", "queue", "step", "step", "step", "kill", "silent", "reboot"),
+    what: fc.constantFrom(
+      "add",
+      "add",
+      "copy",
+      "fetch",
+      "queue",
+      "step",
+      "step",
+      "step",
+      "kill",
+      "silent",
+      "reboot",
+    ),
     who: fc.nat(2),
     pick: fc.nat(600),
     numbers: fc.array(fc.nat(60), { minLength: 1, maxLength: 12 }),
@@ -630,16 +797,22 @@ test("any interleaving of adds, copies, fetches, queue runs and crashes: each ac
         if (what === "add") {
           cluster.add(id, ...numbers);
           for (const each of hex(...numbers)) accepted.add(each);
-        } else if (what === "copy") cluster.add(ids[(who + 1) % 3]!, ...numbers.filter((each) => accepted.has(hex(each)[0]!)));
+        } else if (what === "copy")
+          cluster.add(
+            ids[(who + 1) % 3]!,
+            ...numbers.filter((each) => accepted.has(hex(each)[0]!)),
+          );
         else if (what === "fetch") start(`fetch ${id}`, () => cluster.fetcher(id));
         else if (what === "queue") start("queue", () => cluster.queue());
         else if (what === "reboot") cluster.boot(id);
-        else if (what === "silent") pick % 2 === 0 ? cluster.silent.clear() : cluster.silent.add(id);
+        else if (what === "silent")
+          pick % 2 === 0 ? cluster.silent.clear() : cluster.silent.add(id);
         else if (step !== undefined && name !== undefined) {
           if (what === "kill") {
             step.crash(pick % 4, pick);
             running.delete(name);
-          } else if (!cluster.deliver(step) && !step.storeNext()) step.fire([...step.timers.keys()][0] ?? "");
+          } else if (!cluster.deliver(step) && !step.storeNext())
+            step.fire([...step.timers.keys()][0] ?? "");
         }
         const order = cluster.order();
         expect(new Set(order).size).toBe(order.length);

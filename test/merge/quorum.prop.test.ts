@@ -9,15 +9,24 @@ const SECONDARIES_MAX = 4;
 /** Largest size up to the first that `k` of the copies reach; null where there are fewer copies than that. */
 function counted(upTo: number, copies: readonly number[], k: number): number | null {
   if (k > copies.length) return null;
-  for (let size = upTo; ; size--) if (copies.filter((copy) => copy >= size).length >= k) return size;
+  for (let size = upTo; ; size--)
+    if (copies.filter((copy) => copy >= size).length >= k) return size;
 }
 
-const cluster = fc.record({ currentSize: fc.nat(40), shares: fc.array(fc.double({ min: 0, max: 1, noNaN: true }), { maxLength: SECONDARIES_MAX }) }).map(
-  ({ currentSize, shares }): Sizes => ({
-    currentSize,
-    positions: shares.map((share, at) => ({ secondary: `s${at + 1}`, size: Math.floor(share * currentSize) })),
-  }),
-);
+const cluster = fc
+  .record({
+    currentSize: fc.nat(40),
+    shares: fc.array(fc.double({ min: 0, max: 1, noNaN: true }), { maxLength: SECONDARIES_MAX }),
+  })
+  .map(
+    ({ currentSize, shares }): Sizes => ({
+      currentSize,
+      positions: shares.map((share, at) => ({
+        secondary: `s${at + 1}`,
+        size: Math.floor(share * currentSize),
+      })),
+    }),
+  );
 const eachK = (check: (sizes: Sizes, k: number) => void): void =>
   fc.assert(
     fc.property(cluster, (sizes) => {
@@ -29,7 +38,11 @@ const sizesOf = ({ positions }: Sizes): number[] => positions.map(({ size }) => 
 
 describe("quorum", () => {
   test("the size in force is the largest that k secondaries verified, and none where there are fewer", () => {
-    eachK((sizes, k) => expect(quorumSize(sizes.currentSize, sizesOf(sizes), k)).toBe(counted(sizes.currentSize, sizesOf(sizes), k)));
+    eachK((sizes, k) =>
+      expect(quorumSize(sizes.currentSize, sizesOf(sizes), k)).toBe(
+        counted(sizes.currentSize, sizesOf(sizes), k),
+      ),
+    );
   });
 
   test("the other reading wants one copy more, and is never above the one in force", () => {
@@ -43,7 +56,10 @@ describe("quorum", () => {
   test("who counts has verified the size: at least k of them, unless there is nothing to sign", () => {
     eachK((sizes, k) => {
       const { size, counted: names } = readingOf(sizes, k);
-      for (const name of names) expect(sizes.positions.find(({ secondary }) => secondary === name)?.size).toBeGreaterThanOrEqual(size as number);
+      for (const name of names)
+        expect(
+          sizes.positions.find(({ secondary }) => secondary === name)?.size,
+        ).toBeGreaterThanOrEqual(size as number);
       if (size !== null && size > 0) expect(names.length).toBeGreaterThanOrEqual(k);
     });
   });
@@ -59,8 +75,12 @@ describe("quorum", () => {
         }
         if (wait === null) throw new Error(`${wanted} cannot be signed, and nobody is waited for`);
         const after = (count: number): number | null => {
-          const done = new Map(wait.behind.slice(0, count).map(({ secondary, toGo }) => [secondary, toGo]));
-          const moved = sizes.positions.map(({ secondary, size }) => size + (done.get(secondary) ?? 0));
+          const done = new Map(
+            wait.behind.slice(0, count).map(({ secondary, toGo }) => [secondary, toGo]),
+          );
+          const moved = sizes.positions.map(
+            ({ secondary, size }) => size + (done.get(secondary) ?? 0),
+          );
           return quorumSize(sizes.currentSize, moved, k);
         };
         expect(after(wait.missingCount)).toBeGreaterThanOrEqual(wanted);
@@ -74,7 +94,9 @@ describe("quorum", () => {
       const signable = quorumSize(sizes.currentSize, sizesOf(sizes), k) ?? 0;
       const next = nextSize(sizes, signable);
       expect(next === null).toBe(signable === sizes.currentSize);
-      if (next !== null) for (const size of [sizes.currentSize, ...sizesOf(sizes)]) expect(size <= signable || size >= next).toBeTrue();
+      if (next !== null)
+        for (const size of [sizes.currentSize, ...sizesOf(sizes)])
+          expect(size <= signable || size >= next).toBeTrue();
     });
   });
 

@@ -15,13 +15,27 @@ import { A, bundle, configOf, hashesOf, names, P, range } from "./fixture.ts";
 type Bench = CoreBench<ReceiverState, Request, Answer, Request, Answer>;
 const S = names("s")[0] as typeof P;
 const receiver = (change: Partial<MergeConfig> = {}, disk: Disk = newDisk()): Bench =>
-  new CoreBench(stepReceiver, initialReceiver(configOf(S, { secondaries: [S], ...change })), disk).start() as Bench;
+  new CoreBench(
+    stepReceiver,
+    initialReceiver(configOf(S, { secondaries: [S], ...change })),
+    disk,
+  ).start() as Bench;
 
 const scope = { log: configOf(A).log, epoch: 1 };
 const order = (bench: Bench, from: number, to: number): number =>
-  bench.request(P, { kind: "copy.order", ...scope, start: from, hashes: hashesOf(...range(from, to)) });
+  bench.request(P, {
+    kind: "copy.order",
+    ...scope,
+    start: from,
+    hashes: hashesOf(...range(from, to)),
+  });
 const fill = (bench: Bench, from: number, to: number): number =>
-  bench.request(P, { kind: "copy.entries", ...scope, start: from, bundle: bundle(...range(from, to)) });
+  bench.request(P, {
+    kind: "copy.entries",
+    ...scope,
+    start: from,
+    bundle: bundle(...range(from, to)),
+  });
 const verify = (bench: Bench, size: number): number =>
   bench.request(P, {
     kind: "backup.verify",
@@ -43,7 +57,11 @@ function copyTo(bench: Bench, size: number): string | undefined {
   const where = bench.answers.get(bench.request(P, { kind: "copy.where", ...scope }));
   if (where?.kind !== "copy.at") return said(bench, -1);
   let last: string | undefined;
-  for (const ask of [() => order(bench, where.verifiedSize, size), () => fill(bench, Math.min(where.storedSize, size), size), () => verify(bench, size)]) {
+  for (const ask of [
+    () => order(bench, where.verifiedSize, size),
+    () => fill(bench, Math.min(where.storedSize, size), size),
+    () => verify(bench, size),
+  ]) {
     const id = ask();
     bench.storeAll();
     last = said(bench, id);
@@ -109,7 +127,12 @@ describe("a row that fails its checksum", () => {
     expect(said(bench, asked)).toBe("STORE_CORRUPT");
     expect(bench.halted).toBeNull();
     const where = bench.request(P, { kind: "copy.where", ...scope });
-    expect(bench.answers.get(where)).toMatchObject({ kind: "copy.at", orderSize: 0, storedSize: 0, verifiedSize: 0 });
+    expect(bench.answers.get(where)).toMatchObject({
+      kind: "copy.at",
+      orderSize: 0,
+      storedSize: 0,
+      verifiedSize: 0,
+    });
     order(bench, 0, 10);
     bench.storeAll();
     fill(bench, 0, 10);
@@ -123,14 +146,18 @@ describe("a row that fails its checksum", () => {
 /** Rows of the copy's log, but those of the hash index, which depend on how it grew. */
 function treeRows(bench: Bench): string[] {
   const isIndex = (key: Uint8Array): boolean => key[scope.log.length] === 0x69;
-  return Array.from(treeIterate(bench.disk.image.dbs.log), ([key, value]) => (isIndex(key) ? "" : `${key.toHex()} ${value.toHex()}`)).filter(
-    (row) => row !== "",
-  );
+  return Array.from(treeIterate(bench.disk.image.dbs.log), ([key, value]) =>
+    isIndex(key) ? "" : `${key.toHex()} ${value.toHex()}`,
+  ).filter((row) => row !== "");
 }
 
 /** The first row of the hash index that holds a part of a run. */
 function firstBlock(bench: Bench): Uint8Array {
-  const [block] = bench.snap.range("log", logKeys.index(scope.log, "i", Uint8Array.of(2)), logKeys.index(scope.log, "i", Uint8Array.of(3)));
+  const [block] = bench.snap.range(
+    "log",
+    logKeys.index(scope.log, "i", Uint8Array.of(2)),
+    logKeys.index(scope.log, "i", Uint8Array.of(3)),
+  );
   if (block === undefined) throw new Error("the hash index has no run yet");
   return block[0];
 }
@@ -141,12 +168,20 @@ describe("a damaged row below what was verified", () => {
   const whole = receiver();
   for (const size of [...sizes, last]) copyTo(whole, size);
 
-  const damaged: readonly (readonly [what: string, keyOf: (bench: Bench) => Uint8Array, failedRuns: number])[] = [
+  const damaged: readonly (readonly [
+    what: string,
+    keyOf: (bench: Bench) => Uint8Array,
+    failedRuns: number,
+  ])[] = [
     ["the last tile of the order", () => logKeys.order(scope.log, 16), 1],
     ["the last upper tile", () => logKeys.tile(scope.log, 1, 0), 1],
     ["the edge", () => logKeys.edge(scope.log), 1],
     ["the contents of the hash index", () => logKeys.index(scope.log, "i", Uint8Array.of(0)), 0],
-    ["the newest records of the hash index", () => logKeys.index(scope.log, "i", Uint8Array.of(1)), 0],
+    [
+      "the newest records of the hash index",
+      () => logKeys.index(scope.log, "i", Uint8Array.of(1)),
+      0,
+    ],
     ["a run of the hash index that is being merged", firstBlock, 0],
   ];
   for (const [what, keyOf, failedRuns] of damaged)
@@ -158,23 +193,35 @@ describe("a damaged row below what was verified", () => {
       expect(copyTo(bench, last)).toBe("backup.verified");
       expect(bench.marks).toContain(failedRuns > 0 ? "copy.mended" : "copy.index-anew");
       expect(treeRows(bench)).toEqual(treeRows(whole));
-      expect(findEntries(bench.snap, bench.state.config, hashesOf(...range(0, last))).indexes).toEqual(range(0, last));
+      expect(
+        findEntries(bench.snap, bench.state.config, hashesOf(...range(0, last))).indexes,
+      ).toEqual(range(0, last));
     });
 
   test("the hash index and an inner tile of the order: it copies on, and finds what stands in other tiles", () => {
     const bench = receiver();
     for (const size of sizes) copyTo(bench, size);
-    for (const key of [logKeys.index(scope.log, "i", Uint8Array.of(1)), logKeys.order(scope.log, 3)])
+    for (const key of [
+      logKeys.index(scope.log, "i", Uint8Array.of(1)),
+      logKeys.order(scope.log, 3),
+    ])
       bench.disk.image = flipBit(bench.disk.image, "log", key, 99);
     expect(copyTo(bench, last)).toBe("backup.verified");
-    expect(findEntries(bench.snap, bench.state.config, hashesOf(7, 2_000)).indexes).toEqual([7, 2_000]);
+    expect(findEntries(bench.snap, bench.state.config, hashesOf(7, 2_000)).indexes).toEqual([
+      7, 2_000,
+    ]);
     expect(() => findEntries(bench.snap, bench.state.config, hashesOf(800))).toThrow("checksum");
   });
 
   test("nobody is told that an entry is not there while the hash index is built anew", () => {
     const bench = receiver();
     for (const size of sizes) copyTo(bench, size);
-    bench.disk.image = flipBit(bench.disk.image, "log", logKeys.index(scope.log, "i", Uint8Array.of(1)), 99);
+    bench.disk.image = flipBit(
+      bench.disk.image,
+      "log",
+      logKeys.index(scope.log, "i", Uint8Array.of(1)),
+      99,
+    );
     order(bench, 4_130, last);
     bench.storeAll();
     fill(bench, 4_130, last);
@@ -193,9 +240,14 @@ describe("a damaged row below what was verified", () => {
   test("where the entries of that tile are damaged too, the error says that the rest does not suffice", () => {
     const bench = receiver();
     copyTo(bench, 300);
-    for (const key of [logKeys.order(scope.log, 1), logKeys.tail(scope.log, 299)]) bench.disk.image = flipBit(bench.disk.image, "log", key, 99);
+    for (const key of [logKeys.order(scope.log, 1), logKeys.tail(scope.log, 299)])
+      bench.disk.image = flipBit(bench.disk.image, "log", key, 99);
     const asked = order(bench, 300, 310);
-    expect(bench.answers.get(asked)).toMatchObject({ kind: "refused", code: "STORE_CORRUPT", text: expect.stringContaining("cannot be made anew") });
+    expect(bench.answers.get(asked)).toMatchObject({
+      kind: "refused",
+      code: "STORE_CORRUPT",
+      text: expect.stringContaining("cannot be made anew"),
+    });
     expect(bench.writes).toEqual([]);
   });
 });

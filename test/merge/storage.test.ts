@@ -10,11 +10,26 @@ import { verifyNote } from "../../src/engine/log/note.ts";
 import type { AddAnswer, MergeConfig } from "../../src/engine/merge/config.ts";
 import { PUT_WAIT_MS } from "../../src/engine/merge/storage/copies.ts";
 import { receiptKeyName } from "../../src/engine/merge/storage/receipt.ts";
-import type { StorageReply, StorageRequest, StorageState } from "../../src/engine/merge/storage/state.ts";
-import { ADD_BYTES_MAX, heldEntries, initialStorage, stepStorage } from "../../src/engine/merge/storage/storage.ts";
+import type {
+  StorageReply,
+  StorageRequest,
+  StorageState,
+} from "../../src/engine/merge/storage/state.ts";
+import {
+  ADD_BYTES_MAX,
+  heldEntries,
+  initialStorage,
+  stepStorage,
+} from "../../src/engine/merge/storage/storage.ts";
 import { applyFlush, type DiskImage, flipBit } from "../../src/engine/sim/world/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
-import { type Answer, type AnswerOf, BUNDLE_BYTES_MAX, type Request, refused } from "../../src/engine/wire/messages.ts";
+import {
+  type Answer,
+  type AnswerOf,
+  BUNDLE_BYTES_MAX,
+  type Request,
+  refused,
+} from "../../src/engine/wire/messages.ts";
 import { CoreBench, type Disk, newDisk } from "./core-bench.ts";
 import { A, B, bundle, C, configOf, entries, hashesOf, hexes, names, P, range } from "./fixture.ts";
 
@@ -22,10 +37,12 @@ type Bench = CoreBench<StorageState, StorageRequest, Answer, Request, StorageRep
 const storage = (self: NodeId, change: Partial<MergeConfig> = {}, disk: Disk = newDisk()): Bench =>
   new CoreBench(stepStorage, initialStorage(configOf(self, change)), disk).start() as Bench;
 /** Alone: no other node has to keep anything. */
-const lone = (change: Partial<MergeConfig> = {}, disk: Disk = newDisk()): Bench => storage(A, { storagequorum: 1, ...change }, disk);
+const lone = (change: Partial<MergeConfig> = {}, disk: Disk = newDisk()): Bench =>
+  storage(A, { storagequorum: 1, ...change }, disk);
 
 const scope = { log: configOf(A).log, epoch: 1 };
-const add = (bench: Bench, ...numbers: readonly number[]): number => bench.request(CLIENT, { kind: "add", bundle: bundle(...numbers) });
+const add = (bench: Bench, ...numbers: readonly number[]): number =>
+  bench.request(CLIENT, { kind: "add", bundle: bundle(...numbers) });
 const puts = (bench: Bench) => bench.takeSent().filter((each) => each.body.kind === "storage.put");
 const kept = (count: number): Answer => ({ kind: "storage.kept", count });
 
@@ -45,16 +62,38 @@ function list(bench: Bench, fromSeq: number, limit = 8_192): AnswerOf<"storage.l
   return bench.answers.get(id) as AnswerOf<"storage.listed">;
 }
 function get(bench: Bench, hashes: Uint8Array): AnswerOf<"storage.entries"> {
-  return bench.answers.get(bench.request(P, { kind: "storage.get", ...scope, hashes })) as AnswerOf<"storage.entries">;
+  return bench.answers.get(
+    bench.request(P, { kind: "storage.get", ...scope, hashes }),
+  ) as AnswerOf<"storage.entries">;
 }
 
 /** A stranger's check of one receipt line, from its text and the storage node's key alone. */
 function checkReceipt(line: string, config: MergeConfig, leafHash: string): void {
   const receipt = JSON.parse(line);
-  expect(Object.keys(receipt)).toEqual(["receipt", "log", "storage", "leafHash", "bytes", "timeMs", "promiseMs", "batch", "note"]);
-  expect(receipt).toMatchObject({ receipt: 1, log: config.origin, storage: config.self, leafHash, promiseMs: config.promiseMs });
+  expect(Object.keys(receipt)).toEqual([
+    "receipt",
+    "log",
+    "storage",
+    "leafHash",
+    "bytes",
+    "timeMs",
+    "promiseMs",
+    "batch",
+    "note",
+  ]);
+  expect(receipt).toMatchObject({
+    receipt: 1,
+    log: config.origin,
+    storage: config.self,
+    leafHash,
+    promiseMs: config.promiseMs,
+  });
   const publicKey = config.receiptKeys[config.self] as Uint8Array;
-  const body = verifyNote(receipt.note, { name: receiptKeyName(config.origin, config.self), type: 1, publicKey });
+  const body = verifyNote(receipt.note, {
+    name: receiptKeyName(config.origin, config.self),
+    type: 1,
+    publicKey,
+  });
   let hash: Uint8Array = Uint8Array.fromHex(receipt.leafHash);
   const path = receipt.batch.path.map((each: string) => Uint8Array.fromHex(each));
   for (let i = receipt.batch.index, last = receipt.batch.size - 1; last > 0; i >>= 1, last >>= 1) {
@@ -98,16 +137,31 @@ describe("receipts", () => {
   test("one line a batch says the same as its entries' own lines", () => {
     const bench = lone();
     const asked = [...range(0, 300), 7, 290, 8];
-    const batched = bench.request(CLIENT, { kind: "add", bundle: bundle(...asked), receipts: "batch" });
+    const batched = bench.request(CLIENT, {
+      kind: "add",
+      bundle: bundle(...asked),
+      receipts: "batch",
+    });
     const single = add(bench, ...asked);
     bench.storeAll();
     const own = linesOf(bench, single).map((line) => JSON.parse(line));
     const derived = linesOf(bench, batched).flatMap((text) => {
-      const { receipts, log, storage, timeMs, promiseMs, indexes, bytes, leafHashes, note } = JSON.parse(text);
+      const { receipts, log, storage, timeMs, promiseMs, indexes, bytes, leafHashes, note } =
+        JSON.parse(text);
       expect(receipts).toBe(1);
       expect(bytes.length).toBe(leafHashes.length / 64);
       return indexes.map((index: number) => ({
-        ...{ log, storage, timeMs, promiseMs, note, leafHash: leafHashes.slice(index * 64, index * 64 + 64), bytes: bytes[index], index, size: bytes.length },
+        ...{
+          log,
+          storage,
+          timeMs,
+          promiseMs,
+          note,
+          leafHash: leafHashes.slice(index * 64, index * 64 + 64),
+          bytes: bytes[index],
+          index,
+          size: bytes.length,
+        },
         root: rootOf(Uint8Array.fromHex(leafHashes)).toBase64(),
       }));
     });
@@ -121,13 +175,18 @@ describe("receipts", () => {
   test("one line a batch is one, however the entries are mixed; more of them than fit an answer are refused", () => {
     const bench = lone();
     const addBatch = (...numbers: readonly number[]): number => {
-      const id = bench.request(CLIENT, { kind: "add", bundle: bundle(...numbers), receipts: "batch" });
+      const id = bench.request(CLIENT, {
+        kind: "add",
+        bundle: bundle(...numbers),
+        receipts: "batch",
+      });
       bench.storeAll();
       return id;
     };
     const batchCount = 500;
     const all = range(0, batchCount * 256);
-    for (let from = 0; from < all.length; from += 25_600) add(bench, ...all.slice(from, from + 25_600));
+    for (let from = 0; from < all.length; from += 25_600)
+      add(bench, ...all.slice(from, from + 25_600));
     bench.storeAll();
     const mixed = linesOf(bench, addBatch(...range(0, 512).map((i) => (i % 2) * 256 + (i >> 1))));
     expect(mixed.map((line) => JSON.parse(line).indexes)).toEqual([range(0, 256), range(0, 256)]);
@@ -225,7 +284,9 @@ describe("storage quorum", () => {
     expect(bench.answers.has(id)).toBe(false);
     bench.message(A, second!.requestId, kept(1));
     expect(linesOf(bench, id).length).toBe(1);
-    expect(bench.marks).toEqual(expect.arrayContaining(["storage.put-silent", "storage.late-kept"]));
+    expect(bench.marks).toEqual(
+      expect.arrayContaining(["storage.put-silent", "storage.late-kept"]),
+    );
   });
 
   test("one that failed is asked last, by name among its like, until it keeps or puts something again", () => {
@@ -264,7 +325,9 @@ describe("storage quorum", () => {
     bench.lost(puts(bench)[0]!.to);
     bench.message(C, puts(bench)[0]!.requestId, refused("LOG_BUSY", "later"));
     expect(codeOf(bench, id)).toBe("LOG_STORAGE_QUORUM");
-    expect((bench.answers.get(id) as AnswerOf<"refused">).text).toContain("b (not reachable), c (LOG_BUSY)");
+    expect((bench.answers.get(id) as AnswerOf<"refused">).text).toContain(
+      "b (not reachable), c (LOG_BUSY)",
+    );
     expect(hexes(list(bench, 0).hashes)).toEqual(hexes(hashesOf(1)));
     const again = add(bench, 1);
     bench.storeAll();
@@ -386,14 +449,20 @@ describe("listing and serving", () => {
     add(bench, 3);
     bench.storeAll();
     bench.disk.image = flipBit(bench.disk.image, "log", logKeys.pending(scope.log, 0), 99);
-    expect(get(bench, hashesOf(1, 3, 2))).toEqual({ kind: "storage.entries", bundle: bundle(3), served: 3, absent: [0, 2] });
+    expect(get(bench, hashesOf(1, 3, 2))).toEqual({
+      kind: "storage.entries",
+      bundle: bundle(3),
+      served: 3,
+      absent: [0, 2],
+    });
   });
 
   test("an entry whose row is gone or does not read is stored anew when it comes again, from a client or a peer", () => {
     const key = logKeys.pending(scope.log, 0);
     const lose = [
       (image: DiskImage) => flipBit(image, "log", key, 99),
-      (image: DiskImage) => applyFlush(image, { change: "commit", db: "log", batch: [{ op: "del", key }] }),
+      (image: DiskImage) =>
+        applyFlush(image, { change: "commit", db: "log", batch: [{ op: "del", key }] }),
     ];
     for (const [i, lost] of lose.entries()) {
       const bench = lone();
@@ -402,16 +471,23 @@ describe("listing and serving", () => {
       add(bench, 3);
       bench.storeAll();
       bench.disk.image = lost(bench.disk.image);
-      const again = i === 0 ? add(bench, 3, 1) : bench.request(B, { kind: "storage.put", ...scope, bundle: bundle(3, 1) });
+      const again =
+        i === 0
+          ? add(bench, 3, 1)
+          : bench.request(B, { kind: "storage.put", ...scope, bundle: bundle(3, 1) });
       bench.storeAll();
-      expect([bench.marks.includes("storage.unreadable"), bench.answers.get(again)?.kind]).toEqual([true, i === 0 ? "added" : "storage.kept"]);
+      expect([bench.marks.includes("storage.unreadable"), bench.answers.get(again)?.kind]).toEqual([
+        true,
+        i === 0 ? "added" : "storage.kept",
+      ]);
       expect(list(bench, 3)).toMatchObject({ hashes: hashesOf(1), lastSeq: 4 }); // 3 has its old number
       expect(get(bench, hashesOf(1, 2, 3))).toMatchObject({ bundle: bundle(1, 3), absent: [1] });
       const repeat = add(bench, 1);
       bench.storeAll();
       expect(list(bench, 3).lastSeq).toBe(4);
       const lines = [first, repeat].map((id) => linesOf(bench, id)[0] as string);
-      for (const line of lines) checkReceipt(line, bench.state.config, hexes(hashesOf(1))[0] as string);
+      for (const line of lines)
+        checkReceipt(line, bench.state.config, hexes(hashesOf(1))[0] as string);
       expect(lines[1]).not.toBe(lines[0]);
     }
   });
@@ -452,7 +528,9 @@ describe("listing and serving", () => {
     expect(codeOf(bench, bench.request(B, ask))).toBe("MERGE_FENCED");
     expect(codeOf(bench, bench.request(P, { ...ask, epoch: 2 }))).toBe("MERGE_FENCED");
     expect(codeOf(bench, bench.request(P, { ...ask, log: new Uint8Array(8) }))).toBe("LOG_UNKNOWN");
-    expect(codeOf(bench, bench.request(P, { kind: "storage.put", ...scope, bundle: bundle(1) }))).toBe("NOT_ALLOWED");
+    expect(
+      codeOf(bench, bench.request(P, { kind: "storage.put", ...scope, bundle: bundle(1) })),
+    ).toBe("NOT_ALLOWED");
   });
 });
 
@@ -461,7 +539,8 @@ describe("settling and admission", () => {
     const bench = lone();
     add(bench, ...range(0, 10));
     bench.storeAll();
-    const settle = (settledSeq: number): number => bench.request(P, { kind: "storage.settle", ...scope, born: "a.1", settledSeq });
+    const settle = (settledSeq: number): number =>
+      bench.request(P, { kind: "storage.settle", ...scope, born: "a.1", settledSeq });
     expect(codeOf(bench, settle(11))).toBe("LOG_RANGE");
     const id = settle(6);
     expect(bench.answers.has(id)).toBe(false);
@@ -479,7 +558,10 @@ describe("settling and admission", () => {
     bench.storeAll();
     const id = bench.request(P, { kind: "storage.settle", ...scope, born: "a.0", settledSeq: 2 });
     expect(bench.answers.get(id)).toEqual({ kind: "storage.settled", settledSeq: 0 });
-    expect([bench.marks.includes("storage.settle-other-disk"), list(bench, 0).oldestPendingSeq]).toEqual([true, 0]);
+    expect([
+      bench.marks.includes("storage.settle-other-disk"),
+      list(bench, 0).oldestPendingSeq,
+    ]).toEqual([true, 0]);
   });
 
   test("a disk keeps the name of the run that first wrote to it", () => {
@@ -488,7 +570,10 @@ describe("settling and admission", () => {
     const bench = lone({ boot: "a.2" }, disk); // nothing was written yet
     add(bench, 1);
     bench.storeAll();
-    expect([list(bench, 0).born, list(lone({ boot: "a.3" }, disk), 0).born]).toEqual(["a.2", "a.2"]);
+    expect([list(bench, 0).born, list(lone({ boot: "a.3" }, disk), 0).born]).toEqual([
+      "a.2",
+      "a.2",
+    ]);
   });
 
   test("bytes go whole batches at a time, storageKeepMs after they were settled, and listing starts behind them", () => {
@@ -571,15 +656,36 @@ describe("settling and admission", () => {
 
   test("busy when too many bytes wait for the write in flight; too large an add and a broken bundle are refused", () => {
     const bench = lone();
-    const body = { kind: "add", bundle: bundleOf(range(0, 120).map((i) => new Uint8Array(65_535).fill(i))) } as const;
+    const body = {
+      kind: "add",
+      bundle: bundleOf(range(0, 120).map((i) => new Uint8Array(65_535).fill(i))),
+    } as const;
     const ids = range(0, 6).map(() => bench.request(CLIENT, body));
-    expect(ids.map((id) => codeOf(bench, id))).toEqual([undefined, undefined, undefined, undefined, undefined, "LOG_BUSY"]);
+    expect(ids.map((id) => codeOf(bench, id))).toEqual([
+      undefined,
+      undefined,
+      undefined,
+      undefined,
+      undefined,
+      "LOG_BUSY",
+    ]);
     bench.storeAll();
     expect(codeOf(bench, ids[4]!)).toBe("added");
-    expect(codeOf(bench, bench.request(CLIENT, { kind: "add", bundle: new Uint8Array(ADD_BYTES_MAX + 1) }))).toBe("LOG_ENTRY_TOO_LARGE");
-    expect(codeOf(bench, bench.request(CLIENT, { kind: "add", bundle: Uint8Array.of(0, 5, 1) }))).toBe("LOG_ENCODING");
-    expect(codeOf(bench, bench.request(CLIENT, { kind: "add", bundle: new Uint8Array(0) }))).toBe("USAGE");
-    expect(codeOf(bench, bench.request(CLIENT, { kind: "add", bundle: new Uint8Array(ADD_BYTES_MAX) }))).toBe("USAGE"); // four million empty entries
+    expect(
+      codeOf(
+        bench,
+        bench.request(CLIENT, { kind: "add", bundle: new Uint8Array(ADD_BYTES_MAX + 1) }),
+      ),
+    ).toBe("LOG_ENTRY_TOO_LARGE");
+    expect(
+      codeOf(bench, bench.request(CLIENT, { kind: "add", bundle: Uint8Array.of(0, 5, 1) })),
+    ).toBe("LOG_ENCODING");
+    expect(codeOf(bench, bench.request(CLIENT, { kind: "add", bundle: new Uint8Array(0) }))).toBe(
+      "USAGE",
+    );
+    expect(
+      codeOf(bench, bench.request(CLIENT, { kind: "add", bundle: new Uint8Array(ADD_BYTES_MAX) })),
+    ).toBe("USAGE"); // four million empty entries
   });
 
   test("draining finishes what was begun and then is closed", () => {
@@ -589,7 +695,11 @@ describe("settling and admission", () => {
     expect(codeOf(bench, add(bench, 2))).toBe("NOT_READY");
     expect(bench.answers.has(drain)).toBe(false);
     bench.storeAll();
-    expect([codeOf(bench, id), codeOf(bench, drain), bench.state.phase]).toEqual(["added", "storage.noted", "closed"]);
+    expect([codeOf(bench, id), codeOf(bench, drain), bench.state.phase]).toEqual([
+      "added",
+      "storage.noted",
+      "closed",
+    ]);
   });
 
   test("a counter row that does not decode stops the role", () => {
@@ -615,17 +725,33 @@ describe("settling and admission", () => {
     const second = lone({}, disk);
     const repeated = add(second, 7, 19_999);
     second.storeNext();
-    expect(second.answers.get(second.request(P, { kind: "storage.get", ...scope, hashes: hashesOf(7) }))).toMatchObject({ code: "LOG_BUSY", retry: true });
+    expect(
+      second.answers.get(second.request(P, { kind: "storage.get", ...scope, hashes: hashesOf(7) })),
+    ).toMatchObject({ code: "LOG_BUSY", retry: true });
     second.storeAll();
     expect(second.halted).toBeNull();
-    expect(linesOf(second, repeated)).toEqual([7, 19_999].map((at) => linesOf(first, before)[at] as string));
+    expect(linesOf(second, repeated)).toEqual(
+      [7, 19_999].map((at) => linesOf(first, before)[at] as string),
+    );
     expect(get(second, hashesOf(7, 20_000))).toMatchObject({ bundle: bundle(7), absent: [1] });
   });
 });
 
 describe("three storage nodes, any interleaving", () => {
   const action = fc.record({
-    what: fc.constantFrom("add", "add", "add", "store", "store", "deliver", "deliver", "drop", "timer", "crash", "lost"),
+    what: fc.constantFrom(
+      "add",
+      "add",
+      "add",
+      "store",
+      "store",
+      "deliver",
+      "deliver",
+      "drop",
+      "timer",
+      "crash",
+      "lost",
+    ),
     who: fc.nat(2),
     pick: fc.nat(1_000),
     numbers: fc.array(fc.nat(25), { minLength: 1, maxLength: 4 }),
@@ -634,69 +760,92 @@ describe("three storage nodes, any interleaving", () => {
   /** I6: a receipt that leaves names an entry that is on `quorum` disks at that moment; the same entry, the same bytes. */
   test("a receipt that left is kept by a quorum, and is always the same", () => {
     fc.assert(
-      fc.property(fc.array(action, { maxLength: 120, size: "max" }), fc.integer({ min: 1, max: 3 }), (actions, storagequorum) => {
-        const ids = names("a,b,c");
-        const disks = ids.map(() => newDisk());
-        const boot = (who: number): Bench => storage(ids[who]!, { storagequorum }, disks[who]);
-        const benches = ids.map((_, who) => boot(who));
-        const wire: { from: number; to: number; requestId: number; body: Request; boots: number }[] = [];
-        const boots = [0, 0, 0];
-        const answered = [0, 0, 0];
-        const receipts = new Map<string, string>();
-        const waitingPuts: { server: number; id: number; client: number; requestId: number; boots: number; serverBoots: number }[] = [];
-        const collect = (): void => {
-          benches.forEach((bench, from) => {
-            for (const { to, requestId, body } of bench.takeSent())
-              if (body.kind === "storage.put") wire.push({ from, to: ids.indexOf(to), requestId, body, boots: boots[from]! });
-            for (const [id, answer] of bench.answers) {
-              if (id <= answered[from]! || answer.kind !== "added") continue;
-              const lines = linesOf(bench, id);
-              hexes((answer as AddAnswer).hashes).forEach((hash, i) => {
-                const key = `${ids[from]} ${hash}`;
-                expect(lines[i]).toBe(receipts.get(key) ?? lines[i]!);
-                receipts.set(key, lines[i]!);
-                const holders = disks.filter((_, at) => heldEntries(benches[at]!.snap, scope.log).has(hash)).length;
-                expect(holders).toBeGreaterThanOrEqual(storagequorum);
-              });
-              bench.answers.delete(id);
+      fc.property(
+        fc.array(action, { maxLength: 120, size: "max" }),
+        fc.integer({ min: 1, max: 3 }),
+        (actions, storagequorum) => {
+          const ids = names("a,b,c");
+          const disks = ids.map(() => newDisk());
+          const boot = (who: number): Bench => storage(ids[who]!, { storagequorum }, disks[who]);
+          const benches = ids.map((_, who) => boot(who));
+          const wire: {
+            from: number;
+            to: number;
+            requestId: number;
+            body: Request;
+            boots: number;
+          }[] = [];
+          const boots = [0, 0, 0];
+          const answered = [0, 0, 0];
+          const receipts = new Map<string, string>();
+          const waitingPuts: {
+            server: number;
+            id: number;
+            client: number;
+            requestId: number;
+            boots: number;
+            serverBoots: number;
+          }[] = [];
+          const collect = (): void => {
+            benches.forEach((bench, from) => {
+              for (const { to, requestId, body } of bench.takeSent())
+                if (body.kind === "storage.put")
+                  wire.push({ from, to: ids.indexOf(to), requestId, body, boots: boots[from]! });
+              for (const [id, answer] of bench.answers) {
+                if (id <= answered[from]! || answer.kind !== "added") continue;
+                const lines = linesOf(bench, id);
+                hexes((answer as AddAnswer).hashes).forEach((hash, i) => {
+                  const key = `${ids[from]} ${hash}`;
+                  expect(lines[i]).toBe(receipts.get(key) ?? lines[i]!);
+                  receipts.set(key, lines[i]!);
+                  const holders = disks.filter((_, at) =>
+                    heldEntries(benches[at]!.snap, scope.log).has(hash),
+                  ).length;
+                  expect(holders).toBeGreaterThanOrEqual(storagequorum);
+                });
+                bench.answers.delete(id);
+              }
+              for (const put of waitingPuts.filter(
+                (each) => each.server === from && each.serverBoots === boots[from],
+              )) {
+                const answer = bench.answers.get(put.id);
+                if (answer === undefined) continue;
+                waitingPuts.splice(waitingPuts.indexOf(put), 1);
+                if (put.boots === boots[put.client])
+                  benches[put.client]!.message(ids[from]!, put.requestId, answer as Answer);
+              }
+            });
+          };
+          for (const { what, who, pick, numbers } of actions) {
+            const bench = benches[who]!;
+            const message = wire[pick % Math.max(1, wire.length)];
+            if (what === "add") add(bench, ...numbers);
+            else if (what === "store") bench.storeNext();
+            else if (what === "timer") bench.fire([...bench.timers.keys()][0] ?? "");
+            else if (what === "lost") bench.lost(ids[pick % 3]!);
+            else if (what === "crash") {
+              bench.crash(pick % 2);
+              boots[who]!++;
+              benches[who] = boot(who);
+            } else if (message !== undefined) {
+              if (what === "drop") wire.splice(wire.indexOf(message), 1);
+              else {
+                if (pick % 5 !== 0) wire.splice(wire.indexOf(message), 1); // else: comes again
+                const id = benches[message.to]!.request(ids[message.from]!, message.body);
+                waitingPuts.push({
+                  server: message.to,
+                  id,
+                  client: message.from,
+                  requestId: message.requestId,
+                  boots: message.boots,
+                  serverBoots: boots[message.to]!,
+                });
+              }
             }
-            for (const put of waitingPuts.filter((each) => each.server === from && each.serverBoots === boots[from])) {
-              const answer = bench.answers.get(put.id);
-              if (answer === undefined) continue;
-              waitingPuts.splice(waitingPuts.indexOf(put), 1);
-              if (put.boots === boots[put.client]) benches[put.client]!.message(ids[from]!, put.requestId, answer as Answer);
-            }
-          });
-        };
-        for (const { what, who, pick, numbers } of actions) {
-          const bench = benches[who]!;
-          const message = wire[pick % Math.max(1, wire.length)];
-          if (what === "add") add(bench, ...numbers);
-          else if (what === "store") bench.storeNext();
-          else if (what === "timer") bench.fire([...bench.timers.keys()][0] ?? "");
-          else if (what === "lost") bench.lost(ids[pick % 3]!);
-          else if (what === "crash") {
-            bench.crash(pick % 2);
-            boots[who]!++;
-            benches[who] = boot(who);
-          } else if (message !== undefined) {
-            if (what === "drop") wire.splice(wire.indexOf(message), 1);
-            else {
-              if (pick % 5 !== 0) wire.splice(wire.indexOf(message), 1); // else: comes again
-              const id = benches[message.to]!.request(ids[message.from]!, message.body);
-              waitingPuts.push({
-                server: message.to,
-                id,
-                client: message.from,
-                requestId: message.requestId,
-                boots: message.boots,
-                serverBoots: boots[message.to]!,
-              });
-            }
+            collect();
           }
-          collect();
-        }
-      }),
+        },
+      ),
       { numRuns: 60 },
     );
   });

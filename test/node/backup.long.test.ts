@@ -3,7 +3,15 @@
  * cluster of three grows from one copy. The same copy put back beside the others has no vote.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
-import { mkdirSync, readdirSync, renameSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
+import {
+  mkdirSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { eventually, healthOf, isAlive, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
 
@@ -31,7 +39,8 @@ function writes(write: (name: string) => Promise<Response>): Writes {
   };
 }
 
-const put = (node: ReadyNode, key: string): Promise<Response> => fetch(`${node.admin}/kv/${key}`, { method: "PUT", body: `value of ${key}` });
+const put = (node: ReadyNode, key: string): Promise<Response> =>
+  fetch(`${node.admin}/kv/${key}`, { method: "PUT", body: `value of ${key}` });
 const add = (node: ReadyNode, entry: string): Promise<Response> =>
   fetch(`${node.log}/add?wait=signed&timeoutMs=20000`, { method: "POST", body: `entry ${entry}` });
 const serves = (node: ReadyNode): Promise<number> =>
@@ -57,7 +66,8 @@ test("every disk is lost: a cluster grows from one copy, with all that was ackno
   const puts = [writes((key) => put(a, key)), writes((key) => put(b, `b-${key}`))] as const;
   const adds = writes((entry) => add(a, entry));
   await eventually(
-    () => Math.min(adds.acknowledged.length, ...puts.map(({ acknowledged }) => acknowledged.length)),
+    () =>
+      Math.min(adds.acknowledged.length, ...puts.map(({ acknowledged }) => acknowledged.length)),
     (count) => count >= 20,
     60_000,
   );
@@ -68,15 +78,38 @@ test("every disk is lost: a cluster grows from one copy, with all that was ackno
   for (const { id } of [c, b, a]) {
     known = [...puts[0].acknowledged, ...puts[1].acknowledged.map((key) => `b-${key}`)];
     signed = adds.acknowledged.length;
-    const { status, stdout, stderr } = await bench.run("node", "backup", id, "--to", copyOf(id), "--json");
+    const { status, stdout, stderr } = await bench.run(
+      "node",
+      "backup",
+      id,
+      "--to",
+      copyOf(id),
+      "--json",
+    );
     expect([status, stderr]).toEqual([0, ""]);
     const said = JSON.parse(stdout) as { logSize: number };
-    expect(said).toMatchObject({ id, secrets: id === "a" ? ["identity", "log.key"] : ["identity"] });
+    expect(said).toMatchObject({
+      id,
+      secrets: id === "a" ? ["identity", "log.key"] : ["identity"],
+    });
     if (id === "a") expect(said.logSize).toBeGreaterThanOrEqual(signed);
-    const rows = (await bench.run("store", "ls", "replicated", "--node", copyOf(id), "--prefix", "kv/key/", "--limit", "100000")).stdout;
+    const rows = (
+      await bench.run(
+        "store",
+        "ls",
+        "replicated",
+        "--node",
+        copyOf(id),
+        "--prefix",
+        "kv/key/",
+        "--limit",
+        "100000",
+      )
+    ).stdout;
     expect(known.filter((key) => !rows.includes(`kv/key/${key}`))).toEqual([]);
   }
-  for (const secret of ["identity", "log.key"]) expect(statSync(join(copyOf("a"), secret)).mode & 0o777).toBe(0o600);
+  for (const secret of ["identity", "log.key"])
+    expect(statSync(join(copyOf("a"), secret)).mode & 0o777).toBe(0o600);
 
   await Promise.all([...puts, adds].map((each) => each.stop()));
   for (const node of [a, b, c]) await killed(node);
@@ -84,21 +117,31 @@ test("every disk is lost: a cluster grows from one copy, with all that was ackno
   mkdirSync(bench.data);
   renameSync(copyOf("a"), a.dir);
   const recovered = await bench.run("node", "recover", a.dir, "--yes");
-  expect([recovered.status, recovered.stdout]).toEqual([0, expect.stringContaining("a decides alone from version")]);
+  expect([recovered.status, recovered.stdout]).toEqual([
+    0,
+    expect.stringContaining("a decides alone from version"),
+  ]);
   const start = (dir: string): unknown => bench.spawn("node", "run", "--dir", dir, "--stdin");
   start(a.dir);
   await serves(a);
-  for (const key of known) expect(await (await fetch(`${a.admin}/kv/${key}`)).text()).toBe(`value of ${key}`);
+  for (const key of known)
+    expect(await (await fetch(`${a.admin}/kv/${key}`)).text()).toBe(`value of ${key}`);
 
   const cluster = ["--cluster", a.dir, "--timeout", "30s"];
-  expect(await bench.run("node", "replace", "b", "--dir", b.dir, "--yes", ...cluster)).toMatchObject({ status: 0 });
+  expect(
+    await bench.run("node", "replace", "b", "--dir", b.dir, "--yes", ...cluster),
+  ).toMatchObject({ status: 0 });
   start(b.dir);
   await serves(b);
   const dDir = join(bench.data, "d");
-  expect(await bench.run("node", "add", "d", "--dir", dDir, "--yes", ...cluster)).toMatchObject({ status: 0 });
+  expect(await bench.run("node", "add", "d", "--dir", dDir, "--yes", ...cluster)).toMatchObject({
+    status: 0,
+  });
   start(dDir);
   const members = async (): Promise<string> => {
-    const { members } = (await (await fetch(`${a.admin}/members`)).json()) as { members: { id: string }[] };
+    const { members } = (await (await fetch(`${a.admin}/members`)).json()) as {
+      members: { id: string }[];
+    };
     return members.map(({ id }) => id).join("");
   };
   await eventually(members, (found) => found === "abd", 60_000);
@@ -106,7 +149,14 @@ test("every disk is lost: a cluster grows from one copy, with all that was ackno
 
   // the log has its old entries, and takes new ones behind them
   expect((await add(a, "afterwards")).status).toBe(200);
-  const verified = await bench.run("log", "verify", `${b.log}/`, "--vkey", ready.log.vkey, "--json");
+  const verified = await bench.run(
+    "log",
+    "verify",
+    `${b.log}/`,
+    "--vkey",
+    ready.log.vkey,
+    "--json",
+  );
   expect(verified.status).toBe(0);
   expect((JSON.parse(verified.stdout) as { size: number }).size).toBeGreaterThan(signed);
 });
@@ -125,14 +175,19 @@ test("a copy that is put back beside the others has no vote, and is not recovere
   renameSync(copy, c.dir);
   const refused = await bench.run("node", "recover", "c", "--yes");
   expect([refused.status, refused.stderr]).toEqual([5, expect.stringContaining("PAXOS_QUORUM")]);
-  const start = ({ dir }: ReadyNode): unknown => bench.spawn("node", "run", "--dir", dir, "--no-merge", "--stdin");
+  const start = ({ dir }: ReadyNode): unknown =>
+    bench.spawn("node", "run", "--dir", dir, "--no-merge", "--stdin");
   start(c); // nobody leads, from whom it could learn what it lacks before a tells what it remembers
   await eventually(
     async () => (await bench.run("paxos", "status")).stderr,
     (text) => text.includes("nobody counts the vote of c"),
     30_000,
   );
-  const alone = await fetch(`${a.admin}/kv/alone`, { method: "PUT", body: "with the copy's vote", headers: { "x-cairn-timeout-ms": "3000" } });
+  const alone = await fetch(`${a.admin}/kv/alone`, {
+    method: "PUT",
+    body: "with the copy's vote",
+    headers: { "x-cairn-timeout-ms": "3000" },
+  });
   expect(alone.status).toBe(503);
   const again = await bench.run("node", "backup", "c", "--to", copy, "--timeout", "1s");
   expect([again.status, again.stderr]).toEqual([5, expect.stringContaining("PAXOS_REGRESSED")]);
@@ -145,15 +200,22 @@ test("what is no backup's folder is left alone, and one that was cut off is begu
   await using bench = await UpBench.open();
   await bench.up("--no-merge", "--run", "true").catch(() => {}); // it ends at once, without a ready line
   const [node, to] = [join(bench.data, "b"), join(bench.folder, "copy")];
-  const backup = (...more: string[]): ReturnType<UpBench["run"]> => bench.run("node", "backup", node, ...more);
+  const backup = (...more: string[]): ReturnType<UpBench["run"]> =>
+    bench.run("node", "backup", node, ...more);
   expect(await backup()).toMatchObject({ status: 2, stderr: expect.stringContaining("--to") });
   mkdirSync(to);
   writeFileSync(join(to, "mine"), "");
-  expect(await backup("--to", to)).toMatchObject({ status: 5, stderr: expect.stringContaining("is not empty: it has mine") });
+  expect(await backup("--to", to)).toMatchObject({
+    status: 5,
+    stderr: expect.stringContaining("is not empty: it has mine"),
+  });
   expect(readdirSync(to)).toEqual(["mine"]);
   rmSync(join(to, "mine"));
   expect(await backup("--to", to)).toMatchObject({ status: 0 });
-  expect(await backup("--to", to)).toMatchObject({ status: 5, stderr: expect.stringContaining("NODE_EXISTS") });
+  expect(await backup("--to", to)).toMatchObject({
+    status: 5,
+    stderr: expect.stringContaining("NODE_EXISTS"),
+  });
 
   // as a run leaves it that was killed while it copied
   rmSync(join(to, "config.toml"));

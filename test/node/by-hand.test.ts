@@ -19,11 +19,21 @@ test("`node run` has a daemon's settings under the pid that it was started with,
     () => healthOf({ admin }),
     (status) => status === 200,
   );
-  expect(readFileSync(`/proc/${child.pid}/environ`, "utf8").split("\0")).toContain("BUN_JSC_thresholdForJITAfterWarmUp=50");
+  expect(readFileSync(`/proc/${child.pid}/environ`, "utf8").split("\0")).toContain(
+    "BUN_JSC_thresholdForJITAfterWarmUp=50",
+  );
 
-  for (let at = 1; at <= PUTS; at++) expect((await fetch(`${admin}/kv/${at}`, { method: "PUT", body: "hi" })).status).toBe(200);
+  for (let at = 1; at <= PUTS; at++)
+    expect((await fetch(`${admin}/kv/${at}`, { method: "PUT", body: "hi" })).status).toBe(200);
   child.kill("SIGTERM");
   expect(await child.exited).toBe(143);
-  const { stdout, stderr } = await bench.run("store", "get", "replicated", `kv/key/${PUTS}`, "--node", dir);
+  const { stdout, stderr } = await bench.run(
+    "store",
+    "get",
+    "replicated",
+    `kv/key/${PUTS}`,
+    "--node",
+    dir,
+  );
   expect([stdout, stderr]).toEqual([expect.stringContaining("6869"), ""]);
 });

@@ -28,9 +28,25 @@ const rowsOf = (stdout: string): Record<string, unknown>[] =>
 
 test("a cluster is found by folder, node's folder, file, ready line, URLs, and by itself", async () => {
   const admins = ready.nodes.map(({ admin }) => admin).join(",");
-  for (const given of [bench.data, join(bench.data, "b"), join(bench.data, "cluster.json"), join(bench.folder, "ready.json"), admins, ""]) {
-    const { stdout, status } = await bench.run("node", "status", "--json", ...(given === "" ? [] : ["--cluster", given]));
-    expect([given, status, rowsOf(stdout).map(({ id, pid }) => [id, pid])]).toEqual([given, 0, ready.nodes.map(({ id, pid }) => [id, pid])]);
+  for (const given of [
+    bench.data,
+    join(bench.data, "b"),
+    join(bench.data, "cluster.json"),
+    join(bench.folder, "ready.json"),
+    admins,
+    "",
+  ]) {
+    const { stdout, status } = await bench.run(
+      "node",
+      "status",
+      "--json",
+      ...(given === "" ? [] : ["--cluster", given]),
+    );
+    expect([given, status, rowsOf(stdout).map(({ id, pid }) => [id, pid])]).toEqual([
+      given,
+      0,
+      ready.nodes.map(({ id, pid }) => [id, pid]),
+    ]);
   }
 });
 
@@ -46,7 +62,11 @@ test("what names no cluster is refused with its code", async () => {
     ["http://127.0.0.1:1", "UNAVAILABLE", 6],
   ] as const) {
     const said = await bench.run("node", "status", "--json", "--cluster", given);
-    expect([given, rowsOf(said.stdout).at(-1)?.["error"], said.status]).toMatchObject([given, { code }, status]);
+    expect([given, rowsOf(said.stdout).at(-1)?.["error"], said.status]).toMatchObject([
+      given,
+      { code },
+      status,
+    ]);
   }
 });
 
@@ -54,7 +74,8 @@ test("a port that answers with something else, too much, or never, is an unavail
   const server = Bun.serve({
     port: 0,
     fetch: ({ url }) => {
-      if (url.includes("/status") && server.port !== undefined && mode === "large") return new Response(`"${"x".repeat(2_000_000)}"`);
+      if (url.includes("/status") && server.port !== undefined && mode === "large")
+        return new Response(`"${"x".repeat(2_000_000)}"`);
       if (mode === "never") return new Promise<Response>(() => {});
       return new Response(mode === "list" ? "[1]" : "not json");
     },
@@ -67,7 +88,15 @@ test("a port that answers with something else, too much, or never, is an unavail
     ["never", "TIMEOUT", "500ms"],
   ] as const) {
     mode = each;
-    const said = await bench.run("node", "status", "--json", "--timeout", timeout, "--cluster", `http://127.0.0.1:${server.port}`);
+    const said = await bench.run(
+      "node",
+      "status",
+      "--json",
+      "--timeout",
+      timeout,
+      "--cluster",
+      `http://127.0.0.1:${server.port}`,
+    );
     expect([each, rowsOf(said.stdout)[0]?.["error"]]).toMatchObject([each, { code }]);
   }
   await server.stop(true);
@@ -80,37 +109,72 @@ test("a cluster whose nodes want a token is spoken to by its folder, and no mess
     port: 0,
     fetch: ({ headers }) => {
       asked.push(headers.get("authorization"));
-      return Response.json({ error: { code: "NOT_ALLOWED", message: "the admin port wants a token" } }, { status: 403 });
+      return Response.json(
+        { error: { code: "NOT_ALLOWED", message: "the admin port wants a token" } },
+        { status: 403 },
+      );
     },
   });
   const other = join(bench.folder, "with-token");
   await cp(bench.data, other, { recursive: true });
   const config = join(other, "a", "config.toml");
-  await writeFile(config, (await Bun.file(config).text()).replace("[listen]\n", `[listen]\nadminToken = "${token}"\n`));
+  await writeFile(
+    config,
+    (await Bun.file(config).text()).replace("[listen]\n", `[listen]\nadminToken = "${token}"\n`),
+  );
   const cluster = join(other, "cluster.json");
-  await writeFile(cluster, (await Bun.file(cluster).text()).replaceAll(new URL(ready.nodes[0]?.admin ?? "").port, String(server.port)));
+  await writeFile(
+    cluster,
+    (await Bun.file(cluster).text()).replaceAll(
+      new URL(ready.nodes[0]?.admin ?? "").port,
+      String(server.port),
+    ),
+  );
   await bench.run("node", "status", "--cluster", other);
   expect(asked).toEqual([`Bearer ${token}`]);
-  const refused = await bench.run("node", "status", "--cluster", `http://:${token}@127.0.0.1:${server.port}`);
-  expect([refused.stderr.split("\n")[0], refused.status]).toEqual(["error[NOT_ALLOWED]: the admin port wants a token", 4]);
+  const refused = await bench.run(
+    "node",
+    "status",
+    "--cluster",
+    `http://:${token}@127.0.0.1:${server.port}`,
+  );
+  expect([refused.stderr.split("\n")[0], refused.status]).toEqual([
+    "error[NOT_ALLOWED]: the admin port wants a token",
+    4,
+  ]);
   for (const path of ["", "/path"]) {
-    const { stdout, stderr } = await bench.run("merge", "status", "--cluster", `http://:${token}@127.0.0.1:1${path}`);
+    const { stdout, stderr } = await bench.run(
+      "merge",
+      "status",
+      "--cluster",
+      `http://:${token}@127.0.0.1:1${path}`,
+    );
     expect(`${stdout}${stderr}`).not.toContain(token);
   }
   const broken = await bench.run("node", "status", "--cluster", "http://:100%secret@127.0.0.1:1");
-  expect([broken.status, broken.stderr]).toEqual([2, expect.stringMatching(/^error\[BAD_OPTION\]: --cluster http:\/\/127\.0\.0\.1:1: .* want %25/)]);
+  expect([broken.status, broken.stderr]).toEqual([
+    2,
+    expect.stringMatching(/^error\[BAD_OPTION\]: --cluster http:\/\/127\.0\.0\.1:1: .* want %25/),
+  ]);
   await server.stop(true);
 });
 
 test("config show names each setting's origin and never a token", async () => {
   const dir = ready.nodes[0]?.dir ?? "";
   const text = await Bun.file(join(dir, "config.toml")).text();
-  await writeFile(join(dir, "config.toml"), text.replace("[listen]\n", '[listen]\nadminToken = "a-secret-of-the-node"\n'));
+  await writeFile(
+    join(dir, "config.toml"),
+    text.replace("[listen]\n", '[listen]\nadminToken = "a-secret-of-the-node"\n'),
+  );
   const { stdout } = await bench.run("config", "show", "--dir", dir, "--origin", "--json");
   await writeFile(join(dir, "config.toml"), text);
   expect(stdout).not.toContain("a-secret");
   const rows = rowsOf(stdout);
-  expect(rows.find(({ key }) => key === "merge.backupquorum")).toEqual({ key: "merge.backupquorum", value: 1, origin: "default" });
+  expect(rows.find(({ key }) => key === "merge.backupquorum")).toEqual({
+    key: "merge.backupquorum",
+    value: 1,
+    origin: "default",
+  });
   expect(rows.find(({ key }) => key === "listen.adminToken")).toEqual({
     key: "listen.adminToken",
     value: "…",
@@ -121,15 +185,34 @@ test("config show names each setting's origin and never a token", async () => {
 
 test("config show takes a node's folder from --cluster, and asks for one where that names none", async () => {
   const dir = ready.nodes[1]?.dir ?? "";
-  expect(await bench.run("config", "show", "--cluster", dir)).toEqual(await bench.run("config", "show", "--dir", dir));
-  expect((await bench.run("config", "show", "--cluster", bench.data)).stderr).toContain("name one with --dir");
+  expect(await bench.run("config", "show", "--cluster", dir)).toEqual(
+    await bench.run("config", "show", "--dir", dir),
+  );
+  expect((await bench.run("config", "show", "--cluster", bench.data)).stderr).toContain(
+    "name one with --dir",
+  );
 });
 
 test("a node runs on where nobody reads its ready line", async () => {
   await using other = await UpBench.open();
-  expect((await other.run("up", "--data", other.data, "--nodes", "1", "--no-merge", "--run", "true")).status).toBe(0);
-  const words = [...FROM_SOURCE, "node", "run", "--dir", join(other.data, "a"), "--no-merge", "--stdin"];
-  const unread = Bun.spawn(["bash", "-c", '"$@" | true', "bash", ...words], { stdin: "pipe", stdout: "ignore", stderr: "ignore" });
+  expect(
+    (await other.run("up", "--data", other.data, "--nodes", "1", "--no-merge", "--run", "true"))
+      .status,
+  ).toBe(0);
+  const words = [
+    ...FROM_SOURCE,
+    "node",
+    "run",
+    "--dir",
+    join(other.data, "a"),
+    "--no-merge",
+    "--stdin",
+  ];
+  const unread = Bun.spawn(["bash", "-c", '"$@" | true', "bash", ...words], {
+    stdin: "pipe",
+    stdout: "ignore",
+    stderr: "ignore",
+  });
   await eventually(
     async () => (await other.run("node", "status", "--cluster", other.data)).status,
     (status) => status === 0,
@@ -163,13 +246,32 @@ test("up makes no cluster inside a node's folder, and names the one around it", 
 test("new nodes get their ports from CAIRN_PORTS; a range that is none, or too small, is refused", async () => {
   const [first = 0] = await freePorts(3);
   const upWith = async (range: string): Promise<[number, string]> => {
-    const words = ["up", "--data", join(bench.folder, "ranged"), "--nodes", "1", "--no-merge", "--run", 'echo "$CAIRN_READY"'];
-    const { status, stdout, stderr } = await cairn(words, { folder: bench.folder, env: { CAIRN_PORTS: range } });
+    const words = [
+      "up",
+      "--data",
+      join(bench.folder, "ranged"),
+      "--nodes",
+      "1",
+      "--no-merge",
+      "--run",
+      'echo "$CAIRN_READY"',
+    ];
+    const { status, stdout, stderr } = await cairn(words, {
+      folder: bench.folder,
+      env: { CAIRN_PORTS: range },
+    });
     return [status, status === 0 ? stdout : stderr];
   };
-  for (const none of ["20000", "9-1", "0-9", "1-65536"]) expect(await upWith(none)).toEqual([2, expect.stringContaining(`CAIRN_PORTS is "${none}"`)]);
-  expect(await upWith(`${first}-${first + 1}`)).toEqual([6, expect.stringContaining("no 3 free ports")]);
-  expect(await upWith(`${first}-${first + 2}`)).toEqual([0, expect.stringContaining(`"peer":"127.0.0.1:${first}"`)]);
+  for (const none of ["20000", "9-1", "0-9", "1-65536"])
+    expect(await upWith(none)).toEqual([2, expect.stringContaining(`CAIRN_PORTS is "${none}"`)]);
+  expect(await upWith(`${first}-${first + 1}`)).toEqual([
+    6,
+    expect.stringContaining("no 3 free ports"),
+  ]);
+  expect(await upWith(`${first}-${first + 2}`)).toEqual([
+    0,
+    expect.stringContaining(`"peer":"127.0.0.1:${first}"`),
+  ]);
 });
 
 test("the ports of a member that is down are not given to another", async () => {
@@ -187,13 +289,25 @@ test("the ports of a member that is down are not given to another", async () => 
 test("a folder cannot be made where a file is, and the option that named it is told", async () => {
   const file = join(bench.folder, "plain-file");
   await Bun.write(file, "mine\n");
-  const refusal = (option: string): string => `error[BAD_OPTION]: ${option} ${file} is a file, want a folder, or a name that is free\n`;
+  const refusal = (option: string): string =>
+    `error[BAD_OPTION]: ${option} ${file} is a file, want a folder, or a name that is free\n`;
   const init = await bench.run("node", "init", "--dir", file);
-  expect([init.status, init.stdout, init.stderr]).toEqual([2, "", expect.stringContaining(refusal("--dir"))]);
+  expect([init.status, init.stdout, init.stderr]).toEqual([
+    2,
+    "",
+    expect.stringContaining(refusal("--dir")),
+  ]);
   const up = await bench.run("up", "--data", file);
-  expect([up.status, up.stdout, up.stderr]).toEqual([2, "", expect.stringContaining(refusal("--data"))]);
+  expect([up.status, up.stdout, up.stderr]).toEqual([
+    2,
+    "",
+    expect.stringContaining(refusal("--data")),
+  ]);
   const below = await bench.run("node", "init", "--dir", join(file, "a"));
-  expect([below.status, below.stderr]).toEqual([2, expect.stringContaining(`error[BAD_OPTION]: --dir ${file}/a cannot be made: ENOTDIR`)]);
+  expect([below.status, below.stderr]).toEqual([
+    2,
+    expect.stringContaining(`error[BAD_OPTION]: --dir ${file}/a cannot be made: ENOTDIR`),
+  ]);
   expect(await Bun.file(file).text()).toBe("mine\n");
 });
 
@@ -205,7 +319,10 @@ test("a folder without a name is not the one that the shell is in", async () => 
     ["up", "--data", ""],
   ]) {
     const { status, stderr } = await bench.run(...words);
-    expect([status, stderr]).toEqual([2, expect.stringMatching(/^error\[BAD_OPTION\]: --(?:dir|data) is empty/)]);
+    expect([status, stderr]).toEqual([
+      2,
+      expect.stringMatching(/^error\[BAD_OPTION\]: --(?:dir|data) is empty/),
+    ]);
   }
 });
 
@@ -213,25 +330,50 @@ test("machines are named as others reach them, by an IPv6 address too", async ()
   const dir = join(bench.folder, "machines");
   for (const host of ["0.0.0.0", "[::]", "alpha:80", ""]) {
     const { status, stderr } = await bench.run("node", "init", "--dir", dir, "--hosts", host);
-    expect([status, stderr]).toEqual([2, expect.stringContaining("want a name or address without a port")]);
+    expect([status, stderr]).toEqual([
+      2,
+      expect.stringContaining("want a name or address without a port"),
+    ]);
   }
-  expect((await bench.run("node", "init", "--dir", dir, "--hosts", "[fd00::1],Beta.")).status).toBe(0);
+  expect((await bench.run("node", "init", "--dir", dir, "--hosts", "[fd00::1],Beta.")).status).toBe(
+    0,
+  );
   const { members } = await loadNode(join(dir, "a"));
   expect(members.map(({ peer }) => endpointText(peer))).toEqual(["[fd00::1]:7101", "beta:7101"]);
 });
 
 test("a node with a token answers its bearer only, and its folder carries the token to the client", async () => {
   await using other = await UpBench.open();
-  expect((await other.run("up", "--data", other.data, "--nodes", "1", "--no-merge", "--run", "true")).status).toBe(0);
+  expect(
+    (await other.run("up", "--data", other.data, "--nodes", "1", "--no-merge", "--run", "true"))
+      .status,
+  ).toBe(0);
   const file = join(other.data, "a", "config.toml");
-  await writeFile(file, (await Bun.file(file).text()).replace("[listen]\n", '[listen]\nadminToken = "a-secret-of-the-node"\n'));
+  await writeFile(
+    file,
+    (await Bun.file(file).text()).replace(
+      "[listen]\n",
+      '[listen]\nadminToken = "a-secret-of-the-node"\n',
+    ),
+  );
   const { ready: there } = await other.up("--no-merge");
   const admin = there.nodes[0]?.admin ?? "";
   const status = async (authorization?: string): Promise<number> =>
-    (await fetch(`${admin}/health`, authorization === undefined ? {} : { headers: { authorization } })).status;
-  expect([await status(), await status("Bearer a-secret-of-the-nodf"), await status("Bearer a-secret-of-the-node")]).toEqual([403, 403, 200]);
+    (
+      await fetch(
+        `${admin}/health`,
+        authorization === undefined ? {} : { headers: { authorization } },
+      )
+    ).status;
+  expect([
+    await status(),
+    await status("Bearer a-secret-of-the-nodf"),
+    await status("Bearer a-secret-of-the-node"),
+  ]).toEqual([403, 403, 200]);
   expect((await other.run("node", "status", "--cluster", join(other.data, "a"))).status).toBe(0);
-  expect(rowsOf((await other.run("node", "status", "--json", "--cluster", admin)).stdout)[0]?.["error"]).toMatchObject({ code: "NOT_ALLOWED" });
+  expect(
+    rowsOf((await other.run("node", "status", "--json", "--cluster", admin)).stdout)[0]?.["error"],
+  ).toMatchObject({ code: "NOT_ALLOWED" });
 });
 
 test("up with its stdin closed, and with its stdout closed, runs all the same", async () => {

@@ -6,9 +6,19 @@ import { join } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
-import { ADDED_ROLES, type MemberText, withMember, withoutMember } from "../../src/engine/node/config/member-text.ts";
+import {
+  ADDED_ROLES,
+  type MemberText,
+  withMember,
+  withoutMember,
+} from "../../src/engine/node/config/member-text.ts";
 import { readRunning, writeRunning } from "../../src/engine/node/config/running.ts";
-import { choiceForm, countForm, listForm, TomlFile } from "../../src/engine/node/config/toml-section.ts";
+import {
+  choiceForm,
+  countForm,
+  listForm,
+  TomlFile,
+} from "../../src/engine/node/config/toml-section.ts";
 import { createCluster, readCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { putKeys } from "../../src/engine/node/folder/replace.ts";
 import { parseEndpoint } from "../../src/engine/node/os/endpoint.ts";
@@ -38,7 +48,8 @@ async function refusal(change: (text: string) => string): Promise<EngineError> {
   }
   throw new Error("it was taken");
 }
-const lineOf = (text: string, needle: string): number => text.split("\n").findIndex((line) => line.includes(needle)) + 1;
+const lineOf = (text: string, needle: string): number =>
+  text.split("\n").findIndex((line) => line.includes(needle)) + 1;
 const add =
   (section: string, line: string) =>
   (text: string): string =>
@@ -58,73 +69,186 @@ describe("what is taken", () => {
       cosignWaitMs: 200,
       storageKeepMs: 3_600_000,
     });
-    expect([merge.secondaries, merge.storages, merge.frontends].map(String)).toEqual(["b,c", "a,b,c", "a,b,c"]);
+    expect([merge.secondaries, merge.storages, merge.frontends].map(String)).toEqual([
+      "b,c",
+      "a,b,c",
+      "a,b,c",
+    ]);
     expect(merge.boot).toBeNull();
     expect(merge.logSeed).not.toBeNull();
     expect((await loadNode(join(data, "b"))).merge.logSeed).toBeNull();
     const name = settings.find(({ key }) => key === "node.name");
-    expect(name).toEqual({ key: "node.name", value: '"a"', origin: `config.toml:${lineOf(original, 'name = "a"')}` });
+    expect(name).toEqual({
+      key: "node.name",
+      value: '"a"',
+      origin: `config.toml:${lineOf(original, 'name = "a"')}`,
+    });
     expect(settings.find(({ key }) => key === "merge.promiseMs")?.origin).toBe("default");
   });
 
   test("a cluster of one needs no secondary and one storage node", async () => {
     const lone = await mkdtemp(join(tmpdir(), "cairn-config-"));
     await createCluster(lone, { nodeCount: 1, knobs: {} });
-    expect((await loadNode(join(lone, "a"))).merge).toMatchObject({ backupquorum: 0, storagequorum: 1, secondaries: [] });
+    expect((await loadNode(join(lone, "a"))).merge).toMatchObject({
+      backupquorum: 0,
+      storagequorum: 1,
+      secondaries: [],
+    });
     await rm(lone, { recursive: true });
   });
 
   test("keys and config are for their owner only", async () => {
-    for (const file of ["identity", "log.key", "config.toml"]) expect(((await stat(join(data, "a", file))).mode & 0o777).toString(8)).toBe("600");
+    for (const file of ["identity", "log.key", "config.toml"])
+      expect(((await stat(join(data, "a", file))).mode & 0o777).toString(8)).toBe("600");
   });
 });
 
 describe("what is refused", () => {
   test.each([
-    ["an unknown key", add("merge", "backupqorum = 1"), "merge.backupqorum is unknown", "backupqorum"],
+    [
+      "an unknown key",
+      add("merge", "backupqorum = 1"),
+      "merge.backupqorum is unknown",
+      "backupqorum",
+    ],
     ["an unknown section", (text: string) => `${text}\n[s3]\nport = 1\n`, "s3 is unknown", null],
-    ["a word for a number", add("merge", 'promiseMs = "60s"'), 'merge.promiseMs is "60s": want a whole number', "promiseMs"],
+    [
+      "a word for a number",
+      add("merge", 'promiseMs = "60s"'),
+      'merge.promiseMs is "60s": want a whole number',
+      "promiseMs",
+    ],
     ["a fraction", add("merge", "promiseMs = 1.5"), "merge.promiseMs is 1.5", "promiseMs"],
-    ["a negative number", add("merge", "backupquorum = -1"), "merge.backupquorum is -1", "backupquorum"],
-    ["a number that a double cannot hold", add("merge", "storageKeepMs = 9007199254740993"), "not TOML", "storageKeepMs"],
-    ["another word", add("merge", 'cosign = "maybe"'), 'merge.cosign is "maybe": want one of prefer, require', "cosign"],
-    ["another way to copy", (text: string) => `${text}\n[sync]\nmode = "quick"\n`, 'sync.mode is "quick": want one of full, delta', 'mode = "quick"'],
-    ["a quorum of more storage nodes than there are", add("merge", "storagequorum = 4"), "merge.storagequorum is 4, and there are 3", "storagequorum"],
-    ["a promise shorter than four rounds", add("merge", "promiseMs = 900"), "want at least 4 × (intervalMs + cosignWaitMs) = 1000", "promiseMs"],
+    [
+      "a negative number",
+      add("merge", "backupquorum = -1"),
+      "merge.backupquorum is -1",
+      "backupquorum",
+    ],
+    [
+      "a number that a double cannot hold",
+      add("merge", "storageKeepMs = 9007199254740993"),
+      "not TOML",
+      "storageKeepMs",
+    ],
+    [
+      "another word",
+      add("merge", 'cosign = "maybe"'),
+      'merge.cosign is "maybe": want one of prefer, require',
+      "cosign",
+    ],
+    [
+      "another way to copy",
+      (text: string) => `${text}\n[sync]\nmode = "quick"\n`,
+      'sync.mode is "quick": want one of full, delta',
+      'mode = "quick"',
+    ],
+    [
+      "a quorum of more storage nodes than there are",
+      add("merge", "storagequorum = 4"),
+      "merge.storagequorum is 4, and there are 3",
+      "storagequorum",
+    ],
+    [
+      "a promise shorter than four rounds",
+      add("merge", "promiseMs = 900"),
+      "want at least 4 × (intervalMs + cosignWaitMs) = 1000",
+      "promiseMs",
+    ],
     [
       "entries kept for less than their promise",
       add("merge", "storageKeepMs = 59999"),
       "merge.storageKeepMs is 59999, less than promiseMs, 60000",
       "storageKeepMs",
     ],
-    ["a port too large", (text: string) => text.replace(/^admin = .*$/m, 'admin = "127.0.0.1:70000"'), "listen.admin is", "70000"],
-    ["an admin port for all without a token", (text: string) => text.replace(/^admin = .*$/m, 'admin = "0.0.0.0:7000"'), "set listen.adminToken", "0.0.0.0"],
-    ["a token that can be guessed", add("listen", 'adminToken = "short"'), "listen.adminToken is", "adminToken"],
-    ["a node that is no member", (text: string) => text.replace('name = "a"', 'name = "z"'), "node.name is z, which is none of the members", 'name = "z"'],
-    ["another node's name", (text: string) => text.replace('name = "a"', 'name = "b"'), "node.name is b, whose key is", 'name = "b"'],
-    ["a reserved name", (text: string) => text.replace('name = "b"', 'name = "register"'), "node name", null],
-    ["two primaries", (text: string) => text.replace('["secondary"', '["primary"'), "one member is the primary, not a and b", null],
-    ["no primary", (text: string) => text.replace('["primary"', '["frontend"'), "no member has the role primary", null],
+    [
+      "a port too large",
+      (text: string) => text.replace(/^admin = .*$/m, 'admin = "127.0.0.1:70000"'),
+      "listen.admin is",
+      "70000",
+    ],
+    [
+      "an admin port for all without a token",
+      (text: string) => text.replace(/^admin = .*$/m, 'admin = "0.0.0.0:7000"'),
+      "set listen.adminToken",
+      "0.0.0.0",
+    ],
+    [
+      "a token that can be guessed",
+      add("listen", 'adminToken = "short"'),
+      "listen.adminToken is",
+      "adminToken",
+    ],
+    [
+      "a node that is no member",
+      (text: string) => text.replace('name = "a"', 'name = "z"'),
+      "node.name is z, which is none of the members",
+      'name = "z"',
+    ],
+    [
+      "another node's name",
+      (text: string) => text.replace('name = "a"', 'name = "b"'),
+      "node.name is b, whose key is",
+      'name = "b"',
+    ],
+    [
+      "a reserved name",
+      (text: string) => text.replace('name = "b"', 'name = "register"'),
+      "node name",
+      null,
+    ],
+    [
+      "two primaries",
+      (text: string) => text.replace('["secondary"', '["primary"'),
+      "one member is the primary, not a and b",
+      null,
+    ],
+    [
+      "no primary",
+      (text: string) => text.replace('["primary"', '["frontend"'),
+      "no member has the role primary",
+      null,
+    ],
     [
       "a primary that is its own secondary",
       (text: string) => text.replace('["primary"', '["primary", "secondary"'),
       "member[0].roles has primary and secondary",
       "primary",
     ],
-    ["an unknown role", (text: string) => text.replace('["primary"', '["boss", "primary"'), "member[0].roles is", "boss"],
-    ["a missing key", (text: string) => text.replace(/^logKey = .*\n/m, ""), "cluster.logKey is missing", "[cluster]"],
-    ["an origin with a plus sign", (text: string) => text.replace(/^origin = .*$/m, 'origin = "a+b"'), "cluster.origin is", "a+b"],
+    [
+      "an unknown role",
+      (text: string) => text.replace('["primary"', '["boss", "primary"'),
+      "member[0].roles is",
+      "boss",
+    ],
+    [
+      "a missing key",
+      (text: string) => text.replace(/^logKey = .*\n/m, ""),
+      "cluster.logKey is missing",
+      "[cluster]",
+    ],
+    [
+      "an origin with a plus sign",
+      (text: string) => text.replace(/^origin = .*$/m, 'origin = "a+b"'),
+      "cluster.origin is",
+      "a+b",
+    ],
   ] as const)("%s", async (_name, change, says, where) => {
     const error = await refusal(change);
     expect(["BAD_CONFIG", "BAD_NODE_NAME"]).toContain(error.code);
     expect(error.message).toContain(says);
-    if (where !== null) expect(error.message).toStartWith(`${path()}:${lineOf(change(original), where)}: `);
+    if (where !== null)
+      expect(error.message).toStartWith(`${path()}:${lineOf(change(original), where)}: `);
   });
 
   test("a key twice, and text that is no TOML, name the line", async () => {
-    expect((await refusal(add("merge", "promiseMs = 1\npromiseMs = 2"))).message).toContain("not TOML");
+    expect((await refusal(add("merge", "promiseMs = 1\npromiseMs = 2"))).message).toContain(
+      "not TOML",
+    );
     const error = await refusal(add("merge", "promiseMs = = 2"));
-    expect(error.message).toStartWith(`${path()}:${lineOf(add("merge", "promiseMs = = 2")(original), "= =")}: not TOML`);
+    expect(error.message).toStartWith(
+      `${path()}:${lineOf(add("merge", "promiseMs = = 2")(original), "= =")}: not TOML`,
+    );
   });
 
   test("a token is not repeated, be it too short, no text, or without its quotes", async () => {
@@ -148,7 +272,10 @@ describe("what is refused", () => {
 
   test("another log's key on the primary", async () => {
     const key = await readFile(join(data, "a", "log.key"), "utf8");
-    await writeFile(join(data, "a", "log.key"), await readFile(join(data, "b", "identity"), "utf8"));
+    await writeFile(
+      join(data, "a", "log.key"),
+      await readFile(join(data, "b", "identity"), "utf8"),
+    );
     await expect(loadNode(join(data, "a"))).rejects.toMatchObject({ code: "BAD_CONFIG" });
     await writeFile(join(data, "a", "log.key"), key);
   });
@@ -156,7 +283,8 @@ describe("what is refused", () => {
 
 describe("a member's new keys", () => {
   test("take the place of the old ones, and of nothing else that stands there", async () => {
-    const noted = (text: string): string => text.replace(/^key = (.*)$/gm, "  key   = $1  # ask Anna");
+    const noted = (text: string): string =>
+      text.replace(/^key = (.*)$/gm, "  key   = $1  # ask Anna");
     await writeFile(path(), noted(original));
     const { members } = await loadNode(join(data, "a"));
     const old = publicKeyText(members[1]?.key ?? new Uint8Array(32));
@@ -183,15 +311,29 @@ describe("a member's new keys", () => {
 describe("a member's section", () => {
   const textOf = (byte: number): string => publicKeyText(new Uint8Array(32).fill(byte));
   const keys = { key: textOf(7), cosignerKey: textOf(8), receiptKey: textOf(9) };
-  const d: MemberText = { name: "d", roles: ADDED_ROLES, peer: "delta:1", log: "delta:2", admin: "delta:3", ...keys };
+  const d: MemberText = {
+    name: "d",
+    roles: ADDED_ROLES,
+    peer: "delta:1",
+    log: "delta:2",
+    admin: "delta:3",
+    ...keys,
+  };
 
   test("is added, changed and taken out, and what people wrote around it stays", async () => {
-    const noted = original.replace('\n[[member]]\nname = "c"', '\n# of Carol\n[[member]]\nname = "c"');
+    const noted = original.replace(
+      '\n[[member]]\nname = "c"',
+      '\n# of Carol\n[[member]]\nname = "c"',
+    );
     expect(withoutMember(withMember(noted, d), "d")).toBe(noted);
-    expect(withMember(withMember(noted, d), { ...d, peer: "delta:4" })).toBe(withMember(noted, { ...d, peer: "delta:4" }));
+    expect(withMember(withMember(noted, d), { ...d, peer: "delta:4" })).toBe(
+      withMember(noted, { ...d, peer: "delta:4" }),
+    );
     const without = withoutMember(noted, "b");
     expect(without).toContain("# of Carol");
-    expect((await loadNode(join(data, "a"), without)).members.map(({ name }) => String(name))).toEqual(["a", "c"]);
+    expect(
+      (await loadNode(join(data, "a"), without)).members.map(({ name }) => String(name)),
+    ).toEqual(["a", "c"]);
     expect(withoutMember(noted, "z")).toBe(noted);
   });
 
@@ -207,7 +349,9 @@ describe("a member's section", () => {
   test("of a node that was added has no number: it votes by the cluster's word alone, and serves the log", async () => {
     const node = await loadNode(join(data, "a"), withMember(original, d));
     expect(votersOf(node).map(({ id }) => String(id))).toEqual(["a", "b", "c"]);
-    expect([node.merge.frontends, node.merge.storages, node.merge.secondaries].map(String)).toEqual(["a,b,c,d", "a,b,c", "b,c"]);
+    expect([node.merge.frontends, node.merge.storages, node.merge.secondaries].map(String)).toEqual(
+      ["a,b,c,d", "a,b,c", "b,c"],
+    );
   });
 });
 
@@ -218,7 +362,9 @@ describe("cluster.json", () => {
     expect(await readCluster(made)).toEqual(first);
     const identity = await readFile(join(made, "b", "identity"), "utf8");
     await rm(join(made, "cluster.json"));
-    await expect(createCluster(made, { nodeCount: 2, knobs: {} })).rejects.toMatchObject({ code: "NODE_EXISTS" }); // it was whole once
+    await expect(createCluster(made, { nodeCount: 2, knobs: {} })).rejects.toMatchObject({
+      code: "NODE_EXISTS",
+    }); // it was whole once
     await writeFile(join(made, "making"), "");
     const second = await createCluster(made, { nodeCount: 2, knobs: {} });
     expect(await readFile(join(made, "b", "identity"), "utf8")).toBe(identity);
@@ -248,13 +394,28 @@ describe("forms", () => {
   test("endpoints", () => {
     expect(parseEndpoint("127.0.0.1:80")).toEqual({ host: "127.0.0.1", port: 80 });
     expect(parseEndpoint("[::1]:0")).toEqual({ host: "::1", port: 0 });
-    for (const text of ["", "127.0.0.1", ":80", "a:080", "a:65536", "a b:1", "::1:80", "a:1/x", "http://a:1"]) expect(parseEndpoint(text)).toBeNull();
+    for (const text of [
+      "",
+      "127.0.0.1",
+      ":80",
+      "a:080",
+      "a:65536",
+      "a b:1",
+      "::1:80",
+      "a:1/x",
+      "http://a:1",
+    ])
+      expect(parseEndpoint(text)).toBeNull();
   });
 
   test("a value of another section is not taken for this one's line", () => {
     const file = new TomlFile("t.toml", "[one]\nx = 1\n[two]\ny = 2\nx = 300\n");
     file.root.table("one").take("x", countForm(0, 10));
-    expect(() => file.root.table("two").take("x", countForm(0, 10))).toThrow("t.toml:5: two.x is 300");
-    expect(() => new TomlFile("t.toml", "x = [1]").root.take("x", listForm(choiceForm("a")))).toThrow("t.toml:1: x is [1]: want a list of: one of a");
+    expect(() => file.root.table("two").take("x", countForm(0, 10))).toThrow(
+      "t.toml:5: two.x is 300",
+    );
+    expect(() =>
+      new TomlFile("t.toml", "x = [1]").root.take("x", listForm(choiceForm("a"))),
+    ).toThrow("t.toml:1: x is [1]: want a list of: one of a");
   });
 });

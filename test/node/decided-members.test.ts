@@ -12,7 +12,12 @@ import { type MemberText, withMember } from "../../src/engine/node/config/member
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { watchDecidedMembers } from "../../src/engine/node/replica/decided-members.ts";
-import { invitationRow, memberAddressRow, memberKeysRow, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import {
+  invitationRow,
+  memberAddressRow,
+  memberKeysRow,
+  putMap,
+} from "../../src/engine/paxos/cluster-map.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";
 import { eventually } from "./up-bench.ts";
@@ -26,7 +31,10 @@ const keysFrom = (byte: number): Record<"key" | "cosignerKey" | "receiptKey", Ui
 const address = { peer: "127.0.0.1:9001", log: "127.0.0.1:9002", admin: "127.0.0.1:9003" };
 
 /** Roles of d, which a person gave them in a's config, once a has taken d's new keys from its store; `trouble` is what it says before. */
-async function rolesOfD(configured: MemberText, trouble: string[] | null = null): Promise<readonly string[]> {
+async function rolesOfD(
+  configured: MemberText,
+  trouble: string[] | null = null,
+): Promise<readonly string[]> {
   const data = await mkdtemp(join(tmpdir(), "cairn-decided-"));
   try {
     await createCluster(data, { nodeCount: 2, knobs: {} });
@@ -37,15 +45,30 @@ async function rolesOfD(configured: MemberText, trouble: string[] | null = null)
     const blocked = join(dir, ".config.toml.tmp"); // where the file is written before it takes its place
     if (trouble !== null) mkdirSync(blocked);
     const birth = new Uint8Array(8).fill(4);
-    const members = [...votersOf(config.node).filter(({ id }) => id !== "d"), { id: nodeId("d"), number: 4, rank: 4, birth }];
+    const members = [
+      ...votersOf(config.node).filter(({ id }) => id !== "d"),
+      { id: nodeId("d"), number: 4, rank: 4, birth },
+    ];
     const rows: Op[] = [
       putMap({ version: 9, lastNumber: 4, members }),
-      { op: "put", key: replicatedKeys.memberAddress("d"), value: memberAddressRow.encode({ address }) },
-      { op: "put", key: replicatedKeys.memberKeys("d"), value: memberKeysRow.encode({ birth, ...keysFrom(7) }) },
+      {
+        op: "put",
+        key: replicatedKeys.memberAddress("d"),
+        value: memberAddressRow.encode({ address }),
+      },
+      {
+        op: "put",
+        key: replicatedKeys.memberKeys("d"),
+        value: memberKeysRow.encode({ birth, ...keysFrom(7) }),
+      },
     ];
     const disk = await openDisk(dir, { create: false });
     await disk.write({ db: "replicated", batch: rows });
-    const watch = watchDecidedMembers(disk, config.node, { isWhole: () => true, take: (edit) => config.take(edit), note: (text) => trouble?.push(text) });
+    const watch = watchDecidedMembers(disk, config.node, {
+      isWhole: () => true,
+      take: (edit) => config.take(edit),
+      note: (text) => trouble?.push(text),
+    });
     if (trouble !== null) {
       await eventually(() => trouble.length, Boolean);
       await Bun.sleep(2_500); // two more looks
@@ -63,11 +86,15 @@ async function rolesOfD(configured: MemberText, trouble: string[] | null = null)
   }
 }
 
-const texts = Object.fromEntries(Object.entries(keysFrom(1)).map(([name, bytes]) => [name, publicKeyText(bytes)])) as Record<
-  keyof ReturnType<typeof keysFrom>,
-  string
->;
-const d: MemberText = { name: "d", roles: ["secondary", "storage", "frontend"], ...address, ...texts };
+const texts = Object.fromEntries(
+  Object.entries(keysFrom(1)).map(([name, bytes]) => [name, publicKeyText(bytes)]),
+) as Record<keyof ReturnType<typeof keysFrom>, string>;
+const d: MemberText = {
+  name: "d",
+  roles: ["secondary", "storage", "frontend"],
+  ...address,
+  ...texts,
+};
 
 test("a member that was added and lost its disk keeps the roles that people gave it", async () => {
   expect(await rolesOfD(d)).toEqual(d.roles);
@@ -77,7 +104,9 @@ test("where the file cannot be written one line says why, and it is tried again"
   const said: string[] = [];
   expect(await rolesOfD(d, said)).toEqual(d.roles);
   expect(said.filter((line) => line.startsWith("what the cluster")).length).toBe(1);
-  expect(said[0]).toMatch(/^what the cluster decided about its members was not taken: EISDIR: [^\n]*config\.toml\.tmp'$/);
+  expect(said[0]).toMatch(
+    /^what the cluster decided about its members was not taken: EISDIR: [^\n]*config\.toml\.tmp'$/,
+  );
 });
 
 test("one that was removed, and added again, begins anew", async () => {
@@ -92,13 +121,25 @@ test("one that comes back behind a recovery is invited at its old address: its n
   const birth = new Uint8Array(8).fill(4);
   const batch: Op[] = [
     putMap({ version: 9, lastNumber: 2, members: votersOf(config.node).slice(0, 1) }),
-    { op: "put", key: replicatedKeys.invitation("b"), value: invitationRow.encode({ rank: 2, birth }) },
-    { op: "put", key: replicatedKeys.memberKeys("b"), value: memberKeysRow.encode({ birth, ...keysFrom(7) }) },
+    {
+      op: "put",
+      key: replicatedKeys.invitation("b"),
+      value: invitationRow.encode({ rank: 2, birth }),
+    },
+    {
+      op: "put",
+      key: replicatedKeys.memberKeys("b"),
+      value: memberKeysRow.encode({ birth, ...keysFrom(7) }),
+    },
   ];
   const disk = await openDisk(config.node.dir, { create: false });
   await disk.write({ db: "replicated", batch });
   const said = Promise.withResolvers<string>();
-  const watch = watchDecidedMembers(disk, config.node, { isWhole: () => true, take: (edit) => config.take(edit), note: said.resolve });
+  const watch = watchDecidedMembers(disk, config.node, {
+    isWhole: () => true,
+    take: (edit) => config.take(edit),
+    note: said.resolve,
+  });
   expect(await said.promise).toStartWith("b has a new identity");
   expect((await loadNode(config.node.dir)).members[1]?.key).toEqual(key(7));
   watch.close();
@@ -111,6 +152,9 @@ test("who was removed a moment ago, and is in the config still, does not count f
   await createCluster(data, { nodeCount: 3, knobs: { storagequorum: 2 } });
   const config = new LiveConfig(await loadNode(join(data, "a")));
   expect(await config.checkRemoved("b", ["a", "b", "c"])).toBe(true);
-  await expect(config.checkRemoved("b", ["a", "b"])).rejects.toMatchObject({ code: "BAD_CONFIG", message: expect.stringContaining("storagequorum is 2") });
+  await expect(config.checkRemoved("b", ["a", "b"])).rejects.toMatchObject({
+    code: "BAD_CONFIG",
+    message: expect.stringContaining("storagequorum is 2"),
+  });
   await rm(data, { recursive: true });
 });

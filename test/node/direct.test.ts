@@ -1,14 +1,31 @@
 /** Writes past the kernel's cache, beside an array that is written plainly: at the edges of pages, longer than what is kept, and by threads. */
 import { afterAll, expect, test } from "bun:test";
-import { constants, existsSync, mkdtempSync, readFileSync, rmSync, statfsSync, writeFileSync } from "node:fs";
+import {
+  constants,
+  existsSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statfsSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
-import { closeDirect, makeDurable, openDirect, PAGE_BYTES, writeAt } from "../../src/engine/node/disk/direct.ts";
+import {
+  closeDirect,
+  makeDurable,
+  openDirect,
+  PAGE_BYTES,
+  writeAt,
+} from "../../src/engine/node/disk/direct.ts";
 
 /** ext4 and XFS. Elsewhere, as on tmpfs, the usual calls are made. */
-const isDirect = (path: string): boolean => existsSync(path) && [0xef53, 0x5846_5342].includes(statfsSync(path).type);
-const folder = mkdtempSync(join([tmpdir(), "/var/tmp"].find(isDirect) ?? tmpdir(), "cairn-direct-"));
+const isDirect = (path: string): boolean =>
+  existsSync(path) && [0xef53, 0x5846_5342].includes(statfsSync(path).type);
+const folder = mkdtempSync(
+  join([tmpdir(), "/var/tmp"].find(isDirect) ?? tmpdir(), "cairn-direct-"),
+);
 afterAll(() => rmSync(folder, { recursive: true }));
 
 type Write = { readonly length: number; readonly backBytes: number; readonly reopens: boolean };
@@ -33,7 +50,10 @@ async function compare(name: string, writes: readonly Write[]): Promise<void> {
     wanted.set(bytes, at);
     end = at + length;
     const found = readFileSync(path);
-    expect([found.length, found.subarray(0, end).equals(wanted.subarray(0, end))]).toEqual([wanted.length, true]);
+    expect([found.length, found.subarray(0, end).equals(wanted.subarray(0, end))]).toEqual([
+      wanted.length,
+      true,
+    ]);
   }
   closeDirect(fd);
 }
@@ -49,8 +69,15 @@ test("a file is opened past the cache where its file system does that, and only 
 });
 
 test("a file has all that was written up to the last write's end, and is as long as it was", async () => {
-  const length = fc.oneof(fc.integer({ min: 1, max: 9_000 }), fc.constantFrom(1, PAGE_BYTES - 1, PAGE_BYTES, PAGE_BYTES + 1, 64 * PAGE_BYTES, 300_000));
-  const write = fc.record({ length, backBytes: fc.constantFrom(0, 0, 0, 8, 5_000), reopens: fc.constantFrom(false, false, false, true) });
+  const length = fc.oneof(
+    fc.integer({ min: 1, max: 9_000 }),
+    fc.constantFrom(1, PAGE_BYTES - 1, PAGE_BYTES, PAGE_BYTES + 1, 64 * PAGE_BYTES, 300_000),
+  );
+  const write = fc.record({
+    length,
+    backBytes: fc.constantFrom(0, 0, 0, 8, 5_000),
+    reopens: fc.constantFrom(false, false, false, true),
+  });
   await fc.assert(
     fc.asyncProperty(fc.array(write, { maxLength: 10 }), (writes) => compare("one", writes)),
     { numRuns: 60 },
@@ -58,6 +85,10 @@ test("a file has all that was written up to the last write's end, and is as long
 }, 60_000);
 
 test("so do more files at once than the kernel is asked for: threads write the others", async () => {
-  const writes = [100, 5_000, 300_000, 7].map((length) => ({ length, backBytes: 0, reopens: false }));
+  const writes = [100, 5_000, 300_000, 7].map((length) => ({
+    length,
+    backBytes: 0,
+    reopens: false,
+  }));
   await Promise.all(Array.from({ length: 20 }, (_, at) => compare(`many-${at}`, writes)));
 }, 60_000);

@@ -1,6 +1,13 @@
 /** The real disk behind the effects: one batch, then files in order, each durable (base/effects.ts duties 3, 4, 5, 9). */
 import { afterAll, expect, test } from "bun:test";
-import { appendFileSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import {
+  appendFileSync,
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
@@ -19,10 +26,20 @@ afterAll(() => {
   for (const path of folders) rmSync(path, { recursive: true, force: true });
 });
 
-const append = (file: string, at: number, text: string): FileChange => ({ change: "append", file, at, bytes: utf8(text) });
-const replace = (file: string, text: string): FileChange => ({ change: "replace", file, bytes: utf8(text) });
+const append = (file: string, at: number, text: string): FileChange => ({
+  change: "append",
+  file,
+  at,
+  bytes: utf8(text),
+});
+const replace = (file: string, text: string): FileChange => ({
+  change: "replace",
+  file,
+  bytes: utf8(text),
+});
 const rename = (file: string, to: string): FileChange => ({ change: "rename", file, to });
-const text = (dir: string, file: string): string | null => (existsSync(join(dir, file)) ? readFileSync(join(dir, file), "utf8") : null);
+const text = (dir: string, file: string): string | null =>
+  existsSync(join(dir, file)) ? readFileSync(join(dir, file), "utf8") : null;
 
 /** The real calls, each told to `see` before it is made; what `see` throws is what the system answers. */
 function watched(see: (call: string) => void): FileCalls {
@@ -58,19 +75,29 @@ function watched(see: (call: string) => void): FileCalls {
   };
 }
 
-const systemError = (code: string): Error => Object.assign(new Error(`${code}: injected`), { code });
+const systemError = (code: string): Error =>
+  Object.assign(new Error(`${code}: injected`), { code });
 
 test("a write is seen whole by the next snapshot, and by the next process", async () => {
   const dir = folder();
   const disk = await openDisk(dir);
-  await disk.write({ db: "local", batch: [put("k", "v")], wroteAt: 4, files: [append("merge/queue.a", 0, "one\n"), replace("merge/currentsize", "5\n")] });
+  await disk.write({
+    db: "local",
+    batch: [put("k", "v")],
+    wroteAt: 4,
+    files: [append("merge/queue.a", 0, "one\n"), replace("merge/currentsize", "5\n")],
+  });
   const check = (other: typeof disk): void => {
     using snap = other.snapshot();
     expect(snap.get("local", utf8("k"))).toEqual(utf8("v"));
     expect(snap.get("replicated", utf8("k"))).toBeUndefined();
     expect([...snap.range("local", utf8("a"), utf8("z"))]).toEqual([[utf8("k"), utf8("v")]]);
     expect(snap.fileList("merge")).toEqual(["currentsize", "queue.a"]);
-    expect([snap.fileSize("merge/queue.a"), snap.fileSize("merge/none"), snap.fileSize("none/none")]).toEqual([4, null, null]);
+    expect([
+      snap.fileSize("merge/queue.a"),
+      snap.fileSize("merge/none"),
+      snap.fileSize("none/none"),
+    ]).toEqual([4, null, null]);
     expect(snap.fileRead("merge/queue.a", 1, 3)).toEqual(utf8("ne"));
     expect(snap.fileRead("merge/queue.a", 2, 99)).toEqual(utf8("e\n"));
     expect(snap.fileRead("merge/queue.a", 9, 99)).toEqual(new Uint8Array());
@@ -94,7 +121,12 @@ test("the batch comes before the files, and the files come in the order listed",
       calls.push(call);
     }),
   });
-  const files = [append("merge/q", 0, "line\n"), replace("merge/size", "1"), append("merge/q", 5, "x"), rename("merge/size", "old")];
+  const files = [
+    append("merge/q", 0, "line\n"),
+    replace("merge/size", "1"),
+    append("merge/q", 5, "x"),
+    rename("merge/size", "old"),
+  ];
   await disk.write({ db: "log", batch: [put("k", "v")], files });
   const node = basename(dir);
   expect(calls).toEqual([
@@ -110,11 +142,22 @@ test("the batch comes before the files, and the files come in the order listed",
       "write q 5 at 0",
       "datasync q",
     ],
-    ...["open w .size.tmp", "write .size.tmp 1 at 0", "sync .size.tmp", "rename .size.tmp size", "open r merge", "sync merge"],
+    ...[
+      "open w .size.tmp",
+      "write .size.tmp 1 at 0",
+      "sync .size.tmp",
+      "rename .size.tmp size",
+      "open r merge",
+      "sync merge",
+    ],
     ...["open r+ q", "write q 1 at 5", "datasync q"],
     ...["rename size old", "open r merge", "sync merge", `open r ${node}`, `sync ${node}`],
   ]);
-  expect([text(dir, "merge/q"), text(dir, "merge/size"), text(dir, "old")]).toEqual(["line\nx", null, "1"]);
+  expect([text(dir, "merge/q"), text(dir, "merge/size"), text(dir, "old")]).toEqual([
+    "line\nx",
+    null,
+    "1",
+  ]);
   await disk.close();
 });
 
@@ -125,7 +168,9 @@ test("an append cuts a torn tail, and refuses a file that lost bytes", async () 
   appendFileSync(join(dir, "q"), "torn and very lo");
   await disk.write({ db: "log", batch: [], files: [append("q", 6, "next\n")] });
   expect(text(dir, "q")).toBe("whole\nnext\n");
-  await expect(disk.write({ db: "log", batch: [], files: [append("q", 12, "gap")] })).rejects.toMatchObject({ code: "STORE_SYNC_FAILED" });
+  await expect(
+    disk.write({ db: "log", batch: [], files: [append("q", 12, "gap")] }),
+  ).rejects.toMatchObject({ code: "STORE_SYNC_FAILED" });
   await disk.close();
 });
 
@@ -133,11 +178,29 @@ test("paths that leave the folder or enter a store are refused before anything i
   const dir = folder();
   const disk = await openDisk(dir);
   using snap = disk.snapshot();
-  for (const file of ["../x", "/etc/x", "merge/../../x", "", "merge//x", "./x", "store/data.mdb", "identity", "a\0b"]) {
-    await expect(disk.write({ db: "log", batch: [put("k", "v")], files: [replace("ok", "1"), replace(file, "x")] })).rejects.toThrow("stays inside");
+  for (const file of [
+    "../x",
+    "/etc/x",
+    "merge/../../x",
+    "",
+    "merge//x",
+    "./x",
+    "store/data.mdb",
+    "identity",
+    "a\0b",
+  ]) {
+    await expect(
+      disk.write({
+        db: "log",
+        batch: [put("k", "v")],
+        files: [replace("ok", "1"), replace(file, "x")],
+      }),
+    ).rejects.toThrow("stays inside");
     expect(() => snap.fileRead(file, 0, 1)).toThrow("stays inside");
   }
-  await expect(disk.write({ db: "log", batch: [], files: [replace("ok", "1"), rename("ok", "../x")] })).rejects.toThrow("stays inside");
+  await expect(
+    disk.write({ db: "log", batch: [], files: [replace("ok", "1"), rename("ok", "../x")] }),
+  ).rejects.toThrow("stays inside");
   expect(snap.get("log", utf8("k"))).toBeUndefined();
   expect(text(dir, "ok")).toBeNull();
   await disk.close();
@@ -174,13 +237,19 @@ async function faultRun(failing: number, code: string, batch: boolean) {
       if (armed && ++count === failing) throw systemError(code);
     }),
   });
-  await disk.write({ db: "local", batch: [], files: [append("m/q", 0, "one\n"), replace("m/r", "old"), replace("m/s", "side")] });
+  await disk.write({
+    db: "local",
+    batch: [],
+    files: [append("m/q", 0, "one\n"), replace("m/r", "old"), replace("m/s", "side")],
+  });
   armed = true;
   const files = [append("m/q", 4, "two\n"), replace("m/r", "new"), rename("m/s", "m/t")];
-  const outcome = await disk.write({ db: "local", batch: batch ? [put("k", "v")] : [], files }).then(
-    () => null,
-    (error: unknown) => error,
-  );
+  const outcome = await disk
+    .write({ db: "local", batch: batch ? [put("k", "v")] : [], files })
+    .then(
+      () => null,
+      (error: unknown) => error,
+    );
   armed = false;
   return { dir, disk, outcome };
 }
@@ -189,13 +258,21 @@ test("the n-th system call fails with EIO: the disk is dead, and each file is ol
   let failing = 1;
   for (; ; failing++) {
     const { dir, disk, outcome } = await faultRun(failing, "EIO", true);
-    const seen = [text(dir, "m/r"), text(dir, "m/s") ?? text(dir, "m/t"), text(dir, "m/q")?.slice(0, 4)];
+    const seen = [
+      text(dir, "m/r"),
+      text(dir, "m/s") ?? text(dir, "m/t"),
+      text(dir, "m/q")?.slice(0, 4),
+    ];
     expect(["old", "new"]).toContain(seen[0] as string);
     expect(seen.slice(1)).toEqual(["side", "one\n"]);
     if (outcome === null) break;
     expect(outcome).toMatchObject({ code: "STORE_SYNC_FAILED" });
-    await expect(disk.write({ db: "local", batch: [put("later", "v")] })).rejects.toMatchObject({ code: "STORE_SYNC_FAILED" });
-    await expect(disk.write({ db: "log", batch: [], files: [replace("m/r", "later")] })).rejects.toMatchObject({ code: "STORE_SYNC_FAILED" });
+    await expect(disk.write({ db: "local", batch: [put("later", "v")] })).rejects.toMatchObject({
+      code: "STORE_SYNC_FAILED",
+    });
+    await expect(
+      disk.write({ db: "log", batch: [], files: [replace("m/r", "later")] }),
+    ).rejects.toMatchObject({ code: "STORE_SYNC_FAILED" });
     using snap = disk.snapshot();
     expect(snap.get("local", utf8("k"))).toEqual(utf8("v")); // the batch was stored before
     expect(snap.get("local", utf8("later"))).toBeUndefined();
@@ -210,8 +287,14 @@ test("the n-th system call fails for want of space: files alone are STORE_FULL a
     const { dir, disk, outcome } = await faultRun(failing, "ENOSPC", false);
     if (outcome === null) break;
     expect(outcome).toMatchObject({ code: "STORE_FULL" });
-    expect(readdirSync(join(dir, "m")).filter((name) => name.endsWith(".tmp") && failing < 6)).toEqual([]);
-    await disk.write({ db: "local", batch: [], files: [append("m/q", 4, "two\n"), replace("m/r", "new")] });
+    expect(
+      readdirSync(join(dir, "m")).filter((name) => name.endsWith(".tmp") && failing < 6),
+    ).toEqual([]);
+    await disk.write({
+      db: "local",
+      batch: [],
+      files: [append("m/q", 4, "two\n"), replace("m/r", "new")],
+    });
     expect([text(dir, "m/q"), text(dir, "m/r")]).toEqual(["one\ntwo\n", "new"]);
     await disk.close();
   }
@@ -229,14 +312,21 @@ test("a first append that finds no room leaves an empty file, whose name is dura
         calls.push(call);
       }),
     });
-    const write = (): Promise<void> => disk.write({ db: "log", batch: [], files: [append("q", 0, "line\n")] });
+    const write = (): Promise<void> =>
+      disk.write({ db: "log", batch: [], files: [append("q", 0, "line\n")] });
     await expect(write()).rejects.toMatchObject({ code: "STORE_FULL" });
     expect(text(dir, "q")).toBe("");
     isFull = false;
     calls.length = 0;
     await write();
     const node = basename(dir);
-    expect(calls).toEqual(["open r+ q", `open r ${node}`, `sync ${node}`, "write q 5 at 0", "datasync q"]);
+    expect(calls).toEqual([
+      "open r+ q",
+      `open r ${node}`,
+      `sync ${node}`,
+      "write q 5 at 0",
+      "datasync q",
+    ]);
     await disk.close();
   }
 });
@@ -244,7 +334,11 @@ test("a first append that finds no room leaves an empty file, whose name is dura
 test("with less room than both parts ask for the batch is not stored either, and the node goes on", async () => {
   const disk = await openDisk(folder());
   const bytes = { length: 2 ** 52 } as Uint8Array; // nobody has so much
-  const both = disk.write({ db: "small", batch: [put("k", "v")], files: [{ change: "replace", file: "f", bytes }] });
+  const both = disk.write({
+    db: "small",
+    batch: [put("k", "v")],
+    files: [{ change: "replace", file: "f", bytes }],
+  });
   await expect(both).rejects.toMatchObject({ code: "STORE_FULL" });
   {
     using snap = disk.snapshot();

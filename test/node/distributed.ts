@@ -3,7 +3,8 @@ import type { StepResult } from "../../src/engine/merge/config.ts";
 import type { StepHost } from "../../src/engine/node/merge/steps.ts";
 import { eventually } from "./up-bench.ts";
 
-const isOwed = ({ counts, error }: StepResult): boolean => error === undefined && counts["published"] !== counts["frontends"];
+const isOwed = ({ counts, error }: StepResult): boolean =>
+  error === undefined && counts["published"] !== counts["frontends"];
 
 /** Runs dist, and again while a frontend is owed the head; gives what the first run said. */
 export async function distributed(steps: StepHost): Promise<StepResult> {

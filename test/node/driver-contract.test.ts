@@ -13,7 +13,14 @@ import { openPeers } from "../../src/engine/node/link/peers.ts";
 import { keyPairOf } from "../../src/engine/wire/identity.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 import { type BenchNode, type DriverBench, driverContract } from "../contract/driver.ts";
-import { newRecord, type ToyCommand, type ToyRecord, type ToyReply, toyCore, toyJoins } from "../contract/toy-core.ts";
+import {
+  newRecord,
+  type ToyCommand,
+  type ToyRecord,
+  type ToyReply,
+  toyCore,
+  toyJoins,
+} from "../contract/toy-core.ts";
 
 driverContract("real driver", openBench);
 
@@ -24,7 +31,13 @@ const QUIET_MS = 15;
 const SETTLE_MS_MAX = 5_000;
 
 /** `writing` counts what is past the gate and not yet on disk. */
-type Faults = { gate: Promise<void>; open: () => void; failNext: boolean; fullNext: boolean; writing: number };
+type Faults = {
+  gate: Promise<void>;
+  open: () => void;
+  failNext: boolean;
+  fullNext: boolean;
+  writing: number;
+};
 type Node = {
   readonly id: NodeId;
   readonly dir: string;
@@ -44,13 +57,16 @@ type Node = {
 
 async function openBench(): Promise<DriverBench> {
   const folder = await mkdtemp(join(tmpdir(), "cairn-driver-"));
-  const nodes = new Map(NAMES.map((name, at) => [name, makeNode(name, join(folder, name), at + 1)]));
+  const nodes = new Map(
+    NAMES.map((name, at) => [name, makeNode(name, join(folder, name), at + 1)]),
+  );
   const of = (name: BenchNode): Node => nodes.get(name) as Node;
   for (const name of NAMES) await startNode(of(name), nodes);
   const a = of("a");
   const settle = async (): Promise<void> => {
     const all = NAMES.map(of);
-    const count = (): number => all.reduce((sum, { record, replies }) => sum + record.seen.length + replies.length, 0);
+    const count = (): number =>
+      all.reduce((sum, { record, replies }) => sum + record.seen.length + replies.length, 0);
     const isBusy = (): boolean => all.some(({ air, faults }) => air.size > 0 || faults.writing > 0);
     const untilMs = performance.now() + SETTLE_MS_MAX;
     for (let before = -1; (isBusy() || before !== count()) && performance.now() < untilMs; ) {
@@ -103,9 +119,25 @@ async function openBench(): Promise<DriverBench> {
 function makeNode(name: BenchNode, dir: string, seedByte: number): Node {
   const seed = new Uint8Array(32).fill(seedByte);
   const id = nodeId(name);
-  const faults = { gate: Promise.resolve(), open: () => {}, failNext: false, fullNext: false, writing: 0 };
+  const faults = {
+    gate: Promise.resolve(),
+    open: () => {},
+    failNext: false,
+    fullNext: false,
+    writing: 0,
+  };
   const life = { record: newRecord(), ended: null, disk: null, driver: null, listener: null };
-  return { id, dir, identity: { node: id, seed, cluster: CLUSTER }, key: keyPairOf(seed).publicKey, faults, replies: [], air: new Set(), port: 0, ...life };
+  return {
+    id,
+    dir,
+    identity: { node: id, seed, cluster: CLUSTER },
+    key: keyPairOf(seed).publicKey,
+    faults,
+    replies: [],
+    air: new Set(),
+    port: 0,
+    ...life,
+  };
 }
 
 async function startNode(node: Node, nodes: ReadonlyMap<BenchNode, Node>): Promise<void> {
@@ -158,7 +190,8 @@ async function startNode(node: Node, nodes: ReadonlyMap<BenchNode, Node>): Promi
   });
   Object.assign(node, { port: node.listener.port, disk, driver, record, ended: null });
   void driver.ended.then((end) => {
-    if (end.kind !== "closed" && node.driver === driver) node.ended = end.kind === "done" ? "done" : end.code;
+    if (end.kind !== "closed" && node.driver === driver)
+      node.ended = end.kind === "done" ? "done" : end.code;
   });
   driver.start();
 }

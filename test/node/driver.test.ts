@@ -29,7 +29,10 @@ class HandDisk {
       snapshot: () => snap,
       write: (write) =>
         new Promise((resolve, reject) => {
-          this.writes.push({ write, end: (error) => (error === undefined ? resolve() : reject(error)) });
+          this.writes.push({
+            write,
+            end: (error) => (error === undefined ? resolve() : reject(error)),
+          });
         }),
     };
   }
@@ -41,12 +44,20 @@ function obedient(): { core: Core<readonly ToyEffect[], never, never, string>; h
   const heard: string[] = [];
   const step = (event: Event<readonly ToyEffect[], never>): readonly ToyEffect[] => {
     heard.push("ticket" in event ? `${event.kind} ${event.ticket}` : event.kind);
-    return event.kind === "request" ? event.body.map((effect) => (effect.kind === "answer" ? { ...effect, id: event.id } : effect)) : [];
+    return event.kind === "request"
+      ? event.body.map((effect) =>
+          effect.kind === "answer" ? { ...effect, id: event.id } : effect,
+        )
+      : [];
   };
   return { core: { name: "obedient", step }, heard };
 }
 const nowhere = () => ({ send: () => {}, close: () => {} });
-const put = (ticket: number, db: "log" | "local" | "accepts" = "log", file?: string): ToyEffect => ({
+const put = (
+  ticket: number,
+  db: "log" | "local" | "accepts" = "log",
+  file?: string,
+): ToyEffect => ({
   kind: "write",
   ticket,
   db,
@@ -80,7 +91,9 @@ test("duty 3: plain commits of one database go to the disk together, everything 
   const { core, heard } = obedient();
   const hand = new HandDisk();
   const driver = openDriver({ core, disk: hand.disk, connect: nowhere });
-  driver.request(CLIENT, [put(1), put(2), put(3, "local"), put(4, "log", "merge/file"), put(5), put(6)]).catch(() => {});
+  driver
+    .request(CLIENT, [put(1), put(2), put(3, "local"), put(4, "log", "merge/file"), put(5), put(6)])
+    .catch(() => {});
   const asked = (): number[] => hand.writes.map((_, at) => at + 1);
   expect(asked()).toEqual([1, 2]);
   hand.writes[1]?.end();
@@ -128,7 +141,15 @@ test("duty 3: writes of accepts wait for each other and for no other write, but 
     if (at !== 1) hand.writes[at]?.end();
     await soon();
   }
-  expect(heard.filter((name) => name.startsWith("stored"))).toEqual(["stored 2", "stored 1", "stored 3", "stored 4", "stored 5", "stored 6", "stored 7"]);
+  expect(heard.filter((name) => name.startsWith("stored"))).toEqual([
+    "stored 2",
+    "stored 1",
+    "stored 3",
+    "stored 4",
+    "stored 5",
+    "stored 6",
+    "stored 7",
+  ]);
   expect(answers).toEqual(["quick", "both", "later", "mixed"]);
   await driver.close();
 });
@@ -166,7 +187,11 @@ test("a broken invariant halts, and is not swallowed", async () => {
   };
   const driver = openDriver({ core, disk: new HandDisk().disk, connect: nowhere });
   driver.start();
-  expect(await driver.ended).toMatchObject({ kind: "halt", code: "FAILED", detail: expect.stringContaining("it cannot be") });
+  expect(await driver.ended).toMatchObject({
+    kind: "halt",
+    code: "FAILED",
+    detail: expect.stringContaining("it cannot be"),
+  });
 });
 
 test("requests that wait are bounded", async () => {
@@ -204,7 +229,11 @@ test("a peer's links: one at a time, held sends while the next one waits, one lo
   const answered: number[] = [];
   const peers = openPeers({
     open: (_to, on): PeerLink => {
-      const link: Opened = { sent: [], lose: () => on.lost(new EngineError("UNAVAILABLE", "gone")), answer: (id) => on.answer(id, ANSWER) };
+      const link: Opened = {
+        sent: [],
+        lose: () => on.lost(new EngineError("UNAVAILABLE", "gone")),
+        answer: (id) => on.answer(id, ANSWER),
+      };
       opened.push(link);
       return { send: (id) => link.sent.push(id) > 0, close: () => {} };
     },
@@ -252,7 +281,9 @@ test("duty 11: requests that join wait for the end of the turn and are stepped a
   const core: Core<readonly ToyEffect[], never, never, string> = {
     name: "joined",
     step: (event) => {
-      heard.push(event.kind === "request" ? `${event.id}${event.more === true ? "+" : ""}` : event.kind);
+      heard.push(
+        event.kind === "request" ? `${event.id}${event.more === true ? "+" : ""}` : event.kind,
+      );
       return [];
     },
   };
@@ -263,8 +294,14 @@ test("duty 11: requests that join wait for the end of the turn and are stepped a
     return disk.snapshot();
   };
   const counted = { write: disk.write, snapshot };
-  const driver = openDriver({ core, disk: counted, connect: nowhere, joins: (body) => body.length === 0 });
-  const ask = (body: readonly ToyEffect[]): void => void driver.request(CLIENT, body).catch(() => {});
+  const driver = openDriver({
+    core,
+    disk: counted,
+    connect: nowhere,
+    joins: (body) => body.length === 0,
+  });
+  const ask = (body: readonly ToyEffect[]): void =>
+    void driver.request(CLIENT, body).catch(() => {});
   for (let at = 0; at < 3; at++) ask([]);
   expect(heard).toEqual([]);
   await soon();
@@ -282,9 +319,17 @@ test("behind a request that came alone the next one waits for nobody, until seve
   const heard: number[] = [];
   const core: Core<readonly ToyEffect[], never, never, string> = {
     name: "answering",
-    step: (event) => (event.kind === "request" ? [{ kind: "answer", id: event.id, body: String(heard.push(event.id)) }] : []),
+    step: (event) =>
+      event.kind === "request"
+        ? [{ kind: "answer", id: event.id, body: String(heard.push(event.id)) }]
+        : [],
   };
-  const driver = openDriver({ core, disk: new HandDisk().disk, connect: nowhere, joins: () => true });
+  const driver = openDriver({
+    core,
+    disk: new HandDisk().disk,
+    connect: nowhere,
+    joins: () => true,
+  });
   const steppedAtOnce: number[] = [];
   for (const count of [1, 1, 3, 3, 1, 1]) {
     const before = heard.length;

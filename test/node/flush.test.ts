@@ -56,9 +56,14 @@ byKernel("what came in a turn is heard before the loop waits for a flush", async
   expect(await heardFirst(flush)).toEqual(["first", "second"]);
 });
 
-byKernel("so it is however often a process has loaded the module, as one does that runs many files of tests", async () => {
-  for (let load = 0; load < 8; load++) {
-    const loaded: { flush: typeof flush } = await import(`../../src/engine/node/disk/flush.ts?${load}`);
-    expect([load, ...(await heardFirst(loaded.flush))]).toEqual([load, "first", "second"]);
-  }
-});
+byKernel(
+  "so it is however often a process has loaded the module, as one does that runs many files of tests",
+  async () => {
+    for (let load = 0; load < 8; load++) {
+      const loaded: { flush: typeof flush } = await import(
+        `../../src/engine/node/disk/flush.ts?${load}`
+      );
+      expect([load, ...(await heardFirst(loaded.flush))]).toEqual([load, "first", "second"]);
+    }
+  },
+);

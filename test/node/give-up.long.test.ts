@@ -15,7 +15,17 @@ setDefaultTimeout(60_000);
 async function loseEntries(dir: string): Promise<void> {
   const { merge } = await loadNode(dir);
   const disk = await openDisk(dir, { create: false });
-  await disk.write({ db: "log", batch: [{ op: "delRange", key: logKeys.pending(merge.log, 0), end: logKeys.pending(merge.log, 10_000) }], files: [] });
+  await disk.write({
+    db: "log",
+    batch: [
+      {
+        op: "delRange",
+        key: logKeys.pending(merge.log, 0),
+        end: logKeys.pending(merge.log, 10_000),
+      },
+    ],
+    files: [],
+  });
   await disk.close();
 }
 
@@ -32,19 +42,28 @@ async function settledBelow(dir: string): Promise<number> {
 test("merge give-up names what is lost, and the log goes on without it", async () => {
   await using bench = await UpBench.open();
   const { ready } = await bench.up("--nodes", "2", "--no-merge");
-  const run = (...words: string[]): ReturnType<UpBench["run"]> => bench.run(...words, "--cluster", bench.data);
+  const run = (...words: string[]): ReturnType<UpBench["run"]> =>
+    bench.run(...words, "--cluster", bench.data);
   const entry = join(bench.folder, "entry");
   await writeFile(entry, "once");
   expect((await run("merge", "give-up", "--yes")).stderr).toContain("error[NOT_FOUND]");
   await run("log", "add", entry);
   for (const { dir } of ready.nodes) await loseEntries(dir);
   const hash = toHex(leafHash(utf8("once")));
-  expect((await run("merge", "fetch")).stdout).toContain(`that nobody can serve, the first as seq 0: ${hash}`);
+  expect((await run("merge", "fetch")).stdout).toContain(
+    `that nobody can serve, the first as seq 0: ${hash}`,
+  );
   expect((await run("merge", "explain")).stdout).toContain("a: nobody can serve 1 of the entries");
   const asked = await run("merge", "give-up");
-  expect([asked.status, asked.stderr]).toEqual([2, expect.stringContaining(`a seq 0  ${hash}\nb seq 0  ${hash}\n`)]);
+  expect([asked.status, asked.stderr]).toEqual([
+    2,
+    expect.stringContaining(`a seq 0  ${hash}\nb seq 0  ${hash}\n`),
+  ]);
   const done = await run("merge", "give-up", "--yes");
-  expect([done.status, done.stdout]).toEqual([0, expect.stringContaining(`a: seq 0 is given up: ${hash}\n  b: seq 0 is given up: ${hash}\n`)]);
+  expect([done.status, done.stdout]).toEqual([
+    0,
+    expect.stringContaining(`a: seq 0 is given up: ${hash}\n  b: seq 0 is given up: ${hash}\n`),
+  ]);
   for (const { dir } of ready.nodes) expect(await settledBelow(dir)).toBe(1); // they take new ones again
   await run("log", "add", entry);
   for (const step of ["fetch", "backup"]) expect((await run("merge", step)).status).toBe(0);
@@ -58,7 +77,8 @@ test("merge give-up names what is lost, and the log goes on without it", async (
 test("merge give-up goes on until all are named, also more than the queue handler remembers at once", async () => {
   await using bench = await UpBench.open();
   const { ready } = await bench.up("--nodes", "1", "--no-merge");
-  const run = (...words: string[]): ReturnType<UpBench["run"]> => bench.run(...words, "--cluster", bench.data);
+  const run = (...words: string[]): ReturnType<UpBench["run"]> =>
+    bench.run(...words, "--cluster", bench.data);
   const lines = join(bench.folder, "lines");
   await writeFile(lines, Array.from({ length: 2_500 }, (_, at) => `line ${at}\n`).join(""));
   expect((await run("log", "add", "--lines", lines)).status).toBe(0);

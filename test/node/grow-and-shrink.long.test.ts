@@ -20,10 +20,12 @@ const configOf = (dir: string): string => readFileSync(join(dir, "config.toml"),
 const knows = (dir: string, id: string): boolean => configOf(dir).includes(`name = "${id}"`);
 const members = async (): Promise<string> => {
   const answer = await fetch(`${live.node(0).admin}/members`).catch(() => null);
-  const said = answer?.ok === true ? ((await answer.json()) as { members: { id: string }[] }).members : [];
+  const said =
+    answer?.ok === true ? ((await answer.json()) as { members: { id: string }[] }).members : [];
   return said.map(({ id }) => id).join("");
 };
-const becomes = (wanted: string): Promise<string> => eventually(members, (found) => found === wanted, 40_000);
+const becomes = (wanted: string): Promise<string> =>
+  eventually(members, (found) => found === wanted, 40_000);
 
 /** Starts the node that was added, as its operator would. */
 async function start(id: string): Promise<ReadyNode> {
@@ -38,7 +40,10 @@ function writes(): () => Promise<number> {
   let isOver = false;
   const last = (async () => {
     for (let at = 1, last = 0; ; at++) {
-      const answer = await fetch(`${live.node(0).admin}/kv/counted`, { method: "PUT", body: String(at) });
+      const answer = await fetch(`${live.node(0).admin}/kv/counted`, {
+        method: "PUT",
+        body: String(at),
+      });
       if (answer.ok) last = at;
       if (isOver && answer.ok) return last;
       await Bun.sleep(5);
@@ -56,17 +61,31 @@ test("what would not be done is said before anything is made", async () => {
   const plan = await cairn("node", "add", "d");
   expect([plan.status, plan.stderr]).toEqual([
     2,
-    expect.stringMatching(/d joins a, b, c, in .* 3 of 4 decide; with 4 no more may be away than with 3.*\n.*NEEDS_ANSWER/),
+    expect.stringMatching(
+      /d joins a, b, c, in .* 3 of 4 decide; with 4 no more may be away than with 3.*\n.*NEEDS_ANSWER/,
+    ),
   ]);
   const known = await cairn("node", "add", "b", "--yes");
-  expect([known.status, known.stderr]).toEqual([5, expect.stringContaining("b is a member already: number 2")]);
+  expect([known.status, known.stderr]).toEqual([
+    5,
+    expect.stringContaining("b is a member already: number 2"),
+  ]);
   const far = await cairn("node", "add", "d", "--host", "delta", "--yes");
-  expect([far.status, far.stderr]).toEqual([2, expect.stringContaining("a is on 127.0.0.1, which nobody reaches from there")]);
+  expect([far.status, far.stderr]).toEqual([
+    2,
+    expect.stringContaining("a is on 127.0.0.1, which nobody reaches from there"),
+  ]);
   expect(existsSync(join(live.bench.data, "d"))).toBe(false);
   const signer = await cairn("node", "remove", "a", "--yes");
-  expect([signer.status, signer.stderr]).toEqual([5, expect.stringContaining("MERGE_PRIMARY_STAYS")]);
+  expect([signer.status, signer.stderr]).toEqual([
+    5,
+    expect.stringContaining("MERGE_PRIMARY_STAYS"),
+  ]);
   const nobody = await cairn("node", "remove", "z", "--yes");
-  expect([nobody.status, nobody.stderr]).toEqual([3, expect.stringContaining("z is no member: there are a, b, c")]);
+  expect([nobody.status, nobody.stderr]).toEqual([
+    3,
+    expect.stringContaining("z is no member: there are a, b, c"),
+  ]);
   expect(await members()).toBe("abc");
 });
 
@@ -78,7 +97,8 @@ test("of two that are added at once with one name or one address, one is invited
   const placed = await Promise.all(["y", "z"].map((id) => add(id, id, "--host", "127.0.0.9")));
   expect(placed.filter(({ status }) => status === 0).length).toBe(1); // by the leader, or by a config that knows already
   const invited = ["x", placed[0]?.status === 0 ? "y" : "z"];
-  const known = (): number => live.ready.nodes.flatMap(({ dir }) => invited.filter((id) => knows(dir, id))).length;
+  const known = (): number =>
+    live.ready.nodes.flatMap(({ dir }) => invited.filter((id) => knows(dir, id))).length;
   await eventually(known, (count) => count === 6);
   for (const id of invited) expect((await cairn("node", "remove", id, "--yes")).status).toBe(0);
   await eventually(known, (count) => count === 0);
@@ -88,7 +108,10 @@ test("three become five while clients write; a member that was away learns of it
   const stop = writes();
   await live.kill(2);
   expect((await cairn("node", "add", "d", "--yes")).status).toBe(0);
-  const [, again] = [await loadNode(join(live.bench.data, "d")), await cairn("node", "add", "d", "--yes")]; // as if its answer had been lost
+  const [, again] = [
+    await loadNode(join(live.bench.data, "d")),
+    await cairn("node", "add", "d", "--yes"),
+  ]; // as if its answer had been lost
   expect(again.status).toBe(0);
   d = await start("d");
   await becomes("abcd");
@@ -115,25 +138,39 @@ test("three become five while clients write; a member that was away learns of it
 
 test("two that are lost are removed, and what is left holds the same", async () => {
   const plan = await cairn("node", "remove", "b");
-  expect([plan.status, plan.stderr]).toEqual([2, expect.stringContaining("3 of a, c, d, e decide from then on: 1 may be away")]);
-  for (const id of ["b", "c"]) expect(await cairn("node", "remove", id, "--yes")).toMatchObject({ status: 0 });
+  expect([plan.status, plan.stderr]).toEqual([
+    2,
+    expect.stringContaining("3 of a, c, d, e decide from then on: 1 may be away"),
+  ]);
+  for (const id of ["b", "c"])
+    expect(await cairn("node", "remove", id, "--yes")).toMatchObject({ status: 0 });
   expect(await members()).toBe("ade");
-  expect((await readCluster(live.bench.data))?.nodes.map(({ id }) => String(id))).toEqual(["a", "d", "e"]);
-  for (const { dir } of [live.node(0), d]) await eventually(() => !knows(dir, "b") && !knows(dir, "c"), Boolean, 20_000);
+  expect((await readCluster(live.bench.data))?.nodes.map(({ id }) => String(id))).toEqual([
+    "a",
+    "d",
+    "e",
+  ]);
+  for (const { dir } of [live.node(0), d])
+    await eventually(() => !knows(dir, "b") && !knows(dir, "c"), Boolean, 20_000);
   const version = (await statusOf(live.node(0)))?.paxos.last ?? 0;
   for (const id of ["d", "e"]) {
     const diff = await cairn("store", "diff", "a", id, "--at", String(version), "--timeout", "30s");
     expect([diff.status, diff.stdout]).toEqual([0, expect.stringContaining("equal at version")]);
   }
   // nobody is left of those that it knew when it started
-  expect(await cairn("sync", "force", "a", "--yes", "--timeout", "30s")).toMatchObject({ status: 0, stdout: "a has a whole new store\n" });
+  expect(await cairn("sync", "force", "a", "--yes", "--timeout", "30s")).toMatchObject({
+    status: 0,
+    stdout: "a has a whole new store\n",
+  });
 });
 
 test("a member that runs is removed, says so of itself, and counts for nothing; where the rest could not decide, nobody is", async () => {
   expect((await cairn("node", "add", "f", "--yes")).status).toBe(0);
   expect((await cairn("node", "remove", "f", "--yes")).status).toBe(0); // it never came
   expect(await members()).toBe("ade");
-  expect((await cairn("node", "remove", "d", "--yes", "--cluster", live.node(0).admin)).status).toBe(0); // knows no folder
+  expect(
+    (await cairn("node", "remove", "d", "--yes", "--cluster", live.node(0).admin)).status,
+  ).toBe(0); // knows no folder
   expect(await members()).toBe("ae");
   await eventually(
     async () => (await fetch(`${d.admin}/health`)).text(),
@@ -157,9 +194,15 @@ test("a member that runs is removed, says so of itself, and counts for nothing; 
     20_000,
   );
   const refused = await cairn("node", "remove", "e", "--yes", "--timeout", "3s");
-  expect([refused.status, refused.stderr]).toEqual([6, expect.stringMatching(/error\[(PAXOS_NO_QUORUM|TIMEOUT)\]/)]);
+  expect([refused.status, refused.stderr]).toEqual([
+    6,
+    expect.stringMatching(/error\[(PAXOS_NO_QUORUM|TIMEOUT)\]/),
+  ]);
   const signer = await cairn("node", "remove", "a", "--yes"); // whoever else is there
-  expect([signer.status, signer.stderr]).toEqual([5, expect.stringContaining("MERGE_PRIMARY_STAYS")]);
+  expect([signer.status, signer.stderr]).toEqual([
+    5,
+    expect.stringContaining("MERGE_PRIMARY_STAYS"),
+  ]);
 });
 
 async function eOf(): Promise<ReadyNode> {
@@ -173,8 +216,10 @@ test("a folder that was half made is finished with the same identity and disk; o
   const [a, b] = nodes.map(({ dir }) => dir) as [string, string];
   const dir = join(bench.data, "c");
   const voters = votersOf(await loadNode(a));
-  const add = async (): ReturnType<typeof makeAdded> => makeAdded(await planAdded(nodeId("c"), dir, a, undefined), voters);
-  const listed = async (): Promise<string[] | undefined> => (await readCluster(bench.data))?.nodes.map(({ id }) => String(id));
+  const add = async (): ReturnType<typeof makeAdded> =>
+    makeAdded(await planAdded(nodeId("c"), dir, a, undefined), voters);
+  const listed = async (): Promise<string[] | undefined> =>
+    (await readCluster(bench.data))?.nodes.map(({ id }) => String(id));
   const rival = await planAdded(nodeId("d"), dir, a, undefined); // while nothing is there
   const first = await add();
   await expect(makeAdded(rival, voters)).rejects.toMatchObject({ code: "NODE_EXISTS" });
@@ -192,24 +237,45 @@ test("a folder that was half made is finished with the same identity and disk; o
     code: "BAD_OPTION",
     message: expect.stringContaining("was made for 127.0.0.1"),
   });
-  await expect(planAdded(nodeId("d"), dir, a, undefined)).rejects.toMatchObject({ code: "NODE_EXISTS" });
-  await expect(planAdded(nodeId("b"), b, a, undefined)).rejects.toMatchObject({ code: "NODE_EXISTS" });
+  await expect(planAdded(nodeId("d"), dir, a, undefined)).rejects.toMatchObject({
+    code: "NODE_EXISTS",
+  });
+  await expect(planAdded(nodeId("b"), b, a, undefined)).rejects.toMatchObject({
+    code: "NODE_EXISTS",
+  });
   expect(await healthOf({ admin: `http://${again.member.admin}` })).toBe(0);
 });
 
 test("where each node has a machine, that of a new one is named", async () => {
   await using bench = await UpBench.open();
-  const { nodes } = await createCluster(bench.data, { nodeCount: 2, knobs: {}, hosts: ["alpha", "beta"] });
+  const { nodes } = await createCluster(bench.data, {
+    nodeCount: 2,
+    knobs: {},
+    hosts: ["alpha", "beta"],
+  });
   const [a] = nodes.map(({ dir }) => dir) as [string];
   const [id, dir] = [nodeId("c"), join(bench.folder, "c")];
   await expect(planAdded(id, dir, a, undefined)).rejects.toMatchObject({
     code: "BAD_OPTION",
     message: expect.stringContaining("name the machine of c with --host"),
   });
-  await expect(planAdded(id, dir, a, "beta")).rejects.toMatchObject({ code: "BAD_OPTION", message: expect.stringContaining("b runs there, at beta:7101") });
-  const { member } = await makeAdded(await planAdded(id, dir, a, "gamma"), votersOf(await loadNode(a)));
+  await expect(planAdded(id, dir, a, "beta")).rejects.toMatchObject({
+    code: "BAD_OPTION",
+    message: expect.stringContaining("b runs there, at beta:7101"),
+  });
+  const { member } = await makeAdded(
+    await planAdded(id, dir, a, "gamma"),
+    votersOf(await loadNode(a)),
+  );
   const here = { id, dir, sibling: a, host: null }; // of a run that planned before the folder was made for gamma
-  await expect(makeAdded(here, [])).rejects.toMatchObject({ code: "NODE_EXISTS", message: expect.stringContaining("made for gamma") });
+  await expect(makeAdded(here, [])).rejects.toMatchObject({
+    code: "NODE_EXISTS",
+    message: expect.stringContaining("made for gamma"),
+  });
   const { listen, adminToken } = await loadNode(dir);
-  expect([member.peer, listen.peer, adminToken]).toEqual(["gamma:7101", { host: "gamma", port: 7_101 }, (await loadNode(a)).adminToken]);
+  expect([member.peer, listen.peer, adminToken]).toEqual([
+    "gamma:7101",
+    { host: "gamma", port: 7_101 },
+    (await loadNode(a)).adminToken,
+  ]);
 });

@@ -6,9 +6,23 @@ import { missingOf } from "../../src/engine/node/replica/health.ts";
 import type { Replica } from "../../src/engine/node/replica/replica.ts";
 
 type Seen = Parameters<typeof missingOf>[0];
-const facts = { phase: "following", leader: nodeId("a"), epoch: 2, round: 1, first: 1, last: 9, applied: 9, mustSync: null } as const;
+const facts = {
+  phase: "following",
+  leader: nodeId("a"),
+  epoch: 2,
+  round: 1,
+  first: 1,
+  last: 9,
+  applied: 9,
+  mustSync: null,
+} as const;
 const flags = { isSettledLeader: false, isTrimming: false, isRegressed: false, isFull: false };
-const sync = { phase: "joined", synchronizing: false, provider: null, copy: null } as unknown as ReturnType<Replica["sync"]>;
+const sync = {
+  phase: "joined",
+  synchronizing: false,
+  provider: null,
+  copy: null,
+} as unknown as ReturnType<Replica["sync"]>;
 const well: Seen = {
   sync: () => sync,
   facts: () => ({ ...facts, ...flags }),
@@ -18,7 +32,8 @@ const well: Seen = {
   voteless: () => null,
 };
 
-const stepsOf = (seen: Partial<Seen>): [string, string][] => missingOf({ ...well, ...seen }).map(({ step, detail }) => [step, detail]);
+const stepsOf = (seen: Partial<Seen>): [string, string][] =>
+  missingOf({ ...well, ...seen }).map(({ step, detail }) => [step, detail]);
 
 test("nothing where it serves, with a vote or without", () => {
   expect(stepsOf({})).toEqual([]);
@@ -27,7 +42,9 @@ test("nothing where it serves, with a vote or without", () => {
 
 test("a node that follows, and is about to copy a store, does not serve yet", () => {
   const behind = { facts: () => ({ ...facts, ...flags, mustSync: nodeId("b") }) };
-  expect(stepsOf(behind)).toEqual([["sync", expect.stringContaining("b has trimmed what this node needs next")]]);
+  expect(stepsOf(behind)).toEqual([
+    ["sync", expect.stringContaining("b has trimmed what this node needs next")],
+  ]);
   expect(stepsOf({ ...behind, hasQuorum: () => false })).toEqual([["quorum", expect.any(String)]]);
 });
 
@@ -36,14 +53,33 @@ test("each cause is named, and what only a person can mend before what passes", 
   const full = { facts: () => ({ ...facts, ...flags, isFull: true }) };
   const voteless = { voteless: () => "its disk is an old copy" };
   expect(stepsOf(silent)).toEqual([["quorum", expect.stringMatching(/: no answer from b, c$/)]]);
-  const refused = { refusalOf: (id: string) => (id === "c" ? new EngineError("HANDSHAKE_FAILED", "c at 127.0.0.1:7: another cluster") : undefined) };
-  expect(stepsOf({ ...silent, ...refused })).toEqual([["quorum", expect.stringMatching(/: no answer from b, c; c at 127.0.0.1:7: another cluster$/)]]);
+  const refused = {
+    refusalOf: (id: string) =>
+      id === "c"
+        ? new EngineError("HANDSHAKE_FAILED", "c at 127.0.0.1:7: another cluster")
+        : undefined,
+  };
+  expect(stepsOf({ ...silent, ...refused })).toEqual([
+    ["quorum", expect.stringMatching(/: no answer from b, c; c at 127.0.0.1:7: another cluster$/)],
+  ]);
   const stranger = { refusalOf: () => new EngineError("HANDSHAKE_FAILED", "not allowed") };
-  expect(stepsOf({ ...silent, ...stranger })).toEqual([["quorum", expect.stringMatching(/not allowed; a node that was removed is refused by all$/)]]);
-  expect(stepsOf({ ...silent, silent: () => [] })).toEqual([["quorum", expect.stringMatching(/known yet$/)]]);
-  expect(stepsOf({ ...silent, ...full })).toEqual([["space", expect.stringContaining("STORE_FULL")]]);
-  expect(stepsOf({ ...silent, ...voteless })).toEqual([["replace", expect.stringContaining("its disk is an old copy; `cairn node replace`")]]);
+  expect(stepsOf({ ...silent, ...stranger })).toEqual([
+    ["quorum", expect.stringMatching(/not allowed; a node that was removed is refused by all$/)],
+  ]);
+  expect(stepsOf({ ...silent, silent: () => [] })).toEqual([
+    ["quorum", expect.stringMatching(/known yet$/)],
+  ]);
+  expect(stepsOf({ ...silent, ...full })).toEqual([
+    ["space", expect.stringContaining("STORE_FULL")],
+  ]);
+  expect(stepsOf({ ...silent, ...voteless })).toEqual([
+    ["replace", expect.stringContaining("its disk is an old copy; `cairn node replace`")],
+  ]);
   const copying = { ...sync, phase: "probing", synchronizing: true } as ReturnType<Replica["sync"]>;
-  expect(stepsOf({ ...voteless, sync: () => copying })).toEqual([["sync", "probing: looks for a provider"]]);
-  expect(stepsOf({ sync: () => ({ ...copying, isFull: true }) })).toEqual([["space", expect.stringContaining("STORE_FULL")]]);
+  expect(stepsOf({ ...voteless, sync: () => copying })).toEqual([
+    ["sync", "probing: looks for a provider"],
+  ]);
+  expect(stepsOf({ sync: () => ({ ...copying, isFull: true }) })).toEqual([
+    ["space", expect.stringContaining("STORE_FULL")],
+  ]);
 });

@@ -1,15 +1,36 @@
 /** One connection of the HTTP server by itself, over a socket that takes as much as it is told to: what a client sees and costs when it leaves, floods or stalls. */
 import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
-import { failureAnswer, type HttpAnswer, type HttpHandler, textAnswer } from "../../src/engine/gateway/http-types.ts";
-import { type ClientSocket, type ConnectionHost, HttpConnection, headText } from "../../src/engine/node/http/connection.ts";
+import {
+  failureAnswer,
+  type HttpAnswer,
+  type HttpHandler,
+  textAnswer,
+} from "../../src/engine/gateway/http-types.ts";
+import {
+  type ClientSocket,
+  type ConnectionHost,
+  HttpConnection,
+  headText,
+} from "../../src/engine/node/http/connection.ts";
 import { HTTP_LIMITS } from "../../src/engine/node/http/server.ts";
 
 const AHEAD = Buffer.alloc(65 * 1_024, "x");
 
 /** A connection and what became of it. `roomBytes`: so much is taken at a time. */
-function open(handle: HttpHandler, { roomBytes = Number.POSITIVE_INFINITY, isClosing = false } = {}) {
-  const seen = { text: "", calls: [] as string[], isBroken: false, roomBytes, unreadBytes: 0, heldBytes: 0, openCount: 0 };
+function open(
+  handle: HttpHandler,
+  { roomBytes = Number.POSITIVE_INFINITY, isClosing = false } = {},
+) {
+  const seen = {
+    text: "",
+    calls: [] as string[],
+    isBroken: false,
+    roomBytes,
+    unreadBytes: 0,
+    heldBytes: 0,
+    openCount: 0,
+  };
   const call = (name: string) => () => void seen.calls.push(name);
   const socket = {
     write(bytes: Uint8Array) {
@@ -18,7 +39,13 @@ function open(handle: HttpHandler, { roomBytes = Number.POSITIVE_INFINITY, isClo
       seen.text += Buffer.from(bytes.subarray(0, taken)).toString("latin1");
       return taken;
     },
-    ...{ end: call("end"), shutdown: call("shutdown"), terminate: call("terminate"), pause: call("pause"), resume: call("resume") },
+    ...{
+      end: call("end"),
+      shutdown: call("shutdown"),
+      terminate: call("terminate"),
+      pause: call("pause"),
+      resume: call("resume"),
+    },
   } as unknown as ClientSocket;
   const host: ConnectionHost = {
     limits: HTTP_LIMITS,
@@ -54,17 +81,27 @@ function open(handle: HttpHandler, { roomBytes = Number.POSITIVE_INFINITY, isClo
 const turns = async (): Promise<void> => {
   for (let turn = 0; turn < 20; turn++) await new Promise(setImmediate);
 };
-const head = (line: string, ...fields: string[]): string => [`${line} HTTP/1.1`, "Host: x", ...fields, "", ""].join("\r\n");
+const head = (line: string, ...fields: string[]): string =>
+  [`${line} HTTP/1.1`, "Host: x", ...fields, "", ""].join("\r\n");
 const plain = (text: string): HttpAnswer => textAnswer(200, "text/plain", text);
 const streamed = (make: (signal: AbortSignal) => AsyncIterable<Uint8Array>): HttpHandler => {
   return ({ signal }) => ({ status: 200, headers: {}, body: utf8(""), stream: make(signal) });
 };
 
 test("no line's end, and nothing but ASCII, is written as a header", () => {
-  const answerWith = (etag: string): HttpAnswer => ({ status: 200, headers: { etag }, body: utf8("") });
-  expect(headText(answerWith('"1"'), 0, false)).toStartWith('HTTP/1.1 200 OK\r\netag: "1"\r\ncontent-length: 0\r\n');
-  for (const text of ["a\rb", "a\nb", "\x7f", "\u010a"]) expect(() => headText(answerWith(text), 0, false)).toThrow("one line of ASCII");
-  expect(() => headText({ ...answerWith(""), headers: { "a\r\nb": "c" } }, 0, false)).toThrow("one line of ASCII");
+  const answerWith = (etag: string): HttpAnswer => ({
+    status: 200,
+    headers: { etag },
+    body: utf8(""),
+  });
+  expect(headText(answerWith('"1"'), 0, false)).toStartWith(
+    'HTTP/1.1 200 OK\r\netag: "1"\r\ncontent-length: 0\r\n',
+  );
+  for (const text of ["a\rb", "a\nb", "\x7f", "\u010a"])
+    expect(() => headText(answerWith(text), 0, false)).toThrow("one line of ASCII");
+  expect(() => headText({ ...answerWith(""), headers: { "a\r\nb": "c" } }, 0, false)).toThrow(
+    "one line of ASCII",
+  );
 });
 
 test("what comes behind an unread body is no request, whenever it comes", async () => {
@@ -104,7 +141,8 @@ test("a client that closes its side is hung up on where nothing is left to answe
   early.connection.take(Buffer.from(head("GET /"))); // and leaves before the stream begins
   early.connection.peerEnded();
   await turns();
-  for (const { seen } of [idle, reading, stream, early]) expect([seen.calls, seen.openCount, seen.heldBytes]).toEqual([["end"], 0, 0]);
+  for (const { seen } of [idle, reading, stream, early])
+    expect([seen.calls, seen.openCount, seen.heldBytes]).toEqual([["end"], 0, 0]);
   expect([reading.seen.text, told, early.seen.text]).toEqual(["", "the client went away", ""]);
 });
 
@@ -130,7 +168,8 @@ test("an answer for a client that is gone costs nothing, and its handler hears o
   }
   resolve();
   await turns();
-  for (const { seen } of gone) expect([seen.text, seen.unreadBytes, seen.openCount]).toEqual(["", 0, 0]);
+  for (const { seen } of gone)
+    expect([seen.text, seen.unreadBytes, seen.openCount]).toEqual(["", 0, 0]);
   expect([aborted, begunCount]).toEqual([[true, true], 0]);
 });
 
@@ -153,7 +192,9 @@ test("a stream whose client is gone ends, though it heeds no signal, and others 
 });
 
 test("answers leave in order, however little is taken at a time, and none of it is counted twice", async () => {
-  const { connection, seen, send } = open(({ target }) => plain(target.padEnd(70_000)), { roomBytes: 10 });
+  const { connection, seen, send } = open(({ target }) => plain(target.padEnd(70_000)), {
+    roomBytes: 10,
+  });
   await send(head("GET /one") + head("GET /two"));
   expect(seen.unreadBytes).toBeGreaterThan(0);
   for (let bytes = 1; seen.unreadBytes > 0; bytes *= 2) {
@@ -265,5 +306,6 @@ test("a server that closes ends its connections with their answers, and streams 
   );
   await stream.send(head("GET /"));
   expect(stream.seen.text).toEndWith("\r\n\r\n4\r\nover\r\n0\r\n\r\n");
-  for (const { seen } of [answered, stream]) expect([seen.text.includes("connection: close\r\n"), seen.calls]).toEqual([true, ["end"]]);
+  for (const { seen } of [answered, stream])
+    expect([seen.text.includes("connection: close\r\n"), seen.calls]).toEqual([true, ["end"]]);
 });

@@ -3,7 +3,12 @@ import { afterEach, describe, expect, spyOn, test } from "bun:test";
 import { connect } from "node:net";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { type HttpHandler, textAnswer } from "../../src/engine/gateway/http-types.ts";
-import { HTTP_LIMITS, type HttpLimits, type HttpServer, listenHttp } from "../../src/engine/node/http/server.ts";
+import {
+  HTTP_LIMITS,
+  type HttpLimits,
+  type HttpServer,
+  listenHttp,
+} from "../../src/engine/node/http/server.ts";
 import { eventually } from "./up-bench.ts";
 
 const BODY_MAX = 1_000;
@@ -11,7 +16,8 @@ const QUICK: HttpLimits = { ...HTTP_LIMITS, headersMs: 150, bodyMs: 150, answerM
 
 /** Answers with what it saw: method, raw target, length of the body. */
 const echo: HttpHandler = async (request) => {
-  const body = request.method === "POST" ? await request.body(BODY_MAX, "HTTP_BODY_TOO_LARGE") : utf8("");
+  const body =
+    request.method === "POST" ? await request.body(BODY_MAX, "HTTP_BODY_TOO_LARGE") : utf8("");
   return textAnswer(200, "text/plain", `${request.method} ${request.target} ${body.length}`);
 };
 
@@ -33,7 +39,11 @@ type Said = {
   readonly sentCount: number;
 };
 /** Sends the parts with a pause between them; resolves with all that came when the server closed, or after `holdMs`. */
-function talk(port: number, parts: readonly (string | Uint8Array)[], { gapMs = 0, holdMs = 20_000 } = {}): Promise<Said> {
+function talk(
+  port: number,
+  parts: readonly (string | Uint8Array)[],
+  { gapMs = 0, holdMs = 20_000 } = {},
+): Promise<Said> {
   return new Promise((resolve) => {
     const socket = connect(port, "127.0.0.1");
     let text = "";
@@ -65,16 +75,30 @@ const statusOf = (said: Said): number => Number(/^HTTP\/1\.1 (\d{3})/.exec(said.
 
 test("a port that is taken, and an address of another machine, are told apart", async () => {
   const port = await serve(echo);
-  await expect(listenHttp({ host: "127.0.0.1", port }, echo)).rejects.toThrow(`cannot listen on 127.0.0.1:${port}: another process has that port`);
-  await expect(listenHttp({ host: "127.0.0.1", port }, echo)).rejects.toMatchObject({ code: "CANNOT_LISTEN" });
-  await expect(listenHttp({ host: "192.0.2.1", port: 0 }, echo)).rejects.toThrow("cannot listen on 192.0.2.1:0: this machine has no such address");
+  await expect(listenHttp({ host: "127.0.0.1", port }, echo)).rejects.toThrow(
+    `cannot listen on 127.0.0.1:${port}: another process has that port`,
+  );
+  await expect(listenHttp({ host: "127.0.0.1", port }, echo)).rejects.toMatchObject({
+    code: "CANNOT_LISTEN",
+  });
+  await expect(listenHttp({ host: "192.0.2.1", port: 0 }, echo)).rejects.toThrow(
+    "cannot listen on 192.0.2.1:0: this machine has no such address",
+  );
 });
 
 describe("targets", () => {
   test("a target arrives as it was sent: no dots resolved, nothing decoded", async () => {
     const port = await serve(echo);
-    for (const target of ["/log/../../etc/passwd", "/log/%2e%2e/x", "//log//checkpoint", "/log/tile/0/000%2Fp", "/a?b=c?d=%00"]) {
-      const said = await talk(port, [`GET ${target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n`]);
+    for (const target of [
+      "/log/../../etc/passwd",
+      "/log/%2e%2e/x",
+      "//log//checkpoint",
+      "/log/tile/0/000%2Fp",
+      "/a?b=c?d=%00",
+    ]) {
+      const said = await talk(port, [
+        `GET ${target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n`,
+      ]);
       expect(said.text).toContain(`GET ${target} 0`);
     }
   });
@@ -82,8 +106,14 @@ describe("targets", () => {
   test("a whole URL is its path", async () => {
     const port = await serve(echo);
     const ask = async (target: string): Promise<string | undefined> =>
-      (await talk(port, [`GET ${target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n`])).text.split("\r\n\r\n")[1];
-    expect([await ask("http://x:80/a?b=c"), await ask("HTTP://x"), await ask("*")]).toEqual(["GET /a?b=c 0", "GET / 0", "GET * 0"]);
+      (
+        await talk(port, [`GET ${target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n`])
+      ).text.split("\r\n\r\n")[1];
+    expect([await ask("http://x:80/a?b=c"), await ask("HTTP://x"), await ask("*")]).toEqual([
+      "GET /a?b=c 0",
+      "GET / 0",
+      "GET * 0",
+    ]);
     expect(await ask("http://x?b=/c")).toBe("GET /?b=/c 0");
   });
 });
@@ -110,18 +140,28 @@ describe("slowness", () => {
   });
 
   test("a client that does not take its answer is cut off, and its place comes free", async () => {
-    const port = await serve(() => ({ status: 200, headers: {}, body: new Uint8Array(64 * 1_024 * 1_024) }), {
-      ...QUICK,
-      answerMs: 2_000,
-      connectionsPerClientMax: 1,
-    });
+    const port = await serve(
+      () => ({ status: 200, headers: {}, body: new Uint8Array(64 * 1_024 * 1_024) }),
+      {
+        ...QUICK,
+        answerMs: 2_000,
+        connectionsPerClientMax: 1,
+      },
+    );
     const lazy = connect(port, "127.0.0.1", () => lazy.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n"));
     lazy.pause();
     lazy.on("error", () => {});
     await Bun.sleep(100);
-    expect((await talk(port, ["GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"], { holdMs: 300 })).text).toBe("");
+    expect(
+      (
+        await talk(port, ["GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"], {
+          holdMs: 300,
+        })
+      ).text,
+    ).toBe("");
     await eventually(
-      async () => (await talk(port, ["GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"])).text,
+      async () =>
+        (await talk(port, ["GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"])).text,
       (text) => text.startsWith("HTTP/1.1 200 "),
     );
     lazy.destroy();
@@ -129,17 +169,30 @@ describe("slowness", () => {
 
   test("what nobody takes is bounded over all clients, and small answers are given all the same", async () => {
     const large = 8 * 1_024 * 1_024;
-    const port = await serve(({ target }) => ({ status: 200, headers: {}, body: new Uint8Array(target === "/small" ? 10 : large) }), {
-      ...QUICK,
-      unreadBytesMax: 2 * large,
-    });
+    const port = await serve(
+      ({ target }) => ({
+        status: 200,
+        headers: {},
+        body: new Uint8Array(target === "/small" ? 10 : large),
+      }),
+      {
+        ...QUICK,
+        unreadBytesMax: 2 * large,
+      },
+    );
     const lazy = [1, 2].map(() => {
-      const socket = connect(port, "127.0.0.1", () => socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n"));
+      const socket = connect(port, "127.0.0.1", () =>
+        socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n"),
+      );
       return socket.pause().on("error", () => {});
     });
     await Bun.sleep(100);
     const ask = async (path: string, method = "GET"): Promise<number> =>
-      statusOf(await talk(port, [`${method} ${path} HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nConnection: close\r\n\r\n`]));
+      statusOf(
+        await talk(port, [
+          `${method} ${path} HTTP/1.1\r\nHost: x\r\nContent-Length: 0\r\nConnection: close\r\n\r\n`,
+        ]),
+      );
     expect([await ask("/"), await ask("/small")]).toEqual([503, 200]);
     expect(await ask("/", "POST")).toBe(200); // it did something, and says so
     for (const socket of lazy) socket.destroy();
@@ -148,30 +201,46 @@ describe("slowness", () => {
   });
 
   test("one answer may be larger than all that may wait", async () => {
-    const port = await serve(({ target }) => ({ status: 200, headers: {}, body: new Uint8Array(target === "/small" ? 10 : 64 * 1_024 * 1_024) }), {
-      ...QUICK,
-      unreadBytesMax: 1,
-    });
+    const port = await serve(
+      ({ target }) => ({
+        status: 200,
+        headers: {},
+        body: new Uint8Array(target === "/small" ? 10 : 64 * 1_024 * 1_024),
+      }),
+      {
+        ...QUICK,
+        unreadBytesMax: 1,
+      },
+    );
     const lazy = connect(port, "127.0.0.1", () => lazy.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n"));
     const first = await new Promise((resolve) => lazy.once("data", resolve));
     lazy.pause();
     expect(String(first)).toStartWith("HTTP/1.1 200 ");
-    const ask = async (path: string): Promise<number> => statusOf(await talk(port, [`GET ${path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n`]));
+    const ask = async (path: string): Promise<number> =>
+      statusOf(await talk(port, [`GET ${path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n`]));
     expect([await ask("/"), await ask("/small")]).toEqual([503, 200]);
     lazy.destroy();
   });
 
   test("where every place is taken, a client that closed its side makes way", async () => {
-    const port = await serve(({ target }) => (target === "/now" ? echo({ method: "GET", target } as never) : new Promise(() => {})), {
-      ...QUICK,
-      connectionsMax: 2,
-    });
+    const port = await serve(
+      ({ target }) =>
+        target === "/now" ? echo({ method: "GET", target } as never) : new Promise(() => {}),
+      {
+        ...QUICK,
+        connectionsMax: 2,
+      },
+    );
     for (const _ of [1, 2]) {
-      const socket = connect({ port, host: "127.0.0.1", allowHalfOpen: true }, () => socket.end("GET / HTTP/1.1\r\nHost: x\r\n\r\n"));
+      const socket = connect({ port, host: "127.0.0.1", allowHalfOpen: true }, () =>
+        socket.end("GET / HTTP/1.1\r\nHost: x\r\n\r\n"),
+      );
       socket.on("error", () => {});
     }
     await Bun.sleep(100);
-    expect(statusOf(await talk(port, ["GET /now HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"]))).toBe(200);
+    expect(
+      statusOf(await talk(port, ["GET /now HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"])),
+    ).toBe(200);
   });
 
   test("a body sent a byte at a time ends with the deadline", async () => {
@@ -187,7 +256,9 @@ describe("size", () => {
   test("a body announced too long is refused before a byte of it is read", async () => {
     const port = await serve(echo);
     for (const length of [BODY_MAX + 1, "9".repeat(400)]) {
-      const said = await talk(port, [`POST / HTTP/1.1\r\nHost: x\r\nContent-Length: ${length}\r\n\r\n`]);
+      const said = await talk(port, [
+        `POST / HTTP/1.1\r\nHost: x\r\nContent-Length: ${length}\r\n\r\n`,
+      ]);
       expect(statusOf(said)).toBe(413);
       expect(said.text).toContain('"code":"HTTP_BODY_TOO_LARGE"');
       expect(said.isClosed).toBe(true);
@@ -196,7 +267,8 @@ describe("size", () => {
 
   test("with Expect: 100-continue it is refused instead of continued", async () => {
     const port = await serve(echo);
-    const head = (length: number): string => `POST / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nConnection: close\r\nContent-Length: ${length}\r\n\r\n`;
+    const head = (length: number): string =>
+      `POST / HTTP/1.1\r\nHost: x\r\nExpect: 100-continue\r\nConnection: close\r\nContent-Length: ${length}\r\n\r\n`;
     const refused = await talk(port, [head(BODY_MAX + 1)]);
     expect(refused.text).toStartWith("HTTP/1.1 413");
     const taken = await talk(port, [head(3), "abc"], { gapMs: 30 });
@@ -207,7 +279,17 @@ describe("size", () => {
   test("a chunked body is cut off where it passes the limit", async () => {
     const port = await serve(echo);
     const chunk = `1f4\r\n${"x".repeat(500)}\r\n`;
-    const said = await talk(port, ["POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n", chunk, chunk, chunk, chunk], { gapMs: 5 });
+    const said = await talk(
+      port,
+      [
+        "POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n",
+        chunk,
+        chunk,
+        chunk,
+        chunk,
+      ],
+      { gapMs: 5 },
+    );
     expect(statusOf(said)).toBe(413);
     expect(said.isClosed).toBe(true);
   });
@@ -232,7 +314,9 @@ describe("size", () => {
     };
     const port = await serve(handle, { ...QUICK, bodyBytesMax: 1_000 });
     const post = (target: string): Promise<Said> =>
-      talk(port, [`POST ${target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 600\r\n\r\n${"x".repeat(600)}`]);
+      talk(port, [
+        `POST ${target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 600\r\n\r\n${"x".repeat(600)}`,
+      ]);
     const first = post("/hold");
     await Bun.sleep(50);
     expect(statusOf(await post("/"))).toBe(503);
@@ -243,9 +327,13 @@ describe("size", () => {
 
   test("bodies that were announced and do not come keep nobody out", async () => {
     const port = await serve(echo, { ...QUICK, bodyBytesMax: 1_000 });
-    const slow = [1, 2, 3].map(() => talk(port, ["POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 600\r\n\r\nx"]));
+    const slow = [1, 2, 3].map(() =>
+      talk(port, ["POST / HTTP/1.1\r\nHost: x\r\nContent-Length: 600\r\n\r\nx"]),
+    );
     await Bun.sleep(50);
-    const whole = await talk(port, [`POST / HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 600\r\n\r\n${"x".repeat(600)}`]);
+    const whole = await talk(port, [
+      `POST / HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: 600\r\n\r\n${"x".repeat(600)}`,
+    ]);
     expect(statusOf(whole)).toBe(200);
     await Promise.all(slow);
   });
@@ -268,7 +356,9 @@ describe("framing", () => {
   test("a body that no handler read does not become the next request", async () => {
     const port = await serve(echo);
     const hidden = "GET /hidden HTTP/1.1\r\nHost: x\r\n\r\n";
-    const said = await talk(port, [`PUT /one HTTP/1.1\r\nHost: x\r\nContent-Length: ${hidden.length}\r\n\r\n${hidden}`]);
+    const said = await talk(port, [
+      `PUT /one HTTP/1.1\r\nHost: x\r\nContent-Length: ${hidden.length}\r\n\r\n${hidden}`,
+    ]);
     expect(said.text).toContain("PUT /one 0");
     expect(said.text).not.toContain("/hidden");
   });
@@ -277,7 +367,8 @@ describe("framing", () => {
 describe("one after the other", () => {
   test("requests sent ahead are answered in their order, however they are cut", async () => {
     const handle: HttpHandler = async (request) => {
-      const body = request.method === "POST" ? await request.body(BODY_MAX, "HTTP_BODY_TOO_LARGE") : utf8("");
+      const body =
+        request.method === "POST" ? await request.body(BODY_MAX, "HTTP_BODY_TOO_LARGE") : utf8("");
       await Bun.sleep(request.target === "/1" ? 30 : 0);
       return textAnswer(200, "text/plain", `[${request.target} ${body.length}]`);
     };
@@ -290,7 +381,9 @@ describe("one after the other", () => {
       "GET /5 HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\nGET /6 HTTP/1.1\r\nHost: x\r\n\r\n",
     ].join("");
     for (const size of [requests.length, 50, 7]) {
-      const parts = Array.from({ length: Math.ceil(requests.length / size) }, (_, at) => requests.slice(at * size, (at + 1) * size));
+      const parts = Array.from({ length: Math.ceil(requests.length / size) }, (_, at) =>
+        requests.slice(at * size, (at + 1) * size),
+      );
       const said = await talk(port, parts, { gapMs: size === requests.length ? 0 : 1 });
       expect(said.text.match(/\[[^\]]*\]/g)).toEqual(["[/1 5]", "[/2 3]", "[/3 0]", "[/5 0]"]);
       expect(said.text.match(/HTTP\/1\.1 200/g)).toHaveLength(5);
@@ -300,7 +393,8 @@ describe("one after the other", () => {
   test("a client that closes its side behind its requests is answered, and the connection ends", async () => {
     const port = await serve(async (request) => {
       await Bun.sleep(20); // the client's end is here before the answer
-      if (request.target === "/a") await talk(port, ["GET /c HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"]); // nor does another one take its place
+      if (request.target === "/a")
+        await talk(port, ["GET /c HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"]); // nor does another one take its place
       return echo(request);
     });
     const said = await new Promise<string>((resolve, reject) => {
@@ -340,7 +434,9 @@ describe("one after the other", () => {
     expect(await said("GET / HTTP/1.1\nHost: x\n\n")).toBe(400);
     expect(await said("GET /\x80 HTTP/1.1\r\nHost: x\r\n\r\n")).toBe(400);
     expect(await said(`GET / HTTP/1.1\r\nHost: x\r\nx-a: ${"y".repeat(20_000)}`)).toBe(431);
-    expect(await said("POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n")).toBe(400);
+    expect(
+      await said("POST / HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n"),
+    ).toBe(400);
     expect(await said("GET / HTTP/1.0\r\n\r\n")).toBe(200);
   });
 });
@@ -355,7 +451,14 @@ describe("streams", () => {
 
   test("a stream comes in chunks and the connection goes on; an old client reads to the end", async () => {
     const port = await serve(streaming(() => pieces(3, utf8("abc"))));
-    const kept = await talk(port, ["GET / HTTP/1.1\r\nHost: x\r\n\r\n", "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"], { gapMs: 30 });
+    const kept = await talk(
+      port,
+      [
+        "GET / HTTP/1.1\r\nHost: x\r\n\r\n",
+        "GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n",
+      ],
+      { gapMs: 30 },
+    );
     expect(kept.text.match(/3\r\nabc\r\n3\r\nabc\r\n3\r\nabc\r\n0\r\n\r\n/g)).toHaveLength(2);
     const old = await talk(port, ["GET / HTTP/1.0\r\n\r\n"]);
     expect(old.text.endsWith("\r\n\r\nabcabcabc")).toBe(true);
@@ -375,7 +478,9 @@ describe("streams", () => {
       { ...QUICK, answerMs: 300 },
     );
     for (const isLeaving of [true, false]) {
-      const socket = connect(port, "127.0.0.1", () => socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n"));
+      const socket = connect(port, "127.0.0.1", () =>
+        socket.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n"),
+      );
       socket.pause();
       socket.on("error", () => {});
       await Bun.sleep(150);
@@ -413,7 +518,8 @@ describe("streams", () => {
     );
     let read = 0;
     const stop = new AbortController();
-    for await (const chunk of (await fetch(`http://127.0.0.1:${port}/`, { signal: stop.signal })).body ?? []) {
+    for await (const chunk of (await fetch(`http://127.0.0.1:${port}/`, { signal: stop.signal }))
+      .body ?? []) {
       read += chunk.length;
       if (read > 4 * piece.length) break;
     }
@@ -444,7 +550,9 @@ describe("many", () => {
       const refused = await talk(port, ["GET / HTTP/1.1\r\nHost: x\r\n\r\n"]);
       expect(refused.text).toBe("");
       await Promise.all(idle);
-      expect(statusOf(await talk(port, ["GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"]))).toBe(200);
+      expect(
+        statusOf(await talk(port, ["GET / HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"])),
+      ).toBe(200);
     }
   });
 
@@ -452,7 +560,9 @@ describe("many", () => {
     const port = await serve(echo, { ...HTTP_LIMITS, connectionsPerClientMax: 2 });
     const idle = (): Promise<Said> => talk(port, ["GET"], { holdMs: 1_000 });
     const first = idle();
-    const socket = connect({ port, host: "127.0.0.1", allowHalfOpen: true }, () => socket.end("GET / HTTP/1.1\r\nHost: x\r\n\r\n"));
+    const socket = connect({ port, host: "127.0.0.1", allowHalfOpen: true }, () =>
+      socket.end("GET / HTTP/1.1\r\nHost: x\r\n\r\n"),
+    );
     await new Promise((resolve) => socket.resume().once("close", resolve));
     const second = idle();
     await Bun.sleep(50);
@@ -470,7 +580,9 @@ describe("many", () => {
     const asked = talk(server.port, ["GET / HTTP/1.1\r\nHost: x\r\n\r\n"]);
     await begun.promise;
     const closing = server.close(20_000);
-    expect((await talk(server.port, ["GET / HTTP/1.1\r\nHost: x\r\n\r\n"], { holdMs: 300 })).text).toBe("");
+    expect(
+      (await talk(server.port, ["GET / HTTP/1.1\r\nHost: x\r\n\r\n"], { holdMs: 300 })).text,
+    ).toBe("");
     refused.resolve();
     expect((await asked).text).toContain("late");
     await closing;

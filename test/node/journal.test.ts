@@ -1,15 +1,32 @@
 /** The journal: the store contract, and what a crash or damage leaves of its two files (sync.md section 3.5). */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
-import { existsSync, ftruncateSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  ftruncateSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
 import type { Batch } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { type JournalCalls, journalCalls, makeJournal, openJournal } from "../../src/engine/node/disk/journal.ts";
+import {
+  type JournalCalls,
+  journalCalls,
+  makeJournal,
+  openJournal,
+} from "../../src/engine/node/disk/journal.ts";
 import { journalExists } from "../../src/engine/node/disk/journal-files.ts";
 import { BATCH_OPS_MAX, encodeBatch } from "../../src/engine/store/batch.ts";
-import { decodeRecord, encodeRecord, holdsRecordFrom } from "../../src/engine/store/journal-record.ts";
+import {
+  decodeRecord,
+  encodeRecord,
+  holdsRecordFrom,
+} from "../../src/engine/store/journal-record.ts";
 import type { Store } from "../../src/engine/store/types.ts";
 import { delRange, hexRows, put, SortedArray, storeContract } from "../contract/store.ts";
 
@@ -35,7 +52,10 @@ const throughCache = (path: string): number => openSync(path, "r+");
 
 storeContract("journal where nothing is written past the cache", async () => {
   const path = await fresh();
-  return { open: async () => openJournal(path, { ...journalCalls, open: throughCache }), async [Symbol.asyncDispose]() {} };
+  return {
+    open: async () => openJournal(path, { ...journalCalls, open: throughCache }),
+    async [Symbol.asyncDispose]() {},
+  };
 });
 
 function rowsOf(store: Store): string[] {
@@ -53,7 +73,10 @@ async function reopened(path: string): Promise<string[]> {
 /** Entries come and go as an acceptor's do: the files take turns many times. */
 async function churn(store: Store, from: number, to: number, bytes = 40_000): Promise<void> {
   for (let n = from; n < to; n++)
-    await store.commit([delRange("v/", `v/${String(n - 3).padStart(6, "0")}`), put(`v/${String(n).padStart(6, "0")}`, new Uint8Array(bytes).fill(n))]);
+    await store.commit([
+      delRange("v/", `v/${String(n - 3).padStart(6, "0")}`),
+      put(`v/${String(n).padStart(6, "0")}`, new Uint8Array(bytes).fill(n)),
+    ]);
 }
 
 describe("files take turns", () => {
@@ -81,7 +104,8 @@ describe("files take turns", () => {
       const store = openJournal(path);
       await store.commit(many);
       let n = 0;
-      for (; n < 20 && !existsSync(`${path}.1`); n++) await store.commit([n === erasedAt ? delRange("v/", "v0") : mebibyte]);
+      for (; n < 20 && !existsSync(`${path}.1`); n++)
+        await store.commit([n === erasedAt ? delRange("v/", "v0") : mebibyte]);
       const rows = rowsOf(store);
       await store.close();
       expect([n - 1, await reopened(path)]).toEqual([turnsAt!, rows]);
@@ -184,8 +208,11 @@ describe("a crash", () => {
       const damaged = whole.slice();
       damaged[bit >> 3] = (damaged[bit >> 3] as number) ^ (1 << (bit & 7));
       writeFileSync(`${path}.0`, damaged);
-      const found = await reopened(path).catch((error: unknown) => (error instanceof EngineError ? error.code : String(error)));
-      if (found !== "STORE_CORRUPT") expect((found as string[]).slice(0, rows.length)).toEqual(rows); // what fills up to the next record
+      const found = await reopened(path).catch((error: unknown) =>
+        error instanceof EngineError ? error.code : String(error),
+      );
+      if (found !== "STORE_CORRUPT")
+        expect((found as string[]).slice(0, rows.length)).toEqual(rows); // what fills up to the next record
     }
   }, 30_000);
 });
@@ -193,7 +220,12 @@ describe("a crash", () => {
 function recordEnds(file: string): number[] {
   const bytes = new Uint8Array(readFileSync(file));
   const ends: number[] = [];
-  for (let record = decodeRecord(bytes, 0); record !== null; record = decodeRecord(bytes, record.end)) ends.push(record.end);
+  for (
+    let record = decodeRecord(bytes, 0);
+    record !== null;
+    record = decodeRecord(bytes, record.end)
+  )
+    ends.push(record.end);
   return ends;
 }
 const lastEnd = (file: string): number => recordEnds(file).at(-1) ?? 0;
@@ -207,7 +239,9 @@ test("a file that was cut off is refused, and one that a crash left half grown i
   const whole = new Uint8Array(readFileSync(`${path}.0`));
   for (const size of [lastEnd(`${path}.0`), 4_096, whole.length - 1]) {
     writeFileSync(`${path}.0`, whole.subarray(0, size));
-    expect(() => openJournal(path)).toThrow(`${path}.0: ${size} bytes, and it was ${whole.length} at least`);
+    expect(() => openJournal(path)).toThrow(
+      `${path}.0: ${size} bytes, and it was ${whole.length} at least`,
+    );
   }
   writeFileSync(`${path}.0`, whole);
   expect(await reopened(path)).toEqual(rows);
@@ -231,7 +265,9 @@ test("a newer file that was cut off at its beginning, or is gone, is refused: th
   const whole = new Uint8Array(readFileSync(`${path}.0`));
   for (const size of [0, 100, 30_000]) {
     writeFileSync(`${path}.0`, whole.subarray(0, size));
-    expect(() => openJournal(path)).toThrow(`${path}.0: ${size} bytes, and it was 4194304 at least`);
+    expect(() => openJournal(path)).toThrow(
+      `${path}.0: ${size} bytes, and it was 4194304 at least`,
+    );
   }
   const damaged = whole.slice();
   damaged[30] = (damaged[30] as number) ^ 1;
@@ -254,7 +290,9 @@ test("so it is at their first turn, from the first commit on that lies in the ne
   const whole = readFileSync(`${path}.1`);
   for (const size of [0, 100, 30_000]) {
     writeFileSync(`${path}.1`, whole.subarray(0, size));
-    expect(() => openJournal(path)).toThrow(`${path}.1: ${size} bytes, and ${path}.0 was left for it`);
+    expect(() => openJournal(path)).toThrow(
+      `${path}.1: ${size} bytes, and ${path}.0 was left for it`,
+    );
   }
   rmSync(`${path}.1`);
   expect(() => openJournal(path)).toThrow(`${path}.1: 0 bytes`);
@@ -307,7 +345,9 @@ test("a file that a killed process let grow in memory is as long on disk before 
 });
 
 test("a journal that is gone is never replaced by an empty one", () => {
-  expect(() => openJournal(join(folder, "nowhere"))).toThrow(/neither \S+nowhere\.0 nor \S+nowhere\.1 is there/);
+  expect(() => openJournal(join(folder, "nowhere"))).toThrow(
+    /neither \S+nowhere\.0 nor \S+nowhere\.1 is there/,
+  );
 });
 
 test("opening writes the last record once more before it flushes: a flush that failed left it in memory, as if it were written", async () => {
@@ -327,7 +367,9 @@ test("opening writes the last record once more before it flushes: a flush that f
   const broken = (): never => {
     throw new Error("planted EIO");
   };
-  expect(() => openJournal(path, { ...journalCalls, datasyncNow: broken })).toThrow(`${path}.0: planted EIO`);
+  expect(() => openJournal(path, { ...journalCalls, datasyncNow: broken })).toThrow(
+    `${path}.0: planted EIO`,
+  );
 });
 
 describe("a call that fails", () => {

@@ -7,7 +7,13 @@ import fc from "fast-check";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Snapshot } from "../../src/engine/base/effects.ts";
 import type { NodeId } from "../../src/engine/base/ids.ts";
-import { type AppliedStore, changesAfter, changesOfVersion, pageBehind, watchLines } from "../../src/engine/gateway/kv-watch.ts";
+import {
+  type AppliedStore,
+  changesAfter,
+  changesOfVersion,
+  pageBehind,
+  watchLines,
+} from "../../src/engine/gateway/kv-watch.ts";
 import { kvService } from "../../src/engine/paxos/service-kv.ts";
 import { evaluate } from "../../src/engine/paxos/services.ts";
 import type { Command } from "../../src/engine/paxos/state.ts";
@@ -22,11 +28,20 @@ import { eventually, healthOf } from "./up-bench.ts";
 setDefaultTimeout(60_000);
 const live = liveCluster();
 
-type Change = { readonly key: string; readonly version: number; readonly value?: string; readonly deleted?: boolean };
+type Change = {
+  readonly key: string;
+  readonly version: number;
+  readonly value?: string;
+  readonly deleted?: boolean;
+};
 const admin = (at: number): string => live.ready.nodes[at]?.admin ?? "";
 
 /** What lines of a stream were read so far, until it is told to stop. */
-async function follow(url: string, lines: Record<string, unknown>[], signal: AbortSignal): Promise<Response> {
+async function follow(
+  url: string,
+  lines: Record<string, unknown>[],
+  signal: AbortSignal,
+): Promise<Response> {
   const answer = await fetch(url, { signal });
   const read = async (): Promise<void> => {
     let rest = "";
@@ -40,17 +55,23 @@ async function follow(url: string, lines: Record<string, unknown>[], signal: Abo
   if (answer.ok) read().catch(() => {}); // ended by the test
   return answer;
 }
-const changesOf = (lines: readonly Record<string, unknown>[]): Change[] => lines.filter((line) => "key" in line) as Change[];
+const changesOf = (lines: readonly Record<string, unknown>[]): Change[] =>
+  lines.filter((line) => "key" in line) as Change[];
 
 test("many watchers of one node are each told everything, and the node keeps up", async () => {
   const stop = new AbortController();
   const seen = Array.from({ length: 120 }, () => [] as Record<string, unknown>[]);
-  await Promise.all(seen.map((lines) => follow(`${admin(1)}/kv/?prefix=many/&watch=0`, lines, stop.signal)));
+  await Promise.all(
+    seen.map((lines) => follow(`${admin(1)}/kv/?prefix=many/&watch=0`, lines, stop.signal)),
+  );
   const versions: number[] = [];
   await Promise.all(
     [0, 1, 2, 3].map(async (writer) => {
       for (let at = 0; at < 75; at++) {
-        const answer = await fetch(`${admin(0)}/kv/many%2F${writer}`, { method: "PUT", body: `value ${at}` });
+        const answer = await fetch(`${admin(0)}/kv/many%2F${writer}`, {
+          method: "PUT",
+          body: `value ${at}`,
+        });
         versions.push(Number(answer.headers.get("x-cairn-version")));
       }
     }),
@@ -67,9 +88,16 @@ test("many watchers of one node are each told everything, and the node keeps up"
   expect(await healthOf(live.node(1))).toBe(200);
   const toldCount = seen.map((lines) => lines.length);
   await live.kill(0); // another one leads: all of them look once whether that concerns them
-  await eventually(async () => (await fetch(`${admin(1)}/kv/many%2Flast`, { method: "PUT", body: "x" }).catch(() => null))?.ok ?? false, Boolean, 30_000);
+  await eventually(
+    async () =>
+      (await fetch(`${admin(1)}/kv/many%2Flast`, { method: "PUT", body: "x" }).catch(() => null))
+        ?.ok ?? false,
+    Boolean,
+    30_000,
+  );
   await Bun.sleep(1_000);
-  for (const [at, lines] of seen.entries()) expect(lines.length - (toldCount[at] ?? 0)).toBeLessThan(20);
+  for (const [at, lines] of seen.entries())
+    expect(lines.length - (toldCount[at] ?? 0)).toBeLessThan(20);
   stop.abort();
   live.start(0);
   await live.serves(0);
@@ -78,21 +106,29 @@ test("many watchers of one node are each told everything, and the node keeps up"
 test("what clients of all nodes wrote is told on every node: each change once, in order, with its value", async () => {
   const stop = new AbortController();
   const seen = live.ready.nodes.map(() => [] as Record<string, unknown>[]);
-  for (const [at, lines] of seen.entries()) expect((await follow(`${admin(at)}/kv/?prefix=w/&watch=0`, lines, stop.signal)).status).toBe(200);
+  for (const [at, lines] of seen.entries())
+    expect((await follow(`${admin(at)}/kv/?prefix=w/&watch=0`, lines, stop.signal)).status).toBe(
+      200,
+    );
   const done: Change[] = [];
   await Promise.all(
     Array.from({ length: 60 }, async (_, at) => {
       const key = `w/${at % 7}`;
       const isDelete = at % 5 === 4;
-      const init = isDelete ? { method: "DELETE", headers: { "if-match": "*" } } : { method: "PUT", body: `value ${at}` };
+      const init = isDelete
+        ? { method: "DELETE", headers: { "if-match": "*" } }
+        : { method: "PUT", body: `value ${at}` };
       const answer = await fetch(`${admin(at % 3)}/kv/${encodeURIComponent(key)}`, init);
       if (!answer.ok) return expect(answer.status).toBe(412); // deleted before
       const version = Number(answer.headers.get("x-cairn-version"));
-      done.push(isDelete ? { key, version, deleted: true } : { key, version, value: `value ${at}` });
+      done.push(
+        isDelete ? { key, version, deleted: true } : { key, version, value: `value ${at}` },
+      );
     }),
   );
   await fetch(`${admin(0)}/kv/other`, { method: "PUT", body: "not watched" });
-  const byKey = (rows: readonly Change[]): Change[] => [...rows].sort((a, b) => a.version - b.version || (a.key < b.key ? -1 : 1));
+  const byKey = (rows: readonly Change[]): Change[] =>
+    [...rows].sort((a, b) => a.version - b.version || (a.key < b.key ? -1 : 1));
   for (const lines of seen) {
     await eventually(
       () => changesOf(lines).length,
@@ -100,7 +136,9 @@ test("what clients of all nodes wrote is told on every node: each change once, i
     );
     const told = changesOf(lines);
     expect(byKey(told)).toEqual(byKey(done));
-    expect(told.map(({ version }) => version)).toEqual(told.map(({ version }) => version).sort((a, b) => a - b));
+    expect(told.map(({ version }) => version)).toEqual(
+      told.map(({ version }) => version).sort((a, b) => a - b),
+    );
   }
   expect(changesOf(seen[1] ?? [])).toEqual(changesOf(seen[0] ?? [])); // also within a version
   // behind a version: exactly the rest
@@ -129,7 +167,11 @@ test("keys are watched by a prefix that is no text", async () => {
     (changes) => changes.length > 0,
   );
   stop.abort();
-  expect(lines.find((line) => "version" in line)).toEqual({ keyBase64: "/wE=", version: version + 1, value: "x" });
+  expect(lines.find((line) => "version" in line)).toEqual({
+    keyBase64: "/wE=",
+    version: version + 1,
+    value: "x",
+  });
 });
 
 test("a watch asks for a prefix and a version, and for nothing else", async () => {
@@ -143,29 +185,49 @@ test("a version that nobody has is refused, one that is only not applied yet is 
   const written = await fetch(`${admin(0)}/kv/newest`, { method: "PUT", body: "x" });
   const newest = Number(written.headers.get("x-cairn-version"));
   const stop = new AbortController();
-  for (const at of [0, 1, 2]) expect((await follow(`${admin(at)}/kv/?watch=${newest}`, [], stop.signal)).status).toBe(200);
+  for (const at of [0, 1, 2])
+    expect((await follow(`${admin(at)}/kv/?watch=${newest}`, [], stop.signal)).status).toBe(200);
   stop.abort();
   for (const at of [0, 1, 2]) {
     const refused = await fetch(`${admin(at)}/kv/?watch=${newest + 1}`);
     expect([refused.status, await refused.text()]).toEqual([
       404,
-      expect.stringContaining(`behind version ${newest + 1} are asked for, the newest is ${newest}`),
+      expect.stringContaining(
+        `behind version ${newest + 1} are asked for, the newest is ${newest}`,
+      ),
     ]);
   }
   const command = await live.bench.run("kv", "watch", "--from", String(newest + 1));
-  expect([command.status, command.stderr]).toEqual([3, expect.stringContaining("error[NOT_FOUND]: changes behind version")]);
+  expect([command.status, command.stderr]).toEqual([
+    3,
+    expect.stringContaining("error[NOT_FOUND]: changes behind version"),
+  ]);
 });
 
 test("the watched node is killed: the command goes on at the next one, and loses and repeats nothing", async () => {
   const put = async (at: number, key: string, value: string): Promise<number> => {
     for (;;) {
-      const answer = await fetch(`${admin(at)}/kv/${encodeURIComponent(key)}`, { method: "PUT", body: value }).catch(() => null);
+      const answer = await fetch(`${admin(at)}/kv/${encodeURIComponent(key)}`, {
+        method: "PUT",
+        body: value,
+      }).catch(() => null);
       if (answer?.ok === true) return Number(answer.headers.get("x-cairn-version"));
       await Bun.sleep(100);
     }
   };
   const from = await put(1, "before", "x");
-  const child = live.bench.spawn("kv", "watch", "k/", "--from", String(from), "--limit", "8", "--json", "--timeout", "30s");
+  const child = live.bench.spawn(
+    "kv",
+    "watch",
+    "k/",
+    "--from",
+    String(from),
+    "--limit",
+    "8",
+    "--json",
+    "--timeout",
+    "30s",
+  );
   let output = "";
   const reading = (async () => {
     for await (const part of child.stdout) output += new TextDecoder().decode(part);
@@ -179,7 +241,11 @@ test("the watched node is killed: the command goes on at the next one, and loses
       );
       await live.kill(0); // the first node: the one that is watched
     }
-    written.push({ key: `k/${at % 3}`, version: await put(1 + (at % 2), `k/${at % 3}`, String(at)), value: String(at) });
+    written.push({
+      key: `k/${at % 3}`,
+      version: await put(1 + (at % 2), `k/${at % 3}`, String(at)),
+      value: String(at),
+    });
   }
   expect(await child.exited).toBe(0);
   await reading;
@@ -187,7 +253,9 @@ test("the watched node is killed: the command goes on at the next one, and loses
   // a write whose outcome was unknown while there was no leader may have happened before it was done again
   const told = lines.map((line) => JSON.parse(line) as Change);
   expect(new Set(told.map(({ version, key }) => `${version} ${key}`)).size).toBe(told.length);
-  expect(told.map(({ version }) => version)).toEqual(told.map(({ version }) => version).sort((a, b) => a - b));
+  expect(told.map(({ version }) => version)).toEqual(
+    told.map(({ version }) => version).sort((a, b) => a - b),
+  );
   expect(told.slice(0, 4)).toEqual(written.slice(0, 4));
 });
 
@@ -205,29 +273,44 @@ class Rows {
     },
     range: () => [],
   };
-  readonly snapshot = { get: (_: string, key: Uint8Array) => this.rows.get(key.toHex())?.[1] } as Pick<Snapshot, "get"> as Snapshot;
+  readonly snapshot = {
+    get: (_: string, key: Uint8Array) => this.rows.get(key.toHex())?.[1],
+  } as Pick<Snapshot, "get"> as Snapshot;
 
   decide(bodies: readonly Request[]): void {
     const version = this.last + 1;
-    const commands = bodies.map((body, id): Command => ({ id, isForwarded: false, deadlineMs: 0, from: "a" as NodeId, body }));
+    const commands = bodies.map(
+      (body, id): Command => ({ id, isForwarded: false, deadlineMs: 0, from: "a" as NodeId, body }),
+    );
     const { operations } = evaluate([kvService], commands, this.view, version);
     if (operations.length === 0) return;
     this.last = version;
-    for (const op of [...versionOps(version, encodeBatch(operations, new Uint8Array(32)), operations), lastOp(version)])
+    for (const op of [
+      ...versionOps(version, encodeBatch(operations, new Uint8Array(32)), operations),
+      lastOp(version),
+    ])
       if (op.op === "put") this.rows.set(op.key.toHex(), [op.key, op.value, version]);
       else this.rows.delete(op.key.toHex());
   }
 
   /** As a trim does it. */
   trim(first: number): void {
-    for (let version = 1; version < first; version++) this.rows.delete(replicatedKeys.version(version).toHex());
+    for (let version = 1; version < first; version++)
+      this.rows.delete(replicatedKeys.version(version).toHex());
     const key = replicatedKeys.first();
     this.rows.set(key.toHex(), [key, u64be(first), this.last]);
   }
 }
 
-const write = fc.record({ key: fc.constantFrom("a", "ab", "b", "ÿ"), isDelete: fc.boolean(), bytes: fc.constantFrom(0, 1, 90_000) });
-const runs = fc.array(fc.uniqueArray(write, { maxLength: 4, selector: ({ key }) => key }), { maxLength: 40, size: "max" });
+const write = fc.record({
+  key: fc.constantFrom("a", "ab", "b", "ÿ"),
+  isDelete: fc.boolean(),
+  bytes: fc.constantFrom(0, 1, 90_000),
+});
+const runs = fc.array(fc.uniqueArray(write, { maxLength: 4, selector: ({ key }) => key }), {
+  maxLength: 40,
+  size: "max",
+});
 
 test("pages behind any version are the changes that were made behind it", () => {
   fc.assert(
@@ -241,11 +324,18 @@ test("pages behind any version are the changes that were made behind it", () => 
           batch.map(({ key, isDelete, bytes }) =>
             isDelete
               ? { kind: "kv.delete", key: utf8(key), ifMatch: null }
-              : { kind: "kv.put", key: utf8(key), value: new Uint8Array(bytes).fill(version), ifMatch: null, ifNoneMatch: false },
+              : {
+                  kind: "kv.put",
+                  key: utf8(key),
+                  value: new Uint8Array(bytes).fill(version),
+                  ifMatch: null,
+                  ifNoneMatch: false,
+                },
           ),
         );
         for (const { key, isDelete, bytes } of batch) {
-          if (key.startsWith(prefix) && !(isDelete && !keys.has(key))) done.push(`${version} ${key} ${isDelete ? "-" : bytes}`);
+          if (key.startsWith(prefix) && !(isDelete && !keys.has(key)))
+            done.push(`${version} ${key} ${isDelete ? "-" : bytes}`);
           isDelete ? keys.delete(key) : keys.add(key);
         }
       }
@@ -254,13 +344,16 @@ test("pages behind any version are the changes that were made behind it", () => 
       for (let after = 0; after <= store.last + 1; after++) {
         const watch = { prefix: utf8(prefix), after };
         if (after + 1 < first) {
-          expect(() => changesAfter(store.snapshot, watch, changesOfVersion)).toThrow(`the first version kept is ${first}`);
+          expect(() => changesAfter(store.snapshot, watch, changesOfVersion)).toThrow(
+            `the first version kept is ${first}`,
+          );
           continue;
         }
         const told: string[] = [];
         for (let at = after, more = true; more; ) {
           const page = changesAfter(store.snapshot, { ...watch, after: at }, changesOfVersion);
-          for (const { key, version, value } of page.changes) told.push(`${version} ${new TextDecoder().decode(key)} ${value?.length ?? "-"}`);
+          for (const { key, version, value } of page.changes)
+            told.push(`${version} ${new TextDecoder().decode(key)} ${value?.length ?? "-"}`);
           expect(page.upTo).toBeGreaterThanOrEqual(at);
           ({ upTo: at, more } = page);
           if (!more) expect(at).toBe(Math.max(after, store.last));
@@ -275,14 +368,28 @@ test("pages behind any version are the changes that were made behind it", () => 
 test("a large value is encoded once for watchers of any prefix and at any place, and only so many are kept", () => {
   const rows = new Rows();
   const value = "x".repeat(1_000_000);
-  const putOf = (key: string, text: string): Request => ({ kind: "kv.put", key: utf8(key), value: utf8(text), ifMatch: null, ifNoneMatch: false });
-  for (let at = 0; at < 40; at++) rows.decide([putOf("small", "1"), putOf("large", value), putOf("last", "2")]);
-  const store: AppliedStore = { read: (work) => work(rows.snapshot), moved: async () => {}, stuck: () => null };
-  const piecesBehind = (after: number, prefix: string) => pageBehind(store, { prefix: utf8(prefix), after }).pieces;
-  const largeBehind = (after: number, prefix: string) => piecesBehind(after, prefix).find(({ length }) => length > value.length);
+  const putOf = (key: string, text: string): Request => ({
+    kind: "kv.put",
+    key: utf8(key),
+    value: utf8(text),
+    ifMatch: null,
+    ifNoneMatch: false,
+  });
+  for (let at = 0; at < 40; at++)
+    rows.decide([putOf("small", "1"), putOf("large", value), putOf("last", "2")]);
+  const store: AppliedStore = {
+    read: (work) => work(rows.snapshot),
+    moved: async () => {},
+    stuck: () => null,
+  };
+  const piecesBehind = (after: number, prefix: string) =>
+    pageBehind(store, { prefix: utf8(prefix), after }).pieces;
+  const largeBehind = (after: number, prefix: string) =>
+    piecesBehind(after, prefix).find(({ length }) => length > value.length);
   const told = Array.from({ length: 40 }, (_, after) => largeBehind(after, "l"));
   expect(told.includes(undefined)).toBe(false);
-  for (let after = 20; after < 40; after++) expect([after, largeBehind(after, "la") === told[after]]).toEqual([after, true]);
+  for (let after = 20; after < 40; after++)
+    expect([after, largeBehind(after, "la") === told[after]]).toEqual([after, true]);
   expect(largeBehind(0, "l") === told[0]).toBe(false);
   const lines = (prefix: string): unknown[] =>
     Buffer.concat(piecesBehind(0, prefix))
@@ -300,13 +407,35 @@ test("a large value is encoded once for watchers of any prefix and at any place,
 });
 
 /** Versions of one large value and so many empty ones. */
-function largeVersions({ versionCount, smallCount }: { readonly versionCount: number; readonly smallCount: number }) {
+function largeVersions({
+  versionCount,
+  smallCount,
+}: {
+  readonly versionCount: number;
+  readonly smallCount: number;
+}) {
   const rows = new Rows();
-  const putOf = (key: string, text: string): Request => ({ kind: "kv.put", key: utf8(key), value: utf8(text), ifMatch: null, ifNoneMatch: false });
-  const puts = [putOf("large", "x".repeat(20_000)), ...Array.from({ length: smallCount }, (_, n) => putOf(`${n}`, ""))];
+  const putOf = (key: string, text: string): Request => ({
+    kind: "kv.put",
+    key: utf8(key),
+    value: utf8(text),
+    ifMatch: null,
+    ifNoneMatch: false,
+  });
+  const puts = [
+    putOf("large", "x".repeat(20_000)),
+    ...Array.from({ length: smallCount }, (_, n) => putOf(`${n}`, "")),
+  ];
   for (let at = 0; at < versionCount; at++) rows.decide(puts);
-  const store: AppliedStore = { read: (work) => work(rows.snapshot), moved: async () => {}, stuck: () => null };
-  return { store, pageOf: (prefix: string, after = 0) => pageBehind(store, { prefix: utf8(prefix), after }) };
+  const store: AppliedStore = {
+    read: (work) => work(rows.snapshot),
+    moved: async () => {},
+    stuck: () => null,
+  };
+  return {
+    store,
+    pageOf: (prefix: string, after = 0) => pageBehind(store, { prefix: utf8(prefix), after }),
+  };
 }
 
 test("many short lines count for more than their bytes among those kept", () => {

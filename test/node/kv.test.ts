@@ -16,12 +16,22 @@ beforeAll(async () => {
 });
 afterAll(() => bench[Symbol.asyncDispose]());
 
-type Ask = { readonly method?: string; readonly headers?: Record<string, string>; readonly body?: string | Uint8Array<ArrayBuffer> };
-const ask = (at: number, path: string, init: Ask = {}): Promise<Response> => fetch(`${nodes[at]}/kv/${path}`, init);
-const put = (at: number, path: string, body: string, headers: Record<string, string> = {}): Promise<Response> =>
-  ask(at, path, { method: "PUT", body, headers });
+type Ask = {
+  readonly method?: string;
+  readonly headers?: Record<string, string>;
+  readonly body?: string | Uint8Array<ArrayBuffer>;
+};
+const ask = (at: number, path: string, init: Ask = {}): Promise<Response> =>
+  fetch(`${nodes[at]}/kv/${path}`, init);
+const put = (
+  at: number,
+  path: string,
+  body: string,
+  headers: Record<string, string> = {},
+): Promise<Response> => ask(at, path, { method: "PUT", body, headers });
 const versionOf = (answer: Response): number => Number(answer.headers.get("x-cairn-version"));
-const codeOf = async (answer: Response): Promise<string> => ((await answer.json()) as { error: { code: string } }).error.code;
+const codeOf = async (answer: Response): Promise<string> =>
+  ((await answer.json()) as { error: { code: string } }).error.code;
 
 describe("with all nodes", () => {
   test("what one node wrote every node reads, with the version that wrote it", async () => {
@@ -32,7 +42,9 @@ describe("with all nodes", () => {
       expect(await written.json()).toEqual({ version });
       for (const [from] of nodes.entries()) {
         const read = await ask(from, "colour");
-        expect([read.status, versionOf(read), read.headers.get("etag"), await read.text()]).toEqual([200, version, `"${version}"`, `blue ${at}`]);
+        expect([read.status, versionOf(read), read.headers.get("etag"), await read.text()]).toEqual(
+          [200, version, `"${version}"`, `blue ${at}`],
+        );
         expect(Number(read.headers.get("x-cairn-read-version"))).toBeGreaterThanOrEqual(version);
       }
       // a client reads its own write where it wrote it, without asking anybody
@@ -50,7 +62,11 @@ describe("with all nodes", () => {
   test("conditions are exact: a version, any version, none", async () => {
     const first = versionOf(await put(0, "guarded", "1", { "if-none-match": "*" }));
     const again = await put(1, "guarded", "2", { "if-none-match": "*" });
-    expect([again.status, versionOf(again), await codeOf(again)]).toEqual([412, first, "KV_CONDITION"]);
+    expect([again.status, versionOf(again), await codeOf(again)]).toEqual([
+      412,
+      first,
+      "KV_CONDITION",
+    ]);
     const second = versionOf(await put(2, "guarded", "2", { "if-match": `"${first}"` }));
     expect(second).toBeGreaterThan(first);
     const late = await put(0, "guarded", "3", { "if-match": `"${first}"` });
@@ -64,8 +80,15 @@ describe("with all nodes", () => {
 
   test("of writers that all saw one version, exactly one writes", async () => {
     const version = versionOf(await put(0, "race", "start"));
-    const answers = await Promise.all(Array.from({ length: 30 }, (_, at) => put(at % 3, "race", String(at), { "if-match": `"${version}"` })));
-    expect(answers.map(({ status }) => status).sort()).toEqual([200, ...Array.from({ length: 29 }, () => 412)]);
+    const answers = await Promise.all(
+      Array.from({ length: 30 }, (_, at) =>
+        put(at % 3, "race", String(at), { "if-match": `"${version}"` }),
+      ),
+    );
+    expect(answers.map(({ status }) => status).sort()).toEqual([
+      200,
+      ...Array.from({ length: 29 }, () => 412),
+    ]);
   });
 
   test("a removed key is gone, and removing it again is no error", async () => {
@@ -75,49 +98,90 @@ describe("with all nodes", () => {
     const read = await ask(2, "gone");
     expect([read.status, await codeOf(read)]).toEqual([404, "NOT_FOUND"]);
     expect(versionOf(read)).toBe(Number(read.headers.get("x-cairn-read-version")));
-    expect((await ask(0, "gone", { method: "DELETE", headers: { "if-match": "*" } })).status).toBe(412);
+    expect((await ask(0, "gone", { method: "DELETE", headers: { "if-match": "*" } })).status).toBe(
+      412,
+    );
   });
 
   test("a read heeds conditions too: 304 where the version is known, 412 where it is another one; a deletion takes only If-Match", async () => {
     const version = versionOf(await put(0, "known", "1"));
     const read = async (headers: Record<string, string>): Promise<unknown[]> => {
       const answer = await ask(1, "known", { headers });
-      return [answer.status, versionOf(answer), answer.headers.get("etag"), answer.headers.has("x-cairn-read-version")];
+      return [
+        answer.status,
+        versionOf(answer),
+        answer.headers.get("etag"),
+        answer.headers.has("x-cairn-read-version"),
+      ];
     };
     const etag = `"${version}"`;
     expect(await read({ "if-none-match": etag })).toEqual([304, version, etag, true]);
-    expect(await read({ "if-none-match": `"of, another", W/${etag}` })).toEqual([304, version, etag, true]);
-    expect(await read({ "if-none-match": '"1"', "if-match": `"1", ${etag}` })).toEqual([200, version, etag, true]);
+    expect(await read({ "if-none-match": `"of, another", W/${etag}` })).toEqual([
+      304,
+      version,
+      etag,
+      true,
+    ]);
+    expect(await read({ "if-none-match": '"1"', "if-match": `"1", ${etag}` })).toEqual([
+      200,
+      version,
+      etag,
+      true,
+    ]);
     expect(await read({ "if-match": `W/${etag}` })).toEqual([412, version, null, true]); // a strong comparison
     expect(await read({ "if-match": '"1"' })).toEqual([412, version, null, true]);
     expect((await ask(1, "unknown", { headers: { "if-match": "*" } })).status).toBe(412);
-    expect((await ask(0, "known", { method: "DELETE", headers: { "if-none-match": "*" } })).status).toBe(400);
+    expect(
+      (await ask(0, "known", { method: "DELETE", headers: { "if-none-match": "*" } })).status,
+    ).toBe(400);
     for (const wrong of [String(version), `${etag} ${etag}`, `*, ${etag}`])
       expect((await ask(0, "known", { headers: { "if-none-match": wrong } })).status).toBe(400);
     expect((await ask(0, "?limit=0")).status).toBe(400);
   });
 
   test("a list is in key order, page by page, from one state", async () => {
-    await Promise.all(Array.from({ length: 25 }, (_, at) => put(at % 3, `list%2F${String(at).padStart(2, "0")}`, `value ${at}`)));
+    await Promise.all(
+      Array.from({ length: 25 }, (_, at) =>
+        put(at % 3, `list%2F${String(at).padStart(2, "0")}`, `value ${at}`),
+      ),
+    );
     const seen: string[] = [];
     for (let after = ""; ; after = seen.at(-1) ?? "") {
-      const page = await ask(1, `?prefix=list/&limit=10${after === "" ? "" : `&after=${encodeURIComponent(after)}`}`);
+      const page = await ask(
+        1,
+        `?prefix=list/&limit=10${after === "" ? "" : `&after=${encodeURIComponent(after)}`}`,
+      );
       const rows = (await page.text()).trimEnd().split("\n").filter(Boolean);
       seen.push(...rows.map((row) => (JSON.parse(row) as { key: string }).key));
       if (page.headers.get("x-cairn-more") === "false") break;
     }
-    expect(seen).toEqual(Array.from({ length: 25 }, (_, at) => `list/${String(at).padStart(2, "0")}`));
+    expect(seen).toEqual(
+      Array.from({ length: 25 }, (_, at) => `list/${String(at).padStart(2, "0")}`),
+    );
   });
 
   test("keys that are no text are listed: by prefix, page by page, and by the command", async () => {
     const names = Array.from({ length: 0x80 }, (_, at) => `%${(0x80 + at).toString(16)}`);
-    const keys = names.map((name) => Uint8Array.of(Number.parseInt(name.slice(1), 16), 1).toBase64());
+    const keys = names.map((name) =>
+      Uint8Array.of(Number.parseInt(name.slice(1), 16), 1).toBase64(),
+    );
     const large = "x".repeat(1_048_576); // four of them are more than a page
     await Promise.all(names.map((name, at) => put(at % 3, `${name}%01`, at < 6 ? large : "x")));
-    const keysIn = (text: string): unknown[] => text.split("\n").flatMap((row) => (row === "" ? [] : (JSON.parse(row) as { keyBase64?: string }).keyBase64));
+    const keysIn = (text: string): unknown[] =>
+      text
+        .split("\n")
+        .flatMap((row) =>
+          row === "" ? [] : (JSON.parse(row) as { keyBase64?: string }).keyBase64,
+        );
     for (const [at, name] of names.entries()) {
-      expect([name, keysIn(await (await ask(1, `?prefix=${name}`)).text())]).toEqual([name, keys.slice(at, at + 1)]);
-      expect([name, keysIn(await (await ask(1, `?after=${name}%01&limit=1`)).text())]).toEqual([name, keys.slice(at + 1, at + 2)]);
+      expect([name, keysIn(await (await ask(1, `?prefix=${name}`)).text())]).toEqual([
+        name,
+        keys.slice(at, at + 1),
+      ]);
+      expect([name, keysIn(await (await ask(1, `?after=${name}%01&limit=1`)).text())]).toEqual([
+        name,
+        keys.slice(at + 1, at + 2),
+      ]);
     }
     const listed = await bench.run("kv", "scan", "--after", "\x7f", "--limit", "10", "--json");
     expect([listed.status, keysIn(listed.stdout)]).toEqual([0, keys.slice(0, 10)]);
@@ -127,9 +191,14 @@ describe("with all nodes", () => {
 
   test("a list tells the version to watch from where that is asked for: once, before its rows, and also without any", async () => {
     const readVersion = versionOf(await put(0, "listed", "x"));
-    const paged = (await bench.run("kv", "scan", "--after", "\x7f", "--read-version", "--json")).stdout; // the pages of the test before
-    expect(paged).toBe(`{"readVersion":${readVersion}}\n${(await bench.run("kv", "scan", "--after", "\x7f", "--json")).stdout}`);
-    expect((await bench.run("kv", "scan", "unlisted", "--read-version")).stdout).toBe(`${readVersion}\n`);
+    const paged = (await bench.run("kv", "scan", "--after", "\x7f", "--read-version", "--json"))
+      .stdout; // the pages of the test before
+    expect(paged).toBe(
+      `{"readVersion":${readVersion}}\n${(await bench.run("kv", "scan", "--after", "\x7f", "--json")).stdout}`,
+    );
+    expect((await bench.run("kv", "scan", "unlisted", "--read-version")).stdout).toBe(
+      `${readVersion}\n`,
+    );
   });
 
   test("a byte order mark at the beginning of a key and of a value is told with them", async () => {
@@ -141,14 +210,23 @@ describe("with all nodes", () => {
       ["watch", key, "--from", String(version - 1), "--limit", "1"],
     ]) {
       const { status, stdout } = await bench.run("kv", ...words, "--json");
-      expect([words[0], status, JSON.parse(stdout)]).toMatchObject([words[0], 0, { key, version, value }]);
+      expect([words[0], status, JSON.parse(stdout)]).toMatchObject([
+        words[0],
+        0,
+        { key, version, value },
+      ]);
     }
   });
 
   test("one row a key, whatever the value holds: it neither forges rows nor reaches the terminal", async () => {
-    const values = { "row/1": "a\nrow/9\t1\tforged", "row/2\t": "\x1b[2J\0\x9b\\n\r\u2028", "row/3": "base64:AA==" };
+    const values = {
+      "row/1": "a\nrow/9\t1\tforged",
+      "row/2\t": "\x1b[2J\0\x9b\\n\r\u2028",
+      "row/3": "base64:AA==",
+    };
     const versions: number[] = [];
-    for (const [key, value] of Object.entries(values)) versions.push(versionOf(await put(0, encodeURIComponent(key), value)));
+    for (const [key, value] of Object.entries(values))
+      versions.push(versionOf(await put(0, encodeURIComponent(key), value)));
     versions.push(versionOf(await ask(0, "row%2F4", { method: "PUT", body: Uint8Array.of(0xff) })));
     const rows = [
       ["row/1", "a\\nrow/9\\t1\\tforged"],
@@ -157,7 +235,15 @@ describe("with all nodes", () => {
       ["row/4", "base64:/w=="],
     ].map(([key, value], at) => `${key}\t${versions[at]}\t${value}\n`);
     expect((await bench.run("kv", "scan", "row/")).stdout).toBe(rows.join(""));
-    const watched = await bench.run("kv", "watch", "row/", "--from", String((versions[0] ?? 0) - 1), "--limit", "4");
+    const watched = await bench.run(
+      "kv",
+      "watch",
+      "row/",
+      "--from",
+      String((versions[0] ?? 0) - 1),
+      "--limit",
+      "4",
+    );
     expect(watched.stdout).toBe(rows.map((row) => `put\t${row}`).join(""));
     expect((await bench.run("kv", "get", "row/1")).stdout).toBe(values["row/1"]);
   });
@@ -199,12 +285,22 @@ describe("with all nodes", () => {
 });
 
 test("a cluster that another `up --run` makes is not what commands without --cluster mean", async () => {
-  const child = bench.spawn("up", "--data", `${bench.folder}/other`, "--nodes", "1", "--run", "echo runs; read line");
+  const child = bench.spawn(
+    "up",
+    "--data",
+    `${bench.folder}/other`,
+    "--nodes",
+    "1",
+    "--run",
+    "echo runs; read line",
+  );
   await child.stdout.getReader().read();
   const asked = await bench.run("node", "status", "--json");
-  expect((JSON.parse(`[${asked.stdout.trimEnd().replaceAll("\n", ",")}]`) as { dir: string }[]).map(({ dir }) => dir)).toEqual(
-    ready.nodes.map(({ dir }) => dir),
-  );
+  expect(
+    (JSON.parse(`[${asked.stdout.trimEnd().replaceAll("\n", ",")}]`) as { dir: string }[]).map(
+      ({ dir }) => dir,
+    ),
+  ).toEqual(ready.nodes.map(({ dir }) => dir));
   child.stdin.end();
   expect(await child.exited).toBe(1); // as `read` says of an end
 }, 30_000);
@@ -213,7 +309,12 @@ test("the leader dies: writes are back; a majority dies: the error names the sil
   const version = versionOf(await put(0, "kept", "safe"));
   process.kill(ready.nodes[0]?.pid ?? 0, "SIGKILL");
   let after = await put(1, "kept", "safer"); // what was on its way to the dead leader may have an unknown outcome
-  for (const untilMs = performance.now() + LEADER_MS; !after.ok && performance.now() < untilMs; after = await put(1, "kept", "safer")) await Bun.sleep(50);
+  for (
+    const untilMs = performance.now() + LEADER_MS;
+    !after.ok && performance.now() < untilMs;
+    after = await put(1, "kept", "safer")
+  )
+    await Bun.sleep(50);
   expect(after.status).toBe(200);
   expect(versionOf(after)).toBeGreaterThan(version);
   process.kill(ready.nodes[2]?.pid ?? 0, "SIGKILL");
@@ -227,5 +328,8 @@ test("the leader dies: writes are back; a majority dies: the error names the sil
   expect([old.status, versionOf(old), await old.text()]).toEqual([200, versionOf(after), "safer"]);
   const health = await fetch(`${nodes[1]}/health`);
   expect(health.status).toBe(503);
-  expect(await health.json()).toMatchObject({ ready: false, missing: [{ task: "cluster", step: "quorum" }] });
+  expect(await health.json()).toMatchObject({
+    ready: false,
+    missing: [{ task: "cluster", step: "quorum" }],
+  });
 });

@@ -81,7 +81,8 @@ export class Links implements Disposable {
 
   /** Nothing passes between this node and the others, in neither direction, or only what the others began. */
   isolate(id: string, direction: "both" | "outgoing" = "both"): void {
-    for (const [name, way] of this.ways) if (name.startsWith(`${id} `) || (direction === "both" && name.endsWith(` ${id}`))) way.cut();
+    for (const [name, way] of this.ways)
+      if (name.startsWith(`${id} `) || (direction === "both" && name.endsWith(` ${id}`))) way.cut();
   }
 
   heal(): void {

@@ -4,12 +4,27 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import { listsInTurn } from "../../src/engine/node/replica/list-turns.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 
-const scan = (local: boolean): Request => ({ kind: "kv.scan", prefix: utf8(""), after: null, limit: 1, local, minVersion: 0 });
+const scan = (local: boolean): Request => ({
+  kind: "kv.scan",
+  prefix: utf8(""),
+  after: null,
+  limit: 1,
+  local,
+  minVersion: 0,
+});
 
 test("two lists at a time: others pass them, and a late one has less time left", async () => {
-  const asked: { readonly kind: string; readonly patienceMs: number | undefined; end(): void }[] = [];
+  const asked: { readonly kind: string; readonly patienceMs: number | undefined; end(): void }[] =
+    [];
   const ask = listsInTurn(
-    (body, patienceMs) => new Promise<Answer>((resolve) => asked.push({ kind: body.kind, patienceMs, end: () => resolve({ kind: "kv.rows" } as Answer) })),
+    (body, patienceMs) =>
+      new Promise<Answer>((resolve) =>
+        asked.push({
+          kind: body.kind,
+          patienceMs,
+          end: () => resolve({ kind: "kv.rows" } as Answer),
+        }),
+      ),
   );
   const lists = [scan(false), scan(false), scan(false)].map((body) => ask(body, 1_000));
   expect(asked.length).toBe(2);

@@ -8,7 +8,10 @@ beforeEach(() => void jest.useFakeTimers());
 afterEach(() => void jest.useRealTimers());
 
 /** A process's stream, to be written to by hand. */
-function stream(): { readonly readable: ReadableStream<Uint8Array<ArrayBuffer>>; say(text: string): Promise<void> } {
+function stream(): {
+  readonly readable: ReadableStream<Uint8Array<ArrayBuffer>>;
+  say(text: string): Promise<void>;
+} {
   const { readable, writable } = new TransformStream<Uint8Array<ArrayBuffer>>();
   const writer = writable.getWriter();
   return { readable, say: (text) => writer.write(new Uint8Array(utf8(text))) };
@@ -17,7 +20,9 @@ function stream(): { readonly readable: ReadableStream<Uint8Array<ArrayBuffer>>;
 test("a node that reads its store again for minutes is waited for as long as it says so", async () => {
   const [stdout, stderr] = [stream(), stream()];
   let heard = Promise.withResolvers<string>();
-  const { ready } = listenTo({ stdout: stdout.readable, stderr: stderr.readable }, (line) => heard.resolve(line));
+  const { ready } = listenTo({ stdout: stdout.readable, stderr: stderr.readable }, (line) =>
+    heard.resolve(line),
+  );
   for (let minute = 0; minute < 5; minute++) {
     jest.advanceTimersByTime(59_000);
     await stderr.say(`${minute} so far\n`);
@@ -48,5 +53,6 @@ test("one that copies a large store is waited for as long as its copy goes on", 
   expect(copying).toBeGreaterThan(first);
   const further = await untilMs("sync", "copying: 2 chunks");
   expect(further).toBeGreaterThan(copying);
-  for (const again of ["copying: 2 chunks", "copying: 1 chunks"]) expect(await untilMs("sync", again)).toBe(further);
+  for (const again of ["copying: 2 chunks", "copying: 1 chunks"])
+    expect(await untilMs("sync", again)).toBe(further);
 });

@@ -1,6 +1,15 @@
 /** Three real nodes for the tests of one file: up before the first, gone after the last, and killed and started again in between. */
 import { afterAll, beforeAll } from "bun:test";
-import { eventually, FROM_SOURCE, healthOf, isAlive, type Ready, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
+import {
+  eventually,
+  FROM_SOURCE,
+  healthOf,
+  isAlive,
+  type Ready,
+  type ReadyNode,
+  statusOf,
+  UpBench,
+} from "./up-bench.ts";
 
 /** A start, with an election behind it, on a busy machine. */
 const READY_MS = 60_000;
@@ -74,7 +83,10 @@ export class LiveCluster {
 }
 
 /** To be called once, where a file begins. */
-export function liveCluster(program: readonly string[] = FROM_SOURCE, withinMs?: number): LiveCluster {
+export function liveCluster(
+  program: readonly string[] = FROM_SOURCE,
+  withinMs?: number,
+): LiveCluster {
   const live = new LiveCluster();
   beforeAll(() => live.open(program), withinMs);
   afterAll(() => live.close());

@@ -24,7 +24,9 @@ test("a held lock is refused with its owner, and free again when released; the f
       code: "MERGE_STEP_BUSY",
       message: `${path} is locked by process ${process.pid}`,
     });
-    await expect(lockFile(path, { busy: () => new EngineError("NODE_RUNNING", "mine") })).rejects.toMatchObject({ code: "NODE_RUNNING", message: "mine" });
+    await expect(
+      lockFile(path, { busy: () => new EngineError("NODE_RUNNING", "mine") }),
+    ).rejects.toMatchObject({ code: "NODE_RUNNING", message: "mine" });
     await lock.release();
     await lock.release();
     expect(existsSync(path)).toBe(true);
@@ -44,7 +46,9 @@ test("a waiter that is told to stop waits no longer", () =>
 test("a waiter gets the lock when it is released, and is refused when its time is over", () =>
   withFolder(async (path) => {
     const first = await lockFile(path, { busy: "MERGE_STEP_BUSY" });
-    await expect(lockFile(path, { wait: true, waitMs: 60, busy: "MERGE_STEP_BUSY" })).rejects.toMatchObject({ code: "MERGE_STEP_BUSY" });
+    await expect(
+      lockFile(path, { wait: true, waitMs: 60, busy: "MERGE_STEP_BUSY" }),
+    ).rejects.toMatchObject({ code: "MERGE_STEP_BUSY" });
     const order: string[] = [];
     const second = lockFile(path, { wait: true, busy: "MERGE_STEP_BUSY" }).then((lock) => {
       order.push("second has it");
@@ -62,7 +66,9 @@ test("kill -9 of the owner gives the lock back, though a child of it lives on", 
     const child = startChild("lock", path);
     for await (const line of lines<{ locked: boolean; child: number }>(child)) {
       expect(line.locked).toBe(true);
-      await expect(lockFile(path, { busy: "NODE_RUNNING" })).rejects.toThrow(`is locked by process ${child.pid}`);
+      await expect(lockFile(path, { busy: "NODE_RUNNING" })).rejects.toThrow(
+        `is locked by process ${child.pid}`,
+      );
       child.kill("SIGKILL");
       await child.exited;
       await using lock = await lockFile(path, { wait: true, waitMs: 5_000, busy: "NODE_RUNNING" });
@@ -77,7 +83,9 @@ test("a full disk has no room for the owner's name, and the lock is held all the
     const child = startChild("lock", path, { fileKiBMax: 0 });
     const line = (await lines<{ locked: boolean; child: number }>(child).next()).value;
     expect(line?.locked).toBe(true);
-    await expect(lockFile(path, { busy: "NODE_RUNNING" })).rejects.toThrow("is locked by process unknown");
+    await expect(lockFile(path, { busy: "NODE_RUNNING" })).rejects.toThrow(
+      "is locked by process unknown",
+    );
     child.kill("SIGKILL");
     process.kill(line?.child as number, "SIGKILL");
     await child.exited;

@@ -34,15 +34,19 @@ beforeAll(async () => {
 });
 afterAll(() => bench[Symbol.asyncDispose]());
 
-const post = (path: string, body: Uint8Array): Promise<Response> => fetch(`${log}/${path}`, { method: "POST", body });
-const codeOf = async (answer: Response): Promise<string> => ((await answer.json()) as { error: { code: string } }).error.code;
-const bytesOf = async (answer: Response): Promise<Uint8Array> => new Uint8Array(await answer.arrayBuffer());
+const post = (path: string, body: Uint8Array): Promise<Response> =>
+  fetch(`${log}/${path}`, { method: "POST", body });
+const codeOf = async (answer: Response): Promise<string> =>
+  ((await answer.json()) as { error: { code: string } }).error.code;
+const bytesOf = async (answer: Response): Promise<Uint8Array> =>
+  new Uint8Array(await answer.arrayBuffer());
 
 /** One round of the merge, in this process: the node's own runs none. */
 async function round(): Promise<void> {
   const node = await loadNode(ready.nodes[0]?.dir ?? "");
   const steps = await openSteps(node);
-  for (const storage of node.merge.storages) expect((await steps.run({ step: "fetch", storage })).error).toBeUndefined();
+  for (const storage of node.merge.storages)
+    expect((await steps.run({ step: "fetch", storage })).error).toBeUndefined();
   expect((await steps.run({ step: "queue" })).error).toBeUndefined();
   expect((await distributed(steps)).error).toBeUndefined();
   await steps.close();
@@ -52,7 +56,9 @@ async function round(): Promise<void> {
 function raw(target: string, port = log): Promise<string> {
   const url = new URL(port);
   return new Promise((resolve) => {
-    const socket = connect(Number(url.port), url.hostname, () => socket.write(`GET ${target} HTTP/1.1\r\nHost: ${url.host}\r\nConnection: close\r\n\r\n`));
+    const socket = connect(Number(url.port), url.hostname, () =>
+      socket.write(`GET ${target} HTTP/1.1\r\nHost: ${url.host}\r\nConnection: close\r\n\r\n`),
+    );
     let text = "";
     socket.on("data", (chunk: Uint8Array) => {
       text += Buffer.from(chunk).toString("latin1");
@@ -87,7 +93,15 @@ describe("add", () => {
       [post("add?wait=signed&timeoutMs=30001", utf8("x")), 400, "USAGE"],
       [post("add-many?wait=signed", new Uint8Array(2 * 4_097)), 400, "USAGE"], // so many empty ones
       [fetch(`${log}/add`), 405, "HTTP_METHOD"],
-      [fetch(`${log}/add`, { method: "POST", body: "x", headers: { "sec-fetch-site": "cross-site" } }), 403, "NOT_ALLOWED"],
+      [
+        fetch(`${log}/add`, {
+          method: "POST",
+          body: "x",
+          headers: { "sec-fetch-site": "cross-site" },
+        }),
+        403,
+        "NOT_ALLOWED",
+      ],
     ];
     for (const [asked, status, code] of cases) {
       const answer = await asked;
@@ -115,7 +129,11 @@ describe("add", () => {
     expect(lines).toHaveLength(5);
     const vkey = parseVkey(ready.log.vkey);
     for (const [at, line] of lines.entries()) {
-      const { index, proof, receipt } = JSON.parse(line) as { index: number; proof: string; receipt: { leafHash: string } };
+      const { index, proof, receipt } = JSON.parse(line) as {
+        index: number;
+        proof: string;
+        receipt: { leafHash: string };
+      };
       const leaf = leafHashes(bundleOf([entries[at] as Uint8Array]));
       expect(receipt.leafHash).toBe(toHex(leaf));
       expect(parseProof(proof).index).toBe(index);
@@ -129,22 +147,31 @@ describe("read", () => {
 
   test("checkpoint, tiles and entries lead to one root", async () => {
     const checkpoint = await fetch(`${log}/checkpoint`);
-    expect([checkpoint.status, checkpoint.headers.get("content-type"), checkpoint.headers.get("cache-control")]).toEqual([
-      200,
-      "text/plain; charset=utf-8",
-      "max-age=2",
-    ]);
+    expect([
+      checkpoint.status,
+      checkpoint.headers.get("content-type"),
+      checkpoint.headers.get("cache-control"),
+    ]).toEqual([200, "text/plain; charset=utf-8", "max-age=2"]);
     const vkey = parseVkey(ready.log.vkey);
-    const head = openCheckpoint(await bytesOf(checkpoint), { origin: vkey.name, publicKey: vkey.publicKey });
+    const head = openCheckpoint(await bytesOf(checkpoint), {
+      origin: vkey.name,
+      publicKey: vkey.publicKey,
+    });
     expect(head.size).toBe(size);
-    const tiles = await Promise.all(["tile/0/000", `tile/0/001.p/${size - 256}`].map((path) => fetch(`${log}/${path}`)));
+    const tiles = await Promise.all(
+      ["tile/0/000", `tile/0/001.p/${size - 256}`].map((path) => fetch(`${log}/${path}`)),
+    );
     for (const tile of tiles) {
       expect(tile.headers.get("content-type")).toBe("application/octet-stream");
       expect(tile.headers.get("cache-control")).toContain("immutable");
     }
     const hashes = concatBytes(...(await Promise.all(tiles.map(bytesOf))));
     expect(toHex(rootOf(hashes))).toBe(toHex(head.root));
-    const bundles = await Promise.all(["tile/entries/000", `tile/entries/001.p/${size - 256}`].map(async (path) => bytesOf(await fetch(`${log}/${path}`))));
+    const bundles = await Promise.all(
+      ["tile/entries/000", `tile/entries/001.p/${size - 256}`].map(async (path) =>
+        bytesOf(await fetch(`${log}/${path}`)),
+      ),
+    );
     expect(toHex(concatBytes(...bundles.map(leafHashes)))).toBe(toHex(hashes));
     const upper = await bytesOf(await fetch(`${log}/tile/1/000.p/1`));
     expect(toHex(upper)).toBe(toHex(rootOf(hashes.subarray(0, 256 * 32))));
@@ -152,7 +179,10 @@ describe("read", () => {
 
   test("a smaller width of a partial tile is a prefix of the larger", async () => {
     const whole = await bytesOf(await fetch(`${log}/tile/0/001.p/40`));
-    for (const width of [1, 7, 39]) expect(await bytesOf(await fetch(`${log}/tile/0/001.p/${width}`))).toEqual(whole.slice(0, width * 32));
+    for (const width of [1, 7, 39])
+      expect(await bytesOf(await fetch(`${log}/tile/0/001.p/${width}`))).toEqual(
+        whole.slice(0, width * 32),
+      );
   });
 
   test("beyond the published size, and every other spelling of a path, is 404 that nobody may cache", async () => {
@@ -190,14 +220,29 @@ describe("read", () => {
     const vkey = parseVkey(ready.log.vkey);
     const leaf = leafHashes(bundleOf([entries[200] as Uint8Array]));
     const byHash = await fetch(`${log}/proof?hash=${toHex(leaf)}`);
-    expect([byHash.headers.get("content-type"), byHash.headers.get("cache-control")]).toEqual(["text/plain; charset=utf-8", "no-store"]);
+    expect([byHash.headers.get("content-type"), byHash.headers.get("cache-control")]).toEqual([
+      "text/plain; charset=utf-8",
+      "no-store",
+    ]);
     const proof = parseProof(await byHash.text());
     expect(openProof(proof, { vkey, leaf }).size).toBe(size);
-    expect(await (await fetch(`${log}/proof?index=${proof.index}`)).text()).toBe(await (await fetch(`${log}/proof?hash=${toHex(leaf)}`)).text());
+    expect(await (await fetch(`${log}/proof?index=${proof.index}`)).text()).toBe(
+      await (await fetch(`${log}/proof?hash=${toHex(leaf)}`)).text(),
+    );
     await post("add", utf8("one more"));
     await round();
-    expect(openProof(parseProof(await (await fetch(`${log}/proof?index=${proof.index}&size=${size}`)).text()), { vkey, leaf }).size).toBe(size);
-    expect(openProof(parseProof(await (await fetch(`${log}/proof?index=${proof.index}`)).text()), { vkey, leaf }).size).toBe(size + 1);
+    expect(
+      openProof(
+        parseProof(await (await fetch(`${log}/proof?index=${proof.index}&size=${size}`)).text()),
+        { vkey, leaf },
+      ).size,
+    ).toBe(size);
+    expect(
+      openProof(parseProof(await (await fetch(`${log}/proof?index=${proof.index}`)).text()), {
+        vkey,
+        leaf,
+      }).size,
+    ).toBe(size + 1);
     for (const [query, status, code] of [
       ["", 400, "USAGE"],
       [`index=1&hash=${toHex(leaf)}`, 400, "USAGE"],
@@ -217,7 +262,12 @@ describe("read", () => {
 
   test("what the log is; HEAD; and methods that it does not have", async () => {
     for (const address of [log, `${log}/`])
-      expect(await (await fetch(address)).json()).toMatchObject({ origin: ready.log.origin, vkey: ready.log.vkey, publishedSize: size + 1, cosigners: [] });
+      expect(await (await fetch(address)).json()).toMatchObject({
+        origin: ready.log.origin,
+        vkey: ready.log.vkey,
+        publishedSize: size + 1,
+        cosigners: [],
+      });
     const head = await fetch(`${log}/checkpoint`, { method: "HEAD" });
     expect([head.status, await head.text()]).toEqual([200, ""]);
     const refused = await fetch(`${log}/checkpoint`, { method: "DELETE" });
@@ -229,11 +279,21 @@ describe("admin", () => {
   test("health, status and metrics of a node that is ready", async () => {
     expect(await (await fetch(`${admin}/health`)).json()).toEqual({ ready: true, missing: [] });
     const status = (await (await fetch(`${admin}/status`)).json()) as ReadyLine & { log: object };
-    expect(status).toMatchObject({ id: "a", ready: true, roles: ["primary", "storage", "frontend"] });
-    expect(status.log).toMatchObject({ publishedSize: COUNT + 3, merge: { currentSize: COUNT + 3, signedSize: COUNT + 3, latch: null } });
+    expect(status).toMatchObject({
+      id: "a",
+      ready: true,
+      roles: ["primary", "storage", "frontend"],
+    });
+    expect(status.log).toMatchObject({
+      publishedSize: COUNT + 3,
+      merge: { currentSize: COUNT + 3, signedSize: COUNT + 3, latch: null },
+    });
     const metrics = await (await fetch(`${admin}/metrics`)).text();
     expect(metrics).toContain(`cairn_log_size_entries{state="published"} ${COUNT + 3}\n`);
-    for (const line of metrics.trimEnd().split("\n")) expect(line).toMatch(/^(# (HELP|TYPE) cairn_\w+ .+|cairn_\w+(\{\w+="[^"]*"\})? -?[0-9.e+-]+)$/);
+    for (const line of metrics.trimEnd().split("\n"))
+      expect(line).toMatch(
+        /^(# (HELP|TYPE) cairn_\w+ .+|cairn_\w+(\{\w+="[^"]*"\})? -?[0-9.e+-]+)$/,
+      );
   });
 
   test("a Host header of another name is refused: a page cannot make itself local by DNS", async () => {
@@ -244,12 +304,18 @@ describe("admin", () => {
       ["localhost", 200],
       [`127.0.0.1:${new URL(admin).port}`, 200],
     ] as const)
-      expect([host, (await fetch(`${admin}/health`, { headers: { host } })).status]).toEqual([host, status]);
+      expect([host, (await fetch(`${admin}/health`, { headers: { host } })).status]).toEqual([
+        host,
+        status,
+      ]);
   });
 
   test("a web page is refused: a browser would let any of them post here", async () => {
-    const post = (headers: Record<string, string>): Promise<Response> => fetch(`${admin}/sync/force`, { method: "POST", headers });
-    expect((await post({ origin: "http://evil.example", "content-type": "text/plain" })).status).toBe(403);
+    const post = (headers: Record<string, string>): Promise<Response> =>
+      fetch(`${admin}/sync/force`, { method: "POST", headers });
+    expect(
+      (await post({ origin: "http://evil.example", "content-type": "text/plain" })).status,
+    ).toBe(403);
     expect((await post({ origin: "null" })).status).toBe(403);
     expect((await fetch(`${admin}/health`, { headers: { origin: admin } })).status).toBe(403);
   });
@@ -258,6 +324,7 @@ describe("admin", () => {
     expect((await fetch(`${admin}/nope`)).status).toBe(404);
     expect((await fetch(`${admin}/health?x=1`)).status).toBe(200);
     expect((await fetch(`${admin}/health`, { method: "POST" })).status).toBe(405);
-    for (const target of ["constructor", "toString", "__proto__", "*"]) expect(await raw(target, admin)).toStartWith("HTTP/1.1 404 ");
+    for (const target of ["constructor", "toString", "__proto__", "*"])
+      expect(await raw(target, admin)).toStartWith("HTTP/1.1 404 ");
   });
 });

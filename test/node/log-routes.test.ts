@@ -11,11 +11,22 @@ import { A, bundle, hashesOf, range } from "../merge/fixture.ts";
 import { QueueCluster } from "../merge/queue-cluster.ts";
 
 /** Adds entries that `cluster` has taken already; the answer, and how often the event loop turned meanwhile. */
-async function addTo({ config, primary }: QueueCluster, numbers: readonly number[], query: string): Promise<{ answer: HttpAnswer; turnCount: number }> {
-  const added = { kind: "added", lines: utf8('{"receipt":1}\n'.repeat(numbers.length)), hashes: hashesOf(...numbers) };
+async function addTo(
+  { config, primary }: QueueCluster,
+  numbers: readonly number[],
+  query: string,
+): Promise<{ answer: HttpAnswer; turnCount: number }> {
+  const added = {
+    kind: "added",
+    lines: utf8('{"receipt":1}\n'.repeat(numbers.length)),
+    hashes: hashesOf(...numbers),
+  };
   const port = {
     node: { merge: config, self: { name: A, roles: ["storage"] } },
-    disk: { snapshot: () => Object.assign(new DiskSnapshot(primary.image, "test"), { [Symbol.dispose]: () => {} }) },
+    disk: {
+      snapshot: () =>
+        Object.assign(new DiskSnapshot(primary.image, "test"), { [Symbol.dispose]: () => {} }),
+    },
     ask: () => Promise.resolve(added),
   } as unknown as LogPort;
   let turnCount = 0;
@@ -44,7 +55,11 @@ test("the proofs of a thousand entries leave the node time for others", async ()
   cluster.round();
   const root = new LogReader(cluster.snap, config.log).rootAt(numbers.length);
   const head = { epoch: 1, size: numbers.length, root, note: utf8("the head\n"), timeMs: 0 };
-  primary.image = applyFlush(primary.image, { change: "commit", db: "log", batch: [rows.putPublished(config.log, head)] });
+  primary.image = applyFlush(primary.image, {
+    change: "commit",
+    db: "log",
+    batch: [rows.putPublished(config.log, head)],
+  });
   const { answer, turnCount } = await addTo(cluster, numbers, "wait=signed");
   const lines = new TextDecoder().decode(answer.body).trimEnd().split("\n");
   expect([answer.status, lines.map((line) => JSON.parse(line).index)]).toEqual([200, numbers]);
@@ -56,21 +71,40 @@ test("so does looking for many entries, of which the last is not there yet", asy
   const numbers = range(0, 10_000);
   cluster.add(A, ...numbers);
   cluster.round();
-  const { answer, turnCount } = await addTo(cluster, [...numbers, 10_000], "wait=sequenced&timeoutMs=1");
+  const { answer, turnCount } = await addTo(
+    cluster,
+    [...numbers, 10_000],
+    "wait=sequenced&timeoutMs=1",
+  );
   expect(answer.status).toBe(202);
   expect(turnCount).toBeGreaterThan(5);
   cluster.add(A, 10_000);
   cluster.round();
-  const { answer: whole } = await addTo(cluster, [...numbers, 10_000], "wait=sequenced&timeoutMs=1");
+  const { answer: whole } = await addTo(
+    cluster,
+    [...numbers, 10_000],
+    "wait=sequenced&timeoutMs=1",
+  );
   const lines = new TextDecoder().decode(whole.body).trimEnd().split("\n");
-  expect([whole.status, lines.map((line) => JSON.parse(line).index)]).toEqual([200, [...numbers, 10_000]]);
+  expect([whole.status, lines.map((line) => JSON.parse(line).index)]).toEqual([
+    200,
+    [...numbers, 10_000],
+  ]);
 });
 
 test("where this node's copy of the log is damaged, who waits gets the receipts all the same", async () => {
   const cluster = new QueueCluster("a");
   cluster.add(A, 1, 2);
   cluster.round();
-  cluster.primary.image = flipBit(cluster.primary.image, "log", logKeys.order(cluster.config.log, 0), 99);
+  cluster.primary.image = flipBit(
+    cluster.primary.image,
+    "log",
+    logKeys.order(cluster.config.log, 0),
+    99,
+  );
   const { answer } = await addTo(cluster, [1, 2], "wait=sequenced");
-  expect([answer.status, new TextDecoder().decode(answer.body)]).toEqual([202, '{"receipt":1}\n{"receipt":1}\n']);
+  expect([answer.status, new TextDecoder().decode(answer.body)]).toEqual([
+    202,
+    '{"receipt":1}\n{"receipt":1}\n',
+  ]);
 });

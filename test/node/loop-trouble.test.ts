@@ -3,7 +3,12 @@ import { expect, test } from "bun:test";
 import type { StepResult } from "../../src/engine/merge/config.ts";
 import { LoopTrouble } from "../../src/engine/node/merge/loop-trouble.ts";
 
-const fine: StepResult = { step: "dist", changed: false, counts: {}, notes: [] } as unknown as StepResult;
+const fine: StepResult = {
+  step: "dist",
+  changed: false,
+  counts: {},
+  notes: [],
+} as unknown as StepResult;
 const failed = (detail: string): StepResult => ({ ...fine, error: { code: "NOT_READY", detail } });
 
 test("a failure that lasts is said once, another one again, and its end", () => {
@@ -27,7 +32,10 @@ test("a failure that lasts is said once, another one again, and its end", () => 
 
 test("a failure that passes within seconds is not said, nor is its end", () => {
   const trouble = new LoopTrouble();
-  expect([trouble.ended("dist", failed("b is away"), 0), trouble.ended("dist", fine, 2_999)]).toEqual([null, null]);
+  expect([
+    trouble.ended("dist", failed("b is away"), 0),
+    trouble.ended("dist", fine, 2_999),
+  ]).toEqual([null, null]);
 });
 
 test("a run that lasts is said, and that it came to an end", () => {

@@ -29,7 +29,8 @@ const run = async (): Promise<void> => {
 test("a new node runs, and so does its first step", async () => {
   const daemon = await startDaemon(node, { merge: false, version: "test", note: () => {} });
   try {
-    const health = async (): Promise<number> => (await fetch(`${daemon.ready.admin}/health`)).status;
+    const health = async (): Promise<number> =>
+      (await fetch(`${daemon.ready.admin}/health`)).status;
     await eventually(health, (status) => status === 200, 30_000);
     expect((await runStep(node, { step: "init" })).error).toBeUndefined();
   } finally {
@@ -61,6 +62,9 @@ test("a node whose log was cut off is not replaced before that is mended: nothin
   await truncate(join(node.dir, "log", "data.mdb"), 5_000);
   await rename(join(node.dir, "store"), join(folder, "store"));
   const before = readdirSync(node.dir);
-  await expect(replaceNode(node.dir, node.self.name, [])).rejects.toMatchObject({ code: "STORE_TRUNCATED", message: expect.stringContaining("log/data.mdb") });
+  await expect(replaceNode(node.dir, node.self.name, [])).rejects.toMatchObject({
+    code: "STORE_TRUNCATED",
+    message: expect.stringContaining("log/data.mdb"),
+  });
   expect(readdirSync(node.dir)).toEqual(before);
 });

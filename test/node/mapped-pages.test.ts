@@ -21,7 +21,13 @@ let dir: string;
 beforeAll(async () => {
   dir = await mkdtemp(join(tmpdir(), "cairn-mapped-"));
   const disk = await openDisk(dir);
-  await disk.write({ db: "log", batch: Array.from({ length: ROWS }, (_, i) => ({ op: "put", key: key(i), value: value(i) }) as const) });
+  await disk.write({
+    db: "log",
+    batch: Array.from(
+      { length: ROWS },
+      (_, i) => ({ op: "put", key: key(i), value: value(i) }) as const,
+    ),
+  });
   await disk.close();
 });
 afterAll(() => rm(dir, { recursive: true, force: true }));
@@ -78,10 +84,18 @@ onLinux("one long step through a store keeps a part of it resident", async () =>
 onLinux("a range that is erased keeps a part of its pages resident", async () => {
   const rowCount = 32 * 1_024; // of a KiB
   const disk = await openDisk(join(dir, "erased"));
-  await disk.write({ db: "log", batch: Array.from({ length: rowCount }, (_, i) => ({ op: "put", key: u64be(i), value: new Uint8Array(1_000) }) as const) });
+  await disk.write({
+    db: "log",
+    batch: Array.from(
+      { length: rowCount },
+      (_, i) => ({ op: "put", key: u64be(i), value: new Uint8Array(1_000) }) as const,
+    ),
+  });
   const seenKib = [residentKib()];
   const { erased } = MappedPages.prototype;
-  using told = spyOn(MappedPages.prototype, "erased").mockImplementation(function (this: MappedPages) {
+  using told = spyOn(MappedPages.prototype, "erased").mockImplementation(function (
+    this: MappedPages,
+  ) {
     if (told.mock.calls.length % 256 === 0) seenKib.push(residentKib());
     erased.call(this);
   });

@@ -45,7 +45,14 @@ async function looping(act: (loop: Loop) => Promise<void>): Promise<void> {
     if (key === "dist") distributed.resolve();
   };
   const config = configOf(P, { storages: names("a"), intervalMs: 10 });
-  const loop = runParallel({ dir, config, onResult, onTrouble: () => {}, onLong: () => {}, signal: stop.signal });
+  const loop = runParallel({
+    dir,
+    config,
+    onResult,
+    onTrouble: () => {},
+    onLong: () => {},
+    signal: stop.signal,
+  });
   try {
     await distributed.promise;
     await act({
@@ -56,7 +63,10 @@ async function looping(act: (loop: Loop) => Promise<void>): Promise<void> {
       readAfter: async (change) => {
         distributed = Promise.withResolvers();
         await change();
-        return Promise.race([distributed.promise.then(() => "read"), Bun.sleep(5_000).then(() => "left")]);
+        return Promise.race([
+          distributed.promise.then(() => "read"),
+          Bun.sleep(5_000).then(() => "left"),
+        ]);
       },
     });
   } finally {

@@ -13,7 +13,8 @@ const live = liveCluster();
 const TIMEOUT_MS = 2_000;
 /** Of two processes' start on a busy machine; a command that did not heed its timeout would take the ten seconds of the default. */
 const START_MS = 7_000;
-const signal = (at: number, name: "SIGSTOP" | "SIGCONT"): boolean => process.kill(live.node(at).pid, name);
+const signal = (at: number, name: "SIGSTOP" | "SIGCONT"): boolean =>
+  process.kill(live.node(at).pid, name);
 const admin = (at: number): string => live.node(at).admin;
 
 afterEach(async () => {
@@ -44,17 +45,36 @@ test("without a majority every command and every endpoint names who is silent, w
   );
   // a lease and what is taken for silence have to pass
   await eventually(
-    async () => ((await statusOf(live.node(0)))?.paxos as { silent?: string[] } | undefined)?.silent,
+    async () =>
+      ((await statusOf(live.node(0)))?.paxos as { silent?: string[] } | undefined)?.silent,
     (silent) => silent?.join() === "b,c",
   );
-  const commands = ["kv get k", "kv put k v", "kv delete k", "kv cas k v --expect-absent", "kv cas k v --expect w", "kv scan", "kv watch", "paxos trim"];
+  const commands = [
+    "kv get k",
+    "kv put k v",
+    "kv delete k",
+    "kv cas k v --expect-absent",
+    "kv cas k v --expect w",
+    "kv scan",
+    "kv watch",
+    "paxos trim",
+  ];
   const asked = async (words: string): Promise<void> => {
     const fromMs = performance.now();
-    const { stderr, status } = await live.bench.run(...words.split(" "), "--timeout", `${TIMEOUT_MS}ms`);
-    expect([words, status, performance.now() - fromMs > TIMEOUT_MS + START_MS]).toEqual([words, 6, false]);
+    const { stderr, status } = await live.bench.run(
+      ...words.split(" "),
+      "--timeout",
+      `${TIMEOUT_MS}ms`,
+    );
+    expect([words, status, performance.now() - fromMs > TIMEOUT_MS + START_MS]).toEqual([
+      words,
+      6,
+      false,
+    ]);
     expect(stderr.split("\n")[0]).toMatch(/^error\[PAXOS_NO_QUORUM\]: a.*: no answer from b, c$/);
   };
-  for (let at = 0; at < commands.length; at += 2) await Promise.all(commands.slice(at, at + 2).map(asked)); // all at once would be late for want of a processor
+  for (let at = 0; at < commands.length; at += 2)
+    await Promise.all(commands.slice(at, at + 2).map(asked)); // all at once would be late for want of a processor
 
   const patience = { "x-cairn-timeout-ms": "700" };
   for (const method of ["PUT", "GET", "DELETE"]) {
@@ -73,17 +93,26 @@ test("without a majority every command and every endpoint names who is silent, w
   const health = await fetch(`${admin(0)}/health`);
   expect([health.status, await health.json()]).toMatchObject([
     503,
-    { ready: false, missing: [{ step: "quorum", detail: expect.stringContaining("no answer from b, c") }] },
+    {
+      ready: false,
+      missing: [{ step: "quorum", detail: expect.stringContaining("no answer from b, c") }],
+    },
   ]);
   for (const words of ["paxos status", "sync status", "node status"]) {
-    const { stdout, status } = await live.bench.run(...words.split(" "), "--timeout", `${TIMEOUT_MS}ms`);
+    const { stdout, status } = await live.bench.run(
+      ...words.split(" "),
+      "--timeout",
+      `${TIMEOUT_MS}ms`,
+    );
     expect([words, status, stdout.match(/TIMEOUT/g)?.length]).toEqual([words, 0, 2]);
   }
   const forced = await live.bench.run("sync", "force", "a", "--yes", "--timeout", "1500ms");
   for (const peer of ["b", "c"]) expect(forced.stderr).toContain(`not ${peer}: it says nothing`);
   expect([forced.status, forced.stderr]).toEqual([
     6,
-    expect.stringContaining("a is not done after 1500 ms, and goes on as long as it can: it waits for members"),
+    expect.stringContaining(
+      "a is not done after 1500 ms, and goes on as long as it can: it waits for members",
+    ),
   ]);
 });
 

@@ -20,7 +20,8 @@ const put = (key: string, body: Uint8Array<ArrayBuffer> | string): Promise<Respo
 function damage(at: number): void {
   const file = join(dir(at), "store", "data.mdb");
   const bytes = readFileSync(file);
-  for (let from = bytes.indexOf("value 7"); from >= 0; from = bytes.indexOf("value 7", from + 1)) bytes[from] = 0;
+  for (let from = bytes.indexOf("value 7"); from >= 0; from = bytes.indexOf("value 7", from + 1))
+    bytes[from] = 0;
   writeFileSync(file, bytes);
 }
 /** What is the node's own, less what a sync writes: rows of `local`, and what its vote rests on. */
@@ -53,7 +54,10 @@ test("a signal ends it at its question", async () => {
     shown += new TextDecoder().decode(bytes);
   };
   const env = { ...process.env, CAIRN_CLUSTER: live.bench.data, TERM: "xterm" };
-  const child = Bun.spawn([...live.bench.program, "sync", "offline", "a", "c"], { env, terminal: { cols: 100, rows: 30, data } });
+  const child = Bun.spawn([...live.bench.program, "sync", "offline", "a", "c"], {
+    env,
+    terminal: { cols: 100, rows: 30, data },
+  });
   await eventually(
     () => shown,
     (text) => text.includes("Go on?"),
@@ -78,14 +82,21 @@ test("told to stop while it reads what it is to clear, it clears nothing", async
 test("a stopped node gets the store of a running one, keeps what is its own, and goes on in the cluster", async () => {
   live.start(2);
   await live.serves(2);
-  for (let at = 0; at < 30; at++) expect((await put(`early/${at}`, `value ${at}`)).status).toBe(200);
+  for (let at = 0; at < 30; at++)
+    expect((await put(`early/${at}`, `value ${at}`)).status).toBe(200);
   await live.kill(2);
-  for (let at = 0; at < 12; at++) expect((await put(`late/${at}`, new Uint8Array(300_000).fill(at))).status).toBe(200);
+  for (let at = 0; at < 12; at++)
+    expect((await put(`late/${at}`, new Uint8Array(300_000).fill(at))).status).toBe(200);
   await live.settled([0]);
   const own = await ownRows(2);
   const dry = await live.bench.run("sync", "offline", "a", "c", "--dry-run", "--json");
-  expect([dry.status, JSON.parse(dry.stdout)]).toMatchObject([0, { dryRun: true, from: { id: "a" }, to: { id: "c", isHalf: false }, resumes: false }]);
-  expect((await live.bench.run("sync", "offline", "a", "c", "--dry-run")).stdout).toContain("would be cleared");
+  expect([dry.status, JSON.parse(dry.stdout)]).toMatchObject([
+    0,
+    { dryRun: true, from: { id: "a" }, to: { id: "c", isHalf: false }, resumes: false },
+  ]);
+  expect((await live.bench.run("sync", "offline", "a", "c", "--dry-run")).stdout).toContain(
+    "would be cleared",
+  );
   expect((await live.bench.run("sync", "offline", "a", "c")).status).toBe(2); // it wants to be asked
   expect((await live.bench.run("store", "diff", "a", "c")).status).toBe(8); // nothing was done so far
   const back = await live.bench.run("sync", "offline", "c", "b", "--dry-run");
@@ -93,19 +104,27 @@ test("a stopped node gets the store of a running one, keeps what is its own, and
 
   // killed on the way: the store says that it is half a copy, and the next run finishes it
   const cut = live.bench.spawn("sync", "offline", "a", "c", "--yes");
-  for await (const chunk of cut.stderr) if (new TextDecoder().decode(chunk).includes("every key cleared")) break;
+  for await (const chunk of cut.stderr)
+    if (new TextDecoder().decode(chunk).includes("every key cleared")) break;
   cut.kill("SIGKILL");
   await cut.exited;
-  const half = JSON.parse((await live.bench.run("sync", "offline", "a", "c", "--dry-run", "--json")).stdout) as { to: { isHalf: boolean; last: number } };
+  const half = JSON.parse(
+    (await live.bench.run("sync", "offline", "a", "c", "--dry-run", "--json")).stdout,
+  ) as { to: { isHalf: boolean; last: number } };
   expect(half.to.isHalf || half.to.last === JSON.parse(dry.stdout).from.last).toBeTrue(); // or it was quicker than the signal
 
   const copied = await live.bench.run("sync", "offline", "a", "c", "--yes", "--json");
   expect([copied.status, copied.stderr]).toEqual([0, expect.stringContaining("root equal")]);
-  expect(JSON.parse(copied.stdout)).toMatchObject({ chunks: expect.any(Number), version: JSON.parse(dry.stdout).from.last });
+  expect(JSON.parse(copied.stdout)).toMatchObject({
+    chunks: expect.any(Number),
+    version: JSON.parse(dry.stdout).from.last,
+  });
   expect((await live.bench.run("store", "diff", "a", "c")).stdout).toContain("equal");
   const kept = new Set(own.filter((row) => !row.startsWith("paxos/accepted/"))); // those of versions that were copied are decided
   expect(kept.size).toBeGreaterThan(2);
-  expect([...kept].filter((row) => !row.startsWith("paxos/peer/"))).toEqual((await ownRows(2)).filter((row) => !/^paxos\/(accepted|peer)\//.test(row)));
+  expect([...kept].filter((row) => !row.startsWith("paxos/peer/"))).toEqual(
+    (await ownRows(2)).filter((row) => !/^paxos\/(accepted|peer)\//.test(row)),
+  );
 
   expect((await put("after", "the copy")).status).toBe(200);
   live.start(2);
@@ -121,8 +140,20 @@ test("of two stores that hardly differ only the difference is copied", async () 
   await live.kill(2);
   expect((await put("early/3", "changed")).status).toBe(200);
   await live.settled([0]);
-  const copied = await live.bench.run("sync", "offline", "a", "c", "--mode", "delta", "--yes", "--json");
-  expect([copied.status, copied.stderr]).toEqual([0, expect.not.stringContaining("every key cleared")]);
+  const copied = await live.bench.run(
+    "sync",
+    "offline",
+    "a",
+    "c",
+    "--mode",
+    "delta",
+    "--yes",
+    "--json",
+  );
+  expect([copied.status, copied.stderr]).toEqual([
+    0,
+    expect.not.stringContaining("every key cleared"),
+  ]);
   const { bytes } = JSON.parse(copied.stdout) as { bytes: number };
   expect(bytes).toBeGreaterThan(0);
   expect(bytes).toBeLessThan(10_000); // of four million
@@ -135,7 +166,8 @@ test("a store that has come further than the source is not taken back", async ()
   await live.kill(1);
   expect((await put("newer", "than b")).status).toBe(200); // a and c are a majority
   await eventually(
-    async () => (await live.bench.run("store", "get", "replicated", "kv/key/newer", "--node", "c")).status,
+    async () =>
+      (await live.bench.run("store", "get", "replicated", "kv/key/newer", "--node", "c")).status,
     (status) => status === 0,
     30_000,
   );
@@ -147,7 +179,12 @@ test("a store that has come further than the source is not taken back", async ()
 test("a run that was ended before it cleared anything is begun again; a damaged target is copied anew, a damaged source clears nothing", async () => {
   await live.kill(0);
   const environment = await openEnvironment(join(dir(2), "store"), ["replicated", "local"]);
-  const flag = syncRows.putFlag({ provider: "a", transfer: new Uint8Array(8), isForced: true, isCleared: false });
+  const flag = syncRows.putFlag({
+    provider: "a",
+    transfer: new Uint8Array(8),
+    isForced: true,
+    isCleared: false,
+  });
   await environment.commit({ local: [flag] });
   await environment.close();
   const copied = await live.bench.run("sync", "offline", "a", "c", "--yes");
@@ -155,7 +192,10 @@ test("a run that was ended before it cleared anything is begun again; a damaged 
 
   damage(2);
   const mended = await live.bench.run("sync", "offline", "a", "c", "--yes", "--mode", "delta");
-  expect([mended.status, mended.stderr]).toEqual([0, expect.stringContaining("a row here is damaged")]);
+  expect([mended.status, mended.stderr]).toEqual([
+    0,
+    expect.stringContaining("a row here is damaged"),
+  ]);
 
   const digest = async (): Promise<string> => (await live.bench.run("store", "digest", "c")).stdout;
   const before = await digest();

@@ -11,16 +11,25 @@ setDefaultTimeout(60_000);
 const live = liveCluster();
 
 const admin = (at: number): string => live.ready.nodes[at]?.admin ?? "";
-const post = (at: number, path: string, body: object = {}, headers: Record<string, string> = {}): Promise<Response> =>
+const post = (
+  at: number,
+  path: string,
+  body: object = {},
+  headers: Record<string, string> = {},
+): Promise<Response> =>
   fetch(`${admin(at)}${path}`, { method: "POST", body: JSON.stringify(body), headers });
-const codeOf = async (answer: Response): Promise<string> => ((await answer.json()) as { error: { code: string } }).error.code;
+const codeOf = async (answer: Response): Promise<string> =>
+  ((await answer.json()) as { error: { code: string } }).error.code;
 
 test("a trim is asked of the leader, by POST, and says what keeps it", async () => {
   expect((await live.bench.run("kv", "put", "x", "1")).status).toBe(0); // there is a leader
   const leader = (await statusOf(live.node(0)))?.paxos.leader;
   const leads = live.ready.nodes.findIndex(({ id }) => id === leader); // the one that started first, as a rule
   const told = await post(leads, "/paxos/trim");
-  expect([told.status, await told.json()]).toEqual([200, { first: 1, next: 1, version: 0, by: "keep", waitMs: 0 }]);
+  expect([told.status, await told.json()]).toEqual([
+    200,
+    { first: 1, next: 1, version: 0, by: "keep", waitMs: 0 },
+  ]);
   const elsewhere = await post((leads + 1) % 3, "/paxos/trim");
   expect([elsewhere.status, await codeOf(elsewhere)]).toEqual([503, "PAXOS_NO_QUORUM"]);
   const read = await fetch(`${admin(0)}/paxos/trim`);
@@ -28,37 +37,68 @@ test("a trim is asked of the leader, by POST, and says what keeps it", async () 
   const foreign = await post(0, "/paxos/trim", {}, { host: "evil.example" });
   expect([foreign.status, await codeOf(foreign)]).toEqual([403, "NOT_ALLOWED"]);
   const { stdout, status } = await live.bench.run("paxos", "trim", "--json");
-  expect([status, JSON.parse(stdout)]).toMatchObject([0, { first: 1, next: 1, versions: [], by: "keep" }]);
+  expect([status, JSON.parse(stdout)]).toMatchObject([
+    0,
+    { first: 1, next: 1, versions: [], by: "keep" },
+  ]);
   const rows = (await live.bench.run("paxos", "status", "--json")).stdout.trimEnd().split("\n");
   expect(rows.map((row) => (JSON.parse(row) as { trim: object | null }).trim)).toEqual(
-    live.ready.nodes.map((_, at) => (at === leads ? { first: 1, next: 1, by: "keep", waitMs: 0 } : null)),
+    live.ready.nodes.map((_, at) =>
+      at === leads ? { first: 1, next: 1, by: "keep", waitMs: 0 } : null,
+    ),
   );
 });
 
 test("what keeps versions is explained, of the cluster or of a node, not of both", async () => {
   const told = await live.bench.run("sync", "explain", "--trim");
-  expect([told.status, told.stdout]).toEqual([0, expect.stringMatching(/^nothing may go of 1 to \d+: the newest versions stay\n$/)]);
+  expect([told.status, told.stdout]).toEqual([
+    0,
+    expect.stringMatching(/^nothing may go of 1 to \d+: the newest versions stay\n$/),
+  ]);
   expect((await live.bench.run("sync", "explain", "c", "--trim")).status).toBe(2);
   expect((await live.bench.run("sync", "explain")).status).toBe(2);
 });
 
 test("what nothing needs is trimmed at once, and a watch behind it is told so", async () => {
   // one at a time: each is a version of its own
-  for (let at = 0; at < 520; at++) expect((await fetch(`${admin(0)}/kv/filler`, { method: "PUT", body: String(at) })).status).toBe(200);
-  const { last } = ((await (await fetch(`${admin(0)}/status`)).json()) as { paxos: { last: number } }).paxos;
+  for (let at = 0; at < 520; at++)
+    expect((await fetch(`${admin(0)}/kv/filler`, { method: "PUT", body: String(at) })).status).toBe(
+      200,
+    );
+  const { last } = (
+    (await (await fetch(`${admin(0)}/status`)).json()) as { paxos: { last: number } }
+  ).paxos;
   const asked = await live.bench.run("paxos", "trim", "--json");
-  const told = JSON.parse(asked.stdout) as { first: number; next: number; versions: number[]; by: string };
-  expect([asked.status, told]).toMatchObject([0, { first: 1, next: last + 1 - 500, versions: [last + 1], by: "keep" }]);
+  const told = JSON.parse(asked.stdout) as {
+    first: number;
+    next: number;
+    versions: number[];
+    by: string;
+  };
+  expect([asked.status, told]).toMatchObject([
+    0,
+    { first: 1, next: last + 1 - 500, versions: [last + 1], by: "keep" },
+  ]);
   for (const node of live.ready.nodes)
     await eventually(
-      async () => ((await (await fetch(`${node.admin}/status`)).json()) as { paxos: { first: number; applied: number } }).paxos,
+      async () =>
+        (
+          (await (await fetch(`${node.admin}/status`)).json()) as {
+            paxos: { first: number; applied: number };
+          }
+        ).paxos,
       ({ first, applied }) => first === told.next && applied > last, // until it is applied, a watch still finds what is to go
     );
   const gone = await fetch(`${admin(1)}/kv/?watch=${told.next - 2}`);
   expect([gone.status, await codeOf(gone)]).toEqual([409, "SYNC_TRIMMED"]);
   const watch = await live.bench.run("kv", "watch", "--from", "0");
-  expect([watch.status, watch.stderr]).toEqual([5, expect.stringContaining(`the first version kept is ${told.next}`)]);
-  expect((await live.bench.run("kv", "watch", "--from", String(told.next - 1), "--limit", "1")).stdout).toStartWith(`put\tfiller\t${told.next}\t`);
+  expect([watch.status, watch.stderr]).toEqual([
+    5,
+    expect.stringContaining(`the first version kept is ${told.next}`),
+  ]);
+  expect(
+    (await live.bench.run("kv", "watch", "--from", String(told.next - 1), "--limit", "1")).stdout,
+  ).toStartWith(`put\tfiller\t${told.next}\t`);
 });
 
 test("a member with a rank or a name that no map can hold is refused, and the node goes on", async () => {
@@ -75,17 +115,31 @@ test("a member with a rank or a name that no map can hold is refused, and the no
     { birth: { toString: 1 } },
   ])
     for (const at of [0, 1]) {
-      const answer = await post(at, "/members/change", { what: "add", id: "x", rank: 3, birth, ...keys, ...wrong });
+      const answer = await post(at, "/members/change", {
+        what: "add",
+        id: "x",
+        rank: 3,
+        birth,
+        ...keys,
+        ...wrong,
+      });
       expect([wrong, answer.status]).toEqual([wrong, 400]);
     }
-  expect((await post(1, "/members/change", { what: "add", id: "a", rank: 3, birth, ...keys })).status).toBeGreaterThanOrEqual(400);
+  expect(
+    (await post(1, "/members/change", { what: "add", id: "a", rank: 3, birth, ...keys })).status,
+  ).toBeGreaterThanOrEqual(400);
   expect((await live.bench.run("kv", "put", "after", "1")).status).toBe(0);
 });
 
-const appliedOf = async (at: number): Promise<number> => ((await (await fetch(`${admin(at)}/status`)).json()) as { paxos: { applied: number } }).paxos.applied;
+const appliedOf = async (at: number): Promise<number> =>
+  ((await (await fetch(`${admin(at)}/status`)).json()) as { paxos: { applied: number } }).paxos
+    .applied;
 
 test("a node is forced to copy another one's store, is followed meanwhile, and has the same in the end", async () => {
-  for (let at = 0; at < 20; at++) expect((await fetch(`${admin(0)}/kv/forced%2F${at}`, { method: "PUT", body: `value ${at}` })).status).toBe(200);
+  for (let at = 0; at < 20; at++)
+    expect(
+      (await fetch(`${admin(0)}/kv/forced%2F${at}`, { method: "PUT", body: `value ${at}` })).status,
+    ).toBe(200);
   const follower = live.bench.spawn("sync", "trace", "c", "--json", "--timeout", "20s");
   const lines: Record<string, unknown>[] = [];
   const reading = (async () => {
@@ -115,10 +169,22 @@ test("a node is forced to copy another one's store, is followed meanwhile, and h
   follower.kill("SIGINT");
   await reading;
   expect(await follower.exited).toBe(130);
-  const states = lines.filter(({ what, part }) => what === "state" && part === "sync").map(({ to }) => to);
-  expect(states).toEqual(["probing", "requested", "clearing", "copying", "verifying", "probing", "joined"]);
+  const states = lines
+    .filter(({ what, part }) => what === "state" && part === "sync")
+    .map(({ to }) => to);
+  expect(states).toEqual([
+    "probing",
+    "requested",
+    "clearing",
+    "copying",
+    "verifying",
+    "probing",
+    "joined",
+  ]);
   expect(lines.filter(({ kind }) => kind === "sync.chunk").length).toBeGreaterThan(0);
-  expect(lines.every(({ kind }) => typeof kind !== "string" || !/^(kv|paxos\.(lease|begin))/.test(kind))).toBeTrue();
+  expect(
+    lines.every(({ kind }) => typeof kind !== "string" || !/^(kv|paxos\.(lease|begin))/.test(kind)),
+  ).toBeTrue();
   const diff = await live.bench.run("store", "diff", "a", "c");
   expect([diff.status, diff.stdout]).toEqual([0, expect.stringContaining("equal")]);
 });
@@ -130,7 +196,10 @@ test("a node is forced while clients write: that the others are a moment behind 
   });
   for (let round = 0; round < 3; round++) {
     const forced = await live.bench.run("sync", "force", "c", "--yes", "--timeout", "30s");
-    expect([forced.stderr, forced.status]).toEqual([expect.not.stringContaining("too few others"), 0]);
+    expect([forced.stderr, forced.status]).toEqual([
+      expect.not.stringContaining("too few others"),
+      0,
+    ]);
   }
   isOver = true;
   await Promise.all(writers);
@@ -139,13 +208,28 @@ test("a node is forced while clients write: that the others are a moment behind 
 test("a trace is filtered, and refuses what it does not know", async () => {
   const leader = (await statusOf(live.node(0)))?.paxos.leader;
   const peer = leader === "c" ? "c" : "a"; // leases pass between the leader and each other member
-  const leases = await live.bench.run("sync", "trace", "b", "--what", "message", "--kind", "paxos.lease", "--peer", peer, "--limit", "3", "--json");
+  const leases = await live.bench.run(
+    "sync",
+    "trace",
+    "b",
+    "--what",
+    "message",
+    "--kind",
+    "paxos.lease",
+    "--peer",
+    peer,
+    "--limit",
+    "3",
+    "--json",
+  );
   const seen = leases.stdout
     .trimEnd()
     .split("\n")
     .map((line) => JSON.parse(line) as Record<string, unknown>);
   expect(leases.status).toBe(0);
-  expect(seen.map((message) => [message["what"], message["peer"]])).toEqual(Array(3).fill(["message", peer]));
+  expect(seen.map((message) => [message["what"], message["peer"]])).toEqual(
+    Array(3).fill(["message", peer]),
+  );
   expect(seen.every(({ kind }) => String(kind).startsWith("paxos.lease"))).toBeTrue();
   expect(seen.some(({ way }) => way === "out")).toBeTrue(); // an answer goes to whoever asked
   expect((await fetch(`${admin(0)}/sync/trace?what=nothing`)).status).toBe(400);
@@ -155,7 +239,10 @@ test("a trace is filtered, and refuses what it does not know", async () => {
 test("a store that may be needed is not replaced: without a majority of others that have all of it", async () => {
   process.kill(live.ready.nodes[1]?.pid ?? 0, "SIGKILL");
   const refused = await live.bench.run("sync", "force", "c", "--yes", "--timeout", "30s");
-  expect([refused.status, refused.stderr]).toEqual([5, expect.stringContaining("error[SYNC_REFUSED]")]);
+  expect([refused.status, refused.stderr]).toEqual([
+    5,
+    expect.stringContaining("error[SYNC_REFUSED]"),
+  ]);
   const read = await fetch(`${admin(2)}/kv/forced%2F7`);
   expect(await read.text()).toBe("value 7");
 });
@@ -163,7 +250,12 @@ test("a store that may be needed is not replaced: without a majority of others t
 test("a store that is being replaced is neither watched nor compared", async () => {
   for (const at of [0, 2]) await live.kill(at); // b is dead already
   const disk = await openDisk(live.node(2).dir, { create: false });
-  const flag = { provider: nodeId("a"), transfer: new Uint8Array(8), isForced: false, isCleared: true };
+  const flag = {
+    provider: nodeId("a"),
+    transfer: new Uint8Array(8),
+    isForced: false,
+    isCleared: true,
+  };
   await disk.write({ db: "local", batch: [syncRows.putFlag(flag)] });
   await disk.close();
   live.start(2);
@@ -173,6 +265,10 @@ test("a store that is being replaced is neither watched nor compared", async () 
   );
   for (const path of ["/kv/?watch=0", "/store/touched?after=0&upTo=0"]) {
     const answer = await fetch(`${live.node(2).admin}${path}`);
-    expect([path, answer.status, await answer.json()]).toEqual([path, 503, { error: expect.objectContaining({ code: "NOT_READY" }) }]);
+    expect([path, answer.status, await answer.json()]).toEqual([
+      path,
+      503,
+      { error: expect.objectContaining({ code: "NOT_READY" }) },
+    ]);
   }
 });

@@ -10,7 +10,11 @@ function machine() {
   const giveWay = (): void => {
     world.nowMs += world.keptMs;
   };
-  const poller = new Poller({ hasCome: () => world.nowMs >= world.comesMs, giveWay, nowMs: () => world.nowMs });
+  const poller = new Poller({
+    hasCome: () => world.nowMs >= world.comesMs,
+    giveWay,
+    nowMs: () => world.nowMs,
+  });
   const flushAfter = (ms: number, windowMs = WINDOW_MS): boolean => {
     world.nowMs += ms;
     return poller.asked(windowMs);
@@ -47,7 +51,9 @@ test("it ends with what comes, and for good with the window", () => {
 test("beside a program that wants the processor it sleeps ever longer, a second at most, and briefly again once that is gone", () => {
   const { flushAfter, slept } = machine();
   slept();
-  expect(Array.from({ length: 10 }, slept)).toEqual([4, 8, 16, 32, 64, 128, 256, 512, 1_024, 1_024]);
+  expect(Array.from({ length: 10 }, slept)).toEqual([
+    4, 8, 16, 32, 64, 128, 256, 512, 1_024, 1_024,
+  ]);
   for (let polled = 0; polled < 32; ) if (flushAfter(0.5)) polled++;
   slept();
   expect(slept()).toBe(4);

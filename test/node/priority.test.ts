@@ -32,7 +32,9 @@ test("a process that is started meanwhile does not yield", () => {
 const nicenessOfThreads = (): number[] =>
   readdirSync("/proc/self/task").flatMap((thread) => {
     try {
-      return Number(readFileSync(`/proc/self/task/${thread}/stat`, "utf8").split(") ").at(-1)?.split(" ")[16]);
+      return Number(
+        readFileSync(`/proc/self/task/${thread}/stat`, "utf8").split(") ").at(-1)?.split(" ")[16],
+      );
     } catch {
       return []; // one that just ended
     }

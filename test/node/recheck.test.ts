@@ -14,7 +14,11 @@ let dir: string;
 beforeEach(async () => {
   dir = mkdtempSync(join(tmpdir(), "cairn-recheck-"));
   await using disk = await opened();
-  const batch = Array.from({ length: ROWS }, (_, at) => ({ op: "put" as const, key: utf8(`row/${at}`), value: utf8(`value-${at}-`) }));
+  const batch = Array.from({ length: ROWS }, (_, at) => ({
+    op: "put" as const,
+    key: utf8(`row/${at}`),
+    value: utf8(`value-${at}-`),
+  }));
   await disk.write({ db: "replicated", batch });
   await disk.write({ db: "accepts", batch: batch.slice(0, 3) });
 });
@@ -45,7 +49,14 @@ test("nothing is read where no write failed, every row where one did, once", asy
 
 test("how far it is can be told in between, after many rows or a few long ones", async () => {
   await using disk = await opened();
-  await disk.write({ db: "log", batch: Array.from({ length: 20 }, (_, at) => ({ op: "put", key: utf8(`long/${at + 10}`), value: new Uint8Array(2 ** 20) })) });
+  await disk.write({
+    db: "log",
+    batch: Array.from({ length: 20 }, (_, at) => ({
+      op: "put",
+      key: utf8(`long/${at + 10}`),
+      value: new Uint8Array(2 ** 20),
+    })),
+  });
   markForRecheck(dir, "planted");
   const told = new Set<number>();
   await recheck(dir, disk, (rows) => told.add(rows));
@@ -57,7 +68,10 @@ test("a damaged row is found, at each start until it was mended", async () => {
   damage("value-7777-");
   for (const _ of [1, 2]) {
     await using disk = await opened();
-    await expect(recheck(dir, disk, toNobody)).rejects.toMatchObject({ code: "STORE_CORRUPT", message: expect.stringContaining("key row/7777") });
+    await expect(recheck(dir, disk, toNobody)).rejects.toMatchObject({
+      code: "STORE_CORRUPT",
+      message: expect.stringContaining("key row/7777"),
+    });
     expect(existsSync(join(dir, "recheck"))).toBe(true);
   }
 });
@@ -65,7 +79,12 @@ test("a damaged row is found, at each start until it was mended", async () => {
 test("what a copy brought so far is read at its end: a damaged row there does not keep the node from going on with it", async () => {
   {
     await using disk = await opened();
-    const flag = { provider: nodeId("b"), transfer: new Uint8Array(8), isForced: false, isCleared: true };
+    const flag = {
+      provider: nodeId("b"),
+      transfer: new Uint8Array(8),
+      isForced: false,
+      isCleared: true,
+    };
     await disk.write({ db: "local", batch: [syncRows.putFlag(flag)] });
   }
   markForRecheck(dir, "planted");

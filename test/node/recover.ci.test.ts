@@ -9,9 +9,11 @@ setDefaultTimeout(90_000);
 const live = liveCluster();
 
 const node = (at: number): ReadyNode => live.node(at);
-const put = (at: number, key: string, body: string): Promise<Response> => fetch(`${node(at).admin}/kv/${encodeURIComponent(key)}`, { method: "PUT", body });
+const put = (at: number, key: string, body: string): Promise<Response> =>
+  fetch(`${node(at).admin}/kv/${encodeURIComponent(key)}`, { method: "PUT", body });
 test("a survivor goes on alone with everything it had, the others begin anew, and one of them may fail again", async () => {
-  for (let at = 0; at < 20; at++) expect((await put(0, `kept/${at}`, `value ${at}`)).status).toBe(200);
+  for (let at = 0; at < 20; at++)
+    expect((await put(0, `kept/${at}`, `value ${at}`)).status).toBe(200);
   await live.kill(2);
   const early = await live.bench.run("node", "recover", "c", "--yes"); // the others are there
   expect([early.status, early.stderr]).toEqual([5, expect.stringContaining("PAXOS_QUORUM")]);
@@ -24,25 +26,45 @@ test("a survivor goes on alone with everything it had, the others begin anew, an
 
   rmSync(node(2).dir, { recursive: true });
   const needless = await live.bench.run("node", "recover", "a", "--yes"); // b is stopped, and its disk is whole
-  expect([needless.status, needless.stderr]).toEqual([5, expect.stringContaining("the disks of b and a are there")]);
+  expect([needless.status, needless.stderr]).toEqual([
+    5,
+    expect.stringContaining("the disks of b and a are there"),
+  ]);
   renameSync(node(1).dir, `${node(1).dir}-lost`);
   const plan = await live.bench.run("node", "recover", "a");
   expect([plan.status, plan.stderr]).toEqual([2, expect.stringContaining("NEEDS_ANSWER")]);
   const recovered = await live.bench.run("node", "recover", "a", "--yes", "--json");
   expect(recovered.status).toBe(0);
-  const said = JSON.parse(recovered.stdout) as { version: number; leaving: string[]; last: number; accepted: number[] };
+  const said = JSON.parse(recovered.stdout) as {
+    version: number;
+    leaving: string[];
+    last: number;
+    accepted: number[];
+  };
   expect(said.leaving).toEqual(["b", "c"]);
   expect((said.accepted.at(-1) ?? said.last) > last).toBeTrue();
 
   live.start(0);
 
   await live.serves(0);
-  for (let at = 0; at < 20; at++) expect(await (await fetch(`${node(0).admin}/kv/kept%2F${at}`)).text()).toBe(`value ${at}`);
+  for (let at = 0; at < 20; at++)
+    expect(await (await fetch(`${node(0).admin}/kv/kept%2F${at}`)).text()).toBe(`value ${at}`);
   expect(await (await fetch(`${node(0).admin}/kv/newest`)).text()).toBe("with b 2");
   expect((await put(0, "alone", "it decides")).status).toBe(200);
   const lost = (said.accepted.at(-1) ?? said.last) + 1; // a client may know this version from a disk that is gone
-  for (let at = 0; at < 3; at++) expect(Number((await put(0, "newest", `alone ${at}`)).headers.get("x-cairn-version"))).toBeGreaterThan(lost + 10 ** 9);
-  const watched = await live.bench.run("kv", "watch", "newest", "--from", String(lost), "--timeout", "5s");
+  for (let at = 0; at < 3; at++)
+    expect(
+      Number((await put(0, "newest", `alone ${at}`)).headers.get("x-cairn-version")),
+    ).toBeGreaterThan(lost + 10 ** 9);
+  const watched = await live.bench.run(
+    "kv",
+    "watch",
+    "newest",
+    "--from",
+    String(lost),
+    "--timeout",
+    "5s",
+  );
   expect([watched.status, watched.stderr]).toEqual([5, expect.stringContaining("SYNC_TRIMMED")]);
 
   for (const [at, id] of [
@@ -50,13 +72,19 @@ test("a survivor goes on alone with everything it had, the others begin anew, an
     [2, "c"],
   ] as const) {
     const replaced = await live.bench.run("node", "replace", id, "--yes");
-    expect([id, replaced.stderr, replaced.status]).toEqual([id, expect.stringContaining("becomes one again"), 0]);
+    expect([id, replaced.stderr, replaced.status]).toEqual([
+      id,
+      expect.stringContaining("becomes one again"),
+      0,
+    ]);
     expect(replaced.stdout).toContain("once it has the store");
     expect((await put(0, "meanwhile", `${id} does not run yet`)).status).toBe(200);
     live.start(at);
     await live.serves(at);
   }
-  const { members } = (await (await fetch(`${node(1).admin}/members`)).json()) as { members: { id: string; number: number }[] };
+  const { members } = (await (await fetch(`${node(1).admin}/members`)).json()) as {
+    members: { id: string; number: number }[];
+  };
   expect(members.map(({ id, number }) => [id, number])).toEqual([
     ["a", 1],
     ["b", 4],
@@ -64,7 +92,16 @@ test("a survivor goes on alone with everything it had, the others begin anew, an
   ]);
   const now = (await statusOf(node(0)))?.paxos.last ?? 0;
   for (const other of ["b", "c"]) {
-    const diff = await live.bench.run("store", "diff", "a", other, "--at", String(now), "--timeout", "30s");
+    const diff = await live.bench.run(
+      "store",
+      "diff",
+      "a",
+      other,
+      "--at",
+      String(now),
+      "--timeout",
+      "30s",
+    );
     expect([diff.status, diff.stdout]).toEqual([0, expect.stringContaining("equal at version")]);
   }
   await live.kill(0);
@@ -83,8 +120,10 @@ test("a given-up disk that is started all the same ends, and keeps what only it 
   await using bench = await UpBench.open();
   const { nodes } = await createCluster(bench.data, { nodeCount: 3, knobs: {} });
   const [a, b, c] = nodes.map(({ dir }) => dir) as [string, string, string];
-  const start = (dir: string): ReturnType<UpBench["spawn"]> => bench.spawn("node", "run", "--dir", dir, "--no-merge");
-  const ask = (...words: string[]): ReturnType<UpBench["run"]> => bench.run(...words, "--cluster", bench.data, "--timeout", "30s");
+  const start = (dir: string): ReturnType<UpBench["spawn"]> =>
+    bench.spawn("node", "run", "--dir", dir, "--no-merge");
+  const ask = (...words: string[]): ReturnType<UpBench["run"]> =>
+    bench.run(...words, "--cluster", bench.data, "--timeout", "30s");
   const stopped = async (...children: ReturnType<UpBench["spawn"]>[]): Promise<void> => {
     for (const child of children) child.kill("SIGTERM");
     await Promise.all(children.map((child) => child.exited));
@@ -93,8 +132,10 @@ test("a given-up disk that is started all the same ends, and keeps what only it 
   expect((await ask("kv", "put", "everywhere", "1")).status).toBe(0);
   await stopped(...all);
   const two = [b, c].map(start);
-  for (let at = 0; at < 5; at++) expect((await ask("kv", "put", `only/${at}`, "b and c")).status).toBe(0);
-  const kept = async (): Promise<string> => (await bench.run("store", "ls", "replicated", "--node", b, "--prefix", "kv/key/only/")).stdout;
+  for (let at = 0; at < 5; at++)
+    expect((await ask("kv", "put", `only/${at}`, "b and c")).status).toBe(0);
+  const kept = async (): Promise<string> =>
+    (await bench.run("store", "ls", "replicated", "--node", b, "--prefix", "kv/key/only/")).stdout;
   await eventually(kept, (text) => text.includes("only/4"), 30_000);
   await stopped(...two);
   renameSync(b, `${b}-away`);
@@ -104,7 +145,10 @@ test("a given-up disk that is started all the same ends, and keeps what only it 
   expect((await ask("kv", "put", "alone", "1")).status).toBe(0);
   renameSync(`${b}-away`, b);
   const old = start(b);
-  expect([await old.exited, await new Response(old.stderr).text()]).toEqual([7, expect.stringContaining("PAXOS_FORK")]);
+  expect([await old.exited, await new Response(old.stderr).text()]).toEqual([
+    7,
+    expect.stringContaining("PAXOS_FORK"),
+  ]);
   expect(await kept()).toContain("kv/key/only/4");
   await stopped(survivor);
 });

@@ -16,40 +16,72 @@ import { acceptsKeys, localKeys, replicatedKeys } from "../../src/engine/store/k
 import { hashOf, lastOp, versionOps } from "../../src/engine/store/versions.ts";
 import { UpBench } from "./up-bench.ts";
 
-type Survivor = { readonly accepts: string; readonly round: number; readonly chose?: boolean; readonly isTorn?: boolean; readonly alsoAccepts?: number };
+type Survivor = {
+  readonly accepts: string;
+  readonly round: number;
+  readonly chose?: boolean;
+  readonly isTorn?: boolean;
+  readonly alsoAccepts?: number;
+};
 
 /** The survivor as a command names it. */
 const byName = (data: string): string[] => ["a", "--cluster", data];
 
 /** Of five members b, c and d lost their disks; a accepted a version 2 that was never chosen. What does recovering a say? */
-async function recovered(e: Survivor, wordsFor = byName): Promise<{ status: number; stderr: string }> {
+async function recovered(
+  e: Survivor,
+  wordsFor = byName,
+): Promise<{ status: number; stderr: string }> {
   await using bench = await UpBench.open();
   const { nodes } = await createCluster(bench.data, { nodeCount: 5, knobs: {} });
   const dirOf = (id: string): string => join(bench.data, id);
   const first: Op[] = [putMap({ ...configMap(votersOf(await loadNode(dirOf("a")))), version: 1 })];
   const firstBatch = encodeBatch(first, null);
-  const second = (text: string): Op[] => [{ op: "put", key: replicatedKeys.kv(utf8("balance")), value: utf8(text) }];
+  const second = (text: string): Op[] => [
+    { op: "put", key: replicatedKeys.kv(utf8("balance")), value: utf8(text) },
+  ];
   for (const { id } of nodes) {
     if (id !== "a" && id !== "e") {
-      for (const lost of ["store", "accepts.0", "accepts.1", "log"]) rmSync(join(dirOf(id), lost), { recursive: true, force: true });
+      for (const lost of ["store", "accepts.0", "accepts.1", "log"])
+        rmSync(join(dirOf(id), lost), { recursive: true, force: true });
       continue;
     }
-    const { accepts, round, chose = false, isTorn = false, alsoAccepts }: Survivor = id === "a" ? { accepts: "of a", round: 1 } : e;
+    const {
+      accepts,
+      round,
+      chose = false,
+      isTorn = false,
+      alsoAccepts,
+    }: Survivor = id === "a" ? { accepts: "of a", round: 1 } : e;
     const ops = second(accepts);
     const batch = encodeBatch(ops, hashOf(firstBatch));
     const disk = await openDisk(dirOf(id), { create: false });
     await disk.write({ db: "replicated", batch: [...versionOps(1, firstBatch, first), lastOp(1)] });
-    await disk.write({ db: "accepts", batch: [putAccepted(entryOf(2, { round, member: 1 }, batch))] });
+    await disk.write({
+      db: "accepts",
+      batch: [putAccepted(entryOf(2, { round, member: 1 }, batch))],
+    });
     if (alsoAccepts !== undefined)
-      await disk.write({ db: "accepts", batch: [putAccepted(entryOf(alsoAccepts, { round, member: 1 }, encodeBatch(ops, hashOf(batch))))] });
-    if (chose) await disk.write({ db: "replicated", batch: [...versionOps(2, batch, ops), lastOp(2)] });
+      await disk.write({
+        db: "accepts",
+        batch: [
+          putAccepted(entryOf(alsoAccepts, { round, member: 1 }, encodeBatch(ops, hashOf(batch)))),
+        ],
+      });
+    if (chose)
+      await disk.write({ db: "replicated", batch: [...versionOps(2, batch, ops), lastOp(2)] });
     await disk.close();
     if (isTorn) truncateSync(join(dirOf(id), "accepts.0"), 10);
   }
   return await bench.run("node", "recover", ...wordsFor(bench.data));
 }
 
-const isContested = { status: 5, stderr: expect.stringContaining("e has another version 2 than a, decided later: recover that one") };
+const isContested = {
+  status: 5,
+  stderr: expect.stringContaining(
+    "e has another version 2 than a, decided later: recover that one",
+  ),
+};
 
 test("a version that another disk holds as chosen, or accepted later, is not replaced by one that this disk accepted", async () => {
   expect(await recovered({ accepts: "of e", round: 2, chose: true })).toMatchObject(isContested);
@@ -57,17 +89,23 @@ test("a version that another disk holds as chosen, or accepted later, is not rep
 });
 
 test("the other disk is looked into also where the survivor is named by its path alone", async () => {
-  expect(await recovered({ accepts: "of e", round: 2, chose: true }, (data) => [join(data, "a")])).toMatchObject(isContested);
+  expect(
+    await recovered({ accepts: "of e", round: 2, chose: true }, (data) => [join(data, "a")]),
+  ).toMatchObject(isContested);
 });
 
 test("nor where the other disk's votes are damaged and its store is whole", async () => {
-  expect(await recovered({ accepts: "of e", round: 2, chose: true, isTorn: true })).toMatchObject(isContested);
+  expect(await recovered({ accepts: "of e", round: 2, chose: true, isTorn: true })).toMatchObject(
+    isContested,
+  );
 });
 
 test("another disk has come further by what it accepted next, not by what it accepted behind a gap", async () => {
   const { stderr } = await recovered({ accepts: "of a", round: 1, alsoAccepts: 3 });
   expect(stderr).toContain("e has version 3, a only 2: recover that one");
-  expect((await recovered({ accepts: "of a", round: 1, alsoAccepts: 4 })).stderr).toContain("NEEDS_ANSWER");
+  expect((await recovered({ accepts: "of a", round: 1, alsoAccepts: 4 })).stderr).toContain(
+    "NEEDS_ANSWER",
+  );
 });
 
 test("what was accepted before, or is the same, gives way", async () => {
@@ -77,15 +115,23 @@ test("what was accepted before, or is the same, gives way", async () => {
 });
 
 test("nor by what it accepted behind another version than this disk's, which outweighs its own", async () => {
-  expect((await recovered({ accepts: "of e", round: 0, alsoAccepts: 3 })).stderr).toContain("NEEDS_ANSWER");
+  expect((await recovered({ accepts: "of e", round: 0, alsoAccepts: 3 })).stderr).toContain(
+    "NEEDS_ANSWER",
+  );
 });
 
 /** Of three members a lost its disk, and c has version 1 as b has. */
 async function recoveredBeside(spoil: (dir: string, hash: Uint8Array) => unknown): Promise<string> {
   await using bench = await UpBench.open();
   await createCluster(bench.data, { nodeCount: 3, knobs: {} });
-  const first: Op[] = [putMap({ ...configMap(votersOf(await loadNode(join(bench.data, "b")))), version: 1 })];
-  for (const id of ["b", "c"]) await writeTo(join(bench.data, id), "replicated", [...versionOps(1, encodeBatch(first, null), first), lastOp(1)]);
+  const first: Op[] = [
+    putMap({ ...configMap(votersOf(await loadNode(join(bench.data, "b")))), version: 1 }),
+  ];
+  for (const id of ["b", "c"])
+    await writeTo(join(bench.data, id), "replicated", [
+      ...versionOps(1, encodeBatch(first, null), first),
+      lastOp(1),
+    ]);
   rmSync(join(bench.data, "a"), { recursive: true });
   await spoil(join(bench.data, "c"), hashOf(encodeBatch(first, null)));
   return (await bench.run("node", "recover", "b", "--cluster", bench.data)).stderr;
@@ -99,14 +145,26 @@ async function writeTo(dir: string, db: Db, batch: readonly Op[]): Promise<void>
 
 test("a disk that would vote makes a majority with the survivor; a damaged one, an old copy and another one do not", async () => {
   expect(await recoveredBeside(() => {})).toContain("the disks of c and b are there, 2 of 3");
-  expect(await recoveredBeside((dir) => truncateSync(join(dir, "accepts.0"), 10))).toContain("NEEDS_ANSWER");
-  expect(await recoveredBeside((dir) => writeTo(dir, "accepts", [{ op: "put", key: acceptsKeys.applied(), value: u64be(9) }]))).toContain("NEEDS_ANSWER");
-  expect(await recoveredBeside((dir) => writeTo(dir, "local", [{ op: "put", key: localKeys.birth(), value: NEW_DISK }]))).toContain("NEEDS_ANSWER");
+  expect(await recoveredBeside((dir) => truncateSync(join(dir, "accepts.0"), 10))).toContain(
+    "NEEDS_ANSWER",
+  );
+  expect(
+    await recoveredBeside((dir) =>
+      writeTo(dir, "accepts", [{ op: "put", key: acceptsKeys.applied(), value: u64be(9) }]),
+    ),
+  ).toContain("NEEDS_ANSWER");
+  expect(
+    await recoveredBeside((dir) =>
+      writeTo(dir, "local", [{ op: "put", key: localKeys.birth(), value: NEW_DISK }]),
+    ),
+  ).toContain("NEEDS_ANSWER");
 });
 
 test("what lies in a journal whose store is lost is not given up without a word", async () => {
   const said = await recoveredBeside(async (dir, hash) => {
-    await writeTo(dir, "accepts", [putAccepted(entryOf(2, { round: 1, member: 1 }, encodeBatch([], hash)))]);
+    await writeTo(dir, "accepts", [
+      putAccepted(entryOf(2, { round: 1, member: 1 }, encodeBatch([], hash))),
+    ]);
     rmSync(join(dir, "store"), { recursive: true });
   });
   expect(said).toContain("c has accepted version 2, b only 1, and cannot be recovered");
@@ -114,32 +172,44 @@ test("what lies in a journal whose store is lost is not given up without a word"
 
 const NEW_DISK = new Uint8Array(8).fill(7);
 const changes: [string, (members: readonly Member[]) => Member[]][] = [
-  ["replaces", (members) => members.map((member) => (member.id === "c" ? { ...member, birth: NEW_DISK } : member))], // seed 9253
+  [
+    "replaces",
+    (members) =>
+      members.map((member) => (member.id === "c" ? { ...member, birth: NEW_DISK } : member)),
+  ], // seed 9253
   ["removes", (members) => members.filter(({ id }) => id !== "c")],
   ["removes it as", (members) => members.filter(({ id }) => id !== "b")],
   ["adds", (members) => [...members, { id: "d" as NodeId, number: 4, rank: 3, birth: NEW_DISK }]],
 ];
 
-test.each(changes)("a survivor that has only accepted the version that %s a member decides alone afterwards", async (_, change) => {
-  await using bench = await UpBench.open();
-  await createCluster(bench.data, { nodeCount: 3, knobs: {} });
-  const node = await loadNode(join(bench.data, "b"));
-  const map = { ...configMap(votersOf(node)), version: 1 };
-  const members = change(map.members);
-  const first = encodeBatch([putMap(map)], null);
-  const second = encodeBatch([putMap({ version: 2, lastNumber: Math.max(3, members.length), members })], hashOf(first));
-  await writeTo(node.dir, "replicated", [...versionOps(1, first, [putMap(map)]), lastOp(1)]);
-  await writeTo(node.dir, "accepts", [putAccepted(entryOf(2, { round: 1, member: 1 }, second))]);
-  {
-    await using recovery = await openRecovery(node);
-    await recovery.run();
-    expect<string[]>(recovery.voters.map(({ id }) => id)).toEqual(["a", "c"]);
-    expect(recovery.plan.leaving).toEqual(members.map(({ id }) => id).filter((id) => id !== "b"));
-  }
-  const after = await openDisk(node.dir, { create: false });
-  {
-    using snap = after.snapshot();
-    expect(decodeMap(snap.get("replicated", replicatedKeys.clusterMap()) as Uint8Array).members).toMatchObject([{ id: "b" }]);
-  }
-  await after.close();
-});
+test.each(changes)(
+  "a survivor that has only accepted the version that %s a member decides alone afterwards",
+  async (_, change) => {
+    await using bench = await UpBench.open();
+    await createCluster(bench.data, { nodeCount: 3, knobs: {} });
+    const node = await loadNode(join(bench.data, "b"));
+    const map = { ...configMap(votersOf(node)), version: 1 };
+    const members = change(map.members);
+    const first = encodeBatch([putMap(map)], null);
+    const second = encodeBatch(
+      [putMap({ version: 2, lastNumber: Math.max(3, members.length), members })],
+      hashOf(first),
+    );
+    await writeTo(node.dir, "replicated", [...versionOps(1, first, [putMap(map)]), lastOp(1)]);
+    await writeTo(node.dir, "accepts", [putAccepted(entryOf(2, { round: 1, member: 1 }, second))]);
+    {
+      await using recovery = await openRecovery(node);
+      await recovery.run();
+      expect<string[]>(recovery.voters.map(({ id }) => id)).toEqual(["a", "c"]);
+      expect(recovery.plan.leaving).toEqual(members.map(({ id }) => id).filter((id) => id !== "b"));
+    }
+    const after = await openDisk(node.dir, { create: false });
+    {
+      using snap = after.snapshot();
+      expect(
+        decodeMap(snap.get("replicated", replicatedKeys.clusterMap()) as Uint8Array).members,
+      ).toMatchObject([{ id: "b" }]);
+    }
+    await after.close();
+  },
+);

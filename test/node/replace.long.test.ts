@@ -11,13 +11,22 @@ import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { checkReplaceable, replaceNode } from "../../src/engine/node/folder/replace.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";
 import { liveCluster } from "./live-cluster.ts";
-import { eventually, healthOf, isAlive, processesOf, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
+import {
+  eventually,
+  healthOf,
+  isAlive,
+  processesOf,
+  type ReadyNode,
+  statusOf,
+  UpBench,
+} from "./up-bench.ts";
 
 setDefaultTimeout(90_000);
 const live = liveCluster();
 
 const node = (at: number): ReadyNode => live.node(at);
-const put = (at: number, key: string, body: string): Promise<Response> => fetch(`${node(at).admin}/kv/${encodeURIComponent(key)}`, { method: "PUT", body });
+const put = (at: number, key: string, body: string): Promise<Response> =>
+  fetch(`${node(at).admin}/kv/${encodeURIComponent(key)}`, { method: "PUT", body });
 async function written(at: number, key: string, body: string): Promise<void> {
   await eventually(
     () =>
@@ -30,28 +39,48 @@ async function written(at: number, key: string, body: string): Promise<void> {
   );
 }
 const birthOf = async (id: string): Promise<string | undefined> =>
-  ((await (await fetch(`${node(0).admin}/members`)).json()) as { members: { id: string; birth: string }[] }).members.find((member) => member.id === id)?.birth;
+  (
+    (await (await fetch(`${node(0).admin}/members`)).json()) as {
+      members: { id: string; birth: string }[];
+    }
+  ).members.find((member) => member.id === id)?.birth;
 
 test("keys that are none, and a member's own, are refused", async () => {
   const tell = async (body: unknown): Promise<[number, string]> => {
-    const answer = await fetch(`${node(0).admin}/members/keys`, { method: "POST", body: JSON.stringify(body) });
+    const answer = await fetch(`${node(0).admin}/members/keys`, {
+      method: "POST",
+      body: JSON.stringify(body),
+    });
     return [answer.status, await answer.text()];
   };
   const key = `ed25519:${Buffer.alloc(32, 7).toString("base64")}`;
   const keys = { key, cosignerKey: key, receiptKey: key };
-  expect(await tell({ id: "b", ...keys, receiptKey: "ed25519:x" })).toEqual([400, expect.stringContaining("BAD_CONFIG")]);
+  expect(await tell({ id: "b", ...keys, receiptKey: "ed25519:x" })).toEqual([
+    400,
+    expect.stringContaining("BAD_CONFIG"),
+  ]);
   expect(await tell({ id: "a", ...keys })).toEqual([403, expect.stringContaining("NOT_ALLOWED")]);
   expect(await tell({ id: "z", ...keys })).toEqual([404, expect.stringContaining("UNKNOWN_NODE")]);
   const [, other] = (await loadNode(node(0).dir)).members;
   const taken = publicKeyText(other?.key ?? new Uint8Array(32));
-  expect(await tell({ id: "c", ...keys, key: taken })).toEqual([403, expect.stringContaining("is that of b")]);
+  expect(await tell({ id: "c", ...keys, key: taken })).toEqual([
+    403,
+    expect.stringContaining("is that of b"),
+  ]);
   expect(await tell([])).toEqual([200, '{"changed":[]}\n']);
 });
 
 test("a running member, one that is there, and one that nobody knows are not replaced", async () => {
   const running = await live.bench.run("node", "replace", "c", "--yes");
   expect([running.status, running.stderr]).toEqual([5, expect.stringContaining("NODE_RUNNING")]);
-  const unknown = await live.bench.run("node", "replace", "z", "--dir", join(live.bench.folder, "z"), "--yes");
+  const unknown = await live.bench.run(
+    "node",
+    "replace",
+    "z",
+    "--dir",
+    join(live.bench.folder, "z"),
+    "--yes",
+  );
   expect([unknown.status, unknown.stderr]).toEqual([3, expect.stringContaining("UNKNOWN_NODE")]);
   await live.kill(2);
   const whole = await live.bench.run("node", "replace", "c", "--yes");
@@ -71,20 +100,42 @@ test("its folder is deleted: it begins anew, is synchronised, and votes; what is
   const plan = await live.bench.run("node", "replace", "c");
   expect([plan.status, plan.stderr]).toEqual([2, expect.stringContaining("NEEDS_ANSWER")]);
   const replaced = await live.bench.run("node", "replace", "c", "--yes", "--json");
-  expect([replaced.stderr, replaced.status]).toEqual([expect.not.stringContaining("has not taken the new keys"), 0]);
-  const said = JSON.parse(replaced.stdout) as { birth: string; was: string; key: string; isNewIdentity: boolean };
+  expect([replaced.stderr, replaced.status]).toEqual([
+    expect.not.stringContaining("has not taken the new keys"),
+    0,
+  ]);
+  const said = JSON.parse(replaced.stdout) as {
+    birth: string;
+    was: string;
+    key: string;
+    isNewIdentity: boolean;
+  };
   expect(said).toMatchObject({ was: before, isNewIdentity: true });
   const rival = JSON.stringify({ ...said, what: "replace", birth: "77".repeat(8) }); // planned beside it, for the same old disk
   const late = await fetch(`${node(1).admin}/members/change`, { method: "POST", body: rival });
-  expect([late.status, await late.text()]).toEqual([409, expect.stringContaining(`was to give up disk ${before}, and has disk ${said.birth} now`)]);
+  expect([late.status, await late.text()]).toEqual([
+    409,
+    expect.stringContaining(`was to give up disk ${before}, and has disk ${said.birth} now`),
+  ]);
   expect(await birthOf("c")).toBe(said.birth);
   expect(said.birth).not.toBe(before);
-  for (const at of [0, 1, 2]) expect(readFileSync(join(node(at).dir, "config.toml"), "utf8")).toContain(said.key);
+  for (const at of [0, 1, 2])
+    expect(readFileSync(join(node(at).dir, "config.toml"), "utf8")).toContain(said.key);
 
   // a run that was overtaken tells its keys late
   const key = `ed25519:${Buffer.alloc(32, 8).toString("base64")}`;
-  const overtaken = JSON.stringify({ id: "c", key: key, cosignerKey: key, receiptKey: key, isDecided: true });
-  expect(await (await fetch(`${node(0).admin}/members/keys`, { method: "POST", body: overtaken })).json()).toEqual({ changed: ["c"] });
+  const overtaken = JSON.stringify({
+    id: "c",
+    key: key,
+    cosignerKey: key,
+    receiptKey: key,
+    isDecided: true,
+  });
+  expect(
+    await (
+      await fetch(`${node(0).admin}/members/keys`, { method: "POST", body: overtaken })
+    ).json(),
+  ).toEqual({ changed: ["c"] });
   await eventually(
     () => readFileSync(join(node(0).dir, "config.toml"), "utf8"),
     (config) => config.includes(said.key),
@@ -93,9 +144,20 @@ test("its folder is deleted: it begins anew, is synchronised, and votes; what is
   live.bench.spawn("node", "run", "--dir", dir, "--no-merge", "--stdin");
   await live.serves(2);
   const last = (await statusOf(node(0)))?.paxos.last ?? 0;
-  const diff = await live.bench.run("store", "diff", "a", "c", "--at", String(last), "--timeout", "30s");
+  const diff = await live.bench.run(
+    "store",
+    "diff",
+    "a",
+    "c",
+    "--at",
+    String(last),
+    "--timeout",
+    "30s",
+  );
   expect([diff.status, diff.stdout]).toEqual([0, expect.stringContaining("equal at version")]);
-  const sync = (await (await fetch(`${node(2).admin}/metrics`)).text()).match(/mark="sync\.flag-off"} (\d+)/);
+  const sync = (await (await fetch(`${node(2).admin}/metrics`)).text()).match(
+    /mark="sync\.flag-off"} (\d+)/,
+  );
   expect(sync?.[1]).toBe("1"); // by a sync, not by catching up
 
   // a and the new c are a majority now
@@ -126,7 +188,10 @@ test("without a majority nothing is decided, and nothing is made", async () => {
   await live.kill(2);
   rmSync(node(1).dir, { recursive: true });
   const refused = await live.bench.run("node", "replace", "b", "--yes", "--timeout", "2s");
-  expect([refused.status, refused.stderr]).toEqual([6, expect.stringMatching(/error\[(PAXOS_NO_QUORUM|TIMEOUT|UNAVAILABLE)\]/)]);
+  expect([refused.status, refused.stderr]).toEqual([
+    6,
+    expect.stringMatching(/error\[(PAXOS_NO_QUORUM|TIMEOUT|UNAVAILABLE)\]/),
+  ]);
   expect(() => readFileSync(join(node(1).dir, "identity"))).toThrow();
 });
 
@@ -134,9 +199,16 @@ test("what was cut off is finished by the next run, with the same disk and ident
   const [a, b] = [node(0).dir, node(1).dir];
   const first = await replaceNode(b, nodeId("b"), [a]);
   const again = await replaceNode(b, nodeId("b"), [a]);
-  expect([again.birth, again.keys, again.isNewIdentity, again.lacksLog]).toEqual([first.birth, first.keys, false, false]);
+  expect([again.birth, again.keys, again.isNewIdentity, again.lacksLog]).toEqual([
+    first.birth,
+    first.keys,
+    false,
+    false,
+  ]);
   await again.done([a]);
-  await expect(checkReplaceable(b, nodeId("b"), [a])).rejects.toMatchObject({ code: "NODE_EXISTS" });
+  await expect(checkReplaceable(b, nodeId("b"), [a])).rejects.toMatchObject({
+    code: "NODE_EXISTS",
+  });
   const [own, others] = await Promise.all([loadNode(b), loadNode(a)]);
   expect(own.self).toEqual(others.members.find(({ name }) => name === "b") as typeof own.self);
   expect(own.listen).toEqual({ peer: own.self.peer, admin: own.self.admin, log: own.self.log });
@@ -144,7 +216,9 @@ test("what was cut off is finished by the next run, with the same disk and ident
 
 test("a member whose identity was not lost has no keys that others lack", async () => {
   await using bench = await UpBench.open();
-  const [a, b] = (await createCluster(bench.data, { nodeCount: 2, knobs: {} })).nodes.map(({ dir }) => dir) as [string, string];
+  const [a, b] = (await createCluster(bench.data, { nodeCount: 2, knobs: {} })).nodes.map(
+    ({ dir }) => dir,
+  ) as [string, string];
   rmSync(join(b, "store"), { recursive: true });
   expect((await replaceNode(b, nodeId("b"), [a])).areKeysKnown).toBe(true);
   expect((await replaceNode(b, nodeId("b"), [a])).areKeysKnown).toBe(false); // as if the first had been cut off
@@ -156,14 +230,18 @@ test("a signer whose log key is lost is not made anew", async () => {
   const [a, b] = [node(0).dir, node(1).dir];
   await live.kill(0);
   rmSync(a, { recursive: true });
-  await expect(checkReplaceable(a, nodeId("a"), [b])).rejects.toMatchObject({ code: "NOT_FOUND", message: expect.stringContaining("log.key") });
+  await expect(checkReplaceable(a, nodeId("a"), [b])).rejects.toMatchObject({
+    code: "NOT_FOUND",
+    message: expect.stringContaining("log.key"),
+  });
 });
 
 test("a new identity's keys are taken at once by members that run, also where their config.toml is on another machine", async () => {
   await using bench = await UpBench.open();
   const { ready } = await bench.up();
   const [a, b, c] = ready.nodes as [ReadyNode, ReadyNode, ReadyNode];
-  const cosignersOf = async ({ log }: ReadyNode): Promise<string[]> => ((await (await fetch(`${log}/`)).json()) as { cosigners: string[] }).cosigners;
+  const cosignersOf = async ({ log }: ReadyNode): Promise<string[]> =>
+    ((await (await fetch(`${log}/`)).json()) as { cosigners: string[] }).cosigners;
   const before = await cosignersOf(b);
   process.kill(c.pid, "SIGKILL");
   await eventually(
@@ -173,14 +251,30 @@ test("a new identity's keys are taken at once by members that run, also where th
   rmSync(c.dir, { recursive: true });
 
   // by the folder of one member: of the others only the addresses are known
-  const replaced = await bench.run("node", "replace", "c", "--cluster", a.dir, "--dir", c.dir, "--yes", "--json");
-  expect([replaced.stderr, replaced.status]).toEqual([expect.not.stringContaining("has not taken the new keys"), 0]);
+  const replaced = await bench.run(
+    "node",
+    "replace",
+    "c",
+    "--cluster",
+    a.dir,
+    "--dir",
+    c.dir,
+    "--yes",
+    "--json",
+  );
+  expect([replaced.stderr, replaced.status]).toEqual([
+    expect.not.stringContaining("has not taken the new keys"),
+    0,
+  ]);
   const { key, cosignerKey, receiptKey } = JSON.parse(replaced.stdout) as Record<string, string>;
   for (const { dir } of [a, b])
-    for (const each of [key, cosignerKey, receiptKey]) expect(readFileSync(join(dir, "config.toml"), "utf8")).toContain(each as string);
+    for (const each of [key, cosignerKey, receiptKey])
+      expect(readFileSync(join(dir, "config.toml"), "utf8")).toContain(each as string);
   const now = await cosignersOf(b);
   expect(now[0]).toBe(before[0] as string);
-  expect(now[1]).toEndWith(`+${Buffer.concat([Buffer.from([4]), Buffer.from(cosignerKey?.slice("ed25519:".length) ?? "", "base64")]).toString("base64")}`);
+  expect(now[1]).toEndWith(
+    `+${Buffer.concat([Buffer.from([4]), Buffer.from(cosignerKey?.slice("ed25519:".length) ?? "", "base64")]).toString("base64")}`,
+  );
   expect(await cosignersOf(a)).toEqual(now);
 
   // and the merge loop goes by them: the new c is the only one left to cosign
@@ -191,10 +285,16 @@ test("a new identity's keys are taken at once by members that run, also where th
     30_000,
   );
   process.kill(b.pid, "SIGKILL");
-  const added = await fetch(`${a.log}/add?wait=signed&timeoutMs=20000`, { method: "POST", body: "cosigned by the new c" });
+  const added = await fetch(`${a.log}/add?wait=signed&timeoutMs=20000`, {
+    method: "POST",
+    body: "cosigned by the new c",
+  });
   expect(added.status).toBe(200);
   const verified = await bench.run("log", "verify", `${a.log}/`, "--cosigner", now[1] as string);
-  expect([verified.status, verified.stdout]).toEqual([0, expect.stringContaining(`cosigned by ${ready.log.origin}/c`)]);
+  expect([verified.status, verified.stdout]).toEqual([
+    0,
+    expect.stringContaining(`cosigned by ${ready.log.origin}/c`),
+  ]);
 
   // two at once: the loop is started again for both together
   if (process.platform !== "linux") return;
@@ -204,7 +304,10 @@ test("a new identity's keys are taken at once by members that run, also where th
   await Promise.all(
     [b, c].map(({ id }, at) => {
       const [key, cosignerKey, receiptKey] = [others[at], others[at], others[at]];
-      return fetch(`${a.admin}/members/keys`, { method: "POST", body: JSON.stringify({ id, key, cosignerKey, receiptKey }) });
+      return fetch(`${a.admin}/members/keys`, {
+        method: "POST",
+        body: JSON.stringify({ id, key, cosignerKey, receiptKey }),
+      });
     }),
   );
   await eventually(loops, (pids) => pids.length === 1 && pids[0] !== old); // a step that it is about to start has its words for a moment
@@ -251,6 +354,15 @@ test("a member that missed the new keys takes them from the cluster", async () =
     20_000,
   );
   await killed(a);
-  const put = await bench.run("kv", "put", "between", "b and c", "--cluster", `${b.admin},${c.admin}`, "--timeout", "30s");
+  const put = await bench.run(
+    "kv",
+    "put",
+    "between",
+    "b and c",
+    "--cluster",
+    `${b.admin},${c.admin}`,
+    "--timeout",
+    "30s",
+  );
   expect([put.status, put.stderr]).toEqual([0, ""]);
 });

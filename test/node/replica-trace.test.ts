@@ -6,15 +6,29 @@ import { ReplicaTrace } from "../../src/engine/node/replica/trace.ts";
 /** The first that is told of these messages, which a node hears and does nothing about. */
 async function firstTold(kinds: readonly string[], isAll: boolean): Promise<unknown> {
   const trace = new ReplicaTrace();
-  const idle = { state: { phase: "following" }, sync: { requester: { phase: "joined" }, transfers: new Map(), holds: new Map() }, step: () => [] };
+  const idle = {
+    state: { phase: "following" },
+    sync: { requester: { phase: "joined" }, transfers: new Map(), holds: new Map() },
+    step: () => [],
+  };
   const core = trace.watch(idle as unknown as MemberCore);
-  const lines = trace.follow({ what: [], kind: null, peer: null, isAll }, new AbortController().signal);
+  const lines = trace.follow(
+    { what: [], kind: null, peer: null, isAll },
+    new AbortController().signal,
+  );
   await lines.next(); // from here on it follows
-  for (const kind of kinds) core.step({ kind: "message", from: "a", requestId: 1, timeMs: 0, body: { kind } } as never, null as never);
+  for (const kind of kinds)
+    core.step(
+      { kind: "message", from: "a", requestId: 1, timeMs: 0, body: { kind } } as never,
+      null as never,
+    );
   return (await lines.next()).value.kind;
 }
 
 test("the versions that a member learns under load are Paxos's alone", async () => {
   const kinds = ["paxos.recent-req", "paxos.recent", "sync.recent"];
-  expect([await firstTold(kinds, false), await firstTold(kinds, true)]).toEqual(["sync.recent", "paxos.recent-req"]);
+  expect([await firstTold(kinds, false), await firstTold(kinds, true)]).toEqual([
+    "sync.recent",
+    "paxos.recent-req",
+  ]);
 });

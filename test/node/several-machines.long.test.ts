@@ -10,31 +10,75 @@ setDefaultTimeout(60_000);
 
 test("node init --hosts makes a folder a machine; once all run, the cluster is addressed by any of them, with its token", async () => {
   await using bench = await UpBench.open();
-  const made = await bench.run("node", "init", "--dir", bench.data, "--hosts", "127.0.0.71,127.0.0.72,127.0.0.73", "--json");
-  const { nodes } = JSON.parse(made.stdout) as { nodes: { id: string; dir: string; admin: string }[] };
+  const made = await bench.run(
+    "node",
+    "init",
+    "--dir",
+    bench.data,
+    "--hosts",
+    "127.0.0.71,127.0.0.72,127.0.0.73",
+    "--json",
+  );
+  const { nodes } = JSON.parse(made.stdout) as {
+    nodes: { id: string; dir: string; admin: string }[];
+  };
   expect(nodes.map(({ id, admin }) => [id, admin])).toEqual([
     ["a", "http://127.0.0.71:7102"],
     ["b", "http://127.0.0.72:7102"],
     ["c", "http://127.0.0.73:7102"],
   ]);
   for (const { dir } of nodes) bench.spawn("node", "run", "--dir", dir);
-  const ask = (...words: string[]): ReturnType<UpBench["run"]> => bench.run(...words, "--cluster", join(bench.data, "b"));
+  const ask = (...words: string[]): ReturnType<UpBench["run"]> =>
+    bench.run(...words, "--cluster", join(bench.data, "b"));
   await eventually(
     async () => (await ask("node", "status", "--json")).stdout,
     (text) => text.split('"ready":true').length === 4,
     30_000,
   );
-  expect(await bench.run("log", "init", "--cluster", join(bench.data, "a"))).toMatchObject({ status: 0, stderr: "" });
+  expect(await bench.run("log", "init", "--cluster", join(bench.data, "a"))).toMatchObject({
+    status: 0,
+    stderr: "",
+  });
   expect((await ask("kv", "put", "k", "v")).status).toBe(0);
   expect((await bench.run("kv", "get", "k", "--cluster", "http://127.0.0.73:7102")).status).toBe(4); // without the token
   const digest = await ask("store", "digest", "--db", "replicated");
-  expect([digest.status, digest.stdout.trim().split("\n").length, digest.stderr]).toEqual([0, 1, expect.stringContaining("a, c: not looked at")]);
+  expect([digest.status, digest.stdout.trim().split("\n").length, digest.stderr]).toEqual([
+    0,
+    1,
+    expect.stringContaining("a, c: not looked at"),
+  ]);
 
   // one more machine: its folder is made beside that of a member, and moved there
-  const taken = await bench.run("node", "add", "d", "--cluster", join(bench.data, "a"), "--host", "127.0.0.73", "--yes");
-  expect([taken.status, taken.stderr]).toEqual([2, expect.stringContaining("c runs there, at 127.0.0.73:7101")]);
-  const added = await bench.run("node", "add", "d", "--cluster", join(bench.data, "a"), "--host", "127.0.0.74", "--dir", join(bench.folder, "d"), "--yes");
-  expect([added.status, added.stdout]).toEqual([0, expect.stringContaining("to 127.0.0.74, and there start it")]);
+  const taken = await bench.run(
+    "node",
+    "add",
+    "d",
+    "--cluster",
+    join(bench.data, "a"),
+    "--host",
+    "127.0.0.73",
+    "--yes",
+  );
+  expect([taken.status, taken.stderr]).toEqual([
+    2,
+    expect.stringContaining("c runs there, at 127.0.0.73:7101"),
+  ]);
+  const added = await bench.run(
+    "node",
+    "add",
+    "d",
+    "--cluster",
+    join(bench.data, "a"),
+    "--host",
+    "127.0.0.74",
+    "--dir",
+    join(bench.folder, "d"),
+    "--yes",
+  );
+  expect([added.status, added.stdout]).toEqual([
+    0,
+    expect.stringContaining("to 127.0.0.74, and there start it"),
+  ]);
   bench.spawn("node", "run", "--dir", join(bench.folder, "d"));
   await eventually(
     async () => (await ask("paxos", "status")).stdout,
@@ -48,7 +92,8 @@ test("node init --hosts makes a folder a machine; once all run, the cluster is a
 
 test("log init waits for a leader, and for a step that holds its lock: so it is where the nodes just started", async () => {
   await using bench = await UpBench.open();
-  const [{ dir }] = (await createCluster(bench.data, { nodeCount: 1, knobs: {} })).nodes as unknown as [{ dir: string }];
+  const [{ dir }] = (await createCluster(bench.data, { nodeCount: 1, knobs: {} }))
+    .nodes as unknown as [{ dir: string }];
   mkdirSync(join(dir, "merge"));
   const lock = await lockFile(join(dir, "merge", "lock.dist"), { busy: "MERGE_STEP_BUSY" });
   const making = bench.run("log", "init", "--dir", dir, "--timeout", "50s");
@@ -69,5 +114,8 @@ test("up does not start where a node runs by hand, which it leaves alone, or whe
   expect(byHand.exitCode).toBeNull();
   rmSync(join(bench.data, "c"), { recursive: true });
   const refused = await bench.run("up", "--data", bench.data);
-  expect([refused.status, refused.stderr]).toEqual([3, expect.stringContaining("then cairn node replace c")]);
+  expect([refused.status, refused.stderr]).toEqual([
+    3,
+    expect.stringContaining("then cairn node replace c"),
+  ]);
 });

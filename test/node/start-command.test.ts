@@ -3,8 +3,18 @@ import { expect, test } from "bun:test";
 import { startCommand } from "../../src/engine/node/os/start-command.ts";
 
 test("a shell finds the folder that was meant", () => {
-  for (const dir of ["/var/lib/cairn/a", "/a folder/b", 'it\'s; echo $HOME `id` "x" *', "-x", "ü\n"]) {
-    const { stdout } = Bun.spawnSync(["sh", "-c", `cairn() { printf '%s|' "$@"; }; ${startCommand(dir)}`]);
+  for (const dir of [
+    "/var/lib/cairn/a",
+    "/a folder/b",
+    'it\'s; echo $HOME `id` "x" *',
+    "-x",
+    "ü\n",
+  ]) {
+    const { stdout } = Bun.spawnSync([
+      "sh",
+      "-c",
+      `cairn() { printf '%s|' "$@"; }; ${startCommand(dir)}`,
+    ]);
     expect(stdout.toString()).toBe(`node|run|--dir|${dir}|`);
   }
   expect(startCommand("/var/lib/cairn/a")).toBe("cairn node run --dir /var/lib/cairn/a");

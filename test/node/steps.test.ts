@@ -30,7 +30,9 @@ afterAll(async () => {
 
 const [a, b] = [nodeId("a"), nodeId("b")];
 const add = async (at: number, text: string): Promise<void> => {
-  expect((await fetch(`${ready.nodes[at]?.log}/add`, { method: "POST", body: utf8(text) })).status).toBe(202);
+  expect(
+    (await fetch(`${ready.nodes[at]?.log}/add`, { method: "POST", body: utf8(text) })).status,
+  ).toBe(202);
 };
 
 test("a step whose lock is taken is busy and changes nothing; with wait it runs when the other is done", async () => {
@@ -43,20 +45,29 @@ test("a step whose lock is taken is busy and changes nothing; with wait it runs 
 });
 
 test("waiting for the lock counts: a step gives up when its time is over", async () => {
-  await using _lock = await lockFile(join(node.dir, "merge", "lock.queue"), { busy: "MERGE_STEP_BUSY" });
+  await using _lock = await lockFile(join(node.dir, "merge", "lock.queue"), {
+    busy: "MERGE_STEP_BUSY",
+  });
   const late = Bun.sleep(10_000).then(() => "still waits");
-  expect(await Promise.race([steps.run({ step: "queue" }, { wait: true, totalMs: 100 }), late])).toMatchObject({ error: { code: "MERGE_STEP_BUSY" } });
+  expect(
+    await Promise.race([steps.run({ step: "queue" }, { wait: true, totalMs: 100 }), late]),
+  ).toMatchObject({ error: { code: "MERGE_STEP_BUSY" } });
 });
 
 test("a log is initialised once, under the lock of dist", async () => {
   expect((await steps.run({ step: "init" })).error).toMatchObject({ code: "LOG_EXISTS" });
-  await using _lock = await lockFile(join(node.dir, "merge", "lock.dist"), { busy: "MERGE_STEP_BUSY" });
+  await using _lock = await lockFile(join(node.dir, "merge", "lock.dist"), {
+    busy: "MERGE_STEP_BUSY",
+  });
   expect((await steps.run({ step: "init" })).error).toMatchObject({ code: "MERGE_STEP_BUSY" });
 });
 
 test("runs side by side share links and never hear each other's answers; a round brings every entry to every frontend", async () => {
   for (let at = 0; at < 20; at++) await add(at % 2, `entry ${at}`);
-  const fetched = await Promise.all([steps.run({ step: "fetch", storage: a }), steps.run({ step: "fetch", storage: b })]);
+  const fetched = await Promise.all([
+    steps.run({ step: "fetch", storage: a }),
+    steps.run({ step: "fetch", storage: b }),
+  ]);
   expect(fetched.map(({ error, target }) => [error, target])).toEqual([
     [undefined, "a"],
     [undefined, "b"],
@@ -64,18 +75,27 @@ test("runs side by side share links and never hear each other's answers; a round
   expect((await steps.run({ step: "queue" })).changed).toBe(true);
   expect((await steps.run({ step: "backup", secondary: b })).error).toBeUndefined();
   expect((await distributed(steps)).counts).toMatchObject({ signed: 20 });
-  for (const { log } of ready.nodes) expect((await (await fetch(`${log}/checkpoint`)).text()).split("\n")[1]).toBe("20");
+  for (const { log } of ready.nodes)
+    expect((await (await fetch(`${log}/checkpoint`)).text()).split("\n")[1]).toBe("20");
 });
 
 test("an entry damaged on a secondary's disk is copied once more when the bundle around it fills", async () => {
   const file = join(bench.data, "b", "log", "data.mdb");
   const bytes = readFileSync(file);
   const handle = openSync(file, "r+");
-  for (let at = bytes.indexOf("entry 13"); at >= 0; at = bytes.indexOf("entry 13", at + 1)) writeSync(handle, "E", at);
+  for (let at = bytes.indexOf("entry 13"); at >= 0; at = bytes.indexOf("entry 13", at + 1))
+    writeSync(handle, "E", at);
   closeSync(handle);
   const many = Array.from({ length: 256 }, (_, at) => utf8(`one of many ${at}`));
-  expect((await fetch(`${ready.nodes[0]?.log}/add-many`, { method: "POST", body: bundleOf(many) })).status).toBe(202);
-  for (const step of [{ step: "fetch", storage: a }, { step: "queue" }, { step: "backup", secondary: b }] as const)
+  expect(
+    (await fetch(`${ready.nodes[0]?.log}/add-many`, { method: "POST", body: bundleOf(many) }))
+      .status,
+  ).toBe(202);
+  for (const step of [
+    { step: "fetch", storage: a },
+    { step: "queue" },
+    { step: "backup", secondary: b },
+  ] as const)
     expect((await steps.run(step)).error).toBeUndefined();
   expect((await distributed(steps)).error).toBeUndefined();
   expect((await bench.run("log", "verify", join(bench.data, "b"))).stdout).toContain("276");
@@ -83,7 +103,12 @@ test("an entry damaged on a secondary's disk is copied once more when the bundle
 
 test("a peer that answers nothing costs a step no more than its time", async () => {
   // The same cluster as seen by a config in which b listens where nobody does.
-  const deaf = { ...node, members: node.members.map((each) => (each.name === b ? { ...each, peer: { host: "127.0.0.1", port: 1 } } : each)) };
+  const deaf = {
+    ...node,
+    members: node.members.map((each) =>
+      each.name === b ? { ...each, peer: { host: "127.0.0.1", port: 1 } } : each,
+    ),
+  };
   const started = performance.now();
   const result = await runStep(deaf, { step: "fetch", storage: b }, { totalMs: 400 });
   expect(result.changed).toBe(false);
@@ -92,7 +117,10 @@ test("a peer that answers nothing costs a step no more than its time", async () 
 });
 
 test("a peer with another key is no peer", async () => {
-  const fooled = { ...node, members: node.members.map((each) => (each.name === b ? { ...each, key: node.self.key } : each)) };
+  const fooled = {
+    ...node,
+    members: node.members.map((each) => (each.name === b ? { ...each, key: node.self.key } : each)),
+  };
   const result = await runStep(fooled, { step: "fetch", storage: b }, { totalMs: 400 });
   expect(result.error !== undefined || result.notes.length > 0).toBe(true);
   expect(result.changed).toBe(false);

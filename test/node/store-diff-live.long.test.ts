@@ -35,7 +35,10 @@ test("nodes that are written to all the while are equal at a version that both h
   for (let round = 0; round < 4; round++) {
     const wanted = version + 20; // not there yet
     const diff = await live.bench.run("store", "diff", "a", "c", "--at", String(wanted), "--json");
-    expect([diff.status, JSON.parse(diff.stdout)]).toMatchObject([0, { equal: true, a: "a", b: "c", left: 0 }]);
+    expect([diff.status, JSON.parse(diff.stdout)]).toMatchObject([
+      0,
+      { equal: true, a: "a", b: "c", left: 0 },
+    ]);
     expect((JSON.parse(diff.stdout) as { version: number }).version).toBeGreaterThanOrEqual(wanted);
   }
   isOver = true;
@@ -45,9 +48,25 @@ test("nodes that are written to all the while are equal at a version that both h
 test("a folder and a node, and nodes by address, are compared", async () => {
   const last = await put("quiet", "now");
   await live.settled(); // only a node that is asked for a version is waited for
-  const mixed = await live.bench.run("store", "diff", live.ready.nodes[1]?.dir ?? "", admin(2), "--at", String(last - 1));
+  const mixed = await live.bench.run(
+    "store",
+    "diff",
+    live.ready.nodes[1]?.dir ?? "",
+    admin(2),
+    "--at",
+    String(last - 1),
+  );
   expect([mixed.status, mixed.stdout]).toEqual([0, expect.stringContaining("equal at version")]);
-  const asked = await live.bench.run("store", "diff", admin(0), "c", "--live", "--prefix", "kv/key/quiet", "--values");
+  const asked = await live.bench.run(
+    "store",
+    "diff",
+    admin(0),
+    "c",
+    "--live",
+    "--prefix",
+    "kv/key/quiet",
+    "--values",
+  );
   expect([asked.status, asked.stdout]).toEqual([0, expect.stringContaining("equal")]);
 });
 
@@ -58,11 +77,26 @@ test("a node tells more than a MiB of keys that newer versions touched", async (
   await live.kill(1);
   const name = "x".repeat(900);
   let newest = last;
-  for (let from = 0; from < 600; from += 50) newest = Math.max(...(await Promise.all(Array.from({ length: 50 }, (_, at) => put(`${name}/${from + at}`, "")))));
+  for (let from = 0; from < 600; from += 50)
+    newest = Math.max(
+      ...(await Promise.all(
+        Array.from({ length: 50 }, (_, at) => put(`${name}/${from + at}`, "")),
+      )),
+    );
   await live.stored(2, newest);
-  const diff = await live.bench.run("store", "diff", live.ready.nodes[1]?.dir ?? "", admin(2), "--at", String(last));
+  const diff = await live.bench.run(
+    "store",
+    "diff",
+    live.ready.nodes[1]?.dir ?? "",
+    admin(2),
+    "--at",
+    String(last),
+  );
   const left = Number(/^(\d+) keys were written behind it/.exec(diff.stderr)?.[1]);
-  expect([diff.status, diff.stdout]).toEqual([0, expect.stringContaining(`equal at version ${last}, ${left} keys left out\n`)]);
+  expect([diff.status, diff.stdout]).toEqual([
+    0,
+    expect.stringContaining(`equal at version ${last}, ${left} keys left out\n`),
+  ]);
   expect(left).toBeWithin(600, 604 + 2 * (newest - last)); // a version has a batch and a row of history; three counters
   live.start(1);
   await live.serves(1);
@@ -76,21 +110,46 @@ test("one digest of a running node is its folder's, and a comparison leaves no s
     await bench.run("store", "digest", "b", "--live", "--json"),
     await bench.run("store", "digest", "b", "--db", "replicated", "--json"),
   ];
-  expect(JSON.parse(asked.stdout)).toEqual({ node: "b", db: "replicated", version: last, digest: (JSON.parse(folder.stdout) as { digest: string }).digest });
-  const all = await bench.run("store", "digest", "--cluster", ready.nodes.map((node) => node.admin).join(","));
+  expect(JSON.parse(asked.stdout)).toEqual({
+    node: "b",
+    db: "replicated",
+    version: last,
+    digest: (JSON.parse(folder.stdout) as { digest: string }).digest,
+  });
+  const all = await bench.run(
+    "store",
+    "digest",
+    "--cluster",
+    ready.nodes.map((node) => node.admin).join(","),
+  );
   expect([all.status, all.stdout.trimEnd().split("\n").length]).toEqual([0, 3]);
   expect((await bench.run("store", "digest", "b", "--live", "--db", "log")).status).toBe(2);
-  for (let round = 0; round < 5; round++) expect((await bench.run("store", "diff", "a", "a", "--live")).status).toBe(0); // each holds two of four
+  for (let round = 0; round < 5; round++)
+    expect((await bench.run("store", "diff", "a", "a", "--live")).status).toBe(0); // each holds two of four
 });
 
 test("what a node can not tell is refused", async () => {
-  const ahead = await live.bench.run("store", "diff", "a", "b", "--at", "1000000", "--timeout", "5s");
+  const ahead = await live.bench.run(
+    "store",
+    "diff",
+    "a",
+    "b",
+    "--at",
+    "1000000",
+    "--timeout",
+    "5s",
+  );
   expect([ahead.status, ahead.stderr]).toEqual([6, expect.stringContaining("NOT_READY")]);
-  expect((await live.bench.run("store", "diff", "a", "b", "--db", "local", "--live")).status).toBe(2);
-  expect((await live.bench.run("store", "diff", "a", "b", "--db", "local", "--at", "1")).status).toBe(2);
+  expect((await live.bench.run("store", "diff", "a", "b", "--db", "local", "--live")).status).toBe(
+    2,
+  );
+  expect(
+    (await live.bench.run("store", "diff", "a", "b", "--db", "local", "--at", "1")).status,
+  ).toBe(2);
   expect((await fetch(`${admin(0)}/store/rows?from=xyz`)).status).toBe(400);
   const newest = await put("newest", "now");
-  const touched = async (upTo: number): Promise<unknown> => (await fetch(`${admin(0)}/store/touched?after=${newest}&upTo=${upTo}`)).json();
+  const touched = async (upTo: number): Promise<unknown> =>
+    (await fetch(`${admin(0)}/store/touched?after=${newest}&upTo=${upTo}`)).json();
   expect(await touched(newest + 99_999)).toMatchObject({ error: { code: "USAGE" } });
   expect(await touched(newest + 9_999)).toMatchObject({ error: { code: "NOT_READY" } });
 });
@@ -104,12 +163,18 @@ test("rows that were changed, removed or added behind a node's back are found, w
   const added = await put("behind its back", "x");
   await put("busy/1", "later");
   const behind = await live.bench.run("store", "diff", "a", dir, "--at", String(removed), "--json");
-  expect([behind.status, JSON.parse(behind.stdout)]).toMatchObject([0, { equal: true, version: expect.any(Number), left: expect.any(Number) }]);
+  expect([behind.status, JSON.parse(behind.stdout)]).toMatchObject([
+    0,
+    { equal: true, version: expect.any(Number), left: expect.any(Number) },
+  ]);
   expect(JSON.parse(behind.stdout).version).toBeLessThan(added);
   expect(JSON.parse(behind.stdout).left).toBeGreaterThan(4);
   const environment = await openEnvironment(join(dir, "store"), ["replicated", "local"]);
   const store = environment.stores["replicated"];
-  await store.commit([{ op: "put", key: replicatedKeys.kv(utf8("twisted")), value: utf8("wrong") }], changed);
+  await store.commit(
+    [{ op: "put", key: replicatedKeys.kv(utf8("twisted")), value: utf8("wrong") }],
+    changed,
+  );
   await store.commit([{ op: "del", key: replicatedKeys.kv(utf8("removed")) }]);
   await store.commit([{ op: "put", key: replicatedKeys.kv(utf8("added")), value: utf8("!") }], 3);
   await environment.close();
@@ -131,9 +196,25 @@ test("rows that were changed, removed or added behind a node's back are found, w
     .split("\n")
     .map((line) => JSON.parse(line) as Record<string, unknown>);
   expect(rows.slice(0, 3)).toMatchObject([
-    { kind: "only-in-b", key: expect.stringContaining("added"), owner: "kv", a: null, b: { wroteAt: 3, valueBytes: 1 } },
-    { kind: "only-in-a", key: expect.stringContaining("removed"), a: { wroteAt: removed }, b: null },
-    { kind: "changed", key: expect.stringContaining("twisted"), a: { wroteAt: changed, valueBytes: 5 }, b: { wroteAt: changed, valueBytes: 5 } },
+    {
+      kind: "only-in-b",
+      key: expect.stringContaining("added"),
+      owner: "kv",
+      a: null,
+      b: { wroteAt: 3, valueBytes: 1 },
+    },
+    {
+      kind: "only-in-a",
+      key: expect.stringContaining("removed"),
+      a: { wroteAt: removed },
+      b: null,
+    },
+    {
+      kind: "changed",
+      key: expect.stringContaining("twisted"),
+      a: { wroteAt: changed, valueBytes: 5 },
+      b: { wroteAt: changed, valueBytes: 5 },
+    },
   ]);
   expect(rows.at(3)).toMatchObject({ error: { code: "DIFFERENCES" } });
 });
@@ -152,7 +233,8 @@ test("a value damaged on the disk of a running node is named, whatever else diff
   const file = join(live.ready.nodes[2]?.dir ?? "", "store", "data.mdb");
   const bytes = readFileSync(file);
   const handle = openSync(file, "r+");
-  for (let at = bytes.indexOf(value); at >= 0; at = bytes.indexOf(value, at + 1)) writeSync(handle, "R", at);
+  for (let at = bytes.indexOf(value); at >= 0; at = bytes.indexOf(value, at + 1))
+    writeSync(handle, "R", at);
   closeSync(handle);
   const diff = await live.bench.run("store", "diff", "a", "c", "--live");
   expect([diff.status, diff.stderr]).toEqual([7, expect.stringContaining("STORE_CORRUPT")]);

@@ -3,7 +3,11 @@ import { expect, spyOn, test } from "bun:test";
 import { asPiece, atTurnsEnd, pollInTurns, waitInTurns } from "../../src/engine/node/os/turn.ts";
 
 /** What was done, in order, beside a wait that ends at its n-th call; each call takes so long and then does `meanwhile`. */
-async function played(callsMax: number, callMs: number, meanwhile: (wait: () => boolean) => void = () => {}): Promise<string> {
+async function played(
+  callsMax: number,
+  callMs: number,
+  meanwhile: (wait: () => boolean) => void = () => {},
+): Promise<string> {
   const done: string[] = [];
   let [nowMs, calls] = [0, 0];
   using _clock = spyOn(performance, "now").mockImplementation(() => nowMs);
@@ -17,7 +21,8 @@ async function played(callsMax: number, callMs: number, meanwhile: (wait: () => 
   };
   waitInTurns(wait);
   atTurnsEnd(() => done.push("work"));
-  for (const name of ["first", "second"]) await new Promise<void>((resolve) => asPiece(() => resolve(void done.push(name))));
+  for (const name of ["first", "second"])
+    await new Promise<void>((resolve) => asPiece(() => resolve(void done.push(name))));
   await waited.promise;
   return done.join(" ");
 }
@@ -31,7 +36,9 @@ test("pieces go on beside a wait that does not end soon, and stand back for it o
 });
 
 test("pieces go on where one wait follows the other", async () => {
-  expect(await played(7, 0.5, waitInTurns)).toBe("work wait wait first wait wait wait second wait wait");
+  expect(await played(7, 0.5, waitInTurns)).toBe(
+    "work wait wait first wait wait wait second wait wait",
+  );
 });
 
 test("polling keeps back neither work nor a piece, and a wait sleeps only once it is over", async () => {

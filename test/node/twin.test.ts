@@ -16,14 +16,23 @@ const admin = (at: number): string => live.node(at).admin;
 test("a copy is refused beside the original, with its ports and with others", async () => {
   const copy = join(live.bench.folder, "copy");
   cpSync(live.node(2).dir, copy, { recursive: true });
-  const refused = [5, expect.stringMatching(/error\[NODE_RUNNING\]: c answers at \S+ already, under the identity in \S+copy: /)];
-  const start = (): ReturnType<typeof live.bench.run> => live.bench.run("node", "run", "--dir", copy, "--no-merge", "--stdin");
+  const refused = [
+    5,
+    expect.stringMatching(
+      /error\[NODE_RUNNING\]: c answers at \S+ already, under the identity in \S+copy: /,
+    ),
+  ];
+  const start = (): ReturnType<typeof live.bench.run> =>
+    live.bench.run("node", "run", "--dir", copy, "--no-merge", "--stdin");
   const same = await start();
   expect([same.status, same.stderr]).toEqual(refused);
   const config = join(copy, "config.toml");
   const text = readFileSync(config, "utf8");
   const listen = /\[listen\][^[]*/.exec(text)?.[0] ?? "";
-  writeFileSync(config, text.replace(listen, listen.replaceAll(/127\.0\.0\.1:\d+/g, "127.0.0.1:0")));
+  writeFileSync(
+    config,
+    text.replace(listen, listen.replaceAll(/127\.0\.0\.1:\d+/g, "127.0.0.1:0")),
+  );
   const other = await start();
   expect([other.status, other.stderr]).toEqual(refused);
   expect(await healthOf(live.node(2))).toBe(200);
@@ -43,7 +52,9 @@ test("an old copy in the place of the original has no vote, says so, and is repl
   );
   const leader = live.ready.nodes.findIndex(({ id }) => id === leads);
   await live.kill(leader);
-  expect(await live.bench.run("kv", "put", "twin", "without its leader", "--timeout", "30s")).toMatchObject({ status: 0, stderr: "" });
+  expect(
+    await live.bench.run("kv", "put", "twin", "without its leader", "--timeout", "30s"),
+  ).toMatchObject({ status: 0, stderr: "" });
   live.start(leader);
   await live.serves(leader);
   await live.kill(2);
@@ -59,7 +70,10 @@ test("an old copy in the place of the original has no vote, says so, and is repl
     (text) => text.includes("\ncairn_paxos_voteless 1\n"),
     20_000,
   );
-  expect(await live.bench.run("kv", "put", "twin", "without c")).toMatchObject({ status: 0, stderr: "" });
+  expect(await live.bench.run("kv", "put", "twin", "without c")).toMatchObject({
+    status: 0,
+    stderr: "",
+  });
   const status = await live.bench.run("paxos", "status", "--json");
   const lines = status.stdout.trimEnd().split("\n");
   const rows = lines.map((line) => JSON.parse(line) as { id: string; voteless: string | null });

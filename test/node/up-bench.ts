@@ -5,14 +5,37 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { selfEnvironment } from "../../src/engine/node/os/self.ts";
 
-export type ReadyNode = { id: string; pid: number; dir: string; admin: string; peer: string; s3: null; nbd: null; log: string };
-export type Ready = { event: string; nodes: ReadyNode[]; s3: null; log: { origin: string; vkey: string } };
+export type ReadyNode = {
+  id: string;
+  pid: number;
+  dir: string;
+  admin: string;
+  peer: string;
+  s3: null;
+  nbd: null;
+  log: string;
+};
+export type Ready = {
+  event: string;
+  nodes: ReadyNode[];
+  s3: null;
+  log: { origin: string; vkey: string };
+};
 
 /** The part of `/status` that tests look at. */
 export type NodeStatus = {
   readonly pid: number;
-  readonly paxos: { readonly leader: string | null; readonly first: number; readonly last: number; readonly applied: number };
-  readonly sync: { readonly phase: string; readonly synchronizing: boolean; readonly provider: string | null } | null;
+  readonly paxos: {
+    readonly leader: string | null;
+    readonly first: number;
+    readonly last: number;
+    readonly applied: number;
+  };
+  readonly sync: {
+    readonly phase: string;
+    readonly synchronizing: boolean;
+    readonly provider: string | null;
+  } | null;
 };
 
 const ROOT = join(import.meta.dir, "../..");
@@ -37,8 +60,17 @@ export class UpBench implements AsyncDisposable {
   }
 
   spawn(...words: string[]): Bun.Subprocess<"pipe", "pipe", "pipe"> {
-    const env = { ...selfEnvironment(), XDG_STATE_HOME: join(this.folder, "state"), CAIRN_CLUSTER: undefined };
-    const child = Bun.spawn([...this.program, ...words], { stdin: "pipe", stdout: "pipe", stderr: "pipe", env });
+    const env = {
+      ...selfEnvironment(),
+      XDG_STATE_HOME: join(this.folder, "state"),
+      CAIRN_CLUSTER: undefined,
+    };
+    const child = Bun.spawn([...this.program, ...words], {
+      stdin: "pipe",
+      stdout: "pipe",
+      stderr: "pipe",
+      env,
+    });
     this.children.push(child);
     return child;
   }
@@ -46,12 +78,17 @@ export class UpBench implements AsyncDisposable {
   /** Runs a command to its end. */
   async run(...words: string[]): Promise<{ stdout: string; stderr: string; status: number }> {
     const child = this.spawn(...words);
-    const [stdout, stderr] = await Promise.all([new Response(child.stdout).text(), new Response(child.stderr).text()]);
+    const [stdout, stderr] = await Promise.all([
+      new Response(child.stdout).text(),
+      new Response(child.stderr).text(),
+    ]);
     return { stdout, stderr, status: await child.exited };
   }
 
   /** Starts `up` on this bench's data folder and waits for its ready line. */
-  async up(...words: string[]): Promise<{ child: Bun.Subprocess<"pipe", "pipe", "pipe">; ready: Ready; line: string }> {
+  async up(
+    ...words: string[]
+  ): Promise<{ child: Bun.Subprocess<"pipe", "pipe", "pipe">; ready: Ready; line: string }> {
     const child = this.spawn("up", "--data", this.data, ...words);
     const errors = new Response(child.stderr).text();
     const line = await firstLine(child.stdout);
@@ -64,8 +101,16 @@ export class UpBench implements AsyncDisposable {
     const found: string[] = [];
     for (const [at, left] of nodes.entries())
       for (const right of nodes.slice(at + 1)) {
-        const { stdout, stderr, status } = await this.run("store", "diff", left.dir, right.dir, "--db", "replicated");
-        if (status !== 0 || !stdout.includes("equal")) found.push(`${left.id} ${right.id}: ${stdout}${stderr}`);
+        const { stdout, stderr, status } = await this.run(
+          "store",
+          "diff",
+          left.dir,
+          right.dir,
+          "--db",
+          "replicated",
+        );
+        if (status !== 0 || !stdout.includes("equal"))
+          found.push(`${left.id} ${right.id}: ${stdout}${stderr}`);
       }
     return found;
   }
@@ -99,7 +144,8 @@ export async function statusOf({ admin }: ReadyNode): Promise<NodeStatus | null>
 }
 
 /** The HTTP status of `/health`; 0 where nobody answers. */
-export const healthOf = async ({ admin }: Pick<ReadyNode, "admin">): Promise<number> => (await fetch(`${admin}/health`).catch(() => ({ status: 0 }))).status;
+export const healthOf = async ({ admin }: Pick<ReadyNode, "admin">): Promise<number> =>
+  (await fetch(`${admin}/health`).catch(() => ({ status: 0 }))).status;
 
 export const isAlive = (pid: number): boolean => {
   try {
@@ -124,12 +170,17 @@ export const processesOf = (word: string): string[] =>
 const GIVE_UP_MS = 30_000;
 
 /** Asks until the answer is the one wanted; fails with the last one when the time is over. */
-export async function eventually<T>(ask: () => Promise<T> | T, isWanted: (value: T) => boolean, withinMs = GIVE_UP_MS): Promise<T> {
+export async function eventually<T>(
+  ask: () => Promise<T> | T,
+  isWanted: (value: T) => boolean,
+  withinMs = GIVE_UP_MS,
+): Promise<T> {
   const deadline = performance.now() + withinMs;
   for (;;) {
     const value = await ask();
     if (isWanted(value)) return value;
-    if (performance.now() > deadline) throw new Error(`after ${withinMs} ms still ${JSON.stringify(value)}`);
+    if (performance.now() > deadline)
+      throw new Error(`after ${withinMs} ms still ${JSON.stringify(value)}`);
     await Bun.sleep(25);
   }
 }

@@ -21,13 +21,21 @@ test("up: killed before the first head is made, it makes it the next time, altho
   await eventually(() => existsSync(join(bench.data, "c", "running.json")), Boolean, 30_000);
   child.kill("SIGKILL");
   await child.exited;
-  const ending = await lockFile(join(bench.data, "c", "lock.node"), { wait: true, busy: "NODE_RUNNING" }); // as the last of them
+  const ending = await lockFile(join(bench.data, "c", "lock.node"), {
+    wait: true,
+    busy: "NODE_RUNNING",
+  }); // as the last of them
   const starting = bench.up("--no-merge");
-  await Promise.race([starting, eventually(() => processesOf(join(bench.data, "a")).length > 0, Boolean, 30_000)]);
+  await Promise.race([
+    starting,
+    eventually(() => processesOf(join(bench.data, "a")).length > 0, Boolean, 30_000),
+  ]);
   await Promise.race([starting, Bun.sleep(500)]);
   await ending.release();
   const { ready } = await starting;
-  expect(await (await fetch(`${ready.nodes[0]?.log}/checkpoint`)).text()).toStartWith(`${ready.log.origin}\n0\n`);
+  expect(await (await fetch(`${ready.nodes[0]?.log}/checkpoint`)).text()).toStartWith(
+    `${ready.log.origin}\n0\n`,
+  );
 });
 
 test("up: a node that the primary reaches late costs time, not the start", async () => {
@@ -36,7 +44,13 @@ test("up: a node that the primary reaches late costs time, not the start", async
   const [a, b] = nodes;
   if (a === undefined || b === undefined) throw new Error("no nodes");
   const file = join(a.dir, "config.toml");
-  await writeFile(file, (await readFile(file, "utf8")).replaceAll(`127.0.0.1:${b.peer.port}"`, `${DETOUR}:${b.peer.port}"`)); // for now nobody listens there
+  await writeFile(
+    file,
+    (await readFile(file, "utf8")).replaceAll(
+      `127.0.0.1:${b.peer.port}"`,
+      `${DETOUR}:${b.peer.port}"`,
+    ),
+  ); // for now nobody listens there
   const starting = bench.up("--no-merge");
   await eventually(() => processesOf(a.dir).length > 0, Boolean, 30_000);
   await Promise.race([starting, Bun.sleep(3_000)]); // two that cannot hear each other elect nobody: up waits
@@ -64,9 +78,15 @@ async function createShortLived(data: string): Promise<string> {
   const { nodes } = await createCluster(data, { nodeCount: 1, knobs: {} });
   const dir = nodes[0]?.dir ?? "";
   // accepted by a newer build: read only once the node has won its election and settles what it finds
-  const batch = encodeBatch([{ op: "put", key: replicatedKeys.serviceFormat("kv"), value: Uint8Array.of(9) }], null);
+  const batch = encodeBatch(
+    [{ op: "put", key: replicatedKeys.serviceFormat("kv"), value: Uint8Array.of(9) }],
+    null,
+  );
   const disk = await openDisk(dir, { create: false });
-  await disk.write({ db: "accepts", batch: [putAccepted(entryOf(1, { round: 2, member: 1 }, batch))] });
+  await disk.write({
+    db: "accepts",
+    batch: [putAccepted(entryOf(1, { round: 2, member: 1 }, batch))],
+  });
   await disk.close();
   return dir;
 }
@@ -80,7 +100,10 @@ test("up --restart: a node that ends each time it is ready is started again less
     for await (const part of child.stderr) said += new TextDecoder().decode(part);
   })();
   await eventually(
-    () => [...said.matchAll(/^node a ended with 7; it is started again in (\d+) ms$/gm)].map(([, ms]) => Number(ms)),
+    () =>
+      [...said.matchAll(/^node a ended with 7; it is started again in (\d+) ms$/gm)].map(([, ms]) =>
+        Number(ms),
+      ),
     ([first, second, third]) => first === 200 && second === 400 && third === 800,
     30_000,
   );
@@ -94,7 +117,11 @@ test("up: a node that ends behind its own ready line ends the start, with its er
   const alone = await bench.run("node", "run", "--dir", dir, "--no-merge");
   expect([JSON.parse(alone.stdout).event, alone.status]).toEqual(["ready", 7]);
   const up = await bench.run("up", "--data", bench.data, "--no-merge");
-  expect([up.stdout, up.status, up.stderr]).toEqual(["", 7, expect.stringMatching(/^error\[STORE_FORMAT\]: node a did not start \(7\): .*format 9/m)]);
+  expect([up.stdout, up.status, up.stderr]).toEqual([
+    "",
+    7,
+    expect.stringMatching(/^error\[STORE_FORMAT\]: node a did not start \(7\): .*format 9/m),
+  ]);
 }, 45_000); // less than `up` waits for a node that may yet get ready
 
 test("up whose nodes have all ended waits without work", async () => {

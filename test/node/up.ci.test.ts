@@ -14,7 +14,8 @@ import { COMPILED, eventually, isAlive, type Ready, UpBench } from "./up-bench.t
 setDefaultTimeout(60_000);
 
 const entry = (at: number): Uint8Array => utf8(`entry ${at}`);
-const post = (log: string, at: number, query = ""): Promise<Response> => fetch(`${log}/add${query}`, { method: "POST", body: entry(at) });
+const post = (log: string, at: number, query = ""): Promise<Response> =>
+  fetch(`${log}/add${query}`, { method: "POST", body: entry(at) });
 /** As a client should, it asks again where too few nodes were quick enough to promise. */
 const add = (...words: Parameters<typeof post>): Promise<Response> =>
   eventually(
@@ -27,7 +28,10 @@ async function signed(ready: Ready, node: number, at: number): Promise<number> {
   const answer = await add(ready.nodes[node]?.log ?? "", at, "?wait=signed&timeoutMs=30000");
   expect(answer.status).toBe(200);
   const { index, proof } = (await answer.json()) as { index: number; proof: string };
-  openProof(parseProof(proof), { vkey: parseVkey(ready.log.vkey), leaf: leafHashes(bundleOf([entry(at)])) });
+  openProof(parseProof(proof), {
+    vkey: parseVkey(ready.log.vkey),
+    leaf: leafHashes(bundleOf([entry(at)])),
+  });
   return index;
 }
 
@@ -36,7 +40,9 @@ test("what was signed or promised before everything is killed is in the same log
   const first = await bench.up();
   const indexes: number[] = [];
   for (let at = 0; at < 6; at++) indexes.push(await signed(first.ready, at % 3, at));
-  const promised = await Promise.all(Array.from({ length: 20 }, (_, at) => add(first.ready.nodes[at % 3]?.log ?? "", 100 + at)));
+  const promised = await Promise.all(
+    Array.from({ length: 20 }, (_, at) => add(first.ready.nodes[at % 3]?.log ?? "", 100 + at)),
+  );
   expect(promised.map(({ status }) => status)).toEqual(Array.from(promised, () => 202));
   for (const { pid } of first.ready.nodes) process.kill(pid, "SIGKILL");
   first.child.kill("SIGKILL");
@@ -48,7 +54,8 @@ test("what was signed or promised before everything is killed is in the same log
 
   const again = await bench.up();
   expect(again.ready.log).toEqual(first.ready.log);
-  for (let at = 0; at < 6; at++) expect(await signed(again.ready, 0, at)).toBe(indexes[at] as number);
+  for (let at = 0; at < 6; at++)
+    expect(await signed(again.ready, 0, at)).toBe(indexes[at] as number);
   for (let at = 0; at < 20; at++) await signed(again.ready, at % 3, 100 + at);
   const vkey = parseVkey(again.ready.log.vkey);
   const sizeAt = async ({ log }: { readonly log: string }): Promise<number> => {
@@ -75,7 +82,8 @@ test("with one secondary dead the log goes on, and the dead one catches up when 
     (alive) => !alive,
   );
   bench.spawn("node", "run", "--dir", c.dir, "--stdin");
-  const published = async (): Promise<string | undefined> => (await (await fetch(`${c.log}/checkpoint`).catch(() => null))?.text())?.split("\n")[1];
+  const published = async (): Promise<string | undefined> =>
+    (await (await fetch(`${c.log}/checkpoint`).catch(() => null))?.text())?.split("\n")[1];
   await eventually(published, (size) => size === "5", 30_000);
 });
 
@@ -108,7 +116,8 @@ test("a secondary that lost its log gets it again, also where nothing new comes"
   for (let at = 0; at < 3; at++) await signed(ready, at, at);
   const c = ready.nodes[2];
   if (c === undefined) throw new Error("no third node");
-  const published = async (): Promise<string | undefined> => (await (await fetch(`${c.log}/checkpoint`).catch(() => null))?.text())?.split("\n")[1];
+  const published = async (): Promise<string | undefined> =>
+    (await (await fetch(`${c.log}/checkpoint`).catch(() => null))?.text())?.split("\n")[1];
   await eventually(published, (size) => size === "3", 30_000);
   await Bun.sleep(2_000); // nothing is under way any more
   process.kill(c.pid, "SIGKILL");
@@ -116,7 +125,8 @@ test("a secondary that lost its log gets it again, also where nothing new comes"
     () => isAlive(c.pid),
     (alive) => !alive,
   );
-  for (const lost of ["store", "accepts.0", "accepts.1", "log"]) rmSync(join(c.dir, lost), { recursive: true, force: true });
+  for (const lost of ["store", "accepts.0", "accepts.1", "log"])
+    rmSync(join(c.dir, lost), { recursive: true, force: true });
   expect((await bench.run("node", "replace", "c", "--yes")).status).toBe(0);
   bench.spawn("node", "run", "--dir", c.dir, "--stdin");
   await eventually(published, (size) => size === "3", 30_000);
@@ -124,7 +134,10 @@ test("a secondary that lost its log gets it again, also where nothing new comes"
 
 test("a failed fsync stops the node with its code, and nothing more is promised", async () => {
   await using bench = await UpBench.open(COMPILED);
-  expect((await bench.run("up", "--data", bench.data, "--nodes", "1", "--no-merge", "--run", "true")).status).toBe(0);
+  expect(
+    (await bench.run("up", "--data", bench.data, "--nodes", "1", "--no-merge", "--run", "true"))
+      .status,
+  ).toBe(0);
   const trace = straceInject("fdatasync", "error=EIO:when=3+");
   await using traced = await UpBench.open([...trace, ...COMPILED]);
   const child = traced.spawn("node", "run", "--dir", `${bench.data}/a`, "--no-merge", "--json");
@@ -142,9 +155,14 @@ test("a failed fsync stops the node with its code, and nothing more is promised"
   expect(await child.exited).toBe(1);
   expect((await lines.read()).value).toContain("STORE_SYNC_FAILED");
   // the primary's signer stays stopped until a person looked, also after a restart
-  expect(await Bun.file(`${bench.data}/a/merge/latch`).json()).toMatchObject({ format: 1, code: "STORE_SYNC_FAILED" });
+  expect(await Bun.file(`${bench.data}/a/merge/latch`).json()).toMatchObject({
+    format: 1,
+    code: "STORE_SYNC_FAILED",
+  });
   const refused = await bench.run("merge", "queue", "--dir", `${bench.data}/a`);
   expect([refused.status, refused.stderr]).toEqual([6, expect.stringContaining("MERGE_LATCHED")]);
   expect((await bench.run("merge", "unlatch", "--dir", `${bench.data}/a`, "--yes")).status).toBe(0);
-  expect((await bench.run("merge", "queue", "--dir", `${bench.data}/a`)).stderr).not.toContain("MERGE_LATCHED");
+  expect((await bench.run("merge", "queue", "--dir", `${bench.data}/a`)).stderr).not.toContain(
+    "MERGE_LATCHED",
+  );
 });

@@ -20,17 +20,26 @@ test("up: the ready line, a second up, a killed node, a node by hand, the end of
   expect(ready.log.vkey).toStartWith(`${ready.log.origin}+`);
   for (const [at, node] of ready.nodes.entries()) {
     expect(Object.keys(node)).toEqual(["id", "pid", "dir", "admin", "peer", "s3", "nbd", "log"]);
-    expect(node).toMatchObject({ id: ["a", "b", "c"][at] as string, dir: join(bench.data, ["a", "b", "c"][at] as string), s3: null, nbd: null });
+    expect(node).toMatchObject({
+      id: ["a", "b", "c"][at] as string,
+      dir: join(bench.data, ["a", "b", "c"][at] as string),
+      s3: null,
+      nbd: null,
+    });
     expect(node.admin).toMatch(/^http:\/\/127\.0\.0\.1:\d+$/);
     expect(node.log).toMatch(/^http:\/\/127\.0\.0\.1:\d+\/log$/);
     expect(await healthOf(node)).toBe(200);
-    expect(await (await fetch(`${node.log}/checkpoint`)).text()).toStartWith(`${ready.log.origin}\n0\n`);
+    expect(await (await fetch(`${node.log}/checkpoint`)).text()).toStartWith(
+      `${ready.log.origin}\n0\n`,
+    );
   }
 
   const second = await bench.run("up", "--data", bench.data, "--json");
   expect(second.status).toBe(5);
   expect(JSON.parse(second.stdout)).toMatchObject({ error: { code: "NODE_RUNNING" } });
-  expect((await bench.run("node", "run", "--dir", join(bench.data, "b"), "--json")).stdout).toContain("NODE_RUNNING");
+  expect(
+    (await bench.run("node", "run", "--dir", join(bench.data, "b"), "--json")).stdout,
+  ).toContain("NODE_RUNNING");
 
   const [a, , c] = ready.nodes;
   if (a === undefined || c === undefined) throw new Error("no nodes");
@@ -68,7 +77,13 @@ test("up: the ready line, a second up, a killed node, a node by hand, the end of
   expect(await readdir(a.dir)).not.toContain("running.json");
 
   const again = await bench.up("--no-merge");
-  const lasting = ({ id, dir, admin, peer, log }: (typeof ready.nodes)[number]): unknown => ({ id, dir, admin, peer, log });
+  const lasting = ({ id, dir, admin, peer, log }: (typeof ready.nodes)[number]): unknown => ({
+    id,
+    dir,
+    admin,
+    peer,
+    log,
+  });
   expect(again.ready.nodes.map(lasting)).toEqual(ready.nodes.map(lasting));
   expect(again.ready.log).toEqual(ready.log);
   again.child.kill("SIGINT");
@@ -92,23 +107,29 @@ const moments: readonly (readonly [name: string, reached: (data: string) => bool
   ["the first head is being made", (data) => existsSync(join(data, "a", "merge", "lock.dist"))],
 ];
 for (const [name, reached] of moments)
-  test.skipIf(process.platform !== "linux")(`up: a signal while ${name} leaves no process`, async () => {
-    await using bench = await UpBench.open();
-    await createCluster(bench.data, { nodeCount: 3, knobs: {} });
-    const child = bench.spawn("up", "--data", bench.data, "--no-merge");
-    await eventually(() => reached(bench.data), Boolean, 30_000);
-    child.kill("SIGINT");
-    expect(await child.exited).toBe(130);
-    expect(processesOf(bench.data)).toEqual([]);
-  });
+  test.skipIf(process.platform !== "linux")(
+    `up: a signal while ${name} leaves no process`,
+    async () => {
+      await using bench = await UpBench.open();
+      await createCluster(bench.data, { nodeCount: 3, knobs: {} });
+      const child = bench.spawn("up", "--data", bench.data, "--no-merge");
+      await eventually(() => reached(bench.data), Boolean, 30_000);
+      child.kill("SIGINT");
+      expect(await child.exited).toBe(130);
+      expect(processesOf(bench.data)).toEqual([]);
+    },
+  );
 
-test.skipIf(process.platform !== "linux")("up --stdin: a cluster ends with whoever holds its stdin", async () => {
-  await using bench = await UpBench.open();
-  const { child } = await bench.up("--nodes", "1", "--no-merge", "--stdin");
-  await child.stdin.end();
-  expect(await child.exited).toBe(0);
-  expect(processesOf(bench.data)).toEqual([]);
-});
+test.skipIf(process.platform !== "linux")(
+  "up --stdin: a cluster ends with whoever holds its stdin",
+  async () => {
+    await using bench = await UpBench.open();
+    const { child } = await bench.up("--nodes", "1", "--no-merge", "--stdin");
+    await child.stdin.end();
+    expect(await child.exited).toBe(0);
+    expect(processesOf(bench.data)).toEqual([]);
+  },
+);
 
 test.skipIf(process.platform !== "linux").each([
   ["too", ""],
@@ -116,7 +137,16 @@ test.skipIf(process.platform !== "linux").each([
 ])("up --run: told to stop, it ends what the shell waits for %s", async (_, deaf) => {
   await using bench = await UpBench.open();
   const file = join(bench.folder, "pid");
-  const child = bench.spawn("up", "--data", bench.data, "--nodes", "1", "--no-merge", "--run", `sh -c '${deaf}echo $$ > ${file}; exec sleep 300'; true`);
+  const child = bench.spawn(
+    "up",
+    "--data",
+    bench.data,
+    "--nodes",
+    "1",
+    "--no-merge",
+    "--run",
+    `sh -c '${deaf}echo $$ > ${file}; exec sleep 300'; true`,
+  );
   const pid = Number(
     await eventually(
       () => (existsSync(file) ? readFileSync(file, "utf8") : ""),
@@ -149,7 +179,16 @@ test("a node that cannot take back what it left in its folder ends all the same,
 test("up --data: somebody without a place for a state folder gets a cluster, and a word about --cluster", async () => {
   await using bench = await UpBench.open();
   await writeFile(join(bench.folder, "state"), "in the way");
-  const run = await bench.run("up", "--data", bench.data, "--nodes", "1", "--no-merge", "--run", "exit 7");
+  const run = await bench.run(
+    "up",
+    "--data",
+    bench.data,
+    "--nodes",
+    "1",
+    "--no-merge",
+    "--run",
+    "exit 7",
+  );
   expect([run.status, run.stderr]).toEqual([7, expect.stringContaining(`--cluster ${bench.data}`)]);
 });
 

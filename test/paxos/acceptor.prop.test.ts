@@ -13,7 +13,12 @@ import type { AnswerOf } from "../../src/engine/wire/messages.ts";
 import { B, batchOf, C, type ReplicaBench, replicaOn, scopeOf } from "./replica-bench.ts";
 
 const kind = fc.constantFrom("collect", "begin", "begin", "store", "store", "crash", "lease-over");
-const action = fc.record({ kind, round: fc.integer({ min: 1, max: 4 }), member: fc.constantFrom(2, 3), version: fc.integer({ min: 1, max: 3 }) });
+const action = fc.record({
+  kind,
+  round: fc.integer({ min: 1, max: 4 }),
+  member: fc.constantFrom(2, 3),
+  version: fc.integer({ min: 1, max: 3 }),
+});
 
 /** The one batch that a ballot proposes for a version: each follows the one below of the same ballot. */
 function batchAt(ballot: Ballot, version: number): Uint8Array {
@@ -39,11 +44,17 @@ describe("an acceptor", () => {
               promised = body.ballot;
               const wanted = asked.get(id)!;
               accepted.set(body.version, { ballot: body.ballot, batch: wanted.batch });
-              expect([...storedAccepted(bench.snap)].some((row) => row.version === body.version && row.batch.toHex() === wanted.batch)).toBe(true);
+              expect(
+                [...storedAccepted(bench.snap)].some(
+                  (row) => row.version === body.version && row.batch.toHex() === wanted.batch,
+                ),
+              ).toBe(true);
             } else if (body.kind === "paxos.last") {
               expect(compareBallots(body.ballot, promised)).toBeGreaterThanOrEqual(0);
               promised = body.ballot;
-              expect(compareBallots(storedVote(bench.snap).promised, promised)).toBeGreaterThanOrEqual(0);
+              expect(
+                compareBallots(storedVote(bench.snap).promised, promised),
+              ).toBeGreaterThanOrEqual(0);
               for (const [version, said] of accepted) reports(body, version, said);
             }
           }
@@ -51,10 +62,25 @@ describe("an acceptor", () => {
         for (const { kind, round, member, version } of actions) {
           const ballot = { round, member };
           const from = member === 2 ? B : C;
-          if (kind === "collect") bench.request(from, { kind: "paxos.collect", ...scopeOf(from), ballot, first: 1, last: 0, hash: ZERO_HASH });
+          if (kind === "collect")
+            bench.request(from, {
+              kind: "paxos.collect",
+              ...scopeOf(from),
+              ballot,
+              first: 1,
+              last: 0,
+              hash: ZERO_HASH,
+            });
           if (kind === "begin") {
             const batch = batchAt(ballot, version);
-            const id = bench.request(from, { kind: "paxos.begin", ...scopeOf(from), ballot, version, batch, reached: 0 });
+            const id = bench.request(from, {
+              kind: "paxos.begin",
+              ...scopeOf(from),
+              ballot,
+              version,
+              batch,
+              reached: 0,
+            });
             asked.set(id, { version, batch: batch.toHex() });
           }
           if (kind === "store") bench.storeNext();
@@ -77,7 +103,11 @@ describe("an acceptor", () => {
 const again = (bench: ReplicaBench): ReplicaBench => replicaOn(bench.disk);
 
 /** The value itself, or one that a newer ballot put in its place. */
-function reports(last: AnswerOf<"paxos.last">, version: number, said: { ballot: Ballot; batch: string }): void {
+function reports(
+  last: AnswerOf<"paxos.last">,
+  version: number,
+  said: { ballot: Ballot; batch: string },
+): void {
   const found = last.accepted.find((entry) => entry.version === version);
   expect(found).toBeDefined();
   const order = compareBallots(found!.ballot, said.ballot);

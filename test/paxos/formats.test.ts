@@ -22,7 +22,14 @@ const batchOf = (format: number): Uint8Array =>
 function after(format: number): { readonly halted: string | null; readonly last: number } {
   const bench = replicaOn();
   const ballot = { round: 1, member: 2 };
-  bench.request(B, { kind: "paxos.begin", ...scopeOf(B), ballot, version: 1, batch: batchOf(format), reached: 0 });
+  bench.request(B, {
+    kind: "paxos.begin",
+    ...scopeOf(B),
+    ballot,
+    version: 1,
+    batch: batchOf(format),
+    reached: 0,
+  });
   bench.storeAll();
   bench.request(B, { kind: "paxos.commit", ...scopeOf(B), ballot, reached: 1 });
   return { halted: bench.halted, last: bench.state.last };
@@ -30,7 +37,9 @@ function after(format: number): { readonly halted: string | null; readonly last:
 
 function diskWith(format: number): Disk {
   const disk = newDisk();
-  const batch = [{ op: "put", key: replicatedKeys.serviceFormat("kv"), value: Uint8Array.of(format) } as const];
+  const batch = [
+    { op: "put", key: replicatedKeys.serviceFormat("kv"), value: Uint8Array.of(format) } as const,
+  ];
   disk.image = applyFlush(disk.image, { change: "commit", db: "replicated", batch });
   return disk;
 }
@@ -45,5 +54,7 @@ test("nor does a node start on a store of one, or serve a copy of one", () => {
   expect(replicaOn(diskWith(0)).halted).toBeNull();
   const bench = replicaOn();
   bench.disk.image = diskWith(7).image;
-  expect(codeOf(() => endSync(bench.state, services, { timeMs: 1, upMs: 1 }, bench.snap))).toBe("STORE_FORMAT");
+  expect(codeOf(() => endSync(bench.state, services, { timeMs: 1, upMs: 1 }, bench.snap))).toBe(
+    "STORE_FORMAT",
+  );
 });

@@ -7,7 +7,16 @@ import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { hashOf, ZERO_HASH } from "../../src/engine/store/versions.ts";
 import type { Answer, AnswerOf, Request, RequestOf } from "../../src/engine/wire/messages.ts";
 import { newDisk } from "../merge/core-bench.ts";
-import { A, B, batchOf, C, config, type ReplicaBench, replicaOn, scopeOf } from "./replica-bench.ts";
+import {
+  A,
+  B,
+  batchOf,
+  C,
+  config,
+  type ReplicaBench,
+  replicaOn,
+  scopeOf,
+} from "./replica-bench.ts";
 
 const ballot = { round: 1, member: 1 };
 
@@ -16,14 +25,30 @@ function leader(): ReplicaBench {
   const bench = replicaOn();
   bench.fire("elect");
   bench.storeAll();
-  for (const { to, requestId } of bench.takeSent()) bench.message(to, requestId, { kind: "paxos.ack", ...scopeOf(to, 1) });
+  for (const { to, requestId } of bench.takeSent())
+    bench.message(to, requestId, { kind: "paxos.ack", ...scopeOf(to, 1) });
   bench.storeAll();
-  bench.message(B, 0, { kind: "paxos.last", ...scopeOf(B, 2), ballot, first: 1, last: 0, hash: ZERO_HASH, accepted: [] });
+  bench.message(B, 0, {
+    kind: "paxos.last",
+    ...scopeOf(B, 2),
+    ballot,
+    first: 1,
+    last: 0,
+    hash: ZERO_HASH,
+    accepted: [],
+  });
   bench.storeAll();
   accepted(bench, 1);
   bench.fire("renew");
   const leases = bench.takeSent().filter(({ body }) => body.kind === "paxos.lease");
-  for (const { to, requestId } of leases) bench.message(to, requestId, { kind: "paxos.lease-ack", ...scopeOf(to, 2), ballot, first: 1, last: 0 });
+  for (const { to, requestId } of leases)
+    bench.message(to, requestId, {
+      kind: "paxos.lease-ack",
+      ...scopeOf(to, 2),
+      ballot,
+      first: 1,
+      last: 0,
+    });
   bench.takeSent();
   expect([bench.state.phase, bench.state.last]).toEqual(["leading", 1]);
   return bench;
@@ -39,17 +64,26 @@ const put = (key: string, fields: Partial<Extract<Request, { kind: "kv.put" }>> 
   ifNoneMatch: false,
   ...fields,
 });
-const read = (key: string): Request => ({ kind: "kv.read", key: utf8(key), local: false, minVersion: 0 });
-const isBegin = ({ to, body }: { to: NodeId; body: Request }): boolean => to === C && body.kind === "paxos.begin";
+const read = (key: string): Request => ({
+  kind: "kv.read",
+  key: utf8(key),
+  local: false,
+  minVersion: 0,
+});
+const isBegin = ({ to, body }: { to: NodeId; body: Request }): boolean =>
+  to === C && body.kind === "paxos.begin";
 /** Of the BEGINs sent since it was last asked: how many keys of clients each writes. */
 function begun(bench: ReplicaBench): string[] {
   return bench.takeSent().flatMap(({ to, body }) => {
     if (to !== C || body.kind !== "paxos.begin") return [];
-    const keys = decodeBatch(body.batch).batch.filter(({ key }) => Buffer.from(key).toString("latin1").startsWith("kv/key/"));
+    const keys = decodeBatch(body.batch).batch.filter(({ key }) =>
+      Buffer.from(key).toString("latin1").startsWith("kv/key/"),
+    );
     return [`${body.version}: ${keys.length}`];
   });
 }
-const versionOf = (answer: Answer | undefined): number => (answer as AnswerOf<"kv.written">).version;
+const versionOf = (answer: Answer | undefined): number =>
+  (answer as AnswerOf<"kv.written">).version;
 
 describe("requests that come together", () => {
   test("are one version, and their answers are those of one version", () => {
@@ -63,15 +97,21 @@ describe("requests that come together", () => {
 
   test("are read from one state, and a read among writes sees none of those it came with", () => {
     const bench = leader();
-    const ids = [put("k"), read("k"), put("l"), read("l")].map((body, at) => bench.request(CLIENT, body, at < 3));
+    const ids = [put("k"), read("k"), put("l"), read("l")].map((body, at) =>
+      bench.request(CLIENT, body, at < 3),
+    );
     const reads = [ids[1], ids[3]].map((id) => bench.answers.get(id as number));
-    expect(reads).toEqual([1, 1].map((readVersion) => ({ kind: "kv.value", value: null, version: 0, readVersion })));
+    expect(reads).toEqual(
+      [1, 1].map((readVersion) => ({ kind: "kv.value", value: null, version: 0, readVersion })),
+    );
     expect(begun(bench)).toEqual(["2: 2"]);
   });
 
   test("and write one row twice are two versions, the second on what the first makes of it", () => {
     const bench = leader();
-    const ids = [put("k"), put("k", { ifMatch: 2 }), put("k", { ifMatch: 2 })].map((body, at) => bench.request(CLIENT, body, at < 2));
+    const ids = [put("k"), put("k", { ifMatch: 2 }), put("k", { ifMatch: 2 })].map((body, at) =>
+      bench.request(CLIENT, body, at < 2),
+    );
     expect(begun(bench)).toEqual(["2: 1"]);
     bench.storeAll();
     bench.fire("gather");
@@ -88,9 +128,16 @@ describe("requests that come together", () => {
 describe("a read that wants a version which nobody has", () => {
   test("is refused by its deadline, with both versions", () => {
     const bench = leader();
-    const ids = [true, false].map((local) => bench.request(CLIENT, { kind: "kv.read", key: utf8("k"), local, minVersion: 9 }));
+    const ids = [true, false].map((local) =>
+      bench.request(CLIENT, { kind: "kv.read", key: utf8("k"), local, minVersion: 9 }),
+    );
     for (let i = 0; i < 24; i++) bench.fire("sweep");
-    const refusal = { kind: "refused", code: "TIMEOUT", text: "a has version 1, version 9 was asked for", retry: true };
+    const refusal = {
+      kind: "refused",
+      code: "TIMEOUT",
+      text: "a has version 1, version 9 was asked for",
+      retry: true,
+    };
     for (const id of ids) expect(bench.answers.get(id)).toMatchObject(refusal);
   });
 });
@@ -117,7 +164,13 @@ describe("while a version is in flight", () => {
 
   test("what comes behind a change of members waits for its end, however long", () => {
     const bench = leader();
-    bench.request(CLIENT, { kind: "cluster.change", what: "remove", id: B, rank: 0, birth: new Uint8Array(8) });
+    bench.request(CLIENT, {
+      kind: "cluster.change",
+      what: "remove",
+      id: B,
+      rank: 0,
+      birth: new Uint8Array(8),
+    });
     bench.request(CLIENT, put("k"));
     bench.fire("gather");
     bench.timeMs += 100;
@@ -148,8 +201,18 @@ describe("while a version is in flight", () => {
 test("a leader that accepts under a newer ballot leads no more: what it proposed next would be below its promise", () => {
   const bench = leader();
   const batch = batchOf("other", bench.state.lastHash);
-  bench.request(B, { kind: "paxos.begin", ...scopeOf(B, 4), ballot: { round: 2, member: 2 }, version: 2, batch, reached: 1 });
-  expect([bench.state.phase, bench.state.accepted.get(2)?.ballot]).toEqual(["looking", { round: 2, member: 2 }]);
+  bench.request(B, {
+    kind: "paxos.begin",
+    ...scopeOf(B, 4),
+    ballot: { round: 2, member: 2 },
+    version: 2,
+    batch,
+    reached: 1,
+  });
+  expect([bench.state.phase, bench.state.accepted.get(2)?.ballot]).toEqual([
+    "looking",
+    { round: 2, member: 2 },
+  ]);
 });
 
 test("an ACCEPT of another disk of a member, of another ballot or of who is no member does not count", () => {
@@ -169,11 +232,25 @@ test("a lease that somebody gives who is no member by now does not count, and on
   const bench = leader();
   bench.fire("renew");
   const [lease] = bench.takeSent().filter(({ body }) => body.kind === "paxos.lease");
-  bench.message("d" as NodeId, lease!.requestId, { kind: "paxos.lease-ack", ...scopeOf("d", 2), ballot, first: 1, last: 0 });
+  bench.message("d" as NodeId, lease!.requestId, {
+    kind: "paxos.lease-ack",
+    ...scopeOf("d", 2),
+    ballot,
+    first: 1,
+    last: 0,
+  });
   expect(bench.marks.at(-1)).toBe("paxos.late-lease-ack");
   bench.timeMs += 1_000;
-  bench.request(B, { ...(lease!.body as RequestOf<"paxos.lease">), ...scopeOf(B, 4), ballot: { round: 2, member: 2 } });
-  expect([bench.state.phase, bench.state.leader, bench.state.leading]).toEqual(["following", B, null]);
+  bench.request(B, {
+    ...(lease!.body as RequestOf<"paxos.lease">),
+    ...scopeOf(B, 4),
+    ballot: { round: 2, member: 2 },
+  });
+  expect([bench.state.phase, bench.state.leader, bench.state.leading]).toEqual([
+    "following",
+    B,
+    null,
+  ]);
 });
 
 test("a disk that is only now taken in is not there yet: with another member away it would be missing", () => {
@@ -181,24 +258,46 @@ test("a disk that is only now taken in is not there yet: with another member awa
   bench.timeMs += 600;
   bench.fire("renew");
   for (const { to, requestId, body } of bench.takeSent())
-    if (to === C && body.kind === "paxos.lease") bench.message(C, requestId, { kind: "paxos.lease-ack", ...scopeOf(C, 2), ballot, first: 1, last: 0 });
+    if (to === C && body.kind === "paxos.lease")
+      bench.message(C, requestId, {
+        kind: "paxos.lease-ack",
+        ...scopeOf(C, 2),
+        ballot,
+        first: 1,
+        last: 0,
+      });
   bench.timeMs += 400;
   const key = new Uint8Array(32);
   const replace = (id: NodeId): Request => {
     const was = config.members.find((member) => member.id === id)?.birth ?? null;
-    return { kind: "cluster.renew", id, rank: 0, was, birth: new Uint8Array(8).fill(7), key, cosignerKey: key, receiptKey: key };
+    return {
+      kind: "cluster.renew",
+      id,
+      rank: 0,
+      was,
+      birth: new Uint8Array(8).fill(7),
+      key,
+      cosignerKey: key,
+      receiptKey: key,
+    };
   };
   const text = "2 of 3 members would have to decide from then on, and b, c would not be there";
-  expect(bench.answers.get(bench.request(CLIENT, replace(C)))).toMatchObject({ code: "PAXOS_NO_QUORUM", text });
+  expect(bench.answers.get(bench.request(CLIENT, replace(C)))).toMatchObject({
+    code: "PAXOS_NO_QUORUM",
+    text,
+  });
   const alone = replicaOn(newDisk(), { ...config, members: config.members.slice(0, 1) });
   while (alone.state.phase !== "leading" && alone.fire("elect")) alone.storeAll();
-  expect(alone.answers.get(alone.request(CLIENT, replace(A)))).toMatchObject({ code: "PAXOS_NO_QUORUM" });
+  expect(alone.answers.get(alone.request(CLIENT, replace(A)))).toMatchObject({
+    code: "PAXOS_NO_QUORUM",
+  });
 });
 
 test("all versions that one step begins leave before anything that it writes", () => {
   const bench = leader();
   const large = new Uint8Array(900_000);
-  for (const [at, key] of ["k", "l"].entries()) bench.request(CLIENT, put(key, { value: large }), at < 1);
+  for (const [at, key] of ["k", "l"].entries())
+    bench.request(CLIENT, put(key, { value: large }), at < 1);
   expect(bench.sent.filter(isBegin)).toHaveLength(2); // the bench holds back what waits for a write
 });
 
@@ -211,12 +310,21 @@ test("a write whose version is proposed anew is in doubt: a member that was not 
     bench.fire("elect");
     bench.storeAll();
     for (const { to, requestId, body } of bench.takeSent())
-      if (body.kind === "paxos.elect") bench.message(to, requestId, { kind: "paxos.ack", ...scopeOf(to, body.epoch) });
+      if (body.kind === "paxos.elect")
+        bench.message(to, requestId, { kind: "paxos.ack", ...scopeOf(to, body.epoch) });
     bench.storeAll();
   }
   expect(bench.answers.get(id)).toBeUndefined();
   const { promised, last, lastHash } = bench.state;
-  bench.message(C, 0, { kind: "paxos.last", ...scopeOf(C, bench.state.epoch), ballot: promised, first: 1, last, hash: lastHash, accepted: [] });
+  bench.message(C, 0, {
+    kind: "paxos.last",
+    ...scopeOf(C, bench.state.epoch),
+    ballot: promised,
+    first: 1,
+    last,
+    hash: lastHash,
+    accepted: [],
+  });
   expect([bench.state.phase, bench.state.leading?.newest]).toEqual(["leading", 2]);
   expect(bench.answers.get(id)).toMatchObject({ kind: "refused", code: "PAXOS_OUTCOME_UNKNOWN" });
 });
@@ -239,17 +347,36 @@ test("they keep no local read waiting, and go on behind a vote that finds no roo
   bench.storeAll();
   accepted(bench, 2);
   for (let at = 0; at < 12; at++) bench.request(CLIENT, read("k"), true);
-  const local = bench.request(CLIENT, { kind: "kv.read", key: utf8("l"), local: true, minVersion: 0 });
+  const local = bench.request(CLIENT, {
+    kind: "kv.read",
+    key: utf8("l"),
+    local: true,
+    minVersion: 0,
+  });
   expect(bench.answers.get(local)?.kind).toBe("kv.value");
 
   const member = replicaOn();
   const scope = { ...scopeOf(B, 2), ballot: { round: 1, member: 2 } };
-  const large = encodeBatch([{ op: "put", key: replicatedKeys.kv(utf8("k")), value: new Uint8Array(1_024 * 1_024) }], null);
+  const large = encodeBatch(
+    [{ op: "put", key: replicatedKeys.kv(utf8("k")), value: new Uint8Array(1_024 * 1_024) }],
+    null,
+  );
   member.request(B, { kind: "paxos.begin", ...scope, version: 1, batch: large, reached: 0 });
   member.storeAll();
-  const ids = Array.from({ length: 5 }, () => member.request(CLIENT, { kind: "kv.read", key: utf8("k"), local: true, minVersion: 1 }));
-  member.request(B, { kind: "paxos.begin", ...scope, version: 2, batch: batchOf("next", hashOf(large)), reached: 1 });
-  expect([member.answers.get(ids[0] as number)?.kind, member.timers.has("apply")]).toEqual(["kv.value", true]); // while the vote is on no disk
+  const ids = Array.from({ length: 5 }, () =>
+    member.request(CLIENT, { kind: "kv.read", key: utf8("k"), local: true, minVersion: 1 }),
+  );
+  member.request(B, {
+    kind: "paxos.begin",
+    ...scope,
+    version: 2,
+    batch: batchOf("next", hashOf(large)),
+    reached: 1,
+  });
+  expect([member.answers.get(ids[0] as number)?.kind, member.timers.has("apply")]).toEqual([
+    "kv.value",
+    true,
+  ]); // while the vote is on no disk
   member.refuseNext();
   expect(member.fire("read")).toBe(true);
   expect(member.answers.get(ids[4] as number)?.kind).toBe("kv.value");

@@ -3,7 +3,14 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Batch, Op } from "../../src/engine/base/effects.ts";
-import { emptyLayer, type Layer, laidAt, lay, layOver, opsOf } from "../../src/engine/paxos/layer.ts";
+import {
+  emptyLayer,
+  type Layer,
+  laidAt,
+  lay,
+  layOver,
+  opsOf,
+} from "../../src/engine/paxos/layer.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { emptyTree, type Tree, treeIterate } from "../../src/engine/store/tree.ts";
@@ -12,19 +19,30 @@ const names = ["a", "b", "c"].map((name) => replicatedKeys.kv(utf8(name)));
 const numbered = (n: number): Uint8Array => replicatedKeys.history("kv", n);
 const key = fc.oneof(fc.constantFrom(...names), fc.integer({ min: 1, max: 12 }).map(numbered));
 const op: fc.Arbitrary<Op> = fc.oneof(
-  { weight: 4, arbitrary: fc.record({ op: fc.constant("put" as const), key, value: fc.uint8Array({ maxLength: 3 }) }) },
+  {
+    weight: 4,
+    arbitrary: fc.record({
+      op: fc.constant("put" as const),
+      key,
+      value: fc.uint8Array({ maxLength: 3 }),
+    }),
+  },
   fc.record({ op: fc.constant("del" as const), key }),
   fc
     .tuple(fc.integer({ min: 1, max: 12 }), fc.integer({ min: 0, max: 5 }))
-    .map(([from, count]): Op => ({ op: "delRange", key: numbered(from), end: numbered(from + count) })),
+    .map(
+      ([from, count]): Op => ({ op: "delRange", key: numbered(from), end: numbered(from + count) }),
+    ),
 );
 const versions = fc.array(fc.array(op, { maxLength: 6 }), { maxLength: 12, size: "max" });
 
 const one = (tree: Tree, batch: Batch, version: number): Tree => applyBatch(tree, batch, version);
-const rowsOf = (tree: Tree): string[] => [...treeIterate(tree)].map(([name, stored]) => `${toHex(name)}=${toHex(stored)}`);
+const rowsOf = (tree: Tree): string[] =>
+  [...treeIterate(tree)].map(([name, stored]) => `${toHex(name)}=${toHex(stored)}`);
 
 /** The oracle: each version in a commit of its own. */
-const inTurn = (base: Tree, batches: readonly Batch[], first: number): Tree => batches.reduce((tree, batch, at) => one(tree, batch, first + at), base);
+const inTurn = (base: Tree, batches: readonly Batch[], first: number): Tree =>
+  batches.reduce((tree, batch, at) => one(tree, batch, first + at), base);
 function merged(batches: readonly Batch[], first: number): Layer {
   const layer = emptyLayer();
   for (const [at, batch] of batches.entries()) lay(layer, first + at, batch);
@@ -38,7 +56,9 @@ test("one commit of a layer leaves what its versions leave in turn, and a layer 
       const layer = merged(older, 100);
       expect(rowsOf(one(base, opsOf(layer), 0))).toEqual(rowsOf(inTurn(base, older, 100)));
       layOver(layer, merged(newer, 200));
-      expect(rowsOf(one(base, opsOf(layer), 0))).toEqual(rowsOf(inTurn(inTurn(base, older, 100), newer, 200)));
+      expect(rowsOf(one(base, opsOf(layer), 0))).toEqual(
+        rowsOf(inTurn(inTurn(base, older, 100), newer, 200)),
+      );
     }),
     { numRuns: 400 },
   );
@@ -52,7 +72,12 @@ test("a row looked up through a layer is the row that will be stored", () => {
       const laid = laidAt(layer, asked, toHex(asked));
       const stored = treeSnapshot(inTurn(base, since, 100), "after", () => {}).row(asked);
       const below = treeSnapshot(base, "before", () => {}).row(asked);
-      const seen = laid === undefined ? below : laid.op === "del" ? undefined : { value: laid.value, wroteAt: laid.wroteAt };
+      const seen =
+        laid === undefined
+          ? below
+          : laid.op === "del"
+            ? undefined
+            : { value: laid.value, wroteAt: laid.wroteAt };
       expect(seen).toEqual(stored);
     }),
     { numRuns: 400 },

@@ -17,12 +17,18 @@ function started({ valueBytes, missing }: { valueBytes: number; missing: number 
   const batch: Op[] = [lastOp(LAST)];
   let prev: Hash | null = null;
   for (let version = 1; version <= LAST; version++) {
-    const encoded = encodeBatch([{ op: "put", key: utf8("kv/key/k"), value: new Uint8Array(valueBytes) }], prev);
+    const encoded = encodeBatch(
+      [{ op: "put", key: utf8("kv/key/k"), value: new Uint8Array(valueBytes) }],
+      prev,
+    );
     if (version !== missing) batch.push(...versionOps(version, encoded, []));
     prev = hashOf(encoded);
   }
   const state = initialPaxos(config);
-  load(state, new DiskSnapshot(applyFlush(emptyDisk, { change: "commit", db: "replicated", batch }), "a"));
+  load(
+    state,
+    new DiskSnapshot(applyFlush(emptyDisk, { change: "commit", db: "replicated", batch }), "a"),
+  );
   return state.last;
 }
 

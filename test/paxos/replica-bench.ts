@@ -6,7 +6,12 @@ import { stepPaxos } from "../../src/engine/paxos/paxos.ts";
 import { clusterService } from "../../src/engine/paxos/service-cluster.ts";
 import { kvService } from "../../src/engine/paxos/service-kv.ts";
 import { logService } from "../../src/engine/paxos/service-log.ts";
-import { initialPaxos, PAXOS_TIMING, type PaxosConfig, type PaxosState } from "../../src/engine/paxos/state.ts";
+import {
+  initialPaxos,
+  PAXOS_TIMING,
+  type PaxosConfig,
+  type PaxosState,
+} from "../../src/engine/paxos/state.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 import { CoreBench, type Disk, newDisk } from "../merge/core-bench.ts";
@@ -31,7 +36,11 @@ export type ReplicaBench = CoreBench<PaxosState, Request, Answer, Request, Answe
 
 /** A replica that has started, knows what the others remember of it, and is past its quiet time. */
 export function replicaOn(disk: Disk = newDisk(), own: PaxosConfig = config): ReplicaBench {
-  const bench: ReplicaBench = new CoreBench((state, event, snap) => stepPaxos(state, services, event, snap), initialPaxos(own), disk);
+  const bench: ReplicaBench = new CoreBench(
+    (state, event, snap) => stepPaxos(state, services, event, snap),
+    initialPaxos(own),
+    disk,
+  );
   bench.start();
   for (const peer of [B, C]) bench.state.remindedMs.set(peer, Number.POSITIVE_INFINITY);
   bench.timeMs += 2_000;

@@ -11,10 +11,27 @@ import { applyFlush } from "../../src/engine/sim/world/disk.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { localKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import { hashOf, ZERO_HASH } from "../../src/engine/store/versions.ts";
-import { type Answer, type AnswerOf, answers, type Request } from "../../src/engine/wire/messages.ts";
+import {
+  type Answer,
+  type AnswerOf,
+  answers,
+  type Request,
+} from "../../src/engine/wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../../src/engine/wire/paxos-messages.ts";
 import { newDisk } from "../merge/core-bench.ts";
-import { A, applyAll, B, batchOf, birthOf, C, config, type ReplicaBench, replicaOn, scopeOf, services } from "./replica-bench.ts";
+import {
+  A,
+  applyAll,
+  B,
+  batchOf,
+  birthOf,
+  C,
+  config,
+  type ReplicaBench,
+  replicaOn,
+  scopeOf,
+  services,
+} from "./replica-bench.ts";
 
 const ballot = (round: number, member = 2) => ({ round, member });
 const lease = (round: number, reached = 0, hash = ZERO_HASH, first = 1): Request => ({
@@ -35,14 +52,22 @@ const begin = (version: number, batch: Uint8Array, round = 1, reached = 0): Requ
   batch,
   reached,
 });
-const collect = (round: number, last = 0): Request => ({ kind: "paxos.collect", ...scopeOf(C), ballot: ballot(round, 3), first: 1, last, hash: ZERO_HASH });
+const collect = (round: number, last = 0): Request => ({
+  kind: "paxos.collect",
+  ...scopeOf(C),
+  ballot: ballot(round, 3),
+  first: 1,
+  last,
+  hash: ZERO_HASH,
+});
 
 function answerTo(bench: ReplicaBench, from: typeof B, body: Request) {
   const id = bench.request(from, body);
   bench.storeAll();
   return bench.answers.get(id);
 }
-const refusal = (body: ReturnType<typeof answerTo>): string => (body?.kind === "paxos.refused" ? body.why : (body?.kind ?? "nothing"));
+const refusal = (body: ReturnType<typeof answerTo>): string =>
+  body?.kind === "paxos.refused" ? body.why : (body?.kind ?? "nothing");
 
 test("a member that was asked nothing is not silent, one that does not answer or whose leading link broke off is", () => {
   const bench = replicaOn();
@@ -60,9 +85,15 @@ test("a member that was asked nothing is not silent, one that does not answer or
 test("a plain read of a member that does not get as far as its leader is no fault of what was asked for", () => {
   const bench = replicaOn();
   answerTo(bench, B, lease(1));
-  const id = bench.request(CLIENT, { kind: "kv.read", key: utf8("k"), local: false, minVersion: 0 });
+  const id = bench.request(CLIENT, {
+    kind: "kv.read",
+    key: utf8("k"),
+    local: false,
+    minVersion: 0,
+  });
   for (const { to, requestId, body } of bench.takeSent())
-    if (body.kind === "paxos.version-req") bench.message(to, requestId, { kind: "paxos.version", ...scopeOf(B, 2), version: 5 });
+    if (body.kind === "paxos.version-req")
+      bench.message(to, requestId, { kind: "paxos.version", ...scopeOf(B, 2), version: 5 });
   expect(bench.state.due.map(({ onVersion }) => onVersion)).toEqual([5]);
   for (let i = 0; i < 24; i++) {
     answerTo(bench, B, lease(1));
@@ -74,8 +105,14 @@ test("a plain read of a member that does not get as far as its leader is no faul
 test("a read that is asked for anew is not answered by the older answer: that may know less than its client has seen", () => {
   const bench = replicaOn();
   answerTo(bench, B, lease(1));
-  const id = bench.request(CLIENT, { kind: "kv.read", key: utf8("k"), local: false, minVersion: 0 });
-  const asked = (): number => bench.takeSent().find(({ body }) => body.kind === "paxos.version-req")!.requestId;
+  const id = bench.request(CLIENT, {
+    kind: "kv.read",
+    key: utf8("k"),
+    local: false,
+    minVersion: 0,
+  });
+  const asked = (): number =>
+    bench.takeSent().find(({ body }) => body.kind === "paxos.version-req")!.requestId;
   const older = asked();
   bench.lost(B);
   answerTo(bench, B, lease(1));
@@ -88,7 +125,13 @@ test("a read that is asked for anew is not answered by the older answer: that ma
 
 test("a disk that is told to be an old copy while it is full notes that once there is room, and a start knows it", () => {
   const bench = replicaOn();
-  bench.message(B, 1_000, { kind: "paxos.own", ...scopeOf(B), known: ballot(5), version: 9, entries: [] });
+  bench.message(B, 1_000, {
+    kind: "paxos.own",
+    ...scopeOf(B),
+    known: ballot(5),
+    version: 9,
+    entries: [],
+  });
   for (let round = 0; round < 2; round++) {
     bench.refuseNext();
     expect(replicaOn(bench.disk).state.isRegressed).toBe(false);
@@ -101,11 +144,21 @@ test("a disk that is told to be an old copy while it is full notes that once the
 describe("leases", () => {
   test("catching up, clients' writes and their reads do not wait for the write of a new leader's epoch", () => {
     const bench = replicaOn();
-    bench.request(CLIENT, { kind: "kv.put", key: utf8("k"), value: utf8("v"), ifMatch: null, ifNoneMatch: false });
+    bench.request(CLIENT, {
+      kind: "kv.put",
+      key: utf8("k"),
+      value: utf8("v"),
+      ifMatch: null,
+      ifNoneMatch: false,
+    });
     bench.request(CLIENT, { kind: "kv.read", key: utf8("k"), local: false, minVersion: 0 });
     bench.request(B, lease(1, 3));
     expect(bench.writes).toHaveLength(1);
-    expect(bench.takeSent().map(({ body }) => body.kind)).toEqual(["paxos.recent-req", "paxos.call", "paxos.version-req"]);
+    expect(bench.takeSent().map(({ body }) => body.kind)).toEqual([
+      "paxos.recent-req",
+      "paxos.call",
+      "paxos.version-req",
+    ]);
   });
 
   test("3.2: while a lease runs nobody else is promised, and after it anybody is", () => {
@@ -121,7 +174,10 @@ describe("leases", () => {
     const bench = replicaOn(replicaOn().disk);
     bench.timeMs -= 2_000;
     const elect: Request = { kind: "paxos.elect", ...scopeOf(B, 1), rank: 0, first: 1, last: 0 };
-    expect([refusal(answerTo(bench, C, collect(2))), refusal(answerTo(bench, B, elect))]).toEqual(["quiet", "quiet"]);
+    expect([refusal(answerTo(bench, C, collect(2))), refusal(answerTo(bench, B, elect))]).toEqual([
+      "quiet",
+      "quiet",
+    ]);
     expect(refusal(answerTo(bench, B, begin(1, batchOf("x", null))))).toBe("paxos.accept");
   });
 
@@ -129,7 +185,11 @@ describe("leases", () => {
     const bench = replicaOn();
     expect(refusal(answerTo(bench, "d" as typeof B, lease(1)))).toBe("stranger");
     answerTo(bench, C, collect(5));
-    expect(answerTo(bench, B, lease(1))).toMatchObject({ kind: "paxos.refused", why: "promised", promised: ballot(5, 3) });
+    expect(answerTo(bench, B, lease(1))).toMatchObject({
+      kind: "paxos.refused",
+      why: "promised",
+      promised: ballot(5, 3),
+    });
   });
 });
 
@@ -137,12 +197,18 @@ describe("numbers", () => {
   test("a round or an epoch that no elections lead to is refused, and a majority can still be won", () => {
     const bench = replicaOn();
     const far = Number.MAX_SAFE_INTEGER;
-    const elect = (epoch: number): Request => ({ kind: "paxos.elect", ...scopeOf(B, epoch), rank: 0, first: 1, last: 0 });
-    expect([refusal(answerTo(bench, C, collect(far))), refusal(answerTo(bench, B, elect(far))), refusal(answerTo(bench, B, lease(far)))]).toEqual([
-      "epoch",
-      "epoch",
-      "epoch",
-    ]);
+    const elect = (epoch: number): Request => ({
+      kind: "paxos.elect",
+      ...scopeOf(B, epoch),
+      rank: 0,
+      first: 1,
+      last: 0,
+    });
+    expect([
+      refusal(answerTo(bench, C, collect(far))),
+      refusal(answerTo(bench, B, elect(far))),
+      refusal(answerTo(bench, B, lease(far))),
+    ]).toEqual(["epoch", "epoch", "epoch"]);
     expect([bench.state.seen.round, bench.state.epoch]).toEqual([0, 0]);
     expect(refusal(answerTo(bench, C, collect(2 ** 31)))).toBe("paxos.last");
   });
@@ -179,7 +245,13 @@ describe("versions", () => {
     const asked = bench.takeSent().find(({ body }) => body.kind === "paxos.recent-req");
     answerTo(bench, B, begin(1, one));
     answerTo(bench, B, { kind: "paxos.commit", ...scopeOf(B), ballot: ballot(1), reached: 1 });
-    bench.message(B, asked!.requestId, { kind: "paxos.recent", ...scopeOf(B), from: 1, last: 2, batches: [one, two] });
+    bench.message(B, asked!.requestId, {
+      kind: "paxos.recent",
+      ...scopeOf(B),
+      from: 1,
+      last: 2,
+      batches: [one, two],
+    });
     expect([bench.state.last, bench.halted]).toEqual([2, null]);
   });
 
@@ -198,7 +270,11 @@ describe("versions", () => {
     const again = bench.request(B, begin(1, one, 7));
     expect([bench.answers.get(again), bench.state.promised]).toEqual([undefined, ballot(7)]);
     bench.storeAll();
-    expect(bench.answers.get(again)).toMatchObject({ kind: "paxos.accept", version: 1, ballot: ballot(7) });
+    expect(bench.answers.get(again)).toMatchObject({
+      kind: "paxos.accept",
+      version: 1,
+      ballot: ballot(7),
+    });
     const { promised, accepted } = replicaOn(bench.disk).state;
     expect([promised, accepted.get(1)?.ballot]).toEqual([ballot(7), ballot(7)]);
   });
@@ -210,14 +286,21 @@ describe("versions", () => {
     const repeated = bench.request(B, begin(1, one));
     expect([bench.writeCount, refusal(bench.answers.get(repeated))]).toEqual([count, "busy"]);
     bench.storeAll();
-    expect([bench.answers.get(first)?.kind, refusal(answerTo(bench, B, begin(1, one)))]).toEqual(["paxos.accept", "paxos.accept"]);
+    expect([bench.answers.get(first)?.kind, refusal(answerTo(bench, B, begin(1, one)))]).toEqual([
+      "paxos.accept",
+      "paxos.accept",
+    ]);
     expect(bench.writeCount).toBe(count);
   });
 
   test("a disk that stalls is asked for 32 votes, and what comes then is refused at once", () => {
     const bench = replicaOn();
     const said: string[] = [];
-    for (let [version, batch] = [1, one]; version <= 33; version++, batch = batchOf("next", hashOf(batch)))
+    for (
+      let [version, batch] = [1, one];
+      version <= 33;
+      version++, batch = batchOf("next", hashOf(batch))
+    )
       said.push(refusal(bench.answers.get(bench.request(B, begin(version, batch)))));
     expect([said.indexOf("busy"), said.length]).toEqual([32, 33]);
     expect(refusal(bench.answers.get(bench.request(C, collect(2))))).toBe("busy");
@@ -238,7 +321,8 @@ describe("versions", () => {
     const bench = replicaOn();
     bench.cloning = false;
     let [batch, version] = [one, 1];
-    for (; refusal(answerTo(bench, B, begin(version, batch, 1, 1))) === "paxos.accept"; version++) batch = batchOf(`v${version}`, hashOf(batch));
+    for (; refusal(answerTo(bench, B, begin(version, batch, 1, 1))) === "paxos.accept"; version++)
+      batch = batchOf(`v${version}`, hashOf(batch));
     expect(bench.takeSent()).toEqual([]);
     applyAll(bench);
     expect(bench.takeSent()).toMatchObject([{ to: B, body: { kind: "paxos.recent-req" } }]);
@@ -247,27 +331,45 @@ describe("versions", () => {
   test("3.7: a member that returns is told no more of its own entries than an answer carries, and the newest", () => {
     const bench = replicaOn();
     bench.cloning = false;
-    for (let version = ACCEPTED_COUNT_MAX + 1; version > 0; version--) bench.state.accepted.set(version, entryOf(version, ballot(1), one));
-    const own = answerTo(bench, B, { kind: "paxos.return", ...scopeOf(B), isAnew: true }) as AnswerOf<"paxos.own">;
+    for (let version = ACCEPTED_COUNT_MAX + 1; version > 0; version--)
+      bench.state.accepted.set(version, entryOf(version, ballot(1), one));
+    const own = answerTo(bench, B, {
+      kind: "paxos.return",
+      ...scopeOf(B),
+      isAnew: true,
+    }) as AnswerOf<"paxos.own">;
     const { entries } = answers.decode(answers.encode(own)) as typeof own;
-    expect([entries.length, entries.at(-1)?.version]).toEqual([ACCEPTED_COUNT_MAX, ACCEPTED_COUNT_MAX + 1]);
+    expect([entries.length, entries.at(-1)?.version]).toEqual([
+      ACCEPTED_COUNT_MAX,
+      ACCEPTED_COUNT_MAX + 1,
+    ]);
   });
 
   test("3.5: what is accepted and not applied is bounded: one LAST carries all of it after a restart", () => {
     const bench = replicaOn();
     bench.cloning = false; // thousands of entries at each of thousands of steps
     let [batch, version] = [one, 1];
-    for (; refusal(answerTo(bench, B, begin(version, batch))) === "paxos.accept"; version++) batch = batchOf(`v${version}`, hashOf(batch));
-    expect([version, bench.state.accepted.size, bench.marks.at(-1)]).toEqual([ACCEPTED_COUNT_MAX + 1, ACCEPTED_COUNT_MAX, "paxos.busy"]);
+    for (; refusal(answerTo(bench, B, begin(version, batch))) === "paxos.accept"; version++)
+      batch = batchOf(`v${version}`, hashOf(batch));
+    expect([version, bench.state.accepted.size, bench.marks.at(-1)]).toEqual([
+      ACCEPTED_COUNT_MAX + 1,
+      ACCEPTED_COUNT_MAX,
+      "paxos.busy",
+    ]);
     const clients = replicaOn();
     clients.cloning = false;
     const put = (n: number, prev: Uint8Array | null): Uint8Array =>
       encodeBatch(
-        ["x", "y"].map((key) => ({ op: "put", key: utf8(`kv/key/${key}`), value: utf8(String(n)) })),
+        ["x", "y"].map((key) => ({
+          op: "put",
+          key: utf8(`kv/key/${key}`),
+          value: utf8(String(n)),
+        })),
         prev,
       );
     let [taken, newest] = [1, put(1, null)];
-    for (; refusal(answerTo(clients, B, begin(taken, newest))) === "paxos.accept"; taken++) newest = put(taken + 1, hashOf(newest));
+    for (; refusal(answerTo(clients, B, begin(taken, newest))) === "paxos.accept"; taken++)
+      newest = put(taken + 1, hashOf(newest));
     expect(ACCEPTED_COUNT_MAX + 1 - taken).toBe(32); // left to leaders to come
     const last = answerTo(replicaOn(bench.disk), C, collect(5));
     expect(answers.decode(answers.encode(last as Answer))).toEqual(last as Answer);
@@ -282,7 +384,10 @@ describe("versions", () => {
       answerTo(bench, B, lease(1, version, hashOf(batch)));
       applyAll(bench);
     };
-    const [two, three] = [batchOf("two", hashOf(one)), batchOf("three", hashOf(batchOf("two", hashOf(one))))];
+    const [two, three] = [
+      batchOf("two", hashOf(one)),
+      batchOf("three", hashOf(batchOf("two", hashOf(one)))),
+    ];
     chosen(1, one);
     const { replicated } = bench.disk.image.dbs;
     chosen(2, two);
@@ -290,7 +395,11 @@ describe("versions", () => {
     expect(replicaOn(bench.disk).state.isRegressed).toBe(false);
     bench.disk.image = { ...bench.disk.image, dbs: { ...bench.disk.image.dbs, replicated } };
     const old = replicaOn(bench.disk);
-    expect([old.state.last, old.state.isRegressed, refusal(answerTo(old, C, collect(5)))]).toEqual([1, true, "stranger"]);
+    expect([old.state.last, old.state.isRegressed, refusal(answerTo(old, C, collect(5)))]).toEqual([
+      1,
+      true,
+      "stranger",
+    ]);
   });
 
   test("3.4: two histories that meet stop the node; a deposed leader's proposal does not", () => {
@@ -302,7 +411,11 @@ describe("versions", () => {
     expect(refusal(answerTo(bench, B, begin(2, batchOf("two", hashOf(other)), 2)))).toBe("stale");
     expect(bench.halted).toBe(null);
     applyAll(bench);
-    const meeting = [lease(2, 1, hashOf(other)), begin(2, batchOf("two", hashOf(other)), 2, 1), { ...collect(2, 1), hash: hashOf(other) } as Request];
+    const meeting = [
+      lease(2, 1, hashOf(other)),
+      begin(2, batchOf("two", hashOf(other)), 2, 1),
+      { ...collect(2, 1), hash: hashOf(other) } as Request,
+    ];
     for (const body of meeting) {
       const met = replicaOn(bench.disk);
       answerTo(met, body.kind === "paxos.collect" ? C : B, body);
@@ -324,7 +437,10 @@ describe("versions", () => {
     answerTo(bench, B, lease(1, 2, hashOf(trim)));
     applyAll(bench);
     const recent: Request = { kind: "paxos.recent-req", ...scopeOf(B), from: 1 };
-    expect([refusal(answerTo(bench, B, begin(1, one))), refusal(answerTo(bench, B, recent))]).toEqual(["trimmed", "trimmed"]);
+    expect([
+      refusal(answerTo(bench, B, begin(1, one))),
+      refusal(answerTo(bench, B, recent)),
+    ]).toEqual(["trimmed", "trimmed"]);
     bench.timeMs += 1_000;
     expect(refusal(answerTo(bench, C, collect(2)))).toBe("behind");
     expect(bench.state.promised).toEqual(ballot(1)); // nobody is deposed for one that cannot lead
@@ -354,7 +470,10 @@ describe("versions", () => {
 
   test("3.7: of another disk than the map names nothing is accepted, acked or promised", () => {
     const bench = replicaOn(newDisk(), { ...config, birth: birthOf("z") });
-    expect([refusal(answerTo(bench, B, begin(1, one))), refusal(answerTo(bench, C, collect(2)))]).toEqual(["stranger", "stranger"]);
+    expect([
+      refusal(answerTo(bench, B, begin(1, one))),
+      refusal(answerTo(bench, C, collect(2))),
+    ]).toEqual(["stranger", "stranger"]);
   });
 
   test("3.2: a disk without a vote keeps its lease too: the leader may count it, knowing a map that is not here yet", () => {
@@ -366,14 +485,23 @@ describe("versions", () => {
   test("3.7: a peer that was away at the start is asked what it remembers once it shows itself, until it told", () => {
     const bench = replicaOn();
     bench.state.remindedMs.delete(B);
-    const asked = (): unknown[] => bench.takeSent().flatMap(({ to, body }) => (body.kind === "paxos.return" ? [[to, body.isAnew]] : []));
+    const asked = (): unknown[] =>
+      bench
+        .takeSent()
+        .flatMap(({ to, body }) => (body.kind === "paxos.return" ? [[to, body.isAnew]] : []));
     answerTo(bench, B, lease(1));
     answerTo(bench, B, lease(1));
     expect(asked()).toEqual([[B, false]]);
     bench.timeMs += config.timing.renewMs; // the answer was lost
     answerTo(bench, B, lease(1));
     expect(asked()).toEqual([[B, false]]);
-    bench.message(B, bench.state.lastRequestId, { kind: "paxos.own", ...scopeOf(B), known: ballot(1), version: 0, entries: [] });
+    bench.message(B, bench.state.lastRequestId, {
+      kind: "paxos.own",
+      ...scopeOf(B),
+      known: ballot(1),
+      version: 0,
+      entries: [],
+    });
     bench.timeMs += config.timing.renewMs;
     answerTo(bench, B, lease(1));
     expect(asked()).toEqual([]);
@@ -385,9 +513,17 @@ describe("versions", () => {
     const own = { kind: "paxos.own", ...scopeOf(B), entries: [] } as const;
     bench.message(B, 0, { ...own, known: ballot(1), version: 1 });
     expect(bench.state.isRegressed).toBe(false); // what this run acked is remembered too
-    bench.message(B, 0, { ...own, known: ballot(1), version: 2, entries: [{ version: 2, ballot: ballot(9, 1), batch: two }] });
+    bench.message(B, 0, {
+      ...own,
+      known: ballot(1),
+      version: 2,
+      entries: [{ version: 2, ballot: ballot(9, 1), batch: two }],
+    });
     bench.storeAll();
-    expect([bench.state.isRegressed, refusal(answerTo(bench, B, begin(2, two)))]).toEqual([true, "stranger"]);
+    expect([bench.state.isRegressed, refusal(answerTo(bench, B, begin(2, two)))]).toEqual([
+      true,
+      "stranger",
+    ]);
     expect(bench.state.accepted.has(2)).toBe(false);
     expect(replicaOn(bench.disk).state.isRegressed).toBe(true);
   });
@@ -396,7 +532,8 @@ describe("versions", () => {
     const bench = replicaOn();
     bench.fire("elect");
     bench.storeAll();
-    for (const { to, requestId } of bench.takeSent()) bench.message(to, requestId, { kind: "paxos.ack", ...scopeOf(to, 1), birth: birthOf("z") });
+    for (const { to, requestId } of bench.takeSent())
+      bench.message(to, requestId, { kind: "paxos.ack", ...scopeOf(to, 1), birth: birthOf("z") });
     expect([bench.state.electing?.acks.size, bench.marks.at(-1)]).toEqual([1, "paxos.old-birth"]);
   });
 
@@ -417,10 +554,19 @@ describe("versions", () => {
     const early = bench.request(B, lease(1, 1, hashOf(one)));
     const probed = bench.request(C, { kind: "paxos.probe", ...scopeOf(C) });
     expect([bench.state.last, bench.state.applied]).toEqual([1, 0]);
-    expect([bench.answers.get(early), bench.answers.get(probed)]).toMatchObject([{ last: 0 }, { last: 0, hash: ZERO_HASH }]);
+    expect([bench.answers.get(early), bench.answers.get(probed)]).toMatchObject([
+      { last: 0 },
+      { last: 0, hash: ZERO_HASH },
+    ]);
     applyAll(bench);
-    expect(answerTo(bench, B, lease(1, 1, hashOf(one)))).toMatchObject({ kind: "paxos.lease-ack", last: 1 });
-    expect(answerTo(bench, C, { kind: "paxos.probe", ...scopeOf(C) })).toMatchObject({ last: 1, hash: hashOf(one) });
+    expect(answerTo(bench, B, lease(1, 1, hashOf(one)))).toMatchObject({
+      kind: "paxos.lease-ack",
+      last: 1,
+    });
+    expect(answerTo(bench, C, { kind: "paxos.probe", ...scopeOf(C) })).toMatchObject({
+      last: 1,
+      hash: hashOf(one),
+    });
   });
 
   test("a message of another cluster is refused, in whatever state", () => {
@@ -433,28 +579,53 @@ describe("versions", () => {
 describe("requests that nobody decides", () => {
   test("end by their deadline: surely not done, and reads too", () => {
     const bench = replicaOn();
-    const put = bench.request(A, { kind: "kv.put", key: utf8("k"), value: utf8("v"), ifMatch: null, ifNoneMatch: false });
+    const put = bench.request(A, {
+      kind: "kv.put",
+      key: utf8("k"),
+      value: utf8("v"),
+      ifMatch: null,
+      ifNoneMatch: false,
+    });
     const read = bench.request(A, { kind: "kv.read", key: utf8("k"), local: false, minVersion: 0 });
     const later = bench.request(A, { kind: "kv.read", key: utf8("k"), local: true, minVersion: 9 });
     for (let i = 0; i < 24; i++) bench.fire("sweep");
-    expect([put, read, later].map((id) => (bench.answers.get(id) as AnswerOf<"refused">).code)).toEqual(Array(3).fill("PAXOS_NO_QUORUM"));
+    expect(
+      [put, read, later].map((id) => (bench.answers.get(id) as AnswerOf<"refused">).code),
+    ).toEqual(Array(3).fill("PAXOS_NO_QUORUM"));
     expect(bench.timers.has("sweep")).toBe(false);
   });
 
   test("are bounded: 16,384 commands, or 64 MiB of them, and as many reads", () => {
-    const put = (bytes: number): Request => ({ kind: "kv.put", key: utf8("k"), value: new Uint8Array(bytes), ifMatch: null, ifNoneMatch: false });
+    const put = (bytes: number): Request => ({
+      kind: "kv.put",
+      key: utf8("k"),
+      value: new Uint8Array(bytes),
+      ifMatch: null,
+      ifNoneMatch: false,
+    });
     const taken = (body: Request): number => {
       const bench = replicaOn();
       bench.cloning = false;
-      for (let count = 0; count <= 16_384; count++) if (bench.answers.has(bench.request(A, body))) return count;
+      for (let count = 0; count <= 16_384; count++)
+        if (bench.answers.has(bench.request(A, body))) return count;
       return Number.POSITIVE_INFINITY;
     };
-    expect([taken(put(1)), taken(put(2 ** 20)), taken({ kind: "kv.read", key: utf8("k"), local: false, minVersion: 0 })]).toEqual([16_384, 63, 16_384]);
+    expect([
+      taken(put(1)),
+      taken(put(2 ** 20)),
+      taken({ kind: "kv.read", key: utf8("k"), local: false, minVersion: 0 }),
+    ]).toEqual([16_384, 63, 16_384]);
   });
 
   test("end by it also where a write that found no space took the timer along", () => {
     const bench = replicaOn();
-    const put = bench.request(A, { kind: "kv.put", key: utf8("k"), value: utf8("v"), ifMatch: null, ifNoneMatch: false });
+    const put = bench.request(A, {
+      kind: "kv.put",
+      key: utf8("k"),
+      value: utf8("v"),
+      ifMatch: null,
+      ifNoneMatch: false,
+    });
     bench.timers.delete("sweep");
     bench.request(B, begin(1, batchOf("one", null)));
     bench.refuseNext();
@@ -464,15 +635,31 @@ describe("requests that nobody decides", () => {
 
   test("a call is taken once, and one of another run is another one, whatever the clock said when that began", () => {
     const bench = replicaOn();
-    const call = (run: number): Request => ({ kind: "paxos.call", ...scopeOf(B), ballot: ballot(1), run, number: 1, from: B, body: new Uint8Array(1) });
-    const said = [9_000, 9_000, 4_000, 9_000, 4_000].map((run) => refusal(answerTo(bench, B, call(run))));
+    const call = (run: number): Request => ({
+      kind: "paxos.call",
+      ...scopeOf(B),
+      ballot: ballot(1),
+      run,
+      number: 1,
+      from: B,
+      body: new Uint8Array(1),
+    });
+    const said = [9_000, 9_000, 4_000, 9_000, 4_000].map((run) =>
+      refusal(answerTo(bench, B, call(run))),
+    );
     expect(said).toEqual(["not-leader", "paxos.noted", "not-leader", "paxos.noted", "paxos.noted"]);
   });
 
   test("sent on and not answered: nobody can tell", () => {
     const bench = replicaOn();
     answerTo(bench, B, lease(1));
-    const put = bench.request(A, { kind: "kv.put", key: utf8("k"), value: utf8("v"), ifMatch: null, ifNoneMatch: false });
+    const put = bench.request(A, {
+      kind: "kv.put",
+      key: utf8("k"),
+      value: utf8("v"),
+      ifMatch: null,
+      ifNoneMatch: false,
+    });
     expect(bench.takeSent().map(({ to, body }) => `${to} ${body.kind}`)).toEqual(["b paxos.call"]);
     for (let i = 0; i < 24; i++) bench.fire("sweep");
     expect((bench.answers.get(put) as AnswerOf<"refused">).code).toBe("PAXOS_OUTCOME_UNKNOWN");
@@ -481,19 +668,40 @@ describe("requests that nobody decides", () => {
   test("sent on and refused by a leader that fell, after this member took over: it goes on leading", () => {
     const bench = replicaOn();
     answerTo(bench, B, lease(1));
-    bench.request(A, { kind: "kv.put", key: utf8("k"), value: utf8("v"), ifMatch: null, ifNoneMatch: false });
+    bench.request(A, {
+      kind: "kv.put",
+      key: utf8("k"),
+      value: utf8("v"),
+      ifMatch: null,
+      ifNoneMatch: false,
+    });
     const [call] = bench.takeSent();
     bench.fire("elect");
     bench.storeAll();
     bench.message(B, 0, { kind: "paxos.ack", ...scopeOf(B, bench.state.epoch) });
     bench.fire("elect");
     bench.storeAll();
-    const promised = { ballot: bench.state.promised, first: 1, last: 0, hash: ZERO_HASH, accepted: [] };
+    const promised = {
+      ballot: bench.state.promised,
+      first: 1,
+      last: 0,
+      hash: ZERO_HASH,
+      accepted: [],
+    };
     bench.message(C, 0, { kind: "paxos.last", ...scopeOf(C), ...promised });
     bench.storeAll();
     const refusedBy = { promised: ballot(1), first: 1, last: 0, leader: "" };
-    bench.message(B, call!.requestId, { kind: "paxos.refused", ...scopeOf(B), why: "not-leader", ...refusedBy });
-    expect([bench.state.phase, bench.state.leader, bench.state.queue.length]).toEqual(["leading", A, 1]);
+    bench.message(B, call!.requestId, {
+      kind: "paxos.refused",
+      ...scopeOf(B),
+      why: "not-leader",
+      ...refusedBy,
+    });
+    expect([bench.state.phase, bench.state.leader, bench.state.queue.length]).toEqual([
+      "leading",
+      A,
+      1,
+    ]);
   });
 });
 
@@ -507,15 +715,28 @@ describe("facts for the synchronisation", () => {
     replica.step({ kind: "start", ...clocks }, bench.snap);
     expect(replica.handles(lease(1))).toBe(true);
     expect(replica.handles({ kind: "copy.where", log: new Uint8Array(8), epoch: 1 })).toBe(false);
-    replica.step({ kind: "request", id: 1, from: B, body: lease(1, 412, ZERO_HASH, 402), ...clocks }, bench.snap);
-    expect(replica.facts(clocks.upMs)).toMatchObject({ phase: "following", mustSync: B, last: 0, isSettledLeader: false });
+    replica.step(
+      { kind: "request", id: 1, from: B, body: lease(1, 412, ZERO_HASH, 402), ...clocks },
+      bench.snap,
+    );
+    expect(replica.facts(clocks.upMs)).toMatchObject({
+      phase: "following",
+      mustSync: B,
+      last: 0,
+      isSettledLeader: false,
+    });
     replica.beginSync(clocks, bench.snap);
     expect(replica.facts(clocks.upMs).phase).toBe("syncing");
     const [refused] = replica
-      .step({ kind: "request", id: 2, from: C, body: collect(9), ...clocks, upMs: 99_000 }, bench.snap)
+      .step(
+        { kind: "request", id: 2, from: C, body: collect(9), ...clocks, upMs: 99_000 },
+        bench.snap,
+      )
       .filter(({ kind }) => kind === "answer");
     expect(refused).toMatchObject({ body: { kind: "paxos.refused", why: "synchronizing" } });
-    const asked = replica.endSync(clocks, bench.snap).flatMap((effect) => (effect.kind === "send" ? [effect.body.kind] : []));
+    const asked = replica
+      .endSync(clocks, bench.snap)
+      .flatMap((effect) => (effect.kind === "send" ? [effect.body.kind] : []));
     expect(asked).toEqual(["paxos.probe", "paxos.probe", "paxos.return", "paxos.return"]);
     expect(replica.facts(clocks.upMs)).toMatchObject({ phase: "looking", mustSync: null });
     replica.hold(7);
@@ -529,19 +750,28 @@ describe("facts for the synchronisation", () => {
     const accepted = bench.request(C, { ...begin(1, one), ballot: ballot(5, 3) } as Request);
     beginSync(bench.state, services, clocks, bench.snap);
     endSync(bench.state, services, clocks, bench.snap);
-    expect([bench.state.promised, refusal(bench.answers.get(bench.request(B, begin(1, batchOf("other", null)))))]).toEqual([ballot(5, 3), "busy"]);
+    expect([
+      bench.state.promised,
+      refusal(bench.answers.get(bench.request(B, begin(1, batchOf("other", null))))),
+    ]).toEqual([ballot(5, 3), "busy"]);
     bench.storeAll();
     expect(bench.answers.get(accepted)).toMatchObject({ kind: "paxos.accept", version: 1 });
-    expect([bench.state.isInDoubt, bench.state.accepted.get(1)?.ballot, refusal(answerTo(bench, B, begin(1, batchOf("other", null))))]).toEqual([
-      false,
-      ballot(5, 3),
-      "promised",
-    ]);
+    expect([
+      bench.state.isInDoubt,
+      bench.state.accepted.get(1)?.ballot,
+      refusal(answerTo(bench, B, begin(1, batchOf("other", null)))),
+    ]).toEqual([false, ballot(5, 3), "promised"]);
   });
 
   test("what a peer remembers is not held against votes that are on their way to a disk that stalls: it is asked again", () => {
     const bench = replicaOn();
-    const own = { kind: "paxos.own", ...scopeOf(B), known: ballot(1), version: 1, entries: [] } as const;
+    const own = {
+      kind: "paxos.own",
+      ...scopeOf(B),
+      known: ballot(1),
+      version: 1,
+      entries: [],
+    } as const;
     bench.request(B, begin(1, batchOf("one", null)));
     beginSync(bench.state, services, clocks, bench.snap);
     endSync(bench.state, services, clocks, bench.snap);
@@ -558,12 +788,18 @@ describe("facts for the synchronisation", () => {
     bench.request(C, collect(5));
     beginSync(bench.state, services, clocks, bench.snap);
     endSync(bench.state, services, clocks, bench.snap);
-    expect(answerTo(bench, C, { kind: "paxos.return", ...scopeOf(C), isAnew: true })).toMatchObject({ kind: "paxos.own", known: ballot(5, 3) });
+    expect(answerTo(bench, C, { kind: "paxos.return", ...scopeOf(C), isAnew: true })).toMatchObject(
+      { kind: "paxos.own", known: ballot(5, 3) },
+    );
   });
 
   test("a start that finds the flag does not look for a leader", () => {
     const disk = newDisk();
-    disk.image = applyFlush(disk.image, { change: "commit", db: "local", batch: [{ op: "put", key: localKeys.synchronizing(), value: new Uint8Array(1) }] });
+    disk.image = applyFlush(disk.image, {
+      change: "commit",
+      db: "local",
+      batch: [{ op: "put", key: localKeys.synchronizing(), value: new Uint8Array(1) }],
+    });
     const bench = replicaOn(disk);
     expect([bench.state.phase, bench.timers.size]).toEqual(["syncing", 0]);
     const probe = answerTo(bench, B, { kind: "paxos.probe", ...scopeOf(B) });

@@ -7,7 +7,13 @@ import fc from "fast-check";
 import { compareBytes, fromUtf8, toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
-import { decodeMap, memberAddressRow, memberKeysRow, memberOf, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import {
+  decodeMap,
+  memberAddressRow,
+  memberKeysRow,
+  memberOf,
+  putMap,
+} from "../../src/engine/paxos/cluster-map.ts";
 import { kvService } from "../../src/engine/paxos/service-kv.ts";
 import { evaluate, PROPOSAL_OPS_MAX } from "../../src/engine/paxos/services.ts";
 import type { Command } from "../../src/engine/paxos/state.ts";
@@ -23,7 +29,9 @@ class MapView implements View {
     return this.rows.get(toHex(key)) ?? null;
   }
   range(from: Uint8Array, to: Uint8Array): readonly (Found & { readonly key: Uint8Array })[] {
-    const rows = [...this.rows].map(([key, found]) => ({ key: Uint8Array.fromHex(key), ...found })).sort((a, b) => compareBytes(a.key, b.key));
+    const rows = [...this.rows]
+      .map(([key, found]) => ({ key: Uint8Array.fromHex(key), ...found }))
+      .sort((a, b) => compareBytes(a.key, b.key));
     return rows.filter(({ key }) => compareBytes(from, key) <= 0 && compareBytes(key, to) < 0);
   }
 }
@@ -44,7 +52,9 @@ test("batches do what one command after the other would have done", () => {
         if (verb === "delete") return { kind: "kv.delete", key: utf8(key), ifMatch };
         return { kind: "kv.put", key: utf8(key), value: utf8(String(at)), ifMatch, ifNoneMatch };
       });
-      let queue = bodies.map((body, id): Command => ({ id, isForwarded: false, deadlineMs: 0, from: CLIENT, body }));
+      let queue = bodies.map(
+        (body, id): Command => ({ id, isForwarded: false, deadlineMs: 0, from: CLIENT, body }),
+      );
       const oracle = new Map<string, { value: string; version: number }>();
       const boots = new Map<string, number>();
       for (let version = 1; queue.length > 0; version++) {
@@ -57,15 +67,23 @@ test("batches do what one command after the other would have done", () => {
             expect(outcome).toEqual({ kind: "cluster.booted", boot: boots.get(body.id)!, version });
             continue;
           }
-          if (body.kind !== "kv.put" && body.kind !== "kv.delete") throw new Error("only these are asked");
+          if (body.kind !== "kv.put" && body.kind !== "kv.delete")
+            throw new Error("only these are asked");
           const known = oracle.get(fromUtf8(body.key));
           const isRefused =
-            (body.ifMatch !== null && (known === undefined || (body.ifMatch !== 0 && body.ifMatch !== known.version))) ||
+            (body.ifMatch !== null &&
+              (known === undefined || (body.ifMatch !== 0 && body.ifMatch !== known.version))) ||
             (body.kind === "kv.put" && body.ifNoneMatch && known !== undefined);
-          if (isRefused) expect(outcome).toEqual({ kind: "kv.conflict", version: known?.version ?? 0, readVersion: version - 1 });
+          if (isRefused)
+            expect(outcome).toEqual({
+              kind: "kv.conflict",
+              version: known?.version ?? 0,
+              readVersion: version - 1,
+            });
           else expect(outcome.kind).toBe("kv.written");
           if (isRefused) continue;
-          if (body.kind === "kv.put") oracle.set(fromUtf8(body.key), { value: fromUtf8(body.value), version });
+          if (body.kind === "kv.put")
+            oracle.set(fromUtf8(body.key), { value: fromUtf8(body.value), version });
           else oracle.delete(fromUtf8(body.key));
         }
         const keys = operations.map((op) => toHex(op.key));
@@ -79,7 +97,9 @@ test("batches do what one command after the other would have done", () => {
       for (const key of ["a", "b", "c"]) {
         const found = view.get(replicatedKeys.kv(utf8(key)));
         const wanted = oracle.get(key);
-        expect(found === null ? undefined : { value: fromUtf8(found.value), version: found.version }).toEqual(wanted as NonNullable<typeof wanted>);
+        expect(
+          found === null ? undefined : { value: fromUtf8(found.value), version: found.version },
+        ).toEqual(wanted as NonNullable<typeof wanted>);
       }
     }),
     { numRuns: 300 },
@@ -92,7 +112,13 @@ test("a proposal is bounded in operations and bytes, and a change of members tra
     isForwarded: false,
     deadlineMs: 0,
     from: CLIENT,
-    body: { kind: "kv.put", key: utf8(`k${id}`), value: new Uint8Array(bytes), ifMatch: null, ifNoneMatch: false },
+    body: {
+      kind: "kv.put",
+      key: utf8(`k${id}`),
+      value: new Uint8Array(bytes),
+      ifMatch: null,
+      ifNoneMatch: false,
+    },
   });
   const view = new MapView();
   const many = evaluate(
@@ -105,19 +131,44 @@ test("a proposal is bounded in operations and bytes, and a change of members tra
   expect(many.outcomes.length + many.left.length).toBe(3_000);
   const large = evaluate(services, [put(0, 600_000), put(1, 600_000), put(2, 10)], view, 1);
   expect(large.outcomes.map(({ id }) => id)).toEqual([0, 2]);
-  const change: Command = { ...put(9, 0), body: { kind: "cluster.change", what: "remove", id: "x", rank: 0, birth: new Uint8Array(8) } };
-  expect(evaluate(services, [put(0, 1), change, put(1, 1)], view, 1).left.map(({ id }) => id)).toEqual([9, 1]);
+  const change: Command = {
+    ...put(9, 0),
+    body: { kind: "cluster.change", what: "remove", id: "x", rank: 0, birth: new Uint8Array(8) },
+  };
+  expect(
+    evaluate(services, [put(0, 1), change, put(1, 1)], view, 1).left.map(({ id }) => id),
+  ).toEqual([9, 1]);
 });
 
-const bodyOf = (body: Request): Command => ({ id: 0, isForwarded: false, deadlineMs: 0, from: CLIENT, body });
+const bodyOf = (body: Request): Command => ({
+  id: 0,
+  isForwarded: false,
+  deadlineMs: 0,
+  from: CLIENT,
+  body,
+});
 
 test("a list is the rows of its prefix, as many as are wanted and as an answer holds", () => {
   const view = new MapView();
-  const put = (key: Uint8Array, bytes = 1): void => void view.rows.set(toHex(replicatedKeys.kv(key)), { value: new Uint8Array(bytes), version: 1 });
+  const put = (key: Uint8Array, bytes = 1): void =>
+    void view.rows.set(toHex(replicatedKeys.kv(key)), { value: new Uint8Array(bytes), version: 1 });
   for (const key of ["a/1", "b/1", "b/2", "b/3", "c/1"]) put(utf8(key));
   const list = (prefix: Uint8Array, after: string | null, limit: number): unknown => {
-    const said = kvService.read({ kind: "kv.scan", prefix, after: after === null ? null : utf8(after), limit, local: false, minVersion: 0 }, view, 1);
-    return said.kind === "kv.rows" ? [said.rows.map(({ key }) => String.fromCharCode(...key)).join(), said.more] : said;
+    const said = kvService.read(
+      {
+        kind: "kv.scan",
+        prefix,
+        after: after === null ? null : utf8(after),
+        limit,
+        local: false,
+        minVersion: 0,
+      },
+      view,
+      1,
+    );
+    return said.kind === "kv.rows"
+      ? [said.rows.map(({ key }) => String.fromCharCode(...key)).join(), said.more]
+      : said;
   };
   expect(list(utf8("b/"), null, 0)).toEqual(["b/1,b/2,b/3", false]);
   expect(list(utf8("b/"), null, 2)).toEqual(["b/1,b/2", true]);
@@ -129,14 +180,25 @@ test("a list is the rows of its prefix, as many as are wanted and as an answer h
   expect(list(utf8("large/"), null, 0)).toEqual(["large/0,large/1,large/2,large/3", true]);
   for (let at = 0; at <= KV_ROWS_MAX; at++) put(utf8(`many/${at}`));
   for (const limit of [0, KV_ROWS_MAX + 1])
-    expect(kvService.read({ kind: "kv.scan", prefix: utf8("many/"), after: null, limit, local: false, minVersion: 0 }, view, 1)).toMatchObject({
+    expect(
+      kvService.read(
+        { kind: "kv.scan", prefix: utf8("many/"), after: null, limit, local: false, minVersion: 0 },
+        view,
+        1,
+      ),
+    ).toMatchObject({
       rows: { length: KV_ROWS_MAX },
       more: true,
     });
 });
 
 test("a deletion of what is not there writes nothing", () => {
-  const { operations, outcomes } = evaluate(services, [bodyOf({ kind: "kv.delete", key: utf8("x"), ifMatch: null })], new MapView(), 9);
+  const { operations, outcomes } = evaluate(
+    services,
+    [bodyOf({ kind: "kv.delete", key: utf8("x"), ifMatch: null })],
+    new MapView(),
+    9,
+  );
   expect([operations, outcomes[0]?.body]).toEqual([[], { kind: "kv.written", version: 8 }]);
 });
 
@@ -144,23 +206,46 @@ test("a deletion of what is not there writes nothing", () => {
 function inviteOf(id: string, number: number): RequestOf<"cluster.invite"> {
   const [key, birth] = [new Uint8Array(32).fill(number), new Uint8Array(8).fill(number)];
   const address = { peer: `h${number}:1`, log: `h${number}:2`, admin: `h${number}:3` };
-  return { kind: "cluster.invite", id, rank: 0, address, birth, key, cosignerKey: key, receiptKey: key };
+  return {
+    kind: "cluster.invite",
+    id,
+    rank: 0,
+    address,
+    birth,
+    key,
+    cosignerKey: key,
+    receiptKey: key,
+  };
 }
 
 test("a map holds one to sixteen members, each once", () => {
   const view = new MapView();
   const birth = new Uint8Array(8);
   const ask = (body: Request, count: number): string => {
-    const members = Array.from({ length: count }, (_, at) => ({ id: `m${at}` as NodeId, number: at + 1, rank: at, birth }));
+    const members = Array.from({ length: count }, (_, at) => ({
+      id: `m${at}` as NodeId,
+      number: at + 1,
+      rank: at,
+      birth,
+    }));
     const op = putMap({ version: 1, lastNumber: count, members });
     if (op.op === "put") view.rows.set(toHex(op.key), { value: op.value, version: 1 });
     const { outcomes } = evaluate(services, [bodyOf(body)], view, 2);
     const said = outcomes[0]?.body;
     return said?.kind === "refused" ? said.code : (said?.kind ?? "nothing");
   };
-  const change = (what: string, id: string, count: number): string => ask({ kind: "cluster.change", what, id, rank: 0, birth }, count);
-  expect([change("add", "x", 15), change("add", "x", 16), change("add", "m1", 3)]).toEqual(["cluster.is", "USAGE", "NODE_EXISTS"]);
-  expect([change("remove", "m0", 2), change("remove", "m0", 1), change("remove", "x", 2)]).toEqual(["cluster.is", "USAGE", "UNKNOWN_NODE"]);
+  const change = (what: string, id: string, count: number): string =>
+    ask({ kind: "cluster.change", what, id, rank: 0, birth }, count);
+  expect([change("add", "x", 15), change("add", "x", 16), change("add", "m1", 3)]).toEqual([
+    "cluster.is",
+    "USAGE",
+    "NODE_EXISTS",
+  ]);
+  expect([change("remove", "m0", 2), change("remove", "m0", 1), change("remove", "x", 2)]).toEqual([
+    "cluster.is",
+    "USAGE",
+    "UNKNOWN_NODE",
+  ]);
   expect([change("replace", "x", 2), change("rename", "m0", 2)]).toEqual(["UNKNOWN_NODE", "USAGE"]);
   const told = [inviteOf("x", 1), inviteOf("m1", 1), { kind: "cluster.forget", id: "x" } as const];
   expect(told.map((body) => ask(body, 16))).toEqual(["USAGE", "NODE_EXISTS", "cluster.is"]);
@@ -169,7 +254,11 @@ test("a map holds one to sixteen members, each once", () => {
 test("who was invited and has not joined is uninvited, and nobody else is touched", () => {
   const view = new MapView();
   const birth = new Uint8Array(8);
-  const map = putMap({ version: 1, lastNumber: 1, members: [{ id: "a" as NodeId, number: 1, rank: 1, birth }] });
+  const map = putMap({
+    version: 1,
+    lastNumber: 1,
+    members: [{ id: "a" as NodeId, number: 1, rank: 1, birth }],
+  });
   const apply = (ops: readonly Op[]): void => {
     for (const op of ops) {
       if (op.op === "put") view.rows.set(toHex(op.key), { value: op.value, version: 1 });
@@ -178,17 +267,35 @@ test("who was invited and has not joined is uninvited, and nobody else is touche
   };
   apply([map]);
   const ask = (what: string): string => {
-    const { operations, outcomes } = evaluate(services, [bodyOf({ kind: "cluster.change", what, id: "d", rank: 2, birth })], view, 2);
+    const { operations, outcomes } = evaluate(
+      services,
+      [bodyOf({ kind: "cluster.change", what, id: "d", rank: 2, birth })],
+      view,
+      2,
+    );
     apply(operations);
     const said = outcomes[0]?.body;
     return said?.kind === "refused" ? said.code : String(said?.kind);
   };
-  expect([ask("add"), ask("remove"), ask("join"), ask("remove")]).toEqual(["cluster.is", "cluster.is", "NOT_ALLOWED", "UNKNOWN_NODE"]);
-  expect(view.get(replicatedKeys.clusterMap())?.value).toEqual(map.op === "put" ? map.value : new Uint8Array(0));
+  expect([ask("add"), ask("remove"), ask("join"), ask("remove")]).toEqual([
+    "cluster.is",
+    "cluster.is",
+    "NOT_ALLOWED",
+    "UNKNOWN_NODE",
+  ]);
+  expect(view.get(replicatedKeys.clusterMap())?.value).toEqual(
+    map.op === "put" ? map.value : new Uint8Array(0),
+  );
 });
 
 const [d, e] = [inviteOf("d", 1), inviteOf("e", 2)];
-const changeOfD = (what: string): Request => ({ kind: "cluster.change", what, id: "d", rank: 0, birth: d.birth });
+const changeOfD = (what: string): Request => ({
+  kind: "cluster.change",
+  what,
+  id: "d",
+  rank: 0,
+  birth: d.birth,
+});
 const removal = changeOfD("remove");
 const CLASH = "NODE_EXISTS, 0 rows";
 
@@ -196,12 +303,22 @@ const CLASH = "NODE_EXISTS, 0 rows";
 function decide(...bodies: Request[]): { readonly said: string[]; readonly view: View } {
   const view = new MapView();
   const said: string[] = [];
-  const apply = (op: Op): unknown => (op.op === "put" ? view.rows.set(toHex(op.key), { value: op.value, version: 1 }) : view.rows.delete(toHex(op.key)));
-  apply(putMap({ version: 1, lastNumber: 1, members: [{ id: "a" as NodeId, number: 1, rank: 1, birth: new Uint8Array(8) }] }));
+  const apply = (op: Op): unknown =>
+    op.op === "put"
+      ? view.rows.set(toHex(op.key), { value: op.value, version: 1 })
+      : view.rows.delete(toHex(op.key));
+  apply(
+    putMap({
+      version: 1,
+      lastNumber: 1,
+      members: [{ id: "a" as NodeId, number: 1, rank: 1, birth: new Uint8Array(8) }],
+    }),
+  );
   for (let queue = bodies.map(bodyOf); queue.length > 0; ) {
     const { operations, outcomes, left } = evaluate(services, queue, view, 2);
     for (const op of operations) apply(op);
-    for (const { body } of outcomes) said.push(body.kind === "refused" ? `${body.code}, ${operations.length} rows` : "done");
+    for (const { body } of outcomes)
+      said.push(body.kind === "refused" ? `${body.code}, ${operations.length} rows` : "done");
     queue = left;
   }
   return { said, view };
@@ -223,7 +340,11 @@ test("who is invited between the two steps of a removal keeps its address", () =
     const { view } = decide(d, removal, ...between, { kind: "cluster.forget", id: "d" });
     return memberAddressRow.decode(view.get(replicatedKeys.memberAddress("d"))!.value).address;
   };
-  expect([addressAfter(), addressAfter(d), addressAfter(d, changeOfD("join"))]).toEqual([null, d.address, d.address]);
+  expect([addressAfter(), addressAfter(d), addressAfter(d, changeOfD("join"))]).toEqual([
+    null,
+    d.address,
+    d.address,
+  ]);
 });
 
 test("the same disk is invited again only with the same addresses and keys", () => {
@@ -236,7 +357,10 @@ test("the same disk is invited again only with the same addresses and keys", () 
     expect(decided(d, second, removal, second)).toEqual(["done", CLASH, "done", "done"]);
 });
 
-const renewal = ({ address: _, ...node }: RequestOf<"cluster.invite">, was: Uint8Array | null = null): Request => ({ ...node, was, kind: "cluster.renew" });
+const renewal = (
+  { address: _, ...node }: RequestOf<"cluster.invite">,
+  was: Uint8Array | null = null,
+): Request => ({ ...node, was, kind: "cluster.renew" });
 
 test("a renewal does not alter an invitation; who comes back at its old address may lose its disk again", () => {
   for (const second of [
@@ -250,21 +374,42 @@ test("a renewal does not alter an invitation; who comes back at its old address 
 });
 
 test("of two that replace one disk the second is refused, and its keys are not written; the first may come again", () => {
-  const [first, second] = [2, 3].map((number) => renewal(inviteOf("d", number), d.birth)) as [Request, Request];
+  const [first, second] = [2, 3].map((number) => renewal(inviteOf("d", number), d.birth)) as [
+    Request,
+    Request,
+  ];
   const { said, view } = decide(d, changeOfD("join"), first, second, first);
   expect(said).toEqual(["done", "done", "done", "NODE_CHANGED, 0 rows", "done"]);
-  expect(memberOf(decodeMap(view.get(replicatedKeys.clusterMap())!.value), "d")?.birth).toEqual(e.birth);
-  expect(memberKeysRow.decode(view.get(replicatedKeys.memberKeys("d"))!.value)).toMatchObject({ birth: e.birth, key: e.key });
+  expect(memberOf(decodeMap(view.get(replicatedKeys.clusterMap())!.value), "d")?.birth).toEqual(
+    e.birth,
+  );
+  expect(memberKeysRow.decode(view.get(replicatedKeys.memberKeys("d"))!.value)).toMatchObject({
+    birth: e.birth,
+    key: e.key,
+  });
 });
 
 test("no keys are written for a member that is to be invited, or a stranger that is to be replaced", () => {
-  expect(decided(renewal({ ...d, id: "a" }), renewal(d, e.birth))).toEqual([CLASH, "UNKNOWN_NODE, 0 rows"]);
+  expect(decided(renewal({ ...d, id: "a" }), renewal(d, e.birth))).toEqual([
+    CLASH,
+    "UNKNOWN_NODE, 0 rows",
+  ]);
 });
 
 test("who has just joined keeps its key, as long as it has the disk that the key came with", () => {
   const [join, second] = [changeOfD("join"), { ...e, key: d.key }];
-  const replace: Request = { kind: "cluster.change", what: "replace", id: "d", rank: 0, birth: new Uint8Array(8).fill(9) };
+  const replace: Request = {
+    kind: "cluster.change",
+    what: "replace",
+    id: "d",
+    rank: 0,
+    birth: new Uint8Array(8).fill(9),
+  };
   expect(decided(d, join, second, e)).toEqual(["done", "done", CLASH, "done"]);
   expect(decided(d, join, replace, second)).toEqual(["done", "done", "done", "done"]);
-  expect(decided(d, join, renewal({ ...d, birth: e.birth }, d.birth))).toEqual(["done", "done", "done"]);
+  expect(decided(d, join, renewal({ ...d, birth: e.birth }, d.birth))).toEqual([
+    "done",
+    "done",
+    "done",
+  ]);
 });

@@ -14,8 +14,19 @@ const [B, C] = [2, 3];
 
 function trimAt(state: Partial<PaxosState>, leading: Partial<Leading> = {}): unknown {
   const held = new Map([B, C].map((number) => [number, NOW + 1]));
-  const leads = { ownVersion: 1, sinceMs: 0, trimVersion: 0, reached: new Map(), heardAtVersion: new Map(), heldUntilMs: held, ...leading } as Leading;
-  const facts = trimFacts({ ...replicaOn().state, first: 1, last: 1_200, applied: 1_200, ...state, leading: leads }, NOW);
+  const leads = {
+    ownVersion: 1,
+    sinceMs: 0,
+    trimVersion: 0,
+    reached: new Map(),
+    heardAtVersion: new Map(),
+    heldUntilMs: held,
+    ...leading,
+  } as Leading;
+  const facts = trimFacts(
+    { ...replicaOn().state, first: 1, last: 1_200, applied: 1_200, ...state, leading: leads },
+    NOW,
+  );
   return facts === null ? null : [facts.next, facts.by];
 }
 
@@ -40,13 +51,18 @@ test("what is held, not applied here or not yet taken by a member that can still
     [C, NOW + 1],
   ]);
   expect(trimAt({}, { reached: new Map([[B, 200]]), heldUntilMs: away })).toEqual([501, "count"]);
-  const leftAt = (version: number): unknown => trimAt({}, { reached: new Map([[B, 200]]), heardAtVersion: new Map([[B, version]]), heldUntilMs: away });
+  const leftAt = (version: number): unknown =>
+    trimAt(
+      {},
+      { reached: new Map([[B, 200]]), heardAtVersion: new Map([[B, version]]), heldUntilMs: away },
+    );
   expect(leftAt(700)).toEqual([201, "b"]); // with all of that in its store it would need no sync
   expect(leftAt(699)).toEqual([501, "count"]);
 });
 
 test("a new leader leaves everything to a member that it has not heard, until it has chosen as much as a trim leaves", () => {
-  const ledFrom = (ownVersion: number): unknown => trimAt({}, { ownVersion, reached: new Map([[B, 1_200]]) });
+  const ledFrom = (ownVersion: number): unknown =>
+    trimAt({}, { ownVersion, reached: new Map([[B, 1_200]]) });
   expect(ledFrom(700)).toEqual([1, "c"]);
   expect(ledFrom(699)).toEqual([501, "count"]);
 });
@@ -62,13 +78,24 @@ test("behind a long hold the store is written between the trims, so that no comm
   bench.cloning = false;
   while (bench.state.phase !== "leading" && bench.fire("elect")) bench.storeAll();
   bench.state.held = 1;
-  const put = (): number => bench.request(CLIENT, { kind: "kv.put", key: utf8("k"), value: utf8("v"), ifMatch: null, ifNoneMatch: false });
+  const put = (): number =>
+    bench.request(CLIENT, {
+      kind: "kv.put",
+      key: utf8("k"),
+      value: utf8("v"),
+      ifMatch: null,
+      ifNoneMatch: false,
+    });
   for (; bench.state.last < 3 * NUMBERED_MAX; bench.storeAll()) put();
   applyAll(bench);
   bench.state.held = null;
   put();
   const erasedCounts: number[] = [];
-  for (let first = 1; bench.storeNext() || (bench.state.applied < bench.state.last && bench.fire("apply")); first = historyIn(bench.snap).first)
+  for (
+    let first = 1;
+    bench.storeNext() || (bench.state.applied < bench.state.last && bench.fire("apply"));
+    first = historyIn(bench.snap).first
+  )
     erasedCounts.push(historyIn(bench.snap).first - first);
   expect(bench.state.last - historyIn(bench.snap).first).toBeLessThan(750);
   expect(Math.max(...erasedCounts)).toBeLessThanOrEqual(NUMBERED_MAX);

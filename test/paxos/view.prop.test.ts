@@ -34,17 +34,40 @@ function snapshotOf(tree: Tree, read: Read = { bytes: 0 }): Snapshot {
   return snap as Snapshot;
 }
 
-function viewOver(tree: Tree, layers: Partial<Record<"leaving" | "waiting", Layer>> = {}, read?: Read): View {
+function viewOver(
+  tree: Tree,
+  layers: Partial<Record<"leaving" | "waiting", Layer>> = {},
+  read?: Read,
+): View {
   const state = { ...initialPaxos(config), ...layers };
-  return viewAt({ state, services: [], snap: snapshotOf(tree, read), timeMs: 0, upMs: 0, out: [] } satisfies Turn, 0);
+  return viewAt(
+    {
+      state,
+      services: [],
+      snap: snapshotOf(tree, read),
+      timeMs: 0,
+      upMs: 0,
+      out: [],
+    } satisfies Turn,
+    0,
+  );
 }
 
 const keyOf = (number: number): Uint8Array => replicatedKeys.kv(Uint8Array.of(number));
 const number = fc.nat(12);
 const op: fc.Arbitrary<Op> = fc.oneof(
-  { weight: 4, arbitrary: fc.record({ op: fc.constant("put" as const), key: number.map(keyOf), value: fc.uint8Array({ maxLength: 2 }) }) },
+  {
+    weight: 4,
+    arbitrary: fc.record({
+      op: fc.constant("put" as const),
+      key: number.map(keyOf),
+      value: fc.uint8Array({ maxLength: 2 }),
+    }),
+  },
   { weight: 2, arbitrary: fc.record({ op: fc.constant("del" as const), key: number.map(keyOf) }) },
-  fc.tuple(number, number).map(([from, count]): Op => ({ op: "delRange", key: keyOf(from), end: keyOf(from + count) })),
+  fc
+    .tuple(number, number)
+    .map(([from, count]): Op => ({ op: "delRange", key: keyOf(from), end: keyOf(from + count) })),
 );
 const batch = fc.array(op, { maxLength: 12, size: "max" });
 
@@ -58,9 +81,17 @@ test("a range is what the store will have there once all that waits is in it", (
     fc.property(batch, batch, batch, number, number, (stored, leaving, waiting, from, to) => {
       const base = applyBatch(emptyTree, stored, 1);
       const view = viewOver(base, { leaving: layerOf(2, leaving), waiting: layerOf(3, waiting) });
-      const rows = [...view.range(keyOf(from), keyOf(to))].map(({ key, value, version }) => [toHex(key), toHex(value), version]);
+      const rows = [...view.range(keyOf(from), keyOf(to))].map(({ key, value, version }) => [
+        toHex(key),
+        toHex(value),
+        version,
+      ]);
       const after = treeSnapshot(applyBatch(applyBatch(base, leaving, 2), waiting, 3), "after");
-      const wanted = [...after.iterate(keyOf(from), keyOf(to))].map(([key, value]) => [toHex(key), toHex(value), after.wroteAt(key) ?? 0]);
+      const wanted = [...after.iterate(keyOf(from), keyOf(to))].map(([key, value]) => [
+        toHex(key),
+        toHex(value),
+        after.wroteAt(key) ?? 0,
+      ]);
       expect(rows).toEqual(wanted);
     }),
     { numRuns: 500 },
@@ -72,7 +103,14 @@ test("a list of large values reads a few of them, not all that its count allows"
   const rows = Array.from({ length: 40 }, (_, at): Op => ({ op: "put", key: keyOf(at), value }));
   const read: Read = { bytes: 0 };
   const view = viewOver(applyBatch(emptyTree, rows, 1), {}, read);
-  const body: RequestOf<"kv.scan"> = { kind: "kv.scan", prefix: utf8(""), after: null, limit: 0, local: false, minVersion: 0 };
+  const body: RequestOf<"kv.scan"> = {
+    kind: "kv.scan",
+    prefix: utf8(""),
+    after: null,
+    limit: 0,
+    local: false,
+    minVersion: 0,
+  };
   const answer = kvService.read(body, view, 1);
   expect(answer).toMatchObject({ kind: "kv.rows", more: true });
   const toldCount = answer.kind === "kv.rows" ? answer.rows.length : 0;

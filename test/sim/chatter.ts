@@ -19,7 +19,10 @@ const EVERY_MS = 10;
 const LOG = new Uint8Array(8);
 const countKey = (peer: string): Uint8Array => utf8(`count/${peer}`);
 
-function chatterCore(self: NodeId, peers: readonly NodeId[]): Core<ChatterIn, Answer, Request, ChatterReply> {
+function chatterCore(
+  self: NodeId,
+  peers: readonly NodeId[],
+): Core<ChatterIn, Answer, Request, ChatterReply> {
   let round = 0;
   let ticket = 0;
   let acknowledged = 0;
@@ -33,16 +36,41 @@ function chatterCore(self: NodeId, peers: readonly NodeId[]): Core<ChatterIn, An
   const tell = (): ChatterEffect[] => {
     round++;
     const pings = peers.map(
-      (to): ChatterEffect => ({ kind: "send", to, requestId: round, body: { kind: "storage.ready", log: LOG, epoch: 1, lastSeq: round } }),
+      (to): ChatterEffect => ({
+        kind: "send",
+        to,
+        requestId: round,
+        body: { kind: "storage.ready", log: LOG, epoch: 1, lastSeq: round },
+      }),
     );
     return [...pings, { kind: "arm", timer: "tell", afterMs: EVERY_MS, jitterMs: 3 }];
   };
-  const onRequest = (event: Event<ChatterIn, Answer> & { kind: "request" }, snap: Snapshot): ChatterEffect[] => {
+  const onRequest = (
+    event: Event<ChatterIn, Answer> & { kind: "request" },
+    snap: Snapshot,
+  ): ChatterEffect[] => {
     if (event.body.kind === "count")
-      return [{ kind: "answer", id: event.id, body: { kind: "counted", text: peers.map((peer) => `${peer}=${keptCount(snap, peer)}`).join(" ") } }];
+      return [
+        {
+          kind: "answer",
+          id: event.id,
+          body: {
+            kind: "counted",
+            text: peers.map((peer) => `${peer}=${keptCount(snap, peer)}`).join(" "),
+          },
+        },
+      ];
     if (event.body.kind !== "storage.ready") return [];
-    if (event.body.lastSeq <= keptCount(snap, event.from)) return [{ kind: "mark", name: "chatter.late", text: `an old count of ${event.from}` }];
-    return [keep(event.from, event.body.lastSeq), { kind: "answer", id: event.id, body: { kind: "storage.settled", settledSeq: event.body.lastSeq } }];
+    if (event.body.lastSeq <= keptCount(snap, event.from))
+      return [{ kind: "mark", name: "chatter.late", text: `an old count of ${event.from}` }];
+    return [
+      keep(event.from, event.body.lastSeq),
+      {
+        kind: "answer",
+        id: event.id,
+        body: { kind: "storage.settled", settledSeq: event.body.lastSeq },
+      },
+    ];
   };
   return {
     name: `chatter ${self}`,
@@ -69,7 +97,10 @@ function keptCount(snap: Pick<Snapshot, "get">, peer: NodeId): number {
   return value === undefined ? 0 : Number(fromUtf8(value));
 }
 
-export function chatterWorld(names: readonly string[], options: Partial<WorldOptions<ChatterIn, Answer, Request, ChatterReply>> = {}): ChatterWorld {
+export function chatterWorld(
+  names: readonly string[],
+  options: Partial<WorldOptions<ChatterIn, Answer, Request, ChatterReply>> = {},
+): ChatterWorld {
   const world: ChatterWorld = new World({
     seed: 1,
     wire: {
@@ -91,4 +122,5 @@ export function chatterWorld(names: readonly string[], options: Partial<WorldOpt
 }
 
 /** What a node has on disk of a peer. */
-export const countOnDisk = (world: ChatterWorld, id: NodeId, peer: NodeId): number => keptCount(new DiskSnapshot(world.diskOf(id), id), peer);
+export const countOnDisk = (world: ChatterWorld, id: NodeId, peer: NodeId): number =>
+  keptCount(new DiskSnapshot(world.diskOf(id), id), peer);

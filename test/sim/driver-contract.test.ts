@@ -33,10 +33,17 @@ function openBench(): DriverBench {
       for (const command of commands) calls[node].push(world.request(nodeId(node), command));
     },
     record: (node) => records.get(node) ?? newRecord(),
-    replies: (node) => calls[node].flatMap(({ body }) => (body?.kind === "said" ? [body.text] : [])),
+    replies: (node) =>
+      calls[node].flatMap(({ body }) => (body?.kind === "said" ? [body.text] : [])),
     ended(node) {
-      const end = [...world.processes.values()].findLast((process) => process.node === nodeId(node))?.end ?? null;
-      return end === null || end.kind === "crashed" ? null : end.kind === "done" ? "done" : end.code;
+      const end =
+        [...world.processes.values()].findLast((process) => process.node === nodeId(node))?.end ??
+        null;
+      return end === null || end.kind === "crashed"
+        ? null
+        : end.kind === "done"
+          ? "done"
+          : end.code;
     },
     storage: {
       pause: () => world.pauseDisk(a),

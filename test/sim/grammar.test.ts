@@ -1,23 +1,62 @@
 /** The text of stories: what is read is what is printed (style.md section 4). */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { type Call, parseCalls, parseStory, printCalls, printStory, type Stanza, StanzaReader } from "../../src/engine/sim/story/grammar.ts";
+import {
+  type Call,
+  parseCalls,
+  parseStory,
+  printCalls,
+  printStory,
+  type Stanza,
+  StanzaReader,
+} from "../../src/engine/sim/story/grammar.ts";
 
 const value = fc.oneof(
-  fc.constantFrom("b→a", "50ms", "64M", "1.2", "a;b", "x=y", "a:60,b:40", "", "#", ";", "\\", '"', "two words", "tab\there", "ünïcode"),
+  fc.constantFrom(
+    "b→a",
+    "50ms",
+    "64M",
+    "1.2",
+    "a;b",
+    "x=y",
+    "a:60,b:40",
+    "",
+    "#",
+    ";",
+    "\\",
+    '"',
+    "two words",
+    "tab\there",
+    "ünïcode",
+  ),
   fc.string({ maxLength: 8 }).filter((text) => !/[\n\r]/.test(text)),
 );
 const key = fc.constantFrom("until", "adds", "at.x", "K9");
-const verb = fc.constantFrom("run", "deliver", "ask-hold", "world").map((name) => ({ key: null, value: name }));
-const call: fc.Arbitrary<Call> = fc.tuple(verb, fc.array(fc.record({ key: fc.option(key), value }), { maxLength: 4 })).map(([first, rest]) => [first, ...rest]);
+const verb = fc
+  .constantFrom("run", "deliver", "ask-hold", "world")
+  .map((name) => ({ key: null, value: name }));
+const call: fc.Arbitrary<Call> = fc
+  .tuple(verb, fc.array(fc.record({ key: fc.option(key), value }), { maxLength: 4 }))
+  .map(([first, rest]) => [first, ...rest]);
 const calls = fc.array(call, { minLength: 1, maxLength: 3 });
 const line = fc.oneof(
   calls.map((each) => ({ kind: "verbs" as const, text: printCalls(each), calls: each })),
-  fc.constantFrom("# a comment", "#", "# ---- is no mark here").map((text) => ({ kind: "comment" as const, text })),
+  fc
+    .constantFrom("# a comment", "#", "# ---- is no mark here")
+    .map((text) => ({ kind: "comment" as const, text })),
 );
 const stanza = fc.record({
   lines: fc.array(line, { minLength: 1, maxLength: 3 }),
-  answer: fc.array(fc.constantFrom("b → a  kind x=1", ".", "----", "# no comment here", "a: text        [area.name]"), { maxLength: 3 }),
+  answer: fc.array(
+    fc.constantFrom(
+      "b → a  kind x=1",
+      ".",
+      "----",
+      "# no comment here",
+      "a: text        [area.name]",
+    ),
+    { maxLength: 3 },
+  ),
 });
 const story: fc.Arbitrary<Stanza[]> = fc.array(stanza, { maxLength: 4 }).map((stanzas) => {
   let lineNumber = 1;
@@ -67,13 +106,21 @@ describe("reading", () => {
   test("a call goes on after `;` or `\\` at the end of a line, with comments between, and is printed as it came", () => {
     const text = "  # indented\nkv put k v;\n  # why\n  kv get \\\n  k\n----\nx\n";
     const [stanza] = parseStory(text);
-    expect(stanza?.lines.map((line) => (line.kind === "verbs" ? printCalls(line.calls) : line.kind))).toEqual(["comment", "kv put k v; kv get k"]);
+    expect(
+      stanza?.lines.map((line) => (line.kind === "verbs" ? printCalls(line.calls) : line.kind)),
+    ).toEqual(["comment", "kv put k v; kv get k"]);
     expect(printStory(parseStory(text))).toBe(text);
   });
 
   test("verbs without a mark end at an empty line, and after the mark nothing is a verb", () => {
     const read = parseStory("run\n# why\nstep\n\n\nstatus\n----\nrun\n# no comment\n");
-    expect(read.map(({ lines, answer, lineNumber }) => [lineNumber, lines.map(({ text }) => text), answer])).toEqual([
+    expect(
+      read.map(({ lines, answer, lineNumber }) => [
+        lineNumber,
+        lines.map(({ text }) => text),
+        answer,
+      ]),
+    ).toEqual([
       [1, ["run", "# why", "step"], []],
       [6, ["status"], ["run", "# no comment"]],
     ]);

@@ -20,13 +20,20 @@ describe("verbs", () => {
   const before = ["add a count=30", "merge run", "add a hello", 'latch "to be looked at"'];
   for (const verb of mergeArea.verbs)
     test(`the example of ${verb.name} runs: ${verb.example}`, () => {
-      const answer = tell(WORLD, ...before, "folder s1 save=old", verb.example).answers.at(-1) ?? [];
+      const answer =
+        tell(WORLD, ...before, "folder s1 save=old", verb.example).answers.at(-1) ?? [];
       expect(answer.filter((line) => /^error\[(PARSE|FAILED|VIOLATION)\]/.test(line))).toEqual([]);
       expect(answer.length > 0 || verb.name === "space").toBe(true);
     });
 
   test("names of the world's own verbs are taken with other forms only", () => {
-    expect(mergeArea.verbs.map(({ name }) => name).filter((name) => ["crash", "run", "step", "hold", "drop", "status", "queue"].includes(name))).toEqual([]);
+    expect(
+      mergeArea.verbs
+        .map(({ name }) => name)
+        .filter((name) =>
+          ["crash", "run", "step", "hold", "drop", "status", "queue"].includes(name),
+        ),
+    ).toEqual([]);
   });
 
   test.each([
@@ -34,7 +41,10 @@ describe("verbs", () => {
     ["add a", "error[PARSE]: add: no entry is given"],
     ["add a count=100001", "error[PARSE]: add: count is 100001, at most 100000"],
     ["round adds=a60", "error[PARSE]: round: adds=a60: want NODE:COUNT"],
-    ["round steps=fetch,sleep", "error[PARSE]: round: sleep is none of fetch, fetch:NODE, queue, backup, backup:NODE, dist"],
+    [
+      "round steps=fetch,sleep",
+      "error[PARSE]: round: sleep is none of fetch, fetch:NODE, queue, backup, backup:NODE, dist",
+    ],
     ["merge backup s9", "error[UNKNOWN_NODE]: s9 is no secondary: there are s1, s2, s3"],
     ["merge run rounds=0", "error[PARSE]: merge run: rounds is 0, want 1 to 100"],
     ["merge run mode=fast", "error[PARSE]: merge run: mode is fast, want sequence, parallel"],
@@ -55,9 +65,14 @@ describe("verbs", () => {
   test("every form of damage is undone by doing it twice, and by undo", () => {
     const lines = [WORLD, "add a count=30", "merge run", "log verify p"] as const;
     const clean = tell(...lines).answers.at(-1);
-    expect(tell(...lines, "forge p entry=3", "forge p entry=3", "log verify p").answers.at(-1)).toEqual(clean as string[]);
+    expect(
+      tell(...lines, "forge p entry=3", "forge p entry=3", "log verify p").answers.at(-1),
+    ).toEqual(clean as string[]);
     const { answers } = tell(...lines, "forge p entry=3", "log verify p", "undo", "log verify p");
-    expect([answers.at(-3)?.[0], answers.at(-1)]).toEqual([expect.stringContaining("error[LOG_ENTRY_MISMATCH]"), clean as string[]]);
+    expect([answers.at(-3)?.[0], answers.at(-1)]).toEqual([
+      expect.stringContaining("error[LOG_ENTRY_MISMATCH]"),
+      clean as string[],
+    ]);
   });
 
   test("with trace on every message is told, and the outcome is the same", () => {
@@ -82,20 +97,37 @@ describe("worlds", () => {
   });
 
   test("one of a given size is signed, served and verified up to it, and goes on from there", () => {
-    const { answers } = tell("world merge storage=a,b secondaries=s1 size=777 seed=3", "log verify", "round adds=a:3", "log proof 779");
+    const { answers } = tell(
+      "world merge storage=a,b secondaries=s1 size=777 seed=3",
+      "log verify",
+      "round adds=a:3",
+      "log proof 779",
+    );
     expect(answers[0]).toEqual(["a b p s1 f up, signed 777, epoch 1"]);
-    expect(answers[1]).toEqual(["p", "s1", "f"].map((id) => expect.stringMatching(new RegExp(`^${id}: 777 entries, [12] heads?: everything derives$`))));
+    expect(answers[1]).toEqual(
+      ["p", "s1", "f"].map((id) =>
+        expect.stringMatching(new RegExp(`^${id}: 777 entries, [12] heads?: everything derives$`)),
+      ),
+    );
     expect(answers[3]?.[0]).toContain("of signed size 780");
   });
 
-  test.each(["merge-lone", "merge-three", "merge-wide"])("the fixture %s is a cluster that merges", async (fixture) => {
-    const line = await worldLineOf(fixture);
-    const storage = /storage="?([a-z0-9]+)/.exec(line)?.[1] ?? "";
-    const { story, answers } = tell(line, `add ${storage} count=20`, "merge run rounds=2", "merge status");
-    expect(answers[0]?.[0]).toContain("up, signed 0, epoch 1");
-    expect(answers.at(-1)?.[0]).toContain("order 20, currentsize 20, signed 20");
-    expect(story.open?.world.violations).toEqual([]);
-  });
+  test.each(["merge-lone", "merge-three", "merge-wide"])(
+    "the fixture %s is a cluster that merges",
+    async (fixture) => {
+      const line = await worldLineOf(fixture);
+      const storage = /storage="?([a-z0-9]+)/.exec(line)?.[1] ?? "";
+      const { story, answers } = tell(
+        line,
+        `add ${storage} count=20`,
+        "merge run rounds=2",
+        "merge status",
+      );
+      expect(answers[0]?.[0]).toContain("up, signed 0, epoch 1");
+      expect(answers.at(-1)?.[0]).toContain("order 20, currentsize 20, signed 20");
+      expect(story.open?.world.violations).toEqual([]);
+    },
+  );
 
   test("a story is a function of its text", () => {
     const text = `# t\n${WORLD}\n\nadd a count=20; add b count=20 from=10\nmerge run rounds=3 mode=parallel\n\ncrash s1\nround adds=a:5\n`;
@@ -110,9 +142,18 @@ describe("worlds", () => {
 
   test("each condition holds when it has come true, and not before", () => {
     const lines = [WORLD, "add a count=30", "merge run"];
-    for (const condition of ["signed(30)", "ordered(30)", "position(s1,30)", "published(f,30)", "ended(dist)"]) {
+    for (const condition of [
+      "signed(30)",
+      "ordered(30)",
+      "position(s1,30)",
+      "published(f,30)",
+      "ended(dist)",
+    ]) {
       expect(tell(...lines, `run 10ms until=${condition} show=none`).answers.at(-1)).toEqual([]);
-      if (condition !== "ended(dist)") expect(tell(WORLD, `run 10ms until=${condition} show=none`).answers.at(-1)?.[0]).toStartWith("error[TIMEOUT]");
+      if (condition !== "ended(dist)")
+        expect(
+          tell(WORLD, `run 10ms until=${condition} show=none`).answers.at(-1)?.[0],
+        ).toStartWith("error[TIMEOUT]");
     }
   });
 });

@@ -5,9 +5,16 @@
 import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { areas } from "../../src/engine/sim/areas.ts";
-import { firstWord, isHuntedBy, parseMutants, runWithMutant } from "../../src/engine/sim/seeds/mutants.ts";
+import {
+  firstWord,
+  isHuntedBy,
+  parseMutants,
+  runWithMutant,
+} from "../../src/engine/sim/seeds/mutants.ts";
 
-const kept = parseMutants(readFileSync(new URL("../../fixtures/mutants.txt", import.meta.url), "utf8"));
+const kept = parseMutants(
+  readFileSync(new URL("../../fixtures/mutants.txt", import.meta.url), "utf8"),
+);
 describe("planted mistakes", () => {
   for (const { mutant, seed, invariant } of kept) {
     test(`${mutant} is seen by seed ${seed}`, () => {
@@ -20,7 +27,10 @@ describe("planted mistakes", () => {
   test("every mistake of the merge, of Paxos and of synchronisation in the sources has a line", () => {
     const named = new Set<string>();
     for (const file of new Bun.Glob("src/engine/**/*.ts").scanSync())
-      for (const [, name = ""] of readFileSync(file, "utf8").matchAll(/mutant\("((?:merge|paxos|sync)\.[a-z-]+)"\)/g)) named.add(name);
+      for (const [, name = ""] of readFileSync(file, "utf8").matchAll(
+        /mutant\("((?:merge|paxos|sync)\.[a-z-]+)"\)/g,
+      ))
+        named.add(name);
     expect([...named].sort()).toEqual(kept.map(({ mutant }) => mutant).sort());
   });
 });

@@ -11,12 +11,18 @@ const MAIN = join(import.meta.dir, "../../src/cmd/main.ts");
 const SEEDS = { merge: 2_000, sync: 200 };
 const HANG_MS = 20 * 60_000;
 
-async function seeds(area: string, range: string): Promise<{ row: Record<string, unknown>; status: number }> {
-  const child = Bun.spawn([process.execPath, MAIN, "sim", "run", "--area", area, "--seeds", range, "--json"], {
-    stdin: "ignore",
-    stdout: "pipe",
-    stderr: "ignore",
-  });
+async function seeds(
+  area: string,
+  range: string,
+): Promise<{ row: Record<string, unknown>; status: number }> {
+  const child = Bun.spawn(
+    [process.execPath, MAIN, "sim", "run", "--area", area, "--seeds", range, "--json"],
+    {
+      stdin: "ignore",
+      stdout: "pipe",
+      stderr: "ignore",
+    },
+  );
   const [stdout, status] = await Promise.all([child.stdout.text(), child.exited]);
   return { row: rowsOf(stdout)[0] ?? {}, status };
 }

@@ -12,7 +12,12 @@ import { codeOf } from "../thrown.ts";
 const quietly = async (): Promise<void> => {};
 afterEach(() => setMutant(null));
 
-const seeds = new Map(parseMutants(readFileSync("fixtures/mutants.txt", "utf8")).map(({ mutant, seed }) => [mutant, seed]));
+const seeds = new Map(
+  parseMutants(readFileSync("fixtures/mutants.txt", "utf8")).map(({ mutant, seed }) => [
+    mutant,
+    seed,
+  ]),
+);
 
 for (const [area, mutant] of [
   [mergeArea, "merge.publish-before-swap"],
@@ -24,7 +29,9 @@ for (const [area, mutant] of [
     const shrunk = await shrinkSeed(area, { seed, eventsMax: undefined }, quietly);
     if (shrunk === null) throw new Error("the seed sees its mistake");
     expect(shrunk.deeds.length).toBeLessThan(shrunk.deedCount / 4);
-    expect(runDeeds(area, { seed, eventsMax: undefined }, shrunk.deeds).violation?.invariant).toBe(shrunk.invariant);
+    expect(runDeeds(area, { seed, eventsMax: undefined }, shrunk.deeds).violation?.invariant).toBe(
+      shrunk.invariant,
+    );
     setMutant(null);
     expect(runDeeds(area, { seed, eventsMax: undefined }, shrunk.deeds).violation).toBeNull();
   }, 120_000);
@@ -36,7 +43,9 @@ test("a tape that plays every deed is the run it recorded", () => {
     const all = Array.from({ length: tape.deedCount }, (_, number) => number);
     expect(area.runSeed?.(3, { eventsMax: 1_500, tape: tape.rewind(all) })).toEqual(recorded);
     expect(area.runSeed?.(3, { eventsMax: 1_500 })).toEqual(recorded);
-    expect(area.runSeed?.(3, { eventsMax: 1_500, tape: tape.rewind([]) })?.traceHash).not.toBe(recorded?.traceHash);
+    expect(area.runSeed?.(3, { eventsMax: 1_500, tape: tape.rewind([]) })?.traceHash).not.toBe(
+      recorded?.traceHash,
+    );
   }
 });
 
@@ -48,5 +57,6 @@ test("deeds are printed as they are parsed", () => {
   expect(printDeeds([0, 1, 2, 7, 9, 10])).toBe("0..2,7,9..10");
   expect(parseDeeds("0..2,7,9..10")).toEqual([0, 1, 2, 7, 9, 10]);
   expect(parseDeeds(printDeeds([]))).toEqual([]);
-  for (const text of ["", "1,", "3..1", "x", "1..9999999", "-1"]) expect(codeOf(() => parseDeeds(text))).toBe("BAD_OPTION");
+  for (const text of ["", "1,", "3..1", "x", "1..9999999", "-1"])
+    expect(codeOf(() => parseDeeds(text))).toBe("BAD_OPTION");
 });

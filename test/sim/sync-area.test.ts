@@ -36,7 +36,10 @@ describe("verbs", () => {
     ["kv put k v at=z", "error[UNKNOWN_NODE]: node z: there are a, b, c, d"],
     ["write 0", "error[PARSE]: write: count is 0, want 1 to 10000"],
     ["paxos status z", "error[UNKNOWN_NODE]: node z: there are a, b, c, d"],
-    ["member retire c", "error[USAGE]: member retire c: retire is no change of members: add, remove, replace"],
+    [
+      "member retire c",
+      "error[USAGE]: member retire c: retire is no change of members: add, remove, replace",
+    ],
     ["member remove d", "error[UNKNOWN_NODE]: member remove d: d is no member: there are a, b, c"],
     ["member add c", "error[NODE_EXISTS]: member add c: c is a member: number 3"],
     ["trace maybe", "error[PARSE]: trace: want on or off"],
@@ -55,13 +58,19 @@ describe("verbs", () => {
 
   test.each([
     ["paxos-three", "kv get k", "kv get k: not found, read at 1"],
-    ["sync-behind", "start c; run until=SYNC(c,joined) show=none; status", "a b c up at 36, leader a"],
+    [
+      "sync-behind",
+      "start c; run until=SYNC(c,joined) show=none; status",
+      "a b c up at 36, leader a",
+    ],
   ])("the fixture %s: %s", async (fixture, line, answer) => {
     expect(last(await worldLineOf(fixture), line).at(-1)).toBe(answer);
   });
 
   test("one node alone is a majority of itself", () => {
-    expect(last("world sync nodes=1 seed=3", "kv put k v", "kv get k")).toEqual(["kv get k: v of version 2, read at 2"]);
+    expect(last("world sync nodes=1 seed=3", "kv put k v", "kv get k")).toEqual([
+      "kv get k: v of version 2, read at 2",
+    ]);
   });
 
   test("help lists the phases, and what may be waited for", () => {
@@ -74,7 +83,11 @@ describe("seeds", () => {
   const runs = SEEDS.map((seed) => runPaxosSeed(seed));
 
   test("hold every invariant", () => {
-    expect(runs.flatMap(({ seed, violation }) => (violation === null ? [] : [`${seed}: ${violation.invariant}`]))).toEqual([]);
+    expect(
+      runs.flatMap(({ seed, violation }) =>
+        violation === null ? [] : [`${seed}: ${violation.invariant}`],
+      ),
+    ).toEqual([]);
   });
 
   test("are the same runs every time, whatever is recorded", () => {
@@ -93,7 +106,10 @@ describe("seeds", () => {
     const bounds = { nodeCount: 4, eventsMax: 300 };
     const counts: number[] = [];
     syncArea.runSeed?.(2, { ...bounds, onWorld: (world) => counts.push(world.nodeIds().length) });
-    expect([counts, reproduceSeed(syncArea, 2, bounds)]).toEqual([[4, 4], "cairn sim run --area sync --seed 2 --nodes 4 --events 300"]);
+    expect([counts, reproduceSeed(syncArea, 2, bounds)]).toEqual([
+      [4, 4],
+      "cairn sim run --area sync --seed 2 --nodes 4 --events 300",
+    ]);
   });
 
   test("a seed stops where it meets a break, and is the same run up to there", () => {
@@ -102,7 +118,9 @@ describe("seeds", () => {
     expect(stop?.queue.length).toBeGreaterThan(3);
     expect(seedToBreak(syncArea, 2, "mark hold.active")).toEqual(stop);
     expect(seedToBreak(syncArea, 2, "mark nothing.such", { eventsMax: 500 })).toBeNull();
-    expect(() => seedToBreak(syncArea, 2, "SYNC(c,joined)", { eventsMax: 500 })).toThrow("conditions are for stories");
+    expect(() => seedToBreak(syncArea, 2, "SYNC(c,joined)", { eventsMax: 500 })).toThrow(
+      "conditions are for stories",
+    );
   }, 60_000);
 
   test("clients of a seed come together, and their requests are taken together", () => {
@@ -110,14 +128,19 @@ describe("seeds", () => {
     for (const run of [runPaxosSeed, runSyncSeed]) {
       deliver.mockClear();
       run(1, { eventsMax: 4_000 });
-      const joined = deliver.mock.calls.filter(([, event]) => event.kind === "request" && event.more === true);
+      const joined = deliver.mock.calls.filter(
+        ([, event]) => event.kind === "request" && event.more === true,
+      );
       expect(joined.length).toBeGreaterThan(40); // by chance alone it is a handful
     }
     deliver.mockRestore();
   }, 60_000);
 
   test("every mark of Paxos is met by a story or by these seeds, and none is met that the sources do not have", () => {
-    const met = new Set([...runs.flatMap(({ marks }) => [...marks.keys()]), ...marksOfStories("paxos")]);
+    const met = new Set([
+      ...runs.flatMap(({ marks }) => [...marks.keys()]),
+      ...marksOfStories("paxos"),
+    ]);
     const inSources = marksInSources();
     expect(inSources.size).toBeGreaterThan(30);
     expect([...inSources].filter((name) => !met.has(name)).sort()).toEqual([...BY_TESTS].sort());
@@ -129,9 +152,14 @@ test("every mark of synchronisation is met by a story", () => {
   const met = marksOfStories("sync");
   const inSources = new Set(["sync.expired", "sync.drained"]);
   for (const file of new Bun.Glob("src/engine/sync/*.ts").scanSync(root))
-    for (const [, name = ""] of readFileSync(join(root, file), "utf8").matchAll(/mark\(turn, "((?:sync|hold)\.[a-z-]+)"/g)) inSources.add(name);
+    for (const [, name = ""] of readFileSync(join(root, file), "utf8").matchAll(
+      /mark\(\s*turn,\s+"((?:sync|hold)\.[a-z-]+)"/g,
+    ))
+      inSources.add(name);
   expect(inSources.size).toBeGreaterThan(50);
-  expect([...inSources].filter((name) => !met.has(name) && !WITHOUT_STORY.includes(name))).toEqual([]);
+  expect([...inSources].filter((name) => !met.has(name) && !WITHOUT_STORY.includes(name))).toEqual(
+    [],
+  );
 }, 60_000);
 
 /** Met by tests of the core and by seeds: it takes a coincidence, or somebody who does what no honest node does. */
@@ -158,7 +186,8 @@ function marksOfStories(folder: string): ReadonlySet<string> {
   const met = new Set<string>();
   for (const file of new Bun.Glob(`fixtures/scenarios/${folder}/*.txt`).scanSync(root)) {
     const story = new Story(areas);
-    for (const stanza of parseStory(readFileSync(join(root, file), "utf8"))) story.answerStanza(stanza);
+    for (const stanza of parseStory(readFileSync(join(root, file), "utf8")))
+      story.answerStanza(stanza);
     for (const name of story.open?.world.trace.marks.keys() ?? []) met.add(name);
   }
   return met;
@@ -180,7 +209,8 @@ function marksInSources(): ReadonlySet<string> {
   const marks = new Set<string>();
   for (const file of new Bun.Glob("src/engine/paxos/*.ts").scanSync(root)) {
     const text = readFileSync(join(root, file), "utf8");
-    for (const [, name = ""] of text.matchAll(/mark\(turn, "(paxos\.[a-z-]+)"/g)) marks.add(name);
+    for (const [, name = ""] of text.matchAll(/mark\(\s*turn,\s+"(paxos\.[a-z-]+)"/g))
+      marks.add(name);
     const [, reasons = ""] = /export type Refusal =([^;]+);/.exec(text) ?? [];
     for (const [, reason = ""] of reasons.matchAll(/"([a-z-]+)"/g)) marks.add(`paxos.${reason}`);
   }

@@ -37,10 +37,21 @@ export const toyArea: Area = defineArea<ToyScene>({
   ],
   transitions: { chatter: { telling: ["telling"] } },
   runSeed(seed, { eventsMax = 1_000 } = {}) {
-    const world = chatterWorld(["a", "b", "c"], { seed, link: { delayMs: [0, 30], loss: 0.05 }, flushMs: [0, 5], keep: "random" });
+    const world = chatterWorld(["a", "b", "c"], {
+      seed,
+      link: { delayMs: [0, 30], loss: 0.05 },
+      flushMs: [0, 5],
+      keep: "random",
+    });
     while (world.eventCount < eventsMax) world.step();
     const violation = seed === 13 ? { invariant: "13 is no seed", at: world.eventCount } : null;
-    return { seed, events: world.eventCount, traceHash: world.trace.hash, violation, marks: world.trace.marks };
+    return {
+      seed,
+      events: world.eventCount,
+      traceHash: world.trace.hash,
+      violation,
+      marks: world.trace.marks,
+    };
   },
   verbs: [
     {
@@ -60,7 +71,10 @@ export const toyArea: Area = defineArea<ToyScene>({
       forms: ["NODE [loud=yes|no]"],
       example: "toy shout a",
       summary: "two words that are one name",
-      run: (_scene, words) => [`${words.node("node")} shouts${words.oneOf("loud", ["yes", "no"], "no") === "yes" ? " LOUD" : ""}`, ""],
+      run: (_scene, words) => [
+        `${words.node("node")} shouts${words.oneOf("loud", ["yes", "no"], "no") === "yes" ? " LOUD" : ""}`,
+        "",
+      ],
     },
     {
       name: "hold",

@@ -12,19 +12,33 @@ const WORLDS = ["world sync nodes=3 spares=1 profile=default", "world merge size
 /** All that a verb could have changed. */
 function stateOf(story: Story): unknown {
   const { world } = story.open!;
-  const disks = world.nodeIds().map((id) => [world.runningOn(id), world.diskOf(id), { ...world.diskFaults(id) }]);
-  return [world.nowMs, world.eventCount, world.trace.position, disks, story.answer(parseCalls("status; queue; break"))];
+  const disks = world
+    .nodeIds()
+    .map((id) => [world.runningOn(id), world.diskOf(id), { ...world.diskFaults(id) }]);
+  return [
+    world.nowMs,
+    world.eventCount,
+    world.trace.position,
+    disks,
+    story.answer(parseCalls("status; queue; break")),
+  ];
 }
 
-test.each(["world sync spares=1", "world merge"])("%s: the examples that help shows speak of what is there", (line) => {
-  const story = new Story(areas);
-  story.answer(parseCalls(`${line}; trace off`));
-  for (const { example, name } of story.verbs().filter((verb) => verb.name !== "world")) {
-    const answer = story.answer(parseCalls(example));
-    expect([name, ...answer.filter((said) => /^error\[(PARSE|UNKNOWN_NODE)\]/.test(said))]).toEqual([name]);
-    story.answer(parseCalls(`world off; ${line}; trace off`));
-  }
-});
+test.each(["world sync spares=1", "world merge"])(
+  "%s: the examples that help shows speak of what is there",
+  (line) => {
+    const story = new Story(areas);
+    story.answer(parseCalls(`${line}; trace off`));
+    for (const { example, name } of story.verbs().filter((verb) => verb.name !== "world")) {
+      const answer = story.answer(parseCalls(example));
+      expect([
+        name,
+        ...answer.filter((said) => /^error\[(PARSE|UNKNOWN_NODE)\]/.test(said)),
+      ]).toEqual([name]);
+      story.answer(parseCalls(`world off; ${line}; trace off`));
+    }
+  },
+);
 
 for (const line of WORLDS)
   test(`${line}: every verb looks at all its words before it acts`, () => {
@@ -42,17 +56,32 @@ for (const line of WORLDS)
   });
 
 test.each([
-  ["world sync", "folder c restore=nosuch", "error[NOT_FOUND]: c has no saved folder nosuch: there are none"],
-  ["world merge", "folder s1 restore=nosuch", "error[NOT_FOUND]: s1 has no saved folder nosuch: there are none"],
+  [
+    "world sync",
+    "folder c restore=nosuch",
+    "error[NOT_FOUND]: c has no saved folder nosuch: there are none",
+  ],
+  [
+    "world merge",
+    "folder s1 restore=nosuch",
+    "error[NOT_FOUND]: s1 has no saved folder nosuch: there are none",
+  ],
   ["world sync", "member add e", "error[UNKNOWN_NODE]: node e: there are a, b, c"],
-  ["world sync spares=1", "member add d rank=99999999999", "error[PARSE]: member: rank is 99999999999, at most 4294967295"],
+  [
+    "world sync spares=1",
+    "member add d rank=99999999999",
+    "error[PARSE]: member: rank is 99999999999, at most 4294967295",
+  ],
 ])("%s: %s is refused, and nothing has happened", (world, line, answer) => {
   const story = new Story(areas);
   story.answer(parseCalls(`${world}; trace on`));
   const before = stateOf(story);
   expect(story.answer(parseCalls(line))).toEqual([answer]);
   expect(Bun.deepEquals(stateOf(story), before)).toBe(true);
-  expect(story.answer(parseCalls("trace on; undo"))).toEqual(["every message is shown", "took back trace on"]);
+  expect(story.answer(parseCalls("trace on; undo"))).toEqual([
+    "every message is shown",
+    "took back trace on",
+  ]);
 });
 
 test("`trace of` leaves the tracing on", () => {
@@ -63,16 +92,25 @@ test("`trace of` leaves the tracing on", () => {
 
 test("what a verb did before it was refused is kept: `undo` plays it again", () => {
   const story = new Story(areas);
-  const [refused] = story.answer(parseCalls("world merge; add a x; merge fetch; pause s1; merge backup s1 start; round adds=a:5")).slice(-1);
+  const [refused] = story
+    .answer(
+      parseCalls(
+        "world merge; add a x; merge fetch; pause s1; merge backup s1 start; round adds=a:5",
+      ),
+    )
+    .slice(-1);
   expect(refused).toStartWith("error[MERGE_STEP_BUSY]");
   const before = story.answer(parseCalls("merge status"));
-  expect(story.answer(parseCalls("pause a; undo; merge status"))).toEqual(["a: paused", "took back pause a", ...before]);
+  expect(story.answer(parseCalls("pause a; undo; merge status"))).toEqual([
+    "a: paused",
+    "took back pause a",
+    ...before,
+  ]);
 });
 
 test("a condition that asks for nobody is no break", () => {
   const story = new Story(areas);
-  expect(story.answer(parseCalls("world sync; break LEADING(z); run 1s show=none; break")).slice(1)).toEqual([
-    "error[UNKNOWN_NODE]: node z: there are a, b, c",
-    "no breaks",
-  ]);
+  expect(
+    story.answer(parseCalls("world sync; break LEADING(z); run 1s show=none; break")).slice(1),
+  ).toEqual(["error[UNKNOWN_NODE]: node z: there are a, b, c", "no breaks"]);
 });

@@ -6,14 +6,26 @@ import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { BrokenInvariant } from "../../src/engine/base/invariant.ts";
 import { joinHashes, runSeeds } from "../../src/engine/sim/seeds/seeds.ts";
-import { applyFlush, diffDisks, emptyDisk, fileOf, flipBit, setFile, tearFlush } from "../../src/engine/sim/world/disk.ts";
+import {
+  applyFlush,
+  diffDisks,
+  emptyDisk,
+  fileOf,
+  flipBit,
+  setFile,
+  tearFlush,
+} from "../../src/engine/sim/world/disk.ts";
 import { runFor, settle } from "../../src/engine/sim/world/steer.ts";
 import { Trace } from "../../src/engine/sim/world/trace.ts";
 import { chatterWorld, countOnDisk } from "./chatter.ts";
 import { toyArea } from "./toy-area.ts";
 
 const [a, b, c] = [nodeId("a"), nodeId("b"), nodeId("c")];
-const ROUGH = { link: { delayMs: [0, 30], loss: 0.05, repeat: 0.05, corrupt: 0.01 }, flushMs: [0, 5], keep: "random" } as const;
+const ROUGH = {
+  link: { delayMs: [0, 30], loss: 0.05, repeat: 0.05, corrupt: 0.01 },
+  flushMs: [0, 5],
+  keep: "random",
+} as const;
 
 function roughRun(seed: number, events: number) {
   const world = chatterWorld(["a", "b", "c"], { seed, ...ROUGH });
@@ -40,7 +52,10 @@ describe("seeds", () => {
         [3, 9],
         [3, 5],
         [5, 9],
-      ].map(async ([from = 0, to = 0]) => (await runSeeds(toyArea, { from, to }, { eventsMax: 200 }, async () => {})).traceHash),
+      ].map(
+        async ([from = 0, to = 0]) =>
+          (await runSeeds(toyArea, { from, to }, { eventsMax: 200 }, async () => {})).traceHash,
+      ),
     );
     const [whole = "", ...parts] = hashes;
     expect(joinHashes(parts)).toBe(whole);
@@ -67,11 +82,16 @@ describe("seeds", () => {
   });
 
   test("at least 50,000 events a second (printed, not asserted)", () => {
-    const world = chatterWorld(["a", "b", "c", "d", "e"], { link: { delayMs: [0, 10], loss: 0.01 }, flushMs: [0, 2] });
+    const world = chatterWorld(["a", "b", "c", "d", "e"], {
+      link: { delayMs: [0, 10], loss: 0.01 },
+      flushMs: [0, 2],
+    });
     const startedAt = performance.now();
     while (world.eventCount < 100_000) world.step();
     const perSecond = Math.round((world.eventCount / (performance.now() - startedAt)) * 1_000);
-    console.log(`simulator: ${perSecond} events/s, ${world.boundaryCount} boundaries, ${world.nowMs} virtual ms`);
+    console.log(
+      `simulator: ${perSecond} events/s, ${world.boundaryCount} boundaries, ${world.nowMs} virtual ms`,
+    );
     expect(world.violations).toEqual([]);
   });
 });
@@ -152,7 +172,10 @@ describe("disks", () => {
     runFor(world, 50);
     expect(() => world.restoreFolder(b, "old")).toThrow("b runs daemon");
     world.crashNode(b);
-    expect(diffDisks(world.diskOf(b), world.node(b).saved.get("old") ?? world.diskOf(a), "local", 10).length).toBeGreaterThan(0);
+    expect(
+      diffDisks(world.diskOf(b), world.node(b).saved.get("old") ?? world.diskOf(a), "local", 10)
+        .length,
+    ).toBeGreaterThan(0);
     world.restoreFolder(b, "old");
     expect(countOnDisk(world, b, a)).toBe(old);
     world.restoreFolder(b, null);
@@ -175,11 +198,20 @@ describe("disks", () => {
   });
 
   test("a torn append leaves a prefix, and the next one cuts it away", () => {
-    const whole = applyFlush(emptyDisk, { change: "append", file: "f", at: 0, bytes: utf8("one\n") });
+    const whole = applyFlush(emptyDisk, {
+      change: "append",
+      file: "f",
+      at: 0,
+      bytes: utf8("one\n"),
+    });
     const torn = tearFlush(whole, { change: "append", file: "f", at: 4, bytes: utf8("two\n") }, 2);
     expect(fileOf(torn, "f")).toEqual(utf8("one\ntw"));
-    expect(fileOf(applyFlush(torn, { change: "append", file: "f", at: 4, bytes: utf8("2\n") }), "f")).toEqual(utf8("one\n2\n"));
-    expect(() => applyFlush(whole, { change: "append", file: "f", at: 5, bytes: utf8("x") })).toThrow("the file has 4 bytes");
+    expect(
+      fileOf(applyFlush(torn, { change: "append", file: "f", at: 4, bytes: utf8("2\n") }), "f"),
+    ).toEqual(utf8("one\n2\n"));
+    expect(() =>
+      applyFlush(whole, { change: "append", file: "f", at: 5, bytes: utf8("x") }),
+    ).toThrow("the file has 4 bytes");
     expect(fileOf(setFile(whole, "f", null), "f")).toBeUndefined();
   });
 });
@@ -204,7 +236,10 @@ describe("duty 5", () => {
 
   test("what a core throws halts it; what is no fact about the world is a finding", () => {
     const world = chatterWorld(["a"]);
-    for (const [id, error] of [[b, new EngineError("STORE_CORRUPT", "as told")] as const, [c, new BrokenInvariant("as told")] as const]) {
+    for (const [id, error] of [
+      [b, new EngineError("STORE_CORRUPT", "as told")] as const,
+      [c, new BrokenInvariant("as told")] as const,
+    ]) {
       world.addNode(id, {
         daemon: () => ({
           name: "thrower",
@@ -217,7 +252,11 @@ describe("duty 5", () => {
     }
     settle(world);
     expect(world.violations).toEqual([{ invariant: "as told", at: expect.any(Number) }]);
-    expect([...world.processes.values()].flatMap(({ end }) => (end?.kind === "halted" ? [end.code] : []))).toEqual(["STORE_CORRUPT", "BROKEN_INVARIANT"]);
+    expect(
+      [...world.processes.values()].flatMap(({ end }) =>
+        end?.kind === "halted" ? [end.code] : [],
+      ),
+    ).toEqual(["STORE_CORRUPT", "BROKEN_INVARIANT"]);
   });
 });
 
@@ -228,7 +267,9 @@ describe("crash grid", () => {
     let promised = 0;
     world.crashAt({ node: b, nth: boundary });
     for (let step = 0; step < 400; step++) {
-      for (const { frame } of world.courier.frames()) if (frame.kind === "storage.settled" && frame.from === b) promised = Math.max(promised, frame.requestId);
+      for (const { frame } of world.courier.frames())
+        if (frame.kind === "storage.settled" && frame.from === b)
+          promised = Math.max(promised, frame.requestId);
       if (world.running(b, "daemon") === null) {
         expect(countOnDisk(world, b, a)).toBeGreaterThanOrEqual(promised);
         world.startNode(b);

@@ -5,13 +5,21 @@ import { join } from "node:path";
 import fc from "fast-check";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { BATCH_BYTES_MAX, BATCH_OPS_MAX, closeBatch, decodeBatch, encodeBatch, encodedBatchBytes } from "../../src/engine/store/batch.ts";
+import {
+  BATCH_BYTES_MAX,
+  BATCH_OPS_MAX,
+  closeBatch,
+  decodeBatch,
+  encodeBatch,
+  encodedBatchBytes,
+} from "../../src/engine/store/batch.ts";
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from "../../src/engine/store/types.ts";
 import { payloadOf, wroteAtOf } from "../../src/engine/store/value.ts";
 import { del, delRange, put } from "../contract/store.ts";
 
 const folder = join(import.meta.dir, "../../fixtures/vectors/batch");
-const fromWord = (word: string): Uint8Array => (word === "-" ? new Uint8Array() : Uint8Array.fromHex(word));
+const fromWord = (word: string): Uint8Array =>
+  word === "-" ? new Uint8Array() : Uint8Array.fromHex(word);
 
 /** Name, lines between, bytes behind `=`. */
 function stanzas(file: string): { name: string; lines: string[]; raw: Uint8Array }[] {
@@ -28,7 +36,8 @@ function readOp(line: string): Op {
   const [op, ...words] = line.split(" ");
   const [key, rest] = words.slice(0, 2).map(fromWord) as [Uint8Array, Uint8Array];
   if (op === "row") return { op: "put", key, value: payloadOf(rest), wroteAt: wroteAtOf(rest) };
-  if (words[2] !== undefined) return { op: "put", key, value: rest, wroteAt: Number(words[2].slice(1)) };
+  if (words[2] !== undefined)
+    return { op: "put", key, value: rest, wroteAt: Number(words[2].slice(1)) };
   return op === "put" ? put(key, rest) : op === "del" ? del(key) : delRange(key, rest);
 }
 
@@ -53,10 +62,23 @@ for (const { name, lines, raw } of stanzas("invalid.txt")) {
 
 const keyArb = fc.uint8Array({ minLength: 1, maxLength: 12 });
 const opArb: fc.Arbitrary<Op> = fc.oneof(
-  fc.record({ op: fc.constant("put" as const), key: keyArb, value: fc.uint8Array({ maxLength: 40 }) }),
-  fc.record({ op: fc.constant("put" as const), key: keyArb, value: fc.uint8Array({ maxLength: 40 }), wroteAt: fc.maxSafeNat() }),
+  fc.record({
+    op: fc.constant("put" as const),
+    key: keyArb,
+    value: fc.uint8Array({ maxLength: 40 }),
+  }),
+  fc.record({
+    op: fc.constant("put" as const),
+    key: keyArb,
+    value: fc.uint8Array({ maxLength: 40 }),
+    wroteAt: fc.maxSafeNat(),
+  }),
   fc.record({ op: fc.constant("del" as const), key: keyArb }),
-  fc.record({ op: fc.constant("delRange" as const), key: fc.uint8Array({ maxLength: 5 }), end: fc.uint8Array({ maxLength: 5 }) }),
+  fc.record({
+    op: fc.constant("delRange" as const),
+    key: fc.uint8Array({ maxLength: 5 }),
+    end: fc.uint8Array({ maxLength: 5 }),
+  }),
 );
 const batchArb = fc.array(opArb, { maxLength: 30, size: "max" });
 const prevArb = fc.option(fc.uint8Array({ minLength: 32, maxLength: 32 }));
@@ -71,11 +93,17 @@ test("a batch comes back as it went", () => {
 
 test("damaged bytes are refused, and what is accepted is the one encoding of what it says", () => {
   fc.assert(
-    fc.property(batchArb, prevArb, fc.nat(), fc.integer({ min: 1, max: 255 }), (batch, prev, at, flip) => {
-      const raw = encodeBatch(batch, prev);
-      raw[at % raw.length] = (raw[at % raw.length] as number) ^ flip;
-      expect(() => decodeBatch(raw)).toThrow(EngineError);
-    }),
+    fc.property(
+      batchArb,
+      prevArb,
+      fc.nat(),
+      fc.integer({ min: 1, max: 255 }),
+      (batch, prev, at, flip) => {
+        const raw = encodeBatch(batch, prev);
+        raw[at % raw.length] = (raw[at % raw.length] as number) ^ flip;
+        expect(() => decodeBatch(raw)).toThrow(EngineError);
+      },
+    ),
   );
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), (raw) => {
@@ -91,7 +119,9 @@ test("damaged bytes are refused, and what is accepted is the one encoding of wha
 
 test("what is too long is refused before it is read, and what announces more than it holds before room is made for it", () => {
   expect(() => decodeBatch(new Uint8Array(BATCH_BYTES_MAX + 1))).toThrow("at most");
-  expect(() => decodeBatch(closeBatch(new Uint8Array(100), 20, 4))).toThrow("4 operations announced in 10 bytes");
+  expect(() => decodeBatch(closeBatch(new Uint8Array(100), 20, 4))).toThrow(
+    "4 operations announced in 10 bytes",
+  );
 });
 
 test("our own side keeps the limits too", () => {

@@ -45,7 +45,13 @@ const roles: Record<string, () => Promise<void>> = {
   async fill() {
     const { stores, close } = await openEnvironment(dir, ["a"], { create: true });
     const big = (n: number): Promise<void> =>
-      stores.a.commit(Array.from({ length: 100 }, (_, i) => ({ op: "put", key: utf8(`${n}/${i}`), value: new Uint8Array(3_000) })));
+      stores.a.commit(
+        Array.from({ length: 100 }, (_, i) => ({
+          op: "put",
+          key: utf8(`${n}/${i}`),
+          value: new Uint8Array(3_000),
+        })),
+      );
     let n = 0;
     for (let full = false; !full; ) {
       try {
@@ -77,12 +83,18 @@ const roles: Record<string, () => Promise<void>> = {
         () => "stored",
         (error: unknown) => (error instanceof EngineError ? error.code : String(error)),
       );
-    const rows = (from: number): Batch => Array.from({ length: 500 }, (_, at) => ({ op: "put", key: utf8(`k/${from + at}`), value: new Uint8Array(1_500) }));
+    const rows = (from: number): Batch =>
+      Array.from({ length: 500 }, (_, at) => ({
+        op: "put",
+        key: utf8(`k/${from + at}`),
+        value: new Uint8Array(1_500),
+      }));
     let count = 0;
     while ((await stored(rows(count))) === "stored") count += 500;
     const snapshot = stores.a.snapshot();
     let gone = 0;
-    while (gone < count && (await stored([{ op: "del", key: utf8(`k/${gone}`) }])) === "stored") gone++;
+    while (gone < count && (await stored([{ op: "del", key: utf8(`k/${gone}`) }])) === "stored")
+      gone++;
     say({ isRefused: gone < count });
     snapshot[Symbol.dispose]();
     say({ deletes: await stored([{ op: "delRange", key: utf8("k/"), end: utf8("k0") }]) });
@@ -121,7 +133,13 @@ const roles: Record<string, () => Promise<void>> = {
     for (let n = 0; n < 3; n++) rivals.push(await openEnvironment(dir, ["a"], { create: true }));
     for (let round = 0; round < 3; round++) {
       const commits = rivals.map(({ stores }, n) =>
-        stores.a.commit(Array.from({ length: 100 }, (_, i) => ({ op: "put", key: utf8(`${round}/${n}/${i}`), value: new Uint8Array(100_000) }))),
+        stores.a.commit(
+          Array.from({ length: 100 }, (_, i) => ({
+            op: "put",
+            key: utf8(`${round}/${n}/${i}`),
+            value: new Uint8Array(100_000),
+          })),
+        ),
       );
       const ended = await Promise.allSettled(commits);
       say(ended.map((each) => (each.status === "fulfilled" ? "stored" : each.reason.code)));
@@ -133,7 +151,11 @@ const roles: Record<string, () => Promise<void>> = {
     const { stores, close } = await openEnvironment(dir, ["a"], { create: true });
     for (let n = 0, failures = 0; failures < 2; n++) {
       try {
-        await stores.a.commit([], 0, copied([String(n).padStart(6, "0"), new Uint8Array(500_000), 1]));
+        await stores.a.commit(
+          [],
+          0,
+          copied([String(n).padStart(6, "0"), new Uint8Array(500_000), 1]),
+        );
       } catch (error) {
         if (!(error instanceof EngineError)) throw error;
         say({ code: error.code });

@@ -9,26 +9,46 @@ export const COMMITS = 24;
 const SCRIPT = join(import.meta.dir, "child.ts");
 
 /** `tmpfsKiB` puts the folder on a file system of that size, which goes with the child. `fileKiBMax` stands for a full disk: writes beyond it fail, as on a device without space. */
-export function startChild(role: string, dir: string, limits: { fileKiBMax?: number; tmpfsKiB?: number; before?: readonly string[] } = {}): Child {
+export function startChild(
+  role: string,
+  dir: string,
+  limits: { fileKiBMax?: number; tmpfsKiB?: number; before?: readonly string[] } = {},
+): Child {
   const command = [...(limits.before ?? []), process.execPath, SCRIPT, role, dir];
-  return Bun.spawn(limits.tmpfsKiB === undefined ? limitFile(command, limits.fileKiBMax) : onTmpfs(command, dir, limits.tmpfsKiB), {
-    stdin: "pipe",
-    stdout: "pipe",
-    stderr: "ignore",
-  });
+  return Bun.spawn(
+    limits.tmpfsKiB === undefined
+      ? limitFile(command, limits.fileKiBMax)
+      : onTmpfs(command, dir, limits.tmpfsKiB),
+    {
+      stdin: "pipe",
+      stdout: "pipe",
+      stderr: "ignore",
+    },
+  );
 }
 
 const limitFile = (command: string[], kiB: number | undefined): string[] =>
   kiB === undefined ? command : ["sh", "-c", `ulimit -f ${kiB * 2}; exec "$@"`, "sh", ...command];
 
 const onTmpfs = (command: string[], dir: string, kiB: number): string[] => [
-  ...["unshare", "--mount", "--map-root-user", "sh", "-c", `mount -t tmpfs -o size=${kiB}k tmpfs "$0" && exec "$@"`, dir],
+  ...[
+    "unshare",
+    "--mount",
+    "--map-root-user",
+    "sh",
+    "-c",
+    `mount -t tmpfs -o size=${kiB}k tmpfs "$0" && exec "$@"`,
+    dir,
+  ],
   ...command,
 ];
 
 /** Runs it to its end without giving up this turn of the event loop; the exit status. */
 export function runChild(role: string, dir: string): number {
-  return Bun.spawnSync([process.execPath, SCRIPT, role, dir], { stdout: "ignore", stderr: "ignore" }).exitCode;
+  return Bun.spawnSync([process.execPath, SCRIPT, role, dir], {
+    stdout: "ignore",
+    stderr: "ignore",
+  }).exitCode;
 }
 
 /** One parsed line at a time; ends with the child. */

@@ -10,15 +10,28 @@ import { del, put } from "../contract/store.ts";
 
 test("what a row of Paxos is comes from its key: only a number is a version", () => {
   const { version, first, last, proposer } = replicatedKeys;
-  const found = [version(7), version(Number.MAX_SAFE_INTEGER), first(), last(), proposer()].map((key) => keyOwner("replicated", key));
-  expect(found).toEqual(["version", "version", "first", "last", "proposer"].map((what) => ({ owner: "paxos", what })));
+  const found = [version(7), version(Number.MAX_SAFE_INTEGER), first(), last(), proposer()].map(
+    (key) => keyOwner("replicated", key),
+  );
+  expect(found).toEqual(
+    ["version", "version", "first", "last", "proposer"].map((what) => ({ owner: "paxos", what })),
+  );
 });
 
 test("the digest is SHA-256 over length, key, version and checksum of each row", () => {
-  const tree = applyBatch(applyBatch(emptyTree, [put("a", "1"), put("long key", new Uint8Array(5_000))], 258), [put("b", ""), del("a")], 2 ** 40 + 5);
+  const tree = applyBatch(
+    applyBatch(emptyTree, [put("a", "1"), put("long key", new Uint8Array(5_000))], 258),
+    [put("b", ""), del("a")],
+    2 ** 40 + 5,
+  );
   using snap = treeSnapshot(tree, "memory");
   const part = (key: string, wroteAt: string): Uint8Array =>
-    concatBytes(Uint8Array.of(0, key.length), utf8(key), Uint8Array.fromHex(wroteAt), (treeGet(tree, utf8(key)) as Uint8Array).subarray(1, 9));
+    concatBytes(
+      Uint8Array.of(0, key.length),
+      utf8(key),
+      Uint8Array.fromHex(wroteAt),
+      (treeGet(tree, utf8(key)) as Uint8Array).subarray(1, 9),
+    );
   const rows = concatBytes(part("b", "0000010000000005"), part("long key", "0000000000000102"));
   expect(digestSnapshot(snap)).toEqual(new Uint8Array(Bun.SHA256.hash(rows).buffer));
 });

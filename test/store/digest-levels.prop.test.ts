@@ -7,7 +7,13 @@ import fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
 import { type FillBlock, unequalParts } from "../../src/engine/store/diff.ts";
-import { type DigestLevels, type DigestSource, differingNodes, digestLevelsOf, type NodeSet } from "../../src/engine/store/digest-levels.ts";
+import {
+  type DigestLevels,
+  type DigestSource,
+  differingNodes,
+  digestLevelsOf,
+  type NodeSet,
+} from "../../src/engine/store/digest-levels.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { type Bounds, finish, scanStep } from "../../src/engine/store/steps.ts";
 import { emptyTree, type Tree } from "../../src/engine/store/tree.ts";
@@ -22,7 +28,10 @@ const filled = (count: number): Tree =>
     Array.from({ length: count }, (_, n) => put(keyOf(n), `value ${n}`)),
     5,
   );
-function side(snapshot: StoreSnapshot, { from, to }: Bounds = {}): DigestSource & { readonly levels: DigestLevels; digestCount: number } {
+function side(
+  snapshot: StoreSnapshot,
+  { from, to }: Bounds = {},
+): DigestSource & { readonly levels: DigestLevels; digestCount: number } {
   const levels = finish(digestLevelsOf(snapshot, { from, to }, SEED));
   const source = {
     levels,
@@ -40,7 +49,11 @@ function side(snapshot: StoreSnapshot, { from, to }: Bounds = {}): DigestSource 
 type Rows = Iterable<readonly [key: Uint8Array, stored: Uint8Array]>;
 
 /** The rows of some parts of a store. */
-function* within(snapshot: StoreSnapshot, parts: Iterable<Bounds>, bounds: Bounds): Rows & Generator {
+function* within(
+  snapshot: StoreSnapshot,
+  parts: Iterable<Bounds>,
+  bounds: Bounds,
+): Rows & Generator {
   for (const { from, to } of parts) yield* snapshot.stored(from ?? bounds.from, to ?? bounds.to);
 }
 
@@ -58,7 +71,9 @@ function inParts(a: StoreSnapshot, b: StoreSnapshot, bounds: Bounds): string[] {
       scanStep(snapshot, block, { from, to: bounds.to }, () => {});
   let passed = 0;
   const parts = [...unequalParts(fill(a), fill(b), (rowCount) => (passed += rowCount))];
-  expect(passed + [...within(a, parts, bounds)].length).toBe([...a.stored(bounds.from, bounds.to)].length);
+  expect(passed + [...within(a, parts, bounds)].length).toBe(
+    [...a.stored(bounds.from, bounds.to)].length,
+  );
   return differences(within(a, parts, bounds), within(b, parts, bounds));
 }
 
@@ -72,7 +87,10 @@ async function compared(
   using b = treeSnapshot(other, "b");
   const [left, right] = [side(a, bounds), side(b, bounds)];
   const [ofA, ofB] = await differingNodes(left, right, nodesMax);
-  const found = differences(within(a, left.levels.ranges(ofA), bounds), within(b, right.levels.ranges(ofB), bounds));
+  const found = differences(
+    within(a, left.levels.ranges(ofA), bounds),
+    within(b, right.levels.ranges(ofB), bounds),
+  );
   const want = differences(a.stored(bounds.from, bounds.to), b.stored(bounds.from, bounds.to));
   expect(inParts(a, b, bounds)).toEqual(want);
   return { found, want, digestCount: left.digestCount + right.digestCount };
@@ -100,11 +118,17 @@ const changeArb: fc.Arbitrary<readonly [version: number, op: Op]> = fc.oneof(
   ),
   fc.tuple(
     fc.constant(8),
-    fc.tuple(numberArb, fc.constantFrom(1, 20, 400)).map(([n, count]) => delRange(keyOf(n), keyOf(n + count))),
+    fc
+      .tuple(numberArb, fc.constantFrom(1, 20, 400))
+      .map(([n, count]) => delRange(keyOf(n), keyOf(n + count))),
   ),
 );
-const changesArb = fc.oneof(fc.array(changeArb, { maxLength: 12 }), fc.array(changeArb, { maxLength: 320, size: "max" }));
-const changed = (tree: Tree, changes: readonly (readonly [number, Op])[]): Tree => changes.reduce((now, [version, op]) => applyBatch(now, [op], version), tree);
+const changesArb = fc.oneof(
+  fc.array(changeArb, { maxLength: 12 }),
+  fc.array(changeArb, { maxLength: 320, size: "max" }),
+);
+const changed = (tree: Tree, changes: readonly (readonly [number, Op])[]): Tree =>
+  changes.reduce((now, [version, op]) => applyBatch(now, [op], version), tree);
 
 test("what is left of two trees tells every difference that a comparison of all rows does", async () => {
   const sizeArb = fc.constantFrom(0, 1, 40, SIZE);
@@ -121,8 +145,15 @@ test("what is left of two trees tells every difference that a comparison of all 
       boundArb,
       boundArb,
       async (size, otherSize, one, other, from, to) => {
-        const bounds = { ...(from === undefined ? {} : { from }), ...(to === undefined ? {} : { to }) };
-        const { found, want } = await compared(changed(filled(size), one), changed(filled(otherSize ?? size), other), bounds);
+        const bounds = {
+          ...(from === undefined ? {} : { from }),
+          ...(to === undefined ? {} : { to }),
+        };
+        const { found, want } = await compared(
+          changed(filled(size), one),
+          changed(filled(otherSize ?? size), other),
+          bounds,
+        );
         expect(found).toEqual(want);
       },
     ),

@@ -15,16 +15,27 @@ import { del, delRange, put } from "../contract/store.ts";
 const SEED = 7;
 type Part = { readonly key: Uint8Array; readonly bytes: Uint8Array };
 
-const hash16 = (bytes: Uint8Array): Uint8Array => new Uint8Array(Bun.SHA256.hash(bytes).buffer).slice(0, 16);
+const hash16 = (bytes: Uint8Array): Uint8Array =>
+  new Uint8Array(Bun.SHA256.hash(bytes).buffer).slice(0, 16);
 const zeroes = (key: Uint8Array): number =>
-  Math.min(8, Math.floor((/0*$/.exec(Bun.hash.xxHash3(key, BigInt(SEED)).toString(2).padStart(64, "0").slice(32))?.[0].length ?? 0) / 4));
+  Math.min(
+    8,
+    Math.floor(
+      (/0*$/.exec(Bun.hash.xxHash3(key, BigInt(SEED)).toString(2).padStart(64, "0").slice(32))?.[0]
+        .length ?? 0) / 4,
+    ),
+  );
 
 /** Level by level, each from the whole list below it. */
 function oracle(tree: Tree): string {
   let level = 0;
   let parts: Part[] = [...treeIterate(tree)].map(([key, stored]) => ({
     key,
-    bytes: concatBytes(Uint8Array.of(key.length >> 8, key.length & 255), key, stored.subarray(1, 17)),
+    bytes: concatBytes(
+      Uint8Array.of(key.length >> 8, key.length & 255),
+      key,
+      stored.subarray(1, 17),
+    ),
   }));
   if (parts.length === 0) return hash16(Uint8Array.of(0)).toHex();
   for (;;) {
@@ -35,7 +46,10 @@ function oracle(tree: Tree): string {
     }
     parts = groups
       .filter((group) => group.length > 0)
-      .map((group) => ({ key: group.at(-1)?.key as Uint8Array, bytes: hash16(concatBytes(Uint8Array.of(level), ...group.map(({ bytes }) => bytes))) }));
+      .map((group) => ({
+        key: group.at(-1)?.key as Uint8Array,
+        bytes: hash16(concatBytes(Uint8Array.of(level), ...group.map(({ bytes }) => bytes))),
+      }));
     const isRoot = parts.length === 1 && parts.every(({ key }) => zeroes(key) < level + 2);
     if (isRoot) return (parts[0] as Part).bytes.toHex();
     level++;
@@ -45,11 +59,20 @@ function oracle(tree: Tree): string {
 const keyOf = (n: number): Uint8Array => utf8(`k/${n}`);
 const opArb = (keys: number): fc.Arbitrary<Op> =>
   fc.oneof(
-    { weight: 6, arbitrary: fc.tuple(fc.nat(keys), fc.nat(3)).map(([n, value]) => put(keyOf(n), String(value))) },
+    {
+      weight: 6,
+      arbitrary: fc
+        .tuple(fc.nat(keys), fc.nat(3))
+        .map(([n, value]) => put(keyOf(n), String(value))),
+    },
     { weight: 3, arbitrary: fc.nat(keys).map((n) => del(keyOf(n))) },
-    { weight: 1, arbitrary: fc.tuple(fc.nat(keys), fc.nat(keys)).map(([a, b]) => delRange(keyOf(a), keyOf(b))) },
+    {
+      weight: 1,
+      arbitrary: fc.tuple(fc.nat(keys), fc.nat(keys)).map(([a, b]) => delRange(keyOf(a), keyOf(b))),
+    },
   );
-const batchesArb = (keys: number) => fc.array(fc.array(opArb(keys), { maxLength: 40, size: "max" }), { maxLength: 8, size: "max" });
+const batchesArb = (keys: number) =>
+  fc.array(fc.array(opArb(keys), { maxLength: 40, size: "max" }), { maxLength: 8, size: "max" });
 const filled = (count: number): Tree =>
   applyBatch(
     emptyTree,
@@ -62,19 +85,24 @@ afterEach(() => setMutant(null));
 describe("digest tree", () => {
   test("is what the definition says, kept up over any history, asked at any time", () => {
     fc.assert(
-      fc.property(batchesArb(600), fc.constantFrom(0, 40, 600), fc.array(fc.boolean(), { minLength: 8, maxLength: 8 }), (batches, start, asks) => {
-        let rows = filled(start);
-        const kept = new DigestTree(SEED);
-        for (const [at, batch] of batches.entries()) {
-          rows = applyBatch(rows, batch, at + 2);
-          kept.touch(batch);
-          if (asks[at] !== true) continue;
+      fc.property(
+        batchesArb(600),
+        fc.constantFrom(0, 40, 600),
+        fc.array(fc.boolean(), { minLength: 8, maxLength: 8 }),
+        (batches, start, asks) => {
+          let rows = filled(start);
+          const kept = new DigestTree(SEED);
+          for (const [at, batch] of batches.entries()) {
+            rows = applyBatch(rows, batch, at + 2);
+            kept.touch(batch);
+            if (asks[at] !== true) continue;
+            using snap = treeSnapshot(rows, "memory");
+            expect(kept.tree(snap).digest.toHex()).toBe(oracle(rows));
+          }
           using snap = treeSnapshot(rows, "memory");
-          expect(kept.tree(snap).digest.toHex()).toBe(oracle(rows));
-        }
-        using snap = treeSnapshot(rows, "memory");
-        expect(shape(kept.tree(snap))).toEqual(shape(digestTreeOf(snap, SEED)));
-      }),
+          expect(shape(kept.tree(snap))).toEqual(shape(digestTreeOf(snap, SEED)));
+        },
+      ),
       { numRuns: 150 },
     );
   });
@@ -83,7 +111,9 @@ describe("digest tree", () => {
     fc.assert(
       fc.property(batchesArb(300), (batches) => {
         const rows = batches.reduce((tree: Tree, batch) => applyBatch(tree, batch, 9), emptyTree);
-        const again = [...treeIterate(rows)].toReversed().map(([key]) => put(key, treeGet(rows, key)?.slice(17) as Uint8Array));
+        const again = [...treeIterate(rows)]
+          .toReversed()
+          .map(([key]) => put(key, treeGet(rows, key)?.slice(17) as Uint8Array));
         using one = treeSnapshot(rows, "memory");
         using other = treeSnapshot(applyBatch(emptyTree, again, 9), "memory");
         expect(digestTreeOf(one, SEED).digest).toEqual(digestTreeOf(other, SEED).digest);
@@ -103,7 +133,11 @@ describe("digest tree", () => {
     kept.touch(batch);
     using snap = treeSnapshot(rows, "memory");
     let rowsRead = 0;
-    const counting = { ...bound(snap), peekStored: (...range: Parameters<typeof snap.peekStored>) => count(snap.peekStored(...range), () => rowsRead++) };
+    const counting = {
+      ...bound(snap),
+      peekStored: (...range: Parameters<typeof snap.peekStored>) =>
+        count(snap.peekStored(...range), () => rowsRead++),
+    };
     expect(kept.tree(counting).digest.toHex()).toBe(oracle(rows));
     expect(rowsRead).toBeGreaterThan(0);
     expect(rowsRead).toBeLessThan(400);
@@ -122,7 +156,13 @@ describe("digest tree", () => {
   });
 });
 
-const shape = (node: DigestNode): unknown => [node.level, node.end?.toHex(), node.rowCount, node.digest.toHex(), node.children.map(shape)];
+const shape = (node: DigestNode): unknown => [
+  node.level,
+  node.end?.toHex(),
+  node.rowCount,
+  node.digest.toHex(),
+  node.children.map(shape),
+];
 
 function bound(snap: ReturnType<typeof treeSnapshot>): ReturnType<typeof treeSnapshot> {
   return {

@@ -12,11 +12,18 @@ for (const version of await readdir(FORMATS))
     const fixture = join(FORMATS, version);
     const dir = await mkdtemp(join(tmpdir(), "cairn-format-"));
     try {
-      for (const path of (await readdir(fixture, { recursive: true })).filter((each) => each.endsWith(".gz"))) {
+      for (const path of (await readdir(fixture, { recursive: true })).filter((each) =>
+        each.endsWith(".gz"),
+      )) {
         await mkdir(dirname(join(dir, path)), { recursive: true });
-        await writeFile(join(dir, path.slice(0, -".gz".length)), Bun.gunzipSync(new Uint8Array(await readFile(join(fixture, path)))));
+        await writeFile(
+          join(dir, path.slice(0, -".gz".length)),
+          Bun.gunzipSync(new Uint8Array(await readFile(join(fixture, path)))),
+        );
       }
-      const { log, vkey, seen } = JSON.parse(await readFile(join(fixture, "seen.json"), "utf8")) as { log: string; vkey: string; seen: unknown };
+      const { log, vkey, seen } = JSON.parse(
+        await readFile(join(fixture, "seen.json"), "utf8"),
+      ) as { log: string; vkey: string; seen: unknown };
       expect(await lookInto(dir, log, vkey)).toEqual(seen as Awaited<ReturnType<typeof lookInto>>);
     } finally {
       await rm(dir, { recursive: true, force: true });

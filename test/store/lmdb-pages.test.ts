@@ -1,6 +1,14 @@
 /** The walk through LMDB's own pages: the rows that its cursor gives, in stores of any shape; a damaged page never hangs or crashes it. */
 import { afterAll, expect, test } from "bun:test";
-import { closeSync, mkdtempSync, openSync, readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
+import {
+  closeSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+  writeSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
@@ -21,19 +29,28 @@ const PAGE_BYTES = 4_096;
 /** Lengths of values around those where one gets pages of its own, and where those are one more. */
 const LENGTHS = [0, 1, 100, 1_000, 1_990, 2_010, 2_040, 4_050, 4_075, 8_200, 70_000];
 
-function rowsFrom(snap: StoreSnapshot, from: Uint8Array, limits: { readonly bytes: number; readonly keys: number }): string[] {
+function rowsFrom(
+  snap: StoreSnapshot,
+  from: Uint8Array,
+  limits: { readonly bytes: number; readonly keys: number },
+): string[] {
   const block = new RowBlock();
   const rows: string[] = [];
   for (let next: Uint8Array | null = from; next !== null; ) {
     next = snap.fill(block, next, limits, () => {});
-    for (const op of copiedOps([block.encode()])) if (op.op === "put") rows.push(...hexRows([[op.key, encodeStored(op.key, op.value, op.wroteAt ?? 0)]]));
+    for (const op of copiedOps([block.encode()]))
+      if (op.op === "put")
+        rows.push(...hexRows([[op.key, encodeStored(op.key, op.value, op.wroteAt ?? 0)]]));
   }
   return rows;
 }
 
 /** Keys of up to a kilobyte leave little room in a page of branches: the tree is deep. */
 const keyFor = (dice: Prng): Uint8Array =>
-  utf8(String(nextBelow(dice, 100_000)).padStart(5, "0") + "k".repeat(nextBelow(dice, 3) === 0 ? nextBelow(dice, 1_000) : 3));
+  utf8(
+    String(nextBelow(dice, 100_000)).padStart(5, "0") +
+      "k".repeat(nextBelow(dice, 3) === 0 ? nextBelow(dice, 1_000) : 3),
+  );
 
 test("from any key on and in blocks of any size they are the rows of LMDB's cursor", async () => {
   const env = await openEnvironment(join(folder, "any"), ["a", "b"], { create: true });
@@ -43,7 +60,16 @@ test("from any key on and in blocks of any size they are the rows of LMDB's curs
     const batch: Op[] = [];
     for (let n = 0; n < 400; n++) {
       const key = keyFor(dice);
-      batch.push(nextBelow(dice, 5) === 0 ? del(key) : put(key, new Uint8Array(LENGTHS[nextBelow(dice, n % 40 === 0 ? LENGTHS.length : 5)] as number).fill(n)));
+      batch.push(
+        nextBelow(dice, 5) === 0
+          ? del(key)
+          : put(
+              key,
+              new Uint8Array(
+                LENGTHS[nextBelow(dice, n % 40 === 0 ? LENGTHS.length : 5)] as number,
+              ).fill(n),
+            ),
+      );
     }
     await env.commit({ a: batch, b: batch.slice(0, round) }, round);
     using snap = env.stores.a.snapshot();
@@ -62,7 +88,12 @@ test("a page with any damage is an error, tells the same rows, or too few: each 
   const dir = join(folder, "damaged");
   const env = await openEnvironment(dir, ["a"], { create: true });
   const dice = prng(11);
-  const rows = Array.from({ length: 300 }, (_, n) => put(`${1_000 + n}${"k".repeat(n % 7 === 0 ? 900 : 2)}`, new Uint8Array(n % 50 === 0 ? 9_000 : 300)));
+  const rows = Array.from({ length: 300 }, (_, n) =>
+    put(
+      `${1_000 + n}${"k".repeat(n % 7 === 0 ? 900 : 2)}`,
+      new Uint8Array(n % 50 === 0 ? 9_000 : 300),
+    ),
+  );
   await env.stores.a.commit(rows);
   const path = join(dir, "data.mdb");
   const file = openSync(path, "r+");
@@ -70,13 +101,35 @@ test("a page with any damage is an error, tells the same rows, or too few: each 
   const seen = new Set<string>();
   for (let page = 2 * PAGE_BYTES; page < whole.length; page += PAGE_BYTES) {
     // LMDB itself reads the table of databases, and does not survive damage there: its nodes say so (flag 2)
-    if (whole.readUInt16LE(page + 18) === 2 && (whole.readUInt16LE(page + 24 + whole.readUInt16LE(page + 24) + 4) & 2) !== 0) continue;
-    for (const at of [16, 18, 20, 21, 24, 25, 26, ...Array.from({ length: 4 }, (_, n) => nextBelow(dice, n === 0 ? 200 : PAGE_BYTES))]) {
-      writeSync(file, Uint8Array.of((whole[page + at] as number) ^ (1 << nextBelow(dice, 8))), 0, 1, page + at);
+    if (
+      whole.readUInt16LE(page + 18) === 2 &&
+      (whole.readUInt16LE(page + 24 + whole.readUInt16LE(page + 24) + 4) & 2) !== 0
+    )
+      continue;
+    for (const at of [
+      16,
+      18,
+      20,
+      21,
+      24,
+      25,
+      26,
+      ...Array.from({ length: 4 }, (_, n) => nextBelow(dice, n === 0 ? 200 : PAGE_BYTES)),
+    ]) {
+      writeSync(
+        file,
+        Uint8Array.of((whole[page + at] as number) ^ (1 << nextBelow(dice, 8))),
+        0,
+        1,
+        page + at,
+      );
       using snap = env.stores.a.snapshot();
       const from = nextBelow(dice, 3) === 0 ? 0 : nextBelow(dice, 300);
       try {
-        const found = rowsFrom(snap, utf8(String(1_000 + from)), { bytes: 50_000, keys: 50 }).length;
+        const found = rowsFrom(snap, utf8(String(1_000 + from)), {
+          bytes: 50_000,
+          keys: 50,
+        }).length;
         seen.add(found === 300 - from ? "whole" : "short");
       } catch (error) {
         seen.add(error instanceof EngineError ? error.code : String(error));
@@ -93,16 +146,21 @@ test("a page with any damage is an error, tells the same rows, or too few: each 
 test("a branch page that leads back to rows it passed is an error, not a walk without end", async () => {
   const dir = join(folder, "back");
   const env = await openEnvironment(dir, ["a"], { create: true });
-  await env.stores.a.commit(Array.from({ length: 300 }, (_, n) => put(String(1_000 + n), new Uint8Array(300))));
-  const bytes = readFileSync(join(dir, "data.mdb"));
-  const branch = Array.from({ length: bytes.length / PAGE_BYTES }, (_, page) => page * PAGE_BYTES).find(
-    (at) => at > PAGE_BYTES && bytes.readUInt16LE(at + 18) === 1,
+  await env.stores.a.commit(
+    Array.from({ length: 300 }, (_, n) => put(String(1_000 + n), new Uint8Array(300))),
   );
+  const bytes = readFileSync(join(dir, "data.mdb"));
+  const branch = Array.from(
+    { length: bytes.length / PAGE_BYTES },
+    (_, page) => page * PAGE_BYTES,
+  ).find((at) => at > PAGE_BYTES && bytes.readUInt16LE(at + 18) === 1);
   if (branch === undefined) throw new Error("a tree of two levels");
   const node = (n: number): number => branch + 24 + bytes.readUInt16LE(branch + 24 + 2 * n);
   bytes.copy(bytes, node(5), node(1), node(1) + 6); // the child's page number
   writeFileSync(join(dir, "data.mdb"), bytes);
   using snap = env.stores.a.snapshot();
-  expect(() => void rowsFrom(snap, new Uint8Array(0), { bytes: 1_000_000, keys: 1 })).toThrow("stands behind a larger one");
+  expect(() => void rowsFrom(snap, new Uint8Array(0), { bytes: 1_000_000, keys: 1 })).toThrow(
+    "stands behind a larger one",
+  );
   await env.close();
 });

@@ -13,10 +13,14 @@ import { COMMITS, lines, startChild } from "./children.ts";
 type Said = { readonly open?: boolean; readonly n?: number; readonly code?: string };
 const FAULTS_MS_MAX = 120_000;
 
-async function traced(strace: readonly string[]): Promise<{ said: Said[]; trace: string[]; there: number[] }> {
+async function traced(
+  strace: readonly string[],
+): Promise<{ said: Said[]; trace: string[]; there: number[] }> {
   const dir = mkdtempSync(join(tmpdir(), "cairn-trace-"));
   try {
-    const child = startChild("commits", join(dir, "store"), { before: ["strace", "-f", "-o", join(dir, "trace"), ...strace] });
+    const child = startChild("commits", join(dir, "store"), {
+      before: ["strace", "-f", "-o", join(dir, "trace"), ...strace],
+    });
     const said = await Array.fromAsync(lines<Said>(child));
     await child.exited;
     const trace = readFileSync(join(dir, "trace"), "utf8").split("\n");
@@ -30,7 +34,9 @@ async function present(dir: string): Promise<number[]> {
   const env = await openEnvironment(dir, ["a"]);
   try {
     using snap = env.stores.a.snapshot();
-    return Array.from({ length: COMMITS }, (_, n) => n).filter((n) => snap.get(utf8(`k${n}`)) !== undefined);
+    return Array.from({ length: COMMITS }, (_, n) => n).filter(
+      (n) => snap.get(utf8(`k${n}`)) !== undefined,
+    );
   } finally {
     await env.close();
   }
@@ -61,12 +67,18 @@ test("a commit is said to be done after fdatasync of its pages and a durable met
 async function failEach(call: string, error: string, atLeast: number): Promise<Set<string>> {
   const codes = new Set<string>();
   for (let failing = 1; ; failing++) {
-    const { said, there } = await traced(["-e", `trace=${call}`, "-e", `inject=${call}:error=${error}:when=${failing}`]);
+    const { said, there } = await traced([
+      "-e",
+      `trace=${call}`,
+      "-e",
+      `inject=${call}:error=${error}:when=${failing}`,
+    ]);
     if (said.length === 0) continue; // it failed while the environment was made
     const answers = said.slice(1);
     if (answers.length < COMMITS) codes.add("died");
     const firstFinal = answers.findIndex(({ code }) => code === "STORE_SYNC_FAILED");
-    if (firstFinal !== -1) for (const { code } of answers.slice(firstFinal)) expect(code).toBe("STORE_SYNC_FAILED");
+    if (firstFinal !== -1)
+      for (const { code } of answers.slice(firstFinal)) expect(code).toBe("STORE_SYNC_FAILED");
     for (const { n, code } of answers) if (code === undefined) expect(there).toContain(n as number);
     for (const { code } of answers) if (code !== undefined) codes.add(code);
     if (answers.length === COMMITS && answers.every(({ code }) => code === undefined)) {
@@ -107,7 +119,11 @@ async function saidOnFullDisk(role: string, tmpfsKiB: number): Promise<unknown[]
 }
 
 test("a full file system is met before LMDB meets it, and deleting makes room again", async () => {
-  const [full, reads, ...again] = (await saidOnFullDisk("fill", 24 * 1_024)) as [{ code: string; stored: number }, unknown, ...unknown[]];
+  const [full, reads, ...again] = (await saidOnFullDisk("fill", 24 * 1_024)) as [
+    { code: string; stored: number },
+    unknown,
+    ...unknown[],
+  ];
   expect(full.code).toBe("STORE_FULL");
   expect(full.stored).toBeGreaterThan(20);
   expect(reads).toEqual({ rows: full.stored * 100, half: false });
@@ -115,11 +131,18 @@ test("a full file system is met before LMDB meets it, and deleting makes room ag
 });
 
 test("pages that are free in the file, but apart, are no room for long values: a full disk is STORE_FULL each time, and deleting goes on", async () => {
-  expect(await saidOnFullDisk("refill", 64 * 1_024)).toEqual([{ full: ["stored", "STORE_FULL"] }, { again: "stored" }]);
+  expect(await saidOnFullDisk("refill", 64 * 1_024)).toEqual([
+    { full: ["stored", "STORE_FULL"] },
+    { again: "stored" },
+  ]);
 });
 
 test("what a snapshot used up on a full disk does not keep a store refused that is nearly all free pages", async () => {
-  expect(await saidOnFullDisk("unstick", 64 * 1_024)).toEqual([{ isRefused: true }, { deletes: "stored" }, { puts: "stored" }]);
+  expect(await saidOnFullDisk("unstick", 64 * 1_024)).toEqual([
+    { isRefused: true },
+    { deletes: "stored" },
+    { puts: "stored" },
+  ]);
 });
 
 test("writers that each find room, and together too little, are told that the disk is full, and none that it failed", async () => {

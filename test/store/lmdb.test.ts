@@ -1,6 +1,16 @@
 /** The store on disk: the contract, and what a file, other processes and a dying machine add (sync.md section 2.2). */
 import { afterAll, expect, test } from "bun:test";
-import { existsSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync, truncateSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+  statSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
@@ -21,7 +31,10 @@ afterAll(() => {
 
 storeContract("lmdb", async () => {
   const dir = folder();
-  return { open: async () => (await openEnvironment(dir, ["a", "b"], { create: true })).stores.a, async [Symbol.asyncDispose]() {} };
+  return {
+    open: async () => (await openEnvironment(dir, ["a", "b"], { create: true })).stores.a,
+    async [Symbol.asyncDispose]() {},
+  };
 });
 
 test("databases of one environment are apart, and one snapshot shows both as of one commit", async () => {
@@ -31,10 +44,19 @@ test("databases of one environment are apart, and one snapshot shows both as of 
   await env.commit({ a: [put("both", "1")], b: [put("both", "2"), delRange("x", "y")] });
   using both = env.snapshot();
   await Promise.all([env.stores.a.commit([put("k", "a2")]), env.stores.b.commit([put("k", "b2")])]);
-  expect([both.stores.a.get(utf8("k")), both.stores.b.get(utf8("k"))]).toEqual([utf8("a1"), utf8("b1")]);
-  expect([both.stores.a.get(utf8("both")), both.stores.b.get(utf8("both"))]).toEqual([utf8("1"), utf8("2")]);
+  expect([both.stores.a.get(utf8("k")), both.stores.b.get(utf8("k"))]).toEqual([
+    utf8("a1"),
+    utf8("b1"),
+  ]);
+  expect([both.stores.a.get(utf8("both")), both.stores.b.get(utf8("both"))]).toEqual([
+    utf8("1"),
+    utf8("2"),
+  ]);
   using later = env.snapshot();
-  expect([later.stores.a.get(utf8("k")), later.stores.b.get(utf8("k"))]).toEqual([utf8("a2"), utf8("b2")]);
+  expect([later.stores.a.get(utf8("k")), later.stores.b.get(utf8("k"))]).toEqual([
+    utf8("a2"),
+    utf8("b2"),
+  ]);
   expect(env.stat().openSnapshotCount).toBe(2);
   await env.close();
   expect(() => later.stores.a.get(utf8("k"))).toThrow("while it is open");
@@ -44,10 +66,13 @@ test("the map grows where a commit needs more, with snapshots open", async () =>
   const env = await openEnvironment(folder(), ["a"], { create: true, mapBytes: 256 * 1_024 });
   await env.stores.a.commit([put("first", "1")]);
   using before = env.stores.a.snapshot();
-  for (let n = 0; n < 20; n++) await env.stores.a.commit([put(`big/${n}`, new Uint8Array(300_000).fill(n))], n);
+  for (let n = 0; n < 20; n++)
+    await env.stores.a.commit([put(`big/${n}`, new Uint8Array(300_000).fill(n))], n);
   using after = env.stores.a.snapshot();
   expect([...before.iterate()].length).toBe(1);
-  expect([...after.iterate(utf8("big/"), utf8("big0"))].map(([, value]) => value[299_999])).toHaveLength(20);
+  expect(
+    [...after.iterate(utf8("big/"), utf8("big0"))].map(([, value]) => value[299_999]),
+  ).toHaveLength(20);
   expect(env.stat().fileBytes).toBeGreaterThan(6_000_000);
   await env.close();
 });
@@ -56,7 +81,8 @@ test.skipIf(!existsSync("/proc/self/fd"))("an opening that fails leaves no file 
   const dir = folder();
   await (await openEnvironment(dir, ["a"], { create: true })).close();
   const names = Array.from({ length: 17 }, (_, at) => `too many ${at}`);
-  for (let n = 0; n < 3; n++) await expect(openEnvironment(dir, names)).rejects.toThrow("MDB_DBS_FULL");
+  for (let n = 0; n < 3; n++)
+    await expect(openEnvironment(dir, names)).rejects.toThrow("MDB_DBS_FULL");
   const open = readdirSync("/proc/self/fd").flatMap((fd) => readlinkOr(`/proc/self/fd/${fd}`));
   expect(open.filter((path) => path.startsWith(dir))).toEqual([]);
 });
@@ -72,11 +98,15 @@ function readlinkOr(path: string): string[] {
 
 test("a missing store is NOT_FOUND, an empty or foreign file is refused before it is opened", async () => {
   const dir = folder();
-  await expect(openEnvironment(join(dir, "none"), ["a"])).rejects.toMatchObject({ code: "NOT_FOUND" });
+  await expect(openEnvironment(join(dir, "none"), ["a"])).rejects.toMatchObject({
+    code: "NOT_FOUND",
+  });
   writeFileSync(join(dir, "data.mdb"), "");
   await expect(openEnvironment(dir, ["a"])).rejects.toMatchObject({ code: "STORE_TRUNCATED" });
   writeFileSync(join(dir, "data.mdb"), new Uint8Array(100_000));
-  await expect(openEnvironment(dir, ["a"], { create: true })).rejects.toMatchObject({ code: "STORE_CORRUPT" });
+  await expect(openEnvironment(dir, ["a"], { create: true })).rejects.toMatchObject({
+    code: "STORE_CORRUPT",
+  });
 });
 
 test("a store whose making was cut short, so that only its name is there, is made again", async () => {
@@ -93,7 +123,10 @@ test("a store whose making was cut short, so that only its name is there, is mad
 test("a file cut anywhere before its last page in use is STORE_TRUNCATED, not SIGBUS", async () => {
   const dir = folder();
   const env = await openEnvironment(dir, ["a"], { create: true });
-  for (let n = 0; n < 30; n++) await env.stores.a.commit(Array.from({ length: 40 }, (_, i) => put(`${n}/${i}`, new Uint8Array(i * 200))));
+  for (let n = 0; n < 30; n++)
+    await env.stores.a.commit(
+      Array.from({ length: 40 }, (_, i) => put(`${n}/${i}`, new Uint8Array(i * 200))),
+    );
   await env.close();
   const path = join(dir, "data.mdb");
   const whole = readFileSync(path);
@@ -123,14 +156,20 @@ test("a file that is short of pages nothing refers to opens", async () => {
   const path = join(dir, "data.mdb");
   const env = await openEnvironment(dir, ["a"], { create: true });
   for (let n = 0; n < 6; n++) await env.stores.a.commit([put("kept", "1")]); // so that small pages need not come from the end
-  await env.stores.a.commit([put("big", new Uint8Array(50_000)), put("gone", new Uint8Array(1_000_000)), del("gone")]);
+  await env.stores.a.commit([
+    put("big", new Uint8Array(50_000)),
+    put("gone", new Uint8Array(1_000_000)),
+    del("gone"),
+  ]);
   const { freeBytes, liveBytes } = env.stat();
   await env.close();
   expect(statSync(path).size).toBeLessThan(freeBytes + liveBytes); // the case is what its name says
   const again = await openEnvironment(dir, ["a"]);
   {
     using snap = again.stores.a.snapshot();
-    expect([...snap.iterate()].map(([key, value]) => [new TextDecoder().decode(key), value.length])).toEqual([
+    expect(
+      [...snap.iterate()].map(([key, value]) => [new TextDecoder().decode(key), value.length]),
+    ).toEqual([
       ["big", 50_000],
       ["kept", 1],
     ]);
@@ -151,7 +190,9 @@ test("a walk through rows or keys that is under way ends with its environment, a
 test("a damaged page above the rows leads lookups elsewhere: whoever looks at all keys is told", async () => {
   const dir = folder();
   const env = await openEnvironment(dir, ["a"], { create: true });
-  await env.stores.a.commit(Array.from({ length: 500 }, (_, n) => put(`key/${1_000 + n}`, "v".repeat(200))));
+  await env.stores.a.commit(
+    Array.from({ length: 500 }, (_, n) => put(`key/${1_000 + n}`, "v".repeat(200))),
+  );
   const keysAt = (stores: typeof env.stores): number => {
     using snap = stores.a.snapshot();
     return [...snap.checkedKeys()].length;
@@ -161,7 +202,9 @@ test("a damaged page above the rows leads lookups elsewhere: whoever looks at al
   const path = join(dir, "data.mdb");
   const bytes = readFileSync(path);
   // a page of branches says so at its byte 18, and repeats the first key of each page below it
-  const branches = Array.from({ length: bytes.length / 4_096 }, (_, page) => page * 4_096).filter((at) => at > 4_096 && bytes.readUInt16LE(at + 18) === 1);
+  const branches = Array.from({ length: bytes.length / 4_096 }, (_, page) => page * 4_096).filter(
+    (at) => at > 4_096 && bytes.readUInt16LE(at + 18) === 1,
+  );
   expect(branches).toHaveLength(1);
   bytes[bytes.indexOf("key/1", branches[0])] = 0xff;
   writeFileSync(path, bytes);
@@ -182,7 +225,8 @@ test("a flipped bit in a value or its header is STORE_CORRUPT, never an answer",
   expect(at).toBeGreaterThan(0);
   for (let byte = at - 17; byte < at + value.length; byte += 3) {
     const damaged = Buffer.from(whole);
-    for (let copy = byte; copy < damaged.length; copy = nextCopy(whole, value, copy, byte - at)) damaged[copy] = (damaged[copy] as number) ^ 4;
+    for (let copy = byte; copy < damaged.length; copy = nextCopy(whole, value, copy, byte - at))
+      damaged[copy] = (damaged[copy] as number) ^ 4;
     writeFileSync(path, damaged);
     const again = await openEnvironment(dir, ["a"]);
     {
@@ -204,7 +248,8 @@ function nextCopy(whole: Buffer, value: Uint8Array, from: number, offset: number
 
 test("deleting a long range gives its pages back, and the file stops growing", async () => {
   const env = await openEnvironment(folder(), ["a"], { create: true });
-  const fill = (n: number): Promise<void> => env.stores.a.commit(Array.from({ length: 25_000 }, (_, i) => put(`k/${n}/${i}`, "value")));
+  const fill = (n: number): Promise<void> =>
+    env.stores.a.commit(Array.from({ length: 25_000 }, (_, i) => put(`k/${n}/${i}`, "value")));
   await fill(0);
   await env.stores.a.commit([delRange("k/", "k0"), put("left", "1")]);
   expect(env.stores.a.stat().keyCount).toBe(1);
@@ -233,10 +278,13 @@ test("kill -9 of a writer loses nothing acknowledged and leaves no half batch", 
     const env = await openEnvironment(dir, ["a"]);
     {
       using snap = env.stores.a.snapshot();
-      const [xs, ys] = ["x/", "y/"].map((prefix) => [...snap.iterate(utf8(prefix), utf8(`${prefix[0]}0`))].length) as [number, number];
+      const [xs, ys] = ["x/", "y/"].map(
+        (prefix) => [...snap.iterate(utf8(prefix), utf8(`${prefix[0]}0`))].length,
+      ) as [number, number];
       expect(xs).toBe(ys);
       expect(xs).toBeGreaterThan(acknowledged);
-      for (let n = 0; n < xs; n++) expect(snap.get(utf8(`x/${n}`))).toEqual(new Uint8Array(1 + (n % 5_000)).fill(n));
+      for (let n = 0; n < xs; n++)
+        expect(snap.get(utf8(`x/${n}`))).toEqual(new Uint8Array(1 + (n % 5_000)).fill(n));
     }
     await env.close();
   }
@@ -281,7 +329,11 @@ test("many small rows are given the room that they take, not that of a page each
   const dir = folder();
   const env = await openEnvironment(dir, ["a"], { create: true });
   await env.stores.a.commit(
-    Array.from({ length: 50_000 }, (_, at) => ({ op: "put", key: utf8(`row/${String(at).padStart(6, "0")}`), value: new Uint8Array(10) })),
+    Array.from({ length: 50_000 }, (_, at) => ({
+      op: "put",
+      key: utf8(`row/${String(at).padStart(6, "0")}`),
+      value: new Uint8Array(10),
+    })),
   );
   await env.close();
   const { size, blocks } = statSync(join(dir, "data.mdb"));
@@ -294,7 +346,11 @@ test("a full disk is STORE_FULL, leaves nothing, lets reads go on and passes", a
   const child = startChild("fill", dir, { fileKiBMax: 4_096 });
   const said: unknown[] = [];
   for await (const line of lines(child)) said.push(line);
-  const [full, reads, ...again] = said as [{ code: string; stored: number }, { rows: number; half: boolean }, ...unknown[]];
+  const [full, reads, ...again] = said as [
+    { code: string; stored: number },
+    { rows: number; half: boolean },
+    ...unknown[],
+  ];
   expect(full.code).toBe("STORE_FULL");
   expect(full.stored).toBeGreaterThan(3);
   expect(reads).toEqual({ rows: full.stored * 100, half: false });
@@ -304,6 +360,10 @@ test("a full disk is STORE_FULL, leaves nothing, lets reads go on and passes", a
 
 test("a full disk under a store copy is STORE_FULL as well, and leaves no rejection that nobody hears", async () => {
   const child = startChild("copy", folder(), { fileKiBMax: 4_096 });
-  expect(await Array.fromAsync(lines(child))).toEqual([{ code: "STORE_FULL" }, { code: "STORE_FULL" }, { closed: true }]);
+  expect(await Array.fromAsync(lines(child))).toEqual([
+    { code: "STORE_FULL" },
+    { code: "STORE_FULL" },
+    { closed: true },
+  ]);
   expect(await child.exited).toBe(0);
 });

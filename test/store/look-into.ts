@@ -36,13 +36,18 @@ export async function lookInto(dir: string, log: string, vkey: string) {
     const published = rows.published(snap, logId);
     const greeting = snap.get("replicated", replicatedKeys.kv(utf8("greeting")));
     return {
-      digests: Object.fromEntries((["replicated", "local", "accepts", "log"] as const).map((db) => [db, digestOf(snap, db)])),
+      digests: Object.fromEntries(
+        (["replicated", "local", "accepts", "log"] as const).map((db) => [db, digestOf(snap, db)]),
+      ),
       versions: { first, last, newestBytes: batchOf(replicatedOf(snap), last)?.length },
       greeting: greeting === undefined ? null : new TextDecoder().decode(greeting),
       vote: storedVote(snap),
       accepted: [...storedAccepted(snap)].map(({ version }) => version),
       order: { size: edge.size, root: toHex(edgeRoot(edge)) },
-      verified: published === null ? null : await verifiedSize(new LogReader(snap, logId), published.note, vkey),
+      verified:
+        published === null
+          ? null
+          : await verifiedSize(new LogReader(snap, logId), published.note, vkey),
     };
   } finally {
     await disk.close();

@@ -5,7 +5,16 @@ import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { setMutant } from "../../src/engine/base/mutant.ts";
 import { applyBatch, openMemoryStore, treeSnapshot } from "../../src/engine/store/memory.ts";
-import { emptyTree, type Tree, treeCount, treeDel, treeDelRange, treeGet, treeIterate, treePut } from "../../src/engine/store/tree.ts";
+import {
+  emptyTree,
+  type Tree,
+  treeCount,
+  treeDel,
+  treeDelRange,
+  treeGet,
+  treeIterate,
+  treePut,
+} from "../../src/engine/store/tree.ts";
 import { del, delRange, hexRows, put, SortedArray, storeContract } from "../contract/store.ts";
 
 storeContract("memory", async () => {
@@ -32,7 +41,9 @@ test("the commit that fails leaves nothing, for each n until none fails", async 
         if (++calls === failing) throw new EngineError("STORE_FULL", "memory: no room");
       },
     });
-    const results = await Promise.allSettled([1, 2, 3].map((n) => store.commit([put("n", String(n)), put(`k${n}`, "1")])));
+    const results = await Promise.allSettled(
+      [1, 2, 3].map((n) => store.commit([put("n", String(n)), put(`k${n}`, "1")])),
+    );
     const failed = results.findIndex(({ status }) => status === "rejected");
     if (failed === -1) {
       expect(failing).toBe(4);
@@ -52,7 +63,8 @@ test("the commit that fails leaves nothing, for each n until none fails", async 
 
 test("a thousand roots are kept and each is what it was", () => {
   const roots: Tree[] = [emptyTree];
-  for (let n = 1; n <= 1_000; n++) roots.push(applyBatch(roots[n - 1] as Tree, [put(`k${n % 50}`, String(n))], n));
+  for (let n = 1; n <= 1_000; n++)
+    roots.push(applyBatch(roots[n - 1] as Tree, [put(`k${n % 50}`, String(n))], n));
   for (const n of [0, 1, 49, 500, 1_000]) {
     using snap = treeSnapshot(structuredClone(roots[n] as Tree), "memory");
     expect([...snap.iterate()].length).toBe(Math.min(n, 50));
@@ -62,7 +74,11 @@ test("a thousand roots are kept and each is what it was", () => {
 
 test("the tree stays ordered and balanced whatever is done to it", () => {
   const keyArb = fc.uint8Array({ minLength: 1, maxLength: 2 });
-  const actionArb = fc.record({ kind: fc.constantFrom("put", "put", "put", "del", "range"), a: keyArb, b: keyArb });
+  const actionArb = fc.record({
+    kind: fc.constantFrom("put", "put", "put", "del", "range"),
+    a: keyArb,
+    b: keyArb,
+  });
   fc.assert(
     fc.property(fc.array(actionArb, { maxLength: 400, size: "max" }), (actions) => {
       const oracle = new SortedArray();
@@ -75,7 +91,10 @@ test("the tree stays ordered and balanced whatever is done to it", () => {
       }
       checkBalance(tree);
       expect(hexRows(treeIterate(tree))).toEqual(hexRows(oracle.range()));
-      for (const { a } of actions) expect(treeGet(tree, a) === undefined).toBe(!oracle.rows.some(([key]) => compareBytes(key, a) === 0));
+      for (const { a } of actions)
+        expect(treeGet(tree, a) === undefined).toBe(
+          !oracle.rows.some(([key]) => compareBytes(key, a) === 0),
+        );
     }),
     { numRuns: 100 },
   );
@@ -85,7 +104,8 @@ function checkBalance(tree: Tree): void {
   if (tree === null) return;
   const [left, right] = [treeCount(tree.left), treeCount(tree.right)];
   expect(tree.count).toBe(left + right + 1);
-  if (left + right > 1) expect(Math.max(left, right)).toBeLessThanOrEqual(3 * Math.min(left, right));
+  if (left + right > 1)
+    expect(Math.max(left, right)).toBeLessThanOrEqual(3 * Math.min(left, right));
   checkBalance(tree.left);
   checkBalance(tree.right);
 }
@@ -116,13 +136,23 @@ test("planted mistakes are seen: key left out of the checksum, range end deleted
   };
   wrong("store.checksum-without-key", () => {
     const tree = applyBatch(emptyTree, [put("a", "1")], 0);
-    using snap = treeSnapshot(treePut(emptyTree, utf8("b"), treeGet(tree, utf8("a")) as Uint8Array), "memory");
+    using snap = treeSnapshot(
+      treePut(emptyTree, utf8("b"), treeGet(tree, utf8("a")) as Uint8Array),
+      "memory",
+    );
     try {
       return snap.get(utf8("b")) !== undefined;
     } catch {
       return false;
     }
   });
-  wrong("store.range-end-inclusive", () => treeCount(applyBatch(emptyTree, [put("a", "1"), put("b", "1"), delRange("a", "b")], 0)) !== 1);
-  wrong("store.half-batch", () => treeCount(applyBatch(emptyTree, [put("a", "1"), put("b", "1")], 0)) !== 2);
+  wrong(
+    "store.range-end-inclusive",
+    () =>
+      treeCount(applyBatch(emptyTree, [put("a", "1"), put("b", "1"), delRange("a", "b")], 0)) !== 1,
+  );
+  wrong(
+    "store.half-batch",
+    () => treeCount(applyBatch(emptyTree, [put("a", "1"), put("b", "1")], 0)) !== 2,
+  );
 });

@@ -21,11 +21,15 @@ afterAll(() => {
   for (const each of folders) rmSync(each, { recursive: true });
 });
 
-const open = (dir: string): Promise<Environment<"a" | "b">> => openEnvironment(dir, ["a", "b"], { create: true });
+const open = (dir: string): Promise<Environment<"a" | "b">> =>
+  openEnvironment(dir, ["a", "b"], { create: true });
 
 storeContract("mirrored", async () => {
   const dir = folder();
-  return { open: async () => mirrorEnvironment(await open(dir), ["a"], BYTES_MAX).stores.a, async [Symbol.asyncDispose]() {} };
+  return {
+    open: async () => mirrorEnvironment(await open(dir), ["a"], BYTES_MAX).stores.a,
+    async [Symbol.asyncDispose]() {},
+  };
 });
 
 describe("mirrored store", () => {
@@ -34,7 +38,15 @@ describe("mirrored store", () => {
     const env = mirrorEnvironment(real, ["a"], BYTES_MAX);
     const commits: Promise<void>[] = [];
     for (let n = 0; n < 40; n++) {
-      commits.push(env.commit({ a: [put("n", String(n)), n % 5 === 4 ? delRange("k", "l") : put(`k${n}`, "x")], b: [put("n", String(n))] }, n));
+      commits.push(
+        env.commit(
+          {
+            a: [put("n", String(n)), n % 5 === 4 ? delRange("k", "l") : put(`k${n}`, "x")],
+            b: [put("n", String(n))],
+          },
+          n,
+        ),
+      );
       if (n % 3 === 0) await Bun.sleep(0);
       using snap = env.snapshot();
       const rows = [...snap.stores.a.iterate()].length;
@@ -47,7 +59,10 @@ describe("mirrored store", () => {
   });
 
   /** Writes past the twin, as a flaw of the adapter or of the disk would. */
-  const differing = async (): Promise<{ real: Environment<"a" | "b">; env: Environment<"a" | "b"> }> => {
+  const differing = async (): Promise<{
+    real: Environment<"a" | "b">;
+    env: Environment<"a" | "b">;
+  }> => {
     const real = await open(folder());
     await real.stores.a.commit([put("kv/a", "1"), put("kv/b", "2")], 4);
     const env = mirrorEnvironment(real, ["a"], BYTES_MAX);
@@ -59,7 +74,9 @@ describe("mirrored store", () => {
     const { env } = await differing();
     using snap = env.stores.a.snapshot();
     expect(() => snap.get(utf8("kv/a"))).toThrow(
-      new BrokenInvariant(`broken invariant: ${snapName(env)}: get kv/a: 39 (1 bytes) on disk, 31 (1 bytes) in memory`),
+      new BrokenInvariant(
+        `broken invariant: ${snapName(env)}: get kv/a: 39 (1 bytes) on disk, 31 (1 bytes) in memory`,
+      ),
     );
     expect(snap.get(utf8("kv/b"))).toEqual(utf8("2"));
     expect(() => [...snap.iterate()]).toThrow("iterate kv/a");
@@ -79,7 +96,10 @@ describe("mirrored store", () => {
     }
     await real.stores.a.commit([put("kv/b", "2")], 4);
     await env.stores.a.commit([put("kv/d", "4")], 5);
-    const rogue: Environment<"a" | "b"> = { ...real, commit: (batches) => real.commit(batches, 77) };
+    const rogue: Environment<"a" | "b"> = {
+      ...real,
+      commit: (batches) => real.commit(batches, 77),
+    };
     const second = mirrorEnvironment(rogue, ["a"], BYTES_MAX);
     await expect(second.stores.a.commit([put("kv/a", "1")], 6)).rejects.toThrow("wroteAt kv/a");
   });
@@ -87,13 +107,17 @@ describe("mirrored store", () => {
   test("every thousand commits the digest kept up is compared with the disk", async () => {
     const { real, env } = await differing();
     for (let n = 0; n < 999; n++) await env.stores.a.commit([put("other", "x")], n);
-    await expect(env.stores.a.commit([put("other", "y")], 1_000)).rejects.toThrow("kept up beside it");
+    await expect(env.stores.a.commit([put("other", "y")], 1_000)).rejects.toThrow(
+      "kept up beside it",
+    );
     await real.close();
   });
 
   test("a store that is too large is refused, databases of others are left alone", async () => {
     const { real } = await differing();
-    expect(() => mirrorEnvironment(real, ["a"], 100)).toThrow(expect.objectContaining({ code: "BAD_CONFIG" }));
+    expect(() => mirrorEnvironment(real, ["a"], 100)).toThrow(
+      expect.objectContaining({ code: "BAD_CONFIG" }),
+    );
     const env = mirrorEnvironment(real, ["a"], BYTES_MAX);
     await real.stores.b.commit([put("foreign", "1")]);
     using snap = env.snapshot();
@@ -102,9 +126,17 @@ describe("mirrored store", () => {
 
   test("a node's disk can be opened so, local rows beside replicated ones", async () => {
     const disk = await openDisk(folder(), { paranoidBytesMax: BYTES_MAX });
-    await disk.write({ db: "replicated", batch: [put("kv/a", "1")], local: [put("sync/cursor", "c")], wroteAt: 3 });
+    await disk.write({
+      db: "replicated",
+      batch: [put("kv/a", "1")],
+      local: [put("sync/cursor", "c")],
+      wroteAt: 3,
+    });
     using snap = disk.snapshot();
-    expect([snap.get("replicated", utf8("kv/a")), snap.get("local", utf8("sync/cursor"))]).toEqual([utf8("1"), utf8("c")]);
+    expect([snap.get("replicated", utf8("kv/a")), snap.get("local", utf8("sync/cursor"))]).toEqual([
+      utf8("1"),
+      utf8("c"),
+    ]);
     snap[Symbol.dispose]();
     await disk.close();
   });

@@ -3,7 +3,8 @@ import { expect, test } from "bun:test";
 import { concatBytes, u64be, utf8 } from "../../src/engine/base/bytes.ts";
 import { numberedDeletes } from "../../src/engine/store/versions.ts";
 
-const key = (prefix: string, number: number): Uint8Array => concatBytes(utf8(prefix), u64be(number));
+const key = (prefix: string, number: number): Uint8Array =>
+  concatBytes(utf8(prefix), u64be(number));
 
 test("a range of versions is a deletion of each", () => {
   const ops = [7, 8].map((number) => ({ op: "del" as const, key: key("paxos/", number) }));
@@ -15,5 +16,9 @@ test.each([
   ["ends at a key of another length", key("a/", 7), concatBytes(key("a/", 9), Uint8Array.of(0))],
   ["is of numbers alone", u64be(7), u64be(9)],
   ["is too long to be told one by one", key("a/", 0), key("a/", 4_097)],
-  ["has a number that none can be", concatBytes(utf8("a/"), new Uint8Array(8).fill(255)), key("a/", 9)],
+  [
+    "has a number that none can be",
+    concatBytes(utf8("a/"), new Uint8Array(8).fill(255)),
+    key("a/", 9),
+  ],
 ])("a range that %s stays one", (_, from, end) => expect(numberedDeletes(from, end)).toBeNull());

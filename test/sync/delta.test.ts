@@ -27,15 +27,26 @@ const marks = ({ world }: SyncCluster, name: string): number => world.trace.mark
 function clusterWith(changes: readonly Op[], options: Options = {}): SyncCluster {
   const cluster = new SyncCluster({ mode: "delta", limits, ...options });
   cluster.begin();
-  const flag = syncRows.putFlag({ provider: "b", transfer: new Uint8Array(8), isForced: false, isCleared: true });
+  const flag = syncRows.putFlag({
+    provider: "b",
+    transfer: new Uint8Array(8),
+    isForced: false,
+    isCleared: true,
+  });
   const local = [flag, syncRows.putFloor(4)];
-  cluster.world.changeDisk(C, (disk) => ({ ...disk, dbs: { ...disk.dbs, local: applyBatch(disk.dbs.local, local, 0) } }));
+  cluster.world.changeDisk(C, (disk) => ({
+    ...disk,
+    dbs: { ...disk.dbs, local: applyBatch(disk.dbs.local, local, 0) },
+  }));
   spoil(cluster, changes, 2);
   return cluster;
 }
 
 function spoil(cluster: SyncCluster, changes: readonly Op[], wroteAt: number): void {
-  cluster.world.changeDisk(C, (disk) => ({ ...disk, dbs: { ...disk.dbs, replicated: applyBatch(disk.dbs.replicated, changes, wroteAt) } }));
+  cluster.world.changeDisk(C, (disk) => ({
+    ...disk,
+    dbs: { ...disk.dbs, replicated: applyBatch(disk.dbs.replicated, changes, wroteAt) },
+  }));
 }
 
 /** Joined, and the checkers compared what it has with its version. */
@@ -55,9 +66,21 @@ describe("delta copies", () => {
     fc.constant(new Uint8Array(1_024).fill(0xff)),
   );
   const change = fc.oneof(
-    { weight: 4, arbitrary: fc.record({ op: fc.constant("put" as const), key, value: fc.uint8Array({ maxLength: 30 }) }) },
+    {
+      weight: 4,
+      arbitrary: fc.record({
+        op: fc.constant("put" as const),
+        key,
+        value: fc.uint8Array({ maxLength: 30 }),
+      }),
+    },
     { weight: 2, arbitrary: fc.record({ op: fc.constant("del" as const), key }) },
-    { weight: 1, arbitrary: fc.tuple(key, key).map(([from, end]) => ({ op: "delRange" as const, key: from, end })) },
+    {
+      weight: 1,
+      arbitrary: fc
+        .tuple(key, key)
+        .map(([from, end]) => ({ op: "delRange" as const, key: from, end })),
+    },
   );
   test("whatever is here, what is there comes of it", () => {
     fc.assert(
@@ -67,7 +90,9 @@ describe("delta copies", () => {
         fc.constantFrom(undefined, 1, 32),
         (changes, keys, treeRowsMax) => {
           // paxos/last stays: without it the store counts as empty, and is copied whole
-          const kept = changes.filter((each) => each.op !== "delRange" || !covers(each, replicatedKeys.last()));
+          const kept = changes.filter(
+            (each) => each.op !== "delRange" || !covers(each, replicatedKeys.last()),
+          );
           const cluster = clusterWith(kept, { keys, treeRowsMax, writeMs: null });
           join(cluster);
           expect(marks(cluster, "sync.walked")).toBe(1);
@@ -91,13 +116,23 @@ describe("delta copies", () => {
   test("own rows that make a whole run go too, where the runs beside them are equal", () => {
     const cluster = clusterWith([], { keys: 300, writeMs: null });
     const tree = cluster.model.trees[cluster.last] ?? null;
-    const runsOf = (changes: readonly Op[]): readonly DigestNode[] => leaves(digestTreeOf(treeSnapshot(applyBatch(tree, changes, 2), "runs"), SEED));
+    const runsOf = (changes: readonly Op[]): readonly DigestNode[] =>
+      leaves(digestTreeOf(treeSnapshot(applyBatch(tree, changes, 2), "runs"), SEED));
     const put = (key: Uint8Array): Op => ({ op: "put", key, value: utf8("of nobody") });
     const extra = runsOf([])
-      .flatMap(({ end }) => Array.from({ length: 60 }, (_, n) => new Uint8Array([...(end ?? []), n])))
-      .find((key) => runsOf([put(key)]).some(({ end, rowCount }) => rowCount === 1 && end !== null && Buffer.compare(end, key) === 0));
+      .flatMap(({ end }) =>
+        Array.from({ length: 60 }, (_, n) => new Uint8Array([...(end ?? []), n])),
+      )
+      .find((key) =>
+        runsOf([put(key)]).some(
+          ({ end, rowCount }) => rowCount === 1 && end !== null && Buffer.compare(end, key) === 0,
+        ),
+      );
     if (extra === undefined) throw new Error("no key makes a run of its own");
-    cluster.world.changeDisk(C, (disk) => ({ ...disk, dbs: { ...disk.dbs, replicated: applyBatch(tree, [put(extra)], 2) } }));
+    cluster.world.changeDisk(C, (disk) => ({
+      ...disk,
+      dbs: { ...disk.dbs, replicated: applyBatch(tree, [put(extra)], 2) },
+    }));
     join(cluster);
     expect(marks(cluster, "sync.walked")).toBe(1);
   });
@@ -128,7 +163,13 @@ describe("delta copies", () => {
   });
 
   test("a forced one that is cut short does not go back into service: its store is a mixture", () => {
-    const cluster = new SyncCluster({ mode: "delta", limits, nodes: 5, keys: 200, isResuming: false });
+    const cluster = new SyncCluster({
+      mode: "delta",
+      limits,
+      nodes: 5,
+      keys: 200,
+      isResuming: false,
+    });
     cluster.begin({ laggard: null });
     for (let n = 0; n < 40; n++) cluster.put(n * 5);
     cluster.lagging.add(C);
@@ -136,7 +177,8 @@ describe("delta copies", () => {
     cluster.tell(C, { kind: "sync.force" });
     cluster.runUntil(() => (cluster.state(C).requester.durable?.number ?? 0) >= 1, 30_000);
     cluster.restarts = false;
-    for (const id of cluster.ids) if (cluster.state(id).transfers.size > 0) cluster.world.crashNode(id);
+    for (const id of cluster.ids)
+      if (cluster.state(id).transfers.size > 0) cluster.world.crashNode(id);
     cluster.runUntil(() => cluster.state(C).requester.phase === "probing", 60_000);
     expect([cluster.isFlagged(C), marks(cluster, "sync.withdrawn")]).toEqual([true, 0]);
     cluster.restarts = true;
@@ -149,13 +191,18 @@ describe("delta copies", () => {
   test("a run that is too long to be listed: the provider says so, and the store is copied whole", () => {
     const cluster = new SyncCluster({ mode: "delta", limits: { ...limits, chunkKeys: 2_000 } });
     // keys between two neighbours, none of which ends a run
-    const isPlain = (key: Uint8Array): boolean => (Bun.hash.xxHash3(key, BigInt(SEED)) & 0xfn) !== 0n;
+    const isPlain = (key: Uint8Array): boolean =>
+      (Bun.hash.xxHash3(key, BigInt(SEED)) & 0xfn) !== 0n;
     const keys = Array.from({ length: 4_500 }, (_, n) => utf8(`kv/000/${n}`)).filter(isPlain);
     cluster.decide(keys.map((key) => ({ op: "put", key, value: utf8("crowded") }) as const));
     expect(keys.length).toBeGreaterThan(4_096);
     cluster.begin();
     join(cluster);
-    expect([marks(cluster, "sync.kept"), marks(cluster, "sync.walked"), marks(cluster, "sync.cleared")]).toEqual([1, 0, 1]);
+    expect([
+      marks(cluster, "sync.kept"),
+      marks(cluster, "sync.walked"),
+      marks(cluster, "sync.cleared"),
+    ]).toEqual([1, 0, 1]);
   });
 
   /** A copy whose store is spoiled when its fourth chunk is durable; `plan` is told when the roots prove unequal. */
@@ -175,27 +222,37 @@ describe("delta copies", () => {
 
   test("unequal roots: only what differs is fetched again", () => {
     const cluster = mended(() => {});
-    expect([marks(cluster, "sync.mismatch"), marks(cluster, "sync.walked"), marks(cluster, "sync.alarm"), marks(cluster, "sync.cleared")]).toEqual([
-      1, 1, 0, 1,
-    ]);
+    expect([
+      marks(cluster, "sync.mismatch"),
+      marks(cluster, "sync.walked"),
+      marks(cluster, "sync.alarm"),
+      marks(cluster, "sync.cleared"),
+    ]).toEqual([1, 1, 0, 1]);
   });
 
   test("… and whoever dies at any step of that, no wrong row is served in the end", () => {
     for (const id of ["c", "b"].map(nodeId)) {
       let count = 0;
       mended(({ world }) => {
-        world.onBoundary = ({ node, when }) => void (node === id && when === "after" && world.nowMs < 5_000 && count++);
+        world.onBoundary = ({ node, when }) =>
+          void (node === id && when === "after" && world.nowMs < 5_000 && count++);
       });
       expect(count).toBeGreaterThan(10);
-      for (let nth = 1; nth <= count; nth++) mended(({ world }) => world.crashAt({ node: id, nth, when: "after", keep: nth % 2 === 0 ? "all" : "none" }));
+      for (let nth = 1; nth <= count; nth++)
+        mended(({ world }) =>
+          world.crashAt({ node: id, nth, when: "after", keep: nth % 2 === 0 ? "all" : "none" }),
+        );
     }
   }, 60_000);
 });
 
-const leaves = (node: DigestNode): readonly DigestNode[] => (node.level === 0 ? [node] : node.children.flatMap(leaves));
+const leaves = (node: DigestNode): readonly DigestNode[] =>
+  node.level === 0 ? [node] : node.children.flatMap(leaves);
 
-const covers = ({ key, end }: { readonly key: Uint8Array; readonly end: Uint8Array }, at: Uint8Array): boolean =>
-  Buffer.compare(key, at) <= 0 && Buffer.compare(at, end) < 0;
+const covers = (
+  { key, end }: { readonly key: Uint8Array; readonly end: Uint8Array },
+  at: Uint8Array,
+): boolean => Buffer.compare(key, at) <= 0 && Buffer.compare(at, end) < 0;
 
 test("a question that is heard again when every row is here ends nothing", () => {
   const cluster = new SyncCluster({ mode: "delta", limits, keys: 300, flushMs: [5, 5] });
@@ -203,23 +260,36 @@ test("a question that is heard again when every row is here ends nothing", () =>
   const { courier, network, trace } = cluster.world;
   const questions = { kind: "sync.range-want", from: "c", to: "b" };
   cluster.start("c");
-  expect(cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) >= 2, 5_000)).toBe(true);
+  expect(
+    cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) >= 2, 5_000),
+  ).toBe(true);
   network.hold(questions);
   expect(cluster.runUntil(() => trace.marks.has("sync.asked-again"), 20_000)).toBe(true);
   const [first, again] = network.release(questions);
   if (first === undefined || again === undefined) throw new Error("asked once");
   courier.launch(first, 0);
-  expect(cluster.runUntil(() => cluster.state(C)?.requester.phase === "verifying", 60_000)).toBe(true);
+  expect(cluster.runUntil(() => cluster.state(C)?.requester.phase === "verifying", 60_000)).toBe(
+    true,
+  );
   cluster.fileBytes = 64 * 2 ** 20; // the snapshot is too old by now
   courier.launch(again, 0);
   expect(cluster.runUntil(() => cluster.isJoined(C), 120_000)).toBe(true);
-  expect([cluster.world.violations, marks(cluster, "sync.snapshot-old"), marks(cluster, "sync.abandoned")]).toEqual([[], 1, 0]);
+  expect([
+    cluster.world.violations,
+    marks(cluster, "sync.snapshot-old"),
+    marks(cluster, "sync.abandoned"),
+  ]).toEqual([[], 1, 0]);
 });
 
 test("an answer that takes longer than the question is patient counts", () => {
-  const cluster = clusterWith([{ op: "put", key: keyOf(7), value: utf8("of nobody") }], { link: { delayMs: [3_000, 3_000] } });
+  const cluster = clusterWith([{ op: "put", key: keyOf(7), value: utf8("of nobody") }], {
+    link: { delayMs: [3_000, 3_000] },
+  });
   join(cluster);
-  expect([marks(cluster, "sync.walked"), marks(cluster, "sync.asked-again") > 0]).toEqual([1, true]);
+  expect([marks(cluster, "sync.walked"), marks(cluster, "sync.asked-again") > 0]).toEqual([
+    1,
+    true,
+  ]);
 });
 
 describe("a row that is damaged on the laggard's own disk", () => {
@@ -240,20 +310,40 @@ describe("a row that is damaged on the laggard's own disk", () => {
     cluster.begin();
     cluster.start("c");
     expect(
-      cluster.runUntil(() => treeGet(cluster.diskOf(C).dbs.replicated, keyOf(3)) !== undefined && cluster.state(C).requester.phase === "copying", 10_000),
+      cluster.runUntil(
+        () =>
+          treeGet(cluster.diskOf(C).dbs.replicated, keyOf(3)) !== undefined &&
+          cluster.state(C).requester.phase === "copying",
+        10_000,
+      ),
     ).toBe(true);
     damage(cluster);
     cluster.runUntil(() => cluster.isJoined(C), 120_000);
-    expect([cluster.world.violations, cluster.isJoined(C), marks(cluster, "sync.alarm"), marks(cluster, "sync.cleared")]).toEqual([[], true, 1, 2]);
+    expect([
+      cluster.world.violations,
+      cluster.isJoined(C),
+      marks(cluster, "sync.alarm"),
+      marks(cluster, "sync.cleared"),
+    ]).toEqual([[], true, 1, 2]);
   });
 });
 
 test("large own rows are held against the lists a megabyte a step", () => {
-  const rows = Array.from({ length: 6 }, (_, n): Op => ({ op: "put", key: keyOf(n), value: new Uint8Array(600 * 1_024) }));
+  const rows = Array.from(
+    { length: 6 },
+    (_, n): Op => ({ op: "put", key: keyOf(n), value: new Uint8Array(600 * 1_024) }),
+  );
   const view = treeSnapshot(applyBatch(null, rows, 1), "own");
   const walk = newWalk({ version: 2, salt: new Uint8Array(8), view: 1, seed: SEED });
   const run = { after: null, end: keyOf(5), items: [], missing: new Map() };
-  const batch: RunBatch = { runs: [run], readCount: 0, readAt: null, stale: [], wanted: [], taken: [] };
+  const batch: RunBatch = {
+    runs: [run],
+    readCount: 0,
+    readAt: null,
+    stale: [],
+    wanted: [],
+    taken: [],
+  };
   const erasedCounts: number[] = [];
   while (!readOwn(walk, batch, view, SCAN_LIMITS)) erasedCounts.push(walk.erasedCount);
   expect([...erasedCounts, walk.erasedCount]).toEqual([2, 4, 6]);
@@ -272,7 +362,12 @@ describe("many own rows that the provider has not go in several commits", () => 
   };
   for (const [name, place] of Object.entries(places))
     test(name, () => {
-      const cluster = clusterWith(Array.from({ length: ROWS }, (_, n): Op => ({ op: "put", key: utf8(place(n)), value: utf8("of nobody") })));
+      const cluster = clusterWith(
+        Array.from(
+          { length: ROWS },
+          (_, n): Op => ({ op: "put", key: utf8(place(n)), value: utf8("of nobody") }),
+        ),
+      );
       const rowCount = (): number => treeCount(cluster.diskOf(C).dbs.replicated);
       let [before, lostMax] = [rowCount(), 0];
       cluster.start("c");
@@ -281,21 +376,40 @@ describe("many own rows that the provider has not go in several commits", () => 
         before = rowCount();
         return cluster.isJoined(C);
       }, 120_000);
-      expect([cluster.world.violations, cluster.isJoined(C), marks(cluster, "sync.walked"), marks(cluster, "sync.abandoned")]).toEqual([[], true, 1, 0]);
+      expect([
+        cluster.world.violations,
+        cluster.isJoined(C),
+        marks(cluster, "sync.walked"),
+        marks(cluster, "sync.abandoned"),
+      ]).toEqual([[], true, 1, 0]);
       expect(lostMax).toBeLessThanOrEqual(ERASE_ROWS_MAX);
     });
 });
 
 describe("a provider keeps no more of its tree than it may", () => {
-  const nodeCount = ({ children }: DigestNode): number => children.reduce((sum, child) => sum + nodeCount(child), 1);
+  const nodeCount = ({ children }: DigestNode): number =>
+    children.reduce((sum, child) => sum + nodeCount(child), 1);
   /** Of 30,000 rows, every hundredth is another one here. */
-  function copied(treeRowsMax: number | undefined): { nodesMax: number; runCount: number; takenCount: number } {
-    const changes = Array.from({ length: 300 }, (_, n): Op => ({ op: "put", key: keyOf(n * 100), value: utf8("of nobody") }));
-    const cluster = clusterWith(changes, { limits: { ...limits, chunkKeys: 2_000 }, keys: 30_000, treeRowsMax });
+  function copied(treeRowsMax: number | undefined): {
+    nodesMax: number;
+    runCount: number;
+    takenCount: number;
+  } {
+    const changes = Array.from(
+      { length: 300 },
+      (_, n): Op => ({ op: "put", key: keyOf(n * 100), value: utf8("of nobody") }),
+    );
+    const cluster = clusterWith(changes, {
+      limits: { ...limits, chunkKeys: 2_000 },
+      keys: 30_000,
+      treeRowsMax,
+    });
     const seen = { nodesMax: 0, runCount: 0, takenCount: 0 };
     cluster.start("c");
     cluster.runUntil(() => {
-      for (const { tree } of cluster.ids.flatMap((id) => [...cluster.state(id).transfers.values()])) {
+      for (const { tree } of cluster.ids.flatMap((id) => [
+        ...cluster.state(id).transfers.values(),
+      ])) {
         const roots = tree === null ? [] : [tree.root, ...tree.opened.values()];
         seen.nodesMax = Math.max(
           seen.nodesMax,
@@ -306,14 +420,20 @@ describe("a provider keeps no more of its tree than it may", () => {
       if (walk !== null) [seen.runCount, seen.takenCount] = [walk.runCount, walk.takenCount];
       return cluster.isJoined(C);
     }, 120_000);
-    expect([cluster.world.violations, cluster.isJoined(C), marks(cluster, "sync.walked"), marks(cluster, "sync.abandoned")]).toEqual([[], true, 1, 0]);
+    expect([
+      cluster.world.violations,
+      cluster.isJoined(C),
+      marks(cluster, "sync.walked"),
+      marks(cluster, "sync.abandoned"),
+    ]).toEqual([[], true, 1, 0]);
     return seen;
   }
 
   test("and tells the same", () => {
     const [whole, runless, top] = [copied(undefined), copied(4_096), copied(1_024)];
     expect(whole.takenCount).toBeGreaterThanOrEqual(300);
-    for (const { runCount, takenCount } of [runless, top]) expect([runCount, takenCount]).toEqual([whole.runCount, whole.takenCount]);
+    for (const { runCount, takenCount } of [runless, top])
+      expect([runCount, takenCount]).toEqual([whole.runCount, whole.takenCount]);
     expect(whole.nodesMax).toBeGreaterThan(30_000 / 16);
     expect(runless.nodesMax).toBeLessThan(4_096 / 16);
     expect(top.nodesMax).toBeLessThan(whole.nodesMax / 2); // one node is opened however large it is

@@ -34,21 +34,35 @@ test("a version stored between the grant and the flag counts: it is not cleared 
   for (const id of [A, C]) cluster.lagging.add(id);
   cluster.put(1);
   cluster.tell(C, { kind: "sync.force" });
-  expect(cluster.runUntil(() => cluster.state(C).requester.phase === "clearing" && !cluster.isFlagged(C), 5_000)).toBe(true);
+  expect(
+    cluster.runUntil(
+      () => cluster.state(C).requester.phase === "clearing" && !cluster.isFlagged(C),
+      5_000,
+    ),
+  ).toBe(true);
   cluster.endLag(C);
   cluster.runFor(5_000);
-  expect([cluster.state(C).requester.floor, cluster.world.trace.marks.get("sync.confirmed")]).toEqual([cluster.last, undefined]);
+  expect([
+    cluster.state(C).requester.floor,
+    cluster.world.trace.marks.get("sync.confirmed"),
+  ]).toEqual([cluster.last, undefined]);
 });
 
 test("a store that was cleared is copied to without asking once more: it has nothing left, and no map that says who votes now", () => {
   const cluster = new SyncCluster({ keys: 30 });
   cluster.begin({ laggard: null });
   cluster.tell(C, { kind: "sync.force" });
-  expect(cluster.runUntil(() => cluster.state(C).requester.flag?.isCleared === true, 5_000)).toBe(true);
+  expect(cluster.runUntil(() => cluster.state(C).requester.flag?.isCleared === true, 5_000)).toBe(
+    true,
+  );
   cluster.world.crashNode(C);
   for (const id of [A, B]) cluster.learners.add(id);
   cluster.runUntil(() => cluster.isUp(C) && cluster.isJoined(C), 60_000);
-  expect([cluster.isFlagged(C), cluster.history(C).last, cluster.world.violations]).toEqual([false, cluster.last, []]);
+  expect([cluster.isFlagged(C), cluster.history(C).last, cluster.world.violations]).toEqual([
+    false,
+    cluster.last,
+    [],
+  ]);
 });
 
 test("a majority that had it all and goes before the clear is not waited for: the store goes back into service", () => {
@@ -59,5 +73,9 @@ test("a majority that had it all and goes before the clear is not waited for: th
   expect(cluster.runUntil(() => cluster.state(C).requester.phase === "clearing", 5_000)).toBe(true);
   cluster.world.crashNode(cluster.state(C).requester.provider === A ? B : A);
   cluster.runFor(10_000);
-  expect([cluster.isFlagged(C), cluster.isJoined(C), cluster.history(C).last]).toEqual([false, true, cluster.last]);
+  expect([cluster.isFlagged(C), cluster.isJoined(C), cluster.history(C).last]).toEqual([
+    false,
+    true,
+    cluster.last,
+  ]);
 });

@@ -32,7 +32,16 @@ class Asking {
 
   request(changes: Partial<RequestOf<"sync.req">>): Answer | null {
     const limits = { chunkBytes: MIB, chunkKeys: 6, windowChunks: 3, windowBytes: 8 * MIB };
-    return this.ask({ kind: "sync.req", ...scope, mode: 0, last: 4, floor: 4, resume: null, limits, ...changes });
+    return this.ask({
+      kind: "sync.req",
+      ...scope,
+      mode: 0,
+      last: 4,
+      floor: 4,
+      resume: null,
+      limits,
+      ...changes,
+    });
   }
 
   get transfer(): Transfer | undefined {
@@ -46,7 +55,9 @@ describe("a provider refuses", () => {
     ["a mode of later builds", { mode: 2 }, "mode"],
     ["who has served more than is here", { floor: 21 }, "behind"],
   ];
-  test.each(wrong)("%s", (_, changes, reason) => expect(new Asking().request(changes)).toMatchObject({ kind: "sync.aborted", reason }));
+  test.each(wrong)("%s", (_, changes, reason) =>
+    expect(new Asking().request(changes)).toMatchObject({ kind: "sync.aborted", reason }),
+  );
 });
 
 test("a provider whose disk is full has enough to do", () => {
@@ -57,25 +68,42 @@ test("a provider whose disk is full has enough to do", () => {
 
 test("a copy goes on only with what belongs to the same history, and is all here", () => {
   const { model } = new Asking().cluster;
-  const point = { oldest: 18, oldestHash: hashOf(model.batches[18]!), version: 19, cursor: new Uint8Array(0) };
-  const resumes = (changes: Partial<typeof point>): Answer | null => new Asking().request({ resume: { ...point, ...changes } });
+  const point = {
+    oldest: 18,
+    oldestHash: hashOf(model.batches[18]!),
+    version: 19,
+    cursor: new Uint8Array(0),
+  };
+  const resumes = (changes: Partial<typeof point>): Answer | null =>
+    new Asking().request({ resume: { ...point, ...changes } });
   expect(resumes({})).toMatchObject({ kind: "sync.grant", resumes: true });
-  expect(resumes({ oldestHash: new Uint8Array(32) })).toMatchObject({ kind: "sync.grant", resumes: false });
+  expect(resumes({ oldestHash: new Uint8Array(32) })).toMatchObject({
+    kind: "sync.grant",
+    resumes: false,
+  });
   expect(resumes({ version: 21 })).toMatchObject({ kind: "sync.grant", resumes: false });
 });
 
 test("of two limits the smaller one holds, and none is nothing", () => {
   const own = { chunkBytes: MIB, chunkKeys: 6, windowChunks: 3, windowBytes: 8 * MIB };
-  expect(new Asking().request({ limits: { chunkBytes: 9 * MIB, chunkKeys: 9, windowChunks: 9, windowBytes: 9 * MIB } })).toMatchObject({ limits: own });
+  expect(
+    new Asking().request({
+      limits: { chunkBytes: 9 * MIB, chunkKeys: 9, windowChunks: 9, windowBytes: 9 * MIB },
+    }),
+  ).toMatchObject({ limits: own });
   const small = { chunkBytes: 1, chunkKeys: 0, windowChunks: 0, windowBytes: 1 };
-  expect(new Asking().request({ limits: small })).toMatchObject({ limits: { ...small, chunkKeys: 1, windowChunks: 1 } });
+  expect(new Asking().request({ limits: small })).toMatchObject({
+    limits: { ...small, chunkKeys: 1, windowChunks: 1 },
+  });
 });
 
 test("a transfer is its requester's: nobody else asks in it, or ends it", () => {
   const asking = new Asking();
   asking.request({});
   const { id: transfer } = asking.transfer!;
-  expect(asking.ask({ kind: "sync.recent-req", ...scope, transfer, from: 16 }, D)).toMatchObject({ kind: "sync.no-transfer" });
+  expect(asking.ask({ kind: "sync.recent-req", ...scope, transfer, from: 16 }, D)).toMatchObject({
+    kind: "sync.no-transfer",
+  });
   asking.ask({ kind: "sync.abort", ...scope, transfer, reason: "expired" }, D);
   expect(asking.transfer?.id).toEqual(transfer);
 });
@@ -84,12 +112,16 @@ test.each([
   [500, 3],
   [1, 1],
 ])("of a window of %i bytes so many chunks of 200 are on their way: %i", (windowBytes, chunks) => {
-  const cluster = new SyncCluster({ keys: 90, limits: { chunkBytes: 200, chunkKeys: 6, windowChunks: 9, windowBytes } });
+  const cluster = new SyncCluster({
+    keys: 90,
+    limits: { chunkBytes: 200, chunkKeys: 6, windowChunks: 9, windowBytes },
+  });
   cluster.begin();
   cluster.start("c");
   let most = 0;
   const isDone = (): boolean => {
-    for (const { flying } of cluster.state(B).transfers.values()) most = Math.max(most, flying.size);
+    for (const { flying } of cluster.state(B).transfers.values())
+      most = Math.max(most, flying.size);
     return cluster.isJoined(C);
   };
   expect(cluster.runUntil(isDone, 60_000)).toBe(true);
@@ -111,14 +143,26 @@ test("a laggard that recovers for ever does not keep trimming back for ever", ()
 test.each([
   [null, true],
   [6, false],
-])("behind a recovery that passed over 5 to 9, a disk at 4 that accepted %p is copied to: %p", (version, isCopied) => {
-  const cluster = new SyncCluster({ keys: 30 });
-  cluster.begin();
-  cluster.restarts = false;
-  cluster.decide([{ op: "put", key: replicatedKeys.passedOver(), value: concatBytes(u64be(5), u64be(10)) }]);
-  const accepted: Op[] = version === null ? [] : [{ op: "put", key: acceptsKeys.accepted(version), value: u64be(0) }];
-  cluster.world.changeDisk(C, (disk) => ({ ...disk, dbs: { ...disk.dbs, accepts: applyBatch(disk.dbs.accepts, accepted, 0) } }));
-  cluster.start("c");
-  cluster.runFor(10_000);
-  expect([cluster.isUp(C), cluster.history(C).last]).toEqual([isCopied, isCopied ? cluster.last : 4]);
-});
+])(
+  "behind a recovery that passed over 5 to 9, a disk at 4 that accepted %p is copied to: %p",
+  (version, isCopied) => {
+    const cluster = new SyncCluster({ keys: 30 });
+    cluster.begin();
+    cluster.restarts = false;
+    cluster.decide([
+      { op: "put", key: replicatedKeys.passedOver(), value: concatBytes(u64be(5), u64be(10)) },
+    ]);
+    const accepted: Op[] =
+      version === null ? [] : [{ op: "put", key: acceptsKeys.accepted(version), value: u64be(0) }];
+    cluster.world.changeDisk(C, (disk) => ({
+      ...disk,
+      dbs: { ...disk.dbs, accepts: applyBatch(disk.dbs.accepts, accepted, 0) },
+    }));
+    cluster.start("c");
+    cluster.runFor(10_000);
+    expect([cluster.isUp(C), cluster.history(C).last]).toEqual([
+      isCopied,
+      isCopied ? cluster.last : 4,
+    ]);
+  },
+);

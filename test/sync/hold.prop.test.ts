@@ -7,14 +7,34 @@ import fc from "fast-check";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { DiskSnapshot, emptyDisk } from "../../src/engine/sim/world/disk.ts";
 import { heldFrom } from "../../src/engine/sync/hold.ts";
-import { DEFAULT_LIMITS, initialSync, type PaxosFacts, SYNC_TIMING, type SyncCall, type SyncEffect } from "../../src/engine/sync/state.ts";
+import {
+  DEFAULT_LIMITS,
+  initialSync,
+  type PaxosFacts,
+  SYNC_TIMING,
+  type SyncCall,
+  type SyncEffect,
+} from "../../src/engine/sync/state.ts";
 import { stepSync } from "../../src/engine/sync/sync.ts";
 import type { Request } from "../../src/engine/wire/messages.ts";
 
 const A = nodeId("a");
 const ID = new Uint8Array(8);
 const actionArb = fc.record({
-  kind: fc.constantFrom("ask", "ask", "renew", "renew", "release", "elect", "depose", "trimming", "leases", "crowd", "wait", "wait"),
+  kind: fc.constantFrom(
+    "ask",
+    "ask",
+    "renew",
+    "renew",
+    "release",
+    "elect",
+    "depose",
+    "trimming",
+    "leases",
+    "crowd",
+    "wait",
+    "wait",
+  ),
   hold: fc.nat(2),
   lowest: fc.nat(60),
   ending: fc.boolean(),
@@ -72,16 +92,24 @@ test("what is held is what live promises need, and a lapsed one holds nothing", 
         },
       };
       const step = (
-        event: { kind: "request"; id: number; from: typeof A; body: Request | SyncCall } | { kind: "timer"; timer: string },
+        event:
+          | { kind: "request"; id: number; from: typeof A; body: Request | SyncCall }
+          | { kind: "timer"; timer: string },
       ): readonly SyncEffect[] => {
-        const effects = stepSync(state, { ...event, timeMs: 0, upMs }, new DiskSnapshot(emptyDisk, "a"), ports);
+        const effects = stepSync(
+          state,
+          { ...event, timeMs: 0, upMs },
+          new DiskSnapshot(emptyDisk, "a"),
+          ports,
+        );
         for (const effect of effects) {
           if (effect.kind === "arm") timers.set(effect.timer, upMs + effect.afterMs);
           if (effect.kind === "disarm") timers.delete(effect.timer);
         }
         return effects;
       };
-      const request = (body: Request | SyncCall): readonly SyncEffect[] => step({ kind: "request", id: ++requests, from: nodeId("b"), body });
+      const request = (body: Request | SyncCall): readonly SyncEffect[] =>
+        step({ kind: "request", id: ++requests, from: nodeId("b"), body });
       const tell = (change: Partial<PaxosFacts>): void => {
         facts = { ...facts, ...change };
         if (facts.leader !== A) promised.clear(); // a successor's to keep, by its wait
@@ -91,25 +119,54 @@ test("what is held is what live promises need, and a lapsed one holds nothing", 
       const asks = new Map<number, { hold: number; lowest: number; isRenewal: boolean }>();
       const noteAcks = (effects: readonly SyncEffect[]): void => {
         for (const effect of effects) {
-          const ask = effect.kind === "answer" && effect.body.kind === "hold.ack" ? asks.get(effect.id) : undefined;
+          const ask =
+            effect.kind === "answer" && effect.body.kind === "hold.ack"
+              ? asks.get(effect.id)
+              : undefined;
           if (ask === undefined) continue;
           const before = promised.get(ask.hold);
           const kept = before !== undefined && upMs < before.untilMs ? before.lowest : null;
-          const lowest = kept === null ? Math.max(10, ask.lowest) : ask.isRenewal ? Math.max(kept, ask.lowest) : kept;
+          const lowest =
+            kept === null
+              ? Math.max(10, ask.lowest)
+              : ask.isRenewal
+                ? Math.max(kept, ask.lowest)
+                : kept;
           promised.set(ask.hold, { lowest, untilMs: upMs + SYNC_TIMING.holdLeaseMs });
         }
       };
       for (const { kind, hold, lowest, ending, ms } of actions) {
-        const scope = { cluster: ID, epoch: facts.epoch, birth: ID, hold: new Uint8Array(8).fill(hold), leaseMs: SYNC_TIMING.holdLeaseMs };
+        const scope = {
+          cluster: ID,
+          epoch: facts.epoch,
+          birth: ID,
+          hold: new Uint8Array(8).fill(hold),
+          leaseMs: SYNC_TIMING.holdLeaseMs,
+        };
         if (kind === "ask" || kind === "renew") {
           asks.set(requests + 1, { hold, lowest, isRenewal: kind === "renew" });
-          noteAcks(request(kind === "ask" ? { kind: "hold.req", ...scope, lowest } : { kind: "hold.renew", ...scope, lowest, bytes: 0, ending }));
+          noteAcks(
+            request(
+              kind === "ask"
+                ? { kind: "hold.req", ...scope, lowest }
+                : { kind: "hold.renew", ...scope, lowest, bytes: 0, ending },
+            ),
+          );
         } else if (kind === "crowd") {
-          for (let other = 3; other < 12; other++) request({ kind: "hold.req", ...scope, hold: new Uint8Array(8).fill(other), lowest });
+          for (let other = 3; other < 12; other++)
+            request({ kind: "hold.req", ...scope, hold: new Uint8Array(8).fill(other), lowest });
         } else if (kind === "release") {
-          request({ kind: "hold.release", cluster: ID, epoch: facts.epoch, birth: ID, hold: scope.hold, reason: "drained" });
+          request({
+            kind: "hold.release",
+            cluster: ID,
+            epoch: facts.epoch,
+            birth: ID,
+            hold: scope.hold,
+            reason: "drained",
+          });
           promised.delete(hold);
-        } else if (kind === "elect") tell({ leader: A, epoch: facts.epoch + (facts.leader === A ? 0 : 2) });
+        } else if (kind === "elect")
+          tell({ leader: A, epoch: facts.epoch + (facts.leader === A ? 0 : 2) });
         else if (kind === "depose") tell({ leader: nodeId("b"), epoch: facts.epoch + 2 });
         else if (kind === "trimming") tell({ isTrimming: !facts.isTrimming });
         else if (kind === "leases") tell({ hasLeases: !facts.hasLeases });
@@ -123,9 +180,12 @@ test("what is held is what live promises need, and a lapsed one holds nothing", 
         }
         const held = heldFrom(state, upMs);
         for (const { lowest: needs, untilMs } of promised.values())
-          if (upMs < untilMs && facts.leader === A) expect(held === null ? Number.POSITIVE_INFINITY : held).toBeLessThanOrEqual(needs);
-        for (const { renewedMs } of state.holds.values()) expect(upMs - renewedMs).toBeLessThan(SYNC_TIMING.holdLeaseMs);
-        if (facts.leader === A && state.leading !== null && upMs < state.leading.waitUntilMs) expect(held).toBe(0);
+          if (upMs < untilMs && facts.leader === A)
+            expect(held === null ? Number.POSITIVE_INFINITY : held).toBeLessThanOrEqual(needs);
+        for (const { renewedMs } of state.holds.values())
+          expect(upMs - renewedMs).toBeLessThan(SYNC_TIMING.holdLeaseMs);
+        if (facts.leader === A && state.leading !== null && upMs < state.leading.waitUntilMs)
+          expect(held).toBe(0);
         expect(Math.max(state.holds.size, state.holdAsks.length)).toBeLessThanOrEqual(8);
       }
     }),

@@ -3,31 +3,51 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
-import { type DigestNode, digestRow, digestTreeOf, type FoundNode, findNode, newDigestBuild } from "../../src/engine/store/digest.ts";
+import {
+  type DigestNode,
+  digestRow,
+  digestTreeOf,
+  type FoundNode,
+  findNode,
+  newDigestBuild,
+} from "../../src/engine/store/digest.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { findKept, keptTreeOf, openOn, prepare } from "../../src/engine/sync/kept-tree.ts";
 import type { SyncConfig } from "../../src/engine/sync/state.ts";
 
-const rows = Array.from({ length: 3_000 }, (_, n): Op => ({ op: "put", key: utf8(`kv/${n}`), value: utf8("a value") }));
-const nodesOf = (node: DigestNode): readonly DigestNode[] => [node, ...node.children.flatMap(nodesOf)];
+const rows = Array.from(
+  { length: 3_000 },
+  (_, n): Op => ({ op: "put", key: utf8(`kv/${n}`), value: utf8("a value") }),
+);
+const nodesOf = (node: DigestNode): readonly DigestNode[] => [
+  node,
+  ...node.children.flatMap(nodesOf),
+];
 const told = (found: FoundNode | null): string =>
-  found === null ? "none" : `${found.after?.toHex()} ${found.node.rowCount} ${[found.node, ...found.node.children].map(({ digest }) => digest.toHex())}`;
+  found === null
+    ? "none"
+    : `${found.after?.toHex()} ${found.node.rowCount} ${[found.node, ...found.node.children].map(({ digest }) => digest.toHex())}`;
 
 test("what is kept tells what the whole tree does", () => {
   fc.assert(
-    fc.property(fc.integer({ min: 1, max: rows.length }), fc.nat(), fc.integer({ min: 1, max: 3 }), (rowCount, seed, lowest) => {
-      const view = treeSnapshot(applyBatch(null, rows.slice(0, rowCount), 1), "rows");
-      const whole = digestTreeOf(view, seed);
-      const build = newDigestBuild(seed, lowest);
-      for (const [key, stored] of view.peekStored()) digestRow(build, key, stored);
-      const kept = keptTreeOf({ treeRowsMax: 64 } as SyncConfig, build);
-      for (const { level, end } of nodesOf(whole)) {
-        const key = end as Uint8Array;
-        expect(prepare(kept, level, [key])).toBe(1);
-        while (kept.wanted.length > 0) openOn(kept, view);
-        expect(told(findKept(kept, level, key))).toBe(told(findNode(whole, level, key)));
-      }
-    }),
+    fc.property(
+      fc.integer({ min: 1, max: rows.length }),
+      fc.nat(),
+      fc.integer({ min: 1, max: 3 }),
+      (rowCount, seed, lowest) => {
+        const view = treeSnapshot(applyBatch(null, rows.slice(0, rowCount), 1), "rows");
+        const whole = digestTreeOf(view, seed);
+        const build = newDigestBuild(seed, lowest);
+        for (const [key, stored] of view.peekStored()) digestRow(build, key, stored);
+        const kept = keptTreeOf({ treeRowsMax: 64 } as SyncConfig, build);
+        for (const { level, end } of nodesOf(whole)) {
+          const key = end as Uint8Array;
+          expect(prepare(kept, level, [key])).toBe(1);
+          while (kept.wanted.length > 0) openOn(kept, view);
+          expect(told(findKept(kept, level, key))).toBe(told(findNode(whole, level, key)));
+        }
+      },
+    ),
     { numRuns: 200 },
   );
 }, 60_000);

@@ -27,7 +27,8 @@ function scene(options: Options, begin: Parameters<SyncCluster["begin"]>[0] = {}
 }
 
 const marks = ({ world }: SyncCluster, name: string): number => world.trace.marks.get(name) ?? 0;
-const copied = (cluster: Scene, count: number): boolean => cluster.runUntil(() => (cluster.state(C).requester.durable?.number ?? 0) >= count, 60_000);
+const copied = (cluster: Scene, count: number): boolean =>
+  cluster.runUntil(() => (cluster.state(C).requester.durable?.number ?? 0) >= count, 60_000);
 const whole = (cluster: Scene): void => void cluster.runUntil(() => cluster.isWhole(), 400_000);
 
 /** Provider and, after a copy that was cut short, another one with a newer snapshot: keys were put and erased in between. */
@@ -151,7 +152,8 @@ const stories: Readonly<Record<string, { readonly sees: string; run(): Scene }>>
       cluster.elect(D);
       cluster.runUntil(() => cluster.state(D).leading !== null, 1_000);
       cluster.trim();
-      for (const frame of cluster.world.network.release({ kind: "hold.req", from: "b", to: "d" })) cluster.world.courier.launch(frame, 0);
+      for (const frame of cluster.world.network.release({ kind: "hold.req", from: "b", to: "d" }))
+        cluster.world.courier.launch(frame, 0);
       cluster.runUntil(() => cluster.isJoined(C), 120_000);
       return cluster;
     },
@@ -192,7 +194,10 @@ const stories: Readonly<Record<string, { readonly sees: string; run(): Scene }>>
       copied(cluster, 3);
       cluster.checkers.damaged = true;
       const wrong = [{ op: "put", key: utf8("kv/000"), value: utf8("of nobody") }] as const;
-      cluster.world.changeDisk(C, (disk) => ({ ...disk, dbs: { ...disk.dbs, replicated: applyBatch(disk.dbs.replicated, wrong, 3) } }));
+      cluster.world.changeDisk(C, (disk) => ({
+        ...disk,
+        dbs: { ...disk.dbs, replicated: applyBatch(disk.dbs.replicated, wrong, 3) },
+      }));
       cluster.runUntil(() => cluster.isJoined(C), 200_000);
       return cluster;
     },
@@ -207,7 +212,15 @@ const stories: Readonly<Record<string, { readonly sees: string; run(): Scene }>>
       copied(cluster, 2);
       cluster.beliefs.set(C, { leader: A });
       const scope = { cluster: CLUSTER, epoch: cluster.epoch, birth: CLUSTER };
-      const ask = { kind: "sync.req", ...scope, mode: 0, last: 0, floor: 0, resume: null, limits } as const;
+      const ask = {
+        kind: "sync.req",
+        ...scope,
+        mode: 0,
+        last: 0,
+        floor: 0,
+        resume: null,
+        limits,
+      } as const;
       expect(requests.decode(requests.encode(ask))).toEqual(ask);
       cluster.world.request(C, ask);
       cluster.runUntil(() => cluster.isJoined(C), 120_000);
@@ -223,7 +236,11 @@ describe("planted mistakes", () => {
     test(`${name} breaks ${sees}`, () => {
       setMutant(name);
       const { violations } = run().world;
-      expect(violations.length === 0 ? "nothing broke" : (violations[0]?.invariant.split(" ", 1)[0] ?? "")).toStartWith(sees);
+      expect(
+        violations.length === 0
+          ? "nothing broke"
+          : (violations[0]?.invariant.split(" ", 1)[0] ?? ""),
+      ).toStartWith(sees);
     });
     test(`without ${name} the same story holds`, () => {
       const cluster = run();
@@ -236,14 +253,21 @@ describe("planted mistakes", () => {
     expect(marks(resumed(), "sync.resumed")).toBeGreaterThan(0);
     const wrong = stories["sync.flag-off-unverified"]?.run() as Scene;
     expect(marks(wrong, "sync.mismatch")).toBeGreaterThan(0);
-    expect(marks(stories["sync.first-compared-early"]?.run() as Scene, "sync.first-later")).toBeGreaterThan(0);
-    expect(marks(stories["sync.old-chunk-applied"]?.run() as Scene, "sync.foreign-chunk")).toBeGreaterThan(0);
+    expect(
+      marks(stories["sync.first-compared-early"]?.run() as Scene, "sync.first-later"),
+    ).toBeGreaterThan(0);
+    expect(
+      marks(stories["sync.old-chunk-applied"]?.run() as Scene, "sync.foreign-chunk"),
+    ).toBeGreaterThan(0);
   });
 
   test("every mistake of synchronisation in the sources has a story", () => {
     const named = new Set<string>();
     for (const file of new Bun.Glob("src/engine/sync/*.ts").scanSync())
-      for (const [, each = ""] of readFileSync(file, "utf8").matchAll(/mutant\("(sync\.[a-z-]+)"\)/g)) named.add(each);
+      for (const [, each = ""] of readFileSync(file, "utf8").matchAll(
+        /mutant\("(sync\.[a-z-]+)"\)/g,
+      ))
+        named.add(each);
     expect(Object.keys(stories).sort()).toEqual([...named].sort());
   });
 });

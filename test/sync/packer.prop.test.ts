@@ -16,53 +16,78 @@ const keyArb = fc.oneof(
   fc.uint8Array({ minLength: 1, maxLength: 3 }),
   fc.constantFrom(Uint8Array.of(0), Uint8Array.of(0xff), new Uint8Array(1_024).fill(0xff)),
 );
-const rowArb = fc.record({ key: keyArb, value: fc.uint8Array({ maxLength: 300 }), version: fc.maxSafeNat() });
+const rowArb = fc.record({
+  key: keyArb,
+  value: fc.uint8Array({ maxLength: 300 }),
+  version: fc.maxSafeNat(),
+});
 const storeArb = fc
   .array(rowArb, { maxLength: 60, size: "max" })
-  .map((rows) => rows.reduce((tree: Tree, { key, value, version }) => applyBatch(tree, [put(key, value)], version), emptyTree));
+  .map((rows) =>
+    rows.reduce(
+      (tree: Tree, { key, value, version }) => applyBatch(tree, [put(key, value)], version),
+      emptyTree,
+    ),
+  );
 
 test("chunks follow each other without a hole, and their rows are the store's, versions and all", () => {
   fc.assert(
-    fc.property(storeArb, fc.integer({ min: 1, max: 9 }), fc.integer({ min: 1, max: 900 }), (tree, chunkKeys, chunkBytes) => {
-      using view = treeSnapshot(tree, "memory");
-      let copy: Tree = emptyTree;
-      let lo: Uint8Array | null = new Uint8Array(0);
-      let seen = 0;
-      for (let chunks = 0; lo !== null; chunks++) {
-        expect(chunks).toBeLessThanOrEqual(treeCount(tree));
-        const { batch, hi, keyCount } = pack(view, lo, { chunkKeys, chunkBytes }, () => seen++);
-        expect(countRows(batch, lo, hi)).toBe(keyCount);
-        expect(keyCount).toBeLessThanOrEqual(chunkKeys);
-        if (keyCount > 1) expect(batch.length - BATCH_HEADER_BYTES - CRC_BYTES).toBeLessThanOrEqual(chunkBytes);
-        if (hi !== null) expect(keyCount).toBeGreaterThan(0);
-        copy = applyBatch(copy, copiedOps([batch]), 0);
-        lo = hi;
-      }
-      expect(seen).toBe(treeCount(tree));
-      const [a, b] = [[...treeIterate(tree)], [...treeIterate(copy)]];
-      expect(b.length).toBe(a.length);
-      for (const [at, [key, stored]] of a.entries()) expect(equalBytes(key, b[at]![0]) && equalBytes(stored, b[at]![1])).toBe(true);
-    }),
+    fc.property(
+      storeArb,
+      fc.integer({ min: 1, max: 9 }),
+      fc.integer({ min: 1, max: 900 }),
+      (tree, chunkKeys, chunkBytes) => {
+        using view = treeSnapshot(tree, "memory");
+        let copy: Tree = emptyTree;
+        let lo: Uint8Array | null = new Uint8Array(0);
+        let seen = 0;
+        for (let chunks = 0; lo !== null; chunks++) {
+          expect(chunks).toBeLessThanOrEqual(treeCount(tree));
+          const { batch, hi, keyCount } = pack(view, lo, { chunkKeys, chunkBytes }, () => seen++);
+          expect(countRows(batch, lo, hi)).toBe(keyCount);
+          expect(keyCount).toBeLessThanOrEqual(chunkKeys);
+          if (keyCount > 1)
+            expect(batch.length - BATCH_HEADER_BYTES - CRC_BYTES).toBeLessThanOrEqual(chunkBytes);
+          if (hi !== null) expect(keyCount).toBeGreaterThan(0);
+          copy = applyBatch(copy, copiedOps([batch]), 0);
+          lo = hi;
+        }
+        expect(seen).toBe(treeCount(tree));
+        const [a, b] = [[...treeIterate(tree)], [...treeIterate(copy)]];
+        expect(b.length).toBe(a.length);
+        for (const [at, [key, stored]] of a.entries())
+          expect(equalBytes(key, b[at]![0]) && equalBytes(stored, b[at]![1])).toBe(true);
+      },
+    ),
     { numRuns: 200 },
   );
 });
 
 test("what is no chunk of its cover is refused", () => {
-  const rows = (...keys: string[]): Uint8Array => copied(...keys.map((key) => [key, "1", 1] as const))[0] as Uint8Array;
+  const rows = (...keys: string[]): Uint8Array =>
+    copied(...keys.map((key) => [key, "1", 1] as const))[0] as Uint8Array;
   const [b, d] = [new TextEncoder().encode("b"), new TextEncoder().encode("d")];
-  for (const wrong of [rows("a"), rows("d"), rows("c", "b"), rows("c", "c"), rows("b", "d")]) expect(() => countRows(wrong, b, d)).toThrow("outside its chunk");
+  for (const wrong of [rows("a"), rows("d"), rows("c", "b"), rows("c", "c"), rows("b", "d")])
+    expect(() => countRows(wrong, b, d)).toThrow("outside its chunk");
   const [whole] = [rows("b", "c")];
   expect(countRows(whole, b, d)).toBe(2);
   expect(countRows(rows("z"), b, null)).toBe(1);
-  expect(() => countRows(encodeBatch([put("c", "a row that was not copied")], null), b, d)).toThrow("operation 1 among copied rows");
+  expect(() => countRows(encodeBatch([put("c", "a row that was not copied")], null), b, d)).toThrow(
+    "operation 1 among copied rows",
+  );
   expect(() => countRows(encodeBatch([], new Uint8Array(32)), b, d)).toThrow("follow no batch");
-  for (let at = 0; at < whole.length; at++) expect(() => countRows(whole.with(at, (whole[at] as number) ^ 1), b, d)).toThrow(EngineError);
+  for (let at = 0; at < whole.length; at++)
+    expect(() => countRows(whole.with(at, (whole[at] as number) ^ 1), b, d)).toThrow(EngineError);
 });
 
 test("a walk that finds fewer rows than the store counts met a damaged page", () => {
   const view = treeSnapshot(applyBatch(emptyTree, [put("a", "1"), put("b", "1")], 1), "memory");
   const turnOn = (rowCount: number): Turn =>
-    ({ ports: { views: { read: () => Object.assign(Object.create(view), { rowCount: () => rowCount }) } } }) as unknown as Turn;
+    ({
+      ports: {
+        views: { read: () => Object.assign(Object.create(view), { rowCount: () => rowCount }) },
+      },
+    }) as unknown as Turn;
   const scan = (): Scan => newScan({ cluster: new Uint8Array(8) } as SyncConfig, 1, 1);
   expect(scanOn(turnOn(2), scan())).toBe(true);
   expect(() => scanOn(turnOn(3), scan())).toThrow("2 of 3 rows are found");

@@ -1,7 +1,13 @@
 /** What a copy says of itself (sync.md section 4.7): percent by bytes, rate by the last whole second, ETA, what holds it up. */
 import { describe, expect, test } from "bun:test";
 import { treeCount } from "../../src/engine/store/tree.ts";
-import { beginWrite, count, endWrite, newProgress, progressStatus } from "../../src/engine/sync/progress.ts";
+import {
+  beginWrite,
+  count,
+  endWrite,
+  newProgress,
+  progressStatus,
+} from "../../src/engine/sync/progress.ts";
 import { statusOf } from "../../src/engine/sync/status.ts";
 import { SyncCluster } from "./sync-cluster.ts";
 
@@ -11,9 +17,19 @@ const all = { keys: 1_000, bytes: 100_000 };
 describe("progress", () => {
   test("a hundred rows of 10,000 bytes in each second", () => {
     const progress = newProgress(all, nothing, 5_000);
-    expect(progressStatus(progress, 5_000)).toMatchObject({ percent: 0, bytesPerS: 0, etaMs: null });
+    expect(progressStatus(progress, 5_000)).toMatchObject({
+      percent: 0,
+      bytesPerS: 0,
+      etaMs: null,
+    });
     for (let upMs = 5_100; upMs <= 7_000; upMs += 100) count(progress, 10, 1_000, upMs);
-    expect(progressStatus(progress, 7_050)).toMatchObject({ keysDone: 200, bytesDone: 20_000, percent: 20, bytesPerS: 10_000, etaMs: 8_000 });
+    expect(progressStatus(progress, 7_050)).toMatchObject({
+      keysDone: 200,
+      bytesDone: 20_000,
+      percent: 20,
+      bytesPerS: 10_000,
+      etaMs: 8_000,
+    });
     // nothing more comes: the rate falls, the ETA grows
     const late = progressStatus(progress, 27_000);
     expect(late.bytesPerS).toBe(0);
@@ -40,7 +56,10 @@ describe("progress", () => {
   });
 
   test("a laggard knows how much is to come from its first chunk on, and in the end all came", () => {
-    const cluster = new SyncCluster({ writeMs: null, limits: { chunkBytes: 1 << 20, chunkKeys: 6, windowChunks: 1, windowBytes: 1 << 20 } });
+    const cluster = new SyncCluster({
+      writeMs: null,
+      limits: { chunkBytes: 1 << 20, chunkKeys: 6, windowChunks: 1, windowBytes: 1 << 20 },
+    });
     cluster.begin();
     cluster.start("c");
     const [, , c] = cluster.ids;

@@ -8,7 +8,13 @@ import { nodeId } from "../../src/engine/base/ids.ts";
 import { DAEMON } from "../../src/engine/sim/world/process.ts";
 import { applyBatch } from "../../src/engine/store/memory.ts";
 import { type Tree, treeGet, treePut } from "../../src/engine/store/tree.ts";
-import { CHECKSUM_AT, encodeStored, payloadOf, STORED_HEADER_BYTES, WROTE_AT } from "../../src/engine/store/value.ts";
+import {
+  CHECKSUM_AT,
+  encodeStored,
+  payloadOf,
+  STORED_HEADER_BYTES,
+  WROTE_AT,
+} from "../../src/engine/store/value.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 import { SyncCluster } from "./sync-cluster.ts";
 
@@ -25,10 +31,25 @@ function copyOf(key: string, treeRowsMax?: number): Copy {
   cluster.begin();
   const good = cluster.model.trees[cluster.last] as Tree;
   const stored = (treeGet(good, utf8(key)) as Uint8Array).slice();
-  cluster.world.changeDisk(B, (disk) => ({ ...disk, dbs: { ...disk.dbs, replicated: treePut(good, utf8(key), stored) } }));
-  const flag = syncRows.putFlag({ provider: B, transfer: new Uint8Array(8), isForced: false, isCleared: true });
-  const replicated = applyBatch(good, [{ op: "put", key: utf8(DIFFERING), value: utf8("of nobody") }], 2);
-  cluster.world.changeDisk(C, (disk) => ({ ...disk, dbs: { ...disk.dbs, replicated, local: applyBatch(disk.dbs.local, [flag], 0) } }));
+  cluster.world.changeDisk(B, (disk) => ({
+    ...disk,
+    dbs: { ...disk.dbs, replicated: treePut(good, utf8(key), stored) },
+  }));
+  const flag = syncRows.putFlag({
+    provider: B,
+    transfer: new Uint8Array(8),
+    isForced: false,
+    isCleared: true,
+  });
+  const replicated = applyBatch(
+    good,
+    [{ op: "put", key: utf8(DIFFERING), value: utf8("of nobody") }],
+    2,
+  );
+  cluster.world.changeDisk(C, (disk) => ({
+    ...disk,
+    dbs: { ...disk.dbs, replicated, local: applyBatch(disk.dbs.local, [flag], 0) },
+  }));
   cluster.start(C);
   return { cluster, stored };
 }
@@ -36,7 +57,8 @@ function copyOf(key: string, treeRowsMax?: number): Copy {
 /** The same, once the provider has checked every row. */
 function digested(key: string, treeRowsMax?: number): Copy {
   const copy = copyOf(key, treeRowsMax);
-  const hasTree = (): boolean => [...copy.cluster.state(B).transfers.values()].some(({ tree }) => tree !== null);
+  const hasTree = (): boolean =>
+    [...copy.cluster.state(B).transfers.values()].some(({ tree }) => tree !== null);
   expect(copy.cluster.runUntil(hasTree, 10_000)).toBe(true);
   return copy;
 }
@@ -51,25 +73,34 @@ function expectEnd(cluster: SyncCluster, text: string): void {
   const before = cluster.diskOf(C).dbs.replicated;
   const provider = cluster.world.running(B, DAEMON);
   cluster.runUntil(() => !cluster.isUp(B) || cluster.markCount("sync.abandoned") > 0, 60_000);
-  expect(provider?.end).toEqual({ kind: "halted", code: "STORE_CORRUPT", detail: expect.stringContaining(text) });
+  expect(provider?.end).toEqual({
+    kind: "halted",
+    code: "STORE_CORRUPT",
+    detail: expect.stringContaining(text),
+  });
   expect([cluster.diskOf(C).dbs.replicated === before, cluster.isFlagged(C)]).toEqual([true, true]);
 }
 
 describe("a bit flips at the provider", () => {
   for (const [name, at] of Object.entries(PLACES)) {
-    test(`in the ${name} of a row that is wanted: it is not sent`, () => expectEnd(flip(digested(DIFFERING), at), DIFFERING));
+    test(`in the ${name} of a row that is wanted: it is not sent`, () =>
+      expectEnd(flip(digested(DIFFERING), at), DIFFERING));
 
-    test(`in the ${name} of a row of a node that is not opened yet: it is found there`, () => expectEnd(flip(digested(EQUAL, 32), at), EQUAL));
+    test(`in the ${name} of a row of a node that is not opened yet: it is found there`, () =>
+      expectEnd(flip(digested(EQUAL, 32), at), EQUAL));
   }
 
   for (const name of ["checksum", "version"] as const)
-    test(`in the ${name} of a row that both had: it is equal no more, and not sent`, () => expectEnd(flip(digested(EQUAL), PLACES[name]), EQUAL));
+    test(`in the ${name} of a row that both had: it is equal no more, and not sent`, () =>
+      expectEnd(flip(digested(EQUAL), PLACES[name]), EQUAL));
 
   test("in the value of a row that both had: the requester keeps its own, which it has checked", () => {
     const cluster = flip(digested(EQUAL), PLACES.value);
     expect(cluster.runUntil(() => cluster.isJoined(C), 60_000)).toBe(true);
     expect(cluster.world.violations).toEqual([]);
-    expect(treeGet(cluster.diskOf(C).dbs.replicated, utf8(EQUAL))).toEqual(treeGet(cluster.model.trees[cluster.last] as Tree, utf8(EQUAL)));
+    expect(treeGet(cluster.diskOf(C).dbs.replicated, utf8(EQUAL))).toEqual(
+      treeGet(cluster.model.trees[cluster.last] as Tree, utf8(EQUAL)),
+    );
   });
 
   test("in such a value before the tree is made: its stamp is not believed", () => {

@@ -1,18 +1,35 @@
 /** The provider's rate (sync.md section 4.6): it yields to commits, never below its floor, and comes back. */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
-import { adjust, newRate, RATE_FLOOR, type Rate, spend, waitMs } from "../../src/engine/sync/rate.ts";
+import {
+  adjust,
+  newRate,
+  RATE_FLOOR,
+  type Rate,
+  spend,
+  waitMs,
+} from "../../src/engine/sync/rate.ts";
 
 const MIB = 1_024 * 1_024;
 /** One second: as many chunks as it may, then the leader's word. */
-function second(rate: Rate, fromMs: number, p99Us: number | null, isStreaming = true, writtenBytes = 0): number {
+function second(
+  rate: Rate,
+  fromMs: number,
+  p99Us: number | null,
+  isStreaming = true,
+  writtenBytes = 0,
+): number {
   let sent = 0;
   for (let ms = fromMs; ms < fromMs + 1_000; ms += 2) {
     if (!isStreaming || waitMs(rate, ms) > 0) continue;
     spend(rate, MIB);
     sent += MIB;
   }
-  adjust(rate, { p99Us, isStreaming, writtenBytes: rate.writtenBytes + writtenBytes }, fromMs + 1_000);
+  adjust(
+    rate,
+    { p99Us, isStreaming, writtenBytes: rate.writtenBytes + writtenBytes },
+    fromMs + 1_000,
+  );
   return sent;
 }
 
@@ -55,19 +72,24 @@ describe("rate", () => {
 
   test("whatever the commits do, what is sent keeps to the rate, and a wait is one that ends", () => {
     fc.assert(
-      fc.property(fc.array(fc.tuple(fc.option(fc.integer({ min: 1, max: 100_000 })), fc.boolean()), { maxLength: 40 }), (seconds) => {
-        const rate = newRate();
-        for (const [n, [p99Us, isStreaming]] of seconds.entries()) {
-          const limit = rate.bytesPerS;
-          const sent = second(rate, n * 1_000, p99Us, isStreaming);
-          if (limit !== null) expect(sent).toBeLessThanOrEqual(limit * 1.25 + MIB);
-          if (rate.bytesPerS !== null) {
-            expect(rate.bytesPerS).toBeGreaterThanOrEqual(RATE_FLOOR);
-            const wait = waitMs(rate, n * 1_000 + 1_000);
-            expect(waitMs(structuredClone(rate), n * 1_000 + 1_000 + wait)).toBe(0);
+      fc.property(
+        fc.array(fc.tuple(fc.option(fc.integer({ min: 1, max: 100_000 })), fc.boolean()), {
+          maxLength: 40,
+        }),
+        (seconds) => {
+          const rate = newRate();
+          for (const [n, [p99Us, isStreaming]] of seconds.entries()) {
+            const limit = rate.bytesPerS;
+            const sent = second(rate, n * 1_000, p99Us, isStreaming);
+            if (limit !== null) expect(sent).toBeLessThanOrEqual(limit * 1.25 + MIB);
+            if (rate.bytesPerS !== null) {
+              expect(rate.bytesPerS).toBeGreaterThanOrEqual(RATE_FLOOR);
+              const wait = waitMs(rate, n * 1_000 + 1_000);
+              expect(waitMs(structuredClone(rate), n * 1_000 + 1_000 + wait)).toBe(0);
+            }
           }
-        }
-      }),
+        },
+      ),
     );
   });
 });

@@ -18,12 +18,26 @@ import { acceptsKeys, replicatedKeys } from "../../src/engine/store/keys.ts";
 import type { StoreSnapshot } from "../../src/engine/store/types.ts";
 import { hashOf, historyIn, type historyOf } from "../../src/engine/store/versions.ts";
 import { applyOps } from "../../src/engine/sync/records.ts";
-import { DEFAULT_LIMITS, initialSync, type PaxosFacts, SYNC_TIMING, type SyncCall, type SyncConfig, type SyncState } from "../../src/engine/sync/state.ts";
+import {
+  DEFAULT_LIMITS,
+  initialSync,
+  type PaxosFacts,
+  SYNC_TIMING,
+  type SyncCall,
+  type SyncConfig,
+  type SyncState,
+} from "../../src/engine/sync/state.ts";
 import { isSyncRequest, mustAbstain } from "../../src/engine/sync/sync.ts";
 import { type Answer, answers, type Request, requests } from "../../src/engine/wire/messages.ts";
 
 type PairDriver = Driver<Request | SyncCall, Answer>;
-export type PairNode = { readonly id: NodeId; readonly disk: Disk; readonly state: SyncState; readonly driver: PairDriver; readonly marks: string[] };
+export type PairNode = {
+  readonly id: NodeId;
+  readonly disk: Disk;
+  readonly state: SyncState;
+  readonly driver: PairDriver;
+  readonly marks: string[];
+};
 
 const CLUSTER = new Uint8Array(8).fill(0xc1);
 const Y = nodeId("y");
@@ -58,7 +72,9 @@ export class RealPair implements AsyncDisposable {
   }
 
   private async open(id: NodeId, paranoid: boolean): Promise<void> {
-    const disk = await openDisk(join(this.folder, id), { paranoidBytesMax: paranoid ? PARANOID_BYTES_MAX : undefined });
+    const disk = await openDisk(join(this.folder, id), {
+      paranoidBytesMax: paranoid ? PARANOID_BYTES_MAX : undefined,
+    });
     const nonce = utf8(`${id}-nonce-`).slice(0, 8);
     const state = initialSync({
       cluster: CLUSTER,
@@ -88,7 +104,14 @@ export class RealPair implements AsyncDisposable {
         isFull: false,
       };
     };
-    const sync = assembleSync(state, { views: disk.views(), facts, commitP99Us: () => null, votes: () => true, majority: () => 1, writtenBytes: () => 0 });
+    const sync = assembleSync(state, {
+      views: disk.views(),
+      facts,
+      commitP99Us: () => null,
+      votes: () => true,
+      majority: () => 1,
+      writtenBytes: () => 0,
+    });
     const marks: string[] = [];
     const driver: PairDriver = openDriver<Request | SyncCall, Answer, Request, Answer>({
       core: {
@@ -101,7 +124,10 @@ export class RealPair implements AsyncDisposable {
       disk,
       mark: (name) => marks.push(name),
       connect: (on) => ({
-        send: (to, requestId, body) => void this.carry(id, to, body).then((answer) => (answer === null ? on.lost(to) : on.message(to, requestId, answer))),
+        send: (to, requestId, body) =>
+          void this.carry(id, to, body).then((answer) =>
+            answer === null ? on.lost(to) : on.message(to, requestId, answer),
+          ),
         close: () => {},
       }),
     });
@@ -115,7 +141,9 @@ export class RealPair implements AsyncDisposable {
     if (body.kind === "sync.chunk") this.chunkBytes += raw.length;
     this.wireBytes += raw.length;
     try {
-      const answer = answers.encode(await target.driver.request(from, requests.decode(raw))).slice();
+      const answer = answers
+        .encode(await target.driver.request(from, requests.decode(raw)))
+        .slice();
       this.wireBytes += answer.length;
       return answers.decode(answer);
     } catch {
@@ -127,7 +155,10 @@ export class RealPair implements AsyncDisposable {
   async fillAlike(rowCount: number, valueBytes: number, changedShare: number): Promise<void> {
     const dice = prng(7);
     const older = (n: number): Uint8Array => new Uint8Array(valueBytes).fill(~n & 0xff);
-    await this.fill(rowCount, valueBytes, { node: "x", older: (n) => (nextChance(dice, changedShare) ? older(n) : null) });
+    await this.fill(rowCount, valueBytes, {
+      node: "x",
+      older: (n) => (nextChance(dice, changedShare) ? older(n) : null),
+    });
     await this.fill(rowCount, valueBytes);
   }
 
@@ -135,7 +166,10 @@ export class RealPair implements AsyncDisposable {
   async fill(
     rowCount: number,
     valueBytes: number,
-    { node = "y", older = () => null }: { readonly node?: string; readonly older?: (n: number) => Uint8Array | null } = {},
+    {
+      node = "y",
+      older = () => null,
+    }: { readonly node?: string; readonly older?: (n: number) => Uint8Array | null } = {},
   ): Promise<void> {
     const rowsPerVersion = 1_000;
     const { disk } = this.node(node);
@@ -146,20 +180,40 @@ export class RealPair implements AsyncDisposable {
       for (let n = at; n < Math.min(rowCount, at + rowsPerVersion); n++) {
         const value = older(n);
         const key = utf8(`kv/key/${String(n).padStart(9, "0")}`);
-        ops.push({ op: "put", key, value: value ?? new Uint8Array(valueBytes).fill(n & 0xff), wroteAt: value === null ? version : 3 });
+        ops.push({
+          op: "put",
+          key,
+          value: value ?? new Uint8Array(valueBytes).fill(n & 0xff),
+          wroteAt: value === null ? version : 3,
+        });
       }
       const raw = encodeBatch([], prev);
       prev = hashOf(raw);
-      await disk.write({ db: "replicated", batch: [...ops, ...applyOps(version, raw, decodeBatch(raw))] });
+      await disk.write({
+        db: "replicated",
+        batch: [...ops, ...applyOps(version, raw, decodeBatch(raw))],
+      });
     }
-    await disk.write({ db: "replicated", batch: [{ op: "put", key: replicatedKeys.first(), value: u64be(FIRST), wroteAt: FIRST }] });
+    await disk.write({
+      db: "replicated",
+      batch: [{ op: "put", key: replicatedKeys.first(), value: u64be(FIRST), wroteAt: FIRST }],
+    });
     if (node === "x") {
       // where it stopped, long before the provider's first version
-      await disk.write({ db: "replicated", batch: [{ op: "put", key: replicatedKeys.last(), value: u64be(3), wroteAt: 3 }] });
+      await disk.write({
+        db: "replicated",
+        batch: [{ op: "put", key: replicatedKeys.last(), value: u64be(3), wroteAt: 3 }],
+      });
       return;
     }
-    await this.node("x").disk.write({ db: "accepts", batch: [{ op: "put", key: acceptsKeys.vote(), value: utf8("a promise") }] });
-    await this.node("x").disk.write({ db: "replicated", batch: [{ op: "put", key: utf8("kv/key/old"), value: utf8("of long ago"), wroteAt: 3 }] });
+    await this.node("x").disk.write({
+      db: "accepts",
+      batch: [{ op: "put", key: acceptsKeys.vote(), value: utf8("a promise") }],
+    });
+    await this.node("x").disk.write({
+      db: "replicated",
+      batch: [{ op: "put", key: utf8("kv/key/old"), value: utf8("of long ago"), wroteAt: 3 }],
+    });
   }
 
   /** Both start; resolves when the laggard's flag has fallen, with the milliseconds it took. */
@@ -169,7 +223,9 @@ export class RealPair implements AsyncDisposable {
     this.node("x").driver.start();
     while (!this.node("x").marks.includes("sync.flag-off")) {
       if (performance.now() - startedMs > limitMs)
-        throw new Error(`x is ${this.node("x").state.requester.phase} after ${limitMs} ms: ${this.node("x").marks.join(" ")}`);
+        throw new Error(
+          `x is ${this.node("x").state.requester.phase} after ${limitMs} ms: ${this.node("x").marks.join(" ")}`,
+        );
       await Bun.sleep(2);
     }
     return performance.now() - startedMs;

@@ -34,14 +34,21 @@ test("a page that lost a row ends its provider: a store that lacks rows is not c
   const bytes = readFileSync(path);
   let damagedCount = 0;
   for (let page = 0; page < bytes.length; page += PAGE_BYTES)
-    if (bytes.readUInt16LE(page + 18) === LEAF && bytes.subarray(page, page + PAGE_BYTES).includes("kv/key/000001234")) {
+    if (
+      bytes.readUInt16LE(page + 18) === LEAF &&
+      bytes.subarray(page, page + PAGE_BYTES).includes("kv/key/000001234")
+    ) {
       bytes.writeUInt16LE(bytes.readUInt16LE(page + 20) - 2, page + 20); // one place less among those of its rows
       damagedCount++;
     }
   expect(damagedCount).toBeGreaterThan(0);
   writeFileSync(path, bytes);
   pair.run(2_000).catch(() => {});
-  expect(await pair.node("y").driver.ended).toMatchObject({ kind: "halt", code: "STORE_CORRUPT", detail: expect.stringContaining("rows are found") });
+  expect(await pair.node("y").driver.ended).toMatchObject({
+    kind: "halt",
+    code: "STORE_CORRUPT",
+    detail: expect.stringContaining("rows are found"),
+  });
   expect(mustAbstain(pair.node("x").state)).toBe(true);
 }, 60_000);
 

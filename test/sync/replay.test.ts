@@ -18,14 +18,17 @@ function copyOfTwo(): SyncCluster {
   const cluster = new SyncCluster({ keys: 60, flushMs: [5, 5] });
   cluster.begin();
   cluster.start("c");
-  expect(cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) >= 4, 5_000)).toBe(true);
+  expect(
+    cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) >= 4, 5_000),
+  ).toBe(true);
   for (let n = 0; n < 30; n++) cluster.put(n * 2);
   cluster.fileBytes = 64 * MIB;
   return cluster;
 }
 
 /** One such version fills an answer. */
-const putLarge = (cluster: SyncCluster): void => cluster.decide([{ op: "put", key: utf8("kv/large"), value: new Uint8Array(600 * 1_024) }]);
+const putLarge = (cluster: SyncCluster): void =>
+  cluster.decide([{ op: "put", key: utf8("kv/large"), value: new Uint8Array(600 * 1_024) }]);
 
 /** What is held of a kind, once there are so many. */
 function held(cluster: SyncCluster, kind: string, count = 1): Frame[] {
@@ -39,7 +42,11 @@ function held(cluster: SyncCluster, kind: string, count = 1): Frame[] {
 /** Soon enough that nothing had to be asked again. */
 function joins(cluster: SyncCluster): void {
   expect(cluster.runUntil(() => cluster.isJoined(C), 8_000)).toBe(true);
-  expect([cluster.world.violations, cluster.markCount("sync.mismatch"), cluster.markCount("sync.abandoned")]).toEqual([[], 0, 0]);
+  expect([
+    cluster.world.violations,
+    cluster.markCount("sync.mismatch"),
+    cluster.markCount("sync.abandoned"),
+  ]).toEqual([[], 0, 0]);
 }
 
 test("a root that is newer than the copy: it replays up to there, and no further", () => {
@@ -141,7 +148,9 @@ test("of two roots that overtake each other the copy is compared with the one th
 test("versions that nobody waits for any more change nothing while the own root is read", () => {
   const cluster = copyOfTwo();
   const { courier } = cluster.world;
-  expect(cluster.runUntil(() => cluster.state(C).requester.phase === "verifying", 60_000)).toBe(true);
+  expect(cluster.runUntil(() => cluster.state(C).requester.phase === "verifying", 60_000)).toBe(
+    true,
+  );
   cluster.world.crashNode(C);
   const [first, again] = held(cluster, "sync.recent", 2); // that there are none: every row was here
   courier.launch(first!, 0);
@@ -155,10 +164,17 @@ test("the trims behind a long hold are replayed in several commits", () => {
   const asked = held(cluster, "sync.recent-req");
   const rowOf = (n: number): Uint8Array => replicatedKeys.history("kv", n);
   const before = cluster.last;
-  for (let n = 0; n < 40; n++) cluster.decide([{ op: "delRange", key: rowOf(500 * n), end: rowOf(500 * (n + 1)) }]);
+  for (let n = 0; n < 40; n++)
+    cluster.decide([{ op: "delRange", key: rowOf(500 * n), end: rowOf(500 * (n + 1)) }]);
   for (const frame of asked) cluster.world.courier.launch(frame, 0);
   const positions = new Set<number>();
-  cluster.runUntil(() => positions.add(Math.max(before, cluster.state(C).requester.durable?.position ?? 0)).has(cluster.last), 8_000);
+  cluster.runUntil(
+    () =>
+      positions
+        .add(Math.max(before, cluster.state(C).requester.durable?.position ?? 0))
+        .has(cluster.last),
+    8_000,
+  );
   expect([...positions].map((position) => position - before)).toEqual([0, 9, 18, 27, 36, 40]);
   joins(cluster);
 });

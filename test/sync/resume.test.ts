@@ -15,16 +15,23 @@ test("nothing is trimmed between the hold of a resumed copy and its snapshot", (
   cluster.begin();
   cluster.runFor(SYNC_TIMING.holdWaitMs + 1_000);
   cluster.start("c");
-  expect(cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) > 0, 5_000)).toBe(true);
+  expect(
+    cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) > 0, 5_000),
+  ).toBe(true);
   cluster.world.crashNode(C);
   cluster.lagging.add(B);
   for (let n = 0; n < 9; n++) cluster.put(n);
-  expect(cluster.runUntil(() => cluster.world.trace.marks.has("sync.first-later"), 10_000)).toBe(true);
+  expect(cluster.runUntil(() => cluster.world.trace.marks.has("sync.first-later"), 10_000)).toBe(
+    true,
+  );
   for (let n = 0; n < 9; n++) cluster.put(n);
   expect(cluster.trim()).toBe(false);
   cluster.endLag(B);
   expect(cluster.runUntil(() => cluster.isJoined(C), 120_000)).toBe(true);
-  expect([cluster.world.violations, cluster.world.trace.marks.has("sync.resumed")]).toEqual([[], true]);
+  expect([cluster.world.violations, cluster.world.trace.marks.has("sync.resumed")]).toEqual([
+    [],
+    true,
+  ]);
   expect(cluster.runUntil(cluster.isWhole, 120_000) && cluster.trim()).toBe(true);
 });
 
@@ -46,7 +53,11 @@ test("where a copy stands with an older snapshot says nothing of the newer one",
   cluster.runFor(SYNC_TIMING.stallMs / 2);
   release();
   expect(cluster.runUntil(() => cluster.isJoined(C), 120_000)).toBe(true);
-  expect([cluster.world.violations, trace.marks.has("sync.snapshot-old"), trace.marks.has("sync.late-ack")]).toEqual([[], true, true]);
+  expect([
+    cluster.world.violations,
+    trace.marks.has("sync.snapshot-old"),
+    trace.marks.has("sync.late-ack"),
+  ]).toEqual([[], true, true]);
 });
 
 test("an acknowledgement of older chunks does not keep a newer start from being said again", () => {
@@ -58,7 +69,9 @@ test("an acknowledgement of older chunks does not keep a newer start from being 
     { kind: "sync.chunk-ack", from: "c", to: "b" },
   ];
   cluster.start("c");
-  expect(cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) > 0, 5_000)).toBe(true);
+  expect(
+    cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) > 0, 5_000),
+  ).toBe(true);
   network.hold(acks);
   expect(cluster.runUntil(() => trace.marks.has("sync.sent-again"), 10_000)).toBe(true);
   cluster.runFor(SYNC_TIMING.stallMs / 2);
@@ -79,14 +92,20 @@ test("what a copy that was given up needs is held until it goes on", () => {
   cluster.begin();
   cluster.runFor(SYNC_TIMING.holdWaitMs + 1_000);
   cluster.start("c");
-  expect(cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) > 0, 5_000)).toBe(true);
+  expect(
+    cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) > 0, 5_000),
+  ).toBe(true);
   cluster.world.diskFaults(C).fullNext = 1;
   expect(cluster.runUntil(() => cluster.markCount("sync.requester-aborts") > 0, 5_000)).toBe(true);
   cluster.runFor(100);
   for (let n = 0; n < 30; n++) cluster.put(n);
   cluster.trim();
   expect(cluster.runUntil(() => cluster.isJoined(C), 120_000)).toBe(true);
-  expect([cluster.world.violations, cluster.markCount("sync.resumed"), cluster.markCount("sync.no-resume")]).toEqual([[], 1, 0]);
+  expect([
+    cluster.world.violations,
+    cluster.markCount("sync.resumed"),
+    cluster.markCount("sync.no-resume"),
+  ]).toEqual([[], 1, 0]);
 });
 
 test("a copy that was replayed further than anybody is starts over from whoever is there, once that one had time to catch up", () => {
@@ -97,13 +116,19 @@ test("a copy that was replayed further than anybody is starts over from whoever 
   const { last } = cluster;
   for (let n = 0; n < 9; n++) cluster.put(n);
   cluster.start("c");
-  expect(cluster.runUntil(() => cluster.state(C).requester.phase === "verifying", 10_000)).toBe(true);
+  expect(cluster.runUntil(() => cluster.state(C).requester.phase === "verifying", 10_000)).toBe(
+    true,
+  );
   expect(cluster.state(C).requester.cursor?.position).toBeGreaterThan(last);
   cluster.world.crashNode(C);
   cluster.world.crashNode(B);
   cluster.start("c");
   expect(cluster.runUntil(() => cluster.isJoined(C), 300_000)).toBe(true);
-  expect([cluster.world.violations, cluster.markCount("sync.copy-ahead") > 0, cluster.markCount("sync.resumed")]).toEqual([[], true, 0]);
+  expect([
+    cluster.world.violations,
+    cluster.markCount("sync.copy-ahead") > 0,
+    cluster.markCount("sync.resumed"),
+  ]).toEqual([[], true, 0]);
 });
 
 test("a newer start that comes when every row is here ends nothing", () => {
@@ -112,7 +137,9 @@ test("a newer start that comes when every row is here ends nothing", () => {
   const { trace } = cluster.world;
   cluster.start("c");
   const isLastSent = (): boolean =>
-    [...(cluster.state(B)?.transfers.values() ?? [])].some(({ isReady, at, flying }) => isReady && at === null && flying.size > 0);
+    [...(cluster.state(B)?.transfers.values() ?? [])].some(
+      ({ isReady, at, flying }) => isReady && at === null && flying.size > 0,
+    );
   expect(cluster.runUntil(isLastSent, 60_000)).toBe(true);
   cluster.world.pauseDisk(C);
   cluster.fileBytes = 64 * MIB; // the snapshot is too old when the last chunks are missed
@@ -120,16 +147,26 @@ test("a newer start that comes when every row is here ends nothing", () => {
   cluster.world.resumeDisk(C);
   expect(cluster.runUntil(() => trace.marks.has("sync.draining"), 2_000)).toBe(true);
   expect(cluster.runUntil(() => cluster.isJoined(C), 60_000)).toBe(true);
-  expect([cluster.world.violations, trace.marks.has("sync.snapshot-old"), trace.marks.has("sync.foreign")]).toEqual([[], true, false]);
+  expect([
+    cluster.world.violations,
+    trace.marks.has("sync.snapshot-old"),
+    trace.marks.has("sync.foreign"),
+  ]).toEqual([[], true, false]);
 });
 
 test("behind a chunk that was lost a newer snapshot goes on, and no chunk of the older one is packed from it", () => {
-  const cluster = new SyncCluster({ keys: 60, flushMs: [5, 5], limits: { chunkBytes: 1 << 20, chunkKeys: 3, windowChunks: 5, windowBytes: 8 << 20 } });
+  const cluster = new SyncCluster({
+    keys: 60,
+    flushMs: [5, 5],
+    limits: { chunkBytes: 1 << 20, chunkKeys: 3, windowChunks: 5, windowBytes: 8 << 20 },
+  });
   cluster.begin();
   const { network, trace } = cluster.world;
   const chunks = { kind: "sync.chunk", from: "b", to: "c" };
   cluster.start("c");
-  expect(cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) >= 4, 5_000)).toBe(true);
+  expect(
+    cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) >= 4, 5_000),
+  ).toBe(true);
   network.hold(chunks);
   expect(cluster.runUntil(() => network.held.length > 0, 1_000)).toBe(true);
   network.release(chunks); // and lost
@@ -137,7 +174,11 @@ test("behind a chunk that was lost a newer snapshot goes on, and no chunk of the
   for (let n = 0; n < 30; n++) cluster.put(n * 2);
   cluster.fileBytes = 64 * MIB;
   expect(cluster.runUntil(() => cluster.isJoined(C), 60_000)).toBe(true);
-  expect([cluster.world.violations, trace.marks.has("sync.snapshot-old"), trace.marks.has("sync.abandoned")]).toEqual([[], true, false]);
+  expect([
+    cluster.world.violations,
+    trace.marks.has("sync.snapshot-old"),
+    trace.marks.has("sync.abandoned"),
+  ]).toEqual([[], true, false]);
 });
 
 test("a start that is overtaken by a newer snapshot's does not take the copy back", () => {
@@ -153,20 +194,30 @@ test("a start that is overtaken by a newer snapshot's does not take the copy bac
   expect(cluster.runUntil(() => network.held.length > 1, 10_000)).toBe(true);
   for (const [at, frame] of network.release(starts).reverse().entries()) courier.launch(frame, at);
   expect(cluster.runUntil(() => cluster.isJoined(C), 60_000)).toBe(true);
-  expect([cluster.world.violations, cluster.markCount("sync.start-late"), cluster.markCount("sync.abandoned")]).toEqual([[], 1, 0]);
+  expect([
+    cluster.world.violations,
+    cluster.markCount("sync.start-late"),
+    cluster.markCount("sync.abandoned"),
+  ]).toEqual([[], 1, 0]);
 });
 
 test("a copy whose provider is lost while the last rows are written goes on with another one", () => {
   const cluster = new SyncCluster({ keys: 30, flushMs: [5, 5] });
   cluster.begin();
   cluster.start("c");
-  expect(cluster.runUntil(() => cluster.state(C).requester.cursor?.cursor === null, 60_000)).toBe(true);
+  expect(cluster.runUntil(() => cluster.state(C).requester.cursor?.cursor === null, 60_000)).toBe(
+    true,
+  );
   cluster.world.pauseDisk(C);
   cluster.world.crashNode(B);
   cluster.runFor(100);
   cluster.world.resumeDisk(C);
   expect(cluster.runUntil(() => cluster.isJoined(C), 60_000)).toBe(true);
-  expect([cluster.world.violations, cluster.markCount("sync.abandoned"), cluster.markCount("sync.resumed")]).toEqual([[], 1, 1]);
+  expect([
+    cluster.world.violations,
+    cluster.markCount("sync.abandoned"),
+    cluster.markCount("sync.resumed"),
+  ]).toEqual([[], 1, 1]);
 });
 
 test("a version that does not follow what was copied is of another history, and stops the node", () => {
@@ -175,7 +226,9 @@ test("a version that does not follow what was copied is of another history, and 
   const { courier, network, processes } = cluster.world;
   const versions = { kind: "sync.recent", from: "b", to: "c" };
   cluster.start("c");
-  expect(cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) >= 4, 5_000)).toBe(true);
+  expect(
+    cluster.runUntil(() => (cluster.state(C)?.requester.durable?.number ?? 0) >= 4, 5_000),
+  ).toBe(true);
   for (let n = 0; n < 30; n++) cluster.put(n * 2);
   cluster.fileBytes = 64 * MIB; // the copy is of two snapshots, and replays what came since the first
   network.hold(versions);
@@ -184,5 +237,7 @@ test("a version that does not follow what was copied is of another history, and 
   requester.cursor = { ...requester.cursor!, positionHash: new Uint8Array(32) };
   for (const frame of network.release(versions)) courier.launch(frame, 0);
   cluster.runFor(100);
-  expect([...processes.values()].flatMap(({ end }) => (end?.kind === "halted" ? [end.code] : []))).toEqual(["PAXOS_FORK"]);
+  expect(
+    [...processes.values()].flatMap(({ end }) => (end?.kind === "halted" ? [end.code] : [])),
+  ).toEqual(["PAXOS_FORK"]);
 });

@@ -10,7 +10,11 @@ import { SEED_LIMITS } from "../../src/engine/sync/state.ts";
 import { type Options, SyncCluster } from "./sync-cluster.ts";
 
 const limits = { chunkBytes: 1 << 20, chunkKeys: 6, windowChunks: 3, windowBytes: 8 << 20 };
-const SEED_PROFILE: Options = { isResuming: false, holdsAll: true, limits: { ...SEED_LIMITS, chunkKeys: 6 } };
+const SEED_PROFILE: Options = {
+  isResuming: false,
+  holdsAll: true,
+  limits: { ...SEED_LIMITS, chunkKeys: 6 },
+};
 const DEFAULT: Options = { limits };
 const DELTA: Options = { limits, mode: "delta", keys: 120 };
 const X = nodeId("c");
@@ -23,9 +27,15 @@ function runWith(options: Options, plan: (cluster: SyncCluster) => void): SyncCl
   cluster.begin();
   plan(cluster);
   cluster.start("c");
-  const joined = cluster.runUntil(() => cluster.isWhole() && cluster.world.crashPointCount === 0, 300_000);
+  const joined = cluster.runUntil(
+    () => cluster.isWhole() && cluster.world.crashPointCount === 0,
+    300_000,
+  );
   const wrong =
-    cluster.world.violations[0]?.invariant ?? (joined ? null : `not joined: ${cluster.ids.map((id) => cluster.state(id).requester.phase).join(" ")}`);
+    cluster.world.violations[0]?.invariant ??
+    (joined
+      ? null
+      : `not joined: ${cluster.ids.map((id) => cluster.state(id).requester.phase).join(" ")}`);
   if (wrong !== null) throw new Error(wrong);
   return cluster;
 }
@@ -39,16 +49,36 @@ for (const [profile, options] of [
   describe(profile, () => {
     const boundaries: Boundary[] = [];
     runWith(options, ({ world }) => {
-      world.onBoundary = (at) => void (at.when === "after" && world.nowMs < 3_000 && boundaries.push(at));
+      world.onBoundary = (at) =>
+        void (at.when === "after" && world.nowMs < 3_000 && boundaries.push(at));
     });
 
     test("the seventeen steps, in their order", () => {
       const cluster = runWith({ ...options, recording: true }, () => {});
-      const marks = [...cluster.world.trace.marks.keys()].filter((name) => !name.startsWith("hold.new") && name !== "sync.feasible");
-      const [room, last] = options.mode === "delta" ? ["sync.kept", "sync.walked"] : ["sync.cleared", "sync.last-chunk"];
-      const steps = ["sync.infeasible", "hold.active", room, "sync.streaming", "sync.snapshot", last, "sync.verified", "sync.flag-off"];
+      const marks = [...cluster.world.trace.marks.keys()].filter(
+        (name) => !name.startsWith("hold.new") && name !== "sync.feasible",
+      );
+      const [room, last] =
+        options.mode === "delta"
+          ? ["sync.kept", "sync.walked"]
+          : ["sync.cleared", "sync.last-chunk"];
+      const steps = [
+        "sync.infeasible",
+        "hold.active",
+        room,
+        "sync.streaming",
+        "sync.snapshot",
+        last,
+        "sync.verified",
+        "sync.flag-off",
+      ];
       expect(marks.filter((name) => steps.includes(name))).toEqual(steps);
-      expect(marks.slice(-4)).toEqual(["sync.draining", "hold.grace", "sync.drained", "hold.released"]);
+      expect(marks.slice(-4)).toEqual([
+        "sync.draining",
+        "hold.grace",
+        "sync.drained",
+        "hold.released",
+      ]);
     });
 
     for (const id of [X, PROVIDER, LEADER]) {
@@ -59,7 +89,9 @@ for (const [profile, options] of [
           for (const when of ["before", "after"] as const) {
             if (when === "before" && own[nth - 1]?.kind !== "commit") continue;
             const at = `${id} dies ${when} boundary ${nth}: ${own[nth - 1]?.kind} ${own[nth - 1]?.what}`;
-            attempt(at, options, ({ world }) => world.crashAt({ node: id, nth, when, keep: nth % 2 === 0 ? "all" : "none" }));
+            attempt(at, options, ({ world }) =>
+              world.crashAt({ node: id, nth, when, keep: nth % 2 === 0 ? "all" : "none" }),
+            );
           }
       }, 60_000);
     }
@@ -70,7 +102,9 @@ for (const [profile, options] of [
       for (let nth = 1; nth <= flushes.length; nth++)
         for (const victims of [[PROVIDER], [LEADER], [PROVIDER, LEADER], [X, PROVIDER]]) {
           if (victims.includes(X) && nth === flushes.length) continue; // it has nothing more to write
-          attempt(`${victims} die at commit ${nth}`, options, (cluster) => crashOthers(cluster, nth, victims));
+          attempt(`${victims} die at commit ${nth}`, options, (cluster) =>
+            crashOthers(cluster, nth, victims),
+          );
         }
     }, 60_000);
   });
@@ -79,7 +113,9 @@ function attempt(what: string, options: Options, plan: (cluster: SyncCluster) =>
   try {
     runWith(options, plan);
   } catch (cause) {
-    throw new Error(`${what}: ${cause instanceof Error ? cause.message : String(cause)}`, { cause });
+    throw new Error(`${what}: ${cause instanceof Error ? cause.message : String(cause)}`, {
+      cause,
+    });
   }
 }
 

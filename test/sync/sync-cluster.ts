@@ -21,7 +21,15 @@ import { emptyTree, type Tree } from "../../src/engine/store/tree.ts";
 import { hashOf, historyOf } from "../../src/engine/store/versions.ts";
 import { heldFrom } from "../../src/engine/sync/hold.ts";
 import { applyOps, isFlagged } from "../../src/engine/sync/records.ts";
-import { initialSync, type PaxosFacts, SYNC_TIMING, type SyncCall, type SyncConfig, type SyncState, type Views } from "../../src/engine/sync/state.ts";
+import {
+  initialSync,
+  type PaxosFacts,
+  SYNC_TIMING,
+  type SyncCall,
+  type SyncConfig,
+  type SyncState,
+  type Views,
+} from "../../src/engine/sync/state.ts";
 import { isSyncRequest, mustAbstain, takeSynced } from "../../src/engine/sync/sync.ts";
 import { type Answer, answers, type Request, requests } from "../../src/engine/wire/messages.ts";
 
@@ -35,7 +43,9 @@ const VOTE = utf8("a promise");
 /** A node that crashed is started again after so long. */
 const RESTART_MS = 2_000;
 
-export type Options = Partial<Pick<SyncConfig, "isResuming" | "holdsAll" | "limits" | "mode" | "treeRowsMax">> & {
+export type Options = Partial<
+  Pick<SyncConfig, "isResuming" | "holdsAll" | "limits" | "mode" | "treeRowsMax">
+> & {
   readonly nodes?: number;
   readonly seed?: number;
   readonly link?: Partial<LinkFaults>;
@@ -87,7 +97,13 @@ export class SyncCluster implements SyncClusterView {
     this.options = options;
     const { seed = 1, nodes = 3, link, flushMs = [0, 0], recording = false } = options;
     this.ids = ["a", "b", "c", "d", "e"].slice(0, nodes).map(nodeId);
-    this.world = new World({ seed, wire, recording, flushMs, ...(link === undefined ? {} : { link }) });
+    this.world = new World({
+      seed,
+      wire,
+      recording,
+      flushMs,
+      ...(link === undefined ? {} : { link }),
+    });
     for (const id of this.ids) this.world.addNode(id, { daemon: () => this.makeCore(id) });
     this.world.check = () => this.checkers.check() ?? this.promiseGone();
   }
@@ -103,7 +119,19 @@ export class SyncCluster implements SyncClusterView {
       limits = { chunkBytes: 1 << 20, chunkKeys: 6, windowChunks: 3, windowBytes: 8 << 20 },
     } = this.options;
     const nonce = hashOf(utf8(`${self} ${++this.boots}`)).slice(0, 8);
-    return { cluster: CLUSTER, self, birth: BIRTH, members: this.ids, nonce, limits, timing: SYNC_TIMING, isResuming, holdsAll, mode, treeRowsMax };
+    return {
+      cluster: CLUSTER,
+      self,
+      birth: BIRTH,
+      members: this.ids,
+      nonce,
+      limits,
+      timing: SYNC_TIMING,
+      isResuming,
+      holdsAll,
+      mode,
+      treeRowsMax,
+    };
   }
 
   private makeCore(id: NodeId): SyncCore {
@@ -173,13 +201,26 @@ export class SyncCluster implements SyncClusterView {
       hasLeases: isLeader,
       isFirstReign: false,
     };
-    return { ...truth, isTrimming: isLeader && this.trimming !== null, mustSync: false, isCrowded: false, isFull: false, ...this.beliefs.get(id) };
+    return {
+      ...truth,
+      isTrimming: isLeader && this.trimming !== null,
+      mustSync: false,
+      isCrowded: false,
+      isFull: false,
+      ...this.beliefs.get(id),
+    };
   }
 
   /** I4: what Paxos promised is in `local`, and stays. */
   private promiseGone(): string | null {
     const lost =
-      this.states.size === 0 ? undefined : this.ids.find((id) => new DiskSnapshot(this.diskOf(id), id).get("accepts", acceptsKeys.vote()) === undefined);
+      this.states.size === 0
+        ? undefined
+        : this.ids.find(
+            (id) =>
+              new DiskSnapshot(this.diskOf(id), id).get("accepts", acceptsKeys.vote()) ===
+              undefined,
+          );
     return lost === undefined ? null : `I4 a promise is gone (${lost})`;
   }
 
@@ -221,7 +262,8 @@ export class SyncCluster implements SyncClusterView {
 
   isUp = (id: NodeId): boolean => this.world.running(id, DAEMON) !== null;
   /** In the quorum: up, unflagged, and not looking for a provider. */
-  isJoined = (id: NodeId): boolean => this.isUp(id) && !this.isFlagged(id) && this.state(id).requester.phase === "joined";
+  isJoined = (id: NodeId): boolean =>
+    this.isUp(id) && !this.isFlagged(id) && this.state(id).requester.phase === "joined";
   isFlagged = (id: NodeId): boolean => isFlagged(new DiskSnapshot(this.world.node(id).disk, id));
 
   history(id: NodeId): { first: number; last: number } {
@@ -246,12 +288,24 @@ export class SyncCluster implements SyncClusterView {
     const prev = version === 1 ? null : hashOf(this.model.batches[version - 1] as Uint8Array);
     const raw = encodeBatch(ops, prev);
     this.model.batches.push(raw);
-    this.model.trees.push(applyBatch(this.model.trees[version - 1] as Tree, applyOps(version, raw, decodeBatch(raw)), version));
+    this.model.trees.push(
+      applyBatch(
+        this.model.trees[version - 1] as Tree,
+        applyOps(version, raw, decodeBatch(raw)),
+        version,
+      ),
+    );
     this.catchUp();
   }
 
   put(n: number): void {
-    this.decide([{ op: "put", key: utf8(`kv/${String(n).padStart(3, "0")}`), value: utf8(`value ${n} of ${this.last + 1}`) }]);
+    this.decide([
+      {
+        op: "put",
+        key: utf8(`kv/${String(n).padStart(3, "0")}`),
+        value: utf8(`value ${n} of ${this.last + 1}`),
+      },
+    ]);
   }
 
   erase(n: number): void {
@@ -318,12 +372,16 @@ export class SyncCluster implements SyncClusterView {
 
   /** After every event: recovery, elections, restarts, and word of what changed. */
   tick(): void {
-    for (const id of this.ids) if (this.states.has(id) && this.isUp(id) && takeSynced(this.state(id)) !== null) this.told = "";
+    for (const id of this.ids)
+      if (this.states.has(id) && this.isUp(id) && takeSynced(this.state(id)) !== null)
+        this.told = "";
     this.catchUp();
-    if (this.leader !== null && !(this.isJoined(this.leader) && this.hasMajority())) this.elect(null);
+    if (this.leader !== null && !(this.isJoined(this.leader) && this.hasMajority()))
+      this.elect(null);
     if (this.leader === null) this.elect(this.candidate());
     for (const id of this.ids)
-      if (this.restarts && this.states.has(id) && !this.isUp(id) && !this.restartAt.has(id)) this.restartAt.set(id, this.world.nowMs + RESTART_MS);
+      if (this.restarts && this.states.has(id) && !this.isUp(id) && !this.restartAt.has(id))
+        this.restartAt.set(id, this.world.nowMs + RESTART_MS);
     const now = `${this.leader} ${this.epoch} ${this.last} ${this.trimming?.to}`;
     if (now === this.told) return;
     this.told = now;
@@ -369,7 +427,10 @@ export class SyncCluster implements SyncClusterView {
   }
 
   private nextOwnMs(): number {
-    const writes = this.options.writeMs == null ? Number.POSITIVE_INFINITY : Math.max(this.nextWriteMs, this.world.nowMs);
+    const writes =
+      this.options.writeMs == null
+        ? Number.POSITIVE_INFINITY
+        : Math.max(this.nextWriteMs, this.world.nowMs);
     return Math.min(writes, ...this.restartAt.values());
   }
 
@@ -394,11 +455,29 @@ export class SyncCluster implements SyncClusterView {
   // ------------------------------------------------------------------ beginnings
 
   /** Everybody at `upTo` but the laggard, which stopped at `behind`; trimmed so that it cannot recover. Everybody is up. */
-  begin({ laggard = "c", behind = 4, upTo = 20 }: { laggard?: string | null; behind?: number; upTo?: number } = {}): void {
+  begin({
+    laggard = "c",
+    behind = 4,
+    upTo = 20,
+  }: {
+    laggard?: string | null;
+    behind?: number;
+    upTo?: number;
+  } = {}): void {
     const { keys = 30 } = this.options;
     for (let n = 0; n < upTo; n++) {
       if (n === 0)
-        this.decide(Array.from({ length: keys }, (_, i) => ({ op: "put", key: utf8(`kv/${String(i).padStart(3, "0")}`), value: utf8(`first ${i}`) }) as const));
+        this.decide(
+          Array.from(
+            { length: keys },
+            (_, i) =>
+              ({
+                op: "put",
+                key: utf8(`kv/${String(i).padStart(3, "0")}`),
+                value: utf8(`first ${i}`),
+              }) as const,
+          ),
+        );
       else if (n === upTo - 1) {
         this.trimming = { to: upTo - (this.options.keep ?? 5) };
         this.endTrim();
@@ -408,10 +487,15 @@ export class SyncCluster implements SyncClusterView {
     const vote: Op = { op: "put", key: acceptsKeys.vote(), value: VOTE };
     for (const id of this.ids) {
       const tree = this.model.trees[id === laggard ? behind : this.last] as Tree;
-      this.world.changeDisk(id, (disk) => ({ ...disk, dbs: { ...disk.dbs, replicated: tree, accepts: applyBatch(disk.dbs.accepts, [vote], 0) } }));
+      this.world.changeDisk(id, (disk) => ({
+        ...disk,
+        dbs: { ...disk.dbs, replicated: tree, accepts: applyBatch(disk.dbs.accepts, [vote], 0) },
+      }));
       if (id !== laggard) this.world.startNode(id);
     }
-    this.runUntil(() => this.leader !== null && this.ids.every((id) => id === laggard || this.isJoined(id)));
+    this.runUntil(
+      () => this.leader !== null && this.ids.every((id) => id === laggard || this.isJoined(id)),
+    );
     this.nextWriteMs = this.world.nowMs;
     this.told = "";
   }

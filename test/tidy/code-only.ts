@@ -3,10 +3,17 @@
  * same lines, so a match says where it is. A small scanner, not a parser: it knows strings, templates with their
  * `${…}`, comments, and tells a regular expression from a division by what stands before it.
  */
-const BEFORE_REGEX = /(?:^|[(,=:[!&|?{};+\-*%<>~^]|\b(?:return|typeof|case|in|of|do|else|void|yield|await|throw))\s*$/;
+const BEFORE_REGEX =
+  /(?:^|[(,=:[!&|?{};+\-*%<>~^]|\b(?:return|typeof|case|in|of|do|else|void|yield|await|throw))\s*$/;
 
-export function codeOnly(text: string, options: { keepStrings: boolean } = { keepStrings: false }): string {
-  const out = [...text].length === text.length ? text.split("") : Array.from({ length: text.length }, (_, i) => text[i] ?? "");
+export function codeOnly(
+  text: string,
+  options: { keepStrings: boolean } = { keepStrings: false },
+): string {
+  const out =
+    [...text].length === text.length
+      ? text.split("")
+      : Array.from({ length: text.length }, (_, i) => text[i] ?? "");
   const blank = (from: number, to: number): void => {
     for (let i = from; i < to; i++) if (out[i] !== "\n") out[i] = " ";
   };
@@ -56,14 +63,16 @@ function endOfComment(text: string, at: number): number {
 
 function endOfQuoted(text: string, at: number, quote: string): number {
   let end = at + 1;
-  while (end < text.length && text[end] !== quote && text[end] !== "\n") end += text[end] === "\\" ? 2 : 1;
+  while (end < text.length && text[end] !== quote && text[end] !== "\n")
+    end += text[end] === "\\" ? 2 : 1;
   return end + 1;
 }
 
 /** Where the closing backtick or the next `${` is. */
 function endOfTemplatePart(text: string, at: number): number {
   let end = at;
-  while (end < text.length && text[end] !== "`" && !text.startsWith("${", end)) end += text[end] === "\\" ? 2 : 1;
+  while (end < text.length && text[end] !== "`" && !text.startsWith("${", end))
+    end += text[end] === "\\" ? 2 : 1;
   return end;
 }
 

@@ -7,7 +7,12 @@ import { basename, dirname, join } from "node:path";
 import { codeOnly } from "./code-only.ts";
 
 export type Source = { readonly path: string; readonly text: string };
-export type Finding = { readonly path: string; readonly line: number; readonly what: string; readonly remedy: string };
+export type Finding = {
+  readonly path: string;
+  readonly line: number;
+  readonly what: string;
+  readonly remedy: string;
+};
 type Import = {
   readonly from: Source;
   readonly line: number;
@@ -57,37 +62,61 @@ export function tidy(sources: readonly Source[]): Finding[] {
   const code = sources.filter(({ path }) => /\.(ts|mjs)$/.test(path));
   const imports = code.flatMap(importsOf);
   const found = [...layerRules(imports), ...cycles(imports), ...unreached(code, imports)];
-  for (const source of code) found.push(...bannedNames(source), ...headers(source), ...defaultExports(source), ...testMarks(source));
+  for (const source of code)
+    found.push(
+      ...bannedNames(source),
+      ...headers(source),
+      ...defaultExports(source),
+      ...testMarks(source),
+    );
   for (const source of sources) found.push(...fileNames(source), ...leftovers(source));
   return found.sort((a, b) => (a.path === b.path ? a.line - b.line : a.path < b.path ? -1 : 1));
 }
 
-export const formatFinding = ({ path, line, what, remedy }: Finding): string => `${path}:${line}: ${what}\n    ${remedy}`;
+export const formatFinding = ({ path, line, what, remedy }: Finding): string =>
+  `${path}:${line}: ${what}\n    ${remedy}`;
 
 function importsOf(from: Source): Import[] {
   const text = codeOnly(from.text, { keepStrings: true });
-  const found = text.matchAll(/(?:^\s*(?:import|export)\b[^;"'`]*?from\s*|^\s*import\s*|\bimport\(\s*)["']([^"'\n]+)["']/gm);
+  const found = text.matchAll(
+    /(?:^\s*(?:import|export)\b[^;"'`]*?from\s*|^\s*import\s*|\bimport\(\s*)["']([^"'\n]+)["']/gm,
+  );
   return [...found].map((match) => {
     const wanted = match[1] ?? "";
     const at = match.index + match[0].lastIndexOf(wanted);
     const typeOnly = /^\s*(?:import|export)\s+type\b/.test(match[0]);
-    return { from, line: lineAt(text, at), wanted, typeOnly, to: wanted.startsWith(".") ? join(dirname(from.path), wanted) : null };
+    return {
+      from,
+      line: lineAt(text, at),
+      wanted,
+      typeOnly,
+      to: wanted.startsWith(".") ? join(dirname(from.path), wanted) : null,
+    };
   });
 }
 
 function layerRules(imports: readonly Import[]): Finding[] {
   return imports.flatMap((each) => {
     const { from, line, wanted, to } = each;
-    const finding = (what: string, remedy: string): Finding[] => [{ path: from.path, line, what, remedy }];
+    const finding = (what: string, remedy: string): Finding[] => [
+      { path: from.path, line, what, remedy },
+    ];
     if (!from.path.startsWith("src/")) return [];
     if (to === null) return packageRule(each, finding);
     if (to.startsWith("fixtures/") && TOP.test(from.path)) return []; // fixture clusters are embedded in the binary
-    if (!to.startsWith("src/")) return finding(`imports ${wanted}, outside src`, "what ships lives in src");
+    if (!to.startsWith("src/"))
+      return finding(`imports ${wanted}, outside src`, "what ships lives in src");
     if (from.path.startsWith("src/engine/sim/") && NOT_FOR_SIM.test(to))
-      return finding(`the simulator imports ${to}`, "build nodes through assembly/; effects are performed by sim/world/world.ts");
+      return finding(
+        `the simulator imports ${to}`,
+        "build nodes through assembly/; effects are performed by sim/world/world.ts",
+      );
     const [mine, theirs] = [rankOf(from.path), rankOf(to)];
     if (mine === null || theirs === null)
-      return finding(`${mine === null ? from.path : to} is in no layer`, "put it in a folder of architecture.md section 2, or add the folder to LAYERS here");
+      return finding(
+        `${mine === null ? from.path : to} is in no layer`,
+        "put it in a folder of architecture.md section 2, or add the folder to LAYERS here",
+      );
     if (folderOf(from.path) === folderOf(to)) return [];
     if (theirs > mine)
       return finding(
@@ -95,19 +124,36 @@ function layerRules(imports: readonly Import[]): Finding[] {
         "imports go down only: move what is shared to the lower layer, or pass it in from assembly/assemble.ts",
       );
     if (theirs === mine)
-      return finding(`${folderOf(from.path)} imports ${folderOf(to)} of the same layer`, "neighbours never import each other: move what is shared down");
+      return finding(
+        `${folderOf(from.path)} imports ${folderOf(to)} of the same layer`,
+        "neighbours never import each other: move what is shared down",
+      );
     return [];
   });
 }
 
-function packageRule({ from, wanted }: Import, finding: (what: string, remedy: string) => Finding[]): Finding[] {
+function packageRule(
+  { from, wanted }: Import,
+  finding: (what: string, remedy: string) => Finding[],
+): Finding[] {
   if (wanted.startsWith("node:") || wanted.startsWith("bun:"))
-    return PURE_BUILTINS.includes(wanted) || WORLD.test(from.path) || (FOR_STORE_ON_DISK.includes(wanted) && STORE_ON_DISK.test(from.path))
+    return PURE_BUILTINS.includes(wanted) ||
+      WORLD.test(from.path) ||
+      (FOR_STORE_ON_DISK.includes(wanted) && STORE_ON_DISK.test(from.path))
       ? []
-      : finding(`imports ${wanted}`, "files, sockets, clocks and processes belong to src/engine/node: ask for an effect instead");
+      : finding(
+          `imports ${wanted}`,
+          "files, sockets, clocks and processes belong to src/engine/node: ask for an effect instead",
+        );
   const allowed = PACKAGES[wanted];
-  if (allowed === undefined) return finding(`imports the package ${wanted}`, "a new dependency is a decision: add it to ARCHITECTURE.md and to PACKAGES here");
-  return allowed.test(from.path) ? [] : finding(`imports the package ${wanted}`, `only ${allowed.source} may`);
+  if (allowed === undefined)
+    return finding(
+      `imports the package ${wanted}`,
+      "a new dependency is a decision: add it to ARCHITECTURE.md and to PACKAGES here",
+    );
+  return allowed.test(from.path)
+    ? []
+    : finding(`imports the package ${wanted}`, `only ${allowed.source} may`);
 }
 
 function cycles(imports: readonly Import[]): Finding[] {
@@ -139,15 +185,40 @@ function cycles(imports: readonly Import[]): Finding[] {
 
 /** What neither the binary nor a script reaches does not ship: tests alone keep nothing alive. */
 function unreached(sources: readonly Source[], imports: readonly Import[]): Finding[] {
-  const reached = new Set(sources.filter(({ path }) => path === "src/cmd/main.ts" || path.startsWith("scripts/")).map(({ path }) => path));
-  for (const path of reached) for (const { from, to } of imports) if (from.path === path && to !== null) reached.add(to);
+  const reached = new Set(
+    sources
+      .filter(({ path }) => path === "src/cmd/main.ts" || path.startsWith("scripts/"))
+      .map(({ path }) => path),
+  );
+  for (const path of reached)
+    for (const { from, to } of imports) if (from.path === path && to !== null) reached.add(to);
   const imported = new Set(imports.map(({ to }) => to));
-  const started = (path: string): boolean => sources.some(({ text }) => text.includes(`"${basename(path)}"`)); // a program that a test runs
+  const started = (path: string): boolean =>
+    sources.some(({ text }) => text.includes(`"${basename(path)}"`)); // a program that a test runs
   return sources.flatMap(({ path }) => {
     if (path.startsWith("src/") && !reached.has(path))
-      return [{ path, line: 1, what: "neither the binary nor a script imports this file", remedy: "delete it, or import it where it is needed" }];
-    if (path.startsWith("test/") && !/(\.test|bench)\.ts$/.test(path) && !imported.has(path) && !started(path))
-      return [{ path, line: 1, what: "no test imports this file", remedy: "delete it, or name it *.test.ts, or bench.ts if it is run by hand" }];
+      return [
+        {
+          path,
+          line: 1,
+          what: "neither the binary nor a script imports this file",
+          remedy: "delete it, or import it where it is needed",
+        },
+      ];
+    if (
+      path.startsWith("test/") &&
+      !/(\.test|bench)\.ts$/.test(path) &&
+      !imported.has(path) &&
+      !started(path)
+    )
+      return [
+        {
+          path,
+          line: 1,
+          what: "no test imports this file",
+          remedy: "delete it, or name it *.test.ts, or bench.ts if it is run by hand",
+        },
+      ];
     return [];
   });
 }
@@ -157,12 +228,21 @@ function bannedNames(source: Source): Finding[] {
   const code = codeOnly(source.text);
   const found: Finding[] = [];
   const report = (match: RegExpExecArray, remedy: string): void =>
-    void found.push({ path: source.path, line: lineAt(code, match.index), what: `says ${match[0]}`, remedy });
+    void found.push({
+      path: source.path,
+      line: lineAt(code, match.index),
+      what: `says ${match[0]}`,
+      remedy,
+    });
   if (!WORLD.test(source.path))
     for (const match of code.matchAll(BANNED_NAMES))
-      report(match, "a core knows no clock, dice, environment or I/O: take it from the event, or ask the driver with an effect");
+      report(
+        match,
+        "a core knows no clock, dice, environment or I/O: take it from the event, or ask the driver with an effect",
+      );
   if (!source.path.startsWith("src/engine/node/") && !STORE_ON_DISK.test(source.path))
-    for (const match of code.matchAll(/(?<![\w.])Buffer\b/g)) report(match, "signatures say Uint8Array; Buffer stays inside node/ and store/lmdb.ts");
+    for (const match of code.matchAll(/(?<![\w.])Buffer\b/g))
+      report(match, "signatures say Uint8Array; Buffer stays inside node/ and store/lmdb.ts");
   return found;
 }
 
@@ -170,7 +250,15 @@ function headers({ path, text }: Source): Finding[] {
   if (path.endsWith(".test.ts")) return []; // its tests' names say what it is
   const header = path.startsWith("src/") ? HEADER : ANY_COMMENT;
   if (header.test(text)) return [];
-  return [{ path, line: 1, what: "has no header", remedy: "begin with a comment of 3 to 8 lines: what this is, which section it follows, what it never does" }];
+  return [
+    {
+      path,
+      line: 1,
+      what: "has no header",
+      remedy:
+        "begin with a comment of 3 to 8 lines: what this is, which section it follows, what it never does",
+    },
+  ];
 }
 
 function defaultExports({ path, text }: Source): Finding[] {
@@ -178,23 +266,39 @@ function defaultExports({ path, text }: Source): Finding[] {
   return [...code.matchAll(/^[ \t]*export\s+default\b|\bas\s+default\b/gm)].flatMap(({ index }) => {
     const line = lineAt(code, index);
     const before = text.split("\n")[line - 2] ?? "";
-    return /biome-ignore lint\/style\/noDefaultExport: \S/.test(before) ? [] : [{ path, line, what: "has a default export", remedy: "export it by name" }];
+    return /biome-ignore lint\/style\/noDefaultExport: \S/.test(before)
+      ? []
+      : [{ path, line, what: "has a default export", remedy: "export it by name" }];
   });
 }
 
 function testMarks({ path, text }: Source): Finding[] {
   if (!path.startsWith("test/")) return [];
   const code = codeOnly(text);
-  return [...code.matchAll(/\b(?:test|it|describe)(?:\.\w+)*\.(only|skip|todo)\b/g)].map(({ index, 1: mark }) => ({
-    path,
-    line: lineAt(code, index),
-    what: `has a test marked ${mark}`,
-    remedy: mark === "only" ? "remove the mark: it hides every other test" : "fix it or delete it; a missing tool is test.skipIf(…) with its name in the title",
-  }));
+  return [...code.matchAll(/\b(?:test|it|describe)(?:\.\w+)*\.(only|skip|todo)\b/g)].map(
+    ({ index, 1: mark }) => ({
+      path,
+      line: lineAt(code, index),
+      what: `has a test marked ${mark}`,
+      remedy:
+        mark === "only"
+          ? "remove the mark: it hides every other test"
+          : "fix it or delete it; a missing tool is test.skipIf(…) with its name in the title",
+    }),
+  );
 }
 
 const fileNames = ({ path }: Source): Finding[] =>
-  VAGUE_NAME.test(path) ? [{ path, line: 1, what: "is named after nothing in particular", remedy: "name it after its main export" }] : [];
+  VAGUE_NAME.test(path)
+    ? [
+        {
+          path,
+          line: 1,
+          what: "is named after nothing in particular",
+          remedy: "name it after its main export",
+        },
+      ]
+    : [];
 
 /** Notes to self, and paths of somebody's machine. */
 function leftovers({ path, text }: Source): Finding[] {
@@ -202,9 +306,20 @@ function leftovers({ path, text }: Source): Finding[] {
   for (const [index, line] of text.split("\n").entries()) {
     const note = /\b(?:TODO|FIXME|XXX|HACK)\b/.exec(line);
     if (note !== null && !path.endsWith("tidy/rules.ts"))
-      found.push({ path, line: index + 1, what: `says ${note[0]}`, remedy: "do it, or state the gap as `Gap: …`" });
+      found.push({
+        path,
+        line: index + 1,
+        what: `says ${note[0]}`,
+        remedy: "do it, or state the gap as `Gap: …`",
+      });
     const home = /(?<![\w$.])\/(?:root|work|home\/\w+|Users\/\w+)\/\w/.exec(line);
-    if (home !== null) found.push({ path, line: index + 1, what: `names a path of one machine: ${home[0]}…`, remedy: "make it relative to the repository" });
+    if (home !== null)
+      found.push({
+        path,
+        line: index + 1,
+        what: `names a path of one machine: ${home[0]}…`,
+        remedy: "make it relative to the repository",
+      });
   }
   return found;
 }

@@ -11,10 +11,20 @@ import { Opener, Sealer } from "../../src/engine/wire/sealed.ts";
 
 const log = new Uint8Array(8);
 const small: Request = { kind: "copy.missing", log, epoch: 1, from: 0, to: 10 };
-const large: Request = { kind: "copy.entries", log, epoch: 1, start: 0, bundle: new Uint8Array(1_024 * 1_024) };
+const large: Request = {
+  kind: "copy.entries",
+  log,
+  epoch: 1,
+  start: 0,
+  bundle: new Uint8Array(1_024 * 1_024),
+};
 
 function identity(name: string, first: number): LinkIdentity {
-  return { node: nodeId(name), seed: new Uint8Array(32).fill(first), cluster: new Uint8Array(32).fill(9) };
+  return {
+    node: nodeId(name),
+    seed: new Uint8Array(32).fill(first),
+    cluster: new Uint8Array(32).fill(9),
+  };
 }
 
 function seals(sizeBytes: number, count: number): void {
@@ -32,7 +42,8 @@ function seals(sizeBytes: number, count: number): void {
     sealMs += middle - start;
     openMs += performance.now() - middle;
   }
-  const rate = (ms: number) => `${((sizeBytes * count) / ms / 1e6).toFixed(2)} GB/s, ${Math.round((count / ms) * 1_000)}/s`;
+  const rate = (ms: number) =>
+    `${((sizeBytes * count) / ms / 1e6).toFixed(2)} GB/s, ${Math.round((count / ms) * 1_000)}/s`;
   console.log(`frames of ${sizeBytes} bytes: seal ${rate(sealMs)}; open ${rate(openMs)}`);
 }
 
@@ -41,7 +52,13 @@ async function rounds(name: string, body: Request, depth: number, count: number)
   const client = identity("a", 1);
   const keys = new Map([[keyPairOf(client.seed).publicKey.toHex(), client.node]]);
   const kept: Answer = { kind: "storage.kept", count: 1 };
-  const listener = await listenLinks({ host: "127.0.0.1", port: 0, identity: server, allow: () => keys, onRequest: async () => kept });
+  const listener = await listenLinks({
+    host: "127.0.0.1",
+    port: 0,
+    identity: server,
+    allow: () => keys,
+    onRequest: async () => kept,
+  });
   let sent = 0;
   let answered = 0;
   let start = 0;
@@ -69,7 +86,10 @@ async function rounds(name: string, body: Request, depth: number, count: number)
     link.send(0, body);
   });
   const seconds = (performance.now() - start) / 1_000;
-  const bytes = body.kind === "copy.entries" ? `, ${Math.round((count * body.bundle.length) / seconds / 1e6)} MB/s` : "";
+  const bytes =
+    body.kind === "copy.entries"
+      ? `, ${Math.round((count * body.bundle.length) / seconds / 1e6)} MB/s`
+      : "";
   console.log(`${name}, depth ${depth}: ${Math.round(count / seconds)} requests/s${bytes}`);
   await listener.close();
 }

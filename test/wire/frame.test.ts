@@ -50,7 +50,10 @@ describe("vectors", () => {
 
 test("any frames, cut anywhere, handed over early or late, come out as they went in", () => {
   const frames = fc.array(fc.uint8Array({ maxLength: 3_000, size: "max" }), { maxLength: 12 });
-  const cuts = fc.array(fc.record({ length: fc.integer({ min: 1, max: 4_000 }), read: fc.boolean() }), { minLength: 1, maxLength: 40, size: "max" });
+  const cuts = fc.array(
+    fc.record({ length: fc.integer({ min: 1, max: 4_000 }), read: fc.boolean() }),
+    { minLength: 1, maxLength: 40, size: "max" },
+  );
   fc.assert(
     fc.property(frames, cuts, (payloads, pieces) => {
       const stream = Buffer.concat(payloads.map(framed));

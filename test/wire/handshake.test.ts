@@ -42,13 +42,27 @@ type Setting = {
 /** Runs all four messages; throws what the side that refuses throws. */
 function run(setting: Setting = {}) {
   const [a, b] = setting.ephemerals ?? [clientEphemeral, serverEphemeral];
-  const change = (number: 1 | 2 | 3 | 4, bytes: Uint8Array) => (setting.change?.[number] ?? ((same: Uint8Array) => same))(bytes);
-  const one = startClient(setting.client ?? client, setting.expects ?? server.identity.publicKey, a);
-  const two = takeHandshake(startServer(setting.server ?? server, b), change(1, one.send), everybody);
+  const change = (number: 1 | 2 | 3 | 4, bytes: Uint8Array) =>
+    (setting.change?.[number] ?? ((same: Uint8Array) => same))(bytes);
+  const one = startClient(
+    setting.client ?? client,
+    setting.expects ?? server.identity.publicKey,
+    a,
+  );
+  const two = takeHandshake(
+    startServer(setting.server ?? server, b),
+    change(1, one.send),
+    everybody,
+  );
   const three = takeHandshake(one.next, change(2, two.send), everybody);
   const four = takeHandshake(two.next, change(3, three.send), setting.allows ?? everybody);
   const end = takeHandshake(three.next, change(4, four.send), everybody);
-  return { sent: [one.send, two.send, three.send, four.send], states: { one, two, three, four, end }, client: session(end.next), server: session(four.next) };
+  return {
+    sent: [one.send, two.send, three.send, four.send],
+    states: { one, two, three, four, end },
+    client: session(end.next),
+    server: session(four.next),
+  };
 }
 function session(state: Handshake): Session {
   if (state.phase !== "done") throw new Error(`phase is ${state.phase}`);
@@ -64,11 +78,24 @@ describe("vectors", () => {
   for (const row of valid)
     test(row["comment"]!, () => {
       const at = (name: string) => hex(row[name]!);
-      const keys = { client: handshakeKeys(at("clientSeed"), at("cluster")), server: handshakeKeys(at("serverSeed"), at("cluster")) };
-      expect(exchangeKeyOf(keys.client.identity.publicKey)?.toHex()).toBe(row["clientExchangeKey"]!);
-      expect(exchangeKeyOf(keys.server.identity.publicKey)?.toHex()).toBe(row["serverExchangeKey"]!);
-      const done = run({ ...keys, expects: at("serverPublicKey"), ephemerals: [at("clientEphemeral"), at("serverEphemeral")] });
-      expect(done.sent.map((each) => each.toHex())).toEqual([1, 2, 3, 4].map((number) => row[`message${number}`]!));
+      const keys = {
+        client: handshakeKeys(at("clientSeed"), at("cluster")),
+        server: handshakeKeys(at("serverSeed"), at("cluster")),
+      };
+      expect(exchangeKeyOf(keys.client.identity.publicKey)?.toHex()).toBe(
+        row["clientExchangeKey"]!,
+      );
+      expect(exchangeKeyOf(keys.server.identity.publicKey)?.toHex()).toBe(
+        row["serverExchangeKey"]!,
+      );
+      const done = run({
+        ...keys,
+        expects: at("serverPublicKey"),
+        ephemerals: [at("clientEphemeral"), at("serverEphemeral")],
+      });
+      expect(done.sent.map((each) => each.toHex())).toEqual(
+        [1, 2, 3, 4].map((number) => row[`message${number}`]!),
+      );
       expect(done.client.sendKey.toHex()).toBe(row["clientToServerKey"]!);
       expect(done.client.receiveKey.toHex()).toBe(row["serverToClientKey"]!);
     });
@@ -103,11 +130,17 @@ describe("refused", () => {
   test("another cluster, before either side has told anything", () => {
     const other = handshakeKeys(new Uint8Array(32).fill(1), new Uint8Array(32).fill(8));
     const hello = startClient(other, server.identity.publicKey, clientEphemeral).send;
-    expect(codeOf(() => takeHandshake(startServer(server, serverEphemeral), hello, everybody))).toBe("HANDSHAKE_FAILED");
+    expect(
+      codeOf(() => takeHandshake(startServer(server, serverEphemeral), hello, everybody)),
+    ).toBe("HANDSHAKE_FAILED");
   });
   test("a server of another cluster", () => {
     const other = handshakeKeys(new Uint8Array(32).fill(2), new Uint8Array(32).fill(8));
-    const stranger = takeHandshake(startServer(other, serverEphemeral), startClient(other, server.identity.publicKey, clientEphemeral).send, everybody).send;
+    const stranger = takeHandshake(
+      startServer(other, serverEphemeral),
+      startClient(other, server.identity.publicKey, clientEphemeral).send,
+      everybody,
+    ).send;
     expect(codeOfRun({ change: { 2: () => stranger } })).toBe("HANDSHAKE_FAILED");
   });
   test("a key that is not in the allow list", () => {
@@ -118,18 +151,24 @@ describe("refused", () => {
   });
   test("a server that is not the one expected cannot open the client's proof", () => {
     const other = handshakeKeys(new Uint8Array(32).fill(7), cluster);
-    expect(codeOfRun({ server: other, expects: server.identity.publicKey })).toBe("HANDSHAKE_FAILED");
+    expect(codeOfRun({ server: other, expects: server.identity.publicKey })).toBe(
+      "HANDSHAKE_FAILED",
+    );
   });
   test("a server whose key was replaced: the client still expects the old one", () => {
     const old = handshakeKeys(new Uint8Array(32).fill(2), cluster);
     const renewed = handshakeKeys(new Uint8Array(32).fill(22), cluster);
-    expect(codeOfRun({ server: renewed, expects: old.identity.publicKey })).toBe("HANDSHAKE_FAILED");
+    expect(codeOfRun({ server: renewed, expects: old.identity.publicKey })).toBe(
+      "HANDSHAKE_FAILED",
+    );
   });
   test("a client whose key was replaced: the old one is no longer allowed", () => {
     const renewed = handshakeKeys(new Uint8Array(32).fill(11), cluster);
     const allows = (key: Uint8Array) => key.toHex() === renewed.identity.publicKey.toHex();
     expect(codeOfRun({ allows })).toBe("PEER_UNKNOWN");
-    expect(session(run({ client: renewed, allows }).states.end.next).peerKey).toEqual(server.identity.publicKey);
+    expect(session(run({ client: renewed, allows }).states.end.next).peerKey).toEqual(
+      server.identity.publicKey,
+    );
   });
   for (const [number, length] of [
     [1, 64],
@@ -138,18 +177,30 @@ describe("refused", () => {
     [4, 80],
   ] as const)
     test(`message ${number} with a flipped bit, at every seventh byte`, () => {
-      for (let at = 0; at < length; at += 7) expect([at, codeOfRun({ change: { [number]: flip(at) } })]).toEqual([at, "HANDSHAKE_FAILED"]);
+      for (let at = 0; at < length; at += 7)
+        expect([at, codeOfRun({ change: { [number]: flip(at) } })]).toEqual([
+          at,
+          "HANDSHAKE_FAILED",
+        ]);
     });
   test("a recorded client, played back to a server with a fresh one-time key", () => {
     const recorded = run();
-    const fresh = takeHandshake(startServer(server, new Uint8Array(32).fill(44)), recorded.sent[0]!, everybody);
-    expect(codeOf(() => takeHandshake(fresh.next, recorded.sent[2]!, everybody))).toBe("HANDSHAKE_FAILED");
+    const fresh = takeHandshake(
+      startServer(server, new Uint8Array(32).fill(44)),
+      recorded.sent[0]!,
+      everybody,
+    );
+    expect(codeOf(() => takeHandshake(fresh.next, recorded.sent[2]!, everybody))).toBe(
+      "HANDSHAKE_FAILED",
+    );
   });
   test("a recorded server, played back to a client with a fresh one-time key", () => {
     const recorded = run();
     const fresh = startClient(client, server.identity.publicKey, new Uint8Array(32).fill(33));
     const three = takeHandshake(fresh.next, recorded.sent[1]!, everybody);
-    expect(codeOf(() => takeHandshake(three.next, recorded.sent[3]!, everybody))).toBe("HANDSHAKE_FAILED");
+    expect(codeOf(() => takeHandshake(three.next, recorded.sent[3]!, everybody))).toBe(
+      "HANDSHAKE_FAILED",
+    );
   });
   test("a client that gets its own hello back", () => {
     expect(
@@ -162,18 +213,25 @@ describe("refused", () => {
   });
   test("a member in the middle that swaps the one-time keys", () => {
     const mine = new Uint8Array(32).fill(66);
-    const helloOf = (keys: HandshakeKeys) => startClient(keys, server.identity.publicKey, mine).send;
+    const helloOf = (keys: HandshakeKeys) =>
+      startClient(keys, server.identity.publicKey, mine).send;
     expect(codeOfRun({ change: { 1: () => helloOf(client) } })).toBe("HANDSHAKE_FAILED");
     expect(codeOfRun({ change: { 2: () => helloOf(client) } })).toBe("HANDSHAKE_FAILED");
   });
   const other = handshakeKeys(new Uint8Array(32).fill(5), cluster).identity;
   test("a client that cannot sign for the key it names, though it holds the X25519 side of it", () => {
-    const liar: HandshakeKeys = { ...client, identity: { ...client.identity, secretKey: other.secretKey } };
+    const liar: HandshakeKeys = {
+      ...client,
+      identity: { ...client.identity, secretKey: other.secretKey },
+    };
     expect(() => run({ client: liar })).toThrow("the client does not hold the key");
     expect(codeOfRun({ client: liar })).toBe("HANDSHAKE_FAILED");
   });
   test("a server that cannot sign for its key, though it holds the X25519 side of it", () => {
-    const liar: HandshakeKeys = { ...server, identity: { ...server.identity, secretKey: other.secretKey } };
+    const liar: HandshakeKeys = {
+      ...server,
+      identity: { ...server.identity, secretKey: other.secretKey },
+    };
     expect(() => run({ server: liar })).toThrow("did not prove that it holds");
     expect(codeOfRun({ server: liar })).toBe("HANDSHAKE_FAILED");
   });
@@ -182,12 +240,18 @@ describe("refused", () => {
     const order8 = hex("e0eb7a7c3b41b8ae1656e3faf19fc46ada098deb9c32b1fd866205165f49b800");
     for (const point of [zero, zero.with(0, 1), order8]) {
       const hello = concatBytes(mac(point), point);
-      expect(codeOf(() => takeHandshake(startServer(server, serverEphemeral), hello, everybody))).toBe("HANDSHAKE_FAILED");
+      expect(
+        codeOf(() => takeHandshake(startServer(server, serverEphemeral), hello, everybody)),
+      ).toBe("HANDSHAKE_FAILED");
       expect(codeOfRun({ change: { 2: () => hello } })).toBe("HANDSHAKE_FAILED");
     }
   });
   test("an expected key that is a point of small order, or none", () => {
-    for (const key of [new Uint8Array(32), new Uint8Array(32).with(0, 1), new Uint8Array(32).fill(255)])
+    for (const key of [
+      new Uint8Array(32),
+      new Uint8Array(32).with(0, 1),
+      new Uint8Array(32).fill(255),
+    ])
       expect(codeOfRun({ expects: key })).toBe("HANDSHAKE_FAILED");
   });
   test("a message of another length is the caller's mistake", () => {
@@ -201,8 +265,11 @@ describe("refused", () => {
 
 /** The cluster's authenticator, from an oracle: HMAC-SHA-512 written out with tweetnacl's hash. */
 function mac(message: Uint8Array): Uint8Array {
-  const padded = (byte: number) => new Uint8Array(128).fill(byte).map((each, at) => each ^ (cluster[at] ?? 0));
-  return nacl.hash(concatBytes(padded(0x5c), nacl.hash(concatBytes(padded(0x36), message)))).subarray(0, 32);
+  const padded = (byte: number) =>
+    new Uint8Array(128).fill(byte).map((each, at) => each ^ (cluster[at] ?? 0));
+  return nacl
+    .hash(concatBytes(padded(0x5c), nacl.hash(concatBytes(padded(0x36), message))))
+    .subarray(0, 32);
 }
 
 describe("what a listener learns", () => {
@@ -237,16 +304,28 @@ describe("what a listener learns", () => {
     expect(first.client.sendKey).not.toEqual(second.client.sendKey);
     // with both seeds but neither one-time secret, a listener can compute a·B and A·b, never a·b, which is in every key
     const ab = nacl.scalarMult(clientEphemeral, nacl.scalarMult.base(serverEphemeral));
-    const known = [nacl.scalarMult(server.exchangeSecret, first.sent[0]!.subarray(32)), nacl.scalarMult(client.exchangeSecret, first.sent[1]!.subarray(32))];
+    const known = [
+      nacl.scalarMult(server.exchangeSecret, first.sent[0]!.subarray(32)),
+      nacl.scalarMult(client.exchangeSecret, first.sent[1]!.subarray(32)),
+    ];
     expect(known.map((each) => each.toHex())).not.toContain(ab.toHex());
-    const withoutAb = nacl.secretbox.open(first.sent[2]!, new Uint8Array(24), new Uint8Array(createHash("sha256").update(cluster).update(known[0]!).digest()));
+    const withoutAb = nacl.secretbox.open(
+      first.sent[2]!,
+      new Uint8Array(24),
+      new Uint8Array(createHash("sha256").update(cluster).update(known[0]!).digest()),
+    );
     expect(withoutAb).toBeNull();
   });
 });
 
 test("each phase takes one length, and the last none", () => {
   const { states } = run();
-  expect([states.one, states.two, states.three, states.four, states.end].map(({ next }) => [next.phase, wantedBytes(next)])).toEqual([
+  expect(
+    [states.one, states.two, states.three, states.four, states.end].map(({ next }) => [
+      next.phase,
+      wantedBytes(next),
+    ]),
+  ).toEqual([
     ["awaiting-server-hello", 64],
     ["awaiting-proof", 112],
     ["awaiting-accept", 80],

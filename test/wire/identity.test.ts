@@ -1,18 +1,39 @@
 /** Key pairs, their text form, derived seeds, and the X25519 image of an Ed25519 key; then the file that holds a seed. */
 import { afterAll, describe, expect, test } from "bun:test";
 import { createPrivateKey, createPublicKey } from "node:crypto";
-import { chmodSync, mkdtempSync, readFileSync, rmSync, statSync, symlinkSync, writeFileSync } from "node:fs";
+import {
+  chmodSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  symlinkSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import fc from "fast-check";
 import nacl from "tweetnacl";
 import { createSeedFile, readSeedFile } from "../../src/engine/node/config/identity-file.ts";
-import { derivedSeed, exchangeKeyOf, exchangeSecretOf, keyPairOf, parsePublicKey, publicKeyText } from "../../src/engine/wire/identity.ts";
+import {
+  derivedSeed,
+  exchangeKeyOf,
+  exchangeSecretOf,
+  keyPairOf,
+  parsePublicKey,
+  publicKeyText,
+} from "../../src/engine/wire/identity.ts";
 import { codeOf } from "../thrown.ts";
 import { hex, vectors } from "./vectors.ts";
 
 const { valid, invalid } = vectors<{
-  valid: { comment: string; seed: string; publicKey: string; cosignerSeed: string; receiptSeed: string }[];
+  valid: {
+    comment: string;
+    seed: string;
+    publicKey: string;
+    cosignerSeed: string;
+    receiptSeed: string;
+  }[];
   invalid: { comment: string; text: string }[];
 }>("identity");
 const seeds = fc.uint8Array({ minLength: 32, maxLength: 32 });
@@ -25,13 +46,19 @@ describe("keys", () => {
       expect(derivedSeed(hex(seed), "cosigner").toHex()).toBe(cosignerSeed);
       expect(derivedSeed(hex(seed), "receipt").toHex()).toBe(receiptSeed);
     });
-  for (const { comment, text } of invalid) test(`public key refused: ${comment}`, () => expect(codeOf(() => parsePublicKey(text))).toBe("BAD_CONFIG"));
+  for (const { comment, text } of invalid)
+    test(`public key refused: ${comment}`, () =>
+      expect(codeOf(() => parsePublicKey(text))).toBe("BAD_CONFIG"));
 
   test("node:crypto makes the same public key of the same seed", () => {
     const wrap = Uint8Array.fromHex("302e020100300506032b657004220420"); // RFC 8410 around 32 raw bytes
     fc.assert(
       fc.property(seeds, (seed) => {
-        const key = createPrivateKey({ key: Buffer.concat([wrap, seed]), format: "der", type: "pkcs8" });
+        const key = createPrivateKey({
+          key: Buffer.concat([wrap, seed]),
+          format: "der",
+          type: "pkcs8",
+        });
         const der = createPublicKey(key).export({ format: "der", type: "spki" });
         expect(der.subarray(-32).toString("hex")).toBe(keyPairOf(seed).publicKey.toHex());
       }),
@@ -40,7 +67,11 @@ describe("keys", () => {
   });
   test("the X25519 image of the public key belongs to the X25519 secret of the seed", () => {
     fc.assert(
-      fc.property(seeds, (seed) => expect(exchangeKeyOf(keyPairOf(seed).publicKey)).toEqual(nacl.scalarMult.base(exchangeSecretOf(seed)))),
+      fc.property(seeds, (seed) =>
+        expect(exchangeKeyOf(keyPairOf(seed).publicKey)).toEqual(
+          nacl.scalarMult.base(exchangeSecretOf(seed)),
+        ),
+      ),
       { numRuns: 30 },
     );
   });
@@ -65,7 +96,9 @@ describe("seed file", () => {
     const seed = createSeedFile(path);
     expect(statSync(path).mode & 0o777).toBe(0o600);
     expect(readSeedFile(path)).toEqual(seed);
-    expect(readFileSync(path, "utf8")).toBe(`${seed.toHex()}\n${publicKeyText(keyPairOf(seed).publicKey)}\n`);
+    expect(readFileSync(path, "utf8")).toBe(
+      `${seed.toHex()}\n${publicKeyText(keyPairOf(seed).publicKey)}\n`,
+    );
   });
   test("mode 0600 whatever the umask", () => {
     const path = fresh();
@@ -77,7 +110,8 @@ describe("seed file", () => {
     }
     expect(statSync(path).mode & 0o777).toBe(0o600);
   });
-  test("two files hold two seeds", () => expect(createSeedFile(fresh())).not.toEqual(createSeedFile(fresh())));
+  test("two files hold two seeds", () =>
+    expect(createSeedFile(fresh())).not.toEqual(createSeedFile(fresh())));
   test("is never overwritten", () => {
     const path = fresh();
     const seed = createSeedFile(path);
@@ -112,8 +146,14 @@ describe("seed file", () => {
     const path = fresh();
     createSeedFile(path);
     const good = new Uint8Array(readFileSync(path));
-    const bad: Uint8Array[] = [good.subarray(0, 0), good.subarray(0, 64), good.subarray(0, good.length - 1), new Uint8Array([...good, 10])];
-    for (let at = 0; at < good.length; at += 7) bad.push(good.with(at, good[at]! ^ (1 << (at % 8))));
+    const bad: Uint8Array[] = [
+      good.subarray(0, 0),
+      good.subarray(0, 64),
+      good.subarray(0, good.length - 1),
+      new Uint8Array([...good, 10]),
+    ];
+    for (let at = 0; at < good.length; at += 7)
+      bad.push(good.with(at, good[at]! ^ (1 << (at % 8))));
     for (const bytes of bad) {
       writeFileSync(path, bytes);
       expect(codeOf(() => readSeedFile(path))).toBe("IDENTITY_CORRUPT");

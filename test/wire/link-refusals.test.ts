@@ -6,7 +6,24 @@ import { afterEach, describe, expect, test } from "bun:test";
 import type { EngineError } from "../../src/engine/base/errors.ts";
 import { handshakeKeys, startClient } from "../../src/engine/wire/handshake.ts";
 import { requests } from "../../src/engine/wire/messages.ts";
-import { a, ask, b, cleanUp, cluster, dial, hexOf, identityOf, keyOf, listen, type Meddle, member, rawSocket, until, wire, works } from "./net.ts";
+import {
+  a,
+  ask,
+  b,
+  cleanUp,
+  cluster,
+  dial,
+  hexOf,
+  identityOf,
+  keyOf,
+  listen,
+  type Meddle,
+  member,
+  rawSocket,
+  until,
+  wire,
+  works,
+} from "./net.ts";
 
 afterEach(cleanUp);
 const codes = (list: readonly EngineError[]) => list.map(({ code }) => code);
@@ -16,16 +33,26 @@ describe("not let in", () => {
     const server = await listen();
     const client = dial(server.port, { identity: identityOf("a", 77) });
     client.send(1, ask(1));
-    await until(() => client.lost.length === 1 && server.refused.length === 1, "both ends to see it");
+    await until(
+      () => client.lost.length === 1 && server.refused.length === 1,
+      "both ends to see it",
+    );
     expect(codes(server.refused)).toEqual(["PEER_UNKNOWN"]);
-    expect(server.stats()).toMatchObject({ openCount: 0, halfOpenCount: 0, endedCount: { PEER_UNKNOWN: 1 } });
+    expect(server.stats()).toMatchObject({
+      openCount: 0,
+      halfOpenCount: 0,
+      endedCount: { PEER_UNKNOWN: 1 },
+    });
     expect(codes(client.lost)).toEqual(["HANDSHAKE_FAILED"]);
     expect(server.requests).toEqual([]);
   });
   test("a client of another cluster", async () => {
     const server = await listen();
     const client = dial(server.port, { identity: identityOf("a", 1, new Uint8Array(32).fill(8)) });
-    await until(() => client.lost.length === 1 && server.refused.length === 1, "both ends to see it");
+    await until(
+      () => client.lost.length === 1 && server.refused.length === 1,
+      "both ends to see it",
+    );
     expect(codes(server.refused)).toEqual(["HANDSHAKE_FAILED"]);
     expect(server.refused[0]?.message).toContain("not of this cluster");
     expect(codes(client.lost)).toEqual(["HANDSHAKE_FAILED"]);
@@ -34,7 +61,10 @@ describe("not let in", () => {
     const server = await listen({ identity: identityOf("b", 55) });
     const client = dial(server.port);
     client.send(1, ask(1));
-    await until(() => client.lost.length === 1 && server.refused.length === 1, "both ends to see it");
+    await until(
+      () => client.lost.length === 1 && server.refused.length === 1,
+      "both ends to see it",
+    );
     expect(codes(client.lost)).toEqual(["HANDSHAKE_FAILED"]);
     expect(codes(server.refused)).toEqual(["HANDSHAKE_FAILED"]);
     expect(server.requests).toEqual([]);
@@ -72,7 +102,9 @@ describe("not let in", () => {
     });
     await works(dial(middle.port));
     const raw = await rawSocket(server.port);
-    raw.socket.write(startClient(handshakeKeys(a.seed, cluster), keyOf(b), new Uint8Array(32).fill(3)).send);
+    raw.socket.write(
+      startClient(handshakeKeys(a.seed, cluster), keyOf(b), new Uint8Array(32).fill(3)).send,
+    );
     await until(() => raw.received.length === 64, "the server's hello");
     raw.socket.write(Buffer.concat([new Uint8Array(112), ...sent])); // a proof that fits another one-time key
     await until(() => raw.isClosed, "the end");
@@ -83,19 +115,47 @@ describe("not let in", () => {
 
 describe("an attacker on the path", () => {
   const flip = (frame: Uint8Array, at: number): Uint8Array => frame.with(at, frame[at]! ^ 1);
-  const announce = (length: number): Uint8Array => new Uint8Array(Buffer.from([length >>> 24, length >>> 16, length >>> 8, length]));
+  const announce = (length: number): Uint8Array =>
+    new Uint8Array(Buffer.from([length >>> 24, length >>> 16, length >>> 8, length]));
   let held: Uint8Array | null = null;
   /** Each acts on the third frame of one direction. */
-  const attacks: Record<string, { act: (frame: Uint8Array) => readonly Uint8Array[]; says: string }> = {
-    "a replayed frame": { act: (frame) => [frame, frame], says: "changed, repeated, left out or out of order" },
+  const attacks: Record<
+    string,
+    { act: (frame: Uint8Array) => readonly Uint8Array[]; says: string }
+  > = {
+    "a replayed frame": {
+      act: (frame) => [frame, frame],
+      says: "changed, repeated, left out or out of order",
+    },
     "a frame left out": { act: () => [], says: "changed, repeated, left out or out of order" },
-    "a flipped bit in the ciphertext": { act: (frame) => [flip(frame, 9)], says: "changed, repeated, left out or out of order" },
-    "a flipped bit in the tag": { act: (frame) => [flip(frame, frame.length - 1)], says: "changed, repeated, left out or out of order" },
-    "a frame announced shorter": { act: (frame) => [flip(frame, 3).with(3, frame[3]! - 1)], says: "changed, repeated, left out or out of order" },
-    "a truncated frame, and the next behind it": { act: (frame) => [frame.subarray(0, frame.length - 1)], says: "changed, repeated, left out or out of order" },
-    "an oversize frame announced": { act: () => [announce(16 * 1_024 * 1_024 + 1)], says: "a frame of 16777217 bytes is announced, at most 16777216" },
-    "the largest length announced": { act: () => [announce(0xffff_ffff)], says: "a frame of 4294967295 bytes is announced" },
-    "a frame too short for a tag": { act: () => [announce(15), new Uint8Array(15)], says: "15 bytes are no sealed frame" },
+    "a flipped bit in the ciphertext": {
+      act: (frame) => [flip(frame, 9)],
+      says: "changed, repeated, left out or out of order",
+    },
+    "a flipped bit in the tag": {
+      act: (frame) => [flip(frame, frame.length - 1)],
+      says: "changed, repeated, left out or out of order",
+    },
+    "a frame announced shorter": {
+      act: (frame) => [flip(frame, 3).with(3, frame[3]! - 1)],
+      says: "changed, repeated, left out or out of order",
+    },
+    "a truncated frame, and the next behind it": {
+      act: (frame) => [frame.subarray(0, frame.length - 1)],
+      says: "changed, repeated, left out or out of order",
+    },
+    "an oversize frame announced": {
+      act: () => [announce(16 * 1_024 * 1_024 + 1)],
+      says: "a frame of 16777217 bytes is announced, at most 16777216",
+    },
+    "the largest length announced": {
+      act: () => [announce(0xffff_ffff)],
+      says: "a frame of 4294967295 bytes is announced",
+    },
+    "a frame too short for a tag": {
+      act: () => [announce(15), new Uint8Array(15)],
+      says: "15 bytes are no sealed frame",
+    },
   };
   const attack =
     (on: "to-server" | "to-client", act: (frame: Uint8Array) => readonly Uint8Array[]): Meddle =>
@@ -110,7 +170,10 @@ describe("an attacker on the path", () => {
         const client = dial(middle.port);
         for (let i = 1; i <= 6; i++) client.send(i, ask(i));
         const seen = () => (direction === "to-server" ? server.refused : client.lost);
-        await until(() => client.lost.length === 1 && server.refused.length === 1, "both ends to see it");
+        await until(
+          () => client.lost.length === 1 && server.refused.length === 1,
+          "both ends to see it",
+        );
         expect(codes(seen())).toEqual(["FRAME_CORRUPT"]);
         expect(seen()[0]?.message).toContain(says);
         expect(server.stats().openCount).toBe(0);
@@ -166,7 +229,11 @@ describe("a member that keeps to no rule", () => {
     "a request id of 2^53": new Uint8Array([0, 32, 0, 0, 0, 0, 0, 0, ...requests.encode(ask(1))]),
     "a payload without a message": new Uint8Array(8),
     "a payload of one byte": new Uint8Array(1),
-    "a request with a byte too many": new Uint8Array([...new Uint8Array(8), ...requests.encode(ask(1)), 0]),
+    "a request with a byte too many": new Uint8Array([
+      ...new Uint8Array(8),
+      ...requests.encode(ask(1)),
+      0,
+    ]),
   };
   for (const [name, payload] of Object.entries(payloads))
     test(name, async () => {
@@ -180,7 +247,8 @@ describe("a member that keeps to no rule", () => {
   test("a good request before a bad one is still carried out, one behind it is not", async () => {
     const server = await listen();
     const peer = await member(server.port);
-    const good = (id: number) => peer.sealer.seal(new Uint8Array(8).with(7, id), requests.encode(ask(id)));
+    const good = (id: number) =>
+      peer.sealer.seal(new Uint8Array(8).with(7, id), requests.encode(ask(id)));
     peer.socket.write(Buffer.concat([good(1), peer.sealer.seal(new Uint8Array(3)), good(2)]));
     await until(() => peer.isClosed, "the end");
     expect(server.requests).toEqual([ask(1)]);
@@ -196,7 +264,10 @@ describe("those who never finish their handshake", () => {
     await works(dial(server.port));
     expect(server.stats()).toMatchObject({ openCount: 1 });
     expect(server.stats().halfOpenCount).toBeLessThanOrEqual(32);
-    await until(() => silent.filter(({ isClosed }) => isClosed).length >= 168, "the evicted to see it");
+    await until(
+      () => silent.filter(({ isClosed }) => isClosed).length >= 168,
+      "the evicted to see it",
+    );
   });
   test("a flood that goes on while good clients shake hands", async () => {
     const server = await listen(); // the shipped bounds: 64 arrive before a stranger is evicted, its hello comes long before
@@ -214,7 +285,9 @@ describe("those who never finish their handshake", () => {
   test("strangers are evicted before a half-proven peer that is older than all of them", async () => {
     const server = await listen({ limits: { halfOpenCountMax: 4 } });
     const proven = await rawSocket(server.port);
-    proven.socket.write(startClient(handshakeKeys(a.seed, cluster), keyOf(b), new Uint8Array(32).fill(3)).send);
+    proven.socket.write(
+      startClient(handshakeKeys(a.seed, cluster), keyOf(b), new Uint8Array(32).fill(3)).send,
+    );
     await until(() => proven.received.length === 64, "the server's hello");
     for (let i = 0; i < 20; i++) await rawSocket(server.port);
     await until(() => server.stats().evictedCount === 17, "17 evictions");
@@ -223,7 +296,11 @@ describe("those who never finish their handshake", () => {
   test("a byte now and then resets no deadline", async () => {
     const server = await listen({ limits: { handshakeMs: 250 } });
     const raw = await rawSocket(server.port);
-    const hello = startClient(handshakeKeys(a.seed, cluster), keyOf(b), new Uint8Array(32).fill(3)).send;
+    const hello = startClient(
+      handshakeKeys(a.seed, cluster),
+      keyOf(b),
+      new Uint8Array(32).fill(3),
+    ).send;
     let at = 0;
     for (; !raw.isClosed && at < hello.length - 1; at++) {
       raw.socket.write(hello.subarray(at, at + 1));
@@ -237,7 +314,9 @@ describe("those who never finish their handshake", () => {
   test("a client that stops after the first message", async () => {
     const server = await listen({ limits: { handshakeMs: 150 } });
     const raw = await rawSocket(server.port);
-    raw.socket.write(startClient(handshakeKeys(a.seed, cluster), keyOf(b), new Uint8Array(32).fill(3)).send);
+    raw.socket.write(
+      startClient(handshakeKeys(a.seed, cluster), keyOf(b), new Uint8Array(32).fill(3)).send,
+    );
     await until(() => raw.isClosed, "the end");
     expect(codes(server.refused)).toEqual(["TIMEOUT"]);
   });
@@ -255,7 +334,11 @@ describe("those who never finish their handshake", () => {
   test("more bytes than the handshake has, before its end", async () => {
     const server = await listen();
     const raw = await rawSocket(server.port);
-    const hello = startClient(handshakeKeys(a.seed, cluster), keyOf(b), new Uint8Array(32).fill(3)).send;
+    const hello = startClient(
+      handshakeKeys(a.seed, cluster),
+      keyOf(b),
+      new Uint8Array(32).fill(3),
+    ).send;
     raw.socket.write(Buffer.concat([hello, new Uint8Array(1_000_000)]));
     await until(() => raw.isClosed, "the end");
     expect(codes(server.refused)).toEqual(["HANDSHAKE_FAILED"]);

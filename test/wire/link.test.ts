@@ -3,14 +3,33 @@ import { afterEach, describe, expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 import { REKEY_LIMITS } from "../../src/engine/wire/sealed.ts";
-import { a, ask, b, type Client, cleanUp, dial, echo, HOST, hexOf, identityOf, kept, listen, log, member, until, wire, works } from "./net.ts";
+import {
+  a,
+  ask,
+  b,
+  type Client,
+  cleanUp,
+  dial,
+  echo,
+  HOST,
+  hexOf,
+  identityOf,
+  kept,
+  listen,
+  log,
+  member,
+  until,
+  wire,
+  works,
+} from "./net.ts";
 
 afterEach(cleanUp);
 
 /** Handlers that answer when told to. */
 function gate() {
   const waiting: (() => void)[] = [];
-  const onRequest = (_: unknown, body: Request): Promise<Answer> => new Promise((resolve) => waiting.push(() => resolve(echo(_, body))));
+  const onRequest = (_: unknown, body: Request): Promise<Answer> =>
+    new Promise((resolve) => waiting.push(() => resolve(echo(_, body))));
   const release = (count = waiting.length) => {
     for (const each of waiting.splice(0, count)) each();
   };
@@ -57,17 +76,31 @@ describe("requests and answers", () => {
   });
   test("messages of 1 MiB, both ways, many at once", async () => {
     const fill = (byte: number) => new Uint8Array(1_024 * 1_024).fill(byte);
-    const server = await listen({ onRequest: async (_, body) => ({ kind: "copy.piece", bytes: body.kind === "copy.entries" ? body.bundle : log }) });
+    const server = await listen({
+      onRequest: async (_, body) => ({
+        kind: "copy.piece",
+        bytes: body.kind === "copy.entries" ? body.bundle : log,
+      }),
+    });
     const client = dial(server.port);
-    for (let i = 0; i < 24; i++) client.send(i, { kind: "copy.entries", log, epoch: 1, start: i, bundle: fill(i) });
+    for (let i = 0; i < 24; i++)
+      client.send(i, { kind: "copy.entries", log, epoch: 1, start: i, bundle: fill(i) });
     await until(() => client.answers.length === 24, "24 answers");
-    for (const [id, answer] of client.answers) expect(answer.kind === "copy.piece" && Bun.deepEquals(answer.bytes, fill(id))).toBe(true);
+    for (const [id, answer] of client.answers)
+      expect(answer.kind === "copy.piece" && Bun.deepEquals(answer.bytes, fill(id))).toBe(true);
   });
   test("an EngineError of the handler becomes a refusal with its code", async () => {
-    const server = await listen({ onRequest: () => Promise.reject(new EngineError("LOG_BUSY", "7 entries wait, at most 6")) });
+    const server = await listen({
+      onRequest: () => Promise.reject(new EngineError("LOG_BUSY", "7 entries wait, at most 6")),
+    });
     const client = dial(server.port);
     await works(client);
-    expect(client.answers[0]?.[1]).toMatchObject({ kind: "refused", code: "LOG_BUSY", text: "7 entries wait, at most 6", retry: true });
+    expect(client.answers[0]?.[1]).toMatchObject({
+      kind: "refused",
+      code: "LOG_BUSY",
+      text: "7 entries wait, at most 6",
+      retry: true,
+    });
     expect(client.lost).toEqual([]);
   });
   test("any other error of the handler stops the process", async () => {
@@ -76,7 +109,11 @@ describe("requests and answers", () => {
       const server = await listen({ onRequest: async () => { throw new TypeError("a mistake of ours"); } });
       dial(server.port).send(1, ask(1));
       setTimeout(() => process.exit(0), 4000);`;
-    const child = Bun.spawn([process.execPath, "-e", script], { cwd: `${import.meta.dir}/../..`, stderr: "pipe", env: { ...process.env, BUN_BE_BUN: "1" } });
+    const child = Bun.spawn([process.execPath, "-e", script], {
+      cwd: `${import.meta.dir}/../..`,
+      stderr: "pipe",
+      env: { ...process.env, BUN_BE_BUN: "1" },
+    });
     expect(await new Response(child.stderr).text()).toContain("a mistake of ours");
     expect(await child.exited).toBe(1);
   });
@@ -132,7 +169,8 @@ describe("bounds", () => {
     const server = await listen({ onRequest, limits: { heldBytesMax: 2_000_000 } });
     const client = dial(server.port);
     const bundle = new Uint8Array(1_000_000);
-    for (let i = 0; i < 40; i++) client.send(i, { kind: "copy.entries", log, epoch: 1, start: i, bundle });
+    for (let i = 0; i < 40; i++)
+      client.send(i, { kind: "copy.entries", log, epoch: 1, start: i, bundle });
     await until(() => waiting.length === 2, "two requests");
     await Bun.sleep(100);
     expect(server.requests.length).toBe(2);
@@ -145,12 +183,16 @@ describe("bounds", () => {
   });
   test("answers that are not taken count too, and a peer that takes none is cut off", async () => {
     const piece: Answer = { kind: "copy.piece", bytes: new Uint8Array(1_000_000) };
-    const server = await listen({ onRequest: async () => piece, limits: { heldBytesMax: 3_000_000, stallMs: 300 } });
+    const server = await listen({
+      onRequest: async () => piece,
+      limits: { heldBytesMax: 3_000_000, stallMs: 300 },
+    });
     const deaf = await member(server.port);
     deaf.socket.pause();
     const { requests } = await import("../../src/engine/wire/messages.ts");
     // one read may bring all that may be in work at once, before the first answer counts: only what is more than that shows the bound
-    for (let i = 0; i < 200; i++) deaf.socket.write(deaf.sealer.seal(new Uint8Array(8).fill(i, 7), requests.encode(ask(i))));
+    for (let i = 0; i < 200; i++)
+      deaf.socket.write(deaf.sealer.seal(new Uint8Array(8).fill(i, 7), requests.encode(ask(i))));
     await until(() => server.refused.length === 1, "the end of the connection");
     expect(server.refused[0]).toMatchObject({ code: "TIMEOUT" });
     expect(server.refused[0]?.message).toContain("took nothing");
@@ -176,7 +218,10 @@ describe("bounds", () => {
       await works(client);
       clients.push(client);
     }
-    await until(() => server.stats().openCount === 3 && clients[1]?.lost.length === 1, "three connections");
+    await until(
+      () => server.stats().openCount === 3 && clients[1]?.lost.length === 1,
+      "three connections",
+    );
     expect(clients.map(({ lost }) => lost.length)).toEqual([1, 1, 0, 0, 0]);
     expect(server.stats().endedCount).toEqual({ UNAVAILABLE: 2 });
   });
@@ -265,7 +310,10 @@ describe("ends", () => {
     const client = dial(middle.port);
     await works(client);
     middle.cut();
-    await until(() => client.lost.length === 1 && server.refused.length === 1, "both ends to see it");
+    await until(
+      () => client.lost.length === 1 && server.refused.length === 1,
+      "both ends to see it",
+    );
     for (const reason of [client.lost[0], server.refused[0]]) {
       expect(reason?.code).toBe("UNAVAILABLE");
       expect(reason?.message).not.toContain("closed the link");
@@ -287,7 +335,13 @@ describe("ends", () => {
     expect(client.lost[0]?.message).toContain("request 2 was not answered within 2000 ms");
   });
   test("a question for which a whole store is read has no deadline, and its answer comes when it comes", async () => {
-    const verify: Request = { kind: "sync.verify-req", cluster: new Uint8Array(8), epoch: 2, birth: new Uint8Array(8), transfer: new Uint8Array(8) };
+    const verify: Request = {
+      kind: "sync.verify-req",
+      cluster: new Uint8Array(8),
+      epoch: 2,
+      birth: new Uint8Array(8),
+      transfer: new Uint8Array(8),
+    };
     const server = await listen({
       onRequest: async (from, body) => {
         if (body.kind === "sync.verify-req") await Bun.sleep(600);

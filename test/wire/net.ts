@@ -5,9 +5,24 @@
 import { connect, createServer, type Socket } from "node:net";
 import type { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
-import { type Link, type LinkIdentity, type LinkLimits, openLink } from "../../src/engine/node/link/link.ts";
-import { type Listener, type ListenOptions, listenLinks } from "../../src/engine/node/link/listener.ts";
-import { type Handshake, handshakeKeys, startClient, takeHandshake, wantedBytes } from "../../src/engine/wire/handshake.ts";
+import {
+  type Link,
+  type LinkIdentity,
+  type LinkLimits,
+  openLink,
+} from "../../src/engine/node/link/link.ts";
+import {
+  type Listener,
+  type ListenOptions,
+  listenLinks,
+} from "../../src/engine/node/link/listener.ts";
+import {
+  type Handshake,
+  handshakeKeys,
+  startClient,
+  takeHandshake,
+  wantedBytes,
+} from "../../src/engine/wire/handshake.ts";
 import { keyPairOf } from "../../src/engine/wire/identity.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 import { Opener, Sealer } from "../../src/engine/wire/sealed.ts";
@@ -25,10 +40,17 @@ export const keyOf = (identity: LinkIdentity): Uint8Array => keyPairOf(identity.
 export const hexOf = (identity: LinkIdentity): string => keyOf(identity).toHex();
 
 export const log = new Uint8Array(8);
-export const ask = (from: number): Request => ({ kind: "copy.missing", log, epoch: 1, from, to: from });
+export const ask = (from: number): Request => ({
+  kind: "copy.missing",
+  log,
+  epoch: 1,
+  from,
+  to: from,
+});
 export const kept = (count: number): Answer => ({ kind: "storage.kept", count });
 /** Answers `ask(n)` with `kept(n)`. */
-export const echo = async (_: unknown, body: Request): Promise<Answer> => kept(body.kind === "copy.missing" ? body.from : 0);
+export const echo = async (_: unknown, body: Request): Promise<Answer> =>
+  kept(body.kind === "copy.missing" ? body.from : 0);
 
 const cleanups: (() => Promise<void> | void)[] = [];
 /** For `afterEach`: closes all that the test opened. */
@@ -38,7 +60,8 @@ export async function cleanUp(): Promise<void> {
 
 /** Waits for a fact; fails after 30 s. */
 export async function until(holds: () => boolean, what: string): Promise<void> {
-  for (const end = performance.now() + 30_000; !holds(); await Bun.sleep(2)) if (performance.now() > end) throw new Error(`never came: ${what}`);
+  for (const end = performance.now() + 30_000; !holds(); await Bun.sleep(2))
+    if (performance.now() > end) throw new Error(`never came: ${what}`);
 }
 
 export type Server = Listener & { requests: Request[]; refused: EngineError[] };
@@ -64,7 +87,10 @@ export async function listen(options: Partial<ListenOptions> = {}): Promise<Serv
 }
 
 export type Client = Link & { answers: [requestId: number, body: Answer][]; lost: EngineError[] };
-export function dial(port: number, options: { identity?: LinkIdentity; peerKey?: Uint8Array; limits?: Partial<LinkLimits> } = {}): Client {
+export function dial(
+  port: number,
+  options: { identity?: LinkIdentity; peerKey?: Uint8Array; limits?: Partial<LinkLimits> } = {},
+): Client {
   const answered: [number, Answer][] = [];
   const lost: EngineError[] = [];
   const link = openLink({
@@ -78,13 +104,22 @@ export function dial(port: number, options: { identity?: LinkIdentity; peerKey?:
     ...options,
   });
   cleanups.push(() => link.close());
-  return { send: (id, body) => link.send(id, body), queuedBytes: () => link.queuedBytes(), close: () => link.close(), answers: answered, lost };
+  return {
+    send: (id, body) => link.send(id, body),
+    queuedBytes: () => link.queuedBytes(),
+    close: () => link.close(),
+    answers: answered,
+    lost,
+  };
 }
 
 /** Sends one request and waits for its answer: the link works. */
 export async function works(client: Client, requestId = 1): Promise<void> {
   client.send(requestId, ask(requestId));
-  await until(() => client.answers.some(([id]) => id === requestId) || client.lost.length > 0, "an answer");
+  await until(
+    () => client.answers.some(([id]) => id === requestId) || client.lost.length > 0,
+    "an answer",
+  );
   if (client.lost.length > 0) throw client.lost[0];
 }
 
@@ -111,7 +146,11 @@ export async function rawSocket(port: number): Promise<Raw> {
 export type Member = Raw & { sealer: Sealer; opener: Opener };
 export async function member(port: number, identity: LinkIdentity = a): Promise<Member> {
   const raw = await rawSocket(port);
-  const first = startClient(handshakeKeys(identity.seed, identity.cluster), keyOf(b), crypto.getRandomValues(new Uint8Array(32)));
+  const first = startClient(
+    handshakeKeys(identity.seed, identity.cluster),
+    keyOf(b),
+    crypto.getRandomValues(new Uint8Array(32)),
+  );
   raw.socket.write(first.send);
   let state: Handshake = first.next;
   while (state.phase !== "done") {
@@ -127,7 +166,11 @@ export async function member(port: number, identity: LinkIdentity = a): Promise<
 }
 
 /** What passes a wire: `to-server` and `to-client`, after the handshake cut into frames. */
-export type Meddle = (direction: "to-server" | "to-client", frame: Uint8Array, index: number) => readonly Uint8Array[];
+export type Meddle = (
+  direction: "to-server" | "to-client",
+  frame: Uint8Array,
+  index: number,
+) => readonly Uint8Array[];
 /** A wire to `port` that hands each sealed frame to `meddle` and passes on what it returns. */
 export async function wire(port: number, meddle: Meddle): Promise<{ port: number; cut(): void }> {
   const sockets: Socket[] = [];
@@ -149,7 +192,12 @@ export async function wire(port: number, meddle: Meddle): Promise<{ port: number
   return { port: address !== null && typeof address === "object" ? address.port : 0, cut };
 }
 
-function forward(from: Socket, to: Socket, handshakeBytes: number, meddle: (frame: Uint8Array, index: number) => readonly Uint8Array[]): void {
+function forward(
+  from: Socket,
+  to: Socket,
+  handshakeBytes: number,
+  meddle: (frame: Uint8Array, index: number) => readonly Uint8Array[],
+): void {
   let waiting = Buffer.alloc(0);
   let clear = handshakeBytes;
   let index = 0;

@@ -7,7 +7,11 @@ import { Opener, type RekeyLimits, Sealer, TAG_BYTES } from "../../src/engine/wi
 import { codeOf } from "../thrown.ts";
 import { hex, vectors } from "./vectors.ts";
 
-const vector = vectors<{ key: string; limits: RekeyLimits; frames: { plain: string; generation: number; counter: number; frame: string }[] }>("sealed");
+const vector = vectors<{
+  key: string;
+  limits: RekeyLimits;
+  frames: { plain: string; generation: number; counter: number; frame: string }[];
+}>("sealed");
 const key = new Uint8Array(32).fill(5);
 const limits: RekeyLimits = { framesPerKey: 4, bytesPerKey: 1_000 };
 /** The frame as the decoder hands it on: without its length. */
@@ -17,7 +21,11 @@ const sealAll = (plains: readonly Uint8Array[], by: RekeyLimits = limits): Uint8
   return plains.map((each) => bare(sealer.seal(each)));
 };
 
-const plains = fc.array(fc.uint8Array({ maxLength: 600 }), { minLength: 2, maxLength: 12, size: "max" });
+const plains = fc.array(fc.uint8Array({ maxLength: 600 }), {
+  minLength: 2,
+  maxLength: 12,
+  size: "max",
+});
 
 test("vectors: the same bytes, over two changes of key", () => {
   const sealer = new Sealer(hex(vector.key), vector.limits);
@@ -50,7 +58,10 @@ test("what was sealed opens in order, in parts or whole", () => {
     fc.property(plains, fc.nat(600), (list, at) => {
       const sealer = new Sealer(key, limits);
       const opener = new Opener(key, limits);
-      for (const plain of list) expect(opener.open(bare(sealer.seal(plain.subarray(0, at), plain.subarray(at)))).toHex()).toBe(plain.toHex());
+      for (const plain of list)
+        expect(
+          opener.open(bare(sealer.seal(plain.subarray(0, at), plain.subarray(at)))).toHex(),
+        ).toBe(plain.toHex());
     }),
     { numRuns: 100 },
   );
@@ -66,7 +77,8 @@ describe("refused, and nothing opens any more", () => {
         plain = opener.open(frame);
       } catch (error) {
         expect(error).toMatchObject({ name: "EngineError", code: "FRAME_CORRUPT" });
-        for (const each of sealAll(list)) expect(codeOf(() => opener.open(each))).toBe("FRAME_CORRUPT");
+        for (const each of sealAll(list))
+          expect(codeOf(() => opener.open(each))).toBe("FRAME_CORRUPT");
         return i;
       }
       expect(plain.toHex()).toBe(list[i]!.toHex());
@@ -91,7 +103,9 @@ describe("refused, and nothing opens any more", () => {
       fc.property(plains, at, at, fc.boolean(), (list, index, cut, longer) => {
         const frames = sealAll(list);
         const i = index % frames.length;
-        frames[i] = longer ? new Uint8Array([...frames[i]!, 0]) : frames[i]!.slice(0, cut % frames[i]!.length);
+        frames[i] = longer
+          ? new Uint8Array([...frames[i]!, 0])
+          : frames[i]!.slice(0, cut % frames[i]!.length);
         expect(openUntilRefused(frames, list)).toBe(i);
       }),
       { numRuns: 200 },
@@ -138,7 +152,11 @@ describe("refused, and nothing opens any more", () => {
   test("a frame that was sealed under another length", async () => {
     const imported = await crypto.subtle.importKey("raw", key, "AES-GCM", false, ["encrypt"]);
     const sealedUnder = async (length: number) => {
-      const options = { name: "AES-GCM", iv: new Uint8Array(12), additionalData: new Uint8Array([0, 0, 0, length]) };
+      const options = {
+        name: "AES-GCM",
+        iv: new Uint8Array(12),
+        additionalData: new Uint8Array([0, 0, 0, length]),
+      };
       return new Uint8Array(await crypto.subtle.encrypt(options, imported, new Uint8Array(10)));
     };
     expect(new Opener(key, limits).open(await sealedUnder(26))).toEqual(new Uint8Array(10));
@@ -166,8 +184,14 @@ test("no two frames are sealed under one key and nonce: equal plaintexts all loo
 
 test("the change of key comes by frames, and by bytes", () => {
   const byBytes = sealAll([new Uint8Array(1_000), new Uint8Array(1)]);
-  const byFrames = sealAll([new Uint8Array(1), new Uint8Array(1)], { framesPerKey: 1, bytesPerKey: 1_000 });
-  const never = sealAll([new Uint8Array(1_000), new Uint8Array(1)], { framesPerKey: 9, bytesPerKey: 9_000 });
+  const byFrames = sealAll([new Uint8Array(1), new Uint8Array(1)], {
+    framesPerKey: 1,
+    bytesPerKey: 1_000,
+  });
+  const never = sealAll([new Uint8Array(1_000), new Uint8Array(1)], {
+    framesPerKey: 9,
+    bytesPerKey: 9_000,
+  });
   expect(byBytes[1]).toEqual(byFrames[1]!); // generation 1, counter 0 in both
   expect(byBytes[1]).not.toEqual(never[1]!);
 });

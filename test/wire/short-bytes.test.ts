@@ -9,8 +9,17 @@ const bytes = fc
   .map(([length, first]) => new Uint8Array(length).map((_, at) => (first + at) % 251));
 
 test("text is UTF-8, be it ASCII or not", () => {
-  const text = fc.tuple(fc.string({ maxLength: 50, size: "max" }), fc.constantFrom("", "\x7f", "\x80", "é", "€", "\ud800"));
-  fc.assert(fc.property(text, (parts) => void expect(utf8(parts.join(""))).toEqual(new TextEncoder().encode(parts.join("")))));
+  const text = fc.tuple(
+    fc.string({ maxLength: 50, size: "max" }),
+    fc.constantFrom("", "\x7f", "\x80", "é", "€", "\ud800"),
+  );
+  fc.assert(
+    fc.property(
+      text,
+      (parts) =>
+        void expect(utf8(parts.join(""))).toEqual(new TextEncoder().encode(parts.join(""))),
+    ),
+  );
 });
 
 test("a piece of a Buffer is a plain array of its bytes", () => {
@@ -34,7 +43,8 @@ test("writers that are at work together, or later, leave each other's bytes alon
         return single.done();
       });
       const written = [[copying.done()], [...lent, lending.done()], singles];
-      for (const pieces of written) expect(Buffer.concat(parts).equals(joinBytes(pieces))).toBe(true);
+      for (const pieces of written)
+        expect(Buffer.concat(parts).equals(joinBytes(pieces))).toBe(true);
     }),
   );
 });

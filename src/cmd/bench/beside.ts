@@ -18,14 +18,23 @@ export type Beside<T> = {
 /** Throws BAD_OPTION where it failed or said something else. */
 export async function runBeside<T>({ command, env, signal, wants, read }: Beside<T>): Promise<T> {
   signal.throwIfAborted();
-  const child = Bun.spawn(["/bin/sh", "-c", command], { stdin: "ignore", stdout: "pipe", stderr: "inherit", env: { ...process.env, ...env } });
+  const child = Bun.spawn(["/bin/sh", "-c", command], {
+    stdin: "ignore",
+    stdout: "pipe",
+    stderr: "inherit",
+    env: { ...process.env, ...env },
+  });
   const stop = (): void => void stopCommand(child); // the end of its output says that all of them are gone
   signal.addEventListener("abort", stop, { once: true });
   const [stdout, status] = await Promise.all([child.stdout.text(), child.exited]);
   signal.removeEventListener("abort", stop);
   signal.throwIfAborted();
   const found = status === 0 ? read(parsed(stdout.trimEnd().split("\n").at(-1) ?? "")) : null;
-  if (found === null) throw new EngineError("BAD_OPTION", `--beside ${command}: ended with ${status}, and no line with ${wants}`);
+  if (found === null)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--beside ${command}: ended with ${status}, and no line with ${wants}`,
+    );
   return found;
 }
 

@@ -10,9 +10,20 @@ import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
 
-export type BenchNode = { readonly id: string; readonly pid: number; readonly dir: string; readonly admin: string; readonly log: string };
+export type BenchNode = {
+  readonly id: string;
+  readonly pid: number;
+  readonly dir: string;
+  readonly admin: string;
+  readonly log: string;
+};
 /** How far the log is, in entries; of several copies, the one furthest behind. */
-export type Reached = { readonly sequenced: number; readonly verified: number; readonly signed: number; readonly published: number };
+export type Reached = {
+  readonly sequenced: number;
+  readonly verified: number;
+  readonly signed: number;
+  readonly published: number;
+};
 
 const NODES = 3;
 /** `up` ends its nodes within its own time, or is killed with them. */
@@ -28,7 +39,11 @@ export class BenchCluster implements AsyncDisposable {
   private readonly child: Bun.Subprocess<"pipe", "pipe", "inherit">;
   private isStopped = false;
 
-  private constructor(folder: string, child: Bun.Subprocess<"pipe", "pipe", "inherit">, { nodes, log }: Ready) {
+  private constructor(
+    folder: string,
+    child: Bun.Subprocess<"pipe", "pipe", "inherit">,
+    { nodes, log }: Ready,
+  ) {
     this.folder = folder;
     this.child = child;
     this.pid = child.pid;
@@ -39,15 +54,32 @@ export class BenchCluster implements AsyncDisposable {
   /** A cluster with nothing in its log or its store; `words` are further options of `up`. */
   static async start(...words: readonly string[]): Promise<BenchCluster> {
     const folder = await mkdtemp(join(tmpdir(), "cairn-bench-"));
-    const up = ["up", "--data", join(folder, "data"), "--nodes", String(NODES), ...words, "--stdin", "--json"];
+    const up = [
+      "up",
+      "--data",
+      join(folder, "data"),
+      "--nodes",
+      String(NODES),
+      ...words,
+      "--stdin",
+      "--json",
+    ];
     const env = { ...selfEnvironment(), XDG_STATE_HOME: join(folder, "state") };
-    const child = Bun.spawn(selfCommand(...up), { stdin: "pipe", stdout: "pipe", stderr: "inherit", env });
+    const child = Bun.spawn(selfCommand(...up), {
+      stdin: "pipe",
+      stdout: "pipe",
+      stderr: "inherit",
+      env,
+    });
     const ready = parseReady(await firstLine(child.stdout));
     if (ready !== null) return new BenchCluster(folder, child, ready);
     child.kill("SIGTERM");
     await child.exited;
     await rm(folder, { recursive: true, force: true });
-    throw new EngineError("UNAVAILABLE", `the bench's cluster did not start: up ended with ${child.exitCode ?? child.signalCode}`);
+    throw new EngineError(
+      "UNAVAILABLE",
+      `the bench's cluster did not start: up ended with ${child.exitCode ?? child.signalCode}`,
+    );
   }
 
   /** From the primary's files and its frontends' checkpoints. */
@@ -88,7 +120,12 @@ type Ready = { readonly nodes: readonly BenchNode[]; readonly log: { readonly vk
 function parseReady(line: string): Ready | null {
   try {
     const value: unknown = JSON.parse(line);
-    return typeof value === "object" && value !== null && "event" in value && value.event === "ready" ? (value as unknown as Ready) : null; // of this very program
+    return typeof value === "object" &&
+      value !== null &&
+      "event" in value &&
+      value.event === "ready"
+      ? (value as unknown as Ready)
+      : null; // of this very program
   } catch {
     return null; // its error is on stderr
   }

@@ -16,6 +16,7 @@ export type Waits = { readonly p50Ms: number; readonly p99Ms: number };
 /** Of milliseconds, to the thousandth: the least value that so large a share of all does not exceed. */
 export function waitsOf(valuesMs: readonly number[]): Waits {
   const sorted = valuesMs.toSorted((a, b) => a - b);
-  const at = (share: number): number => Math.round((sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? 0) * 1_000) / 1_000;
+  const at = (share: number): number =>
+    Math.round((sorted[Math.max(0, Math.ceil(sorted.length * share) - 1)] ?? 0) * 1_000) / 1_000;
   return { p50Ms: at(0.5), p99Ms: at(0.99) };
 }

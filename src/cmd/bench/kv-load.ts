@@ -13,7 +13,12 @@ export const MEASURED = ["put1", "put64", "read1", "read64"] as const;
 export type Measured = (typeof MEASURED)[number];
 export type KvNumbers = Readonly<Record<Measured, Rate>>;
 
-type Load = { readonly urls: readonly string[]; readonly bytes: number; readonly seconds: number; readonly signal: AbortSignal };
+type Load = {
+  readonly urls: readonly string[];
+  readonly bytes: number;
+  readonly seconds: number;
+  readonly signal: AbortSignal;
+};
 
 const KEYS = 10_000;
 const CLIENTS = 64;
@@ -29,8 +34,10 @@ const POLL_MS = 50;
 /** Writes and reads, by one client and by many. The first URL is the leader's; several are taken in turn. */
 export async function loadKv(load: Load): Promise<KvNumbers> {
   const value = crypto.getRandomValues(new Uint8Array(load.bytes));
-  const put = (url: string, key: number): Promise<void> => ask(`${url}/kv/${keyOf(key)}`, { method: "PUT", body: value }, load.signal);
-  const read = (url: string, key: number): Promise<void> => ask(`${url}/kv/${keyOf(key)}`, { method: "GET" }, load.signal);
+  const put = (url: string, key: number): Promise<void> =>
+    ask(`${url}/kv/${keyOf(key)}`, { method: "PUT", body: value }, load.signal);
+  const read = (url: string, key: number): Promise<void> =>
+    ask(`${url}/kv/${keyOf(key)}`, { method: "GET" }, load.signal);
   await fill(load, put);
   const put1 = await measure(load, 1, put);
   const put64 = await measure(load, CLIENTS, put);
@@ -79,7 +86,11 @@ async function ask(
   try {
     const answer = await fetch(url, { ...init, signal: timer.signal });
     const body = await answer.arrayBuffer();
-    if (!answer.ok) throw new EngineError("UNAVAILABLE", `${init.method} ${url} answered ${answer.status}: ${new TextDecoder().decode(body.slice(0, 300))}`);
+    if (!answer.ok)
+      throw new EngineError(
+        "UNAVAILABLE",
+        `${init.method} ${url} answered ${answer.status}: ${new TextDecoder().decode(body.slice(0, 300))}`,
+      );
   } finally {
     clearTimeout(late);
   }
@@ -88,22 +99,44 @@ async function ask(
 // ------------------------------------------------------------------ the leader, and its end
 
 /** The node that leads, once every node is ready and follows it. */
-export async function leaderOf(cluster: BenchCluster, signal: AbortSignal): Promise<BenchNode & { readonly livePid: number }> {
-  for (const untilMs = performance.now() + BACK_MS; performance.now() < untilMs; await Bun.sleep(POLL_MS)) {
+export async function leaderOf(
+  cluster: BenchCluster,
+  signal: AbortSignal,
+): Promise<BenchNode & { readonly livePid: number }> {
+  for (
+    const untilMs = performance.now() + BACK_MS;
+    performance.now() < untilMs;
+    await Bun.sleep(POLL_MS)
+  ) {
     signal.throwIfAborted();
     const seen = await Promise.all(cluster.nodes.map(statusOf));
     const leader = cluster.nodes.find(({ id }) => seen.every((status) => status?.leader === id));
     const found = seen.find((status) => status?.id === leader?.id);
-    if (leader !== undefined && found !== undefined && found !== null) return { ...leader, livePid: found.pid };
+    if (leader !== undefined && found !== undefined && found !== null)
+      return { ...leader, livePid: found.pid };
   }
-  throw new EngineError("TIMEOUT", `the bench's nodes did not follow one leader within ${BACK_MS} ms`);
+  throw new EngineError(
+    "TIMEOUT",
+    `the bench's nodes did not follow one leader within ${BACK_MS} ms`,
+  );
 }
 
-type Status = { readonly id: string; readonly pid: number; readonly ready: boolean; readonly paxos?: { readonly leader: string | null } };
+type Status = {
+  readonly id: string;
+  readonly pid: number;
+  readonly ready: boolean;
+  readonly paxos?: { readonly leader: string | null };
+};
 
-async function statusOf({ admin }: BenchNode): Promise<{ readonly id: string; readonly pid: number; readonly leader: string | null } | null> {
+async function statusOf({ admin }: BenchNode): Promise<{
+  readonly id: string;
+  readonly pid: number;
+  readonly leader: string | null;
+} | null> {
   try {
-    const { id, pid, ready, paxos } = (await (await fetch(`${admin}/status`, { signal: AbortSignal.timeout(TRY_MS) })).json()) as Status; // our own daemon's
+    const { id, pid, ready, paxos } = (await (
+      await fetch(`${admin}/status`, { signal: AbortSignal.timeout(TRY_MS) })
+    ).json()) as Status; // our own daemon's
     return ready ? { id, pid, leader: paxos?.leader ?? null } : null;
   } catch {
     return null; // it starts, or died
@@ -115,7 +148,12 @@ export async function killLeader(cluster: BenchCluster, signal: AbortSignal): Pr
   const leader = await leaderOf(cluster, signal);
   const left = cluster.nodes.filter(({ id }) => id !== leader.id);
   const write = (node: BenchNode, withinMs = TRY_MS): Promise<void> =>
-    ask(`${node.admin}/kv/${keyOf(0)}`, { method: "PUT", body: new Uint8Array(1) }, signal, withinMs);
+    ask(
+      `${node.admin}/kv/${keyOf(0)}`,
+      { method: "PUT", body: new Uint8Array(1) },
+      signal,
+      withinMs,
+    );
   await Promise.all(left.map((node) => write(node, REQUEST_MS))); // one of them may just have come back
   const beganMs = performance.now();
   process.kill(leader.livePid, "SIGKILL");
@@ -131,6 +169,10 @@ export async function killLeader(cluster: BenchCluster, signal: AbortSignal): Pr
   };
   await Promise.all(left.map(client));
   signal.throwIfAborted();
-  if (wroteMs === null) throw new EngineError("TIMEOUT", `no write was acknowledged within ${BACK_MS} ms of the leader's death`);
+  if (wroteMs === null)
+    throw new EngineError(
+      "TIMEOUT",
+      `no write was acknowledged within ${BACK_MS} ms of the leader's death`,
+    );
   return Math.round(wroteMs);
 }

@@ -38,7 +38,10 @@ export type Load = {
 /** Resolves when every entry has its receipt. */
 export async function submitAll(load: Load): Promise<void> {
   let next = load.from;
-  const perAdd = Math.max(1, Math.min(ADD_COUNT_MAX, Math.floor(ADD_BYTES_MAX / (LENGTH_BYTES + load.entryBytes))));
+  const perAdd = Math.max(
+    1,
+    Math.min(ADD_COUNT_MAX, Math.floor(ADD_BYTES_MAX / (LENGTH_BYTES + load.entryBytes))),
+  );
   const connection = async (node: BenchNode): Promise<void> => {
     const bundle = emptyBundle(perAdd, load.entryBytes);
     while (next < load.to) {
@@ -49,34 +52,60 @@ export async function submitAll(load: Load): Promise<void> {
       }
       const from = next;
       next = Math.min(load.to, from + perAdd);
-      await post(`${node.log}/add-many?receipts=batch`, numbered(bundle, load.entryBytes, from, next), next - from, load.signal);
+      await post(
+        `${node.log}/add-many?receipts=batch`,
+        numbered(bundle, load.entryBytes, from, next),
+        next - from,
+        load.signal,
+      );
     }
   };
-  await Promise.all(load.nodes.flatMap((node) => Array.from({ length: CONNECTIONS_PER_NODE }, () => connection(node))));
+  await Promise.all(
+    load.nodes.flatMap((node) =>
+      Array.from({ length: CONNECTIONS_PER_NODE }, () => connection(node)),
+    ),
+  );
 }
 
 /** Milliseconds from submit to receipt, and from submit to a proof in a signed head, of single entries, ten of each a second. */
-export async function timeSingles(load: Omit<Load, "to" | "published">, count: number): Promise<{ readonly addMs: number[]; readonly signedMs: number[] }> {
+export async function timeSingles(
+  load: Omit<Load, "to" | "published">,
+  count: number,
+): Promise<{ readonly addMs: number[]; readonly signedMs: number[] }> {
   const pairs: Promise<[addMs: number, signedMs: number]>[] = [];
   for (let i = 0; i < count; i++) {
     load.signal.throwIfAborted();
     const { log } = load.nodes[i % load.nodes.length] as BenchNode;
     const number = load.from + 2 * i;
     const [first, second] = [single(number, load.entryBytes), single(number + 1, load.entryBytes)];
-    pairs.push(Promise.all([timed(`${log}/add`, first, load.signal), timed(`${log}/add?wait=signed&timeoutMs=30000`, second, load.signal)]));
+    pairs.push(
+      Promise.all([
+        timed(`${log}/add`, first, load.signal),
+        timed(`${log}/add?wait=signed&timeoutMs=30000`, second, load.signal),
+      ]),
+    );
     await Bun.sleep(SINGLE_EVERY_MS);
   }
   const times = await Promise.all(pairs);
   return { addMs: times.map(([addMs]) => addMs), signedMs: times.map(([, signedMs]) => signedMs) };
 }
 
-async function timed(url: string, entry: Uint8Array<ArrayBuffer>, signal: AbortSignal): Promise<number> {
+async function timed(
+  url: string,
+  entry: Uint8Array<ArrayBuffer>,
+  signal: AbortSignal,
+): Promise<number> {
   const startedMs = performance.now();
   await post(url, entry, 1, signal);
   return performance.now() - startedMs;
 }
 
-async function post(url: string, body: Uint8Array<ArrayBuffer>, count: number, stop: AbortSignal): Promise<void> {
+async function post(
+  url: string,
+  body: Uint8Array<ArrayBuffer>,
+  count: number,
+  stop: AbortSignal,
+): Promise<void> {
   const signal = AbortSignal.any([stop, AbortSignal.timeout(REQUEST_MS)]);
   for (;;) {
     const answer = await fetch(url, { method: "POST", body, signal });
@@ -85,9 +114,17 @@ async function post(url: string, body: Uint8Array<ArrayBuffer>, count: number, s
       await Bun.sleep(BUSY_MS);
       continue;
     }
-    if (!answer.ok) throw new EngineError("UNAVAILABLE", `${url} answered ${answer.status}: ${new TextDecoder().decode(got.subarray(0, 500))}`);
+    if (!answer.ok)
+      throw new EngineError(
+        "UNAVAILABLE",
+        `${url} answered ${answer.status}: ${new TextDecoder().decode(got.subarray(0, 500))}`,
+      );
     const receipts = url.endsWith("receipts=batch") ? batchReceiptCount(got) : lineCount(got);
-    if (receipts !== count) throw new EngineError("UNAVAILABLE", `${url} answered ${receipts} receipts for ${count} entries`);
+    if (receipts !== count)
+      throw new EngineError(
+        "UNAVAILABLE",
+        `${url} answered ${receipts} receipts for ${count} entries`,
+      );
     return;
   }
 }
@@ -115,13 +152,20 @@ function single(number: number, entryBytes: number): Uint8Array<ArrayBuffer> {
 function emptyBundle(count: number, entryBytes: number): Uint8Array<ArrayBuffer> {
   const bundle = new Uint8Array(count * (LENGTH_BYTES + entryBytes)).fill(0x2e);
   const view = viewOf(bundle);
-  for (let at = 0; at < bundle.length; at += LENGTH_BYTES + entryBytes) view.setUint16(at, entryBytes);
+  for (let at = 0; at < bundle.length; at += LENGTH_BYTES + entryBytes)
+    view.setUint16(at, entryBytes);
   return bundle;
 }
 
 /** Entries `[from, to)` in a buffer made for as many or more. */
-function numbered(bundle: Uint8Array<ArrayBuffer>, entryBytes: number, from: number, to: number): Uint8Array<ArrayBuffer> {
+function numbered(
+  bundle: Uint8Array<ArrayBuffer>,
+  entryBytes: number,
+  from: number,
+  to: number,
+): Uint8Array<ArrayBuffer> {
   let at = 0;
-  for (let number = from; number < to; number++, at += LENGTH_BYTES + entryBytes) writeU64be(bundle, at + LENGTH_BYTES, number);
+  for (let number = from; number < to; number++, at += LENGTH_BYTES + entryBytes)
+    writeU64be(bundle, at + LENGTH_BYTES, number);
   return bundle.subarray(0, at);
 }

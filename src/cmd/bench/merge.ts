@@ -36,7 +36,12 @@ export type MergeBench = MergeSettings & {
 };
 
 /** A tenth of the way: what the cluster had taken so far; memory is the largest process's peak within that tenth. */
-type Tenth = { readonly entries: number; readonly seconds: number; readonly cpuMicrosPerEntry: number; readonly peakMemoryBytes: number };
+type Tenth = {
+  readonly entries: number;
+  readonly seconds: number;
+  readonly cpuMicrosPerEntry: number;
+  readonly peakMemoryBytes: number;
+};
 
 /** The keys that both sides of a comparison have come first. */
 export type MergeNumbers = {
@@ -64,7 +69,9 @@ export type MergeNumbers = {
   readonly loadBefore: number;
   readonly loadAfter: number;
 };
-export type MergeRound = MergeNumbers | { readonly verified: false; readonly fsck: Readonly<Record<string, string>> };
+export type MergeRound =
+  | MergeNumbers
+  | { readonly verified: false; readonly fsck: Readonly<Record<string, string>> };
 
 const POLL_MS = 25;
 /** No entry moved for so long: the cluster hangs, and the round is over. */
@@ -73,7 +80,12 @@ const STUCK_SECONDS = 60;
 export async function runMergeRound(bench: MergeBench): Promise<MergeRound> {
   const loadBefore = loadavg()[0] ?? 0;
   const { k, storagequorum } = bench;
-  await using cluster = await BenchCluster.start("--backupquorum", String(k), "--storagequorum", String(storagequorum));
+  await using cluster = await BenchCluster.start(
+    "--backupquorum",
+    String(k),
+    "--storagequorum",
+    String(storagequorum),
+  );
   const { nodes } = cluster;
   const load = { nodes, entryBytes: bench.bytes, signal: bench.signal };
   await race(bench, cluster, { ...load, from: 0, to: bench.warmUp }, () => {});
@@ -85,7 +97,14 @@ export async function runMergeRound(bench: MergeBench): Promise<MergeRound> {
   bench.note("fsck of a frontend, then of each disk");
   const fsck = await checkAll(bench, cluster);
   if (Object.values(fsck).some((verdict) => verdict !== "ok")) return { verified: false, fsck };
-  return { ...measured, addMs: waitsOf(singles.addMs), submitToSignedMs: waitsOf(singles.signedMs), fsck, loadBefore, loadAfter };
+  return {
+    ...measured,
+    addMs: waitsOf(singles.addMs),
+    submitToSignedMs: waitsOf(singles.signedMs),
+    fsck,
+    loadBefore,
+    loadAfter,
+  };
 }
 
 // ------------------------------------------------------------------ the race
@@ -94,9 +113,17 @@ type Stage = "submitted" | keyof Reached;
 type Work = Omit<Load, "published">;
 /** When each stage had all entries, in seconds from the first submit. */
 type Times = Readonly<Record<Stage, number>>;
-type Measured = Omit<MergeNumbers, "addMs" | "submitToSignedMs" | "fsck" | "loadBefore" | "loadAfter">;
+type Measured = Omit<
+  MergeNumbers,
+  "addMs" | "submitToSignedMs" | "fsck" | "loadBefore" | "loadAfter"
+>;
 
-async function measure(bench: MergeBench, cluster: BenchCluster, watch: UsageWatch, work: Work): Promise<Measured> {
+async function measure(
+  bench: MergeBench,
+  cluster: BenchCluster,
+  watch: UsageWatch,
+  work: Work,
+): Promise<Measured> {
   const before = watch.byPart();
   watch.peakSinceLast();
   const clientBefore = ownCpuMicros();
@@ -112,7 +139,11 @@ async function measure(bench: MergeBench, cluster: BenchCluster, watch: UsageWat
       `${entries} published after ${sinceSeconds.toFixed(1)} s, ${cpuMicrosPerEntry} µs CPU an entry, largest process ${part} with ${mebibytes(peakMemoryBytes)} MiB`,
     );
   });
-  const { parts, cpuMicrosPerEntry, peakMemoryBytes, writtenBytesPerEntry } = costs(before, watch.byPart(), bench.entries);
+  const { parts, cpuMicrosPerEntry, peakMemoryBytes, writtenBytesPerEntry } = costs(
+    before,
+    watch.byPart(),
+    bench.entries,
+  );
   const rate = (stage: Stage): number => hundredths(bench.entries / seconds[stage]);
   return {
     entries: bench.entries,
@@ -132,15 +163,24 @@ async function measure(bench: MergeBench, cluster: BenchCluster, watch: UsageWat
       published: rate("published"),
     },
     clientCpuMicrosPerEntry: hundredths((ownCpuMicros() - clientBefore) / bench.entries),
-    cpuMicrosPerEntryByPart: Object.fromEntries([...parts].map(([part, usage]) => [part, hundredths(usage.cpuMicros / bench.entries)])),
-    peakMemoryBytesByPart: Object.fromEntries([...parts].map(([part, usage]) => [part, usage.peakBytes])),
+    cpuMicrosPerEntryByPart: Object.fromEntries(
+      [...parts].map(([part, usage]) => [part, hundredths(usage.cpuMicros / bench.entries)]),
+    ),
+    peakMemoryBytesByPart: Object.fromEntries(
+      [...parts].map(([part, usage]) => [part, usage.peakBytes]),
+    ),
     writtenBytesPerEntry,
     tenths,
   };
 }
 
 /** Submits the work and looks until every frontend serves all of it. */
-async function race(bench: MergeBench, cluster: BenchCluster, work: Work, onPublished: (count: number, sinceSeconds: number) => void): Promise<Times> {
+async function race(
+  bench: MergeBench,
+  cluster: BenchCluster,
+  work: Work,
+  onPublished: (count: number, sinceSeconds: number) => void,
+): Promise<Times> {
   const startedMs = performance.now();
   const since = (): number => (performance.now() - startedMs) / 1_000;
   const seconds = { submitted: 0, sequenced: 0, verified: 0, signed: 0, published: 0 };
@@ -153,11 +193,15 @@ async function race(bench: MergeBench, cluster: BenchCluster, work: Work, onPubl
     while (published < work.to) {
       bench.signal.throwIfAborted();
       const reached = await cluster.reached();
-      for (const stage of ["sequenced", "verified", "signed", "published"] as const) if (reached[stage] >= work.to) seconds[stage] ||= since();
+      for (const stage of ["sequenced", "verified", "signed", "published"] as const)
+        if (reached[stage] >= work.to) seconds[stage] ||= since();
       const sum = reached.sequenced + reached.verified + reached.signed + reached.published;
       if (sum > moved.sum) moved = { sum, at: since() };
       if (since() - moved.at > STUCK_SECONDS)
-        throw new EngineError("TIMEOUT", `nothing moved for ${STUCK_SECONDS} s: ${JSON.stringify(reached)} of ${work.to}, ${cluster.latched()}`);
+        throw new EngineError(
+          "TIMEOUT",
+          `nothing moved for ${STUCK_SECONDS} s: ${JSON.stringify(reached)} of ${work.to}, ${cluster.latched()}`,
+        );
       if (reached.published > published) onPublished(reached.published, since());
       published = Math.max(published, reached.published);
       await Bun.sleep(POLL_MS);
@@ -174,20 +218,33 @@ type Costs = {
   readonly writtenBytesPerEntry: number;
 };
 
-function costs(before: ReadonlyMap<string, Usage>, after: ReadonlyMap<string, Usage>, entries: number): Costs {
+function costs(
+  before: ReadonlyMap<string, Usage>,
+  after: ReadonlyMap<string, Usage>,
+  entries: number,
+): Costs {
   const parts = new Map<string, Usage>();
   let cpuMicros = 0;
   let writtenBytes = 0;
   let peakMemoryBytes = 0;
   for (const [part, usage] of [...after].sort(([a], [b]) => (a < b ? -1 : 1))) {
     const was = before.get(part);
-    const spent = { ...usage, cpuMicros: usage.cpuMicros - (was?.cpuMicros ?? 0), writtenBytes: usage.writtenBytes - (was?.writtenBytes ?? 0) };
+    const spent = {
+      ...usage,
+      cpuMicros: usage.cpuMicros - (was?.cpuMicros ?? 0),
+      writtenBytes: usage.writtenBytes - (was?.writtenBytes ?? 0),
+    };
     parts.set(part, spent);
     cpuMicros += spent.cpuMicros;
     writtenBytes += spent.writtenBytes;
     peakMemoryBytes = Math.max(peakMemoryBytes, usage.peakBytes);
   }
-  return { parts, cpuMicrosPerEntry: hundredths(cpuMicros / entries), peakMemoryBytes, writtenBytesPerEntry: hundredths(writtenBytes / entries) };
+  return {
+    parts,
+    cpuMicrosPerEntry: hundredths(cpuMicros / entries),
+    peakMemoryBytes,
+    writtenBytesPerEntry: hundredths(writtenBytes / entries),
+  };
 }
 
 const mebibytes = (bytes: number): number => Math.round(bytes / 2 ** 20);
@@ -199,15 +256,22 @@ async function checkAll(bench: MergeBench, cluster: BenchCluster): Promise<Recor
   const vkey = parseVkey(cluster.vkey);
   const last = cluster.nodes[cluster.nodes.length - 1] as BenchNode;
   const fsck: Record<string, string> = {};
-  fsck[`frontend ${last.id}`] = await verdict(bench, () => verifyLog(httpSource(last.log), { vkey }));
+  fsck[`frontend ${last.id}`] = await verdict(bench, () =>
+    verifyLog(httpSource(last.log), { vkey }),
+  );
   await cluster.stop();
   await bench.beforeCheck?.(cluster.nodes);
   for (const [at, node] of cluster.nodes.entries())
-    fsck[`${at === 0 ? "primary" : "secondary"} ${node.id}`] = await verdict(bench, () => verifyDisk(node, vkey));
+    fsck[`${at === 0 ? "primary" : "secondary"} ${node.id}`] = await verdict(bench, () =>
+      verifyDisk(node, vkey),
+    );
   return fsck;
 }
 
-async function verdict(bench: MergeBench, check: () => ReturnType<typeof verifyLog>): Promise<string> {
+async function verdict(
+  bench: MergeBench,
+  check: () => ReturnType<typeof verifyLog>,
+): Promise<string> {
   bench.signal.throwIfAborted();
   try {
     const { checkpoint } = await check();

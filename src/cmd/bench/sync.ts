@@ -14,7 +14,9 @@ import { BenchCluster, type BenchNode } from "./cluster.ts";
 import { hundredths, median, type Waits, waitsOf } from "./figures.ts";
 import { leaderOf } from "./kv-load.ts";
 
-export type SyncOptions = Readonly<Record<"keys" | "bytes" | "rounds" | "seconds", number>> & { readonly beside: string | undefined };
+export type SyncOptions = Readonly<Record<"keys" | "bytes" | "rounds" | "seconds", number>> & {
+  readonly beside: string | undefined;
+};
 type SyncContext = Pick<Context, "signal" | "note" | "answer"> & { readonly options: SyncOptions };
 
 export type SyncRound = {
@@ -39,7 +41,8 @@ const MIB = 2 ** 20;
 
 export async function benchSync(ctx: SyncContext): Promise<void> {
   const { keys, bytes, rounds, seconds, beside } = ctx.options;
-  if ([keys, bytes, rounds, seconds].some((each) => each < 1)) throw new EngineError("BAD_OPTION", "--keys, --bytes, --rounds and --seconds want at least 1");
+  if ([keys, bytes, rounds, seconds].some((each) => each < 1))
+    throw new EngineError("BAD_OPTION", "--keys, --bytes, --rounds and --seconds want at least 1");
   const settings = { keys, bytes, rounds, seconds };
   const done: SyncRound[] = [];
   const theirs: PeerRound[] = [];
@@ -47,12 +50,18 @@ export async function benchSync(ctx: SyncContext): Promise<void> {
     ctx.note(`round ${round} of ${rounds}: ${keys} values of ${bytes} bytes are written`);
     const result = await oneRound(ctx);
     done.push(result);
-    await ctx.answer({ event: "round", round, who: "cairn", settings, ...result }, `${round} cairn  ${roundText(result)}`);
+    await ctx.answer(
+      { event: "round", round, who: "cairn", settings, ...result },
+      `${round} cairn  ${roundText(result)}`,
+    );
     if (beside === undefined) continue;
     ctx.note(`round ${round} of ${rounds}: the other program's`);
     const peer = await runPeer(beside, settings, ctx.signal);
     theirs.push(peer);
-    await ctx.answer({ event: "round", round, who: "peer", ...peer }, `${round} peer   ${peerText(peer)}`);
+    await ctx.answer(
+      { event: "round", round, who: "peer", ...peer },
+      `${round} peer   ${peerText(peer)}`,
+    );
   }
   const middle = (pick: (round: SyncRound) => number): number => hundredths(median(done.map(pick)));
   const total = {
@@ -64,36 +73,66 @@ export async function benchSync(ctx: SyncContext): Promise<void> {
   };
   const rows = [Object.keys(total), Object.values(total)];
   const peer = theirs.length === 0 ? null : peerTotal(theirs);
-  const payloadRatio = peer === null ? null : hundredths(total.payloadMiBPerSecond / peer.payloadMiBPerSecond);
+  const payloadRatio =
+    peer === null ? null : hundredths(total.payloadMiBPerSecond / peer.payloadMiBPerSecond);
   const beyond =
     peer === null
       ? ""
       : `\n${peer.peer}: ${peer.payloadMiBPerSecond} MiB/s of payload, p99 ${peer.p99Ratio} times what it is idle; ours is ${payloadRatio} of it`;
-  await ctx.answer({ event: "total", settings, ...total, peer, payloadRatio }, `${formatTable(rows)}${beyond}`);
+  await ctx.answer(
+    { event: "total", settings, ...total, peer, payloadRatio },
+    `${formatTable(rows)}${beyond}`,
+  );
 }
 
 // ------------------------------------------------------------------ the other program
 
-type PeerRound = Pick<SyncRound, "seconds" | "payloadMiBPerSecond" | "idle" | "during"> & { readonly peer: string };
+type PeerRound = Pick<SyncRound, "seconds" | "payloadMiBPerSecond" | "idle" | "during"> & {
+  readonly peer: string;
+};
 
-function runPeer(command: string, { keys, bytes, seconds }: Omit<SyncOptions, "rounds" | "beside">, signal: AbortSignal): Promise<PeerRound> {
-  const env = { BENCH_KEYS: String(keys), BENCH_BYTES: String(bytes), BENCH_SECONDS: String(seconds) };
-  return runBeside({ command, env, signal, wants: "peer, seconds, payloadMiBPerSecond, idle and during", read: readPeer });
+function runPeer(
+  command: string,
+  { keys, bytes, seconds }: Omit<SyncOptions, "rounds" | "beside">,
+  signal: AbortSignal,
+): Promise<PeerRound> {
+  const env = {
+    BENCH_KEYS: String(keys),
+    BENCH_BYTES: String(bytes),
+    BENCH_SECONDS: String(seconds),
+  };
+  return runBeside({
+    command,
+    env,
+    signal,
+    wants: "peer, seconds, payloadMiBPerSecond, idle and during",
+    read: readPeer,
+  });
 }
 
 function readPeer(value: unknown): PeerRound | null {
   const peer = value as Partial<PeerRound> | null; // checked here
-  const figures = [peer?.seconds, peer?.payloadMiBPerSecond, peer?.idle?.p99Ms, peer?.during?.p99Ms];
-  return typeof peer?.peer === "string" && figures.every(Number.isFinite) ? (peer as PeerRound) : null;
+  const figures = [
+    peer?.seconds,
+    peer?.payloadMiBPerSecond,
+    peer?.idle?.p99Ms,
+    peer?.during?.p99Ms,
+  ];
+  return typeof peer?.peer === "string" && figures.every(Number.isFinite)
+    ? (peer as PeerRound)
+    : null;
 }
 
-const peerTotal = (rounds: readonly PeerRound[]): { readonly peer: string; readonly payloadMiBPerSecond: number; readonly p99Ratio: number } => ({
+const peerTotal = (
+  rounds: readonly PeerRound[],
+): { readonly peer: string; readonly payloadMiBPerSecond: number; readonly p99Ratio: number } => ({
   peer: rounds[0]?.peer ?? "",
   payloadMiBPerSecond: hundredths(median(rounds.map((each) => each.payloadMiBPerSecond))),
   p99Ratio: hundredths(median(rounds.map(p99Ratio))),
 });
 
-const p99Ratio = ({ idle, during }: Pick<SyncRound, "idle" | "during">): number => during.p99Ms / Math.max(idle.p99Ms, 0.001);
+const p99Ratio = ({ idle, during }: Pick<SyncRound, "idle" | "during">): number =>
+  during.p99Ms / Math.max(idle.p99Ms, 0.001);
 
 // ------------------------------------------------------------------ our side
 
@@ -101,7 +140,8 @@ async function oneRound({ options, signal }: SyncContext): Promise<SyncRound> {
   await using cluster = await BenchCluster.start("--no-merge");
   const leader = await leaderOf(cluster, signal);
   const laggard = cluster.nodes.findLast(({ id }) => id !== leader.id);
-  if (laggard === undefined) throw new EngineError("UNAVAILABLE", "a cluster of one has nobody to copy from");
+  if (laggard === undefined)
+    throw new EngineError("UNAVAILABLE", "a cluster of one has nobody to copy from");
   await fill(leader, options, signal);
   const others = cluster.nodes.filter(({ id }) => id !== laggard.id);
   const idle = await whileWriting(leader, signal, () => Bun.sleep(options.seconds * 1_000));
@@ -113,14 +153,22 @@ async function oneRound({ options, signal }: SyncContext): Promise<SyncRound> {
   });
   const payloadMiB = (options.keys * (options.bytes + keyOf(0).length)) / MIB;
   return {
-    ...{ seconds: hundredths(seconds), payloadMiBPerSecond: hundredths(payloadMiB / seconds), provider },
+    ...{
+      seconds: hundredths(seconds),
+      payloadMiBPerSecond: hundredths(payloadMiB / seconds),
+      provider,
+    },
     ...{ providerGrowthMiB: hundredths(memory.growthBytes(provider) / MIB), idle, during },
   };
 }
 
 const keyOf = (number: number): string => `sync/${String(number).padStart(9, "0")}`;
 
-async function fill({ admin }: BenchNode, { keys, bytes }: SyncOptions, signal: AbortSignal): Promise<void> {
+async function fill(
+  { admin }: BenchNode,
+  { keys, bytes }: SyncOptions,
+  signal: AbortSignal,
+): Promise<void> {
   let next = 0;
   const client = async (): Promise<void> => {
     const value = crypto.getRandomValues(new Uint8Array(Math.min(bytes, 65_536)));
@@ -134,11 +182,19 @@ async function put(url: string, body: Uint8Array<ArrayBuffer>, signal: AbortSign
   signal.throwIfAborted();
   const answer = await fetch(url, { method: "PUT", body, signal: AbortSignal.timeout(REQUEST_MS) });
   const said = await answer.text();
-  if (!answer.ok) throw new EngineError("UNAVAILABLE", `PUT ${url} answered ${answer.status}: ${said.slice(0, 300)}`);
+  if (!answer.ok)
+    throw new EngineError(
+      "UNAVAILABLE",
+      `PUT ${url} answered ${answer.status}: ${said.slice(0, 300)}`,
+    );
 }
 
 /** What small writes wait at the leader while something goes on. */
-async function whileWriting({ admin }: BenchNode, signal: AbortSignal, work: () => Promise<void>): Promise<Waits> {
+async function whileWriting(
+  { admin }: BenchNode,
+  signal: AbortSignal,
+  work: () => Promise<void>,
+): Promise<Waits> {
   const took: number[] = [];
   let isOver = false;
   const body = new Uint8Array(WRITER_BYTES);
@@ -163,37 +219,52 @@ async function whileWriting({ admin }: BenchNode, signal: AbortSignal, work: () 
  * From the sync's begin until it has, and serves, what the leader had when its flag fell. The wish is answered once the old store was
  * read whole, which a node that is too far behind does not do: that is no part of a copy.
  */
-async function synced(laggard: BenchNode, leader: BenchNode, signal: AbortSignal): Promise<{ readonly seconds: number; readonly provider: string }> {
+async function synced(
+  laggard: BenchNode,
+  leader: BenchNode,
+  signal: AbortSignal,
+): Promise<{ readonly seconds: number; readonly provider: string }> {
   const asked = await fetch(`${laggard.admin}/sync/force`, { method: "POST" });
   const beganMs = performance.now();
-  if (!asked.ok) throw new EngineError("UNAVAILABLE", `${laggard.id} was not forced: HTTP ${asked.status}`);
+  if (!asked.ok)
+    throw new EngineError("UNAVAILABLE", `${laggard.id} was not forced: HTTP ${asked.status}`);
   let provider = "-";
   let target: number | null = null;
   while (performance.now() - beganMs < SYNC_MS) {
     signal.throwIfAborted();
     const { paxos, sync } = await statusOf(laggard);
-    if (sync["synchronizing"] === true && typeof sync["provider"] === "string") ({ provider } = sync as { provider: string });
+    if (sync["synchronizing"] === true && typeof sync["provider"] === "string")
+      ({ provider } = sync as { provider: string });
     if (provider !== "-" && sync["synchronizing"] === false && sync["phase"] === "joined") {
       target ??= Number((await statusOf(leader)).paxos["last"]);
-      if (Number(paxos["last"]) >= target) return { seconds: (performance.now() - beganMs) / 1_000, provider };
+      if (Number(paxos["last"]) >= target)
+        return { seconds: (performance.now() - beganMs) / 1_000, provider };
     }
     await Bun.sleep(POLL_MS);
   }
   throw new EngineError("TIMEOUT", `${laggard.id} has not copied the store within ${SYNC_MS} ms`);
 }
 
-async function statusOf({ admin }: BenchNode): Promise<{ readonly paxos: Fields; readonly sync: Fields }> {
-  const status = fieldsOf(await (await fetch(`${admin}/status`, { signal: AbortSignal.timeout(REQUEST_MS) })).json());
+async function statusOf({
+  admin,
+}: BenchNode): Promise<{ readonly paxos: Fields; readonly sync: Fields }> {
+  const status = fieldsOf(
+    await (await fetch(`${admin}/status`, { signal: AbortSignal.timeout(REQUEST_MS) })).json(),
+  );
   return { paxos: fieldsOf(status["paxos"]), sync: fieldsOf(status["sync"]) };
 }
 
 /** Resident memory of processes, looked at a few times a second: what it was first, and at its largest. */
 class MemoryWatch implements Disposable {
-  private readonly seen = new Map<string, { readonly pid: number; readonly firstBytes: number; peakBytes: number }>();
+  private readonly seen = new Map<
+    string,
+    { readonly pid: number; readonly firstBytes: number; peakBytes: number }
+  >();
   private readonly timer: ReturnType<typeof setInterval>;
 
   constructor(nodes: readonly BenchNode[]) {
-    for (const { id, pid } of nodes) this.seen.set(id, { pid, firstBytes: residentBytes(pid), peakBytes: 0 });
+    for (const { id, pid } of nodes)
+      this.seen.set(id, { pid, firstBytes: residentBytes(pid), peakBytes: 0 });
     this.timer = setInterval(() => this.look(), POLL_MS);
   }
 
@@ -208,13 +279,15 @@ class MemoryWatch implements Disposable {
   }
 
   private look(): void {
-    for (const each of this.seen.values()) each.peakBytes = Math.max(each.peakBytes, residentBytes(each.pid));
+    for (const each of this.seen.values())
+      each.peakBytes = Math.max(each.peakBytes, residentBytes(each.pid));
   }
 }
 
 function residentBytes(pid: number): number {
   try {
-    const [, kib = "0"] = /^VmRSS:\s+(\d+) kB/m.exec(readFileSync(`/proc/${pid}/status`, "utf8")) ?? [];
+    const [, kib = "0"] =
+      /^VmRSS:\s+(\d+) kB/m.exec(readFileSync(`/proc/${pid}/status`, "utf8")) ?? [];
     return Number(kib) * 1_024;
   } catch {
     return 0; // it ended, or this system does not tell
@@ -223,5 +296,12 @@ function residentBytes(pid: number): number {
 
 const peerText = ({ peer, seconds, payloadMiBPerSecond, idle, during }: PeerRound): string =>
   `${hundredths(seconds)} s, ${hundredths(payloadMiBPerSecond)} MiB/s of payload by ${peer}; writes wait p99 ${during.p99Ms} ms, ${idle.p99Ms} ms without`;
-const roundText = ({ seconds, payloadMiBPerSecond, provider, providerGrowthMiB, idle, during }: SyncRound): string =>
+const roundText = ({
+  seconds,
+  payloadMiBPerSecond,
+  provider,
+  providerGrowthMiB,
+  idle,
+  during,
+}: SyncRound): string =>
   `${seconds} s, ${payloadMiBPerSecond} MiB/s of payload from ${provider}, which grew by ${providerGrowthMiB} MiB; writes wait p99 ${during.p99Ms} ms, ${idle.p99Ms} ms without`;

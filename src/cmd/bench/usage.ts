@@ -6,8 +6,15 @@
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";
 
-export type Usage = { readonly cpuMicros: number; readonly writtenBytes: number; readonly peakBytes: number };
-type Seen = Usage & { readonly part: string /** Since the peaks were reset. */; readonly lateBytes: number };
+export type Usage = {
+  readonly cpuMicros: number;
+  readonly writtenBytes: number;
+  readonly peakBytes: number;
+};
+type Seen = Usage & {
+  readonly part: string /** Since the peaks were reset. */;
+  readonly lateBytes: number;
+};
 
 /** USER_HZ: Linux tells CPU time to every program in hundredths of a second. */
 const TICK_MICROS = 10_000;
@@ -69,7 +76,10 @@ export class UsageWatch implements Disposable {
       pids.push(...(children.get(pid) ?? []));
       const found = readProcess(pid);
       if (found === null) continue;
-      this.seen.set(pid, { ...found, peakBytes: Math.max(found.peakBytes, this.seen.get(pid)?.peakBytes ?? 0) });
+      this.seen.set(pid, {
+        ...found,
+        peakBytes: Math.max(found.peakBytes, this.seen.get(pid)?.peakBytes ?? 0),
+      });
     }
   }
 }
@@ -100,7 +110,11 @@ function statFields(pid: number): string[] | null {
 }
 
 function readProcess(pid: number): Seen | null {
-  const [fields, words, status] = [statFields(pid), readText(pid, "cmdline"), readText(pid, "status")];
+  const [fields, words, status] = [
+    statFields(pid),
+    readText(pid, "cmdline"),
+    readText(pid, "status"),
+  ];
   if (fields === null || words === null || words === "" || status === null) return null; // it ended just now
   const peakBytes = numberBehind(status, "VmHWM:") * 1_024;
   return {

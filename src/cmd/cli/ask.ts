@@ -8,7 +8,11 @@ import { EngineError } from "../../engine/base/errors.ts";
 export async function confirmPlan(plan: string, yes: boolean): Promise<number> {
   if (plan !== "") process.stderr.write(`${plan}\n`);
   if (yes) return 0;
-  if (!process.stdin.isTTY || !process.stderr.isTTY) throw new EngineError("NEEDS_ANSWER", "nobody can be asked here: look at the plan above, then pass --yes");
+  if (!process.stdin.isTTY || !process.stderr.isTTY)
+    throw new EngineError(
+      "NEEDS_ANSWER",
+      "nobody can be asked here: look at the plan above, then pass --yes",
+    );
   const { confirm, isCancel } = await import("@clack/prompts");
   const answer = await confirm({ message: "Go on?", initialValue: false, output: process.stderr });
   return isCancel(answer) ? 130 : answer ? 0 : 1;

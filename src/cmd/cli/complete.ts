@@ -3,15 +3,26 @@
  * completion libraries: `cairn complete -- WORD…` prints `candidate TAB meaning` lines, then `:4` (nothing else) or `:0` (files too).
  * Words are only compared, never expanded: the shell code that calls this (completion.ts) evaluates nothing either.
  */
-import { type CommandSpec, command, commonOptions, commonOptionsOf, type OptionSpec } from "./spec.ts";
+import {
+  type CommandSpec,
+  command,
+  commonOptions,
+  commonOptionsOf,
+  type OptionSpec,
+} from "./spec.ts";
 
 export type Candidate = { readonly value: string; readonly means: string };
-export type Completion = { readonly candidates: readonly Candidate[] /** File names would do as well. */; readonly files: boolean };
+export type Completion = {
+  readonly candidates: readonly Candidate[] /** File names would do as well. */;
+  readonly files: boolean;
+};
 
 export function complete(words: readonly string[], specs: readonly CommandSpec[]): Completion {
   const shown = specs.filter((spec) => spec.hidden !== true);
   const { before, current } = splitAtCursor(words);
-  const spec = shown.filter(({ name }) => startsWithWords(before, name.split(" "))).sort((a, b) => b.name.length - a.name.length)[0];
+  const spec = shown
+    .filter(({ name }) => startsWithWords(before, name.split(" ")))
+    .sort((a, b) => b.name.length - a.name.length)[0];
   const declared = spec === undefined ? commonOptions : [...spec.options, ...commonOptionsOf(spec)];
   const { candidates, files } = candidatesFor({ before, current, spec, declared, shown });
   return { candidates: candidates.filter(({ value }) => value.startsWith(current)), files };
@@ -22,7 +33,10 @@ function splitAtCursor(words: readonly string[]): { before: readonly string[]; c
   const before = words.slice(0, -1);
   const current = words.at(-1) ?? "";
   if (current === "=" && before.at(-1)?.startsWith("--")) return { before, current: "" };
-  return { before: before.at(-1) === "=" && before.at(-2)?.startsWith("--") ? before.slice(0, -1) : before, current };
+  return {
+    before: before.at(-1) === "=" && before.at(-2)?.startsWith("--") ? before.slice(0, -1) : before,
+    current,
+  };
 }
 
 type Place = {
@@ -35,14 +49,27 @@ type Place = {
 
 function candidatesFor({ before, current, spec, declared, shown }: Place): Completion {
   if (before.includes("--")) return { candidates: [], files: true };
-  const open = declared.find(({ name, short, form }) => form !== "flag" && (before.at(-1) === `--${name}` || before.at(-1) === `-${short}`));
+  const open = declared.find(
+    ({ name, short, form }) =>
+      form !== "flag" && (before.at(-1) === `--${name}` || before.at(-1) === `-${short}`),
+  );
   if (open !== undefined) return valuesOf(open, "");
-  const inline = declared.find(({ name, form }) => form !== "flag" && current.startsWith(`--${name}=`));
+  const inline = declared.find(
+    ({ name, form }) => form !== "flag" && current.startsWith(`--${name}=`),
+  );
   if (inline !== undefined) return valuesOf(inline, `--${inline.name}=`);
-  if (current.startsWith("-")) return { candidates: declared.map(({ name, means }) => ({ value: `--${name}`, means })), files: false };
+  if (current.startsWith("-"))
+    return {
+      candidates: declared.map(({ name, means }) => ({ value: `--${name}`, means })),
+      files: false,
+    };
   const help = before[0] === "help";
   const next = nextWords(help ? before.slice(1) : before, shown);
-  if (before.length === 0) return { candidates: [...next, { value: "help", means: "Show help on a command" }], files: false };
+  if (before.length === 0)
+    return {
+      candidates: [...next, { value: "help", means: "Show help on a command" }],
+      files: false,
+    };
   return { candidates: next, files: !help && spec !== undefined && spec.args.length > 0 };
 }
 
@@ -64,7 +91,8 @@ function nextWords(before: readonly string[], shown: readonly CommandSpec[]): Ca
   return [...found].map(([value, means]) => ({ value, means }));
 }
 
-const startsWithWords = (words: readonly string[], start: readonly string[]): boolean => start.every((word, index) => words[index] === word);
+const startsWithWords = (words: readonly string[], start: readonly string[]): boolean =>
+  start.every((word, index) => words[index] === word);
 
 /** The command that the shells call. The registry is passed in: this command is part of it. */
 export const completeCommand = (specs: () => readonly CommandSpec[]): CommandSpec =>
@@ -72,7 +100,14 @@ export const completeCommand = (specs: () => readonly CommandSpec[]): CommandSpe
     name: "complete",
     summary: "Print what could complete the last word",
     hidden: true,
-    args: [{ name: "words", optional: true, many: true, means: "the words typed so far, after --; the last one is to be completed" }],
+    args: [
+      {
+        name: "words",
+        optional: true,
+        many: true,
+        means: "the words typed so far, after --; the last one is to be completed",
+      },
+    ],
     options: [],
     errors: [],
     examples: ["cairn complete -- merge f"],

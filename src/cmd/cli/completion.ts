@@ -52,7 +52,11 @@ export const completion = command({
   examples: ["source <(cairn completion bash)"],
   async run(ctx) {
     const script = SCRIPTS.get(ctx.args.shell);
-    if (script === undefined) throw new EngineError("USAGE", `no completion for the shell ${JSON.stringify(ctx.args.shell)}; there is bash and zsh`);
+    if (script === undefined)
+      throw new EngineError(
+        "USAGE",
+        `no completion for the shell ${JSON.stringify(ctx.args.shell)}; there is bash and zsh`,
+      );
     await ctx.answer({ shell: ctx.args.shell, script }, script);
   },
 });

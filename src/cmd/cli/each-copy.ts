@@ -5,7 +5,11 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import type { AnyContext } from "./spec.ts";
 
-export async function eachCopy<Copy>(ctx: Pick<AnyContext, "answer">, copies: readonly Copy[], check: (copy: Copy) => Promise<void>): Promise<void> {
+export async function eachCopy<Copy>(
+  ctx: Pick<AnyContext, "answer">,
+  copies: readonly Copy[],
+  check: (copy: Copy) => Promise<void>,
+): Promise<void> {
   const failures: EngineError[] = [];
   for (const copy of copies) {
     try {
@@ -19,5 +23,9 @@ export async function eachCopy<Copy>(ctx: Pick<AnyContext, "answer">, copies: re
   }
   const [first] = failures;
   if (first !== undefined)
-    throw new EngineError(first.code, `${failures.length} of ${copies.length} copies failed, the first: ${first.message}`, { cause: first });
+    throw new EngineError(
+      first.code,
+      `${failures.length} of ${copies.length} copies failed, the first: ${first.message}`,
+      { cause: first },
+    );
 }

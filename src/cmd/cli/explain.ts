@@ -24,7 +24,13 @@ function textOf(code: ErrorCode): string {
 export const explain = command({
   name: "explain",
   summary: "Say what an error code means and what to do about it",
-  args: [{ name: "code", optional: true, means: "an error code such as STORE_FULL; without it, all of them" }],
+  args: [
+    {
+      name: "code",
+      optional: true,
+      means: "an error code such as STORE_FULL; without it, all of them",
+    },
+  ],
   options: [],
   errors: ["UNKNOWN_CODE"],
   examples: ["cairn explain STORE_FULL", "cairn explain --json"],
@@ -37,6 +43,9 @@ export const explain = command({
     const code = typed.toUpperCase();
     if (isErrorCode(code)) return ctx.answer(rowOf(code), textOf(code));
     const guess = nearest(code, entries);
-    throw new EngineError("UNKNOWN_CODE", `${JSON.stringify(typed)} is no error code${guess === null ? "" : `; did you mean ${guess}?`}`);
+    throw new EngineError(
+      "UNKNOWN_CODE",
+      `${JSON.stringify(typed)} is no error code${guess === null ? "" : `; did you mean ${guess}?`}`,
+    );
   },
 });

@@ -27,10 +27,20 @@ export function helpText(topic: string, specs: readonly CommandSpec[]): string {
   if (topic === "") return programHelp(shown);
   const spec = specs.find(({ name }) => name === topic);
   const group = shown.filter(({ name }) => name.startsWith(`${topic} `));
-  if (spec !== undefined) return commandHelp(spec) + (group.length > 0 ? `\n\nCommands below it:\n${commandList(group)}` : "");
-  if (group.length > 0) return `Usage: cairn ${topic} COMMAND [options]\n\nCommands:\n${commandList(group)}\n\nMore: cairn help ${topic} COMMAND`;
-  const guess = nearest(topic, [...shown.map(({ name }) => name), ...shown.map(({ name }) => name.split(" ")[0] ?? name)]);
-  throw new EngineError("USAGE", `no help on ${JSON.stringify(topic)}${guess === null ? "" : `; did you mean \`cairn help ${guess}\`?`}`);
+  if (spec !== undefined)
+    return (
+      commandHelp(spec) + (group.length > 0 ? `\n\nCommands below it:\n${commandList(group)}` : "")
+    );
+  if (group.length > 0)
+    return `Usage: cairn ${topic} COMMAND [options]\n\nCommands:\n${commandList(group)}\n\nMore: cairn help ${topic} COMMAND`;
+  const guess = nearest(topic, [
+    ...shown.map(({ name }) => name),
+    ...shown.map(({ name }) => name.split(" ")[0] ?? name),
+  ]);
+  throw new EngineError(
+    "USAGE",
+    `no help on ${JSON.stringify(topic)}${guess === null ? "" : `; did you mean \`cairn help ${guess}\`?`}`,
+  );
 }
 
 function programHelp(specs: readonly CommandSpec[]): string {
@@ -47,7 +57,9 @@ function programHelp(specs: readonly CommandSpec[]): string {
 function commandHelp(spec: CommandSpec): string {
   const usage = ["Usage: cairn", spec.name, ...spec.args.map(argUsage), "[options]"].join(" ");
   const args = spec.args.map((arg) => [argUsage(arg), arg.means]);
-  const codes = spec.errors.filter(isErrorCode).map((code) => [code, `exit ${errorTable[code].exit}`, errorTable[code].means]);
+  const codes = spec.errors
+    .filter(isErrorCode)
+    .map((code) => [code, `exit ${errorTable[code].exit}`, errorTable[code].means]);
   const parts = [
     `${spec.summary}.`,
     spec.details ?? null,
@@ -56,7 +68,9 @@ function commandHelp(spec: CommandSpec): string {
     spec.options.length === 0 ? null : `Options:\n${optionList(spec.options)}`,
     `Options of every command:\n${optionList(commonOptionsOf(spec))}`,
     codes.length === 0 ? null : `Errors:\n${formatTable(codes, { indent: "  " })}`,
-    spec.examples.length === 0 ? null : `Examples:\n${spec.examples.map((line) => `  ${line}`).join("\n")}`,
+    spec.examples.length === 0
+      ? null
+      : `Examples:\n${spec.examples.map((line) => `  ${line}`).join("\n")}`,
   ];
   return parts.filter((part) => part !== null).join("\n\n");
 }
@@ -69,7 +83,10 @@ const commandList = (specs: readonly CommandSpec[]): string =>
 
 const optionList = (options: readonly OptionSpec[]): string =>
   formatTable(
-    options.map((option) => [optionUsage(option), `${option.means}${option.default === undefined ? "" : ` (default ${option.default})`}`]),
+    options.map((option) => [
+      optionUsage(option),
+      `${option.means}${option.default === undefined ? "" : ` (default ${option.default})`}`,
+    ]),
     { indent: "  " },
   );
 
@@ -77,6 +94,10 @@ const optionList = (options: readonly OptionSpec[]): string =>
 function optionUsage({ name, short, form, value, many }: OptionSpec): string {
   const names = short === undefined ? `--${name}` : `-${short}, --${name}`;
   if (form === "flag") return names;
-  const shape = value ?? (typeof form === "string" ? { string: "TEXT", count: "N", duration: "TIME", size: "SIZE" }[form] : form.join("|"));
+  const shape =
+    value ??
+    (typeof form === "string"
+      ? { string: "TEXT", count: "N", duration: "TIME", size: "SIZE" }[form]
+      : form.join("|"));
   return `${names} ${shape}${many === true ? " …" : ""}`;
 }

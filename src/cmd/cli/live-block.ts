@@ -7,7 +7,11 @@ import { pause } from "../../engine/node/os/pause.ts";
 import type { Context } from "./spec.ts";
 import { untilTold } from "./until-told.ts";
 
-export type LiveStream = { readonly isTTY?: boolean; readonly columns?: number; write(text: string): unknown };
+export type LiveStream = {
+  readonly isTTY?: boolean;
+  readonly columns?: number;
+  write(text: string): unknown;
+};
 
 const COLUMNS = 80;
 const HIDE_CURSOR = "\u001b[?25l";

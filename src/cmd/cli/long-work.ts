@@ -4,7 +4,10 @@
  */
 const SILENT_MS = 3_000;
 
-export function longWork(note: (text: string) => void, silentMs = SILENT_MS): (text: () => string) => void {
+export function longWork(
+  note: (text: string) => void,
+  silentMs = SILENT_MS,
+): (text: () => string) => void {
   let nextMs = performance.now() + silentMs;
   return (text) => {
     const nowMs = performance.now();

@@ -8,7 +8,8 @@ import { EngineError } from "../../engine/base/errors.ts";
 
 /** What an option names. Throws BAD_OPTION where that is nothing: it would be the folder that the shell is in. */
 export function namedFolder(option: string, dir: string): string {
-  if (dir === "") throw new EngineError("BAD_OPTION", `${option} is empty, want DIR: is a variable not set?`);
+  if (dir === "")
+    throw new EngineError("BAD_OPTION", `${option} is empty, want DIR: is a variable not set?`);
   return resolve(dir);
 }
 
@@ -18,7 +19,9 @@ export async function makeFolder(option: string, dir: string): Promise<void> {
     await mkdir(dir, { recursive: true, mode: 0o700 });
   } catch (cause) {
     const isFile = (await stat(dir).catch(() => null))?.isFile() === true;
-    const what = isFile ? "is a file, want a folder, or a name that is free" : `cannot be made: ${cause instanceof Error ? cause.message : String(cause)}`;
+    const what = isFile
+      ? "is a file, want a folder, or a name that is free"
+      : `cannot be made: ${cause instanceof Error ? cause.message : String(cause)}`;
     throw new EngineError("BAD_OPTION", `${option} ${dir} ${what}`, { cause });
   }
 }

@@ -20,7 +20,11 @@ export function openOut(stream: NodeJS.WriteStream): Out {
     write: (text) =>
       new Promise((resolve, reject) => {
         if (text.length === 0) return resolve();
-        stream.write(text, (error) => (error ? reject(QUIET_CODES.includes(codeOf(error)) ? new PipeClosed() : error) : resolve()));
+        stream.write(text, (error) =>
+          error
+            ? reject(QUIET_CODES.includes(codeOf(error)) ? new PipeClosed() : error)
+            : resolve(),
+        );
       }),
   };
 }

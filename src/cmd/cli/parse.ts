@@ -7,11 +7,24 @@ import { parseArgs } from "node:util";
 import { cac } from "cac";
 import { EngineError } from "../../engine/base/errors.ts";
 import { nearest } from "./nearest.ts";
-import { type ArgSpec, type ArgValues, type CommandSpec, commonOptions, commonOptionsOf, type OptionSpec, type OptionValues } from "./spec.ts";
+import {
+  type ArgSpec,
+  type ArgValues,
+  type CommandSpec,
+  commonOptions,
+  commonOptionsOf,
+  type OptionSpec,
+  type OptionValues,
+} from "./spec.ts";
 import { parseCount, parseDuration, parseSize } from "./units.ts";
 
 export type Call =
-  | { readonly kind: "run"; readonly spec: CommandSpec; readonly options: OptionValues; readonly args: ArgValues }
+  | {
+      readonly kind: "run";
+      readonly spec: CommandSpec;
+      readonly options: OptionValues;
+      readonly args: ArgValues;
+    }
   | { readonly kind: "help"; readonly topic: string }
   | { readonly kind: "version" };
 
@@ -19,13 +32,19 @@ export function parseWords(words: readonly string[], specs: readonly CommandSpec
   const lead = leadingOptions(words);
   const rest = words.slice(lead.length);
   if (lead.includes("--version") || rest[0] === "--version") return { kind: "version" };
-  if (lead.includes("--help") || lead.includes("-h")) return { kind: "help", topic: rest.join(" ") };
+  if (lead.includes("--help") || lead.includes("-h"))
+    return { kind: "help", topic: rest.join(" ") };
   if (rest[0] === "help") return { kind: "help", topic: rest.slice(1).join(" ") };
   const [group = "", flag = ""] = rest;
-  if (["--help", "-h"].includes(flag) && !specs.some(({ name }) => name === group)) return { kind: "help", topic: group };
+  if (["--help", "-h"].includes(flag) && !specs.some(({ name }) => name === group))
+    return { kind: "help", topic: group };
   const spec = findCommand(rest, specs);
   const declared = [...spec.options, ...commonOptionsOf(spec)];
-  const { options, positionals } = readOptions([...lead, ...rest.slice(spec.name.split(" ").length)], declared, spec);
+  const { options, positionals } = readOptions(
+    [...lead, ...rest.slice(spec.name.split(" ").length)],
+    declared,
+    spec,
+  );
   if (options["help"] === true) return { kind: "help", topic: spec.name };
   return { kind: "run", spec, options, args: bindArgs(spec, positionals) };
 }
@@ -34,7 +53,12 @@ export function parseWords(words: readonly string[], specs: readonly CommandSpec
 function leadingOptions(words: readonly string[]): readonly string[] {
   let count = 0;
   for (let word = words[0]; word?.startsWith("-") && word !== "--"; word = words[count]) {
-    const option = commonOptions.find((each) => word === `--${each.name}` || word === `-${each.short}` || word.startsWith(`--${each.name}=`));
+    const option = commonOptions.find(
+      (each) =>
+        word === `--${each.name}` ||
+        word === `-${each.short}` ||
+        word.startsWith(`--${each.name}=`),
+    );
     if (option === undefined) break;
     count += option.form === "flag" || word.includes("=") ? 1 : 2;
   }
@@ -46,28 +70,57 @@ function findCommand(words: readonly string[], specs: readonly CommandSpec[]): C
   const [first, second] = words;
   if (first === undefined) throw new EngineError("USAGE", "no command given");
   if (first.startsWith("-")) throw unknownOption(first, commonOptions, null);
-  const found = specs.filter(({ name }) => words.slice(0, name.split(" ").length).join(" ") === name).sort((a, b) => b.name.length - a.name.length)[0];
+  const found = specs
+    .filter(({ name }) => words.slice(0, name.split(" ").length).join(" ") === name)
+    .sort((a, b) => b.name.length - a.name.length)[0];
   const verbs = specs.filter(({ name }) => name.startsWith(`${first} `)).map(({ name }) => name);
-  const strayWord = found?.name === first && found.args.length === 0 && verbs.length > 0 && second !== undefined && !second.startsWith("-");
+  const strayWord =
+    found?.name === first &&
+    found.args.length === 0 &&
+    verbs.length > 0 &&
+    second !== undefined &&
+    !second.startsWith("-");
   if (found !== undefined && !strayWord) return found;
   if (verbs.length > 0 && (second === undefined || second.startsWith("-")))
-    throw new EngineError("USAGE", `\`cairn ${first}\` needs one more word: ${verbs.map((name) => name.slice(first.length + 1)).join(", ")}`);
+    throw new EngineError(
+      "USAGE",
+      `\`cairn ${first}\` needs one more word: ${verbs.map((name) => name.slice(first.length + 1)).join(", ")}`,
+    );
   const wanted = verbs.length > 0 ? `${first} ${second}` : first;
-  const groups = specs.filter((spec) => spec.hidden !== true).map(({ name }) => name.replace(/ .*/, ""));
+  const groups = specs
+    .filter((spec) => spec.hidden !== true)
+    .map(({ name }) => name.replace(/ .*/, ""));
   const guess = nearest(wanted, verbs.length > 0 ? verbs : [...groups, "help"]);
-  throw new EngineError("USAGE", `there is no command ${JSON.stringify(wanted)}${guess === null ? "" : `; did you mean \`cairn ${guess}\`?`}`);
+  throw new EngineError(
+    "USAGE",
+    `there is no command ${JSON.stringify(wanted)}${guess === null ? "" : `; did you mean \`cairn ${guess}\`?`}`,
+  );
 }
 
 type Raw = { readonly options: OptionValues; readonly positionals: readonly string[] };
 
-function readOptions(words: readonly string[], declared: readonly OptionSpec[], spec: CommandSpec): Raw {
+function readOptions(
+  words: readonly string[],
+  declared: readonly OptionSpec[],
+  spec: CommandSpec,
+): Raw {
   const config = Object.fromEntries(
     declared.map(({ name, short, form }) => [
       name,
-      { type: form === "flag" ? ("boolean" as const) : ("string" as const), multiple: true, ...(short === undefined ? {} : { short }) },
+      {
+        type: form === "flag" ? ("boolean" as const) : ("string" as const),
+        multiple: true,
+        ...(short === undefined ? {} : { short }),
+      },
     ]),
   );
-  const { tokens } = parseArgs({ args: [...words], options: config, strict: false, allowPositionals: true, tokens: true });
+  const { tokens } = parseArgs({
+    args: [...words],
+    options: config,
+    strict: false,
+    allowPositionals: true,
+    tokens: true,
+  });
   const values = new Map<string, (string | number | boolean)[]>();
   const positionals: string[] = [];
   for (const token of tokens) {
@@ -77,39 +130,79 @@ function readOptions(words: readonly string[], declared: readonly OptionSpec[], 
     if (option === undefined) throw unknownOption(token.rawName, declared, spec);
     const given = values.get(option.name) ?? [];
     if (given.length > 0 && option.many !== true && option.form !== "flag")
-      throw new EngineError("BAD_OPTION", `${token.rawName} is given twice: ${JSON.stringify(given[0])} and ${JSON.stringify(token.value)}`);
+      throw new EngineError(
+        "BAD_OPTION",
+        `${token.rawName} is given twice: ${JSON.stringify(given[0])} and ${JSON.stringify(token.value)}`,
+      );
     given.push(readValue(option, token));
     values.set(option.name, given);
   }
-  return { options: Object.fromEntries(declared.map((option) => [option.name, settle(option, values.get(option.name))])), positionals };
+  return {
+    options: Object.fromEntries(
+      declared.map((option) => [option.name, settle(option, values.get(option.name))]),
+    ),
+    positionals,
+  };
 }
 
 /** One value, or the list, or the default. */
-function settle(option: OptionSpec, given: (string | number | boolean)[] | undefined): OptionValues[string] {
+function settle(
+  option: OptionSpec,
+  given: (string | number | boolean)[] | undefined,
+): OptionValues[string] {
   if (option.form === "flag") return given !== undefined;
   if (option.many === true) return (given ?? []).filter((each) => typeof each !== "boolean");
-  return given?.[0] ?? (option.default === undefined ? undefined : checkForm(option, `--${option.name}`, option.default));
+  return (
+    given?.[0] ??
+    (option.default === undefined
+      ? undefined
+      : checkForm(option, `--${option.name}`, option.default))
+  );
 }
 
-function readValue(option: OptionSpec, token: { rawName: string; value: string | undefined; inlineValue: boolean | undefined }): string | number | boolean {
+function readValue(
+  option: OptionSpec,
+  token: { rawName: string; value: string | undefined; inlineValue: boolean | undefined },
+): string | number | boolean {
   const { rawName, value, inlineValue } = token;
   if (option.form === "flag") {
-    if (value !== undefined) throw new EngineError("BAD_OPTION", `${rawName} takes no value, ${JSON.stringify(value)} was given`);
+    if (value !== undefined)
+      throw new EngineError(
+        "BAD_OPTION",
+        `${rawName} takes no value, ${JSON.stringify(value)} was given`,
+      );
     return true;
   }
-  if (value === undefined) throw new EngineError("BAD_OPTION", `${rawName} needs a value: ${rawName} ${option.value ?? formOf(option)}`);
+  if (value === undefined)
+    throw new EngineError(
+      "BAD_OPTION",
+      `${rawName} needs a value: ${rawName} ${option.value ?? formOf(option)}`,
+    );
   if (inlineValue === false && value.length > 1 && value.startsWith("-"))
-    throw new EngineError("BAD_OPTION", `${rawName} needs a value and ${JSON.stringify(value)} follows; if that is the value, write --${option.name}=${value}`);
+    throw new EngineError(
+      "BAD_OPTION",
+      `${rawName} needs a value and ${JSON.stringify(value)} follows; if that is the value, write --${option.name}=${value}`,
+    );
   return checkForm(option, rawName, value);
 }
 
 function checkForm(option: OptionSpec, rawName: string, value: string): string | number {
   const read = readForm(option.form, value);
-  if (read === null) throw new EngineError("BAD_OPTION", `${rawName} is ${JSON.stringify(value)}, want ${formOf(option)}`);
+  if (read === null)
+    throw new EngineError(
+      "BAD_OPTION",
+      `${rawName} is ${JSON.stringify(value)}, want ${formOf(option)}`,
+    );
   if (option.form === "duration" && read === 0)
-    throw new EngineError("BAD_OPTION", `${rawName} is ${JSON.stringify(value)}, which is over at once: want ${formOf(option)}`);
+    throw new EngineError(
+      "BAD_OPTION",
+      `${rawName} is ${JSON.stringify(value)}, which is over at once: want ${formOf(option)}`,
+    );
   if (option.form === "duration" && Number(read) > TIMER_MS_MAX)
-    throw new EngineError("BAD_OPTION", `${rawName} is ${JSON.stringify(value)}: no timer runs for longer than 596h`);
+    throw new EngineError(
+      "BAD_OPTION",
+      `${rawName} is ${JSON.stringify(value)}: no timer runs for longer than 596h`,
+    );
   return read;
 }
 
@@ -148,16 +241,25 @@ function formOf({ form }: OptionSpec): string {
   }
 }
 
-function unknownOption(word: string, declared: readonly OptionSpec[], spec: CommandSpec | null): EngineError {
+function unknownOption(
+  word: string,
+  declared: readonly OptionSpec[],
+  spec: CommandSpec | null,
+): EngineError {
   const name = word.replace(/=.*/s, "");
   const guess = nearest(
     name,
     declared.map((option) => `--${option.name}`),
   );
   const asArgument =
-    spec === null || spec.args.length === 0 ? "" : `; as an argument it stands behind --: \`cairn ${[spec.name, "--", ...spec.args.map(argUsage)].join(" ")}\``;
+    spec === null || spec.args.length === 0
+      ? ""
+      : `; as an argument it stands behind --: \`cairn ${[spec.name, "--", ...spec.args.map(argUsage)].join(" ")}\``;
   const wayOut = guess === null ? asArgument : `; did you mean ${guess}?`;
-  return new EngineError("USAGE", `\`${spec === null ? "cairn" : `cairn ${spec.name}`}\` has no option ${JSON.stringify(name)}${wayOut}`);
+  return new EngineError(
+    "USAGE",
+    `\`${spec === null ? "cairn" : `cairn ${spec.name}`}\` has no option ${JSON.stringify(name)}${wayOut}`,
+  );
 }
 
 /** Arity is cac's: it is given the command's shape and the words as they are, and matches them up. */
@@ -165,9 +267,11 @@ function bindArgs(spec: CommandSpec, positionals: readonly string[]): ArgValues 
   const cli = cac("cairn");
   const mapped = spec.name.replaceAll(" ", "-"); // cac never matches a name of two words
   let bound: ArgValues = {};
-  cli.command(`${mapped} ${spec.args.map(argUsage).join(" ")}`).action((...values: (string | string[] | undefined)[]) => {
-    bound = Object.fromEntries(spec.args.map((arg, index) => [arg.name, values[index]]));
-  });
+  cli
+    .command(`${mapped} ${spec.args.map(argUsage).join(" ")}`)
+    .action((...values: (string | string[] | undefined)[]) => {
+      bound = Object.fromEntries(spec.args.map((arg, index) => [arg.name, values[index]]));
+    });
   cli.parse(["", "", mapped], { run: false });
   cli.args = positionals;
   cli.options = {};
@@ -175,7 +279,11 @@ function bindArgs(spec: CommandSpec, positionals: readonly string[]): ArgValues 
     cli.runMatchedCommand();
   } catch (cause) {
     const usage = `cairn ${[spec.name, ...spec.args.map(argUsage)].join(" ")}`;
-    throw new EngineError("USAGE", `${positionals.length === 1 ? "1 argument" : `${positionals.length} arguments`} given, want \`${usage}\``, { cause });
+    throw new EngineError(
+      "USAGE",
+      `${positionals.length === 1 ? "1 argument" : `${positionals.length} arguments`} given, want \`${usage}\``,
+      { cause },
+    );
   }
   return bound;
 }

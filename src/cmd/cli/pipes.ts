@@ -16,7 +16,9 @@ export function giveBackPipes(): void {
   process.on("exit", () => {
     const pipes = [1, 2].filter(isPipe);
     if (pipes.length === 0) return;
-    const libc = fromLibc({ fcntl: { args: [FFIType.i32, FFIType.i32, FFIType.i32], returns: FFIType.i32 } });
+    const libc = fromLibc({
+      fcntl: { args: [FFIType.i32, FFIType.i32, FFIType.i32], returns: FFIType.i32 },
+    });
     for (const fd of pipes) {
       const flags = libc?.fcntl(fd, F_GETFL, 0) ?? -1;
       if (flags >= 0) libc?.fcntl(fd, F_SETFL, flags & ~O_NONBLOCK);

@@ -16,7 +16,10 @@ import { versionLine } from "./version.ts";
 const LAST_WORDS_MS = 5_000;
 const SIGNAL_STATUS = { SIGINT: 130, SIGTERM: 143 } as const;
 
-export async function runWords(words: readonly string[], specs: readonly CommandSpec[]): Promise<void> {
+export async function runWords(
+  words: readonly string[],
+  specs: readonly CommandSpec[],
+): Promise<void> {
   const stdout = openOut(process.stdout);
   const stderr = openOut(process.stderr);
   try {
@@ -32,7 +35,11 @@ export async function runWords(words: readonly string[], specs: readonly Command
  */
 export function endOnStrayErrors(words: readonly string[]): void {
   const end = async (error: unknown): Promise<never> => {
-    await report(error, { stdout: openOut(process.stdout), stderr: openOut(process.stderr), json: wantsJson(words) });
+    await report(error, {
+      stdout: openOut(process.stdout),
+      stderr: openOut(process.stderr),
+      json: wantsJson(words),
+    });
     process.exit();
   };
   process.on("uncaughtException", end).on("unhandledRejection", end);
@@ -40,13 +47,22 @@ export function endOnStrayErrors(words: readonly string[]): void {
 
 type Streams = { readonly stdout: Out; readonly stderr: Out };
 
-async function performCall(call: Call, specs: readonly CommandSpec[], streams: Streams): Promise<number> {
+async function performCall(
+  call: Call,
+  specs: readonly CommandSpec[],
+  streams: Streams,
+): Promise<number> {
   if (call.kind === "run") return runCommand(call, streams);
-  await streams.stdout.write(withLf(call.kind === "version" ? versionLine : helpText(call.topic, specs)));
+  await streams.stdout.write(
+    withLf(call.kind === "version" ? versionLine : helpText(call.topic, specs)),
+  );
   return 0;
 }
 
-async function runCommand({ spec, options, args }: Call & { kind: "run" }, { stdout, stderr }: Streams): Promise<number> {
+async function runCommand(
+  { spec, options, args }: Call & { kind: "run" },
+  { stdout, stderr }: Streams,
+): Promise<number> {
   let status = 0;
   let lastNote = Promise.resolve();
   const stop = watchSignals();
@@ -120,24 +136,39 @@ async function heard(said: Promise<void>): Promise<void> {
   clearTimeout(timer); // it would keep the process
 }
 
-async function report(error: unknown, { stdout, stderr, json }: Streams & { readonly json: boolean }): Promise<void> {
+async function report(
+  error: unknown,
+  { stdout, stderr, json }: Streams & { readonly json: boolean },
+): Promise<void> {
   if (error instanceof PipeClosed) return;
   const { code, detail, stack } = describe(error);
   const { exit, hint, retryable } = errorTable[code];
   process.exitCode = exit;
   const quiet = (): void => {}; // with both streams gone there is only the exit status left
   const say = async (): Promise<void> => {
-    if (json) await stdout.write(jsonLines({ error: { code, message: detail, hint, exit, retryable } })).catch(quiet);
+    if (json)
+      await stdout
+        .write(jsonLines({ error: { code, message: detail, hint, exit, retryable } }))
+        .catch(quiet);
     await stderr.write(`error[${code}]: ${detail}\nhint: ${hint}\n`).catch(quiet);
     if (process.env["CAIRN_TRACE"] !== undefined) await stderr.write(withLf(stack)).catch(quiet);
   };
   await heard(say());
 }
 
-function describe(error: unknown): { readonly code: ErrorCode; readonly detail: string; readonly stack: string } {
-  if (error instanceof EngineError) return { code: error.code, detail: error.message, stack: Bun.inspect(error) };
+function describe(error: unknown): {
+  readonly code: ErrorCode;
+  readonly detail: string;
+  readonly stack: string;
+} {
+  if (error instanceof EngineError)
+    return { code: error.code, detail: error.message, stack: Bun.inspect(error) };
   const message = error instanceof Error ? `${error.name}: ${error.message}` : String(error);
-  return { code: "FAILED", detail: message.replaceAll(/\s*\n\s*/g, "; "), stack: Bun.inspect(error) };
+  return {
+    code: "FAILED",
+    detail: message.replaceAll(/\s*\n\s*/g, "; "),
+    stack: Bun.inspect(error),
+  };
 }
 
 /** Where the words cannot be parsed, whether JSON is wanted must still be known. */
@@ -146,5 +177,6 @@ function wantsJson(words: readonly string[]): boolean {
   return words.slice(0, end === -1 ? words.length : end).includes("--json");
 }
 
-const jsonLines = (value: object): string => (Array.isArray(value) ? value : [value]).map((each) => `${JSON.stringify(each)}\n`).join("");
+const jsonLines = (value: object): string =>
+  (Array.isArray(value) ? value : [value]).map((each) => `${JSON.stringify(each)}\n`).join("");
 const withLf = (text: string): string => (text === "" || text.endsWith("\n") ? text : `${text}\n`);

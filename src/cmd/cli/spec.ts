@@ -21,7 +21,12 @@ export type OptionSpec = {
   readonly means: string;
 };
 
-export type ArgSpec = { readonly name: string; readonly optional?: true; readonly many?: true; readonly means: string };
+export type ArgSpec = {
+  readonly name: string;
+  readonly optional?: true;
+  readonly many?: true;
+  readonly means: string;
+};
 
 type Value<Form extends OptionForm> = Form extends "flag"
   ? boolean
@@ -37,7 +42,11 @@ type OptionValue<O extends OptionSpec> = O extends { many: true }
     : O extends { default: string }
       ? Value<O["form"]>
       : Value<O["form"]> | undefined;
-type ArgValue<A extends ArgSpec> = A extends { many: true } ? readonly string[] : A extends { optional: true } ? string | undefined : string;
+type ArgValue<A extends ArgSpec> = A extends { many: true }
+  ? readonly string[]
+  : A extends { optional: true }
+    ? string | undefined
+    : string;
 
 export type Context<O extends readonly OptionSpec[] = [], A extends readonly ArgSpec[] = []> = {
   readonly options: { readonly [Each in O[number] as Each["name"]]: OptionValue<Each> };
@@ -61,10 +70,15 @@ export type Context<O extends readonly OptionSpec[] = [], A extends readonly Arg
   exitWith(status: number): void;
 };
 
-export type OptionValues = Readonly<Record<string, string | number | boolean | undefined | readonly (string | number)[]>>;
+export type OptionValues = Readonly<
+  Record<string, string | number | boolean | undefined | readonly (string | number)[]>
+>;
 export type ArgValues = Readonly<Record<string, string | undefined | readonly string[]>>;
 /** A context whose options and arguments are only known by name. */
-export type AnyContext = Omit<Context, "options" | "args"> & { readonly options: OptionValues; readonly args: ArgValues };
+export type AnyContext = Omit<Context, "options" | "args"> & {
+  readonly options: OptionValues;
+  readonly args: ArgValues;
+};
 
 type Common = {
   /** Words as typed: `merge fetch`. */
@@ -97,8 +111,19 @@ export function command<const O extends readonly OptionSpec[], const A extends r
 /** Every command has these. */
 export const commonOptions: readonly OptionSpec[] = [
   { name: "json", form: "flag", means: "answer and errors as JSON, one object a line" },
-  { name: "cluster", form: "string", value: "DIR|FILE|URL,…", means: "which cluster; else CAIRN_CLUSTER, else the newest running `up`" },
-  { name: "timeout", form: "duration", value: "TIME", default: "10s", means: "give up after this long" },
+  {
+    name: "cluster",
+    form: "string",
+    value: "DIR|FILE|URL,…",
+    means: "which cluster; else CAIRN_CLUSTER, else the newest running `up`",
+  },
+  {
+    name: "timeout",
+    form: "duration",
+    value: "TIME",
+    default: "10s",
+    means: "give up after this long",
+  },
   { name: "yes", form: "flag", means: "do not ask" },
   { name: "help", short: "h", form: "flag", means: "show this help" },
 ];

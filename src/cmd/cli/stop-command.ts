@@ -12,10 +12,15 @@ const LOOK_EVERY_MS = 25;
 /** Resolves when none of them runs any more, as far as the system tells. */
 export async function stopCommand(child: Bun.Subprocess): Promise<void> {
   const told = withChildren(child.pid).map((pid) => ({ pid, start: startOf(pid) }));
-  const left = (): number[] => told.flatMap(({ pid, start }) => (start !== null && startOf(pid) === start ? [pid] : []));
+  const left = (): number[] =>
+    told.flatMap(({ pid, start }) => (start !== null && startOf(pid) === start ? [pid] : []));
   for (const { pid } of told) signal(pid, "SIGTERM");
   const killer = setTimeout(() => child.kill("SIGKILL"), STOP_MS); // also where the system tells nothing
-  for (const untilMs = performance.now() + STOP_MS; left().length > 0 && performance.now() < untilMs; ) await Bun.sleep(LOOK_EVERY_MS);
+  for (
+    const untilMs = performance.now() + STOP_MS;
+    left().length > 0 && performance.now() < untilMs;
+  )
+    await Bun.sleep(LOOK_EVERY_MS);
   for (const pid of left().flatMap(withChildren)) signal(pid, "SIGKILL");
   await child.exited;
   clearTimeout(killer);

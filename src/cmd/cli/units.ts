@@ -5,8 +5,20 @@
  * milliseconds or bytes, or lies above 2^53 - 1, is refused.
  */
 const NUMBER = /^(0|[1-9][0-9]*)(\.[0-9]+)?([a-zA-Z]*)$/;
-const DURATION_UNITS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
-const SIZE_UNITS: Readonly<Record<string, number>> = { B: 1, K: 1_024, M: 1_024 ** 2, G: 1_024 ** 3, T: 1_024 ** 4 };
+const DURATION_UNITS: Readonly<Record<string, number>> = {
+  ms: 1,
+  s: 1_000,
+  m: 60_000,
+  h: 3_600_000,
+  d: 86_400_000,
+};
+const SIZE_UNITS: Readonly<Record<string, number>> = {
+  B: 1,
+  K: 1_024,
+  M: 1_024 ** 2,
+  G: 1_024 ** 3,
+  T: 1_024 ** 4,
+};
 
 /** Digits only, no sign, no leading zero, at most 2^53 - 1. */
 export function parseCount(text: string): number | null {
@@ -16,7 +28,8 @@ export function parseCount(text: string): number | null {
 }
 
 /** Milliseconds. */
-export const parseDuration = (text: string): number | null => parseWithUnit(text, DURATION_UNITS, "s");
+export const parseDuration = (text: string): number | null =>
+  parseWithUnit(text, DURATION_UNITS, "s");
 
 /** Bytes. */
 export const parseSize = (text: string): number | null => parseWithUnit(text, SIZE_UNITS, "B");
@@ -24,7 +37,11 @@ export const parseSize = (text: string): number | null => parseWithUnit(text, SI
 export const formatDuration = (valueMs: number): string => formatWithUnit(valueMs, DURATION_UNITS);
 export const formatSize = (valueBytes: number): string => formatWithUnit(valueBytes, SIZE_UNITS);
 
-function parseWithUnit(text: string, units: Readonly<Record<string, number>>, bare: string): number | null {
+function parseWithUnit(
+  text: string,
+  units: Readonly<Record<string, number>>,
+  bare: string,
+): number | null {
   const match = NUMBER.exec(text);
   if (match === null) return null;
   const [, whole = "", fraction = "", unit = ""] = match;
@@ -40,6 +57,9 @@ function parseWithUnit(text: string, units: Readonly<Record<string, number>>, ba
 
 /** The largest unit that divides the value: `90s`, not `1.5m`. */
 function formatWithUnit(value: number, units: Readonly<Record<string, number>>): string {
-  const [unit, factor] = Object.entries(units).findLast(([, each]) => value !== 0 && value % each === 0) ?? Object.entries(units)[0] ?? ["", 1];
+  const [unit, factor] = Object.entries(units).findLast(
+    ([, each]) => value !== 0 && value % each === 0,
+  ) ??
+    Object.entries(units)[0] ?? ["", 1];
   return `${value / factor}${unit}`;
 }

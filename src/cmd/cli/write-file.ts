@@ -13,7 +13,12 @@ export async function writeNamedFile(path: string, text: string): Promise<void> 
     const found = await stat(path).catch(() => null);
     const leadsNowhere = found === null && (await lstat(path).catch(() => null)) !== null; // a link: the file is made where it points
     if (leadsNowhere || found?.isFile() === false) await writeFile(path, text);
-    else await replaceFile(found === null ? resolve(path) : await realpath(path), text, found === null ? 0o644 : found.mode & 0o777);
+    else
+      await replaceFile(
+        found === null ? resolve(path) : await realpath(path),
+        text,
+        found === null ? 0o644 : found.mode & 0o777,
+      );
   } catch (cause) {
     throw cause instanceof EngineError ? cause : fileError(path, cause);
   }
@@ -30,6 +35,13 @@ const FILE_CODES: Readonly<Record<string, string>> = {
 
 /** A failed call on a file that the user named. */
 export function fileError(file: string, cause: unknown): EngineError {
-  const code = cause instanceof Error && "code" in cause ? (FILE_CODES[String(cause.code)] ?? "FAILED") : "FAILED";
-  return new EngineError(errorCodeOf(code), `${file}: ${cause instanceof Error ? cause.message : String(cause)}`, { cause });
+  const code =
+    cause instanceof Error && "code" in cause
+      ? (FILE_CODES[String(cause.code)] ?? "FAILED")
+      : "FAILED";
+  return new EngineError(
+    errorCodeOf(code),
+    `${file}: ${cause instanceof Error ? cause.message : String(cause)}`,
+    { cause },
+  );
 }

@@ -25,13 +25,19 @@ export type InTurn<T> = {
 };
 
 /** The answer of the first node that gives one. Throws what the last one said when the time is over. */
-export async function askInTurn<T>({ nodes, name }: ClientCluster, { timeoutMs, tryNext, ask }: InTurn<T>): Promise<T> {
+export async function askInTurn<T>(
+  { nodes, name }: ClientCluster,
+  { timeoutMs, tryNext, ask }: InTurn<T>,
+): Promise<T> {
   const untilMs = performance.now() + timeoutMs;
   const leftMs = (): number => Math.max(1, untilMs - performance.now());
   for (;;) {
     const failed: EngineError[] = [];
     for (const [at, node] of nodes.entries()) {
-      const silence = await givesSign(node, Math.min(SIGN_MS, Math.ceil(leftMs() / (nodes.length - at))));
+      const silence = await givesSign(
+        node,
+        Math.min(SIGN_MS, Math.ceil(leftMs() / (nodes.length - at))),
+      );
       if (silence !== null) failed.push(silence);
       else
         try {
@@ -61,8 +67,11 @@ async function givesSign(node: ClientNode, withinMs: number): Promise<EngineErro
 export function told(failed: readonly EngineError[], name: string): EngineError {
   const knows = failed.findLast(({ code }) => code !== "UNAVAILABLE" && code !== "TIMEOUT");
   const last = failed.at(-1);
-  if (knows !== undefined || last === undefined) return knows ?? new EngineError("UNAVAILABLE", `${name}: it has no nodes`);
-  return new EngineError(last.code, failed.map(({ message }) => message).join("; "), { cause: last });
+  if (knows !== undefined || last === undefined)
+    return knows ?? new EngineError("UNAVAILABLE", `${name}: it has no nodes`);
+  return new EngineError(last.code, failed.map(({ message }) => message).join("; "), {
+    cause: last,
+  });
 }
 
 /** For whatever has an effect: on a connection that was used before, `fetch` sends a request that broke off again by itself. */
@@ -74,6 +83,9 @@ export function brokenOff(at: string, method: string, cause: unknown): EngineErr
   const error = cause instanceof Error ? cause : new Error(String(cause));
   const said = `${at}: ${fetchReason(error)}`;
   const code = "code" in error ? String(error.code) : "";
-  if (method === "GET" || UNHEARD.includes(code)) return new EngineError(error.name === "TimeoutError" ? "TIMEOUT" : "UNAVAILABLE", said, { cause });
+  if (method === "GET" || UNHEARD.includes(code))
+    return new EngineError(error.name === "TimeoutError" ? "TIMEOUT" : "UNAVAILABLE", said, {
+      cause,
+    });
   return new EngineError("PAXOS_OUTCOME_UNKNOWN", said, { cause });
 }

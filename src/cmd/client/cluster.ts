@@ -38,11 +38,20 @@ const ANSWER_BYTES_MAX = 1_024 * 1_024;
 
 /** Throws NOT_FOUND where nothing is addressed and nothing runs. */
 export async function resolveCluster(given: string | undefined): Promise<ClientCluster> {
-  if (given === "") throw new EngineError("BAD_OPTION", "--cluster is empty, want DIR|FILE|URL,…: is a variable not set?");
-  if (given !== undefined) return /^https?:\/\//.test(given) ? fromUrls(given) : fromPath(resolve(given));
+  if (given === "")
+    throw new EngineError(
+      "BAD_OPTION",
+      "--cluster is empty, want DIR|FILE|URL,…: is a variable not set?",
+    );
+  if (given !== undefined)
+    return /^https?:\/\//.test(given) ? fromUrls(given) : fromPath(resolve(given));
   const { newestCluster } = await import("../../engine/node/up/running-clusters.ts");
   const dir = await newestCluster();
-  if (dir === null) throw new EngineError("NOT_FOUND", "no `cairn up` is running here: name a cluster with --cluster or CAIRN_CLUSTER");
+  if (dir === null)
+    throw new EngineError(
+      "NOT_FOUND",
+      "no `cairn up` is running here: name a cluster with --cluster or CAIRN_CLUSTER",
+    );
   return fromPath(dir);
 }
 
@@ -56,13 +65,20 @@ export async function primaryDir(given: string | undefined): Promise<string> {
     const primary = cluster.nodes.find(({ id }) => id === merge.primary);
     if (primary?.dir != null) return primary.dir;
   }
-  throw new EngineError("NOT_FOUND", `${cluster.name}: the primary's folder is not known here; name it with --dir`);
+  throw new EngineError(
+    "NOT_FOUND",
+    `${cluster.name}: the primary's folder is not known here; name it with --dir`,
+  );
 }
 
 /** Throws UNKNOWN_NODE. */
 export function namedNode({ nodes }: ClientCluster, name: string): ClientNode {
   const found = nodes.find(({ id }) => id === name);
-  if (found === undefined) throw new EngineError("UNKNOWN_NODE", `${name} is none of ${nodes.map(({ id }) => id).join(", ")}`);
+  if (found === undefined)
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `${name} is none of ${nodes.map(({ id }) => id).join(", ")}`,
+    );
   return found;
 }
 
@@ -72,9 +88,15 @@ const MARGIN_MS = 400;
 const LATE_MS = 2_000;
 
 /** The answers of all nodes to one question, in the order of the nodes; a silent node is an answer with an error. `note` hears whom it waits for. */
-export async function askNodes(cluster: ClientCluster, path: string, timeoutMs: number, note?: (text: string) => void): Promise<NodeAnswer[]> {
+export async function askNodes(
+  cluster: ClientCluster,
+  path: string,
+  timeoutMs: number,
+  note?: (text: string) => void,
+): Promise<NodeAnswer[]> {
   const silent = new Set(cluster.nodes.map(({ id }) => id));
-  const late = note && setTimeout(() => note(`no answer yet from ${[...silent].join(", ")}`), LATE_MS);
+  const late =
+    note && setTimeout(() => note(`no answer yet from ${[...silent].join(", ")}`), LATE_MS);
   try {
     return await Promise.all(
       cluster.nodes.map(async (node): Promise<NodeAnswer> => {
@@ -98,7 +120,8 @@ export function mustHaveAnswered(answers: readonly NodeAnswer[]): void {
   const errors = answers.flatMap(({ error }) => error ?? []);
   if (errors.length < answers.length) return;
   throw (
-    errors.find(({ code }) => code !== "UNAVAILABLE" && code !== "TIMEOUT") ?? new EngineError("UNAVAILABLE", `none of the ${answers.length} nodes answered`)
+    errors.find(({ code }) => code !== "UNAVAILABLE" && code !== "TIMEOUT") ??
+    new EngineError("UNAVAILABLE", `none of the ${answers.length} nodes answered`)
   );
 }
 
@@ -109,14 +132,24 @@ export type LogAddresses = {
 };
 
 /** Addresses of the log on the cluster's nodes: those that are known, and for nodes given by URL those that they tell. Throws where there is none. */
-export async function logAddresses(cluster: ClientCluster, timeoutMs: number): Promise<LogAddresses> {
+export async function logAddresses(
+  cluster: ClientCluster,
+  timeoutMs: number,
+): Promise<LogAddresses> {
   const known = cluster.nodes.flatMap(({ log }) => log ?? []);
   if (known.length === cluster.nodes.length) return { addresses: known, unknown: [] };
   const addresses: string[] = [];
   const unknown: EngineError[] = [];
   for (const { node, value, error } of await askNodes(cluster, "/status", timeoutMs)) {
     const log = node.log ?? logOf(value?.["addresses"]);
-    if (log === null) unknown.push(error ?? new EngineError("UNAVAILABLE", `${node.id} at ${node.admin} does not tell where its log is`));
+    if (log === null)
+      unknown.push(
+        error ??
+          new EngineError(
+            "UNAVAILABLE",
+            `${node.id} at ${node.admin} does not tell where its log is`,
+          ),
+      );
     else addresses.push(log);
   }
   if (addresses.length === 0 && unknown[0] !== undefined) throw unknown[0];
@@ -129,21 +162,34 @@ function logOf(addresses: unknown): string | null {
 }
 
 /** Nodes that hang are asked one after the other, and all of them within the time. */
-export const shareMs = (timeoutMs: number, asked: readonly unknown[]): number => Math.ceil(timeoutMs / Math.max(1, asked.length));
+export const shareMs = (timeoutMs: number, asked: readonly unknown[]): number =>
+  Math.ceil(timeoutMs / Math.max(1, asked.length));
 
 /** The header that an admin port of a node with a token asks for. */
-export const tokenOf = ({ token }: ClientNode): Record<string, string> => (token === null ? {} : { authorization: `Bearer ${token}` });
+export const tokenOf = ({ token }: ClientNode): Record<string, string> =>
+  token === null ? {} : { authorization: `Bearer ${token}` };
 
 /** With a request that a node's replica answers: so much sooner than the client gives up that the answer arrives. */
 export const patienceFor = (node: ClientNode, leftMs: number): Record<string, string> => ({
   ...tokenOf(node),
-  [PATIENCE_HEADER]: String(Math.min(PATIENCE_MS_MAX, Math.max(1, Math.floor(Math.max(leftMs - MARGIN_MS, leftMs / 2))))),
+  [PATIENCE_HEADER]: String(
+    Math.min(PATIENCE_MS_MAX, Math.max(1, Math.floor(Math.max(leftMs - MARGIN_MS, leftMs / 2)))),
+  ),
 });
 
 /** One node's answer, also where it is 503 and says what is missing. Throws UNAVAILABLE, TIMEOUT, or the node's own error. */
-export async function askNode(node: ClientNode, path: string, timeoutMs: number, bytesMax = ANSWER_BYTES_MAX): Promise<Fields> {
+export async function askNode(
+  node: ClientNode,
+  path: string,
+  timeoutMs: number,
+  bytesMax = ANSWER_BYTES_MAX,
+): Promise<Fields> {
   try {
-    const answer = await fetch(`${node.admin}${path}`, { headers: patienceFor(node, timeoutMs), signal: AbortSignal.timeout(timeoutMs), redirect: "error" });
+    const answer = await fetch(`${node.admin}${path}`, {
+      headers: patienceFor(node, timeoutMs),
+      signal: AbortSignal.timeout(timeoutMs),
+      redirect: "error",
+    });
     const fields = parseObject(await boundedBody(answer, `${node.id} at ${node.admin}`, bytesMax));
     if (fields === null) throw new SyntaxError(`HTTP ${answer.status} with no JSON object`);
     const told = toldError(fields);
@@ -152,16 +198,29 @@ export async function askNode(node: ClientNode, path: string, timeoutMs: number,
   } catch (cause) {
     if (cause instanceof EngineError && cause.code !== "FRAME_CORRUPT") throw cause; // too long an answer is no node's
     if (cause instanceof Error && cause.name === "TimeoutError")
-      throw new EngineError("TIMEOUT", `${node.id} at ${node.admin} did not answer within ${timeoutMs} ms`, { cause });
-    throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: ${fetchReason(cause)}`, { cause });
+      throw new EngineError(
+        "TIMEOUT",
+        `${node.id} at ${node.admin} did not answer within ${timeoutMs} ms`,
+        { cause },
+      );
+    throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: ${fetchReason(cause)}`, {
+      cause,
+    });
   }
 }
 
 function fromUrls(text: string): ClientCluster {
   const nodes = text.split(",").map((each) => {
     const url = URL.canParse(each) ? new URL(each) : null;
-    if (url === null || !/^https?:$/.test(url.protocol) || (url.pathname !== "/" && url.pathname !== ""))
-      throw new EngineError("BAD_OPTION", `--cluster ${JSON.stringify(each.replace(/\/\/[^/]*@/, "//"))}: want http://HOST:PORT of a node's admin port`);
+    if (
+      url === null ||
+      !/^https?:$/.test(url.protocol) ||
+      (url.pathname !== "/" && url.pathname !== "")
+    )
+      throw new EngineError(
+        "BAD_OPTION",
+        `--cluster ${JSON.stringify(each.replace(/\/\/[^/]*@/, "//"))}: want http://HOST:PORT of a node's admin port`,
+      );
     return { id: url.host, admin: url.origin, log: null, dir: null, token: tokenInUrl(url) };
   });
   return { name: nodes.map(({ admin }) => admin).join(","), vkey: null, nodes }; // a URL may hold a token
@@ -172,13 +231,18 @@ function tokenInUrl({ password, origin }: URL): string | null {
   try {
     return password === "" ? null : decodeURIComponent(password);
   } catch (cause) {
-    throw new EngineError("BAD_OPTION", `--cluster ${origin}: its token has a % with no two hex digits behind it: want %25 for a % itself`, { cause });
+    throw new EngineError(
+      "BAD_OPTION",
+      `--cluster ${origin}: its token has a % with no two hex digits behind it: want %25 for a % itself`,
+      { cause },
+    );
   }
 }
 
 async function fromPath(path: string): Promise<ClientCluster> {
   const found = await stat(path).catch(() => null);
-  if (found === null) throw new EngineError("NOT_FOUND", `--cluster ${path}: no such file or folder`);
+  if (found === null)
+    throw new EngineError("NOT_FOUND", `--cluster ${path}: no such file or folder`);
   if (!found.isDirectory()) return fromFile(path);
   return (await fromDataFolder(path)) ?? (await fromNodeFolder(path));
 }
@@ -201,7 +265,9 @@ async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
 async function tokenIn(dir: string): Promise<string | null> {
   const { CONFIG_FILE } = await import("../../engine/node/config/config.ts");
   try {
-    const { adminToken } = fieldsOf(fieldsOf(Bun.TOML.parse(await readFile(join(dir, CONFIG_FILE), "utf8")))["listen"]);
+    const { adminToken } = fieldsOf(
+      fieldsOf(Bun.TOML.parse(await readFile(join(dir, CONFIG_FILE), "utf8")))["listen"],
+    );
     return typeof adminToken === "string" ? adminToken : null;
   } catch {
     return null;
@@ -229,8 +295,13 @@ async function fromFile(path: string): Promise<ClientCluster> {
   const ready = parseReady(text);
   if (ready !== null) return { name: path, ...ready };
   const { CLUSTER_FILE } = await import("../../engine/node/folder/cluster-folder.ts");
-  const cluster = path === join(dirname(path), CLUSTER_FILE) ? await fromDataFolder(dirname(path)) : null;
-  if (cluster === null) throw new EngineError("BAD_OPTION", `--cluster ${path}: neither ${CLUSTER_FILE} of a data folder nor a ready line of \`up\``);
+  const cluster =
+    path === join(dirname(path), CLUSTER_FILE) ? await fromDataFolder(dirname(path)) : null;
+  if (cluster === null)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--cluster ${path}: neither ${CLUSTER_FILE} of a data folder nor a ready line of \`up\``,
+    );
   return cluster;
 }
 
@@ -247,7 +318,8 @@ function parseReady(text: string): Pick<ClientCluster, "vkey" | "nodes"> | null 
 }
 
 function readyNode(fields: Fields): ClientNode {
-  const text = (name: string): string | null => (typeof fields[name] === "string" ? fields[name] : null);
+  const text = (name: string): string | null =>
+    typeof fields[name] === "string" ? fields[name] : null;
   const admin = text("admin");
   if (admin === null) throw new TypeError("a node without an admin address");
   return { id: text("id") ?? admin, admin, log: text("log"), dir: text("dir"), token: null };

@@ -32,9 +32,16 @@ const TRY_NEXT: readonly ErrorCode[] = ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAIL
 /** A key as a path or a query says it. */
 export const encodeKey = (key: Uint8Array): string => key.toHex().replace(/../g, "%$&");
 
-const NAMED_ESCAPES: Readonly<Record<string, string>> = { "\\": "\\\\", "\n": "\\n", "\r": "\\r", "\t": "\\t" };
+const NAMED_ESCAPES: Readonly<Record<string, string>> = {
+  "\\": "\\\\",
+  "\n": "\\n",
+  "\r": "\\r",
+  "\t": "\\t",
+};
 
-const ESCAPED_CHARS = new Map(Object.entries(NAMED_ESCAPES).map(([char, escaped]) => [escaped, char]));
+const ESCAPED_CHARS = new Map(
+  Object.entries(NAMED_ESCAPES).map(([char, escaped]) => [escaped, char]),
+);
 
 /** A key or value in a row for people: others wrote it, so nothing in it may end the row, steer the terminal or pass for bytes that are no text. */
 export const cellOf = (text: unknown, base64: unknown): string =>
@@ -50,21 +57,30 @@ export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
   const [, base64] = /^base64:(.*)$/s.exec(cell) ?? [];
   if (base64 !== undefined) {
     const bytes = fromBase64(base64);
-    if (bytes === null) throw new EngineError("USAGE", `${JSON.stringify(cell)}: no base64 follows`);
+    if (bytes === null)
+      throw new EngineError("USAGE", `${JSON.stringify(cell)}: no base64 follows`);
     return new Uint8Array(bytes);
   }
   mustBeText("the key", cell);
   return new TextEncoder().encode(
     cell.replace(/\\(u[0-9a-f]{4}|.?)/gs, (escaped, code: string) => {
-      const char = code.length === 5 ? String.fromCharCode(Number.parseInt(code.slice(1), 16)) : ESCAPED_CHARS.get(escaped);
-      if (char === undefined) throw new EngineError("USAGE", `${JSON.stringify(cell)}: ${escaped} stands for nothing; a backslash is written as \\\\`);
+      const char =
+        code.length === 5
+          ? String.fromCharCode(Number.parseInt(code.slice(1), 16))
+          : ESCAPED_CHARS.get(escaped);
+      if (char === undefined)
+        throw new EngineError(
+          "USAGE",
+          `${JSON.stringify(cell)}: ${escaped} stands for nothing; a backslash is written as \\\\`,
+        );
       return char;
     }),
   );
 }
 
 /** For the help of commands that print such rows. */
-export const CELLS_TOLD = "Keys and values are told as in JSON: \\n, \\t, \\\\, \\u001b for what would break the line; bytes that are no text as base64:….";
+export const CELLS_TOLD =
+  "Keys and values are told as in JSON: \\n, \\t, \\\\, \\u001b for what would break the line; bytes that are no text as base64:….";
 
 /** What is no UTF-8 comes as this character: two keys would become one, and a value another one, with nobody told. */
 const NO_TEXT = "\ufffd";
@@ -85,11 +101,25 @@ function mustBeText(what: string, text: string): void {
 
 /** An answer of 200, 204 or 404. Throws the node's error, UNAVAILABLE or TIMEOUT. */
 export const askKv = (cluster: ClientCluster, ask: KvAsk, timeoutMs: number): Promise<KvReply> =>
-  askInTurn(cluster, { timeoutMs, tryNext: TRY_NEXT, ask: (node, leftMs) => askOne(node, ask, leftMs) });
+  askInTurn(cluster, {
+    timeoutMs,
+    tryNext: TRY_NEXT,
+    ask: (node, leftMs) => askOne(node, ask, leftMs),
+  });
 
-async function askOne(node: ClientNode, { method, path, headers = {}, body }: KvAsk, timeoutMs: number): Promise<KvReply> {
+async function askOne(
+  node: ClientNode,
+  { method, path, headers = {}, body }: KvAsk,
+  timeoutMs: number,
+): Promise<KvReply> {
   const told = { ...headers, ...patienceFor(node, timeoutMs) };
-  const init = { method, headers: told, signal: AbortSignal.timeout(timeoutMs), redirect: "error", ...(method === "GET" ? {} : SENT_ONCE) } as const;
+  const init = {
+    method,
+    headers: told,
+    signal: AbortSignal.timeout(timeoutMs),
+    redirect: "error",
+    ...(method === "GET" ? {} : SENT_ONCE),
+  } as const;
   const at = `${node.id} at ${node.admin}`;
   let answer: Response;
   let bytes: Uint8Array;
@@ -100,12 +130,22 @@ async function askOne(node: ClientNode, { method, path, headers = {}, body }: Kv
     throw brokenOff(at, method, cause);
   }
   if (!answer.ok && !(answer.status === 404 && answer.headers.has("x-cairn-read-version")))
-    throw toldError(parseObject(bytes)) ?? new EngineError("FAILED", `${at}: HTTP ${answer.status}`);
+    throw (
+      toldError(parseObject(bytes)) ?? new EngineError("FAILED", `${at}: HTTP ${answer.status}`)
+    );
   if (!answer.headers.has("x-cairn-read-version"))
-    throw new EngineError(method === "GET" ? "UNAVAILABLE" : "PAXOS_OUTCOME_UNKNOWN", `${at}: what answers there is no node's store`);
+    throw new EngineError(
+      method === "GET" ? "UNAVAILABLE" : "PAXOS_OUTCOME_UNKNOWN",
+      `${at}: what answers there is no node's store`,
+    );
   const header = (name: string): number | null => {
     const text = answer.headers.get(name);
     return text === null || !/^[0-9]+$/.test(text) ? null : Number(text);
   };
-  return { status: answer.status, body: bytes, hasMore: answer.headers.get("x-cairn-more") === "true", header };
+  return {
+    status: answer.status,
+    body: bytes,
+    hasMore: answer.headers.get("x-cairn-more") === "true",
+    header,
+  };
 }

@@ -28,17 +28,31 @@ export type LinesOf = {
 };
 
 /** Throws UNAVAILABLE, TIMEOUT where nothing more came, or the node's own error, of its status or of its last line. */
-export async function* streamLines(node: ClientNode, { path, timeoutMs, silenceMs = SILENCE_MS, signal }: LinesOf): AsyncGenerator<Fields> {
+export async function* streamLines(
+  node: ClientNode,
+  { path, timeoutMs, silenceMs = SILENCE_MS, signal }: LinesOf,
+): AsyncGenerator<Fields> {
   const late = new AbortController();
   const silence = new Silence(timeoutMs, () => late.abort());
   const aborted = AbortSignal.any([signal, late.signal]);
   try {
-    const answer = await fetch(`${node.admin}${path}`, { headers: tokenOf(node), signal: aborted, redirect: "error" });
+    const answer = await fetch(`${node.admin}${path}`, {
+      headers: tokenOf(node),
+      signal: aborted,
+      redirect: "error",
+    });
     const at = `${node.id} at ${node.admin}`;
-    if (!answer.ok) throw toldError(parseObject(await boundedBody(answer, at, ERROR_BYTES_MAX))) ?? new EngineError("FAILED", `${at}: HTTP ${answer.status}`);
-    for await (const line of linesOf(answer.body ?? new ReadableStream(), () => silence.heard(silenceMs))) {
+    if (!answer.ok)
+      throw (
+        toldError(parseObject(await boundedBody(answer, at, ERROR_BYTES_MAX))) ??
+        new EngineError("FAILED", `${at}: HTTP ${answer.status}`)
+      );
+    for await (const line of linesOf(answer.body ?? new ReadableStream(), () =>
+      silence.heard(silenceMs),
+    )) {
       const value = parseObject(line);
-      if (value === null) throw new EngineError("FRAME_CORRUPT", `${at}: a line that is no JSON object`);
+      if (value === null)
+        throw new EngineError("FRAME_CORRUPT", `${at}: a line that is no JSON object`);
       const told = toldError(value);
       if (told !== null) throw told;
       silence.pause();
@@ -48,14 +62,24 @@ export async function* streamLines(node: ClientNode, { path, timeoutMs, silenceM
   } catch (cause) {
     if (signal.aborted) return;
     if (cause instanceof EngineError) throw cause;
-    if (late.signal.aborted) throw new EngineError("TIMEOUT", `${node.id} at ${node.admin} said nothing for ${silence.waitedMs} ms`, { cause });
-    throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: ${fetchReason(cause)}`, { cause });
+    if (late.signal.aborted)
+      throw new EngineError(
+        "TIMEOUT",
+        `${node.id} at ${node.admin} said nothing for ${silence.waitedMs} ms`,
+        { cause },
+      );
+    throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: ${fetchReason(cause)}`, {
+      cause,
+    });
   } finally {
     silence.end();
   }
 }
 
-async function* linesOf(body: ReadableStream<Uint8Array>, heard: () => void): AsyncGenerator<Uint8Array> {
+async function* linesOf(
+  body: ReadableStream<Uint8Array>,
+  heard: () => void,
+): AsyncGenerator<Uint8Array> {
   let parts: Uint8Array[] = [];
   let waiting = 0;
   for await (const chunk of body) {
@@ -68,7 +92,8 @@ async function* linesOf(body: ReadableStream<Uint8Array>, heard: () => void): As
       from = end + 1;
     }
     waiting += chunk.length - from;
-    if (waiting > LINE_BYTES_MAX) throw new RangeError(`a line of more than ${LINE_BYTES_MAX} bytes`);
+    if (waiting > LINE_BYTES_MAX)
+      throw new RangeError(`a line of more than ${LINE_BYTES_MAX} bytes`);
     if (from < chunk.length) parts.push(chunk.slice(from));
   }
 }

@@ -11,20 +11,41 @@ import type { LogSource } from "../../engine/log/verify.ts";
 import type { MergeConfig } from "../../engine/merge/config.ts";
 import { fetchReason } from "../../engine/node/os/endpoint.ts";
 import type { OptionSpec } from "../cli/spec.ts";
-import { type ClientCluster, type LogAddresses, logAddresses, resolveCluster, shareMs } from "./cluster.ts";
+import {
+  type ClientCluster,
+  type LogAddresses,
+  logAddresses,
+  resolveCluster,
+  shareMs,
+} from "./cluster.ts";
 import { boundedBody, parseObject, toldError } from "./http-answer.ts";
 
 /** The largest answer: a bundle of 256 entries of 65,535 bytes. */
 const READ_BYTES_MAX = 17 * 1_024 * 1_024;
 const INFO_BYTES_MAX = 1_024 * 1_024;
 /** One path that a frontend is too far behind for, or that its disk lost, another one may have. */
-const TRY_NEXT: readonly string[] = ["UNAVAILABLE", "TIMEOUT", "NOT_READY", "LOG_UNINITIALISED", "NOT_FOUND", "LOG_RANGE", "STORE_CORRUPT", "FAILED"];
+const TRY_NEXT: readonly string[] = [
+  "UNAVAILABLE",
+  "TIMEOUT",
+  "NOT_READY",
+  "LOG_UNINITIALISED",
+  "NOT_FOUND",
+  "LOG_RANGE",
+  "STORE_CORRUPT",
+  "FAILED",
+];
 /** Nodes that are well tell where their log is within this. */
 const SOON_MS = 1_000;
 /** Of several refusals, what says more about the thing asked for than about the node. */
 const SAYS_LITTLE: readonly string[] = ["UNAVAILABLE", "TIMEOUT", "NOT_READY", "LOG_UNINITIALISED"];
 
-export const logOption = { name: "log", form: "string", value: "NAME", default: "main", means: "which log" } as const satisfies OptionSpec;
+export const logOption = {
+  name: "log",
+  form: "string",
+  value: "NAME",
+  default: "main",
+  means: "which log",
+} as const satisfies OptionSpec;
 
 /** A cluster's log: where it is served, and the key it is verified with. */
 export type LogAccess = LogAddresses & {
@@ -33,12 +54,24 @@ export type LogAccess = LogAddresses & {
   readonly timeoutMs: number;
 };
 export type HttpReply = { readonly status: number; readonly body: Uint8Array };
-type Asked = { readonly timeoutMs: number; readonly body?: Uint8Array; readonly bytesMax?: number; readonly signal?: AbortSignal | undefined };
+type Asked = {
+  readonly timeoutMs: number;
+  readonly body?: Uint8Array;
+  readonly bytesMax?: number;
+  readonly signal?: AbortSignal | undefined;
+};
 
-type Addressed = { readonly cluster: string | undefined; readonly timeoutMs: number; readonly options: { readonly log: string } };
+type Addressed = {
+  readonly cluster: string | undefined;
+  readonly timeoutMs: number;
+  readonly options: { readonly log: string };
+};
 
 /** The log of the addressed cluster. Its key comes from the cluster's files where they are here, else it is what a node tells. */
-export async function openLogAccess({ cluster: given, timeoutMs, options }: Addressed, addressesOf = soonKnown): Promise<LogAccess> {
+export async function openLogAccess(
+  { cluster: given, timeoutMs, options }: Addressed,
+  addressesOf = soonKnown,
+): Promise<LogAccess> {
   const cluster = await resolveCluster(given);
   mustBeMain(options.log, cluster.name);
   const found = await addressesOf(cluster, timeoutMs);
@@ -49,11 +82,16 @@ export async function openLogAccess({ cluster: given, timeoutMs, options }: Addr
 /** Who may ask any node does not wait for one that hangs, where another tells its address at once. */
 async function soonKnown(cluster: ClientCluster, timeoutMs: number): Promise<LogAddresses> {
   const soonMs = Math.ceil(Math.min(SOON_MS, timeoutMs / 2));
-  return await logAddresses(cluster, soonMs).catch(() => logAddresses(cluster, Math.max(1, timeoutMs - soonMs)));
+  return await logAddresses(cluster, soonMs).catch(() =>
+    logAddresses(cluster, Math.max(1, timeoutMs - soonMs)),
+  );
 }
 
 /** Who answered before is the one to ask next: the others may hang. */
-export const askedFirst = (address: string, addresses: readonly string[]): readonly string[] => [address, ...addresses.filter((each) => each !== address)];
+export const askedFirst = (address: string, addresses: readonly string[]): readonly string[] => [
+  address,
+  ...addresses.filter((each) => each !== address),
+];
 
 export function mustBeMain(log: string, where: string): void {
   if (log !== "main") throw new EngineError("NOT_FOUND", `log ${log}: ${where} has main`);
@@ -62,14 +100,19 @@ export function mustBeMain(log: string, where: string): void {
 async function toldVkey(address: string, timeoutMs: number): Promise<string> {
   const { body } = await askLog(`${address}/`, { timeoutMs, bytesMax: INFO_BYTES_MAX });
   const info = parseObject(body);
-  if (typeof info?.["vkey"] !== "string") throw new EngineError("FRAME_CORRUPT", `${address}/ does not tell the log's vkey; give it with --vkey`);
+  if (typeof info?.["vkey"] !== "string")
+    throw new EngineError(
+      "FRAME_CORRUPT",
+      `${address}/ does not tell the log's vkey; give it with --vkey`,
+    );
   return info["vkey"];
 }
 
 /** Keys of the cluster's members, from a node's folder where one is here: nobody is asked for a key that is to prove him right. */
 export async function knownKeys(cluster: ClientCluster | null): Promise<MergeConfig | null> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
-  for (const { dir } of cluster?.nodes ?? []) if (dir !== null && existsSync(dir)) return (await loadNode(dir)).merge;
+  for (const { dir } of cluster?.nodes ?? [])
+    if (dir !== null && existsSync(dir)) return (await loadNode(dir)).merge;
   return null;
 }
 
@@ -79,14 +122,24 @@ export async function knownCosigners(cluster: ClientCluster | null): Promise<rea
   return keys === null ? [] : cosignersOf(keys);
 }
 
-export const cosignersOf = ({ secondaries, cosignerKeys, origin }: Pick<MergeConfig, "secondaries" | "cosignerKeys" | "origin">): readonly Vkey[] =>
+export const cosignersOf = ({
+  secondaries,
+  cosignerKeys,
+  origin,
+}: Pick<MergeConfig, "secondaries" | "cosignerKeys" | "origin">): readonly Vkey[] =>
   secondaries.flatMap((name): Vkey[] => {
     const publicKey = cosignerKeys[name];
-    return publicKey === undefined ? [] : [{ name: cosignerName(origin, name), type: 4, publicKey }];
+    return publicKey === undefined
+      ? []
+      : [{ name: cosignerName(origin, name), type: 4, publicKey }];
   });
 
 /** The answer of the first address that has one, each with its share of the time. Throws what says most about why there is none. */
-export async function firstAnswer<T>(addresses: readonly string[], timeoutMs: number, ask: (address: string, withinMs: number) => Promise<T>): Promise<T> {
+export async function firstAnswer<T>(
+  addresses: readonly string[],
+  timeoutMs: number,
+  ask: (address: string, withinMs: number) => Promise<T>,
+): Promise<T> {
   const withinMs = shareMs(timeoutMs, addresses);
   const failures: EngineError[] = [];
   for (const address of addresses) {
@@ -105,12 +158,20 @@ export function worstOf(failures: readonly EngineError[]): EngineError {
   const telling = failures.find(({ code }) => !SAYS_LITTLE.includes(code));
   if (telling !== undefined) return telling;
   const [first] = failures;
-  if (first === undefined) return new EngineError("UNAVAILABLE", "no node of the cluster has a log address");
-  return failures.length === 1 ? first : new EngineError(first.code, failures.map(({ message }) => message).join("; "), { cause: first });
+  if (first === undefined)
+    return new EngineError("UNAVAILABLE", "no node of the cluster has a log address");
+  return failures.length === 1
+    ? first
+    : new EngineError(first.code, failures.map(({ message }) => message).join("; "), {
+        cause: first,
+      });
 }
 
 /** The log as files: each path from the first frontend that has it; the one that answered last is asked first. */
-export function clusterSource({ addresses, timeoutMs }: Pick<LogAccess, "addresses" | "timeoutMs">, signal?: AbortSignal): LogSource {
+export function clusterSource(
+  { addresses, timeoutMs }: Pick<LogAccess, "addresses" | "timeoutMs">,
+  signal?: AbortSignal,
+): LogSource {
   let order = addresses;
   const withinMs = shareMs(timeoutMs, addresses);
   return {
@@ -152,23 +213,36 @@ export function urlSource(address: string, timeoutMs: number, signal?: AbortSign
 }
 
 /** A GET, or a POST where there is a body. Throws UNAVAILABLE, TIMEOUT, NOT_FOUND, or the code that the node told. */
-export async function askLog(url: string, { timeoutMs, body, bytesMax = READ_BYTES_MAX, signal }: Asked): Promise<HttpReply> {
+export async function askLog(
+  url: string,
+  { timeoutMs, body, bytesMax = READ_BYTES_MAX, signal }: Asked,
+): Promise<HttpReply> {
   const within = AbortSignal.timeout(timeoutMs);
   const request = body === undefined ? {} : { method: "POST", body: new Uint8Array(body) };
   try {
-    const answer = await fetch(url, { ...request, signal: signal === undefined ? within : AbortSignal.any([signal, within]), redirect: "error" });
+    const answer = await fetch(url, {
+      ...request,
+      signal: signal === undefined ? within : AbortSignal.any([signal, within]),
+      redirect: "error",
+    });
     const reply = { status: answer.status, body: await boundedBody(answer, url, bytesMax) };
-    if (!answer.ok) throw toldError(parseObject(reply.body), `${url}: `) ?? statusError(url, reply.status);
+    if (!answer.ok)
+      throw toldError(parseObject(reply.body), `${url}: `) ?? statusError(url, reply.status);
     return reply;
   } catch (cause) {
     if (cause instanceof EngineError || signal?.aborted === true) throw cause;
-    if (cause instanceof Error && cause.name === "TimeoutError") throw new EngineError("TIMEOUT", `${url}: no answer within ${timeoutMs} ms`, { cause });
+    if (cause instanceof Error && cause.name === "TimeoutError")
+      throw new EngineError("TIMEOUT", `${url}: no answer within ${timeoutMs} ms`, { cause });
     throw new EngineError("UNAVAILABLE", `${url}: ${fetchReason(cause)}`, { cause });
   }
 }
 
 /** Of another server than ours only the status is known. */
 function statusError(url: string, status: number): EngineError {
-  if (status === 404 || status === 410) return new EngineError("NOT_FOUND", `${url}: HTTP ${status}`);
-  return new EngineError(status === 429 || status >= 500 ? "UNAVAILABLE" : "FAILED", `${url}: HTTP ${status}`);
+  if (status === 404 || status === 410)
+    return new EngineError("NOT_FOUND", `${url}: HTTP ${status}`);
+  return new EngineError(
+    status === 429 || status >= 500 ? "UNAVAILABLE" : "FAILED",
+    `${url}: HTTP ${status}`,
+  );
 }

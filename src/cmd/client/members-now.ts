@@ -7,10 +7,18 @@ import { told } from "./ask-in-turn.ts";
 import { askNode, type ClientCluster } from "./cluster.ts";
 import { type Fields, fieldsOf } from "./http-answer.ts";
 
-const NO_MAJORITY: readonly ErrorCode[] = ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "TIMEOUT"];
+const NO_MAJORITY: readonly ErrorCode[] = [
+  "PAXOS_NO_QUORUM",
+  "NOT_READY",
+  "UNAVAILABLE",
+  "TIMEOUT",
+];
 
 /** The newest map, by a majority's word: without one, nothing can be decided and nothing should be made. */
-export async function membersNow({ nodes, name }: ClientCluster, timeoutMs: number): Promise<readonly Fields[]> {
+export async function membersNow(
+  { nodes, name }: ClientCluster,
+  timeoutMs: number,
+): Promise<readonly Fields[]> {
   if (nodes.length === 0) throw new EngineError("UNAVAILABLE", `${name}: there is no other node`);
   const failed: EngineError[] = [];
   for (const node of nodes) {
@@ -36,14 +44,28 @@ export async function membersNow({ nodes, name }: ClientCluster, timeoutMs: numb
  * It spares the folder; whether a replacement is still the planned one is decided with it (`cluster.renew`).
  * Gap: a removal carries no such condition, and one invitation is not told from another of the same name: neither is in the map.
  */
-export async function mustBeAsPlanned(cluster: ClientCluster, planned: readonly Fields[], id: string, timeoutMs: number): Promise<void> {
-  const [was, is] = [planned, await membersNow(cluster, timeoutMs)].map((members) => members.find((each) => each["id"] === id)?.["birth"]);
-  if (was !== is) throw new EngineError("NODE_CHANGED", `${id} was ${memberText(was)} when the plan was made, and is ${memberText(is)} now`);
+export async function mustBeAsPlanned(
+  cluster: ClientCluster,
+  planned: readonly Fields[],
+  id: string,
+  timeoutMs: number,
+): Promise<void> {
+  const [was, is] = [planned, await membersNow(cluster, timeoutMs)].map(
+    (members) => members.find((each) => each["id"] === id)?.["birth"],
+  );
+  if (was !== is)
+    throw new EngineError(
+      "NODE_CHANGED",
+      `${id} was ${memberText(was)} when the plan was made, and is ${memberText(is)} now`,
+    );
 }
 
-const memberText = (birth: unknown): string => (birth === undefined ? "no member" : `a member with disk ${birth}`);
+const memberText = (birth: unknown): string =>
+  birth === undefined ? "no member" : `a member with disk ${birth}`;
 
-export const namesOf = (members: readonly Fields[]): string => members.map(({ id }) => id).join(", ");
+export const namesOf = (members: readonly Fields[]): string =>
+  members.map(({ id }) => id).join(", ");
 
 /** A number that no member's rank has: who comes last leads last. */
-export const nextRank = (members: readonly Fields[]): number => Math.max(0, ...members.map(({ rank }) => Number(rank))) + 1;
+export const nextRank = (members: readonly Fields[]): number =>
+  Math.max(0, ...members.map(({ rank }) => Number(rank))) + 1;

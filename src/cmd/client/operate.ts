@@ -15,7 +15,12 @@ const ANSWER_BYTES_MAX = 64 * 1_024;
 const TRY_NEXT: readonly ErrorCode[] = ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE"];
 
 /** Throws the node's error; PAXOS_OUTCOME_UNKNOWN where it may have been done. */
-export async function postNode(node: ClientNode, path: string, body: object, timeoutMs: number): Promise<Fields> {
+export async function postNode(
+  node: ClientNode,
+  path: string,
+  body: object,
+  timeoutMs: number,
+): Promise<Fields> {
   const headers = { ...patienceFor(node, timeoutMs), "content-type": "application/json" };
   const at = `${node.id} at ${node.admin}`;
   let answer: Response;
@@ -41,5 +46,14 @@ export async function postNode(node: ClientNode, path: string, body: object, tim
 }
 
 /** The first node that does it. */
-export const postCluster = (cluster: ClientCluster, path: string, body: object, timeoutMs: number): Promise<Fields> =>
-  askInTurn(cluster, { timeoutMs, tryNext: TRY_NEXT, ask: (node, leftMs) => postNode(node, path, body, leftMs) });
+export const postCluster = (
+  cluster: ClientCluster,
+  path: string,
+  body: object,
+  timeoutMs: number,
+): Promise<Fields> =>
+  askInTurn(cluster, {
+    timeoutMs,
+    tryNext: TRY_NEXT,
+    ask: (node, leftMs) => postNode(node, path, body, leftMs),
+  });

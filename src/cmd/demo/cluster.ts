@@ -27,7 +27,10 @@ export type DemoCluster = {
   /** As client commands address it. */
   readonly client: ClientCluster;
   /** Keys and knobs that a verifier outside is told once. */
-  readonly keys: Pick<MergeConfig, "origin" | "primary" | "secondaries" | "backupquorum" | "receiptKeys">;
+  readonly keys: Pick<
+    MergeConfig,
+    "origin" | "primary" | "secondaries" | "backupquorum" | "receiptKeys"
+  >;
   readonly vkey: Vkey;
   readonly cosigners: readonly Vkey[];
   kill(id: NodeId): void;
@@ -36,7 +39,11 @@ export type DemoCluster = {
 };
 
 /** Everything that is opened goes to `closers`; null where the signal came first. */
-export async function startDemoCluster(closers: AsyncDisposableStack, note: (text: string) => void, signal: AbortSignal): Promise<DemoCluster | null> {
+export async function startDemoCluster(
+  closers: AsyncDisposableStack,
+  note: (text: string) => void,
+  signal: AbortSignal,
+): Promise<DemoCluster | null> {
   const { createCluster } = await import("../../engine/node/folder/cluster-folder.ts");
   const { ClusterProcesses } = await import("../../engine/node/up/cluster-processes.ts");
   const { loadNode } = await import("../../engine/node/config/config.ts");
@@ -58,17 +65,30 @@ export async function startDemoCluster(closers: AsyncDisposableStack, note: (tex
   return {
     dir,
     nodes,
-    client: { name: dir, vkey: cluster.vkey, nodes: nodes.map(({ id, admin, log, dir }) => ({ id, admin, log, dir, token: null })) },
+    client: {
+      name: dir,
+      vkey: cluster.vkey,
+      nodes: nodes.map(({ id, admin, log, dir }) => ({ id, admin, log, dir, token: null })),
+    },
     keys: merge,
     vkey: { name: merge.origin, type: 1, publicKey: merge.logPublicKey },
-    cosigners: merge.secondaries.map((id) => ({ name: cosignerName(merge.origin, id), type: 4, publicKey: keyOf(merge.cosignerKeys, id) })),
+    cosigners: merge.secondaries.map((id) => ({
+      name: cosignerName(merge.origin, id),
+      type: 4,
+      publicKey: keyOf(merge.cosignerKeys, id),
+    })),
     kill: (id) => {
       process.kill(pids.get(id) ?? nodeOf(nodes, id).pid, "SIGKILL");
     },
     revive: async (id) => {
       const { daemonEnvironment, selfCommand } = await import("../../engine/node/os/self.ts");
       const words = ["node", "run", "--dir", nodeOf(nodes, id).dir];
-      const child: Child = Bun.spawn(selfCommand(...words, "--stdin"), { stdin: "pipe", stdout: "ignore", stderr: "ignore", env: daemonEnvironment() });
+      const child: Child = Bun.spawn(selfCommand(...words, "--stdin"), {
+        stdin: "pipe",
+        stdout: "ignore",
+        stderr: "ignore",
+        env: daemonEnvironment(),
+      });
       revived.push(child);
       pids.set(id, child.pid);
       return ["cairn", ...words].join(" ");
@@ -78,7 +98,11 @@ export async function startDemoCluster(closers: AsyncDisposableStack, note: (tex
 
 export function nodeOf(nodes: readonly ReadyLine[], id: string): ReadyLine {
   const node = nodes.find((each) => each.id === id);
-  if (node === undefined) throw new EngineError("UNKNOWN_NODE", `${id} is none of ${nodes.map((each) => each.id).join(", ")}`);
+  if (node === undefined)
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `${id} is none of ${nodes.map((each) => each.id).join(", ")}`,
+    );
   return node;
 }
 
@@ -95,13 +119,22 @@ async function patiently<T>(start: () => Promise<T>, signal: AbortSignal): Promi
     try {
       return await start();
     } catch (error) {
-      if (signal.aborted || performance.now() > deadline || !(error instanceof EngineError) || !error.row.retryable) throw error;
+      if (
+        signal.aborted ||
+        performance.now() > deadline ||
+        !(error instanceof EngineError) ||
+        !error.row.retryable
+      )
+        throw error;
     }
   }
 }
 
 /** A start that was not waited for still brings nodes up: they are ended too, before their folder goes. */
-async function stopAll(processes: { stop(): Promise<void> }, starting: Promise<unknown>): Promise<void> {
+async function stopAll(
+  processes: { stop(): Promise<void> },
+  starting: Promise<unknown>,
+): Promise<void> {
   await processes.stop();
   await starting.catch(() => {});
   await processes.stop();

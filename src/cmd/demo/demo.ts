@@ -38,23 +38,47 @@ const PIPE_COLUMNS = 80;
 
 export const demo = command({
   name: "demo",
-  summary: "Run three nodes, log this machine's CA certificates, kill a node and bring it back, synchronise its store, verify everything",
+  summary:
+    "Run three nodes, log this machine's CA certificates, kill a node and bring it back, synchronise its store, verify everything",
   args: [],
   options: [
-    { name: "pem", form: "string", value: "FILE", means: "log the certificates of this file instead" },
+    {
+      name: "pem",
+      form: "string",
+      value: "FILE",
+      means: "log the certificates of this file instead",
+    },
     { name: "no-repl", form: "flag", means: "on a terminal: end, instead of going on in the REPL" },
   ],
-  errors: ["NOT_FOUND", "BAD_OPTION", "UNAVAILABLE", "TIMEOUT", "LOG_ROOT_MISMATCH", "LOG_SIGNATURE", "LOG_PROOF", "LOG_HEAD_FORK", "DIFFERENCES"],
+  errors: [
+    "NOT_FOUND",
+    "BAD_OPTION",
+    "UNAVAILABLE",
+    "TIMEOUT",
+    "LOG_ROOT_MISMATCH",
+    "LOG_SIGNATURE",
+    "LOG_PROOF",
+    "LOG_HEAD_FORK",
+    "DIFFERENCES",
+  ],
   examples: ["cairn demo", "cairn demo --no-repl --json"],
   async run(ctx) {
     const { signal } = ctx;
-    const report = await runDemo(await demoEntries(ctx.options.pem), signal).catch((error: unknown) => {
-      if (signal.aborted) return null; // stopped half-way: whatever that broke is no news
-      throw error;
-    });
+    const report = await runDemo(await demoEntries(ctx.options.pem), signal).catch(
+      (error: unknown) => {
+        if (signal.aborted) return null; // stopped half-way: whatever that broke is no news
+        throw error;
+      },
+    );
     if (report === null) return;
     await ctx.answer(report, reportText(report));
-    if (ctx.options["no-repl"] || ctx.json || process.stdin.isTTY !== true || process.stdout.isTTY !== true) return;
+    if (
+      ctx.options["no-repl"] ||
+      ctx.json ||
+      process.stdin.isTTY !== true ||
+      process.stdout.isTTY !== true
+    )
+      return;
     ctx.note("\nNow the same protocol by hand, on a simulated cluster. Try: round adds=n1:20");
     signal.addEventListener("abort", () => process.stdin.destroy(), { once: true });
     await repl.run({ ...ctx, options: {}, args: { fixture: "merge-three" } });
@@ -67,8 +91,17 @@ type Report = {
   readonly entries: number;
   /** Receipts checked; those beyond one an entry are of repeats, which the merge took once. */
   readonly receipts: number;
-  readonly killed: { readonly node: string; readonly position: number; readonly signedWithout: number; readonly heldBy: readonly string[] };
-  readonly revived: { readonly node: string; readonly verifiedMore: number; readonly afterMs: number };
+  readonly killed: {
+    readonly node: string;
+    readonly position: number;
+    readonly signedWithout: number;
+    readonly heldBy: readonly string[];
+  };
+  readonly revived: {
+    readonly node: string;
+    readonly verifiedMore: number;
+    readonly afterMs: number;
+  };
   readonly synchronized: SyncReport;
   readonly verified: {
     readonly frontends: number;
@@ -100,22 +133,35 @@ async function runDemo(input: DemoEntries, signal: AbortSignal): Promise<Report 
   return { ...report, elapsedMs: Math.round(performance.now() - startedMs) };
 }
 
-async function perform(show: Show, { source, entries }: DemoEntries): Promise<Omit<Report, "elapsedMs">> {
+async function perform(
+  show: Show,
+  { source, entries }: DemoEntries,
+): Promise<Omit<Report, "elapsedMs">> {
   const { cluster, signal } = show;
   const { secondaries, backupquorum, primary } = cluster.keys;
   const [first] = cluster.nodes;
   const victim = secondaries.at(-1);
-  if (first === undefined || victim === undefined) throw new EngineError("UNKNOWN_NODE", "the cluster has no secondary to kill");
+  if (first === undefined || victim === undefined)
+    throw new EngineError("UNKNOWN_NODE", "the cluster has no secondary to kill");
   const half = Math.ceil(entries.length / 2);
   const empty = await keepCheckpoint(first, cluster.vkey, signal);
-  show.say(`  ${primary} is the primary, ${secondaries.join(" and ")} are secondaries; each takes entries and serves the log.`);
-  show.say(`  backupquorum ${backupquorum}: so many secondaries verify an entry before it is signed.`);
+  show.say(
+    `  ${primary} is the primary, ${secondaries.join(" and ")} are secondaries; each takes entries and serves the log.`,
+  );
+  show.say(
+    `  backupquorum ${backupquorum}: so many secondaries verify an entry before it is signed.`,
+  );
   show.say(`  From another terminal: cairn merge status --watch --cluster ${cluster.dir}`);
 
-  show.act(`1  add ${half} of ${entries.length} certificates at all three, and check every receipt`);
+  show.act(
+    `1  add ${half} of ${entries.length} certificates at all three, and check every receipt`,
+  );
   show.say(`   (from ${source})`);
   let receipts = await show.add(entries.slice(0, half), cluster.nodes);
-  const before = await show.until(`${half} entries signed everywhere`, (view, { signedSize }) => signedSize === half && serves(view, half));
+  const before = await show.until(
+    `${half} entries signed everywhere`,
+    (view, { signedSize }) => signedSize === half && serves(view, half),
+  );
   const early = await keepCheckpoint(first, cluster.vkey, signal);
   show.picture(before);
 
@@ -125,50 +171,91 @@ async function perform(show: Show, { source, entries }: DemoEntries): Promise<Om
   receipts += await show.add(entries.slice(half, killedAt), others);
   cluster.kill(victim);
   receipts += await show.add(entries.slice(killedAt), others);
-  const without = await show.until(`${entries.length} entries signed without ${victim}`, (view, merge) => {
-    const isDead = view.nodes.some(({ id, error }) => id === victim && error !== null);
-    return isDead && merge.signedSize === entries.length && serves(view, entries.length, victim);
-  });
+  const without = await show.until(
+    `${entries.length} entries signed without ${victim}`,
+    (view, merge) => {
+      const isDead = view.nodes.some(({ id, error }) => id === victim && error !== null);
+      return isDead && merge.signedSize === entries.length && serves(view, entries.length, victim);
+    },
+  );
   const killed = heldBy(without, victim, entries.length);
   show.picture(without);
-  show.say(`   ${killed.heldBy.join(" and ")} alone held backupquorum ${backupquorum}; with ${secondaries.length} the head would still be ${killed.position}`);
+  show.say(
+    `   ${killed.heldBy.join(" and ")} alone held backupquorum ${backupquorum}; with ${secondaries.length} the head would still be ${killed.position}`,
+  );
 
   const revivedMs = performance.now();
   show.act(`3  ${await cluster.revive(victim)}`);
   const after = await show.until(
     `${victim} caught up`,
-    (view, { standings }) => standings.every(({ size }) => size === entries.length) && serves(view, entries.length),
+    (view, { standings }) =>
+      standings.every(({ size }) => size === entries.length) && serves(view, entries.length),
   );
-  const revived = { node: victim, verifiedMore: entries.length - killed.position, afterMs: Math.round(performance.now() - revivedMs) };
+  const revived = {
+    node: victim,
+    verifiedMore: entries.length - killed.position,
+    afterMs: Math.round(performance.now() - revivedMs),
+  };
   show.picture(after);
-  show.say(`   ${victim} copied and verified ${revived.verifiedMore} entries, ${revived.afterMs} ms after its start`);
+  show.say(
+    `   ${victim} copied and verified ${revived.verifiedMore} entries, ${revived.afterMs} ms after its start`,
+  );
 
   const synchronized = await showSync(show, victim);
 
   show.act("6  verify everything from the outside, with the log's key alone");
-  const reports = await verifyFrontends(cluster.nodes, { ...cluster, backupquorum }, [empty.note, early.note], signal);
+  const reports = await verifyFrontends(
+    cluster.nodes,
+    { ...cluster, backupquorum },
+    [empty.note, early.note],
+    signal,
+  );
   const head = await keepCheckpoint(first, cluster.vkey, signal);
-  if (head.size !== entries.length) throw new EngineError("DIFFERENCES", `${entries.length} different entries were added, the signed head has ${head.size}`);
+  if (head.size !== entries.length)
+    throw new EngineError(
+      "DIFFERENCES",
+      `${entries.length} different entries were added, the signed head has ${head.size}`,
+    );
   const verified = {
     frontends: reports.length,
     size: head.size,
     tiles: reports.reduce((sum, { tiles }) => sum + tiles, 0),
-    inclusionProofs: await proveEntries(entries, cluster.nodes, { vkey: cluster.vkey, head, signal }),
+    inclusionProofs: await proveEntries(entries, cluster.nodes, {
+      vkey: cluster.vkey,
+      head,
+      signal,
+    }),
     consistentSince: [empty.size, early.size],
     cosigned: cosignersOf(head.note, { ...cluster, backupquorum }),
   };
-  return { event: "demo", source, entries: entries.length, receipts, killed, revived, synchronized, verified };
+  return {
+    event: "demo",
+    source,
+    entries: entries.length,
+    receipts,
+    killed,
+    revived,
+    synchronized,
+    verified,
+  };
 }
 
 /** Whether each frontend serves exactly this size, but the one that is dead. */
-const serves = ({ nodes }: MergeView, size: number, dead?: string): boolean => nodes.every(({ id, publishedSize }) => id === dead || publishedSize === size);
+const serves = ({ nodes }: MergeView, size: number, dead?: string): boolean =>
+  nodes.every(({ id, publishedSize }) => id === dead || publishedSize === size);
 
 /** The head was signed on the word of the others: what the formula itself says. */
 function heldBy({ merge }: MergeView, victim: NodeId, signedWithout: number): Report["killed"] {
   const position = merge?.standings.find(({ secondary }) => secondary === victim)?.size ?? 0;
-  const counted = merge === null ? [] : readingOf({ currentSize: merge.currentSize, positions: merge.standings }, merge.k).counted;
+  const counted =
+    merge === null
+      ? []
+      : readingOf({ currentSize: merge.currentSize, positions: merge.standings }, merge.k).counted;
   if (position >= signedWithout || counted.length === 0 || counted.includes(victim))
-    throw new EngineError("FAILED", `${victim} was dead at ${position}, and ${signedWithout} was signed on the word of ${counted.join(", ") || "nobody"}`);
+    throw new EngineError(
+      "FAILED",
+      `${victim} was dead at ${position}, and ${signedWithout} was signed on the word of ${counted.join(", ") || "nobody"}`,
+    );
   return { node: victim, position, signedWithout, heldBy: counted };
 }
 
@@ -184,7 +271,9 @@ class Show {
     this.cluster = cluster;
     this.block = block;
     this.signal = signal;
-    this.drawing = block.isTerminal ? this.draw(AbortSignal.any([signal, this.stop.signal])) : Promise.resolve();
+    this.drawing = block.isTerminal
+      ? this.draw(AbortSignal.any([signal, this.stop.signal]))
+      : Promise.resolve();
   }
 
   async end(): Promise<void> {
@@ -202,7 +291,8 @@ class Show {
 
   /** What a terminal sees live, a pipe sees at the end of each act. */
   picture(view: MergeView): void {
-    if (!this.block.isTerminal) for (const line of drawMerge(view, { columns: PIPE_COLUMNS })) this.say(`   ${line}`);
+    if (!this.block.isTerminal)
+      for (const line of drawMerge(view, { columns: PIPE_COLUMNS })) this.say(`   ${line}`);
   }
 
   /** Adds the entries at these nodes in turn; resolves with the number of receipts, each of them checked. */
@@ -212,9 +302,16 @@ class Show {
     const startMs = performance.now();
     const lane = async (): Promise<void> => {
       for (let at = next++; at < entries.length; at = next++) {
-        if (this.block.isTerminal) await setTimeout(Math.max(0, startMs + at * PACE_MS - performance.now()), undefined, { signal: this.signal });
+        if (this.block.isTerminal)
+          await setTimeout(Math.max(0, startMs + at * PACE_MS - performance.now()), undefined, {
+            signal: this.signal,
+          });
         const copies = at % REPEAT_EVERY === 0 ? 2 : 1;
-        for (let copy = 0; copy < copies; copy++, receipts++) await this.addOne(entries[at] ?? new Uint8Array(0), nodes[(at + copy) % nodes.length]?.id ?? "");
+        for (let copy = 0; copy < copies; copy++, receipts++)
+          await this.addOne(
+            entries[at] ?? new Uint8Array(0),
+            nodes[(at + copy) % nodes.length]?.id ?? "",
+          );
       }
     };
     await Promise.all(Array.from({ length: ADDS_IN_FLIGHT }, lane));
@@ -227,25 +324,36 @@ class Show {
     const deadline = performance.now() + WAIT_MS;
     for (;;) {
       try {
-        const { body } = await askLog(`${node.log}/add`, { timeoutMs: WAIT_MS, body: entry, signal: this.signal });
+        const { body } = await askLog(`${node.log}/add`, {
+          timeoutMs: WAIT_MS,
+          body: entry,
+          signal: this.signal,
+        });
         checkReceipt(body, entry, { origin, storage: node.id, publicKey: keyOf(receiptKeys, id) });
         return;
       } catch (error) {
         // Adding again is harmless, and a node that just lost a peer may be short of its storage quorum for a moment.
-        if (!(error instanceof EngineError) || !error.row.retryable || performance.now() > deadline) throw error;
+        if (!(error instanceof EngineError) || !error.row.retryable || performance.now() > deadline)
+          throw error;
         await setTimeout(RETRY_MS, undefined, { signal: this.signal });
       }
     }
   }
 
   /** Asks all nodes until it is as wanted. */
-  async until(what: string, isWanted: (view: MergeView, merge: PrimaryView) => boolean): Promise<MergeView> {
+  async until(
+    what: string,
+    isWanted: (view: MergeView, merge: PrimaryView) => boolean,
+  ): Promise<MergeView> {
     const deadline = performance.now() + WAIT_MS;
     for (;;) {
       const view = await askMerge(this.cluster.client, STATUS_MS);
       if (view.merge !== null && isWanted(view, view.merge)) return view;
       if (performance.now() > deadline)
-        throw new EngineError("TIMEOUT", `not within ${WAIT_MS} ms: ${what}; ${drawMerge(view, { columns: PIPE_COLUMNS }).join("; ")}`);
+        throw new EngineError(
+          "TIMEOUT",
+          `not within ${WAIT_MS} ms: ${what}; ${drawMerge(view, { columns: PIPE_COLUMNS }).join("; ")}`,
+        );
       await setTimeout(ASK_EVERY_MS, undefined, { signal: this.signal });
     }
   }
@@ -254,13 +362,23 @@ class Show {
     const paint = process.env["NO_COLOR"] ? plain : colours;
     while (!signal.aborted) {
       const view = await askMerge(this.cluster.client, STATUS_MS).catch(() => null); // a picture less; whoever waits says why
-      if (view !== null && !signal.aborted) this.block.show(["", ...drawMerge(view, { columns: this.block.columns, paint })]);
+      if (view !== null && !signal.aborted)
+        this.block.show(["", ...drawMerge(view, { columns: this.block.columns, paint })]);
       await pause(DRAW_EVERY_MS, signal);
     }
   }
 }
 
-function reportText({ source, entries, receipts, killed, revived, synchronized, verified, elapsedMs }: Report): string {
+function reportText({
+  source,
+  entries,
+  receipts,
+  killed,
+  revived,
+  synchronized,
+  verified,
+  elapsedMs,
+}: Report): string {
   const { frontends, size, tiles, inclusionProofs, consistentSince, cosigned } = verified;
   return [
     `logged    ${entries} certificates of ${source};`,

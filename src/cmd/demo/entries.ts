@@ -31,10 +31,18 @@ export type DemoEntries = { readonly source: string; readonly entries: readonly 
 export async function demoEntries(file: string | undefined): Promise<DemoEntries> {
   if (file !== undefined) {
     const text = await readFile(file, "latin1").catch((cause) => {
-      throw new EngineError("NOT_FOUND", `--pem ${file}: ${cause instanceof Error ? cause.message : String(cause)}`, { cause });
+      throw new EngineError(
+        "NOT_FOUND",
+        `--pem ${file}: ${cause instanceof Error ? cause.message : String(cause)}`,
+        { cause },
+      );
     });
     const entries = uniqueEntries(text);
-    if (entries.length < COUNT_MIN) throw new EngineError("BAD_OPTION", `--pem ${file} holds ${entries.length} certificates, want at least ${COUNT_MIN}`);
+    if (entries.length < COUNT_MIN)
+      throw new EngineError(
+        "BAD_OPTION",
+        `--pem ${file} holds ${entries.length} certificates, want at least ${COUNT_MIN}`,
+      );
     return { source: file, entries };
   }
   for (const source of BUNDLES) {

@@ -33,23 +33,36 @@ export type SyncReport = {
   readonly keys: number;
 };
 
-type Stage = { readonly cluster: DemoCluster; readonly signal: AbortSignal; act(title: string): void; say(text: string): void };
+type Stage = {
+  readonly cluster: DemoCluster;
+  readonly signal: AbortSignal;
+  act(title: string): void;
+  say(text: string): void;
+};
 type Gap = { readonly last: number; readonly first: number; readonly written: number };
 
 export async function showSync(stage: Stage, victim: NodeId): Promise<SyncReport> {
   const { client } = stage.cluster;
   const node = namedNode(client, victim);
   const others = { ...client, nodes: client.nodes.filter(({ id }) => id !== victim) };
-  stage.act(`4  kill -9 ${victim} once more; the others write until what it needs next is trimmed away`);
+  stage.act(
+    `4  kill -9 ${victim} once more; the others write until what it needs next is trimmed away`,
+  );
   const { last } = await paxosOf(node);
   stage.cluster.kill(victim);
   const gap = await writePast(stage, others, last);
-  stage.say(`   ${gap.written} values written; ${victim} ends at version ${gap.last}, the others begin at ${gap.first}`);
+  stage.say(
+    `   ${gap.written} values written; ${victim} ends at version ${gap.last}, the others begin at ${gap.first}`,
+  );
   stage.act(`5  ${await stage.cluster.revive(victim)}`);
   const { from, bytes, afterMs } = await awaitSync(stage, node, others);
-  stage.say(`   ${victim} copied ${mebibytes(bytes)} MiB of ${from}'s store and is ready, ${afterMs} ms after its start`);
+  stage.say(
+    `   ${victim} copied ${mebibytes(bytes)} MiB of ${from}'s store and is ready, ${afterMs} ms after its start`,
+  );
   const keys = await sameKeys(client);
-  stage.say(`   ${client.nodes.map(({ id }) => id).join(", ")} list the same ${keys} keys, versions and values`);
+  stage.say(
+    `   ${client.nodes.map(({ id }) => id).join(", ")} list the same ${keys} keys, versions and values`,
+  );
   return { node: victim, missed: gap.first - gap.last - 1, from, bytes, afterMs, keys };
 }
 
@@ -61,7 +74,15 @@ async function writePast(stage: Stage, others: ClientCluster, last: number): Pro
   const lane = async (): Promise<void> => {
     while (!isOver && !signal.aborted) {
       const body = crypto.getRandomValues(new Uint8Array(VALUE_BYTES));
-      await askKv(others, { method: "PUT", path: encodeKey(utf8(`demo/${String(written++).padStart(5, "0")}`)), body }, ASK_MS);
+      await askKv(
+        others,
+        {
+          method: "PUT",
+          path: encodeKey(utf8(`demo/${String(written++).padStart(5, "0")}`)),
+          body,
+        },
+        ASK_MS,
+      );
     }
   };
   const lanes = Promise.all(Array.from({ length: LANES }, lane));
@@ -76,10 +97,16 @@ async function writePast(stage: Stage, others: ClientCluster, last: number): Pro
         return { last, first, written };
       }
       const waitMs = Math.max(...views.map((view) => view.waitMs));
-      if (waitMs > 0 && !isTold) stage.say(`   a new leader trims nothing for ${Math.ceil(waitMs / 1_000)} s: holds of the one before it may live`);
+      if (waitMs > 0 && !isTold)
+        stage.say(
+          `   a new leader trims nothing for ${Math.ceil(waitMs / 1_000)} s: holds of the one before it may live`,
+        );
       isTold ||= waitMs > 0;
       if (performance.now() > deadline)
-        throw new EngineError("TIMEOUT", `not within ${TRIM_MS} ms: versions up to ${last + 1} trimmed; they begin at ${first}`);
+        throw new EngineError(
+          "TIMEOUT",
+          `not within ${TRIM_MS} ms: versions up to ${last + 1} trimmed; they begin at ${first}`,
+        );
     }
   } finally {
     isOver = true;
@@ -87,23 +114,41 @@ async function writePast(stage: Stage, others: ClientCluster, last: number): Pro
 }
 
 /** Until it is ready and has applied what the others have; resolves with what was seen of its copy. */
-async function awaitSync(stage: Stage, node: ClientNode, others: ClientCluster): Promise<Pick<SyncReport, "from" | "bytes" | "afterMs">> {
+async function awaitSync(
+  stage: Stage,
+  node: ClientNode,
+  others: ClientCluster,
+): Promise<Pick<SyncReport, "from" | "bytes" | "afterMs">> {
   const startMs = performance.now();
   let [phase, from, bytes] = ["", "", 0];
   for (;;) {
     const status = await askNode(node, "/status", ASK_MS).catch(() => ({}) as Fields);
     const sync = fieldsOf(status["sync"]);
     if (sync["synchronizing"] === true) {
-      if (sync["phase"] !== phase) stage.say(`   ${node.id}: ${sync["phase"]}${typeof sync["provider"] === "string" ? `, from ${sync["provider"]}` : ""}`);
+      if (sync["phase"] !== phase)
+        stage.say(
+          `   ${node.id}: ${sync["phase"]}${typeof sync["provider"] === "string" ? `, from ${sync["provider"]}` : ""}`,
+        );
       phase = String(sync["phase"]);
       if (typeof sync["provider"] === "string") from = sync["provider"];
-      bytes = Math.max(bytes, Number(fieldsOf(fieldsOf(sync["copy"])["progress"])["bytesDone"] ?? 0));
+      bytes = Math.max(
+        bytes,
+        Number(fieldsOf(fieldsOf(sync["copy"])["progress"])["bytesDone"] ?? 0),
+      );
     }
-    const isReady = (await askNode(node, "/health", ASK_MS).catch(() => ({}) as Fields))["ready"] === true;
-    if (isReady && (await paxosOf(node)).applied >= Math.max(...(await Promise.all(others.nodes.map(paxosOf))).map((view) => view.applied)))
+    const isReady =
+      (await askNode(node, "/health", ASK_MS).catch(() => ({}) as Fields))["ready"] === true;
+    if (
+      isReady &&
+      (await paxosOf(node)).applied >=
+        Math.max(...(await Promise.all(others.nodes.map(paxosOf))).map((view) => view.applied))
+    )
       return { from, bytes, afterMs: Math.round(performance.now() - startMs) };
     if (performance.now() > startMs + BACK_MS)
-      throw new EngineError("TIMEOUT", `not within ${BACK_MS} ms: ${node.id} synchronised; it is ${phase || "silent"}`);
+      throw new EngineError(
+        "TIMEOUT",
+        `not within ${BACK_MS} ms: ${node.id} synchronised; it is ${phase || "silent"}`,
+      );
     await setTimeout(ASK_EVERY_MS, undefined, { signal: stage.signal });
   }
 }
@@ -113,21 +158,41 @@ async function sameKeys({ name, vkey, nodes }: ClientCluster): Promise<number> {
   let keys = 0;
   for (let after: string | null = ""; after !== null; ) {
     const path = `?${new URLSearchParams({ prefix: "demo/", consistency: "local", limit: String(PAGE_COUNT), ...(after === "" ? {} : { after }) })}`;
-    const pages = await Promise.all(nodes.map(async (node) => (await askKv({ name, vkey, nodes: [node] }, { method: "GET", path }, ASK_MS)).body));
+    const pages = await Promise.all(
+      nodes.map(
+        async (node) =>
+          (await askKv({ name, vkey, nodes: [node] }, { method: "GET", path }, ASK_MS)).body,
+      ),
+    );
     const texts = pages.map((page) => new TextDecoder().decode(page));
     const different = texts.findIndex((text) => text !== texts[0]);
-    if (different >= 0) throw new EngineError("DIFFERENCES", `${nodes[0]?.id} and ${nodes[different]?.id} differ in the keys behind ${JSON.stringify(after)}`);
+    if (different >= 0)
+      throw new EngineError(
+        "DIFFERENCES",
+        `${nodes[0]?.id} and ${nodes[different]?.id} differ in the keys behind ${JSON.stringify(after)}`,
+      );
     const rows: string[] = (texts[0] ?? "").split("\n").filter((line) => line !== "");
     keys += rows.length;
-    after = rows.length < PAGE_COUNT ? null : String((JSON.parse(rows.at(-1) ?? "{}") as Fields)["key"]);
+    after =
+      rows.length < PAGE_COUNT ? null : String((JSON.parse(rows.at(-1) ?? "{}") as Fields)["key"]);
   }
   return keys;
 }
 
-async function paxosOf(node: ClientNode): Promise<{ readonly first: number; readonly last: number; readonly applied: number; readonly waitMs: number }> {
+async function paxosOf(node: ClientNode): Promise<{
+  readonly first: number;
+  readonly last: number;
+  readonly applied: number;
+  readonly waitMs: number;
+}> {
   const paxos = fieldsOf((await askNode(node, "/status", ASK_MS))["paxos"]);
   const trim = fieldsOf(paxos["trim"]);
-  return { first: Number(paxos["first"]), last: Number(paxos["last"]), applied: Number(paxos["applied"]), waitMs: Number(trim["waitMs"] ?? 0) };
+  return {
+    first: Number(paxos["first"]),
+    last: Number(paxos["last"]),
+    applied: Number(paxos["applied"]),
+    waitMs: Number(trim["waitMs"] ?? 0),
+  };
 }
 
 const mebibytes = (bytes: number): string => (bytes / 2 ** 20).toFixed(1);

@@ -7,13 +7,37 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { KV_VALUE_BYTES_MAX } from "../../engine/wire/paxos-messages.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { resolveCluster } from "../client/cluster.ts";
-import { askKv, bytesOf, CELLS_TOLD, cellOf, encodeKey, type KvReply, keyOfCell } from "../client/kv.ts";
+import {
+  askKv,
+  bytesOf,
+  CELLS_TOLD,
+  cellOf,
+  encodeKey,
+  type KvReply,
+  keyOfCell,
+} from "../client/kv.ts";
 import { kvWatch } from "./watch.ts";
 
-const errors = ["PAXOS_NO_QUORUM", "PAXOS_OUTCOME_UNKNOWN", "NOT_READY", "UNAVAILABLE", "TIMEOUT", "NOT_FOUND"] as const;
+const errors = [
+  "PAXOS_NO_QUORUM",
+  "PAXOS_OUTCOME_UNKNOWN",
+  "NOT_READY",
+  "UNAVAILABLE",
+  "TIMEOUT",
+  "NOT_FOUND",
+] as const;
 const keyArg = { name: "key", means: "up to 1,000 bytes" } as const;
-const localOption = { name: "local", form: "flag", means: "the state of the first node that answers, which may be old" } as const;
-const ifVersionOption = { name: "if-version", form: "count", value: "V", means: "only where the key has this version; `kv get --json` tells it" } as const;
+const localOption = {
+  name: "local",
+  form: "flag",
+  means: "the state of the first node that answers, which may be old",
+} as const;
+const ifVersionOption = {
+  name: "if-version",
+  form: "count",
+  value: "V",
+  means: "only where the key has this version; `kv get --json` tells it",
+} as const;
 
 type Asked = Pick<Context, "cluster" | "timeoutMs">;
 type Ask = Parameters<typeof askKv>[1];
@@ -25,7 +49,8 @@ async function ask({ cluster, timeoutMs }: Asked, what: Ask): Promise<KvReply> {
 /** Three keys have no address: without a key it is that of all keys, and a URL drops `.` and `..`, escaped ones too. */
 function pathOf(key: string): string {
   if (key === "") throw new EngineError("USAGE", "the key is empty");
-  if (key === "." || key === "..") throw new EngineError("USAGE", `the key ${JSON.stringify(key)} cannot be part of a URL`);
+  if (key === "." || key === "..")
+    throw new EngineError("USAGE", `the key ${JSON.stringify(key)} cannot be part of a URL`);
   return encodeKey(bytesOf("the key", key));
 }
 
@@ -38,16 +63,22 @@ const get = command({
   examples: ["cairn kv get motd", "cairn kv get motd --json"],
   async run(ctx) {
     const { key } = ctx.args;
-    const reply = await ask(ctx, { method: "GET", path: `${pathOf(key)}${ctx.options.local ? "?consistency=local" : ""}` });
+    const reply = await ask(ctx, {
+      method: "GET",
+      path: `${pathOf(key)}${ctx.options.local ? "?consistency=local" : ""}`,
+    });
     const readVersion = reply.header("x-cairn-read-version");
-    if (reply.status === 404) throw new EngineError("NOT_FOUND", `no key ${JSON.stringify(key)} at version ${readVersion}`);
+    if (reply.status === 404)
+      throw new EngineError("NOT_FOUND", `no key ${JSON.stringify(key)} at version ${readVersion}`);
     const version = reply.header("x-cairn-version");
     if (ctx.json) return ctx.answer({ key, version, readVersion, ...valueField(reply.body) }, "");
     await ctx.answerBytes(reply.body);
   },
 });
 
-function valueField(value: Uint8Array): { readonly value: string } | { readonly valueBase64: string } {
+function valueField(
+  value: Uint8Array,
+): { readonly value: string } | { readonly valueBase64: string } {
   try {
     return { value: fromUtf8(value) };
   } catch {
@@ -58,16 +89,32 @@ function valueField(value: Uint8Array): { readonly value: string } | { readonly 
 const put = command({
   name: "kv put",
   summary: "Write a value, from the argument or from stdin; print the version that wrote it",
-  args: [keyArg, { name: "value", optional: true, means: "the value, up to 1 MiB; without it stdin is read to its end" }],
-  options: [ifVersionOption, { name: "if-absent", form: "flag", means: "only where there is no such key" }],
+  args: [
+    keyArg,
+    {
+      name: "value",
+      optional: true,
+      means: "the value, up to 1 MiB; without it stdin is read to its end",
+    },
+  ],
+  options: [
+    ifVersionOption,
+    { name: "if-absent", form: "flag", means: "only where there is no such key" },
+  ],
   errors: [...errors, "KV_CONDITION", "HTTP_BODY_TOO_LARGE"],
   examples: ["cairn kv put motd 'all is well'", "cairn kv put motd --if-version 12 < motd.txt"],
   async run(ctx) {
     const { key, value } = ctx.args;
     const { "if-version": version, "if-absent": isAbsent } = ctx.options;
-    if (version !== undefined && isAbsent) throw new EngineError("USAGE", "--if-version and --if-absent exclude each other");
+    if (version !== undefined && isAbsent)
+      throw new EngineError("USAGE", "--if-version and --if-absent exclude each other");
     const headers = isAbsent ? { "if-none-match": "*" } : matching(version);
-    const reply = await ask(ctx, { method: "PUT", path: pathOf(key), headers, body: await inputOf(value) });
+    const reply = await ask(ctx, {
+      method: "PUT",
+      path: pathOf(key),
+      headers,
+      body: await inputOf(value),
+    });
     const written = reply.header("x-cairn-version");
     await ctx.answer({ key, version: written }, String(written));
   },
@@ -75,45 +122,81 @@ const put = command({
 
 const cas = command({
   name: "kv cas",
-  summary: "Write a value where the key has the one that is expected; print the version that wrote it",
-  args: [keyArg, { name: "value", optional: true, means: "the new value, up to 1 MiB; without it stdin is read to its end" }],
+  summary:
+    "Write a value where the key has the one that is expected; print the version that wrote it",
+  args: [
+    keyArg,
+    {
+      name: "value",
+      optional: true,
+      means: "the new value, up to 1 MiB; without it stdin is read to its end",
+    },
+  ],
   options: [
     { name: "expect", form: "string", value: "VALUE", means: "the value that the key must have" },
     { name: "expect-version", form: "count", value: "V", means: "the version that it must have" },
     { name: "expect-absent", form: "flag", means: "there must be no such key" },
   ],
   errors: [...errors, "KV_CONDITION", "HTTP_BODY_TOO_LARGE"],
-  examples: ["cairn kv cas lock 'held by b' --expect free", "cairn kv cas lock free --expect-absent"],
+  examples: [
+    "cairn kv cas lock 'held by b' --expect free",
+    "cairn kv cas lock free --expect-absent",
+  ],
   async run(ctx) {
     const { key, value } = ctx.args;
     const { expect, "expect-version": version, "expect-absent": isAbsent } = ctx.options;
     if ([expect !== undefined, version !== undefined, isAbsent].filter(Boolean).length !== 1)
-      throw new EngineError("USAGE", "say what is expected by one of --expect, --expect-version and --expect-absent");
+      throw new EngineError(
+        "USAGE",
+        "say what is expected by one of --expect, --expect-version and --expect-absent",
+      );
     const path = pathOf(key);
     const body = await inputOf(value);
-    const put = (headers: Record<string, string>, asked: Asked = ctx): Promise<KvReply> => ask(asked, { method: "PUT", path, headers, body });
-    const reply = expect === undefined ? await put(isAbsent ? { "if-none-match": "*" } : matching(version)) : await swap(ctx, { key, path, expect, put });
+    const put = (headers: Record<string, string>, asked: Asked = ctx): Promise<KvReply> =>
+      ask(asked, { method: "PUT", path, headers, body });
+    const reply =
+      expect === undefined
+        ? await put(isAbsent ? { "if-none-match": "*" } : matching(version))
+        : await swap(ctx, { key, path, expect, put });
     const written = reply.header("x-cairn-version");
     await ctx.answer({ key, version: written }, String(written));
   },
 });
 
-type Swap = { readonly key: string; readonly path: string; readonly expect: string; put(headers: Record<string, string>, asked: Asked): Promise<KvReply> };
+type Swap = {
+  readonly key: string;
+  readonly path: string;
+  readonly expect: string;
+  put(headers: Record<string, string>, asked: Asked): Promise<KvReply>;
+};
 
 /** The value is compared here, its version at the leader: somebody who wrote in between may have written the same value again. */
-async function swap({ cluster, timeoutMs }: Asked, { key, path, expect, put }: Swap): Promise<KvReply> {
+async function swap(
+  { cluster, timeoutMs }: Asked,
+  { key, path, expect, put }: Swap,
+): Promise<KvReply> {
   const wanted = bytesOf("the expected value", expect);
   const untilMs = performance.now() + timeoutMs;
   const left = (): Asked => ({ cluster, timeoutMs: Math.max(1, untilMs - performance.now()) });
   for (;;) {
     const now = await ask(left(), { method: "GET", path });
-    if (now.status === 404) throw new EngineError("KV_CONDITION", `there is no key ${JSON.stringify(key)}`);
+    if (now.status === 404)
+      throw new EngineError("KV_CONDITION", `there is no key ${JSON.stringify(key)}`);
     const version = now.header("x-cairn-version") ?? 0;
-    if (!equalBytes(now.body, wanted)) throw new EngineError("KV_CONDITION", `key ${JSON.stringify(key)} has another value, of version ${version}`);
+    if (!equalBytes(now.body, wanted))
+      throw new EngineError(
+        "KV_CONDITION",
+        `key ${JSON.stringify(key)} has another value, of version ${version}`,
+      );
     try {
       return await put(matching(version), left());
     } catch (error) {
-      if (!(error instanceof EngineError) || error.code !== "KV_CONDITION" || performance.now() > untilMs) throw error;
+      if (
+        !(error instanceof EngineError) ||
+        error.code !== "KV_CONDITION" ||
+        performance.now() > untilMs
+      )
+        throw error;
     }
   }
 }
@@ -124,11 +207,16 @@ async function inputOf(given: string | undefined): Promise<Uint8Array<ArrayBuffe
   let bytes = 0;
   for await (const part of Bun.stdin.stream()) {
     bytes += part.length;
-    if (bytes > KV_VALUE_BYTES_MAX) throw new EngineError("HTTP_BODY_TOO_LARGE", `stdin has more than the ${KV_VALUE_BYTES_MAX} bytes that a value may have`);
+    if (bytes > KV_VALUE_BYTES_MAX)
+      throw new EngineError(
+        "HTTP_BODY_TOO_LARGE",
+        `stdin has more than the ${KV_VALUE_BYTES_MAX} bytes that a value may have`,
+      );
     parts.push(part);
   }
   // a script that lost its input would empty the key
-  if (bytes === 0) throw new EngineError("USAGE", "stdin is closed or empty; an empty value is written as ''");
+  if (bytes === 0)
+    throw new EngineError("USAGE", "stdin is closed or empty; an empty value is written as ''");
   return new Uint8Array(concatBytes(...parts));
 }
 
@@ -141,23 +229,38 @@ const remove = command({
   examples: ["cairn kv delete motd"],
   async run(ctx) {
     const { key } = ctx.args;
-    const reply = await ask(ctx, { method: "DELETE", path: pathOf(key), headers: matching(ctx.options["if-version"]) });
+    const reply = await ask(ctx, {
+      method: "DELETE",
+      path: pathOf(key),
+      headers: matching(ctx.options["if-version"]),
+    });
     const version = reply.header("x-cairn-version");
     await ctx.answer({ key, version }, String(version));
   },
 });
 
 function matching(version: number | undefined): Record<string, string> {
-  if (version === 0) throw new EngineError("BAD_OPTION", "--if-version 0: no version is 0; --if-absent asks for a key that is not there");
+  if (version === 0)
+    throw new EngineError(
+      "BAD_OPTION",
+      "--if-version 0: no version is 0; --if-absent asks for a key that is not there",
+    );
   return version === undefined ? {} : { "if-match": `"${version}"` };
 }
 
-type Row = { readonly key?: string; readonly keyBase64?: string; readonly version: number; readonly value?: string; readonly valueBase64?: string };
+type Row = {
+  readonly key?: string;
+  readonly keyBase64?: string;
+  readonly version: number;
+  readonly value?: string;
+  readonly valueBase64?: string;
+};
 
 /** Keys that a node is asked for at a time. */
 const PAGE_COUNT = 1_024;
 
-const WATCH_TOLD = "`kv watch --from` the version that --read-version tells misses no change; behind a list of several pages it may repeat some.";
+const WATCH_TOLD =
+  "`kv watch --from` the version that --read-version tells misses no change; behind a list of several pages it may repeat some.";
 
 const scan = command({
   name: "kv scan",
@@ -165,13 +268,26 @@ const scan = command({
   details: `${CELLS_TOLD}\n--timeout is for each page of ${PAGE_COUNT} keys: a long list may take longer in all.\n${WATCH_TOLD}`,
   args: [{ name: "prefix", optional: true, means: "only keys that begin with this" }],
   options: [
-    { name: "after", form: "string", value: "KEY", means: "only keys behind this one, written as an earlier list printed it" },
+    {
+      name: "after",
+      form: "string",
+      value: "KEY",
+      means: "only keys behind this one, written as an earlier list printed it",
+    },
     { name: "limit", form: "count", value: "N", means: "so many at most (all)" },
-    { name: "read-version", form: "flag", means: "begin with a line that tells the version at which the first page was read" },
+    {
+      name: "read-version",
+      form: "flag",
+      means: "begin with a line that tells the version at which the first page was read",
+    },
     localOption,
   ],
   errors,
-  examples: ["cairn kv scan", "cairn kv scan users/ --limit 10 --json", "cairn kv scan users/ --read-version"],
+  examples: [
+    "cairn kv scan",
+    "cairn kv scan users/ --limit 10 --json",
+    "cairn kv scan users/ --read-version",
+  ],
   async run(ctx) {
     const { after, limit = Number.POSITIVE_INFINITY, local } = ctx.options;
     if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: want at least 1");
@@ -180,7 +296,11 @@ const scan = command({
     let headers: Record<string, string> = {};
     let mustTell = ctx.options["read-version"];
     for (let left = limit; ; ) {
-      const { body, hasMore, header } = await ask(ctx, { method: "GET", path: `?${query}${behind}&limit=${Math.min(left, PAGE_COUNT)}`, headers });
+      const { body, hasMore, header } = await ask(ctx, {
+        method: "GET",
+        path: `?${query}${behind}&limit=${Math.min(left, PAGE_COUNT)}`,
+        headers,
+      });
       if (mustTell) {
         mustTell = false;
         const readVersion = header("x-cairn-read-version");
@@ -188,7 +308,10 @@ const scan = command({
         headers = { "x-cairn-min-version": String(readVersion) }; // with --local the next page may be of another node, which is behind
       }
       const page = parseRows(body);
-      const text = page.map(({ key, keyBase64, version, value, valueBase64 }) => `${cellOf(key, keyBase64)}\t${version}\t${cellOf(value, valueBase64)}`);
+      const text = page.map(
+        ({ key, keyBase64, version, value, valueBase64 }) =>
+          `${cellOf(key, keyBase64)}\t${version}\t${cellOf(value, valueBase64)}`,
+      );
       await ctx.answer(page, text.join("\n"));
       left -= page.length;
       const last = page.at(-1);
@@ -200,7 +323,8 @@ const scan = command({
   },
 });
 
-const keyOf = ({ key = "", keyBase64 }: Row): Uint8Array => (keyBase64 === undefined ? utf8(key) : Uint8Array.fromBase64(keyBase64));
+const keyOf = ({ key = "", keyBase64 }: Row): Uint8Array =>
+  keyBase64 === undefined ? utf8(key) : Uint8Array.fromBase64(keyBase64);
 
 const parseRows = (body: Uint8Array): Row[] =>
   fromUtf8(body)

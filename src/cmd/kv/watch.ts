@@ -11,7 +11,13 @@ import { askKv, bytesOf, CELLS_TOLD, cellOf, encodeKey } from "../client/kv.ts";
 import { streamLines } from "../client/line-stream.ts";
 
 /** Another node may have what this one has not. */
-const TRY_NEXT: readonly string[] = ["UNAVAILABLE", "TIMEOUT", "NOT_READY", "LOG_BUSY", "PAXOS_NO_QUORUM"];
+const TRY_NEXT: readonly string[] = [
+  "UNAVAILABLE",
+  "TIMEOUT",
+  "NOT_READY",
+  "LOG_BUSY",
+  "PAXOS_NO_QUORUM",
+];
 /** Before a node is asked that was asked before. */
 const AGAIN_MS = 200;
 
@@ -21,7 +27,13 @@ export const kvWatch = command({
   details: `${CELLS_TOLD}\n--timeout is how long it goes on without any node that answers; for a change it waits as long as it takes.\nTo follow a list: \`kv scan --read-version\` tells the version for --from.`,
   args: [{ name: "prefix", optional: true, means: "only keys that begin with this" }],
   options: [
-    { name: "from", form: "count", value: "V", means: "changes behind this version, which must be there; else behind the newest there is now" },
+    {
+      name: "from",
+      form: "count",
+      value: "V",
+      means:
+        "changes behind this version, which must be there; else behind the newest there is now",
+    },
     { name: "limit", form: "count", value: "N", means: "end after so many" },
   ],
   errors: ["SYNC_TRIMMED", "PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "TIMEOUT", "NOT_FOUND"],
@@ -58,7 +70,10 @@ type Watch = {
 };
 
 /** The lines of one node until it fails, then those of the next, without what was told before. */
-export async function* changes({ nodes, name }: ClientCluster, { prefix, from, timeoutMs, silenceMs, signal, note }: Watch): AsyncGenerator<Fields> {
+export async function* changes(
+  { nodes, name }: ClientCluster,
+  { prefix, from, timeoutMs, silenceMs, signal, note }: Watch,
+): AsyncGenerator<Fields> {
   const told = new Told(from);
   let last = new EngineError("UNAVAILABLE", `${name}: it has no nodes`);
   /** Since when no node has told anything, as far as we know: what it takes to notice a silence is not counted. */
@@ -69,11 +84,19 @@ export async function* changes({ nodes, name }: ClientCluster, { prefix, from, t
     const path = `/kv/?prefix=${encodeKey(prefix)}&watch=${told.upTo}`;
     try {
       told.begin();
-      for await (const line of streamLines(node, { path, timeoutMs: Math.ceil(timeoutMs / nodes.length), silenceMs, signal })) {
+      for await (const line of streamLines(node, {
+        path,
+        timeoutMs: Math.ceil(timeoutMs / nodes.length),
+        silenceMs,
+        signal,
+      })) {
         failingMs = null;
         if (told.isNew(line)) yield line;
       }
-      last = new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: the connection broke off`);
+      last = new EngineError(
+        "UNAVAILABLE",
+        `${node.id} at ${node.admin}: the connection broke off`,
+      );
     } catch (error) {
       if (!(error instanceof EngineError) || !TRY_NEXT.includes(error.code)) throw error;
       last = error;
@@ -115,5 +138,7 @@ class Told {
 
 function changeText({ key, keyBase64, version, value, valueBase64, deleted }: Fields): string {
   const name = cellOf(key, keyBase64);
-  return deleted === true ? `delete\t${name}\t${version}` : `put\t${name}\t${version}\t${cellOf(value, valueBase64)}`;
+  return deleted === true
+    ? `delete\t${name}\t${version}`
+    : `put\t${name}\t${version}\t${cellOf(value, valueBase64)}`;
 }

@@ -18,7 +18,14 @@ import { type LogProof, openProof, parseProof } from "../../engine/log/proof-fil
 import type { Receipted } from "../../engine/merge/storage/check-receipt.ts";
 import { command } from "../cli/spec.ts";
 import { fileError } from "../cli/write-file.ts";
-import { askedFirst, askLog, type LogAccess, logOption, openLogAccess, worstOf } from "../client/log.ts";
+import {
+  askedFirst,
+  askLog,
+  type LogAccess,
+  logOption,
+  openLogAccess,
+  worstOf,
+} from "../client/log.ts";
 import { countedEntries, type EntryForm, readEntries } from "./entries.ts";
 import { openReceiptCheck, type ReceiptCheck } from "./receipts.ts";
 
@@ -38,8 +45,18 @@ const PROGRESS_MS = 2_000;
 
 type Until = "kept" | "sequenced" | "signed";
 /** `offsets`: of each entry's length, and the end. */
-type Batch = { readonly bundle: Uint8Array; readonly offsets: Uint32Array; readonly count: number; readonly hashes: Uint8Array };
-type Line = { readonly text: string; readonly value: object; readonly hash: string; readonly proof: string | null };
+type Batch = {
+  readonly bundle: Uint8Array;
+  readonly offsets: Uint32Array;
+  readonly count: number;
+  readonly hashes: Uint8Array;
+};
+type Line = {
+  readonly text: string;
+  readonly value: object;
+  readonly hash: string;
+  readonly proof: string | null;
+};
 /** `lines` is empty where nothing is known to be kept. */
 type Sent = { readonly lines: readonly Line[]; readonly failure: EngineError | null };
 
@@ -49,21 +66,53 @@ export const logAdd = command({
   summary: "Add entries to the log and print their receipts",
   args: [{ name: "file", many: true, means: "files, or - for stdin; each one is an entry" }],
   options: [
-    { name: "lines", form: "flag", means: "each line is an entry, without its line end: LF, or CR LF" },
+    {
+      name: "lines",
+      form: "flag",
+      means: "each line is an entry, without its line end: LF, or CR LF",
+    },
     { name: "pem", form: "flag", means: "each CERTIFICATE block is an entry, as DER" },
-    { name: "bundle", form: "flag", means: "entries with two bytes of length before each, as in an entry bundle" },
-    { name: "wait", form: ["sequenced", "signed"], value: "sequenced|signed", means: "wait until each entry has its index, or its proof in a signed head" },
-    { name: "proof-dir", form: "string", value: "DIR", means: "write HASH.tlog-proof of each entry there; waits for signed" },
+    {
+      name: "bundle",
+      form: "flag",
+      means: "entries with two bytes of length before each, as in an entry bundle",
+    },
+    {
+      name: "wait",
+      form: ["sequenced", "signed"],
+      value: "sequenced|signed",
+      means: "wait until each entry has its index, or its proof in a signed head",
+    },
+    {
+      name: "proof-dir",
+      form: "string",
+      value: "DIR",
+      means: "write HASH.tlog-proof of each entry there; waits for signed",
+    },
     logOption,
   ],
-  errors: ["LOG_ENTRY_TOO_LARGE", "LOG_ENCODING", "NOT_FOUND", "UNAVAILABLE", "TIMEOUT", "LOG_BUSY", "LOG_STORAGE_QUORUM", "STORE_FULL"],
-  examples: ["cairn log add README.md", "cairn log add --pem /etc/ssl/certs/ca-certificates.crt --wait signed", "seq 1000 | cairn log add --lines -"],
+  errors: [
+    "LOG_ENTRY_TOO_LARGE",
+    "LOG_ENCODING",
+    "NOT_FOUND",
+    "UNAVAILABLE",
+    "TIMEOUT",
+    "LOG_BUSY",
+    "LOG_STORAGE_QUORUM",
+    "STORE_FULL",
+  ],
+  examples: [
+    "cairn log add README.md",
+    "cairn log add --pem /etc/ssl/certs/ca-certificates.crt --wait signed",
+    "seq 1000 | cairn log add --lines -",
+  ],
   async run(ctx) {
     const form = formOf(ctx.options);
     const proofDir = ctx.options["proof-dir"];
     const until: Until = proofDir !== undefined ? "signed" : (ctx.options.wait ?? "kept");
     if (ctx.args.file.length === 0) throw new EngineError("USAGE", "no file given; - is stdin");
-    if (ctx.args.file.filter((file) => file === "-").length > 1) throw new EngineError("USAGE", "stdin (-) can be read once");
+    if (ctx.args.file.filter((file) => file === "-").length > 1)
+      throw new EngineError("USAGE", "stdin (-) can be read once");
     const access = await openLogAccess(ctx);
     if (proofDir !== undefined)
       await mkdir(proofDir, { recursive: true }).catch((cause: unknown) => {
@@ -77,10 +126,13 @@ export const logAdd = command({
       const nowMs = performance.now();
       if (receipts > 0 && nowMs - notedMs >= PROGRESS_MS) {
         notedMs = nowMs; // more came since: behind the last ones the command ends
-        ctx.note(`${countedEntries(receipts)} kept, ${Math.round((receipts * 1_000) / (nowMs - startedMs))}/s`);
+        ctx.note(
+          `${countedEntries(receipts)} kept, ${Math.round((receipts * 1_000) / (nowMs - startedMs))}/s`,
+        );
       }
       try {
-        if (proofDir !== undefined) await Promise.all(lines.map((line) => writeProof(proofDir, line)));
+        if (proofDir !== undefined)
+          await Promise.all(lines.map((line) => writeProof(proofDir, line)));
       } finally {
         // kept is kept, whatever became of the proofs
         await ctx.answer(
@@ -92,7 +144,10 @@ export const logAdd = command({
     };
     const failure = await sendAll(batches(readEntries(ctx.args.file, form)), sender, show);
     if (failure === null) return;
-    const kept = receipts === 0 ? "no entry is known to be kept" : `${countedEntries(receipts)} kept: the receipts are on stdout`;
+    const kept =
+      receipts === 0
+        ? "no entry is known to be kept"
+        : `${countedEntries(receipts)} kept: the receipts are on stdout`;
     throw new EngineError(failure.code, `${failure.message}; ${kept}`, { cause: failure });
   },
 });
@@ -106,8 +161,17 @@ async function writeProof(dir: string, { hash, proof }: Line): Promise<void> {
   });
 }
 
-function formOf({ lines, pem, bundle }: { readonly lines: boolean; readonly pem: boolean; readonly bundle: boolean }): EntryForm {
-  if ([lines, pem, bundle].filter(Boolean).length > 1) throw new EngineError("BAD_OPTION", "--lines, --pem and --bundle: want one of them");
+function formOf({
+  lines,
+  pem,
+  bundle,
+}: {
+  readonly lines: boolean;
+  readonly pem: boolean;
+  readonly bundle: boolean;
+}): EntryForm {
+  if ([lines, pem, bundle].filter(Boolean).length > 1)
+    throw new EngineError("BAD_OPTION", "--lines, --pem and --bundle: want one of them");
   return lines ? "lines" : pem ? "pem" : bundle ? "bundle" : "whole";
 }
 
@@ -117,7 +181,11 @@ async function* batches(entries: AsyncIterable<Uint8Array | null>): AsyncGenerat
   let bytes = 0;
   for await (const entry of entries) {
     const size = LENGTH_BYTES + (entry?.length ?? 0);
-    if (entry === null || open.length === BATCH_COUNT_MAX || (open.length > 0 && bytes + size > BATCH_BYTES_MAX)) {
+    if (
+      entry === null ||
+      open.length === BATCH_COUNT_MAX ||
+      (open.length > 0 && bytes + size > BATCH_BYTES_MAX)
+    ) {
       yield open.length === 0 ? null : batchOf(open);
       open = [];
       bytes = 0;
@@ -136,10 +204,17 @@ function batchOf(entries: readonly Uint8Array[]): Batch {
 }
 
 /** Shows what is kept, in order, also behind a failure; returns the first one. */
-async function sendAll(all: AsyncIterable<Batch | null>, sender: Sender, show: (sent: Sent) => Promise<void>): Promise<EngineError | null> {
+async function sendAll(
+  all: AsyncIterable<Batch | null>,
+  sender: Sender,
+  show: (sent: Sent) => Promise<void>,
+): Promise<EngineError | null> {
   const underWay: Promise<void>[] = [];
   let failure: EngineError | null = null;
-  const settle = async (sending: Promise<Sent>, before: Promise<void> | undefined): Promise<void> => {
+  const settle = async (
+    sending: Promise<Sent>,
+    before: Promise<void> | undefined,
+  ): Promise<void> => {
     const sent = await sending;
     await before;
     failure ??= sent.failure;
@@ -190,7 +265,11 @@ class Sender {
         const leftMs = untilMs - performance.now();
         if (leftMs <= 0) break;
         try {
-          const { lines, isDone } = await this.ask(address, batch, Math.max(ATTEMPT_MS_MIN, leftMs / (order.length - at)));
+          const { lines, isDone } = await this.ask(
+            address,
+            batch,
+            Math.max(ATTEMPT_MS_MIN, leftMs / (order.length - at)),
+          );
           this.prefer(address);
           if (isDone) return { lines, failure: null };
           kept = lines;
@@ -206,20 +285,41 @@ class Sender {
       if (failures.length > 0) failure = worstOf(failures);
       if (kept.length === 0) await Bun.sleep(RETRY_MS);
     } while (performance.now() < untilMs && this.addresses.length > 0);
-    if (kept.length === 0) return { lines: kept, failure: failure ?? new EngineError("UNAVAILABLE", "no storage node was asked") };
-    return { lines: kept, failure: new EngineError("TIMEOUT", `${countedEntries(kept.length)} not ${this.until} within ${this.access.timeoutMs} ms`) };
+    if (kept.length === 0)
+      return {
+        lines: kept,
+        failure: failure ?? new EngineError("UNAVAILABLE", "no storage node was asked"),
+      };
+    return {
+      lines: kept,
+      failure: new EngineError(
+        "TIMEOUT",
+        `${countedEntries(kept.length)} not ${this.until} within ${this.access.timeoutMs} ms`,
+      ),
+    };
   }
 
   private prefer(address: string): void {
     if (this.addresses[0] !== address) this.addresses = askedFirst(address, this.addresses);
   }
 
-  private async ask(address: string, batch: Batch, timeoutMs: number): Promise<{ lines: readonly Line[]; isDone: boolean }> {
+  private async ask(
+    address: string,
+    batch: Batch,
+    timeoutMs: number,
+  ): Promise<{ lines: readonly Line[]; isDone: boolean }> {
     const waitMs = Math.max(1, Math.min(WAIT_MS_MAX, Math.floor(timeoutMs * WAIT_SHARE)));
     const query = this.until === "kept" ? "" : `?wait=${this.until}&timeoutMs=${waitMs}`;
-    const { status, body } = await askLog(`${address}/add-many${query}`, { timeoutMs: Math.ceil(timeoutMs), body: batch.bundle, bytesMax: ANSWER_BYTES_MAX });
+    const { status, body } = await askLog(`${address}/add-many${query}`, {
+      timeoutMs: Math.ceil(timeoutMs),
+      body: batch.bundle,
+      bytesMax: ANSWER_BYTES_MAX,
+    });
     const isDone = this.until === "kept" || status === 200;
-    return { lines: this.checker.check(address, batch, body, isDone ? this.until : "kept"), isDone };
+    return {
+      lines: this.checker.check(address, batch, body, isDone ? this.until : "kept"),
+      isDone,
+    };
   }
 }
 
@@ -235,36 +335,63 @@ class LineChecker {
     this.checkReceipt = checkReceipt;
   }
 
-  check(address: string, { count, hashes, offsets }: Batch, body: Uint8Array, until: Until): Line[] {
+  check(
+    address: string,
+    { count, hashes, offsets }: Batch,
+    body: Uint8Array,
+    until: Until,
+  ): Line[] {
     const texts = new TextDecoder().decode(body).split("\n");
     texts.pop();
-    if (texts.length !== count) throw new EngineError("FRAME_CORRUPT", `${address}: ${texts.length} receipts for ${count} entries`);
+    if (texts.length !== count)
+      throw new EngineError(
+        "FRAME_CORRUPT",
+        `${address}: ${texts.length} receipts for ${count} entries`,
+      );
     return texts.map((text, i) => {
       const leaf = hashes.subarray(i * HASH_BYTES, (i + 1) * HASH_BYTES);
-      return this.checkLine(address, text, { leaf, bytes: (offsets[i + 1] as number) - (offsets[i] as number) - LENGTH_BYTES }, until);
+      return this.checkLine(
+        address,
+        text,
+        { leaf, bytes: (offsets[i + 1] as number) - (offsets[i] as number) - LENGTH_BYTES },
+        until,
+      );
     });
   }
 
   private checkLine(address: string, text: string, entry: Receipted, until: Until): Line {
     const { leaf } = entry;
     const value = parseLine(address, text);
-    const receipt = until === "kept" ? value : (value["receipt"] as Readonly<Record<string, unknown>> | undefined);
+    const receipt =
+      until === "kept"
+        ? value
+        : (value["receipt"] as Readonly<Record<string, unknown>> | undefined);
     const hash = toHex(leaf);
     const told = receipt?.["leafHash"];
     if (receipt === undefined || told !== hash)
-      throw new EngineError("LOG_ENTRY_MISMATCH", `${address}: the receipt is for ${String(told)}, the entry hashes to ${hash}`);
+      throw new EngineError(
+        "LOG_ENTRY_MISMATCH",
+        `${address}: the receipt is for ${String(told)}, the entry hashes to ${hash}`,
+      );
     this.checkReceipt(receipt, entry);
     if (until !== "signed") return { text, value, hash, proof: null };
     const proof = String(value["proof"]);
     const { index } = this.checkProof(proof, leaf);
-    if (value["index"] !== index) throw new EngineError("LOG_PROOF", `${address}: index ${String(value["index"])} is told, the proof is of ${index}`);
+    if (value["index"] !== index)
+      throw new EngineError(
+        "LOG_PROOF",
+        `${address}: index ${String(value["index"])} is told, the proof is of ${index}`,
+      );
     return { text, value, hash, proof };
   }
 
   private checkProof(text: string, leaf: Uint8Array): LogProof {
     const proof = parseProof(text);
     if (this.opened?.note !== proof.checkpoint) {
-      this.opened = { note: proof.checkpoint, checkpoint: openProof(proof, { vkey: this.vkey, leaf }) };
+      this.opened = {
+        note: proof.checkpoint,
+        checkpoint: openProof(proof, { vkey: this.vkey, leaf }),
+      };
       return proof;
     }
     const { size, root } = this.opened.checkpoint;
@@ -276,9 +403,13 @@ class LineChecker {
 function parseLine(address: string, text: string): Readonly<Record<string, unknown>> {
   try {
     const value: unknown = JSON.parse(text);
-    if (typeof value === "object" && value !== null) return value as Readonly<Record<string, unknown>>;
+    if (typeof value === "object" && value !== null)
+      return value as Readonly<Record<string, unknown>>;
   } catch {
     // said below, with the line
   }
-  throw new EngineError("FRAME_CORRUPT", `${address}: ${JSON.stringify(text.slice(0, 80))} is no receipt`);
+  throw new EngineError(
+    "FRAME_CORRUPT",
+    `${address}: ${JSON.stringify(text.slice(0, 80))} is no receipt`,
+  );
 }

@@ -16,13 +16,24 @@ import { entryLine, entryRow } from "./tail.ts";
 
 export const logDiff = command({
   name: "log diff",
-  summary: "Print the entries between two sizes of the log, and prove that the one extends the other",
+  summary:
+    "Print the entries between two sizes of the log, and prove that the one extends the other",
   args: [
     { name: "from", means: "the smaller size" },
     { name: "to", optional: true, means: "the larger size; else that of the signed head" },
   ],
-  options: [{ name: "text", form: "flag", means: "show certificates, JSON and other text readable" }, logOption],
-  errors: ["UNAVAILABLE", "LOG_RANGE", "LOG_SIGNATURE", "LOG_ROOT_MISMATCH", "LOG_ENTRY_MISMATCH", "LOG_ENCODING"],
+  options: [
+    { name: "text", form: "flag", means: "show certificates, JSON and other text readable" },
+    logOption,
+  ],
+  errors: [
+    "UNAVAILABLE",
+    "LOG_RANGE",
+    "LOG_SIGNATURE",
+    "LOG_ROOT_MISMATCH",
+    "LOG_ENTRY_MISMATCH",
+    "LOG_ENCODING",
+  ],
   examples: ["cairn log diff 0 2 --text", "cairn log diff 100 --json"],
   async run(ctx) {
     const from = sizeOf(ctx.args.from);
@@ -31,9 +42,14 @@ export const logDiff = command({
     const { checkpoint } = await readHead(source, access.vkey);
     const to = ctx.args.to === undefined ? checkpoint.size : sizeOf(ctx.args.to);
     if (to > checkpoint.size || from > to)
-      throw new EngineError("LOG_RANGE", `sizes ${from} and ${to}: want the smaller one first, and none above ${checkpoint.size}`);
+      throw new EngineError(
+        "LOG_RANGE",
+        `sizes ${from} and ${to}: want the smaller one first, and none above ${checkpoint.size}`,
+      );
     const tiles = await ProvenTiles.open(source, checkpoint);
-    const [oldRoot, newRoot, path] = await tiles.compute((reader) => [reader.rootAt(from), reader.rootAt(to), reader.consistency(from, to)] as const);
+    const [oldRoot, newRoot, path] = await tiles.compute(
+      (reader) => [reader.rootAt(from), reader.rootAt(to), reader.consistency(from, to)] as const,
+    );
     checkConsistency({ oldSize: from, oldRoot, newSize: to, newRoot, path });
     for (let at = from; at < to; ) {
       const end = Math.min(to, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
@@ -44,12 +60,15 @@ export const logDiff = command({
       );
       at = end;
     }
-    ctx.note(`${countedEntries(to - from)}: size ${from} root ${toHex(oldRoot)}, size ${to} root ${toHex(newRoot)}`);
+    ctx.note(
+      `${countedEntries(to - from)}: size ${from} root ${toHex(oldRoot)}, size ${to} root ${toHex(newRoot)}`,
+    );
   },
 });
 
 function sizeOf(text: string): number {
   const size = parseCount(text);
-  if (size === null) throw new EngineError("USAGE", `${JSON.stringify(text)} is no size: want a whole number`);
+  if (size === null)
+    throw new EngineError("USAGE", `${JSON.stringify(text)} is no size: want a whole number`);
   return size;
 }

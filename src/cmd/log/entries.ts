@@ -22,15 +22,21 @@ const QUIET_MS = 100;
 const COLLECT_MS = 1_000;
 
 /** Null where lines come slowly: whoever collects entries goes on with what is there. */
-export async function* readEntries(files: readonly string[], form: EntryForm): AsyncGenerator<Uint8Array | null> {
+export async function* readEntries(
+  files: readonly string[],
+  form: EntryForm,
+): AsyncGenerator<Uint8Array | null> {
   for (const file of files) yield* readers[form](file === "-" ? "stdin" : file, bytesOf(file));
 }
 
 /** `1 entry`, `2 entries`. */
-export const countedEntries = (count: number): string => `${count} ${count === 1 ? "entry" : "entries"}`;
+export const countedEntries = (count: number): string =>
+  `${count} ${count === 1 ? "entry" : "entries"}`;
 
 type Bytes = AsyncIterable<Uint8Array>;
-const readers: Readonly<Record<EntryForm, (name: string, bytes: Bytes) => AsyncGenerator<Uint8Array | null>>> = {
+const readers: Readonly<
+  Record<EntryForm, (name: string, bytes: Bytes) => AsyncGenerator<Uint8Array | null>>
+> = {
   whole: readWhole,
   lines: readLines,
   pem: readPem,
@@ -38,9 +44,15 @@ const readers: Readonly<Record<EntryForm, (name: string, bytes: Bytes) => AsyncG
 };
 
 async function* readWhole(name: string, bytes: Bytes): AsyncGenerator<Uint8Array> {
-  const entry = await upTo(bytes, ENTRY_BYTES_MAX, () => tooLarge(name, `more than ${ENTRY_BYTES_MAX} bytes`));
+  const entry = await upTo(bytes, ENTRY_BYTES_MAX, () =>
+    tooLarge(name, `more than ${ENTRY_BYTES_MAX} bytes`),
+  );
   // A closed stdin reads as an empty one: that is rather a mistake than an entry.
-  if (entry.length === 0 && name === "stdin") throw new EngineError("USAGE", "stdin is closed or empty; an entry of no bytes is added from an empty file");
+  if (entry.length === 0 && name === "stdin")
+    throw new EngineError(
+      "USAGE",
+      "stdin is closed or empty; an entry of no bytes is added from an empty file",
+    );
   yield entry;
 }
 
@@ -65,18 +77,26 @@ async function* readLines(name: string, bytes: Bytes): AsyncGenerator<Uint8Array
   if (rest.length > 0) yield checked(rest, () => `${name} line ${number}`);
 }
 
-const withoutCr = (line: Uint8Array): Uint8Array => (line.at(-1) === CR ? line.subarray(0, -1) : line);
+const withoutCr = (line: Uint8Array): Uint8Array =>
+  line.at(-1) === CR ? line.subarray(0, -1) : line;
 
 async function* readPem(name: string, bytes: Bytes): AsyncGenerator<Uint8Array> {
-  const text = await upTo(bytes, PEM_BYTES_MAX, () => new EngineError("LOG_ENCODING", `${name}: more than ${PEM_BYTES_MAX} bytes of PEM`));
+  const text = await upTo(
+    bytes,
+    PEM_BYTES_MAX,
+    () => new EngineError("LOG_ENCODING", `${name}: more than ${PEM_BYTES_MAX} bytes of PEM`),
+  );
   const certificates: Uint8Array[] = [];
   try {
     for (const der of certificatesOf(new TextDecoder("latin1").decode(text)))
       certificates.push(checked(der, () => `${name} certificate ${certificates.length + 1}`));
   } catch (cause) {
-    throw cause instanceof EngineError && cause.code === "LOG_ENCODING" ? new EngineError(cause.code, `${name} ${cause.message}`, { cause }) : cause;
+    throw cause instanceof EngineError && cause.code === "LOG_ENCODING"
+      ? new EngineError(cause.code, `${name} ${cause.message}`, { cause })
+      : cause;
   }
-  if (certificates.length === 0) throw new EngineError("LOG_ENCODING", `${name}: no CERTIFICATE block in ${text.length} bytes`);
+  if (certificates.length === 0)
+    throw new EngineError("LOG_ENCODING", `${name}: no CERTIFICATE block in ${text.length} bytes`);
   yield* certificates;
 }
 
@@ -93,13 +113,19 @@ async function* readBundle(name: string, bytes: Bytes): AsyncGenerator<Uint8Arra
     rest = text.slice(from);
     offset += from;
   }
-  if (rest.length > 0) throw new EngineError("LOG_ENCODING", `${name}: the entry at byte ${offset} is cut short, ${rest.length} bytes are left`);
+  if (rest.length > 0)
+    throw new EngineError(
+      "LOG_ENCODING",
+      `${name}: the entry at byte ${offset} is cut short, ${rest.length} bytes are left`,
+    );
 }
 
 /** Beyond the end where the record's length itself is not there yet. */
 function recordEnd(bytes: Uint8Array, at: number): number {
   const [high, low] = [bytes[at], bytes[at + 1]];
-  return high === undefined || low === undefined ? Number.POSITIVE_INFINITY : at + LENGTH_BYTES + high * 256 + low;
+  return high === undefined || low === undefined
+    ? Number.POSITIVE_INFINITY
+    : at + LENGTH_BYTES + high * 256 + low;
 }
 
 function checked(entry: Uint8Array, where: () => string): Uint8Array {
@@ -107,19 +133,28 @@ function checked(entry: Uint8Array, where: () => string): Uint8Array {
   return entry;
 }
 
-const tooLarge = (where: string, size: string): EngineError => new EngineError("LOG_ENTRY_TOO_LARGE", `${where}: ${size}, at most ${ENTRY_BYTES_MAX}`);
+const tooLarge = (where: string, size: string): EngineError =>
+  new EngineError("LOG_ENTRY_TOO_LARGE", `${where}: ${size}, at most ${ENTRY_BYTES_MAX}`);
 
 // ------------------------------------------------------------------ bytes
 
 /** One file whole: never more than its bound in memory. */
 export const readFileUpTo = (file: string, bytesMax: number): Promise<Uint8Array> =>
-  upTo(bytesOf(file), bytesMax, () => new EngineError("LOG_ENCODING", `${file}: more than ${bytesMax} bytes`));
+  upTo(
+    bytesOf(file),
+    bytesMax,
+    () => new EngineError("LOG_ENCODING", `${file}: more than ${bytesMax} bytes`),
+  );
 
 /** The leaf that a file is: LOG_ENTRY_TOO_LARGE where it cannot be one. */
 export const readEntryFile = (file: string): Promise<Uint8Array> =>
   upTo(bytesOf(file), ENTRY_BYTES_MAX, () => tooLarge(file, `more than ${ENTRY_BYTES_MAX} bytes`));
 
-async function upTo(bytes: Bytes, bytesMax: number, refuse: () => EngineError): Promise<Uint8Array> {
+async function upTo(
+  bytes: Bytes,
+  bytesMax: number,
+  refuse: () => EngineError,
+): Promise<Uint8Array> {
   const parts: Uint8Array[] = [];
   let total = 0;
   for await (const part of bytes) {
@@ -162,7 +197,8 @@ async function isQuiet(coming: Promise<unknown>): Promise<boolean> {
 
 async function* bytesOf(file: string): AsyncGenerator<Uint8Array> {
   try {
-    for await (const part of file === "-" ? process.stdin : createReadStream(file)) yield part as Uint8Array; // no encoding is set: a stream of bytes
+    for await (const part of file === "-" ? process.stdin : createReadStream(file))
+      yield part as Uint8Array; // no encoding is set: a stream of bytes
   } catch (cause) {
     if (cause instanceof EngineError) throw cause;
     throw fileError(file, cause);

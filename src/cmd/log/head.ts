@@ -10,7 +10,16 @@ import { noteText, parseNote, signaturesOf, type Vkey } from "../../engine/log/n
 import { parseProof } from "../../engine/log/proof-file.ts";
 import type { LogSource } from "../../engine/log/verify.ts";
 import { command } from "../cli/spec.ts";
-import { askedFirst, clusterSource, knownCosigners, type LogAccess, logOption, openLogAccess, urlSource, worstOf } from "../client/log.ts";
+import {
+  askedFirst,
+  clusterSource,
+  knownCosigners,
+  type LogAccess,
+  logOption,
+  openLogAccess,
+  urlSource,
+  worstOf,
+} from "../client/log.ts";
 
 type FoundHead = VerifiedHead & { readonly address: string };
 export type VerifiedHead = { readonly checkpoint: Checkpoint; readonly note: Uint8Array };
@@ -27,14 +36,20 @@ export function newestSource(access: LogAccess, signal?: AbortSignal): LogSource
       if (path !== "checkpoint") return files.read(path);
       const newest = await newestHead(access, signal);
       if (newest === null) return null;
-      files = clusterSource({ ...access, addresses: askedFirst(newest.address, addresses) }, signal);
+      files = clusterSource(
+        { ...access, addresses: askedFirst(newest.address, addresses) },
+        signal,
+      );
       return newest.note;
     },
   };
 }
 
 /** All are asked at once, so one that hangs is not waited for; one that gives a head which does not verify is passed over. */
-async function newestHead({ addresses, timeoutMs, vkey }: LogAccess, signal?: AbortSignal): Promise<FoundHead | null> {
+async function newestHead(
+  { addresses, timeoutMs, vkey }: LogAccess,
+  signal?: AbortSignal,
+): Promise<FoundHead | null> {
   const over = new AbortController();
   const until = signal === undefined ? over.signal : AbortSignal.any([signal, over.signal]);
   const later = Promise.withResolvers<void>();
@@ -44,7 +59,11 @@ async function newestHead({ addresses, timeoutMs, vkey }: LogAccess, signal?: Ab
     try {
       const note = await urlSource(address, timeoutMs, until).read("checkpoint");
       if (note === null) return;
-      found.push({ address, note, checkpoint: openCheckpoint(note, { origin: vkey.name, publicKey: vkey.publicKey }) });
+      found.push({
+        address,
+        note,
+        checkpoint: openCheckpoint(note, { origin: vkey.name, publicKey: vkey.publicKey }),
+      });
       setTimeout(later.resolve, LATER_MS).unref();
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
@@ -59,28 +78,50 @@ async function newestHead({ addresses, timeoutMs, vkey }: LogAccess, signal?: Ab
 }
 
 /** The newest head, or that of an exact size where `size` is given and was published. */
-export async function readHead(source: LogSource, vkey: Vkey, size?: number): Promise<VerifiedHead> {
+export async function readHead(
+  source: LogSource,
+  vkey: Vkey,
+  size?: number,
+): Promise<VerifiedHead> {
   const newest = await source.read("checkpoint");
-  if (newest === null) throw new EngineError("NOT_FOUND", `there is no checkpoint of ${vkey.name} here`);
-  const verified = (note: Uint8Array): VerifiedHead => ({ note, checkpoint: openCheckpoint(note, { origin: vkey.name, publicKey: vkey.publicKey }) });
+  if (newest === null)
+    throw new EngineError("NOT_FOUND", `there is no checkpoint of ${vkey.name} here`);
+  const verified = (note: Uint8Array): VerifiedHead => ({
+    note,
+    checkpoint: openCheckpoint(note, { origin: vkey.name, publicKey: vkey.publicKey }),
+  });
   const head = verified(newest);
   if (size === undefined || size === head.checkpoint.size) return head;
-  if (size > head.checkpoint.size) throw new EngineError("LOG_RANGE", `size ${size}: the newest head has ${head.checkpoint.size}`);
+  if (size > head.checkpoint.size)
+    throw new EngineError("LOG_RANGE", `size ${size}: the newest head has ${head.checkpoint.size}`);
   // A proof in an older head carries that head: the one way to ask for it.
   const proof = size === 0 ? null : await source.read(`proof?index=0&size=${size}`);
-  if (proof === null) throw new EngineError("LOG_RANGE", `no head of size ${size} is known here; the newest has ${head.checkpoint.size}`);
-  const older = verified(new TextEncoder().encode(parseProof(new TextDecoder().decode(proof)).checkpoint));
+  if (proof === null)
+    throw new EngineError(
+      "LOG_RANGE",
+      `no head of size ${size} is known here; the newest has ${head.checkpoint.size}`,
+    );
+  const older = verified(
+    new TextEncoder().encode(parseProof(new TextDecoder().decode(proof)).checkpoint),
+  );
   mustHaveSize(older.checkpoint, size);
   return older;
 }
 
 /** Any head that the log ever signed verifies: one that was asked for by its size must have it. */
 export function mustHaveSize({ size }: Checkpoint, wanted: number | undefined): void {
-  if (wanted !== undefined && size !== wanted) throw new EngineError("LOG_PROOF", `the head of size ${wanted} was asked for, the answer is in that of ${size}`);
+  if (wanted !== undefined && size !== wanted)
+    throw new EngineError(
+      "LOG_PROOF",
+      `the head of size ${wanted} was asked for, the answer is in that of ${size}`,
+    );
 }
 
 /** Those of the known cosigners that signed this head; a cosignature that does not verify is LOG_SIGNATURE. */
-export function cosignedBy(note: Uint8Array, known: readonly Vkey[]): { readonly name: string; readonly timeSeconds: number }[] {
+export function cosignedBy(
+  note: Uint8Array,
+  known: readonly Vkey[],
+): { readonly name: string; readonly timeSeconds: number }[] {
   const text = noteText(note);
   const parsed = parseNote(text);
   return known.flatMap((vkey) => {
@@ -93,14 +134,42 @@ export const logCheckpoint = command({
   name: "log checkpoint",
   summary: "Print the log's signed head after checking its signatures",
   args: [],
-  options: [{ name: "size", form: "count", value: "N", means: "the head of this size instead of the newest" }, logOption],
-  errors: ["UNAVAILABLE", "LOG_SIGNATURE", "LOG_PROOF", "LOG_RANGE", "LOG_UNINITIALISED", "NOT_FOUND"],
+  options: [
+    {
+      name: "size",
+      form: "count",
+      value: "N",
+      means: "the head of this size instead of the newest",
+    },
+    logOption,
+  ],
+  errors: [
+    "UNAVAILABLE",
+    "LOG_SIGNATURE",
+    "LOG_PROOF",
+    "LOG_RANGE",
+    "LOG_UNINITIALISED",
+    "NOT_FOUND",
+  ],
   examples: ["cairn log checkpoint", "cairn log checkpoint --json"],
   async run(ctx) {
     const access = await openLogAccess(ctx);
-    const { checkpoint, note } = await readHead(newestSource(access), access.vkey, ctx.options.size);
+    const { checkpoint, note } = await readHead(
+      newestSource(access),
+      access.vkey,
+      ctx.options.size,
+    );
     const cosigned = cosignedBy(note, await knownCosigners(access.cluster));
     const text = noteText(note);
-    await ctx.answer({ origin: checkpoint.origin, size: checkpoint.size, root: toHex(checkpoint.root), cosigned, note: text }, text);
+    await ctx.answer(
+      {
+        origin: checkpoint.origin,
+        size: checkpoint.size,
+        root: toHex(checkpoint.root),
+        cosigned,
+        note: text,
+      },
+      text,
+    );
   },
 });

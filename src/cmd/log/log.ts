@@ -19,8 +19,17 @@ const logInit = command({
   summary: "Sign the log's first head, of size 0",
   args: [],
   options: [
-    { name: "dir", form: "string", value: "DIR", means: "the primary's folder; else that of the cluster" },
-    { name: "wait", form: "flag", means: "kept for scripts: a running dist step is waited for in any case" },
+    {
+      name: "dir",
+      form: "string",
+      value: "DIR",
+      means: "the primary's folder; else that of the cluster",
+    },
+    {
+      name: "wait",
+      form: "flag",
+      means: "kept for scripts: a running dist step is waited for in any case",
+    },
     logOption,
   ],
   errors: ["LOG_EXISTS", "MERGE_STEP_BUSY", "MERGE_GATE", "NOT_ALLOWED", "NOT_FOUND"],
@@ -32,7 +41,11 @@ const logInit = command({
     const node = await loadNode(dir);
     mustBeMain(ctx.options.log, dir);
     const { self, primary } = node.merge;
-    if (self !== primary) throw new EngineError("NOT_ALLOWED", `${self} in ${dir} is not the primary, ${primary} is: only its key signs`);
+    if (self !== primary)
+      throw new EngineError(
+        "NOT_ALLOWED",
+        `${self} in ${dir} is not the primary, ${primary} is: only its key signs`,
+      );
     const result = await makeFirstHead(node, ctx.timeoutMs);
     const failure = failureOf(result);
     if (failure !== null) throw failure;
@@ -40,4 +53,12 @@ const logInit = command({
   },
 });
 
-export const logCommands: readonly CommandSpec[] = [logInit, logAdd, logProof, logVerify, logTail, logDiff, logCheckpoint];
+export const logCommands: readonly CommandSpec[] = [
+  logInit,
+  logAdd,
+  logProof,
+  logVerify,
+  logTail,
+  logDiff,
+  logCheckpoint,
+];

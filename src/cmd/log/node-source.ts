@@ -26,7 +26,8 @@ export function nodeSource(snap: Snapshot, config: MergeConfig): LogSource {
         const older = rows.head(snap, config.log, Number(size));
         return older === null ? null : utf8(proofText(reader, 0, older));
       } catch (cause) {
-        if (cause instanceof EngineError && cause.code === "STORE_CORRUPT") throw new EngineError(cause.code, `${path}: ${cause.message}`, { cause });
+        if (cause instanceof EngineError && cause.code === "STORE_CORRUPT")
+          throw new EngineError(cause.code, `${path}: ${cause.message}`, { cause });
         throw cause;
       }
     },
@@ -34,7 +35,11 @@ export function nodeSource(snap: Snapshot, config: MergeConfig): LogSource {
 }
 
 function newestHead(snap: Snapshot, { log }: MergeConfig): Uint8Array | null {
-  const heads = [rows.published(snap, log), rows.cosigned(snap, log), rows.register(snap, log)?.head ?? null];
+  const heads = [
+    rows.published(snap, log),
+    rows.cosigned(snap, log),
+    rows.register(snap, log)?.head ?? null,
+  ];
   const [newest] = heads.filter((head) => head !== null).sort((a, b) => b.size - a.size);
   return newest?.note ?? null;
 }

@@ -14,7 +14,15 @@ import { openProof, parseProof } from "../../engine/log/proof-file.ts";
 import { command } from "../cli/spec.ts";
 import { parseCount } from "../cli/units.ts";
 import { writeNamedFile } from "../cli/write-file.ts";
-import { askedFirst, askLog, clusterSource, firstAnswer, type LogAccess, logOption, openLogAccess } from "../client/log.ts";
+import {
+  askedFirst,
+  askLog,
+  clusterSource,
+  firstAnswer,
+  type LogAccess,
+  logOption,
+  openLogAccess,
+} from "../client/log.ts";
 import { readEntryFile } from "./entries.ts";
 import { mustHaveSize, newestSource, readHead } from "./head.ts";
 import { ProvenTiles } from "./proven-tiles.ts";
@@ -24,21 +32,58 @@ type Wanted = { readonly index: number } | { readonly leaf: Hash };
 export const logProof = command({
   name: "log proof",
   summary: "Prove that an entry is in the log, or that one size of it extends another",
-  args: [{ name: "entry", optional: true, means: "an index, a leaf hash in hex, or the file that was added" }],
+  args: [
+    {
+      name: "entry",
+      optional: true,
+      means: "an index, a leaf hash in hex, or the file that was added",
+    },
+  ],
   options: [
-    { name: "size", form: "count", value: "N", means: "prove it in the published head of this size instead of the newest" },
-    { name: "against", form: "count", value: "N", means: "prove that the head extends the first N entries" },
-    { name: "output", short: "o", form: "string", value: "FILE", means: "write the proof there instead of stdout" },
+    {
+      name: "size",
+      form: "count",
+      value: "N",
+      means: "prove it in the published head of this size instead of the newest",
+    },
+    {
+      name: "against",
+      form: "count",
+      value: "N",
+      means: "prove that the head extends the first N entries",
+    },
+    {
+      name: "output",
+      short: "o",
+      form: "string",
+      value: "FILE",
+      means: "write the proof there instead of stdout",
+    },
     logOption,
   ],
-  errors: ["NOT_FOUND", "LOG_RANGE", "LOG_PROOF", "LOG_SIGNATURE", "LOG_ROOT_MISMATCH", "UNAVAILABLE"],
-  examples: ["cairn log proof 0 -o first.tlog-proof", "cairn log proof README.md", "cairn log proof --against 1"],
+  errors: [
+    "NOT_FOUND",
+    "LOG_RANGE",
+    "LOG_PROOF",
+    "LOG_SIGNATURE",
+    "LOG_ROOT_MISMATCH",
+    "UNAVAILABLE",
+  ],
+  examples: [
+    "cairn log proof 0 -o first.tlog-proof",
+    "cairn log proof README.md",
+    "cairn log proof --against 1",
+  ],
   async run(ctx) {
     const { against, size, output } = ctx.options;
-    if ((ctx.args.entry === undefined) === (against === undefined)) throw new EngineError("USAGE", "log proof: want an entry, or --against N, not both");
+    if ((ctx.args.entry === undefined) === (against === undefined))
+      throw new EngineError("USAGE", "log proof: want an entry, or --against N, not both");
     const wanted = ctx.args.entry === undefined ? null : await wantedOf(ctx.args.entry);
     const access = await openLogAccess(ctx);
-    const { text, fields } = wanted === null ? await consistency(access, against ?? 0, size) : await inclusion(access, wanted, size);
+    const { text, fields } =
+      wanted === null
+        ? await consistency(access, against ?? 0, size)
+        : await inclusion(access, wanted, size);
     if (output === undefined) return ctx.answer({ ...fields, proof: text }, text);
     await writeNamedFile(output, text);
     await ctx.answer(
@@ -57,42 +102,85 @@ async function wantedOf(text: string): Promise<Wanted> {
   const hash = text.length === 2 * HASH_BYTES ? fromHex(text) : null;
   if (hash !== null) return { leaf: hash };
   const found = await stat(text).catch(() => null);
-  if (found === null) throw new EngineError("NOT_FOUND", `${JSON.stringify(text)} is no index, no leaf hash of ${2 * HASH_BYTES} hex digits, and no file`);
+  if (found === null)
+    throw new EngineError(
+      "NOT_FOUND",
+      `${JSON.stringify(text)} is no index, no leaf hash of ${2 * HASH_BYTES} hex digits, and no file`,
+    );
   return { leaf: leafHash(await readEntryFile(text)) };
 }
 
 type Proved = { readonly text: string; readonly fields: Readonly<Record<string, unknown>> };
 
-async function inclusion(access: LogAccess, wanted: Wanted, size: number | undefined): Promise<Proved> {
+async function inclusion(
+  access: LogAccess,
+  wanted: Wanted,
+  size: number | undefined,
+): Promise<Proved> {
   const query = "index" in wanted ? `index=${wanted.index}` : `hash=${toHex(wanted.leaf)}`;
-  const { body, address } = await firstAnswer(access.addresses, access.timeoutMs, async (address, timeoutMs) => ({
-    ...(await askLog(`${address}/proof?${query}${size === undefined ? "" : `&size=${size}`}`, { timeoutMs })),
-    address,
-  }));
+  const { body, address } = await firstAnswer(
+    access.addresses,
+    access.timeoutMs,
+    async (address, timeoutMs) => ({
+      ...(await askLog(`${address}/proof?${query}${size === undefined ? "" : `&size=${size}`}`, {
+        timeoutMs,
+      })),
+      address,
+    }),
+  );
   const text = new TextDecoder().decode(body);
   const proof = parseProof(text);
   const leaf = "leaf" in wanted ? wanted.leaf : await leafOf(access, wanted.index, address);
-  if ("index" in wanted && proof.index !== wanted.index) throw new EngineError("LOG_PROOF", `index ${wanted.index} asked for, the proof is of ${proof.index}`);
+  if ("index" in wanted && proof.index !== wanted.index)
+    throw new EngineError(
+      "LOG_PROOF",
+      `index ${wanted.index} asked for, the proof is of ${proof.index}`,
+    );
   const checkpoint = openProof(proof, { vkey: access.vkey, leaf });
   mustHaveSize(checkpoint, size);
   return { text, fields: { index: proof.index, size: checkpoint.size, leafHash: toHex(leaf) } };
 }
 
 /** By way of the tiles of the newest head: a second way to the same root. Whoever answered is asked first: the others may hang. */
-async function leafOf({ addresses, timeoutMs, vkey }: LogAccess, index: number, answered: string): Promise<Hash> {
+async function leafOf(
+  { addresses, timeoutMs, vkey }: LogAccess,
+  index: number,
+  answered: string,
+): Promise<Hash> {
   const source = clusterSource({ addresses: askedFirst(answered, addresses), timeoutMs });
   const { checkpoint } = await readHead(source, vkey);
   return (await ProvenTiles.open(source, checkpoint)).leafHash(index);
 }
 
-async function consistency(access: LogAccess, oldSize: number, size: number | undefined): Promise<Proved> {
+async function consistency(
+  access: LogAccess,
+  oldSize: number,
+  size: number | undefined,
+): Promise<Proved> {
   const source = newestSource(access);
   const { checkpoint, note } = await readHead(source, access.vkey, size);
-  if (oldSize > checkpoint.size) throw new EngineError("LOG_RANGE", `--against ${oldSize}: the head has size ${checkpoint.size}`);
+  if (oldSize > checkpoint.size)
+    throw new EngineError(
+      "LOG_RANGE",
+      `--against ${oldSize}: the head has size ${checkpoint.size}`,
+    );
   const tiles = await ProvenTiles.open(source, checkpoint);
-  const [oldRoot, path] = await tiles.compute((reader) => [reader.rootAt(oldSize), reader.consistency(oldSize, checkpoint.size)] as const);
+  const [oldRoot, path] = await tiles.compute(
+    (reader) => [reader.rootAt(oldSize), reader.consistency(oldSize, checkpoint.size)] as const,
+  );
   checkConsistency({ oldSize, oldRoot, newSize: checkpoint.size, newRoot: checkpoint.root, path });
-  const hashes = Array.from({ length: path.length / HASH_BYTES }, (_, i) => `${toBase64(path.subarray(i * HASH_BYTES, (i + 1) * HASH_BYTES))}\n`);
+  const hashes = Array.from(
+    { length: path.length / HASH_BYTES },
+    (_, i) => `${toBase64(path.subarray(i * HASH_BYTES, (i + 1) * HASH_BYTES))}\n`,
+  );
   const text = `old ${oldSize}\n${hashes.join("")}\n${noteText(note)}`;
-  return { text, fields: { oldSize, oldRoot: toHex(oldRoot), size: checkpoint.size, root: toHex(checkpoint.root) } };
+  return {
+    text,
+    fields: {
+      oldSize,
+      oldRoot: toHex(oldRoot),
+      size: checkpoint.size,
+      root: toHex(checkpoint.root),
+    },
+  };
 }

@@ -21,7 +21,11 @@ const TILES_KEPT_MAX = 64;
 const ONLY_LOG: LogId = new Uint8Array(8);
 const ORDER_TAG = 0x6f;
 
-export type ProvenEntry = { readonly index: number; readonly leafHash: Hash; readonly entry: Uint8Array };
+export type ProvenEntry = {
+  readonly index: number;
+  readonly leafHash: Hash;
+  readonly entry: Uint8Array;
+};
 
 export class ProvenTiles {
   readonly head: Checkpoint;
@@ -65,13 +69,17 @@ export class ProvenTiles {
       const leafHash = hashAt(found, at);
       const wanted = hashAt(hashes, at);
       if (!equalBytes(leafHash, wanted))
-        throw new EngineError("LOG_ENTRY_MISMATCH", `entry ${from + i} hashes to ${toHex(leafHash)}, ${tilePath(0, n)} says ${toHex(wanted)}`);
+        throw new EngineError(
+          "LOG_ENTRY_MISMATCH",
+          `entry ${from + i} hashes to ${toHex(leafHash)}, ${tilePath(0, n)} says ${toHex(wanted)}`,
+        );
       return { index: from + i, leafHash, entry: entryAt(bundle, offsets, at) };
     });
   }
 
   async leafHash(index: number): Promise<Hash> {
-    if (index >= this.head.size) throw new EngineError("LOG_RANGE", `index ${index} is not below size ${this.head.size}`);
+    if (index >= this.head.size)
+      throw new EngineError("LOG_RANGE", `index ${index} is not below size ${this.head.size}`);
     return hashAt(await this.tile(0, Math.floor(index / TILE_WIDTH)), index % TILE_WIDTH);
   }
 
@@ -90,10 +98,12 @@ export class ProvenTiles {
   /** The tiles at hand as the rows that a LogReader reads. */
   private rows(): Snapshot {
     const get = (_db: Db, key: Uint8Array): Uint8Array | undefined => {
-      const [level, n] = key[8] === ORDER_TAG ? [0, readU64be(key, 9) ?? 0] : [key[9] ?? 0, readU64be(key, 10) ?? 0];
+      const [level, n] =
+        key[8] === ORDER_TAG ? [0, readU64be(key, 9) ?? 0] : [key[9] ?? 0, readU64be(key, 10) ?? 0];
       const path = tilePath(level, n);
       const hashes = this.partial.get(path) ?? this.full.get(path);
-      if (hashes === undefined && tileWidth(level, n, this.head.size) > 0) throw new MissingTile(level, n);
+      if (hashes === undefined && tileWidth(level, n, this.head.size) > 0)
+        throw new MissingTile(level, n);
       return hashes;
     };
     return {
@@ -112,19 +122,30 @@ export class ProvenTiles {
     const path = tilePath(level, n);
     const known = this.partial.get(path) ?? this.full.get(path);
     if (known !== undefined) return known;
-    const [hashes, above] = await Promise.all([this.fetchTile(level, n, TILE_WIDTH), this.tile(level + 1, Math.floor(n / TILE_WIDTH))]);
+    const [hashes, above] = await Promise.all([
+      this.fetchTile(level, n, TILE_WIDTH),
+      this.tile(level + 1, Math.floor(n / TILE_WIDTH)),
+    ]);
     const root = rootOf(hashes);
     const wanted = hashAt(above, n % TILE_WIDTH);
-    if (!equalBytes(root, wanted)) throw new EngineError("LOG_ROOT_MISMATCH", `${path} folds to ${toHex(root)}, the tile above it says ${toHex(wanted)}`);
+    if (!equalBytes(root, wanted))
+      throw new EngineError(
+        "LOG_ROOT_MISMATCH",
+        `${path} folds to ${toHex(root)}, the tile above it says ${toHex(wanted)}`,
+      );
     this.full.set(path, hashes);
-    if (this.full.size > TILES_KEPT_MAX) for (const oldest of this.full.keys()) if (this.full.delete(oldest)) break;
+    if (this.full.size > TILES_KEPT_MAX)
+      for (const oldest of this.full.keys()) if (this.full.delete(oldest)) break;
     return hashes;
   }
 
   private async fetchTile(level: number, n: number, width: number): Promise<Uint8Array> {
     const { path, bytes } = await this.fetch(level, n, width);
     if (bytes.length < width * HASH_BYTES || bytes.length % HASH_BYTES !== 0)
-      throw new EngineError("LOG_ENCODING", `${path}: ${bytes.length} bytes, want ${width * HASH_BYTES}`);
+      throw new EngineError(
+        "LOG_ENCODING",
+        `${path}: ${bytes.length} bytes, want ${width * HASH_BYTES}`,
+      );
     return bytes.subarray(0, width * HASH_BYTES);
   }
 
@@ -132,18 +153,26 @@ export class ProvenTiles {
     const width = tileWidth("entries", n, this.head.size);
     const { path, bytes } = await this.fetch("entries", n, width);
     const count = bundleCount(bytes);
-    if (count < width) throw new EngineError("LOG_ENCODING", `${path}: ${count} entries, want ${width}`);
+    if (count < width)
+      throw new EngineError("LOG_ENCODING", `${path}: ${count} entries, want ${width}`);
     return bytes;
   }
 
   /** A partial piece, or the full one that took its place when the log grew: it begins with the same bytes. */
-  private async fetch(level: TileLevel, n: number, width: number): Promise<{ path: string; bytes: Uint8Array }> {
+  private async fetch(
+    level: TileLevel,
+    n: number,
+    width: number,
+  ): Promise<{ path: string; bytes: Uint8Array }> {
     for (const each of width === TILE_WIDTH ? [TILE_WIDTH] : [width, TILE_WIDTH]) {
       const path = tilePath(level, n, each);
       const bytes = await this.source.read(path);
       if (bytes !== null) return { path, bytes };
     }
-    throw new EngineError("LOG_ENCODING", `${tilePath(level, n, width)}: missing; the checkpoint's size ${this.head.size} needs it`);
+    throw new EngineError(
+      "LOG_ENCODING",
+      `${tilePath(level, n, width)}: missing; the checkpoint's size ${this.head.size} needs it`,
+    );
   }
 }
 
@@ -158,4 +187,5 @@ class MissingTile extends Error {
   }
 }
 
-const hashAt = (hashes: Uint8Array, at: number): Hash => hashes.slice(at * HASH_BYTES, (at + 1) * HASH_BYTES);
+const hashAt = (hashes: Uint8Array, at: number): Hash =>
+  hashes.slice(at * HASH_BYTES, (at + 1) * HASH_BYTES);

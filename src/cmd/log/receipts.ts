@@ -7,14 +7,22 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { nodeId } from "../../engine/base/ids.ts";
 import { parseNote, signaturesOf, verifyNote } from "../../engine/log/note.ts";
 import type { MergeConfig } from "../../engine/merge/config.ts";
-import { checkReceiptFields, type Receipted, type ReceiptSigner, receiptVkey } from "../../engine/merge/storage/check-receipt.ts";
+import {
+  checkReceiptFields,
+  type Receipted,
+  type ReceiptSigner,
+  receiptVkey,
+} from "../../engine/merge/storage/check-receipt.ts";
 import { knownKeys, type LogAccess } from "../client/log.ts";
 
 /** Throws LOG_ENCODING, LOG_SIGNATURE or LOG_PROOF. */
 export type ReceiptCheck = (receipt: Readonly<Record<string, unknown>>, entry: Receipted) => void;
 type Opened = ReceiptSigner & { readonly note: string; readonly text: string };
 
-export async function openReceiptCheck({ cluster }: Pick<LogAccess, "cluster">, tell: (text: string) => void): Promise<ReceiptCheck> {
+export async function openReceiptCheck(
+  { cluster }: Pick<LogAccess, "cluster">,
+  tell: (text: string) => void,
+): Promise<ReceiptCheck> {
   const keys = await knownKeys(cluster).catch((error: unknown) => {
     if (error instanceof EngineError) return null; // another user's folder: no key is known
     throw error;
@@ -31,15 +39,23 @@ export async function openReceiptCheck({ cluster }: Pick<LogAccess, "cluster">, 
       return;
     }
     strangers.add(storage);
-    tell(`receipts of ${storage} are not checked: they are signed with a key that the node's folder here does not name`);
+    tell(
+      `receipts of ${storage} are not checked: they are signed with a key that the node's folder here does not name`,
+    );
   };
 }
 
 /** Null where none of its signatures claims to be of the key that is known. */
-function openNote({ origin, receiptKeys }: Pick<MergeConfig, "origin" | "receiptKeys">, storage: string, note: string): Opened | null {
+function openNote(
+  { origin, receiptKeys }: Pick<MergeConfig, "origin" | "receiptKeys">,
+  storage: string,
+  note: string,
+): Opened | null {
   const publicKey = Object.hasOwn(receiptKeys, storage) ? receiptKeys[storage] : undefined;
   if (publicKey === undefined) return null;
   const signer = { origin, storage: nodeId(storage), publicKey };
   const vkey = receiptVkey(signer);
-  return signaturesOf(parseNote(note), vkey).length === 0 ? null : { ...signer, note, text: verifyNote(note, vkey) };
+  return signaturesOf(parseNote(note), vkey).length === 0
+    ? null
+    : { ...signer, note, text: verifyNote(note, vkey) };
 }

@@ -25,12 +25,29 @@ export const logTail = command({
   summary: "Print entries as they get signed, each one verified",
   args: [],
   options: [
-    { name: "from", form: "count", value: "N", means: `begin at this index (else the last ${LAST_COUNT} entries)` },
+    {
+      name: "from",
+      form: "count",
+      value: "N",
+      means: `begin at this index (else the last ${LAST_COUNT} entries)`,
+    },
     { name: "text", form: "flag", means: "show certificates, JSON and other text readable" },
-    { name: "follow", short: "f", form: "flag", means: "go on with what is signed from now on, until a signal" },
+    {
+      name: "follow",
+      short: "f",
+      form: "flag",
+      means: "go on with what is signed from now on, until a signal",
+    },
     logOption,
   ],
-  errors: ["UNAVAILABLE", "LOG_RANGE", "LOG_SIGNATURE", "LOG_ROOT_MISMATCH", "LOG_ENTRY_MISMATCH", "LOG_ENCODING"],
+  errors: [
+    "UNAVAILABLE",
+    "LOG_RANGE",
+    "LOG_SIGNATURE",
+    "LOG_ROOT_MISMATCH",
+    "LOG_ENTRY_MISMATCH",
+    "LOG_ENCODING",
+  ],
   examples: ["cairn log tail", "cairn log tail --from 0 --text", "cairn log tail --follow --json"],
   async run(ctx) {
     if (!ctx.options.follow) return tail(ctx);
@@ -39,7 +56,11 @@ export const logTail = command({
 });
 
 type TailContext = Pick<Context, "cluster" | "timeoutMs" | "answer"> & {
-  readonly options: { readonly from: number | undefined; readonly text: boolean; readonly log: string };
+  readonly options: {
+    readonly from: number | undefined;
+    readonly text: boolean;
+    readonly log: string;
+  };
 };
 
 /** Without a signal only what is signed now. The signal also breaks off a read: a node that hangs would keep the command. */
@@ -52,7 +73,8 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
   const source = newestSource(access, signal);
   let { checkpoint: head } = await readHead(source, access.vkey);
   let next = from ?? Math.max(0, head.size - LAST_COUNT);
-  if (next > head.size && signal === undefined) throw new EngineError("LOG_RANGE", `--from ${next}: the log has ${head.size} signed entries`);
+  if (next > head.size && signal === undefined)
+    throw new EngineError("LOG_RANGE", `--from ${next}: the log has ${head.size} signed entries`);
   let shown: Checkpoint | null = null;
   const showNew = async (): Promise<void> => {
     const tiles = await ProvenTiles.open(source, head);
@@ -82,7 +104,8 @@ async function unlessAway<T>(work: Promise<T>): Promise<T | null> {
   try {
     return await work;
   } catch (error) {
-    if (error instanceof EngineError && (error.code === "UNAVAILABLE" || error.code === "TIMEOUT")) return null;
+    if (error instanceof EngineError && (error.code === "UNAVAILABLE" || error.code === "TIMEOUT"))
+      return null;
     throw error;
   }
 }
@@ -91,14 +114,20 @@ async function unlessAway<T>(work: Promise<T>): Promise<T | null> {
 async function newerHead(head: Checkpoint, source: LogSource, vkey: Vkey): Promise<Checkpoint> {
   const { checkpoint: found } = await readHead(source, vkey);
   if (found.size === head.size && !equalBytes(found.root, head.root))
-    throw new EngineError("LOG_HEAD_FORK", `size ${head.size}: one head has root ${toHex(head.root)}, another ${toHex(found.root)}`);
+    throw new EngineError(
+      "LOG_HEAD_FORK",
+      `size ${head.size}: one head has root ${toHex(head.root)}, another ${toHex(found.root)}`,
+    );
   return found.size > head.size ? found : head;
 }
 
 async function mustExtend(tiles: ProvenTiles, old: Checkpoint): Promise<void> {
   const root = await tiles.compute((reader) => reader.rootAt(old.size));
   if (!equalBytes(root, old.root))
-    throw new EngineError("LOG_HEAD_FORK", `size ${tiles.head.size} begins with root ${toHex(root)} at ${old.size}, shown before was ${toHex(old.root)}`);
+    throw new EngineError(
+      "LOG_HEAD_FORK",
+      `size ${tiles.head.size} begins with root ${toHex(root)} at ${old.size}, shown before was ${toHex(old.root)}`,
+    );
 }
 
 // ------------------------------------------------------------------ showing
@@ -125,7 +154,9 @@ export const entryRow = ({ index, leafHash, entry }: ProvenEntry, withText: bool
 });
 
 export function entryLine({ index, leafHash, entry }: ProvenEntry, withText: boolean): string {
-  return withText ? `${index}  ${readableLine(readable(entry), entry)}` : `${index}  ${toHex(leafHash)}  ${entry.length}`;
+  return withText
+    ? `${index}  ${readableLine(readable(entry), entry)}`
+    : `${index}  ${toHex(leafHash)}  ${entry.length}`;
 }
 
 export function readable(entry: Uint8Array): Readable {
@@ -146,9 +177,21 @@ export function readable(entry: Uint8Array): Readable {
 function certificateOf(entry: Uint8Array): Readable | null {
   if (entry[0] !== 0x30) return null; // DER of a sequence
   try {
-    const { subject, issuer, validFromDate, validToDate, serialNumber } = new X509Certificate(entry);
-    const [validFrom, validTo] = [validFromDate, validToDate].map((date) => date.toISOString()) as [string, string];
-    return { kind: "certificate", subject: oneLine(subject), issuer: oneLine(issuer), validFrom, validTo, serial: serialNumber.toLowerCase() };
+    const { subject, issuer, validFromDate, validToDate, serialNumber } = new X509Certificate(
+      entry,
+    );
+    const [validFrom, validTo] = [validFromDate, validToDate].map((date) => date.toISOString()) as [
+      string,
+      string,
+    ];
+    return {
+      kind: "certificate",
+      subject: oneLine(subject),
+      issuer: oneLine(issuer),
+      validFrom,
+      validTo,
+      serial: serialNumber.toLowerCase(),
+    };
   } catch {
     return null; // not a certificate after all
   }

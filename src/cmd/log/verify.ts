@@ -10,15 +10,33 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type Hash } from "../../engine/base/ids.ts";
 import { openCheckpoint, parseCheckpoint } from "../../engine/log/checkpoint.ts";
 import { leafHash } from "../../engine/log/merkle.ts";
-import { NOTE_BYTES_MAX, parseNote, parseVkey, signaturesOf, type Vkey } from "../../engine/log/note.ts";
+import {
+  NOTE_BYTES_MAX,
+  parseNote,
+  parseVkey,
+  signaturesOf,
+  type Vkey,
+} from "../../engine/log/note.ts";
 import { type Policy, parsePolicy } from "../../engine/log/policy.ts";
 import { openProof, parseProof } from "../../engine/log/proof-file.ts";
-import { checkCosigners, type LogSource, type VerifyReport, verifyLog } from "../../engine/log/verify.ts";
+import {
+  checkCosigners,
+  type LogSource,
+  type VerifyReport,
+  verifyLog,
+} from "../../engine/log/verify.ts";
 import { eachCopy } from "../cli/each-copy.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { fileError } from "../cli/write-file.ts";
 import { type ClientCluster, logAddresses, resolveCluster, shareMs } from "../client/cluster.ts";
-import { cosignersOf, knownCosigners, logOption, mustBeMain, openLogAccess, urlSource } from "../client/log.ts";
+import {
+  cosignersOf,
+  knownCosigners,
+  logOption,
+  mustBeMain,
+  openLogAccess,
+  urlSource,
+} from "../client/log.ts";
 import { countedEntries, readEntryFile, readFileUpTo } from "./entries.ts";
 import { cosignedBy, readHead } from "./head.ts";
 
@@ -27,22 +45,59 @@ const POLICY_BYTES_MAX = 1_024 * 1_024;
 const PROGRESS_MS = 2_000;
 
 const options = [
-  { name: "vkey", form: "string", value: "VKEY", means: "the log's verifier key; else that of the folder or cluster" },
+  {
+    name: "vkey",
+    form: "string",
+    value: "VKEY",
+    means: "the log's verifier key; else that of the folder or cluster",
+  },
   { name: "entry", form: "string", value: "FILE", means: "of a proof: the entry that it proves" },
   { name: "hash", form: "string", value: "HEX", means: "of a proof: the entry's leaf hash" },
-  { name: "policy", form: "string", value: "FILE", means: "a tlog-policy: its quorum must have cosigned the head" },
-  { name: "cosigner", form: "string", value: "VKEY", many: true, means: "must have cosigned the head" },
-  { name: "old", form: "string", value: "CHECKPOINT", many: true, means: "a file with an older head, which the log must extend" },
-  { name: "size", form: "count", value: "N", means: "verify up to the head of this size instead of the newest" },
+  {
+    name: "policy",
+    form: "string",
+    value: "FILE",
+    means: "a tlog-policy: its quorum must have cosigned the head",
+  },
+  {
+    name: "cosigner",
+    form: "string",
+    value: "VKEY",
+    many: true,
+    means: "must have cosigned the head",
+  },
+  {
+    name: "old",
+    form: "string",
+    value: "CHECKPOINT",
+    many: true,
+    means: "a file with an older head, which the log must extend",
+  },
+  {
+    name: "size",
+    form: "count",
+    value: "N",
+    means: "verify up to the head of this size instead of the newest",
+  },
   logOption,
 ] as const;
-type VerifyContext = Context<typeof options, readonly [{ name: "target"; optional: true; means: "" }]>;
+type VerifyContext = Context<
+  typeof options,
+  readonly [{ name: "target"; optional: true; means: "" }]
+>;
 
 export const logVerify = command({
   name: "log verify",
   finishesUnread: true,
   summary: "Check a proof offline, or derive a whole log anew and find the first difference",
-  args: [{ name: "target", optional: true, means: "a .tlog-proof, a folder, a node's data folder, or an address; else every node of the cluster" }],
+  args: [
+    {
+      name: "target",
+      optional: true,
+      means:
+        "a .tlog-proof, a folder, a node's data folder, or an address; else every node of the cluster",
+    },
+  ],
   options,
   errors: [
     "LOG_SIGNATURE",
@@ -69,7 +124,8 @@ export const logVerify = command({
       });
       if (!found.isDirectory()) return verifyProof(ctx, target);
     }
-    if (ctx.options.entry !== undefined || ctx.options.hash !== undefined) throw new EngineError("BAD_OPTION", "--entry and --hash go with a .tlog-proof");
+    if (ctx.options.entry !== undefined || ctx.options.hash !== undefined)
+      throw new EngineError("BAD_OPTION", "--entry and --hash go with a .tlog-proof");
     await verifyLogs(ctx, target);
   },
 });
@@ -97,7 +153,9 @@ function inFile<T>(file: string, read: () => T): T {
   try {
     return read();
   } catch (cause) {
-    throw cause instanceof EngineError ? new EngineError(cause.code, `${file}: ${cause.message}`, { cause }) : cause;
+    throw cause instanceof EngineError
+      ? new EngineError(cause.code, `${file}: ${cause.message}`, { cause })
+      : cause;
   }
 }
 
@@ -105,7 +163,8 @@ function inFile<T>(file: string, read: () => T): T {
 
 async function verifyProof(ctx: VerifyContext, file: string): Promise<void> {
   const { options } = ctx;
-  if (options.old.length > 0 || options.size !== undefined) throw new EngineError("BAD_OPTION", "--old and --size go with a whole log, not with a proof");
+  if (options.old.length > 0 || options.size !== undefined)
+    throw new EngineError("BAD_OPTION", "--old and --size go with a whole log, not with a proof");
   const leaf = await leafOf(options);
   const policy = await readPolicy(options.policy);
   const text = await readText(file, PROOF_BYTES_MAX);
@@ -113,24 +172,49 @@ async function verifyProof(ctx: VerifyContext, file: string): Promise<void> {
   const vkey = await proofKey(ctx, proof.checkpoint, policy);
   const checkpoint = inFile(file, () => openProof(proof, { vkey, leaf }));
   const cosigners = options.cosigner.map(cosignerKey);
-  const cosigned = checkCosigners(proof.checkpoint, { vkey, cosigners, ...(policy === undefined ? {} : { policy }) });
+  const cosigned = checkCosigners(proof.checkpoint, {
+    vkey,
+    cosigners,
+    ...(policy === undefined ? {} : { policy }),
+  });
   const { origin, size, root } = checkpoint;
   await ctx.answer(
-    { ok: true, file, origin, index: proof.index, size, root: toHex(root), leafHash: toHex(leaf), cosigned },
+    {
+      ok: true,
+      file,
+      origin,
+      index: proof.index,
+      size,
+      root: toHex(root),
+      leafHash: toHex(leaf),
+      cosigned,
+    },
     `${file}: entry ${proof.index} of ${origin}, in the head of size ${size}${cosignedText(cosigned)}`,
   );
 }
 
 async function leafOf({ entry, hash }: VerifyContext["options"]): Promise<Hash> {
-  if ((entry === undefined) === (hash === undefined)) throw new EngineError("USAGE", "a proof is checked with --entry FILE or --hash HEX, one of them");
+  if ((entry === undefined) === (hash === undefined))
+    throw new EngineError(
+      "USAGE",
+      "a proof is checked with --entry FILE or --hash HEX, one of them",
+    );
   if (entry !== undefined) return leafHash(await readEntryFile(entry));
   const bytes = hash?.length === 2 * HASH_BYTES ? fromHex(hash) : null;
-  if (bytes === null) throw new EngineError("BAD_OPTION", `--hash is ${JSON.stringify(hash)}, want ${2 * HASH_BYTES} lower-case hex digits`);
+  if (bytes === null)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--hash is ${JSON.stringify(hash)}, want ${2 * HASH_BYTES} lower-case hex digits`,
+    );
   return bytes;
 }
 
 /** --vkey, else the policy's log of that origin, with the key of several that signed, else the cluster's. */
-async function proofKey(ctx: VerifyContext, note: string, policy: Policy | undefined): Promise<Vkey> {
+async function proofKey(
+  ctx: VerifyContext,
+  note: string,
+  policy: Policy | undefined,
+): Promise<Vkey> {
   if (ctx.options.vkey !== undefined) return logKey(ctx.options.vkey);
   const parsed = parseNote(note);
   const { origin } = parseCheckpoint(parsed.body);
@@ -138,7 +222,11 @@ async function proofKey(ctx: VerifyContext, note: string, policy: Policy | undef
   const vkey = known.find((each) => signaturesOf(parsed, each).length > 0) ?? known[0];
   if (vkey !== undefined) return vkey;
   const cluster = await resolveCluster(ctx.cluster).catch(() => null);
-  if (cluster?.vkey == null) throw new EngineError("USAGE", `no key of ${origin} is known here: give it with --vkey, or a --policy that lists the log`);
+  if (cluster?.vkey == null)
+    throw new EngineError(
+      "USAGE",
+      `no key of ${origin} is known here: give it with --vkey, or a --policy that lists the log`,
+    );
   ctx.note(`with the key of ${cluster.name}`);
   return logKey(cluster.vkey);
 }
@@ -148,7 +236,11 @@ const cosignerKey = (text: string): Vkey => keyOption("--cosigner", text, 4);
 
 function keyOption(name: string, text: string, type: Vkey["type"]): Vkey {
   const vkey = parsedKey(name, text);
-  if (vkey.type !== type) throw new EngineError("BAD_OPTION", `${name} ${text}: a key of type ${vkey.type}, want one of type ${type}`);
+  if (vkey.type !== type)
+    throw new EngineError(
+      "BAD_OPTION",
+      `${name} ${text}: a key of type ${vkey.type}, want one of type ${type}`,
+    );
   return vkey;
 }
 
@@ -156,21 +248,35 @@ function parsedKey(name: string, text: string): Vkey {
   try {
     return parseVkey(text);
   } catch (cause) {
-    throw cause instanceof EngineError ? new EngineError("BAD_OPTION", `${name}: ${cause.message}`, { cause }) : cause;
+    throw cause instanceof EngineError
+      ? new EngineError("BAD_OPTION", `${name}: ${cause.message}`, { cause })
+      : cause;
   }
 }
 
 // ------------------------------------------------------------------ whole logs
 
 /** `cosigners` are known, not required; `close` ends what the source reads from. */
-type Target = { readonly name: string; readonly source: LogSource; readonly vkey: Vkey; readonly cosigners: readonly Vkey[]; close(): Promise<void> };
+type Target = {
+  readonly name: string;
+  readonly source: LogSource;
+  readonly vkey: Vkey;
+  readonly cosigners: readonly Vkey[];
+  close(): Promise<void>;
+};
 
 /** Each copy is verified even where one before it failed; what is wrong with each is said. */
 async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promise<void> {
   const { options } = ctx;
   const policy = await readPolicy(options.policy);
-  const old = await Promise.all(options.old.map(async (file) => ({ file, note: utf8(await readText(file, NOTE_BYTES_MAX)) })));
-  const asked = { old, cosigners: options.cosigner.map(cosignerKey), ...(policy === undefined ? {} : { policy }) };
+  const old = await Promise.all(
+    options.old.map(async (file) => ({ file, note: utf8(await readText(file, NOTE_BYTES_MAX)) })),
+  );
+  const asked = {
+    old,
+    cosigners: options.cosigner.map(cosignerKey),
+    ...(policy === undefined ? {} : { policy }),
+  };
   const targets = await targetsOf(ctx, target);
   await eachCopy(ctx, targets, async (open) => verifyTarget(ctx, await open(), asked));
 }
@@ -178,7 +284,11 @@ async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promi
 async function verifyTarget(
   ctx: VerifyContext,
   target: Target,
-  asked: { readonly old: readonly { readonly file: string; readonly note: Uint8Array }[]; readonly cosigners: readonly Vkey[]; readonly policy?: Policy },
+  asked: {
+    readonly old: readonly { readonly file: string; readonly note: Uint8Array }[];
+    readonly cosigners: readonly Vkey[];
+    readonly policy?: Policy;
+  },
 ): Promise<void> {
   const startedMs = performance.now();
   let notedMs = startedMs;
@@ -192,22 +302,48 @@ async function verifyTarget(
     const log = { origin: target.vkey.name, publicKey: target.vkey.publicKey };
     for (const { file, note: older } of asked.old) inFile(file, () => openCheckpoint(older, log));
     const old = asked.old.map((each) => each.note);
-    const report = await verifyLog(target.source, { ...asked, vkey: target.vkey, checkpoint: note, old, onProgress });
+    const report = await verifyLog(target.source, {
+      ...asked,
+      vkey: target.vkey,
+      checkpoint: note,
+      old,
+      onProgress,
+    });
     const cosigned = [...report.cosigned];
-    for (const each of cosignedBy(note, target.cosigners)) if (!cosigned.some(({ name }) => name === each.name)) cosigned.push(each);
+    for (const each of cosignedBy(note, target.cosigners))
+      if (!cosigned.some(({ name }) => name === each.name)) cosigned.push(each);
     await answerReport(ctx, target.name, { ...report, cosigned }, performance.now() - startedMs);
   } catch (error) {
-    throw error instanceof EngineError ? new EngineError(error.code, `${target.name}: ${error.message}`, { cause: error }) : error;
+    throw error instanceof EngineError
+      ? new EngineError(error.code, `${target.name}: ${error.message}`, { cause: error })
+      : error;
   } finally {
     await target.close();
   }
 }
 
-function answerReport(ctx: VerifyContext, name: string, { checkpoint, bundles, tiles, bytes, cosigned }: VerifyReport, tookMs: number): Promise<void> {
+function answerReport(
+  ctx: VerifyContext,
+  name: string,
+  { checkpoint, bundles, tiles, bytes, cosigned }: VerifyReport,
+  tookMs: number,
+): Promise<void> {
   const { origin, size, root } = checkpoint;
   const seconds = Math.round(tookMs) / 1_000;
   return ctx.answer(
-    { ok: true, target: name, origin, size, root: toHex(root), entries: size, bundles, tiles, bytes, seconds, cosigned },
+    {
+      ok: true,
+      target: name,
+      origin,
+      size,
+      root: toHex(root),
+      entries: size,
+      bundles,
+      tiles,
+      bytes,
+      seconds,
+      cosigned,
+    },
     `${name}: ${origin}, size ${size}, root ${toHex(root)}\n  ${countedEntries(size)}, ${tiles} ${tiles === 1 ? "tile" : "tiles"}, ${seconds} s${cosignedText(cosigned)}`,
   );
 }
@@ -215,20 +351,30 @@ function answerReport(ctx: VerifyContext, name: string, { checkpoint, bundles, t
 const cosignedText = (cosigned: VerifyReport["cosigned"]): string =>
   cosigned.length === 0 ? "" : `, cosigned by ${cosigned.map(({ name }) => name).join(", ")}`;
 
-async function targetsOf(ctx: VerifyContext, target: string | undefined): Promise<readonly (() => Promise<Target>)[]> {
+async function targetsOf(
+  ctx: VerifyContext,
+  target: string | undefined,
+): Promise<readonly (() => Promise<Target>)[]> {
   const given = ctx.options.vkey === undefined ? null : logKey(ctx.options.vkey);
   if (target === undefined) {
     const { addresses, unknown, vkey, cluster } = await openLogAccess(ctx, logAddresses);
     const cosigners = await knownCosigners(cluster);
     const unread = unknown.map((error) => () => Promise.reject(error)); // a copy that nobody can read is none that verifies
     const timeoutMs = shareMs(ctx.timeoutMs, addresses);
-    return [...addresses.map((address) => async () => addressTarget({ timeoutMs }, address, given ?? vkey, cosigners)), ...unread];
+    return [
+      ...addresses.map(
+        (address) => async () => addressTarget({ timeoutMs }, address, given ?? vkey, cosigners),
+      ),
+      ...unread,
+    ];
   }
   if (isUrl(target)) return [() => urlTarget(ctx, target.replace(/\/$/, ""), given)];
   const dir = resolve(target);
   if (await isFile(join(dir, "config.toml"))) return [() => nodeTarget(dir, given)];
   if (await isFile(join(dir, "cluster.json")))
-    return (await resolveCluster(dir)).nodes.flatMap((node) => (node.dir === null ? [] : nodeTargetOf(node.dir, given)));
+    return (await resolveCluster(dir)).nodes.flatMap((node) =>
+      node.dir === null ? [] : nodeTargetOf(node.dir, given),
+    );
   return [() => folderTarget(dir, given)];
 }
 
@@ -246,28 +392,44 @@ const nothing = async (): Promise<void> => {};
 async function urlTarget(ctx: VerifyContext, address: string, given: Vkey | null): Promise<Target> {
   const own = await ownCluster(ctx, address);
   const vkey = given ?? (own?.vkey == null ? null : logKey(own.vkey));
-  if (vkey === null) throw new EngineError("USAGE", `no key of the log at ${address} is known here: give it with --vkey`);
+  if (vkey === null)
+    throw new EngineError(
+      "USAGE",
+      `no key of the log at ${address} is known here: give it with --vkey`,
+    );
   return addressTarget(ctx, address, vkey, await knownCosigners(own));
 }
 
 /** The addressed cluster, when its log is at this address. */
 async function ownCluster(ctx: VerifyContext, address: string): Promise<ClientCluster | null> {
   const cluster = await resolveCluster(ctx.cluster).catch(() => null);
-  const found = cluster === null ? null : await logAddresses(cluster, ctx.timeoutMs).catch(() => null);
+  const found =
+    cluster === null ? null : await logAddresses(cluster, ctx.timeoutMs).catch(() => null);
   return found?.addresses.includes(address) === true ? cluster : null;
 }
 
-function addressTarget({ timeoutMs }: Pick<VerifyContext, "timeoutMs">, address: string, vkey: Vkey, cosigners: readonly Vkey[]): Target {
+function addressTarget(
+  { timeoutMs }: Pick<VerifyContext, "timeoutMs">,
+  address: string,
+  vkey: Vkey,
+  cosigners: readonly Vkey[],
+): Target {
   return { name: address, source: urlSource(address, timeoutMs), vkey, cosigners, close: nothing };
 }
 
 async function folderTarget(dir: string, given: Vkey | null): Promise<Target> {
-  if (given === null) throw new EngineError("USAGE", `no key of the log in ${dir} is known: give it with --vkey`);
+  if (given === null)
+    throw new EngineError("USAGE", `no key of the log in ${dir} is known: give it with --vkey`);
   const read = async (path: string): Promise<Uint8Array | null> => {
     try {
       return new Uint8Array(await readFile(join(dir, path)));
     } catch (cause) {
-      if (cause instanceof Error && "code" in cause && (cause.code === "ENOENT" || cause.code === "ENOTDIR")) return null;
+      if (
+        cause instanceof Error &&
+        "code" in cause &&
+        (cause.code === "ENOENT" || cause.code === "ENOTDIR")
+      )
+        return null;
       throw fileError(join(dir, path), cause);
     }
   };
@@ -287,5 +449,11 @@ async function nodeTarget(dir: string, given: Vkey | null): Promise<Target> {
     snap[Symbol.dispose]();
     await disk.close();
   };
-  return { name: dir, source: nodeSource(snap, merge), vkey: given ?? parseVkey(logVkey(merge)), cosigners: cosignersOf(merge), close };
+  return {
+    name: dir,
+    source: nodeSource(snap, merge),
+    vkey: given ?? parseVkey(logVkey(merge)),
+    cosigners: cosignersOf(merge),
+    close,
+  };
 }

@@ -25,7 +25,10 @@ export type Burn = {
 };
 
 /** How much of the log each node has, bytes and all. */
-export function copySizes({ nodes, primary }: MergeView, merge: PrimaryView): ReadonlyMap<string, number> {
+export function copySizes(
+  { nodes, primary }: MergeView,
+  merge: PrimaryView,
+): ReadonlyMap<string, number> {
   return new Map(
     nodes.map(({ id, publishedSize }) => {
       const position = merge.standings.find(({ secondary }) => secondary === id)?.size ?? 0;
@@ -48,7 +51,8 @@ export function burn(view: MergeView, merge: PrimaryView, burned: readonly strin
     keepers: left.filter(([, size]) => size >= signed).map(([id]) => id),
     signedLost: rangeOf(longest, signed),
     unsignedLost: rangeOf(Math.max(longest, signed), merge.currentSize),
-    receiptsBroken: storagequorum === null ? storagesLost.length > 0 : storagesLost.length >= storagequorum,
+    receiptsBroken:
+      storagequorum === null ? storagesLost.length > 0 : storagesLost.length >= storagequorum,
     storagesLost,
     storagequorum,
     smallest: signed === 0 ? [] : holders,
@@ -57,8 +61,23 @@ export function burn(view: MergeView, merge: PrimaryView, burned: readonly strin
 
 const rangeOf = (from: number, to: number): Range | null => (from < to ? { from, to } : null);
 
-export function burnText({ burned, keepers, signedLost, unsignedLost, receiptsBroken, storagesLost, storagequorum, smallest }: Burn, primary: string): string {
-  const onlyAll = smallest.length === 0 ? "Nothing is signed yet." : `Something signed is lost only with all of: ${smallest.join(", ")}.`;
+export function burnText(
+  {
+    burned,
+    keepers,
+    signedLost,
+    unsignedLost,
+    receiptsBroken,
+    storagesLost,
+    storagequorum,
+    smallest,
+  }: Burn,
+  primary: string,
+): string {
+  const onlyAll =
+    smallest.length === 0
+      ? "Nothing is signed yet."
+      : `Something signed is lost only with all of: ${smallest.join(", ")}.`;
   if (burned.length === 0) return onlyAll;
   const promised = storagequorum === null ? "" : `each is on ${storagequorum} storage nodes, `;
   return [
@@ -66,9 +85,12 @@ export function burnText({ burned, keepers, signedLost, unsignedLost, receiptsBr
     `  signed    ${signedLost === null ? `nothing is lost, ${keepers.join(", ")} ${keepers.length === 1 ? "has" : "have"} it all` : `entries ${rangeText(signedLost)} are lost`}`,
     `  unsigned  ${unsignedLost === null ? "nothing is lost" : `entries ${rangeText(unsignedLost)} are in no order any more${receiptsBroken ? "" : ", and are merged again from the storage nodes"}`}`,
     `  receipts  ${receiptsBroken ? "those for entries in no order that is left may be broken" : "none is broken"}: ${promised}${storagesLost.length} of them lost`,
-    ...(burned.includes(primary) ? [`  signing   stops: ${primary} is the primary, and the log's key was in its folder`] : []),
+    ...(burned.includes(primary)
+      ? [`  signing   stops: ${primary} is the primary, and the log's key was in its folder`]
+      : []),
     onlyAll,
   ].join("\n");
 }
 
-const rangeText = ({ from, to }: Range): string => (to === from + 1 ? `${from}` : `${from} to ${to - 1}`);
+const rangeText = ({ from, to }: Range): string =>
+  to === from + 1 ? `${from}` : `${from} to ${to - 1}`;

@@ -12,10 +12,29 @@ import type { NodeConfig } from "../../engine/node/config/config.ts";
 import { type CommandSpec, type Context, command, type OptionSpec } from "../cli/spec.ts";
 import { primaryDir } from "../client/cluster.ts";
 
-const dirOption = { name: "dir", form: "string", value: "DIR", means: "the primary's folder; else that of the cluster" } as const satisfies OptionSpec;
-const logOption = { name: "log", form: "string", value: "NAME", default: "main", means: "which log" } as const satisfies OptionSpec;
-const waitOption = { name: "wait", form: "flag", means: "wait for another instance of the step instead of exit 5" } as const satisfies OptionSpec;
-const warmOption = { name: "warm", form: "flag", means: "stay, and run once for each line `go` on stdin" } as const satisfies OptionSpec;
+const dirOption = {
+  name: "dir",
+  form: "string",
+  value: "DIR",
+  means: "the primary's folder; else that of the cluster",
+} as const satisfies OptionSpec;
+const logOption = {
+  name: "log",
+  form: "string",
+  value: "NAME",
+  default: "main",
+  means: "which log",
+} as const satisfies OptionSpec;
+const waitOption = {
+  name: "wait",
+  form: "flag",
+  means: "wait for another instance of the step instead of exit 5",
+} as const satisfies OptionSpec;
+const warmOption = {
+  name: "warm",
+  form: "flag",
+  means: "stay, and run once for each line `go` on stdin",
+} as const satisfies OptionSpec;
 /** In place of the common one: a step after a long pause has more to do than ten seconds' work. */
 const timeoutOption = {
   name: "timeout",
@@ -26,18 +45,30 @@ const timeoutOption = {
 } as const satisfies OptionSpec;
 const stepOptions = [dirOption, logOption, waitOption, warmOption, timeoutOption] as const;
 
-type StepContext = Pick<Context<typeof stepOptions>, "options" | "json" | "cluster" | "timeoutMs" | "signal" | "answer" | "note" | "exitWith">;
+type StepContext = Pick<
+  Context<typeof stepOptions>,
+  "options" | "json" | "cluster" | "timeoutMs" | "signal" | "answer" | "note" | "exitWith"
+>;
 
 async function openPrimary(
-  ctx: Pick<StepContext, "cluster"> & { readonly options: { readonly dir: string | undefined; readonly log: string } },
+  ctx: Pick<StepContext, "cluster"> & {
+    readonly options: { readonly dir: string | undefined; readonly log: string };
+  },
 ): Promise<NodeConfig> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const dir = ctx.options.dir ?? (await primaryDir(ctx.cluster));
   const node = await loadNode(dir);
   const { merge } = node;
-  if (ctx.options.log !== merge.logName) throw new EngineError("NOT_FOUND", `log ${ctx.options.log}: ${merge.self} has ${merge.logName}`);
+  if (ctx.options.log !== merge.logName)
+    throw new EngineError(
+      "NOT_FOUND",
+      `log ${ctx.options.log}: ${merge.self} has ${merge.logName}`,
+    );
   if (merge.self !== merge.primary)
-    throw new EngineError("NOT_ALLOWED", `${merge.self} in ${dir} is not the primary, ${merge.primary} is: the steps run there`);
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `${merge.self} in ${dir} is not the primary, ${merge.primary} is: the steps run there`,
+    );
   return node;
 }
 
@@ -45,18 +76,27 @@ async function openPrimary(
 export function resultText(result: StepResult): string {
   const name = result.target === undefined ? result.step : `${result.step} ${result.target}`;
   const counts = Object.entries(result.counts).map(([what, count]) => `${what} ${count}`);
-  return [`${name}: ${counts.join(", ") || "nothing to do"}`, ...result.notes.map((note) => `  ${note}`)].join("\n");
+  return [
+    `${name}: ${counts.join(", ") || "nothing to do"}`,
+    ...result.notes.map((note) => `  ${note}`),
+  ].join("\n");
 }
 
 /** The error that a step's result ends its command with, or null. */
 export function failureOf(result: StepResult): EngineError | null {
   if (result.error === undefined) return null;
   const { code, detail } = result.error;
-  return new EngineError(isErrorCode(code) ? code : "FAILED", isErrorCode(code) ? detail : `${code}: ${detail}`);
+  return new EngineError(
+    isErrorCode(code) ? code : "FAILED",
+    isErrorCode(code) ? detail : `${code}: ${detail}`,
+  );
 }
 
 /** One step, or one for each target side by side, then what follows them. */
-async function runSteps(ctx: StepContext, plan: (config: MergeConfig) => readonly (readonly StepName[])[]): Promise<void> {
+async function runSteps(
+  ctx: StepContext,
+  plan: (config: MergeConfig) => readonly (readonly StepName[])[],
+): Promise<void> {
   const node = await openPrimary(ctx);
   const { openSteps } = await import("../../engine/node/merge/steps.ts");
   const { signal, timeoutMs: totalMs } = ctx;
@@ -65,7 +105,9 @@ async function runSteps(ctx: StepContext, plan: (config: MergeConfig) => readonl
     const once = async (): Promise<EngineError | null> => {
       let failure: EngineError | null = null;
       for (const group of plan(node.merge)) {
-        for (const result of await Promise.all(group.map((step) => host.run(step, { wait: ctx.options.wait, totalMs, signal })))) {
+        for (const result of await Promise.all(
+          group.map((step) => host.run(step, { wait: ctx.options.wait, totalMs, signal })),
+        )) {
           await ctx.answer(result, resultText(result));
           failure ??= failureOf(result);
         }
@@ -81,7 +123,11 @@ async function runSteps(ctx: StepContext, plan: (config: MergeConfig) => readonl
     signal.addEventListener("abort", () => lines.close(), { once: true });
     for await (const line of lines) {
       if (signal.aborted) break; // a run that was cut short is the last one
-      if (line.trim() !== "go") throw new EngineError("USAGE", `stdin says ${JSON.stringify(line.slice(0, 80))}, a warm step knows only \`go\``);
+      if (line.trim() !== "go")
+        throw new EngineError(
+          "USAGE",
+          `stdin says ${JSON.stringify(line.slice(0, 80))}, a warm step knows only \`go\``,
+        );
       await once(); // a failed run is a result; the loop decides what becomes of it
     }
   } finally {
@@ -91,25 +137,47 @@ async function runSteps(ctx: StepContext, plan: (config: MergeConfig) => readonl
 
 function known(text: string, among: readonly NodeId[], what: string): NodeId {
   const found = among.find((each) => each === nodeId(text));
-  if (found === undefined) throw new EngineError("UNKNOWN_NODE", `${text} is no ${what}: there are ${among.join(", ") || "none"}`);
+  if (found === undefined)
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `${text} is no ${what}: there are ${among.join(", ") || "none"}`,
+    );
   return found;
 }
 
-const stepErrors = ["MERGE_STEP_BUSY", "MERGE_FILE_FOREIGN", "MERGE_LATCHED", "UNAVAILABLE", "STORE_FULL"];
+const stepErrors = [
+  "MERGE_STEP_BUSY",
+  "MERGE_FILE_FOREIGN",
+  "MERGE_LATCHED",
+  "UNAVAILABLE",
+  "STORE_FULL",
+];
 
 const fetch = command({
   name: "merge fetch",
   finishesUnread: true,
   summary: "Append what storage nodes list to the queue files, then order and sequence it",
   args: [],
-  options: [...stepOptions, { name: "storage", form: "string", value: "NODE", means: "only append to this storage node's queue file" }],
+  options: [
+    ...stepOptions,
+    {
+      name: "storage",
+      form: "string",
+      value: "NODE",
+      means: "only append to this storage node's queue file",
+    },
+  ],
   errors: stepErrors,
   examples: ["cairn merge fetch", "cairn merge fetch --storage a --json"],
   run: (ctx) =>
     runSteps(ctx, (config) => {
       const { storage } = ctx.options;
-      if (storage !== undefined) return [[{ step: "fetch", storage: known(storage, config.storages, "storage node") }]];
-      return [config.storages.map((each) => ({ step: "fetch", storage: each }) as const), [{ step: "queue" }]];
+      if (storage !== undefined)
+        return [[{ step: "fetch", storage: known(storage, config.storages, "storage node") }]];
+      return [
+        config.storages.map((each) => ({ step: "fetch", storage: each }) as const),
+        [{ step: "queue" }],
+      ];
     }),
 });
 
@@ -129,13 +197,25 @@ const backup = command({
   finishesUnread: true,
   summary: "Copy order and entries to the secondaries and have them verify; move their positions",
   args: [],
-  options: [...stepOptions, { name: "secondary", form: "string", value: "NODE", means: "only this secondary" }],
-  errors: [...stepErrors, "LOG_ROOT_MISMATCH", "LOG_ORDER_FORK", "MERGE_BEHIND_SECONDARY", "MERGE_FENCED"],
+  options: [
+    ...stepOptions,
+    { name: "secondary", form: "string", value: "NODE", means: "only this secondary" },
+  ],
+  errors: [
+    ...stepErrors,
+    "LOG_ROOT_MISMATCH",
+    "LOG_ORDER_FORK",
+    "MERGE_BEHIND_SECONDARY",
+    "MERGE_FENCED",
+  ],
   examples: ["cairn merge backup", "cairn merge backup --secondary b --json"],
   run: (ctx) =>
     runSteps(ctx, (config) => {
       const { secondary } = ctx.options;
-      const among = secondary === undefined ? config.secondaries : [known(secondary, config.secondaries, "secondary")];
+      const among =
+        secondary === undefined
+          ? config.secondaries
+          : [known(secondary, config.secondaries, "secondary")];
       return [among.map((each) => ({ step: "backup", secondary: each }) as const)];
     }),
 });
@@ -143,10 +223,18 @@ const backup = command({
 const dist = command({
   name: "merge dist",
   finishesUnread: true,
-  summary: "Sign the largest size that backupquorum secondaries verified; bring the head to the frontends",
+  summary:
+    "Sign the largest size that backupquorum secondaries verified; bring the head to the frontends",
   args: [],
   options: stepOptions,
-  errors: [...stepErrors, "MERGE_GATE", "MERGE_QUORUM_IMPOSSIBLE", "MERGE_BEHIND_SECONDARY", "LOG_UNINITIALISED", "REGISTER_CONFLICT"],
+  errors: [
+    ...stepErrors,
+    "MERGE_GATE",
+    "MERGE_QUORUM_IMPOSSIBLE",
+    "MERGE_BEHIND_SECONDARY",
+    "LOG_UNINITIALISED",
+    "REGISTER_CONFLICT",
+  ],
   examples: ["cairn merge dist --json"],
   run: (ctx) => runSteps(ctx, () => [[{ step: "dist" }]]),
 });
@@ -158,9 +246,23 @@ const run = command({
   options: [
     dirOption,
     logOption,
-    { name: "sequential", form: "flag", means: "one step after the other, each a process that runs once" },
-    { name: "rounds", form: "count", value: "N", means: "end after N rounds (sequential only); else until a signal or the end of stdin" },
-    { name: "stdin", form: "flag", means: "end when stdin ends; a line `ready NODE` there says that a storage node has something new: for a parent process" },
+    {
+      name: "sequential",
+      form: "flag",
+      means: "one step after the other, each a process that runs once",
+    },
+    {
+      name: "rounds",
+      form: "count",
+      value: "N",
+      means: "end after N rounds (sequential only); else until a signal or the end of stdin",
+    },
+    {
+      name: "stdin",
+      form: "flag",
+      means:
+        "end when stdin ends; a line `ready NODE` there says that a storage node has something new: for a parent process",
+    },
   ],
   errors: stepErrors,
   examples: ["cairn merge run --sequential --rounds 1 --json", "cairn merge run"],
@@ -168,7 +270,11 @@ const run = command({
     const node = await openPrimary(ctx);
     const { runParallel, runSequential } = await import("../../engine/node/merge/loop.ts");
     const { sequential, rounds } = ctx.options;
-    if (rounds !== undefined && !sequential) throw new EngineError("BAD_OPTION", "--rounds counts rounds of --sequential; side by side the steps have none");
+    if (rounds !== undefined && !sequential)
+      throw new EngineError(
+        "BAD_OPTION",
+        "--rounds counts rounds of --sequential; side by side the steps have none",
+      );
     const { LoopTrouble } = await import("../../engine/node/merge/loop-trouble.ts");
     const troubles = new LoopTrouble();
     const say = (text: string | null): void => {
@@ -186,14 +292,21 @@ const run = command({
       onResult: (step: { readonly key: string }, result: StepResult) => {
         failure ??= failureOf(result);
         if (!sequential) say(troubles.ended(step.key, result, performance.now()));
-        if (sequential || ctx.json || result.changed || result.error !== undefined) printed = printed.then(() => ctx.answer(result, resultText(result)));
+        if (sequential || ctx.json || result.changed || result.error !== undefined)
+          printed = printed.then(() => ctx.answer(result, resultText(result)));
       },
-      onTrouble: (step: { readonly key: string }, text: string) => ctx.note(`merge ${step.key}: ${text}`),
+      onTrouble: (step: { readonly key: string }, text: string) =>
+        ctx.note(`merge ${step.key}: ${text}`),
       onLong: (step: { readonly key: string }) => say(troubles.lasts(step.key, performance.now())),
     };
     try {
       if (!sequential) await runParallel(options);
-      for (let round = 0; sequential && !signal.aborted && round < (rounds ?? Number.POSITIVE_INFINITY); round++) await runSequential(options);
+      for (
+        let round = 0;
+        sequential && !signal.aborted && round < (rounds ?? Number.POSITIVE_INFINITY);
+        round++
+      )
+        await runSequential(options);
       await printed;
     } finally {
       parent?.close();
@@ -203,7 +316,11 @@ const run = command({
 });
 
 /** Lines `ready NODE` until the end of stdin, which ends the loop; other lines say nothing to us. An open stdin keeps the process: `close` lets it go. */
-function hintsOfStdin(): { readonly ended: AbortSignal; onHint(ready: (storage: string) => void): void; close(): void } {
+function hintsOfStdin(): {
+  readonly ended: AbortSignal;
+  onHint(ready: (storage: string) => void): void;
+  close(): void;
+} {
   const end = new AbortController();
   const lines = createInterface({ input: process.stdin }).on("close", () => end.abort());
   const onHint = (ready: (storage: string) => void): void => {
@@ -231,11 +348,21 @@ const unlatch = command({
     try {
       using snap = disk.snapshot();
       const latch = readLatch(snap, node.merge);
-      if (latch.kind === "missing") throw new EngineError("NOT_FOUND", `${node.merge.folder}/latch: nothing is latched`);
+      if (latch.kind === "missing")
+        throw new EngineError("NOT_FOUND", `${node.merge.folder}/latch: nothing is latched`);
       const why = latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why;
-      if (!(await ctx.confirm(`The signer stopped at: ${why}\nLet it go on? Run \`cairn log verify\` first.`))) return;
+      if (
+        !(await ctx.confirm(
+          `The signer stopped at: ${why}\nLet it go on? Run \`cairn log verify\` first.`,
+        ))
+      )
+        return;
       const old = `${node.merge.folder}/latch`;
-      await disk.write({ db: "log", batch: [], files: [{ change: "rename", file: old, to: `${node.merge.folder}/latch.cleared` }] });
+      await disk.write({
+        db: "log",
+        batch: [],
+        files: [{ change: "rename", file: old, to: `${node.merge.folder}/latch.cleared` }],
+      });
       await ctx.answer({ cleared: why }, `cleared: ${why}`);
     } finally {
       await disk.close();
@@ -253,8 +380,15 @@ async function lostEntries({ dir, merge }: NodeConfig): Promise<Lost[]> {
   try {
     using snap = disk.snapshot();
     return merge.storages.flatMap((storage) => {
-      const { seqs, hashes } = readCursor(snap, merge.log, storage)?.held ?? { seqs: [], hashes: new Uint8Array(0) };
-      return seqs.map((seq, i) => ({ storage, seq, hash: toHex(hashes.subarray(i * HASH_BYTES, (i + 1) * HASH_BYTES)) }));
+      const { seqs, hashes } = readCursor(snap, merge.log, storage)?.held ?? {
+        seqs: [],
+        hashes: new Uint8Array(0),
+      };
+      return seqs.map((seq, i) => ({
+        storage,
+        seq,
+        hash: toHex(hashes.subarray(i * HASH_BYTES, (i + 1) * HASH_BYTES)),
+      }));
     });
   } finally {
     await disk.close();
@@ -263,7 +397,8 @@ async function lostEntries({ dir, merge }: NodeConfig): Promise<Lost[]> {
 
 const giveUp = command({
   name: "merge give-up",
-  summary: "Name the entries whose bytes every node has lost, and go on without them: their storage node takes new ones again",
+  summary:
+    "Name the entries whose bytes every node has lost, and go on without them: their storage node takes new ones again",
   args: [],
   options: [dirOption, logOption, timeoutOption],
   errors: ["NOT_FOUND", "NEEDS_ANSWER", ...stepErrors],
@@ -271,22 +406,42 @@ const giveUp = command({
   async run(ctx) {
     const node = await openPrimary(ctx);
     let lost = await lostEntries(node);
-    if (lost.length === 0) throw new EngineError("NOT_FOUND", "no entry is lost: every one that was listed could be served");
+    if (lost.length === 0)
+      throw new EngineError(
+        "NOT_FOUND",
+        "no entry is lost: every one that was listed could be served",
+      );
     // the queue handler remembers so many at a time, and meets the next ones when these are gone
     while (lost.length > 0) {
-      const named = lost.map(({ storage, seq, hash }) => `${storage} seq ${seq}  ${hash}`).join("\n");
+      const named = lost
+        .map(({ storage, seq, hash }) => `${storage} seq ${seq}  ${hash}`)
+        .join("\n");
       const question = `${named}\nNobody can serve these, and their receipts will not be kept. Whoever has such an entry can add it again, now or later.`;
       if (!(await ctx.confirm(question))) return;
       const givenUp = new Set(lost.map(({ hash }) => hash));
       // dist tells the storage nodes
-      await runSteps({ ...ctx, options: { ...ctx.options, wait: true, warm: false } }, () => [[{ step: "queue", givenUp }], [{ step: "dist" }]]);
+      await runSteps({ ...ctx, options: { ...ctx.options, wait: true, warm: false } }, () => [
+        [{ step: "queue", givenUp }],
+        [{ step: "dist" }],
+      ]);
       const askedCount = lost.length;
       lost = await lostEntries(node);
       const left = lost.filter(({ hash }) => givenUp.has(hash));
       if (left.length > 0)
-        throw new EngineError("UNAVAILABLE", `${left.length} of ${askedCount} are not given up: ${left[0]?.storage} did not say once more that they are lost`);
+        throw new EngineError(
+          "UNAVAILABLE",
+          `${left.length} of ${askedCount} are not given up: ${left[0]?.storage} did not say once more that they are lost`,
+        );
     }
   },
 });
 
-export const mergeCommands: readonly CommandSpec[] = [fetch, queue, backup, dist, run, giveUp, unlatch];
+export const mergeCommands: readonly CommandSpec[] = [
+  fetch,
+  queue,
+  backup,
+  dist,
+  run,
+  giveUp,
+  unlatch,
+];

@@ -4,7 +4,10 @@
  */
 import { quorumSize } from "../../engine/merge/publish/choose.ts";
 
-export type Sizes = { readonly currentSize: number; readonly positions: readonly { readonly secondary: string; readonly size: number }[] };
+export type Sizes = {
+  readonly currentSize: number;
+  readonly positions: readonly { readonly secondary: string; readonly size: number }[];
+};
 
 export type Reading = {
   readonly k: number;
@@ -35,7 +38,10 @@ export function readingOf({ currentSize, positions }: Sizes, k: number): Reading
     k,
     size,
     formula: `desc([${desc([currentSize, ...sizes]).join(", ")}])[${k}]`,
-    counted: size === null || size === 0 ? [] : positions.filter((each) => each.size >= size).map(({ secondary }) => secondary),
+    counted:
+      size === null || size === 0
+        ? []
+        : positions.filter((each) => each.size >= size).map(({ secondary }) => secondary),
     otherReading,
     otherFormula: `desc([${desc(sizes).join(", ")}])[${k}]`,
   };
@@ -44,21 +50,33 @@ export function readingOf({ currentSize, positions }: Sizes, k: number): Reading
 /** What must happen before `wanted` entries can be signed; null where nothing must, or nothing can. */
 export function waitFor({ currentSize, positions }: Sizes, k: number, wanted: number): Wait | null {
   if (k > positions.length || wanted > currentSize) return null;
-  const behind = positions.filter(({ size }) => size < wanted).map(({ secondary, size }) => ({ secondary, toGo: wanted - size }));
+  const behind = positions
+    .filter(({ size }) => size < wanted)
+    .map(({ secondary, size }) => ({ secondary, toGo: wanted - size }));
   const missingCount = k - (positions.length - behind.length);
-  return missingCount <= 0 ? null : { size: wanted, missingCount, behind: behind.sort((a, b) => a.toGo - b.toGo || (a.secondary < b.secondary ? -1 : 1)) };
+  return missingCount <= 0
+    ? null
+    : {
+        size: wanted,
+        missingCount,
+        behind: behind.sort((a, b) => a.toGo - b.toGo || (a.secondary < b.secondary ? -1 : 1)),
+      };
 }
 
 /** The next size that one more secondary would make signable: the smallest one above what can be signed now. */
 export function nextSize({ currentSize, positions }: Sizes, signable: number): number | null {
-  const above = [currentSize, ...positions.map(({ size }) => size)].filter((size) => size > signable);
+  const above = [currentSize, ...positions.map(({ size }) => size)].filter(
+    (size) => size > signable,
+  );
   return above.length === 0 ? null : Math.min(...above);
 }
 
 /** `To sign 90, s2 must verify 20 more.` */
 export function waitText({ size, missingCount, behind }: Wait): string {
   const nearest = behind.slice(0, missingCount);
-  const names = nearest.map(({ secondary, toGo }) => `${secondary} must verify ${toGo} more`).join(" and ");
+  const names = nearest
+    .map(({ secondary, toGo }) => `${secondary} must verify ${toGo} more`)
+    .join(" and ");
   const others = behind.slice(missingCount).map(({ secondary, toGo }) => `${secondary} ${toGo}`);
   return `To sign ${size}, ${names}${others.length === 0 ? "" : ` (or ${others.join(", or ")})`}.`;
 }

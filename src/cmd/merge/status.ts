@@ -11,7 +11,15 @@ import { askNodes, resolveCluster } from "../client/cluster.ts";
 import { logOption, mustBeMain } from "../client/log.ts";
 import { burn, burnText } from "./burn.ts";
 import { colours, drawMerge, plain } from "./picture.ts";
-import { nextSize, type Reading, readingOf, type Sizes, type Wait, waitFor, waitText } from "./quorum.ts";
+import {
+  nextSize,
+  type Reading,
+  readingOf,
+  type Sizes,
+  type Wait,
+  waitFor,
+  waitText,
+} from "./quorum.ts";
 import { askMerge, type MergeView, type PrimaryView, viewOf } from "./view.ts";
 
 const WATCH_EVERY_MS = 200;
@@ -22,9 +30,17 @@ const PIPE_COLUMNS = 100;
 
 export const mergeStatus = command({
   name: "merge status",
-  summary: "Show how far each node is with the log, the quorum line, and for whom the next head waits",
+  summary:
+    "Show how far each node is with the log, the quorum line, and for whom the next head waits",
   args: [],
-  options: [logOption, { name: "watch", form: "flag", means: "draw it again when it changes, until a signal; in a pipe a line per change" }],
+  options: [
+    logOption,
+    {
+      name: "watch",
+      form: "flag",
+      means: "draw it again when it changes, until a signal; in a pipe a line per change",
+    },
+  ],
   errors: ["UNAVAILABLE", "NOT_FOUND"],
   examples: ["cairn merge status", "cairn merge status --watch", "cairn merge status --json"],
   async run(ctx) {
@@ -32,13 +48,21 @@ export const mergeStatus = command({
     mustBeMain(ctx.options.log, cluster.name);
     if (!ctx.options.watch) {
       const view = await askMerge(cluster, ctx.timeoutMs);
-      return ctx.answer(statusRow(view), [headLine(view), ...drawMerge(view, { columns: PIPE_COLUMNS })].join("\n"));
+      return ctx.answer(
+        statusRow(view),
+        [headLine(view), ...drawMerge(view, { columns: PIPE_COLUMNS })].join("\n"),
+      );
     }
     const paint = process.env["NO_COLOR"] ? plain : colours;
     await watchAnswer(ctx, WATCH_EVERY_MS, async (columns) => {
       const view = viewOf(await askNodes(cluster, "/status", Math.min(ctx.timeoutMs, LOOK_MS))); // also where nobody answers: they may come back
       const row = statusRow(view);
-      return { lines: [headLine(view), ...drawMerge(view, { columns, paint })], row, text: changeLine(view), state: JSON.stringify(row) };
+      return {
+        lines: [headLine(view), ...drawMerge(view, { columns, paint })],
+        row,
+        text: changeLine(view),
+        state: JSON.stringify(row),
+      };
     });
   },
 });
@@ -59,8 +83,11 @@ function gateText(merge: PrimaryView, view: MergeView): string {
 function shutText({ standings, k }: PrimaryView, { primary, nodes }: MergeView): string {
   const own = nodes.find(({ id }) => id === primary)?.verifiedSize ?? null;
   const ahead = nodes.find(({ verifiedSize }) => own !== null && (verifiedSize ?? 0) > own);
-  if (ahead !== undefined) return `gate shut, MERGE_BEHIND_SECONDARY: the log of ${primary} ends at ${own}, ${ahead.id} has verified ${ahead.verifiedSize}`;
-  const silent = standings.filter(({ secondary }) => nodes.some(({ id, error }) => id === secondary && error !== null)).map(({ secondary }) => secondary);
+  if (ahead !== undefined)
+    return `gate shut, MERGE_BEHIND_SECONDARY: the log of ${primary} ends at ${own}, ${ahead.id} has verified ${ahead.verifiedSize}`;
+  const silent = standings
+    .filter(({ secondary }) => nodes.some(({ id, error }) => id === secondary && error !== null))
+    .map(({ secondary }) => secondary);
   const whom =
     silent.length === 0
       ? ""
@@ -70,7 +97,12 @@ function shutText({ standings, k }: PrimaryView, { primary, nodes }: MergeView):
 
 /** One line for a pipe. */
 function changeLine({ merge, nodes }: MergeView): string {
-  const served = nodes.map(({ id, error, publishedSize }) => `${id} ${error === null ? (publishedSize ?? "none") : error.code}`).join(", ");
+  const served = nodes
+    .map(
+      ({ id, error, publishedSize }) =>
+        `${id} ${error === null ? (publishedSize ?? "none") : error.code}`,
+    )
+    .join(", ");
   if (merge === null) return `primary silent; served ${served}`;
   const positions = merge.standings.map(({ secondary, size }) => `${secondary} ${size}`).join(", ");
   const reading = readingOf(sizesOf(merge), merge.k);
@@ -86,7 +118,20 @@ function statusRow(view: MergeView): object {
   const { currentSize, signedSize, k, standings, latch, gate, notes } = merge;
   return {
     ...shared,
-    merge: { currentSize, signedSize, k, size, formula, counted, otherReading, standings, waits: nextWait(sizes, k, size), latch, gate, notes },
+    merge: {
+      currentSize,
+      signedSize,
+      k,
+      size,
+      formula,
+      counted,
+      otherReading,
+      standings,
+      waits: nextWait(sizes, k, size),
+      latch,
+      gate,
+      notes,
+    },
   };
 }
 
@@ -97,33 +142,61 @@ export const mergeExplain = command({
   options: [
     logOption,
     { name: "k", form: "count", value: "N", means: "as if backupquorum were N" },
-    { name: "burn", form: "string", value: "NODE,…", means: "what would be lost with the disks of these nodes; `none`: what it would take" },
+    {
+      name: "burn",
+      form: "string",
+      value: "NODE,…",
+      means: "what would be lost with the disks of these nodes; `none`: what it would take",
+    },
   ],
   errors: ["UNAVAILABLE", "NOT_FOUND", "MERGE_QUORUM_IMPOSSIBLE", "UNKNOWN_NODE", "BAD_OPTION"],
-  examples: ["cairn merge explain", "cairn merge explain --k 2 --json", "cairn merge explain --burn a,b"],
+  examples: [
+    "cairn merge explain",
+    "cairn merge explain --k 2 --json",
+    "cairn merge explain --burn a,b",
+  ],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);
     const view = await askMerge(cluster, ctx.timeoutMs);
     const { merge } = view;
-    if (merge === null) throw new EngineError("UNAVAILABLE", `primary ${view.primary ?? "unknown"} does not answer: only it knows currentsize and positions`);
+    if (merge === null)
+      throw new EngineError(
+        "UNAVAILABLE",
+        `primary ${view.primary ?? "unknown"} does not answer: only it knows currentsize and positions`,
+      );
     if (ctx.options.burn !== undefined) {
-      if (ctx.options.k !== undefined) throw new EngineError("BAD_OPTION", "--burn is about disks, --k about the formula: ask for one of them");
+      if (ctx.options.k !== undefined)
+        throw new EngineError(
+          "BAD_OPTION",
+          "--burn is about disks, --k about the formula: ask for one of them",
+        );
       const burned = burn(view, merge, burnedNodes(ctx.options.burn, view));
       return ctx.answer(burned, burnText(burned, view.primary ?? "primary"));
     }
     const k = ctx.options.k ?? merge.k;
-    if (k > merge.standings.length) throw new EngineError("MERGE_QUORUM_IMPOSSIBLE", `k ${k}: there are ${merge.standings.length} secondaries`);
+    if (k > merge.standings.length)
+      throw new EngineError(
+        "MERGE_QUORUM_IMPOSSIBLE",
+        `k ${k}: there are ${merge.standings.length} secondaries`,
+      );
     const explained = explain(view.primary ?? "primary", merge, k);
     const isShut = merge.latch === null && merge.gate?.open !== true;
-    await ctx.answer({ ...explained, gate: merge.gate }, `${isShut ? `${shutText(merge, view)}\n` : ""}${explainText(explained, Date.now())}`);
+    await ctx.answer(
+      { ...explained, gate: merge.gate },
+      `${isShut ? `${shutText(merge, view)}\n` : ""}${explainText(explained, Date.now())}`,
+    );
   },
 });
 
 function burnedNodes(words: string, { nodes }: MergeView): string[] {
   const ids = words === "none" ? [] : [...new Set(words.split(","))];
   for (const id of ids)
-    if (!nodes.some((node) => node.id === id)) throw new EngineError("UNKNOWN_NODE", `--burn ${id}: there are ${nodes.map((node) => node.id).join(", ")}`);
+    if (!nodes.some((node) => node.id === id))
+      throw new EngineError(
+        "UNKNOWN_NODE",
+        `--burn ${id}: there are ${nodes.map((node) => node.id).join(", ")}`,
+      );
   return ids;
 }
 
@@ -139,7 +212,12 @@ type Explained = {
   /** Before one more size can be signed, and before everything can. */
   readonly next: Wait | null;
   readonly all: Wait | null;
-  readonly each: readonly { readonly k: number; readonly size: number; readonly otherReading: number | null; readonly waits: Wait | null }[];
+  readonly each: readonly {
+    readonly k: number;
+    readonly size: number;
+    readonly otherReading: number | null;
+    readonly waits: Wait | null;
+  }[];
   readonly notes: readonly string[];
 };
 
@@ -153,24 +231,63 @@ export function explain(primary: string, merge: PrimaryView, k: number): Explain
     return { k: at, size: size ?? 0, otherReading, waits: waitFor(sizes, at, currentSize) };
   });
   const next = nextWait(sizes, k, reading.size);
-  return { primary, currentSize, signedSize, k, backupquorum: merge.k, standings, reading, next, all: waitFor(sizes, k, currentSize), each, notes };
+  return {
+    primary,
+    currentSize,
+    signedSize,
+    k,
+    backupquorum: merge.k,
+    standings,
+    reading,
+    next,
+    all: waitFor(sizes, k, currentSize),
+    each,
+    notes,
+  };
 }
 
 export function explainText(explained: Explained, nowMs: number): string {
-  const { primary, currentSize, signedSize, k, backupquorum, standings, reading, next, all, notes } = explained;
-  const ageOf = (timeMs: number | null): string => (timeMs === null || nowMs - timeMs < OLD_MS ? "" : ` (${formatAge(nowMs - timeMs)} old)`);
-  const positions = standings.map(({ secondary, size, timeMs }) => `position.${secondary} ${size}${size < currentSize ? ageOf(timeMs) : ""}`);
+  const {
+    primary,
+    currentSize,
+    signedSize,
+    k,
+    backupquorum,
+    standings,
+    reading,
+    next,
+    all,
+    notes,
+  } = explained;
+  const ageOf = (timeMs: number | null): string =>
+    timeMs === null || nowMs - timeMs < OLD_MS ? "" : ` (${formatAge(nowMs - timeMs)} old)`;
+  const positions = standings.map(
+    ({ secondary, size, timeMs }) =>
+      `position.${secondary} ${size}${size < currentSize ? ageOf(timeMs) : ""}`,
+  );
   const inForce = k === backupquorum ? "in force" : "if it were so";
   const readings = formatTable(
     [
       [inForce, reading.formula, `= ${reading.size}`, ` ${verifiedText(reading)}`],
-      ["other reading", reading.otherFormula, `= ${reading.otherReading ?? "none"}`, " list without the primary: one copy more than the knob says; not used"],
+      [
+        "other reading",
+        reading.otherFormula,
+        `= ${reading.otherReading ?? "none"}`,
+        " list without the primary: one copy more than the knob says; not used",
+      ],
     ],
     { indent: "  " },
   );
-  const waits = [next === null ? "Nothing waits." : waitText(next), ...(all === null || all.size === next?.size ? [] : [waitText(all)])];
+  const waits = [
+    next === null ? "Nothing waits." : waitText(next),
+    ...(all === null || all.size === next?.size ? [] : [waitText(all)]),
+  ];
   return [
-    [`currentsize ${currentSize} ${primary}`, ...positions, `backupquorum = ${k}${k === backupquorum ? "" : ` (in force: ${backupquorum})`}`].join("     "),
+    [
+      `currentsize ${currentSize} ${primary}`,
+      ...positions,
+      `backupquorum = ${k}${k === backupquorum ? "" : ` (in force: ${backupquorum})`}`,
+    ].join("     "),
     readings,
     `signed ${signedSize ?? "nothing yet"}. ${waits.join(" ")}`,
     "",
@@ -184,7 +301,9 @@ function eachTable({ each, backupquorum }: Explained): string {
     `${k}${k === backupquorum ? " *" : ""}`,
     size,
     otherReading ?? "-",
-    waits === null ? "nobody" : `${waits.missingCount} of ${waits.behind.map(({ secondary, toGo }) => `${secondary} (${toGo} to go)`).join(", ")}`,
+    waits === null
+      ? "nobody"
+      : `${waits.missingCount} of ${waits.behind.map(({ secondary, toGo }) => `${secondary} (${toGo} to go)`).join(", ")}`,
   ]);
   return formatTable([["K", "SIGNS NOW", "OTHER READING", "WAITS FOR, TO SIGN ALL"], ...rows]);
 }
@@ -192,7 +311,9 @@ function eachTable({ each, backupquorum }: Explained): string {
 function verifiedText({ size, counted }: Reading): string {
   if (size === 0) return "nothing to sign";
   if (counted.length === 0) return "no copy needed";
-  return counted.length === 1 ? `1 secondary verified it: ${counted[0]}` : `${counted.length} secondaries verified it: ${counted.join(", ")}`;
+  return counted.length === 1
+    ? `1 secondary verified it: ${counted[0]}`
+    : `${counted.length} secondaries verified it: ${counted.join(", ")}`;
 }
 
 function nextWait(sizes: Sizes, k: number, signable: number | null): Wait | null {
@@ -200,7 +321,10 @@ function nextWait(sizes: Sizes, k: number, signable: number | null): Wait | null
   return next === null ? null : waitFor(sizes, k, next);
 }
 
-const sizesOf = ({ currentSize, standings }: PrimaryView): Sizes => ({ currentSize, positions: standings });
+const sizesOf = ({ currentSize, standings }: PrimaryView): Sizes => ({
+  currentSize,
+  positions: standings,
+});
 
 function formatAge(ageMs: number): string {
   const seconds = Math.round(ageMs / 1_000);

@@ -16,7 +16,12 @@ export type NodeView = {
   readonly verifiedSize: number | null;
 };
 
-export type StandingView = { readonly secondary: string; readonly size: number; readonly timeMs: number | null; readonly why: string | null };
+export type StandingView = {
+  readonly secondary: string;
+  readonly size: number;
+  readonly timeMs: number | null;
+  readonly why: string | null;
+};
 
 /** What the primary knows. */
 export type PrimaryView = {
@@ -43,7 +48,11 @@ export type MergeView = {
 /** Throws UNAVAILABLE where no node answers. */
 export async function askMerge(cluster: ClientCluster, timeoutMs: number): Promise<MergeView> {
   const answers = await askNodes(cluster, "/status", timeoutMs);
-  if (answers.every(({ error }) => error !== null)) throw new EngineError("UNAVAILABLE", `none of the ${answers.length} nodes of ${cluster.name} answered`);
+  if (answers.every(({ error }) => error !== null))
+    throw new EngineError(
+      "UNAVAILABLE",
+      `none of the ${answers.length} nodes of ${cluster.name} answered`,
+    );
   return viewOf(answers);
 }
 
@@ -66,7 +75,10 @@ function rolesOf(answers: readonly NodeAnswer[]): ReadonlyMap<string, readonly s
   return new Map(members.map((member) => [text(member["id"]) ?? "", texts(member["roles"])]));
 }
 
-function nodeView({ node, value, error }: NodeAnswer, roles: ReadonlyMap<string, readonly string[]>): NodeView {
+function nodeView(
+  { node, value, error }: NodeAnswer,
+  roles: ReadonlyMap<string, readonly string[]>,
+): NodeView {
   const log = fields(value?.["log"]);
   const id = text(value?.["id"]) ?? node.id;
   return {
@@ -91,7 +103,10 @@ export function primaryView(value: unknown): PrimaryView | null {
     k,
     standings: list(merge["standings"]).flatMap(standingView),
     latch: latchCode === null ? null : { code: latchCode, detail: text(latch["detail"]) ?? "" },
-    gate: typeof gate["open"] === "boolean" ? { open: gate["open"], floor: count(gate["floor"]) ?? 0 } : null,
+    gate:
+      typeof gate["open"] === "boolean"
+        ? { open: gate["open"], floor: count(gate["floor"]) ?? 0 }
+        : null,
     notes: texts(merge["notes"]),
   };
 }
@@ -99,12 +114,16 @@ export function primaryView(value: unknown): PrimaryView | null {
 function standingView(value: unknown): StandingView[] {
   const { secondary, size, timeMs, why } = fields(value);
   const name = text(secondary);
-  return name === null ? [] : [{ secondary: name, size: count(size) ?? 0, timeMs: count(timeMs), why: text(why) }];
+  return name === null
+    ? []
+    : [{ secondary: name, size: count(size) ?? 0, timeMs: count(timeMs), why: text(why) }];
 }
 
 const fields = (value: unknown): Readonly<Record<string, unknown>> =>
   typeof value === "object" && value !== null ? (value as Readonly<Record<string, unknown>>) : {};
 const list = (value: unknown): readonly unknown[] => (Array.isArray(value) ? value : []);
 const text = (value: unknown): string | null => (typeof value === "string" ? value : null);
-const texts = (value: unknown): readonly string[] => list(value).filter((each) => typeof each === "string");
-const count = (value: unknown): number | null => (typeof value === "number" && Number.isSafeInteger(value) && value >= 0 ? value : null);
+const texts = (value: unknown): readonly string[] =>
+  list(value).filter((each) => typeof each === "string");
+const count = (value: unknown): number | null =>
+  typeof value === "number" && Number.isSafeInteger(value) && value >= 0 ? value : null;

@@ -23,11 +23,34 @@ export const nodeAdd = command({
   summary: "Make the folder of a new member, and have the running cluster take it in",
   args: [{ name: "node", means: "its name, which no member has" }],
   options: [
-    { name: "dir", form: "string", value: "DIR", means: "its folder; else one beside the folder of a member that is here" },
-    { name: "host", form: "string", value: "HOST", means: "the machine that it will run on, where each node has one; the folder is to be moved there" },
+    {
+      name: "dir",
+      form: "string",
+      value: "DIR",
+      means: "its folder; else one beside the folder of a member that is here",
+    },
+    {
+      name: "host",
+      form: "string",
+      value: "HOST",
+      means:
+        "the machine that it will run on, where each node has one; the folder is to be moved there",
+    },
   ],
-  errors: ["NODE_EXISTS", "NODE_RUNNING", "NEEDS_ANSWER", "BAD_OPTION", "PAXOS_NO_QUORUM", "PAXOS_OUTCOME_UNKNOWN", "NOT_FOUND", "UNAVAILABLE"],
-  examples: ["cairn node add d", "cairn node add d --host delta --cluster /var/lib/cairn/a --dir ./d --yes"],
+  errors: [
+    "NODE_EXISTS",
+    "NODE_RUNNING",
+    "NEEDS_ANSWER",
+    "BAD_OPTION",
+    "PAXOS_NO_QUORUM",
+    "PAXOS_OUTCOME_UNKNOWN",
+    "NOT_FOUND",
+    "UNAVAILABLE",
+  ],
+  examples: [
+    "cairn node add d",
+    "cairn node add d --host delta --cluster /var/lib/cairn/a --dir ./d --yes",
+  ],
   async run(ctx) {
     const { makeAdded, planAdded } = await import("../../engine/node/folder/add.ts");
     const { hasConfig } = await import("../../engine/node/folder/replace.ts");
@@ -36,11 +59,22 @@ export const nodeAdd = command({
     const id = nodeId(ctx.args.node);
     const members = await membersNow(cluster, ctx.timeoutMs);
     const member = members.find((each) => each["id"] === id);
-    if (member !== undefined) throw new EngineError("NODE_EXISTS", `${id} is a member already: number ${member["number"]}`);
-    const sibling = cluster.nodes.find((node) => node.id !== id && node.dir !== null && hasConfig(node.dir))?.dir;
-    if (sibling == null) throw new EngineError("NOT_FOUND", `${cluster.name}: no member's folder is here to make a config from; name one with --cluster`);
-    const dir = ctx.options.dir === undefined ? join(dirname(sibling), id) : namedFolder("--dir", ctx.options.dir);
-    const host = ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
+    if (member !== undefined)
+      throw new EngineError("NODE_EXISTS", `${id} is a member already: number ${member["number"]}`);
+    const sibling = cluster.nodes.find(
+      (node) => node.id !== id && node.dir !== null && hasConfig(node.dir),
+    )?.dir;
+    if (sibling == null)
+      throw new EngineError(
+        "NOT_FOUND",
+        `${cluster.name}: no member's folder is here to make a config from; name one with --cluster`,
+      );
+    const dir =
+      ctx.options.dir === undefined
+        ? join(dirname(sibling), id)
+        : namedFolder("--dir", ctx.options.dir);
+    const host =
+      ctx.options.host === undefined ? undefined : machineName("--host", ctx.options.host);
     const plan = await planAdded(id, dir, sibling, host);
     if (!(await ctx.confirm(planText(plan, members)))) return;
 
@@ -64,7 +98,12 @@ function planText({ id, dir, host }: AddPlan, members: readonly Fields[]): strin
   return `${id} joins ${namesOf(members)}, in ${dir}${where}. Once it has copied the store, ${majorityAmong(count)} of ${count} decide${even}. It serves the log too, and neither orders nor keeps entries for others.`;
 }
 
-const voterOf = ({ id, number, rank, birth }: Fields): { id: NodeId; number: number; rank: number; birth: Uint8Array } => ({
+const voterOf = ({
+  id,
+  number,
+  rank,
+  birth,
+}: Fields): { id: NodeId; number: number; rank: number; birth: Uint8Array } => ({
   id: String(id) as NodeId,
   number: Number(number),
   rank: Number(rank),

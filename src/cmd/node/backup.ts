@@ -18,13 +18,32 @@ import { mustBeWhole, nodeFolder, type OpenDatabase, withDatabases } from "../st
 /** A running node applies what is decided within two seconds; what it writes meanwhile is looked at so often. */
 const AGAIN_MS = 20;
 
-type Copied = { readonly version: number; readonly logSize: number; readonly rows: number; readonly bytes: number };
+type Copied = {
+  readonly version: number;
+  readonly logSize: number;
+  readonly rows: number;
+  readonly bytes: number;
+};
 
 export const nodeBackup = command({
   name: "node backup",
-  summary: "Copy a node's folder while it runs, so that a cluster can be started again from the copy when every disk is lost",
-  args: [{ name: "node", means: "the node, or its folder; the first one signs the log, and nothing else has its key" }],
-  options: [{ name: "to", form: "string", value: "DIR", means: "the folder to make the copy in: a new or empty one, or one where a backup was cut off" }],
+  summary:
+    "Copy a node's folder while it runs, so that a cluster can be started again from the copy when every disk is lost",
+  args: [
+    {
+      name: "node",
+      means: "the node, or its folder; the first one signs the log, and nothing else has its key",
+    },
+  ],
+  options: [
+    {
+      name: "to",
+      form: "string",
+      value: "DIR",
+      means:
+        "the folder to make the copy in: a new or empty one, or one where a backup was cut off",
+    },
+  ],
   errors: [
     "NODE_EXISTS",
     "STORE_FULL",
@@ -37,11 +56,15 @@ export const nodeBackup = command({
     "NOT_FOUND",
     "UNKNOWN_NODE",
   ],
-  examples: ["cairn node backup a --to /mnt/backup/a-monday", "cairn node backup /var/lib/cairn/a --to ./copy-of-a --json"],
+  examples: [
+    "cairn node backup a --to /mnt/backup/a-monday",
+    "cairn node backup /var/lib/cairn/a --to ./copy-of-a --json",
+  ],
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { beginBackup, finishBackup } = await import("../../engine/node/folder/backup.ts");
-    if (ctx.options.to === undefined) throw new EngineError("USAGE", "name the folder of the copy with --to");
+    if (ctx.options.to === undefined)
+      throw new EngineError("USAGE", "name the folder of the copy with --to");
     const startMs = performance.now();
     const to = namedFolder("--to", ctx.options.to);
     const node = await loadNode(await nodeFolder(ctx.args.node, ctx.cluster));
@@ -53,7 +76,8 @@ export const nodeBackup = command({
       );
       return { mark, copied: await copyAll(node, to, databases, ctx.note) };
     });
-    if (!(await isWhole(ctx, to, copied))) return ctx.note(`told to stop: ${to} is no backup, the next run begins it anew`);
+    if (!(await isWhole(ctx, to, copied)))
+      return ctx.note(`told to stop: ${to} is no backup, the next run begins it anew`);
     const secrets = await finishBackup(node, to, mark);
     await mark.release();
     const id = node.self.name;
@@ -73,46 +97,80 @@ async function atOneMoment<T>(
   const { readRunning } = await import("../../engine/node/config/running.ts");
   const isRunning = (await readRunning(node.dir)) !== null;
   const wanted = isRunning ? await versionNow(node, ctx) : 0;
-  for (const untilMs = performance.now() + (isRunning ? ctx.timeoutMs : 0); ; await Bun.sleep(AGAIN_MS)) {
-    const done = await withDatabases(node.dir, ["replicated", "local", "accepts"], async (store) => {
-      const no = await objection(node.dir, store, wanted);
-      if (no !== null && performance.now() >= untilMs) throw no;
-      if (no !== null) return null;
-      const result = await withDatabases(node.dir, ["log", "small"], (log) => {
-        mustBeWhole(node.dir, [...store, ...log]);
-        return work([...store, ...log]);
-      });
-      return { result };
-    });
+  for (
+    const untilMs = performance.now() + (isRunning ? ctx.timeoutMs : 0);
+    ;
+    await Bun.sleep(AGAIN_MS)
+  ) {
+    const done = await withDatabases(
+      node.dir,
+      ["replicated", "local", "accepts"],
+      async (store) => {
+        const no = await objection(node.dir, store, wanted);
+        if (no !== null && performance.now() >= untilMs) throw no;
+        if (no !== null) return null;
+        const result = await withDatabases(node.dir, ["log", "small"], (log) => {
+          mustBeWhole(node.dir, [...store, ...log]);
+          return work([...store, ...log]);
+        });
+        return { result };
+      },
+    );
     if (done !== null) return done.result;
   }
 }
 
 /** What is decided now, by a majority's word: a node may learn of it later than the client that wrote it. 0 where nobody can say. */
-async function versionNow({ dir, self }: NodeConfig, { timeoutMs, note }: Pick<Context, "timeoutMs" | "note">): Promise<number> {
+async function versionNow(
+  { dir, self }: NodeConfig,
+  { timeoutMs, note }: Pick<Context, "timeoutMs" | "note">,
+): Promise<number> {
   const cluster = await resolveCluster(dir);
   try {
-    const reply = await askKv({ ...cluster, nodes: cluster.nodes.filter(({ id }) => id === self.name) }, { method: "GET", path: "?limit=1" }, timeoutMs);
+    const reply = await askKv(
+      { ...cluster, nodes: cluster.nodes.filter(({ id }) => id === self.name) },
+      { method: "GET", path: "?limit=1" },
+      timeoutMs,
+    );
     return reply.header("x-cairn-read-version") ?? 0;
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
-    note(`${self.name} runs and cannot say what is decided now (${error.code}): the copy has what it has itself, others may have more`);
+    note(
+      `${self.name} runs and cannot say what is decided now (${error.code}): the copy has what it has itself, others may have more`,
+    );
     return 0;
   }
 }
 
 /** Why these are no state to copy, or not yet. */
-async function objection(dir: string, databases: readonly OpenDatabase[], wanted: number): Promise<EngineError | null> {
+async function objection(
+  dir: string,
+  databases: readonly OpenDatabase[],
+  wanted: number,
+): Promise<EngineError | null> {
   const { isOldCopy } = await import("../../engine/paxos/records.ts");
   const { historyOf } = await import("../../engine/store/versions.ts");
-  const get = (db: string, key: Uint8Array): Uint8Array | undefined => databases.find((each) => each.db === db)?.snapshot.get(key);
-  if (get("local", localKeys.synchronizing()) !== undefined) return new EngineError("NOT_READY", `${dir} is half a store: its copy was not finished`);
+  const get = (db: string, key: Uint8Array): Uint8Array | undefined =>
+    databases.find((each) => each.db === db)?.snapshot.get(key);
+  if (get("local", localKeys.synchronizing()) !== undefined)
+    return new EngineError("NOT_READY", `${dir} is half a store: its copy was not finished`);
   const { last } = historyOf({ get: (key) => get("replicated", key) });
-  if (isOldCopy({ get }, last)) return new EngineError("PAXOS_REGRESSED", `${dir} is an old copy of its disk: nobody could recover a backup of it`);
-  return last < wanted ? new EngineError("NOT_READY", `${dir} has version ${last}, and ${wanted} is decided`) : null;
+  if (isOldCopy({ get }, last))
+    return new EngineError(
+      "PAXOS_REGRESSED",
+      `${dir} is an old copy of its disk: nobody could recover a backup of it`,
+    );
+  return last < wanted
+    ? new EngineError("NOT_READY", `${dir} has version ${last}, and ${wanted} is decided`)
+    : null;
 }
 
-async function copyAll(node: NodeConfig, to: string, databases: readonly OpenDatabase[], note: (text: string) => void): Promise<Copied> {
+async function copyAll(
+  node: NodeConfig,
+  to: string,
+  databases: readonly OpenDatabase[],
+  note: (text: string) => void,
+): Promise<Copied> {
   const { copyRows } = await import("../../engine/node/folder/backup.ts");
   const { openDisk } = await import("../../engine/node/disk/disk.ts");
   const { readEdge } = await import("../../engine/merge/records.ts");
@@ -127,20 +185,33 @@ async function copyAll(node: NodeConfig, to: string, databases: readonly OpenDat
         tell(() => `${Math.round(bytes / 2 ** 20)} MiB are copied, now of ${db}`);
       });
     using snap = disk.snapshot();
-    return { version: historyIn(snap).last, logSize: readEdge(snap, node.merge.log).size, rows, bytes };
+    return {
+      version: historyIn(snap).last,
+      logSize: readEdge(snap, node.merge.log).size,
+      rows,
+      bytes,
+    };
   } finally {
     await disk.close();
   }
 }
 
 /** Reads the copy as `store check` does. False where it was told to stop. */
-async function isWhole({ note, signal }: Pick<Context, "note" | "signal">, to: string, copied: Copied): Promise<boolean> {
+async function isWhole(
+  { note, signal }: Pick<Context, "note" | "signal">,
+  to: string,
+  copied: Copied,
+): Promise<boolean> {
   let rows = 0;
   const answer = async (value: object): Promise<void> => {
     rows += (value as { readonly rows: number }).rows;
   };
   await checkApart({ answer, note, signal }, to);
   if (signal.aborted) return false;
-  if (rows !== copied.rows) throw new EngineError("STORE_CORRUPT", `${to}: ${rows} rows are found of ${copied.rows} that were copied`);
+  if (rows !== copied.rows)
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `${to}: ${rows} rows are found of ${copied.rows} that were copied`,
+    );
   return true;
 }

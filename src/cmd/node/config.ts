@@ -11,7 +11,12 @@ export const configShow = command({
   summary: "Print a node's settings as they are in force",
   args: [],
   options: [
-    { name: "dir", form: "string", value: "DIR", means: "the node's folder; else the one that --cluster names, else this one" },
+    {
+      name: "dir",
+      form: "string",
+      value: "DIR",
+      means: "the node's folder; else the one that --cluster names, else this one",
+    },
     { name: "origin", form: "flag", means: "say of each setting where it came from" },
   ],
   errors: ["BAD_CONFIG", "NOT_FOUND", "IDENTITY_MODE", "MERGE_QUORUM_IMPOSSIBLE"],
@@ -20,9 +25,19 @@ export const configShow = command({
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { settings } = await loadNode(resolve(ctx.options.dir ?? (await folderOf(ctx.cluster))));
     const isShown = ctx.options.origin;
-    const shown = settings.map(({ key, value, origin }) => ({ key, value: key.endsWith("Token") ? '"…"' : value, origin }));
-    const rows = shown.map(({ key, value, origin }) => ({ key, value: JSON.parse(value) as unknown, ...(isShown ? { origin } : {}) }));
-    const text = formatTable(shown.map(({ key, value, origin }) => [key, value, ...(isShown ? [origin] : [])]));
+    const shown = settings.map(({ key, value, origin }) => ({
+      key,
+      value: key.endsWith("Token") ? '"…"' : value,
+      origin,
+    }));
+    const rows = shown.map(({ key, value, origin }) => ({
+      key,
+      value: JSON.parse(value) as unknown,
+      ...(isShown ? { origin } : {}),
+    }));
+    const text = formatTable(
+      shown.map(({ key, value, origin }) => [key, value, ...(isShown ? [origin] : [])]),
+    );
     await ctx.answer(rows, text);
   },
 });
@@ -32,6 +47,10 @@ async function folderOf(cluster: string | undefined): Promise<string> {
   if (cluster === undefined) return ".";
   const { hasConfig } = await import("../../engine/node/folder/replace.ts");
   const dir = [cluster, "."].find(hasConfig);
-  if (dir === undefined) throw new EngineError("NOT_FOUND", "neither --cluster or CAIRN_CLUSTER nor this folder is a node's: name one with --dir");
+  if (dir === undefined)
+    throw new EngineError(
+      "NOT_FOUND",
+      "neither --cluster or CAIRN_CLUSTER nor this folder is a node's: name one with --dir",
+    );
   return dir;
 }

@@ -10,6 +10,9 @@ export function machineName(option: string, text: string): string {
   const name = text.toLowerCase().replace(/\.$/, "");
   const host = parseEndpoint(`${name}:1`)?.host;
   if (host === undefined || /^[0.:]+$/.test(host))
-    throw new EngineError("BAD_OPTION", `${option} ${JSON.stringify(name)}: want a name or address without a port`);
+    throw new EngineError(
+      "BAD_OPTION",
+      `${option} ${JSON.stringify(name)}: want a name or address without a port`,
+    );
   return host;
 }

@@ -21,19 +21,30 @@ import { nodeReplace } from "./replace.ts";
 
 const nodeInit = command({
   name: "node init",
-  summary: "Make a node's folder with a new identity, and print its public keys; or the folders of a cluster on several machines",
+  summary:
+    "Make a node's folder with a new identity, and print its public keys; or the folders of a cluster on several machines",
   args: [],
   options: [
-    { name: "dir", form: "string", value: "DIR", default: ".", means: "the node's folder, or the one to make all of them in" },
+    {
+      name: "dir",
+      form: "string",
+      value: "DIR",
+      default: ".",
+      means: "the node's folder, or the one to make all of them in",
+    },
     {
       name: "hosts",
       form: "string",
       value: "HOST,…",
-      means: "make a whole cluster with a node on each of these machines; the first one orders and signs the log",
+      means:
+        "make a whole cluster with a node on each of these machines; the first one orders and signs the log",
     },
   ],
   errors: ["NODE_EXISTS", "BAD_OPTION"],
-  examples: ["cairn node init --dir ./node-a", "cairn node init --dir ./cluster --hosts alpha,beta,gamma"],
+  examples: [
+    "cairn node init --dir ./node-a",
+    "cairn node init --dir ./cluster --hosts alpha,beta,gamma",
+  ],
   async run(ctx) {
     const dir = namedFolder("--dir", ctx.options.dir);
     await makeFolder("--dir", dir);
@@ -49,13 +60,26 @@ const nodeInit = command({
   },
 });
 
-async function initCluster(ctx: Pick<Context, "answer" | "note">, dir: string, text: string): Promise<void> {
-  const { CLUSTER_NODES_MAX, createCluster } = await import("../../engine/node/folder/cluster-folder.ts");
+async function initCluster(
+  ctx: Pick<Context, "answer" | "note">,
+  dir: string,
+  text: string,
+): Promise<void> {
+  const { CLUSTER_NODES_MAX, createCluster } = await import(
+    "../../engine/node/folder/cluster-folder.ts"
+  );
   const { endpointText } = await import("../../engine/node/os/endpoint.ts");
   const hosts = text.split(",").map((host) => machineName("--hosts", host));
   if (new Set(hosts).size < hosts.length || hosts.length > CLUSTER_NODES_MAX)
-    throw new EngineError("BAD_OPTION", `--hosts ${text}: want up to ${CLUSTER_NODES_MAX} different machines`);
-  const { nodes, origin, vkey } = await createCluster(dir, { nodeCount: hosts.length, knobs: {}, hosts });
+    throw new EngineError(
+      "BAD_OPTION",
+      `--hosts ${text}: want up to ${CLUSTER_NODES_MAX} different machines`,
+    );
+  const { nodes, origin, vkey } = await createCluster(dir, {
+    nodeCount: hosts.length,
+    knobs: {},
+    hosts,
+  });
   const rows = nodes.map(({ id, dir, peer, admin, log }) => ({
     id,
     host: peer.host,
@@ -64,9 +88,16 @@ async function initCluster(ctx: Pick<Context, "answer" | "note">, dir: string, t
     admin: `http://${endpointText(admin)}`,
     log: `http://${endpointText(log)}/log`,
   }));
-  await ctx.answer({ nodes: rows, log: { origin, vkey } }, formatTable([["NODE", "HOST", "FOLDER"], ...rows.map((row) => [row.id, row.host, row.dir])]));
-  ctx.note("move each folder to its machine, `cairn node run --dir FOLDER` there, and once all run `cairn log init --cluster FOLDER` on the first");
-  ctx.note(`keep a copy of ${join(rows[0]?.dir ?? dir, "log.key")} in a safe place: nothing else can sign the log`);
+  await ctx.answer(
+    { nodes: rows, log: { origin, vkey } },
+    formatTable([["NODE", "HOST", "FOLDER"], ...rows.map((row) => [row.id, row.host, row.dir])]),
+  );
+  ctx.note(
+    "move each folder to its machine, `cairn node run --dir FOLDER` there, and once all run `cairn log init --cluster FOLDER` on the first",
+  );
+  ctx.note(
+    `keep a copy of ${join(rows[0]?.dir ?? dir, "log.key")} in a safe place: nothing else can sign the log`,
+  );
 }
 
 export const paranoidMaxOption = {
@@ -85,11 +116,25 @@ const nodeRun = command({
   options: [
     { name: "dir", form: "string", value: "DIR", default: ".", means: "the node's folder" },
     { name: "no-merge", form: "flag", means: "on the primary: do not run the merge loop" },
-    { name: "paranoid", form: "flag", means: "keep the replicated store in memory too, compare every read of it, and stop at the first difference" },
+    {
+      name: "paranoid",
+      form: "flag",
+      means:
+        "keep the replicated store in memory too, compare every read of it, and stop at the first difference",
+    },
     paranoidMaxOption,
     { name: "stdin", form: "flag", means: "stop when stdin ends: for a parent process" },
   ],
-  errors: ["NOT_FOUND", "NODE_RUNNING", "BAD_CONFIG", "IDENTITY_MODE", "STORE_CORRUPT", "STORE_TRUNCATED", "STORE_SYNC_FAILED", "CANNOT_LISTEN"],
+  errors: [
+    "NOT_FOUND",
+    "NODE_RUNNING",
+    "BAD_CONFIG",
+    "IDENTITY_MODE",
+    "STORE_CORRUPT",
+    "STORE_TRUNCATED",
+    "STORE_SYNC_FAILED",
+    "CANNOT_LISTEN",
+  ],
   examples: ["cairn node run --dir ./cluster/a"],
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
@@ -128,9 +173,14 @@ const nodeStatus = command({
     const cluster = await resolveCluster(ctx.cluster);
     const answers = await askNodes(cluster, "/status", ctx.timeoutMs, ctx.note);
     const rows = answers.map(({ node, value, error }) =>
-      error === null ? value : { id: node.id, ready: false, error: { code: error.code, message: error.message } },
+      error === null
+        ? value
+        : { id: node.id, ready: false, error: { code: error.code, message: error.message } },
     );
-    const text = formatTable([["NODE", "READY", "ROLES", "ORDER", "VERIFIED", "PUBLISHED", "ADMIN"], ...answers.map(statusRow)]);
+    const text = formatTable([
+      ["NODE", "READY", "ROLES", "ORDER", "VERIFIED", "PUBLISHED", "ADMIN"],
+      ...answers.map(statusRow),
+    ]);
     await ctx.answer(rows, text);
     for (const { node, value } of answers) {
       for (const each of missingIn(value)) ctx.note(`${node.id} is not ready: ${each}`);
@@ -140,7 +190,10 @@ const nodeStatus = command({
   },
 });
 
-const missingIn = (status: Fields | null): unknown[] => (Array.isArray(status?.["missing"]) ? status["missing"].map((each) => fieldsOf(each)["detail"]) : []);
+const missingIn = (status: Fields | null): unknown[] =>
+  Array.isArray(status?.["missing"])
+    ? status["missing"].map((each) => fieldsOf(each)["detail"])
+    : [];
 
 type Row = Awaited<ReturnType<typeof askNodes>>[number];
 
@@ -149,7 +202,24 @@ function statusRow({ node, value, error }: Row): (string | number)[] {
   const log = fieldsOf(value["log"]);
   const cell = (name: string): string => String(log[name] ?? "-");
   const roles = Array.isArray(value["roles"]) ? value["roles"].join(",") : "";
-  return [String(value["id"]), value["ready"] === true ? "yes" : "no", roles, cell("orderSize"), cell("verifiedSize"), cell("publishedSize"), node.admin];
+  return [
+    String(value["id"]),
+    value["ready"] === true ? "yes" : "no",
+    roles,
+    cell("orderSize"),
+    cell("verifiedSize"),
+    cell("publishedSize"),
+    node.admin,
+  ];
 }
 
-export const nodeCommands = [nodeInit, nodeRun, nodeStatus, nodeAdd, nodeRemove, nodeReplace, nodeRecover, nodeBackup];
+export const nodeCommands = [
+  nodeInit,
+  nodeRun,
+  nodeStatus,
+  nodeAdd,
+  nodeRemove,
+  nodeReplace,
+  nodeRecover,
+  nodeBackup,
+];

@@ -19,12 +19,22 @@ import { nodeFolder, withDatabases } from "../store/open.ts";
 
 export const nodeRecover = command({
   name: "node recover",
-  summary: "After a majority of disks is lost: let one stopped survivor go on alone, without what only the others held",
+  summary:
+    "After a majority of disks is lost: let one stopped survivor go on alone, without what only the others held",
   details:
     "Versions leap ahead by ten thousand million, so that no lost one's number is used again, and the history before is gone: who watches must list anew.",
   args: [{ name: "node", means: "the survivor that has come furthest" }],
   options: [],
-  errors: ["PAXOS_QUORUM", "SYNC_BEHIND", "NODE_RUNNING", "NEEDS_ANSWER", "NOT_READY", "PAXOS_REGRESSED", "UNKNOWN_NODE", "NOT_FOUND"],
+  errors: [
+    "PAXOS_QUORUM",
+    "SYNC_BEHIND",
+    "NODE_RUNNING",
+    "NEEDS_ANSWER",
+    "NOT_READY",
+    "PAXOS_REGRESSED",
+    "UNKNOWN_NODE",
+    "NOT_FOUND",
+  ],
   examples: ["cairn node recover ./cluster/a", "cairn node recover a --cluster ./cluster --yes"],
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
@@ -47,7 +57,10 @@ export const nodeRecover = command({
 function stepsFor(id: string, { name, nodes }: ClientCluster, survivor: string): string[] {
   const known = nodes.find((node) => node.id === id)?.dir ?? null;
   const dir = known ?? join(dirname(survivor), id);
-  return [`cairn node replace ${id} --cluster ${shellWord(name)}${known === null ? ` --dir ${shellWord(dir)}` : ""}`, startCommand(dir)];
+  return [
+    `cairn node replace ${id} --cluster ${shellWord(name)}${known === null ? ` --dir ${shellWord(dir)}` : ""}`,
+    startCommand(dir),
+  ];
 }
 
 /**
@@ -63,15 +76,29 @@ async function clusterOf(dir: string, given: string | undefined): Promise<Client
 }
 
 /** Others are asked, and where they do not run, their folders are looked into; returns those whose folder is not known here. */
-async function mustBeNewest(cluster: ClientCluster, recovery: Recovery, timeoutMs: number): Promise<readonly string[]> {
+async function mustBeNewest(
+  cluster: ClientCluster,
+  recovery: Recovery,
+  timeoutMs: number,
+): Promise<readonly string[]> {
   const { plan, voters } = recovery;
   const { id, last, accepted, leaving } = plan;
-  const birthOf = (other: string): Uint8Array | undefined => voters.find((each) => each.id === other)?.birth;
-  const others = { ...cluster, nodes: cluster.nodes.filter((node) => birthOf(node.id) !== undefined || leaving.some((each) => each === node.id)) };
-  const answers = (await askNodes(others, "/status", timeoutMs)).filter(({ error }) => error === null);
+  const birthOf = (other: string): Uint8Array | undefined =>
+    voters.find((each) => each.id === other)?.birth;
+  const others = {
+    ...cluster,
+    nodes: cluster.nodes.filter(
+      (node) => birthOf(node.id) !== undefined || leaving.some((each) => each === node.id),
+    ),
+  };
+  const answers = (await askNodes(others, "/status", timeoutMs)).filter(
+    ({ error }) => error === null,
+  );
   const up = answers.map(({ node }) => node.id);
   const voting = answers.flatMap(({ node, value }) =>
-    birthOf(node.id) === undefined || typeof fieldsOf(value?.["paxos"])["voteless"] === "string" ? [] : [node.id],
+    birthOf(node.id) === undefined || typeof fieldsOf(value?.["paxos"])["voteless"] === "string"
+      ? []
+      : [node.id],
   );
   const majority = majorityAmong(voters.length + 1);
   if (voting.length + 1 >= majority)
@@ -80,15 +107,26 @@ async function mustBeNewest(cluster: ClientCluster, recovery: Recovery, timeoutM
       `${[...voting, id].join(" and ")} ${voting.length === 0 ? "is" : "are"} ${voting.length + 1} of ${voters.length + 1}: they decide together, start ${id}; if they elect nobody, stop them and try again`,
     );
   if (up.length > 0)
-    throw new EngineError("NODE_RUNNING", `${up.join(", ")} ${up.length === 1 ? "runs" : "run"}: stop it, so that what it accepted can be compared`);
+    throw new EngineError(
+      "NODE_RUNNING",
+      `${up.join(", ")} ${up.length === 1 ? "runs" : "run"}: stop it, so that what it accepted can be compared`,
+    );
   const reached = accepted.at(-1) ?? last;
   const whole: string[] = [];
   for (const { id: other, dir } of others.nodes) {
     const { top: theirs, isThere, contested, goesOn } = await foundIn(dir, recovery, reached);
     const votes = isThere && (await votesIn(dir, birthOf(other)));
     if (votes) whole.push(other);
-    if (contested !== null) throw new EngineError("SYNC_BEHIND", `${other} has another version ${contested} than ${id}, decided later: recover that one`);
-    if (theirs > reached) throw new EngineError("SYNC_BEHIND", `${other} has version ${theirs}, ${id} only ${reached}: recover that one`);
+    if (contested !== null)
+      throw new EngineError(
+        "SYNC_BEHIND",
+        `${other} has another version ${contested} than ${id}, decided later: recover that one`,
+      );
+    if (theirs > reached)
+      throw new EngineError(
+        "SYNC_BEHIND",
+        `${other} has version ${theirs}, ${id} only ${reached}: recover that one`,
+      );
     if (goesOn && !votes)
       throw new EngineError(
         "SYNC_BEHIND",
@@ -104,7 +142,11 @@ async function mustBeNewest(cluster: ClientCluster, recovery: Recovery, timeoutM
 }
 
 /** Of one database: its newest chosen version or its accepted ones, and the first of the entries that is another one there, and outweighs it. */
-type Found = { readonly versions: readonly number[]; readonly contested: number | null; readonly goesOn?: boolean };
+type Found = {
+  readonly versions: readonly number[];
+  readonly contested: number | null;
+  readonly goesOn?: boolean;
+};
 const NOTHING: Found = { versions: [], contested: null };
 
 /**
@@ -120,24 +162,52 @@ async function foundIn(
   const { batchOf, hashOf, historyOf } = await import("../../engine/store/versions.ts");
   const { entryOf, follows, readAccepted } = await import("../../engine/paxos/records.ts");
   const { compareBallots } = await import("../../engine/paxos/ballot.ts");
-  const isOther = (hash: Uint8Array, batch: Uint8Array): boolean => !equalBytes(hash, hashOf(batch));
+  const isOther = (hash: Uint8Array, batch: Uint8Array): boolean =>
+    !equalBytes(hash, hashOf(batch));
   const chosen = await readOrLost(dir, "replicated", (rows) => {
     const outweighs = ({ version, hash }: Recovery["entries"][number]): boolean => {
       const batch = batchOf(rows, version);
       return batch !== undefined && isOther(hash, batch);
     };
-    return { versions: [historyOf(rows).last], contested: entries.find(outweighs)?.version ?? null };
+    return {
+      versions: [historyOf(rows).last],
+      contested: entries.find(outweighs)?.version ?? null,
+    };
   });
   const accepted = await readOrLost(dir, "accepts", (rows) => {
-    const theirs = [...rows.iterate(acceptsKeys.accepted(0), acceptsKeys.accepted(Number.MAX_SAFE_INTEGER))].map(([key, value]) => readAccepted(key, value));
+    const theirs = [
+      ...rows.iterate(acceptsKeys.accepted(0), acceptsKeys.accepted(Number.MAX_SAFE_INTEGER)),
+    ].map(([key, value]) => readAccepted(key, value));
     const outweighs = ({ version, ballot, hash }: Recovery["entries"][number]): boolean =>
-      theirs.some((each) => each.version === version && compareBallots(each.ballot, ballot) > 0 && isOther(hash, each.batch));
-    const goesOn = theirs.some(({ version, ballot, batch }) => version === reached + 1 && follows(entryOf(version, ballot, batch), head));
-    return { versions: theirs.map(({ version }) => version), contested: entries.find(outweighs)?.version ?? null, goesOn };
+      theirs.some(
+        (each) =>
+          each.version === version &&
+          compareBallots(each.ballot, ballot) > 0 &&
+          isOther(hash, each.batch),
+      );
+    const goesOn = theirs.some(
+      ({ version, ballot, batch }) =>
+        version === reached + 1 && follows(entryOf(version, ballot, batch), head),
+    );
+    return {
+      versions: theirs.map(({ version }) => version),
+      contested: entries.find(outweighs)?.version ?? null,
+      goesOn,
+    };
   });
-  const counted = accepted.versions.filter((version) => version <= reached || accepted.goesOn === true);
-  const top = counted.reduce((upTo, version) => (version === upTo + 1 ? version : upTo), chosen.versions[0] ?? 0);
-  return { top, isThere: top > 0 || accepted.versions.length > 0, contested: chosen.contested ?? accepted.contested, goesOn: accepted.goesOn === true };
+  const counted = accepted.versions.filter(
+    (version) => version <= reached || accepted.goesOn === true,
+  );
+  const top = counted.reduce(
+    (upTo, version) => (version === upTo + 1 ? version : upTo),
+    chosen.versions[0] ?? 0,
+  );
+  return {
+    top,
+    isThere: top > 0 || accepted.versions.length > 0,
+    contested: chosen.contested ?? accepted.contested,
+    goesOn: accepted.goesOn === true,
+  };
 }
 
 /** Whether a folder would vote if it were started: it is the disk of this birth, and neither damaged nor an old copy. Half a store is copied first. */
@@ -147,10 +217,16 @@ async function votesIn(dir: string | null, birth: Uint8Array | undefined): Promi
   const { isOldCopy } = await import("../../engine/paxos/records.ts");
   try {
     return await withDatabases(dir, ["replicated", "local", "accepts"], async (databases) => {
-      const get = (db: Db, key: Uint8Array): Uint8Array | undefined => databases.find((each) => each.db === db)?.snapshot.get(key);
+      const get = (db: Db, key: Uint8Array): Uint8Array | undefined =>
+        databases.find((each) => each.db === db)?.snapshot.get(key);
       const isHalf = get("local", localKeys.synchronizing()) !== undefined;
-      const last = isHalf ? Number.POSITIVE_INFINITY : historyOf({ get: (key) => get("replicated", key) }).last;
-      return equalBytes(get("local", localKeys.birth()) ?? new Uint8Array(0), birth) && !isOldCopy({ get }, last);
+      const last = isHalf
+        ? Number.POSITIVE_INFINITY
+        : historyOf({ get: (key) => get("replicated", key) }).last;
+      return (
+        equalBytes(get("local", localKeys.birth()) ?? new Uint8Array(0), birth) &&
+        !isOldCopy({ get }, last)
+      );
     });
   } catch (error) {
     if (error instanceof EngineError) return false;
@@ -159,17 +235,30 @@ async function votesIn(dir: string | null, birth: Uint8Array | undefined): Promi
 }
 
 /** What is missing, cut off or damaged is given up; the other database still counts. */
-async function readOrLost(dir: string, db: "replicated" | "accepts", read: (rows: StoreSnapshot) => Found): Promise<Found> {
+async function readOrLost(
+  dir: string,
+  db: "replicated" | "accepts",
+  read: (rows: StoreSnapshot) => Found,
+): Promise<Found> {
   try {
-    return await withDatabases(dir, [db], async ([database]) => (database === undefined ? NOTHING : read(database.snapshot)));
+    return await withDatabases(dir, [db], async ([database]) =>
+      database === undefined ? NOTHING : read(database.snapshot),
+    );
   } catch (error) {
     if (error instanceof EngineError) return NOTHING;
     throw error;
   }
 }
 
-function planText({ id, last, accepted, leaving }: RecoveryPlan, dir: string, unseen: readonly string[]): string {
+function planText(
+  { id, last, accepted, leaving }: RecoveryPlan,
+  dir: string,
+  unseen: readonly string[],
+): string {
   const range = accepted.length > 1 ? `${accepted[0]} to ${accepted.at(-1)}` : accepted[0];
-  const kept = range === undefined ? "" : `, and ${range}, which it accepted and nobody can ask about any more,`;
+  const kept =
+    range === undefined
+      ? ""
+      : `, and ${range}, which it accepted and nobody can ask about any more,`;
   return `${leaving.join(", ")} leave the cluster for good, and ${id} in ${dir} goes on alone. Versions up to ${last}${kept} stay. What was acknowledged by the others alone is lost, and so is what an old disk of theirs may still say: never start one again.${unseen.length === 0 ? "" : ` Not looked into, for their folders are not known here: ${unseen.join(", ")}.`}`;
 }

@@ -34,10 +34,18 @@ export const nodeRemove = command({
     const id = nodeId(ctx.args.node);
     const answers = await askNodes(cluster, "/status", ctx.timeoutMs, ctx.note);
     // known by its address alone, a node says who it is: one does not decide about itself
-    const others = { ...cluster, nodes: answers.flatMap(({ node, value }) => ((value?.["id"] ?? node.id) === id ? [] : [node])) };
+    const others = {
+      ...cluster,
+      nodes: answers.flatMap(({ node, value }) =>
+        (value?.["id"] ?? node.id) === id ? [] : [node],
+      ),
+    };
     const roles = rolesOf(answers);
     if (roles.get(id)?.includes("primary") === true)
-      throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log, which no other node can take over`);
+      throw new EngineError(
+        "MERGE_PRIMARY_STAYS",
+        `${id} orders and signs the log, which no other node can take over`,
+      );
     const members = await membersNow(others, ctx.timeoutMs);
     const isListed = cluster.nodes.some((node) => node.id === id);
     if (!members.some((each) => each["id"] === id) && !roles.has(id) && !isListed)
@@ -45,13 +53,19 @@ export const nodeRemove = command({
     if (!(await ctx.confirm(planText(id, members, roles)))) return;
     await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
 
-    const map = await postCluster(others, "/members/remove", { id }, ctx.timeoutMs).catch((error: unknown) => {
-      if (isListed && error instanceof EngineError && error.code === "UNKNOWN_NODE") return { version: null }; // an earlier run came so far
-      throw error;
-    });
+    const map = await postCluster(others, "/members/remove", { id }, ctx.timeoutMs).catch(
+      (error: unknown) => {
+        if (isListed && error instanceof EngineError && error.code === "UNKNOWN_NODE")
+          return { version: null }; // an earlier run came so far
+        throw error;
+      },
+    );
     const { putClusterNode } = await import("../../engine/node/folder/cluster-folder.ts");
     for (const { dir } of others.nodes) if (dir !== null) await putClusterNode(dir, id, null); // the next `cairn up` does not start it
-    await ctx.answer({ id, version: map["version"] }, `${id} is no member any more; stop it where it runs. Its folder is yours to delete`);
+    await ctx.answer(
+      { id, version: map["version"] },
+      `${id} is no member any more; stop it where it runs. Its folder is yours to delete`,
+    );
   },
 });
 
@@ -61,7 +75,9 @@ type Roles = ReadonlyMap<unknown, readonly unknown[]>;
 const rolesOf = (answers: readonly NodeAnswer[]): Roles =>
   new Map(
     answers.flatMap(({ value }) => {
-      const members: readonly Fields[] = Array.isArray(value?.["members"]) ? value["members"].map(fieldsOf) : [];
+      const members: readonly Fields[] = Array.isArray(value?.["members"])
+        ? value["members"].map(fieldsOf)
+        : [];
       return members.map(({ id, roles }) => [id, Array.isArray(roles) ? roles : []] as const);
     }),
   );
@@ -79,6 +95,9 @@ function logText(id: string, rest: readonly Fields[], roles: Roles): string {
   const lost = (role: string): boolean => roles.get(id)?.includes(role) === true;
   if (!lost("storage") && !lost("secondary")) return "";
   const keeps = rest.filter((other) => roles.get(other["id"])?.includes("secondary") === true);
-  const left = keeps.length === 0 ? "is signed without a copy on any other node" : `has its copies on ${namesOf(keeps)}`;
+  const left =
+    keeps.length === 0
+      ? "is signed without a copy on any other node"
+      : `has its copies on ${namesOf(keeps)}`;
   return ` The log ${left}; entries that ${id} alone has stored, and nobody merged yet, are lost.`;
 }

@@ -10,7 +10,13 @@ import { majorityAmong } from "../../engine/base/majority.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { command } from "../cli/spec.ts";
-import { askNode, askNodes, type ClientCluster, type ClientNode, resolveCluster } from "../client/cluster.ts";
+import {
+  askNode,
+  askNodes,
+  type ClientCluster,
+  type ClientNode,
+  resolveCluster,
+} from "../client/cluster.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { membersNow, mustBeAsPlanned, namesOf, nextRank } from "../client/members-now.ts";
 import { postCluster, postNode } from "../client/operate.ts";
@@ -24,7 +30,14 @@ export const nodeReplace = command({
   name: "node replace",
   summary: "Let a member whose disk is lost begin anew with an empty one",
   args: [{ name: "node", means: "the member; its process must be stopped" }],
-  options: [{ name: "dir", form: "string", value: "DIR", means: "its folder; else the one it had in the cluster's data folder" }],
+  options: [
+    {
+      name: "dir",
+      form: "string",
+      value: "DIR",
+      means: "its folder; else the one it had in the cluster's data folder",
+    },
+  ],
   errors: [
     "NODE_EXISTS",
     "NODE_RUNNING",
@@ -41,18 +54,25 @@ export const nodeReplace = command({
   ],
   examples: ["cairn node replace c", "cairn node replace c --dir ./cluster/c --yes"],
   async run(ctx) {
-    const { checkReplaceable, hasConfig, replaceNode } = await import("../../engine/node/folder/replace.ts");
+    const { checkReplaceable, hasConfig, replaceNode } = await import(
+      "../../engine/node/folder/replace.ts"
+    );
     const { nodeId } = await import("../../engine/base/ids.ts");
     const cluster = await resolveCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
     const known = cluster.nodes.find((node) => node.id === id);
     const dir = ctx.options.dir === undefined ? known?.dir : namedFolder("--dir", ctx.options.dir);
-    if (dir === undefined || dir === null) throw new EngineError("NOT_FOUND", `${cluster.name}: the folder of ${id} is not known here; name it with --dir`);
+    if (dir === undefined || dir === null)
+      throw new EngineError(
+        "NOT_FOUND",
+        `${cluster.name}: the folder of ${id} is not known here; name it with --dir`,
+      );
     if (known !== undefined) await mustBeStopped(known, ctx.timeoutMs);
     const others = { ...cluster, nodes: cluster.nodes.filter((node) => node.id !== id) };
     const members = await membersNow(others, ctx.timeoutMs);
     const member = members.find((each) => each["id"] === id);
-    if (known === undefined && member === undefined) throw new EngineError("UNKNOWN_NODE", `${id} is no member: there are ${namesOf(members)}`);
+    if (known === undefined && member === undefined)
+      throw new EngineError("UNKNOWN_NODE", `${id} is no member: there are ${namesOf(members)}`);
     await mustBeMajority(others, members, id, ctx.timeoutMs);
     const siblings = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
     const { isNewIdentity } = await checkReplaceable(dir, id, siblings);
@@ -62,57 +82,104 @@ export const nodeReplace = command({
 
     await makeFolder("--dir", dir);
     const { birth, keys, areKeysKnown, lacksLog, done } = await replaceNode(dir, id, siblings);
-    const map = await postCluster(others, "/members/change", { ...changeOf(members, member ?? null), id, birth: birth.toHex(), ...keys }, ctx.timeoutMs);
-    if (member !== undefined) await untilStored(others, members, id, Number(map["version"]), ctx.timeoutMs);
+    const map = await postCluster(
+      others,
+      "/members/change",
+      { ...changeOf(members, member ?? null), id, birth: birth.toHex(), ...keys },
+      ctx.timeoutMs,
+    );
+    if (member !== undefined)
+      await untilStored(others, members, id, Number(map["version"]), ctx.timeoutMs);
     const deaf = await tellKeys(others, { id, ...keys, isDecided: true }, ctx.timeoutMs); // behind it they compare with their stores
     await done(deaf.flatMap((node) => node.dir ?? []));
     if (lacksLog)
       ctx.note(
         `${id} signs the log and has no copy of it: stop ${await keeperOf(others, ctx.timeoutMs)}, and put a copy of its folder \`log\` in the place of ${join(dir, "log")}, before you start ${id}`,
       );
-    for (const { id: other, error } of areKeysKnown ? [] : deaf.filter((each) => mayBeMember(each.id, members)))
+    for (const { id: other, error } of areKeysKnown
+      ? []
+      : deaf.filter((each) => mayBeMember(each.id, members)))
       ctx.note(
         `${other} has not taken the new keys of ${id}: ${error.message}. It takes them from the cluster once it is back; until then it does not talk to ${id}. Where only these two are left, put the [[member]] of ${id} from this one's config.toml into that of ${other}`,
       );
-    const votes = member === undefined ? "once it has the store" : `from version ${map["version"]} on`;
+    const votes =
+      member === undefined ? "once it has the store" : `from version ${map["version"]} on`;
     const text = `${id} votes with disk ${birth.toHex()} ${votes}; start it: ${startCommand(dir)}`;
-    await ctx.answer({ id, dir, birth: birth.toHex(), was: member?.["birth"] ?? null, version: map["version"], isNewIdentity, ...keys }, text);
+    await ctx.answer(
+      {
+        id,
+        dir,
+        birth: birth.toHex(),
+        was: member?.["birth"] ?? null,
+        version: map["version"],
+        isNewIdentity,
+        ...keys,
+      },
+      text,
+    );
   },
 });
 
 async function mustBeStopped(node: ClientNode, timeoutMs: number): Promise<void> {
   const status = await askNode(node, "/status", timeoutMs).catch((error: unknown) => {
-    if (error instanceof EngineError && (error.code === "UNAVAILABLE" || error.code === "TIMEOUT")) return null;
+    if (error instanceof EngineError && (error.code === "UNAVAILABLE" || error.code === "TIMEOUT"))
+      return null;
     throw error;
   });
-  if (status !== null && status["id"] === node.id) throw new EngineError("NODE_RUNNING", `${node.id} answers at ${node.admin}: stop it first`);
+  if (status !== null && status["id"] === node.id)
+    throw new EngineError("NODE_RUNNING", `${node.id} answers at ${node.admin}: stop it first`);
 }
 
 /** A config still names those that left the map when a survivor was recovered. Of a node that is known by its address alone nobody can tell. */
-const mayBeMember = (id: string, members: readonly Fields[]): boolean => id.includes(":") || members.some((member) => member["id"] === id);
+const mayBeMember = (id: string, members: readonly Fields[]): boolean =>
+  id.includes(":") || members.some((member) => member["id"] === id);
 
 /** One that left the map when a survivor was recovered comes back as a new member: its number is never used again. */
 function changeOf(members: readonly Fields[], member: Fields | null): Fields {
-  return member === null ? { what: "add", rank: nextRank(members) } : { what: "replace", rank: member["rank"], was: member["birth"] };
+  return member === null
+    ? { what: "add", rank: nextRank(members) }
+    : { what: "replace", rank: member["rank"], was: member["birth"] };
 }
 
 /** A read may still be answered under leases that are running out: whoever is to decide must be there. Nodes may be known by address alone. */
-async function mustBeMajority(others: ClientCluster, members: readonly Fields[], id: string, timeoutMs: number): Promise<void> {
+async function mustBeMajority(
+  others: ClientCluster,
+  members: readonly Fields[],
+  id: string,
+  timeoutMs: number,
+): Promise<void> {
   const answers = await askNodes(others, "/status", timeoutMs);
-  const up = answers.flatMap(({ value }) => (["leading", "following"].includes(String(fieldsOf(value?.["paxos"])["phase"])) ? value?.["id"] : []));
+  const up = answers.flatMap(({ value }) =>
+    ["leading", "following"].includes(String(fieldsOf(value?.["paxos"])["phase"]))
+      ? value?.["id"]
+      : [],
+  );
   const rest = members.flatMap((member) => (member["id"] === id ? [] : [member["id"]]));
   const silent = rest.filter((each) => !up.includes(each));
   const wanted = majorityAmong(members.length);
   if (rest.length - silent.length >= wanted) return;
   const text = `${wanted} members must decide this without ${id}, and`;
   const way = "see `cairn node recover`";
-  if (silent.length === 0) throw new EngineError("PAXOS_NO_QUORUM", `${text} there is only ${rest.join(", ")}. Start ${id}; where its disk is lost, ${way}`);
+  if (silent.length === 0)
+    throw new EngineError(
+      "PAXOS_NO_QUORUM",
+      `${text} there is only ${rest.join(", ")}. Start ${id}; where its disk is lost, ${way}`,
+    );
   const lacking = `${silent.join(", ")} ${silent.length === 1 ? "is" : "are"} not there either: what only their disks hold would be lost with them`;
-  throw new EngineError("PAXOS_NO_QUORUM", `${text} ${lacking}. Start them; where their disks are lost too, ${way}`);
+  throw new EngineError(
+    "PAXOS_NO_QUORUM",
+    `${text} ${lacking}. Start them; where their disks are lost too, ${way}`,
+  );
 }
 
 /** Chosen is not yet known: with the leader's disk lost before another store has this version, nobody would count the new one's vote. */
-async function untilStored(others: ClientCluster, members: readonly Fields[], id: string, version: number, timeoutMs: number): Promise<void> {
+async function untilStored(
+  others: ClientCluster,
+  members: readonly Fields[],
+  id: string,
+  version: number,
+  timeoutMs: number,
+): Promise<void> {
   const wanted = majorityAmong(members.length);
   const untilMs = performance.now() + timeoutMs;
   const stored = new Set<unknown>();
@@ -122,28 +189,40 @@ async function untilStored(others: ClientCluster, members: readonly Fields[], id
     if (members.filter((member) => stored.has(member["id"])).length >= wanted) return;
     await Bun.sleep(AGAIN_MS);
   }
-  const lacking = namesOf(members.filter((member) => member["id"] !== id && !stored.has(member["id"])));
+  const lacking = namesOf(
+    members.filter((member) => member["id"] !== id && !stored.has(member["id"])),
+  );
   const text = `version ${version} replaces the disk of ${id}, and is not in ${wanted} stores after ${timeoutMs} ms: not in that of ${lacking}`;
-  throw new EngineError("TIMEOUT", `${text}. Until it is, no other disk may be lost; see \`cairn paxos status\`, and run this again`);
+  throw new EngineError(
+    "TIMEOUT",
+    `${text}. Until it is, no other disk may be lost; see \`cairn paxos status\`, and run this again`,
+  );
 }
 
 function planText(id: string, dir: string, member: Fields | null, isNewIdentity: boolean): string {
   const who = isNewIdentity
     ? "its identity is lost too: a new one is made, and written into the config.toml of every member that is here or runs"
     : "its identity stays";
-  if (member === null) return `${id}, which is no member any more, becomes one again in ${dir} with an empty disk; ${who}.`;
+  if (member === null)
+    return `${id}, which is no member any more, becomes one again in ${dir} with an empty disk; ${who}.`;
   return `${id}, member ${member["number"]}, begins anew in ${dir} with an empty disk; ${who}. Its disk of birth ${member["birth"]} never votes again, whatever becomes of it. The others decide this without ${id}.`;
 }
 
 /** Who has most of the log: one that began anew itself has nothing before the signer is back. */
 async function keeperOf(others: ClientCluster, timeoutMs: number): Promise<string> {
   const { nodes } = viewOf(await askNodes(others, "/status", timeoutMs));
-  const [keeper] = nodes.toSorted((one, other) => (other.verifiedSize ?? 0) - (one.verifiedSize ?? 0));
+  const [keeper] = nodes.toSorted(
+    (one, other) => (other.verifiedSize ?? 0) - (one.verifiedSize ?? 0),
+  );
   return keeper?.id ?? "another node";
 }
 
 /** Those that run take the keys, into their config too where that is on another machine; returns those that could not be told. */
-async function tellKeys({ nodes }: ClientCluster, keys: object, timeoutMs: number): Promise<(ClientNode & { readonly error: EngineError })[]> {
+async function tellKeys(
+  { nodes }: ClientCluster,
+  keys: object,
+  timeoutMs: number,
+): Promise<(ClientNode & { readonly error: EngineError })[]> {
   const told = nodes.map(async (node) => {
     try {
       await postNode(node, "/members/keys", keys, timeoutMs);

@@ -25,30 +25,74 @@ export const up = command({
   summary: "Run a cluster of real nodes on this machine",
   args: [],
   options: [
-    { name: "nodes", form: "count", value: "N", means: "how many nodes to make (3); a cluster that is there keeps its number" },
+    {
+      name: "nodes",
+      form: "count",
+      value: "N",
+      means: "how many nodes to make (3); a cluster that is there keeps its number",
+    },
     {
       name: "data",
       form: "string",
       value: "DIR",
-      means: "the cluster's folder; made where it is missing, resumed where it is not (a fresh one below the state folder)",
+      means:
+        "the cluster's folder; made where it is missing, resumed where it is not (a fresh one below the state folder)",
     },
-    { name: "run", form: "string", value: "CMD", means: "run a shell command beside the cluster, stop when it ends, exit with its status" },
-    { name: "no-merge", form: "flag", means: "start without the merge loop, to run its steps by hand" },
-    { name: "paranoid", form: "flag", means: "each node keeps its replicated store in memory too, and compares" },
+    {
+      name: "run",
+      form: "string",
+      value: "CMD",
+      means: "run a shell command beside the cluster, stop when it ends, exit with its status",
+    },
+    {
+      name: "no-merge",
+      form: "flag",
+      means: "start without the merge loop, to run its steps by hand",
+    },
+    {
+      name: "paranoid",
+      form: "flag",
+      means: "each node keeps its replicated store in memory too, and compares",
+    },
     paranoidMaxOption,
     { name: "restart", form: "flag", means: "start a node again when it dies" },
     { name: "stdin", form: "flag", means: "stop when stdin ends: for a parent process" },
-    { name: "backupquorum", form: "count", value: "K", means: "so many secondaries have verified what is signed (1, or 0 without secondaries)" },
-    { name: "storagequorum", form: "count", value: "N", means: "so many storage nodes have an entry on disk before its receipt (2, or 1 with one node)" },
+    {
+      name: "backupquorum",
+      form: "count",
+      value: "K",
+      means: "so many secondaries have verified what is signed (1, or 0 without secondaries)",
+    },
+    {
+      name: "storagequorum",
+      form: "count",
+      value: "N",
+      means:
+        "so many storage nodes have an entry on disk before its receipt (2, or 1 with one node)",
+    },
   ],
-  errors: ["NODE_RUNNING", "NODE_EXISTS", "MERGE_QUORUM_IMPOSSIBLE", "BAD_OPTION", "UNAVAILABLE", "CANNOT_LISTEN"],
-  examples: ["cairn up", "cairn up --data ./cluster --nodes 5", "cairn up --run 'cairn log add README.md'"],
+  errors: [
+    "NODE_RUNNING",
+    "NODE_EXISTS",
+    "MERGE_QUORUM_IMPOSSIBLE",
+    "BAD_OPTION",
+    "UNAVAILABLE",
+    "CANNOT_LISTEN",
+  ],
+  examples: [
+    "cairn up",
+    "cairn up --data ./cluster --nodes 5",
+    "cairn up --run 'cairn log add README.md'",
+  ],
   async run(ctx) {
     const { lockFile } = await import("../../engine/node/os/lock.ts");
     const { ClusterProcesses } = await import("../../engine/node/up/cluster-processes.ts");
     const { registerCluster } = await import("../../engine/node/up/running-clusters.ts");
     if (ctx.options.stdin && ctx.options.run !== undefined)
-      throw new EngineError("BAD_OPTION", "--stdin and --run exclude each other: the command has our stdin");
+      throw new EngineError(
+        "BAD_OPTION",
+        "--stdin and --run exclude each other: the command has our stdin",
+      );
     const told = Promise.race([aborted(ctx.signal), ...(ctx.options.stdin ? [inputEnd()] : [])]);
     const dir = await dataFolder(ctx.options);
     await using closers = new AsyncDisposableStack();
@@ -66,16 +110,23 @@ export const up = command({
     const nodes = await Promise.race([processes.start(), told]);
     if (nodes === null) return; // told to stop before it was ready
     closers.defer(
-      await registerCluster(dir, { isForCommand: ctx.options.run !== undefined }).catch((cause: unknown) => {
-        if (ctx.options.data === undefined) throw cause;
-        ctx.note(`other commands need --cluster ${dir}: ${cause instanceof Error ? cause.message : cause}`); // a service user has no home
-        return () => {};
-      }),
+      await registerCluster(dir, { isForCommand: ctx.options.run !== undefined }).catch(
+        (cause: unknown) => {
+          if (ctx.options.data === undefined) throw cause;
+          ctx.note(
+            `other commands need --cluster ${dir}: ${cause instanceof Error ? cause.message : cause}`,
+          ); // a service user has no home
+          return () => {};
+        },
+      ),
     );
     const ready = readyLine(cluster, nodes);
-    if (ctx.options.run !== undefined) return ctx.exitWith(await runCommand(ctx.options.run, { dir, ready }, ctx.signal));
+    if (ctx.options.run !== undefined)
+      return ctx.exitWith(await runCommand(ctx.options.run, { dir, ready }, ctx.signal));
     await ctx.answer(ready, JSON.stringify(ready));
-    ctx.note(`${nodes.length} nodes run in ${dir}, until Ctrl-C; in another shell: cairn node status, cairn kv put motd hello, cairn log add FILE`);
+    ctx.note(
+      `${nodes.length} nodes run in ${dir}, until Ctrl-C; in another shell: cairn node status, cairn kv put motd hello, cairn log add FILE`,
+    );
     const awake = setInterval(() => {}, AWAKE_MS);
     closers.defer(() => clearInterval(awake));
     await told;
@@ -90,15 +141,31 @@ type ClusterReady = {
   readonly log: { readonly origin: string; readonly vkey: string };
 };
 
-function readyLine({ origin, vkey }: Cluster, nodes: readonly ReadyLine[]): ClusterReady & { nodes: readonly { log: string }[] } {
-  const rows = nodes.map(({ id, pid, dir, admin, peer, log }) => ({ id, pid, dir, admin, peer, s3: null, nbd: null, log }));
+function readyLine(
+  { origin, vkey }: Cluster,
+  nodes: readonly ReadyLine[],
+): ClusterReady & { nodes: readonly { log: string }[] } {
+  const rows = nodes.map(({ id, pid, dir, admin, peer, log }) => ({
+    id,
+    pid,
+    dir,
+    admin,
+    peer,
+    s3: null,
+    nbd: null,
+    log,
+  }));
   return { event: "ready", nodes: rows, s3: null, log: { origin, vkey } };
 }
 
-async function dataFolder({ data: given, ...options }: ClusterOptions & { readonly data: string | undefined }): Promise<string> {
+async function dataFolder({
+  data: given,
+  ...options
+}: ClusterOptions & { readonly data: string | undefined }): Promise<string> {
   const { stateFolder } = await import("../../engine/node/up/running-clusters.ts");
   const fresh = `${new Date().toISOString().slice(0, 19).replaceAll(/[-:]/g, "")}-${process.pid}`;
-  const dir = given === undefined ? join(stateFolder(), "clusters", fresh) : namedFolder("--data", given);
+  const dir =
+    given === undefined ? join(stateFolder(), "clusters", fresh) : namedFolder("--data", given);
   await mustBeNoNode(dir);
   const { readCluster } = await import("../../engine/node/folder/cluster-folder.ts");
   if ((await readCluster(dir)) === null) await draftOf(options); // what is refused leaves no folder behind
@@ -113,8 +180,14 @@ async function mustBeNoNode(dir: string): Promise<void> {
   if (existsSync(join(dirname(dir), IDENTITY_FILE))) return mustBeNoNode(dirname(dir)); // its store, say
   if (!existsSync(join(dir, IDENTITY_FILE)) || existsSync(join(dir, CLUSTER_FILE))) return;
   const around = await readCluster(dirname(dir));
-  const wayOut = around === null ? `\`${startCommand(dir)}\` runs it` : `its cluster is one level up: --data ${around.dir}`;
-  throw new EngineError("NODE_EXISTS", `--data ${dir} is the folder of node ${basename(dir)}; ${wayOut}`);
+  const wayOut =
+    around === null
+      ? `\`${startCommand(dir)}\` runs it`
+      : `its cluster is one level up: --data ${around.dir}`;
+  throw new EngineError(
+    "NODE_EXISTS",
+    `--data ${dir} is the folder of node ${basename(dir)}; ${wayOut}`,
+  );
 }
 
 type Quorums = Readonly<Record<"backupquorum" | "storagequorum", number | undefined>>;
@@ -126,7 +199,10 @@ async function openCluster(dir: string, options: ClusterOptions): Promise<Cluste
   const found = await readCluster(dir);
   if (found !== null) {
     if (nodes !== undefined && nodes !== found.nodes.length)
-      throw new EngineError("BAD_OPTION", `--nodes ${nodes}: the cluster in ${dir} has ${found.nodes.length}`);
+      throw new EngineError(
+        "BAD_OPTION",
+        `--nodes ${nodes}: the cluster in ${dir} has ${found.nodes.length}`,
+      );
     await mustBeWhole(found);
     await checkQuorums(found, { backupquorum, storagequorum });
     return found;
@@ -135,14 +211,28 @@ async function openCluster(dir: string, options: ClusterOptions): Promise<Cluste
 }
 
 /** A new cluster as it is asked for. Throws BAD_OPTION, MERGE_QUORUM_IMPOSSIBLE. */
-async function draftOf({ nodes: nodeCount = NODES, backupquorum, storagequorum }: ClusterOptions): Promise<ClusterDraft> {
+async function draftOf({
+  nodes: nodeCount = NODES,
+  backupquorum,
+  storagequorum,
+}: ClusterOptions): Promise<ClusterDraft> {
   const { CLUSTER_NODES_MAX } = await import("../../engine/node/folder/cluster-folder.ts");
-  if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX) throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: want 1 to ${CLUSTER_NODES_MAX}`);
+  if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX)
+    throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: want 1 to ${CLUSTER_NODES_MAX}`);
   if (backupquorum !== undefined && backupquorum > nodeCount - 1)
-    throw new EngineError("MERGE_QUORUM_IMPOSSIBLE", `--backupquorum ${backupquorum}: ${nodeCount} nodes have ${nodeCount - 1} secondaries`);
+    throw new EngineError(
+      "MERGE_QUORUM_IMPOSSIBLE",
+      `--backupquorum ${backupquorum}: ${nodeCount} nodes have ${nodeCount - 1} secondaries`,
+    );
   if (storagequorum !== undefined && (storagequorum < 1 || storagequorum > nodeCount))
-    throw new EngineError("BAD_OPTION", `--storagequorum ${storagequorum}: want 1 to ${nodeCount}, the number of storage nodes`);
-  const knobs = { ...(backupquorum === undefined ? {} : { backupquorum }), ...(storagequorum === undefined ? {} : { storagequorum }) };
+    throw new EngineError(
+      "BAD_OPTION",
+      `--storagequorum ${storagequorum}: want 1 to ${nodeCount}, the number of storage nodes`,
+    );
+  const knobs = {
+    ...(backupquorum === undefined ? {} : { backupquorum }),
+    ...(storagequorum === undefined ? {} : { storagequorum }),
+  };
   return { nodeCount, knobs };
 }
 
@@ -156,7 +246,10 @@ async function mustBeWhole({ nodes }: Cluster): Promise<void> {
     lost.length * 2 < nodes.length
       ? `start the others (${start.join(", ")}), then cairn node replace ${lost[0]?.id}`
       : "with most disks gone, `cairn node recover --help` says how the others go on; start none before";
-  throw new EngineError("NOT_FOUND", `the folder of ${lost.map(({ id }) => id).join(", ")} is lost; ${way}`);
+  throw new EngineError(
+    "NOT_FOUND",
+    `the folder of ${lost.map(({ id }) => id).join(", ")} is lost; ${way}`,
+  );
 }
 
 /** Quorums of a running log are changed in config.toml, where both can be seen; a command line that disagrees is a mistake. */
@@ -166,18 +259,36 @@ async function checkQuorums(cluster: Cluster, asked: Quorums): Promise<void> {
     const { merge } = await loadNode(dir);
     for (const knob of ["backupquorum", "storagequorum"] as const)
       if (asked[knob] !== undefined && asked[knob] !== merge[knob])
-        throw new EngineError("BAD_OPTION", `--${knob} ${asked[knob]}: node ${id} has ${merge[knob]}; change [merge] ${knob} in ${dir}/config.toml`);
+        throw new EngineError(
+          "BAD_OPTION",
+          `--${knob} ${asked[knob]}: node ${id} has ${merge[knob]}; change [merge] ${knob} in ${dir}/config.toml`,
+        );
   }
 }
 
 type Running = { readonly dir: string; readonly ready: ReturnType<typeof readyLine> };
 
 /** Runs the command with our stdin and stdout; resolves with its exit status. */
-async function runCommand(text: string, { dir, ready }: Running, signal: AbortSignal): Promise<number> {
+async function runCommand(
+  text: string,
+  { dir, ready }: Running,
+  signal: AbortSignal,
+): Promise<number> {
   const [first] = ready.nodes;
   // not another cluster that is running, or that the environment names
-  const env = { ...process.env, CAIRN_CLUSTER: dir, CAIRN_READY: JSON.stringify(ready), LOG_URL: first?.log ?? "", LOG_VKEY: ready.log.vkey };
-  const child = Bun.spawn(["/bin/sh", "-c", text], { stdin: "inherit", stdout: "inherit", stderr: "inherit", env });
+  const env = {
+    ...process.env,
+    CAIRN_CLUSTER: dir,
+    CAIRN_READY: JSON.stringify(ready),
+    LOG_URL: first?.log ?? "",
+    LOG_VKEY: ready.log.vkey,
+  };
+  const child = Bun.spawn(["/bin/sh", "-c", text], {
+    stdin: "inherit",
+    stdout: "inherit",
+    stderr: "inherit",
+    env,
+  });
   let stopped = Promise.resolve();
   const stop = (): void => {
     stopped = stopCommand(child);
@@ -191,4 +302,13 @@ async function runCommand(text: string, { dir, ready }: Running, signal: AbortSi
 }
 
 /** What a shell reports for a command that a signal ended. */
-const SIGNAL_NUMBERS: Readonly<Record<string, number>> = { SIGHUP: 1, SIGINT: 2, SIGQUIT: 3, SIGABRT: 6, SIGKILL: 9, SIGSEGV: 11, SIGPIPE: 13, SIGTERM: 15 };
+const SIGNAL_NUMBERS: Readonly<Record<string, number>> = {
+  SIGHUP: 1,
+  SIGINT: 2,
+  SIGQUIT: 3,
+  SIGABRT: 6,
+  SIGKILL: 9,
+  SIGSEGV: 11,
+  SIGPIPE: 13,
+  SIGTERM: 15,
+};

@@ -5,7 +5,12 @@
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
 import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
-import { boundWords, joinHashes, type SeedRange, type SeedsReport } from "../../engine/sim/seeds/seeds.ts";
+import {
+  boundWords,
+  joinHashes,
+  type SeedRange,
+  type SeedsReport,
+} from "../../engine/sim/seeds/seeds.ts";
 import type { SeedBounds } from "../../engine/sim/story/area.ts";
 
 /** So few run in the process that was asked. */
@@ -22,12 +27,17 @@ const JOB = "CAIRN_SEEDS_JOB";
 const isJob = process.env[JOB] !== undefined;
 
 /** Whether a process runs these seeds itself: a few, or those of its job. */
-export const runsAlone = ({ from, to }: SeedRange): boolean => isJob || to - from <= SEEDS_ALONE_MAX;
+export const runsAlone = ({ from, to }: SeedRange): boolean =>
+  isJob || to - from <= SEEDS_ALONE_MAX;
 
 /** In a job: whoever began it hears of each seed. */
 export const tellSeed = (): void => void (isJob && process.send?.("seed"));
 
-export async function runJobs(range: SeedRange, job: Job, onProgress: (seeds: number) => void): Promise<SeedsReport> {
+export async function runJobs(
+  range: SeedRange,
+  job: Job,
+  onProgress: (seeds: number) => void,
+): Promise<SeedsReport> {
   const count = range.to - range.from;
   const each = Math.min(SEEDS_A_JOB_MAX, Math.ceil(count / availableParallelism()));
   const starts = Array.from({ length: Math.ceil(count / each) }, (_, i) => range.from + i * each);
@@ -51,22 +61,47 @@ export async function runJobs(range: SeedRange, job: Job, onProgress: (seeds: nu
   return joined(reports.filter((report) => report !== undefined));
 }
 
-async function runJob({ from, to }: SeedRange, { area, bounds, signal }: Job, onSeed: () => void): Promise<SeedsReport> {
-  const words = ["sim", "run", "--area", area, "--seeds", `${from}..${to - 1}`, "--json", ...boundWords(bounds)];
+async function runJob(
+  { from, to }: SeedRange,
+  { area, bounds, signal }: Job,
+  onSeed: () => void,
+): Promise<SeedsReport> {
+  const words = [
+    "sim",
+    "run",
+    "--area",
+    area,
+    "--seeds",
+    `${from}..${to - 1}`,
+    "--json",
+    ...boundWords(bounds),
+  ];
   const env = { ...selfEnvironment(HEAP_HINT_BYTES), [JOB]: "1" };
-  const child = Bun.spawn(selfCommand(...words), { stdin: "ignore", stdout: "pipe", stderr: "inherit", env, ipc: onSeed });
+  const child = Bun.spawn(selfCommand(...words), {
+    stdin: "ignore",
+    stdout: "pipe",
+    stderr: "inherit",
+    env,
+    ipc: onSeed,
+  });
   const stop = (): void => child.kill();
   signal.addEventListener("abort", stop, { once: true });
   const text = await new Response(child.stdout).text();
   const status = await child.exited;
   signal.removeEventListener("abort", stop);
-  if (status !== 0 && status !== 8) throw new EngineError("FAILED", `seeds ${from}..${to - 1} ended with status ${child.signalCode ?? status}`);
+  if (status !== 0 && status !== 8)
+    throw new EngineError(
+      "FAILED",
+      `seeds ${from}..${to - 1} ended with status ${child.signalCode ?? status}`,
+    );
   return JSON.parse(text) as SeedsReport;
 }
 
 function joined(reports: readonly SeedsReport[]): SeedsReport {
   const marks = new Map<string, number>();
-  for (const report of reports) for (const [name, count] of Object.entries(report.marks)) marks.set(name, (marks.get(name) ?? 0) + count);
+  for (const report of reports)
+    for (const [name, count] of Object.entries(report.marks))
+      marks.set(name, (marks.get(name) ?? 0) + count);
   return {
     seeds: reports.reduce((sum, report) => sum + report.seeds, 0),
     events: reports.reduce((sum, report) => sum + report.events, 0),

@@ -15,7 +15,8 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
       {
         name: "fixture",
         optional: true,
-        means: "a fixture cluster by name (merge-lone, merge-three, merge-wide, paxos-three, sync-behind) or a file; without it, begin with `world`",
+        means:
+          "a fixture cluster by name (merge-lone, merge-three, merge-wide, paxos-three, sync-behind) or a file; without it, begin with `world`",
       },
     ],
     options: [],
@@ -30,7 +31,13 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
         const { repl: lineLoop } = await import("../../repl/repl.ts");
         const { historyFile } = await import("../../repl/history.ts");
         const banner = ["`help` lists the verbs, Tab completes, `exit` or Ctrl-D ends."];
-        await lineLoop({ session, input: process.stdin, output: process.stdout, greeting: [...banner, ...greeting], historyFile: historyFile(process.env) });
+        await lineLoop({
+          session,
+          input: process.stdin,
+          output: process.stdout,
+          greeting: [...banner, ...greeting],
+          historyFile: historyFile(process.env),
+        });
         return;
       }
       const { answerPipe } = await import("../../repl/pipe.ts");

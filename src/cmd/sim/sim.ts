@@ -15,23 +15,54 @@ export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
     name: "sim run",
     finishesUnread: true,
     summary: "Run stories and compare their answers, or run seeds and look for broken invariants",
-    args: [{ name: "file", optional: true, many: true, means: "stories (fixtures/scenarios/AREA/STORY.txt)" }],
+    args: [
+      {
+        name: "file",
+        optional: true,
+        many: true,
+        means: "stories (fixtures/scenarios/AREA/STORY.txt)",
+      },
+    ],
     options: [
       { name: "rewrite", form: "flag", means: "write the answers of now into the files" },
       {
         name: "break",
         form: "string",
         value: "WHAT",
-        means: "stop a story or one seed at `message KIND b→c`, `mark NAME`, `commit NODE key=KEY`, a story at a condition too",
+        means:
+          "stop a story or one seed at `message KIND b→c`, `mark NAME`, `commit NODE key=KEY`, a story at a condition too",
       },
       { name: "seed", form: "count", value: "N", means: "run this one seed" },
       { name: "seeds", form: "string", value: "N|A..B", means: "run the seeds 1 to N, or A to B" },
       { name: "area", form: "string", value: "AREA", default: "merge", means: "whose seeds" },
-      { name: "shrink", form: "flag", means: "leave out what --seed can do without and still break the same invariant" },
-      { name: "deeds", form: "string", value: "LIST", means: "run --seed with these of its deeds alone, as --shrink tells them" },
-      { name: "mutants", form: "flag", means: "plant each known mistake and hunt it with the area's seeds (source tree only)" },
-      { name: "nodes", form: "count", value: "N", means: "so many nodes in each seed; else it draws 3 or 5" },
-      { name: "events", form: "count", value: "N", means: "events of each seed before the faults stop" },
+      {
+        name: "shrink",
+        form: "flag",
+        means: "leave out what --seed can do without and still break the same invariant",
+      },
+      {
+        name: "deeds",
+        form: "string",
+        value: "LIST",
+        means: "run --seed with these of its deeds alone, as --shrink tells them",
+      },
+      {
+        name: "mutants",
+        form: "flag",
+        means: "plant each known mistake and hunt it with the area's seeds (source tree only)",
+      },
+      {
+        name: "nodes",
+        form: "count",
+        value: "N",
+        means: "so many nodes in each seed; else it draws 3 or 5",
+      },
+      {
+        name: "events",
+        form: "count",
+        value: "N",
+        means: "events of each seed before the faults stop",
+      },
     ],
     errors: ["DIFFERENCES", "VIOLATION", "PARSE", "NOT_FOUND", "BAD_OPTION"],
     examples: [
@@ -41,40 +72,92 @@ export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
       "cairn sim run fixtures/scenarios/sync/last-chunk.txt --break 'message sync.chunk b→c'",
     ],
     async run(ctx) {
-      const { seed, seeds, area, nodes, events, rewrite, mutants, break: stop, shrink: isShrunk, deeds } = ctx.options;
+      const {
+        seed,
+        seeds,
+        area,
+        nodes,
+        events,
+        rewrite,
+        mutants,
+        break: stop,
+        shrink: isShrunk,
+        deeds,
+      } = ctx.options;
       const files = ctx.args.file;
       const areas = await load();
       if (mutants) return hunt(ctx, areaNamed(files[0] ?? area, areas));
       if ([files.length > 0, seed !== undefined, seeds !== undefined].filter(Boolean).length !== 1)
-        throw new EngineError("USAGE", "sim run: want stories, or --seed, or --seeds, and only one of them");
+        throw new EngineError(
+          "USAGE",
+          "sim run: want stories, or --seed, or --seeds, and only one of them",
+        );
       const bounds = { nodeCount: nodes, eventsMax: events };
       if (nodes !== undefined) mustTakeNodes(areaNamed(area, areas), nodes);
       if (isShrunk || deeds !== undefined) {
-        if (seed === undefined || stop !== undefined || rewrite || (isShrunk && deeds !== undefined))
-          throw new EngineError("USAGE", "sim run: --shrink and --deeds want one --seed, and stand alone");
-        if (deeds === undefined) await unlessTold(shrink(ctx, { area: areaNamed(area, areas), seed, ...bounds }), ctx.signal);
+        if (
+          seed === undefined ||
+          stop !== undefined ||
+          rewrite ||
+          (isShrunk && deeds !== undefined)
+        )
+          throw new EngineError(
+            "USAGE",
+            "sim run: --shrink and --deeds want one --seed, and stand alone",
+          );
+        if (deeds === undefined)
+          await unlessTold(
+            shrink(ctx, { area: areaNamed(area, areas), seed, ...bounds }),
+            ctx.signal,
+          );
         else await playDeeds(ctx, { area: areaNamed(area, areas), seed, ...bounds, deeds });
       } else if (stop !== undefined) {
         const [file] = files;
         if (rewrite || seeds !== undefined || files.length > 1)
-          throw new EngineError("USAGE", "sim run --break: want one story or one --seed, and nothing is rewritten");
+          throw new EngineError(
+            "USAGE",
+            "sim run --break: want one story or one --seed, and nothing is rewritten",
+          );
         if (file !== undefined) await playToBreak(ctx, { areas, file, what: stop });
-        else await seedToStop(ctx, { area: areaNamed(area, areas), seed: seed ?? 0, bounds, what: stop });
+        else
+          await seedToStop(ctx, {
+            area: areaNamed(area, areas),
+            seed: seed ?? 0,
+            bounds,
+            what: stop,
+          });
       } else if (files.length > 0) {
-        for (const file of files) if (!(await runStory(ctx, { areas, file, rewrite }))) ctx.exitWith(8);
-      } else if (!(await runRange(ctx, { area: areaNamed(area, areas), bounds, seeds: seed === undefined ? (seeds ?? "") : `${seed}..${seed}` })))
+        for (const file of files)
+          if (!(await runStory(ctx, { areas, file, rewrite }))) ctx.exitWith(8);
+      } else if (
+        !(await runRange(ctx, {
+          area: areaNamed(area, areas),
+          bounds,
+          seeds: seed === undefined ? (seeds ?? "") : `${seed}..${seed}`,
+        }))
+      )
         ctx.exitWith(8);
     },
   });
 }
 
 function mustTakeNodes({ name, nodeCounts }: Area, count: number): void {
-  if (nodeCounts === undefined) throw new EngineError("BAD_OPTION", `--nodes ${count}: seeds of area ${name} draw their nodes and roles`);
+  if (nodeCounts === undefined)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--nodes ${count}: seeds of area ${name} draw their nodes and roles`,
+    );
   const { min, max } = nodeCounts;
-  if (count < min || count > max) throw new EngineError("BAD_OPTION", `--nodes ${count}: want ${min} to ${max} in area ${name}`);
+  if (count < min || count > max)
+    throw new EngineError("BAD_OPTION", `--nodes ${count}: want ${min} to ${max} in area ${name}`);
 }
 
-type Answering = { answer(value: object, text: string): Promise<void>; note(text: string): void; exitWith(status: number): void; readonly signal: AbortSignal };
+type Answering = {
+  answer(value: object, text: string): Promise<void>;
+  note(text: string): void;
+  exitWith(status: number): void;
+  readonly signal: AbortSignal;
+};
 
 /** Lets a signal in between two seeds. */
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
@@ -82,14 +165,25 @@ const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve)
 /** One line for each planted mistake: the first seed that sees it. */
 async function hunt(ctx: Answering, area: Area): Promise<void> {
   const { hasMutants } = await import("../../engine/base/mutant.ts");
-  const { huntMutant, isHuntedBy, MUTANT_SEEDS_MAX, parseMutants, printMutant } = await import("../../engine/sim/seeds/mutants.ts");
-  if (!hasMutants) throw new EngineError("USAGE", "sim run --mutants: a release has no planted mistakes; run `npm run sim -- --mutants` in a source tree");
-  const known = parseMutants(await readFile("fixtures/mutants.txt", "utf8")).filter(({ mutant }) => isHuntedBy(area, mutant));
+  const { huntMutant, isHuntedBy, MUTANT_SEEDS_MAX, parseMutants, printMutant } = await import(
+    "../../engine/sim/seeds/mutants.ts"
+  );
+  if (!hasMutants)
+    throw new EngineError(
+      "USAGE",
+      "sim run --mutants: a release has no planted mistakes; run `npm run sim -- --mutants` in a source tree",
+    );
+  const known = parseMutants(await readFile("fixtures/mutants.txt", "utf8")).filter(({ mutant }) =>
+    isHuntedBy(area, mutant),
+  );
   for (const { mutant } of known) {
     const found = await huntMutant(area, mutant, turn);
     if (found !== null) await ctx.answer(found, printMutant(found));
     else {
-      await ctx.answer({ mutant, seed: null, invariant: null }, `${mutant}: not seen within ${MUTANT_SEEDS_MAX} seeds`);
+      await ctx.answer(
+        { mutant, seed: null, invariant: null },
+        `${mutant}: not seen within ${MUTANT_SEEDS_MAX} seeds`,
+      );
       ctx.exitWith(8);
     }
   }
@@ -100,22 +194,38 @@ const readStory = (file: string): Promise<string> =>
     throw new EngineError("NOT_FOUND", `story ${file} cannot be read`, { cause });
   });
 
-async function playToBreak(ctx: Answering, { areas, file, what }: { areas: readonly Area[]; file: string; what: string }): Promise<void> {
+async function playToBreak(
+  ctx: Answering,
+  { areas, file, what }: { areas: readonly Area[]; file: string; what: string },
+): Promise<void> {
   const { runToBreak } = await import("../../engine/sim/story/script.ts");
   const transcript = runToBreak(await readStory(file), areas, what);
-  if (transcript === null) throw new EngineError("NOT_FOUND", `${file}: no run of it meets the break ${what}`);
-  await ctx.answer({ event: "break", file, break: what, transcript: transcript.trimEnd().split("\n") }, transcript);
+  if (transcript === null)
+    throw new EngineError("NOT_FOUND", `${file}: no run of it meets the break ${what}`);
+  await ctx.answer(
+    { event: "break", file, break: what, transcript: transcript.trimEnd().split("\n") },
+    transcript,
+  );
 }
 
-type SeedToStop = { readonly area: Area; readonly seed: number; readonly bounds: SeedBounds; readonly what: string };
+type SeedToStop = {
+  readonly area: Area;
+  readonly seed: number;
+  readonly bounds: SeedBounds;
+  readonly what: string;
+};
 
 async function seedToStop(ctx: Answering, { area, seed, bounds, what }: SeedToStop): Promise<void> {
   const { seedToBreak } = await import("../../engine/sim/seeds/seeds.ts");
   const stop = seedToBreak(area, seed, what, bounds);
-  if (stop === null) throw new EngineError("NOT_FOUND", `${area.name} seed ${seed} does not meet the break ${what}`);
+  if (stop === null)
+    throw new EngineError("NOT_FOUND", `${area.name} seed ${seed} does not meet the break ${what}`);
   const { at, nowMs, trace, queue } = stop;
   const head = `${area.name} seed ${seed}: break ${what} at event ${at}, ${nowMs} ms`;
-  await ctx.answer({ event: "break", area: area.name, seed, break: what, ...stop }, [...trace, head, ...queue].join("\n"));
+  await ctx.answer(
+    { event: "break", area: area.name, seed, break: what, ...stop },
+    [...trace, head, ...queue].join("\n"),
+  );
 }
 
 type SeedRun = SeedBounds & { readonly area: Area; readonly seed: number };
@@ -129,7 +239,8 @@ async function shrink(ctx: Answering, { area, ...wanted }: SeedRun): Promise<voi
     ctx.signal.throwIfAborted();
   };
   const shrunk = await shrinkSeed(area, wanted, between);
-  if (shrunk === null) throw new EngineError("NOT_FOUND", `${area.name} seed ${wanted.seed} breaks no invariant`);
+  if (shrunk === null)
+    throw new EngineError("NOT_FOUND", `${area.name} seed ${wanted.seed} breaks no invariant`);
   const { invariant, deedCount, deeds, at, tries } = shrunk;
   const reproduce = `${reproduceSeed(area, wanted.seed, wanted)} --deeds ${printDeeds(deeds)}`;
   const text = `seed ${wanted.seed}: ${invariant}\n  ${deeds.length} of ${deedCount} deeds are left after ${tries} tries; it breaks at event ${at.shrunk}, before at ${at.whole}\n  ${reproduce}`;
@@ -137,17 +248,26 @@ async function shrink(ctx: Answering, { area, ...wanted }: SeedRun): Promise<voi
   ctx.exitWith(8);
 }
 
-async function playDeeds(ctx: Answering, { area, deeds, ...wanted }: SeedRun & { readonly deeds: string }): Promise<void> {
+async function playDeeds(
+  ctx: Answering,
+  { area, deeds, ...wanted }: SeedRun & { readonly deeds: string },
+): Promise<void> {
   const { deedsToStop, parseDeeds } = await import("../../engine/sim/seeds/shrink.ts");
   const { seed } = wanted;
   const stop = deedsToStop(area, wanted, parseDeeds(deeds));
   if (stop === null) {
-    await ctx.answer({ event: "deeds", area: area.name, seed, violation: null }, `${area.name} seed ${seed} with deeds ${deeds}: no violation`);
+    await ctx.answer(
+      { event: "deeds", area: area.name, seed, violation: null },
+      `${area.name} seed ${seed} with deeds ${deeds}: no violation`,
+    );
     return;
   }
   const { violation, at, nowMs, trace, queue } = stop;
   const head = `${area.name} seed ${seed}: ${violation} at event ${at}, ${nowMs} ms`;
-  await ctx.answer({ event: "deeds", area: area.name, seed, ...stop }, [...trace, head, ...queue].join("\n"));
+  await ctx.answer(
+    { event: "deeds", area: area.name, seed, ...stop },
+    [...trace, head, ...queue].join("\n"),
+  );
   ctx.exitWith(8);
 }
 
@@ -155,22 +275,35 @@ async function playDeeds(ctx: Answering, { area, deeds, ...wanted }: SeedRun & {
 const STORY = /^(?:[ \t]*(?:#.*)?\r?\n)*[ \t]*world\b/;
 
 /** Whether all was as written, or is now. */
-async function runStory(ctx: Answering, { areas, file, rewrite }: { areas: readonly Area[]; file: string; rewrite: boolean }): Promise<boolean> {
+async function runStory(
+  ctx: Answering,
+  { areas, file, rewrite }: { areas: readonly Area[]; file: string; rewrite: boolean },
+): Promise<boolean> {
   const { checkScript } = await import("../../engine/sim/story/script.ts");
   const text = await readStory(file);
-  if (rewrite && !STORY.test(text)) throw new EngineError("USAGE", `${file} is no story, and is left as it is: one begins with \`world\``);
+  if (rewrite && !STORY.test(text))
+    throw new EngineError(
+      "USAGE",
+      `${file} is no story, and is left as it is: one begins with \`world\``,
+    );
   const { transcript, differences } = checkScript(file, text, areas);
   if (rewrite && transcript !== text) await writeNamedFile(file, transcript);
   const isSame = differences.length === 0;
   const outcome = isSame ? "same" : rewrite ? "rewritten" : "different";
-  await ctx.answer({ event: "story", file, outcome, differences }, [`${file}: ${outcome}`, ...differences].join("\n"));
+  await ctx.answer(
+    { event: "story", file, outcome, differences },
+    [`${file}: ${outcome}`, ...differences].join("\n"),
+  );
   return isSame || rewrite;
 }
 
 /** Progress is told after so many. */
 const TOLD_SEEDS = 25;
 
-async function runRange(ctx: Answering, { area, seeds, bounds }: { area: Area; seeds: string; bounds: SeedBounds }): Promise<boolean> {
+async function runRange(
+  ctx: Answering,
+  { area, seeds, bounds }: { area: Area; seeds: string; bounds: SeedBounds },
+): Promise<boolean> {
   const { parseSeeds, runSeeds } = await import("../../engine/sim/seeds/seeds.ts");
   const { runJobs, runsAlone, tellSeed } = await import("./jobs.ts");
   const startedMs = performance.now();
@@ -185,13 +318,30 @@ async function runRange(ctx: Answering, { area, seeds, bounds }: { area: Area; s
   };
   const report = runsAlone(range)
     ? await runSeeds(area, range, bounds, between)
-    : await unlessTold(runJobs(range, { area: area.name, bounds, signal: ctx.signal }, progress), ctx.signal);
+    : await unlessTold(
+        runJobs(range, { area: area.name, bounds, signal: ctx.signal }, progress),
+        ctx.signal,
+      );
   if (report === null) return true;
-  const eventsPerSecond = Math.round((report.events / Math.max(1, performance.now() - startedMs)) * 1_000);
+  const eventsPerSecond = Math.round(
+    (report.events / Math.max(1, performance.now() - startedMs)) * 1_000,
+  );
   const { violations, traceHash } = report;
-  const broken = violations.map(({ seed, invariant, at, reproduce }) => `seed ${seed}: ${invariant} (event ${at})\n  ${reproduce}`);
+  const broken = violations.map(
+    ({ seed, invariant, at, reproduce }) =>
+      `seed ${seed}: ${invariant} (event ${at})\n  ${reproduce}`,
+  );
   const summary = `${area.name}: ${report.seeds} seeds, ${report.events} events, ${eventsPerSecond}/s, ${violations.length} violations, trace ${traceHash}`;
-  const line = { event: "sim", area: area.name, seeds: report.seeds, events: report.events, eventsPerSecond, traceHash, violations, marks: report.marks };
+  const line = {
+    event: "sim",
+    area: area.name,
+    seeds: report.seeds,
+    events: report.events,
+    eventsPerSecond,
+    traceHash,
+    violations,
+    marks: report.marks,
+  };
   await ctx.answer(line, [summary, ...broken].join("\n"));
   return violations.length === 0;
 }

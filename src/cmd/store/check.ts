@@ -11,7 +11,15 @@ import { localKeys } from "../../engine/store/keys.ts";
 import { eachCopy } from "../cli/each-copy.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { describeKey } from "./key.ts";
-import { DATABASES, mustBeWhole, nodeFolders, type OpenDatabase, readOr, rowsOf, withDatabases } from "./open.ts";
+import {
+  DATABASES,
+  mustBeWhole,
+  nodeFolders,
+  type OpenDatabase,
+  readOr,
+  rowsOf,
+  withDatabases,
+} from "./open.ts";
 
 /** Damaged rows that are named; all are counted. */
 const DAMAGED_NAMED = 20;
@@ -31,22 +39,38 @@ export const storeCheck = command({
   name: "store check",
   finishesUnread: true,
   summary: "Read every row of every database and compare it with its checksum",
-  args: [{ name: "dir", optional: true, means: "a node's folder or name, or a cluster's folder; else every node of the cluster" }],
+  args: [
+    {
+      name: "dir",
+      optional: true,
+      means: "a node's folder or name, or a cluster's folder; else every node of the cluster",
+    },
+  ],
   options: [],
   errors: ["STORE_CORRUPT", "STORE_TRUNCATED", "NOT_FOUND", "UNKNOWN_NODE"],
   examples: ["cairn store check", "cairn store check ./cluster/b --json"],
   async run(ctx) {
     const { dir } = ctx.args;
-    if (process.env[JOB] !== undefined && dir !== undefined) return checkFolder(dir, (told) => ctx.answer(told, ""));
+    if (process.env[JOB] !== undefined && dir !== undefined)
+      return checkFolder(dir, (told) => ctx.answer(told, ""));
     await eachCopy(ctx, await nodeFolders(dir, ctx), (each) => checkApart(ctx, each));
   },
 });
 
 /** Answers for each database. Returns early where it is told to stop. */
-export async function checkApart(ctx: Pick<Context, "answer" | "note" | "signal">, dir: string): Promise<void> {
+export async function checkApart(
+  ctx: Pick<Context, "answer" | "note" | "signal">,
+  dir: string,
+): Promise<void> {
   const { signal } = ctx;
   const env = { ...selfEnvironment(), [JOB]: "1" };
-  const child = Bun.spawn(selfCommand("store", "check", dir, "--json"), { stdin: "ignore", stdout: "pipe", stderr: "ignore", env, signal });
+  const child = Bun.spawn(selfCommand("store", "check", dir, "--json"), {
+    stdin: "ignore",
+    stdout: "pipe",
+    stderr: "ignore",
+    env,
+    signal,
+  });
   let reads = "";
   for await (const line of createInterface({ input: Readable.fromWeb(child.stdout) })) {
     const told = JSON.parse(line) as Told;
@@ -57,7 +81,10 @@ export async function checkApart(ctx: Pick<Context, "answer" | "note" | "signal"
   }
   await child.exited;
   if (child.signalCode !== null && !signal.aborted)
-    throw new EngineError("STORE_CORRUPT", `${dir}${reads}: a process that reads it ends by ${child.signalCode}, so a page is damaged`);
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `${dir}${reads}: a process that reads it ends by ${child.signalCode}, so a page is damaged`,
+    );
 }
 
 async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Promise<void> {
@@ -71,23 +98,46 @@ async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Pr
       damagedCount += damaged;
       first ??= errors[0] ?? null;
       const value = { ok: damaged === 0, dir, db, rows, bytes };
-      if (damaged === 0) await tell({ value, text: `${dir} ${db}: ${rows} rows, ${bytes} bytes, every checksum right` });
-      else await tell({ value: { ...value, damaged, errors: errors.map(({ message }) => message) }, text: damageText(dir, db, { rows, damaged, errors }) });
+      if (damaged === 0)
+        await tell({
+          value,
+          text: `${dir} ${db}: ${rows} rows, ${bytes} bytes, every checksum right`,
+        });
+      else
+        await tell({
+          value: { ...value, damaged, errors: errors.map(({ message }) => message) },
+          text: damageText(dir, db, { rows, damaged, errors }),
+        });
     }
     const local = databases.find(({ db }) => db === "local");
     if (local?.snapshot.peek(localKeys.synchronizing()) !== undefined)
-      await tell({ note: `${dir}: the copy of another node's store is not finished here, and \`replicated\` is no whole store before it is` });
+      await tell({
+        note: `${dir}: the copy of another node's store is not finished here, and \`replicated\` is no whole store before it is`,
+      });
     mustBeWhole(dir, databases);
     if (first !== null)
-      throw damagedCount === 1 ? first : new EngineError("STORE_CORRUPT", `${dir}: ${damagedCount} rows are damaged, the first: ${first.message}`);
+      throw damagedCount === 1
+        ? first
+        : new EngineError(
+            "STORE_CORRUPT",
+            `${dir}: ${damagedCount} rows are damaged, the first: ${first.message}`,
+          );
   });
 }
 
-type Checked = { readonly rows: number; readonly damaged: number /** The first of them. */; readonly errors: readonly EngineError[] };
+type Checked = {
+  readonly rows: number;
+  readonly damaged: number /** The first of them. */;
+  readonly errors: readonly EngineError[];
+};
 
 function damageText(dir: string, db: string, { rows, damaged, errors }: Checked): string {
   const more = damaged > errors.length ? [`  and ${damaged - errors.length} more`] : [];
-  return [`${dir} ${db}: ${damaged} of ${rows} rows damaged`, ...errors.map(({ message }) => `  ${message}`), ...more].join("\n");
+  return [
+    `${dir} ${db}: ${damaged} of ${rows} rows damaged`,
+    ...errors.map(({ message }) => `  ${message}`),
+    ...more,
+  ].join("\n");
 }
 
 /**
@@ -110,14 +160,26 @@ function checkDatabase(database: OpenDatabase): Checked & { readonly bytes: numb
   };
   for (const [key, value] of rowsOf(database, {}, { onDamaged })) {
     if (compareBytes(last, key) >= 0)
-      throw new EngineError("STORE_CORRUPT", `${file}: key ${describeKey(db, key)} of ${db} comes behind ${describeKey(db, last)}`);
+      throw new EngineError(
+        "STORE_CORRUPT",
+        `${file}: key ${describeKey(db, key)} of ${db} comes behind ${describeKey(db, last)}`,
+      );
     last = key;
     rows++;
     bytes += key.length + value.length;
     if (readOr(file, () => snapshot.peek(key)) === undefined)
-      damage(new EngineError("STORE_CORRUPT", `${file}: key ${describeKey(db, key)} of ${db} is there, and is not found where it is looked up`));
+      damage(
+        new EngineError(
+          "STORE_CORRUPT",
+          `${file}: key ${describeKey(db, key)} of ${db} is there, and is not found where it is looked up`,
+        ),
+      );
   }
   const count = readOr(file, database.keyCount);
-  if (count !== rows && database.isUnchanged()) throw new EngineError("STORE_CORRUPT", `${file}: ${rows} rows of ${db} can be read, ${count} are there`);
+  if (count !== rows && database.isUnchanged())
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `${file}: ${rows} rows of ${db} can be read, ${count} are there`,
+    );
   return { rows, bytes, damaged, errors };
 }

@@ -19,7 +19,12 @@ import { DATABASES, type Database, databaseNamed, nodeFolder, withDatabase } fro
 import { LIST_COUNT, prefixOption, rangeOf } from "./range.ts";
 import { folderSide, type Side, type SideRow } from "./side.ts";
 
-type Difference = { readonly kind: "only-in-a" | "only-in-b" | "changed"; readonly key: Uint8Array; readonly a: SideRow | null; readonly b: SideRow | null };
+type Difference = {
+  readonly kind: "only-in-a" | "only-in-b" | "changed";
+  readonly key: Uint8Array;
+  readonly a: SideRow | null;
+  readonly b: SideRow | null;
+};
 
 const sideMeans = "a node's folder, its name in the cluster, or http://HOST:PORT of its admin port";
 
@@ -32,24 +37,52 @@ export const storeDiff = command({
     { name: "b", means: "another" },
   ],
   options: [
-    { name: "db", form: DATABASES, value: "DB", default: "replicated", means: "which database; only `replicated` is to be equal on all nodes" },
+    {
+      name: "db",
+      form: DATABASES,
+      value: "DB",
+      default: "replicated",
+      means: "which database; only `replicated` is to be equal on all nodes",
+    },
     prefixOption,
-    { name: "limit", form: "count", value: "N", default: LIST_COUNT, means: "list at most so many; all are counted" },
+    {
+      name: "limit",
+      form: "count",
+      value: "N",
+      default: LIST_COUNT,
+      means: "list at most so many; all are counted",
+    },
     { name: "values", form: "flag", means: "show both values, as hex" },
     liveOption,
     {
       name: "at",
       form: "count",
       value: "V",
-      means: "wait until both have version V, and compare at one version from V on; nodes that are named are asked live",
+      means:
+        "wait until both have version V, and compare at one version from V on; nodes that are named are asked live",
     },
   ],
-  errors: ["DIFFERENCES", "STORE_CORRUPT", "STORE_TRUNCATED", "SYNC_TRIMMED", "NOT_FOUND", "UNKNOWN_NODE", "NOT_READY", "UNAVAILABLE", "TIMEOUT"],
-  examples: ["cairn store diff a b", "cairn store diff ./cluster/a ./restored/a --db log --values", "cairn store diff a c --at 120"],
+  errors: [
+    "DIFFERENCES",
+    "STORE_CORRUPT",
+    "STORE_TRUNCATED",
+    "SYNC_TRIMMED",
+    "NOT_FOUND",
+    "UNKNOWN_NODE",
+    "NOT_READY",
+    "UNAVAILABLE",
+    "TIMEOUT",
+  ],
+  examples: [
+    "cairn store diff a b",
+    "cairn store diff ./cluster/a ./restored/a --db log --values",
+    "cairn store diff a c --at 120",
+  ],
   async run(ctx) {
     const { limit, values, live, at } = ctx.options;
     const db = databaseNamed(ctx.options.db);
-    if (at !== undefined && db !== "replicated") throw new EngineError("USAGE", `--at: ${db} has no versions`);
+    if (at !== undefined && db !== "replicated")
+      throw new EngineError("USAGE", `--at: ${db} has no versions`);
     const asked: Asked = {
       cluster: ctx.cluster,
       timeoutMs: ctx.timeoutMs,
@@ -67,11 +100,16 @@ export const storeDiff = command({
       const tell = longWork(ctx.note);
       for await (const each of differences(a, b, common, found, tell)) {
         if (found.count++ >= limit) continue;
-        await ctx.answer(differenceRow(db, each, values), differenceText(db, each, { a, b, hasValues: values }));
+        await ctx.answer(
+          differenceRow(db, each, values),
+          differenceText(db, each, { a, b, hasValues: values }),
+        );
       }
-      if (found.count > limit) ctx.note(`${found.count - limit} more are not listed: --limit is ${limit}`);
+      if (found.count > limit)
+        ctx.note(`${found.count - limit} more are not listed: --limit is ${limit}`);
       const where = common === null ? "" : ` at version ${common.version}`;
-      if (found.left > 0) ctx.note(`${found.left} keys were written behind it and are not compared`);
+      if (found.left > 0)
+        ctx.note(`${found.left} keys were written behind it and are not compared`);
       if (found.count > 0)
         throw new EngineError(
           "DIFFERENCES",
@@ -88,7 +126,10 @@ export const storeDiff = command({
 /** Of two stores that clients write to, one is always further. */
 function behindText(a: Side, b: Side): string {
   if (a.last === null || b.last === null || a.last === b.last) return "";
-  const how = a.folder !== null || b.folder !== null ? "" : `, and \`--at ${Math.min(a.last, b.last)}\` compares what both have`;
+  const how =
+    a.folder !== null || b.folder !== null
+      ? ""
+      : `, and \`--at ${Math.min(a.last, b.last)}\` compares what both have`;
   return `: they stand at versions ${a.last} and ${b.last}${how}`;
 }
 
@@ -103,7 +144,12 @@ type Asked = Pick<AnyContext, "cluster" | "timeoutMs"> & {
   readonly isAtOne: boolean;
 };
 
-function withSides(given: { readonly a: string; readonly b: string }, asked: Asked, note: Note, work: (a: Side, b: Side) => Promise<void>): Promise<void> {
+function withSides(
+  given: { readonly a: string; readonly b: string },
+  asked: Asked,
+  note: Note,
+  work: (a: Side, b: Side) => Promise<void>,
+): Promise<void> {
   return withSide(given.a, asked, (a) =>
     withSide(given.b, asked, async (b) => {
       const version = asked.isAtOne ? Math.max(a.last ?? 0, b.last ?? 0) : 0;
@@ -117,7 +163,11 @@ function withSides(given: { readonly a: string; readonly b: string }, asked: Ask
   );
 }
 
-async function withSide(given: string, asked: Asked, work: (side: Side) => Promise<void>): Promise<void> {
+async function withSide(
+  given: string,
+  asked: Asked,
+  work: (side: Side) => Promise<void>,
+): Promise<void> {
   const node = await namedLive(given, asked);
   if (node !== null) {
     mustBeReplicated(asked.db, given);
@@ -136,7 +186,13 @@ async function withSide(given: string, asked: Asked, work: (side: Side) => Promi
 
 type Note = AnyContext["note"];
 /** The node does not come to that version, has trimmed those between, or has no room for them: what it showed before still holds. */
-const NOT_BROUGHT: readonly string[] = ["NOT_READY", "TIMEOUT", "SYNC_TRIMMED", "USAGE", "LOG_BUSY"];
+const NOT_BROUGHT: readonly string[] = [
+  "NOT_READY",
+  "TIMEOUT",
+  "SYNC_TRIMMED",
+  "USAGE",
+  "LOG_BUSY",
+];
 
 /** In the place of a side that is behind this version, where it can come to it. */
 async function brought(side: Side, version: number, note: Note): Promise<Side> {
@@ -156,12 +212,17 @@ type Common = { readonly version: number; has(key: Uint8Array): boolean };
 
 /** The newest version that both sides show, and which keys the further one changed behind it. */
 async function commonOf(a: Side, b: Side, at: number): Promise<Common> {
-  for (const { name, last } of [a, b]) if ((last ?? 0) < at) throw new EngineError("NOT_READY", `version ${at} is asked for, ${name} ends at ${last}`);
+  for (const { name, last } of [a, b])
+    if ((last ?? 0) < at)
+      throw new EngineError("NOT_READY", `version ${at} is asked for, ${name} ends at ${last}`);
   const version = Math.min(a.last ?? 0, b.last ?? 0);
-  const sets = await Promise.all([a, b].map((side) => (side.last === version ? NOTHING : side.touchedBehind(version))));
+  const sets = await Promise.all(
+    [a, b].map((side) => (side.last === version ? NOTHING : side.touchedBehind(version))),
+  );
   const keys = new Set(sets.flatMap(({ keys }) => keys.map(toHex)));
   const ranges = sets.flatMap((set) => set.ranges);
-  const isWithin = (key: Uint8Array): boolean => ranges.some(([from, to]) => compareBytes(from, key) <= 0 && compareBytes(key, to) < 0);
+  const isWithin = (key: Uint8Array): boolean =>
+    ranges.some(([from, to]) => compareBytes(from, key) <= 0 && compareBytes(key, to) < 0);
   return { version, has: (key) => keys.has(toHex(key)) || isWithin(key) };
 }
 
@@ -178,7 +239,13 @@ const TOLD_ROWS = 4_096;
 type Seen = { left: number; rows: number; a: number; b: number };
 
 /** An ordered walk over the rows of both sides that can differ, in constant memory. */
-async function* differences(a: Side, b: Side, common: Common | null, seen: Seen, tell: Tell): AsyncGenerator<Difference> {
+async function* differences(
+  a: Side,
+  b: Side,
+  common: Common | null,
+  seen: Seen,
+  tell: Tell,
+): AsyncGenerator<Difference> {
   const heard = (): void => tell(() => `${seen.rows} rows compared`);
   const passed = (rowCount: number): void => {
     seen.rows += rowCount;
@@ -199,7 +266,13 @@ async function* differences(a: Side, b: Side, common: Common | null, seen: Seen,
 
 type Rows = Iterable<SideRow> | AsyncIterable<SideRow>;
 
-async function* sideBySide(a: Rows, b: Rows, common: Common | null, seen: Seen, heard: () => void): AsyncGenerator<Difference> {
+async function* sideBySide(
+  a: Rows,
+  b: Rows,
+  common: Common | null,
+  seen: Seen,
+  heard: () => void,
+): AsyncGenerator<Difference> {
   const [left, right] = [iteratorOf(a), iteratorOf(b)];
   try {
     let x = await next(left);
@@ -210,7 +283,8 @@ async function* sideBySide(a: Rows, b: Rows, common: Common | null, seen: Seen, 
       const [onlyA, onlyB] = [order <= 0 ? x : null, order >= 0 ? y : null];
       const key = (onlyA ?? onlyB)?.key ?? new Uint8Array(0);
       if (common?.has(key) === true) seen.left++;
-      else if (onlyA === null || onlyB === null) yield { kind: onlyA === null ? "only-in-b" : "only-in-a", key, a: onlyA, b: onlyB };
+      else if (onlyA === null || onlyB === null)
+        yield { kind: onlyA === null ? "only-in-b" : "only-in-a", key, a: onlyA, b: onlyB };
       else if (!isSame(onlyA, onlyB)) yield { kind: "changed", key, a: onlyA, b: onlyB };
       if (onlyA !== null) {
         seen.a++;
@@ -228,8 +302,16 @@ async function* sideBySide(a: Rows, b: Rows, common: Common | null, seen: Seen, 
 }
 
 /** Both trees top down. Their sides read every row for that, each where it lies. */
-async function unequalNodes(a: Side, b: Side, seen: Seen, tell: Tell): Promise<readonly [NodeSet, NodeSet]> {
-  const look = setInterval(() => tell(() => `rows read: ${a.readCount()} of ${a.name}, ${b.readCount()} of ${b.name}`), LOOK_MS);
+async function unequalNodes(
+  a: Side,
+  b: Side,
+  seen: Seen,
+  tell: Tell,
+): Promise<readonly [NodeSet, NodeSet]> {
+  const look = setInterval(
+    () => tell(() => `rows read: ${a.readCount()} of ${a.name}, ${b.readCount()} of ${b.name}`),
+    LOOK_MS,
+  );
   try {
     const nodes = await differingNodes(a, b);
     seen.rows = Math.max(a.readCount(), b.readCount());
@@ -240,7 +322,8 @@ async function unequalNodes(a: Side, b: Side, seen: Seen, tell: Tell): Promise<r
 }
 
 type RowIterator = Iterator<SideRow> | AsyncIterator<SideRow>;
-const iteratorOf = (rows: Rows): RowIterator => (Symbol.iterator in rows ? rows[Symbol.iterator]() : rows[Symbol.asyncIterator]());
+const iteratorOf = (rows: Rows): RowIterator =>
+  Symbol.iterator in rows ? rows[Symbol.iterator]() : rows[Symbol.asyncIterator]();
 
 async function next(rows: RowIterator): Promise<SideRow | null> {
   const { done, value } = await rows.next();
@@ -250,23 +333,47 @@ async function next(rows: RowIterator): Promise<SideRow | null> {
 /** Equal version and checksum are equal bytes; where the bytes are here they are compared too, so that a crafted checksum hides nothing. */
 function isSame(a: SideRow, b: SideRow): boolean {
   if (a.stored !== null && b.stored !== null) return equalBytes(a.stored, b.stored);
-  return a.wroteAt === b.wroteAt && a.valueBytes === b.valueBytes && equalBytes(a.checksum, b.checksum);
+  return (
+    a.wroteAt === b.wroteAt && a.valueBytes === b.valueBytes && equalBytes(a.checksum, b.checksum)
+  );
 }
 
 // ------------------------------------------------------------------ what is shown
 
 function differenceRow(db: string, { kind, key, a, b }: Difference, hasValues: boolean): object {
   const side = (row: SideRow | null): object | null =>
-    row === null ? null : { valueBytes: row.valueBytes, wroteAt: row.wroteAt, ...(hasValues && row.value !== null ? { value: toHex(row.value) } : {}) };
+    row === null
+      ? null
+      : {
+          valueBytes: row.valueBytes,
+          wroteAt: row.wroteAt,
+          ...(hasValues && row.value !== null ? { value: toHex(row.value) } : {}),
+        };
   return { db, kind, key: describeKey(db, key), ...keyOwner(db, key), a: side(a), b: side(b) };
 }
 
 type Shown = { readonly a: Side; readonly b: Side; readonly hasValues: boolean };
 
 /** By the names that were given: a node may be called a, and be the second. */
-function differenceText(db: string, { kind, key, ...rows }: Difference, { a, b, hasValues }: Shown): string {
+function differenceText(
+  db: string,
+  { kind, key, ...rows }: Difference,
+  { a, b, hasValues }: Shown,
+): string {
   const side = ({ name }: Side, row: SideRow | null): string[] =>
-    row === null ? [] : [`  ${name}: ${row.valueBytes} bytes, written at ${row.wroteAt}${hasValues && row.value !== null ? `, ${toHex(row.value)}` : ""}`];
-  const where = { "only-in-a": `only in ${a.name}:`, "only-in-b": `only in ${b.name}:`, changed: "changed" }[kind];
-  return [`${where} ${describeKey(db, key)} (${keyOwner(db, key).owner})`, ...side(a, rows.a), ...side(b, rows.b)].join("\n");
+    row === null
+      ? []
+      : [
+          `  ${name}: ${row.valueBytes} bytes, written at ${row.wroteAt}${hasValues && row.value !== null ? `, ${toHex(row.value)}` : ""}`,
+        ];
+  const where = {
+    "only-in-a": `only in ${a.name}:`,
+    "only-in-b": `only in ${b.name}:`,
+    changed: "changed",
+  }[kind];
+  return [
+    `${where} ${describeKey(db, key)} (${keyOwner(db, key).owner})`,
+    ...side(a, rows.a),
+    ...side(b, rows.b),
+  ].join("\n");
 }

@@ -25,7 +25,10 @@ export function describeKey(db: string, key: Uint8Array): string {
 export function parseKey(db: string, text: string): Uint8Array {
   const key = parseHex(text) ?? (db === "log" ? parseLogKey(text) : parseText(text));
   if (key === null || key.length === 0)
-    throw new EngineError("USAGE", `key ${JSON.stringify(text)}: want it as \`store ls ${db}\` writes it, or 0x and an even number of hex digits`);
+    throw new EngineError(
+      "USAGE",
+      `key ${JSON.stringify(text)}: want it as \`store ls ${db}\` writes it, or 0x and an even number of hex digits`,
+    );
   return key;
 }
 
@@ -61,7 +64,10 @@ function parseHexTail(text: string): Uint8Array | null {
 // ------------------------------------------------------------------ rows of a log
 
 const nameOf = (tag: number): string | null => {
-  const { owner, what } = keyOwner("log", concatBytes(new Uint8Array(LOG_ID_BYTES), Uint8Array.of(tag)));
+  const { owner, what } = keyOwner(
+    "log",
+    concatBytes(new Uint8Array(LOG_ID_BYTES), Uint8Array.of(tag)),
+  );
   return owner === "unknown" ? null : what.replaceAll(" ", "-");
 };
 
@@ -80,14 +86,16 @@ function describeLogKey(key: Uint8Array): string | null {
 function describeRest(name: string, rest: Uint8Array): string {
   const text = String.fromCharCode(...rest);
   if (rest.length === 0) return "";
-  if (NAMED.includes(name)) return PRINTABLE.test(text) && parseHex(text) === null ? text : hexText(rest);
+  if (NAMED.includes(name))
+    return PRINTABLE.test(text) && parseHex(text) === null ? text : hexText(rest);
   const numbers = HASHED.includes(name) ? null : numbersOf(name, rest);
   return numbers === null ? hexText(rest) : numbers.join("/");
 }
 
 /** A number; a tile's level and number; a bundle's number and the part of it that the row is. */
 function numbersOf(name: string, rest: Uint8Array): number[] | null {
-  if (name === TILE) return rest.length === 1 + NUMBER_BYTES ? whole([rest[0], readU64be(rest, 1)]) : null;
+  if (name === TILE)
+    return rest.length === 1 + NUMBER_BYTES ? whole([rest[0], readU64be(rest, 1)]) : null;
   if (rest.length === NUMBER_BYTES) return whole([readU64be(rest)]);
   return rest.length === NUMBER_BYTES + 1 ? whole([readU64be(rest), rest[NUMBER_BYTES]]) : null;
 }
@@ -98,11 +106,14 @@ function whole(numbers: readonly (number | null | undefined)[]): number[] | null
 }
 
 function parseLogKey(text: string): Uint8Array | null {
-  const [, idText, name = "", restText = ""] = /^([0-9a-f]{16})\/([a-z-]+)(?:\/(.+))?$/s.exec(text) ?? [];
+  const [, idText, name = "", restText = ""] =
+    /^([0-9a-f]{16})\/([a-z-]+)(?:\/(.+))?$/s.exec(text) ?? [];
   const id = idText === undefined ? null : fromHex(idText);
   const tag = tagOf(name);
   const rest = parseRest(name, restText);
-  return id === null || tag === null || rest === null ? null : concatBytes(id, Uint8Array.of(tag), rest);
+  return id === null || tag === null || rest === null
+    ? null
+    : concatBytes(id, Uint8Array.of(tag), rest);
 }
 
 function parseRest(name: string, text: string): Uint8Array | null {
@@ -115,13 +126,18 @@ function parseRest(name: string, text: string): Uint8Array | null {
   if (second === undefined) return name === TILE ? null : u64be(first);
   const [byte, number] = name === TILE ? [first, second] : [second, first];
   if (byte > 255) return null;
-  return name === TILE ? concatBytes(Uint8Array.of(byte), u64be(number)) : concatBytes(u64be(number), Uint8Array.of(byte));
+  return name === TILE
+    ? concatBytes(Uint8Array.of(byte), u64be(number))
+    : concatBytes(u64be(number), Uint8Array.of(byte));
 }
 
 // ------------------------------------------------------------------ prefixes
 
 /** All keys that begin with these bytes, as `[from, to)`; no end where every byte is 0xff. */
-export function prefixRange(prefix: Uint8Array): { readonly from?: Uint8Array; readonly to?: Uint8Array } {
+export function prefixRange(prefix: Uint8Array): {
+  readonly from?: Uint8Array;
+  readonly to?: Uint8Array;
+} {
   if (prefix.length === 0) return {};
   const last = prefix.findLastIndex((byte) => byte !== 0xff);
   if (last < 0) return { from: prefix };

@@ -6,7 +6,14 @@
 import { fromHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { TOUCHED_PATH, type Touched } from "../../engine/gateway/store-rows.ts";
-import { ASKED_NODES_MAX, DIGEST_PATH, DIGESTS_PATH, nodesText, ROWS_PATH, TREE_PATH } from "../../engine/gateway/store-trees.ts";
+import {
+  ASKED_NODES_MAX,
+  DIGEST_PATH,
+  DIGESTS_PATH,
+  nodesText,
+  ROWS_PATH,
+  TREE_PATH,
+} from "../../engine/gateway/store-trees.ts";
 import { DIGEST_BYTES } from "../../engine/store/digest.ts";
 import type { DigestSet, NodeSet } from "../../engine/store/digest-levels.ts";
 import type { OptionSpec } from "../cli/spec.ts";
@@ -46,7 +53,8 @@ export async function namedLive(
 }
 
 export function mustBeReplicated(db: string, given: string): void {
-  if (db !== "replicated") throw new EngineError("USAGE", `${given} is asked live: only \`replicated\` can be, not ${db}`);
+  if (db !== "replicated")
+    throw new EngineError("USAGE", `${given} is asked live: only \`replicated\` can be, not ${db}`);
 }
 
 export type LiveOptions = SideOptions & {
@@ -58,14 +66,23 @@ export type LiveOptions = SideOptions & {
 export async function liveSide(node: ClientNode, options: LiveOptions, of?: string): Promise<Side> {
   const { bounds, hasValues, seed, at, timeoutMs } = options;
   const tree = crypto.getRandomValues(new Uint8Array(8)).toHex();
-  const query = new URLSearchParams({ tree, seed: String(seed), at: String(at), wait: String(Math.ceil(Math.max(timeoutMs - ANSWER_MS, timeoutMs / 2))) });
+  const query = new URLSearchParams({
+    tree,
+    seed: String(seed),
+    at: String(at),
+    wait: String(Math.ceil(Math.max(timeoutMs - ANSWER_MS, timeoutMs / 2))),
+  });
   if (of !== undefined) query.set("of", of);
   for (const bound of ["from", "to"] as const) {
     const key = bounds[bound];
     if (key !== undefined) query.set(bound, key.toHex());
   }
   const isOver = new AbortController();
-  const lines = streamLines(node, { path: `${TREE_PATH}?${query}`, timeoutMs, signal: isOver.signal });
+  const lines = streamLines(node, {
+    path: `${TREE_PATH}?${query}`,
+    timeoutMs,
+    signal: isOver.signal,
+  });
   const last = await lastOf(node, lines);
   const root = Promise.withResolvers<DigestSet>();
   root.promise.catch(() => {}); // whoever waits for it hears it; the other side may have failed before
@@ -82,7 +99,14 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
     const found: { nodes: number[]; digests: string[] } = { nodes: [], digests: [] };
     for (let from = 0; from < nodes.length; from += ASKED_NODES_MAX) {
       const asked = nodesText({ level, nodes: nodes.slice(from, from + ASKED_NODES_MAX) });
-      const said = digestsOf(node, await askNode(node, `${DIGESTS_PATH}?tree=${tree}&level=${level}&nodes=${asked}`, timeoutMs));
+      const said = digestsOf(
+        node,
+        await askNode(
+          node,
+          `${DIGESTS_PATH}?tree=${tree}&level=${level}&nodes=${asked}`,
+          timeoutMs,
+        ),
+      );
       for (const each of said.nodes) found.nodes.push(each);
       for (const each of said.digests) found.digests.push(each);
     }
@@ -91,7 +115,11 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
   async function* rows({ level, nodes: wanted }: NodeSet): AsyncGenerator<SideRow> {
     for (let from = 0; from < wanted.length; from += ASKED_NODES_MAX) {
       const asked = nodesText({ level, nodes: wanted.slice(from, from + ASKED_NODES_MAX) });
-      yield* rowsOf(node, `${ROWS_PATH}?tree=${tree}&level=${level}&nodes=${asked}&values=${hasValues ? 1 : 0}`, timeoutMs);
+      yield* rowsOf(
+        node,
+        `${ROWS_PATH}?tree=${tree}&level=${level}&nodes=${asked}&values=${hasValues ? 1 : 0}`,
+        timeoutMs,
+      );
     }
   }
   return {
@@ -109,10 +137,14 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
 }
 
 /** One digest of all rows, as `digestSnapshot` makes it, and the version that they show. */
-export async function liveDigest(node: ClientNode, timeoutMs: number): Promise<{ readonly version: number; readonly digest: string }> {
+export async function liveDigest(
+  node: ClientNode,
+  timeoutMs: number,
+): Promise<{ readonly version: number; readonly digest: string }> {
   const lines = streamLines(node, { path: DIGEST_PATH, timeoutMs, signal: NEVER });
   const version = await lastOf(node, lines);
-  for await (const { digest } of lines) if (typeof digest === "string" && fromHex(digest) !== null) return { version, digest };
+  for await (const { digest } of lines)
+    if (typeof digest === "string" && fromHex(digest) !== null) return { version, digest };
   throw brokenOff(node);
 }
 
@@ -126,13 +158,17 @@ async function* rowsOf(node: ClientNode, path: string, timeoutMs: number): Async
   throw brokenOff(node);
 }
 
-const brokenOff = (node: ClientNode): EngineError => new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: the answer broke off`);
-const noSuch = (node: ClientNode, what: string): EngineError => new EngineError("FRAME_CORRUPT", `${node.id} at ${node.admin}: ${what}`);
+const brokenOff = (node: ClientNode): EngineError =>
+  new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: the answer broke off`);
+const noSuch = (node: ClientNode, what: string): EngineError =>
+  new EngineError("FRAME_CORRUPT", `${node.id} at ${node.admin}: ${what}`);
 
 /** The first line tells which versions the snapshot holds. */
 async function lastOf(node: ClientNode, lines: AsyncGenerator<Fields>): Promise<number> {
   const { value, done } = await lines.next().catch((cause: unknown) => {
-    throw cause instanceof EngineError && cause.code === "NOT_READY" ? new EngineError(cause.code, `${node.id}: ${cause.message}`, { cause }) : cause;
+    throw cause instanceof EngineError && cause.code === "NOT_READY"
+      ? new EngineError(cause.code, `${node.id}: ${cause.message}`, { cause })
+      : cause;
   });
   const last = done === true ? Number.NaN : Number(value["last"]);
   if (!Number.isSafeInteger(last)) throw brokenOff(node);
@@ -145,10 +181,16 @@ function digestsOf(node: ClientNode, { level, nodes, digests }: Fields): DigestS
     .filter(Boolean)
     .flatMap((part) => {
       const [from = Number.NaN, to = from] = part.split("-").map(Number);
-      return to - from < String(digests).length ? Array.from({ length: to - from + 1 }, (_, at) => from + at) : [];
+      return to - from < String(digests).length
+        ? Array.from({ length: to - from + 1 }, (_, at) => from + at)
+        : [];
     });
   const all = String(digests).match(new RegExp(`[0-9a-f]{${DIGEST_CHARS}}`, "g")) ?? [];
-  if (!Number.isSafeInteger(level) || all.length !== numbers.length || all.length * DIGEST_CHARS !== String(digests).length)
+  if (
+    !Number.isSafeInteger(level) ||
+    all.length !== numbers.length ||
+    all.length * DIGEST_CHARS !== String(digests).length
+  )
     throw noSuch(node, "a list that is none of digests");
   return { level: Number(level), nodes: numbers, digests: all };
 }
@@ -156,17 +198,45 @@ function digestsOf(node: ClientNode, { level, nodes, digests }: Fields): DigestS
 function rowOf(node: ClientNode, { key, wroteAt, checksum, bytes, value }: Fields): SideRow {
   const [keyBytes, sum] = [fromHex(String(key)), fromHex(String(checksum))];
   const shown = value === undefined ? null : fromHex(String(value));
-  if (keyBytes === null || sum === null || !Number.isSafeInteger(wroteAt) || !Number.isSafeInteger(bytes)) throw noSuch(node, "a line that is no row");
-  return { key: keyBytes, wroteAt: Number(wroteAt), checksum: sum, valueBytes: Number(bytes), stored: null, value: shown };
+  if (
+    keyBytes === null ||
+    sum === null ||
+    !Number.isSafeInteger(wroteAt) ||
+    !Number.isSafeInteger(bytes)
+  )
+    throw noSuch(node, "a line that is no row");
+  return {
+    key: keyBytes,
+    wroteAt: Number(wroteAt),
+    checksum: sum,
+    valueBytes: Number(bytes),
+    stored: null,
+    value: shown,
+  };
 }
 
-async function askTouched(node: ClientNode, after: number, upTo: number, timeoutMs: number): Promise<Touched> {
-  const { keys, ranges } = await askNode(node, `${TOUCHED_PATH}?after=${after}&upTo=${upTo}`, timeoutMs, TOUCHED_BYTES_MAX);
+async function askTouched(
+  node: ClientNode,
+  after: number,
+  upTo: number,
+  timeoutMs: number,
+): Promise<Touched> {
+  const { keys, ranges } = await askNode(
+    node,
+    `${TOUCHED_PATH}?after=${after}&upTo=${upTo}`,
+    timeoutMs,
+    TOUCHED_BYTES_MAX,
+  );
   const bytesOf = (text: unknown): Uint8Array => {
     const key = fromHex(String(text));
     if (key === null) throw noSuch(node, `${JSON.stringify(text)} is no key`);
     return key;
   };
   if (!Array.isArray(keys) || !Array.isArray(ranges)) throw noSuch(node, "no list of keys");
-  return { keys: keys.map(bytesOf), ranges: ranges.map((range: readonly unknown[]) => [bytesOf(range[0]), bytesOf(range[1])] as const) };
+  return {
+    keys: keys.map(bytesOf),
+    ranges: ranges.map(
+      (range: readonly unknown[]) => [bytesOf(range[0]), bytesOf(range[1])] as const,
+    ),
+  };
 }

@@ -15,7 +15,10 @@ import { resolveCluster } from "../client/cluster.ts";
 
 export const DATABASES = ["replicated", "local", "accepts", "log", "small"] as const;
 export type Database = (typeof DATABASES)[number];
-const ENVIRONMENTS: readonly { readonly folder: string; readonly databases: readonly Database[] }[] = [
+const ENVIRONMENTS: readonly {
+  readonly folder: string;
+  readonly databases: readonly Database[];
+}[] = [
   { folder: "store", databases: ["replicated", "local"] },
   { folder: "log", databases: ["log"] },
   { folder: "small", databases: ["small"] },
@@ -35,12 +38,20 @@ export type OpenDatabase = {
 
 export function databaseNamed(text: string): Database {
   const found = DATABASES.find((each) => each === text);
-  if (found === undefined) throw new EngineError("USAGE", `there is no database ${JSON.stringify(text)}: want ${DATABASES.join(", ")}`);
+  if (found === undefined)
+    throw new EngineError(
+      "USAGE",
+      `there is no database ${JSON.stringify(text)}: want ${DATABASES.join(", ")}`,
+    );
   return found;
 }
 
 /** Runs `work` on the databases that are there, of those wanted; one environment's are as of one commit. */
-export async function withDatabases<T>(dir: string, wanted: readonly Database[], work: (databases: readonly OpenDatabase[]) => Promise<T>): Promise<T> {
+export async function withDatabases<T>(
+  dir: string,
+  wanted: readonly Database[],
+  work: (databases: readonly OpenDatabase[]) => Promise<T>,
+): Promise<T> {
   const { openEnvironment } = await import("../../engine/store/lmdb.ts");
   await using closers = new AsyncDisposableStack();
   const open: OpenDatabase[] = [];
@@ -57,10 +68,21 @@ export async function withDatabases<T>(dir: string, wanted: readonly Database[],
     const isUnchanged = (): boolean => environment.stat().lastCommit === lastCommit;
     const snapshot = environment.snapshot();
     closers.defer(() => snapshot[Symbol.dispose]());
-    for (const db of names) open.push({ db, file, snapshot: snapshot.stores[db], ...countsOf(environment.stores[db]), isUnchanged });
+    for (const db of names)
+      open.push({
+        db,
+        file,
+        snapshot: snapshot.stores[db],
+        ...countsOf(environment.stores[db]),
+        isUnchanged,
+      });
   }
   if (wanted.includes("accepts")) open.push(...(await acceptsIn(dir)));
-  if (open.length === 0) throw new EngineError("NOT_FOUND", `${dir}: no database ${wanted.join(" or ")} is there; want a node's data folder`);
+  if (open.length === 0)
+    throw new EngineError(
+      "NOT_FOUND",
+      `${dir}: no database ${wanted.join(" or ")} is there; want a node's data folder`,
+    );
   return await work(open);
 }
 
@@ -70,10 +92,21 @@ async function acceptsIn(dir: string): Promise<OpenDatabase[]> {
   const file = join(dir, JOURNAL_FILE);
   if (!journalExists(file)) {
     if (!existsSync(join(dir, "store", "data.mdb"))) return [];
-    throw new EngineError("STORE_CORRUPT", `${file}.0 is lost: ${join(dir, "store")} was made with it, and what its node promised lay there`);
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `${file}.0 is lost: ${join(dir, "store")} was made with it, and what its node promised lay there`,
+    );
   }
   const journal = readJournal(file);
-  return [{ db: "accepts", file, snapshot: journal.snapshot(), ...countsOf(journal), isUnchanged: () => true }];
+  return [
+    {
+      db: "accepts",
+      file,
+      snapshot: journal.snapshot(),
+      ...countsOf(journal),
+      isUnchanged: () => true,
+    },
+  ];
 }
 
 const countsOf = (store: Pick<Store, "stat">): Pick<OpenDatabase, "keyCount" | "liveBytes"> => ({
@@ -83,15 +116,23 @@ const countsOf = (store: Pick<Store, "stat">): Pick<OpenDatabase, "keyCount" | "
 
 /** Of all databases of a folder: `store` and `log` are made together with the journal, and by nothing else, so one that is not there beside it is lost. */
 export function mustBeWhole(dir: string, found: readonly OpenDatabase[]): void {
-  const isThere = (names: readonly Database[]): boolean => found.some(({ db }) => names.includes(db));
+  const isThere = (names: readonly Database[]): boolean =>
+    found.some(({ db }) => names.includes(db));
   if (!isThere(["accepts"])) return; // a copy of a part
   for (const { folder, databases } of ENVIRONMENTS)
     if (folder !== "small" && !isThere(databases))
-      throw new EngineError("STORE_CORRUPT", `${join(dir, folder, "data.mdb")} is lost: the journal beside it was made with it`);
+      throw new EngineError(
+        "STORE_CORRUPT",
+        `${join(dir, folder, "data.mdb")} is lost: the journal beside it was made with it`,
+      );
 }
 
 /** Rows of `[from, to)` in stored form or not; what LMDB itself stumbles over is STORE_CORRUPT too, naming the file. */
-export function* rowsOf({ file, snapshot }: OpenDatabase, bounds: Bounds = {}, options: RangeOptions = {}): Generator<readonly [Uint8Array, Uint8Array]> {
+export function* rowsOf(
+  { file, snapshot }: OpenDatabase,
+  bounds: Bounds = {},
+  options: RangeOptions = {},
+): Generator<readonly [Uint8Array, Uint8Array]> {
   const rows = snapshot.iterate(bounds.from, bounds.to, options)[Symbol.iterator]();
   try {
     for (;;) {
@@ -116,14 +157,23 @@ export function readOr<T>(file: string, read: () => T): T {
 const REFUSED = /permission denied|operation not permitted|read-only file system/i;
 
 function readFailure(file: string, cause: unknown): unknown {
-  if (cause instanceof EngineError || cause instanceof BrokenInvariant || !(cause instanceof Error)) return cause;
+  if (cause instanceof EngineError || cause instanceof BrokenInvariant || !(cause instanceof Error))
+    return cause;
   if (REFUSED.test(cause.message))
-    return new EngineError("NOT_ALLOWED", `${file}: ${cause.message}; a reader writes to lock.mdb beside it, or reads a copy of the folder`, { cause });
+    return new EngineError(
+      "NOT_ALLOWED",
+      `${file}: ${cause.message}; a reader writes to lock.mdb beside it, or reads a copy of the folder`,
+      { cause },
+    );
   return new EngineError("STORE_CORRUPT", `${file}: ${cause.message}`, { cause });
 }
 
 /** One database of one folder. */
-export const withDatabase = <T>(dir: string, db: Database, work: (database: OpenDatabase) => Promise<T>): Promise<T> =>
+export const withDatabase = <T>(
+  dir: string,
+  db: Database,
+  work: (database: OpenDatabase) => Promise<T>,
+): Promise<T> =>
   withDatabases(dir, [db], async ([database]) => {
     if (database === undefined) throw new EngineError("NOT_FOUND", `${dir}: no database ${db}`);
     return work(database);
@@ -131,7 +181,8 @@ export const withDatabase = <T>(dir: string, db: Database, work: (database: Open
 
 /** The folder at a path, or that of the cluster's node of this name. Throws USAGE where a word may mean either: the wrong store would be cleared. */
 export async function nodeFolder(given: string, cluster: string | undefined): Promise<string> {
-  const here = (await stat(given).catch(() => null))?.isDirectory() === true ? resolve(given) : null;
+  const here =
+    (await stat(given).catch(() => null))?.isDirectory() === true ? resolve(given) : null;
   if (given.includes("/")) {
     if (here === null) throw new EngineError("NOT_FOUND", `${given}: no such folder`);
     return here;
@@ -143,7 +194,10 @@ export async function nodeFolder(given: string, cluster: string | undefined): Pr
   const node = nodes.find(({ id }) => id === given);
   if (here !== null) {
     if (node?.dir == null || resolve(node.dir) === here) return here;
-    throw new EngineError("USAGE", `${given} is a folder here, and a node of ${name} in ${node.dir}: write ./${given}, or the path of the node's folder`);
+    throw new EngineError(
+      "USAGE",
+      `${given} is a folder here, and a node of ${name} in ${node.dir}: write ./${given}, or the path of the node's folder`,
+    );
   }
   if (node?.dir == null)
     throw new EngineError(
@@ -156,7 +210,10 @@ export async function nodeFolder(given: string, cluster: string | undefined): Pr
 }
 
 /** Those that a path names (all nodes of a cluster's data folder), or all of the addressed cluster. */
-export async function nodeFolders(given: string | undefined, { cluster, note }: Pick<AnyContext, "cluster" | "note">): Promise<readonly string[]> {
+export async function nodeFolders(
+  given: string | undefined,
+  { cluster, note }: Pick<AnyContext, "cluster" | "note">,
+): Promise<readonly string[]> {
   if (given !== undefined) {
     const dir = await nodeFolder(given, cluster);
     if (!existsSync(join(dir, "cluster.json"))) return [dir];
@@ -165,10 +222,14 @@ export async function nodeFolders(given: string | undefined, { cluster, note }: 
   return foldersOf(cluster, note);
 }
 
-async function foldersOf(cluster: string | undefined, note: AnyContext["note"]): Promise<readonly string[]> {
+async function foldersOf(
+  cluster: string | undefined,
+  note: AnyContext["note"],
+): Promise<readonly string[]> {
   const { nodes, name } = await resolveCluster(cluster);
   const dirs = nodes.flatMap(({ dir }) => dir ?? []);
-  if (dirs.length === 0) throw new EngineError("NOT_FOUND", `${name}: no node's folder is known here; name one`);
+  if (dirs.length === 0)
+    throw new EngineError("NOT_FOUND", `${name}: no node's folder is known here; name one`);
   const others = nodes.filter(({ dir }) => dir === null).map(({ id }) => id);
   if (others.length > 0) note(`${others.join(", ")}: not looked at, their folders are not here`);
   return dirs;

@@ -5,7 +5,12 @@
  */
 import { type Touched, touched } from "../../engine/gateway/store-rows.ts";
 import type { FillBlock } from "../../engine/store/diff.ts";
-import { type DigestLevels, type DigestSource, digestLevelsOf, type NodeSet } from "../../engine/store/digest-levels.ts";
+import {
+  type DigestLevels,
+  type DigestSource,
+  digestLevelsOf,
+  type NodeSet,
+} from "../../engine/store/digest-levels.ts";
 import { type Bounds, mustBeAll, scanStep } from "../../engine/store/steps.ts";
 import { checksumOf, payloadOf, STORED_HEADER_BYTES, wroteAtOf } from "../../engine/store/value.ts";
 import { historyOf } from "../../engine/store/versions.ts";
@@ -55,7 +60,11 @@ export type SideOptions = {
   readonly seed: number;
 };
 
-export function folderSide(dir: string, { db, file, snapshot }: OpenDatabase, { bounds, hasValues, seed }: SideOptions): Side {
+export function folderSide(
+  dir: string,
+  { db, file, snapshot }: OpenDatabase,
+  { bounds, hasValues, seed }: SideOptions,
+): Side {
   const last = db === "replicated" ? readOr(file, () => historyOf(snapshot).last) : null;
   let tree: DigestLevels | null = null;
   let read = 0;
@@ -75,10 +84,21 @@ export function folderSide(dir: string, { db, file, snapshot }: OpenDatabase, { 
   function* between({ from = bounds.from, to = bounds.to }: Bounds): Generator<SideRow> {
     const stored = snapshot.stored(from, to)[Symbol.iterator]();
     try {
-      for (let next = readOr(file, () => stored.next()); next.done !== true; next = readOr(file, () => stored.next())) {
+      for (
+        let next = readOr(file, () => stored.next());
+        next.done !== true;
+        next = readOr(file, () => stored.next())
+      ) {
         const [key, value] = next.value;
         const valueBytes = value.length - STORED_HEADER_BYTES;
-        yield { key, wroteAt: wroteAtOf(value), checksum: checksumOf(value), valueBytes, stored: value, value: hasValues ? payloadOf(value) : null };
+        yield {
+          key,
+          wroteAt: wroteAtOf(value),
+          checksum: checksumOf(value),
+          valueBytes,
+          stored: value,
+          value: hasValues ? payloadOf(value) : null,
+        };
       }
     } finally {
       stored.return?.();
@@ -87,9 +107,11 @@ export function folderSide(dir: string, { db, file, snapshot }: OpenDatabase, { 
   async function* rows(nodes: NodeSet): AsyncGenerator<SideRow> {
     for (const range of (await levels()).ranges(nodes)) yield* between(range);
   }
-  const fill: FillBlock = (block, from = bounds.from) => readOr(file, () => scanStep(snapshot, block, { from, to: bounds.to }, () => {}));
+  const fill: FillBlock = (block, from = bounds.from) =>
+    readOr(file, () => scanStep(snapshot, block, { from, to: bounds.to }, () => {}));
   const found = (rowCount: number): void => {
-    if (bounds.from === undefined && bounds.to === undefined) readOr(file, () => mustBeAll(snapshot, rowCount));
+    if (bounds.from === undefined && bounds.to === undefined)
+      readOr(file, () => mustBeAll(snapshot, rowCount));
   };
   return {
     name: dir,

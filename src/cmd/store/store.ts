@@ -14,7 +14,16 @@ import { storeCheck } from "./check.ts";
 import { storeDiff } from "./diff.ts";
 import { describeKey, parseKey } from "./key.ts";
 import { liveDigest, liveOption, mustBeReplicated, namedLive } from "./live.ts";
-import { DATABASES, databaseNamed, nodeFolder, nodeFolders, readOr, rowsOf, withDatabase, withDatabases } from "./open.ts";
+import {
+  DATABASES,
+  databaseNamed,
+  nodeFolder,
+  nodeFolders,
+  readOr,
+  rowsOf,
+  withDatabase,
+  withDatabases,
+} from "./open.ts";
 import { LIST_COUNT, prefixOption, rangeOf } from "./range.ts";
 
 /** Rows printed at a time: as few writes as memory allows. */
@@ -38,8 +47,12 @@ async function oneFolder(node: string | undefined, cluster: string | undefined):
   return first ?? "";
 }
 
-const rowFields = (db: string, key: Uint8Array): { key: string; owner: string; what: string } => ({ key: describeKey(db, key), ...keyOwner(db, key) });
-const shortHex = (value: Uint8Array): string => toHex(value.subarray(0, VALUE_SHOWN_BYTES)) + (value.length > VALUE_SHOWN_BYTES ? "…" : "");
+const rowFields = (db: string, key: Uint8Array): { key: string; owner: string; what: string } => ({
+  key: describeKey(db, key),
+  ...keyOwner(db, key),
+});
+const shortHex = (value: Uint8Array): string =>
+  toHex(value.subarray(0, VALUE_SHOWN_BYTES)) + (value.length > VALUE_SHOWN_BYTES ? "…" : "");
 
 const storeGet = command({
   name: "store get",
@@ -47,16 +60,29 @@ const storeGet = command({
   args: [dbArg, { name: "key", means: "as `store ls` writes it, or 0x and hex" }],
   options: [nodeOption],
   errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
-  examples: ["cairn store get replicated kv/key/motd", "cairn store get replicated kv/key/motd --node ./cluster/b --json"],
+  examples: [
+    "cairn store get replicated kv/key/motd",
+    "cairn store get replicated kv/key/motd --node ./cluster/b --json",
+  ],
   async run(ctx) {
     const db = databaseNamed(ctx.args.db);
     const key = parseKey(db, ctx.args.key);
     const dir = await oneFolder(ctx.options.node, ctx.cluster);
     await withDatabase(dir, db, async ({ file, snapshot }) => {
       const value = readOr(file, () => snapshot.get(key));
-      if (value === undefined) throw new EngineError("NOT_FOUND", `${dir}: no key ${describeKey(db, key)} in ${db}`);
+      if (value === undefined)
+        throw new EngineError("NOT_FOUND", `${dir}: no key ${describeKey(db, key)} in ${db}`);
       const hex = toHex(value);
-      await ctx.answer({ db, ...rowFields(db, key), wroteAt: snapshot.wroteAt(key), bytes: value.length, value: hex }, `${hex}\n`);
+      await ctx.answer(
+        {
+          db,
+          ...rowFields(db, key),
+          wroteAt: snapshot.wroteAt(key),
+          bytes: value.length,
+          value: hex,
+        },
+        `${hex}\n`,
+      );
     });
   },
 });
@@ -65,9 +91,16 @@ const storeList = command({
   name: "store ls",
   summary: "List keys of a node's store, with who wrote them",
   args: [dbArg],
-  options: [nodeOption, prefixOption, { name: "limit", form: "count", value: "N", default: LIST_COUNT, means: "at most so many" }],
+  options: [
+    nodeOption,
+    prefixOption,
+    { name: "limit", form: "count", value: "N", default: LIST_COUNT, means: "at most so many" },
+  ],
   errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
-  examples: ["cairn store ls local", "cairn store ls log --prefix be6cfa06f0ebe200/tile --limit 10"],
+  examples: [
+    "cairn store ls local",
+    "cairn store ls log --prefix be6cfa06f0ebe200/tile --limit 10",
+  ],
   async run(ctx) {
     const db = databaseNamed(ctx.args.db);
     const bounds = rangeOf(db, ctx.options.prefix);
@@ -78,12 +111,22 @@ const storeList = command({
       const found = [...rowsOf(database, bounds, { limit: limit + 1 })];
       const shown = found.slice(0, limit);
       await ctx.answer(
-        shown.map(([key, value]) => ({ db, ...rowFields(db, key), wroteAt: snapshot.wroteAt(key), bytes: value.length })),
+        shown.map(([key, value]) => ({
+          db,
+          ...rowFields(db, key),
+          wroteAt: snapshot.wroteAt(key),
+          bytes: value.length,
+        })),
         shown.length === 0
           ? ""
           : formatTable([
               ["KEY", "OWNER", "BYTES", "VALUE"],
-              ...shown.map(([key, value]) => [describeKey(db, key), keyOwner(db, key).owner, value.length, shortHex(value)]),
+              ...shown.map(([key, value]) => [
+                describeKey(db, key),
+                keyOwner(db, key).owner,
+                value.length,
+                shortHex(value),
+              ]),
             ]),
       );
       if (found.length > limit) ctx.note(`there are more: --limit is ${limit}`);
@@ -107,7 +150,12 @@ const storeDump = command({
       let pageBytes = 0;
       const print = async (): Promise<void> => {
         await ctx.answer(
-          page.map(([key, value]) => ({ db, ...rowFields(db, key), bytes: value.length, value: toHex(value) })),
+          page.map(([key, value]) => ({
+            db,
+            ...rowFields(db, key),
+            bytes: value.length,
+            value: toHex(value),
+          })),
           page.map(([key, value]) => `${describeKey(db, key)} ${toHex(value)}`).join("\n"),
         );
         page = [];
@@ -126,10 +174,37 @@ const storeDump = command({
 const storeDigest = command({
   name: "store digest",
   summary: "Print a digest of each database: equal digests are equal stores",
-  args: [{ name: "dir", optional: true, means: "a node's folder, name or http://HOST:PORT, or a cluster's folder; else every node of the cluster" }],
-  options: [{ name: "db", form: DATABASES, value: "DB", means: "only this database; of a node that is asked live there is `replicated`" }, liveOption],
-  errors: ["STORE_CORRUPT", "STORE_TRUNCATED", "NOT_FOUND", "UNKNOWN_NODE", "NOT_READY", "UNAVAILABLE", "TIMEOUT"],
-  examples: ["cairn store digest", "cairn store digest ./cluster/b --db replicated", "cairn store digest --live"],
+  args: [
+    {
+      name: "dir",
+      optional: true,
+      means:
+        "a node's folder, name or http://HOST:PORT, or a cluster's folder; else every node of the cluster",
+    },
+  ],
+  options: [
+    {
+      name: "db",
+      form: DATABASES,
+      value: "DB",
+      means: "only this database; of a node that is asked live there is `replicated`",
+    },
+    liveOption,
+  ],
+  errors: [
+    "STORE_CORRUPT",
+    "STORE_TRUNCATED",
+    "NOT_FOUND",
+    "UNKNOWN_NODE",
+    "NOT_READY",
+    "UNAVAILABLE",
+    "TIMEOUT",
+  ],
+  examples: [
+    "cairn store digest",
+    "cairn store digest ./cluster/b --db replicated",
+    "cairn store digest --live",
+  ],
   async run(ctx) {
     const { db: only, live } = ctx.options;
     const nodes = await liveNodes(ctx.args.dir, { isLive: live, cluster: ctx.cluster });
@@ -137,7 +212,10 @@ const storeDigest = command({
       return eachCopy(ctx, nodes, async (node) => {
         mustBeReplicated(only ?? "replicated", node.id);
         const { version, digest } = await liveDigest(node, shareMs(ctx.timeoutMs, nodes));
-        await ctx.answer({ node: node.id, db: "replicated", version, digest }, `${digest}  ${node.id} replicated at version ${version}`);
+        await ctx.answer(
+          { node: node.id, db: "replicated", version, digest },
+          `${digest}  ${node.id} replicated at version ${version}`,
+        );
       });
     const { digestSnapshot } = await import("../../engine/store/diff.ts");
     const wanted = only === undefined ? DATABASES : [only];
@@ -153,7 +231,10 @@ const storeDigest = command({
 });
 
 /** Those to be asked over their admin ports: one that is named, or all where it is wished or no folder is known. */
-async function liveNodes(given: string | undefined, how: { readonly isLive: boolean; readonly cluster: string | undefined }): Promise<readonly ClientNode[]> {
+async function liveNodes(
+  given: string | undefined,
+  how: { readonly isLive: boolean; readonly cluster: string | undefined },
+): Promise<readonly ClientNode[]> {
   if (given !== undefined) return [await namedLive(given, how)].filter((node) => node !== null);
   const { nodes } = await resolveCluster(how.cluster);
   return how.isLive || nodes.every(({ dir }) => dir === null) ? nodes : [];

@@ -14,12 +14,25 @@ const nodeArg = { name: "node", means: "the node in question" } as const;
 
 export const syncTrace = command({
   name: "sync trace",
-  summary: "Follow what a running node hears, says and does while it synchronises, until interrupted",
-  details: "--timeout is how long the node may take to answer. One that answers and has nothing to tell is followed on; one that falls silent later, for 15 s.",
+  summary:
+    "Follow what a running node hears, says and does while it synchronises, until interrupted",
+  details:
+    "--timeout is how long the node may take to answer. One that answers and has nothing to tell is followed on; one that falls silent later, for 15 s.",
   args: [nodeArg],
   options: [
-    { name: "what", form: TRACE_WHATS, value: "WHAT", many: true, means: "only these; may be given several times" },
-    { name: "kind", form: "string", value: "KIND", means: "only messages whose kind begins so: `hold.`, `paxos.lease`" },
+    {
+      name: "what",
+      form: TRACE_WHATS,
+      value: "WHAT",
+      many: true,
+      means: "only these; may be given several times",
+    },
+    {
+      name: "kind",
+      form: "string",
+      value: "KIND",
+      means: "only messages whose kind begins so: `hold.`, `paxos.lease`",
+    },
     { name: "peer", form: "string", value: "NODE", means: "only messages from or to this node" },
     { name: "all", form: "flag", means: "also what is Paxos's alone" },
     { name: "limit", form: "count", value: "N", means: "end after so many lines" },
@@ -32,9 +45,17 @@ export const syncTrace = command({
     const cluster = await resolveCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     if (peer !== undefined) namedNode(cluster, peer);
-    const query = new URLSearchParams(Object.entries({ what: what.join(","), kind, peer, all: all ? "1" : undefined }).filter(isGiven));
+    const query = new URLSearchParams(
+      Object.entries({ what: what.join(","), kind, peer, all: all ? "1" : undefined }).filter(
+        isGiven,
+      ),
+    );
     let count = -1;
-    for await (const line of streamLines(node, { path: `${TRACE_PATH}?${query}`, timeoutMs: ctx.timeoutMs, signal: ctx.signal })) {
+    for await (const line of streamLines(node, {
+      path: `${TRACE_PATH}?${query}`,
+      timeoutMs: ctx.timeoutMs,
+      signal: ctx.signal,
+    })) {
       if (count < 0) {
         ctx.note(`follows ${node.id} from here on`);
         count = 0;
@@ -49,7 +70,8 @@ export const syncTrace = command({
 
 const goneText = ({ id, admin }: ClientNode): string => `${id} at ${admin} is not there any more`;
 
-const isGiven = (entry: [string, string | undefined]): entry is [string, string] => entry[1] !== undefined;
+const isGiven = (entry: [string, string | undefined]): entry is [string, string] =>
+  entry[1] !== undefined;
 
 function traceText({ timeMs, what, isSync: _, ...fields }: Fields): string {
   const time = typeof timeMs === "number" ? new Date(timeMs).toISOString().slice(11, 23) : "-";
@@ -73,20 +95,35 @@ function whatText(what: string, fields: Fields): string {
 
 const pairs = (fields: Fields): string =>
   Object.entries(fields)
-    .map(([name, value]) => `${name}=${typeof value === "object" ? JSON.stringify(value) : String(value)}`)
+    .map(
+      ([name, value]) =>
+        `${name}=${typeof value === "object" ? JSON.stringify(value) : String(value)}`,
+    )
     .join(" ");
 
 // ------------------------------------------------------------------ force
 
 /** Marks with which a sync that was wished for ends, and whether as wished. */
-const ENDS: Readonly<Record<string, boolean>> = { "sync.flag-off": true, "sync.force-refused": false, "sync.withdrawn": false };
+const ENDS: Readonly<Record<string, boolean>> = {
+  "sync.flag-off": true,
+  "sync.force-refused": false,
+  "sync.withdrawn": false,
+};
 
 export const syncForce = command({
   name: "sync force",
   summary: "Have a running node replace its store by another one's, and wait until it did",
   args: [nodeArg],
   options: [],
-  errors: ["SYNC_REFUSED", "NEEDS_ANSWER", "UNAVAILABLE", "TIMEOUT", "NOT_READY", "NOT_FOUND", "UNKNOWN_NODE"],
+  errors: [
+    "SYNC_REFUSED",
+    "NEEDS_ANSWER",
+    "UNAVAILABLE",
+    "TIMEOUT",
+    "NOT_READY",
+    "NOT_FOUND",
+    "UNKNOWN_NODE",
+  ],
   examples: ["cairn sync force c", "cairn sync force c --yes --timeout 5m"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
@@ -98,35 +135,55 @@ export const syncForce = command({
     const refusal = new AbortController();
     const over = AbortSignal.any([ctx.signal, refusal.signal, AbortSignal.timeout(ctx.timeoutMs)]);
     let isAsked = false;
-    for await (const line of streamLines(node, { path: `${TRACE_PATH}?what=mark`, timeoutMs: ctx.timeoutMs, signal: over })) {
+    for await (const line of streamLines(node, {
+      path: `${TRACE_PATH}?what=mark`,
+      timeoutMs: ctx.timeoutMs,
+      signal: over,
+    })) {
       if (!isAsked) {
         isAsked = true; // from here on everything is told; answered once the node has read all that it is to clear
-        postNode(node, "/sync/force", {}, Math.max(1, untilMs - performance.now())).catch((cause: unknown) => refusal.abort(diedOr(cause)));
+        postNode(node, "/sync/force", {}, Math.max(1, untilMs - performance.now())).catch(
+          (cause: unknown) => refusal.abort(diedOr(cause)),
+        );
       }
       const mark = String(line["mark"]);
       if (mark.startsWith("sync.") && line["text"] !== undefined) ctx.note(String(line["text"]));
-      if (ENDS[mark] === false) throw new EngineError("SYNC_REFUSED", `${node.id}: ${line["text"]}`);
+      if (ENDS[mark] === false)
+        throw new EngineError("SYNC_REFUSED", `${node.id}: ${line["text"]}`);
       if (ENDS[mark] === true) {
         const { paxos, sync } = await askNode(node, "/status", ctx.timeoutMs);
         const now = fieldsOf(paxos);
-        return ctx.answer({ id: node.id, first: now["first"], last: now["last"], floor: fieldsOf(sync)["floor"] }, `${node.id} has a whole new store`);
+        return ctx.answer(
+          { id: node.id, first: now["first"], last: now["last"], floor: fieldsOf(sync)["floor"] },
+          `${node.id} has a whole new store`,
+        );
       }
     }
     if (ctx.signal.aborted) return;
-    if (performance.now() < untilMs) throw refusal.signal.aborted ? refusal.signal.reason : new EngineError("UNAVAILABLE", goneText(node));
-    throw new EngineError("TIMEOUT", `${node.id} is not done after ${ctx.timeoutMs} ms, and goes on as long as it can: ${await whatFor(node)}`);
+    if (performance.now() < untilMs)
+      throw refusal.signal.aborted
+        ? refusal.signal.reason
+        : new EngineError("UNAVAILABLE", goneText(node));
+    throw new EngineError(
+      "TIMEOUT",
+      `${node.id} is not done after ${ctx.timeoutMs} ms, and goes on as long as it can: ${await whatFor(node)}`,
+    );
   },
 });
 
 /** A node that died over the question forces nothing any more. */
 const diedOr = (cause: unknown): unknown =>
-  cause instanceof EngineError && cause.code === "PAXOS_OUTCOME_UNKNOWN" ? new EngineError("UNAVAILABLE", cause.message, { cause }) : cause;
+  cause instanceof EngineError && cause.code === "PAXOS_OUTCOME_UNKNOWN"
+    ? new EngineError("UNAVAILABLE", cause.message, { cause })
+    : cause;
 
 /** What a node waits for that is not done; a node that says nothing any more says that. */
 async function whatFor(node: ClientNode): Promise<string> {
   try {
     const { explain } = fieldsOf((await askNode(node, "/status", STATUS_MS))["sync"]);
-    return Array.isArray(explain) && explain.length > 1 ? explain.slice(1).join("; ") : "`cairn sync status` says how far it is";
+    return Array.isArray(explain) && explain.length > 1
+      ? explain.slice(1).join("; ")
+      : "`cairn sync status` says how far it is";
   } catch (error) {
     if (error instanceof EngineError) return error.message;
     throw error;

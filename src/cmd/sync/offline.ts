@@ -18,7 +18,8 @@ export const syncOffline = command({
       form: ["resume", "full", "delta"],
       value: "MODE",
       default: "resume",
-      means: "full clears and copies all, delta only what differs; resume goes on where a copy was cut off",
+      means:
+        "full clears and copies all, delta only what differs; resume goes on where a copy was cut off",
     },
     { name: "dry-run", form: "flag", means: "say what would be done, and do nothing" },
   ],
@@ -34,15 +35,25 @@ export const syncOffline = command({
     "STORE_CORRUPT",
     "STORE_FULL",
   ],
-  examples: ["cairn sync offline a c --yes", "cairn sync offline /mnt/copy-of-a ./cluster/c --dry-run"],
+  examples: [
+    "cairn sync offline a c --yes",
+    "cairn sync offline /mnt/copy-of-a ./cluster/c --dry-run",
+  ],
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { openOfflineSync } = await import("../../engine/node/folder/offline-sync.ts");
-    const [fromDir, toDir] = await Promise.all([nodeFolder(ctx.args.from, ctx.cluster), nodeFolder(ctx.args.to, ctx.cluster)]);
+    const [fromDir, toDir] = await Promise.all([
+      nodeFolder(ctx.args.from, ctx.cluster),
+      nodeFolder(ctx.args.to, ctx.cluster),
+    ]);
     const [from, to] = await Promise.all([loadNode(fromDir), loadNode(toDir)]);
     await using sync = await openOfflineSync(from, to, ctx.options.mode);
     const { plan } = sync;
-    const had = plan.to.isHalf ? "half a copy" : plan.to.last === 0 ? "nothing" : `versions ${plan.to.first} to ${plan.to.last}`;
+    const had = plan.to.isHalf
+      ? "half a copy"
+      : plan.to.last === 0
+        ? "nothing"
+        : `versions ${plan.to.first} to ${plan.to.last}`;
     const isDelta = ctx.options.mode === "delta" && !plan.to.isHalf && plan.to.last > 0;
     const how = isDelta
       ? `would get what it lacks and lose what is not there any more: it has ${had}`
@@ -53,7 +64,8 @@ export const syncOffline = command({
     if (ctx.options["dry-run"]) return ctx.answer({ dryRun: true, ...plan }, text);
     if (!(await ctx.confirm(text))) return;
     const done = await sync.run(ctx.note, ctx.signal); // read here and not before: a signal at the question ends the command
-    if (done === null) return ctx.note("told to stop: what was copied stays, and the next run goes on from there");
+    if (done === null)
+      return ctx.note("told to stop: what was copied stays, and the next run goes on from there");
     await ctx.answer(
       { ...plan, ...done },
       `${plan.to.id} is equal to ${plan.from.id} at ${done.version}: ${done.chunks} chunks, ${done.bytes} bytes, digest ${done.digest}`,

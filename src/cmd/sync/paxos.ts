@@ -5,7 +5,12 @@
 
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { askNodes, type ClientCluster, mustHaveAnswered, resolveCluster } from "../client/cluster.ts";
+import {
+  askNodes,
+  type ClientCluster,
+  mustHaveAnswered,
+  resolveCluster,
+} from "../client/cluster.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { postCluster } from "../client/operate.ts";
 
@@ -17,7 +22,12 @@ const status = command({
   errors: ["UNAVAILABLE", "NOT_FOUND"],
   examples: ["cairn paxos status", "cairn paxos status --json"],
   async run(ctx) {
-    const answers = await askNodes(await resolveCluster(ctx.cluster), "/status", ctx.timeoutMs, ctx.note);
+    const answers = await askNodes(
+      await resolveCluster(ctx.cluster),
+      "/status",
+      ctx.timeoutMs,
+      ctx.note,
+    );
     const rows = answers.map(({ node, value, error }) =>
       error === null
         ? { id: String(value["id"]), ...fieldsOf(value["paxos"]), error: null }
@@ -26,20 +36,40 @@ const status = command({
     const table = answers.map(({ node, value, error }) => {
       if (error !== null) return [node.id, error.code];
       const facts = fieldsOf(value["paxos"]);
-      const isVoteless = typeof facts["voteless"] === "string" || facts["isMember"] === false || facts["phase"] === "syncing";
-      return [String(value["id"]), ...COLUMNS.map((name) => String(facts[name] ?? "-")), isVoteless ? "no" : "yes", trimCell(value)];
+      const isVoteless =
+        typeof facts["voteless"] === "string" ||
+        facts["isMember"] === false ||
+        facts["phase"] === "syncing";
+      return [
+        String(value["id"]),
+        ...COLUMNS.map((name) => String(facts[name] ?? "-")),
+        isVoteless ? "no" : "yes",
+        trimCell(value),
+      ];
     });
-    await ctx.answer(rows, formatTable([["NODE", "PHASE", "LEADER", "ROUND", "FIRST", "LAST", "APPLIED", "VOTES", "TRIM"], ...table]));
+    await ctx.answer(
+      rows,
+      formatTable([
+        ["NODE", "PHASE", "LEADER", "ROUND", "FIRST", "LAST", "APPLIED", "VOTES", "TRIM"],
+        ...table,
+      ]),
+    );
     for (const { node, value } of answers) tellVoteless(ctx, node.id, value);
     mustHaveAnswered(answers);
   },
 });
 
 /** It is ready all the same: until another member is gone, nothing is missing. */
-export function tellVoteless({ note }: Pick<Context, "note">, id: string, status: Fields | null): void {
+export function tellVoteless(
+  { note }: Pick<Context, "note">,
+  id: string,
+  status: Fields | null,
+): void {
   const why = fieldsOf(status?.["paxos"])["voteless"];
   if (typeof why === "string")
-    note(`nobody counts the vote of ${id}: ${why}; stop it, then \`cairn node replace ${id}\`, or \`cairn node add\` where it was removed`);
+    note(
+      `nobody counts the vote of ${id}: ${why}; stop it, then \`cairn node replace ${id}\`, or \`cairn node add\` where it was removed`,
+    );
 }
 
 const COLUMNS = ["phase", "leader", "round", "first", "last", "applied"] as const;
@@ -47,7 +77,9 @@ const COLUMNS = ["phase", "leader", "round", "first", "last", "applied"] as cons
 /** As the leader sees it; nobody else decides it. */
 function trimCell(value: Fields): string {
   const trim = fieldsOf(value["paxos"])["trim"];
-  return trim === null || trim === undefined ? "-" : `to ${fieldsOf(trim)["next"]}: ${reasonOf(fieldsOf(trim), value)}`;
+  return trim === null || trim === undefined
+    ? "-"
+    : `to ${fieldsOf(trim)["next"]}: ${reasonOf(fieldsOf(trim), value)}`;
 }
 
 const trim = command({
@@ -61,19 +93,35 @@ const trim = command({
     const cluster = await resolveCluster(ctx.cluster);
     const untilMs = performance.now() + ctx.timeoutMs;
     await untilApplied(cluster, Math.min(APPLIED_MS, ctx.timeoutMs / 4));
-    let done = await postCluster(cluster, "/paxos/trim", {}, Math.max(1, untilMs - performance.now()));
+    let done = await postCluster(
+      cluster,
+      "/paxos/trim",
+      {},
+      Math.max(1, untilMs - performance.now()),
+    );
     const from = Number(done["first"]);
     let versions = done["version"] === 0 ? [] : [done["version"]];
     // one proposal removes so many at most; what is in flight ends by itself
     while (GOES_ON.includes(String(done["by"])) && performance.now() < untilMs) {
       if (done["version"] === 0) await Bun.sleep(AGAIN_MS);
-      done = await postCluster(cluster, "/paxos/trim", {}, Math.max(1, untilMs - performance.now()));
+      done = await postCluster(
+        cluster,
+        "/paxos/trim",
+        {},
+        Math.max(1, untilMs - performance.now()),
+      );
       if (done["version"] !== 0) versions = [...versions, done["version"]];
     }
     const reason = reasonOf(done, (await askLeader(cluster, ctx.timeoutMs)).status);
     const next = Number(done["next"]);
-    const what = next > from ? `trimmed [${from}, ${next}) in version ${versions.join(", ")}` : `nothing was trimmed: versions from ${from} on stay`;
-    await ctx.answer({ first: from, next, versions, by: done["by"], waitMs: done["waitMs"], reason }, `${what}: ${reason}`);
+    const what =
+      next > from
+        ? `trimmed [${from}, ${next}) in version ${versions.join(", ")}`
+        : `nothing was trimmed: versions from ${from} on stay`;
+    await ctx.answer(
+      { first: from, next, versions, by: done["by"], waitMs: done["waitMs"], reason },
+      `${what}: ${reason}`,
+    );
   },
 });
 
@@ -87,14 +135,26 @@ const REASON_MS = 1_000;
 const APPLIED_MS = 2_500;
 
 /** The leader's status, empty where nobody leads, and who answered. */
-async function askLeader(cluster: ClientCluster, timeoutMs: number): Promise<{ readonly status: Fields; readonly present: readonly unknown[] }> {
-  const statuses = (await askNodes(cluster, "/status", Math.min(timeoutMs, REASON_MS))).flatMap(({ value }) => (value === null ? [] : [value]));
-  return { status: statuses.find(({ paxos }) => fieldsOf(paxos)["phase"] === "leading") ?? {}, present: statuses.map(({ id }) => id) };
+async function askLeader(
+  cluster: ClientCluster,
+  timeoutMs: number,
+): Promise<{ readonly status: Fields; readonly present: readonly unknown[] }> {
+  const statuses = (await askNodes(cluster, "/status", Math.min(timeoutMs, REASON_MS))).flatMap(
+    ({ value }) => (value === null ? [] : [value]),
+  );
+  return {
+    status: statuses.find(({ paxos }) => fieldsOf(paxos)["phase"] === "leading") ?? {},
+    present: statuses.map(({ id }) => id),
+  };
 }
 
 /** While the store of a node that runs holds trimming back: that of one that is gone comes no further. */
 async function untilApplied(cluster: ClientCluster, withinMs: number): Promise<void> {
-  for (const untilMs = performance.now() + withinMs; performance.now() < untilMs; await Bun.sleep(AGAIN_MS)) {
+  for (
+    const untilMs = performance.now() + withinMs;
+    performance.now() < untilMs;
+    await Bun.sleep(AGAIN_MS)
+  ) {
     const { status, present } = await askLeader(cluster, withinMs);
     const { by } = fieldsOf(fieldsOf(status["paxos"])["trim"]);
     if (by !== "apply" && !present.includes(by)) return;
@@ -130,7 +190,10 @@ function holdsOf(status: Fields): string {
   if (!Array.isArray(holds)) return "";
   return holds
     .map(fieldsOf)
-    .map((hold) => `held from ${hold["lowest"]} on for ${hold["for"]}, ${hold["phase"]}, ${Math.ceil(Number(hold["leftMs"]) / 1_000)} s left unless renewed`)
+    .map(
+      (hold) =>
+        `held from ${hold["lowest"]} on for ${hold["for"]}, ${hold["phase"]}, ${Math.ceil(Number(hold["leftMs"]) / 1_000)} s left unless renewed`,
+    )
     .join("; ");
 }
 

@@ -6,7 +6,13 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { askNodes, mustHaveAnswered, type NodeAnswer, namedNode, resolveCluster } from "../client/cluster.ts";
+import {
+  askNodes,
+  mustHaveAnswered,
+  type NodeAnswer,
+  namedNode,
+  resolveCluster,
+} from "../client/cluster.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { syncForce, syncTrace } from "./live.ts";
 import { syncOffline } from "./offline.ts";
@@ -16,7 +22,13 @@ const status = command({
   name: "sync status",
   summary: "Say which nodes copy another one's store, how far they are, and what is held for them",
   args: [],
-  options: [{ name: "watch", form: "flag", means: "draw it again every half second, until a signal; in a pipe where it changed" }],
+  options: [
+    {
+      name: "watch",
+      form: "flag",
+      means: "draw it again every half second, until a signal; in a pipe where it changed",
+    },
+  ],
   errors: ["UNAVAILABLE", "NOT_FOUND"],
   examples: ["cairn sync status", "cairn sync status --watch", "cairn sync status --json"],
   async run(ctx) {
@@ -37,25 +49,48 @@ const status = command({
 const WATCH_EVERY_MS = 500;
 
 const statusRows = (answers: readonly NodeAnswer[]): readonly object[] =>
-  answers.map((answer) => ({ id: answer.node.id, ...(answer.error === null ? withoutReasons(syncOf(answer)) : failureOf(answer)) }));
+  answers.map((answer) => ({
+    id: answer.node.id,
+    ...(answer.error === null ? withoutReasons(syncOf(answer)) : failureOf(answer)),
+  }));
 
-const HEAD = ["NODE", "PHASE", "FROM", "VERSION", "CHUNKS", "DONE", "RATE", "LIMIT", "ETA", "FLOOR", "PROVIDES", "HOLDS"];
-const statusTable = (answers: readonly NodeAnswer[]): string => [formatTable([HEAD, ...answers.map(rowOf)]), ...answers.flatMap(servedLines)].join("\n");
+const HEAD = [
+  "NODE",
+  "PHASE",
+  "FROM",
+  "VERSION",
+  "CHUNKS",
+  "DONE",
+  "RATE",
+  "LIMIT",
+  "ETA",
+  "FLOOR",
+  "PROVIDES",
+  "HOLDS",
+];
+const statusTable = (answers: readonly NodeAnswer[]): string =>
+  [formatTable([HEAD, ...answers.map(rowOf)]), ...answers.flatMap(servedLines)].join("\n");
 
 const explain = command({
   name: "sync explain",
-  summary: "Say why a node copies another one's store, or need not, from whom, and why from nobody else; or what keeps old versions from being trimmed",
+  summary:
+    "Say why a node copies another one's store, or need not, from whom, and why from nobody else; or what keeps old versions from being trimmed",
   args: [{ name: "node", optional: true, means: "the node in question" }],
-  options: [{ name: "trim", form: "flag", means: "instead of a node: who holds trimming, and until when" }],
+  options: [
+    { name: "trim", form: "flag", means: "instead of a node: who holds trimming, and until when" },
+  ],
   errors: ["UNAVAILABLE", "NOT_FOUND", "UNKNOWN_NODE", "PAXOS_NO_QUORUM"],
   examples: ["cairn sync explain c", "cairn sync explain --trim"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
-    if ((ctx.args.node === undefined) !== ctx.options.trim) throw new EngineError("USAGE", "want a node, or --trim");
-    if (ctx.args.node === undefined) return explainTrim(ctx, await askNodes(cluster, "/status", ctx.timeoutMs));
+    if ((ctx.args.node === undefined) !== ctx.options.trim)
+      throw new EngineError("USAGE", "want a node, or --trim");
+    if (ctx.args.node === undefined)
+      return explainTrim(ctx, await askNodes(cluster, "/status", ctx.timeoutMs));
     const node = namedNode(cluster, ctx.args.node);
     const [answer] = await askNodes({ ...cluster, nodes: [node] }, "/status", ctx.timeoutMs);
-    if (answer === undefined || answer.error !== null) throw answer?.error ?? new EngineError("UNAVAILABLE", `${node.id} did not answer`);
+    if (answer === undefined || answer.error !== null)
+      throw answer?.error ?? new EngineError("UNAVAILABLE", `${node.id} did not answer`);
     const reasons = syncOf(answer)["explain"];
     const lines = Array.isArray(reasons) ? reasons.map(String) : [`${node.id} does not say why`];
     await ctx.answer({ id: node.id, explain: lines }, lines.join("\n"));
@@ -63,29 +98,52 @@ const explain = command({
 });
 
 /** The leader alone decides it. */
-async function explainTrim(ctx: Pick<Context, "answer">, answers: readonly NodeAnswer[]): Promise<void> {
+async function explainTrim(
+  ctx: Pick<Context, "answer">,
+  answers: readonly NodeAnswer[],
+): Promise<void> {
   mustHaveAnswered(answers);
-  const leader = answers.find(({ value }) => fieldsOf(fieldsOf(value?.["paxos"])["trim"])["by"] !== undefined)?.value;
-  if (leader == null) throw new EngineError("PAXOS_NO_QUORUM", `none of ${answers.map(({ node }) => node.id).join(", ")} leads with a majority's leases`);
+  const leader = answers.find(
+    ({ value }) => fieldsOf(fieldsOf(value?.["paxos"])["trim"])["by"] !== undefined,
+  )?.value;
+  if (leader == null)
+    throw new EngineError(
+      "PAXOS_NO_QUORUM",
+      `none of ${answers.map(({ node }) => node.id).join(", ")} leads with a majority's leases`,
+    );
   const { trim, last } = fieldsOf(leader["paxos"]);
   const { first, next } = fieldsOf(trim);
   const reason = reasonOf(fieldsOf(trim), leader);
-  const due = Number(next) > Number(first) ? `versions ${first} to ${Number(next) - 1} may go` : "nothing may go";
+  const due =
+    Number(next) > Number(first)
+      ? `versions ${first} to ${Number(next) - 1} may go`
+      : "nothing may go";
   const { holds } = fieldsOf(leader["sync"]);
   const grownBytes = answers.reduce((sum, answer) => sum + grownUnderCopies(answer), 0);
-  const cost = grownBytes === 0 ? "" : `; files grew by ${mebibytes(grownBytes)} MiB under the snapshots that are copied`;
-  await ctx.answer({ ...fieldsOf(trim), last, holds, fileGrowthBytes: grownBytes, reason }, `${due} of ${first} to ${last}: ${reason}${cost}`);
+  const cost =
+    grownBytes === 0
+      ? ""
+      : `; files grew by ${mebibytes(grownBytes)} MiB under the snapshots that are copied`;
+  await ctx.answer(
+    { ...fieldsOf(trim), last, holds, fileGrowthBytes: grownBytes, reason },
+    `${due} of ${first} to ${last}: ${reason}${cost}`,
+  );
 }
 
 function grownUnderCopies(answer: NodeAnswer): number {
   const { provides } = answer.error === null ? syncOf(answer) : {};
-  return Array.isArray(provides) ? provides.reduce((sum, each) => sum + Number(fieldsOf(each)["fileGrowthBytes"] ?? 0), 0) : 0;
+  return Array.isArray(provides)
+    ? provides.reduce((sum, each) => sum + Number(fieldsOf(each)["fileGrowthBytes"] ?? 0), 0)
+    : 0;
 }
 
 const syncOf = ({ value }: NodeAnswer): Fields => fieldsOf(value?.["sync"]);
 const withoutReasons = ({ explain: _, ...rest }: Fields): Fields => rest;
-const failureOf = ({ error }: NodeAnswer): Fields => ({ error: { code: error?.code ?? "FAILED", message: error?.message ?? "" } });
-const countOf = (list: unknown): string => (Array.isArray(list) && list.length > 0 ? String(list.length) : "-");
+const failureOf = ({ error }: NodeAnswer): Fields => ({
+  error: { code: error?.code ?? "FAILED", message: error?.message ?? "" },
+});
+const countOf = (list: unknown): string =>
+  Array.isArray(list) && list.length > 0 ? String(list.length) : "-";
 
 function rowOf(answer: NodeAnswer): string[] {
   if (answer.error !== null) return [answer.node.id, answer.error.code];
@@ -113,23 +171,50 @@ function servedLines(answer: NodeAnswer): string[] {
   const { id } = answer.node;
   const seconds = (ms: unknown): string => `${Math.round(Number(ms) / 1_000)} s`;
   return [
-    ...listOf(provides).map(({ to, phase, version, chunksSent, chunksAcknowledged, bytesSent, limitedBy, snapshotAgeMs, fileGrowthBytes }) => {
-      const snapshot =
-        snapshotAgeMs === null ? "" : `; its snapshot is ${seconds(snapshotAgeMs)} old, under which the file grew by ${mebibytes(fileGrowthBytes)} MiB`;
-      const limit = limitedBy === null ? "" : `, limited by ${limitedBy}`;
-      return `${id} sends version ${version} to ${to}: ${phase}, ${chunksAcknowledged} of ${chunksSent} chunks acknowledged, ${mebibytes(bytesSent)} MiB${limit}${snapshot}`;
-    }),
+    ...listOf(provides).map(
+      ({
+        to,
+        phase,
+        version,
+        chunksSent,
+        chunksAcknowledged,
+        bytesSent,
+        limitedBy,
+        snapshotAgeMs,
+        fileGrowthBytes,
+      }) => {
+        const snapshot =
+          snapshotAgeMs === null
+            ? ""
+            : `; its snapshot is ${seconds(snapshotAgeMs)} old, under which the file grew by ${mebibytes(fileGrowthBytes)} MiB`;
+        const limit = limitedBy === null ? "" : `, limited by ${limitedBy}`;
+        return `${id} sends version ${version} to ${to}: ${phase}, ${chunksAcknowledged} of ${chunksSent} chunks acknowledged, ${mebibytes(bytesSent)} MiB${limit}${snapshot}`;
+      },
+    ),
     ...listOf(holds).map(
-      ({ for: provider, phase, lowest, leftMs }) => `${id} keeps versions from ${lowest} on for ${provider}: ${phase}, ${seconds(leftMs)} left unless renewed`,
+      ({ for: provider, phase, lowest, leftMs }) =>
+        `${id} keeps versions from ${lowest} on for ${provider}: ${phase}, ${seconds(leftMs)} left unless renewed`,
     ),
   ];
 }
 
 /** How much, how fast, what holds it up, and how long still: estimates. */
-function progressCells({ percent, bytesDone, bytes, bytesPerS, limitedBy, etaMs }: Fields): string[] {
+function progressCells({
+  percent,
+  bytesDone,
+  bytes,
+  bytesPerS,
+  limitedBy,
+  etaMs,
+}: Fields): string[] {
   if (typeof percent !== "number") return ["-", "-", "-", "-"];
   const done = `${percent} %, ${mebibytes(bytesDone)} of ${mebibytes(bytes)} MiB`;
-  return [done, `${mebibytes(bytesPerS)} MiB/s`, String(limitedBy), typeof etaMs === "number" ? `${Math.ceil(etaMs / 1_000)} s` : "-"];
+  return [
+    done,
+    `${mebibytes(bytesPerS)} MiB/s`,
+    String(limitedBy),
+    typeof etaMs === "number" ? `${Math.ceil(etaMs / 1_000)} s` : "-",
+  ];
 }
 
 const mebibytes = (bytes: unknown): string => (Number(bytes) / 2 ** 20).toFixed(1);

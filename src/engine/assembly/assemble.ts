@@ -5,7 +5,13 @@
 import type { Clocks, Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import type { AddAnswer, AddRequest, MergeConfig, SpaceRequest, StepResult } from "../merge/config.ts";
+import type {
+  AddAnswer,
+  AddRequest,
+  MergeConfig,
+  SpaceRequest,
+  StepResult,
+} from "../merge/config.ts";
 import { initialBackup, stepBackup } from "../merge/copy/backup.ts";
 import { isReceiverRequest, stepReceiver } from "../merge/copy/receiver.ts";
 import { initialReceiver } from "../merge/copy/state.ts";
@@ -16,7 +22,15 @@ import { initialDist } from "../merge/publish/state.ts";
 import { initialFetch, type QueueEnd, queueEnd, stepFetch } from "../merge/queue/fetch.ts";
 import { initialQueue, stepQueue } from "../merge/queue/queue.ts";
 import { initialStorage, isStorageRequest, stepStorage } from "../merge/storage/storage.ts";
-import { beginSync, endSync, factsOf, isPaxosRequest, type ReplicaFacts, setHeld, stepPaxos } from "../paxos/paxos.ts";
+import {
+  beginSync,
+  endSync,
+  factsOf,
+  isPaxosRequest,
+  type ReplicaFacts,
+  setHeld,
+  stepPaxos,
+} from "../paxos/paxos.ts";
 import { clusterService } from "../paxos/service-cluster.ts";
 import { kvService } from "../paxos/service-kv.ts";
 import { logService, type RegisterOwner } from "../paxos/service-log.ts";
@@ -45,7 +59,10 @@ export type StepName =
 
 type Part = {
   readonly handles: (body: DaemonRequest) => boolean;
-  readonly step: (event: Event<DaemonRequest, Answer>, snap: Snapshot) => readonly Effect<Request, DaemonAnswer>[];
+  readonly step: (
+    event: Event<DaemonRequest, Answer>,
+    snap: Snapshot,
+  ) => readonly Effect<Request, DaemonAnswer>[];
 };
 
 /** A node's daemon: the storage role, its copy of the log, and `log.find`. */
@@ -53,25 +70,52 @@ export function assembleDaemon(config: MergeConfig): DaemonCore {
   const storage = initialStorage(config);
   const receiver = initialReceiver(config);
   const parts: Part[] = [
-    { handles: isStorageRequest, step: (event, snap) => stepStorage(storage, event as Event<Request | AddRequest | SpaceRequest, Answer>, snap) },
-    { handles: isReceiverRequest, step: (event, snap) => stepReceiver(receiver, event as Event<Request, Answer>, snap) },
+    {
+      handles: isStorageRequest,
+      step: (event, snap) =>
+        stepStorage(storage, event as Event<Request | AddRequest | SpaceRequest, Answer>, snap),
+    },
+    {
+      handles: isReceiverRequest,
+      step: (event, snap) => stepReceiver(receiver, event as Event<Request, Answer>, snap),
+    },
     { handles: () => true, step: (event, snap) => stepFind(config, event, snap) },
   ];
   return { name: "daemon", step: (event, snap) => stepParts(parts, event, snap) };
 }
 
-function stepParts(parts: readonly Part[], event: Event<DaemonRequest, Answer>, snap: Snapshot): readonly Effect<Request, DaemonAnswer>[] {
+function stepParts(
+  parts: readonly Part[],
+  event: Event<DaemonRequest, Answer>,
+  snap: Snapshot,
+): readonly Effect<Request, DaemonAnswer>[] {
   const to = partFor(event, parts.length, (body) => parts.findIndex((part) => part.handles(body)));
   const own = unnumbered(event, parts.length);
-  return parts.flatMap(({ step }, part) => (to === part || to === EVERY_PART ? step(own, snap).map((effect) => numbered(effect, part, parts.length)) : []));
+  return parts.flatMap(({ step }, part) =>
+    to === part || to === EVERY_PART
+      ? step(own, snap).map((effect) => numbered(effect, part, parts.length))
+      : [],
+  );
 }
 
-function stepFind(config: MergeConfig, event: Event<DaemonRequest, Answer>, snap: Snapshot): readonly Effect<Request, DaemonAnswer>[] {
+function stepFind(
+  config: MergeConfig,
+  event: Event<DaemonRequest, Answer>,
+  snap: Snapshot,
+): readonly Effect<Request, DaemonAnswer>[] {
   if (event.kind !== "request") return [];
   const { body, id } = event;
-  if (body.kind === "log.find") return [{ kind: "answer", id, body: found(config, body.hashes, snap) }];
-  if (body.kind === "storage.ready") return [{ kind: "answer", id, body: { kind: "storage.noted" } }];
-  return [{ kind: "answer", id, body: refused("NOT_ALLOWED", `${config.self} does not answer ${body.kind} here`) }];
+  if (body.kind === "log.find")
+    return [{ kind: "answer", id, body: found(config, body.hashes, snap) }];
+  if (body.kind === "storage.ready")
+    return [{ kind: "answer", id, body: { kind: "storage.noted" } }];
+  return [
+    {
+      kind: "answer",
+      id,
+      body: refused("NOT_ALLOWED", `${config.self} does not answer ${body.kind} here`),
+    },
+  ];
 }
 
 /** What a warm process need not read again: no more than its own last run could tell. By storage node. */
@@ -87,7 +131,11 @@ function found(config: MergeConfig, hashes: Uint8Array, snap: Snapshot): Answer 
   }
 }
 
-export function assembleStep(config: MergeConfig, name: StepName, ends: WarmEnds = new Map()): StepCore {
+export function assembleStep(
+  config: MergeConfig,
+  name: StepName,
+  ends: WarmEnds = new Map(),
+): StepCore {
   switch (name.step) {
     case "fetch": {
       const { storage } = name;
@@ -105,7 +153,10 @@ export function assembleStep(config: MergeConfig, name: StepName, ends: WarmEnds
     }
     case "backup": {
       const state = initialBackup(config, name.secondary);
-      return { name: `backup.${name.secondary}`, step: (event, snap) => stepBackup(state, event, snap) };
+      return {
+        name: `backup.${name.secondary}`,
+        step: (event, snap) => stepBackup(state, event, snap),
+      };
     }
     case "dist":
     case "init": {
@@ -133,7 +184,10 @@ export type ReplicaCore = Core<Request, Answer, Request, Answer> & {
 };
 
 /** One member of the cluster: Paxos with the services `cluster`, `kv` and `log`. */
-export function assembleReplica(config: PaxosConfig, registers: readonly RegisterOwner[]): ReplicaCore {
+export function assembleReplica(
+  config: PaxosConfig,
+  registers: readonly RegisterOwner[],
+): ReplicaCore {
   const state = initialPaxos(config);
   const services = [clusterService, kvService, logService(registers)];
   return {

@@ -9,9 +9,23 @@ import { birthCounts, majorityOf, memberOf } from "../paxos/cluster-map.ts";
 import { setFollowed } from "../paxos/paxos.ts";
 import { commitP99Us } from "../paxos/proposer.ts";
 import type { RegisterOwner } from "../paxos/service-log.ts";
-import { isFirstReign, isSettled, leasesHold, type PaxosConfig, type PaxosState } from "../paxos/state.ts";
+import {
+  isFirstReign,
+  isSettled,
+  leasesHold,
+  type PaxosConfig,
+  type PaxosState,
+} from "../paxos/state.ts";
 import { heldFrom } from "../sync/hold.ts";
-import { initialSync, type PaxosFacts, type SyncCall, type SyncConfig, type SyncPorts, type SyncState, type Views } from "../sync/state.ts";
+import {
+  initialSync,
+  type PaxosFacts,
+  type SyncCall,
+  type SyncConfig,
+  type SyncPorts,
+  type SyncState,
+  type Views,
+} from "../sync/state.ts";
 import { isSyncRequest, mustAbstain, stepSync, takeSynced, waitsForStore } from "../sync/sync.ts";
 import type { Answer, Request } from "../wire/messages.ts";
 import { assembleReplica, type ReplicaCore } from "./assemble.ts";
@@ -67,11 +81,15 @@ export function assembleMember(options: MemberOptions): MemberCore {
 
 function bytesOf({ db, batch }: Extract<MemberEffect, { kind: "write" }>): number {
   let bytes = 0;
-  if (db === "replicated") for (const op of batch) bytes += op.key.length + (op.op === "put" ? op.value.length : 0);
+  if (db === "replicated")
+    for (const op of batch) bytes += op.key.length + (op.op === "put" ? op.value.length : 0);
   return bytes;
 }
 
-type Told = Pick<PaxosFacts, "leader" | "epoch" | "isTrimming" | "mustSync" | "isSettled" | "hasLeases" | "first">;
+type Told = Pick<
+  PaxosFacts,
+  "leader" | "epoch" | "isTrimming" | "mustSync" | "isSettled" | "hasLeases" | "first"
+>;
 
 const isSame = (a: Told, b: Told): boolean =>
   a.leader === b.leader &&
@@ -92,7 +110,15 @@ class Member {
   /** Told by the leader's last LEASE. */
   private toldP99Us: number | null = null;
   /** What the synchronisation was told last. */
-  private told: Told = { leader: null, epoch: 0, isTrimming: false, mustSync: false, isSettled: false, hasLeases: false, first: 0 };
+  private told: Told = {
+    leader: null,
+    epoch: 0,
+    isTrimming: false,
+    mustSync: false,
+    isSettled: false,
+    hasLeases: false,
+    first: 0,
+  };
   private toldApplied = 0;
 
   constructor(options: MemberOptions) {
@@ -111,31 +137,49 @@ class Member {
 
   step(event: MemberEvent, snap: Snapshot): readonly MemberEffect[] {
     const out: Effects = [[], []];
-    if (event.kind === "request" && event.body.kind === "paxos.lease") this.toldP99Us = event.body.commitP99Us;
-    setFollowed(this.replica.state, this.options.isWatched?.() === true || waitsForStore(this.sync));
+    if (event.kind === "request" && event.body.kind === "paxos.lease")
+      this.toldP99Us = event.body.commitP99Us;
+    setFollowed(
+      this.replica.state,
+      this.options.isWatched?.() === true || waitsForStore(this.sync),
+    );
     const part = partFor(event, PARTS, partOf);
     const own = unnumbered(event, PARTS);
     if (part !== SYNC) this.stepPart(PAXOS, own, snap, out);
     if (part !== PAXOS) this.stepPart(SYNC, own, snap, out);
     // a peer that recovers by Paxos keeps the transfer alive that brought it so far
-    if (event.kind === "request" && event.body.kind === "paxos.recent-req") this.tell({ kind: "sync.recent-asked", peer: event.from }, event, snap, out);
+    if (event.kind === "request" && event.body.kind === "paxos.recent-req")
+      this.tell({ kind: "sync.recent-asked", peer: event.from }, event, snap, out);
     if (event.kind !== "request" || event.more !== true) this.carry(event, snap, out); // else with the request that follows
     return inOrder(out);
   }
 
   private stepPart(part: number, event: MemberEvent, snap: Snapshot, out: Effects): void {
-    const effects = part === SYNC ? stepSync(this.sync, event, snap, this.ports) : this.replica.step(event as Event<Request, Answer>, snap);
-    if (part === PAXOS && this.sync.transfers.size > 0) for (const effect of effects) if (effect.kind === "write") this.writtenBytes += bytesOf(effect);
-    for (const effect of effects) if (effect.kind !== "answer" || effect.id !== NOBODY) out[part === SYNC ? SYNC : PAXOS].push(numbered(effect, part, PARTS));
+    const effects =
+      part === SYNC
+        ? stepSync(this.sync, event, snap, this.ports)
+        : this.replica.step(event as Event<Request, Answer>, snap);
+    if (part === PAXOS && this.sync.transfers.size > 0)
+      for (const effect of effects)
+        if (effect.kind === "write") this.writtenBytes += bytesOf(effect);
+    for (const effect of effects)
+      if (effect.kind !== "answer" || effect.id !== NOBODY)
+        out[part === SYNC ? SYNC : PAXOS].push(numbered(effect, part, PARTS));
   }
 
   private tell(body: SyncCall, { timeMs, upMs }: MemberEvent, snap: Snapshot, out: Effects): void {
-    this.stepPart(SYNC, { kind: "request", id: NOBODY, from: this.options.sync.self, body, timeMs, upMs }, snap, out);
+    this.stepPart(
+      SYNC,
+      { kind: "request", id: NOBODY, from: this.options.sync.self, body, timeMs, upMs },
+      snap,
+      out,
+    );
   }
 
   private facts(upMs: number): PaxosFacts {
     const { state } = this.replica;
-    const { phase, leader, round, first, last, isTrimming, mustSync, isFull } = this.replica.facts(upMs);
+    const { phase, leader, round, first, last, isTrimming, mustSync, isFull } =
+      this.replica.facts(upMs);
     const isJoined = phase === "following" || phase === "leading";
     return {
       epoch: round, // that of an election that failed may be above the leader's: its ballot is what names a reign
@@ -167,8 +211,11 @@ class Member {
   private carry(event: MemberEvent, snap: Snapshot, out: Effects): void {
     const { replica, sync } = this;
     if (mustAbstain(sync) && replica.state.phase !== "syncing")
-      for (const effect of replica.beginSync(event, snap)) out[PAXOS].push(numbered(effect, PAXOS, PARTS));
-    if (takeSynced(sync) !== null) for (const effect of replica.endSync(event, snap)) out[PAXOS].push(numbered(effect, PAXOS, PARTS));
+      for (const effect of replica.beginSync(event, snap))
+        out[PAXOS].push(numbered(effect, PAXOS, PARTS));
+    if (takeSynced(sync) !== null)
+      for (const effect of replica.endSync(event, snap))
+        out[PAXOS].push(numbered(effect, PAXOS, PARTS));
     const now = this.facts(event.upMs);
     if (!isSame(now, this.told) || replica.state.applied !== this.toldApplied) {
       this.told = now;

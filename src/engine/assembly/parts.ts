@@ -8,7 +8,11 @@ import type { Effect, Event } from "../base/effects.ts";
 export const EVERY_PART = -1;
 
 /** The part that an event is for. `ofRequest` says so of a request. */
-export function partFor<Request, Answer>(event: Event<Request, Answer>, count: number, ofRequest: (body: Request) => number): number {
+export function partFor<Request, Answer>(
+  event: Event<Request, Answer>,
+  count: number,
+  ofRequest: (body: Request) => number,
+): number {
   switch (event.kind) {
     case "request":
       return ofRequest(event.body);
@@ -26,14 +30,24 @@ export function partFor<Request, Answer>(event: Event<Request, Answer>, count: n
 }
 
 /** An event as its part knows it. */
-export function unnumbered<Request, Answer>(event: Event<Request, Answer>, count: number): Event<Request, Answer> {
+export function unnumbered<Request, Answer>(
+  event: Event<Request, Answer>,
+  count: number,
+): Event<Request, Answer> {
   const { timeMs, upMs } = event;
   switch (event.kind) {
     case "stored":
     case "full":
       return { kind: event.kind, timeMs, upMs, ticket: Math.floor(event.ticket / count) };
     case "message":
-      return { kind: "message", timeMs, upMs, from: event.from, requestId: Math.floor(event.requestId / count), body: event.body };
+      return {
+        kind: "message",
+        timeMs,
+        upMs,
+        from: event.from,
+        requestId: Math.floor(event.requestId / count),
+        body: event.body,
+      };
     case "timer":
       return { kind: "timer", timeMs, upMs, timer: event.timer.slice(2) };
     default:
@@ -42,13 +56,28 @@ export function unnumbered<Request, Answer>(event: Event<Request, Answer>, count
 }
 
 /** An effect of a part, with its number. */
-export function numbered<Send, Reply>(effect: Effect<Send, Reply>, part: number, count: number): Effect<Send, Reply> {
+export function numbered<Send, Reply>(
+  effect: Effect<Send, Reply>,
+  part: number,
+  count: number,
+): Effect<Send, Reply> {
   switch (effect.kind) {
     case "write":
-      if (effect.db === "accepts") return { kind: "write", ticket: effect.ticket * count + part, db: "accepts", batch: effect.batch }; // nothing lies beside these
+      if (effect.db === "accepts")
+        return {
+          kind: "write",
+          ticket: effect.ticket * count + part,
+          db: "accepts",
+          batch: effect.batch,
+        }; // nothing lies beside these
       return { ...effect, ticket: effect.ticket * count + part };
     case "send":
-      return { kind: "send", to: effect.to, requestId: effect.requestId * count + part, body: effect.body };
+      return {
+        kind: "send",
+        to: effect.to,
+        requestId: effect.requestId * count + part,
+        body: effect.body,
+      };
     case "arm":
     case "disarm":
       return { ...effect, timer: `${part}.${effect.timer}` };

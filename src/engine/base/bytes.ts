@@ -35,7 +35,14 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
 }
 
 /** The same of `[from, to)` of each: two that lie in larger arrays need no views. */
-export function comparePieces(a: Uint8Array, aFrom: number, aTo: number, b: Uint8Array, bFrom = 0, bTo = b.length): number {
+export function comparePieces(
+  a: Uint8Array,
+  aFrom: number,
+  aTo: number,
+  b: Uint8Array,
+  bFrom = 0,
+  bTo = b.length,
+): number {
   const length = Math.min(aTo - aFrom, bTo - bFrom);
   for (let i = 0; i < length; i++) {
     const difference = (a[aFrom + i] as number) - (b[bFrom + i] as number);
@@ -108,7 +115,8 @@ export function fromBase64(text: string): Uint8Array | null {
  * For large arrays only: a short one lives inside its object, and the first `.buffer`, `subarray` or view of it moves it out,
  * which costs some 300 ns. Short numbers are read and written byte by byte below; short pieces are copied (`piece`).
  */
-export const viewOf = (bytes: Uint8Array): DataView => new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+export const viewOf = (bytes: Uint8Array): DataView =>
+  new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 
 /** So long is a short array at most. */
 const PIECE_COPY_BYTES_MAX = 1_000;
@@ -119,7 +127,8 @@ export const piece = (bytes: Uint8Array, from: number, to: number): Uint8Array =
 
 /** The same as a plain array, whatever came: a `Buffer`'s `slice` is no copy. */
 export function plainPiece(bytes: Uint8Array, from: number, to: number): Uint8Array {
-  if (to - from > PIECE_COPY_BYTES_MAX) return new Uint8Array(bytes.buffer, bytes.byteOffset + from, to - from);
+  if (to - from > PIECE_COPY_BYTES_MAX)
+    return new Uint8Array(bytes.buffer, bytes.byteOffset + from, to - from);
   return copyOf(to - from === bytes.length ? bytes : bytes.subarray(from, to));
 }
 
@@ -147,7 +156,11 @@ export function writeU32be(target: Uint8Array, at: number, value: number): void 
 }
 
 export const readU32be = (bytes: Uint8Array, at: number): number =>
-  (((bytes[at] as number) << 24) | ((bytes[at + 1] as number) << 16) | ((bytes[at + 2] as number) << 8) | (bytes[at + 3] as number)) >>> 0;
+  (((bytes[at] as number) << 24) |
+    ((bytes[at + 1] as number) << 16) |
+    ((bytes[at + 2] as number) << 8) |
+    (bytes[at + 3] as number)) >>>
+  0;
 
 /** 8 bytes of a safe integer. */
 export function writeU64be(target: Uint8Array, at: number, value: number): void {

@@ -31,7 +31,11 @@ export function signEd25519(seed: Uint8Array, message: Uint8Array): Uint8Array {
 }
 
 /** Whether this is the key's signature of the message; false also for keys and signatures that are none. */
-export function verifyEd25519(publicKey: Uint8Array, message: Uint8Array, signature: Uint8Array): boolean {
+export function verifyEd25519(
+  publicKey: Uint8Array,
+  message: Uint8Array,
+  signature: Uint8Array,
+): boolean {
   try {
     return verify(null, message, publicKeyObject(publicKey), signature);
   } catch {
@@ -40,12 +44,19 @@ export function verifyEd25519(publicKey: Uint8Array, message: Uint8Array, signat
 }
 
 function privateKeyOf(seed: Uint8Array): KeyObject {
-  invariant(seed.length === ED25519_SEED_BYTES, `a seed has ${ED25519_SEED_BYTES} bytes, this one ${seed.length}`);
-  return kept(privateKeys, seed, () => createPrivateKey({ key: concatBytes(PRIVATE_DER, seed), format: "der", type: "pkcs8" }));
+  invariant(
+    seed.length === ED25519_SEED_BYTES,
+    `a seed has ${ED25519_SEED_BYTES} bytes, this one ${seed.length}`,
+  );
+  return kept(privateKeys, seed, () =>
+    createPrivateKey({ key: concatBytes(PRIVATE_DER, seed), format: "der", type: "pkcs8" }),
+  );
 }
 
 function publicKeyObject(publicKey: Uint8Array): KeyObject {
-  return kept(publicKeys, publicKey, () => createPublicKey({ key: concatBytes(PUBLIC_DER, publicKey), format: "der", type: "spki" }));
+  return kept(publicKeys, publicKey, () =>
+    createPublicKey({ key: concatBytes(PUBLIC_DER, publicKey), format: "der", type: "spki" }),
+  );
 }
 
 function kept(keys: Map<string, KeyObject>, raw: Uint8Array, make: () => KeyObject): KeyObject {

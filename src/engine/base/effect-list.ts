@@ -7,7 +7,9 @@ import type { Effect } from "./effects.ts";
 import type { ErrorCode } from "./errors.ts";
 
 /** The part of a turn that takes effects; a turn that sends takes these too. */
-type Listing<Reply> = { readonly out: { readonly push: (effect: Effect<never, Reply>) => unknown } };
+type Listing<Reply> = {
+  readonly out: { readonly push: (effect: Effect<never, Reply>) => unknown };
+};
 
 export function answer<Reply>({ out }: Listing<Reply>, id: number, body: Reply): void {
   out.push({ kind: "answer", id, body });
@@ -17,7 +19,8 @@ export function mark({ out }: Listing<never>, name: string, text?: string): void
   out.push(markOf(name, text));
 }
 
-export const markOf = (name: string, text?: string): Effect<never, never> => (text === undefined ? { kind: "mark", name } : { kind: "mark", name, text });
+export const markOf = (name: string, text?: string): Effect<never, never> =>
+  text === undefined ? { kind: "mark", name } : { kind: "mark", name, text };
 
 export function arm({ out }: Listing<never>, timer: string, afterMs: number, jitterMs = 0): void {
   out.push({ kind: "arm", timer, afterMs, jitterMs });

@@ -31,7 +31,12 @@ export type Db = "replicated" | "local" | "log" | "small" | "accepts";
  * with the value, where that is not the commit's own: a row copied from another node stays what it was there.
  */
 export type Op =
-  | { readonly op: "put"; readonly key: Uint8Array; readonly value: Uint8Array; readonly wroteAt?: number }
+  | {
+      readonly op: "put";
+      readonly key: Uint8Array;
+      readonly value: Uint8Array;
+      readonly wroteAt?: number;
+    }
   | { readonly op: "del"; readonly key: Uint8Array }
   | { readonly op: "delRange"; readonly key: Uint8Array; readonly end: Uint8Array };
 
@@ -46,7 +51,12 @@ export type CopiedRows = readonly Uint8Array[];
 /** Changes to plain files in the node's folder, by path relative to it (`merge/currentsize`). */
 export type FileChange =
   /** Cut the file to `at` bytes (dropping a torn tail), append, fdatasync. */
-  | { readonly change: "append"; readonly file: string; readonly at: number; readonly bytes: Uint8Array }
+  | {
+      readonly change: "append";
+      readonly file: string;
+      readonly at: number;
+      readonly bytes: Uint8Array;
+    }
   /** Write a temp file, fsync, rename, fsync the folder. */
   | { readonly change: "replace"; readonly file: string; readonly bytes: Uint8Array }
   /** Rename `file` to `to`, fsync the folder. */
@@ -65,7 +75,12 @@ export interface Snapshot {
   /** The version kept with the value of this key, or undefined where there is no such key. */
   wroteAt(db: Db, key: Uint8Array): number | undefined;
   /** Rows with `from <= key < to` in key order, or from the high end when `reverse`. */
-  range(db: Db, from: Uint8Array, to: Uint8Array, options?: { reverse?: boolean; limit?: number }): Iterable<readonly [key: Uint8Array, value: Uint8Array]>;
+  range(
+    db: Db,
+    from: Uint8Array,
+    to: Uint8Array,
+    options?: { reverse?: boolean; limit?: number },
+  ): Iterable<readonly [key: Uint8Array, value: Uint8Array]>;
   /** Size in bytes, or null where there is no such file. */
   fileSize(file: string): number | null;
   /** Bytes `[from, to)`, cut at the file's end; null where there is no such file. */
@@ -100,7 +115,12 @@ export type Happening<Request, Answer> =
       readonly more?: boolean;
       readonly patienceMs?: number | undefined;
     }
-  | { readonly kind: "message"; readonly from: NodeId; readonly requestId: number; readonly body: Answer }
+  | {
+      readonly kind: "message";
+      readonly from: NodeId;
+      readonly requestId: number;
+      readonly body: Answer;
+    }
   | { readonly kind: "timer"; readonly timer: string }
   | { readonly kind: "stored"; readonly ticket: number }
   | { readonly kind: "full"; readonly ticket: number }
@@ -121,7 +141,12 @@ export type Effect<Send, Reply> =
       readonly local?: Batch;
       readonly files?: readonly FileChange[];
     }
-  | { readonly kind: "arm"; readonly timer: string; readonly afterMs: number; readonly jitterMs?: number }
+  | {
+      readonly kind: "arm";
+      readonly timer: string;
+      readonly afterMs: number;
+      readonly jitterMs?: number;
+    }
   | { readonly kind: "disarm"; readonly timer: string }
   /** To the request `id`: a peer's, an HTTP client's or the command's. */
   | { readonly kind: "answer"; readonly id: number; readonly body: Reply }

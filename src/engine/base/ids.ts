@@ -23,7 +23,10 @@ export const RESERVED_NODE_IDS = ["objects", "register", "client"];
 
 export function nodeId(text: string): NodeId {
   if (!NODE_ID_PATTERN.test(text) || RESERVED_NODE_IDS.includes(text))
-    throw new EngineError("BAD_NODE_NAME", `node name ${JSON.stringify(text)}: want ${NODE_ID_PATTERN}, and none of ${RESERVED_NODE_IDS.join(", ")}`);
+    throw new EngineError(
+      "BAD_NODE_NAME",
+      `node name ${JSON.stringify(text)}: want ${NODE_ID_PATTERN}, and none of ${RESERVED_NODE_IDS.join(", ")}`,
+    );
   return text as NodeId;
 }
 

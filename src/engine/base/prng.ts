@@ -31,10 +31,12 @@ export function nextU32(state: Prng): number {
 }
 
 /** A uniform integer in `[0, limit)`, limit at most 2^32. */
-export const nextBelow = (state: Prng, limit: number): number => Math.floor((nextU32(state) / 0x1_0000_0000) * limit);
+export const nextBelow = (state: Prng, limit: number): number =>
+  Math.floor((nextU32(state) / 0x1_0000_0000) * limit);
 
 /** True with the given probability. */
-export const nextChance = (state: Prng, probability: number): boolean => nextU32(state) < probability * 0x1_0000_0000;
+export const nextChance = (state: Prng, probability: number): boolean =>
+  nextU32(state) < probability * 0x1_0000_0000;
 
 /** One element of a non-empty list. */
 export function nextOf<T>(state: Prng, list: readonly T[]): T {

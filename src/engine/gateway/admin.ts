@@ -6,7 +6,14 @@
 import { createHash, timingSafeEqual } from "node:crypto";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
-import { type HttpAnswer, type HttpRequest, jsonAnswer, methodRefused, splitTarget, textAnswer } from "./http-types.ts";
+import {
+  type HttpAnswer,
+  type HttpRequest,
+  jsonAnswer,
+  methodRefused,
+  splitTarget,
+  textAnswer,
+} from "./http-types.ts";
 
 import type { AppliedStore } from "./kv-watch.ts";
 import { type AskReplica, answerKv, KV_PATH } from "./kvhttp.ts";
@@ -29,11 +36,18 @@ export type Metric = {
   readonly name: string;
   readonly type: "counter" | "gauge";
   readonly help: string;
-  readonly samples: readonly { readonly labels?: Readonly<Record<string, string>>; readonly value: number }[];
+  readonly samples: readonly {
+    readonly labels?: Readonly<Record<string, string>>;
+    readonly value: number;
+  }[];
 };
 
 /** What can be asked of the node's replica. */
-export type AdminReplica = Operator & { readonly store: AppliedStore & PinnedStore; readonly trees: StoreTrees; readonly trace: Tracer };
+export type AdminReplica = Operator & {
+  readonly store: AppliedStore & PinnedStore;
+  readonly trees: StoreTrees;
+  readonly trace: Tracer;
+};
 
 /** In a request: after so many milliseconds nobody waits for the answer any more. */
 export const PATIENCE_HEADER = "x-cairn-timeout-ms";
@@ -53,7 +67,10 @@ export type AdminView = {
 const LOOPBACK_HOSTS = ["localhost", "127.0.0.1", "[::1]"];
 const RETRY_AFTER_S_MAX = 30;
 
-export function answerAdmin(request: HttpRequest, view: AdminView): HttpAnswer | Promise<HttpAnswer> {
+export function answerAdmin(
+  request: HttpRequest,
+  view: AdminView,
+): HttpAnswer | Promise<HttpAnswer> {
   checkCaller(request, view);
   const { path } = splitTarget(request.target);
   const patienceMs = patienceOf(request);
@@ -68,21 +85,29 @@ export function answerAdmin(request: HttpRequest, view: AdminView): HttpAnswer |
   if (OPERATE_PATHS.includes(path)) return answerOperate(request, patient);
   const [answer, reader] = [routes.get(path), readers.get(path)];
   if (answer === undefined && reader === undefined)
-    throw new EngineError("NOT_FOUND", `${path}: there are ${[...routes.keys(), ...readers.keys(), KV_PATH, ...OPERATE_PATHS].join(", ")}`);
-  if (request.method !== "GET" && request.method !== "HEAD") return methodRefused(request.method, "GET, HEAD");
+    throw new EngineError(
+      "NOT_FOUND",
+      `${path}: there are ${[...routes.keys(), ...readers.keys(), KV_PATH, ...OPERATE_PATHS].join(", ")}`,
+    );
+  if (request.method !== "GET" && request.method !== "HEAD")
+    return methodRefused(request.method, "GET, HEAD");
   if (answer !== undefined) return answer(view);
   invariant(reader !== undefined, `${path} is a path of the admin port`);
   return reader(request, patient());
 }
 
-const patiently = (ask: AskReplica, patienceMs: number | undefined): AskReplica => (patienceMs === undefined ? ask : (body) => ask(body, patienceMs));
+const patiently = (ask: AskReplica, patienceMs: number | undefined): AskReplica =>
+  patienceMs === undefined ? ask : (body) => ask(body, patienceMs);
 
 /** How long the caller waits: what is not decided by then is answered by what is known, while there is still somebody to hear it. */
 function patienceOf(request: Pick<HttpRequest, "header">): number | undefined {
   const text = request.header(PATIENCE_HEADER);
   if (text === undefined) return undefined;
   if (!/^[1-9][0-9]{0,8}$/.test(text))
-    throw new EngineError("USAGE", `${PATIENCE_HEADER} is ${JSON.stringify(text)}: want whole milliseconds, of up to nine digits`);
+    throw new EngineError(
+      "USAGE",
+      `${PATIENCE_HEADER} is ${JSON.stringify(text)}: want whole milliseconds, of up to nine digits`,
+    );
   return Number(text);
 }
 
@@ -96,11 +121,18 @@ function openReplica(view: AdminView): AdminReplica {
 const routes = new Map<string, (view: AdminView) => HttpAnswer>([
   ["/health", (view) => healthAnswer(view.health())],
   ["/status", (view) => jsonAnswer(200, view.status())],
-  ["/metrics", (view) => textAnswer(200, "text/plain; version=0.0.4; charset=utf-8", metricsText(view.metrics()))],
+  [
+    "/metrics",
+    (view) =>
+      textAnswer(200, "text/plain; version=0.0.4; charset=utf-8", metricsText(view.metrics())),
+  ],
 ]);
 
 /** What is read of the replica itself. */
-const readers = new Map<string, (request: HttpRequest, replica: AdminReplica) => HttpAnswer | Promise<HttpAnswer>>([
+const readers = new Map<
+  string,
+  (request: HttpRequest, replica: AdminReplica) => HttpAnswer | Promise<HttpAnswer>
+>([
   [TRACE_PATH, (request, { trace }) => answerTrace(request, trace)],
   [TREE_PATH, (request, { trees }) => trees.answerTree(request)],
   [DIGESTS_PATH, (request, { trees }) => trees.answerDigests(request)],
@@ -122,20 +154,28 @@ function checkCaller(request: Pick<HttpRequest, "header">, { token, hosts }: Adm
   if (token !== null) {
     const given = /^bearer +(.+)$/i.exec(request.header("authorization") ?? "")?.[1]; // RFC 9110 section 11.1: the scheme's name has no case
     if (given === undefined || !sameToken(given, token))
-      throw new EngineError("NOT_ALLOWED", "the admin port wants `Authorization: Bearer` and the node's token");
+      throw new EngineError(
+        "NOT_ALLOWED",
+        "the admin port wants `Authorization: Bearer` and the node's token",
+      );
     return;
   }
   // a browser sends it with whatever a page of another site posts here, and asks nobody before
-  if (request.header("origin") !== undefined) throw new EngineError("NOT_ALLOWED", "no web page may ask this port without the node's token");
+  if (request.header("origin") !== undefined)
+    throw new EngineError("NOT_ALLOWED", "no web page may ask this port without the node's token");
   const host = hostIn(request.header("host") ?? "");
   if (!LOOPBACK_HOSTS.includes(host) && !hosts.includes(host))
-    throw new EngineError("NOT_ALLOWED", `the Host header is ${JSON.stringify(host)}, which is not this machine`);
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `the Host header is ${JSON.stringify(host)}, which is not this machine`,
+    );
 }
 
 /** Nearly every request has the Host header of the one before. */
 let lastHost = { header: "", name: "" };
 function hostIn(header: string): string {
-  if (header !== lastHost.header) lastHost = { header, name: header.toLowerCase().replace(/:[0-9]{1,5}$/, "") };
+  if (header !== lastHost.header)
+    lastHost = { header, name: header.toLowerCase().replace(/:[0-9]{1,5}$/, "") };
   return lastHost.name;
 }
 
@@ -156,6 +196,9 @@ export function metricsText(metrics: readonly Metric[]): string {
 }
 
 function labelText(labels: Readonly<Record<string, string>>): string {
-  const pairs = Object.entries(labels).map(([name, value]) => `${name}="${value.replace(/[\\"\n]/g, (char) => (char === "\n" ? "\\n" : `\\${char}`))}"`);
+  const pairs = Object.entries(labels).map(
+    ([name, value]) =>
+      `${name}="${value.replace(/[\\"\n]/g, (char) => (char === "\n" ? "\\n" : `\\${char}`))}"`,
+  );
   return pairs.length === 0 ? "" : `{${pairs.join(",")}}`;
 }

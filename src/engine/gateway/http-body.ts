@@ -53,13 +53,16 @@ export class BodyReader {
   /** Takes what is the body's from `from` on, and returns where that ends. A long body in one piece is kept, not copied. Throws where they make no body. */
   push(bytes: Uint8Array, from = 0): number {
     let at = from;
-    while (at < bytes.length && this.phase !== "done") at = this.phase === "data" ? this.takeData(bytes, at) : this.takeLine(bytes, at);
+    while (at < bytes.length && this.phase !== "done")
+      at = this.phase === "data" ? this.takeData(bytes, at) : this.takeLine(bytes, at);
     return at;
   }
 
   /** Once it is done. Not a copy where the body came in one piece. */
   whole(): Uint8Array {
-    return this.data.length === this.takenBytes ? this.data : this.data.subarray(0, this.takenBytes);
+    return this.data.length === this.takenBytes
+      ? this.data
+      : this.data.subarray(0, this.takenBytes);
   }
 
   private takeData(bytes: Uint8Array, at: number): number {
@@ -78,7 +81,9 @@ export class BodyReader {
     const wantedBytes = this.takenBytes + piece.length;
     if (wantedBytes > this.data.length) {
       const bytesMax = this.isChunked ? this.limit.bytesMax : this.takenBytes + this.leftBytes;
-      const larger = new Uint8Array(Math.min(Math.max(wantedBytes, 2 * this.data.length), bytesMax));
+      const larger = new Uint8Array(
+        Math.min(Math.max(wantedBytes, 2 * this.data.length), bytesMax),
+      );
       larger.set(this.data);
       this.data = larger;
     }
@@ -88,7 +93,8 @@ export class BodyReader {
   private takeLine(bytes: Uint8Array, at: number): number {
     const found = bytes.indexOf(LF, at);
     const end = found < 0 ? bytes.length : found + 1;
-    if (this.line.length + end - at > LINE_BYTES_MAX) throw malformed(`a line of more than ${LINE_BYTES_MAX} bytes`);
+    if (this.line.length + end - at > LINE_BYTES_MAX)
+      throw malformed(`a line of more than ${LINE_BYTES_MAX} bytes`);
     this.line = concatBytes(this.line, bytes.subarray(at, end));
     if (found < 0) return end;
     const text = decoder.decode(this.line);
@@ -106,7 +112,8 @@ export class BodyReader {
     } else if (text === "") this.phase = "done";
     else {
       this.trailerBytes += text.length;
-      if (this.trailerBytes > TRAILERS_BYTES_MAX) throw malformed(`trailers of more than ${TRAILERS_BYTES_MAX} bytes`);
+      if (this.trailerBytes > TRAILERS_BYTES_MAX)
+        throw malformed(`trailers of more than ${TRAILERS_BYTES_MAX} bytes`);
     }
   }
 
@@ -116,8 +123,10 @@ export class BodyReader {
     this.leftBytes = Number.parseInt(digits, 16);
     this.phase = this.leftBytes === 0 ? "trailers" : "data";
     const { bytesMax, tooLarge } = this.limit;
-    if (this.takenBytes + this.leftBytes > bytesMax) throw new EngineError(tooLarge, `the body has more than ${bytesMax} bytes`);
+    if (this.takenBytes + this.leftBytes > bytesMax)
+      throw new EngineError(tooLarge, `the body has more than ${bytesMax} bytes`);
   }
 }
 
-const malformed = (what: string): EngineError => new EngineError("USAGE", `the body's chunks: ${what}`);
+const malformed = (what: string): EngineError =>
+  new EngineError("USAGE", `the body's chunks: ${what}`);

@@ -8,7 +8,11 @@
 export const HEAD_BYTES_MAX = 16 * 1_024;
 const HEADERS_MAX = 100;
 
-export type HttpHead = { readonly method: string; readonly target: string; readonly fields: HttpFields };
+export type HttpHead = {
+  readonly method: string;
+  readonly target: string;
+  readonly fields: HttpFields;
+};
 
 /** What the lines behind the request line say. */
 export type HttpFields = {
@@ -49,8 +53,11 @@ export function parseHead(text: string, before: HttpFields | null = null): HttpH
   const method = line.slice(0, line.indexOf(" "));
   const target = line.slice(method.length + 1, -" HTTP/1.1".length);
   const said = end < 0 ? "" : text.slice(end);
-  const fields = said === before?.text && minor === before.minor ? before : parseFields(said, minor);
-  return typeof fields === "number" ? fields : { method, target: target[0] === "/" ? target : target.replace(ORIGIN, "/"), fields };
+  const fields =
+    said === before?.text && minor === before.minor ? before : parseFields(said, minor);
+  return typeof fields === "number"
+    ? fields
+    : { method, target: target[0] === "/" ? target : target.replace(ORIGIN, "/"), fields };
 }
 
 function parseFields(text: string, minor: 0 | 1): HttpFields | number {
@@ -100,7 +107,8 @@ const isBlank = (line: string, at: number): boolean => line[at] === " " || line[
 function bodyBytesOf(headers: ReadonlyMap<string, string>, isOld: boolean): number | null {
   const length = headers.get("content-length");
   const coding = headers.get("transfer-encoding");
-  if (coding !== undefined) return length === undefined && !isOld && coding.toLowerCase() === "chunked" ? null : Number.NaN;
+  if (coding !== undefined)
+    return length === undefined && !isOld && coding.toLowerCase() === "chunked" ? null : Number.NaN;
   if (length === undefined) return 0;
   return LENGTH.test(length) ? Number(length) : Number.NaN;
 }

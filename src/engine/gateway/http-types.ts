@@ -35,15 +35,23 @@ const RETRY_AFTER_S = 1;
 
 export const NO_STORE = { "cache-control": "no-store" } as const;
 
-export const textAnswer = (status: number, type: string, text: string, headers: Readonly<Record<string, string>> = NO_STORE): HttpAnswer => ({
+export const textAnswer = (
+  status: number,
+  type: string,
+  text: string,
+  headers: Readonly<Record<string, string>> = NO_STORE,
+): HttpAnswer => ({
   status,
   headers: { "content-type": type, ...headers },
   body: utf8(text),
 });
 
 /** One line of JSON. */
-export const jsonAnswer = (status: number, value: unknown, headers: Readonly<Record<string, string>> = NO_STORE): HttpAnswer =>
-  textAnswer(status, "application/json", `${JSON.stringify(value)}\n`, headers);
+export const jsonAnswer = (
+  status: number,
+  value: unknown,
+  headers: Readonly<Record<string, string>> = NO_STORE,
+): HttpAnswer => textAnswer(status, "application/json", `${JSON.stringify(value)}\n`, headers);
 
 export function errorAnswer(code: ErrorCode, message: string): HttpAnswer {
   const { http, hint, retryable } = errorTable[code];
@@ -53,7 +61,9 @@ export function errorAnswer(code: ErrorCode, message: string): HttpAnswer {
 
 /** The answer to anything a handler threw. What is not of the table tells a stranger nothing. */
 export const failureAnswer = (error: unknown): HttpAnswer =>
-  error instanceof EngineError ? errorAnswer(error.code, error.message) : errorAnswer("FAILED", "the request failed inside the node; its log says why");
+  error instanceof EngineError
+    ? errorAnswer(error.code, error.message)
+    : errorAnswer("FAILED", "the request failed inside the node; its log says why");
 
 /** Shared: nobody changes a query. */
 const NO_QUERY = new URLSearchParams();
@@ -61,7 +71,9 @@ const NO_QUERY = new URLSearchParams();
 /** Path and query of a raw target, split at the first question mark and not decoded. */
 export function splitTarget(target: string): { path: string; query: URLSearchParams } {
   const at = target.indexOf("?");
-  return at < 0 ? { path: target, query: NO_QUERY } : { path: target.slice(0, at), query: new URLSearchParams(target.slice(at + 1)) };
+  return at < 0
+    ? { path: target, query: NO_QUERY }
+    : { path: target.slice(0, at), query: new URLSearchParams(target.slice(at + 1)) };
 }
 
 /** A method that the path does not have. */

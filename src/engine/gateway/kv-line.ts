@@ -5,7 +5,11 @@
 import { fromUtf8, utf8 } from "../base/bytes.ts";
 import { type EngineError, errorTable } from "../base/errors.ts";
 
-export type KvLine = { readonly key: Uint8Array; readonly version: number /** Null: the key was deleted. */; readonly value: Uint8Array | null };
+export type KvLine = {
+  readonly key: Uint8Array;
+  readonly version: number /** Null: the key was deleted. */;
+  readonly value: Uint8Array | null;
+};
 
 export function kvLine({ key, version, value }: KvLine): string {
   const what = value === null ? { deleted: true } : textOrBase64("value", value);
@@ -18,7 +22,8 @@ function textOrBase64(name: "key" | "value", bytes: Uint8Array): Record<string, 
   return text === null ? { [`${name}Base64`]: bytes.toBase64() } : { [name]: text };
 }
 
-export const keyText = (key: Uint8Array): string => JSON.stringify(textOf(key) ?? `0x${key.toHex()}`);
+export const keyText = (key: Uint8Array): string =>
+  JSON.stringify(textOf(key) ?? `0x${key.toHex()}`);
 
 export const jsonLine = (value: object): Uint8Array => utf8(`${JSON.stringify(value)}\n`);
 

@@ -24,8 +24,14 @@ export type AppliedStore = {
   stuck(): string | null;
 };
 
-export type Watch = { readonly prefix: Uint8Array /** Changes behind this version are told. */; readonly after: number };
-type Reach = { /** Everything up to here was told. */ readonly upTo: number; readonly more: boolean };
+export type Watch = {
+  readonly prefix: Uint8Array /** Changes behind this version are told. */;
+  readonly after: number;
+};
+type Reach = {
+  /** Everything up to here was told. */ readonly upTo: number;
+  readonly more: boolean;
+};
 type Keyed = Pick<KvLine, "key">;
 /** What one version did to keys. */
 type Changes<Change> = { readonly changes: readonly Change[]; readonly batchBytes: number };
@@ -53,7 +59,11 @@ export function changesAfter<Change extends Keyed>(
   read: (rows: Reads, version: number) => Changes<Change>,
 ): Reach & { readonly changes: readonly Change[] } {
   const { first, last } = historyIn(snap);
-  if (after + 1 < first) throw new EngineError("SYNC_TRIMMED", `changes behind version ${after} are asked for, the first version kept is ${first}`);
+  if (after + 1 < first)
+    throw new EngineError(
+      "SYNC_TRIMMED",
+      `changes behind version ${after} are asked for, the first version kept is ${first}`,
+    );
   const rows = replicatedOf(snap);
   const changes: Change[] = [];
   let bytes = 0;
@@ -62,7 +72,8 @@ export function changesAfter<Change extends Keyed>(
   for (let n = firstBehind(snap, after, newest); n <= newest; n++) {
     const row = historyRow(snap, n);
     const version = historyVersion(row);
-    if (bytes >= PAGE_BYTES || versions >= PAGE_VERSIONS) return { changes, upTo: version - 1, more: true };
+    if (bytes >= PAGE_BYTES || versions >= PAGE_VERSIONS)
+      return { changes, upTo: version - 1, more: true };
     versions++;
     if (!historyNames(row).some((name) => begins(name, prefix))) continue;
     const found = read(rows, version);
@@ -74,11 +85,19 @@ export function changesAfter<Change extends Keyed>(
 
 export function changesOfVersion(rows: Reads, version: number): Changes<KvLine> {
   const batch = batchOf(rows, version);
-  if (batch === undefined) throw new EngineError("STORE_CORRUPT", `version ${version} is among those held, and is missing`);
+  if (batch === undefined)
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `version ${version} is among those held, and is missing`,
+    );
   const changes: KvLine[] = [];
   for (const op of decodeBatch(batch).batch)
     if (op.op !== "delRange" && begins(op.key, KEY_PREFIX))
-      changes.push({ key: op.key.slice(KEY_PREFIX.length), version, value: op.op === "put" ? op.value : null });
+      changes.push({
+        key: op.key.slice(KEY_PREFIX.length),
+        version,
+        value: op.op === "put" ? op.value : null,
+      });
   return { changes, batchBytes: batch.length };
 }
 
@@ -90,11 +109,13 @@ function firstBehind(snap: Snapshot, after: number, newest: number): number {
 
 function historyRow(snap: Snapshot, n: number): Uint8Array {
   const row = snap.get("replicated", replicatedKeys.history(KV, n));
-  if (row === undefined) throw new EngineError("STORE_CORRUPT", `row ${n} of the history of ${KV} is missing`);
+  if (row === undefined)
+    throw new EngineError("STORE_CORRUPT", `row ${n} of the history of ${KV} is missing`);
   return row;
 }
 
-const begins = (key: Uint8Array, head: Uint8Array): boolean => key.length >= head.length && head.every((byte, at) => key[at] === byte);
+const begins = (key: Uint8Array, head: Uint8Array): boolean =>
+  key.length >= head.length && head.every((byte, at) => key[at] === byte);
 
 /** A page as its watchers read it. */
 export type Told = Watch & Reach & { readonly pieces: readonly Uint8Array[] };
@@ -114,7 +135,12 @@ const sharedBy = new WeakMap<AppliedStore, Shared>();
 const LATELY_MAX = 4;
 
 function sharedOf(store: AppliedStore): Shared {
-  const shared = sharedBy.get(store) ?? { pages: [], versions: new Map(), versionsBytes: 0, watcherCount: 0 };
+  const shared = sharedBy.get(store) ?? {
+    pages: [],
+    versions: new Map(),
+    versionsBytes: 0,
+    watcherCount: 0,
+  };
   sharedBy.set(store, shared);
   return shared;
 }
@@ -122,9 +148,14 @@ function sharedOf(store: AppliedStore): Shared {
 /** `first` is the first version kept. Throws as `changesAfter` does. */
 export function pageBehind(store: AppliedStore, watch: Watch, first = 0): Told {
   const shared = sharedOf(store);
-  const found = shared.pages.find(({ after, prefix }) => after === watch.after && after + 1 >= first && equalBytes(prefix, watch.prefix));
+  const found = shared.pages.find(
+    ({ after, prefix }) =>
+      after === watch.after && after + 1 >= first && equalBytes(prefix, watch.prefix),
+  );
   if (found !== undefined) return found;
-  const { changes, upTo, more } = store.read((snap) => changesAfter(snap, watch, (rows, version) => linesOf(rows, version, watch.prefix, shared)));
+  const { changes, upTo, more } = store.read((snap) =>
+    changesAfter(snap, watch, (rows, version) => linesOf(rows, version, watch.prefix, shared)),
+  );
   const told = { ...watch, upTo, more, pieces: piecesOf(changes, upTo) };
   if (upTo > watch.after) shared.pages = [told, ...shared.pages.slice(0, LATELY_MAX - 1)]; // else the next look may find more
   return told;
@@ -135,7 +166,8 @@ function linesOf(rows: Reads, version: number, prefix: Uint8Array, shared: Share
   const known = shared.versions.get(version);
   if (known !== undefined) return share(shared, version, known);
   const { changes, batchBytes } = changesOfVersion(rows, version);
-  if (batchBytes >= LARGE_BYTES) return share(shared, version, { changes: changes.map(lineOf), batchBytes });
+  if (batchBytes >= LARGE_BYTES)
+    return share(shared, version, { changes: changes.map(lineOf), batchBytes });
   return { changes: changes.filter(({ key }) => begins(key, prefix)).map(lineOf), batchBytes };
 }
 
@@ -155,7 +187,8 @@ function share(shared: Shared, version: number, lines: Changes<Line>): Changes<L
   return lines;
 }
 
-const bytesOf = ({ changes }: Changes<Line>): number => changes.reduce((sum, { key, text }) => sum + LINE_COST_BYTES + key.length + text.length, 0);
+const bytesOf = ({ changes }: Changes<Line>): number =>
+  changes.reduce((sum, { key, text }) => sum + LINE_COST_BYTES + key.length + text.length, 0);
 
 /** Small lines are joined, a large one is not copied. */
 function piecesOf(lines: readonly Line[], upTo: number): Uint8Array[] {
@@ -177,11 +210,18 @@ type Place = Reach & { readonly unsent: Uint8Array[] };
 const placeAt = ({ upTo, more, pieces }: Told): Place => ({ upTo, more, unsent: [...pieces] });
 
 /** The first page was read before the answer began: what refuses it is the answer's status. Later it is the last line. */
-export const watchLines = (store: AppliedStore, first: Told, signal: AbortSignal): AsyncGenerator<Uint8Array> =>
+export const watchLines = (
+  store: AppliedStore,
+  first: Told,
+  signal: AbortSignal,
+): AsyncGenerator<Uint8Array> =>
   counted(store, linesFrom(store, first.prefix, placeAt(first), signal));
 
 /** From its first line on: an answer that never begins has no end either. */
-async function* counted(store: AppliedStore, lines: AsyncGenerator<Uint8Array>): AsyncGenerator<Uint8Array> {
+async function* counted(
+  store: AppliedStore,
+  lines: AsyncGenerator<Uint8Array>,
+): AsyncGenerator<Uint8Array> {
   const shared = sharedOf(store);
   shared.watcherCount++;
   try {
@@ -191,9 +231,15 @@ async function* counted(store: AppliedStore, lines: AsyncGenerator<Uint8Array>):
   }
 }
 
-async function* linesFrom(store: AppliedStore, prefix: Uint8Array, first: Place, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+async function* linesFrom(
+  store: AppliedStore,
+  prefix: Uint8Array,
+  first: Place,
+  signal: AbortSignal,
+): AsyncGenerator<Uint8Array> {
   for (let place = first; ; ) {
-    for (let piece = place.unsent.shift(); piece !== undefined; piece = place.unsent.shift()) yield piece;
+    for (let piece = place.unsent.shift(); piece !== undefined; piece = place.unsent.shift())
+      yield piece;
     const after = place.upTo;
     if (!place.more) await store.moved(after, KEEPALIVE_MS, signal);
     if (signal.aborted) return;
@@ -201,7 +247,11 @@ async function* linesFrom(store: AppliedStore, prefix: Uint8Array, first: Place,
       place = placeAt(pageBehind(store, { prefix, after }));
       const why = place.upTo > after ? null : store.stuck();
       // a line that says how far everything was told would keep the client from asking another node
-      if (why !== null) throw new EngineError("NOT_READY", `changes behind version ${after} do not come to this node: ${why}`);
+      if (why !== null)
+        throw new EngineError(
+          "NOT_READY",
+          `changes behind version ${after} do not come to this node: ${why}`,
+        );
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       yield errorLine(error);

@@ -8,7 +8,14 @@ import { EngineError } from "../base/errors.ts";
 import { historyIn } from "../store/versions.ts";
 import { type Answer, type Request, type RequestOf, refusalError } from "../wire/messages.ts";
 import { KV_KEY_BYTES_MAX, KV_ROWS_MAX, KV_VALUE_BYTES_MAX } from "../wire/paxos-messages.ts";
-import { errorAnswer, type HttpAnswer, type HttpRequest, methodRefused, NO_STORE, splitTarget } from "./http-types.ts";
+import {
+  errorAnswer,
+  type HttpAnswer,
+  type HttpRequest,
+  methodRefused,
+  NO_STORE,
+  splitTarget,
+} from "./http-types.ts";
 import { keyText, kvLine } from "./kv-line.ts";
 import { type AppliedStore, pageBehind, watchLines } from "./kv-watch.ts";
 
@@ -21,7 +28,11 @@ const TAGS = new RegExp(`^\\s*${TAG}(?:\\s*,\\s*${TAG})*\\s*$`);
 export type AskReplica = (body: Request, patienceMs?: number) => Promise<Answer>;
 type Freshness = Pick<RequestOf<"kv.read">, "local" | "minVersion">;
 
-export function answerKv(request: HttpRequest, ask: AskReplica, store: AppliedStore): HttpAnswer | Promise<HttpAnswer> {
+export function answerKv(
+  request: HttpRequest,
+  ask: AskReplica,
+  store: AppliedStore,
+): HttpAnswer | Promise<HttpAnswer> {
   const { path, query } = splitTarget(request.target);
   const key = decodedKey(path.slice(KV_PATH.length));
   if (key.length === 0) {
@@ -41,18 +52,32 @@ export function answerKv(request: HttpRequest, ask: AskReplica, store: AppliedSt
   }
 }
 
-async function read(request: HttpRequest, body: RequestOf<"kv.read">, ask: AskReplica): Promise<HttpAnswer> {
+async function read(
+  request: HttpRequest,
+  body: RequestOf<"kv.read">,
+  ask: AskReplica,
+): Promise<HttpAnswer> {
   const wanted = tagsIn(request.header("if-match"), "If-Match");
   const known = tagsIn(request.header("if-none-match"), "If-None-Match");
   const answer = mustBe(await ask(body), "kv.value");
   const { value, version, readVersion } = answer;
   const etag = `"${version}"`;
-  const isAmong = (tags: readonly string[]): boolean => value !== null && (tags.includes("*") || tags.includes(etag));
-  if (wanted !== null && !isAmong(wanted)) return conflict(request, body.key, { version: value === null ? 0 : version, readVersion });
+  const isAmong = (tags: readonly string[]): boolean =>
+    value !== null && (tags.includes("*") || tags.includes(etag));
+  if (wanted !== null && !isAmong(wanted))
+    return conflict(request, body.key, { version: value === null ? 0 : version, readVersion });
   if (value !== null) {
     if (known !== null && isAmong(known.map((tag) => tag.replace(/^W\//, ""))))
-      return { status: 304, headers: { ...seenAt(version, readVersion), etag }, body: new Uint8Array(0) };
-    return { status: 200, headers: tagged("application/octet-stream", version, readVersion), body: value };
+      return {
+        status: 304,
+        headers: { ...seenAt(version, readVersion), etag },
+        body: new Uint8Array(0),
+      };
+    return {
+      status: 200,
+      headers: tagged("application/octet-stream", version, readVersion),
+      body: value,
+    };
   }
   const missing = errorAnswer("NOT_FOUND", `no key ${keyText(body.key)} at version ${readVersion}`);
   return { ...missing, headers: { ...missing.headers, ...seenAt(readVersion) } };
@@ -61,23 +86,41 @@ async function read(request: HttpRequest, body: RequestOf<"kv.read">, ask: AskRe
 async function put(request: HttpRequest, key: Uint8Array, ask: AskReplica): Promise<HttpAnswer> {
   const ifMatch = matchOf(request.header("if-match"));
   const ifNoneMatch = isNoneMatch(request.header("if-none-match"));
-  if (ifMatch !== null && ifNoneMatch) throw new EngineError("USAGE", "If-Match and If-None-Match exclude each other");
+  if (ifMatch !== null && ifNoneMatch)
+    throw new EngineError("USAGE", "If-Match and If-None-Match exclude each other");
   const value = await request.body(KV_VALUE_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
   const answer = await ask({ kind: "kv.put", key, value, ifMatch, ifNoneMatch });
   if (answer.kind === "kv.conflict") return conflict(request, key, answer);
   const { version } = mustBe(answer, "kv.written");
-  return { status: 200, headers: tagged("application/json", version, version), body: utf8(`{"version":${version}}\n`) };
+  return {
+    status: 200,
+    headers: tagged("application/json", version, version),
+    body: utf8(`{"version":${version}}\n`),
+  };
 }
 
 async function remove(request: HttpRequest, key: Uint8Array, ask: AskReplica): Promise<HttpAnswer> {
-  if (request.header("if-none-match") !== undefined) throw new EngineError("USAGE", "a deletion takes If-Match, not If-None-Match");
-  const answer = await ask({ kind: "kv.delete", key, ifMatch: matchOf(request.header("if-match")) });
+  if (request.header("if-none-match") !== undefined)
+    throw new EngineError("USAGE", "a deletion takes If-Match, not If-None-Match");
+  const answer = await ask({
+    kind: "kv.delete",
+    key,
+    ifMatch: matchOf(request.header("if-match")),
+  });
   if (answer.kind === "kv.conflict") return conflict(request, key, answer);
-  return { status: 204, headers: seenAt(mustBe(answer, "kv.written").version), body: new Uint8Array(0) };
+  return {
+    status: 204,
+    headers: seenAt(mustBe(answer, "kv.written").version),
+    body: new Uint8Array(0),
+  };
 }
 
 /** Rows in key order from one state, one JSON object a line; `x-cairn-more` says that there are more behind the last. */
-async function scan(query: URLSearchParams, request: HttpRequest, ask: AskReplica): Promise<HttpAnswer> {
+async function scan(
+  query: URLSearchParams,
+  request: HttpRequest,
+  ask: AskReplica,
+): Promise<HttpAnswer> {
   const after = keyIn(request.target, "after");
   const limit = countOf(query.get("limit"), "limit") ?? KV_ROWS_MAX;
   if (limit === 0) throw new EngineError("USAGE", "limit is 0: want at least 1");
@@ -90,7 +133,12 @@ async function scan(query: URLSearchParams, request: HttpRequest, ask: AskReplic
   };
   const { rows, readVersion, more } = mustBe(await ask(body), "kv.rows");
   const lines = rows.map(kvLine);
-  const headers = { ...NO_STORE, "content-type": "application/jsonl", "x-cairn-read-version": String(readVersion), "x-cairn-more": String(more) };
+  const headers = {
+    ...NO_STORE,
+    "content-type": "application/jsonl",
+    "x-cairn-read-version": String(readVersion),
+    "x-cairn-more": String(more),
+  };
   return { status: 200, headers, body: utf8(lines.join("")) };
 }
 
@@ -100,31 +148,64 @@ async function watch(
   request: HttpRequest,
   { ask, store }: { readonly ask: AskReplica; readonly store: AppliedStore },
 ): Promise<HttpAnswer> {
-  for (const other of ["after", "limit"]) if (query.has(other)) throw new EngineError("USAGE", `watch and ${other} exclude each other`);
-  const wanted = { prefix: keyIn(request.target, "prefix") ?? NO_KEY, after: countOf(query.get("watch"), "watch") ?? 0 };
+  for (const other of ["after", "limit"])
+    if (query.has(other)) throw new EngineError("USAGE", `watch and ${other} exclude each other`);
+  const wanted = {
+    prefix: keyIn(request.target, "prefix") ?? NO_KEY,
+    after: countOf(query.get("watch"), "watch") ?? 0,
+  };
   const { first: oldest, last } = store.read(historyIn);
   if (wanted.after > last) await mustExist(wanted.after, ask);
   const first = pageBehind(store, wanted, oldest);
-  const headers = { ...NO_STORE, "content-type": "application/jsonl", "x-cairn-read-version": String(first.upTo) };
-  return { status: 200, headers, body: new Uint8Array(0), stream: watchLines(store, first, request.signal) };
+  const headers = {
+    ...NO_STORE,
+    "content-type": "application/jsonl",
+    "x-cairn-read-version": String(first.upTo),
+  };
+  return {
+    status: 200,
+    headers,
+    body: new Uint8Array(0),
+    stream: watchLines(store, first, request.signal),
+  };
 }
 
 /** A version that is not applied here may still be decided. One that nobody has is a mistake: what is written until then would not be told. */
 async function mustExist(version: number, ask: AskReplica): Promise<void> {
-  const { readVersion } = mustBe(await ask({ kind: "kv.read", key: utf8("-"), local: false, minVersion: 0 }), "kv.value");
-  if (version > readVersion) throw new EngineError("NOT_FOUND", `changes behind version ${version} are asked for, the newest is ${readVersion}`);
+  const { readVersion } = mustBe(
+    await ask({ kind: "kv.read", key: utf8("-"), local: false, minVersion: 0 }),
+    "kv.value",
+  );
+  if (version > readVersion)
+    throw new EngineError(
+      "NOT_FOUND",
+      `changes behind version ${version} are asked for, the newest is ${readVersion}`,
+    );
 }
 
 /** 412, with the version that the key had at `readVersion`; 0 where there was no such key. */
-function conflict(request: HttpRequest, key: Uint8Array, { version, readVersion }: { readonly version: number; readonly readVersion: number }): HttpAnswer {
+function conflict(
+  request: HttpRequest,
+  key: Uint8Array,
+  { version, readVersion }: { readonly version: number; readonly readVersion: number },
+): HttpAnswer {
   const wanted = request.header("if-match");
-  const has = version === 0 ? `there is no key ${keyText(key)}` : `key ${keyText(key)} has version ${version}`;
-  const answer = errorAnswer("KV_CONDITION", `${has}, ${wanted === undefined ? "and must not be there" : `wanted is ${wanted.replaceAll('"', "")}`}`);
+  const has =
+    version === 0
+      ? `there is no key ${keyText(key)}`
+      : `key ${keyText(key)} has version ${version}`;
+  const answer = errorAnswer(
+    "KV_CONDITION",
+    `${has}, ${wanted === undefined ? "and must not be there" : `wanted is ${wanted.replaceAll('"', "")}`}`,
+  );
   return { ...answer, headers: { ...answer.headers, ...seenAt(version, readVersion) } };
 }
 
 /** The answer, where it is of this kind; what refuses is thrown. */
-export function mustBe<Kind extends Answer["kind"]>(answer: Answer, kind: Kind): Extract<Answer, { kind: Kind }> {
+export function mustBe<Kind extends Answer["kind"]>(
+  answer: Answer,
+  kind: Kind,
+): Extract<Answer, { kind: Kind }> {
   if (answer.kind === kind) return answer as Extract<Answer, { kind: Kind }>;
   if (answer.kind === "refused") throw refusalError(answer);
   throw new EngineError("FAILED", `the replica answered ${answer.kind} instead of ${kind}`);
@@ -148,15 +229,20 @@ function tagged(type: string, version: number, readVersion: number): Record<stri
 function freshnessOf(query: URLSearchParams, request: HttpRequest): Freshness {
   const consistency = query.get("consistency") ?? "linearizable";
   if (consistency !== "linearizable" && consistency !== "local")
-    throw new EngineError("USAGE", `consistency=${JSON.stringify(consistency)}: want linearizable or local`);
-  const minVersion = countOf(request.header("x-cairn-min-version") ?? null, "x-cairn-min-version") ?? 0;
+    throw new EngineError(
+      "USAGE",
+      `consistency=${JSON.stringify(consistency)}: want linearizable or local`,
+    );
+  const minVersion =
+    countOf(request.header("x-cairn-min-version") ?? null, "x-cairn-min-version") ?? 0;
   return { local: consistency === "local", minVersion };
 }
 
 function countOf(text: string | null, what: string): number | null {
   if (text === null) return null;
   const count = /^[0-9]{1,15}$/.test(text) ? Number(text) : Number.NaN;
-  if (!Number.isSafeInteger(count)) throw new EngineError("USAGE", `${what} is ${JSON.stringify(text)}: want a whole number`);
+  if (!Number.isSafeInteger(count))
+    throw new EngineError("USAGE", `${what} is ${JSON.stringify(text)}: want a whole number`);
   return count;
 }
 
@@ -164,7 +250,11 @@ function countOf(text: string | null, what: string): number | null {
 function tagsIn(header: string | undefined, name: string): readonly string[] | null {
   if (header === undefined) return null;
   if (header.trim() === "*") return ["*"];
-  if (!TAGS.test(header)) throw new EngineError("USAGE", `${name} is ${JSON.stringify(header)}: want versions in quotes with commas between them, or *`);
+  if (!TAGS.test(header))
+    throw new EngineError(
+      "USAGE",
+      `${name} is ${JSON.stringify(header)}: want versions in quotes with commas between them, or *`,
+    );
   return header.match(new RegExp(TAG, "g")) ?? [];
 }
 
@@ -173,20 +263,30 @@ function matchOf(header: string | undefined): number | null {
   if (header === undefined) return null;
   if (header.trim() === "*") return 0;
   const [, digits] = /^"([1-9][0-9]{0,14})"$/.exec(header.trim()) ?? [];
-  if (digits === undefined) throw new EngineError("USAGE", `If-Match is ${JSON.stringify(header)}: want one version in quotes, or *`);
+  if (digits === undefined)
+    throw new EngineError(
+      "USAGE",
+      `If-Match is ${JSON.stringify(header)}: want one version in quotes, or *`,
+    );
   return Number(digits);
 }
 
 function isNoneMatch(header: string | undefined): boolean {
   if (header === undefined) return false;
   if (header.trim() === "*") return true;
-  throw new EngineError("USAGE", `If-None-Match is ${JSON.stringify(header)}: only * is understood`);
+  throw new EngineError(
+    "USAGE",
+    `If-None-Match is ${JSON.stringify(header)}: only * is understood`,
+  );
 }
 
 /** The bytes of a raw path: what is behind a percent sign must be two hex digits. */
 function decodedKey(path: string): Uint8Array {
   if (path.includes("%") && /%(?![0-9a-fA-F]{2})/.test(path))
-    throw new EngineError("USAGE", `key ${JSON.stringify(path)}: a percent sign wants two hex digits`);
+    throw new EngineError(
+      "USAGE",
+      `key ${JSON.stringify(path)}: a percent sign wants two hex digits`,
+    );
   return checkedKey(percentDecoded(path));
 }
 
@@ -201,10 +301,13 @@ function keyIn(target: string, name: "prefix" | "after"): Uint8Array | null {
 function percentDecoded(text: string): Uint8Array {
   if (!text.includes("%")) return utf8(text); // each request has a key, and few of them an escape
   const parts = text.split(/%([0-9a-fA-F]{2})/); // every other one is the digits of an escape
-  return concatBytes(...parts.map((part, at) => (at % 2 === 1 ? Uint8Array.fromHex(part) : utf8(part))));
+  return concatBytes(
+    ...parts.map((part, at) => (at % 2 === 1 ? Uint8Array.fromHex(part) : utf8(part))),
+  );
 }
 
 function checkedKey(key: Uint8Array): Uint8Array {
-  if (key.length > KV_KEY_BYTES_MAX) throw new EngineError("USAGE", `a key of ${key.length} bytes: at most ${KV_KEY_BYTES_MAX}`);
+  if (key.length > KV_KEY_BYTES_MAX)
+    throw new EngineError("USAGE", `a key of ${key.length} bytes: at most ${KV_KEY_BYTES_MAX}`);
   return key;
 }

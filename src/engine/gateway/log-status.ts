@@ -54,13 +54,16 @@ export type MergeStatus = {
 };
 
 /** Merge.md section 5, step 1: no answer of a secondary and no other disk would know better than an old folder. */
-const UNGUARDED = "backupquorum 0 with a local register: nothing keeps an old copy of this folder from signing again";
+const UNGUARDED =
+  "backupquorum 0 with a local register: nothing keeps an old copy of this folder from signing again";
 
 export function logStatus(snap: Snapshot, config: MergeConfig): LogStatus {
   const edgeSize = readEdge(snap, config.log).size;
   const isPrimary = config.self === config.primary;
   // On the primary the queue handler owns order and bytes; a copy has rows of its own.
-  const sizes = isPrimary ? { orderSize: edgeSize, storedSize: edgeSize, verifiedSize: edgeSize } : rows.copy(snap, config.log);
+  const sizes = isPrimary
+    ? { orderSize: edgeSize, storedSize: edgeSize, verifiedSize: edgeSize }
+    : rows.copy(snap, config.log);
   return {
     name: config.logName,
     origin: config.origin,
@@ -90,16 +93,25 @@ function mergeStatus(snap: Snapshot, config: MergeConfig): MergeStatus {
   };
   const lost = (storage: string): string | null => {
     const count = readCursor(snap, config.log, storage)?.held.seqs.length ?? 0;
-    return count === 0 ? null : `${storage}: nobody can serve ${count} of the entries it lists, and it will take no new ones: see \`cairn merge give-up\``;
+    return count === 0
+      ? null
+      : `${storage}: nobody can serve ${count} of the entries it lists, and it will take no new ones: see \`cairn merge give-up\``;
   };
   const { k, size, otherReading, standings, counted, behind, missingCount } = choice;
-  const isGuarded = k > 0 || snap.get("replicated", replicatedKeys.register(config.log)) !== undefined;
+  const isGuarded =
+    k > 0 || snap.get("replicated", replicatedKeys.register(config.log)) !== undefined;
   return {
     currentSize: current.kind === "ok" ? current.value.size : null,
     signedSize: sth.kind === "ok" ? sth.value.size : null,
-    positions: Object.fromEntries(config.secondaries.map((secondary) => [secondary, position(secondary)])),
+    positions: Object.fromEntries(
+      config.secondaries.map((secondary) => [secondary, position(secondary)]),
+    ),
     latch:
-      latch.kind === "missing" ? null : latch.kind === "ok" ? { code: latch.value.code, detail: latch.value.detail } : { code: "FAILED", detail: latch.why },
+      latch.kind === "missing"
+        ? null
+        : latch.kind === "ok"
+          ? { code: latch.value.code, detail: latch.value.detail }
+          : { code: "FAILED", detail: latch.why },
     k,
     size,
     formula: formula(choice),
@@ -108,7 +120,15 @@ function mergeStatus(snap: Snapshot, config: MergeConfig): MergeStatus {
     counted,
     behind,
     missingCount,
-    gate: gate === null ? null : { open: config.boot !== null && gate.boot === config.boot, floor: gate.floor },
-    notes: [choice.currentWhy, ...standings.map(({ why }) => why), isGuarded ? null : UNGUARDED, ...config.storages.map(lost)].filter((note) => note !== null),
+    gate:
+      gate === null
+        ? null
+        : { open: config.boot !== null && gate.boot === config.boot, floor: gate.floor },
+    notes: [
+      choice.currentWhy,
+      ...standings.map(({ why }) => why),
+      isGuarded ? null : UNGUARDED,
+      ...config.storages.map(lost),
+    ].filter((note) => note !== null),
   };
 }

@@ -9,7 +9,13 @@ import { nodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { type PublicKeys, parsePublicKey, publicKeyTexts } from "../wire/identity.ts";
 import type { Answer, AnswerOf } from "../wire/messages.ts";
-import { type HttpAnswer, type HttpRequest, jsonAnswer, methodRefused, splitTarget } from "./http-types.ts";
+import {
+  type HttpAnswer,
+  type HttpRequest,
+  jsonAnswer,
+  methodRefused,
+  splitTarget,
+} from "./http-types.ts";
 import { type AskReplica, mustBe } from "./kvhttp.ts";
 
 export type Operator = {
@@ -26,11 +32,16 @@ export type Operator = {
 /** A member's public keys, as `config.toml` has them. */
 export type MemberKeys = PublicKeys<string> & { readonly id: string };
 /** With its addresses, `HOST:PORT` each. */
-export type NewMember = MemberKeys & { readonly peer: string; readonly log: string; readonly admin: string };
+export type NewMember = MemberKeys & {
+  readonly peer: string;
+  readonly log: string;
+  readonly admin: string;
+};
 type Operation = (operator: Operator, request: HttpRequest) => Promise<object>;
 
 const operations: Readonly<Record<string, Operation>> = {
-  "/paxos/trim": async ({ ask }) => withoutKind(mustBe(await ask({ kind: "paxos.trim" }), "paxos.trimmed")),
+  "/paxos/trim": async ({ ask }) =>
+    withoutKind(mustBe(await ask({ kind: "paxos.trim" }), "paxos.trimmed")),
   "/sync/force": async (operator) => {
     mustBe(await operator.force(), "sync.noted");
     return { asked: true };
@@ -54,11 +65,38 @@ const BODY_BYTES_MAX = 4_096;
 async function change({ ask, checkAdded }: Operator, request: HttpRequest): Promise<object> {
   const { what, id, rank = 0, birth, was, peer, log, admin, ...keys } = await readBody(request);
   const isRank = Number.isSafeInteger(rank) && Number(rank) >= 0 && Number(rank) <= RANK_MAX;
-  if ((what !== "add" && what !== "replace") || typeof id !== "string" || !isRank || keys["key"] === undefined)
-    throw new EngineError("USAGE", `want {"what": "add" or "replace", "id", "rank": 0 to ${RANK_MAX}, "birth", "key", "cosignerKey", "receiptKey"}`);
-  const node = { id: nodeId(id), rank: Number(rank), birth: diskOf("birth", birth), ...publicKeys(keys) };
-  if (peer === undefined) return shownMap(mustBe(await ask({ kind: "cluster.renew", ...node, was: what === "add" ? null : diskOf("was", was) }), "cluster.is"));
-  if (what !== "add") throw new EngineError("USAGE", `${id} is replaced where it is: addresses are told of who is added`);
+  if (
+    (what !== "add" && what !== "replace") ||
+    typeof id !== "string" ||
+    !isRank ||
+    keys["key"] === undefined
+  )
+    throw new EngineError(
+      "USAGE",
+      `want {"what": "add" or "replace", "id", "rank": 0 to ${RANK_MAX}, "birth", "key", "cosignerKey", "receiptKey"}`,
+    );
+  const node = {
+    id: nodeId(id),
+    rank: Number(rank),
+    birth: diskOf("birth", birth),
+    ...publicKeys(keys),
+  };
+  if (peer === undefined)
+    return shownMap(
+      mustBe(
+        await ask({
+          kind: "cluster.renew",
+          ...node,
+          was: what === "add" ? null : diskOf("was", was),
+        }),
+        "cluster.is",
+      ),
+    );
+  if (what !== "add")
+    throw new EngineError(
+      "USAGE",
+      `${id} is replaced where it is: addresses are told of who is added`,
+    );
   const address = { peer: String(peer), log: String(log), admin: String(admin) };
   await checkAdded({ id: node.id, ...publicKeyTexts(node), ...address });
   return shownMap(mustBe(await ask({ kind: "cluster.invite", ...node, address }), "cluster.is"));
@@ -66,7 +104,11 @@ async function change({ ask, checkAdded }: Operator, request: HttpRequest): Prom
 
 function diskOf(field: string, value: unknown): Uint8Array {
   const birth = typeof value === "string" ? fromHex(value) : null;
-  if (birth?.length !== BIRTH_BYTES) throw new EngineError("USAGE", `"${field}" is ${JSON.stringify(value)}, want a disk's ${2 * BIRTH_BYTES} hex digits`);
+  if (birth?.length !== BIRTH_BYTES)
+    throw new EngineError(
+      "USAGE",
+      `"${field}" is ${JSON.stringify(value)}, want a disk's ${2 * BIRTH_BYTES} hex digits`,
+    );
   return birth;
 }
 
@@ -78,8 +120,15 @@ async function remove({ ask, checkRemoved }: Operator, request: HttpRequest): Pr
     id,
     members.map((member) => member.id),
   );
-  const said = await ask({ kind: "cluster.change", what: "remove", id, rank: 0, birth: new Uint8Array(BIRTH_BYTES) });
-  if (!isKnown || said.kind !== "refused" || said.code !== "UNKNOWN_NODE") mustBe(said, "cluster.is");
+  const said = await ask({
+    kind: "cluster.change",
+    what: "remove",
+    id,
+    rank: 0,
+    birth: new Uint8Array(BIRTH_BYTES),
+  });
+  if (!isKnown || said.kind !== "refused" || said.code !== "UNKNOWN_NODE")
+    mustBe(said, "cluster.is");
   return shownMap(mustBe(await ask({ kind: "cluster.forget", id }), "cluster.is"));
 }
 
@@ -112,7 +161,11 @@ async function readBody(request: HttpRequest): Promise<Fields> {
   } catch (cause) {
     throw new EngineError("USAGE", "the body is no JSON", { cause });
   }
-  if (typeof value !== "object" || value === null || Object.values(value).some((field) => typeof field === "object"))
+  if (
+    typeof value !== "object" ||
+    value === null ||
+    Object.values(value).some((field) => typeof field === "object")
+  )
     throw new EngineError("USAGE", "the body is no object of JSON with plain fields");
   return value as Fields;
 }
@@ -124,7 +177,10 @@ const shownMap = ({ version, members: all }: AnswerOf<"cluster.is">): object => 
 
 export const OPERATE_PATHS = Object.keys(operations);
 
-export async function answerOperate(request: HttpRequest, operator: () => Operator): Promise<HttpAnswer> {
+export async function answerOperate(
+  request: HttpRequest,
+  operator: () => Operator,
+): Promise<HttpAnswer> {
   const { path } = splitTarget(request.target);
   const operation = operations[path];
   invariant(operation !== undefined, `${path} is an operation`);

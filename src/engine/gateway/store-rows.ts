@@ -42,11 +42,20 @@ const STEP_BYTES = 1_024 * 1_024;
 const STEP_OPS = 512;
 
 /** The rows, then how many there were: without that line the answer is not whole. */
-export async function* rowLines(rows: StoredRows, hasValues: boolean, stepped: () => void): AsyncGenerator<Uint8Array> {
+export async function* rowLines(
+  rows: StoredRows,
+  hasValues: boolean,
+  stepped: () => void,
+): AsyncGenerator<Uint8Array> {
   let count = 0;
   let page = "";
   const take = (key: Uint8Array, stored: Uint8Array): void => {
-    const row = { key: key.toHex(), wroteAt: wroteAtOf(stored), checksum: checksumOf(stored).toHex(), bytes: stored.length - STORED_HEADER_BYTES };
+    const row = {
+      key: key.toHex(),
+      wroteAt: wroteAtOf(stored),
+      checksum: checksumOf(stored).toHex(),
+      bytes: stored.length - STORED_HEADER_BYTES,
+    };
     page += `${JSON.stringify(hasValues ? { ...row, value: payloadOf(stored).toHex() } : row)}\n`;
     count++;
   };
@@ -63,18 +72,36 @@ export async function* rowLines(rows: StoredRows, hasValues: boolean, stepped: (
 export async function answerTouched(request: HttpRequest, store: PinnedStore): Promise<HttpAnswer> {
   const { query } = splitTarget(request.target);
   const [after, upTo] = [numberOf(query, "after") ?? 0, numberOf(query, "upTo") ?? 0];
-  const { keys, ranges } = await inTurns(store, request.signal, (rows) => touchedInSteps(rows, after, upTo));
-  return jsonAnswer(200, { keys: keys.map((key) => key.toHex()), ranges: ranges.map(([low, high]) => [low.toHex(), high.toHex()]) });
+  const { keys, ranges } = await inTurns(store, request.signal, (rows) =>
+    touchedInSteps(rows, after, upTo),
+  );
+  return jsonAnswer(200, {
+    keys: keys.map((key) => key.toHex()),
+    ranges: ranges.map(([low, high]) => [low.toHex(), high.toHex()]),
+  });
 }
 
 /** An earlier snapshot of this store as of a later version. Throws as `opsInSteps` does, and USAGE where nothing or too much lies between. */
-export async function laidUpTo(store: PinnedStore, earlier: StoreSnapshot, upTo: number, signal: AbortSignal): Promise<StoreSnapshot> {
+export async function laidUpTo(
+  store: PinnedStore,
+  earlier: StoreSnapshot,
+  upTo: number,
+  signal: AbortSignal,
+): Promise<StoreSnapshot> {
   const after = historyOf(earlier).last;
-  if (upTo <= after) throw new EngineError("USAGE", `at is ${upTo}: want a version above ${after}, which the snapshot shows`);
+  if (upTo <= after)
+    throw new EngineError(
+      "USAGE",
+      `at is ${upTo}: want a version above ${after}, which the snapshot shows`,
+    );
   const laid = new LaidSnapshot(earlier);
   const lay = (op: Op): number => {
     const goneCount = laid.lay(op);
-    if (laid.laidBytes > LAID_BYTES_MAX) throw new EngineError("USAGE", `versions ${after} to ${upTo} write more than ${LAID_BYTES_MAX} bytes`);
+    if (laid.laidBytes > LAID_BYTES_MAX)
+      throw new EngineError(
+        "USAGE",
+        `versions ${after} to ${upTo} write more than ${LAID_BYTES_MAX} bytes`,
+      );
     return Math.max(1, goneCount);
   };
   await inTurns(store, signal, (rows) => opsInSteps(rows, after, upTo, lay));
@@ -82,7 +109,11 @@ export async function laidUpTo(store: PinnedStore, earlier: StoreSnapshot, upTo:
 }
 
 /** Steps over the store as it is now, with a pause behind each. */
-async function inTurns<T>(store: PinnedStore, signal: AbortSignal, stepsOf: (rows: StoreSnapshot) => Generator<void, T>): Promise<T> {
+async function inTurns<T>(
+  store: PinnedStore,
+  signal: AbortSignal,
+  stepsOf: (rows: StoreSnapshot) => Generator<void, T>,
+): Promise<T> {
   const pinned = store.pin();
   try {
     const steps = stepsOf(pinned.rows);
@@ -97,18 +128,30 @@ async function inTurns<T>(store: PinnedStore, signal: AbortSignal, stepsOf: (row
   }
 }
 
-export type Touched = { readonly keys: readonly Uint8Array[]; readonly ranges: readonly (readonly [from: Uint8Array, to: Uint8Array])[] };
+export type Touched = {
+  readonly keys: readonly Uint8Array[];
+  readonly ranges: readonly (readonly [from: Uint8Array, to: Uint8Array])[];
+};
 
-export const touched = (rows: StoreSnapshot, after: number, upTo: number): Touched => finish(touchedInSteps(rows, after, upTo));
+export const touched = (rows: StoreSnapshot, after: number, upTo: number): Touched =>
+  finish(touchedInSteps(rows, after, upTo));
 
 /** Each key once, however often it was written. */
-function* touchedInSteps(rows: StoreSnapshot, after: number, upTo: number): Generator<void, Touched> {
+function* touchedInSteps(
+  rows: StoreSnapshot,
+  after: number,
+  upTo: number,
+): Generator<void, Touched> {
   const keys = new Map<string, Uint8Array>();
   const ranges: (readonly [Uint8Array, Uint8Array])[] = [];
   yield* opsInSteps(rows, after, upTo, (op) => {
     if (op.op === "delRange") ranges.push([op.key, op.end]);
     else keys.set(op.key.toHex(), op.key);
-    if (keys.size > TOUCHED_KEYS_MAX) throw new EngineError("USAGE", `versions ${after} to ${upTo} touch more than ${TOUCHED_KEYS_MAX} keys`);
+    if (keys.size > TOUCHED_KEYS_MAX)
+      throw new EngineError(
+        "USAGE",
+        `versions ${after} to ${upTo} touch more than ${TOUCHED_KEYS_MAX} keys`,
+      );
     return 1;
   });
   return { keys: [...keys.values()], ranges };
@@ -118,11 +161,28 @@ function* touchedInSteps(rows: StoreSnapshot, after: number, upTo: number): Gene
  * What applying the versions `(after, upTo]` writes, in order; `take` tells for how many operations of a step each one counts.
  * Throws SYNC_TRIMMED where they are gone, NOT_READY where they are not there yet.
  */
-function* opsInSteps(rows: StoreSnapshot, after: number, upTo: number, take: (op: Op) => number): Generator<void, void> {
+function* opsInSteps(
+  rows: StoreSnapshot,
+  after: number,
+  upTo: number,
+  take: (op: Op) => number,
+): Generator<void, void> {
   const { first, last } = historyOf(rows);
-  if (after + 1 < first) throw new EngineError("SYNC_TRIMMED", `versions behind ${after} are asked for, the first one kept is ${first}`);
-  if (upTo - after > BETWEEN_VERSIONS_MAX) throw new EngineError("USAGE", `versions ${after} to ${upTo}: more than ${BETWEEN_VERSIONS_MAX}`);
-  if (upTo > last) throw new EngineError("NOT_READY", `versions up to ${upTo} are asked for, the newest one here is ${last}`);
+  if (after + 1 < first)
+    throw new EngineError(
+      "SYNC_TRIMMED",
+      `versions behind ${after} are asked for, the first one kept is ${first}`,
+    );
+  if (upTo - after > BETWEEN_VERSIONS_MAX)
+    throw new EngineError(
+      "USAGE",
+      `versions ${after} to ${upTo}: more than ${BETWEEN_VERSIONS_MAX}`,
+    );
+  if (upTo > last)
+    throw new EngineError(
+      "NOT_READY",
+      `versions up to ${upTo} are asked for, the newest one here is ${last}`,
+    );
   let [bytes, opCount] = [0, 0];
   for (let version = after + 1; version <= upTo; version++) {
     const raw = batchOf(rows, version);
@@ -141,13 +201,17 @@ export function keyOf(query: URLSearchParams, name: string): Uint8Array | undefi
   if (text === null) return undefined;
   const key = fromHex(text);
   if (key === null || key.length > KEY_BYTES_MAX)
-    throw new EngineError("USAGE", `${name} is ${JSON.stringify(text)}: want lower-case hex of at most ${KEY_BYTES_MAX} bytes`);
+    throw new EngineError(
+      "USAGE",
+      `${name} is ${JSON.stringify(text)}: want lower-case hex of at most ${KEY_BYTES_MAX} bytes`,
+    );
   return key;
 }
 
 export function numberOf(query: URLSearchParams, name: string): number | null {
   const text = query.get(name);
   if (text === null) return null;
-  if (!/^[0-9]{1,15}$/.test(text)) throw new EngineError("USAGE", `${name} is ${JSON.stringify(text)}: want a whole number`);
+  if (!/^[0-9]{1,15}$/.test(text))
+    throw new EngineError("USAGE", `${name} is ${JSON.stringify(text)}: want a whole number`);
   return Number(text);
 }

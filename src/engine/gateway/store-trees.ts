@@ -7,12 +7,30 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { digestInSteps } from "../store/diff.ts";
-import { type DigestLevels, type DigestSet, digestLevelsOf, type NodeSet } from "../store/digest-levels.ts";
+import {
+  type DigestLevels,
+  type DigestSet,
+  digestLevelsOf,
+  type NodeSet,
+} from "../store/digest-levels.ts";
 import type { StoredRows } from "../store/steps.ts";
 import { historyOf } from "../store/versions.ts";
-import { type HttpAnswer, type HttpRequest, jsonAnswer, NO_STORE, splitTarget } from "./http-types.ts";
+import {
+  type HttpAnswer,
+  type HttpRequest,
+  jsonAnswer,
+  NO_STORE,
+  splitTarget,
+} from "./http-types.ts";
 import { errorLine, jsonLine } from "./kv-line.ts";
-import { keyOf, laidUpTo, numberOf, type Pinned, type PinnedStore, rowLines } from "./store-rows.ts";
+import {
+  keyOf,
+  laidUpTo,
+  numberOf,
+  type Pinned,
+  type PinnedStore,
+  rowLines,
+} from "./store-rows.ts";
 
 export const TREE_PATH = "/store/tree";
 export const DIGESTS_PATH = "/store/digests";
@@ -44,7 +62,12 @@ type OpenTree = Held & {
   readonly levels: DigestLevels;
   idleBeats: number;
 };
-type Wanted = Pick<OpenTree, "from" | "to"> & { readonly name: string; readonly of: string | null; readonly seed: number; readonly at: number };
+type Wanted = Pick<OpenTree, "from" | "to"> & {
+  readonly name: string;
+  readonly of: string | null;
+  readonly seed: number;
+  readonly at: number;
+};
 
 export class StoreTrees {
   private readonly store: PinnedStore;
@@ -60,7 +83,14 @@ export class StoreTrees {
     const { query } = splitTarget(target);
     const at = numberOf(query, "at") ?? 0;
     const of = query.has("of") ? nameOf(query, "of") : null;
-    const wanted = { name: nameOf(query), of, seed: numberOf(query, "seed") ?? 0, from: keyOf(query, "from"), to: keyOf(query, "to"), at };
+    const wanted = {
+      name: nameOf(query),
+      of,
+      seed: numberOf(query, "seed") ?? 0,
+      from: keyOf(query, "from"),
+      to: keyOf(query, "to"),
+      at,
+    };
     await this.store.moved(at - 1, Math.min(numberOf(query, "wait") ?? 0, WAIT_MS_MAX), signal);
     return lines(this.keepTree(wanted, signal));
   }
@@ -69,7 +99,10 @@ export class StoreTrees {
   answerDigests({ target }: HttpRequest): HttpAnswer {
     const { query } = splitTarget(target);
     const tree = this.named(nameOf(query));
-    return jsonAnswer(200, shownDigests(tree.levels.below(nodesOf(query, tree.levels, ASKED_NODES_MAX))));
+    return jsonAnswer(
+      200,
+      shownDigests(tree.levels.below(nodesOf(query, tree.levels, ASKED_NODES_MAX))),
+    );
   }
 
   /** The rows below nodes of a level; with `values=1` what was written too. */
@@ -85,12 +118,19 @@ export class StoreTrees {
   }
 
   /** The versions held; how far the scan is; the root; then signs of life, until the client leaves. */
-  private async *keepTree({ name, of, seed, from, to, at }: Wanted, signal: AbortSignal): AsyncGenerator<Uint8Array> {
+  private async *keepTree(
+    { name, of, seed, from, to, at }: Wanted,
+    signal: AbortSignal,
+  ): AsyncGenerator<Uint8Array> {
     const pinned = of === null ? this.store.pin() : await this.brought(of, at, signal);
     const tree = { pinned, from, to, userCount: 1, isBrought: false, idleBeats: 0 };
     try {
       const { first, last } = historyOf(pinned.rows);
-      if (last < at) throw new EngineError("NOT_READY", `version ${at} is asked for, and ${last} is the newest one applied here`);
+      if (last < at)
+        throw new EngineError(
+          "NOT_READY",
+          `version ${at} is asked for, and ${last} is the newest one applied here`,
+        );
       if (of === null && !this.held.has(name)) this.held.set(name, tree);
       yield jsonLine({ first, last });
       const levels = yield* told(digestLevelsOf(pinned.rows, { from, to }, seed), pinned);
@@ -104,7 +144,10 @@ export class StoreTrees {
         pinned.stepped();
         yield jsonLine({});
       }
-      throw new EngineError("TIMEOUT", `nothing was asked of tree ${name} for ${(IDLE_BEATS_MAX * KEEPALIVE_MS) / 1_000} s`);
+      throw new EngineError(
+        "TIMEOUT",
+        `nothing was asked of tree ${name} for ${(IDLE_BEATS_MAX * KEEPALIVE_MS) / 1_000} s`,
+      );
     } finally {
       if (this.trees.get(name) === tree) this.trees.delete(name);
       if (this.held.get(name) === tree) this.held.delete(name);
@@ -116,7 +159,11 @@ export class StoreTrees {
   private async brought(of: string, at: number, signal: AbortSignal): Promise<Pinned> {
     const earlier = this.held.get(of);
     if (earlier === undefined) throw notOpen(of);
-    if (earlier.isBrought) throw new EngineError("LOG_BUSY", `the snapshot of tree ${of} is brought to a version for another tree`);
+    if (earlier.isBrought)
+      throw new EngineError(
+        "LOG_BUSY",
+        `the snapshot of tree ${of} is brought to a version for another tree`,
+      );
     earlier.isBrought = true;
     earlier.userCount++;
     const close = (): void => {
@@ -124,14 +171,22 @@ export class StoreTrees {
       leave(earlier);
     };
     try {
-      return { rows: await laidUpTo(this.store, earlier.pinned.rows, at, signal), stepped: earlier.pinned.stepped, close };
+      return {
+        rows: await laidUpTo(this.store, earlier.pinned.rows, at, signal),
+        stepped: earlier.pinned.stepped,
+        close,
+      };
     } catch (error) {
       close();
       throw error;
     }
   }
 
-  private async *rowsBelow(name: string, nodes: NodeSet, hasValues: boolean): AsyncGenerator<Uint8Array> {
+  private async *rowsBelow(
+    name: string,
+    nodes: NodeSet,
+    hasValues: boolean,
+  ): AsyncGenerator<Uint8Array> {
     const tree = this.named(name);
     tree.userCount++;
     try {
@@ -149,15 +204,23 @@ export class StoreTrees {
   }
 }
 
-const notOpen = (name: string): EngineError => new EngineError("NOT_FOUND", `tree ${name} is not open here: it lives as long as the answer of ${TREE_PATH}`);
+const notOpen = (name: string): EngineError =>
+  new EngineError(
+    "NOT_FOUND",
+    `tree ${name} is not open here: it lives as long as the answer of ${TREE_PATH}`,
+  );
 
 function leave(tree: Held): void {
   tree.userCount--;
   if (tree.userCount === 0) tree.pinned.close();
 }
 
-function* storedBelow({ pinned, levels, ...bounds }: OpenTree, nodes: NodeSet): StoredRows & Generator {
-  for (const { from, to } of levels.ranges(nodes)) yield* pinned.rows.peekStored(from ?? bounds.from, to ?? bounds.to);
+function* storedBelow(
+  { pinned, levels, ...bounds }: OpenTree,
+  nodes: NodeSet,
+): StoredRows & Generator {
+  for (const { from, to } of levels.ranges(nodes))
+    yield* pinned.rows.peekStored(from ?? bounds.from, to ?? bounds.to);
 }
 
 async function* digestLines(store: PinnedStore): AsyncGenerator<Uint8Array> {
@@ -173,7 +236,10 @@ async function* digestLines(store: PinnedStore): AsyncGenerator<Uint8Array> {
 }
 
 /** A scan's steps, one a turn of the event loop; now and then how far it is. */
-async function* told<T>(steps: Generator<number, T>, { stepped }: Pinned): AsyncGenerator<Uint8Array, T> {
+async function* told<T>(
+  steps: Generator<number, T>,
+  { stepped }: Pinned,
+): AsyncGenerator<Uint8Array, T> {
   const result: T[] = [];
   const whole = function* (): Generator<number> {
     result.push(yield* steps);
@@ -187,7 +253,12 @@ async function* told<T>(steps: Generator<number, T>, { stepped }: Pinned): Async
 }
 
 function lines(pieces: AsyncGenerator<Uint8Array>): HttpAnswer {
-  return { status: 200, headers: { ...NO_STORE, "content-type": "application/jsonl" }, body: NOTHING, stream: withError(pieces) };
+  return {
+    status: 200,
+    headers: { ...NO_STORE, "content-type": "application/jsonl" },
+    body: NOTHING,
+    stream: withError(pieces),
+  };
 }
 
 async function* withError(pieces: AsyncGenerator<Uint8Array>): AsyncGenerator<Uint8Array> {
@@ -218,17 +289,34 @@ function nodesOf(query: URLSearchParams, levels: DigestLevels, countMax: number)
   for (const part of (query.get("nodes") ?? "").split(",")) {
     const [, first = "", last = first] = /^([0-9]{1,9})(?:-([0-9]{1,9}))?$/.exec(part) ?? [];
     const [from, to] = [Number(first), Number(last)];
-    if (first === "" || from > to || from <= (nodes.at(-1) ?? -1) || to >= levels.countOf(level) || nodes.length + to - from >= countMax)
-      throw new EngineError("USAGE", `nodes: ${JSON.stringify(part)} is none of ${levels.countOf(level)} of level ${level}, or one too many`);
+    if (
+      first === "" ||
+      from > to ||
+      from <= (nodes.at(-1) ?? -1) ||
+      to >= levels.countOf(level) ||
+      nodes.length + to - from >= countMax
+    )
+      throw new EngineError(
+        "USAGE",
+        `nodes: ${JSON.stringify(part)} is none of ${levels.countOf(level)} of level ${level}, or one too many`,
+      );
     for (let node = from; node <= to; node++) nodes.push(node);
   }
   return { level, nodes };
 }
 
-const shownDigests = (set: DigestSet): object => ({ level: set.level, nodes: nodesText(set), digests: set.digests.join("") });
+const shownDigests = (set: DigestSet): object => ({
+  level: set.level,
+  nodes: nodesText(set),
+  digests: set.digests.join(""),
+});
 
 function nameOf(query: URLSearchParams, field = "tree"): string {
   const name = query.get(field) ?? "";
-  if (!/^[0-9a-f]{16,64}$/.test(name)) throw new EngineError("USAGE", `${field} is ${JSON.stringify(name)}: want 16 to 64 hex digits of the client's choice`);
+  if (!/^[0-9a-f]{16,64}$/.test(name))
+    throw new EngineError(
+      "USAGE",
+      `${field} is ${JSON.stringify(name)}: want 16 to 64 hex digits of the client's choice`,
+    );
   return name;
 }

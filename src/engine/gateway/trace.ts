@@ -26,10 +26,21 @@ export async function answerTrace(request: HttpRequest, tracer: Tracer): Promise
   const { query } = splitTarget(request.target);
   const what = (query.get("what") ?? "").split(",").filter(Boolean);
   const unknown = what.find((each) => !TRACE_WHATS.some((known) => known === each));
-  if (unknown !== undefined) throw new EngineError("USAGE", `what=${unknown}: there are ${TRACE_WHATS.join(", ")}`);
-  const filter = { what, kind: query.get("kind"), peer: query.get("peer"), isAll: query.get("all") === "1" };
+  if (unknown !== undefined)
+    throw new EngineError("USAGE", `what=${unknown}: there are ${TRACE_WHATS.join(", ")}`);
+  const filter = {
+    what,
+    kind: query.get("kind"),
+    peer: query.get("peer"),
+    isAll: query.get("all") === "1",
+  };
   const headers = { ...NO_STORE, "content-type": "application/jsonl" };
-  return { status: 200, headers, body: new Uint8Array(0), stream: lines(tracer.follow(filter, request.signal)) };
+  return {
+    status: 200,
+    headers,
+    body: new Uint8Array(0),
+    stream: lines(tracer.follow(filter, request.signal)),
+  };
 }
 
 async function* lines(told: AsyncIterable<object>): AsyncGenerator<Uint8Array> {

@@ -22,7 +22,12 @@ const TILE_BYTES = TILE_WIDTH * HASH_BYTES;
  * Appends hashes to the tiles of one level, behind the first `count` that it has. The first tile keeps its stored prefix
  * and loses what lies behind it: an order whose end was replaced may be longer there.
  */
-function appendHashes(snap: Snapshot, keyOf: (n: number) => Uint8Array, count: number, hashes: Uint8Array): Op[] {
+function appendHashes(
+  snap: Snapshot,
+  keyOf: (n: number) => Uint8Array,
+  count: number,
+  hashes: Uint8Array,
+): Op[] {
   const ops: Op[] = [];
   let n = Math.floor(count / TILE_WIDTH);
   let kept = (count % TILE_WIDTH) * HASH_BYTES;
@@ -42,7 +47,10 @@ function appendHashes(snap: Snapshot, keyOf: (n: number) => Uint8Array, count: n
 function storedPrefix(snap: Snapshot, key: Uint8Array, length: number): Uint8Array {
   const stored = snap.get("log", key) ?? new Uint8Array(0);
   if (stored.length < length)
-    throw new EngineError("LOG_RANGE", `a tile of ${stored.length / HASH_BYTES} hashes is to grow behind its first ${length / HASH_BYTES}`);
+    throw new EngineError(
+      "LOG_RANGE",
+      `a tile of ${stored.length / HASH_BYTES} hashes is to grow behind its first ${length / HASH_BYTES}`,
+    );
   return stored.subarray(0, length);
 }
 
@@ -52,26 +60,48 @@ export function orderOps(snap: Snapshot, log: LogId, start: number, hashes: Uint
 }
 
 /** Upper tiles and edge after these leaves: each level from 1 up gets the roots of the tiles that filled below it. */
-export function tileOps(snap: Snapshot, log: LogId, edge: Edge, hashes: Uint8Array): { ops: Op[]; edge: Edge } {
+export function tileOps(
+  snap: Snapshot,
+  log: LogId,
+  edge: Edge,
+  hashes: Uint8Array,
+): { ops: Op[]; edge: Edge } {
   const ops: Op[] = [];
   const grown = foldEdge(edge, hashes, (height, nodes) => {
     if (height === 0 || height % TILE_LEVELS !== 0) return;
     const level = height / TILE_LEVELS;
-    ops.push(...appendHashes(snap, (n) => logKeys.tile(log, level, n), hashCount(level, edge.size), nodes));
+    ops.push(
+      ...appendHashes(snap, (n) => logKeys.tile(log, level, n), hashCount(level, edge.size), nodes),
+    );
   });
   return { ops, edge: grown };
 }
 
 /** The entries from `start` on, which is where the stored ones end: full bundles, and single rows behind the last one. */
-export function entryOps(snap: Snapshot, log: LogId, start: number, bundle: Uint8Array, offsets: Uint32Array = bundleOffsets(bundle)): Op[] {
+export function entryOps(
+  snap: Snapshot,
+  log: LogId,
+  start: number,
+  bundle: Uint8Array,
+  offsets: Uint32Array = bundleOffsets(bundle),
+): Op[] {
   const end = start + offsets.length - 1;
   const foldedTo = Math.floor(end / BUNDLE_COUNT) * BUNDLE_COUNT;
   const ops: Op[] = [];
   for (let first = start - (start % BUNDLE_COUNT); first < foldedTo; first += BUNDLE_COUNT) {
     const from = Math.max(first, start);
-    const added = sliceBundle(bundle, offsets, { from: from - start, to: first + BUNDLE_COUNT - start });
+    const added = sliceBundle(bundle, offsets, {
+      from: from - start,
+      to: first + BUNDLE_COUNT - start,
+    });
     if (from > first) ops.push(dropTail(log, first, from));
-    ops.push(...putBundle(log, first / BUNDLE_COUNT, from > first ? joinBundles([storedEntries(snap, log, first, from), added]) : added));
+    ops.push(
+      ...putBundle(
+        log,
+        first / BUNDLE_COUNT,
+        from > first ? joinBundles([storedEntries(snap, log, first, from), added]) : added,
+      ),
+    );
   }
   ops.push(...putTail(log, bundle, offsets, { start, from: Math.max(start, foldedTo), to: end }));
   return ops;
@@ -79,7 +109,11 @@ export function entryOps(snap: Snapshot, log: LogId, start: number, bundle: Uint
 
 function storedEntries(snap: Snapshot, log: LogId, from: number, to: number): Uint8Array {
   const stored = new LogReader(snap, log).entries(from, to, Number.POSITIVE_INFINITY);
-  if (stored.to !== to) throw new EngineError("LOG_RANGE", `entries are to be stored behind ${to}, but ${stored.to} is not there`);
+  if (stored.to !== to)
+    throw new EngineError(
+      "LOG_RANGE",
+      `entries are to be stored behind ${to}, but ${stored.to} is not there`,
+    );
   return stored.bundle;
 }
 
@@ -90,17 +124,28 @@ function storedEntries(snap: Snapshot, log: LogId, from: number, to: number): Ui
 export function orderCutOps(snap: Snapshot, log: LogId, from: number, to: number): Op[] {
   invariant(from <= to, `a cut of [${from}, ${to})`);
   if (from === to) return [];
-  return [...cutHashes(snap, (n) => logKeys.order(log, n), from, to), ...cutTiles(snap, log, from, to), ...cutEntries(snap, log, from, to)];
+  return [
+    ...cutHashes(snap, (n) => logKeys.order(log, n), from, to),
+    ...cutTiles(snap, log, from, to),
+    ...cutEntries(snap, log, from, to),
+  ];
 }
 
 /** Keeps the first `from` of the `to` hashes that a level has. */
-function cutHashes(snap: Snapshot, keyOf: (n: number) => Uint8Array, from: number, to: number): Op[] {
+function cutHashes(
+  snap: Snapshot,
+  keyOf: (n: number) => Uint8Array,
+  from: number,
+  to: number,
+): Op[] {
   const ops: Op[] = [];
   const firstDropped = Math.ceil(from / TILE_WIDTH);
   const end = Math.ceil(to / TILE_WIDTH);
   const kept = (from % TILE_WIDTH) * HASH_BYTES;
-  const stored = kept === 0 ? undefined : unlessDamaged(() => snap.get("log", keyOf(firstDropped - 1)));
-  if (stored !== undefined && stored.length > kept) ops.push({ op: "put", key: keyOf(firstDropped - 1), value: stored.subarray(0, kept) });
+  const stored =
+    kept === 0 ? undefined : unlessDamaged(() => snap.get("log", keyOf(firstDropped - 1)));
+  if (stored !== undefined && stored.length > kept)
+    ops.push({ op: "put", key: keyOf(firstDropped - 1), value: stored.subarray(0, kept) });
   if (firstDropped < end) ops.push({ op: "delRange", key: keyOf(firstDropped), end: keyOf(end) });
   return ops;
 }
@@ -109,18 +154,33 @@ function cutTiles(snap: Snapshot, log: LogId, from: number, to: number): Op[] {
   const ops: Op[] = [];
   for (let level = 1; hashCount(level, to) > 0; level++)
     if (hashCount(level, from) < hashCount(level, to))
-      ops.push(...cutHashes(snap, (n) => logKeys.tile(log, level, n), hashCount(level, from), hashCount(level, to)));
+      ops.push(
+        ...cutHashes(
+          snap,
+          (n) => logKeys.tile(log, level, n),
+          hashCount(level, from),
+          hashCount(level, to),
+        ),
+      );
   return ops;
 }
 
 function cutEntries(snap: Snapshot, log: LogId, from: number, to: number): Op[] {
   const n = Math.floor(from / BUNDLE_COUNT);
   const end = Math.floor(to / BUNDLE_COUNT);
-  const ops: Op[] = n < end ? [dropBundles(log, n, end), dropTail(log, from, to)] : [dropTail(log, from, to)];
+  const ops: Op[] =
+    n < end ? [dropBundles(log, n, end), dropTail(log, from, to)] : [dropTail(log, from, to)];
   const inside = from % BUNDLE_COUNT;
   // a cut is how a copy gets rid of a damaged one, and what is missing it asks for again
   const cut = inside === 0 ? undefined : unlessDamaged(() => readBundle(snap, log, n));
-  if (cut !== undefined) ops.push(...putTail(log, cut, bundleOffsets(cut), { start: n * BUNDLE_COUNT, from: from - inside, to: from }));
+  if (cut !== undefined)
+    ops.push(
+      ...putTail(log, cut, bundleOffsets(cut), {
+        start: n * BUNDLE_COUNT,
+        from: from - inside,
+        to: from,
+      }),
+    );
   return ops;
 }
 
@@ -132,11 +192,19 @@ export function encodeEdge(edge: Edge): Uint8Array {
 /** Throws STORE_CORRUPT where size, root and nodes do not belong together. */
 export function decodeEdge(raw: Uint8Array): Edge {
   const size = raw.length >= 8 + HASH_BYTES ? readU64be(raw) : null;
-  if (size === null) throw new EngineError("STORE_CORRUPT", `edge: ${raw.length} bytes without a size and a root`);
+  if (size === null)
+    throw new EngineError("STORE_CORRUPT", `edge: ${raw.length} bytes without a size and a root`);
   const nodes = raw.slice(8 + HASH_BYTES);
-  if (nodes.length !== edgeBytes(size)) throw new EngineError("STORE_CORRUPT", `edge of size ${size}: ${nodes.length} bytes of nodes, want ${edgeBytes(size)}`);
+  if (nodes.length !== edgeBytes(size))
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `edge of size ${size}: ${nodes.length} bytes of nodes, want ${edgeBytes(size)}`,
+    );
   const edge = { size, nodes };
   if (!equalBytes(edgeRoot(edge), raw.subarray(8, 8 + HASH_BYTES)))
-    throw new EngineError("STORE_CORRUPT", `edge of size ${size}: its nodes do not lead to its root`);
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `edge of size ${size}: its nodes do not lead to its root`,
+    );
   return edge;
 }

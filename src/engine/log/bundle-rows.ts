@@ -16,11 +16,14 @@ const partKey = (log: LogId, n: number, part: number): Uint8Array =>
 /** Full bundle n, or undefined. Lent: gone with the next read, and not to be changed. */
 export function peekBundle(snap: Snapshot, log: LogId, n: number): Uint8Array | undefined {
   const first = snap.peek("log", logKeys.bundle(log, n));
-  return first === undefined || first.length < VALUE_BYTES_MAX ? first : joinParts(snap, log, n, first.slice());
+  return first === undefined || first.length < VALUE_BYTES_MAX
+    ? first
+    : joinParts(snap, log, n, first.slice());
 }
 
 /** A copy of it. */
-export const readBundle = (snap: Snapshot, log: LogId, n: number): Uint8Array | undefined => peekBundle(snap, log, n)?.slice();
+export const readBundle = (snap: Snapshot, log: LogId, n: number): Uint8Array | undefined =>
+  peekBundle(snap, log, n)?.slice();
 
 function joinParts(snap: Snapshot, log: LogId, n: number, first: Uint8Array): Uint8Array {
   const parts = [first];
@@ -34,15 +37,27 @@ function joinParts(snap: Snapshot, log: LogId, n: number, first: Uint8Array): Ui
 export function putBundle(log: LogId, n: number, bundle: Uint8Array): Op[] {
   const ops: Op[] = [];
   for (let at = 0; at <= bundle.length; at += VALUE_BYTES_MAX)
-    ops.push({ op: "put", key: partKey(log, n, ops.length), value: bundle.subarray(at, at + VALUE_BYTES_MAX) });
+    ops.push({
+      op: "put",
+      key: partKey(log, n, ops.length),
+      value: bundle.subarray(at, at + VALUE_BYTES_MAX),
+    });
   return ops;
 }
 
 /** Removes full bundles `[from, to)`. */
-export const dropBundles = (log: LogId, from: number, to: number): Op => ({ op: "delRange", key: logKeys.bundle(log, from), end: logKeys.bundle(log, to) });
+export const dropBundles = (log: LogId, from: number, to: number): Op => ({
+  op: "delRange",
+  key: logKeys.bundle(log, from),
+  end: logKeys.bundle(log, to),
+});
 
 /** Removes single entries `[from, to)`. */
-export const dropTail = (log: LogId, from: number, to: number): Op => ({ op: "delRange", key: logKeys.tail(log, from), end: logKeys.tail(log, to) });
+export const dropTail = (log: LogId, from: number, to: number): Op => ({
+  op: "delRange",
+  key: logKeys.tail(log, from),
+  end: logKeys.tail(log, to),
+});
 
 /** Single entries `[from, to)` as a bundle, up to the first that is not there. */
 export function readTail(snap: Snapshot, log: LogId, from: number, to: number): Uint8Array {
@@ -63,6 +78,10 @@ export function putTail(
 ): Op[] {
   const ops: Op[] = [];
   for (let index = range.from; index < range.to; index++)
-    ops.push({ op: "put", key: logKeys.tail(log, index), value: entryAt(bundle, offsets, index - range.start) });
+    ops.push({
+      op: "put",
+      key: logKeys.tail(log, index),
+      value: entryAt(bundle, offsets, index - range.start),
+    });
   return ops;
 }

@@ -15,7 +15,10 @@ const DECIMAL = /^(0|[1-9][0-9]*)$/;
 
 /** The text that is signed. */
 export function checkpointBody({ origin, size, root }: Checkpoint): string {
-  invariant(Number.isSafeInteger(size) && size >= 0 && root.length === HASH_BYTES, `a checkpoint of size ${size} with ${root.length} bytes of root`);
+  invariant(
+    Number.isSafeInteger(size) && size >= 0 && root.length === HASH_BYTES,
+    `a checkpoint of size ${size} with ${root.length} bytes of root`,
+  );
   return `${origin}\n${size}\n${toBase64(root)}\n`;
 }
 
@@ -24,12 +27,22 @@ export function parseCheckpoint(body: string): Checkpoint {
   const lines = body.split("\n");
   const [origin = "", sizeText = "", rootText = "", end] = lines;
   if (lines.length !== 4 || end !== "" || origin === "")
-    throw new EngineError("LOG_ENCODING", `checkpoint: ${lines.length - 1} lines ended by a line feed, want origin, size and root`);
+    throw new EngineError(
+      "LOG_ENCODING",
+      `checkpoint: ${lines.length - 1} lines ended by a line feed, want origin, size and root`,
+    );
   const size = DECIMAL.test(sizeText) ? Number(sizeText) : Number.NaN;
-  if (!Number.isSafeInteger(size)) throw new EngineError("LOG_ENCODING", `checkpoint: size ${JSON.stringify(sizeText)}, want a decimal number below 2^53`);
+  if (!Number.isSafeInteger(size))
+    throw new EngineError(
+      "LOG_ENCODING",
+      `checkpoint: size ${JSON.stringify(sizeText)}, want a decimal number below 2^53`,
+    );
   const root = fromBase64(rootText);
   if (root === null || root.length !== HASH_BYTES)
-    throw new EngineError("LOG_ENCODING", `checkpoint: root ${JSON.stringify(rootText)}, want base64 of ${HASH_BYTES} bytes`);
+    throw new EngineError(
+      "LOG_ENCODING",
+      `checkpoint: root ${JSON.stringify(rootText)}, want base64 of ${HASH_BYTES} bytes`,
+    );
   return { origin, size, root };
 }
 
@@ -39,9 +52,17 @@ export function signCheckpoint(checkpoint: Checkpoint, seed: Uint8Array): Uint8A
 }
 
 /** What the log signed; throws LOG_SIGNATURE, or LOG_ENCODING where the bytes are no checkpoint. */
-export function openCheckpoint(note: Uint8Array, log: { readonly origin: string; readonly publicKey: Uint8Array }): Checkpoint {
-  const checkpoint = parseCheckpoint(verifyNote(noteText(note), { name: log.origin, type: 1, publicKey: log.publicKey }));
+export function openCheckpoint(
+  note: Uint8Array,
+  log: { readonly origin: string; readonly publicKey: Uint8Array },
+): Checkpoint {
+  const checkpoint = parseCheckpoint(
+    verifyNote(noteText(note), { name: log.origin, type: 1, publicKey: log.publicKey }),
+  );
   if (checkpoint.origin !== log.origin)
-    throw new EngineError("LOG_SIGNATURE", `checkpoint of ${JSON.stringify(checkpoint.origin)}, signed as ${JSON.stringify(log.origin)}`);
+    throw new EngineError(
+      "LOG_SIGNATURE",
+      `checkpoint of ${JSON.stringify(checkpoint.origin)}, signed as ${JSON.stringify(log.origin)}`,
+    );
   return checkpoint;
 }

@@ -5,23 +5,45 @@
  * Never asks whether the cosigner saw the log: who calls `cosign` has checked that before.
  */
 import { concatBytes, equalBytes, readU64be, u64be, utf8 } from "../base/bytes.ts";
-import { ED25519_SIGNATURE_BYTES, publicKeyOf, signEd25519, verifyEd25519 } from "../base/ed25519.ts";
+import {
+  ED25519_SIGNATURE_BYTES,
+  publicKeyOf,
+  signEd25519,
+  verifyEd25519,
+} from "../base/ed25519.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { parseCheckpoint } from "./checkpoint.ts";
-import { keyIdOf, type NoteSignature, parseNote, parseSignatureLine, signatureLine, signaturesOf, type Vkey } from "./note.ts";
+import {
+  keyIdOf,
+  type NoteSignature,
+  parseNote,
+  parseSignatureLine,
+  signatureLine,
+  signaturesOf,
+  type Vkey,
+} from "./note.ts";
 
 const TIME_BYTES = 8;
 
 /** Name a secondary cosigns under. */
 export const cosignerName = (origin: string, secondary: string): string => `${origin}/${secondary}`;
 
-const message = (body: string, timeSeconds: number): Uint8Array => utf8(`cosignature/v1\ntime ${timeSeconds}\n${body}`);
+const message = (body: string, timeSeconds: number): Uint8Array =>
+  utf8(`cosignature/v1\ntime ${timeSeconds}\n${body}`);
 
 /** The line to append to the checkpoint `note`; throws LOG_ENCODING where that is none, for nothing else is ever cosigned. */
-export function cosign(options: { readonly name: string; readonly seed: Uint8Array; readonly note: string; readonly timeSeconds: number }): string {
+export function cosign(options: {
+  readonly name: string;
+  readonly seed: Uint8Array;
+  readonly note: string;
+  readonly timeSeconds: number;
+}): string {
   const { name, seed, note, timeSeconds } = options;
-  invariant(Number.isSafeInteger(timeSeconds) && timeSeconds >= 0, `a cosignature at ${timeSeconds} s`);
+  invariant(
+    Number.isSafeInteger(timeSeconds) && timeSeconds >= 0,
+    `a cosignature at ${timeSeconds} s`,
+  );
   const { body } = parseNote(note);
   parseCheckpoint(body);
   const signature = concatBytes(u64be(timeSeconds), signEd25519(seed, message(body, timeSeconds)));
@@ -29,18 +51,30 @@ export function cosign(options: { readonly name: string; readonly seed: Uint8Arr
 }
 
 /** Whether the line is the cosignature of this key over the checkpoint `note`. The line may be a stranger's. */
-export function checkCosignature(options: { readonly note: string; readonly line: string; readonly name: string; readonly publicKey: Uint8Array }): boolean {
+export function checkCosignature(options: {
+  readonly note: string;
+  readonly line: string;
+  readonly name: string;
+  readonly publicKey: Uint8Array;
+}): boolean {
   const { note, name, publicKey } = options;
   const line = parseLine(options.line);
-  if (line === null || line.name !== name || !equalBytes(line.keyId, keyIdOf(name, 4, publicKey))) return false;
+  if (line === null || line.name !== name || !equalBytes(line.keyId, keyIdOf(name, 4, publicKey)))
+    return false;
   return signedTime(parseNote(note).body, line, publicKey) !== null;
 }
 
 /** The note with one line more; a key that signed it already is not listed twice. Throws LOG_ENCODING. */
 export function addCosignature(note: string, line: string): string {
   const added = parseLine(line);
-  if (added === null) throw new EngineError("LOG_ENCODING", `cosignature: ${JSON.stringify(line.slice(0, 200))} is no signature line`);
-  const known = parseNote(note).signatures.some((each) => each.name === added.name && equalBytes(each.keyId, added.keyId));
+  if (added === null)
+    throw new EngineError(
+      "LOG_ENCODING",
+      `cosignature: ${JSON.stringify(line.slice(0, 200))} is no signature line`,
+    );
+  const known = parseNote(note).signatures.some(
+    (each) => each.name === added.name && equalBytes(each.keyId, added.keyId),
+  );
   return known ? note : note + line;
 }
 
@@ -51,18 +85,28 @@ export function cosignedAt(note: string, cosigner: Vkey): number | null {
   let latest: number | null = null;
   for (const each of signaturesOf(parsed, cosigner)) {
     const timeSeconds = signedTime(parsed.body, each, cosigner.publicKey);
-    if (timeSeconds === null) throw new EngineError("LOG_SIGNATURE", `a cosignature of ${cosigner.name} does not verify over this checkpoint`);
+    if (timeSeconds === null)
+      throw new EngineError(
+        "LOG_SIGNATURE",
+        `a cosignature of ${cosigner.name} does not verify over this checkpoint`,
+      );
     if (latest === null || timeSeconds > latest) latest = timeSeconds;
   }
   return latest;
 }
 
 /** The time in a signature that verifies, or null. */
-function signedTime(body: string, { signature }: NoteSignature, publicKey: Uint8Array): number | null {
+function signedTime(
+  body: string,
+  { signature }: NoteSignature,
+  publicKey: Uint8Array,
+): number | null {
   if (signature.length !== TIME_BYTES + ED25519_SIGNATURE_BYTES) return null;
   const timeSeconds = readU64be(signature);
   if (timeSeconds === null) return null;
-  return verifyEd25519(publicKey, message(body, timeSeconds), signature.subarray(TIME_BYTES)) ? timeSeconds : null;
+  return verifyEd25519(publicKey, message(body, timeSeconds), signature.subarray(TIME_BYTES))
+    ? timeSeconds
+    : null;
 }
 
 function parseLine(line: string): NoteSignature | null {

@@ -19,7 +19,11 @@ const GUESS_COUNT_MAX = 16_384;
 export function bundleOf(entries: readonly Uint8Array[]): Uint8Array {
   let total = 0;
   for (const entry of entries) {
-    if (entry.length > ENTRY_BYTES_MAX) throw new EngineError("LOG_ENTRY_TOO_LARGE", `an entry of ${entry.length} bytes, at most ${ENTRY_BYTES_MAX}`);
+    if (entry.length > ENTRY_BYTES_MAX)
+      throw new EngineError(
+        "LOG_ENTRY_TOO_LARGE",
+        `an entry of ${entry.length} bytes, at most ${ENTRY_BYTES_MAX}`,
+      );
     total += LENGTH_BYTES + entry.length;
   }
   const bundle = new Uint8Array(total);
@@ -35,8 +39,15 @@ export function bundleOf(entries: readonly Uint8Array[]): Uint8Array {
 
 /** Where the record at `at` ends; throws LOG_ENCODING where it is cut short. */
 function recordEnd(bundle: Uint8Array, at: number): number {
-  const end = at + LENGTH_BYTES > bundle.length ? Number.POSITIVE_INFINITY : at + LENGTH_BYTES + (bundle[at] as number) * 256 + (bundle[at + 1] as number);
-  if (end > bundle.length) throw new EngineError("LOG_ENCODING", `bundle of ${bundle.length} bytes: the entry at byte ${at} is cut short`);
+  const end =
+    at + LENGTH_BYTES > bundle.length
+      ? Number.POSITIVE_INFINITY
+      : at + LENGTH_BYTES + (bundle[at] as number) * 256 + (bundle[at + 1] as number);
+  if (end > bundle.length)
+    throw new EngineError(
+      "LOG_ENCODING",
+      `bundle of ${bundle.length} bytes: the entry at byte ${at} is cut short`,
+    );
   return end;
 }
 
@@ -73,7 +84,11 @@ export function entryAt(bundle: Uint8Array, offsets: Uint32Array, i: number): Ui
 }
 
 /** A view of entries `[from, to)` as a bundle of their own. */
-export function sliceBundle(bundle: Uint8Array, offsets: Uint32Array, range: { readonly from: number; readonly to: number }): Uint8Array {
+export function sliceBundle(
+  bundle: Uint8Array,
+  offsets: Uint32Array,
+  range: { readonly from: number; readonly to: number },
+): Uint8Array {
   return bundle.subarray(offsets[range.from], offsets[range.to]);
 }
 

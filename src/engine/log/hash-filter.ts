@@ -18,8 +18,10 @@ const ROW_BLOCKS = 252;
 const FILTER_CACHE_BYTES_MAX = 64 * 1_024 * 1_024;
 
 /** Number of 64-byte blocks for so many records. */
-export const filterBlocks = (recordCount: number): number => Math.max(1, Math.ceil((recordCount * BITS_PER_RECORD) / BLOCK_BITS));
-const rowBytes = (blockCount: number, row: number): number => Math.min(ROW_BLOCKS, blockCount - row * ROW_BLOCKS) * BLOCK_BYTES;
+export const filterBlocks = (recordCount: number): number =>
+  Math.max(1, Math.ceil((recordCount * BITS_PER_RECORD) / BLOCK_BITS));
+const rowBytes = (blockCount: number, row: number): number =>
+  Math.min(ROW_BLOCKS, blockCount - row * ROW_BLOCKS) * BLOCK_BYTES;
 
 /** What the filters look at in a hash. */
 export type Probe = {
@@ -38,7 +40,8 @@ export function setProbe(probe: Probe, view: DataView, at: number): void {
   probe.step = low | 1;
 }
 
-const blockOf = (lead: number, blockCount: number): number => Math.floor((lead * blockCount) / 0x1_0000_0000);
+const blockOf = (lead: number, blockCount: number): number =>
+  Math.floor((lead * blockCount) / 0x1_0000_0000);
 
 function setBits(row: Uint8Array, offset: number, { start, step }: Probe): void {
   for (let i = 0, bit = start; i < PROBE_COUNT; i++, bit = (bit + step) | 0) {
@@ -49,7 +52,8 @@ function setBits(row: Uint8Array, offset: number, { start, step }: Probe): void 
 
 function hasBits(row: Uint8Array, offset: number, { start, step }: Probe): boolean {
   for (let i = 0, bit = start; i < PROBE_COUNT; i++, bit = (bit + step) | 0)
-    if (((row[offset + ((bit & (BLOCK_BITS - 1)) >> 3)] as number) & (1 << (bit & 7))) === 0) return false;
+    if (((row[offset + ((bit & (BLOCK_BITS - 1)) >> 3)] as number) & (1 << (bit & 7))) === 0)
+      return false;
   return true;
 }
 

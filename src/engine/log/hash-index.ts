@@ -19,29 +19,52 @@ const engineIndex = runsIndex();
 /** A row of the index itself does not read: who writes to it begins it anew. */
 export class DamagedIndex extends EngineError {
   constructor(cause: unknown) {
-    super("STORE_CORRUPT", `the hash index is damaged: ${cause instanceof Error ? cause.message : cause}`, { cause });
+    super(
+      "STORE_CORRUPT",
+      `the hash index is damaged: ${cause instanceof Error ? cause.message : cause}`,
+      { cause },
+    );
   }
 }
 
 /** For each hash the smallest index where `fullHashAt` confirms it, or −1. What an earlier end of the log left behind is passed over. */
-export function find(snap: Snapshot, log: LogId, space: IndexSpace, hashes: Uint8Array, fullHashAt: FullHashAt): Float64Array {
+export function find(
+  snap: Snapshot,
+  log: LogId,
+  space: IndexSpace,
+  hashes: Uint8Array,
+  fullHashAt: FullHashAt,
+): Float64Array {
   const renewed = renewedCount(snap, { log, space });
-  if (renewed !== null) throw new EngineError("STORE_CORRUPT", `the hash index was damaged and is being built anew: ${renewed} hashes are in it again`);
+  if (renewed !== null)
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `the hash index was damaged and is being built anew: ${renewed} hashes are in it again`,
+    );
   try {
     return engineIndex.find(snap, log, space, hashes, fullHashAt);
   } catch (cause) {
     // what it is compared with may be what does not read
-    if (unlessDamaged(() => engineIndex.find(snap, log, space, hashes, () => null)) !== undefined) throw cause;
+    if (unlessDamaged(() => engineIndex.find(snap, log, space, hashes, () => null)) !== undefined)
+      throw cause;
     throw new DamagedIndex(cause);
   }
 }
 
 /** Operations that make these hashes found at `firstIndex` and on. At most one call a batch, log and space. */
-export function insertOps(snap: Snapshot, log: LogId, space: IndexSpace, hashes: Uint8Array, firstIndex: number): Op[] {
+export function insertOps(
+  snap: Snapshot,
+  log: LogId,
+  space: IndexSpace,
+  hashes: Uint8Array,
+  firstIndex: number,
+): Op[] {
   try {
     return engineIndex.insertOps(snap, log, space, hashes, firstIndex);
   } catch (cause) {
-    throw cause instanceof EngineError && cause.code === "STORE_CORRUPT" ? new DamagedIndex(cause) : cause;
+    throw cause instanceof EngineError && cause.code === "STORE_CORRUPT"
+      ? new DamagedIndex(cause)
+      : cause;
   }
 }
 
@@ -51,7 +74,13 @@ export function renewOps(snap: Snapshot, log: LogId, space: IndexSpace): Op[] {
 }
 
 /** The next part of an index that is being built anew from the hashes `[0, size)`; null where it is whole. */
-export function renewalOps(snap: Snapshot, log: LogId, space: IndexSpace, size: number, hashesOf: (from: number, to: number) => Uint8Array): Op[] | null {
+export function renewalOps(
+  snap: Snapshot,
+  log: LogId,
+  space: IndexSpace,
+  size: number,
+  hashesOf: (from: number, to: number) => Uint8Array,
+): Op[] | null {
   const at = { log, space };
   const from = renewedCount(snap, at);
   if (from === null) return null;

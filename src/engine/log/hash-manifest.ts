@@ -53,7 +53,12 @@ const manifest = struct({
   merges: list(merge, RUN_COUNT_MAX),
   leaving: list(struct(leavingFields), RUN_COUNT_MAX),
 });
-export type Manifest = { nextId: number; runs: readonly Run[]; merges: readonly Merge[]; leaving: readonly Leaving[] };
+export type Manifest = {
+  nextId: number;
+  runs: readonly Run[];
+  merges: readonly Merge[];
+  leaving: readonly Leaving[];
+};
 
 /** Where one index keeps its rows. */
 export type IndexAt = { readonly log: LogId; readonly space: IndexSpace };
@@ -68,8 +73,10 @@ export const renewalKey = (at: IndexAt): Uint8Array => rest(at, 4);
 /** Behind every row of an index. */
 export const indexEnd = (at: IndexAt): Uint8Array => rest(at, 0xff);
 /** A block is found by its first record; `from` may be any prefix of one. */
-export const blockKey = (at: IndexAt, id: number, from: Uint8Array): Uint8Array => rest(at, 2, u64be(id), from);
-export const filterKey = (at: IndexAt, id: number, row: number): Uint8Array => rest(at, 3, u64be(id), u64be(row));
+export const blockKey = (at: IndexAt, id: number, from: Uint8Array): Uint8Array =>
+  rest(at, 2, u64be(id), from);
+export const filterKey = (at: IndexAt, id: number, row: number): Uint8Array =>
+  rest(at, 3, u64be(id), u64be(row));
 
 export function readManifest(snap: Snapshot, at: IndexAt): Manifest {
   const raw = snap.get("log", manifestKey(at));
@@ -77,11 +84,13 @@ export function readManifest(snap: Snapshot, at: IndexAt): Manifest {
   try {
     const from = new Reader(raw);
     const { format, ...value } = manifest.read(from, "hash index");
-    if (format !== 1) throw new EngineError("STORE_CORRUPT", `hash index: format ${format}, this build reads 1`);
+    if (format !== 1)
+      throw new EngineError("STORE_CORRUPT", `hash index: format ${format}, this build reads 1`);
     from.end("hash index");
     return value;
   } catch (cause) {
-    if (cause instanceof EngineError && cause.code === "FRAME_CORRUPT") throw new EngineError("STORE_CORRUPT", cause.message, { cause });
+    if (cause instanceof EngineError && cause.code === "FRAME_CORRUPT")
+      throw new EngineError("STORE_CORRUPT", cause.message, { cause });
     throw cause;
   }
 }

@@ -26,7 +26,12 @@ type Source = {
 };
 
 /** Writes records behind those a run has, in blocks, and its filter; gives the run as it is then. */
-export function appendRecords(snap: Snapshot, at: IndexAt, run: Run, records: Uint8Array): { ops: Op[]; run: Run } {
+export function appendRecords(
+  snap: Snapshot,
+  at: IndexAt,
+  run: Run,
+  records: Uint8Array,
+): { ops: Op[]; run: Run } {
   const ops: Op[] = [];
   const view = viewOf(records);
   const filter = new FilterWriter(snap, (row) => filterKey(at, run.id, row), run.filterBlockCount);
@@ -41,32 +46,62 @@ export function appendRecords(snap: Snapshot, at: IndexAt, run: Run, records: Ui
   }
   for (let offset = 0; offset < records.length; offset += BLOCK_RECORDS * RECORD_BYTES) {
     const block = records.subarray(offset, offset + BLOCK_RECORDS * RECORD_BYTES);
-    ops.push({ op: "put", key: blockKey(at, run.id, block.subarray(0, RECORD_BYTES)), value: block });
+    ops.push({
+      op: "put",
+      key: blockKey(at, run.id, block.subarray(0, RECORD_BYTES)),
+      value: block,
+    });
   }
-  return { ops: [...ops, ...filter.ops()], run: { ...run, recordCount: run.recordCount + records.length / RECORD_BYTES, stamp } };
+  return {
+    ops: [...ops, ...filter.ops()],
+    run: { ...run, recordCount: run.recordCount + records.length / RECORD_BYTES, stamp },
+  };
 }
 
 /** Moves up to `recordsMax` records further. `done` when the output holds all that the sources do. */
-export function mergeSlice(snap: Snapshot, at: IndexAt, merge: Merge, recordsMax: number): { ops: Op[]; merge: Merge; done: boolean } {
+export function mergeSlice(
+  snap: Snapshot,
+  at: IndexAt,
+  merge: Merge,
+  recordsMax: number,
+): { ops: Op[]; merge: Merge; done: boolean } {
   const blockCount = Math.ceil(recordsMax / BLOCK_RECORDS);
-  const sources = merge.sources.map((id) => openSource(snap, at, id, merge, Math.ceil(blockCount / merge.sources.length) + 2));
+  const sources = merge.sources.map((id) =>
+    openSource(snap, at, id, merge, Math.ceil(blockCount / merge.sources.length) + 2),
+  );
   const records = new Uint8Array(blockCount * BLOCK_RECORDS * RECORD_BYTES);
-  if (merge.output.recordCount > 0) for (const source of sources) skip(source, viewOf(merge.position));
+  if (merge.output.recordCount > 0)
+    for (const source of sources) skip(source, viewOf(merge.position));
   const end = fill(records, sources) * RECORD_BYTES;
-  if (end > 0) for (const source of sources) skip(source, viewOf(records.subarray(end - RECORD_BYTES, end)));
+  if (end > 0)
+    for (const source of sources) skip(source, viewOf(records.subarray(end - RECORD_BYTES, end)));
   const done = sources.every((source) => !source.more && source.next === source.highs.length);
   if (end === 0) return { ops: [], merge, done };
   const { ops, run } = appendRecords(snap, at, merge.output, records.subarray(0, end));
-  return { ops, merge: { ...merge, output: run, position: records.slice(end - RECORD_BYTES, end) }, done };
+  return {
+    ops,
+    merge: { ...merge, output: run, position: records.slice(end - RECORD_BYTES, end) },
+    done,
+  };
 }
 
 /** Reads `blockCount` blocks of a run from the one that may hold the position on. */
-function openSource(snap: Snapshot, at: IndexAt, id: number, merge: Merge, blockCount: number): Source {
+function openSource(
+  snap: Snapshot,
+  at: IndexAt,
+  id: number,
+  merge: Merge,
+  blockCount: number,
+): Source {
   const first = blockKey(at, id, new Uint8Array(0));
   const end = blockKey(at, id + 1, new Uint8Array(0));
   let from = first;
   if (merge.output.recordCount > 0)
-    for (const [key] of snap.range("log", first, behind(blockKey(at, id, merge.position)), { reverse: true, limit: 1 })) from = key;
+    for (const [key] of snap.range("log", first, behind(blockKey(at, id, merge.position)), {
+      reverse: true,
+      limit: 1,
+    }))
+      from = key;
   const blocks: Uint8Array[] = [];
   let length = 0;
   for (const [, block] of snap.range("log", from, end, { limit: blockCount })) {
@@ -103,7 +138,9 @@ function fill(records: Uint8Array, sources: readonly Source[]): number {
   while (count < room) {
     const least = leastOf(sources);
     if (least === null) break;
-    const repeated = count > 0 && compareRecords(view, (count - 1) * RECORD_BYTES, least.view, least.next * RECORD_BYTES) === 0;
+    const repeated =
+      count > 0 &&
+      compareRecords(view, (count - 1) * RECORD_BYTES, least.view, least.next * RECORD_BYTES) === 0;
     if (!repeated) copyRecord(least.words, least.next, words, count++);
     least.next++;
   }
@@ -112,7 +149,11 @@ function fill(records: Uint8Array, sources: readonly Source[]): number {
 
 /** Passes over the records up to this one. */
 function skip(source: Source, position: DataView): void {
-  while (source.next < source.highs.length && compareRecords(source.view, source.next * RECORD_BYTES, position, 0) <= 0) source.next++;
+  while (
+    source.next < source.highs.length &&
+    compareRecords(source.view, source.next * RECORD_BYTES, position, 0) <= 0
+  )
+    source.next++;
 }
 
 /** The source with the smallest next record; null at the end, or where a source must be read further first. */
@@ -125,7 +166,17 @@ function leastOf(sources: readonly Source[]): Source | null {
       continue;
     }
     const own = source.highs[source.next] as number;
-    if (least === null || own < high || (own === high && compareRecords(source.view, source.next * RECORD_BYTES, least.view, least.next * RECORD_BYTES) < 0)) {
+    if (
+      least === null ||
+      own < high ||
+      (own === high &&
+        compareRecords(
+          source.view,
+          source.next * RECORD_BYTES,
+          least.view,
+          least.next * RECORD_BYTES,
+        ) < 0)
+    ) {
       least = source;
       high = own;
     }

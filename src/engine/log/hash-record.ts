@@ -17,9 +17,21 @@ export type FullHashAt = (index: number) => Hash | null;
 /** From hashes to indexes. What `fullHashAt` denies is passed over: other hashes that begin alike, and an end that was cut. */
 export interface HashIndex {
   /** For each hash the index where `fullHashAt` has it, or −1. A log has no hash twice: where there were two, it is one of them. */
-  find(snap: Snapshot, log: LogId, space: IndexSpace, hashes: Uint8Array, fullHashAt: FullHashAt): Float64Array;
+  find(
+    snap: Snapshot,
+    log: LogId,
+    space: IndexSpace,
+    hashes: Uint8Array,
+    fullHashAt: FullHashAt,
+  ): Float64Array;
   /** Operations that make the hashes found at `firstIndex` and on. One call a batch. */
-  insertOps(snap: Snapshot, log: LogId, space: IndexSpace, hashes: Uint8Array, firstIndex: number): Op[];
+  insertOps(
+    snap: Snapshot,
+    log: LogId,
+    space: IndexSpace,
+    hashes: Uint8Array,
+    firstIndex: number,
+  ): Op[];
 }
 
 export const RECORD_BYTES = 16;
@@ -28,18 +40,24 @@ export const PREFIX_BYTES = 10;
 const INDEX_LIMIT = 2 ** 48;
 
 /** The first 6 bytes of a hash or record as a number, and the 4 behind them. */
-export const prefixHigh = (view: DataView, at: number): number => view.getUint32(at) * 0x1_0000 + view.getUint16(at + 4);
+export const prefixHigh = (view: DataView, at: number): number =>
+  view.getUint32(at) * 0x1_0000 + view.getUint16(at + 4);
 export const prefixLow = (view: DataView, at: number): number => view.getUint32(at + 6);
-const recordIndex = (view: DataView, at: number): number => view.getUint16(at + 10) * 0x1_0000_0000 + view.getUint32(at + 12);
+const recordIndex = (view: DataView, at: number): number =>
+  view.getUint16(at + 10) * 0x1_0000_0000 + view.getUint32(at + 12);
 
 /** Records of hashes that stand at `firstIndex` and on, unsorted. */
 export function recordsOf(hashes: Uint8Array, firstIndex: number): Uint8Array {
   const count = hashes.length / HASH_BYTES;
-  invariant(firstIndex >= 0 && firstIndex + count <= INDEX_LIMIT, `index ${firstIndex} + ${count} in 6 bytes`);
+  invariant(
+    firstIndex >= 0 && firstIndex + count <= INDEX_LIMIT,
+    `index ${firstIndex} + ${count} in 6 bytes`,
+  );
   const records = new Uint8Array(count * RECORD_BYTES);
   const view = viewOf(records);
   for (let i = 0; i < count; i++) {
-    for (let byte = 0; byte < PREFIX_BYTES; byte++) records[i * RECORD_BYTES + byte] = hashes[i * HASH_BYTES + byte] as number;
+    for (let byte = 0; byte < PREFIX_BYTES; byte++)
+      records[i * RECORD_BYTES + byte] = hashes[i * HASH_BYTES + byte] as number;
     const upper = Math.floor((firstIndex + i) / 0x1_0000_0000);
     view.setUint16(i * RECORD_BYTES + 10, upper);
     view.setUint32(i * RECORD_BYTES + 12, firstIndex + i - upper * 0x1_0000_0000);
@@ -105,15 +123,25 @@ export function wordsOf(records: Uint8Array): Uint32Array {
   return new Uint32Array(aligned.buffer, aligned.byteOffset, aligned.length / 4);
 }
 
-export function copyRecord(from: Uint32Array, fromRecord: number, to: Uint32Array, toRecord: number): void {
-  for (let word = 0; word < RECORD_WORDS; word++) to[toRecord * RECORD_WORDS + word] = from[fromRecord * RECORD_WORDS + word] as number;
+export function copyRecord(
+  from: Uint32Array,
+  fromRecord: number,
+  to: Uint32Array,
+  toRecord: number,
+): void {
+  for (let word = 0; word < RECORD_WORDS; word++)
+    to[toRecord * RECORD_WORDS + word] = from[fromRecord * RECORD_WORDS + word] as number;
 }
 
 /** Moves each record down until it is in place: next to no work, for only records with the same high bits can be out of it. */
 function settle(records: Uint8Array): Uint8Array {
   const view = viewOf(records);
   for (let i = RECORD_BYTES; i < records.length; i += RECORD_BYTES) {
-    for (let at = i; at > 0 && compareRecords(view, at - RECORD_BYTES, view, at) > 0; at -= RECORD_BYTES) {
+    for (
+      let at = i;
+      at > 0 && compareRecords(view, at - RECORD_BYTES, view, at) > 0;
+      at -= RECORD_BYTES
+    ) {
       const lower = records.slice(at, at + RECORD_BYTES);
       records.copyWithin(at, at - RECORD_BYTES, at);
       records.set(lower, at - RECORD_BYTES);
@@ -134,7 +162,11 @@ function withoutRepeats(records: Uint8Array): Uint8Array {
 }
 
 export function compareRecords(a: DataView, aAt: number, b: DataView, bAt: number): number {
-  return prefixHigh(a, aAt) - prefixHigh(b, bAt) || prefixLow(a, aAt) - prefixLow(b, bAt) || recordIndex(a, aAt) - recordIndex(b, bAt);
+  return (
+    prefixHigh(a, aAt) - prefixHigh(b, bAt) ||
+    prefixLow(a, aAt) - prefixLow(b, bAt) ||
+    recordIndex(a, aAt) - recordIndex(b, bAt)
+  );
 }
 
 export const samePrefix = (a: DataView, aAt: number, b: DataView, bAt: number): boolean =>
@@ -148,7 +180,9 @@ function lowerBound(records: DataView, hash: DataView, hashAt: number): number {
   let to = records.byteLength / RECORD_BYTES;
   while (from < to) {
     const middle = (from + to) >>> 1;
-    const difference = prefixHigh(records, middle * RECORD_BYTES) - high || prefixLow(records, middle * RECORD_BYTES) - low;
+    const difference =
+      prefixHigh(records, middle * RECORD_BYTES) - high ||
+      prefixLow(records, middle * RECORD_BYTES) - low;
     if (difference < 0) from = middle + 1;
     else to = middle;
   }
@@ -156,17 +190,28 @@ function lowerBound(records: DataView, hash: DataView, hashAt: number): number {
 }
 
 /** Hashes that are looked for, and where they were found so far: −1 until then. */
-export type Search = { readonly hashes: Uint8Array; readonly view: DataView; readonly fullHashAt: FullHashAt; readonly found: Float64Array };
+export type Search = {
+  readonly hashes: Uint8Array;
+  readonly view: DataView;
+  readonly fullHashAt: FullHashAt;
+  readonly found: Float64Array;
+};
 
 export function newSearch(hashes: Uint8Array, fullHashAt: FullHashAt): Search {
-  return { hashes, view: viewOf(hashes), fullHashAt, found: new Float64Array(hashes.length / HASH_BYTES).fill(-1) };
+  return {
+    hashes,
+    view: viewOf(hashes),
+    fullHashAt,
+    found: new Float64Array(hashes.length / HASH_BYTES).fill(-1),
+  };
 }
 
 /** Whether the full hash at an index is hash i. */
 export function confirm({ hashes, fullHashAt, found }: Search, i: number, index: number): boolean {
   const full = fullHash(fullHashAt, index);
   if (full === null) return false;
-  for (let byte = 0; byte < HASH_BYTES; byte++) if (full[byte] !== hashes[i * HASH_BYTES + byte]) return false;
+  for (let byte = 0; byte < HASH_BYTES; byte++)
+    if (full[byte] !== hashes[i * HASH_BYTES + byte]) return false;
   found[i] = index;
   return true;
 }
@@ -184,6 +229,14 @@ function fullHash(fullHashAt: FullHashAt, index: number): Hash | null {
 /** Looks for hash i in a sorted part of an index: each record with its first bytes is a candidate. */
 export function searchRecords(search: Search, i: number, records: DataView): void {
   const hashAt = i * HASH_BYTES;
-  for (let at = lowerBound(records, search.view, hashAt); at < records.byteLength; at += RECORD_BYTES)
-    if (!samePrefix(records, at, search.view, hashAt) || confirm(search, i, recordIndex(records, at))) return;
+  for (
+    let at = lowerBound(records, search.view, hashAt);
+    at < records.byteLength;
+    at += RECORD_BYTES
+  )
+    if (
+      !samePrefix(records, at, search.view, hashAt) ||
+      confirm(search, i, recordIndex(records, at))
+    )
+      return;
 }

@@ -8,7 +8,18 @@ import { concatBytes, viewOf, writeU32be } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
 import { HASH_BYTES } from "../base/ids.ts";
 import { FilterCache, filterBlocks, type Probe, setProbe } from "./hash-filter.ts";
-import { blockKey, filterKey, type IndexAt, type Leaving, type Manifest, type Merge, putManifest, type Run, readManifest, youngKey } from "./hash-manifest.ts";
+import {
+  blockKey,
+  filterKey,
+  type IndexAt,
+  type Leaving,
+  type Manifest,
+  type Merge,
+  putManifest,
+  type Run,
+  readManifest,
+  youngKey,
+} from "./hash-manifest.ts";
 import { appendRecords, behind, mergeSlice } from "./hash-merge.ts";
 import {
   type HashIndex,
@@ -34,10 +45,12 @@ const MERGE_PACE = 2;
 const NO_BYTES = new Uint8Array(0);
 const HIGH_32 = 2 ** 32;
 
-const runName = (at: IndexAt, run: Run): string => `${at.log.toHex()}${at.space}${run.id}.${run.recordCount}.${run.stamp}`;
+const runName = (at: IndexAt, run: Run): string =>
+  `${at.log.toHex()}${at.space}${run.id}.${run.recordCount}.${run.stamp}`;
 const levelOf = (recordCount: number): number => {
   let level = 1;
-  for (let limit = RUN_RECORDS_MIN * MERGE_WIDTH; recordCount >= limit; limit *= MERGE_WIDTH) level++;
+  for (let limit = RUN_RECORDS_MIN * MERGE_WIDTH; recordCount >= limit; limit *= MERGE_WIDTH)
+    level++;
   return level;
 };
 
@@ -56,7 +69,8 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
       if (runs.length === 0) return search.found;
       const ordered = inOrder(search);
       // small runs first: what was listed by two storage nodes was ordered a moment ago
-      for (const run of [...runs].sort((a, b) => a.level - b.level || b.id - a.id)) searchRun(snap, at, cache, run, ordered);
+      for (const run of [...runs].sort((a, b) => a.level - b.level || b.id - a.id))
+        searchRun(snap, at, cache, run, ordered);
       cache.shrink();
       return search.found;
     },
@@ -65,10 +79,17 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
       const at = { log, space };
       const young = snap.get("log", youngKey(at));
       const records = sortRecords(concatBytes(young ?? NO_BYTES, recordsOf(hashes, firstIndex)));
-      if (records.length < RUN_RECORDS_MIN * RECORD_BYTES) return hashes.length === 0 ? [] : [{ op: "put", key: youngKey(at), value: records }];
+      if (records.length < RUN_RECORDS_MIN * RECORD_BYTES)
+        return hashes.length === 0 ? [] : [{ op: "put", key: youngKey(at), value: records }];
       const ops: Op[] = young === undefined ? [] : [{ op: "del", key: youngKey(at) }];
       const added = addRun(snap, at, readManifest(snap, at), records);
-      const merged = runMerges(snap, at, cache, added.manifest, (MERGE_PACE * records.length) / RECORD_BYTES);
+      const merged = runMerges(
+        snap,
+        at,
+        cache,
+        added.manifest,
+        (MERGE_PACE * records.length) / RECORD_BYTES,
+      );
       return [...ops, ...added.ops, ...merged.ops, putManifest(at, merged.manifest)];
     },
   };
@@ -80,13 +101,21 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
 type Ordered = {
   readonly search: Search;
   readonly items: Uint32Array;
-  readonly probes: { readonly leads: Uint32Array; readonly starts: Int32Array; readonly steps: Int32Array };
+  readonly probes: {
+    readonly leads: Uint32Array;
+    readonly starts: Int32Array;
+    readonly steps: Int32Array;
+  };
 };
 
 function inOrder(search: Search): Ordered {
   const count = search.found.length;
   const items = sortedByHash(search.view, count, HASH_BYTES);
-  const probes = { leads: new Uint32Array(count), starts: new Int32Array(count), steps: new Int32Array(count) };
+  const probes = {
+    leads: new Uint32Array(count),
+    starts: new Int32Array(count),
+    steps: new Int32Array(count),
+  };
   const probe: Probe = { lead: 0, start: 0, step: 0 };
   for (let n = 0; n < count; n++) {
     const hashAt = (items[n] as number) * HASH_BYTES;
@@ -99,7 +128,13 @@ function inOrder(search: Search): Ordered {
 }
 
 /** Asks the filter for every hash not found yet, and the blocks only for those that pass; hashes come in order, so neighbours share a block. */
-function searchRun(snap: Snapshot, at: IndexAt, cache: FilterCache, run: Run, { search, items, probes }: Ordered): void {
+function searchRun(
+  snap: Snapshot,
+  at: IndexAt,
+  cache: FilterCache,
+  run: Run,
+  { search, items, probes }: Ordered,
+): void {
   const filter = cache.filter(runName(at, run), run.filterBlockCount);
   const keyOf = (row: number): Uint8Array => filterKey(at, run.id, row);
   const probe: Probe = { lead: 0, start: 0, step: 0 };
@@ -110,7 +145,8 @@ function searchRun(snap: Snapshot, at: IndexAt, cache: FilterCache, run: Run, { 
     probe.step = probes.steps[n] as number;
     const i = items[n] as number;
     if (!filter.mayHold(snap, keyOf, probe) || (search.found[i] as number) >= 0) continue;
-    if (block !== null && spans(block, prefixHigh(search.view, i * HASH_BYTES))) searchRecords(search, i, block);
+    if (block !== null && spans(block, prefixHigh(search.view, i * HASH_BYTES)))
+      searchRecords(search, i, block);
     else block = lookUp(snap, at, run, search, i);
   }
 }
@@ -141,15 +177,35 @@ function lookUp(snap: Snapshot, at: IndexAt, run: Run, search: Search, i: number
 
 // ------------------------------------------------------------------ inserting
 
-function addRun(snap: Snapshot, at: IndexAt, manifest: Manifest, records: Uint8Array): { ops: Op[]; manifest: Manifest } {
+function addRun(
+  snap: Snapshot,
+  at: IndexAt,
+  manifest: Manifest,
+  records: Uint8Array,
+): { ops: Op[]; manifest: Manifest } {
   const count = records.length / RECORD_BYTES;
-  const empty: Run = { id: manifest.nextId, level: levelOf(count), recordCount: 0, filterBlockCount: filterBlocks(count), stamp: 0 };
+  const empty: Run = {
+    id: manifest.nextId,
+    level: levelOf(count),
+    recordCount: 0,
+    filterBlockCount: filterBlocks(count),
+    stamp: 0,
+  };
   const { ops, run } = appendRecords(snap, at, empty, records);
-  return { ops, manifest: { ...manifest, nextId: manifest.nextId + 1, runs: [...manifest.runs, run] } };
+  return {
+    ops,
+    manifest: { ...manifest, nextId: manifest.nextId + 1, runs: [...manifest.runs, run] },
+  };
 }
 
 /** Starts the merges that are due, moves each on by so many records, and removes a part of what finished ones left. */
-function runMerges(snap: Snapshot, at: IndexAt, cache: FilterCache, before: Manifest, recordsMax: number): { ops: Op[]; manifest: Manifest } {
+function runMerges(
+  snap: Snapshot,
+  at: IndexAt,
+  cache: FilterCache,
+  before: Manifest,
+  recordsMax: number,
+): { ops: Op[]; manifest: Manifest } {
   const ops: Op[] = [];
   const removed = remove(at, before.leaving, recordsMax);
   let manifest = startMerges({ ...before, leaving: removed.leaving });
@@ -159,7 +215,10 @@ function runMerges(snap: Snapshot, at: IndexAt, cache: FilterCache, before: Mani
     ops.push(...slice.ops);
     manifest = slice.done
       ? finish(at, cache, manifest, slice.merge)
-      : { ...manifest, merges: manifest.merges.map((each) => (each === merge ? slice.merge : each)) };
+      : {
+          ...manifest,
+          merges: manifest.merges.map((each) => (each === merge ? slice.merge : each)),
+        };
   }
   return { ops, manifest };
 }
@@ -173,8 +232,18 @@ function startMerges(manifest: Manifest): Manifest {
     const sources = manifest.runs.filter((run) => run.level === level).slice(0, MERGE_WIDTH);
     if (sources.length < MERGE_WIDTH) continue;
     const total = sources.reduce((sum, run) => sum + run.recordCount, 0);
-    const output: Run = { id: nextId++, level: level + 1, recordCount: 0, filterBlockCount: filterBlocks(total), stamp: 0 };
-    merges.push({ sources: sources.map((run) => run.id), output, position: new Uint8Array(RECORD_BYTES) });
+    const output: Run = {
+      id: nextId++,
+      level: level + 1,
+      recordCount: 0,
+      filterBlockCount: filterBlocks(total),
+      stamp: 0,
+    };
+    merges.push({
+      sources: sources.map((run) => run.id),
+      output,
+      position: new Uint8Array(RECORD_BYTES),
+    });
   }
   return { ...manifest, nextId, merges };
 }
@@ -188,22 +257,41 @@ function finish(at: IndexAt, cache: FilterCache, manifest: Manifest, merge: Merg
     ...manifest,
     runs: [...manifest.runs.filter((run) => !over(run)), merge.output],
     merges: manifest.merges.filter((each) => each.output.id !== merge.output.id),
-    leaving: [...manifest.leaving, ...sources.map(({ id, recordCount }) => ({ id, recordCount, from: 0 }))],
+    leaving: [
+      ...manifest.leaving,
+      ...sources.map(({ id, recordCount }) => ({ id, recordCount, from: 0 })),
+    ],
   };
 }
 
 /** Removes about `recordsMax` records of each run that is leaving: hashes are even, so a share of the records is that share of the keys. */
-function remove(at: IndexAt, leaving: readonly Leaving[], recordsMax: number): { ops: Op[]; leaving: Leaving[] } {
+function remove(
+  at: IndexAt,
+  leaving: readonly Leaving[],
+  recordsMax: number,
+): { ops: Op[]; leaving: Leaving[] } {
   const ops: Op[] = [];
   const stay: Leaving[] = [];
   for (const run of leaving) {
     const to = run.from + Math.ceil((recordsMax / Math.max(1, run.recordCount)) * HIGH_32);
     if (to < HIGH_32) {
-      ops.push({ op: "delRange", key: blockKey(at, run.id, high32(run.from)), end: blockKey(at, run.id, high32(to)) });
+      ops.push({
+        op: "delRange",
+        key: blockKey(at, run.id, high32(run.from)),
+        end: blockKey(at, run.id, high32(to)),
+      });
       stay.push({ ...run, from: to });
     } else {
-      ops.push({ op: "delRange", key: blockKey(at, run.id, high32(run.from)), end: blockKey(at, run.id + 1, NO_BYTES) });
-      ops.push({ op: "delRange", key: filterKey(at, run.id, 0), end: filterKey(at, run.id + 1, 0) });
+      ops.push({
+        op: "delRange",
+        key: blockKey(at, run.id, high32(run.from)),
+        end: blockKey(at, run.id + 1, NO_BYTES),
+      });
+      ops.push({
+        op: "delRange",
+        key: filterKey(at, run.id, 0),
+        end: filterKey(at, run.id + 1, 0),
+      });
     }
   }
   return { ops, leaving: stay };

@@ -52,7 +52,10 @@ export function leafHash(entry: Uint8Array): Hash {
 }
 
 export function nodeHash(left: Hash, right: Hash): Hash {
-  invariant(left.length === HASH_BYTES && right.length === HASH_BYTES, "a node has two hashes below it");
+  invariant(
+    left.length === HASH_BYTES && right.length === HASH_BYTES,
+    "a node has two hashes below it",
+  );
   nodeInput.set(left, 1);
   nodeInput.set(right, 1 + HASH_BYTES);
   return sha256(nodeInput);
@@ -63,7 +66,8 @@ function copyHash(from: Uint8Array, fromAt: number, to: Uint8Array, toAt: number
 }
 
 /** Leaf hashes of a bundle's entries, one after the other. Throws LOG_ENCODING where the bytes are no bundle. */
-export const leafHashes = (bundle: Uint8Array): Uint8Array => leafHashesAt(bundle, bundleOffsets(bundle));
+export const leafHashes = (bundle: Uint8Array): Uint8Array =>
+  leafHashesAt(bundle, bundleOffsets(bundle));
 
 /** The same where the offsets are known: `bundleOffsets` of this very bundle. */
 export function leafHashesAt(bundle: Uint8Array, offsets: Uint32Array): Uint8Array {
@@ -72,7 +76,10 @@ export function leafHashesAt(bundle: Uint8Array, offsets: Uint32Array): Uint8Arr
   for (let from = 0; from < count; ) {
     const to = stagedEnd(offsets, from);
     const start = offsets[from] as number;
-    leafInput.set(from === 0 && to === count ? bundle : bundle.subarray(start, offsets[to]), LEAF_BYTES_MAX);
+    leafInput.set(
+      from === 0 && to === count ? bundle : bundle.subarray(start, offsets[to]),
+      LEAF_BYTES_MAX,
+    );
     for (let i = from; i < to; i++) hashStaged(offsets, i, LEAF_BYTES_MAX - start, hashes);
     from = to;
   }
@@ -107,7 +114,13 @@ function leafView(length: number): Uint8Array {
   return view;
 }
 
-function copyWords(from: Int32Array, fromAt: number, to: Int32Array, toAt: number, count: number): void {
+function copyWords(
+  from: Int32Array,
+  fromAt: number,
+  to: Int32Array,
+  toAt: number,
+  count: number,
+): void {
   for (let i = 0; i < count; i++) to[toAt + i] = from[fromAt + i] as number;
 }
 
@@ -122,9 +135,16 @@ function hashPair(work: Int32Array, left: number, parent: number): void {
  * The edge after appending leaf hashes. `eachLevel` is told, from level 0 up, the nodes that these leaves completed
  * there: indexes `[⌊old / 2^level⌋, ⌊new / 2^level⌋)` of that level, as a view that is valid during the call.
  */
-export function foldEdge(edge: Edge, hashes: Uint8Array, eachLevel?: (level: number, nodes: Uint8Array) => void): Edge {
+export function foldEdge(
+  edge: Edge,
+  hashes: Uint8Array,
+  eachLevel?: (level: number, nodes: Uint8Array) => void,
+): Edge {
   invariant(hashes.length % HASH_BYTES === 0, "a list of hashes has whole hashes");
-  invariant(edge.nodes.length === edgeBytes(edge.size), "an edge has a node for each set bit of its size");
+  invariant(
+    edge.nodes.length === edgeBytes(edge.size),
+    "an edge has a node for each set bit of its size",
+  );
   let fresh = hashes.length / HASH_BYTES; // nodes completed on this level: slots [1, 1 + fresh)
   const size = edge.size + fresh;
   invariant(Number.isSafeInteger(size), "a tree's size is a safe integer");

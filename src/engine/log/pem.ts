@@ -24,15 +24,26 @@ export function* certificatesOf(pem: string): Generator<Uint8Array> {
       begun = 0;
     } else {
       if (!/^[A-Za-z0-9+/]*={0,2}$/.test(line))
-        throw new EngineError("LOG_ENCODING", `line ${number}: ${JSON.stringify(line.slice(0, 80))} in the certificate begun on line ${begun} is not base64`);
+        throw new EngineError(
+          "LOG_ENCODING",
+          `line ${number}: ${JSON.stringify(line.slice(0, 80))} in the certificate begun on line ${begun} is not base64`,
+        );
       base64.push(line);
     }
   }
-  if (begun !== 0) throw new EngineError("LOG_ENCODING", `line ${begun}: a certificate begins here and does not end`);
+  if (begun !== 0)
+    throw new EngineError(
+      "LOG_ENCODING",
+      `line ${begun}: a certificate begins here and does not end`,
+    );
 }
 
 function decoded(lines: readonly string[], begun: number): Uint8Array {
   const der = fromBase64(lines.join(""));
-  if (der === null || der.length === 0) throw new EngineError("LOG_ENCODING", `line ${begun}: the certificate begun here is not base64 of anything`);
+  if (der === null || der.length === 0)
+    throw new EngineError(
+      "LOG_ENCODING",
+      `line ${begun}: the certificate begun here is not base64 of anything`,
+    );
   return der;
 }

@@ -18,23 +18,58 @@ const NONE = "none";
 
 export type PolicyLog = { readonly vkey: Vkey; readonly url: string | null };
 export type PolicyMember =
-  | { readonly kind: "witness"; readonly name: string; readonly vkey: Vkey; readonly url: string | null }
-  | { readonly kind: "group"; readonly name: string; readonly threshold: number; readonly members: readonly PolicyMember[] };
+  | {
+      readonly kind: "witness";
+      readonly name: string;
+      readonly vkey: Vkey;
+      readonly url: string | null;
+    }
+  | {
+      readonly kind: "group";
+      readonly name: string;
+      readonly threshold: number;
+      readonly members: readonly PolicyMember[];
+    };
 /** `quorum` null: no cosignature is asked for. */
-export type Policy = { readonly logs: readonly PolicyLog[]; readonly witnesses: readonly Vkey[]; readonly quorum: PolicyMember | null };
+export type Policy = {
+  readonly logs: readonly PolicyLog[];
+  readonly witnesses: readonly Vkey[];
+  readonly quorum: PolicyMember | null;
+};
 
-export type PolicyVerdict = { readonly checkpoint: Checkpoint; readonly cosigned: readonly { readonly name: string; readonly timeSeconds: number }[] };
+export type PolicyVerdict = {
+  readonly checkpoint: Checkpoint;
+  readonly cosigned: readonly { readonly name: string; readonly timeSeconds: number }[];
+};
 
-type Draft = { logs: PolicyLog[]; named: Map<string, PolicyMember>; used: Set<string>; keys: Set<string>; quorum: PolicyMember | null | undefined };
+type Draft = {
+  logs: PolicyLog[];
+  named: Map<string, PolicyMember>;
+  used: Set<string>;
+  keys: Set<string>;
+  quorum: PolicyMember | null | undefined;
+};
 
 /** Throws LOG_ENCODING with the line. */
 export function parsePolicy(text: string): Policy {
-  const draft: Draft = { logs: [], named: new Map(), used: new Set(), keys: new Set(), quorum: undefined };
+  const draft: Draft = {
+    logs: [],
+    named: new Map(),
+    used: new Set(),
+    keys: new Set(),
+    quorum: undefined,
+  };
   // biome-ignore lint/suspicious/noControlCharactersInRegex: a policy has no control characters but tab and LF
-  if (/[\u0000-\u0008\u000b-\u001f\u007f]/.test(text)) throw new EngineError("LOG_ENCODING", "policy: a control character other than tab and line feed");
+  if (/[\u0000-\u0008\u000b-\u001f\u007f]/.test(text))
+    throw new EngineError(
+      "LOG_ENCODING",
+      "policy: a control character other than tab and line feed",
+    );
   const lines = text.split("\n");
-  if (lines.pop() !== "") throw new EngineError("LOG_ENCODING", "policy: the last line is not ended by a line feed");
-  if (lines.length > LINES_MAX) throw new EngineError("LOG_ENCODING", `policy: ${lines.length} lines, at most ${LINES_MAX}`);
+  if (lines.pop() !== "")
+    throw new EngineError("LOG_ENCODING", "policy: the last line is not ended by a line feed");
+  if (lines.length > LINES_MAX)
+    throw new EngineError("LOG_ENCODING", `policy: ${lines.length} lines, at most ${LINES_MAX}`);
   for (const [i, line] of lines.entries()) {
     const words = line
       .slice(0, LINE_LENGTH_MAX + 1)
@@ -42,14 +77,23 @@ export function parsePolicy(text: string): Policy {
       .filter((word) => word !== "");
     if (words[0] === undefined || words[0].startsWith("#")) continue;
     try {
-      if (line.length > LINE_LENGTH_MAX) throw wrong(`${line.length} characters, at most ${LINE_LENGTH_MAX}`);
+      if (line.length > LINE_LENGTH_MAX)
+        throw wrong(`${line.length} characters, at most ${LINE_LENGTH_MAX}`);
       readLine(draft, words[0], words.slice(1));
     } catch (cause) {
-      throw cause instanceof EngineError ? new EngineError("LOG_ENCODING", `policy line ${i + 1}: ${cause.message}`, { cause }) : cause;
+      throw cause instanceof EngineError
+        ? new EngineError("LOG_ENCODING", `policy line ${i + 1}: ${cause.message}`, { cause })
+        : cause;
     }
   }
-  if (draft.quorum === undefined) throw new EngineError("LOG_ENCODING", "policy: no quorum line; `quorum none` asks for no cosignature");
-  const witnesses = [...draft.named.values()].flatMap((each) => (each.kind === "witness" ? [each.vkey] : []));
+  if (draft.quorum === undefined)
+    throw new EngineError(
+      "LOG_ENCODING",
+      "policy: no quorum line; `quorum none` asks for no cosignature",
+    );
+  const witnesses = [...draft.named.values()].flatMap((each) =>
+    each.kind === "witness" ? [each.vkey] : [],
+  );
   return { logs: draft.logs, witnesses, quorum: draft.quorum };
 }
 
@@ -78,16 +122,32 @@ function readLog(draft: Draft, [vkeyText, url, ...more]: readonly string[]): voi
 }
 
 function readWitness(draft: Draft, [name, vkeyText, url, ...more]: readonly string[]): void {
-  if (name === undefined || vkeyText === undefined || more.length > 0) throw wrong("want witness NAME VKEY [URL]");
-  define(draft, { kind: "witness", name, vkey: takeKey(draft, "witness", vkeyText, 4), url: url ?? null });
+  if (name === undefined || vkeyText === undefined || more.length > 0)
+    throw wrong("want witness NAME VKEY [URL]");
+  define(draft, {
+    kind: "witness",
+    name,
+    vkey: takeKey(draft, "witness", vkeyText, 4),
+    url: url ?? null,
+  });
 }
 
 function readGroup(draft: Draft, [name, rule, ...names]: readonly string[]): void {
-  if (name === undefined || rule === undefined || names.length === 0) throw wrong("want group NAME all|any|K MEMBER…");
-  const threshold = rule === "all" ? names.length : rule === "any" ? 1 : /^[1-9][0-9]{0,3}$/.test(rule) ? Number(rule) : 0;
-  if (threshold < 1 || threshold > names.length) throw wrong(`threshold ${rule}, want all, any, or 1 to ${names.length}`);
+  if (name === undefined || rule === undefined || names.length === 0)
+    throw wrong("want group NAME all|any|K MEMBER…");
+  const threshold =
+    rule === "all"
+      ? names.length
+      : rule === "any"
+        ? 1
+        : /^[1-9][0-9]{0,3}$/.test(rule)
+          ? Number(rule)
+          : 0;
+  if (threshold < 1 || threshold > names.length)
+    throw wrong(`threshold ${rule}, want all, any, or 1 to ${names.length}`);
   const members = names.map((each) => {
-    if (draft.used.has(each)) throw wrong(`${each} is listed a second time: a witness would count twice`);
+    if (draft.used.has(each))
+      throw wrong(`${each} is listed a second time: a witness would count twice`);
     draft.used.add(each);
     return defined(draft, each);
   });
@@ -103,7 +163,8 @@ function readQuorum(draft: Draft, [name, ...more]: readonly string[]): void {
 /** A key of the type its line asks for, met for the first time on lines of this kind. */
 function takeKey(draft: Draft, kind: "log" | "witness", text: string, type: 1 | 4): Vkey {
   const vkey = parseVkey(text);
-  if (vkey.type !== type) throw wrong(`key of type ${vkey.type}, a ${kind} has one of type ${type}`);
+  if (vkey.type !== type)
+    throw wrong(`key of type ${vkey.type}, a ${kind} has one of type ${type}`);
   const slot = `${kind} ${toHex(vkey.publicKey)}`;
   if (draft.keys.has(slot)) throw wrong(`the public key of ${vkey.name} is listed a second time`);
   draft.keys.add(slot);
@@ -111,7 +172,8 @@ function takeKey(draft: Draft, kind: "log" | "witness", text: string, type: 1 | 
 }
 
 function define(draft: Draft, member: PolicyMember): void {
-  if (member.name === NONE || draft.named.has(member.name)) throw wrong(`the name ${member.name} is taken`);
+  if (member.name === NONE || draft.named.has(member.name))
+    throw wrong(`the name ${member.name} is taken`);
   if (draft.named.size >= NAMES_MAX) throw wrong(`more than ${NAMES_MAX} witnesses and groups`);
   draft.named.set(member.name, member);
 }
@@ -132,22 +194,37 @@ const wrong = (what: string): EngineError => new EngineError("LOG_ENCODING", wha
  */
 export function checkPolicy(note: string, policy: Policy, log?: Vkey): PolicyVerdict {
   const parsed = parseNote(note);
-  const logs = policy.logs.length > 0 ? policy.logs.map((each) => each.vkey) : log === undefined ? [] : [log];
+  const logs =
+    policy.logs.length > 0 ? policy.logs.map((each) => each.vkey) : log === undefined ? [] : [log];
   const { origin } = parseCheckpoint(parsed.body);
   const signer = logs.find((each) => each.name === origin && signaturesOf(parsed, each).length > 0);
   if (signer === undefined) {
-    const [got, want] = [parsed.signatures, logs].map((list) => list.map(({ name }) => name).join(", "));
-    throw new EngineError("LOG_SIGNATURE", `checkpoint of ${origin}, signed by ${got}; want one signed by its log, known are ${want}`);
+    const [got, want] = [parsed.signatures, logs].map((list) =>
+      list.map(({ name }) => name).join(", "),
+    );
+    throw new EngineError(
+      "LOG_SIGNATURE",
+      `checkpoint of ${origin}, signed by ${got}; want one signed by its log, known are ${want}`,
+    );
   }
-  const checkpoint = openCheckpoint(utf8(note), { origin: signer.name, publicKey: signer.publicKey });
+  const checkpoint = openCheckpoint(utf8(note), {
+    origin: signer.name,
+    publicKey: signer.publicKey,
+  });
   const times = new Map<Vkey, number>();
   for (const each of policy.witnesses) {
     const timeSeconds = cosignedAt(note, each);
     if (timeSeconds !== null) times.set(each, timeSeconds);
   }
   if (policy.quorum !== null && !witnessed(policy.quorum, times))
-    throw new EngineError("LOG_SIGNATURE", `quorum not reached: ${shortfall(policy.quorum, times)}`);
-  return { checkpoint, cosigned: [...times].map(([{ name }, timeSeconds]) => ({ name, timeSeconds })) };
+    throw new EngineError(
+      "LOG_SIGNATURE",
+      `quorum not reached: ${shortfall(policy.quorum, times)}`,
+    );
+  return {
+    checkpoint,
+    cosigned: [...times].map(([{ name }, timeSeconds]) => ({ name, timeSeconds })),
+  };
 }
 
 function witnessed(member: PolicyMember, times: ReadonlyMap<Vkey, number>): boolean {

@@ -41,7 +41,8 @@ export class LogReader {
     const key = level === 0 ? logKeys.order(this.log, n) : logKeys.tile(this.log, level, n);
     const value = this.snap.get("log", key) ?? new Uint8Array(0);
     this.tiles.set(slot, value);
-    if (this.tiles.size > TILES_KEPT_MAX) for (const oldest of this.tiles.keys()) if (this.tiles.delete(oldest)) break;
+    if (this.tiles.size > TILES_KEPT_MAX)
+      for (const oldest of this.tiles.keys()) if (this.tiles.delete(oldest)) break;
     return value;
   }
 
@@ -54,7 +55,10 @@ export class LogReader {
   private cut(level: number, n: number, from: number, to: number): Uint8Array {
     const value = this.stored(level, n);
     if (to * HASH_BYTES > value.length)
-      throw new EngineError("LOG_RANGE", `tile ${level}/${n}: hash ${to - 1} asked for, ${Math.floor(value.length / HASH_BYTES)} are there`);
+      throw new EngineError(
+        "LOG_RANGE",
+        `tile ${level}/${n}: hash ${to - 1} asked for, ${Math.floor(value.length / HASH_BYTES)} are there`,
+      );
     return value.subarray(from * HASH_BYTES, to * HASH_BYTES);
   }
 
@@ -64,7 +68,10 @@ export class LogReader {
     for (let at = from; at < to; ) {
       const n = Math.floor(at / TILE_WIDTH);
       const end = Math.min(to, (n + 1) * TILE_WIDTH);
-      hashes.set(this.cut(0, n, at - n * TILE_WIDTH, end - n * TILE_WIDTH), (at - from) * HASH_BYTES);
+      hashes.set(
+        this.cut(0, n, at - n * TILE_WIDTH, end - n * TILE_WIDTH),
+        (at - from) * HASH_BYTES,
+      );
       at = end;
     }
     return hashes;
@@ -72,7 +79,10 @@ export class LogReader {
 
   /** The same for an index that is built anew: from the entries where the order is damaged. Who searches is told the truth by the order alone. */
   indexHashes(from: number, to: number): Uint8Array {
-    return unlessDamaged(() => this.orderHashes(from, to)) ?? this.entryHashes(from, to, Number.POSITIVE_INFINITY).hashes;
+    return (
+      unlessDamaged(() => this.orderHashes(from, to)) ??
+      this.entryHashes(from, to, Number.POSITIVE_INFINITY).hashes
+    );
   }
 
   /** The leaf hash at an index, or null beyond the order. */
@@ -93,7 +103,13 @@ export class LogReader {
     let bundle = new Uint8Array(0);
     let used = 0;
     const end = this.eachRun(from, to, bytesMax, (run, left) => {
-      if (used + run.length > bundle.length) bundle = grown(bundle, used, Math.min(bytesMax, used + run.length * left), used + run.length);
+      if (used + run.length > bundle.length)
+        bundle = grown(
+          bundle,
+          used,
+          Math.min(bytesMax, used + run.length * left),
+          used + run.length,
+        );
       bundle.set(run, used);
       used += run.length;
     });
@@ -116,7 +132,12 @@ export class LogReader {
    * Stored neighbours from `from` on, a run a bundle, within those limits; gives where it stopped. `left`: so many runs of this
    * length are still to come, this one included. A run is lent: `take` neither keeps it nor reads anything. Offsets where the run is a whole bundle.
    */
-  private eachRun(from: number, to: number, bytesMax: number, take: (run: Uint8Array, left: number, offsets: Uint32Array | null) => void): number {
+  private eachRun(
+    from: number,
+    to: number,
+    bytesMax: number,
+    take: (run: Uint8Array, left: number, offsets: Uint32Array | null) => void,
+  ): number {
     let at = from;
     for (let room = bytesMax; at < to; ) {
       const end = Math.min(to, (Math.floor(at / BUNDLE_COUNT) + 1) * BUNDLE_COUNT);
@@ -124,12 +145,18 @@ export class LogReader {
       let count = offsets.length - 1;
       while (count > (at === from ? 1 : 0) && (offsets[count] as number) > room) count--;
       const bytes = offsets[count] as number;
-      if (count > 0) take(bytes === found.length ? found : found.subarray(0, bytes), Math.ceil((to - at) / count), bytes === found.length ? offsets : null);
+      if (count > 0)
+        take(
+          bytes === found.length ? found : found.subarray(0, bytes),
+          Math.ceil((to - at) / count),
+          bytes === found.length ? offsets : null,
+        );
       room -= bytes;
       at += count;
       if (at < end) break; // no room left, or no entries
     }
-    if (at === from && from < to) throw new EngineError("LOG_RANGE", `entry ${from} asked for: it is not stored here`);
+    if (at === from && from < to)
+      throw new EngineError("LOG_RANGE", `entry ${from} asked for: it is not stored here`);
     return at;
   }
 
@@ -137,7 +164,11 @@ export class LogReader {
   entryBundle(n: number, width: number): Uint8Array {
     const end = n * BUNDLE_COUNT + width;
     const { bundle, to } = this.entries(n * BUNDLE_COUNT, end, Number.POSITIVE_INFINITY);
-    if (to !== end) throw new EngineError("LOG_RANGE", `bundle ${n}: ${width} entries asked for, ${to - n * BUNDLE_COUNT} are there`);
+    if (to !== end)
+      throw new EngineError(
+        "LOG_RANGE",
+        `bundle ${n}: ${width} entries asked for, ${to - n * BUNDLE_COUNT} are there`,
+      );
     return bundle;
   }
 
@@ -147,9 +178,15 @@ export class LogReader {
     const bundle = peekBundle(this.snap, this.log, n);
     if (bundle === undefined) return withOffsets(readTail(this.snap, this.log, from, to));
     const offsets = bundleOffsets(bundle);
-    if (offsets.length !== BUNDLE_COUNT + 1) throw new EngineError("STORE_CORRUPT", `bundle ${n}: ${offsets.length - 1} entries, want ${BUNDLE_COUNT}`);
+    if (offsets.length !== BUNDLE_COUNT + 1)
+      throw new EngineError(
+        "STORE_CORRUPT",
+        `bundle ${n}: ${offsets.length - 1} entries, want ${BUNDLE_COUNT}`,
+      );
     if (to - from === BUNDLE_COUNT) return { found: bundle, offsets };
-    return withOffsets(sliceBundle(bundle, offsets, { from: from - n * BUNDLE_COUNT, to: to - n * BUNDLE_COUNT }));
+    return withOffsets(
+      sliceBundle(bundle, offsets, { from: from - n * BUNDLE_COUNT, to: to - n * BUNDLE_COUNT }),
+    );
   }
 
   // ------------------------------------------------------------------ the tree
@@ -191,7 +228,8 @@ export class LogReader {
   /** RFC 6962 section 2.1.1: the audit path of a leaf, leaf to root, 32 bytes a node. */
   inclusion(index: number, size: number): Uint8Array {
     this.mustHold(size);
-    if (!(index >= 0 && index < size)) throw new EngineError("LOG_RANGE", `index ${index} in a tree of size ${size}`);
+    if (!(index >= 0 && index < size))
+      throw new EngineError("LOG_RANGE", `index ${index} in a tree of size ${size}`);
     const path: Hash[] = [];
     for (let from = 0, to = size; to - from > 1; ) {
       const middle = split(from, to);
@@ -209,7 +247,8 @@ export class LogReader {
   /** RFC 6962 section 2.1.2: proof that the tree of `newSize` extends that of `oldSize`. Empty where either is the whole of it. */
   consistency(oldSize: number, newSize: number): Uint8Array {
     this.mustHold(newSize);
-    if (!(oldSize >= 0 && oldSize <= newSize)) throw new EngineError("LOG_RANGE", `old size ${oldSize} in a tree of size ${newSize}`);
+    if (!(oldSize >= 0 && oldSize <= newSize))
+      throw new EngineError("LOG_RANGE", `old size ${oldSize} in a tree of size ${newSize}`);
     if (oldSize === 0) return new Uint8Array(0);
     const proof: Hash[] = [];
     let from = 0;
@@ -235,7 +274,12 @@ export class LogReader {
 }
 
 /** The first `used` bytes of a buffer in one of about `hint` bytes, never less than `least`. */
-function grown(bundle: Uint8Array, used: number, hint: number, least: number): Uint8Array<ArrayBuffer> {
+function grown(
+  bundle: Uint8Array,
+  used: number,
+  hint: number,
+  least: number,
+): Uint8Array<ArrayBuffer> {
   const next = new Uint8Array(Math.max(hint, least));
   next.set(bundle.subarray(0, used));
   return next;

@@ -19,13 +19,19 @@ type TileRow = { readonly level: number; readonly fullCount: number; readonly wi
 
 /** Path below the log's address: `tile/0/x001/x234/067`, `tile/entries/000.p/17`. */
 export function tilePath(level: TileLevel, n: number, width: number = TILE_WIDTH): string {
-  invariant(Number.isSafeInteger(n) && n >= 0 && width >= 1 && width <= TILE_WIDTH, `tile ${level}/${n} of width ${width}`);
+  invariant(
+    Number.isSafeInteger(n) && n >= 0 && width >= 1 && width <= TILE_WIDTH,
+    `tile ${level}/${n} of width ${width}`,
+  );
   const digits = String(n);
-  const groups = digits.padStart(Math.ceil(digits.length / 3) * 3, "0").replace(/\d{3}(?=\d)/g, "x$&/");
+  const groups = digits
+    .padStart(Math.ceil(digits.length / 3) * 3, "0")
+    .replace(/\d{3}(?=\d)/g, "x$&/");
   return `tile/${level}/${groups}${width === TILE_WIDTH ? "" : `.p/${width}`}`;
 }
 
-const PATH = /^tile\/(entries|0|[1-9][0-9]?)\/((?:x[0-9]{3}\/)*[0-9]{3})(?:\.p\/([1-9][0-9]{0,2}))?$/;
+const PATH =
+  /^tile\/(entries|0|[1-9][0-9]?)\/((?:x[0-9]{3}\/)*[0-9]{3})(?:\.p\/([1-9][0-9]{0,2}))?$/;
 
 /** The tile that a path names, or null where it is not the one path of a tile. */
 export function parseTilePath(text: string): TileAddress | null {

@@ -10,7 +10,14 @@ import { EngineError } from "../base/errors.ts";
 import { HASH_BYTES, type Hash } from "../base/ids.ts";
 import { type Checkpoint, openCheckpoint } from "./checkpoint.ts";
 import { cosignedAt } from "./cosignature.ts";
-import { BUNDLE_COUNT, bundleCount, bundleOffsets, ENTRY_BYTES_MAX, LENGTH_BYTES, sliceBundle } from "./entry.ts";
+import {
+  BUNDLE_COUNT,
+  bundleCount,
+  bundleOffsets,
+  ENTRY_BYTES_MAX,
+  LENGTH_BYTES,
+  sliceBundle,
+} from "./entry.ts";
 import { type Edge, EMPTY_EDGE, EMPTY_ROOT, edgeRoot, foldEdge, leafHashes } from "./merkle.ts";
 import { noteText, type Vkey } from "./note.ts";
 import { checkPolicy, type Policy } from "./policy.ts";
@@ -69,13 +76,28 @@ type Walk = {
 /** Throws an error of exit status 7 at the first difference; NOT_FOUND where there is no checkpoint at all. */
 export async function verifyLog(source: LogSource, options: VerifyOptions): Promise<VerifyReport> {
   const note = options.checkpoint ?? (await source.read("checkpoint"));
-  if (note === null) throw new EngineError("NOT_FOUND", `checkpoint: there is none here; want the log ${options.vkey.name}`);
+  if (note === null)
+    throw new EngineError(
+      "NOT_FOUND",
+      `checkpoint: there is none here; want the log ${options.vkey.name}`,
+    );
   const log = { origin: options.vkey.name, publicKey: options.vkey.publicKey };
   const head = openCheckpoint(note, log);
   const cosigned = checkCosigners(noteText(note), options);
-  const older = (options.old ?? []).map((each) => openCheckpoint(each, log)).sort((a, b) => a.size - b.size);
+  const older = (options.old ?? [])
+    .map((each) => openCheckpoint(each, log))
+    .sort((a, b) => a.size - b.size);
   for (const each of older) compareHeads(each, head);
-  const walk: Walk = { source, head, older: older.filter(({ size }) => size > 0), uppers: [], rightEdge: [], edge: EMPTY_EDGE, tiles: 0, bytes: 0 };
+  const walk: Walk = {
+    source,
+    head,
+    older: older.filter(({ size }) => size > 0),
+    uppers: [],
+    rightEdge: [],
+    edge: EMPTY_EDGE,
+    tiles: 0,
+    bytes: 0,
+  };
   const bundles = await walkLeaves(walk, options.onProgress);
   await checkLastUppers(walk);
   mustBeRoot(edgeRoot(walk.edge), head.root, "folded from the leaves");
@@ -86,23 +108,41 @@ export async function verifyLog(source: LogSource, options: VerifyOptions): Prom
 // ------------------------------------------------------------------ heads
 
 /** Who cosigned the note, of those that are asked for. Throws LOG_SIGNATURE where one of the cosigners did not, or the policy's quorum. */
-export function checkCosigners(note: string, { vkey, cosigners = [], policy }: Pick<VerifyOptions, "vkey" | "cosigners" | "policy">): VerifyReport["cosigned"] {
+export function checkCosigners(
+  note: string,
+  { vkey, cosigners = [], policy }: Pick<VerifyOptions, "vkey" | "cosigners" | "policy">,
+): VerifyReport["cosigned"] {
   const cosigned = policy === undefined ? [] : [...checkPolicy(note, policy, vkey).cosigned];
   for (const cosigner of cosigners) {
     const timeSeconds = cosignedAt(note, cosigner);
-    if (timeSeconds === null) throw new EngineError("LOG_SIGNATURE", `no cosignature of ${cosigner.name} on the checkpoint`);
-    if (!cosigned.some(({ name }) => name === cosigner.name)) cosigned.push({ name: cosigner.name, timeSeconds });
+    if (timeSeconds === null)
+      throw new EngineError(
+        "LOG_SIGNATURE",
+        `no cosignature of ${cosigner.name} on the checkpoint`,
+      );
+    if (!cosigned.some(({ name }) => name === cosigner.name))
+      cosigned.push({ name: cosigner.name, timeSeconds });
   }
   return cosigned;
 }
 
 /** What two heads alone can tell; the fold tells the rest. */
 function compareHeads(old: Checkpoint, head: Checkpoint): void {
-  if (old.size > head.size) throw new EngineError("LOG_HEAD_ROLLBACK", `checkpoint of size ${head.size}, one of size ${old.size} was seen before`);
+  if (old.size > head.size)
+    throw new EngineError(
+      "LOG_HEAD_ROLLBACK",
+      `checkpoint of size ${head.size}, one of size ${old.size} was seen before`,
+    );
   if (old.size === head.size && !equalBytes(old.root, head.root))
-    throw new EngineError("LOG_HEAD_FORK", `size ${head.size}: the checkpoint has root ${toHex(head.root)}, the older one ${toHex(old.root)}`);
+    throw new EngineError(
+      "LOG_HEAD_FORK",
+      `size ${head.size}: the checkpoint has root ${toHex(head.root)}, the older one ${toHex(old.root)}`,
+    );
   if (old.size === 0 && !equalBytes(old.root, EMPTY_ROOT))
-    throw new EngineError("LOG_ROOT_MISMATCH", `size 0: the older checkpoint has root ${toHex(old.root)}, an empty tree ${toHex(EMPTY_ROOT)}`);
+    throw new EngineError(
+      "LOG_ROOT_MISMATCH",
+      `size 0: the older checkpoint has root ${toHex(old.root)}, an empty tree ${toHex(EMPTY_ROOT)}`,
+    );
 }
 
 // ------------------------------------------------------------------ leaves
@@ -115,7 +155,8 @@ async function walkLeaves(walk: Walk, onProgress: VerifyOptions["onProgress"]): 
   let bytesMax = 1; // of the bundles seen so far
   for (let n = 0; n < bundles; n++) {
     const ahead = Math.min(AHEAD_COUNT_MAX, 2 + n, 1 + Math.floor(AHEAD_BYTES_MAX / bytesMax));
-    for (; asked < bundles && asked < n + ahead; asked++) inFlight.push(silenced(readLeaves(walk, asked)));
+    for (; asked < bundles && asked < n + ahead; asked++)
+      inFlight.push(silenced(readLeaves(walk, asked)));
     const leaves = await (inFlight.shift() as Promise<Leaves>);
     bytesMax = Math.max(bytesMax, leaves.bundle.length);
     await checkLeaves(walk, n, leaves);
@@ -132,7 +173,10 @@ function silenced<T>(promise: Promise<T>): Promise<T> {
 
 async function readLeaves(walk: Walk, n: number): Promise<Leaves> {
   const width = widthOf(walk, 0, n);
-  const [bundle, tile] = await Promise.all([readBundle(walk, n, width), readTile(walk, 0, n, width)]);
+  const [bundle, tile] = await Promise.all([
+    readBundle(walk, n, width),
+    readTile(walk, 0, n, width),
+  ]);
   return { bundle, tile };
 }
 
@@ -141,16 +185,22 @@ async function checkLeaves(walk: Walk, n: number, { bundle, tile }: Leaves): Pro
   const wrong = firstDifference(hashes, tile);
   if (wrong !== null) {
     const index = n * TILE_WIDTH + wrong;
-    throw new EngineError("LOG_ENTRY_MISMATCH", `entry ${index} hashes to ${hashText(hashes, wrong)}, ${tilePath(0, n)} says ${hashText(tile, wrong)}`);
+    throw new EngineError(
+      "LOG_ENTRY_MISMATCH",
+      `entry ${index} hashes to ${hashText(hashes, wrong)}, ${tilePath(0, n)} says ${hashText(tile, wrong)}`,
+    );
   }
   if (tile.length < TILE_WIDTH * HASH_BYTES) walk.rightEdge[0] = tile;
   for (let from = 0; from < hashes.length; ) {
     const next = walk.older[0]; // its root is known once exactly its leaves are folded
     const room = next === undefined ? hashes.length : (next.size - walk.edge.size) * HASH_BYTES;
     const to = Math.min(hashes.length, from + room);
-    walk.edge = foldEdge(walk.edge, hashes.subarray(from, to), (level, nodes) => takeNodes(walk, level, nodes));
+    walk.edge = foldEdge(walk.edge, hashes.subarray(from, to), (level, nodes) =>
+      takeNodes(walk, level, nodes),
+    );
     from = to;
-    while (walk.older[0]?.size === walk.edge.size) checkOlder(walk.older.shift() as Checkpoint, walk.edge);
+    while (walk.older[0]?.size === walk.edge.size)
+      checkOlder(walk.older.shift() as Checkpoint, walk.edge);
   }
   await checkFullUppers(walk);
 }
@@ -158,7 +208,10 @@ async function checkLeaves(walk: Walk, n: number, { bundle, tile }: Leaves): Pro
 function checkOlder(old: Checkpoint, edge: Edge): void {
   const root = edgeRoot(edge);
   if (!equalBytes(root, old.root))
-    throw new EngineError("LOG_ROOT_MISMATCH", `size ${old.size}: the log's root is ${toHex(root)}, the older checkpoint says ${toHex(old.root)}`);
+    throw new EngineError(
+      "LOG_ROOT_MISMATCH",
+      `size ${old.size}: the log's root is ${toHex(root)}, the older checkpoint says ${toHex(old.root)}`,
+    );
 }
 
 // ------------------------------------------------------------------ upper tiles
@@ -167,7 +220,11 @@ function checkOlder(old: Checkpoint, edge: Edge): void {
 function takeNodes(walk: Walk, level: number, nodes: Uint8Array): void {
   if (level === 0 || level % TILE_LEVELS !== 0 || nodes.length === 0) return;
   const slot = level / TILE_LEVELS;
-  const upper = walk.uppers[slot] ?? { n: 0, count: 0, derived: new Uint8Array(TILE_WIDTH * HASH_BYTES) };
+  const upper = walk.uppers[slot] ?? {
+    n: 0,
+    count: 0,
+    derived: new Uint8Array(TILE_WIDTH * HASH_BYTES),
+  };
   walk.uppers[slot] = upper;
   upper.derived.set(nodes, upper.count * HASH_BYTES); // one at a time: leaves come by tiles of 256 at most
   upper.count += nodes.length / HASH_BYTES;
@@ -204,44 +261,71 @@ async function checkUpper(walk: Walk, level: number, upper: Upper): Promise<Uint
 
 /** The bits of the size that a tile level spans are the width of its partial tile, so its nodes are that tile's own edge. */
 function rightEdgeOf({ head, rightEdge }: Walk): Edge {
-  const parts = [...rightEdge].reverse().flatMap((tile) => (tile === undefined ? [] : foldEdge(EMPTY_EDGE, tile).nodes));
+  const parts = [...rightEdge]
+    .reverse()
+    .flatMap((tile) => (tile === undefined ? [] : foldEdge(EMPTY_EDGE, tile).nodes));
   return { size: head.size, nodes: concatBytes(...parts) };
 }
 
 function mustBeRoot(computed: Hash, signed: Hash, how: string): void {
-  if (!equalBytes(computed, signed)) throw new EngineError("LOG_ROOT_MISMATCH", `the root ${how} is ${toHex(computed)}, the checkpoint says ${toHex(signed)}`);
+  if (!equalBytes(computed, signed))
+    throw new EngineError(
+      "LOG_ROOT_MISMATCH",
+      `the root ${how} is ${toHex(computed)}, the checkpoint says ${toHex(signed)}`,
+    );
 }
 
 // ------------------------------------------------------------------ reading
 
 /** Width of tile n of a level in the tree of the checkpoint. */
-const widthOf = ({ head }: Walk, level: number, n: number): number => Math.min(TILE_WIDTH, Math.floor(head.size / TILE_WIDTH ** level) - n * TILE_WIDTH);
+const widthOf = ({ head }: Walk, level: number, n: number): number =>
+  Math.min(TILE_WIDTH, Math.floor(head.size / TILE_WIDTH ** level) - n * TILE_WIDTH);
 
 async function readTile(walk: Walk, level: number, n: number, width: number): Promise<Uint8Array> {
   const { path, bytes, fullWidth } = await readPiece(walk, level, n, width);
-  if (bytes.length !== fullWidth * HASH_BYTES) throw new EngineError("LOG_ENCODING", `${path}: ${bytes.length} bytes, want ${fullWidth * HASH_BYTES}`);
+  if (bytes.length !== fullWidth * HASH_BYTES)
+    throw new EngineError(
+      "LOG_ENCODING",
+      `${path}: ${bytes.length} bytes, want ${fullWidth * HASH_BYTES}`,
+    );
   walk.tiles++;
   return bytes.subarray(0, width * HASH_BYTES);
 }
 
 async function readBundle(walk: Walk, n: number, width: number): Promise<Uint8Array> {
   const { path, bytes, fullWidth } = await readPiece(walk, "entries", n, width);
-  if (bytes.length > BUNDLE_BYTES_MAX) throw new EngineError("LOG_ENCODING", `${path}: ${bytes.length} bytes, at most ${BUNDLE_BYTES_MAX}`);
+  if (bytes.length > BUNDLE_BYTES_MAX)
+    throw new EngineError(
+      "LOG_ENCODING",
+      `${path}: ${bytes.length} bytes, at most ${BUNDLE_BYTES_MAX}`,
+    );
   const count = countEntries(path, bytes);
-  if (count !== fullWidth) throw new EngineError("LOG_ENCODING", `${path}: ${count} entries, want ${fullWidth}`);
-  return width === fullWidth ? bytes : sliceBundle(bytes, bundleOffsets(bytes), { from: 0, to: width });
+  if (count !== fullWidth)
+    throw new EngineError("LOG_ENCODING", `${path}: ${count} entries, want ${fullWidth}`);
+  return width === fullWidth
+    ? bytes
+    : sliceBundle(bytes, bundleOffsets(bytes), { from: 0, to: width });
 }
 
 function countEntries(path: string, bundle: Uint8Array): number {
   try {
     return bundleCount(bundle);
   } catch (cause) {
-    throw new EngineError("LOG_ENCODING", `${path}: ${cause instanceof Error ? cause.message : "no bundle"}`, { cause });
+    throw new EngineError(
+      "LOG_ENCODING",
+      `${path}: ${cause instanceof Error ? cause.message : "no bundle"}`,
+      { cause },
+    );
   }
 }
 
 /** A partial piece, or the full one that took its place when the log grew: its prefix is the same. */
-async function readPiece(walk: Walk, level: TileLevel, n: number, width: number): Promise<{ path: string; bytes: Uint8Array; fullWidth: number }> {
+async function readPiece(
+  walk: Walk,
+  level: TileLevel,
+  n: number,
+  width: number,
+): Promise<{ path: string; bytes: Uint8Array; fullWidth: number }> {
   const path = tilePath(level, n, width);
   let found = { path, bytes: await walk.source.read(path), fullWidth: width };
   if (found.bytes === null && width < TILE_WIDTH) {
@@ -249,7 +333,11 @@ async function readPiece(walk: Walk, level: TileLevel, n: number, width: number)
     found = { path: fullPath, bytes: await walk.source.read(fullPath), fullWidth: TILE_WIDTH };
   }
   const { bytes } = found;
-  if (bytes === null) throw new EngineError("LOG_ENCODING", `${path}: missing; the checkpoint's size ${walk.head.size} needs it`);
+  if (bytes === null)
+    throw new EngineError(
+      "LOG_ENCODING",
+      `${path}: missing; the checkpoint's size ${walk.head.size} needs it`,
+    );
   walk.bytes += bytes.length;
   return { ...found, bytes };
 }
@@ -260,4 +348,5 @@ function firstDifference(a: Uint8Array, b: Uint8Array): number | null {
   return null;
 }
 
-const hashText = (hashes: Uint8Array, i: number): string => toHex(hashes.subarray(i * HASH_BYTES, (i + 1) * HASH_BYTES));
+const hashText = (hashes: Uint8Array, i: number): string =>
+  toHex(hashes.subarray(i * HASH_BYTES, (i + 1) * HASH_BYTES));

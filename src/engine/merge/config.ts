@@ -43,7 +43,13 @@ export type MergeConfig = {
 };
 
 /** A head as the register and the guard records hold it. `note` is the signed checkpoint. */
-export type Head = { readonly epoch: number; readonly size: number; readonly root: Hash; readonly note: Uint8Array; readonly timeMs: number };
+export type Head = {
+  readonly epoch: number;
+  readonly size: number;
+  readonly root: Hash;
+  readonly note: Uint8Array;
+  readonly timeMs: number;
+};
 
 /** The one line of JSON that a step prints: counts in entries, `waits` names what holds it back. */
 export type StepResult = {
@@ -72,7 +78,11 @@ export type AddRequest = {
 /** One line an entry that stands for itself; or one a signed batch, with the hashes that each entry's path follows from. */
 export type ReceiptForm = "entry" | "batch";
 /** One receipt batch signs up to 256 entries; `lines` is the receipts in the form asked for, each with LF, in the order submitted. */
-export type AddAnswer = { readonly kind: "added"; readonly lines: Uint8Array; readonly hashes: Uint8Array };
+export type AddAnswer = {
+  readonly kind: "added";
+  readonly lines: Uint8Array;
+  readonly hashes: Uint8Array;
+};
 
 /** The node says how its disk is: below 5 % or 1 GiB free the storage role accepts nothing more. */
 export type SpaceRequest = { readonly kind: "space"; readonly low: boolean };

@@ -39,7 +39,9 @@ const cursorRecord = record("queue cursor", {
   heldSeqs: list(u53, HELD_COUNT_MAX),
   heldHashes: hashes(HELD_COUNT_MAX),
 });
-const coveredRecord = record("covered", { storages: list(struct({ storage: text(32), born, seq: u53 }), STORAGE_COUNT_MAX) });
+const coveredRecord = record("covered", {
+  storages: list(struct({ storage: text(32), born, seq: u53 }), STORAGE_COUNT_MAX),
+});
 
 export function readCursor(snap: Snapshot, log: LogId, storage: string): Cursor | null {
   const raw = snap.get("log", logKeys.cursor(log, storage));
@@ -49,14 +51,20 @@ export function readCursor(snap: Snapshot, log: LogId, storage: string): Cursor 
 }
 
 /** The cursor where it is one in the file that begins so; else that file is read from its first line on. */
-export const cursorIn = (cursor: Cursor | null, file: { readonly born: string; readonly generation: number }): Cursor | null =>
-  cursor !== null && cursor.generation === file.generation && cursor.born === file.born ? cursor : null;
+export const cursorIn = (
+  cursor: Cursor | null,
+  file: { readonly born: string; readonly generation: number },
+): Cursor | null =>
+  cursor !== null && cursor.generation === file.generation && cursor.born === file.born
+    ? cursor
+    : null;
 
 /**
  * The sequence number that a queue file of this disk has to begin with, or below. One that begins behind it was for a log that
  * is gone, in whose place an older one or another node's was put: what it had passed may be in no order now.
  */
-export const coveredBelow = (cursor: Cursor | null, born: string): number => (cursor?.born === born ? cursor.seq : 0);
+export const coveredBelow = (cursor: Cursor | null, born: string): number =>
+  cursor?.born === born ? cursor.seq : 0;
 
 export function putCursor(log: LogId, storage: string, { held, ...rest }: Cursor): Op {
   const value = cursorRecord.encode({ ...rest, heldSeqs: held.seqs, heldHashes: held.hashes });
@@ -78,11 +86,22 @@ export function readCovered(snap: Snapshot, log: LogId, size: number): readonly 
 /** Removes the rows that no signed size can need any more: those before the one that `signedSize` uses. */
 export function dropCovered(snap: Snapshot, log: LogId, signedSize: number): Op[] {
   const found = coveredRow(snap, log, signedSize);
-  return found === null || found.size === 0 ? [] : [{ op: "delRange", key: logKeys.covered(log, 0), end: logKeys.covered(log, found.size) }];
+  return found === null || found.size === 0
+    ? []
+    : [{ op: "delRange", key: logKeys.covered(log, 0), end: logKeys.covered(log, found.size) }];
 }
 
-function coveredRow(snap: Snapshot, log: LogId, size: number): { size: number; value: Uint8Array } | null {
-  for (const [key, value] of snap.range("log", logKeys.covered(log, 0), logKeys.covered(log, size + 1), { reverse: true, limit: 1 }))
+function coveredRow(
+  snap: Snapshot,
+  log: LogId,
+  size: number,
+): { size: number; value: Uint8Array } | null {
+  for (const [key, value] of snap.range(
+    "log",
+    logKeys.covered(log, 0),
+    logKeys.covered(log, size + 1),
+    { reverse: true, limit: 1 },
+  ))
     return { size: readU64be(key, key.length - 8) ?? 0, value };
   return null;
 }

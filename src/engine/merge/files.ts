@@ -15,12 +15,28 @@ const FILE_BYTES_MAX = 256 * 1_024;
 /** What was found in place of a value; `why` is one line for people. */
 type Absent<Kind extends string> = { readonly kind: Kind; readonly why: string };
 /** The value, or: no such file, not a whole line of ours, a line of another log. */
-export type FileRead<T> = { readonly kind: "ok"; readonly value: T } | Absent<"missing"> | Absent<"torn"> | Absent<"foreign">;
+export type FileRead<T> =
+  | { readonly kind: "ok"; readonly value: T }
+  | Absent<"missing">
+  | Absent<"torn">
+  | Absent<"foreign">;
 
 /** Index and leaf hash of the last sequenced entry: each reader checks it against the order. */
 export type LastEntry = { readonly index: number; readonly hash: Hash };
-export type CurrentSize = { readonly epoch: number; readonly size: number; readonly last: LastEntry | null; readonly root: Hash; readonly timeMs: number };
-export type Position = { readonly epoch: number; readonly secondary: string; readonly size: number; readonly root: Hash; readonly timeMs: number };
+export type CurrentSize = {
+  readonly epoch: number;
+  readonly size: number;
+  readonly last: LastEntry | null;
+  readonly root: Hash;
+  readonly timeMs: number;
+};
+export type Position = {
+  readonly epoch: number;
+  readonly secondary: string;
+  readonly size: number;
+  readonly root: Hash;
+  readonly timeMs: number;
+};
 export type Sth = {
   readonly epoch: number;
   readonly size: number;
@@ -34,19 +50,54 @@ export type Sth = {
 export type Latch = { readonly code: string; readonly detail: string; readonly timeMs: number };
 
 /** Path of a hand-over file, relative to the node's folder. */
-export const filePath = (config: Pick<MergeConfig, "folder">, name: string): string => `${config.folder}/${name}`;
+export const filePath = (config: Pick<MergeConfig, "folder">, name: string): string =>
+  `${config.folder}/${name}`;
 
-export function currentSizeFile(config: MergeConfig, { epoch, size, last, root, timeMs }: CurrentSize): FileChange {
+export function currentSizeFile(
+  config: MergeConfig,
+  { epoch, size, last, root, timeMs }: CurrentSize,
+): FileChange {
   const lastLine = last === null ? null : { index: last.index, hash: toHex(last.hash) };
-  return replace(config, "currentsize", { format: 1, log: config.origin, epoch, size, last: lastLine, root: toHex(root), timeMs });
+  return replace(config, "currentsize", {
+    format: 1,
+    log: config.origin,
+    epoch,
+    size,
+    last: lastLine,
+    root: toHex(root),
+    timeMs,
+  });
 }
 
-export function positionFile(config: MergeConfig, { epoch, secondary, size, root, timeMs }: Position): FileChange {
-  return replace(config, `position.${secondary}`, { format: 1, log: config.origin, epoch, secondary, size, root: toHex(root), timeMs });
+export function positionFile(
+  config: MergeConfig,
+  { epoch, secondary, size, root, timeMs }: Position,
+): FileChange {
+  return replace(config, `position.${secondary}`, {
+    format: 1,
+    log: config.origin,
+    epoch,
+    secondary,
+    size,
+    root: toHex(root),
+    timeMs,
+  });
 }
 
-export function sthFile(config: MergeConfig, { epoch, size, root, counted, timeMs, note }: Sth): FileChange {
-  return replace(config, "sth", { format: 1, log: config.origin, epoch, size, root: toHex(root), counted, timeMs, note });
+export function sthFile(
+  config: MergeConfig,
+  { epoch, size, root, counted, timeMs, note }: Sth,
+): FileChange {
+  return replace(config, "sth", {
+    format: 1,
+    log: config.origin,
+    epoch,
+    size,
+    root: toHex(root),
+    counted,
+    timeMs,
+    note,
+  });
 }
 
 export function latchFile(config: MergeConfig, { code, detail, timeMs }: Latch): FileChange {
@@ -58,17 +109,33 @@ export function readCurrentSize(snap: Snapshot, config: MergeConfig): FileRead<C
     const { epoch, size, last, root, timeMs } = fields;
     const lastEntry = last === null ? null : parseLast(last);
     const rootHash = hashOf(root);
-    const whole = isCount(epoch) && isCount(size) && lastEntry !== undefined && rootHash !== null && isCount(timeMs);
+    const whole =
+      isCount(epoch) &&
+      isCount(size) &&
+      lastEntry !== undefined &&
+      rootHash !== null &&
+      isCount(timeMs);
     if (!whole || (lastEntry === null ? 0 : lastEntry.index + 1) !== size) return null;
     return { epoch, size, last: lastEntry, root: rootHash, timeMs };
   });
 }
 
-export function readPosition(snap: Snapshot, config: MergeConfig, secondary: string): FileRead<Position> {
+export function readPosition(
+  snap: Snapshot,
+  config: MergeConfig,
+  secondary: string,
+): FileRead<Position> {
   return read(snap, config, `position.${secondary}`, (fields) => {
     const { epoch, size, root, timeMs } = fields;
     const rootHash = hashOf(root);
-    if (!isCount(epoch) || fields["secondary"] !== secondary || !isCount(size) || rootHash === null || !isCount(timeMs)) return null;
+    if (
+      !isCount(epoch) ||
+      fields["secondary"] !== secondary ||
+      !isCount(size) ||
+      rootHash === null ||
+      !isCount(timeMs)
+    )
+      return null;
     return { epoch, secondary, size, root: rootHash, timeMs };
   });
 }
@@ -77,7 +144,15 @@ export function readSth(snap: Snapshot, config: MergeConfig): FileRead<Sth> {
   return read(snap, config, "sth", (fields) => {
     const { epoch, size, root, counted, timeMs, note } = fields;
     const rootHash = hashOf(root);
-    if (!isCount(epoch) || !isCount(size) || rootHash === null || !isCount(timeMs) || typeof note !== "string" || !isTextList(counted)) return null;
+    if (
+      !isCount(epoch) ||
+      !isCount(size) ||
+      rootHash === null ||
+      !isCount(timeMs) ||
+      typeof note !== "string" ||
+      !isTextList(counted)
+    )
+      return null;
     return { epoch, size, root: rootHash, counted, timeMs, note };
   });
 }
@@ -99,15 +174,26 @@ const replace = (config: MergeConfig, name: string, fields: Fields): FileChange 
 });
 
 /** The line must be byte for byte what `JSON.stringify` makes of it: so nothing hides in repeated keys, blanks or escapes. */
-function read<T>(snap: Snapshot, config: MergeConfig, name: string, parse: (fields: Fields) => T | null): FileRead<T> {
+function read<T>(
+  snap: Snapshot,
+  config: MergeConfig,
+  name: string,
+  parse: (fields: Fields) => T | null,
+): FileRead<T> {
   const raw = snap.fileRead(filePath(config, name), 0, FILE_BYTES_MAX);
   if (raw === null) return { kind: "missing", why: `${name} is missing` };
   const fields = parseLine(raw);
-  if (fields === null || fields["format"] !== 1) return { kind: "torn", why: `${name} is not one whole line of format 1` };
+  if (fields === null || fields["format"] !== 1)
+    return { kind: "torn", why: `${name} is not one whole line of format 1` };
   if (fields["log"] !== undefined && fields["log"] !== config.origin)
-    return { kind: "foreign", why: `${name} is of log ${JSON.stringify(fields["log"])}, ours is ${JSON.stringify(config.origin)}` };
+    return {
+      kind: "foreign",
+      why: `${name} is of log ${JSON.stringify(fields["log"])}, ours is ${JSON.stringify(config.origin)}`,
+    };
   const value = parse(fields);
-  return value === null ? { kind: "torn", why: `${name} has a field that is missing or not of its form` } : { kind: "ok", value };
+  return value === null
+    ? { kind: "torn", why: `${name} has a field that is missing or not of its form` }
+    : { kind: "ok", value };
 }
 
 /** The one JSON object of a whole canonical line, or null. */
@@ -121,10 +207,13 @@ export function parseLine(raw: Uint8Array): Fields | null {
   }
 }
 
-const isFields = (value: unknown): value is Fields => typeof value === "object" && value !== null && !Array.isArray(value);
-const isTextList = (value: unknown): value is string[] => Array.isArray(value) && value.every((each) => typeof each === "string");
+const isFields = (value: unknown): value is Fields =>
+  typeof value === "object" && value !== null && !Array.isArray(value);
+const isTextList = (value: unknown): value is string[] =>
+  Array.isArray(value) && value.every((each) => typeof each === "string");
 
-export const isCount = (value: unknown): value is number => typeof value === "number" && Number.isSafeInteger(value) && value >= 0;
+export const isCount = (value: unknown): value is number =>
+  typeof value === "number" && Number.isSafeInteger(value) && value >= 0;
 
 function hashOf(value: unknown): Hash | null {
   return typeof value === "string" && value.length === 64 ? fromHex(value) : null;

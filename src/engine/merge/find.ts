@@ -9,9 +9,15 @@ import type { MergeConfig } from "./config.ts";
 import { readEdge, rows } from "./records.ts";
 
 /** One index or null each, in asked order, with the sizes they are to be held against. */
-export function findEntries(snap: Snapshot, config: MergeConfig, hashes: Uint8Array): AnswerOf<"log.found"> {
+export function findEntries(
+  snap: Snapshot,
+  config: MergeConfig,
+  hashes: Uint8Array,
+): AnswerOf<"log.found"> {
   const reader = new LogReader(snap, config.log);
-  const indexes = find(snap, config.log, "i", hashes, (index) => reader.orderHashes(index, index + 1));
+  const indexes = find(snap, config.log, "i", hashes, (index) =>
+    reader.orderHashes(index, index + 1),
+  );
   return {
     kind: "log.found",
     indexes: Array.from(indexes, (index) => (index < 0 ? null : index)),

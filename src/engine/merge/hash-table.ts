@@ -23,7 +23,8 @@ export const emptyTable = (countHint = 0): HashTable => {
 };
 
 /** The hashes taken so far, in the order they came: a view. */
-export const tableHashes = (table: HashTable): Uint8Array => table.hashes.subarray(0, table.count * 32);
+export const tableHashes = (table: HashTable): Uint8Array =>
+  table.hashes.subarray(0, table.count * 32);
 
 /** Number of the hash at `from[at …]`, or -1. */
 export function tableFind(table: HashTable, from: Uint8Array, at: number): number {
@@ -44,8 +45,17 @@ export function tableAdd(table: HashTable, from: Uint8Array, at: number): number
 /** The slot that holds this hash, or the free one where it belongs. */
 function slotOf(table: HashTable, from: Uint8Array, at: number): number {
   const mask = table.slots.length - 1;
-  const step = ((from[at + 4] as number) << 16) | ((from[at + 5] as number) << 8) | (from[at + 6] as number) | 1; // odd: it comes to every slot
-  let slot = (((from[at] as number) << 24) | ((from[at + 1] as number) << 16) | ((from[at + 2] as number) << 8) | (from[at + 3] as number)) & mask;
+  const step =
+    ((from[at + 4] as number) << 16) |
+    ((from[at + 5] as number) << 8) |
+    (from[at + 6] as number) |
+    1; // odd: it comes to every slot
+  let slot =
+    (((from[at] as number) << 24) |
+      ((from[at + 1] as number) << 16) |
+      ((from[at + 2] as number) << 8) |
+      (from[at + 3] as number)) &
+    mask;
   for (;;) {
     const number = table.slots[slot] as number;
     if (number === 0 || equalAt(table.hashes, (number - 1) * 32, from, at)) return slot;
@@ -71,7 +81,9 @@ function grow(table: HashTable): void {
 export function pickHashes(hashes: Uint8Array, chosen: readonly number[]): Uint8Array {
   const words = wordsOf(hashes);
   const picked = new Int32Array(chosen.length * 8);
-  for (let i = 0; i < chosen.length; i++) for (let word = 0; word < 8; word++) picked[i * 8 + word] = words[(chosen[i] as number) * 8 + word] as number;
+  for (let i = 0; i < chosen.length; i++)
+    for (let word = 0; word < 8; word++)
+      picked[i * 8 + word] = words[(chosen[i] as number) * 8 + word] as number;
   return new Uint8Array(picked.buffer);
 }
 

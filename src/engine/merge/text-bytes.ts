@@ -14,7 +14,13 @@ for (let i = 0; i < 256; i++) {
 }
 
 /** Writes `length` bytes of `from` as hex; returns the offset behind. */
-export function putHex(to: Uint8Array, at: number, from: Uint8Array, fromAt: number, length: number): number {
+export function putHex(
+  to: Uint8Array,
+  at: number,
+  from: Uint8Array,
+  fromAt: number,
+  length: number,
+): number {
   for (let i = 0; i < length; i++) {
     const pair = hexOf[from[fromAt + i] as number] as number;
     to[at + 2 * i] = pair >> 8;
@@ -24,7 +30,13 @@ export function putHex(to: Uint8Array, at: number, from: Uint8Array, fromAt: num
 }
 
 /** Reads `2·length` hex digits; false where one is not a lower-case digit. */
-export function readHex(from: Uint8Array, at: number, to: Uint8Array, toAt: number, length: number): boolean {
+export function readHex(
+  from: Uint8Array,
+  at: number,
+  to: Uint8Array,
+  toAt: number,
+  length: number,
+): boolean {
   let seen = 0;
   for (let i = 0; i < length; i++) {
     const high = nibbleOf[from[at + 2 * i] as number] as number;
@@ -67,7 +79,8 @@ export function digitCount(value: number): number {
 /** End of the run of digits at `at`, at most 16 of them. */
 export function digitsEnd(from: Uint8Array, at: number): number {
   let end = at;
-  while (end < at + 16 && (from[end] as number) >= DIGIT_0 && (from[end] as number) <= DIGIT_9) end++;
+  while (end < at + 16 && (from[end] as number) >= DIGIT_0 && (from[end] as number) <= DIGIT_9)
+    end++;
   return end;
 }
 

@@ -97,7 +97,10 @@ class NodeDaemon implements Daemon {
   /** Of the core of the log; the replica has its own. */
   private links: MemberLinks | null = null;
   private closing: Promise<void> | null = null;
-  private missing: Missing[] = [step("store", "open", 0, "the store is being opened"), step("cluster", "listen", 50, "the peer port is not open yet")];
+  private missing: Missing[] = [
+    step("store", "open", 0, "the store is being opened"),
+    step("cluster", "listen", 50, "the peer port is not open yet"),
+  ];
   private replica: Replica | null = null;
   private readonly startedMs = performance.now();
   private readonly boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
@@ -125,8 +128,17 @@ class NodeDaemon implements Daemon {
   get ready(): ReadyLine {
     const { self, dir } = this.node;
     // The addresses that others know, with the ports that were really taken.
-    const at = (port: "admin" | "peer" | "log"): string => endpointText({ host: self[port].host, port: this.ports[port] });
-    return { event: "ready", id: self.name, pid: process.pid, dir, admin: `http://${at("admin")}`, peer: at("peer"), log: `http://${at("log")}/log` };
+    const at = (port: "admin" | "peer" | "log"): string =>
+      endpointText({ host: self[port].host, port: this.ports[port] });
+    return {
+      event: "ready",
+      id: self.name,
+      pid: process.pid,
+      dir,
+      admin: `http://${at("admin")}`,
+      peer: at("peer"),
+      log: `http://${at("log")}/log`,
+    };
   }
 
   async open(): Promise<void> {
@@ -137,7 +149,10 @@ class NodeDaemon implements Daemon {
     await mustBeOnlyOne(node);
     const admin = await this.listenAdmin();
     await mkdir(join(node.dir, node.merge.folder), { recursive: true });
-    const disk = await openDisk(node.dir, { create: false, paranoidBytesMax: options.paranoidBytesMax });
+    const disk = await openDisk(node.dir, {
+      create: false,
+      paranoidBytesMax: options.paranoidBytesMax,
+    });
     this.disk = disk;
     this.closers.push(() => disk.close());
     await this.recheck(disk);
@@ -151,7 +166,11 @@ class NodeDaemon implements Daemon {
     this.watchDisk(disk, core);
     this.scrub(disk);
     const isWhole = (): boolean => !replica.sync().synchronizing;
-    const decided = watchDecidedMembers(disk, node, { isWhole, take: (edit) => this.relink(this.config.take(edit)), note: options.note });
+    const decided = watchDecidedMembers(disk, node, {
+      isWhole,
+      take: (edit) => this.relink(this.config.take(edit)),
+      note: options.note,
+    });
     this.decided = decided;
     this.closers.push(() => decided.close());
     const merges = options.merge && node.self.roles.includes("primary");
@@ -189,12 +208,21 @@ class NodeDaemon implements Daemon {
   /** Of a large store this takes long: whoever waits for this node to be ready hears how far it is. */
   private async recheck(disk: Disk): Promise<void> {
     let rows = 0;
-    const timer = setInterval(() => this.options.note(`after a failed write or a damaged row every row is read first, ${rows} so far`), PROGRESS_EVERY_MS);
+    const timer = setInterval(
+      () =>
+        this.options.note(
+          `after a failed write or a damaged row every row is read first, ${rows} so far`,
+        ),
+      PROGRESS_EVERY_MS,
+    );
     try {
       const checked = await recheck(this.node.dir, disk, (count) => {
         rows = count;
       });
-      if (checked !== null) this.options.note(`after a failed write or a damaged row ${checked} rows were read, every checksum is right`);
+      if (checked !== null)
+        this.options.note(
+          `after a failed write or a damaged row ${checked} rows were read, every checksum is right`,
+        );
     } finally {
       clearInterval(timer);
     }
@@ -203,7 +231,9 @@ class NodeDaemon implements Daemon {
   private scrub(disk: Disk): void {
     const stop = new AbortController();
     this.closers.push(() => stop.abort());
-    scrub(this.node.dir, disk, stop.signal, (rows) => this.mark("store.read-whole", `${rows} rows`)).catch((error: unknown) => {
+    scrub(this.node.dir, disk, stop.signal, (rows) =>
+      this.mark("store.read-whole", `${rows} rows`),
+    ).catch((error: unknown) => {
       const { code, detail } = describeFailure(error);
       this.halt(new EngineError(code, detail));
     });
@@ -223,22 +253,35 @@ class NodeDaemon implements Daemon {
     };
     const links = new MemberLinks(node, this.linkLost);
     this.links = links;
-    const core = openDriver({ core: assembleDaemon(config), disk, connect: links.connect, mark: (name) => this.mark(name) });
+    const core = openDriver({
+      core: assembleDaemon(config),
+      disk,
+      connect: links.connect,
+      mark: (name) => this.mark(name),
+    });
     this.closers.push(async () => {
       links.close();
       await core.close();
     });
-    void core.ended.then((end) => end.kind === "halt" && this.halt(new EngineError(end.code, end.detail)));
+    void core.ended.then(
+      (end) => end.kind === "halt" && this.halt(new EngineError(end.code, end.detail)),
+    );
     core.start();
     return core;
   }
 
   private openReplica(disk: Disk): Replica {
-    const hooks = { mark: (name: string, text?: string) => this.mark(name, text), linkLost: this.linkLost, isCrowded: () => this.isCrowded };
+    const hooks = {
+      mark: (name: string, text?: string) => this.mark(name, text),
+      linkLost: this.linkLost,
+      isCrowded: () => this.isCrowded,
+    };
     const replica = openReplica(this.node, disk, hooks);
     this.replica = replica;
     this.closers.push(() => replica.close());
-    void replica.ended.then((end) => end.kind === "halt" && this.halt(new EngineError(end.code, end.detail)));
+    void replica.ended.then(
+      (end) => end.kind === "halt" && this.halt(new EngineError(end.code, end.detail)),
+    );
     return replica;
   }
 
@@ -267,14 +310,16 @@ class NodeDaemon implements Daemon {
         const { ask, store, trees, trace } = replica;
         asked ??= {
           ask,
-          force: () => mustBeClearable(disk, () => this.closing !== null).then(() => replica.force()),
+          force: () =>
+            mustBeClearable(disk, () => this.closing !== null).then(() => replica.force()),
           takeKeys: async (told: MemberKeys | null, isDecided: boolean) => {
             const changed = await this.relink(this.config.takeKeys(told));
             if (told !== null) this.decided?.told(told.id, isDecided);
             return changed;
           },
           checkAdded: (member: NewMember) => this.config.checkAdded(member),
-          checkRemoved: (id: string, voters: readonly string[]) => this.config.checkRemoved(id, voters),
+          checkRemoved: (id: string, voters: readonly string[]) =>
+            this.config.checkRemoved(id, voters),
           store,
           trees,
           trace,
@@ -285,14 +330,20 @@ class NodeDaemon implements Daemon {
     return this.serve(await listenHttp(listen.admin, (request) => answerAdmin(request, view)));
   }
 
-  private async listenLog(disk: Disk, core: Driver<DaemonRequest, DaemonAnswer>): Promise<HttpServer> {
+  private async listenLog(
+    disk: Disk,
+    core: Driver<DaemonRequest, DaemonAnswer>,
+  ): Promise<HttpServer> {
     const { node } = this;
     const ask = async (body: DaemonRequest): Promise<DaemonAnswer> => {
       // nobody fetches from it what it gives a receipt for
-      if (body.kind === "add" && this.replica?.isMember() === false) throw new EngineError("NOT_READY", `${node.self.name} is no member of the cluster`);
+      if (body.kind === "add" && this.replica?.isMember() === false)
+        throw new EngineError("NOT_READY", `${node.self.name} is no member of the cluster`);
       return core.request(CLIENT, body);
     };
-    return this.serve(await listenHttp(node.listen.log, answerLog({ node, disk, ask }), HTTP_LIMITS));
+    return this.serve(
+      await listenHttp(node.listen.log, answerLog({ node, disk, ask }), HTTP_LIMITS),
+    );
   }
 
   private serve(server: HttpServer): HttpServer {
@@ -300,7 +351,10 @@ class NodeDaemon implements Daemon {
     return server;
   }
 
-  private async listenPeers(core: Driver<DaemonRequest, DaemonAnswer>, replica: Replica): Promise<Listener> {
+  private async listenPeers(
+    core: Driver<DaemonRequest, DaemonAnswer>,
+    replica: Replica,
+  ): Promise<Listener> {
     const { node } = this;
     const listener = await listenLinks({
       ...node.listen.peer,
@@ -326,11 +380,17 @@ class NodeDaemon implements Daemon {
       const low = disk.isNearlyFull();
       if (low === this.isSpaceLow) return;
       this.isSpaceLow = low;
-      if (low) this.options.note(`${disk.freeBytes()} bytes are free on the disk of ${this.node.dir}: new entries are refused, what was accepted is merged`);
+      if (low)
+        this.options.note(
+          `${disk.freeBytes()} bytes are free on the disk of ${this.node.dir}: new entries are refused, what was accepted is merged`,
+        );
       core.request(CLIENT, { kind: "space", low }).catch(() => {}); // the node is ending: it needs no space
     };
     look();
-    const timers = [setInterval(look, SPACE_EVERY_MS), setInterval(() => disk.clearDeadReaders(), READERS_EVERY_MS)];
+    const timers = [
+      setInterval(look, SPACE_EVERY_MS),
+      setInterval(() => disk.clearDeadReaders(), READERS_EVERY_MS),
+    ];
     this.closers.push(() => {
       for (const timer of timers) clearInterval(timer);
     });
@@ -395,12 +455,14 @@ class NodeDaemon implements Daemon {
     this.mark(`link.lost.${reason.code}`, `${peer}: ${reason.message}`);
     const refusals = reason.code === "HANDSHAKE_FAILED" ? (this.refusals.get(peer) ?? 0) + 1 : 0;
     this.refusals.set(peer, refusals);
-    if (refusals === REFUSALS_TOLD) this.options.note(`${reason.message} (compare [cluster] and [[member]] of both config.toml)`);
+    if (refusals === REFUSALS_TOLD)
+      this.options.note(`${reason.message} (compare [cluster] and [[member]] of both config.toml)`);
   };
 
   private mark(name: string, text?: string): void {
     this.marks.set(name, (this.marks.get(name) ?? 0) + 1);
-    if (process.env["CAIRN_TRACE"] !== undefined) this.options.note(`${this.node.self.name}: ${text ?? ""} [${name}]`);
+    if (process.env["CAIRN_TRACE"] !== undefined)
+      this.options.note(`${this.node.self.name}: ${text ?? ""} [${name}]`);
   }
 
   private health(): Health {
@@ -435,6 +497,7 @@ class NodeDaemon implements Daemon {
 
 /** A peer is only answered with what the wire knows. */
 function wireAnswer(answer: DaemonAnswer): Answer {
-  if (answer.kind === "added") throw new EngineError("NOT_ALLOWED", "entries are added over HTTP, not by a peer");
+  if (answer.kind === "added")
+    throw new EngineError("NOT_ALLOWED", "entries are added over HTTP, not by a peer");
   return answer;
 }

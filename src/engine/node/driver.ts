@@ -38,7 +38,10 @@ export type Ending<Reply> =
   | { readonly kind: "closed" };
 
 /** Opens a transport; answers and losses come back through the two functions. */
-export type Connect<Answer, Send> = (on: { message(from: NodeId, requestId: number, body: Answer): void; lost(peer: NodeId): void }) => Transport<Send>;
+export type Connect<Answer, Send> = (on: {
+  message(from: NodeId, requestId: number, body: Answer): void;
+  lost(peer: NodeId): void;
+}) => Transport<Send>;
 
 export type DriverOptions<Request, Answer, Send, Reply> = {
   readonly core: Core<Request, Answer, Send, Reply>;
@@ -66,16 +69,29 @@ export type Driver<Request, Reply> = {
 };
 
 /** An event before its turn, which fills in the rest. */
-type Waiting<Request, Answer> = Happening<Request, Answer> & Pick<Clocks, "timeMs"> & { upMs: number; more?: boolean };
-type Waiter<Request, Reply> = { readonly body: Request; readonly untilMs: number; resolve(body: Reply): void; reject(error: EngineError): void };
+type Waiting<Request, Answer> = Happening<Request, Answer> &
+  Pick<Clocks, "timeMs"> & { upMs: number; more?: boolean };
+type Waiter<Request, Reply> = {
+  readonly body: Request;
+  readonly untilMs: number;
+  resolve(body: Reply): void;
+  reject(error: EngineError): void;
+};
 type Armed = { readonly token: number; readonly cancel: () => void };
 /** One write of a step and the effects listed between it and the step's next write. `step` is shared by all of them. */
-type Segment<Send, Reply> = { readonly step: { refused: boolean }; readonly after: Late<Send, Reply>[]; readonly accepts: boolean; ended: Promise<void> };
+type Segment<Send, Reply> = {
+  readonly step: { refused: boolean };
+  readonly after: Late<Send, Reply>[];
+  readonly accepts: boolean;
+  ended: Promise<void>;
+};
 /** An effect that waits for a write. An `arm` keeps its place among all arms and disarms of its timer. */
 type Late<Send, Reply> = { readonly effect: Effect<Send, Reply>; readonly order: number };
 
 /** A driver whose core has not heard `start` yet. */
-export function openDriver<Request, Answer, Send, Reply>(options: DriverOptions<Request, Answer, Send, Reply>): Driver<Request, Reply> {
+export function openDriver<Request, Answer, Send, Reply>(
+  options: DriverOptions<Request, Answer, Send, Reply>,
+): Driver<Request, Reply> {
   return new RealDriver(options);
 }
 
@@ -129,7 +145,8 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.unanswered = options.unanswered ?? ((_, cause) => cause);
     this.requestMs = options.requestMs ?? REQUEST_MS;
     this.transport = options.connect({
-      message: (from, requestId, body) => this.push({ kind: "message", timeMs: Date.now(), upMs: 0, from, requestId, body }),
+      message: (from, requestId, body) =>
+        this.push({ kind: "message", timeMs: Date.now(), upMs: 0, from, requestId, body }),
       lost: (peer) => this.push({ kind: "lost", timeMs: Date.now(), upMs: 0, peer }),
     });
   }
@@ -141,12 +158,31 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   request(from: NodeId, body: Request, patienceMs?: number): Promise<Reply> {
     if (this.ending !== null) return Promise.reject(endingError(this.ending));
     if (this.waiters.size >= REQUESTS_OPEN_MAX)
-      return Promise.reject(new EngineError("LOG_BUSY", `${this.waiters.size} requests are open, at most ${REQUESTS_OPEN_MAX}`));
+      return Promise.reject(
+        new EngineError(
+          "LOG_BUSY",
+          `${this.waiters.size} requests are open, at most ${REQUESTS_OPEN_MAX}`,
+        ),
+      );
     const { promise, resolve, reject } = Promise.withResolvers<Reply>();
     const id = ++this.lastRequestId;
-    this.waiters.set(id, { body, untilMs: performance.now() + this.requestMs + (patienceMs ?? 0), resolve, reject });
+    this.waiters.set(id, {
+      body,
+      untilMs: performance.now() + this.requestMs + (patienceMs ?? 0),
+      resolve,
+      reject,
+    });
     this.expiryTimer ??= setInterval(() => this.expire(), this.requestMs / EXPIRY_CHECKS).unref();
-    const event: Waiting<Request, Answer> = { kind: "request", timeMs: Date.now(), upMs: 0, id, from, body, patienceMs, more: false };
+    const event: Waiting<Request, Answer> = {
+      kind: "request",
+      timeMs: Date.now(),
+      upMs: 0,
+      id,
+      from,
+      body,
+      patienceMs,
+      more: false,
+    };
     if (this.joins(body)) this.join(event);
     else this.push(event);
     return promise;
@@ -167,7 +203,12 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     for (const [id, { body, untilMs, reject }] of this.waiters) {
       if (untilMs > nowMs) continue;
       this.waiters.delete(id);
-      reject(this.unanswered(body, new EngineError("TIMEOUT", "nothing was answered: whether it was done is not known")));
+      reject(
+        this.unanswered(
+          body,
+          new EngineError("TIMEOUT", "nothing was answered: whether it was done is not known"),
+        ),
+      );
     }
     if (this.waiters.size > 0) return;
     clearInterval(this.expiryTimer);
@@ -216,7 +257,8 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
           const next = round[++at]?.event;
           if (this.ending !== null) return;
           if (token !== undefined && !this.fired(event, token)) continue;
-          if (event.kind === "request" && next?.kind === "request") event.more = this.joins(event.body) && this.joins(next.body); // duty 11
+          if (event.kind === "request" && next?.kind === "request")
+            event.more = this.joins(event.body) && this.joins(next.body); // duty 11
           event.upMs = performance.now(); // now, not when it came: a lease may have run out while it waited
           this.take(this.core.step(event, snap));
         }
@@ -290,16 +332,25 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
    * Duty 3: each write waits for the one before. Only plain commits of one database go to the disk together: its queue
    * keeps their order, and one fsync then serves them all.
    */
-  private write(effect: Extract<Effect<Send, Reply>, { kind: "write" }>, segment: Segment<Send, Reply>, before: Segment<Send, Reply> | null): void {
+  private write(
+    effect: Extract<Effect<Send, Reply>, { kind: "write" }>,
+    segment: Segment<Send, Reply>,
+    before: Segment<Send, Reply> | null,
+  ): void {
     const { ticket, db, batch, copied = [], local = [], files = [] } = effect;
     const isPlain = files.length === 0;
     const isBehind = before?.accepts === true;
     if (isBehind) this.writes = this.writes.then(() => before.ended);
     const hand = (): Promise<void> => {
       this.lane = isPlain ? db : null;
-      return this.ending === null ? this.disk.write({ db, batch, copied, local, files }) : Promise.resolve();
+      return this.ending === null
+        ? this.disk.write({ db, batch, copied, local, files })
+        : Promise.resolve();
     };
-    const joins = !isBehind && this.unhandedCount === 0 && (this.inFlightCount === 0 || (isPlain && this.lane === db));
+    const joins =
+      !isBehind &&
+      this.unhandedCount === 0 &&
+      (this.inFlightCount === 0 || (isPlain && this.lane === db));
     if (!joins) this.unhandedCount++;
     this.inFlightCount++;
     const done = joins
@@ -326,7 +377,10 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     before: Segment<Send, Reply> | null,
   ): void {
     const behind = before === null || before.accepts ? null : before.ended;
-    const done = behind === null && this.unhandedAccepts === 0 ? this.disk.write({ db, batch }) : this.handLater({ db, batch }, behind);
+    const done =
+      behind === null && this.unhandedAccepts === 0
+        ? this.disk.write({ db, batch })
+        : this.handLater({ db, batch }, behind);
     const isFirst = this.inFlightAccepts++ === 0;
     if (!isFirst) done.catch(() => {}); // heard once the writes before it have ended
     this.accepts = (isFirst ? done : this.accepts.then(() => done)).then(
@@ -355,7 +409,9 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     // What was listed after the write goes first. Whoever is answered goes on within this turn of the event loop: the core
     // hears `stored` behind it, when its answers have left.
     this.stepping = true; // a loss told by a send waits until all of them are performed
-    if (!segment.step.refused) for (const { effect, order } of segment.after) if (this.ending === null) this.perform(effect, order);
+    if (!segment.step.refused)
+      for (const { effect, order } of segment.after)
+        if (this.ending === null) this.perform(effect, order);
     this.stepping = false;
     const event: Waiting<Request, Answer> = { kind: "stored", timeMs: Date.now(), upMs: 0, ticket };
     this.queue.push({ event });
@@ -369,14 +425,21 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     if (error instanceof EngineError && error.code === "STORE_FULL") {
       segment.step.refused = true;
       this.push({ kind: "full", timeMs: Date.now(), upMs: 0, ticket });
-    } else this.fail(new EngineError("STORE_SYNC_FAILED", describeFailure(error).detail, { cause: error }));
+    } else
+      this.fail(
+        new EngineError("STORE_SYNC_FAILED", describeFailure(error).detail, { cause: error }),
+      );
   }
 
   private arm(timer: string, afterMs: number, order: number): void {
     if (this.timerOrders.get(timer) !== order) return; // a later arm or disarm was listed while this one waited for its write
     this.clear(timer);
-    const fire = (): void => this.push({ kind: "timer", timeMs: Date.now(), upMs: 0, timer }, order);
-    this.timers.set(timer, { token: order, cancel: afterMs === 0 ? soon(fire) : later(fire, Math.min(afterMs, TIMER_MS_MAX)) });
+    const fire = (): void =>
+      this.push({ kind: "timer", timeMs: Date.now(), upMs: 0, timer }, order);
+    this.timers.set(timer, {
+      token: order,
+      cancel: afterMs === 0 ? soon(fire) : later(fire, Math.min(afterMs, TIMER_MS_MAX)),
+    });
   }
 
   private disarm(timer: string): void {
@@ -410,7 +473,8 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     for (const { cancel } of this.timers.values()) cancel();
     this.timers.clear();
     this.transport.close();
-    for (const waiter of this.waiters.values()) waiter.reject(this.unanswered(waiter.body, endingError(ending)));
+    for (const waiter of this.waiters.values())
+      waiter.reject(this.unanswered(waiter.body, endingError(ending)));
     this.waiters.clear();
     clearInterval(this.expiryTimer);
     this.end(ending);
@@ -432,12 +496,19 @@ function later(fire: () => void, afterMs: number): () => void {
 }
 
 function endingError(ending: Ending<unknown>): EngineError {
-  if (ending.kind === "halt") return new EngineError("NOT_READY", `this node stopped itself: ${ending.code}: ${ending.detail}`);
+  if (ending.kind === "halt")
+    return new EngineError(
+      "NOT_READY",
+      `this node stopped itself: ${ending.code}: ${ending.detail}`,
+    );
   return new EngineError("NOT_READY", "this node is stopping");
 }
 
 /** The code and detail of anything thrown: an error of the table as it is, everything else as FAILED. */
 export function describeFailure(error: unknown): { code: ErrorCode; detail: string } {
   if (error instanceof EngineError) return { code: error.code, detail: error.message };
-  return { code: "FAILED", detail: error instanceof Error ? (error.stack ?? error.message) : String(error) };
+  return {
+    code: "FAILED",
+    detail: error instanceof Error ? (error.stack ?? error.message) : String(error),
+  };
 }

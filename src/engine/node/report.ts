@@ -37,7 +37,16 @@ const SIZES = ["order", "stored", "verified", "published", "cosigned"] as const;
 /** Of the replica, by how far it is with the versions. */
 const VERSIONS = ["first", "last", "applied"] as const;
 
-export function statusOf({ node, version, uptimeMs, addresses, health, log, replica, listener }: NodeView): object {
+export function statusOf({
+  node,
+  version,
+  uptimeMs,
+  addresses,
+  health,
+  log,
+  replica,
+  listener,
+}: NodeView): object {
   return {
     id: node.self.name,
     cluster: toHex(node.clusterId),
@@ -57,18 +66,43 @@ export function statusOf({ node, version, uptimeMs, addresses, health, log, repl
 }
 
 function paxosOf(replica: Replica): object {
-  return { ...factsOf(replica), silent: replica.silent(), isMember: replica.isMember(), voteless: replica.voteless(), trim: replica.trim() };
+  return {
+    ...factsOf(replica),
+    silent: replica.silent(),
+    isMember: replica.isMember(),
+    voteless: replica.voteless(),
+    trim: replica.trim(),
+  };
 }
 
-export function metricsOf({ uptimeMs, health, log, replica, marks, isSpaceLow }: NodeView): readonly Metric[] {
-  const sizes = log === null ? [] : SIZES.map((state) => ({ labels: { state }, value: log[`${state}Size`] ?? 0 }));
+export function metricsOf({
+  uptimeMs,
+  health,
+  log,
+  replica,
+  marks,
+  isSpaceLow,
+}: NodeView): readonly Metric[] {
+  const sizes =
+    log === null
+      ? []
+      : SIZES.map((state) => ({ labels: { state }, value: log[`${state}Size`] ?? 0 }));
   const positions = Object.entries(log?.merge?.positions ?? {});
   return [
     gauge("cairn_ready", "1 when the node is ready.", health.ready),
     gauge("cairn_uptime_seconds", "Seconds since the node started.", uptimeMs / 1_000),
-    gauge("cairn_memory_bytes", "Resident memory of the node's process.", process.memoryUsage.rss()),
+    gauge(
+      "cairn_memory_bytes",
+      "Resident memory of the node's process.",
+      process.memoryUsage.rss(),
+    ),
     gauge("cairn_disk_low", "1 while new entries are refused for lack of space.", isSpaceLow),
-    { name: "cairn_log_size_entries", type: "gauge", help: "Entries of the log, by how far this node is with them.", samples: sizes },
+    {
+      name: "cairn_log_size_entries",
+      type: "gauge",
+      help: "Entries of the log, by how far this node is with them.",
+      samples: sizes,
+    },
     {
       name: "cairn_merge_position_entries",
       type: "gauge",
@@ -89,7 +123,11 @@ function paxosMetrics(replica: Replica): readonly Metric[] {
   const facts = factsOf(replica);
   return [
     gauge("cairn_paxos_leading", "1 while this node leads and may decide.", facts.isSettledLeader),
-    gauge("cairn_paxos_voteless", "1 while nobody counts the vote of this node's disk: `cairn node replace`.", replica.voteless() !== null),
+    gauge(
+      "cairn_paxos_voteless",
+      "1 while nobody counts the vote of this node's disk: `cairn node replace`.",
+      replica.voteless() !== null,
+    ),
     gauge("cairn_paxos_epoch", "Elections this node knows of; even when settled.", facts.epoch),
     {
       name: "cairn_paxos_version",
@@ -100,4 +138,9 @@ function paxosMetrics(replica: Replica): readonly Metric[] {
   ];
 }
 
-const gauge = (name: string, help: string, value: number | boolean): Metric => ({ name, type: "gauge", help, samples: [{ value: Number(value) }] });
+const gauge = (name: string, help: string, value: number | boolean): Metric => ({
+  name,
+  type: "gauge",
+  help,
+  samples: [{ value: Number(value) }],
+});

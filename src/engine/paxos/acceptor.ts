@@ -15,7 +15,17 @@ import { commitUpTo, compareHistory, fetchFrom } from "./learner.ts";
 import { decodedEntry, follows, heldHash, putAccepted, putVote } from "./records.ts";
 import { remember } from "./remembered.ts";
 import { abstains, fall, isBehindDisk, isStranger, see } from "./standing.ts";
-import { canVote, type Entry, type PaxosEffect, type PaxosState, refuse, scopeOf, type Turn, unappliedAt, writeVote } from "./state.ts";
+import {
+  canVote,
+  type Entry,
+  type PaxosEffect,
+  type PaxosState,
+  refuse,
+  scopeOf,
+  type Turn,
+  unappliedAt,
+  writeVote,
+} from "./state.ts";
 import { firstIn } from "./trim.ts";
 
 /** Accepted bytes that are not applied: after a restart one LAST carries them all, in its frame. */
@@ -28,12 +38,25 @@ export function onCollect(turn: Turn, id: number, from: NodeId, body: RequestOf<
   const { state } = turn;
   see(state, body.ballot);
   const why = isStranger(state, from, body) ? "stranger" : abstains(turn);
-  if (why !== null) return refuse(turn, id, why, `no promise of ${ballotText(body.ballot)} to ${from}`);
-  if (body.last + 1 < state.first) return refuse(turn, id, "behind", `${from} has last ${body.last}, the first here is ${state.first}`);
-  if (compareBallots(body.ballot, state.promised) < 0) return refuse(turn, id, "promised", `${ballotText(state.promised)} is promised`);
+  if (why !== null)
+    return refuse(turn, id, why, `no promise of ${ballotText(body.ballot)} to ${from}`);
+  if (body.last + 1 < state.first)
+    return refuse(
+      turn,
+      id,
+      "behind",
+      `${from} has last ${body.last}, the first here is ${state.first}`,
+    );
+  if (compareBallots(body.ballot, state.promised) < 0)
+    return refuse(turn, id, "promised", `${ballotText(state.promised)} is promised`);
   // a leader takes all that it finds, beside what it has not applied: behind its crash that may be more than one LAST carries
   if (state.accepted.has(Math.max(body.last, state.last) + ACCEPTED_COUNT_MAX + 1))
-    return refuse(turn, id, "behind", `${from} has last ${body.last}, and more than ${ACCEPTED_COUNT_MAX} versions above are accepted here`);
+    return refuse(
+      turn,
+      id,
+      "behind",
+      `${from} has last ${body.last}, and more than ${ACCEPTED_COUNT_MAX} versions above are accepted here`,
+    );
   if (!compareHistory(turn, from, body.last, body.hash)) return;
   fall(turn);
   state.promised = body.ballot;
@@ -45,7 +68,9 @@ export function onCollect(turn: Turn, id: number, from: NodeId, body: RequestOf<
 
 /** What this member accepted, and how far it is: the asker takes up newer commits before it chooses. */
 function lastOf({ state, snap }: Turn, ballot: Ballot, askersLast: number): AnswerOf<"paxos.last"> {
-  const accepted = [...state.accepted.values()].filter(({ version }) => version > askersLast).sort((a, b) => a.version - b.version);
+  const accepted = [...state.accepted.values()]
+    .filter(({ version }) => version > askersLast)
+    .sort((a, b) => a.version - b.version);
   const { first, last } = state;
   const hash = heldHash(state, snap, last) ?? state.lastHash;
   return {
@@ -55,7 +80,11 @@ function lastOf({ state, snap }: Turn, ballot: Ballot, askersLast: number): Answ
     first,
     last,
     hash,
-    accepted: accepted.map(({ version, ballot: under, batch }) => ({ version, ballot: under, batch })),
+    accepted: accepted.map(({ version, ballot: under, batch }) => ({
+      version,
+      ballot: under,
+      batch,
+    })),
   };
 }
 
@@ -71,16 +100,24 @@ export function onBegin(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
       `version ${version} of ${from} is not accepted`,
     );
   if (compareBallots(ballot, state.promised) < 0 && !mutant("paxos.accept-below-promise"))
-    return refuse(turn, id, "promised", `${ballotText(state.promised)} is promised, version ${version} comes under ${ballotText(ballot)}`);
+    return refuse(
+      turn,
+      id,
+      "promised",
+      `${ballotText(state.promised)} is promised, version ${version} comes under ${ballotText(ballot)}`,
+    );
   commitUpTo(turn, from, ballot, Math.min(body.reached, version - 1));
   const entry = decodedEntry(version, ballot, body.batch);
-  if (entry === null) return refuse(turn, id, "gap", `version ${version} of ${from} does not decode`);
+  if (entry === null)
+    return refuse(turn, id, "gap", `version ${version} of ${from} does not decode`);
   const isFollowed = state.phase === "following" && sameBallot(ballot, state.leaderBallot);
   if (compareBallots(ballot, state.promised) > 0 && !isFollowed) fall(turn);
-  if (isBehindDisk(state)) return refuse(turn, id, "busy", `${state.writing.size} writes are on their way to disk`);
+  if (isBehindDisk(state))
+    return refuse(turn, id, "busy", `${state.writing.size} writes are on their way to disk`);
   if (version <= state.last) return again(turn, id, from, entry);
   if (!fits(turn, id, from, entry, body.reached)) return;
-  if (isUnderWay(state, entry)) return refuse(turn, id, "busy", `version ${version} of ${from} is on its way to disk`);
+  if (isUnderWay(state, entry))
+    return refuse(turn, id, "busy", `version ${version} of ${from} is on its way to disk`);
   accept(turn, entry, id);
 }
 
@@ -95,7 +132,13 @@ function again(turn: Turn, id: number, from: NodeId, { version, ballot, hash }: 
   const { state, snap } = turn;
   const own = heldHash(state, snap, version);
   if (own === null) return refuse(turn, id, "trimmed", `version ${version} is trimmed here`);
-  if (!equalBytes(own, hash)) return refuse(turn, id, "stale", `version ${version} of ${from} is another than the one chosen here`);
+  if (!equalBytes(own, hash))
+    return refuse(
+      turn,
+      id,
+      "stale",
+      `version ${version} of ${from} is another than the one chosen here`,
+    );
   if (compareBallots(ballot, state.promised) > 0) state.promised = ballot; // an ACCEPT is a promise of its ballot, and is remembered as one
   const waiting = unappliedAt(state, version);
   const vote = compareBallots(ballot, state.storedPromise) > 0 ? [putVote(state)] : [];
@@ -111,14 +154,20 @@ function again(turn: Turn, id: number, from: NodeId, { version, ballot, hash }: 
 function fits(turn: Turn, id: number, from: NodeId, entry: Entry, reached: number): boolean {
   const { state } = turn;
   if (entry.version === state.last + 1) {
-    if (follows(entry, state.lastHash) || mutant("paxos.keep-broken-chain")) return hasRoom(turn, id, from, entry);
+    if (follows(entry, state.lastHash) || mutant("paxos.keep-broken-chain"))
+      return hasRoom(turn, id, from, entry);
     const text = `version ${entry.version} of ${from} does not follow the ${state.last} chosen here`;
     if (reached >= state.last) halt(turn, "PAXOS_FORK", text);
     else refuse(turn, id, "stale", text);
     return false;
   }
   const before = state.accepted.get(entry.version - 1);
-  if (before !== undefined && sameBallot(before.ballot, entry.ballot) && follows(entry, before.hash)) return hasRoom(turn, id, from, entry);
+  if (
+    before !== undefined &&
+    sameBallot(before.ballot, entry.ballot) &&
+    follows(entry, before.hash)
+  )
+    return hasRoom(turn, id, from, entry);
   refuse(turn, id, "gap", `version ${entry.version} of ${from} comes before the one below it`);
   if (before === undefined) fetchFrom(turn, from);
   return false;
@@ -131,7 +180,8 @@ function hasRoom(turn: Turn, id: number, from: NodeId, entry: Entry): boolean {
   if (accepted.has(entry.version)) return true;
   for (const other of accepted.values()) bytes += other.batch.length;
   const [countLeft, bytesLeft] = entry.ops.length === 1 ? [0, 0] : [OWN_COUNT, OWN_BYTES];
-  if (count < ACCEPTED_COUNT_MAX - countLeft && bytes <= ACCEPTED_BYTES_MAX - bytesLeft) return true;
+  if (count < ACCEPTED_COUNT_MAX - countLeft && bytes <= ACCEPTED_BYTES_MAX - bytesLeft)
+    return true;
   refuse(turn, id, "busy", `${count} versions above ${applied} are accepted and not applied`);
   turn.state.fetchNext = from; // asked behind the next commit of the store, it sends this again at once, not with a renewal
   return false;
@@ -143,7 +193,13 @@ export function accept(turn: Turn, entry: Entry, asked: number | null): void {
   const { version, ballot } = entry;
   const { cluster, epoch, birth } = scopeOf(state);
   const reply: PaxosEffect | null =
-    asked === null ? null : { kind: "answer", id: asked, body: { kind: "paxos.accept", cluster, epoch, birth, ballot, version } };
+    asked === null
+      ? null
+      : {
+          kind: "answer",
+          id: asked,
+          body: { kind: "paxos.accept", cluster, epoch, birth, ballot, version },
+        };
   const known = state.accepted.get(entry.version);
   if (compareBallots(entry.ballot, state.promised) > 0) state.promised = entry.ballot;
   if (reply !== null && mutant("paxos.answer-before-durable")) out.push(reply);
@@ -154,7 +210,10 @@ export function accept(turn: Turn, entry: Entry, asked: number | null): void {
   state.accepted.set(entry.version, entry);
   if (mutant("paxos.trim-uncommitted-first")) state.first = firstIn(entry.ops) ?? state.first;
   // one that is refused for space leaves those behind it: each brings the promise along until that is known to be on disk
-  const rows = compareBallots(entry.ballot, state.storedPromise) > 0 ? [putVote(state), putAccepted(entry)] : [putAccepted(entry)];
+  const rows =
+    compareBallots(entry.ballot, state.storedPromise) > 0
+      ? [putVote(state), putAccepted(entry)]
+      : [putAccepted(entry)];
   writeVote(turn, { kind: "accept", version, ballot, asked }, rows);
   if (reply !== null) out.push(reply);
 }

@@ -5,7 +5,14 @@
  */
 import type { NodeId } from "../base/ids.ts";
 import { majorityOf } from "./cluster-map.ts";
-import { isSettled, type Leading, newestMap, othersOf, type PaxosState, type Turn } from "./state.ts";
+import {
+  isSettled,
+  type Leading,
+  newestMap,
+  othersOf,
+  type PaxosState,
+  type Turn,
+} from "./state.ts";
 
 /** Bystanders learn what was chosen every so often. */
 export const BYSTANDER_MS = 25;
@@ -15,7 +22,8 @@ const APPLYING_MS = 150;
 const BUSY_COUNT = 8;
 
 /** After so long in flight a version goes to everybody. */
-export const askAllAfterMs = ({ applying }: PaxosState): number => (applying === "asked" ? APPLYING_MS : BYSTANDER_MS);
+export const askAllAfterMs = ({ applying }: PaxosState): number =>
+  applying === "asked" ? APPLYING_MS : BYSTANDER_MS;
 
 /** At each renewal: those stay asked whose ACCEPT was waited for most often since the last. */
 export function pickBystanders({ state, upMs }: Turn, leading: Leading): void {
@@ -25,7 +33,8 @@ export function pickBystanders({ state, upMs }: Turn, leading: Leading): void {
     const others = othersOf(state).map(({ id }) => id);
     const byHelp = others.toSorted((a, b) => (helped.get(b) ?? 0) - (helped.get(a) ?? 0));
     for (const id of byHelp.slice(majorityOf(newestMap(state)) - 1))
-      if ((callers.get(id) ?? Number.NEGATIVE_INFINITY) < upMs - state.config.timing.renewMs) bystanders.add(id);
+      if ((callers.get(id) ?? Number.NEGATIVE_INFINITY) < upMs - state.config.timing.renewMs)
+        bystanders.add(id);
   }
   helped.clear();
 }

@@ -11,7 +11,15 @@ import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { mutant } from "../base/mutant.ts";
-import { type Answer, type AnswerOf, answers, type Request, type RequestOf, refused, requests } from "../wire/messages.ts";
+import {
+  type Answer,
+  type AnswerOf,
+  answers,
+  type Request,
+  type RequestOf,
+  refused,
+  requests,
+} from "../wire/messages.ts";
 import { sameBallot } from "./ballot.ts";
 import { involve } from "./bystanders.ts";
 import { bytesOf, serviceOf } from "./services.ts";
@@ -49,30 +57,61 @@ const READ_BYTES_MAX = 4 * 1_024 * 1_024;
 export const READ_TIMER = "read";
 
 /** A client of this node asks. */
-export function onClient(turn: Turn, id: number, from: NodeId, body: Request, patienceMs = Number.POSITIVE_INFINITY) {
+export function onClient(
+  turn: Turn,
+  id: number,
+  from: NodeId,
+  body: Request,
+  patienceMs = Number.POSITIVE_INFINITY,
+) {
   const { state, upMs, services } = turn;
-  const call: Call = { id, isForwarded: false, deadlineMs: upMs + Math.min(state.config.timing.requestMs, patienceMs) };
-  if (state.phase === "syncing") return respond(turn, call, refused("NOT_READY", `${state.config.self} is being synchronised`, { retry: true }), 0);
+  const call: Call = {
+    id,
+    isForwarded: false,
+    deadlineMs: upMs + Math.min(state.config.timing.requestMs, patienceMs),
+  };
+  if (state.phase === "syncing")
+    return respond(
+      turn,
+      call,
+      refused("NOT_READY", `${state.config.self} is being synchronised`, { retry: true }),
+      0,
+    );
   const service = serviceOf(services, body);
   invariant(service !== null, "what a client asks is a request of a service");
-  if (service.keysOf(body).length > 0) return admit(turn, { id, isForwarded: false, deadlineMs: call.deadlineMs, from, body });
+  if (service.keysOf(body).length > 0)
+    return admit(turn, { id, isForwarded: false, deadlineMs: call.deadlineMs, from, body });
   const isLocal = "local" in body && body.local;
   const onVersion = "minVersion" in body ? body.minVersion : 0;
-  const read: Read = { id, isForwarded: false, deadlineMs: call.deadlineMs, ask: body, outcome: null, onVersion };
-  if (state.reads.length + state.due.length >= QUEUE_COUNT_MAX) return giveUp(turn, read, "PAXOS_NO_QUORUM");
+  const read: Read = {
+    id,
+    isForwarded: false,
+    deadlineMs: call.deadlineMs,
+    ask: body,
+    outcome: null,
+    onVersion,
+  };
+  if (state.reads.length + state.due.length >= QUEUE_COUNT_MAX)
+    return giveUp(turn, read, "PAXOS_NO_QUORUM");
   (isLocal ? state.due : state.reads).push(read);
   sweepLater(turn);
 }
 
 /** A member sends a client's command on: taken once by the leader it was meant for, refused by anyone else, who surely did nothing. */
-export function onCall(turn: Turn, id: number, peer: NodeId, { ballot, run, number, from, body }: RequestOf<"paxos.call">) {
+export function onCall(
+  turn: Turn,
+  id: number,
+  peer: NodeId,
+  { ballot, run, number, from, body }: RequestOf<"paxos.call">,
+) {
   const { state, upMs, services } = turn;
   const { leading } = state;
   if (!isNew(state, peer, run, number)) {
     mark(turn, "paxos.repeated-call", `call ${number} of ${peer} was taken before`);
     return answer(turn, id, { kind: "paxos.noted" }); // a refusal would be taken for one of the first
   }
-  if (leading === null || !sameBallot(leading.ballot, ballot)) return refuse(turn, id, "not-leader", `a call of ${peer} came to a member that does not lead`);
+  if (leading === null || !sameBallot(leading.ballot, ballot))
+    return refuse(turn, id, "not-leader", `a call of ${peer} came to a member that does not lead`);
   involve(turn, leading, peer);
   const call: Call = { id, isForwarded: true, deadlineMs: upMs + state.config.timing.requestMs };
   const asked = decoded(() => requests.decode(body));
@@ -103,7 +142,8 @@ function isNew({ calls }: PaxosState, peer: NodeId, run: number, number: number)
 function admit(turn: Turn, command: Command) {
   const { state } = turn;
   const bytes = bytesOf(command.body);
-  if (state.queue.length >= QUEUE_COUNT_MAX || state.queueBytes + bytes > QUEUE_BYTES_MAX) return giveUp(turn, command, "PAXOS_NO_QUORUM");
+  if (state.queue.length >= QUEUE_COUNT_MAX || state.queueBytes + bytes > QUEUE_BYTES_MAX)
+    return giveUp(turn, command, "PAXOS_NO_QUORUM");
   state.queue.push(command);
   state.queueBytes += bytes;
   sweepLater(turn);
@@ -130,7 +170,12 @@ function decoded<T>(decode: () => T): T | null {
 export function respond(turn: Turn, call: Call, body: Answer, version: number) {
   if (!call.isForwarded) return answer(turn, call.id, body);
   tellNow(turn.state);
-  answer(turn, call.id, { kind: "paxos.result", ...scopeOf(turn.state), version, body: answers.encode(body) });
+  answer(turn, call.id, {
+    kind: "paxos.result",
+    ...scopeOf(turn.state),
+    version,
+    body: answers.encode(body),
+  });
 }
 
 /** A client of a member waits until that has come so far. */
@@ -143,13 +188,25 @@ function giveUpRead(turn: Turn, read: Read): void {
   const { last, config, leader } = turn.state;
   const wanted = read.ask !== null && "minVersion" in read.ask ? read.ask.minVersion : 0;
   if (wanted > last && leader !== null)
-    respond(turn, read, refused("TIMEOUT", `${config.self} has version ${last}, version ${wanted} was asked for`, { retry: true }), 0);
+    respond(
+      turn,
+      read,
+      refused("TIMEOUT", `${config.self} has version ${last}, version ${wanted} was asked for`, {
+        retry: true,
+      }),
+      0,
+    );
   else giveUp(turn, read, "PAXOS_NO_QUORUM");
 }
 
 function giveUp(turn: Turn, call: Call, code: "PAXOS_NO_QUORUM" | "PAXOS_OUTCOME_UNKNOWN"): void {
   const { state, upMs } = turn;
-  respond(turn, call, refused(code, `${state.config.self}: ${silenceText(state, upMs)}`, { retry: true }), 0);
+  respond(
+    turn,
+    call,
+    refused(code, `${state.config.self}: ${silenceText(state, upMs)}`, { retry: true }),
+    0,
+  );
 }
 
 /** The outcomes that hang on a version, now that it is chosen: with another batch than ours, none of them happened. */
@@ -187,22 +244,28 @@ export function dropHeldBack(turn: Turn): void {
 
 /** Outcomes that changed nothing: as true as a read of that version, and no sooner. */
 export function holdBack({ state }: Turn, outcomes: readonly Outcome[], onVersion: number): void {
-  for (const { id, isForwarded, deadlineMs, body } of outcomes) state.reads.push({ id, isForwarded, deadlineMs, ask: null, outcome: body, onVersion });
+  for (const { id, isForwarded, deadlineMs, body } of outcomes)
+    state.reads.push({ id, isForwarded, deadlineMs, ask: null, outcome: body, onVersion });
 }
 
 // ------------------------------------------------------------------ reads
 
 /** Whether this node may answer reads from its own state now. */
 export function mayRead(state: PaxosState, upMs: number): boolean {
-  return leasesHold(state, upMs) && (isSettled(state) || (state.leading !== null && mutant("paxos.read-unsettled")));
+  return (
+    leasesHold(state, upMs) &&
+    (isSettled(state) || (state.leading !== null && mutant("paxos.read-unsettled")))
+  );
 }
 
 /** Answers what may be answered, and asks the leader once for everything that waits. */
 export function pumpReads(turn: Turn): void {
   const { state, upMs } = turn;
   const mayNow = !state.isReadingLater; // once for both kinds, or the first could keep the other waiting for ever
-  if (mayNow && state.reads.length > 0 && state.leading !== null && mayRead(state, upMs)) state.reads = readAll(turn, state.reads);
-  if (state.reads.length > 0 && state.phase === "following" && state.leader !== null) askVersion(turn, state.leader);
+  if (mayNow && state.reads.length > 0 && state.leading !== null && mayRead(state, upMs))
+    state.reads = readAll(turn, state.reads);
+  if (state.reads.length > 0 && state.phase === "following" && state.leader !== null)
+    askVersion(turn, state.leader);
   if (mayNow && state.due.length > 0) state.due = readAll(turn, state.due);
 }
 
@@ -228,7 +291,8 @@ function askVersion(turn: Turn, leader: NodeId): void {
   if (state.asked === null) {
     const requestId = send(turn, leader, { kind: "paxos.version-req", ...scopeOf(state) });
     state.asked = { requestId, reads: state.reads.splice(0) };
-  } else if (mutant("paxos.read-joins-sent-request")) state.asked = { ...state.asked, reads: [...state.asked.reads, ...state.reads.splice(0)] };
+  } else if (mutant("paxos.read-joins-sent-request"))
+    state.asked = { ...state.asked, reads: [...state.asked.reads, ...state.reads.splice(0)] };
 }
 
 /** Returns the bytes of the value that it read. */
@@ -249,8 +313,15 @@ function readNow(turn: Turn, read: Read, view: View): number {
 /** A member asks for the version that its reads must see: it is a read itself, answered like one. */
 export function onVersionReq(turn: Turn, id: number, from: NodeId) {
   const { state, upMs } = turn;
-  if (state.leading === null) return refuse(turn, id, "not-leader", "a member asks for a version here");
-  if (!mayRead(state, upMs)) return refuse(turn, id, "not-leader", "the leases of a majority do not hold, or older values are not settled");
+  if (state.leading === null)
+    return refuse(turn, id, "not-leader", "a member asks for a version here");
+  if (!mayRead(state, upMs))
+    return refuse(
+      turn,
+      id,
+      "not-leader",
+      "the leases of a majority do not hold, or older values are not settled",
+    );
   involve(turn, state.leading, from);
   tellNow(state);
   answer(turn, id, { kind: "paxos.version", ...scopeOf(state), version: state.last });
@@ -258,7 +329,8 @@ export function onVersionReq(turn: Turn, id: number, from: NodeId) {
 
 export function onVersion({ state }: Turn, requestId: number, version: number): void {
   if (state.asked?.requestId !== requestId) return;
-  for (const read of state.asked.reads) state.due.push({ ...read, onVersion: Math.max(read.onVersion, version) });
+  for (const read of state.asked.reads)
+    state.due.push({ ...read, onVersion: Math.max(read.onVersion, version) });
   state.asked = null;
 }
 
@@ -268,16 +340,21 @@ export function onVersion({ state }: Turn, requestId: number, version: number): 
 export function forward(turn: Turn, leader: NodeId): void {
   const { state } = turn;
   let [count, bytes] = [0, 0];
-  for (const { command, to } of state.forwards.values()) if (to === leader) [count, bytes] = [count + 1, bytes + bytesOf(command.body)];
+  for (const { command, to } of state.forwards.values())
+    if (to === leader) [count, bytes] = [count + 1, bytes + bytesOf(command.body)];
   if (count >= FORWARDS_MAX && !state.queue.some(({ isForwarded }) => isForwarded)) return;
   const later: Command[] = [];
   for (const command of state.queue) {
-    if (command.isForwarded) refuse(turn, command.id, "not-leader", "a call came to a member that leads no more");
+    if (command.isForwarded)
+      refuse(turn, command.id, "not-leader", "a call came to a member that leads no more");
     else if (count >= FORWARDS_MAX || bytes >= FORWARD_BYTES_MAX) later.push(command);
     else {
       const [number, body] = [state.lastRequestId + 1, requests.encode(command.body)];
       const call = { ballot: state.leaderBallot, run: state.run, number, from: command.from, body };
-      state.forwards.set(send(turn, leader, { kind: "paxos.call", ...scopeOf(state), ...call }), { command, to: leader });
+      state.forwards.set(send(turn, leader, { kind: "paxos.call", ...scopeOf(state), ...call }), {
+        command,
+        to: leader,
+      });
       count++;
       bytes += body.length;
     }
@@ -285,14 +362,25 @@ export function forward(turn: Turn, leader: NodeId): void {
   setQueue(state, later);
 }
 
-export function onResult(turn: Turn, requestId: number, { version, body }: AnswerOf<"paxos.result">) {
+export function onResult(
+  turn: Turn,
+  requestId: number,
+  { version, body }: AnswerOf<"paxos.result">,
+) {
   const { state } = turn;
   const command = state.forwards.get(requestId)?.command;
   if (command === undefined) return; // its client was told that the outcome is unknown
   state.forwards.delete(requestId);
   const outcome = decoded(() => answers.decode(body));
   if (outcome === null) return giveUp(turn, command, "PAXOS_OUTCOME_UNKNOWN");
-  state.due.push({ id: command.id, isForwarded: false, deadlineMs: command.deadlineMs, ask: null, outcome, onVersion: version });
+  state.due.push({
+    id: command.id,
+    isForwarded: false,
+    deadlineMs: command.deadlineMs,
+    ask: null,
+    outcome,
+    onVersion: version,
+  });
 }
 
 /** Whoever was asked does not lead and did nothing: the next leader is asked, once there is one. It may be this member by now. */
@@ -342,7 +430,8 @@ export function sweep(turn: Turn): void {
   state.isSweeping = false;
   const isLate = ({ deadlineMs }: Call): boolean => deadlineMs <= upMs;
   if (state.queue.some(isLate)) {
-    for (const command of state.queue) if (isLate(command)) giveUp(turn, command, "PAXOS_NO_QUORUM");
+    for (const command of state.queue)
+      if (isLate(command)) giveUp(turn, command, "PAXOS_NO_QUORUM");
     setQueue(
       state,
       state.queue.filter((command) => !isLate(command)),
@@ -362,13 +451,23 @@ export function sweep(turn: Turn): void {
   }
   state.reads = sweepReads(turn, state.reads, isLate);
   // what came back from the leader and is not visible here may be a write
-  for (const read of state.due.filter(isLate)) read.outcome === null ? giveUpRead(turn, read) : giveUp(turn, read, "PAXOS_OUTCOME_UNKNOWN");
+  for (const read of state.due.filter(isLate))
+    read.outcome === null ? giveUpRead(turn, read) : giveUp(turn, read, "PAXOS_OUTCOME_UNKNOWN");
   state.due = state.due.filter((read) => !isLate(read));
   if (state.asked?.reads.some(isLate) === true) {
     unask(state);
     state.reads = sweepReads(turn, state.reads, isLate);
   }
-  if (state.queue.length + state.forwards.size + state.outcomes.size + state.reads.length + state.due.length > 0 || state.asked !== null) sweepLater(turn);
+  if (
+    state.queue.length +
+      state.forwards.size +
+      state.outcomes.size +
+      state.reads.length +
+      state.due.length >
+      0 ||
+    state.asked !== null
+  )
+    sweepLater(turn);
 }
 
 function sweepReads(turn: Turn, reads: readonly Read[], isLate: (call: Call) => boolean): Read[] {

@@ -13,10 +13,19 @@ import { memberAddress, memberKeys } from "../wire/paxos-messages.ts";
 import { record } from "../wire/record.ts";
 
 /** `number` is never given to another member; the lowest `rank` that can leads; `birth` names the disk it votes with. */
-export type Member = { readonly id: NodeId; readonly number: number; readonly rank: number; readonly birth: Uint8Array };
+export type Member = {
+  readonly id: NodeId;
+  readonly number: number;
+  readonly rank: number;
+  readonly birth: Uint8Array;
+};
 
 /** `version` is the one that decided it; 0 is the config's. `lastNumber` is the highest number ever given to a member. */
-export type ClusterMap = { readonly version: number; readonly lastNumber: number; readonly members: readonly Member[] };
+export type ClusterMap = {
+  readonly version: number;
+  readonly lastNumber: number;
+  readonly members: readonly Member[];
+};
 
 const MAP_KEY = replicatedKeys.clusterMap();
 
@@ -34,11 +43,19 @@ export const memberAddressRow = record("member address", { address: nullable(mem
 /** Of a node that becomes a member once it has the store. */
 export const invitationRow = record("cluster invitation", { rank: u32, birth: fixed(8) });
 
-export const putMap = (map: ClusterMap): Op => ({ op: "put", key: MAP_KEY, value: row.encode(map) });
+export const putMap = (map: ClusterMap): Op => ({
+  op: "put",
+  key: MAP_KEY,
+  value: row.encode(map),
+});
 
 export function decodeMap(raw: Uint8Array): ClusterMap {
   const { version, lastNumber, members } = row.decode(raw);
-  return { version, lastNumber, members: members.map((member) => ({ ...member, id: member.id as NodeId })) };
+  return {
+    version,
+    lastNumber,
+    members: members.map((member) => ({ ...member, id: member.id as NodeId })),
+  };
 }
 
 export const configMap = (members: readonly Member[]): ClusterMap => ({
@@ -49,7 +66,8 @@ export const configMap = (members: readonly Member[]): ClusterMap => ({
 
 /** The map that a batch puts, or null. */
 export function mapIn(ops: Batch): ClusterMap | null {
-  for (const op of ops) if (op.op === "put" && equalBytes(op.key, MAP_KEY)) return decodeMap(op.value);
+  for (const op of ops)
+    if (op.op === "put" && equalBytes(op.key, MAP_KEY)) return decodeMap(op.value);
   return null;
 }
 
@@ -63,6 +81,8 @@ export const majorityOf = (map: ClusterMap): number => majorityAmong(map.members
 
 /** Whether what this disk says counts: it is the one that the map names. */
 export function birthCounts(map: ClusterMap, number: number, birth: Uint8Array): boolean {
-  for (const member of map.members) if (member.number === number) return equalBytes(member.birth, birth) || mutant("paxos.vote-after-disk-loss");
+  for (const member of map.members)
+    if (member.number === number)
+      return equalBytes(member.birth, birth) || mutant("paxos.vote-after-disk-loss");
   return false;
 }

@@ -16,7 +16,18 @@ import { lead } from "./proposer.ts";
 import { decodedEntry, follows, putVote } from "./records.ts";
 import { remember, showsLess } from "./remembered.ts";
 import { COLLECT_TIMER, demote, ELECT_TIMER, fall, see } from "./standing.ts";
-import { type Collecting, type Entry, enter, othersOf, type PaxosState, scopeOf, selfOf, send, type Turn, writeVote } from "./state.ts";
+import {
+  type Collecting,
+  type Entry,
+  enter,
+  othersOf,
+  type PaxosState,
+  scopeOf,
+  selfOf,
+  send,
+  type Turn,
+  writeVote,
+} from "./state.ts";
 
 /** A member that wins and cannot collect so often in a row is not heard by the others: it ranks itself last for a while. */
 const FAILED_COLLECTS_MAX = 2;
@@ -26,14 +37,18 @@ export function startCollect(turn: Turn) {
   const { state } = turn;
   const self = selfOf(state);
   if (self === null) return fall(turn);
-  const ballot = nextBallot(self, compareBallots(state.seen, state.promised) > 0 ? state.seen : state.promised);
+  const ballot = nextBallot(
+    self,
+    compareBallots(state.seen, state.promised) > 0 ? state.seen : state.promised,
+  );
   see(state, ballot);
   enter(turn, "collecting");
   state.promised = ballot;
   state.collecting = { ballot, mapVersion: state.map.version, ownStored: false, lasts: new Map() };
   writeVote(turn, { kind: "vote", ballot }, [putVote(state)]);
   const { first, last, lastHash: hash } = state;
-  for (const { id } of othersOf(state)) send(turn, id, { kind: "paxos.collect", ...scopeOf(state), ballot, first, last, hash });
+  for (const { id } of othersOf(state))
+    send(turn, id, { kind: "paxos.collect", ...scopeOf(state), ballot, first, last, hash });
   turn.out.push({ kind: "disarm", timer: ELECT_TIMER });
   arm(turn, COLLECT_TIMER, state.config.timing.collectMs);
 }
@@ -49,11 +64,15 @@ export function onLast(turn: Turn, from: NodeId, body: AnswerOf<"paxos.last">) {
   const { state } = turn;
   const { collecting } = state;
   const member = memberOf(state.map, from);
-  if (collecting === null || !sameBallot(collecting.ballot, body.ballot) || member === null) return mark(turn, "paxos.late-last");
+  if (collecting === null || !sameBallot(collecting.ballot, body.ballot) || member === null)
+    return mark(turn, "paxos.late-last");
   if (lookBehind(turn, from, body.first)) return fall(turn);
   if (!compareHistory(turn, from, body.last, body.hash)) return;
-  const accepted = body.accepted.map(({ version, ballot, batch }) => decodedEntry(version, ballot, batch));
-  if (!accepted.every((entry) => entry !== null)) return mark(turn, "paxos.bad-batch", `an accepted entry of ${from} does not decode`);
+  const accepted = body.accepted.map(({ version, ballot, batch }) =>
+    decodedEntry(version, ballot, batch),
+  );
+  if (!accepted.every((entry) => entry !== null))
+    return mark(turn, "paxos.bad-batch", `an accepted entry of ${from} does not decode`);
   // its `last` may be known there and not be on its disk yet
   const stored = Math.max(0, ...accepted.map(({ version }) => version));
   // entries up to this member's own last are not reported: what it remembers of those says nothing
@@ -69,16 +88,25 @@ export function onLast(turn: Turn, from: NodeId, body: AnswerOf<"paxos.last">) {
 export function choose(turn: Turn, collecting: Collecting) {
   const { state } = turn;
   if (!collecting.ownStored) return;
-  for (const [number, { last }] of collecting.lasts) if (last > state.last) return fetchFromNumber(turn, number);
+  for (const [number, { last }] of collecting.lasts)
+    if (last > state.last) return fetchFromNumber(turn, number);
   if (state.map.version > collecting.mapVersion) {
-    mark(turn, "paxos.newer-members", `the members changed in version ${state.map.version}: collects again`);
+    mark(
+      turn,
+      "paxos.newer-members",
+      `the members changed in version ${state.map.version}: collects again`,
+    );
     state.collecting = null;
     return startCollect(turn);
   }
   const found = select(turn, collecting);
   const settled = settledBy(found);
   if (settled > 0) {
-    mark(turn, "paxos.settled-below", `a change of members was proposed above ${state.last + settled}: so much is chosen`);
+    mark(
+      turn,
+      "paxos.settled-below",
+      `a change of members was proposed above ${state.last + settled}: so much is chosen`,
+    );
     for (const entry of found.slice(0, settled)) if (!learn(turn, entry)) return;
     return choose(turn, collecting);
   }
@@ -88,8 +116,15 @@ export function choose(turn: Turn, collecting: Collecting) {
   state.vainAcks = 0;
   turn.out.push({ kind: "disarm", timer: COLLECT_TIMER });
   enter(turn, "leading");
-  const dropped = [...state.accepted.values()].filter(({ version }) => version > state.last + found.length).length;
-  if (dropped > 0) mark(turn, "paxos.dropped", `${dropped} accepted above ${state.last + found.length} follow nothing that could be chosen`);
+  const dropped = [...state.accepted.values()].filter(
+    ({ version }) => version > state.last + found.length,
+  ).length;
+  if (dropped > 0)
+    mark(
+      turn,
+      "paxos.dropped",
+      `${dropped} accepted above ${state.last + found.length} follow nothing that could be chosen`,
+    );
   lead(turn, collecting.ballot, found);
   renew(turn);
 }
@@ -116,18 +151,26 @@ function fetchFromNumber(turn: Turn, number: number): void {
 function hasMajority(state: PaxosState, { lasts }: Collecting, found: ClusterMap): boolean {
   const newest = mutant("paxos.birth-from-committed-only") ? state.map : found;
   const counts = (number: number, birth: Uint8Array): boolean =>
-    birthCounts(newest.members.some((member) => member.number === number) ? newest : state.map, number, birth);
+    birthCounts(
+      newest.members.some((member) => member.number === number) ? newest : state.map,
+      number,
+      birth,
+    );
   let count = 0;
   for (const { id, number } of state.map.members) {
     const birth = id === state.config.self ? state.config.birth : lasts.get(number)?.birth;
-    if (birth !== undefined && (counts(number, birth) || mutant("paxos.old-birth-counted"))) count++;
+    if (birth !== undefined && (counts(number, birth) || mutant("paxos.old-birth-counted")))
+      count++;
   }
   return count >= majorityOf(state.map);
 }
 
 /** Values that are to be proposed again, without a gap above `last`. */
 function select({ state }: Turn, { lasts }: Collecting): Entry[] {
-  const reported = [...state.accepted.values(), ...[...lasts.values()].flatMap(({ accepted }) => accepted)];
+  const reported = [
+    ...state.accepted.values(),
+    ...[...lasts.values()].flatMap(({ accepted }) => accepted),
+  ];
   const byVersion = Map.groupBy(reported, ({ version }) => version);
   const found: Entry[] = [];
   let tip = state.lastHash;
@@ -148,7 +191,11 @@ function select({ state }: Turn, { lasts }: Collecting): Entry[] {
 export function onCollectTimer(turn: Turn): void {
   const { state } = turn;
   if (state.collecting === null) return;
-  mark(turn, "paxos.uncollected", `ballot ${ballotText(state.collecting.ballot)}: ${state.collecting.lasts.size} of ${state.map.members.length - 1} answered`);
+  mark(
+    turn,
+    "paxos.uncollected",
+    `ballot ${ballotText(state.collecting.ballot)}: ${state.collecting.lasts.size} of ${state.map.members.length - 1} answered`,
+  );
   if (++state.failedCollects >= FAILED_COLLECTS_MAX) {
     state.failedCollects = 0;
     demote(turn, "the others are not heard");

@@ -12,8 +12,28 @@ import { birthCounts, invitationRow, majorityOf, memberOf } from "./cluster-map.
 import { startCollect } from "./collector.ts";
 import { takeUp } from "./lease.ts";
 import { putVote } from "./records.ts";
-import { abstains, demote, ELECT_TIMER, fall, isStranger, lookLater, probe, see } from "./standing.ts";
-import { canVote, enter, othersOf, type PaxosState, refuse, scopeOf, selfOf, send, type Turn, writeVote } from "./state.ts";
+import {
+  abstains,
+  demote,
+  ELECT_TIMER,
+  fall,
+  isStranger,
+  lookLater,
+  probe,
+  see,
+} from "./standing.ts";
+import {
+  canVote,
+  enter,
+  othersOf,
+  type PaxosState,
+  refuse,
+  scopeOf,
+  selfOf,
+  send,
+  type Turn,
+  writeVote,
+} from "./state.ts";
 
 /** Rank of a member that cannot make itself heard. */
 const LAST_RANK = 2 ** 32 - 1;
@@ -26,23 +46,36 @@ const LAST_CALL = 5;
 /** Who was acked so often in vain lacks a link to somebody who is needed; a member that ranks behind it may have all. */
 const VAIN_ACKS_MAX = 6;
 
-const rankOf = (state: PaxosState, upMs: number): number => (upMs < state.demotedUntilMs ? LAST_RANK : (selfOf(state)?.rank ?? LAST_RANK));
+const rankOf = (state: PaxosState, upMs: number): number =>
+  upMs < state.demotedUntilMs ? LAST_RANK : (selfOf(state)?.rank ?? LAST_RANK);
 
 const nextOdd = (epoch: number): number => (epoch % 2 === 0 ? epoch + 1 : epoch + 2);
 
 export function onElectTimer(turn: Turn) {
   const { state, upMs } = turn;
-  if (state.electing !== null && state.electing.acks.size >= majorityOf(state.map)) return win(turn);
+  if (state.electing !== null && state.electing.acks.size >= majorityOf(state.map))
+    return win(turn);
   const { acked, epoch } = state;
   // once for each ack: who only a sync can help never stands, and stays in that epoch
-  if (state.phase === "looking" && acked?.epoch === epoch && acked.candidate !== state.config.self && state.shunned?.epoch !== epoch)
+  if (
+    state.phase === "looking" &&
+    acked?.epoch === epoch &&
+    acked.candidate !== state.config.self &&
+    state.shunned?.epoch !== epoch
+  )
     state.shunned = { candidate: acked.candidate, epoch, untilMs: upMs + SHUNNED_MS };
   if (state.phase === "following") {
     mark(turn, "paxos.leader-silent", `no lease from ${state.lease?.leader ?? "anyone"} any more`);
     fall(turn);
   }
   if (!canVote(state)) probe(turn); // a disk that is no member's learns from whoever answers
-  if (abstains(turn, true) !== null || state.mustSync !== null || state.phase === "leading" || state.phase === "collecting") return lookLater(turn);
+  if (
+    abstains(turn, true) !== null ||
+    state.mustSync !== null ||
+    state.phase === "leading" ||
+    state.phase === "collecting"
+  )
+    return lookLater(turn);
   stand(turn, nextOdd(state.epoch));
 }
 
@@ -50,7 +83,8 @@ export function onElectTimer(turn: Turn) {
 export function join(turn: Turn, leader: NodeId): void {
   const { state, snap } = turn;
   const { self: id, birth } = state.config;
-  const found = selfOf(state) === null ? snap.get("replicated", replicatedKeys.invitation(id)) : undefined;
+  const found =
+    selfOf(state) === null ? snap.get("replicated", replicatedKeys.invitation(id)) : undefined;
   const invitation = found === undefined ? null : invitationRow.decode(found);
   if (invitation === null || !equalBytes(invitation.birth, birth)) return;
   send(turn, leader, { kind: "cluster.change", what: "join", id, rank: invitation.rank, birth });
@@ -73,7 +107,14 @@ function stand(turn: Turn, epoch: number): void {
   state.electing = { epoch, acks: new Map([[self.number, state.config.birth]]) };
   writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   const { first, last } = state;
-  for (const { id } of othersOf(state)) send(turn, id, { kind: "paxos.elect", ...scopeOf(state), rank: rankOf(state, upMs), first, last });
+  for (const { id } of othersOf(state))
+    send(turn, id, {
+      kind: "paxos.elect",
+      ...scopeOf(state),
+      rank: rankOf(state, upMs),
+      first,
+      last,
+    });
   arm(turn, ELECT_TIMER, electMs, electMs);
 }
 
@@ -81,11 +122,29 @@ export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
   const { state } = turn;
   const why = isStranger(state, from, body) ? "stranger" : abstains(turn);
   if (why !== null) return refuse(turn, id, why, `no ack to ${from}`);
-  if (body.last + 1 < state.first) return refuse(turn, id, "behind", `${from} has last ${body.last}, the first here is ${state.first}`);
-  if (body.epoch < state.epoch || body.epoch % 2 === 0) return refuse(turn, id, "epoch", `${from} is at epoch ${body.epoch}, here it is ${state.epoch}`);
+  if (body.last + 1 < state.first)
+    return refuse(
+      turn,
+      id,
+      "behind",
+      `${from} has last ${body.last}, the first here is ${state.first}`,
+    );
+  if (body.epoch < state.epoch || body.epoch % 2 === 0)
+    return refuse(
+      turn,
+      id,
+      "epoch",
+      `${from} is at epoch ${body.epoch}, here it is ${state.epoch}`,
+    );
   if (!yields(turn, from, body)) {
     refuse(turn, id, "rank", `${from} does not rank before this member`);
-    if (state.electing === null && state.phase === "looking" && state.mustSync === null && state.acked?.epoch !== body.epoch) stand(turn, body.epoch);
+    if (
+      state.electing === null &&
+      state.phase === "looking" &&
+      state.mustSync === null &&
+      state.acked?.epoch !== body.epoch
+    )
+      stand(turn, body.epoch);
     return;
   }
   takeUp(turn, from, body.first, body.last);
@@ -104,7 +163,13 @@ function yields(turn: Turn, from: NodeId, body: RequestOf<"paxos.elect">): boole
   const [member, self] = [memberOf(state.map, from), selfOf(state)];
   if (member === null || self === null) return false;
   if (shunned !== null && shunned.candidate === from && shunned.untilMs > upMs) return false;
-  if (acked !== null && acked.epoch === body.epoch && acked.candidate !== from && acked.candidate !== config.self) return false;
+  if (
+    acked !== null &&
+    acked.epoch === body.epoch &&
+    acked.candidate !== from &&
+    acked.candidate !== config.self
+  )
+    return false;
   if (state.mustSync !== null) return true; // it cannot lead itself
   const own = rankOf(state, upMs);
   return body.rank < own || (body.rank === own && member.number < self.number);
@@ -114,12 +179,15 @@ export function onAck(turn: Turn, from: NodeId, body: AnswerOf<"paxos.ack">) {
   const { state } = turn;
   const { electing } = state;
   const member = memberOf(state.map, from);
-  if (electing === null || electing.epoch !== body.epoch || member === null) return mark(turn, "paxos.late-ack");
-  if (!birthCounts(state.map, member.number, body.birth)) return mark(turn, "paxos.old-birth", `an ack of another disk of ${from} does not count`);
+  if (electing === null || electing.epoch !== body.epoch || member === null)
+    return mark(turn, "paxos.late-ack");
+  if (!birthCounts(state.map, member.number, body.birth))
+    return mark(turn, "paxos.old-birth", `an ack of another disk of ${from} does not count`);
   electing.acks.set(member.number, body.birth);
   state.vainAcks++;
   if (electing.acks.size === state.map.members.length) win(turn);
-  else if (electing.acks.size === majorityOf(state.map)) arm(turn, ELECT_TIMER, Math.ceil(state.config.timing.electMs / LAST_CALL));
+  else if (electing.acks.size === majorityOf(state.map))
+    arm(turn, ELECT_TIMER, Math.ceil(state.config.timing.electMs / LAST_CALL));
 }
 
 /** An even epoch has one winner; its COLLECT decides whether it leads. */
@@ -130,15 +198,26 @@ function win(turn: Turn): void {
   const quorum = [...electing.acks.keys()].sort((a, b) => a - b);
   state.epoch = electing.epoch + 1;
   writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
-  for (const { id } of othersOf(state)) send(turn, id, { kind: "paxos.victory", ...scopeOf(state), quorum });
-  mark(turn, "paxos.won", `won epoch ${state.epoch} with ${quorum.length} of ${state.map.members.length}`);
+  for (const { id } of othersOf(state))
+    send(turn, id, { kind: "paxos.victory", ...scopeOf(state), quorum });
+  mark(
+    turn,
+    "paxos.won",
+    `won epoch ${state.epoch} with ${quorum.length} of ${state.map.members.length}`,
+  );
   startCollect(turn);
 }
 
 export function onVictory(turn: Turn, id: number, from: NodeId, body: RequestOf<"paxos.victory">) {
   const { state } = turn;
   answer(turn, id, { kind: "paxos.noted" });
-  if (state.phase === "syncing" || memberOf(state.map, from) === null || body.epoch <= state.epoch || body.epoch % 2 === 1 || abstains(turn) !== null)
+  if (
+    state.phase === "syncing" ||
+    memberOf(state.map, from) === null ||
+    body.epoch <= state.epoch ||
+    body.epoch % 2 === 1 ||
+    abstains(turn) !== null
+  )
     return mark(turn, "paxos.late-victory");
   fall(turn);
   state.epoch = body.epoch;

@@ -32,7 +32,9 @@ export function newerFormat(services: readonly Service[], ops: Batch): string | 
 
 function newer(name: string, format: number, row: Uint8Array | undefined): string | null {
   const found = row?.[0] ?? 0;
-  return found <= format ? null : `rows of the service ${name} are of format ${found}, this build reads up to ${format}`;
+  return found <= format
+    ? null
+    : `rows of the service ${name} are of format ${found}, this build reads up to ${format}`;
 }
 
 const keys = new Map<string, Uint8Array>();

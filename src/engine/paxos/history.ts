@@ -42,18 +42,24 @@ const UNLAID_COUNT_MAX = 32;
 export const APPLY_TIMER = "apply";
 
 /** Whether one more version may become visible before older ones are applied. */
-export const hasLagRoom = ({ config, unapplied, unappliedBytes }: PaxosState): boolean => unapplied.length < config.lagCount && unappliedBytes < LAG_BYTES_MAX;
+export const hasLagRoom = ({ config, unapplied, unappliedBytes }: PaxosState): boolean =>
+  unapplied.length < config.lagCount && unappliedBytes < LAG_BYTES_MAX;
 
 /** The same for what clients ask for. A full store leaves some: each leader to come has a version of its own. */
 const FULL_SHARE = 3 / 4;
 export const hasLagRoomForClients = (state: PaxosState): boolean =>
-  hasLagRoom(state) && !(state.refusedUpTo !== null && state.unapplied.length >= state.config.lagCount * FULL_SHARE);
+  hasLagRoom(state) &&
+  !(state.refusedUpTo !== null && state.unapplied.length >= state.config.lagCount * FULL_SHARE);
 
 /** Takes a version as chosen; false where it does not fit, and the node is stopping. */
 export function learn(turn: Turn, entry: Entry): boolean {
   const { state } = turn;
   if (entry.version !== state.last + 1 || !follows(entry, state.lastHash)) {
-    halt(turn, "PAXOS_FORK", `version ${entry.version} is chosen and does not follow ${state.last} here`);
+    halt(
+      turn,
+      "PAXOS_FORK",
+      `version ${entry.version} is chosen and does not follow ${state.last} here`,
+    );
     return false;
   }
   const newer = newerFormat(turn.services, entry.ops);
@@ -76,13 +82,17 @@ export function learn(turn: Turn, entry: Entry): boolean {
   return true;
 }
 
-const enoughOf = (lagCount: number): number => Math.max(lagCount * APPLY_SHARE, lagCount - APPLY_ROOM_COUNT);
+const enoughOf = (lagCount: number): number =>
+  Math.max(lagCount * APPLY_SHARE, lagCount - APPLY_ROOM_COUNT);
 
 /** Puts what waits into the store, in one commit, once there is enough of it or it has waited long enough. */
 export function apply(turn: Turn): void {
   const { state } = turn;
   if (state.applying === "asked" || state.isFull || state.unapplied.length === 0) return;
-  const isEnough = state.unapplied.length >= enoughOf(state.config.lagCount) || state.unappliedBytes >= APPLY_BYTES || hasErasedEnough(state);
+  const isEnough =
+    state.unapplied.length >= enoughOf(state.config.lagCount) ||
+    state.unappliedBytes >= APPLY_BYTES ||
+    hasErasedEnough(state);
   if (state.applying !== "due" && !isEnough) {
     const from = turn.out.length;
     if (state.applying === "idle") arm(turn, APPLY_TIMER, APPLY_MS);
@@ -93,12 +103,19 @@ export function apply(turn: Turn): void {
   state.applying = "asked";
   state.applyWaits = 0;
   state.erasedCount = 0;
-  if (state.leaving.rows.size + state.leaving.ranges.length === 0) state.leaving = waitingLayer(state);
+  if (state.leaving.rows.size + state.leaving.ranges.length === 0)
+    state.leaving = waitingLayer(state);
   else layOver(state.leaving, waitingLayer(state)); // the last commit found no room
   state.waiting = emptyLayer();
   const batch: Op[] = opsOf(state.leaving);
   for (const { version, batch: encoded } of state.unapplied)
-    if (version >= state.first) batch.push({ op: "put", key: replicatedKeys.version(version), value: encoded, wroteAt: version });
+    if (version >= state.first)
+      batch.push({
+        op: "put",
+        key: replicatedKeys.version(version),
+        value: encoded,
+        wroteAt: version,
+      });
   batch.push(lastOp(state.last));
   writeApply(turn, state.last, batch);
 }

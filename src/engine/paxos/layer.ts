@@ -9,7 +9,12 @@ import { numberedDeletes } from "../store/versions.ts";
 
 /** As the store will be asked for it. */
 type LaidRow =
-  | { readonly op: "put"; readonly key: Uint8Array; readonly value: Uint8Array; readonly wroteAt: number }
+  | {
+      readonly op: "put";
+      readonly key: Uint8Array;
+      readonly value: Uint8Array;
+      readonly wroteAt: number;
+    }
   | { readonly op: "del"; readonly key: Uint8Array };
 type KeyRange = { readonly from: Uint8Array; readonly end: Uint8Array };
 
@@ -22,7 +27,11 @@ export const emptyLayer = (): Layer => ({ rows: new Map(), ranges: [] });
 export function lay(layer: Layer, version: number, batch: Batch): void {
   for (const op of batch) {
     if (op.op === "delRange") erase(layer, op.key, op.end);
-    else layer.rows.set(toHex(op.key), op.op === "put" ? { op: "put", key: op.key, value: op.value, wroteAt: version } : op);
+    else
+      layer.rows.set(
+        toHex(op.key),
+        op.op === "put" ? { op: "put", key: op.key, value: op.value, wroteAt: version } : op,
+      );
   }
 }
 
@@ -42,17 +51,25 @@ function erase({ rows, ranges }: Layer, from: Uint8Array, end: Uint8Array): void
 }
 
 /** The row as this layer has it; undefined where it says nothing of it. */
-export function laidAt({ rows, ranges }: Layer, key: Uint8Array, name: string): LaidRow | undefined {
+export function laidAt(
+  { rows, ranges }: Layer,
+  key: Uint8Array,
+  name: string,
+): LaidRow | undefined {
   const row = rows.get(name);
   if (row !== undefined || ranges.length === 0) return row;
-  return ranges.some(({ from, end }) => compareBytes(from, key) <= 0 && compareBytes(key, end) < 0) ? ERASED : undefined;
+  return ranges.some(({ from, end }) => compareBytes(from, key) <= 0 && compareBytes(key, end) < 0)
+    ? ERASED
+    : undefined;
 }
 
 const ERASED: LaidRow = { op: "del", key: new Uint8Array(0) };
 
 /** What puts a layer into the store. */
 export function opsOf({ rows, ranges }: Layer): Op[] {
-  const ops: Op[] = ranges.flatMap(({ from, end }) => numberedDeletes(from, end) ?? [{ op: "delRange", key: from, end }]);
+  const ops: Op[] = ranges.flatMap(
+    ({ from, end }) => numberedDeletes(from, end) ?? [{ op: "delRange", key: from, end }],
+  );
   for (const row of rows.values()) ops.push(row);
   return ops;
 }

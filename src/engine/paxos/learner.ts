@@ -25,7 +25,11 @@ export function commitUpTo(turn: Turn, from: NodeId, ballot: Ballot, reached: nu
   while (state.last < reached && hasLagRoom(state)) {
     const next = state.accepted.get(state.last + 1);
     // an entry of an older ballot may be another value than the one that was chosen
-    if (next === undefined || !(sameBallot(next.ballot, ballot) || mutant("paxos.commit-other-ballot"))) break;
+    if (
+      next === undefined ||
+      !(sameBallot(next.ballot, ballot) || mutant("paxos.commit-other-ballot"))
+    )
+      break;
     if (!learn(turn, next)) return;
   }
   if (state.last < reached && hasLagRoom(state)) fetchFrom(turn, from); // else the next one that says so goes on
@@ -40,7 +44,11 @@ export function fetchFrom(turn: Turn, peer: NodeId): void {
   }
   state.fetchNext = null;
   const from = turn.out.length;
-  const requestId = send(turn, peer, { kind: "paxos.recent-req", ...scopeOf(state), from: state.last + 1 });
+  const requestId = send(turn, peer, {
+    kind: "paxos.recent-req",
+    ...scopeOf(state),
+    from: state.last + 1,
+  });
   state.fetching = { peer, requestId };
   arm(turn, FETCH_TIMER, FETCH_MS);
   moveAhead(turn, from);
@@ -59,20 +67,35 @@ export function onFetchTimer({ state }: Turn): void {
 }
 
 /** Versions from one on, as many as fit; true where the asker then has all. Also what a node that is being synchronised replays from. */
-export function onRecentReq(turn: Turn, id: number, { from }: RequestOf<"paxos.recent-req">): boolean {
+export function onRecentReq(
+  turn: Turn,
+  id: number,
+  { from }: RequestOf<"paxos.recent-req">,
+): boolean {
   const { state, snap } = turn;
   if (from < state.first) {
-    refuse(turn, id, "trimmed", `versions from ${from} are asked for, the first here is ${state.first}`);
+    refuse(
+      turn,
+      id,
+      "trimmed",
+      `versions from ${from} are asked for, the first here is ${state.first}`,
+    );
     return false;
   }
   const rows = replicatedOf(snap);
-  const batchAt = (version: number): Uint8Array | undefined => unappliedAt(state, version)?.batch ?? batchOf(rows, version);
+  const batchAt = (version: number): Uint8Array | undefined =>
+    unappliedAt(state, version)?.batch ?? batchOf(rows, version);
   const batches = recentBatches(batchAt, from, state.last, RECENT_COUNT_MAX);
   answer(turn, id, { kind: "paxos.recent", ...scopeOf(state), from, last: state.last, batches });
   return from + batches.length > state.last;
 }
 
-export function onRecent(turn: Turn, from: NodeId, requestId: number, body: AnswerOf<"paxos.recent">) {
+export function onRecent(
+  turn: Turn,
+  from: NodeId,
+  requestId: number,
+  body: AnswerOf<"paxos.recent">,
+) {
   const { state } = turn;
   if (state.fetching?.requestId === requestId) state.fetching = null;
   else mark(turn, "paxos.late-recent");
@@ -93,7 +116,12 @@ function learnFetched(turn: Turn, version: number, batch: Uint8Array): boolean {
 }
 
 /** The peer trimmed what this node lacks. */
-export function onRecentRefused(turn: Turn, from: NodeId, requestId: number, body: AnswerOf<"paxos.refused">): void {
+export function onRecentRefused(
+  turn: Turn,
+  from: NodeId,
+  requestId: number,
+  body: AnswerOf<"paxos.refused">,
+): void {
   const { state } = turn;
   if (state.fetching?.requestId !== requestId) return;
   state.fetching = null;
@@ -104,7 +132,12 @@ export function onRecentRefused(turn: Turn, from: NodeId, requestId: number, bod
 export function lookBehind(turn: Turn, peer: NodeId, first: number): boolean {
   const { state } = turn;
   if (state.last + 1 >= first) return false;
-  if (state.mustSync === null) mark(turn, "paxos.must-sync", `last ${state.last}, ${peer} has first ${first}: not recoverable`);
+  if (state.mustSync === null)
+    mark(
+      turn,
+      "paxos.must-sync",
+      `last ${state.last}, ${peer} has first ${first}: not recoverable`,
+    );
   state.mustSync = peer;
   return true;
 }
@@ -115,6 +148,10 @@ export function compareHistory(turn: Turn, peer: NodeId, version: number, hash: 
   if (version > state.last || version < state.first) return true;
   const own = heldHash(state, snap, version);
   if (own === null || equalBytes(own, hash)) return true;
-  halt(turn, "PAXOS_FORK", `version ${version} is ${own.toHex().slice(0, 16)} here and ${hash.toHex().slice(0, 16)} at ${peer}`);
+  halt(
+    turn,
+    "PAXOS_FORK",
+    `version ${version} is ${own.toHex().slice(0, 16)} here and ${hash.toHex().slice(0, 16)} at ${peer}`,
+  );
   return false;
 }

@@ -46,16 +46,25 @@ export function renew(turn: Turn) {
   const { leaseMs, renewMs } = state.config.timing;
   if (leasesHold(state, upMs)) leading.lastHeldMs = upMs;
   if (upMs - leading.lastHeldMs > LEASES_MISSED_MAX * leaseMs) {
-    mark(turn, "paxos.minority", `no majority held a lease for ${LEASES_MISSED_MAX * leaseMs} ms: stands down`);
+    mark(
+      turn,
+      "paxos.minority",
+      `no majority held a lease for ${LEASES_MISSED_MAX * leaseMs} ms: stands down`,
+    );
     return fall(turn);
   }
   const [oldest] = state.writing.values();
-  if (oldest !== undefined && upMs - oldest.sinceMs > HUNG_MS && canOthersLead(state, leading, upMs)) {
+  if (
+    oldest !== undefined &&
+    upMs - oldest.sinceMs > HUNG_MS &&
+    canOthersLead(state, leading, upMs)
+  ) {
     demote(turn, `its disk has not stored anything for ${HUNG_MS / 1_000} s`); // a lease needs no disk, and would keep the others from leading
     return fall(turn);
   }
   beginAgain(turn, leading);
-  for (const [requestId, sentMs] of leading.leases) if (upMs - sentMs > leaseMs) leading.leases.delete(requestId);
+  for (const [requestId, sentMs] of leading.leases)
+    if (upMs - sentMs > leaseMs) leading.leases.delete(requestId);
   state.lease = { ballot: leading.ballot, leader: state.config.self, untilMs: upMs + leaseMs };
   leading.told = state.last;
   leading.bystandersTold = state.last;
@@ -66,14 +75,22 @@ export function renew(turn: Turn) {
 
 /** A majority without this member is heard. */
 function canOthersLead(state: PaxosState, leading: Leading, upMs: number): boolean {
-  return othersOf(state).filter((member) => leaseHolds(leading, member, upMs)).length >= majorityOf(state.map);
+  return (
+    othersOf(state).filter((member) => leaseHolds(leading, member, upMs)).length >=
+    majorityOf(state.map)
+  );
 }
 
 function sendLease(turn: Turn, leading: Leading, to: NodeId): number {
   const { state, upMs } = turn;
   const { leaseMs } = state.config.timing;
   const { ballot } = leading;
-  const told = { reached: state.last, hash: state.lastHash, first: state.first, commitP99Us: commitP99Us(leading, upMs) };
+  const told = {
+    reached: state.last,
+    hash: state.lastHash,
+    first: state.first,
+    commitP99Us: commitP99Us(leading, upMs),
+  };
   return send(turn, to, { kind: "paxos.lease", ...scopeOf(state), ballot, leaseMs, ...told });
 }
 
@@ -81,22 +98,45 @@ export function onLease(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
   const { state, upMs } = turn;
   const { ballot } = body;
   see(state, ballot);
-  if (state.phase === "syncing" || memberOf(state.map, from) === null) return refuse(turn, id, "stranger", `no lease for ${from} here`);
+  if (state.phase === "syncing" || memberOf(state.map, from) === null)
+    return refuse(turn, id, "stranger", `no lease for ${from} here`);
   if (state.isInDoubt) return refuse(turn, id, "busy", "no lease before the disk was read again");
-  if (compareBallots(ballot, state.promised) < 0) return refuse(turn, id, "promised", `${ballotText(state.promised)} is promised, ${from} leads under less`);
-  if (state.lease !== null && compareBallots(ballot, state.lease.ballot) < 0 && leaseRuns(state, upMs))
+  if (compareBallots(ballot, state.promised) < 0)
+    return refuse(
+      turn,
+      id,
+      "promised",
+      `${ballotText(state.promised)} is promised, ${from} leads under less`,
+    );
+  if (
+    state.lease !== null &&
+    compareBallots(ballot, state.lease.ballot) < 0 &&
+    leaseRuns(state, upMs)
+  )
     return refuse(turn, id, "leased", `a lease of ${state.lease.leader} runs`);
   if (!compareHistory(turn, from, body.reached, body.hash)) return;
   follow(turn, from, body);
   // trimming goes by it: what is merely known to be chosen may be gone with this process
-  answer(turn, id, { kind: "paxos.lease-ack", ...scopeOf(state), ballot, first: state.first, last: state.applied });
+  answer(turn, id, {
+    kind: "paxos.lease-ack",
+    ...scopeOf(state),
+    ballot,
+    first: state.first,
+    last: state.applied,
+  });
 }
 
-function follow(turn: Turn, from: NodeId, { ballot, leaseMs, reached, first, epoch }: RequestOf<"paxos.lease">): void {
+function follow(
+  turn: Turn,
+  from: NodeId,
+  { ballot, leaseMs, reached, first, epoch }: RequestOf<"paxos.lease">,
+): void {
   const { state, upMs } = turn;
-  if (state.leading !== null || state.phase === "collecting" || state.phase === "electing") fall(turn);
+  if (state.leading !== null || state.phase === "collecting" || state.phase === "electing")
+    fall(turn);
   if (!sameBallot(state.leaderBallot, ballot)) unask(state);
-  if (state.phase === "looking") mark(turn, "paxos.follows", `follows ${from} under ballot ${ballotText(ballot)}`);
+  if (state.phase === "looking")
+    mark(turn, "paxos.follows", `follows ${from} under ballot ${ballotText(ballot)}`);
   state.lease = { ballot, leader: from, untilMs: upMs + leaseMs }; // without a vote too: the leader may know already that this disk has one
   state.leader = from;
   state.leaderBallot = ballot;
@@ -107,39 +147,72 @@ function follow(turn: Turn, from: NodeId, { ballot, leaseMs, reached, first, epo
     state.epoch = epoch;
     writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   }
-  arm(turn, ELECT_TIMER, mutant("paxos.self-vote-in-lease") ? leaseMs / 3 : leaseMs, state.config.timing.electMs);
+  arm(
+    turn,
+    ELECT_TIMER,
+    mutant("paxos.self-vote-in-lease") ? leaseMs / 3 : leaseMs,
+    state.config.timing.electMs,
+  );
   if (!lookBehind(turn, from, first)) {
     state.mustSync = null;
     commitUpTo(turn, from, ballot, reached);
   }
 }
 
-export function onLeaseAck(turn: Turn, from: NodeId, requestId: number, body: AnswerOf<"paxos.lease-ack">) {
+export function onLeaseAck(
+  turn: Turn,
+  from: NodeId,
+  requestId: number,
+  body: AnswerOf<"paxos.lease-ack">,
+) {
   const { state, upMs } = turn;
   const { leading } = state;
   const sentMs = leading?.leases.get(requestId);
   const map = mapOf(state, from);
   const member = memberOf(map, from);
-  if (leading === null || sentMs === undefined || member === null || !sameBallot(leading.ballot, body.ballot)) return mark(turn, "paxos.late-lease-ack");
+  if (
+    leading === null ||
+    sentMs === undefined ||
+    member === null ||
+    !sameBallot(leading.ballot, body.ballot)
+  )
+    return mark(turn, "paxos.late-lease-ack");
   leading.leases.delete(requestId);
   leading.reached.set(member.number, Math.max(body.last, leading.reached.get(member.number) ?? 0));
-  if (!birthCounts(map, member.number, body.birth)) return mark(turn, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
+  if (!birthCounts(map, member.number, body.birth))
+    return mark(turn, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
   leading.heardAtVersion.set(member.number, state.last);
   const { leaseMs } = state.config.timing;
-  const untilMs = mutant("paxos.lease-too-long") ? upMs + 2 * leaseMs : sentMs + leaseMs * (1 - CLOCK_MARGIN);
-  leading.heldUntilMs.set(member.number, Math.max(untilMs, leading.heldUntilMs.get(member.number) ?? 0));
+  const untilMs = mutant("paxos.lease-too-long")
+    ? upMs + 2 * leaseMs
+    : sentMs + leaseMs * (1 - CLOCK_MARGIN);
+  leading.heldUntilMs.set(
+    member.number,
+    Math.max(untilMs, leading.heldUntilMs.get(member.number) ?? 0),
+  );
 }
 
 /** COMMIT: only from the ballot that this member goes by. */
-export function onCommit(turn: Turn, id: number, from: NodeId, { ballot, reached }: RequestOf<"paxos.commit">) {
+export function onCommit(
+  turn: Turn,
+  id: number,
+  from: NodeId,
+  { ballot, reached }: RequestOf<"paxos.commit">,
+) {
   const { state } = turn;
   answer(turn, id, { kind: "paxos.noted" });
-  if (state.phase === "syncing" || state.leading !== null || compareBallots(ballot, state.promised) < 0) return mark(turn, "paxos.late-commit");
+  if (
+    state.phase === "syncing" ||
+    state.leading !== null ||
+    compareBallots(ballot, state.promised) < 0
+  )
+    return mark(turn, "paxos.late-commit");
   commitUpTo(turn, from, ballot, reached);
 }
 
 /** A peer is seen to be further: its versions are taken up, unless this member leads. */
 export function takeUp(turn: Turn, peer: NodeId, first: number, last: number): void {
   const { state } = turn;
-  if (state.leading === null && !lookBehind(turn, peer, first) && last > state.last) fetchFrom(turn, peer);
+  if (state.leading === null && !lookBehind(turn, peer, first) && last > state.last)
+    fetchFrom(turn, peer);
 }

@@ -33,7 +33,14 @@ import { choose as chooseFound, onCollectTimer, onLast, onPromiseStored } from "
 import { join, onAck, onElect, onElectRefused, onElectTimer, onVictory } from "./elector.ts";
 import { checkFormats } from "./formats.ts";
 import { APPLY_TIMER, apply, applySoon, onApplied, onApplyTimer } from "./history.ts";
-import { FETCH_TIMER, fetchOn, onFetchTimer, onRecent, onRecentRefused, onRecentReq } from "./learner.ts";
+import {
+  FETCH_TIMER,
+  fetchOn,
+  onFetchTimer,
+  onRecent,
+  onRecentRefused,
+  onRecentReq,
+} from "./learner.ts";
 import { onCommit, onLease, onLeaseAck, renew, takeUp } from "./lease.ts";
 import { announce, askAnew, isOfEarlierRun, keepRegressed, onOwn, onReturn } from "./peers.ts";
 import {
@@ -55,8 +62,30 @@ import { load, loadVotes } from "./records.ts";
 import { knownOf } from "./remembered.ts";
 import type { Service } from "./services.ts";
 import { serviceOf } from "./services.ts";
-import { COLLECT_TIMER, demote, ELECT_TIMER, fall, lookLater, probe, quietMs, RENEW_TIMER, see } from "./standing.ts";
-import { enter, isSettled, leaseHolds, leasesHold, moveAhead, othersOf, type PaxosEffect, type PaxosState, refuse, scopeOf, type Turn } from "./state.ts";
+import {
+  COLLECT_TIMER,
+  demote,
+  ELECT_TIMER,
+  fall,
+  lookLater,
+  probe,
+  quietMs,
+  RENEW_TIMER,
+  see,
+} from "./standing.ts";
+import {
+  enter,
+  isSettled,
+  leaseHolds,
+  leasesHold,
+  moveAhead,
+  othersOf,
+  type PaxosEffect,
+  type PaxosState,
+  refuse,
+  scopeOf,
+  type Turn,
+} from "./state.ts";
 import { trimInFlight } from "./trim.ts";
 import { waitingLayer } from "./view.ts";
 
@@ -64,9 +93,15 @@ const SPACE_TIMER = "space";
 const SPACE_MS = 500;
 
 /** Whether a request is one for the replica: of Paxos itself, or of a service. */
-export const isPaxosRequest = (services: readonly Service[], body: Request): boolean => body.kind.startsWith("paxos.") || serviceOf(services, body) !== null;
+export const isPaxosRequest = (services: readonly Service[], body: Request): boolean =>
+  body.kind.startsWith("paxos.") || serviceOf(services, body) !== null;
 
-export function stepPaxos(state: PaxosState, services: readonly Service[], event: Event<Request, Answer>, snap: Snapshot): readonly PaxosEffect[] {
+export function stepPaxos(
+  state: PaxosState,
+  services: readonly Service[],
+  event: Event<Request, Answer>,
+  snap: Snapshot,
+): readonly PaxosEffect[] {
   const turn: Turn = { state, services, snap, timeMs: event.timeMs, upMs: event.upMs, out: [] };
   take(turn, event);
   if (!isAmongMany(event, services)) goOn(turn);
@@ -78,7 +113,8 @@ const isAmongMany = (event: Event<Request, Answer>, services: readonly Service[]
   event.kind === "request" && event.more === true && serviceOf(services, event.body) !== null;
 
 function take(turn: Turn, event: Event<Request, Answer>) {
-  if (event.kind === "request" || event.kind === "message") turn.state.unansweredMs.delete(event.from);
+  if (event.kind === "request" || event.kind === "message")
+    turn.state.unansweredMs.delete(event.from);
   switch (event.kind) {
     case "start":
       return onStart(turn);
@@ -111,7 +147,8 @@ function goOn(turn: Turn): void {
   if (state.collecting !== null) chooseFound(turn, state.collecting);
   pump(turn);
   const from = turn.out.length;
-  if (state.phase === "following" && state.leader !== null && state.queue.length > 0) forward(turn, state.leader);
+  if (state.phase === "following" && state.leader !== null && state.queue.length > 0)
+    forward(turn, state.leader);
   pumpReads(turn);
   moveAhead(turn, from);
   tell(turn);
@@ -127,7 +164,11 @@ function onStart(turn: Turn) {
   state.quietUntilMs = upMs + quietMs(state);
   if (snap.get("local", localKeys.synchronizing()) !== undefined) return enter(turn, "syncing");
   checkFormats(turn.services, snap);
-  mark(turn, "paxos.starts", `versions ${state.first} to ${state.last}, ${state.accepted.size} accepted above`);
+  mark(
+    turn,
+    "paxos.starts",
+    `versions ${state.first} to ${state.last}, ${state.accepted.size} accepted above`,
+  );
   announce(turn, true); // ahead of all else that is asked: answers to what a peer asked before it are an earlier run's
   probe(turn);
   lookLater(turn);
@@ -137,17 +178,29 @@ function onStart(turn: Turn) {
 const LEAP_MAX = 2 ** 32;
 
 function leaps({ state }: Turn, body: Request | Answer): boolean {
-  const { round } = "ballot" in body ? body.ballot : "promised" in body ? body.promised : { round: 0 };
-  return ("epoch" in body ? body.epoch : 0) > state.epoch + LEAP_MAX || round > state.seen.round + LEAP_MAX;
+  const { round } =
+    "ballot" in body ? body.ballot : "promised" in body ? body.promised : { round: 0 };
+  return (
+    ("epoch" in body ? body.epoch : 0) > state.epoch + LEAP_MAX ||
+    round > state.seen.round + LEAP_MAX
+  );
 }
 
 function onRequest(turn: Turn, { id, from, body, patienceMs }: RequestEvent) {
   const { state } = turn;
   if ("cluster" in body) {
-    if (leaps(turn, body)) return refuse(turn, id, "epoch", `${from} is at a round or epoch that no elections lead to`);
+    if (leaps(turn, body))
+      return refuse(turn, id, "epoch", `${from} is at a round or epoch that no elections lead to`);
     if (!equalBytes(body.cluster, state.config.cluster)) {
       mark(turn, "paxos.foreign", `${from} is of another cluster`);
-      return answer(turn, id, refused("NOT_ALLOWED", `${state.config.self}: a message of cluster ${body.cluster.toHex()}`));
+      return answer(
+        turn,
+        id,
+        refused(
+          "NOT_ALLOWED",
+          `${state.config.self}: a message of cluster ${body.cluster.toHex()}`,
+        ),
+      );
     }
   }
   switch (body.kind) {
@@ -190,14 +243,33 @@ function probeReply({ state, snap }: Turn): AnswerOf<"paxos.probe-reply"> {
   const hash = hashAt(replicatedOf(snap), last) ?? ZERO_HASH;
   const quorum = leading === null ? [] : [...leading.heldUntilMs.keys()].sort((a, b) => a - b);
   const synchronizing = phase === "syncing";
-  return { kind: "paxos.probe-reply", ...scopeOf(state), first, last, hash, floor: 0, synchronizing, promised, quorum, leader: leader ?? "" };
+  return {
+    kind: "paxos.probe-reply",
+    ...scopeOf(state),
+    first,
+    last,
+    hash,
+    floor: 0,
+    synchronizing,
+    promised,
+    quorum,
+    leader: leader ?? "",
+  };
 }
 
 function onMessage(turn: Turn, from: NodeId, requestId: number, body: Answer) {
   const { state } = turn;
-  if (state.phase === "syncing" || ("cluster" in body && (!equalBytes(body.cluster, state.config.cluster) || leaps(turn, body))))
+  if (
+    state.phase === "syncing" ||
+    ("cluster" in body && (!equalBytes(body.cluster, state.config.cluster) || leaps(turn, body)))
+  )
     return mark(turn, "paxos.unheard");
-  if (isOfEarlierRun(state, from, requestId)) return mark(turn, "paxos.earlier-run", `${body.kind} of ${from} answers what its earlier run was asked`);
+  if (isOfEarlierRun(state, from, requestId))
+    return mark(
+      turn,
+      "paxos.earlier-run",
+      `${body.kind} of ${from} answers what its earlier run was asked`,
+    );
   switch (body.kind) {
     case "paxos.probe-reply":
       see(state, body.promised);
@@ -232,7 +304,12 @@ function onMessage(turn: Turn, from: NodeId, requestId: number, body: Answer) {
 }
 
 /** One answer to everything that was refused: each part takes what concerns it. */
-function onRefused(turn: Turn, from: NodeId, requestId: number, body: AnswerOf<"paxos.refused">): void {
+function onRefused(
+  turn: Turn,
+  from: NodeId,
+  requestId: number,
+  body: AnswerOf<"paxos.refused">,
+): void {
   onCallRefused(turn, from, requestId);
   onRecentRefused(turn, from, requestId, body);
   onBeginRefused(turn, from, body);
@@ -265,7 +342,8 @@ function onStored(turn: Turn, ticket: number): void {
   const purpose = state.writing.get(ticket)?.purpose;
   state.writing.delete(ticket);
   if (purpose === undefined) return;
-  if (purpose.kind !== "apply" && compareBallots(purpose.ballot, state.storedPromise) > 0) state.storedPromise = purpose.ballot;
+  if (purpose.kind !== "apply" && compareBallots(purpose.ballot, state.storedPromise) > 0)
+    state.storedPromise = purpose.ballot;
   if (purpose.kind === "apply") {
     onApplied(turn, purpose.upTo);
     fetchOn(turn);
@@ -286,7 +364,8 @@ function onFull(turn: Turn, ticket: number): void {
   arm(turn, SPACE_TIMER, SPACE_MS);
   if (purpose?.kind === "apply") onStoreFull(turn, purpose.upTo);
   else onVotesFull(turn);
-  if (purpose?.kind === "accept" && purpose.asked !== null) refuse(turn, purpose.asked, "busy", `no room for version ${purpose.version}`);
+  if (purpose?.kind === "accept" && purpose.asked !== null)
+    refuse(turn, purpose.asked, "busy", `no room for version ${purpose.version}`);
   readAgain(turn);
 }
 
@@ -302,8 +381,10 @@ function onStoreFull(turn: Turn, upTo: number): void {
   const { leading, refusedUpTo } = state;
   if (leading === null) return;
   const { ballot, reached } = leading;
-  const votes = ({ number, birth }: Member): boolean => sameBallot(knownOf(state.memory, number, birth), ballot);
-  const hasRoom = (member: Member): boolean => leaseHolds(leading, member, upMs) && (reached.get(member.number) ?? 0) >= refusedUpTo;
+  const votes = ({ number, birth }: Member): boolean =>
+    sameBallot(knownOf(state.memory, number, birth), ballot);
+  const hasRoom = (member: Member): boolean =>
+    leaseHolds(leading, member, upMs) && (reached.get(member.number) ?? 0) >= refusedUpTo;
   if (!othersOf(state).some((member) => hasRoom(member) && votes(member))) return;
   state.refusedUpTo = state.last + 1; // elected nevertheless, it waits for more
   fall(turn);
@@ -334,7 +415,8 @@ function readAgain(turn: Turn): void {
 
 function onLost(turn: Turn, peer: NodeId): void {
   const { state } = turn;
-  if (state.unansweredMs.has(peer) || peer === state.leader) state.unansweredMs.set(peer, Number.NEGATIVE_INFINITY);
+  if (state.unansweredMs.has(peer) || peer === state.leader)
+    state.unansweredMs.set(peer, Number.NEGATIVE_INFINITY);
   onLinkLost(turn, peer);
   if (state.fetching?.peer === peer) state.fetching = null;
 }
@@ -392,7 +474,12 @@ export function setFollowed(state: PaxosState, isFollowed: boolean): void {
 }
 
 /** `sync/synchronizing` is on disk, or about to be: from here on this node does not vote, lead or serve. */
-export function beginSync(state: PaxosState, services: readonly Service[], { timeMs, upMs }: Clocks, snap: Snapshot): readonly PaxosEffect[] {
+export function beginSync(
+  state: PaxosState,
+  services: readonly Service[],
+  { timeMs, upMs }: Clocks,
+  snap: Snapshot,
+): readonly PaxosEffect[] {
   const turn: Turn = { state, services, snap, timeMs, upMs, out: [] };
   fall(turn);
   enter(turn, "syncing");
@@ -401,7 +488,12 @@ export function beginSync(state: PaxosState, services: readonly Service[], { tim
 }
 
 /** The flag is off: everything is read anew, and a leader is looked for. */
-export function endSync(state: PaxosState, services: readonly Service[], { timeMs, upMs }: Clocks, snap: Snapshot): readonly PaxosEffect[] {
+export function endSync(
+  state: PaxosState,
+  services: readonly Service[],
+  { timeMs, upMs }: Clocks,
+  snap: Snapshot,
+): readonly PaxosEffect[] {
   const turn: Turn = { state, services, snap, timeMs, upMs, out: [] };
   const { epoch, promised } = state;
   checkFormats(services, snap);

@@ -15,7 +15,18 @@ import { memberOf } from "./cluster-map.ts";
 import { decodedEntry } from "./records.ts";
 import { knownOf } from "./remembered.ts";
 import { fall } from "./standing.ts";
-import { canVote, newestMap, othersOf, type PaxosState, refuse, scopeOf, selfOf, send, type Turn, writeVote } from "./state.ts";
+import {
+  canVote,
+  newestMap,
+  othersOf,
+  type PaxosState,
+  refuse,
+  scopeOf,
+  selfOf,
+  send,
+  type Turn,
+  writeVote,
+} from "./state.ts";
 
 /** The newest version that this disk holds, accepted or chosen. */
 export const topOf = ({ last, accepted }: PaxosState): number => Math.max(last, ...accepted.keys());
@@ -34,16 +45,25 @@ function announceTo(turn: Turn, to: NodeId, isAnew: boolean): void {
 /** A member that was away when this process began, or whose answer was lost, is asked when it shows itself: before anybody may be elected with it. */
 export function askAnew(turn: Turn, from: NodeId): void {
   const { state, upMs } = turn;
-  if (upMs - (state.remindedMs.get(from) ?? Number.NEGATIVE_INFINITY) < state.config.timing.renewMs) return;
-  if (state.phase !== "syncing" && othersOf(state).some(({ id }) => id === from)) announceTo(turn, from, false);
+  if (upMs - (state.remindedMs.get(from) ?? Number.NEGATIVE_INFINITY) < state.config.timing.renewMs)
+    return;
+  if (state.phase !== "syncing" && othersOf(state).some(({ id }) => id === from))
+    announceTo(turn, from, false);
 }
 
-export function onReturn(turn: Turn, id: number, from: NodeId, { birth, isAnew }: RequestOf<"paxos.return">) {
+export function onReturn(
+  turn: Turn,
+  id: number,
+  from: NodeId,
+  { birth, isAnew }: RequestOf<"paxos.return">,
+) {
   const { state } = turn;
   const member = memberOf(newestMap(state), from);
   if (member === null) return refuse(turn, id, "stranger", `${from} is no member`);
   if (isAnew) endEarlierRun(state, from, member.number);
-  const own = [...state.accepted.values()].filter(({ ballot }) => ballot.member === member.number).sort((a, b) => a.version - b.version);
+  const own = [...state.accepted.values()]
+    .filter(({ ballot }) => ballot.member === member.number)
+    .sort((a, b) => a.version - b.version);
   const { round, member: by, version } = knownOf(state.memory, member.number, birth);
   answer(turn, id, {
     kind: "paxos.own",
@@ -51,36 +71,67 @@ export function onReturn(turn: Turn, id: number, from: NodeId, { birth, isAnew }
     known: { round, member: by },
     version,
     // who led may hold more than one answer carries; an old copy lacks the newest
-    entries: own.slice(-ACCEPTED_COUNT_MAX).map((entry) => ({ version: entry.version, ballot: entry.ballot, batch: entry.batch })),
+    entries: own
+      .slice(-ACCEPTED_COUNT_MAX)
+      .map((entry) => ({ version: entry.version, ballot: entry.ballot, batch: entry.batch })),
   });
 }
 
 /** Neither promises nor accepts of it count that were not counted yet. */
-function endEarlierRun({ askedBefore, lastRequestId, collecting, leading }: PaxosState, from: NodeId, number: number): void {
+function endEarlierRun(
+  { askedBefore, lastRequestId, collecting, leading }: PaxosState,
+  from: NodeId,
+  number: number,
+): void {
   askedBefore.set(from, lastRequestId);
   collecting?.lasts.delete(number);
   for (const births of leading?.accepts.values() ?? []) births.delete(number);
 }
 
 /** Whether an answer is to something that its sender's earlier run was asked. */
-export const isOfEarlierRun = ({ askedBefore }: PaxosState, from: NodeId, requestId: number): boolean => requestId <= (askedBefore.get(from) ?? -1);
+export const isOfEarlierRun = (
+  { askedBefore }: PaxosState,
+  from: NodeId,
+  requestId: number,
+): boolean => requestId <= (askedBefore.get(from) ?? -1);
 
 /** Entries begun under this member's own ballots: as good as its own vote, which only its disk could know. */
-export function onOwn(turn: Turn, from: NodeId, { known: remembered, version: newest, entries }: AnswerOf<"paxos.own">) {
+export function onOwn(
+  turn: Turn,
+  from: NodeId,
+  { known: remembered, version: newest, entries }: AnswerOf<"paxos.own">,
+) {
   const { state } = turn;
-  if (state.isInDoubt) return mark(turn, "paxos.own-early", `what ${from} remembers may be on its way to this disk: it is asked again`);
+  if (state.isInDoubt)
+    return mark(
+      turn,
+      "paxos.own-early",
+      `what ${from} remembers may be on its way to this disk: it is asked again`,
+    );
   state.remindedMs.set(from, Number.POSITIVE_INFINITY);
   // held against what is here now: what this run acked meanwhile is remembered too
-  if (compareBallots(state.promised, remembered) < 0 || topOf(state) < newest) regress(turn, from, `${newest} under ${ballotText(remembered)}`);
+  if (compareBallots(state.promised, remembered) < 0 || topOf(state) < newest)
+    regress(turn, from, `${newest} under ${ballotText(remembered)}`);
   const self = selfOf(state);
   if (self === null || !canVote(state)) return;
   for (const { version, ballot, batch } of [...entries].sort((a, b) => a.version - b.version)) {
     const known = state.accepted.get(version);
     const isNewer = known === undefined || compareBallots(ballot, known.ballot) > 0;
-    if (version <= state.last || ballot.member !== self.number || compareBallots(ballot, state.promised) < 0 || !isNewer) continue;
+    if (
+      version <= state.last ||
+      ballot.member !== self.number ||
+      compareBallots(ballot, state.promised) < 0 ||
+      !isNewer
+    )
+      continue;
     const entry = decodedEntry(version, ballot, batch);
-    if (entry === null) return mark(turn, "paxos.bad-batch", `version ${version} of ${from} does not decode`);
-    mark(turn, "paxos.takes-back", `version ${version} under ballot ${ballotText(ballot)}, from ${from}`);
+    if (entry === null)
+      return mark(turn, "paxos.bad-batch", `version ${version} of ${from} does not decode`);
+    mark(
+      turn,
+      "paxos.takes-back",
+      `version ${version} under ballot ${ballotText(ballot)}, from ${from}`,
+    );
     accept(turn, entry, null);
   }
 }
@@ -89,7 +140,11 @@ export function onOwn(turn: Turn, from: NodeId, { known: remembered, version: ne
 function regress(turn: Turn, from: NodeId, what: string): void {
   const { state } = turn;
   if (state.isRegressed) return;
-  mark(turn, "paxos.old-copy", `${from} remembers ${what}, here it is ${topOf(state)} under ${ballotText(state.promised)}: votes no more`);
+  mark(
+    turn,
+    "paxos.old-copy",
+    `${from} remembers ${what}, here it is ${topOf(state)} under ${ballotText(state.promised)}: votes no more`,
+  );
   state.isRegressed = true;
   state.isToldRegressed = true;
   fall(turn); // ahead of the write: its timer must not be lost with that
@@ -100,5 +155,7 @@ function regress(turn: Turn, from: NodeId, what: string): void {
 export function keepRegressed(turn: Turn): void {
   const { state, snap } = turn;
   if (!state.isToldRegressed || snap.get("accepts", acceptsKeys.regressed()) !== undefined) return;
-  writeVote(turn, { kind: "vote", ballot: state.promised }, [{ op: "put", key: acceptsKeys.regressed(), value: new Uint8Array(1) }]);
+  writeVote(turn, { kind: "vote", ballot: state.promised }, [
+    { op: "put", key: acceptsKeys.regressed(), value: new Uint8Array(1) },
+  ]);
 }

@@ -15,7 +15,15 @@ import { accept } from "./acceptor.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { askAllAfterMs, BYSTANDER_MS, involveAll } from "./bystanders.ts";
 import { awaitVersion, holdBack, respond, setQueue, sweepLater } from "./clients.ts";
-import { birthCounts, type ClusterMap, type Member, majorityOf, mapIn, memberOf, putMap } from "./cluster-map.ts";
+import {
+  birthCounts,
+  type ClusterMap,
+  type Member,
+  majorityOf,
+  mapIn,
+  memberOf,
+  putMap,
+} from "./cluster-map.ts";
 import { hasLagRoomForClients, learn } from "./history.ts";
 import { entryOf } from "./records.ts";
 import { remember } from "./remembered.ts";
@@ -95,18 +103,36 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
   state.leading = leading;
   state.leader = state.config.self;
   state.mustSync = null; // what was missing came from another member
-  mark(turn, "paxos.leads", `leads epoch ${state.epoch} under ballot ${ballotText(ballot)}: ${found.length} found above ${state.last}`);
+  mark(
+    turn,
+    "paxos.leads",
+    `leads epoch ${state.epoch} under ballot ${ballotText(ballot)}: ${found.length} found above ${state.last}`,
+  );
   for (const entry of found) begin(turn, leading, { ...entry, ballot, stored: false });
-  const genesis = newestMap(state).version === 0 ? [putMap({ ...state.map, version: leading.ownVersion })] : [];
+  const genesis =
+    newestMap(state).version === 0 ? [putMap({ ...state.map, version: leading.ownVersion })] : [];
   propose(turn, leading, genesis, []);
 }
 
 /** One more version: to those whose votes are waited for, and to the own disk. */
-function propose(turn: Turn, leading: Leading, operations: readonly Op[], outcomes: readonly Outcome[]): void {
+function propose(
+  turn: Turn,
+  leading: Leading,
+  operations: readonly Op[],
+  outcomes: readonly Outcome[],
+): void {
   const { state } = turn;
   const version = leading.newest + 1;
-  const prev = version === 1 ? null : version === state.last + 1 ? state.lastHash : (state.accepted.get(version - 1)?.hash ?? null);
-  const batch: Op[] = [...operations, { op: "put", key: replicatedKeys.proposer(), value: leading.name }];
+  const prev =
+    version === 1
+      ? null
+      : version === state.last + 1
+        ? state.lastHash
+        : (state.accepted.get(version - 1)?.hash ?? null);
+  const batch: Op[] = [
+    ...operations,
+    { op: "put", key: replicatedKeys.proposer(), value: leading.name },
+  ];
   const entry = entryOf(version, leading.ballot, encodeBatch(batch, prev), { batch, prev });
   awaitVersion(turn, entry, outcomes);
   begin(turn, leading, entry);
@@ -132,7 +158,9 @@ function sendBegins(turn: Turn, leading: Leading, entry: Entry): void {
   leading.sentAtMs.set(entry.version, upMs);
   leading.told = state.last;
   const from = out.length;
-  for (const { id } of state.map.members) if (id !== state.config.self && !leading.bystanders.has(id) && !leading.away.has(id)) sendBegin(turn, id, entry);
+  for (const { id } of state.map.members)
+    if (id !== state.config.self && !leading.bystanders.has(id) && !leading.away.has(id))
+      sendBegin(turn, id, entry);
   if (leading.bystanders.size > 0) {
     leading.passedBy = entry.version;
     passBy(turn, leading);
@@ -143,7 +171,16 @@ function sendBegins(turn: Turn, leading: Leading, entry: Entry): void {
 function sendBegin(turn: Turn, to: NodeId, { ballot, version, batch }: Entry): void {
   const { state } = turn;
   const { cluster, epoch, birth } = scopeOf(state);
-  send(turn, to, { kind: "paxos.begin", cluster, epoch, birth, ballot, version, batch, reached: state.last });
+  send(turn, to, {
+    kind: "paxos.begin",
+    cluster,
+    epoch,
+    birth,
+    ballot,
+    version,
+    batch,
+    reached: state.last,
+  });
 }
 
 /** What was not accepted by somebody since the last renewal is sent once more: the message or its answer was lost. */
@@ -156,10 +193,15 @@ export function beginAgain(turn: Turn, leading: Leading): void {
 /** What is in flight for so long goes to those of these members that did not accept it. */
 function beginFor(turn: Turn, leading: Leading, members: readonly Member[], sinceMs: number): void {
   const { state, upMs } = turn;
-  for (let version = state.last + 1; version <= Math.min(leading.newest, state.last + AHEAD_COUNT_MAX); version++) {
+  for (
+    let version = state.last + 1;
+    version <= Math.min(leading.newest, state.last + AHEAD_COUNT_MAX);
+    version++
+  ) {
     const entry = state.accepted.get(version);
     if (entry === undefined || upMs - (leading.sentAtMs.get(version) ?? upMs) < sinceMs) continue;
-    for (const { id, number } of members) if (leading.accepts.get(version)?.has(number) !== true) sendBegin(turn, id, entry);
+    for (const { id, number } of members)
+      if (leading.accepts.get(version)?.has(number) !== true) sendBegin(turn, id, entry);
   }
 }
 
@@ -184,14 +226,18 @@ export function onBystanderTimer(turn: Turn): void {
   const { leading } = state;
   if (leading === null) return;
   leading.isPassingBy = false;
-  if (leading.passedBy > state.last && upMs - (leading.sentAtMs.get(state.last + 1) ?? upMs) >= askAllAfterMs(state)) {
+  if (
+    leading.passedBy > state.last &&
+    upMs - (leading.sentAtMs.get(state.last + 1) ?? upMs) >= askAllAfterMs(state)
+  ) {
     involveAll(leading);
     leading.passedBy = 0;
     const present = othersOf(state).filter(({ id }) => !leading.away.has(id));
     beginFor(turn, leading, present, 0);
   } else if (leading.bystandersTold < state.last) {
     leading.bystandersTold = state.last;
-    for (const { id } of othersOf(state)) if (leading.bystanders.has(id)) sendCommit(turn, leading, id);
+    for (const { id } of othersOf(state))
+      if (leading.bystanders.has(id)) sendCommit(turn, leading, id);
   }
   if (leading.passedBy > state.last) passBy(turn, leading);
 }
@@ -217,7 +263,8 @@ export function pump(turn: Turn): void {
   if (trim !== null) proposeTrim(turn, leading, trim);
 }
 
-const hasTrimRoom = ({ last }: PaxosState, leading: Leading): boolean => leading.newest - last < IN_FLIGHT_MAX && leading.maps.length === 0;
+const hasTrimRoom = ({ last }: PaxosState, leading: Leading): boolean =>
+  leading.newest - last < IN_FLIGHT_MAX && leading.maps.length === 0;
 
 /** A person wants a trim now: what may go goes by a proposal, whose outcome is the answer; what may not is told with its reason. */
 export function onTrim(turn: Turn, id: number) {
@@ -230,7 +277,14 @@ export function onTrim(turn: Turn, id: number) {
   }
   const hasRoom = hasTrimRoom(state, leading);
   const ops = hasRoom ? dueTrim(turn, true) : null;
-  if (ops === null) return answer(turn, id, { kind: "paxos.trimmed", ...facts, ...(hasRoom ? {} : { by: "proposals" }), next: facts.first, version: 0 });
+  if (ops === null)
+    return answer(turn, id, {
+      kind: "paxos.trimmed",
+      ...facts,
+      ...(hasRoom ? {} : { by: "proposals" }),
+      next: facts.first,
+      version: 0,
+    });
   const outcome: Outcome = {
     id,
     isForwarded: false,
@@ -247,7 +301,13 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
   const isDrained = leading.newest === state.last;
   const isAlone = isNextAlone(turn);
   if (isAlone && !(isDrained && isSettled(state))) return false; // drain, propose, commit, go on
-  const { operations, outcomes, left } = evaluate(services, state.queue, viewAt(turn, leading.newest), leading.newest + 1, leading.histories);
+  const { operations, outcomes, left } = evaluate(
+    services,
+    state.queue,
+    viewAt(turn, leading.newest),
+    leading.newest + 1,
+    leading.histories,
+  );
   const isLarge = encodedBatchBytes(operations, state.lastHash) > 2 * PROPOSAL_BYTES_MAX;
   if (isLarge && !isDrained) {
     leading.histories.clear(); // what was evaluated is not proposed
@@ -267,11 +327,16 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
  * A change behind which the members that are there would be no majority ends the cluster: nothing could be decided, not even the
  * way back. Who joins is there, for it asked for that; a disk that takes a lost one's place is not.
  */
-function refusalOf({ state, upMs }: Turn, leading: Leading, next: ClusterMap | null): Answer | null {
+function refusalOf(
+  { state, upMs }: Turn,
+  leading: Leading,
+  next: ClusterMap | null,
+): Answer | null {
   if (next === null) return null;
   const isThere = (member: Member): boolean =>
     memberOf(state.map, member.id) === null ||
-    (birthCounts(state.map, member.number, member.birth) && (member.id === state.config.self || leaseHolds(leading, member, upMs)));
+    (birthCounts(state.map, member.number, member.birth) &&
+      (member.id === state.config.self || leaseHolds(leading, member, upMs)));
   const absent = next.members.filter((member) => !isThere(member)).map(({ id }) => id);
   const wanted = majorityOf(next);
   if (next.members.length - absent.length >= wanted) return null;
@@ -285,9 +350,18 @@ function isNextAlone({ state, services }: Turn): boolean {
   return next !== undefined && serviceOf(services, next.body)?.isAlone(next.body) === true;
 }
 
-function proposeTrim(turn: Turn, leading: Leading, ops: readonly Op[], outcomes: readonly Outcome[] = []): void {
+function proposeTrim(
+  turn: Turn,
+  leading: Leading,
+  ops: readonly Op[],
+  outcomes: readonly Outcome[] = [],
+): void {
   leading.trimVersion = leading.newest + 1;
-  mark(turn, "paxos.trim", `trim [${turn.state.first}, ${trimEnd(ops)}) is proposed as version ${leading.trimVersion}`);
+  mark(
+    turn,
+    "paxos.trim",
+    `trim [${turn.state.first}, ${trimEnd(ops)}) is proposed as version ${leading.trimVersion}`,
+  );
   propose(turn, leading, ops, outcomes);
 }
 
@@ -299,14 +373,21 @@ const trimEnd = (ops: readonly Op[]): string => {
 /** Clients' proposals wait for leases: in a minority they are refused surely, and not left in doubt. */
 function mayPropose(turn: Turn, leading: Leading): boolean {
   const { state, upMs } = turn;
-  if (leading.newest - state.last >= IN_FLIGHT_MAX || !hasLagRoomForClients(state) || !leasesHold(state, upMs)) return false;
+  if (
+    leading.newest - state.last >= IN_FLIGHT_MAX ||
+    !hasLagRoomForClients(state) ||
+    !leasesHold(state, upMs)
+  )
+    return false;
   return leading.maps.length === 0 && !mustGather(turn, leading); // a change of members travels alone
 }
 
 function mustGather(turn: Turn, leading: Leading): boolean {
   const { state, upMs } = turn;
-  const leftMs = (leading.sentAtMs.get(leading.newest) ?? Number.NEGATIVE_INFINITY) + GATHER_MS - upMs;
-  if (leading.newest === state.last || state.queueBytes >= GATHER_BYTES || leftMs <= 0) return false;
+  const leftMs =
+    (leading.sentAtMs.get(leading.newest) ?? Number.NEGATIVE_INFINITY) + GATHER_MS - upMs;
+  if (leading.newest === state.last || state.queueBytes >= GATHER_BYTES || leftMs <= 0)
+    return false;
   if (!leading.isGathering) arm(turn, GATHER_TIMER, Math.ceil(leftMs));
   leading.isGathering = true;
   return true;
@@ -320,7 +401,8 @@ export function onAccept(turn: Turn, from: NodeId, body: AnswerOf<"paxos.accept"
   const { state } = turn;
   const { leading } = state;
   const member = memberOf(mapOf(state, from), from);
-  if (leading === null || !sameBallot(leading.ballot, body.ballot) || member === null) return mark(turn, "paxos.late-accept");
+  if (leading === null || !sameBallot(leading.ballot, body.ballot) || member === null)
+    return mark(turn, "paxos.late-accept");
   remember(state.memory, member.number, body.birth, body.ballot, body.version);
   leading.heardAtVersion.set(member.number, state.last);
   const accepts = leading.accepts.get(body.version);
@@ -335,17 +417,26 @@ export function onAccept(turn: Turn, from: NodeId, body: AnswerOf<"paxos.accept"
  */
 export function choose(turn: Turn, leading: Leading): void {
   const { state } = turn;
-  for (let next = state.accepted.get(state.last + 1); next !== undefined && next.version <= leading.newest; next = state.accepted.get(state.last + 1)) {
+  for (
+    let next = state.accepted.get(state.last + 1);
+    next !== undefined && next.version <= leading.newest;
+    next = state.accepted.get(state.last + 1)
+  ) {
     if (!sameBallot(next.ballot, leading.ballot) || !isChosen(turn, leading, next)) return;
     const { version } = next;
     note(turn, leading, version);
     if (!learn(turn, next)) return;
     // whoever is to elect the next leader must know who votes, also where this one is gone at once or was removed
-    if (mapIn(next.ops) !== null) for (const { id } of othersOf(state)) sendCommit(turn, leading, id);
+    if (mapIn(next.ops) !== null)
+      for (const { id } of othersOf(state)) sendCommit(turn, leading, id);
     leading.accepts.delete(version);
     leading.sentAtMs.delete(version);
-    while (leading.maps[0] !== undefined && leading.maps[0].version <= version) leading.maps.shift();
-    const ahead = version + AHEAD_COUNT_MAX <= leading.newest ? state.accepted.get(version + AHEAD_COUNT_MAX) : undefined;
+    while (leading.maps[0] !== undefined && leading.maps[0].version <= version)
+      leading.maps.shift();
+    const ahead =
+      version + AHEAD_COUNT_MAX <= leading.newest
+        ? state.accepted.get(version + AHEAD_COUNT_MAX)
+        : undefined;
     if (ahead !== undefined) sendBegins(turn, leading, ahead);
   }
 }
@@ -353,13 +444,21 @@ export function choose(turn: Turn, leading: Leading): void {
 function isChosen({ state }: Turn, leading: Leading, entry: Entry): boolean {
   const map = mapFor(state, entry.version);
   const self = memberOf(map, state.config.self);
-  let count = entry.stored && self !== null && birthCounts(map, self.number, state.config.birth) ? 1 : 0;
-  for (const [number, birth] of leading.accepts.get(entry.version) ?? []) if (number !== self?.number && birthCounts(map, number, birth)) count++;
-  return count >= (mutant("paxos.minority-commit") ? Math.floor(map.members.length / 2) : majorityOf(map));
+  let count =
+    entry.stored && self !== null && birthCounts(map, self.number, state.config.birth) ? 1 : 0;
+  for (const [number, birth] of leading.accepts.get(entry.version) ?? [])
+    if (number !== self?.number && birthCounts(map, number, birth)) count++;
+  return (
+    count >=
+    (mutant("paxos.minority-commit") ? Math.floor(map.members.length / 2) : majorityOf(map))
+  );
 }
 
 function note({ upMs }: Turn, leading: Leading, version: number): void {
-  leading.took[version % TOOK_COUNT] = { atMs: upMs, tookMs: upMs - (leading.sentAtMs.get(version) ?? upMs) };
+  leading.took[version % TOOK_COUNT] = {
+    atMs: upMs,
+    tookMs: upMs - (leading.sentAtMs.get(version) ?? upMs),
+  };
 }
 
 /** How long 99 of 100 versions of the last second were in flight, in microseconds: what a provider's rate follows (sync.md 4.6). */
@@ -379,13 +478,15 @@ export function tell(turn: Turn): void {
     return;
   }
   if (leading.telling !== "now") {
-    if (leading.telling === "never") arm(turn, TELL_TIMER, leading.bystanders.size > 0 ? BYSTANDER_MS : TELL_MS);
+    if (leading.telling === "never")
+      arm(turn, TELL_TIMER, leading.bystanders.size > 0 ? BYSTANDER_MS : TELL_MS);
     leading.telling = "soon";
     return;
   }
   leading.telling = "never";
   leading.told = state.last;
-  for (const { id } of othersOf(state)) if (!leading.bystanders.has(id)) sendCommit(turn, leading, id);
+  for (const { id } of othersOf(state))
+    if (!leading.bystanders.has(id)) sendCommit(turn, leading, id);
 }
 
 export function onTellTimer({ state }: Turn): void {

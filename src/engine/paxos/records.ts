@@ -25,7 +25,11 @@ const CHECKED_BYTES = 8 * 1_024 * 1_024;
 
 const voteFields = { epoch: u53, round: u53, member: u32 };
 const voteRow = record("paxos vote", voteFields);
-const acceptedRow = record("accepted entry", { round: u53, member: u32, batch: bytes(8 * 1_024 * 1_024) });
+const acceptedRow = record("accepted entry", {
+  round: u53,
+  member: u32,
+  batch: bytes(8 * 1_024 * 1_024),
+});
 
 export const putVote = ({ epoch, promised }: PaxosState): Op => ({
   op: "put",
@@ -40,7 +44,12 @@ export const putAccepted = ({ version, ballot, batch }: StoredAccepted): Op => (
 });
 
 /** Throws FRAME_CORRUPT where the batch does not decode; whoever encoded it says what is in it. The bytes are kept: the caller's must not change. */
-export function entryOf(version: number, ballot: Ballot, batch: Uint8Array, { batch: ops, prev }: EncodedBatch = decodeBatch(batch)): Entry {
+export function entryOf(
+  version: number,
+  ballot: Ballot,
+  batch: Uint8Array,
+  { batch: ops, prev }: EncodedBatch = decodeBatch(batch),
+): Entry {
   return { version, ballot, batch, hash: hashOf(batch), prev, ops, layer: null, stored: false };
 }
 
@@ -66,15 +75,24 @@ export function heldHash(state: PaxosState, snap: Snapshot, version: number): Ha
   return version > state.last ? null : hashAt(replicatedOf(snap), version);
 }
 
-export const putNumber = (key: Uint8Array, value: number): Op => ({ op: "put", key, value: u64be(value) });
+export const putNumber = (key: Uint8Array, value: number): Op => ({
+  op: "put",
+  key,
+  value: u64be(value),
+});
 
 export function storedVote(snap: Snapshot): { readonly epoch: number; readonly promised: Ballot } {
   const raw = snap.get("accepts", acceptsKeys.vote());
-  const { epoch, round, member }: Infer<typeof voteFields> = raw === undefined ? { epoch: 0, round: 0, member: 0 } : voteRow.decode(raw);
+  const { epoch, round, member }: Infer<typeof voteFields> =
+    raw === undefined ? { epoch: 0, round: 0, member: 0 } : voteRow.decode(raw);
   return { epoch, promised: { round, member } };
 }
 
-export type StoredAccepted = { readonly version: number; readonly ballot: Ballot; readonly batch: Uint8Array };
+export type StoredAccepted = {
+  readonly version: number;
+  readonly ballot: Ballot;
+  readonly batch: Uint8Array;
+};
 
 export function readAccepted(key: Uint8Array, value: Uint8Array): StoredAccepted {
   const { round, member, batch } = acceptedRow.decode(value);
@@ -83,7 +101,12 @@ export function readAccepted(key: Uint8Array, value: Uint8Array): StoredAccepted
 
 /** Accepted entries by version, those of applied versions included. */
 export function* storedAccepted(snap: Snapshot): Generator<StoredAccepted> {
-  for (const [key, value] of snap.range("accepts", acceptsKeys.accepted(0), acceptsKeys.accepted(Number.MAX_SAFE_INTEGER))) yield readAccepted(key, value);
+  for (const [key, value] of snap.range(
+    "accepts",
+    acceptsKeys.accepted(0),
+    acceptsKeys.accepted(Number.MAX_SAFE_INTEGER),
+  ))
+    yield readAccepted(key, value);
 }
 
 /** Reads everything that is on disk into the state; whatever else it knew is as before. Throws STORE_CORRUPT. */
@@ -92,7 +115,8 @@ export function load(state: PaxosState, snap: Snapshot): void {
   state.applied = state.last;
   // a store that is being replaced is a mixture: it is read again, and checked, when the flag has fallen
   const isMixed = snap.get("local", localKeys.synchronizing()) !== undefined;
-  state.lastHash = state.last === 0 || isMixed ? ZERO_HASH : checkedChain(snap, state.first, state.last);
+  state.lastHash =
+    state.last === 0 || isMixed ? ZERO_HASH : checkedChain(snap, state.first, state.last);
   state.unapplied.length = 0;
   state.unappliedBytes = 0;
   state.erasedCount = 0;
@@ -106,7 +130,8 @@ export function load(state: PaxosState, snap: Snapshot): void {
     state.map.members.map(({ number }) => number),
     snap,
   );
-  state.isRegressed = state.isToldRegressed || isOldCopy(snap, isMixed ? Number.POSITIVE_INFINITY : state.last);
+  state.isRegressed =
+    state.isToldRegressed || isOldCopy(snap, isMixed ? Number.POSITIVE_INFINITY : state.last);
   state.refusedUpTo = null;
   loadVotes(state, snap);
 }
@@ -114,7 +139,10 @@ export function load(state: PaxosState, snap: Snapshot): void {
 /** Whether a peer remembered more than this disk shows, or its own votes do. */
 export function isOldCopy(snap: Pick<Snapshot, "get">, last: number): boolean {
   const had = snap.get("accepts", acceptsKeys.applied());
-  return snap.get("accepts", acceptsKeys.regressed()) !== undefined || (had !== undefined && last < (readU64be(had, 0) ?? 0));
+  return (
+    snap.get("accepts", acceptsKeys.regressed()) !== undefined ||
+    (had !== undefined && last < (readU64be(had, 0) ?? 0))
+  );
 }
 
 function storedMap(state: PaxosState, snap: Snapshot): ClusterMap {
@@ -130,7 +158,8 @@ export function loadVotes(state: PaxosState, snap: Snapshot): void {
   state.dropped = 0;
   for (const { version, ballot, batch } of storedAccepted(snap)) {
     if (compareBallots(ballot, state.promised) > 0) state.promised = ballot;
-    if (version > state.last) state.accepted.set(version, { ...entryOf(version, ballot, batch.slice()), stored: true });
+    if (version > state.last)
+      state.accepted.set(version, { ...entryOf(version, ballot, batch.slice()), stored: true });
   }
   if (compareBallots(state.seen, state.promised) < 0) state.seen = state.promised;
 }
@@ -139,14 +168,27 @@ export function loadVotes(state: PaxosState, snap: Snapshot): void {
 function checkedChain(snap: Snapshot, first: number, last: number): Hash {
   const rows = replicatedOf(snap);
   const newest = batchOf(rows, last);
-  if (newest === undefined) throw new EngineError("STORE_CORRUPT", `paxos/last says ${last}, there is no such version`);
+  if (newest === undefined)
+    throw new EngineError("STORE_CORRUPT", `paxos/last says ${last}, there is no such version`);
   let entry = entryOf(last, NO_BALLOT, newest);
   const hash = entry.hash;
-  for (let version = last - 1, bytes = 0; version >= first && last - version < CHECKED_COUNT && bytes < CHECKED_BYTES; version--) {
+  for (
+    let version = last - 1, bytes = 0;
+    version >= first && last - version < CHECKED_COUNT && bytes < CHECKED_BYTES;
+    version--
+  ) {
     const batch = batchOf(rows, version);
-    if (batch === undefined) throw new EngineError("STORE_CORRUPT", `versions ${first} to ${last} are held, ${version} is missing`);
+    if (batch === undefined)
+      throw new EngineError(
+        "STORE_CORRUPT",
+        `versions ${first} to ${last} are held, ${version} is missing`,
+      );
     const before = entryOf(version, NO_BALLOT, batch);
-    if (!follows(entry, before.hash)) throw new EngineError("STORE_CORRUPT", `version ${entry.version} does not follow the ${version} that is stored`);
+    if (!follows(entry, before.hash))
+      throw new EngineError(
+        "STORE_CORRUPT",
+        `version ${entry.version} does not follow the ${version} that is stored`,
+      );
     entry = before;
     bytes += batch.length;
   }

@@ -25,7 +25,13 @@ export function loadMemory({ rows }: Memory, numbers: readonly number[], snap: S
 }
 
 /** Another disk of the same member begins anew. */
-export function remember(memory: Memory, number: number, birth: Uint8Array, ballot: Ballot, version: number): void {
+export function remember(
+  memory: Memory,
+  number: number,
+  birth: Uint8Array,
+  ballot: Ballot,
+  version: number,
+): void {
   const { rows, unwritten } = memory;
   const known = knownOf(memory, number, birth);
   const isNewer = compareBallots(ballot, known) > 0;
@@ -38,18 +44,26 @@ export function remember(memory: Memory, number: number, birth: Uint8Array, ball
 /** What a disk is remembered to have acked. */
 export function knownOf({ rows }: Memory, number: number, birth: Uint8Array): Remembered {
   const known = rows.get(number);
-  return known !== undefined && equalBytes(known.birth, birth) ? known : { birth, round: 0, member: 0, version: 0 };
+  return known !== undefined && equalBytes(known.birth, birth)
+    ? known
+    : { birth, round: 0, member: 0, version: 0 };
 }
 
 /** Whether a disk reports less than it once acked. */
-export const showsLess = (memory: Memory, number: number, birth: Uint8Array, version: number): boolean => version < knownOf(memory, number, birth).version;
+export const showsLess = (
+  memory: Memory,
+  number: number,
+  birth: Uint8Array,
+  version: number,
+): boolean => version < knownOf(memory, number, birth).version;
 
 /** Adds the rows that the next write takes along. */
 export function takeUnwritten({ rows, unwritten }: Memory, ops: Op[]): void {
   if (unwritten.size === 0) return;
   for (const number of unwritten) {
     const known = rows.get(number);
-    if (known !== undefined) ops.push({ op: "put", key: acceptsKeys.peer(number), value: row.encode(known) });
+    if (known !== undefined)
+      ops.push({ op: "put", key: acceptsKeys.peer(number), value: row.encode(known) });
   }
   unwritten.clear();
 }

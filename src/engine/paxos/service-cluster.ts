@@ -10,7 +10,15 @@ import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { BEHIND_NAMES, replicatedKeys } from "../store/keys.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../wire/messages.ts";
-import { type ClusterMap, decodeMap, invitationRow, memberAddressRow, memberKeysRow, memberOf, putMap } from "./cluster-map.ts";
+import {
+  type ClusterMap,
+  decodeMap,
+  invitationRow,
+  memberAddressRow,
+  memberKeysRow,
+  memberOf,
+  putMap,
+} from "./cluster-map.ts";
 import { putNumber } from "./records.ts";
 import { behind, type Effected, type Service } from "./services.ts";
 import type { Command } from "./state.ts";
@@ -36,7 +44,10 @@ export const clusterService: Service = {
   format: 1,
   handles: (body) => isWrite(body) || body.kind === "cluster.read",
   keysOf: (body) => (isWrite(body) ? keysOf(body) : []),
-  isAlone: (body) => body.kind === "cluster.change" || body.kind === "cluster.invite" || body.kind === "cluster.renew", // two in one proposal would not see each other
+  isAlone: (body) =>
+    body.kind === "cluster.change" ||
+    body.kind === "cluster.invite" ||
+    body.kind === "cluster.renew", // two in one proposal would not see each other
   evaluate: ({ body }: Command, view, version) => {
     invariant(isWrite(body), `cluster does not write ${body.kind}`);
     if (body.kind === "cluster.boot") return boot(body.id, view, version);
@@ -57,15 +68,27 @@ function keysOf(body: Write): Uint8Array[] {
     case "cluster.boot":
       return [replicatedKeys.boot(body.id)];
     case "cluster.renew":
-      return [replicatedKeys.clusterMap(), replicatedKeys.memberKeys(body.id), replicatedKeys.invitation(body.id)];
+      return [
+        replicatedKeys.clusterMap(),
+        replicatedKeys.memberKeys(body.id),
+        replicatedKeys.invitation(body.id),
+      ];
     case "cluster.forget":
       return [replicatedKeys.memberAddress(body.id)];
     case "cluster.invite":
-      return [replicatedKeys.memberAddress(body.id), replicatedKeys.memberKeys(body.id), replicatedKeys.invitation(body.id)];
+      return [
+        replicatedKeys.memberAddress(body.id),
+        replicatedKeys.memberKeys(body.id),
+        replicatedKeys.invitation(body.id),
+      ];
   }
 }
 
-const putKeys = (body: Invite | Renew): Op => ({ op: "put", key: replicatedKeys.memberKeys(body.id), value: memberKeysRow.encode(body) });
+const putKeys = (body: Invite | Renew): Op => ({
+  op: "put",
+  key: replicatedKeys.memberKeys(body.id),
+  value: memberKeysRow.encode(body),
+});
 
 const putAddress = (id: string, address: Address | null): Op => ({
   op: "put",
@@ -80,12 +103,19 @@ function mapOf(view: View): ClusterMap {
   return decodeMap(found.value);
 }
 
-const said = ({ version, members }: ClusterMap): Answer => ({ kind: "cluster.is", version, members });
+const said = ({ version, members }: ClusterMap): Answer => ({
+  kind: "cluster.is",
+  version,
+  members,
+});
 
 function boot(id: string, view: View, version: number): Effected {
   const found = view.get(replicatedKeys.boot(id));
   const next = (found === null ? 0 : (readU64be(found.value) ?? 0)) + 1;
-  return { ops: [putNumber(replicatedKeys.boot(id), next)], outcome: { kind: "cluster.booted", boot: next, version } };
+  return {
+    ops: [putNumber(replicatedKeys.boot(id), next)],
+    outcome: { kind: "cluster.booted", boot: next, version },
+  };
 }
 
 /** The second step of a removal: the name may have been invited anew since the first. */
@@ -96,7 +126,10 @@ function forget(id: string, map: ClusterMap, view: View): Effected {
 
 function invite(body: Invite, map: ClusterMap, view: View, version: number): Effected {
   const { ops, outcome } = changeWithKeys("add", body, map, view, version);
-  return { ops: outcome.kind === "refused" ? [] : [putAddress(body.id, body.address), ...ops], outcome };
+  return {
+    ops: outcome.kind === "refused" ? [] : [putAddress(body.id, body.address), ...ops],
+    outcome,
+  };
 }
 
 /** Of two that would take the place of one disk, the second is refused. The same one may come again, for its answer may have been lost. */
@@ -104,16 +137,35 @@ function renew(body: Renew, map: ClusterMap, view: View, version: number): Effec
   const { id, was, birth } = body;
   const is = memberOf(map, id)?.birth;
   if (was !== null && is !== undefined && !equalBytes(is, was) && !equalBytes(is, birth))
-    return { ops: [], outcome: refused("NODE_CHANGED", `${id} was to give up disk ${was.toHex()}, and has disk ${is.toHex()} now`) };
+    return {
+      ops: [],
+      outcome: refused(
+        "NODE_CHANGED",
+        `${id} was to give up disk ${was.toHex()}, and has disk ${is.toHex()} now`,
+      ),
+    };
   return changeWithKeys(was === null ? "add" : "replace", body, map, view, version);
 }
 
 /** Both or neither: keys of a change that was refused would stand in the place of those that count. */
-function changeWithKeys(what: "add" | "replace", body: Invite | Renew, map: ClusterMap, view: View, version: number): Effected {
+function changeWithKeys(
+  what: "add" | "replace",
+  body: Invite | Renew,
+  map: ClusterMap,
+  view: View,
+  version: number,
+): Effected {
   const { id, rank, birth } = body;
-  const { ops, outcome } = change({ kind: "cluster.change", what, id, rank, birth }, map, view, version);
+  const { ops, outcome } = change(
+    { kind: "cluster.change", what, id, rank, birth },
+    map,
+    view,
+    version,
+  );
   const refusal = outcome.kind === "refused" ? outcome : clashOf(body, map, view);
-  return refusal === null ? { ops: [putKeys(body), ...ops], outcome } : { ops: [], outcome: refusal };
+  return refusal === null
+    ? { ops: [putKeys(body), ...ops], outcome }
+    : { ops: [], outcome: refusal };
 }
 
 /**
@@ -126,11 +178,22 @@ function clashOf(body: Invite | Renew, map: ClusterMap, view: View): Answer | nu
   for (const row of view.range(from, replicatedKeys.invitation(BEHIND_NAMES))) {
     const other = fromUtf8(row.key.subarray(from.length));
     const { birth } = invitationRow.decode(row.value);
-    const how = other === body.id ? differenceOf(body, birth, view) : likenessOf(body, { id: other, birth }, view);
-    if (how !== null) return refused("NODE_EXISTS", `${other} is invited already, ${how}: to give that up, \`cairn node remove ${other}\``);
+    const how =
+      other === body.id
+        ? differenceOf(body, birth, view)
+        : likenessOf(body, { id: other, birth }, view);
+    if (how !== null)
+      return refused(
+        "NODE_EXISTS",
+        `${other} is invited already, ${how}: to give that up, \`cairn node remove ${other}\``,
+      );
   }
-  const owner = map.members.find((member) => member.id !== body.id && hasKey(member, body.key, view));
-  return owner === undefined ? null : refused("NODE_EXISTS", `${owner.id} is a member, with the key of ${body.id}`);
+  const owner = map.members.find(
+    (member) => member.id !== body.id && hasKey(member, body.key, view),
+  );
+  return owner === undefined
+    ? null
+    : refused("NODE_EXISTS", `${owner.id} is a member, with the key of ${body.id}`);
 }
 
 /** Keys count as long as the disk that they came with does. */
@@ -150,11 +213,14 @@ function differenceOf(body: Invite | Renew, invited: Uint8Array, view: View): st
   if (body.kind === "cluster.invite" && addressText(address) !== addressText(body.address))
     return `at ${addressText(address)}, not ${addressText(body.address)}`;
   const keys = view.get(replicatedKeys.memberKeys(id));
-  return keys !== null && equalBytes(keys.value, memberKeysRow.encode(body)) ? null : "with other keys";
+  return keys !== null && equalBytes(keys.value, memberKeysRow.encode(body))
+    ? null
+    : "with other keys";
 }
 
 function likenessOf(body: Invite | Renew, other: Disk, view: View): string | null {
-  if (body.kind === "cluster.invite" && addressOf(other.id, view)?.peer === body.address.peer) return `at ${body.address.peer}`;
+  if (body.kind === "cluster.invite" && addressOf(other.id, view)?.peer === body.address.peer)
+    return `at ${body.address.peer}`;
   return hasKey(other, body.key, view) ? `with the key of ${body.id}` : null;
 }
 
@@ -164,41 +230,67 @@ function addressOf(id: string, view: View): Address | null {
 }
 
 const addressText = (address: Address | null): string =>
-  address === null ? "its old address" : `${address.peer} (log ${address.log}, admin ${address.admin})`;
+  address === null
+    ? "its old address"
+    : `${address.peer} (log ${address.log}, admin ${address.admin})`;
 
 function change(body: Change, map: ClusterMap, view: View, version: number): Effected {
   const { what, id, rank, birth } = body;
   const key = replicatedKeys.invitation(id);
   // who was added and has not joined yet is uninvited
-  if (what === "remove" && memberOf(map, id) === null && view.get(key) !== null) return { ops: [{ op: "del", key }], outcome: said(map) };
+  if (what === "remove" && memberOf(map, id) === null && view.get(key) !== null)
+    return { ops: [{ op: "del", key }], outcome: said(map) };
   const next = changed(body, map, version);
   if ("kind" in next) return { ops: [], outcome: next };
-  if (what === "add") return { ops: [{ op: "put", key, value: invitationRow.encode({ rank, birth }) }], outcome: said(map) };
+  if (what === "add")
+    return {
+      ops: [{ op: "put", key, value: invitationRow.encode({ rank, birth }) }],
+      outcome: said(map),
+    };
   if (what !== "join") return { ops: [putMap(next)], outcome: said(next) };
   const found = view.get(key);
   if (found === null || !equalBytes(invitationRow.decode(found.value).birth, birth))
-    return { ops: [], outcome: refused("NOT_ALLOWED", `${id} was not added with a disk of birth ${birth.toHex()}`) };
+    return {
+      ops: [],
+      outcome: refused("NOT_ALLOWED", `${id} was not added with a disk of birth ${birth.toHex()}`),
+    };
   return { ops: [putMap(next), { op: "del", key }], outcome: said(next) };
 }
 
-function changed({ what, id, rank, birth }: Change, map: ClusterMap, version: number): ClusterMap | Answer {
+function changed(
+  { what, id, rank, birth }: Change,
+  map: ClusterMap,
+  version: number,
+): ClusterMap | Answer {
   const known = memberOf(map, id);
   const others = map.members.filter((member) => member.id !== id);
   switch (what) {
     case "add":
     case "join": {
-      if (known !== null) return refused("NODE_EXISTS", `${id} is a member: number ${known.number}`);
-      if (map.members.length === MEMBERS_MAX) return refused("USAGE", `there are ${MEMBERS_MAX} members, at most that many vote`);
+      if (known !== null)
+        return refused("NODE_EXISTS", `${id} is a member: number ${known.number}`);
+      if (map.members.length === MEMBERS_MAX)
+        return refused("USAGE", `there are ${MEMBERS_MAX} members, at most that many vote`);
       const number = map.lastNumber + 1;
-      return { version, lastNumber: number, members: [...map.members, { id: id as NodeId, number, rank, birth }] };
+      return {
+        version,
+        lastNumber: number,
+        members: [...map.members, { id: id as NodeId, number, rank, birth }],
+      };
     }
     case "remove":
-      if (known === null) return refused("UNKNOWN_NODE", `${id} is no member: there are ${names(map)}`);
+      if (known === null)
+        return refused("UNKNOWN_NODE", `${id} is no member: there are ${names(map)}`);
       if (others.length === 0) return refused("USAGE", `${id} is the last member`);
       return { ...map, version, members: others };
     case "replace":
-      if (known === null) return refused("UNKNOWN_NODE", `${id} is no member: there are ${names(map)}`);
-      return { ...map, version, members: map.members.map((member) => (member.id === id ? { ...member, birth } : member)) };
+      if (known === null)
+        return refused("UNKNOWN_NODE", `${id} is no member: there are ${names(map)}`);
+      return {
+        ...map,
+        version,
+        members: map.members.map((member) => (member.id === id ? { ...member, birth } : member)),
+      };
     default:
       return refused("USAGE", `${what} is no change of members: add, remove, replace`);
   }

@@ -16,20 +16,30 @@ const SCAN_BYTES_MAX = 4 * 1_024 * 1_024;
 const nameOf = behind("kv/key/");
 type Ask = RequestOf<"kv.put" | "kv.delete" | "kv.read" | "kv.scan">;
 
-const isKv = (body: Request): body is Ask => body.kind === "kv.put" || body.kind === "kv.delete" || body.kind === "kv.read" || body.kind === "kv.scan";
+const isKv = (body: Request): body is Ask =>
+  body.kind === "kv.put" ||
+  body.kind === "kv.delete" ||
+  body.kind === "kv.read" ||
+  body.kind === "kv.scan";
 
 export const kvService: Service = {
   name: "kv",
   format: 1,
   handles: isKv,
-  keysOf: (body) => (body.kind === "kv.put" || body.kind === "kv.delete" ? [replicatedKeys.kv(body.key)] : []),
+  keysOf: (body) =>
+    body.kind === "kv.put" || body.kind === "kv.delete" ? [replicatedKeys.kv(body.key)] : [],
   isAlone: () => false,
   evaluate,
   read(body, view, readVersion) {
     if (body.kind === "kv.scan") return scan(body, view, readVersion);
     invariant(body.kind === "kv.read", `kv does not read ${body.kind}`);
     const found = view.get(replicatedKeys.kv(body.key));
-    return { kind: "kv.value", value: found?.value ?? null, version: found?.version ?? 0, readVersion };
+    return {
+      kind: "kv.value",
+      value: found?.value ?? null,
+      version: found?.version ?? 0,
+      readVersion,
+    };
   },
   nameOf,
 };
@@ -39,10 +49,14 @@ function evaluate({ body }: Command, view: View, version: number): Effected {
   const key = replicatedKeys.kv(body.key);
   const { ifMatch } = body;
   const isAbsentWanted = body.kind === "kv.put" && body.ifNoneMatch;
-  if (body.kind === "kv.put" && ifMatch === null && !isAbsentWanted) return put(key, body.value, version); // what was there does not matter
+  if (body.kind === "kv.put" && ifMatch === null && !isAbsentWanted)
+    return put(key, body.value, version); // what was there does not matter
   const found = view.get(key);
   if ((isAbsentWanted && found !== null) || (ifMatch !== null && !matches(found, ifMatch)))
-    return { ops: [], outcome: { kind: "kv.conflict", version: found?.version ?? 0, readVersion: version - 1 } };
+    return {
+      ops: [],
+      outcome: { kind: "kv.conflict", version: found?.version ?? 0, readVersion: version - 1 },
+    };
   if (body.kind === "kv.put") return put(key, body.value, version);
   if (found === null) return { ops: [], outcome: { kind: "kv.written", version: version - 1 } };
   return { ops: [{ op: "del", key }], outcome: { kind: "kv.written", version } };
@@ -54,18 +68,25 @@ const put = (key: Uint8Array, value: Uint8Array, version: number): Effected => (
 });
 
 /** 0 stands for any version: `If-Match: *`. */
-const matches = (found: Found | null, ifMatch: number): boolean => found !== null && (ifMatch === 0 || found.version === ifMatch);
+const matches = (found: Found | null, ifMatch: number): boolean =>
+  found !== null && (ifMatch === 0 || found.version === ifMatch);
 
-function scan({ prefix, after, limit }: RequestOf<"kv.scan">, view: View, readVersion: number): Answer {
+function scan(
+  { prefix, after, limit }: RequestOf<"kv.scan">,
+  view: View,
+  readVersion: number,
+): Answer {
   const start = replicatedKeys.kv(prefix);
-  const behindAfter = after === null ? null : concatBytes(replicatedKeys.kv(after), Uint8Array.of(0));
+  const behindAfter =
+    after === null ? null : concatBytes(replicatedKeys.kv(after), Uint8Array.of(0));
   const from = behindAfter !== null && compareBytes(behindAfter, start) > 0 ? behindAfter : start;
   const count = Math.max(1, Math.min(limit === 0 ? KV_ROWS_MAX : limit, KV_ROWS_MAX));
   const rows: { key: Uint8Array; value: Uint8Array; version: number }[] = [];
   let bytes = 0;
   for (const { key, value, version } of view.range(from, endOf(start))) {
     bytes += key.length + value.length;
-    if (rows.length === count || (rows.length > 0 && bytes > SCAN_BYTES_MAX)) return { kind: "kv.rows", rows, readVersion, more: true };
+    if (rows.length === count || (rows.length > 0 && bytes > SCAN_BYTES_MAX))
+      return { kind: "kv.rows", rows, readVersion, more: true };
     rows.push({ key: nameOf(key), value, version });
   }
   return { kind: "kv.rows", rows, readVersion, more: false };

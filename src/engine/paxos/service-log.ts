@@ -10,9 +10,14 @@ import { behind, type Service } from "./services.ts";
 import type { View } from "./view.ts";
 
 /** Where no row is yet, who may make the first one: the log's primary in its epoch. */
-export type RegisterOwner = { readonly log: Uint8Array; readonly epoch: number; readonly primary: string };
+export type RegisterOwner = {
+  readonly log: Uint8Array;
+  readonly epoch: number;
+  readonly primary: string;
+};
 
-const isRegister = (body: Request): boolean => body.kind === "register.read" || body.kind === "register.swap";
+const isRegister = (body: Request): boolean =>
+  body.kind === "register.read" || body.kind === "register.swap";
 
 export function logService(owners: readonly RegisterOwner[]): Service {
   const rowOf = (log: Uint8Array, view: View): RegisterRow => {
@@ -30,10 +35,13 @@ export function logService(owners: readonly RegisterOwner[]): Service {
     evaluate({ body, from }, view) {
       invariant(body.kind === "register.swap", `the register is not written by ${body.kind}`);
       const row = rowOf(body.log, view);
-      if (objection(from, body, row) !== null) return { ops: [], outcome: registerSays("register.conflict", row) };
+      if (objection(from, body, row) !== null)
+        return { ops: [], outcome: registerSays("register.conflict", row) };
       const next: RegisterRow = { ...row, head: body.next };
       return {
-        ops: [{ op: "put", key: replicatedKeys.register(body.log), value: registerRecord.encode(next) }],
+        ops: [
+          { op: "put", key: replicatedKeys.register(body.log), value: registerRecord.encode(next) },
+        ],
         outcome: registerSays("register.swapped", next),
       };
     },

@@ -40,7 +40,11 @@ export const PROPOSAL_BYTES_MAX = 1_024 * 1_024;
 /** Each service that is touched writes three rows of its own at most. */
 const SERVICE_ROWS = 3;
 
-export type Evaluated = { readonly operations: Op[]; readonly outcomes: Outcome[] /** Commands that wait for the next proposal. */; readonly left: Command[] };
+export type Evaluated = {
+  readonly operations: Op[];
+  readonly outcomes: Outcome[] /** Commands that wait for the next proposal. */;
+  readonly left: Command[];
+};
 
 export function serviceOf(services: readonly Service[], body: Request): Service | null {
   for (const service of services) if (service.handles(body)) return service;
@@ -69,7 +73,10 @@ export function evaluate(
   for (const command of commands) {
     const service = serviceOf(services, command.body);
     invariant(service !== null, "a command is one of a service");
-    const waits = rows !== null && claim(rows, service.keysOf(command.body)) && !mutant("paxos.two-writes-one-key");
+    const waits =
+      rows !== null &&
+      claim(rows, service.keysOf(command.body)) &&
+      !mutant("paxos.two-writes-one-key");
     const isAlone = service.isAlone(command.body);
     if (isEnded || (isAlone && outcomes.length > 0)) {
       isEnded = true;
@@ -83,14 +90,20 @@ export function evaluate(
       continue;
     }
     const { ops, outcome } = service.evaluate(command, view, version);
-    outcomes.push({ id: command.id, isForwarded: command.isForwarded, deadlineMs: command.deadlineMs, body: outcome });
+    outcomes.push({
+      id: command.id,
+      isForwarded: command.isForwarded,
+      deadlineMs: command.deadlineMs,
+      body: outcome,
+    });
     for (const op of ops) {
       bytes += encodedOpBytes(op);
       operations.push(op);
       opsOf(touched, service).push(op);
     }
   }
-  for (const { service, ops } of touched) for (const row of ownRows(service, ops, view, version, histories)) operations.push(row);
+  for (const { service, ops } of touched)
+    for (const row of ownRows(service, ops, view, version, histories)) operations.push(row);
   return { operations, outcomes, left };
 }
 
@@ -121,17 +134,31 @@ export function bytesOf(body: Request): number {
   return bytes;
 }
 
-function ownRows(service: Service, ops: readonly Op[], view: View, version: number, histories: Map<string, number>): Op[] {
+function ownRows(
+  service: Service,
+  ops: readonly Op[],
+  view: View,
+  version: number,
+  histories: Map<string, number>,
+): Op[] {
   const { name, format } = service;
   const key = replicatedKeys.serviceLast(name);
   const known = histories.get(name);
   const raw = known === undefined ? view.get(key) : null;
   const n = (raw === null ? (known ?? 0) : (readU64be(raw.value) ?? 0)) + 1;
-  const own: Op[] = [putNumber(key, n), { op: "put", key: replicatedKeys.history(name, n), value: encodeHistory(service, ops, version) }];
+  const own: Op[] = [
+    putNumber(key, n),
+    {
+      op: "put",
+      key: replicatedKeys.history(name, n),
+      value: encodeHistory(service, ops, version),
+    },
+  ];
   histories.set(name, n);
   if (known !== undefined) return own;
   const formatKey = replicatedKeys.serviceFormat(name);
-  if (view.get(formatKey)?.value[0] !== format) own.push({ op: "put", key: formatKey, value: Uint8Array.of(format) });
+  if (view.get(formatKey)?.value[0] !== format)
+    own.push({ op: "put", key: formatKey, value: Uint8Array.of(format) });
   return own;
 }
 
@@ -154,7 +181,12 @@ function encodeHistory(service: Service, ops: readonly Op[], version: number): U
 export const historyVersion = (row: Uint8Array): number => readU64be(row, 1) ?? 0;
 
 /** Number of the first history row, `from` up to `to`, about this version or a later one: versions rise with the rows. `to` where there is none. */
-export function firstRowSince(version: number, versionOf: (n: number) => number, from: number, to: number): number {
+export function firstRowSince(
+  version: number,
+  versionOf: (n: number) => number,
+  from: number,
+  to: number,
+): number {
   let [low, high] = [from, to];
   while (low < high) {
     const middle = Math.floor((low + high) / 2);

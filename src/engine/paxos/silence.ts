@@ -13,10 +13,16 @@ const SILENT_LEASES = 2;
 const ASKED_MS = 100;
 
 /** Members of whom this leader has no lease, or who, where this one does not lead, do not answer for so long. */
-export function silentMembers(state: PaxosState, upMs: number, afterMs = SILENT_LEASES * state.config.timing.leaseMs): NodeId[] {
+export function silentMembers(
+  state: PaxosState,
+  upMs: number,
+  afterMs = SILENT_LEASES * state.config.timing.leaseMs,
+): NodeId[] {
   const { leading, unansweredMs } = state;
   const isSilent = (member: Member): boolean =>
-    leading === null ? upMs - (unansweredMs.get(member.id) ?? upMs) >= afterMs : !leaseHolds(leading, member, upMs);
+    leading === null
+      ? upMs - (unansweredMs.get(member.id) ?? upMs) >= afterMs
+      : !leaseHolds(leading, member, upMs);
   return othersOf(state)
     .filter(isSilent)
     .map(({ id }) => id);
@@ -26,7 +32,8 @@ export function silentMembers(state: PaxosState, upMs: number, afterMs = SILENT_
 export function silenceText(state: PaxosState, upMs: number): string {
   const silent = silentMembers(state, upMs, ASKED_MS);
   if (silent.length > 0) return `no answer from ${silent.join(", ")}`;
-  if (state.refusedUpTo !== null) return `its store is full: ${state.unapplied.length} versions wait for room`;
+  if (state.refusedUpTo !== null)
+    return `its store is full: ${state.unapplied.length} versions wait for room`;
   return state.leader === null || state.leading !== null
     ? "no leader is known, though every member is heard"
     : `${state.leader}, who leads, has not decided it yet`;

@@ -9,7 +9,18 @@ import { mutant } from "../base/mutant.ts";
 import { type Ballot, compareBallots } from "./ballot.ts";
 import { dropHeldBack, unask } from "./clients.ts";
 import { memberOf } from "./cluster-map.ts";
-import { canVote, enter, leaseRuns, newestMap, othersOf, type PaxosState, type Refusal, scopeOf, send, type Turn } from "./state.ts";
+import {
+  canVote,
+  enter,
+  leaseRuns,
+  newestMap,
+  othersOf,
+  type PaxosState,
+  type Refusal,
+  scopeOf,
+  send,
+  type Turn,
+} from "./state.ts";
 
 export const ELECT_TIMER = "elect";
 export const RENEW_TIMER = "renew";
@@ -38,11 +49,19 @@ export function abstains({ state, upMs }: Turn, isOwn = false): Refusal | null {
 }
 
 /** A sender that is no member, or whose disk is another one than the newest map known to either side may name. */
-export function isStranger(state: PaxosState, from: string, sender: { readonly birth: Uint8Array; readonly last: number }): boolean {
+export function isStranger(
+  state: PaxosState,
+  from: string,
+  sender: { readonly birth: Uint8Array; readonly last: number },
+): boolean {
   const member = memberOf(newestMap(state), from);
   if (member === null) return true;
   // of a sender that is further than this member, the map here may be the older one
-  return sender.last <= state.last && !equalBytes(member.birth, sender.birth) && !mutant("paxos.vote-after-disk-loss");
+  return (
+    sender.last <= state.last &&
+    !equalBytes(member.birth, sender.birth) &&
+    !mutant("paxos.vote-after-disk-loss")
+  );
 }
 
 /**
@@ -51,10 +70,12 @@ export function isStranger(state: PaxosState, from: string, sender: { readonly b
  */
 export function voteless(state: PaxosState, isInvited: () => boolean): string | null {
   const { isRegressed, map, config, leader } = state;
-  if (isRegressed) return "its disk shows less than it once acknowledged, as an old copy does (PAXOS_REGRESSED)";
+  if (isRegressed)
+    return "its disk shows less than it once acknowledged, as an old copy does (PAXOS_REGRESSED)";
   const self = memberOf(map, config.self);
   // before the first version the map is the config's, which has no place for who was added since
-  if (self === null) return map.version === 0 || isInvited() ? null : "it is no member of the cluster any more";
+  if (self === null)
+    return map.version === 0 || isInvited() ? null : "it is no member of the cluster any more";
   if (leader === null) return null;
   return equalBytes(self.birth, config.birth)
     ? null
@@ -70,7 +91,8 @@ const DEMOTED_MS = 60_000;
 
 export function demote(turn: Turn, why: string): void {
   const { state, upMs } = turn;
-  if (upMs >= state.demotedUntilMs) mark(turn, "paxos.demoted", `ranks itself last for ${DEMOTED_MS / 1_000} s: ${why}`);
+  if (upMs >= state.demotedUntilMs)
+    mark(turn, "paxos.demoted", `ranks itself last for ${DEMOTED_MS / 1_000} s: ${why}`);
   state.demotedUntilMs = upMs + DEMOTED_MS;
 }
 
@@ -91,13 +113,16 @@ export function fall(turn: Turn): void {
 
 /** Asks everybody where they are: answers bring newer versions, or say that only a sync can. */
 export function probe(turn: Turn): void {
-  for (const { id } of othersOf(turn.state)) send(turn, id, { kind: "paxos.probe", ...scopeOf(turn.state) });
+  for (const { id } of othersOf(turn.state))
+    send(turn, id, { kind: "paxos.probe", ...scopeOf(turn.state) });
 }
 
 /** The next election, unless a leader is heard of before: not sooner than the lease that was given is over. */
 export function lookLater(turn: Turn): void {
   const { state, upMs } = turn;
   const { electMs } = state.config.timing;
-  const leftMs = mutant("paxos.self-vote-in-lease") ? 0 : Math.max(0, state.quietUntilMs - upMs, (state.lease?.untilMs ?? 0) - upMs);
+  const leftMs = mutant("paxos.self-vote-in-lease")
+    ? 0
+    : Math.max(0, state.quietUntilMs - upMs, (state.lease?.untilMs ?? 0) - upMs);
   arm(turn, ELECT_TIMER, Math.ceil(leftMs) + electMs, electMs);
 }

@@ -12,7 +12,14 @@ import { acceptsKeys } from "../store/keys.ts";
 import { ZERO_HASH } from "../store/versions.ts";
 import type { Answer, Request } from "../wire/messages.ts";
 import { type Ballot, NO_BALLOT } from "./ballot.ts";
-import { birthCounts, type ClusterMap, configMap, type Member, majorityOf, memberOf } from "./cluster-map.ts";
+import {
+  birthCounts,
+  type ClusterMap,
+  configMap,
+  type Member,
+  majorityOf,
+  memberOf,
+} from "./cluster-map.ts";
 import { emptyLayer, type Layer } from "./layer.ts";
 import { type Memory, takeUnwritten } from "./remembered.ts";
 import type { Service } from "./services.ts";
@@ -30,7 +37,14 @@ export type PaxosTiming = {
   readonly trimWaitMs: number;
 };
 
-export const PAXOS_TIMING: PaxosTiming = { leaseMs: 1_000, renewMs: 300, electMs: 250, collectMs: 1_000, requestMs: 5_000, trimWaitMs: 60_000 };
+export const PAXOS_TIMING: PaxosTiming = {
+  leaseMs: 1_000,
+  renewMs: 300,
+  electMs: 250,
+  collectMs: 1_000,
+  requestMs: 5_000,
+  trimWaitMs: 60_000,
+};
 
 export type PaxosConfig = {
   /** First 8 bytes of what names the cluster. */
@@ -65,18 +79,29 @@ export type Entry = {
 };
 
 /** Who waits for an outcome: a client of this node, or a member that sent the request on. */
-export type Call = { readonly id: number; readonly isForwarded: boolean; readonly deadlineMs: number };
+export type Call = {
+  readonly id: number;
+  readonly isForwarded: boolean;
+  readonly deadlineMs: number;
+};
 export type Command = Call & { readonly from: NodeId; readonly body: Request };
 export type Outcome = Call & { readonly body: Answer };
 /** A read, or an outcome that changed nothing: it may leave only where a read might. */
-export type Read = Call & { readonly ask: Request | null; readonly outcome: Answer | null; readonly onVersion: number };
+export type Read = Call & {
+  readonly ask: Request | null;
+  readonly outcome: Answer | null;
+  readonly onVersion: number;
+};
 
 export type Collecting = {
   readonly ballot: Ballot;
   /** The newest map known when it was asked under: a newer one found means to ask again. */
   readonly mapVersion: number;
   ownStored: boolean;
-  readonly lasts: Map<number, { readonly birth: Uint8Array; readonly last: number; readonly accepted: readonly Entry[] }>;
+  readonly lasts: Map<
+    number,
+    { readonly birth: Uint8Array; readonly last: number; readonly accepted: readonly Entry[] }
+  >;
 };
 
 export type Leading = {
@@ -142,7 +167,12 @@ export const paxosTransitions: Record<Phase, readonly Phase[]> = {
 export type Purpose =
   | { readonly kind: "vote"; readonly ballot: Ballot }
   /** `asked`: the request that its ACCEPT answers; null where this member leads. */
-  | { readonly kind: "accept"; readonly version: number; readonly ballot: Ballot; readonly asked: number | null }
+  | {
+      readonly kind: "accept";
+      readonly version: number;
+      readonly ballot: Ballot;
+      readonly asked: number | null;
+    }
   | { readonly kind: "apply"; readonly upTo: number };
 
 export type PaxosState = {
@@ -341,50 +371,75 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
 // ------------------------------------------------------------------ questions
 
 /** A chosen version that is not applied. */
-export const unappliedAt = ({ unapplied }: PaxosState, version: number): Chosen | undefined => unapplied[version - (unapplied[0]?.version ?? 0)];
+export const unappliedAt = ({ unapplied }: PaxosState, version: number): Chosen | undefined =>
+  unapplied[version - (unapplied[0]?.version ?? 0)];
 
 export const selfOf = (state: PaxosState): Member | null => memberOf(state.map, state.config.self);
 
 /** Members other than this node: nobody sends to itself. */
-export const othersOf = ({ map, config }: PaxosState): readonly Member[] => map.members.filter(({ id }) => id !== config.self);
+export const othersOf = ({ map, config }: PaxosState): readonly Member[] =>
+  map.members.filter(({ id }) => id !== config.self);
 
 /** Whether this node's disk counts, and nothing is in doubt about it. */
 export function canVote(state: PaxosState): boolean {
   const self = selfOf(state);
-  return state.phase !== "syncing" && !state.isInDoubt && !state.isRegressed && self !== null && birthCounts(state.map, self.number, state.config.birth);
+  return (
+    state.phase !== "syncing" &&
+    !state.isInDoubt &&
+    !state.isRegressed &&
+    self !== null &&
+    birthCounts(state.map, self.number, state.config.birth)
+  );
 }
 
-export const leaseRuns = ({ lease }: PaxosState, upMs: number): boolean => lease !== null && lease.untilMs > upMs;
+export const leaseRuns = ({ lease }: PaxosState, upMs: number): boolean =>
+  lease !== null && lease.untilMs > upMs;
 
 /** The newest map known: chosen, or proposed by this leader (sync.md 3.7). */
-export const newestMap = ({ leading, map }: PaxosState): ClusterMap => leading?.maps.at(-1)?.map ?? map;
+export const newestMap = ({ leading, map }: PaxosState): ClusterMap =>
+  leading?.maps.at(-1)?.map ?? map;
 
 /** The map that says who a peer is: the newest, or the chosen one for a member that is being removed, whose vote that may take. */
-export const mapOf = (state: PaxosState, peer: NodeId): ClusterMap => (memberOf(newestMap(state), peer) === null ? state.map : newestMap(state));
+export const mapOf = (state: PaxosState, peer: NodeId): ClusterMap =>
+  memberOf(newestMap(state), peer) === null ? state.map : newestMap(state);
 
 /** The map in force for a version: those of versions below it. */
-export const mapFor = ({ leading, map }: PaxosState, version: number): ClusterMap => leading?.maps.findLast((each) => each.version < version)?.map ?? map;
+export const mapFor = ({ leading, map }: PaxosState, version: number): ClusterMap =>
+  leading?.maps.findLast((each) => each.version < version)?.map ?? map;
 
 /** No leader before this one was ever settled: a majority had neither chosen nor accepted anything. So nobody ever granted a hold. */
 export const isFirstReign = ({ ownVersion }: Leading): boolean => ownVersion === 1;
 
-export const isSettled = ({ leading, last }: PaxosState): boolean => leading !== null && last >= leading.ownVersion;
+export const isSettled = ({ leading, last }: PaxosState): boolean =>
+  leading !== null && last >= leading.ownVersion;
 
 /** Whether a member's lease holds at this moment, as the leader counts it. */
-export const leaseHolds = ({ heldUntilMs }: Leading, { number }: Pick<Member, "number">, upMs: number): boolean => (heldUntilMs.get(number) ?? 0) > upMs;
+export const leaseHolds = (
+  { heldUntilMs }: Leading,
+  { number }: Pick<Member, "number">,
+  upMs: number,
+): boolean => (heldUntilMs.get(number) ?? 0) > upMs;
 
 /** Whether a majority's leases hold at this moment, this member's own included. */
 export function leasesHold({ leading, map, config }: PaxosState, upMs: number): boolean {
   if (leading === null) return false;
   let count = 0;
-  for (const member of map.members) if (member.id === config.self || leaseHolds(leading, member, upMs)) count++;
+  for (const member of map.members)
+    if (member.id === config.self || leaseHolds(leading, member, upMs)) count++;
   return count >= majorityOf(map);
 }
 
 // ------------------------------------------------------------------ effects
 
 /** What every message of Paxos says. BEGIN and ACCEPT name the fields themselves: each put would pay for the spread. */
-export const scopeOf = ({ config, epoch }: PaxosState): { readonly cluster: Uint8Array; readonly epoch: number; readonly birth: Uint8Array } => ({
+export const scopeOf = ({
+  config,
+  epoch,
+}: PaxosState): {
+  readonly cluster: Uint8Array;
+  readonly epoch: number;
+  readonly birth: Uint8Array;
+} => ({
   cluster: config.cluster,
   epoch,
   birth: config.birth,
@@ -417,7 +472,15 @@ export function refuse(turn: Turn, id: number, why: Refusal, text: string): void
   const { state } = turn;
   mark(turn, `paxos.${why}`, text);
   const { promised, first, last } = state;
-  answer(turn, id, { kind: "paxos.refused", ...scopeOf(state), why, promised, first, last, leader: state.leader ?? "" });
+  answer(turn, id, {
+    kind: "paxos.refused",
+    ...scopeOf(state),
+    why,
+    promised,
+    first,
+    last,
+    leader: state.leader ?? "",
+  });
 }
 
 /**
@@ -428,7 +491,11 @@ export function writeVote({ state, out, upMs }: Turn, purpose: Purpose, rows: Ba
   const batch: Op[] = [];
   if (state.applied > state.dropped && !state.isRegressed) {
     batch.push(
-      { op: "delRange", key: acceptsKeys.accepted(0), end: acceptsKeys.accepted(state.applied + 1) },
+      {
+        op: "delRange",
+        key: acceptsKeys.accepted(0),
+        end: acceptsKeys.accepted(state.applied + 1),
+      },
       { op: "put", key: acceptsKeys.applied(), value: u64be(state.applied) },
     );
     state.dropped = state.applied;
@@ -447,7 +514,12 @@ export function moveAhead({ out }: Turn, from: number): void {
 
 /** One commit of chosen versions to the store. It waits for no vote, and no vote for it. */
 export function writeApply({ state, out, upMs }: Turn, upTo: number, batch: Batch): void {
-  out.push({ kind: "write", ticket: ticketOf(state, { kind: "apply", upTo }, upMs), db: "replicated", batch });
+  out.push({
+    kind: "write",
+    ticket: ticketOf(state, { kind: "apply", upTo }, upMs),
+    db: "replicated",
+    batch,
+  });
 }
 
 function ticketOf(state: PaxosState, purpose: Purpose, sinceMs: number): number {
@@ -458,7 +530,10 @@ function ticketOf(state: PaxosState, purpose: Purpose, sinceMs: number): number 
 export function enter(turn: Turn, next: Phase): void {
   const { state } = turn;
   if (state.phase === next) return;
-  invariant(paxosTransitions[state.phase].includes(next), `paxos: ${next} may follow ${state.phase}`);
+  invariant(
+    paxosTransitions[state.phase].includes(next),
+    `paxos: ${next} may follow ${state.phase}`,
+  );
   state.phase = next;
   if (next !== "electing") state.electing = null;
   if (next !== "collecting") state.collecting = null;

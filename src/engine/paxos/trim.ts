@@ -24,22 +24,30 @@ const CATCH_UP_COUNT_MAX = 1_000;
  * With one more trim the next commit would erase more rows than it deletes one by one, so the store is written first. Behind a hold
  * trims follow each other at once: one commit would erase all that was held, as a range, and stop the node for as long as that takes.
  */
-export const hasErasedEnough = ({ erasedCount }: PaxosState): boolean => erasedCount + TRIM_COUNT_MAX > NUMBERED_MAX;
+export const hasErasedEnough = ({ erasedCount }: PaxosState): boolean =>
+  erasedCount + TRIM_COUNT_MAX > NUMBERED_MAX;
 
 const FIRST_KEY = replicatedKeys.first();
 
 /** The new first version that a batch puts, or null. */
 export function firstIn(ops: Batch): number | null {
-  for (const op of ops) if (op.op === "put" && equalBytes(op.key, FIRST_KEY)) return readU64be(op.value);
+  for (const op of ops)
+    if (op.op === "put" && equalBytes(op.key, FIRST_KEY)) return readU64be(op.value);
   return null;
 }
 
-export const trimInFlight = ({ leading, last }: PaxosState): boolean => leading !== null && leading.trimVersion > last;
+export const trimInFlight = ({ leading, last }: PaxosState): boolean =>
+  leading !== null && leading.trimVersion > last;
 
 /** What keeps trimming back, and from which version on: shown by `status` and `explain`. */
-function trimLimit(state: PaxosState, upMs: number): { readonly limit: number; readonly by: string } {
+function trimLimit(
+  state: PaxosState,
+  upMs: number,
+): { readonly limit: number; readonly by: string } {
   const { leading, last, applied, config, held, first } = state;
-  const keepCount = mutant("paxos.trim-below-min") ? Math.ceil(config.keepCount / 2) : config.keepCount;
+  const keepCount = mutant("paxos.trim-below-min")
+    ? Math.ceil(config.keepCount / 2)
+    : config.keepCount;
   const best = { limit: last + 1 - keepCount, by: "keep" };
   lower(best, first + TRIM_COUNT_MAX, "count");
   lower(best, applied + 1, "apply");
@@ -48,13 +56,21 @@ function trimLimit(state: PaxosState, upMs: number): { readonly limit: number; r
     const reached = leading?.reached.get(number);
     if (reached === undefined) {
       // it may have left with the leader before, or been that one
-      if (id !== config.self && leading !== null && !isFirstReign(leading) && leading.ownVersion >= last - config.keepCount) lower(best, first, id);
+      if (
+        id !== config.self &&
+        leading !== null &&
+        !isFirstReign(leading) &&
+        leading.ownVersion >= last - config.keepCount
+      )
+        lower(best, first, id);
       continue;
     }
     const isJoined = (leading?.heldUntilMs.get(number) ?? 0) > upMs;
     // what it had not applied went with its process: it needs no sync for that alone
-    const hasJustLeft = reached + 1 >= first && (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
-    if ((isJoined || hasJustLeft) && last - reached <= config.lagCount + CATCH_UP_COUNT_MAX) lower(best, reached + 1, id);
+    const hasJustLeft =
+      reached + 1 >= first && (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
+    if ((isJoined || hasJustLeft) && last - reached <= config.lagCount + CATCH_UP_COUNT_MAX)
+      lower(best, reached + 1, id);
   }
   if (hasErasedEnough(state)) lower(best, first, "commit");
   return best;
@@ -68,10 +84,17 @@ function lower(best: { limit: number; by: string }, limit: number, by: string): 
 
 /** For how long a new leader still trims nothing, whatever there is: a predecessor's holds may live. */
 export const trimWaitMs = ({ leading, config }: PaxosState, upMs: number): number =>
-  leading === null || isFirstReign(leading) || mutant("sync.new-leader-trims") ? 0 : Math.max(0, Math.ceil(leading.sinceMs + config.timing.trimWaitMs - upMs));
+  leading === null || isFirstReign(leading) || mutant("sync.new-leader-trims")
+    ? 0
+    : Math.max(0, Math.ceil(leading.sinceMs + config.timing.trimWaitMs - upMs));
 
 /** What a person asks of trimming: how far it could go at this leader now, and what holds it back; null where this node does not lead. */
-export type TrimFacts = { readonly first: number; readonly next: number; readonly by: string; readonly waitMs: number };
+export type TrimFacts = {
+  readonly first: number;
+  readonly next: number;
+  readonly by: string;
+  readonly waitMs: number;
+};
 
 export function trimFacts(state: PaxosState, upMs: number): TrimFacts | null {
   const { leading, first } = state;
@@ -115,7 +138,11 @@ function trimHistory({ name }: Service, view: View, limit: number): Op[] {
   const next = firstRowSince(limit, versionOf, first, first + TRIM_COUNT_MAX);
   if (next === first) return [];
   return [
-    { op: "delRange", key: replicatedKeys.history(name, first), end: replicatedKeys.history(name, next) },
+    {
+      op: "delRange",
+      key: replicatedKeys.history(name, first),
+      end: replicatedKeys.history(name, next),
+    },
     putNumber(replicatedKeys.serviceFirst(name), next),
   ];
 }

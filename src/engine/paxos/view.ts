@@ -7,7 +7,10 @@ import type { Snapshot } from "../base/effects.ts";
 import { emptyLayer, type Layer, laidAt, lay, layOver } from "./layer.ts";
 import type { Entry, PaxosState, Turn } from "./state.ts";
 
-export type Found = { readonly value: Uint8Array /** The version that wrote it. */; readonly version: number };
+export type Found = {
+  readonly value: Uint8Array /** The version that wrote it. */;
+  readonly version: number;
+};
 type FoundRow = Found & { readonly key: Uint8Array };
 
 export type View = {
@@ -32,7 +35,8 @@ export function foundIn(snap: Snapshot, layers: readonly Layer[], key: Uint8Arra
   const name = layers.length > 0 ? toHex(key) : "";
   for (const layer of layers) {
     const laid = laidAt(layer, key, name);
-    if (laid !== undefined) return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
+    if (laid !== undefined)
+      return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
   }
   const row = snap.row("replicated", key);
   return row === undefined ? null : { value: row.value, version: row.wroteAt };
@@ -40,7 +44,9 @@ export function foundIn(snap: Snapshot, layers: readonly Layer[], key: Uint8Arra
 
 /** Everything above the applied state, newest first. */
 function layersOf({ state }: Turn, version: number): Layer[] {
-  const layers = [state.leaving, waitingLayer(state)].filter(({ rows, ranges }) => rows.size + ranges.length > 0);
+  const layers = [state.leaving, waitingLayer(state)].filter(
+    ({ rows, ranges }) => rows.size + ranges.length > 0,
+  );
   for (let next = state.last + 1; next <= version; next++) {
     const entry = state.accepted.get(next);
     if (entry !== undefined) layers.push(layerOf(entry));
@@ -66,7 +72,13 @@ function layerOf(entry: Entry): Layer {
   return entry.layer;
 }
 
-function* rangeOf({ snap }: Turn, layers: readonly Layer[], get: View["get"], from: Uint8Array, to: Uint8Array): Generator<FoundRow> {
+function* rangeOf(
+  { snap }: Turn,
+  layers: readonly Layer[],
+  get: View["get"],
+  from: Uint8Array,
+  to: Uint8Array,
+): Generator<FoundRow> {
   for (const key of keysOf(snap.range("replicated", from, to), laidIn(layers, from, to))) {
     const found = get(key);
     if (found !== null) yield { key, ...found };
@@ -77,16 +89,21 @@ function* rangeOf({ snap }: Turn, layers: readonly Layer[], get: View["get"], fr
 function laidIn(layers: readonly Layer[], from: Uint8Array, to: Uint8Array): string[] {
   const [fromName, toName] = [toHex(from), toHex(to)];
   const names = new Set<string>();
-  for (const { rows } of layers) for (const name of rows.keys()) if (name >= fromName && name < toName) names.add(name);
+  for (const { rows } of layers)
+    for (const name of rows.keys()) if (name >= fromName && name < toName) names.add(name);
   return [...names].sort();
 }
 
 /** Keys of both, in order and each once. */
-function* keysOf(stored: Iterable<readonly [key: Uint8Array, value: Uint8Array]>, laid: readonly string[]): Generator<Uint8Array> {
+function* keysOf(
+  stored: Iterable<readonly [key: Uint8Array, value: Uint8Array]>,
+  laid: readonly string[],
+): Generator<Uint8Array> {
   let at = 0;
   for (const [key] of stored) {
     const name = laid.length > 0 ? toHex(key) : "";
-    for (let next = laid[at]; next !== undefined && next <= name; next = laid[++at]) if (next !== name) yield Uint8Array.fromHex(next);
+    for (let next = laid[at]; next !== undefined && next <= name; next = laid[++at])
+      if (next !== name) yield Uint8Array.fromHex(next);
     yield key;
   }
   for (const name of laid.slice(at)) yield Uint8Array.fromHex(name);

@@ -40,9 +40,15 @@ export function checkBatch(batch: Batch): void {
   for (const op of batch) {
     const keyBytes = op.key.length;
     // a text with numbers is made where it is needed: made for each row, they were a hundredth of a put
-    if (op.op === "delRange") invariant(keyBytes <= KEY_BYTES_MAX && op.end.length <= KEY_BYTES_MAX, `bounds of at most ${KEY_BYTES_MAX} bytes`);
-    else if (keyBytes < 1 || keyBytes > KEY_BYTES_MAX) invariant(false, `a key of 1 to ${KEY_BYTES_MAX} bytes, not ${keyBytes}`);
-    else if (op.op === "put" && op.value.length > VALUE_BYTES_MAX) invariant(false, `a value of at most ${VALUE_BYTES_MAX} bytes, not ${op.value.length}`);
+    if (op.op === "delRange")
+      invariant(
+        keyBytes <= KEY_BYTES_MAX && op.end.length <= KEY_BYTES_MAX,
+        `bounds of at most ${KEY_BYTES_MAX} bytes`,
+      );
+    else if (keyBytes < 1 || keyBytes > KEY_BYTES_MAX)
+      invariant(false, `a key of 1 to ${KEY_BYTES_MAX} bytes, not ${keyBytes}`);
+    else if (op.op === "put" && op.value.length > VALUE_BYTES_MAX)
+      invariant(false, `a value of at most ${VALUE_BYTES_MAX} bytes, not ${op.value.length}`);
   }
 }
 
@@ -54,7 +60,14 @@ export function encodedBatchBytes(batch: Batch, prev: Hash | null): number {
 }
 
 export function encodedOpBytes(op: Op): number {
-  if (op.op === "put") return OP_BYTES_MIN + op.key.length + (op.wroteAt === undefined ? 0 : VERSION_BYTES) + 4 + op.value.length;
+  if (op.op === "put")
+    return (
+      OP_BYTES_MIN +
+      op.key.length +
+      (op.wroteAt === undefined ? 0 : VERSION_BYTES) +
+      4 +
+      op.value.length
+    );
   return OP_BYTES_MIN + op.key.length + (op.op === "delRange" ? 2 + op.end.length : 0);
 }
 
@@ -62,7 +75,10 @@ export function encodeBatch(batch: Batch, prev: Hash | null): Uint8Array {
   checkBatch(batch);
   invariant(prev === null || prev.length === HASH_BYTES, "prev is a SHA-256");
   const bytes = new Uint8Array(encodedBatchBytes(batch, prev));
-  invariant(bytes.length <= BATCH_BYTES_MAX && batch.length <= BATCH_OPS_MAX, "a batch within its limits");
+  invariant(
+    bytes.length <= BATCH_BYTES_MAX && batch.length <= BATCH_OPS_MAX,
+    "a batch within its limits",
+  );
   writeU32be(bytes, 0, MAGIC);
   bytes[4] = FORMAT;
   bytes[5] = prev === null ? 0 : HAS_PREV;
@@ -98,7 +114,8 @@ export function decodeBatch(bytes: Uint8Array): EncodedBatch {
 }
 
 /** What is put by copied rows, as operations. */
-export const copiedOps = (copied: CopiedRows): Batch => copied.flatMap((bytes) => decodeBatch(bytes).batch);
+export const copiedOps = (copied: CopiedRows): Batch =>
+  copied.flatMap((bytes) => decodeBatch(bytes).batch);
 
 /**
  * The rows of an encoded batch that holds nothing but rows in stored form (operation 5), one after the other where they lie:
@@ -142,21 +159,28 @@ export class CopiedRowCursor {
 }
 
 /** What leads the operations, checked. */
-function openBatch(bytes: Uint8Array, isProved = false): { readonly from: Cursor; readonly prev: Hash | null; readonly count: number } {
-  if (bytes.length > BATCH_BYTES_MAX) throw wrong(`${bytes.length} bytes, at most ${BATCH_BYTES_MAX}`);
-  if (bytes.length < BATCH_HEADER_BYTES + CRC_BYTES) throw wrong(`${bytes.length} bytes, at least ${BATCH_HEADER_BYTES + CRC_BYTES}`);
+function openBatch(
+  bytes: Uint8Array,
+  isProved = false,
+): { readonly from: Cursor; readonly prev: Hash | null; readonly count: number } {
+  if (bytes.length > BATCH_BYTES_MAX)
+    throw wrong(`${bytes.length} bytes, at most ${BATCH_BYTES_MAX}`);
+  if (bytes.length < BATCH_HEADER_BYTES + CRC_BYTES)
+    throw wrong(`${bytes.length} bytes, at least ${BATCH_HEADER_BYTES + CRC_BYTES}`);
   const body = bytes.length - CRC_BYTES;
   if (readU32be(bytes, 0) !== MAGIC) throw wrong("does not start with CBAT");
   if (bytes[4] !== FORMAT) throw wrong(`format ${bytes[4]}, this build knows ${FORMAT}`);
   const kept = readU32be(bytes, body);
   const computed = isProved ? kept : crc32(piece(bytes, 0, body));
-  if (kept !== computed) throw wrong(`CRC-32 ${kept.toString(16)} kept, ${computed.toString(16)} computed`);
+  if (kept !== computed)
+    throw wrong(`CRC-32 ${kept.toString(16)} kept, ${computed.toString(16)} computed`);
   const flags = bytes[5] as number;
   if (flags > HAS_PREV) throw wrong(`flags ${flags}`);
   const from = new Cursor(bytes, 6, body);
   const prev = flags === HAS_PREV ? from.take(HASH_BYTES, "prev") : null;
   const count = from.u32("op count");
-  if (count > BATCH_OPS_MAX || count * OP_BYTES_MIN > from.left()) throw wrong(`${count} operations announced in ${from.left()} bytes`);
+  if (count > BATCH_OPS_MAX || count * OP_BYTES_MIN > from.left())
+    throw wrong(`${count} operations announced in ${from.left()} bytes`);
   return { from, prev, count };
 }
 
@@ -197,19 +221,22 @@ function readOp(from: Cursor): Op {
   const key = from.take(from.length(2, tag === DEL_RANGE ? 0 : 1, KEY_BYTES_MAX, "key"), "key");
   if (tag === PUT_STORED) return readStored(from, key);
   if (tag === PUT) return { op: "put", key, value: readValue(from) };
-  if (tag === PUT_AT) return { op: "put", key, wroteAt: from.u53("version"), value: readValue(from) };
+  if (tag === PUT_AT)
+    return { op: "put", key, wroteAt: from.u53("version"), value: readValue(from) };
   if (tag === DEL) return { op: "del", key };
   return { op: "delRange", key, end: from.take(from.length(2, 0, KEY_BYTES_MAX, "end"), "end") };
 }
 
-const readValue = (from: Cursor): Uint8Array => from.take(from.length(4, 0, VALUE_BYTES_MAX, "value"), "value");
+const readValue = (from: Cursor): Uint8Array =>
+  from.take(from.length(4, 0, VALUE_BYTES_MAX, "value"), "value");
 
 /** Proved, as a store proves what it reads. */
 function readStored(from: Cursor, key: Uint8Array): Op {
   const stored = from.view(from.storedLength(), "stored value");
   const value = stored.subarray(STORED_HEADER_BYTES);
   const wroteAt = wroteAtOf(stored);
-  if (!isStored(key, value, stored, 0) || !Number.isSafeInteger(wroteAt)) throw wrong(`key ${key.toHex()}: not what a store holds under it`);
+  if (!isStored(key, value, stored, 0) || !Number.isSafeInteger(wroteAt))
+    throw wrong(`key ${key.toHex()}: not what a store holds under it`);
   return { op: "put", key, value, wroteAt };
 }
 
@@ -228,7 +255,8 @@ class Cursor {
   }
   /** Steps over `length` bytes and says where they start. */
   skip(length: number, what: string): number {
-    if (length > this.left()) throw wrong(`${what}: ${length} bytes announced, ${this.left()} left`);
+    if (length > this.left())
+      throw wrong(`${what}: ${length} bytes announced, ${this.left()} left`);
     this.at += length;
     return this.at - length;
   }
@@ -253,13 +281,22 @@ class Cursor {
     return value;
   }
   storedLength(): number {
-    return this.length(4, STORED_HEADER_BYTES, STORED_HEADER_BYTES + VALUE_BYTES_MAX, "stored value");
+    return this.length(
+      4,
+      STORED_HEADER_BYTES,
+      STORED_HEADER_BYTES + VALUE_BYTES_MAX,
+      "stored value",
+    );
   }
   /** A length field of 2 or 4 bytes, within its bounds. */
   length(width: 2 | 4, min: number, max: number, what: string): number {
     const at = this.skip(width, what);
-    const length = width === 2 ? ((this.bytes[at] as number) << 8) | (this.bytes[at + 1] as number) : readU32be(this.bytes, at);
-    if (length < min || length > max) throw wrong(`${what}: ${length} bytes, want ${min} to ${max}`);
+    const length =
+      width === 2
+        ? ((this.bytes[at] as number) << 8) | (this.bytes[at + 1] as number)
+        : readU32be(this.bytes, at);
+    if (length < min || length > max)
+      throw wrong(`${what}: ${length} bytes, want ${min} to ${max}`);
     return length;
   }
 }

@@ -19,11 +19,18 @@ const DIGEST_ROW_BYTES_MAX = 2 + KEY_BYTES_MAX + 2 * NUMBER_BYTES;
 export type FillBlock = (block: RowBlock, from: Uint8Array | undefined) => Uint8Array | null;
 
 /** The parts in which two stores differ, in key order; every other row is equal, and told by `passed`. */
-export function* unequalParts(a: FillBlock, b: FillBlock, passed: (rowCount: number) => void): Generator<Bounds> {
+export function* unequalParts(
+  a: FillBlock,
+  b: FillBlock,
+  passed: (rowCount: number) => void,
+): Generator<Bounds> {
   const [left, right] = [new RowBlock(), new RowBlock()];
   for (let from: Uint8Array | undefined; ; ) {
     const [nextOfA, nextOfB] = [a(left, from), b(right, from)];
-    const to = nextOfA === null || (nextOfB !== null && compareBytes(nextOfB, nextOfA) < 0) ? nextOfB : nextOfA;
+    const to =
+      nextOfA === null || (nextOfB !== null && compareBytes(nextOfB, nextOfA) < 0)
+        ? nextOfB
+        : nextOfA;
     if (left.equals(right)) passed(left.count);
     else yield { from, to: to ?? undefined };
     if (to === null) return;
@@ -32,10 +39,14 @@ export function* unequalParts(a: FillBlock, b: FillBlock, passed: (rowCount: num
 }
 
 /** SHA-256 over (key length u16, key, wroteAt u64, checksum 8 bytes) of each row in key order. */
-export const digestSnapshot = (snapshot: StoreSnapshot, bounds: Bounds = {}): Hash => finish(digestInSteps(snapshot, bounds));
+export const digestSnapshot = (snapshot: StoreSnapshot, bounds: Bounds = {}): Hash =>
+  finish(digestInSteps(snapshot, bounds));
 
 /** The same digest; see `scanInSteps`. */
-export function* digestInSteps(snapshot: StoreSnapshot, bounds: Bounds = {}): Generator<number, Hash> {
+export function* digestInSteps(
+  snapshot: StoreSnapshot,
+  bounds: Bounds = {},
+): Generator<number, Hash> {
   const hasher = new Bun.CryptoHasher("sha256");
   const block = new Uint8Array(DIGEST_BLOCK_BYTES);
   let used = 0;

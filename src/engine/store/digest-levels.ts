@@ -25,14 +25,22 @@ export type DigestSource = {
 const NODES_MAX = 16_384;
 
 /** What is to be compared row by row: nothing where the trees are equal. */
-export async function differingNodes(a: DigestSource, b: DigestSource, nodesMax = NODES_MAX): Promise<readonly [a: DigestSet, b: DigestSet]> {
+export async function differingNodes(
+  a: DigestSource,
+  b: DigestSource,
+  nodesMax = NODES_MAX,
+): Promise<readonly [a: DigestSet, b: DigestSet]> {
   let [left, right] = await Promise.all([a.root(), b.root()]);
   for (;;) {
     if (left.level === right.level) [left, right] = [without(left, right), without(right, left)];
     const level = Math.max(left.level, right.level);
-    const [fewer, more] = [left.nodes.length, right.nodes.length].sort((x, y) => x - y) as [number, number];
+    const [fewer, more] = [left.nodes.length, right.nodes.length].sort((x, y) => x - y) as [
+      number,
+      number,
+    ];
     if (fewer === 0 || level === 0 || more > nodesMax) return [left, right];
-    const down = async (side: DigestSet, source: DigestSource): Promise<DigestSet> => (side.level === level ? await source.below(side) : side);
+    const down = async (side: DigestSet, source: DigestSource): Promise<DigestSet> =>
+      side.level === level ? await source.below(side) : side;
     [left, right] = await Promise.all([down(left, a), down(right, b)]);
   }
 }
@@ -75,11 +83,19 @@ export class DigestLevels {
 
   top(): DigestSet {
     const nodes = this.levels[this.root.level] ?? [];
-    return { level: this.root.level, nodes: nodes.map((_, at) => at), digests: nodes.map(({ digest }) => digest.toHex()) };
+    return {
+      level: this.root.level,
+      nodes: nodes.map((_, at) => at),
+      digests: nodes.map(({ digest }) => digest.toHex()),
+    };
   }
 
   below({ level, nodes }: NodeSet): DigestSet {
-    const found: { level: number; nodes: number[]; digests: string[] } = { level: level - 1, nodes: [], digests: [] };
+    const found: { level: number; nodes: number[]; digests: string[] } = {
+      level: level - 1,
+      nodes: [],
+      digests: [],
+    };
     for (const at of nodes) {
       const first = this.firstChildren[level]?.[at] ?? 0;
       for (const [place, { digest }] of (this.levels[level]?.[at]?.children ?? []).entries()) {
@@ -91,7 +107,10 @@ export class DigestLevels {
   }
 
   /** The keys of these nodes as ranges `[from, to)`, neighbours as one; without a bound where the tree has none. */
-  *ranges({ level, nodes }: NodeSet): Generator<{ readonly from: Uint8Array | undefined; readonly to: Uint8Array | undefined }> {
+  *ranges({ level, nodes }: NodeSet): Generator<{
+    readonly from: Uint8Array | undefined;
+    readonly to: Uint8Array | undefined;
+  }> {
     const behind = (at: number): Uint8Array | undefined => {
       const end = this.levels[level]?.[at]?.end ?? null;
       return end === null ? undefined : (keyBehind(end) ?? undefined);
@@ -105,8 +124,14 @@ export class DigestLevels {
 }
 
 /** The tree of a store, or of some of its rows; see `scanInSteps`. */
-export function* digestLevelsOf(snapshot: StoreSnapshot, bounds: Bounds, seed: number): Generator<number, DigestLevels> {
+export function* digestLevelsOf(
+  snapshot: StoreSnapshot,
+  bounds: Bounds,
+  seed: number,
+): Generator<number, DigestLevels> {
   const build = newDigestBuild(seed);
-  yield* scanInSteps(snapshot, bounds, (key, bytes, storedAt) => digestRow(build, key, bytes, storedAt));
+  yield* scanInSteps(snapshot, bounds, (key, bytes, storedAt) =>
+    digestRow(build, key, bytes, storedAt),
+  );
   return new DigestLevels(finishDigest(build));
 }

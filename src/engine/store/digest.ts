@@ -56,11 +56,24 @@ export type DigestBuild = {
 
 /** `seed` (u32, from the cluster's id) keeps strangers from choosing keys that end no run. */
 export const newDigestBuild = (seed: number, lowest = 0): DigestBuild => ({
-  ...{ seed, lowest, run: new Uint8Array(RUN_BYTES), used: 1, rowCount: 0, lastKey: null, groups: [] },
+  ...{
+    seed,
+    lowest,
+    run: new Uint8Array(RUN_BYTES),
+    used: 1,
+    rowCount: 0,
+    lastKey: null,
+    groups: [],
+  },
 });
 
 /** The next row; its value lies in stored form at `storedAt`. The key is kept. */
-export function digestRow(build: DigestBuild, key: Uint8Array, stored: Uint8Array, storedAt = 0): void {
+export function digestRow(
+  build: DigestBuild,
+  key: Uint8Array,
+  stored: Uint8Array,
+  storedAt = 0,
+): void {
   const end = build.used + 2 + key.length + STAMP_BYTES;
   if (end > build.run.length) build.run = grown(build.run, end);
   const { run } = build;
@@ -88,7 +101,15 @@ export function finishDigest(build: DigestBuild, levelMin = 0): DigestNode {
     build.groups[level] = [];
     addNode(build, parentOf(group, build.lowest));
   }
-  return { level: 0, end: null, endLevel: 0, rowCount: 0, digest: digestOf(build.run.subarray(0, 1)), children: [], dirty: false };
+  return {
+    level: 0,
+    end: null,
+    endLevel: 0,
+    rowCount: 0,
+    digest: digestOf(build.run.subarray(0, 1)),
+    children: [],
+    dirty: false,
+  };
 }
 
 /** The tree of a whole store, from nothing. */
@@ -118,15 +139,26 @@ export function nodeOver(root: DigestNode, level: number, key: Uint8Array): Foun
 }
 
 /** The rows of a run; each value is lent until the next one. */
-export const rowsBetween = (snapshot: StoreSnapshot, after: Uint8Array | null, end: Uint8Array, options: RangeOptions): ReturnType<StoreSnapshot["stored"]> =>
+export const rowsBetween = (
+  snapshot: StoreSnapshot,
+  after: Uint8Array | null,
+  end: Uint8Array,
+  options: RangeOptions,
+): ReturnType<StoreSnapshot["stored"]> =>
   snapshot.peekStored(after === null ? undefined : justBehind(after), justBehind(end), options);
 
 /** A short digest of one row, for lists that are compared once: SHA-256 over salt, key and stamp, cut to `length` bytes. */
-export function itemDigest(salt: Uint8Array, key: Uint8Array, stored: Uint8Array, length: number): Uint8Array {
+export function itemDigest(
+  salt: Uint8Array,
+  key: Uint8Array,
+  stored: Uint8Array,
+  length: number,
+): Uint8Array {
   const item = new Uint8Array(salt.length + key.length + STAMP_BYTES);
   item.set(salt);
   item.set(key, salt.length);
-  for (let i = 0; i < STAMP_BYTES; i++) item[salt.length + key.length + i] = stored[STAMP_AT + i] as number;
+  for (let i = 0; i < STAMP_BYTES; i++)
+    item[salt.length + key.length + i] = stored[STAMP_AT + i] as number;
   const full = new Uint8Array(32);
   Bun.SHA256.hash(item, full);
   return full.slice(0, length);
@@ -171,7 +203,15 @@ function levelOf(key: Uint8Array, seed: number): number {
 
 function closeRun(build: DigestBuild, endLevel: number): void {
   const { run, used, rowCount, lastKey: end } = build;
-  addNode(build, { level: 0, end, endLevel, rowCount, digest: digestOf(run.subarray(0, used)), children: [], dirty: false });
+  addNode(build, {
+    level: 0,
+    end,
+    endLevel,
+    rowCount,
+    digest: digestOf(run.subarray(0, used)),
+    children: [],
+    dirty: false,
+  });
   build.used = 1; // the first byte is the level
   build.rowCount = 0;
 }
@@ -187,7 +227,9 @@ function addNode(build: DigestBuild, node: DigestNode): void {
 }
 
 function parentOf(group: readonly DigestNode[], lowest: number): DigestNode {
-  const children = group.map((child) => (child.level > lowest || child.level === 0 ? child : { ...child, children: [] }));
+  const children = group.map((child) =>
+    child.level > lowest || child.level === 0 ? child : { ...child, children: [] },
+  );
   const last = children.at(-1) as DigestNode;
   const level = last.level + 1;
   const joined = new Uint8Array(1 + children.length * DIGEST_BYTES);
@@ -197,7 +239,15 @@ function parentOf(group: readonly DigestNode[], lowest: number): DigestNode {
     joined.set(child.digest, 1 + at * DIGEST_BYTES);
     rowCount += child.rowCount;
   }
-  return { level, end: last.end, endLevel: last.endLevel, rowCount, digest: digestOf(joined), children, dirty: false };
+  return {
+    level,
+    end: last.end,
+    endLevel: last.endLevel,
+    rowCount,
+    digest: digestOf(joined),
+    children,
+    dirty: false,
+  };
 }
 
 function digestOf(bytes: Uint8Array): Uint8Array {
@@ -250,7 +300,13 @@ function childAt(children: readonly DigestNode[], key: Uint8Array): number {
  * Feeds an old tree into a build: whole nodes where they are clean, complete and begin where the build stands, else their
  * children, and at the bottom the rows of the snapshot. A run whose last key was deleted so flows into the one behind it.
  */
-function rebuild(build: DigestBuild, node: DigestNode, after: Uint8Array | null, isLast: boolean, snapshot: StoreSnapshot): void {
+function rebuild(
+  build: DigestBuild,
+  node: DigestNode,
+  after: Uint8Array | null,
+  isLast: boolean,
+  snapshot: StoreSnapshot,
+): void {
   if (!node.dirty && node.endLevel > node.level && standsAt(build, node.level)) {
     addNode(build, node);
     return;
@@ -271,7 +327,8 @@ function rebuild(build: DigestBuild, node: DigestNode, after: Uint8Array | null,
 /** Whether nothing below `level` is open: a node of that level may follow. */
 function standsAt(build: DigestBuild, level: number): boolean {
   if (build.rowCount > 0) return false;
-  for (let below = 0; below < level; below++) if ((build.groups[below]?.length ?? 0) > 0) return false;
+  for (let below = 0; below < level; below++)
+    if ((build.groups[below]?.length ?? 0) > 0) return false;
   return true;
 }
 

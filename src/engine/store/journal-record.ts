@@ -24,10 +24,15 @@ export type JournalRecord = {
   readonly end: number;
 };
 
-export const recordBytes = (parts: readonly Uint8Array[]): number => aligned(HEADER_BYTES + parts.reduce((sum, part) => sum + 4 + part.length, 0));
+export const recordBytes = (parts: readonly Uint8Array[]): number =>
+  aligned(HEADER_BYTES + parts.reduce((sum, part) => sum + 4 + part.length, 0));
 
 /** `parts` are encoded batches. */
-export function encodeRecord(sequence: number, isWhole: boolean, parts: readonly Uint8Array[]): Uint8Array {
+export function encodeRecord(
+  sequence: number,
+  isWhole: boolean,
+  parts: readonly Uint8Array[],
+): Uint8Array {
   const bytes = new Uint8Array(recordBytes(parts));
   let at = HEADER_BYTES;
   for (const part of parts) {
@@ -47,10 +52,18 @@ type Head = { readonly sequence: number; readonly isWhole: boolean; readonly bod
 
 /** The record at `at`, or null where there is none that was written whole, or it has another number than the one wanted. Its batches are views. */
 export function decodeRecord(bytes: Uint8Array, at: number, wanted?: number): JournalRecord | null {
-  const head = wanted === undefined ? headAt(bytes, at, 0, Number.POSITIVE_INFINITY) : headAt(bytes, at, wanted, wanted + 1);
+  const head =
+    wanted === undefined
+      ? headAt(bytes, at, 0, Number.POSITIVE_INFINITY)
+      : headAt(bytes, at, wanted, wanted + 1);
   if (head === null) return null;
   const { sequence, isWhole, body } = head;
-  return { sequence, isWhole, batches: batchesIn(body), end: at + aligned(HEADER_BYTES + body.length) };
+  return {
+    sequence,
+    isWhole,
+    batches: batchesIn(body),
+    end: at + aligned(HEADER_BYTES + body.length),
+  };
 }
 
 /** Its number must be in `[from, to)`. That is looked at before its checksum: what a client wrote may look like a long record at each place. */
@@ -90,5 +103,6 @@ function batchesIn(body: Uint8Array): Batch[] {
   return batches;
 }
 
-const crcOf = (bytes: Uint8Array, length: number): number => crc32(piece(bytes, HEADER_BYTES, HEADER_BYTES + length), crc32(piece(bytes, 0, CRC_AT)));
+const crcOf = (bytes: Uint8Array, length: number): number =>
+  crc32(piece(bytes, HEADER_BYTES, HEADER_BYTES + length), crc32(piece(bytes, 0, CRC_AT)));
 const aligned = (bytes: number): number => Math.ceil(bytes / ALIGN_BYTES) * ALIGN_BYTES;

@@ -36,7 +36,9 @@ export class JournalRows {
 
   private erase(range: Extract<Op, { op: "delRange" }>): void {
     this.root = applyBatch(this.root, [range], 0);
-    const left = this.unread.filter(({ key }) => compareBytes(key, range.end) >= 0 || compareBytes(key, range.key) < 0);
+    const left = this.unread.filter(
+      ({ key }) => compareBytes(key, range.end) >= 0 || compareBytes(key, range.key) < 0,
+    );
     this.unread = [...new Map(left.map((op) => [toHex(op.key), op])).values()]; // of a row that each batch writes, the newest
   }
 }
@@ -44,7 +46,10 @@ export class JournalRows {
 /** With bytes of its own, and the version that writes it where it names none. */
 export function ownOp(op: Op, version: number): Op {
   const key = copyOf(op.key);
-  if (op.op !== "put") return op.op === "del" ? { op: "del", key } : { op: "delRange", key, end: copyOf(op.end) };
+  if (op.op !== "put")
+    return op.op === "del" ? { op: "del", key } : { op: "delRange", key, end: copyOf(op.end) };
   const value = copyOf(op.value);
-  return op.wroteAt === undefined && version === 0 ? { op: "put", key, value } : { op: "put", key, value, wroteAt: op.wroteAt ?? version };
+  return op.wroteAt === undefined && version === 0
+    ? { op: "put", key, value }
+    : { op: "put", key, value, wroteAt: op.wroteAt ?? version };
 }

@@ -8,7 +8,15 @@ import type { Op } from "../base/effects.ts";
 import { invariant } from "../base/invariant.ts";
 import { keyBehind } from "./keys.ts";
 import { StoredSnapshot } from "./stored-snapshot.ts";
-import { emptyTree, type Tree, type TreeRow, treeBytes, treeGet, treeIterate, treePut } from "./tree.ts";
+import {
+  emptyTree,
+  type Tree,
+  type TreeRow,
+  treeBytes,
+  treeGet,
+  treeIterate,
+  treePut,
+} from "./tree.ts";
 import type { RangeOptions, StoreSnapshot } from "./types.ts";
 import { encodeStored } from "./value.ts";
 
@@ -34,8 +42,12 @@ export class LaidSnapshot extends StoredSnapshot {
 
   /** Its key is kept as given. Tells how many rows it removed or replaced. */
   lay(op: Op): number {
-    const gone = this.keysIn(op.key, op.op === "delRange" ? op.end : (keyBehind(op.key) ?? undefined));
-    if (op.op === "put") this.laid = treePut(this.laid, op.key, encodeStored(op.key, op.value, op.wroteAt ?? 0));
+    const gone = this.keysIn(
+      op.key,
+      op.op === "delRange" ? op.end : (keyBehind(op.key) ?? undefined),
+    );
+    if (op.op === "put")
+      this.laid = treePut(this.laid, op.key, encodeStored(op.key, op.value, op.wroteAt ?? 0));
     else for (const key of gone) this.laid = treePut(this.laid, key, REMOVED);
     this.count += Number(op.op === "put") - gone.length;
     return gone.length;
@@ -47,8 +59,11 @@ export class LaidSnapshot extends StoredSnapshot {
 
   /** In no order, and without a look at a value: one trim removes hundreds of rows of a megabyte. */
   private keysIn(from: Uint8Array, to: Uint8Array | undefined): Uint8Array[] {
-    const keys = Array.from(this.below.keys(from, to)).filter((key) => treeGet(this.laid, key) === undefined);
-    for (const [key, stored] of treeIterate(this.laid, from, to)) if (stored !== REMOVED) keys.push(key);
+    const keys = Array.from(this.below.keys(from, to)).filter(
+      (key) => treeGet(this.laid, key) === undefined,
+    );
+    for (const [key, stored] of treeIterate(this.laid, from, to))
+      if (stored !== REMOVED) keys.push(key);
     return keys;
   }
 
@@ -60,8 +75,15 @@ export class LaidSnapshot extends StoredSnapshot {
   }
 
   /** A walk below for each gap between two laid keys: a row that was read ahead would be lent, and gone at its turn. */
-  protected override *rows(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Generator<TreeRow> {
-    invariant(options?.reverse !== true && options?.limit === undefined, "laid rows are read forwards, and to their end");
+  protected override *rows(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options?: RangeOptions,
+  ): Generator<TreeRow> {
+    invariant(
+      options?.reverse !== true && options?.limit === undefined,
+      "laid rows are read forwards, and to their end",
+    );
     let next: Uint8Array | null = from ?? new Uint8Array(0);
     for (const [key, stored] of treeIterate(this.laid, from, to)) {
       yield* this.gap(next, key);
@@ -72,6 +94,8 @@ export class LaidSnapshot extends StoredSnapshot {
   }
 
   private gap(from: Uint8Array | null, to: Uint8Array | undefined): Iterable<TreeRow> {
-    return from === null || (to !== undefined && compareBytes(from, to) >= 0) ? [] : this.below.peekStored(from, to, UNCHECKED);
+    return from === null || (to !== undefined && compareBytes(from, to) >= 0)
+      ? []
+      : this.below.peekStored(from, to, UNCHECKED);
   }
 }

@@ -6,9 +6,14 @@ import { dlopen, type FFIFunction, FFIType, type Library } from "bun:ffi";
 import { EngineError } from "../base/errors.ts";
 
 /** Null where no library is found that has them all. */
-export function fromLibc<const Functions extends Record<string, FFIFunction>>(functions: Functions): Library<Functions>["symbols"] | null {
+export function fromLibc<const Functions extends Record<string, FFIFunction>>(
+  functions: Functions,
+): Library<Functions>["symbols"] | null {
   const isArm = process.arch === "arm64";
-  const libraries = process.platform === "darwin" ? ["libSystem.B.dylib"] : ["libc.so.6", `libc.musl-${isArm ? "aarch64" : "x86_64"}.so.1`];
+  const libraries =
+    process.platform === "darwin"
+      ? ["libSystem.B.dylib"]
+      : ["libc.so.6", `libc.musl-${isArm ? "aarch64" : "x86_64"}.so.1`];
   for (const library of libraries) {
     try {
       return dlopen(library, functions).symbols;
@@ -25,7 +30,10 @@ let flockCall: ((fd: number, operation: number) => number) | undefined;
 
 /** flock(2). False where another process, or another open of the file in this one, is in the way. */
 export function flock(fd: number, lock: keyof typeof LOCKS, waits = false): boolean {
-  flockCall ??= fromLibc({ flock: { args: [FFIType.i32, FFIType.i32], returns: FFIType.i32 } })?.flock;
-  if (flockCall === undefined) throw new EngineError("FAILED", "no C library with flock is found on this system");
+  flockCall ??= fromLibc({
+    flock: { args: [FFIType.i32, FFIType.i32], returns: FFIType.i32 },
+  })?.flock;
+  if (flockCall === undefined)
+    throw new EngineError("FAILED", "no C library with flock is found on this system");
   return flockCall(fd, LOCKS[lock] | (waits ? 0 : LOCK_NB)) === 0;
 }

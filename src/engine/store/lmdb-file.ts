@@ -5,7 +5,17 @@
  * 1 are meta pages. The file may end before the last page that the meta page names where nothing refers to what is
  * missing (a page taken and freed in one transaction is never written): only then are the trees walked. Never writes to it.
  */
-import { closeSync, fstatSync, fsyncSync, openSync, readSync, statfsSync, statSync, unlinkSync, writeSync } from "node:fs";
+import {
+  closeSync,
+  fstatSync,
+  fsyncSync,
+  openSync,
+  readSync,
+  statfsSync,
+  statSync,
+  unlinkSync,
+  writeSync,
+} from "node:fs";
 import { viewOf } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 
@@ -23,7 +33,12 @@ const NODE_SUB_DATABASE = 0x02;
 export const DEPTH_MAX = 32;
 const NO_PAGE = 0xffff_ffff_ffff_ffffn;
 
-type Meta = { readonly pageBytes: number; readonly lastPage: number; readonly transaction: bigint; readonly roots: readonly bigint[] };
+type Meta = {
+  readonly pageBytes: number;
+  readonly lastPage: number;
+  readonly transaction: bigint;
+  readonly roots: readonly bigint[];
+};
 
 /** A writer of another process may commit during a check: a refusal counts only where none did, or after so many. */
 const CHECKS_MAX = 16;
@@ -52,7 +67,8 @@ export function checkDataFile(path: string): void {
 function checkPages(fd: number, path: string, { lastPage, pageBytes, roots }: Meta): void {
   const fileBytes = fstatSync(fd).size;
   const wantBytes = (lastPage + 1) * pageBytes;
-  if (fileBytes < wantBytes) for (const root of roots) walk({ fd, path, fileBytes, wantBytes, pageBytes }, root, 0);
+  if (fileBytes < wantBytes)
+    for (const root of roots) walk({ fd, path, fileBytes, wantBytes, pageBytes }, root, 0);
 }
 
 function newestMeta(fd: number, path: string): Meta {
@@ -63,14 +79,23 @@ function newestMeta(fd: number, path: string): Meta {
 
 function readMeta(fd: number, path: string, at: number): Meta {
   const bytes = new Uint8Array(PAGE_HEADER_BYTES + META_BYTES);
-  if (readSync(fd, bytes, 0, bytes.length, at) < bytes.length) throw new EngineError("STORE_TRUNCATED", `${path}: ends inside the meta page at ${at}`);
+  if (readSync(fd, bytes, 0, bytes.length, at) < bytes.length)
+    throw new EngineError("STORE_TRUNCATED", `${path}: ends inside the meta page at ${at}`);
   const page = viewOf(bytes);
   const meta = new DataView(bytes.buffer, PAGE_HEADER_BYTES);
   const version = meta.getUint32(4, true) & 0xffff;
-  if ((page.getUint16(18, true) & META) === 0 || meta.getUint32(0, true) !== META_MAGIC || version !== DATA_VERSION)
-    throw new EngineError("STORE_CORRUPT", `${path}: no meta page of data version ${DATA_VERSION} at ${at}`);
+  if (
+    (page.getUint16(18, true) & META) === 0 ||
+    meta.getUint32(0, true) !== META_MAGIC ||
+    version !== DATA_VERSION
+  )
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `${path}: no meta page of data version ${DATA_VERSION} at ${at}`,
+    );
   const pageBytes = meta.getUint32(24, true);
-  if (pageBytes < 256 || pageBytes > PAGE_BYTES_MAX) throw new EngineError("STORE_CORRUPT", `${path}: page size ${pageBytes}`);
+  if (pageBytes < 256 || pageBytes > PAGE_BYTES_MAX)
+    throw new EngineError("STORE_CORRUPT", `${path}: page size ${pageBytes}`);
   return {
     pageBytes,
     lastPage: Number(meta.getBigUint64(120, true)),
@@ -79,14 +104,23 @@ function readMeta(fd: number, path: string, at: number): Meta {
   };
 }
 
-type Walk = { readonly fd: number; readonly path: string; readonly fileBytes: number; readonly wantBytes: number; readonly pageBytes: number };
+type Walk = {
+  readonly fd: number;
+  readonly path: string;
+  readonly fileBytes: number;
+  readonly wantBytes: number;
+  readonly pageBytes: number;
+};
 
 /** Visits each page of a tree and refuses one that the file does not hold. */
 function walk(file: Walk, page: bigint, depth: number): void {
   if (page === NO_PAGE) return;
   const view = readPage(file, page, depth);
   const flags = view.getUint16(18, true);
-  const nodeCount = Math.min(view.getUint16(20, true) >> 1, (file.pageBytes - PAGE_HEADER_BYTES) >> 1);
+  const nodeCount = Math.min(
+    view.getUint16(20, true) >> 1,
+    (file.pageBytes - PAGE_HEADER_BYTES) >> 1,
+  );
   for (let i = 0; i < nodeCount; i++) {
     const at = PAGE_HEADER_BYTES + view.getUint16(PAGE_HEADER_BYTES + 2 * i, true);
     if (at + 8 > file.pageBytes) throw corrupt(file, page);
@@ -105,7 +139,8 @@ function visitLeafNode(file: Walk, page: bigint, view: DataView, at: number, dep
 }
 
 /** A branch node keeps its 48-bit page number where a leaf node has the data's length and flags. */
-const childPage = (view: DataView, at: number): bigint => BigInt(view.getUint32(at, true)) | (BigInt(view.getUint16(at + 4, true)) << 32n);
+const childPage = (view: DataView, at: number): bigint =>
+  BigInt(view.getUint32(at, true)) | (BigInt(view.getUint16(at + 4, true)) << 32n);
 
 function readPage(file: Walk, page: bigint, depth: number): DataView {
   if (depth > DEPTH_MAX) throw corrupt(file, page);
@@ -117,10 +152,14 @@ function readPage(file: Walk, page: bigint, depth: number): DataView {
 
 function requirePage(file: Walk, page: bigint): void {
   if ((page + 1n) * BigInt(file.pageBytes) > file.fileBytes)
-    throw new EngineError("STORE_TRUNCATED", `${file.path}: ${file.fileBytes} bytes, page ${page} is in use and its header says ${file.wantBytes}`);
+    throw new EngineError(
+      "STORE_TRUNCATED",
+      `${file.path}: ${file.fileBytes} bytes, page ${page} is in use and its header says ${file.wantBytes}`,
+    );
 }
 
-const corrupt = (file: Walk, page: bigint): EngineError => new EngineError("STORE_CORRUPT", `${file.path}: page ${page} is damaged`);
+const corrupt = (file: Walk, page: bigint): EngineError =>
+  new EngineError("STORE_CORRUPT", `${file.path}: page ${page} is damaged`);
 
 const NO_SPACE = new Set(["ENOSPC", "EDQUOT", "EFBIG"]);
 const NO_SPACE_NUMBERS = new Set([28, 122, 27]);
@@ -128,16 +167,24 @@ const EIO_NUMBER = 5;
 const PROBE_BYTES = 1_024 * 1_024;
 
 /** Whether a system call failed for want of space: disk, quota or limit of file size. */
-export const isNoSpace = (error: unknown): boolean => error instanceof Error && "code" in error && NO_SPACE.has(String(error.code));
+export const isNoSpace = (error: unknown): boolean =>
+  error instanceof Error && "code" in error && NO_SPACE.has(String(error.code));
 
-type FailedCommit = { readonly code: unknown; readonly commitBytes: number /** The file had room of its own for it. */; readonly hasRoom: boolean };
+type FailedCommit = {
+  readonly code: unknown;
+  readonly commitBytes: number /** The file had room of its own for it. */;
+  readonly hasRoom: boolean;
+};
 
 /**
  * Whether a failed commit met a full disk. LMDB reports a short write as EIO, and a full disk begins with one: then a
  * second file is written at the data file's end, as long as the commit was. Where that fits, the EIO was the disk's own; so it
  * was where the data file had room already, unless files may not grow so long.
  */
-export function commitMetFullDisk(dataPath: string, { code, commitBytes, hasRoom }: FailedCommit): boolean {
+export function commitMetFullDisk(
+  dataPath: string,
+  { code, commitBytes, hasRoom }: FailedCommit,
+): boolean {
   if (typeof code !== "number") return false;
   if (NO_SPACE_NUMBERS.has(code)) return true;
   if (code !== EIO_NUMBER) return false;
@@ -152,7 +199,9 @@ export function commitMetFullDisk(dataPath: string, { code, commitBytes, hasRoom
       unlinkSync(probePath);
     }
   } catch (error) {
-    return hasRoom ? error instanceof Error && "code" in error && error.code === "EFBIG" : isNoSpace(error);
+    return hasRoom
+      ? error instanceof Error && "code" in error && error.code === "EFBIG"
+      : isNoSpace(error);
   }
 }
 

@@ -37,7 +37,8 @@ export class OpenLock {
   opening<T>(open: () => T): T {
     try {
       if (existsSync(this.dataPath)) this.gate = openSync(this.dataPath, "r+");
-      if (openCounts.get(this.name) === 1) for (const fd of [this.gate, this.folder]) if (fd !== null) this.takeAlone(fd);
+      if (openCounts.get(this.name) === 1)
+        for (const fd of [this.gate, this.folder]) if (fd !== null) this.takeAlone(fd);
       const opened = open();
       this.gate ??= openSync(this.dataPath, "r+");
       return opened;
@@ -68,7 +69,11 @@ export class OpenLock {
 
   private takeAlone(fd: number): void {
     for (let left = WAITS_MAX; !flock(fd, "exclusive", true); left--)
-      if (left === 0) throw new EngineError("FAILED", `${this.dataPath} cannot be locked: its file system has no flock`);
+      if (left === 0)
+        throw new EngineError(
+          "FAILED",
+          `${this.dataPath} cannot be locked: its file system has no flock`,
+        );
   }
 
   private takeShared(waits: boolean): boolean {

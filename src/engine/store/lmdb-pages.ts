@@ -65,7 +65,12 @@ export class PageReader {
         continue;
       }
       let length = 1;
-      while (length < RUN_PAGES && i + length < count && u48(bytes, nodeAt(bytes, 0, i + length)) === child + length) length++;
+      while (
+        length < RUN_PAGES &&
+        i + length < count &&
+        u48(bytes, nodeAt(bytes, 0, i + length)) === child + length
+      )
+        length++;
       this.addLeaves(block, child, length, start);
       i += length;
     }
@@ -74,7 +79,8 @@ export class PageReader {
   private addLeaves(block: RowBlock, page: number, length: number, from: Uint8Array): void {
     const { run, pageBytes } = this;
     this.read(run, page, length);
-    for (let i = 0; i < length && block.refused === null; i++) this.addLeaf(block, i * pageBytes, page + i, i === 0 ? from : FROM_FIRST);
+    for (let i = 0; i < length && block.refused === null; i++)
+      this.addLeaf(block, i * pageBytes, page + i, i === 0 ? from : FROM_FIRST);
   }
 
   private addLeaf(block: RowBlock, base: number, page: number, from: Uint8Array): void {
@@ -85,11 +91,21 @@ export class PageReader {
       const keyEnd = at + NODE_HEADER_BYTES + u16(run, at + 6);
       const length = u16(run, at) + u16(run, at + 2) * 0x1_0000;
       const isLarge = (u16(run, at + 4) & NODE_BIG) !== 0;
-      if (keyEnd + (isLarge ? 8 : length) > base + pageBytes || length > STORED_HEADER_BYTES + VALUE_BYTES_MAX) throw this.damaged(page);
+      if (
+        keyEnd + (isLarge ? 8 : length) > base + pageBytes ||
+        length > STORED_HEADER_BYTES + VALUE_BYTES_MAX
+      )
+        throw this.damaged(page);
       block.addKey(run, at + NODE_HEADER_BYTES, keyEnd);
       const to = block.addValue(length);
       if (to === null) return;
-      if (isLarge) this.readLarge(u48(run, keyEnd), length).copy(block.bytes, to, PAGE_HEADER_BYTES, PAGE_HEADER_BYTES + length);
+      if (isLarge)
+        this.readLarge(u48(run, keyEnd), length).copy(
+          block.bytes,
+          to,
+          PAGE_HEADER_BYTES,
+          PAGE_HEADER_BYTES + length,
+        );
       else run.copy(block.bytes, to, keyEnd, keyEnd + length); // a view of it would cost as much as the copy
     }
   }
@@ -97,23 +113,27 @@ export class PageReader {
   /** A value with pages of its own: one header, then all of it. */
   private readLarge(page: number, length: number): Buffer {
     const count = Math.ceil((PAGE_HEADER_BYTES + length) / this.pageBytes);
-    if (this.large.length < count * this.pageBytes) this.large = Buffer.alloc(count * this.pageBytes);
+    if (this.large.length < count * this.pageBytes)
+      this.large = Buffer.alloc(count * this.pageBytes);
     this.read(this.large, page, count);
     return this.large;
   }
 
   private read(into: Buffer, page: number, count: number): void {
     const [at, bytes] = [page * this.pageBytes, count * this.pageBytes];
-    if (!Number.isSafeInteger(at) || readSync(this.file, into, 0, bytes, at) < bytes) throw this.damaged(page);
+    if (!Number.isSafeInteger(at) || readSync(this.file, into, 0, bytes, at) < bytes)
+      throw this.damaged(page);
   }
 
   /** How many nodes a page has, where it is one of this kind and holds them with their keys. */
   private nodesOf(bytes: Buffer, base: number, page: number, kind: number): number {
     const count = u16(bytes, base + 20) >> 1;
-    if ((u16(bytes, base + 18) & kind) === 0 || PAGE_HEADER_BYTES + 2 * count > this.pageBytes) throw this.damaged(page);
+    if ((u16(bytes, base + 18) & kind) === 0 || PAGE_HEADER_BYTES + 2 * count > this.pageBytes)
+      throw this.damaged(page);
     for (let i = 0; i < count; i++) {
       const at = nodeAt(bytes, base, i);
-      if (at + NODE_HEADER_BYTES + u16(bytes, at + 6) > base + this.pageBytes) throw this.damaged(page);
+      if (at + NODE_HEADER_BYTES + u16(bytes, at + 6) > base + this.pageBytes)
+        throw this.damaged(page);
     }
     return count;
   }
@@ -125,13 +145,22 @@ export class PageReader {
 
 export const rowCountIn = (database: Uint8Array): number => u48(database, ROWS_AT);
 
-const u16 = (bytes: Uint8Array, at: number): number => (bytes[at] as number) | ((bytes[at + 1] as number) << 8);
+const u16 = (bytes: Uint8Array, at: number): number =>
+  (bytes[at] as number) | ((bytes[at + 1] as number) << 8);
 /** Of the 64 bits of a page's number a branch page keeps 48: behind them stands the length of the node's key. */
-const u48 = (bytes: Uint8Array, at: number): number => u16(bytes, at) + u16(bytes, at + 2) * 0x1_0000 + u16(bytes, at + 4) * 0x1_0000_0000;
-const nodeAt = (bytes: Uint8Array, base: number, i: number): number => base + PAGE_HEADER_BYTES + u16(bytes, base + PAGE_HEADER_BYTES + 2 * i);
+const u48 = (bytes: Uint8Array, at: number): number =>
+  u16(bytes, at) + u16(bytes, at + 2) * 0x1_0000 + u16(bytes, at + 4) * 0x1_0000_0000;
+const nodeAt = (bytes: Uint8Array, base: number, i: number): number =>
+  base + PAGE_HEADER_BYTES + u16(bytes, base + PAGE_HEADER_BYTES + 2 * i);
 
 /** Index of the first node in `[low, high)` whose key is not below this one. */
-function firstFrom(bytes: Buffer, base: number, low: number, high: number, key: Uint8Array): number {
+function firstFrom(
+  bytes: Buffer,
+  base: number,
+  low: number,
+  high: number,
+  key: Uint8Array,
+): number {
   while (low < high) {
     const middle = (low + high) >> 1;
     if (compareNode(bytes, nodeAt(bytes, base, middle), key) < 0) low = middle + 1;

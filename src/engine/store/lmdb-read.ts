@@ -14,10 +14,19 @@ import { keyText } from "./value.ts";
 
 /** What is used of lmdb's database handle: its own types leave some of this out. */
 export interface Native {
-  put(key: Uint8Array | LentRow, value: Uint8Array | LentRow, options?: { readonly append: boolean }): Promise<unknown>;
+  put(
+    key: Uint8Array | LentRow,
+    value: Uint8Array | LentRow,
+    options?: { readonly append: boolean },
+  ): Promise<unknown>;
   remove(key: Uint8Array | LentRow): unknown;
-  getBinaryFast(key: Uint8Array, options: { readonly transaction: Transaction }): Uint8Array | undefined;
-  getRange(range: Range & { transaction: Transaction }): Iterable<{ key: Uint8Array; value: Uint8Array }>;
+  getBinaryFast(
+    key: Uint8Array,
+    options: { readonly transaction: Transaction },
+  ): Uint8Array | undefined;
+  getRange(
+    range: Range & { transaction: Transaction },
+  ): Iterable<{ key: Uint8Array; value: Uint8Array }>;
   getKeys(range: Range & { transaction?: Transaction }): Iterable<Uint8Array>;
   getStats(): object;
   clearSync(): void;
@@ -62,7 +71,8 @@ function plainView(): (buffer: Uint8Array, length: number) => Uint8Array {
 
 const valueView = plainView();
 const keyView = plainView();
-const peek = (buffer: Uint8Array, length: number): Uint8Array => valueView(buffer, length).subarray(0, length);
+const peek = (buffer: Uint8Array, length: number): Uint8Array =>
+  valueView(buffer, length).subarray(0, length);
 
 /** A row for LMDB's writer, which takes it from the buffer where it lies, with many others: it reads the four fields at the top. */
 export class LentRow {
@@ -101,11 +111,13 @@ export const rawBytes = {
       target.set(key, start);
       return start + key.length;
     },
-    readKey: (target: Uint8Array, start: number, end: number): Uint8Array => keyView(target, end).slice(start, end),
+    readKey: (target: Uint8Array, start: number, end: number): Uint8Array =>
+      keyView(target, end).slice(start, end),
   },
   encoder: {
     encode: (value: Uint8Array | LentRow): Uint8Array | LentRow => value,
-    decode: (buffer: Uint8Array, length?: number): Uint8Array => peek(buffer, length ?? buffer.length),
+    decode: (buffer: Uint8Array, length?: number): Uint8Array =>
+      peek(buffer, length ?? buffer.length),
   },
 } as const;
 
@@ -113,7 +125,9 @@ type Named = { readonly name: string; readonly db: Native };
 
 /** A row's checksum says that a value is damaged; where it is a page of the tree, LMDB itself stumbles. */
 export function pageFailure(name: string, cause: unknown): unknown {
-  return cause instanceof Error && cause.message.startsWith("MDB_") ? new EngineError("STORE_CORRUPT", `${name}: ${cause.message}`, { cause }) : cause;
+  return cause instanceof Error && cause.message.startsWith("MDB_")
+    ? new EngineError("STORE_CORRUPT", `${name}: ${cause.message}`, { cause })
+    : cause;
 }
 
 /** One read transaction, shared by the snapshots made through it and ended with the last of them. */
@@ -139,22 +153,41 @@ export class ReadTransaction {
     return buffer === undefined ? undefined : peek(buffer, buffer.length);
   }
   /** Keys are copies; a value is a view that the next read of any store overwrites. */
-  rows({ name, db }: Named, from?: Uint8Array, to?: Uint8Array, options: RangeOptions = {}): Iterable<readonly [Uint8Array, Uint8Array]> {
+  rows(
+    { name, db }: Named,
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options: RangeOptions = {},
+  ): Iterable<readonly [Uint8Array, Uint8Array]> {
     this.checkOpen();
     if (isEmpty(from, to)) return [];
     const low = startOf(from);
-    const bounds = options.reverse ? { start: to, end: low, reverse: true, exclusiveStart: to !== undefined, inclusiveEnd: true } : { start: low, end: to };
-    const range = db.getRange({ ...bounds, transaction: this.transaction, ...(options.limit === undefined ? {} : { limit: options.limit }) });
+    const bounds = options.reverse
+      ? { start: to, end: low, reverse: true, exclusiveStart: to !== undefined, inclusiveEnd: true }
+      : { start: low, end: to };
+    const range = db.getRange({
+      ...bounds,
+      transaction: this.transaction,
+      ...(options.limit === undefined ? {} : { limit: options.limit }),
+    });
     return this.walk(name, range, ({ key, value }) => [key, value] as const);
   }
   /** As copies. */
   keys({ name, db }: Named, from?: Uint8Array, to?: Uint8Array): Iterable<Uint8Array> {
     this.checkOpen();
     if (isEmpty(from, to)) return [];
-    return this.walk(name, db.getKeys({ start: startOf(from), end: to, transaction: this.transaction }), (key) => key);
+    return this.walk(
+      name,
+      db.getKeys({ start: startOf(from), end: to, transaction: this.transaction }),
+      (key) => key,
+    );
   }
   /** LMDB's cursor must be gone before its transaction: who ends that ends this too. */
-  private *walk<Found, Told>(name: string, range: Iterable<Found>, tell: (found: Found) => Told): Generator<Told> {
+  private *walk<Found, Told>(
+    name: string,
+    range: Iterable<Found>,
+    tell: (found: Found) => Told,
+  ): Generator<Told> {
     const iterator = range[Symbol.iterator]();
     this.iterators.add(iterator);
     try {
@@ -171,7 +204,8 @@ export class ReadTransaction {
   /** What the table of databases says of one: where its pages begin. A view that the next read overwrites. */
   databaseRecord(name: string): Uint8Array {
     const record = this.read(this.root, utf8(`${name}\0`));
-    if (record === undefined) throw new EngineError("STORE_CORRUPT", `${name}: not in the table of databases`);
+    if (record === undefined)
+      throw new EngineError("STORE_CORRUPT", `${name}: not in the table of databases`);
     return record;
   }
   end(): void {
@@ -187,11 +221,18 @@ export class ReadTransaction {
   }
 }
 
-const isEmpty = (from?: Uint8Array, to?: Uint8Array): boolean => to !== undefined && (to.length === 0 || (from !== undefined && compareBytes(from, to) >= 0));
-const startOf = (from?: Uint8Array): Uint8Array => (from === undefined || from.length === 0 ? LEAST_KEY : from);
+const isEmpty = (from?: Uint8Array, to?: Uint8Array): boolean =>
+  to !== undefined && (to.length === 0 || (from !== undefined && compareBytes(from, to) >= 0));
+const startOf = (from?: Uint8Array): Uint8Array =>
+  from === undefined || from.length === 0 ? LEAST_KEY : from;
 
 /** Where the rows of one database are found. */
-export type Place = { readonly label: string; readonly name: string; readonly db: Native; readonly pages: () => PageReader };
+export type Place = {
+  readonly label: string;
+  readonly name: string;
+  readonly db: Native;
+  readonly pages: () => PageReader;
+};
 
 /** One database as of a read transaction. `onClose` is told once. */
 export class LmdbSnapshot extends StoredSnapshot {
@@ -214,7 +255,11 @@ export class LmdbSnapshot extends StoredSnapshot {
       throw pageFailure(this.name, error);
     }
   }
-  protected override rows(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Iterable<readonly [Uint8Array, Uint8Array]> {
+  protected override rows(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options?: RangeOptions,
+  ): Iterable<readonly [Uint8Array, Uint8Array]> {
     return this.transaction.rows(this, from, to, options);
   }
   override *keys(from?: Uint8Array, to?: Uint8Array): Generator<Uint8Array> {
@@ -225,7 +270,10 @@ export class LmdbSnapshot extends StoredSnapshot {
     let last: Uint8Array = new Uint8Array(0);
     for (const key of this.transaction.keys(this)) {
       if (compareBytes(last, key) >= 0 || this.find(key) === undefined)
-        throw new EngineError("STORE_CORRUPT", `${this.name}: key ${keyText(key)} is not where it should be`);
+        throw new EngineError(
+          "STORE_CORRUPT",
+          `${this.name}: key ${keyText(key)} is not where it should be`,
+        );
       last = key;
       yield key;
     }

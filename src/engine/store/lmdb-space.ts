@@ -37,7 +37,9 @@ export class FileSpace {
 
   /** What the file has behind its end, and the disk for everybody. */
   behind(end: number): number {
-    return Math.max(0, statSync(this.path).blocks * BLOCK_BYTES - end) + roomBytesOf(dirname(this.path));
+    return (
+      Math.max(0, statSync(this.path).blocks * BLOCK_BYTES - end) + roomBytesOf(dirname(this.path))
+    );
   }
 
   /** What is reserved is every writer's of the file: another process may use it up before this one's turn, and little is left behind it. */
@@ -76,5 +78,12 @@ function give(fd: number, from: number, bytes: number): boolean {
 }
 
 function openFallocate(): Fallocate {
-  return fromLibc({ fallocate: { args: [FFIType.i32, FFIType.i32, FFIType.i64, FFIType.i64], returns: FFIType.i32 } })?.fallocate ?? (() => -1);
+  return (
+    fromLibc({
+      fallocate: {
+        args: [FFIType.i32, FFIType.i32, FFIType.i64, FFIType.i64],
+        returns: FFIType.i32,
+      },
+    })?.fallocate ?? (() => -1)
+  );
 }

@@ -25,14 +25,24 @@ export type EncodedOps = {
 export type Part = { readonly db: Native; readonly encoded: EncodedOps };
 
 /** An operation in the buffer: its key, and behind that what is stored under it, or the key that ends a range. */
-type Encoded = { readonly op: Op["op"]; readonly keyAt: number; readonly keyEnd: number; readonly end: number };
+type Encoded = {
+  readonly op: Op["op"];
+  readonly keyAt: number;
+  readonly keyEnd: number;
+  readonly end: number;
+};
 
 const APPEND = { append: true };
 /** Keys removed at a time by a range deletion: bounds the list of them and the pages that are mapped to make it, not the range. */
 const RANGE_KEYS_MAX = 512;
 
 /** What is asked of one database, in order. */
-export function partsOf(db: Native, wroteAt: number, batch: Batch = [], copied: CopiedRows = []): Part[] {
+export function partsOf(
+  db: Native,
+  wroteAt: number,
+  batch: Batch = [],
+  copied: CopiedRows = [],
+): Part[] {
   checkBatch(batch);
   const parts: Part[] = [];
   if (copied.length > 0) parts.push({ db, encoded: encodeCopied(copied) });
@@ -43,7 +53,14 @@ export function partsOf(db: Native, wroteAt: number, batch: Batch = [], copied: 
 /** In a buffer of its own: the caller may change what it passed. */
 function encodeOps(batch: Batch, wroteAt: number): EncodedOps {
   let bytes = 0;
-  for (const op of batch) bytes += op.key.length + (op.op === "put" ? STORED_HEADER_BYTES + op.value.length : op.op === "delRange" ? op.end.length : 0);
+  for (const op of batch)
+    bytes +=
+      op.key.length +
+      (op.op === "put"
+        ? STORED_HEADER_BYTES + op.value.length
+        : op.op === "delRange"
+          ? op.end.length
+          : 0);
   const buffer = new Uint8Array(bytes);
   let at = 0;
   const copy = (part: Uint8Array): number => {
@@ -71,7 +88,11 @@ function encodeOps(batch: Batch, wroteAt: number): EncodedOps {
       else deleteRange(db, buffer.subarray(keyAt, keyEnd), buffer.subarray(keyEnd, end), onErased);
     }
   };
-  const longest = (): number => ops.reduce((length, { op, keyEnd, end }) => (op === "put" ? Math.max(length, end - keyEnd) : length), 0);
+  const longest = (): number =>
+    ops.reduce(
+      (length, { op, keyEnd, end }) => (op === "put" ? Math.max(length, end - keyEnd) : length),
+      0,
+    );
   return { count: ops.length, bytes, hasRange, hasPut, longest, copiedFrom: null, apply };
 }
 
@@ -87,7 +108,8 @@ function encodeCopied(copied: CopiedRows): EncodedOps {
   }
   const longest = (): number => {
     let length = 0;
-    for (const rows of cursors()) while (rows.next()) length = Math.max(length, rows.storedEnd - rows.storedAt);
+    for (const rows of cursors())
+      while (rows.next()) length = Math.max(length, rows.storedEnd - rows.storedAt);
     return length;
   };
   const apply = (db: Native, append: boolean): void => {
@@ -108,7 +130,13 @@ function encodeCopied(copied: CopiedRows): EncodedOps {
  */
 export function goesBehind(db: Native, { copiedFrom: first }: EncodedOps): boolean {
   if (first === null) return false;
-  const [last] = db.getKeys({ start: undefined, end: Uint8Array.of(0), reverse: true, inclusiveEnd: true, limit: 1 });
+  const [last] = db.getKeys({
+    start: undefined,
+    end: Uint8Array.of(0),
+    reverse: true,
+    inclusiveEnd: true,
+    limit: 1,
+  });
   return last === undefined || compareBytes(last, first) < 0;
 }
 
@@ -132,6 +160,17 @@ function deleteRange(db: Native, from: Uint8Array, to: Uint8Array, onErased: () 
 /** Whether a range holds every row that there is. */
 function isWithin(db: Native, from: Uint8Array, to: Uint8Array): boolean {
   const [first] = db.getKeys({ start: Uint8Array.of(0), end: undefined, limit: 1 });
-  const [last] = db.getKeys({ start: undefined, end: Uint8Array.of(0), reverse: true, inclusiveEnd: true, limit: 1 });
-  return first !== undefined && last !== undefined && compareBytes(from, first) <= 0 && compareBytes(last, to) < 0;
+  const [last] = db.getKeys({
+    start: undefined,
+    end: Uint8Array.of(0),
+    reverse: true,
+    inclusiveEnd: true,
+    limit: 1,
+  });
+  return (
+    first !== undefined &&
+    last !== undefined &&
+    compareBytes(from, first) <= 0 &&
+    compareBytes(last, to) < 0
+  );
 }

@@ -16,7 +16,15 @@ import { mutant } from "../base/mutant.ts";
 import { checkDataFile, commitMetFullDisk, fileBytesOf, syncFolder } from "./lmdb-file.ts";
 import { OpenLock } from "./lmdb-lock.ts";
 import { PageReader } from "./lmdb-pages.ts";
-import { LmdbSnapshot, type Native, type NativeRoot, type Place, pageFailure, ReadTransaction, rawBytes } from "./lmdb-read.ts";
+import {
+  LmdbSnapshot,
+  type Native,
+  type NativeRoot,
+  type Place,
+  pageFailure,
+  ReadTransaction,
+  rawBytes,
+} from "./lmdb-read.ts";
 import { FileSpace } from "./lmdb-space.ts";
 import { type EncodedOps, goesBehind, type Part, partsOf } from "./lmdb-write.ts";
 import type { Store, StoreSnapshot, StoreStat } from "./types.ts";
@@ -43,12 +51,18 @@ export type EnvironmentStat = {
   readonly lastCommit: number;
 };
 
-export type EnvironmentSnapshot<Name extends string> = { readonly stores: Readonly<Record<Name, StoreSnapshot>> } & Disposable;
+export type EnvironmentSnapshot<Name extends string> = {
+  readonly stores: Readonly<Record<Name, StoreSnapshot>>;
+} & Disposable;
 
 export type Environment<Name extends string> = {
   readonly stores: Readonly<Record<Name, Store>>;
   /** One commit over several databases: all of it or nothing. Otherwise as `Store.commit`. */
-  commit(batches: Readonly<Partial<Record<Name, Batch>>>, wroteAt?: number, copied?: Readonly<Partial<Record<Name, CopiedRows>>>): Promise<void>;
+  commit(
+    batches: Readonly<Partial<Record<Name, Batch>>>,
+    wroteAt?: number,
+    copied?: Readonly<Partial<Record<Name, CopiedRows>>>,
+  ): Promise<void>;
   /** All databases as of one commit, under one read transaction. */
   snapshot(): EnvironmentSnapshot<Name>;
   stat(): EnvironmentStat;
@@ -82,12 +96,20 @@ const OP_PAGES_BYTES = 2 * 4_096;
 /** LMDB's own of each row: a header and its place in the page. */
 const NODE_BYTES = 10;
 
-export async function openEnvironment<Name extends string>(dir: string, names: readonly Name[], options: EnvironmentOptions = {}): Promise<Environment<Name>> {
+export async function openEnvironment<Name extends string>(
+  dir: string,
+  names: readonly Name[],
+  options: EnvironmentOptions = {},
+): Promise<Environment<Name>> {
   return openEnvironmentSync(dir, names, options);
 }
 
 /** The same for a caller that found the environment missing in the middle of a read. */
-export function openEnvironmentSync<Name extends string>(dir: string, names: readonly Name[], options: EnvironmentOptions = {}): Environment<Name> {
+export function openEnvironmentSync<Name extends string>(
+  dir: string,
+  names: readonly Name[],
+  options: EnvironmentOptions = {},
+): Environment<Name> {
   const dataPath = join(dir, "data.mdb");
   const create = options.create === true;
   // a power cut while it was made may leave its name and none of its bytes
@@ -104,9 +126,18 @@ export function openEnvironmentSync<Name extends string>(dir: string, names: rea
   }
 }
 
-type Files = { readonly dir: string; readonly dataPath: string; readonly lock: OpenLock; readonly isNew: boolean };
+type Files = {
+  readonly dir: string;
+  readonly dataPath: string;
+  readonly lock: OpenLock;
+  readonly isNew: boolean;
+};
 
-function openAlone<Name extends string>(files: Files, names: readonly Name[], options: EnvironmentOptions): Environment<Name> {
+function openAlone<Name extends string>(
+  files: Files,
+  names: readonly Name[],
+  options: EnvironmentOptions,
+): Environment<Name> {
   const { dir, isNew } = files;
   const native = open({
     path: dir,
@@ -154,7 +185,12 @@ class LmdbEnvironment<Name extends string> {
   private broken: EngineError | null = null;
   private closed = false;
 
-  constructor({ dir, dataPath, lock }: Files, root: NativeRoot, names: readonly Name[], { onErased = () => {}, pause }: EnvironmentOptions) {
+  constructor(
+    { dir, dataPath, lock }: Files,
+    root: NativeRoot,
+    names: readonly Name[],
+    { onErased = () => {}, pause }: EnvironmentOptions,
+  ) {
     this.dir = dir;
     this.onErased = onErased;
     this.pause = pause;
@@ -166,16 +202,29 @@ class LmdbEnvironment<Name extends string> {
       this.pageReader ??= new PageReader(dataPath, this.numbers(root).pageSize);
       return this.pageReader;
     };
-    for (const name of names) this.places.set(name, { label: `${dir}:${name}`, name, db: root.openDB({ name, ...rawBytes }), pages });
+    for (const name of names)
+      this.places.set(name, {
+        label: `${dir}:${name}`,
+        name,
+        db: root.openDB({ name, ...rawBytes }),
+        pages,
+      });
     this.space = new FileSpace(dataPath); // last: nobody closes it where the opening fails
   }
 
   face(): Environment<Name> {
-    const stores = Object.fromEntries(this.names.map((name) => [name, this.store(name)])) as Record<Name, Store>;
+    const stores = Object.fromEntries(this.names.map((name) => [name, this.store(name)])) as Record<
+      Name,
+      Store
+    >;
     return {
       stores,
       commit: (batches, wroteAt = 0, copied = undefined) =>
-        this.commit(() => this.names.flatMap((name) => partsOf(this.place(name).db, wroteAt, batches[name], copied?.[name]))),
+        this.commit(() =>
+          this.names.flatMap((name) =>
+            partsOf(this.place(name).db, wroteAt, batches[name], copied?.[name]),
+          ),
+        ),
       snapshot: () => this.snapshot(),
       stat: () => this.stat(),
       clearDeadReaders: () => this.root.readerCheck(),
@@ -189,7 +238,8 @@ class LmdbEnvironment<Name extends string> {
     let openCount = 0;
     return {
       name: label,
-      commit: (batch, wroteAt = 0, copied = []) => this.commit(() => partsOf(db, wroteAt, batch, copied)),
+      commit: (batch, wroteAt = 0, copied = []) =>
+        this.commit(() => partsOf(db, wroteAt, batch, copied)),
       snapshot: () => {
         const transaction = this.begin();
         openCount++;
@@ -205,8 +255,12 @@ class LmdbEnvironment<Name extends string> {
 
   private snapshot(): EnvironmentSnapshot<Name> {
     const transaction = this.begin();
-    const reader = (name: Name): StoreSnapshot => new LmdbSnapshot(this.place(name), transaction, () => {});
-    const stores = Object.fromEntries(this.names.map((name) => [name, reader(name)])) as Record<Name, StoreSnapshot>;
+    const reader = (name: Name): StoreSnapshot =>
+      new LmdbSnapshot(this.place(name), transaction, () => {});
+    const stores = Object.fromEntries(this.names.map((name) => [name, reader(name)])) as Record<
+      Name,
+      StoreSnapshot
+    >;
     return { stores, [Symbol.dispose]: () => transaction.end() };
   }
 
@@ -226,14 +280,25 @@ class LmdbEnvironment<Name extends string> {
   private storeStat(db: Native, openSnapshotCount: number): StoreStat {
     this.checkOpen();
     const found = this.numbers(db);
-    return { keyCount: found.entryCount, fileBytes: fileBytesOf(this.dataPath), liveBytes: pagesOf(found) * found.pageSize, openSnapshotCount };
+    return {
+      keyCount: found.entryCount,
+      fileBytes: fileBytesOf(this.dataPath),
+      liveBytes: pagesOf(found) * found.pageSize,
+      openSnapshotCount,
+    };
   }
 
   private stat(): EnvironmentStat {
     this.checkOpen();
     const { liveBytes, freeBytes } = this.pages();
     const { lastTxnId } = this.numbers(this.root);
-    return { liveBytes, freeBytes, fileBytes: fileBytesOf(this.dataPath), openSnapshotCount: this.reading.size, lastCommit: lastTxnId };
+    return {
+      liveBytes,
+      freeBytes,
+      fileBytes: fileBytesOf(this.dataPath),
+      openSnapshotCount: this.reading.size,
+      lastCommit: lastTxnId,
+    };
   }
 
   private pages(): { liveBytes: number; freeBytes: number; endBytes: number } {
@@ -246,7 +311,11 @@ class LmdbEnvironment<Name extends string> {
       usedPages = found.lastPageNumber + 1;
       pageBytes = found.pageSize;
     }
-    return { liveBytes: livePages * pageBytes, freeBytes: (usedPages - livePages) * pageBytes, endBytes: usedPages * pageBytes };
+    return {
+      liveBytes: livePages * pageBytes,
+      freeBytes: (usedPages - livePages) * pageBytes,
+      endBytes: usedPages * pageBytes,
+    };
   }
 
   private numbers(db: Native): NativeStat {
@@ -262,7 +331,13 @@ class LmdbEnvironment<Name extends string> {
       if (parts.length === 0) return resolve();
       let bytes = 0;
       for (const { encoded } of parts) bytes += encoded.bytes;
-      this.queue.push({ parts, bytes, hasRange: parts.some(({ encoded }) => encoded.hasRange), resolve, reject });
+      this.queue.push({
+        parts,
+        bytes,
+        hasRange: parts.some(({ encoded }) => encoded.hasRange),
+        resolve,
+        reject,
+      });
       this.running ??= this.drain();
     });
   }
@@ -272,7 +347,8 @@ class LmdbEnvironment<Name extends string> {
     await null; // batches asked for in the same turn go together
     while (this.queue.length > 0) {
       const group = this.nextGroup();
-      const failure = this.broken ?? (await this.lock.committing(() => this.write(group), this.pause));
+      const failure =
+        this.broken ?? (await this.lock.committing(() => this.write(group), this.pause));
       for (const pending of group) failure === null ? pending.resolve() : pending.reject(failure);
     }
     this.running = null;
@@ -307,22 +383,35 @@ class LmdbEnvironment<Name extends string> {
     const roomBytes = this.space.behind(endBytes);
     const hasPut = group.some(({ parts }) => parts.some(({ encoded }) => encoded.hasPut));
     const isEnough = !hasPut || roomBytes + freeBytes >= addBytes + SPARE_BYTES;
-    const spareBytes = this.fitsWithin(group, addBytes, freeBytes) ? SPARE_WITHIN_BYTES : hasPut ? SPARE_REUSING_BYTES : SPARE_DELETING_BYTES;
+    const spareBytes = this.fitsWithin(group, addBytes, freeBytes)
+      ? SPARE_WITHIN_BYTES
+      : hasPut
+        ? SPARE_REUSING_BYTES
+        : SPARE_DELETING_BYTES;
     if (isEnough && this.space.reserve(endBytes, addBytes + spareBytes)) return null;
-    return new EngineError("STORE_FULL", `${this.dir}: a commit asks for ${addBytes + SPARE_BYTES} bytes, ${roomBytes} are free`);
+    return new EngineError(
+      "STORE_FULL",
+      `${this.dir}: a commit asks for ${addBytes + SPARE_BYTES} bytes, ${roomBytes} are free`,
+    );
   }
 
   /** Free pages are used again: no snapshot keeps them, there are plenty, and no value wants several side by side. */
   private fitsWithin(group: readonly Pending[], addBytes: number, freeBytes: number): boolean {
     const isLong = ({ encoded }: Part): boolean => encoded.longest() > SHARING_BYTES_MAX;
-    return this.reading.size === 0 && freeBytes >= addBytes + SPARE_BYTES && !group.some(({ parts }) => parts.some(isLong));
+    return (
+      this.reading.size === 0 &&
+      freeBytes >= addBytes + SPARE_BYTES &&
+      !group.some(({ parts }) => parts.some(isLong))
+    );
   }
 
   /** One transaction. Null once it is durable. */
   private async write(group: readonly Pending[]): Promise<EngineError | null> {
     const appending = new Set<EncodedOps>();
     const apply = (): void => {
-      for (const { parts } of group) for (const { db, encoded } of parts) encoded.apply(db, appending.has(encoded), this.onErased);
+      for (const { parts } of group)
+        for (const { db, encoded } of parts)
+          encoded.apply(db, appending.has(encoded), this.onErased);
     };
     // under LMDB's lock, where nobody else uses up the room that is found
     const applyWhereRoom = (): void => {
@@ -336,10 +425,12 @@ class LmdbEnvironment<Name extends string> {
       const refused = isTight ? null : this.noRoom(group);
       if (refused !== null) return refused;
       // only the first: what it writes itself is not there yet for the others
-      for (const { db, encoded } of group[0]?.parts ?? []) if (this.goesBehind(db, encoded)) appending.add(encoded);
+      for (const { db, encoded } of group[0]?.parts ?? [])
+        if (this.goesBehind(db, encoded)) appending.add(encoded);
       if (isTight) await this.root.childTransaction(applyWhereRoom);
       // a range reads what it deletes; a copy has thousands of rows, and each would get a promise of its own otherwise
-      else if (group[0]?.hasRange === true || appending.size > 0) await this.root.childTransaction(apply);
+      else if (group[0]?.hasRange === true || appending.size > 0)
+        await this.root.childTransaction(apply);
       else await this.root.batch(apply);
       return null;
     } catch (error) {
@@ -349,7 +440,8 @@ class LmdbEnvironment<Name extends string> {
         cause,
         group.reduce((total, pending) => total + pending.bytes, 0),
       );
-      if (failure.code !== "STORE_FULL" && !mutant("store.retry-after-fsync-error")) this.broken = failure;
+      if (failure.code !== "STORE_FULL" && !mutant("store.retry-after-fsync-error"))
+        this.broken = failure;
       return failure;
     }
   }
@@ -363,8 +455,15 @@ class LmdbEnvironment<Name extends string> {
   private classify(cause: unknown, commitBytes: number): EngineError {
     const code = cause instanceof Error && "code" in cause ? cause.code : undefined;
     const what = cause instanceof Error ? cause.message : String(cause);
-    if (commitMetFullDisk(this.dataPath, { code, commitBytes, hasRoom: this.space.hasRoom }) && this.stillUsable())
-      return new EngineError("STORE_FULL", `${this.dir}: no room for a commit of ${commitBytes} bytes (${what})`, { cause });
+    if (
+      commitMetFullDisk(this.dataPath, { code, commitBytes, hasRoom: this.space.hasRoom }) &&
+      this.stillUsable()
+    )
+      return new EngineError(
+        "STORE_FULL",
+        `${this.dir}: no room for a commit of ${commitBytes} bytes (${what})`,
+        { cause },
+      );
     return new EngineError("STORE_SYNC_FAILED", `${this.dir}: a commit failed: ${what}`, { cause });
   }
 
@@ -413,7 +512,11 @@ async function commitCause(error: unknown): Promise<unknown> {
   }
 }
 
-type NativePages = { readonly treeBranchPageCount: number; readonly treeLeafPageCount: number; readonly overflowPages: number };
+type NativePages = {
+  readonly treeBranchPageCount: number;
+  readonly treeLeafPageCount: number;
+  readonly overflowPages: number;
+};
 type NativeStat = NativePages & {
   readonly pageSize: number;
   readonly entryCount: number;
@@ -423,4 +526,5 @@ type NativeStat = NativePages & {
   readonly free: NativePages;
 };
 
-const pagesOf = (pages: NativePages): number => pages.treeBranchPageCount + pages.treeLeafPageCount + pages.overflowPages;
+const pagesOf = (pages: NativePages): number =>
+  pages.treeBranchPageCount + pages.treeLeafPageCount + pages.overflowPages;

@@ -8,7 +8,17 @@ import { invariant, unreachable } from "../base/invariant.ts";
 import { mutant } from "../base/mutant.ts";
 import { checkBatch, copiedOps } from "./batch.ts";
 import { StoredSnapshot } from "./stored-snapshot.ts";
-import { emptyTree, type Tree, treeBytes, treeCount, treeDel, treeDelRange, treeGet, treeIterate, treePut } from "./tree.ts";
+import {
+  emptyTree,
+  type Tree,
+  treeBytes,
+  treeCount,
+  treeDel,
+  treeDelRange,
+  treeGet,
+  treeIterate,
+  treePut,
+} from "./tree.ts";
 import type { RangeOptions, Store, StoreSnapshot, StoreStat } from "./types.ts";
 import { encodeStored } from "./value.ts";
 
@@ -58,8 +68,13 @@ class TreeSnapshot extends StoredSnapshot {
   protected override find(key: Uint8Array): Uint8Array | undefined {
     return treeGet(this.tree, key);
   }
-  protected override *rows(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Generator<readonly [Uint8Array, Uint8Array]> {
-    for (const [key, stored] of treeIterate(this.tree, from, to, options)) yield [key.slice(), stored];
+  protected override *rows(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options?: RangeOptions,
+  ): Generator<readonly [Uint8Array, Uint8Array]> {
+    for (const [key, stored] of treeIterate(this.tree, from, to, options))
+      yield [key.slice(), stored];
   }
 }
 
@@ -69,7 +84,11 @@ export interface MemoryStore extends Store {
 }
 
 /** `beforeCommit` may throw in place of the disk: the commit is then rejected and left nothing. */
-export type MemoryOptions = { readonly name?: string; readonly root?: Tree; readonly beforeCommit?: (batch: Batch) => void };
+export type MemoryOptions = {
+  readonly name?: string;
+  readonly root?: Tree;
+  readonly beforeCommit?: (batch: Batch) => void;
+};
 
 export function openMemoryStore(options: MemoryOptions = {}): MemoryStore {
   const name = options.name ?? "memory";
@@ -90,7 +109,12 @@ export function openMemoryStore(options: MemoryOptions = {}): MemoryStore {
       openCount++;
       return treeSnapshot(root, name, () => openCount--);
     },
-    stat: (): StoreStat => ({ keyCount: treeCount(root), fileBytes: 0, liveBytes: treeBytes(root), openSnapshotCount: openCount }),
+    stat: (): StoreStat => ({
+      keyCount: treeCount(root),
+      fileBytes: 0,
+      liveBytes: treeBytes(root),
+      openSnapshotCount: openCount,
+    }),
     async close(): Promise<void> {
       closed = true;
     },
@@ -98,4 +122,5 @@ export function openMemoryStore(options: MemoryOptions = {}): MemoryStore {
 }
 
 /** The tree keeps keys for ever: the caller's buffer may be reused. */
-const ownKey = (op: Batch[number]): Batch[number] => (op.op === "put" ? { ...op, key: op.key.slice() } : op);
+const ownKey = (op: Batch[number]): Batch[number] =>
+  op.op === "put" ? { ...op, key: op.key.slice() } : op;

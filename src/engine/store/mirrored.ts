@@ -35,11 +35,30 @@ type Mirror = {
  * Loads the twins from what is there. Only the databases named, of which this process is the only writer, each of at most
  * `bytesMax` live bytes: a twin takes about twice as much memory.
  */
-export function mirrorEnvironment<Name extends string>(real: Environment<Name>, names: readonly NoInfer<Name>[], bytesMax: number): Environment<Name> {
+export function mirrorEnvironment<Name extends string>(
+  real: Environment<Name>,
+  names: readonly NoInfer<Name>[],
+  bytesMax: number,
+): Environment<Name> {
   const mirrors = new Map(names.map((name) => [name, loadMirror(real.stores[name], bytesMax)]));
-  const commit = async (batches: Readonly<Partial<Record<Name, Batch>>>, wroteAt = 0, copied?: Readonly<Partial<Record<Name, CopiedRows>>>): Promise<void> => {
+  const commit = async (
+    batches: Readonly<Partial<Record<Name, Batch>>>,
+    wroteAt = 0,
+    copied?: Readonly<Partial<Record<Name, CopiedRows>>>,
+  ): Promise<void> => {
     const mine = [...mirrors].flatMap(([name, mirror]) =>
-      batches[name] === undefined ? [] : [{ name, mirror, ask: { batch: [...copiedOps(copied?.[name] ?? []), ...ownBytes(batches[name])], wroteAt } }],
+      batches[name] === undefined
+        ? []
+        : [
+            {
+              name,
+              mirror,
+              ask: {
+                batch: [...copiedOps(copied?.[name] ?? []), ...ownBytes(batches[name])],
+                wroteAt,
+              },
+            },
+          ],
     );
     for (const { mirror, ask } of mine) mirror.pending.push(ask);
     try {
@@ -52,22 +71,36 @@ export function mirrorEnvironment<Name extends string>(real: Environment<Name>, 
   };
   const snapshotOf = (name: Name, snapshot: StoreSnapshot): StoreSnapshot => {
     const mirror = mirrors.get(name);
-    return mirror === undefined ? snapshot : new MirroredSnapshot(real.stores[name].name, snapshot, candidates(mirror));
+    return mirror === undefined
+      ? snapshot
+      : new MirroredSnapshot(real.stores[name].name, snapshot, candidates(mirror));
   };
   const store = (name: Name): Store => ({
     ...real.stores[name],
     commit: (batch, wroteAt, copied = []) =>
-      commit({ [name]: batch } as Partial<Record<Name, Batch>>, wroteAt, { [name]: copied } as Partial<Record<Name, CopiedRows>>),
+      commit({ [name]: batch } as Partial<Record<Name, Batch>>, wroteAt, {
+        [name]: copied,
+      } as Partial<Record<Name, CopiedRows>>),
     snapshot: () => snapshotOf(name, real.stores[name].snapshot()),
   });
   return {
     ...real,
-    stores: Object.fromEntries((Object.keys(real.stores) as Name[]).map((name) => [name, store(name)])) as Record<Name, Store>,
+    stores: Object.fromEntries(
+      (Object.keys(real.stores) as Name[]).map((name) => [name, store(name)]),
+    ) as Record<Name, Store>,
     commit,
     snapshot(): EnvironmentSnapshot<Name> {
       const snapshot = real.snapshot();
-      const stores = Object.fromEntries(Object.entries<StoreSnapshot>(snapshot.stores).map(([name, each]) => [name, snapshotOf(name as Name, each)]));
-      return { stores: stores as Record<Name, StoreSnapshot>, [Symbol.dispose]: () => snapshot[Symbol.dispose]() };
+      const stores = Object.fromEntries(
+        Object.entries<StoreSnapshot>(snapshot.stores).map(([name, each]) => [
+          name,
+          snapshotOf(name as Name, each),
+        ]),
+      );
+      return {
+        stores: stores as Record<Name, StoreSnapshot>,
+        [Symbol.dispose]: () => snapshot[Symbol.dispose](),
+      };
     },
   };
 }
@@ -98,7 +131,8 @@ function settle(store: Store, mirror: Mirror, ask: Mirror["pending"][number]): v
       if (op.op !== "delRange") both.wroteAt(op.key);
       else for (const _ of both.stored(op.key, op.end));
     }
-    if (mirror.commitCount >= COMMITS_PER_DIGEST && mirror.pending.length === 0) compareDigests(store, mirror, real);
+    if (mirror.commitCount >= COMMITS_PER_DIGEST && mirror.pending.length === 0)
+      compareDigests(store, mirror, real);
   } finally {
     real[Symbol.dispose]();
   }
@@ -108,13 +142,17 @@ function compareDigests(store: Store, mirror: Mirror, real: StoreSnapshot): void
   mirror.commitCount = 0;
   using twin = treeSnapshot(mirror.root, `${store.name} (twin)`);
   const [kept, read] = [mirror.digests.tree(twin).digest, digestTreeOf(real, DIGEST_SEED).digest];
-  if (!equalBytes(kept, read)) throw new BrokenInvariant(`broken invariant: ${store.name}: digest ${toHex(read)} on disk, ${toHex(kept)} kept up beside it`);
+  if (!equalBytes(kept, read))
+    throw new BrokenInvariant(
+      `broken invariant: ${store.name}: digest ${toHex(read)} on disk, ${toHex(kept)} kept up beside it`,
+    );
 }
 
 /** States that a snapshot taken now may show, oldest first. */
 function candidates(mirror: Mirror): Tree[] {
   const roots = [mirror.root];
-  for (const { batch, wroteAt } of mirror.pending) roots.push(applyBatch(roots.at(-1) ?? emptyTree, batch, wroteAt));
+  for (const { batch, wroteAt } of mirror.pending)
+    roots.push(applyBatch(roots.at(-1) ?? emptyTree, batch, wroteAt));
   return roots;
 }
 
@@ -142,7 +180,8 @@ class MirroredSnapshot implements StoreSnapshot {
   }
   wroteAt(key: Uint8Array): number | undefined {
     const version = this.real.wroteAt(key);
-    const text = (n: number | undefined): Uint8Array | undefined => (n === undefined ? undefined : Uint8Array.from(String(n), (c) => c.charCodeAt(0)));
+    const text = (n: number | undefined): Uint8Array | undefined =>
+      n === undefined ? undefined : Uint8Array.from(String(n), (c) => c.charCodeAt(0));
     this.keepThose("wroteAt", key, text(version), (twin) => {
       const stored = treeGet(twin, key);
       return stored === undefined ? undefined : text(wroteAtOf(stored));
@@ -151,7 +190,8 @@ class MirroredSnapshot implements StoreSnapshot {
     return version;
   }
   *iterate(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Generator<Row> {
-    for (const [key, stored] of this.rows("iterate", from, to, options)) yield [key, payloadOf(stored)];
+    for (const [key, stored] of this.rows("iterate", from, to, options))
+      yield [key, payloadOf(stored)];
   }
   stored(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Generator<Row> {
     return this.rows("stored", from, to, options);
@@ -180,19 +220,34 @@ class MirroredSnapshot implements StoreSnapshot {
     this.real[Symbol.dispose]();
   }
 
-  private *rows(operation: string, from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Generator<Row> {
+  private *rows(
+    operation: string,
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options?: RangeOptions,
+  ): Generator<Row> {
     const sides = new Map(this.twins.map((twin) => [twin, treeIterate(twin, from, to, options)]));
     const real = this.real.stored(from, to, options)[Symbol.iterator]();
     try {
       for (;;) {
         const row = nextOf(real);
         const found = new Map<Tree, Row | null>();
-        for (const [twin, rows] of sides) if (this.twins.includes(twin)) found.set(twin, nextOf(rows));
-        const least = [row, ...found.values()].reduce((low, each) => (low === null || (each !== null && compareBytes(each[0], low[0]) < 0) ? each : low), row);
-        this.keepThose(operation, least?.[0] ?? from ?? new Uint8Array(0), row === null ? undefined : flat(row), (twin) => {
-          const other = found.get(twin) ?? null;
-          return other === null ? undefined : flat(other);
-        });
+        for (const [twin, rows] of sides)
+          if (this.twins.includes(twin)) found.set(twin, nextOf(rows));
+        const least = [row, ...found.values()].reduce(
+          (low, each) =>
+            low === null || (each !== null && compareBytes(each[0], low[0]) < 0) ? each : low,
+          row,
+        );
+        this.keepThose(
+          operation,
+          least?.[0] ?? from ?? new Uint8Array(0),
+          row === null ? undefined : flat(row),
+          (twin) => {
+            const other = found.get(twin) ?? null;
+            return other === null ? undefined : flat(other);
+          },
+        );
         if (row === null) return;
         yield row;
       }
@@ -201,11 +256,18 @@ class MirroredSnapshot implements StoreSnapshot {
     }
   }
 
-  private keepThose(operation: string, key: Uint8Array, value: Uint8Array | undefined, valueIn: (twin: Tree) => Uint8Array | undefined): void {
+  private keepThose(
+    operation: string,
+    key: Uint8Array,
+    value: Uint8Array | undefined,
+    valueIn: (twin: Tree) => Uint8Array | undefined,
+  ): void {
     const fitting = this.twins.filter((twin) => isSame(value, valueIn(twin)));
     if (fitting.length === 0) {
       const kept = this.twins[0] === undefined ? undefined : valueIn(this.twins[0]);
-      throw new BrokenInvariant(`broken invariant: ${this.name}: ${operation} ${keyText(key)}: ${shown(value)} on disk, ${shown(kept)} in memory`);
+      throw new BrokenInvariant(
+        `broken invariant: ${this.name}: ${operation} ${keyText(key)}: ${shown(value)} on disk, ${shown(kept)} in memory`,
+      );
     }
     this.twins = fitting;
   }
@@ -231,8 +293,11 @@ function flat([key, stored]: Row): Uint8Array {
   return joined;
 }
 
-const isSame = (a: Uint8Array | undefined, b: Uint8Array | undefined): boolean => (a === undefined || b === undefined ? a === b : equalBytes(a, b));
+const isSame = (a: Uint8Array | undefined, b: Uint8Array | undefined): boolean =>
+  a === undefined || b === undefined ? a === b : equalBytes(a, b);
 const shown = (value: Uint8Array | undefined): string =>
-  value === undefined ? "nothing" : `${toHex(value.subarray(0, VALUE_SHOWN_BYTES))}${value.length > VALUE_SHOWN_BYTES ? "…" : ""} (${value.length} bytes)`;
+  value === undefined
+    ? "nothing"
+    : `${toHex(value.subarray(0, VALUE_SHOWN_BYTES))}${value.length > VALUE_SHOWN_BYTES ? "…" : ""} (${value.length} bytes)`;
 /** The twin keeps keys and values; the caller's buffers may be reused. */
 const ownBytes = (batch: Batch): Batch => structuredClone(batch);

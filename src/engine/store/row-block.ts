@@ -8,7 +8,11 @@ import { BATCH_HEADER_BYTES, closeBatch, PUT_STORED } from "./batch.ts";
 import { checkStored, isStored, STORED_HEADER_BYTES } from "./value.ts";
 
 /** At most so many bytes of rows and so many rows, or one larger row; none from the key `to` on. */
-export type BlockLimits = { readonly bytes: number; readonly keys: number; readonly to?: Uint8Array | undefined };
+export type BlockLimits = {
+  readonly bytes: number;
+  readonly keys: number;
+  readonly to?: Uint8Array | undefined;
+};
 /** A row as it lies in the block: only the key is the hearer's own. */
 export type OnRow = (key: Uint8Array, bytes: Uint8Array, storedAt: number) => void;
 
@@ -53,7 +57,11 @@ export class RowBlock {
     const end = this.used + LENGTH_BYTES + length;
     const { bytes, keys, to } = this.limits;
     const isFull = this.count > 0 && (this.count === keys || end - BATCH_HEADER_BYTES > bytes);
-    if (isFull || (to !== undefined && compareBytes(this.bytes.subarray(this.rowAt + ROW_KEY_AT, this.used), to) >= 0)) {
+    if (
+      isFull ||
+      (to !== undefined &&
+        compareBytes(this.bytes.subarray(this.rowAt + ROW_KEY_AT, this.used), to) >= 0)
+    ) {
       this.refused = this.bytes.slice(this.rowAt + ROW_KEY_AT, this.used);
       this.used = this.rowAt;
       return null;
@@ -80,11 +88,15 @@ export class RowBlock {
   check(store: string, onRow: OnRow): void {
     const { bytes, used } = this;
     for (let at = BATCH_HEADER_BYTES; at < used; ) {
-      const keyEnd = at + ROW_KEY_AT + (((bytes[at + 1] as number) << 8) | (bytes[at + 2] as number));
+      const keyEnd =
+        at + ROW_KEY_AT + (((bytes[at + 1] as number) << 8) | (bytes[at + 2] as number));
       const key = bytes.slice(at + ROW_KEY_AT, keyEnd);
       const storedAt = keyEnd + LENGTH_BYTES;
       const end = storedAt + readU32be(bytes, keyEnd);
-      if (end - storedAt < STORED_HEADER_BYTES || !isStored(key, bytes.subarray(storedAt + STORED_HEADER_BYTES, end), bytes, storedAt))
+      if (
+        end - storedAt < STORED_HEADER_BYTES ||
+        !isStored(key, bytes.subarray(storedAt + STORED_HEADER_BYTES, end), bytes, storedAt)
+      )
         checkStored(store, key, bytes.subarray(storedAt, end)); // says what is wrong
       onRow(key, bytes, storedAt);
       at = end;
@@ -99,7 +111,10 @@ export class RowBlock {
 
   /** Whether both hold the same rows, byte for byte. */
   equals(other: RowBlock): boolean {
-    return equalBytes(this.bytes.subarray(BATCH_HEADER_BYTES, this.used), other.bytes.subarray(BATCH_HEADER_BYTES, other.used));
+    return equalBytes(
+      this.bytes.subarray(BATCH_HEADER_BYTES, this.used),
+      other.bytes.subarray(BATCH_HEADER_BYTES, other.used),
+    );
   }
 
   /** The rows as an encoded batch, in bytes of its own. */

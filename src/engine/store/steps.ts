@@ -16,7 +16,10 @@ const STEP_ROWS = 512;
 const STEP_BYTES = 1_024 * 1_024;
 
 /** Hands each row to `take`; tells after every step how many there were so far, and in the end how many there are. */
-export function* inSteps(rows: StoredRows, take: (key: Uint8Array, stored: Uint8Array) => void): Generator<number, number> {
+export function* inSteps(
+  rows: StoredRows,
+  take: (key: Uint8Array, stored: Uint8Array) => void,
+): Generator<number, number> {
   let count = 0;
   let stepBytes = 0;
   for (const [key, stored] of rows) {
@@ -29,7 +32,10 @@ export function* inSteps(rows: StoredRows, take: (key: Uint8Array, stored: Uint8
   return count;
 }
 
-export type Bounds = { readonly from?: Uint8Array | undefined; readonly to?: Uint8Array | undefined };
+export type Bounds = {
+  readonly from?: Uint8Array | undefined;
+  readonly to?: Uint8Array | undefined;
+};
 
 const SCAN_LIMITS = { bytes: STEP_BYTES, keys: STEP_ROWS };
 const FIRST_KEY = new Uint8Array(0);
@@ -40,7 +46,11 @@ const block = new RowBlock();
  * The same for all rows of `[from, to)` where nobody needs their values as objects: twice as quick. Throws STORE_CORRUPT, also
  * where a walk through the whole store finds fewer rows than the store counts.
  */
-export function* scanInSteps(snapshot: StoreSnapshot, { from, to }: Bounds, take: OnRow): Generator<number, number> {
+export function* scanInSteps(
+  snapshot: StoreSnapshot,
+  { from, to }: Bounds,
+  take: OnRow,
+): Generator<number, number> {
   let count = 0;
   for (let next: Uint8Array | null = from ?? FIRST_KEY; next !== null; ) {
     next = scanStep(snapshot, block, { from: next, to }, take);
@@ -52,7 +62,12 @@ export function* scanInSteps(snapshot: StoreSnapshot, { from, to }: Bounds, take
 }
 
 /** So many rows of `[from, to)` as make a step. The first key that is not in the block; null: none is left. */
-export function scanStep(snapshot: StoreSnapshot, into: RowBlock, { from = FIRST_KEY, to }: Bounds, take: OnRow): Uint8Array | null {
+export function scanStep(
+  snapshot: StoreSnapshot,
+  into: RowBlock,
+  { from = FIRST_KEY, to }: Bounds,
+  take: OnRow,
+): Uint8Array | null {
   if (to !== undefined && compareBytes(from, to) >= 0) {
     into.clear(SCAN_LIMITS);
     return null;
@@ -64,7 +79,11 @@ export function scanStep(snapshot: StoreSnapshot, into: RowBlock, { from = FIRST
 /** A damaged page may lose rows without a word: what lacks them is neither a copy nor to be copied. Throws STORE_CORRUPT. */
 export function mustBeAll(snapshot: StoreSnapshot, rowCount: number): void {
   const wanted = snapshot.rowCount();
-  if (rowCount !== wanted) throw new EngineError("STORE_CORRUPT", `${snapshot.name}: ${rowCount} of ${wanted} rows are found`);
+  if (rowCount !== wanted)
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `${snapshot.name}: ${rowCount} of ${wanted} rows are found`,
+    );
 }
 
 /** All steps in one go. */

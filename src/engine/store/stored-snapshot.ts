@@ -24,7 +24,11 @@ export abstract class StoredSnapshot implements StoreSnapshot {
   /** May be a view that the next read overwrites. */
   protected abstract find(key: Uint8Array): Uint8Array | undefined;
   /** Keys are copies; a value may be a view that the next read overwrites. */
-  protected abstract rows(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Iterable<readonly [Uint8Array, Uint8Array]>;
+  protected abstract rows(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options?: RangeOptions,
+  ): Iterable<readonly [Uint8Array, Uint8Array]>;
 
   get(key: Uint8Array): Uint8Array | undefined {
     this.checkOpen();
@@ -41,7 +45,9 @@ export abstract class StoredSnapshot implements StoreSnapshot {
   row(key: Uint8Array): Row | undefined {
     this.checkOpen();
     const stored = this.find(key);
-    return stored === undefined ? undefined : { value: openStored(this.name, key, stored), wroteAt: wroteAtOf(stored) };
+    return stored === undefined
+      ? undefined
+      : { value: openStored(this.name, key, stored), wroteAt: wroteAtOf(stored) };
   }
 
   wroteAt(key: Uint8Array): number | undefined {
@@ -52,7 +58,11 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     return wroteAtOf(stored);
   }
 
-  *iterate(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Generator<readonly [Uint8Array, Uint8Array]> {
+  *iterate(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options?: RangeOptions,
+  ): Generator<readonly [Uint8Array, Uint8Array]> {
     this.checkOpen();
     for (const [key, stored] of this.rows(from, to, options)) {
       const value = this.opened(key, stored, options?.onDamaged);
@@ -61,11 +71,19 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     }
   }
 
-  *stored(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Generator<readonly [Uint8Array, Uint8Array]> {
+  *stored(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options?: RangeOptions,
+  ): Generator<readonly [Uint8Array, Uint8Array]> {
     for (const [key, stored] of this.peekStored(from, to, options)) yield [key, stored.slice()];
   }
 
-  *peekStored(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Generator<readonly [Uint8Array, Uint8Array]> {
+  *peekStored(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options?: RangeOptions,
+  ): Generator<readonly [Uint8Array, Uint8Array]> {
     this.checkOpen();
     for (const row of this.rows(from, to, options)) {
       if (options?.isUnchecked !== true) checkStored(this.name, row[0], row[1]);
@@ -80,7 +98,11 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     this.addRows(block, from);
     block.check(this.name, onRow);
     const next = block.refused;
-    if (next !== null && compareBytes(next, from) <= 0) throw new EngineError("STORE_CORRUPT", `${this.name}: key ${keyText(next)} stands behind a larger one`);
+    if (next !== null && compareBytes(next, from) <= 0)
+      throw new EngineError(
+        "STORE_CORRUPT",
+        `${this.name}: key ${keyText(next)} stands behind a larger one`,
+      );
     return next;
   }
 
@@ -105,7 +127,11 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     this.onClose?.();
   }
 
-  private opened(key: Uint8Array, stored: Uint8Array, onDamaged: RangeOptions["onDamaged"]): Uint8Array | null {
+  private opened(
+    key: Uint8Array,
+    stored: Uint8Array,
+    onDamaged: RangeOptions["onDamaged"],
+  ): Uint8Array | null {
     if (onDamaged === undefined) return openStored(this.name, key, stored);
     try {
       return openStored(this.name, key, stored);

@@ -69,20 +69,35 @@ export function treeDelRange(tree: Tree, from: Uint8Array, to: Uint8Array): Tree
 }
 
 /** Rows of `[from, to)`, the whole space without bounds; from the high end when `reverse`. */
-export function* treeIterate(tree: Tree, from?: Uint8Array, to?: Uint8Array, options: { reverse?: boolean; limit?: number } = {}): Generator<TreeRow> {
+export function* treeIterate(
+  tree: Tree,
+  from?: Uint8Array,
+  to?: Uint8Array,
+  options: { reverse?: boolean; limit?: number } = {},
+): Generator<TreeRow> {
   const reverse = options.reverse ?? false;
   let left = options.limit ?? Number.POSITIVE_INFINITY;
   const stack: TreeNode[] = [];
   descend(stack, tree, reverse ? to : from, reverse);
   for (let at = stack.pop(); at !== undefined && left > 0; at = stack.pop(), left--) {
-    if (reverse ? from !== undefined && compareBytes(at.key, from) < 0 : to !== undefined && compareBytes(at.key, to) >= 0) return;
+    if (
+      reverse
+        ? from !== undefined && compareBytes(at.key, from) < 0
+        : to !== undefined && compareBytes(at.key, to) >= 0
+    )
+      return;
     yield [at.key, at.value];
     descend(stack, reverse ? at.left : at.right, undefined, reverse);
   }
 }
 
 /** Stacks the path to the first row at or behind `bound` (strictly below it when `reverse`). */
-function descend(stack: TreeNode[], tree: Tree, bound: Uint8Array | undefined, reverse: boolean): void {
+function descend(
+  stack: TreeNode[],
+  tree: Tree,
+  bound: Uint8Array | undefined,
+  reverse: boolean,
+): void {
   let at = tree;
   while (at !== null) {
     const inside = bound === undefined || compareBytes(at.key, bound) < 0 === reverse;
@@ -93,7 +108,14 @@ function descend(stack: TreeNode[], tree: Tree, bound: Uint8Array | undefined, r
 
 function node(key: Uint8Array, value: Uint8Array, left: Tree, right: Tree): TreeNode {
   const count = 1 + treeCount(left) + treeCount(right);
-  return { key, value, left, right, count, bytes: key.length + value.length + treeBytes(left) + treeBytes(right) };
+  return {
+    key,
+    value,
+    left,
+    right,
+    count,
+    bytes: key.length + value.length + treeBytes(left) + treeBytes(right),
+  };
 }
 
 /** A node whose subtrees may be off balance by one insertion or removal. */
@@ -103,31 +125,50 @@ function balance(key: Uint8Array, value: Uint8Array, left: Tree, right: Tree): T
   if (leftCount + rightCount <= 1) return node(key, value, left, right);
   if (right !== null && rightCount > DELTA * leftCount) {
     const inner = right.left;
-    if (inner === null || inner.count < RATIO * treeCount(right.right)) return node(right.key, right.value, node(key, value, left, inner), right.right);
-    return node(inner.key, inner.value, node(key, value, left, inner.left), node(right.key, right.value, inner.right, right.right));
+    if (inner === null || inner.count < RATIO * treeCount(right.right))
+      return node(right.key, right.value, node(key, value, left, inner), right.right);
+    return node(
+      inner.key,
+      inner.value,
+      node(key, value, left, inner.left),
+      node(right.key, right.value, inner.right, right.right),
+    );
   }
   if (left !== null && leftCount > DELTA * rightCount) {
     const inner = left.right;
-    if (inner === null || inner.count < RATIO * treeCount(left.left)) return node(left.key, left.value, left.left, node(key, value, inner, right));
-    return node(inner.key, inner.value, node(left.key, left.value, left.left, inner.left), node(key, value, inner.right, right));
+    if (inner === null || inner.count < RATIO * treeCount(left.left))
+      return node(left.key, left.value, left.left, node(key, value, inner, right));
+    return node(
+      inner.key,
+      inner.value,
+      node(left.key, left.value, left.left, inner.left),
+      node(key, value, inner.right, right),
+    );
   }
   return node(key, value, left, right);
 }
 
 /** One tree of two of any weight with a row between them. */
 function link(key: Uint8Array, value: Uint8Array, left: Tree, right: Tree): TreeNode {
-  if (left === null || right === null) return right === null ? putLast(left, key, value) : putFirst(right, key, value);
-  if (DELTA * left.count < right.count) return balance(right.key, right.value, link(key, value, left, right.left), right.right);
-  if (DELTA * right.count < left.count) return balance(left.key, left.value, left.left, link(key, value, left.right, right));
+  if (left === null || right === null)
+    return right === null ? putLast(left, key, value) : putFirst(right, key, value);
+  if (DELTA * left.count < right.count)
+    return balance(right.key, right.value, link(key, value, left, right.left), right.right);
+  if (DELTA * right.count < left.count)
+    return balance(left.key, left.value, left.left, link(key, value, left.right, right));
   return node(key, value, left, right);
 }
 
 function putFirst(tree: Tree, key: Uint8Array, value: Uint8Array): TreeNode {
-  return tree === null ? node(key, value, null, null) : balance(tree.key, tree.value, putFirst(tree.left, key, value), tree.right);
+  return tree === null
+    ? node(key, value, null, null)
+    : balance(tree.key, tree.value, putFirst(tree.left, key, value), tree.right);
 }
 
 function putLast(tree: Tree, key: Uint8Array, value: Uint8Array): TreeNode {
-  return tree === null ? node(key, value, null, null) : balance(tree.key, tree.value, tree.left, putLast(tree.right, key, value));
+  return tree === null
+    ? node(key, value, null, null)
+    : balance(tree.key, tree.value, tree.left, putLast(tree.right, key, value));
 }
 
 /** One tree of two of any weight, every key of `left` being below every key of `right`. */
@@ -140,7 +181,9 @@ function join(left: Tree, right: Tree): Tree {
 }
 
 function withoutFirst(tree: TreeNode): Tree {
-  return tree.left === null ? tree.right : balance(tree.key, tree.value, withoutFirst(tree.left), tree.right);
+  return tree.left === null
+    ? tree.right
+    : balance(tree.key, tree.value, withoutFirst(tree.left), tree.right);
 }
 
 function below(tree: Tree, bound: Uint8Array): Tree {

@@ -42,11 +42,23 @@ export interface StoreSnapshot extends Disposable {
   /** The version passed to the commit that wrote this key, or undefined where there is no key. */
   wroteAt(key: Uint8Array): number | undefined;
   /** Rows of `[from, to)`; without bounds the whole space. Keys and values are copies. */
-  iterate(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Iterable<readonly [Uint8Array, Uint8Array]>;
+  iterate(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options?: RangeOptions,
+  ): Iterable<readonly [Uint8Array, Uint8Array]>;
   /** The same rows with their values in stored form (`store/value.ts`): what comparing and digesting read. Checked too. */
-  stored(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Iterable<readonly [Uint8Array, Uint8Array]>;
+  stored(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options?: RangeOptions,
+  ): Iterable<readonly [Uint8Array, Uint8Array]>;
   /** The same, but each value is lent: not to be changed, and gone with the next row or any other read. */
-  peekStored(from?: Uint8Array, to?: Uint8Array, options?: RangeOptions): Iterable<readonly [Uint8Array, Uint8Array]>;
+  peekStored(
+    from?: Uint8Array,
+    to?: Uint8Array,
+    options?: RangeOptions,
+  ): Iterable<readonly [Uint8Array, Uint8Array]>;
   /** The keys of `[from, to)`, as copies: what it costs does not depend on their values. */
   keys(from?: Uint8Array, to?: Uint8Array): Iterable<Uint8Array>;
   /** How many rows there are, as the store itself keeps count of them: a walk that finds fewer met a damaged page. */

@@ -36,7 +36,13 @@ function computeSum(key: Uint8Array, payload: Uint8Array, upper: number, lower: 
 }
 
 /** Writes the stored form of `value` at `at` and returns where it ends. */
-export function writeStored(target: Uint8Array, at: number, key: Uint8Array, value: Uint8Array, wroteAt: number): number {
+export function writeStored(
+  target: Uint8Array,
+  at: number,
+  key: Uint8Array,
+  value: Uint8Array,
+  wroteAt: number,
+): number {
   computeSum(key, value, Math.floor(wroteAt / WORD), wroteAt % WORD);
   target[at] = FORMAT;
   writeU32be(target, at + CHECKSUM_AT, sum[1] as number);
@@ -53,28 +59,48 @@ export function encodeStored(key: Uint8Array, value: Uint8Array, wroteAt: number
 }
 
 /** A copy of the payload. Throws STORE_CORRUPT, naming store and key, unless the bytes are what was written under this key. */
-export const openStored = (store: string, key: Uint8Array, stored: Uint8Array): Uint8Array => checked(store, key, stored, payloadOf);
+export const openStored = (store: string, key: Uint8Array, stored: Uint8Array): Uint8Array =>
+  checked(store, key, stored, payloadOf);
 
 /** The same as a view. */
-export const viewStored = (store: string, key: Uint8Array, stored: Uint8Array): Uint8Array => checked(store, key, stored, payloadView);
+export const viewStored = (store: string, key: Uint8Array, stored: Uint8Array): Uint8Array =>
+  checked(store, key, stored, payloadView);
 
-function checked(store: string, key: Uint8Array, stored: Uint8Array, read: (stored: Uint8Array) => Uint8Array): Uint8Array {
-  if (stored.length < STORED_HEADER_BYTES) throw corrupt(store, key, `${stored.length} bytes, at least ${STORED_HEADER_BYTES} are stored`);
-  if (stored[0] !== FORMAT) throw corrupt(store, key, `format ${stored[0]}, this build knows ${FORMAT}`);
+function checked(
+  store: string,
+  key: Uint8Array,
+  stored: Uint8Array,
+  read: (stored: Uint8Array) => Uint8Array,
+): Uint8Array {
+  if (stored.length < STORED_HEADER_BYTES)
+    throw corrupt(store, key, `${stored.length} bytes, at least ${STORED_HEADER_BYTES} are stored`);
+  if (stored[0] !== FORMAT)
+    throw corrupt(store, key, `format ${stored[0]}, this build knows ${FORMAT}`);
   const payload = read(stored);
   if (!isSumRight(key, payload, stored, 0))
-    throw corrupt(store, key, `checksum ${checksumOf(stored).toHex()} kept, ${(wide[0] as bigint).toString(16).padStart(16, "0")} computed`);
+    throw corrupt(
+      store,
+      key,
+      `checksum ${checksumOf(stored).toHex()} kept, ${(wide[0] as bigint).toString(16).padStart(16, "0")} computed`,
+    );
   return payload;
 }
 
 function isSumRight(key: Uint8Array, payload: Uint8Array, bytes: Uint8Array, at: number): boolean {
   computeSum(key, payload, readU32be(bytes, at + WROTE_AT), readU32be(bytes, at + WROTE_AT + 4));
-  return sum[1] === readU32be(bytes, at + CHECKSUM_AT) && sum[0] === readU32be(bytes, at + CHECKSUM_AT + 4);
+  return (
+    sum[1] === readU32be(bytes, at + CHECKSUM_AT) &&
+    sum[0] === readU32be(bytes, at + CHECKSUM_AT + 4)
+  );
 }
 
 /** Whether the bytes at `at` lead what is stored under this key with this payload, which follows them. */
-export const isStored = (key: Uint8Array, payload: Uint8Array, bytes: Uint8Array, at: number): boolean =>
-  bytes[at] === FORMAT && isSumRight(key, payload, bytes, at);
+export const isStored = (
+  key: Uint8Array,
+  payload: Uint8Array,
+  bytes: Uint8Array,
+  at: number,
+): boolean => bytes[at] === FORMAT && isSumRight(key, payload, bytes, at);
 
 /** The same, where the payload is not wanted. */
 export function checkStored(store: string, key: Uint8Array, stored: Uint8Array): void {
@@ -84,7 +110,8 @@ export function checkStored(store: string, key: Uint8Array, stored: Uint8Array):
 /** The three below read bytes that were accepted before. */
 export const payloadOf = (stored: Uint8Array): Uint8Array => stored.slice(STORED_HEADER_BYTES);
 const payloadView = (stored: Uint8Array): Uint8Array => stored.subarray(STORED_HEADER_BYTES);
-export const wroteAtOf = (stored: Uint8Array, at = 0): number => readU32be(stored, at + WROTE_AT) * WORD + readU32be(stored, at + WROTE_AT + 4);
+export const wroteAtOf = (stored: Uint8Array, at = 0): number =>
+  readU32be(stored, at + WROTE_AT) * WORD + readU32be(stored, at + WROTE_AT + 4);
 export const checksumOf = (stored: Uint8Array): Uint8Array => piece(stored, CHECKSUM_AT, WROTE_AT);
 
 /** A key for people, as `store get` takes it: printable ASCII as it is, hex from the last slash before anything else. */

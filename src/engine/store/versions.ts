@@ -19,7 +19,9 @@ export const ZERO_HASH: Hash = new Uint8Array(32);
 /** In one answer, or a single larger version. */
 const RECENT_BYTES_MAX = 1_024 * 1_024;
 
-export const replicatedOf = (snap: Snapshot): Reads => ({ get: (key) => snap.get("replicated", key) });
+export const replicatedOf = (snap: Snapshot): Reads => ({
+  get: (key) => snap.get("replicated", key),
+});
 
 /** Throws STORE_CORRUPT where a bound is no number. */
 export const historyOf = (rows: Reads): History => ({
@@ -29,7 +31,8 @@ export const historyOf = (rows: Reads): History => ({
 export const historyIn = (snap: Snapshot): History => historyOf(replicatedOf(snap));
 
 /** The encoded batch of a version. */
-export const batchOf = (rows: Reads, version: number): Uint8Array | undefined => rows.get(replicatedKeys.version(version));
+export const batchOf = (rows: Reads, version: number): Uint8Array | undefined =>
+  rows.get(replicatedKeys.version(version));
 
 /** The chain's hash of an encoded batch. */
 export function hashOf(batch: Uint8Array): Hash {
@@ -46,12 +49,18 @@ export function hashAt(rows: Reads, version: number): Hash | null {
 }
 
 /** Encoded batches of versions from one on, up to `last` or the first that is missing: so many, at most 1 MiB of them, or one. */
-export function recentBatches(batchAt: (version: number) => Uint8Array | undefined, from: number, last: number, countMax: number): Uint8Array[] {
+export function recentBatches(
+  batchAt: (version: number) => Uint8Array | undefined,
+  from: number,
+  last: number,
+  countMax: number,
+): Uint8Array[] {
   const batches: Uint8Array[] = [];
   let bytes = 0;
   for (let version = from; version <= last && batches.length < countMax; version++) {
     const batch = batchAt(version);
-    if (batch === undefined || (batches.length > 0 && bytes + batch.length > RECENT_BYTES_MAX)) break;
+    if (batch === undefined || (batches.length > 0 && bytes + batch.length > RECENT_BYTES_MAX))
+      break;
     bytes += batch.length;
     batches.push(batch);
   }
@@ -63,7 +72,9 @@ export function recentBatches(batchAt: (version: number) => Uint8Array | undefin
  * other node. Operations are absolute, so doing it twice or over a newer copy is harmless.
  */
 export function versionOps(version: number, encoded: Uint8Array, batch: Batch): Op[] {
-  const ops: Op[] = batch.map((op) => (op.op === "put" ? { op: "put", key: op.key, value: op.value, wroteAt: version } : op));
+  const ops: Op[] = batch.map((op) =>
+    op.op === "put" ? { op: "put", key: op.key, value: op.value, wroteAt: version } : op,
+  );
   ops.push({ op: "put", key: replicatedKeys.version(version), value: encoded, wroteAt: version });
   return ops;
 }
@@ -89,9 +100,17 @@ export function numberedDeletes(from: Uint8Array, end: Uint8Array): Op[] | null 
 }
 
 /** The numbers of such a range; null where it is none. */
-export function numberedSpan(from: Uint8Array, end: Uint8Array): { readonly first: number; readonly count: number } | null {
+export function numberedSpan(
+  from: Uint8Array,
+  end: Uint8Array,
+): { readonly first: number; readonly count: number } | null {
   const at = from.length - NUMBER_BYTES;
-  if (at < 1 || end.length !== from.length || !equalBytes(from.subarray(0, at), end.subarray(0, at))) return null;
+  if (
+    at < 1 ||
+    end.length !== from.length ||
+    !equalBytes(from.subarray(0, at), end.subarray(0, at))
+  )
+    return null;
   const [first, last] = [readU64be(from, at), readU64be(end, at)];
   return first === null || last === null ? null : { first, count: last - first };
 }
@@ -99,16 +118,27 @@ export function numberedSpan(from: Uint8Array, end: Uint8Array): { readonly firs
 /** Whether this version was given up with the disks that had it (sync.md 3.7): no store that went on without them has it. */
 export function isPassedOver(rows: Reads, version: number): boolean {
   const raw = rows.get(replicatedKeys.passedOver()) ?? new Uint8Array(0);
-  for (let at = 0; at < raw.length; at += 16) if (version >= (readU64be(raw, at) ?? 0) && version < (readU64be(raw, at + 8) ?? 0)) return true;
+  for (let at = 0; at < raw.length; at += 16)
+    if (version >= (readU64be(raw, at) ?? 0) && version < (readU64be(raw, at + 8) ?? 0))
+      return true;
   return false;
 }
 
-export const lastOp = (version: number): Op => ({ op: "put", key: replicatedKeys.last(), value: u64be(version), wroteAt: version });
+export const lastOp = (version: number): Op => ({
+  op: "put",
+  key: replicatedKeys.last(),
+  value: u64be(version),
+  wroteAt: version,
+});
 
 /** A stored number, null where there is none. Throws STORE_CORRUPT. */
 export function storedNumber(raw: Uint8Array | undefined): number | null {
   if (raw === undefined) return null;
   const value = raw.length === 8 ? readU64be(raw) : null;
-  if (value === null) throw new EngineError("STORE_CORRUPT", `a version of ${raw.length} bytes: ${raw.toHex().slice(0, 32)}`);
+  if (value === null)
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `a version of ${raw.length} bytes: ${raw.toHex().slice(0, 32)}`,
+    );
   return value;
 }

@@ -15,9 +15,20 @@ export function abandon(turn: Turn, reason: string, avoidMs = 0): void {
   const { state, upMs } = turn;
   const { requester } = state;
   const { provider, transfer } = requester;
-  mark(turn, "sync.abandoned", `transfer given up: ${reason}${provider === null ? "" : `, provider ${provider}`}`);
-  if (provider !== null && transfer !== null) send(turn, provider, { kind: "sync.abort", ...scopeOf(turn), transfer, reason }, { what: "told" });
-  if (provider !== null && !BLAMELESS.includes(reason)) requester.failures.set(provider, (requester.failures.get(provider) ?? 0) + 1);
+  mark(
+    turn,
+    "sync.abandoned",
+    `transfer given up: ${reason}${provider === null ? "" : `, provider ${provider}`}`,
+  );
+  if (provider !== null && transfer !== null)
+    send(
+      turn,
+      provider,
+      { kind: "sync.abort", ...scopeOf(turn), transfer, reason },
+      { what: "told" },
+    );
+  if (provider !== null && !BLAMELESS.includes(reason))
+    requester.failures.set(provider, (requester.failures.get(provider) ?? 0) + 1);
   if (provider !== null && avoidMs > 0) requester.avoided.set(provider, upMs + avoidMs);
   forget(turn);
   enterRequester(state, "probing");
@@ -27,7 +38,13 @@ export function abandon(turn: Turn, reason: string, avoidMs = 0): void {
 /** A store that is whole, of a node that was not too far behind, is worth more than a wish: it goes back into service. */
 export function withdraw(turn: Turn): boolean {
   const { requester } = turn.state;
-  if (requester.flag === null || !requester.flag.isForced || requester.flag.isCleared || requester.awaited !== 0) return false;
+  if (
+    requester.flag === null ||
+    !requester.flag.isForced ||
+    requester.flag.isCleared ||
+    requester.awaited !== 0
+  )
+    return false;
   mark(turn, "sync.withdrawn", "nothing was cleared: this store goes back into service");
   write(turn, "withdraw", { db: "local", batch: [syncRows.dropFlag(), syncRows.dropCursor()] });
   return true;
@@ -37,8 +54,13 @@ export function withdraw(turn: Turn): boolean {
 export function forget(turn: Turn): void {
   const { requester } = turn.state;
   const { transfer, start, waiting } = requester;
-  const open = [...requester.acking, ...[...waiting.values(), ...(start === null ? [] : [start])].map(({ id }) => id)];
-  if (transfer !== null) for (const id of open) answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer });
+  const open = [
+    ...requester.acking,
+    ...[...waiting.values(), ...(start === null ? [] : [start])].map(({ id }) => id),
+  ];
+  if (transfer !== null)
+    for (const id of open)
+      answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer });
   requester.acking = [];
   closeScan(turn);
   closeWalk(turn);
@@ -63,7 +85,10 @@ export function closeScan(turn: Turn): void {
 /** Doubles until something gets durable. */
 export function backOff(turn: Turn): void {
   const { requester } = turn.state;
-  requester.backoffMs = Math.min(timingOf(turn).backoffMaxMs, Math.max(timingOf(turn).backoffMs, requester.backoffMs * 2));
+  requester.backoffMs = Math.min(
+    timingOf(turn).backoffMaxMs,
+    Math.max(timingOf(turn).backoffMs, requester.backoffMs * 2),
+  );
   arm(turn, "x.retry", requester.backoffMs, requester.backoffMs / 2);
 }
 

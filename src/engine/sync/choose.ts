@@ -11,7 +11,11 @@ import { type ResumePoint, resumePoint } from "./records.ts";
 import type { Reply, SyncState } from "./state.ts";
 
 /** `why` is null where the member could provide; `behind` says what puts it behind the first, where anything but its rank does. */
-export type Candidate = { readonly peer: NodeId; readonly why: string | null; readonly behind: string | null };
+export type Candidate = {
+  readonly peer: NodeId;
+  readonly why: string | null;
+  readonly behind: string | null;
+};
 
 /** What the provider must hold: what this node was at before, or ever served. */
 export function neededFloor({ requester }: SyncState, own: History): number {
@@ -23,7 +27,9 @@ export function neededFloor({ requester }: SyncState, own: History): number {
  * got since it was made is replayed before the flag falls.
  */
 export const askedFloor = (state: SyncState, own: History): number =>
-  state.requester.isForced && state.requester.flag === null ? Math.max(state.requester.floor, state.requester.wishedLast) : neededFloor(state, own);
+  state.requester.isForced && state.requester.flag === null
+    ? Math.max(state.requester.floor, state.requester.wishedLast)
+    : neededFloor(state, own);
 
 /** Infeasible is exactly `last + 1 < first` of those that are ahead: nobody who is could hand over the next version. */
 export function isInfeasible(own: History, replies: Iterable<Reply>): boolean {
@@ -46,10 +52,19 @@ export const resumeOf = ({ config, requester: { cursor } }: SyncState): ResumePo
   cursor === null || cursor.isDelta || !config.isResuming ? null : resumePoint(cursor);
 
 /** It holds all that follows the copy's beginning, but has not applied as much as the copy has. */
-export const isBehindCopy = ({ first, last }: History, { oldest, version }: ResumePoint): boolean => first <= oldest + 1 && last < version;
+export const isBehindCopy = ({ first, last }: History, { oldest, version }: ResumePoint): boolean =>
+  first <= oldest + 1 && last < version;
 
 /** What each place of a candidate's order is, for those who come later by it. */
-const BEHIND = ["", "follows nobody", "broke off before", "lacks versions that the copy began with", "leads", "answers later", null] as const;
+const BEHIND = [
+  "",
+  "follows nobody",
+  "broke off before",
+  "lacks versions that the copy began with",
+  "leads",
+  "answers later",
+  null,
+] as const;
 
 /** Every other member, the best provider first, those that cannot be last. */
 export function candidates(state: SyncState, own: History, upMs: number): readonly Candidate[] {
@@ -60,28 +75,49 @@ export function candidates(state: SyncState, own: History, upMs: number): readon
     const reply = requester.replies.get(peer);
     const why = objection(state, own, peer, reply, upMs);
     const rounds = Math.floor((requester.failures.get(peer) ?? 0) / PATIENT_TRIES);
-    const startsOver = point !== null && !(reply !== undefined && reply.first <= point.oldest && point.version <= reply.last);
+    const startsOver =
+      point !== null &&
+      !(reply !== undefined && reply.first <= point.oldest && point.version <= reply.last);
     const steps = Math.floor((reply?.tookMs ?? 0) / PROBE_STEP_MS);
     return [
       {
         peer,
         why,
-        order: [Number(why !== null), Number(reply?.leader === ""), rounds, Number(startsOver), Number(reply?.leader === peer), steps, rank],
+        order: [
+          Number(why !== null),
+          Number(reply?.leader === ""),
+          rounds,
+          Number(startsOver),
+          Number(reply?.leader === peer),
+          steps,
+          rank,
+        ],
       },
     ];
   });
   rated.sort((a, b) => byFirstDifference(a.order, b.order));
-  return rated.map(({ peer, why, order }) => ({ peer, why, behind: BEHIND[firstDifference(order, rated[0]?.order ?? order)] ?? null }));
+  return rated.map(({ peer, why, order }) => ({
+    peer,
+    why,
+    behind: BEHIND[firstDifference(order, rated[0]?.order ?? order)] ?? null,
+  }));
 }
 
-const firstDifference = (a: readonly number[], b: readonly number[]): number => a.findIndex((value, at) => value !== b[at]);
+const firstDifference = (a: readonly number[], b: readonly number[]): number =>
+  a.findIndex((value, at) => value !== b[at]);
 
 function byFirstDifference(a: readonly number[], b: readonly number[]): number {
   const at = firstDifference(a, b);
   return at < 0 ? 0 : (a[at] ?? 0) - (b[at] ?? 0);
 }
 
-function objection(state: SyncState, own: History, peer: NodeId, reply: Reply | undefined, upMs: number): string | null {
+function objection(
+  state: SyncState,
+  own: History,
+  peer: NodeId,
+  reply: Reply | undefined,
+  upMs: number,
+): string | null {
   if (reply === undefined) return "says nothing";
   if (!equalBytes(reply.cluster, state.config.cluster)) return "is of another cluster";
   if (reply.synchronizing) return "is synchronizing itself";
@@ -89,7 +125,8 @@ function objection(state: SyncState, own: History, peer: NodeId, reply: Reply | 
   const { flag, isVoteless } = state.requester;
   if (reply.leader === "" && flag === null && own.last > 0 && !isVoteless) return "follows nobody";
   const floor = askedFloor(state, own);
-  if (reply.last < floor && !mutant("sync.floor-ignored")) return `has ${reply.last}, below the floor ${floor}`;
+  if (reply.last < floor && !mutant("sync.floor-ignored"))
+    return `has ${reply.last}, below the floor ${floor}`;
   if ((state.requester.avoided.get(peer) ?? 0) > upMs) return "was busy or wrong a moment ago";
   return null;
 }

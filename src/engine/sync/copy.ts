@@ -23,7 +23,10 @@ const GROUP_BYTES_MAX = 3 * MIB;
 
 export function onChunk(turn: Turn, id: number, from: NodeId, body: RequestOf<"sync.chunk">): void {
   const { config, requester } = turn.state;
-  if (!isOurs(turn, from, body.transfer) && !(mutant("sync.old-chunk-applied") && requester.phase === "copying")) {
+  if (
+    !isOurs(turn, from, body.transfer) &&
+    !(mutant("sync.old-chunk-applied") && requester.phase === "copying")
+  ) {
     mark(turn, "sync.foreign-chunk", `chunk ${body.number} of another transfer`);
     answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer: body.transfer });
     return;
@@ -42,7 +45,10 @@ export function onChunk(turn: Turn, id: number, from: NodeId, body: RequestOf<"s
     mark(turn, "sync.chunk-ahead", `chunk ${body.number}, ${cursor.number} came before`);
     return;
   }
-  const before = body.number === cursor.number + 1 ? cursor.digest : requester.waiting.get(body.number - 1)?.digest;
+  const before =
+    body.number === cursor.number + 1
+      ? cursor.digest
+      : requester.waiting.get(body.number - 1)?.digest;
   const digest = before == null ? null : runningDigest(before, body.batch);
   requester.waiting.set(body.number, { id, body, rowCount: countIn(body), digest });
   copyNext(turn);
@@ -77,7 +83,8 @@ export function copyNext(turn: Turn): void {
   }
   if (row === null || acks.length === 0) return;
   requester.cursor = row;
-  if (mutant("sync.ack-before-commit")) for (const ack of acks.splice(0)) answer(turn, ack.id, chunkAck(turn, ack.row));
+  if (mutant("sync.ack-before-commit"))
+    for (const ack of acks.splice(0)) answer(turn, ack.id, chunkAck(turn, ack.row));
   write(turn, "copy", { db: "replicated", batch: [], copied, local: [syncRows.putCursor(row)] });
   requester.acking = acks.map(({ id }) => id);
   for (const ack of acks) answer(turn, ack.id, chunkAck(turn, ack.row));
@@ -90,9 +97,12 @@ function take(turn: Turn, row: CursorRow, chunk: WaitingChunk): CursorRow | null
   const { progress } = turn.state.requester;
   const isForged = mutant("sync.old-chunk-applied");
   try {
-    if (row.cursor === null || !equalBytes(row.cursor, body.lo)) throw new EngineError("FRAME_CORRUPT", "its cover does not begin where the copy stands");
-    if (!equalBytes(digest, body.digest) && !isForged) throw new EngineError("FRAME_CORRUPT", "the digest over all chunks differs");
-    if (body.last !== (body.hi === null)) throw new EngineError("FRAME_CORRUPT", "only the last chunk covers the rest");
+    if (row.cursor === null || !equalBytes(row.cursor, body.lo))
+      throw new EngineError("FRAME_CORRUPT", "its cover does not begin where the copy stands");
+    if (!equalBytes(digest, body.digest) && !isForged)
+      throw new EngineError("FRAME_CORRUPT", "the digest over all chunks differs");
+    if (body.last !== (body.hi === null))
+      throw new EngineError("FRAME_CORRUPT", "only the last chunk covers the rest");
     const rowCount = chunk.rowCount ?? countRows(body.batch, body.lo, body.hi);
     if (progress !== null) count(progress, rowCount, body.batch.length, turn.upMs);
   } catch (cause) {

@@ -17,12 +17,29 @@ import { count } from "./progress.ts";
 import { type CursorRow, syncRows } from "./records.ts";
 import { keyAfterStep, scanOn } from "./scan.ts";
 import { SCAN_LIMITS, scopeOf, send, type Turn, timingOf, write } from "./state.ts";
-import { eraseFrom, erasures, nextNodes, type RunBatch, reachOf, readOwn, takeDigests, takeRows, type Walk, wantedRuns } from "./walk.ts";
+import {
+  eraseFrom,
+  erasures,
+  nextNodes,
+  type RunBatch,
+  reachOf,
+  readOwn,
+  takeDigests,
+  takeRows,
+  type Walk,
+  wantedRuns,
+} from "./walk.ts";
 
 /** Rows that one question wants; the provider's answer is one chunk. */
 const WANT_ITEMS_MAX = 2_000;
 
-type Question = { readonly kind: "sync.range-req"; readonly level: number; readonly ends: readonly Uint8Array[] } | Wanted;
+type Question =
+  | {
+      readonly kind: "sync.range-req";
+      readonly level: number;
+      readonly ends: readonly Uint8Array[];
+    }
+  | Wanted;
 type Wanted = { readonly kind: "sync.range-want"; readonly runs: ReturnType<typeof wantedRuns> };
 
 /** Whatever comes next, unless a commit or an answer is waited for. */
@@ -52,23 +69,34 @@ function compareNext(turn: Turn, walk: Walk): void {
 /** Own rows are read in steps; then what is missing is asked for, and what is too much goes. */
 function workOn(turn: Turn, walk: Walk, batch: RunBatch): void {
   if (batch.readCount < batch.runs.length) {
-    const isRead = readOwnRows(turn, () => readOwn(walk, batch, turn.ports.views.read(walk.view), SCAN_LIMITS));
+    const isRead = readOwnRows(turn, () =>
+      readOwn(walk, batch, turn.ports.views.read(walk.view), SCAN_LIMITS),
+    );
     if (isRead === null) return;
     if (!isRead) {
       arm(turn, "x.walk", 0);
       return;
     }
   }
-  if (batch.wanted.length > 0 && batch.taken.length === 0) ask(turn, { kind: "sync.range-want", runs: wantedRuns(batch, WANT_ITEMS_MAX) });
+  if (batch.wanted.length > 0 && batch.taken.length === 0)
+    ask(turn, { kind: "sync.range-want", runs: wantedRuns(batch, WANT_ITEMS_MAX) });
   else apply(turn, batch);
 }
 
-export function onRangeDigests(turn: Turn, requestId: number, body: AnswerOf<"sync.range-digests">): void {
+export function onRangeDigests(
+  turn: Turn,
+  requestId: number,
+  body: AnswerOf<"sync.range-digests">,
+): void {
   const walk = answered(turn, requestId, body.version, "sync.range-req");
   if (walk !== null && believed(turn, () => takeDigests(walk, body)) !== null) walkOn(turn);
 }
 
-export function onRangeRows(turn: Turn, requestId: number, body: AnswerOf<"sync.range-rows">): void {
+export function onRangeRows(
+  turn: Turn,
+  requestId: number,
+  body: AnswerOf<"sync.range-rows">,
+): void {
   const walk = answered(turn, requestId, body.version, "sync.range-want");
   const batch = walk?.batch ?? null;
   if (walk === null || batch === null) return;
@@ -79,10 +107,21 @@ export function onRangeRows(turn: Turn, requestId: number, body: AnswerOf<"sync.
 }
 
 /** The walk, where this answers what it asked last. */
-function answered(turn: Turn, requestId: number, version: number, kind: Question["kind"]): Walk | null {
+function answered(
+  turn: Turn,
+  requestId: number,
+  version: number,
+  kind: Question["kind"],
+): Walk | null {
   const { requester } = turn.state;
   const { walk, question } = requester;
-  if (walk === null || question === null || requestId < question.requestId || question.body.kind !== kind || version !== walk.version) {
+  if (
+    walk === null ||
+    question === null ||
+    requestId < question.requestId ||
+    question.body.kind !== kind ||
+    version !== walk.version
+  ) {
     mark(turn, "sync.late-range");
     return null;
   }
@@ -132,7 +171,9 @@ function finish(turn: Turn, walk: Walk, root: NonNullable<Walk["root"]>): void {
   const { requester } = turn.state;
   if (requester.cursor === null) return;
   const from = walk.restAt ?? keyBehind(root.end);
-  const rest = readOwnRows(turn, () => ({ at: from === null ? null : keyAfterStep(turn.ports.views.read(walk.view), from) }));
+  const rest = readOwnRows(turn, () => ({
+    at: from === null ? null : keyAfterStep(turn.ports.views.read(walk.view), from),
+  }));
   if (rest === null) return;
   const row = { ...requester.cursor, number: requester.cursor.number + 1, cursor: rest.at };
   if (from !== null && rest.at !== null) {
@@ -140,7 +181,11 @@ function finish(turn: Turn, walk: Walk, root: NonNullable<Walk["root"]>): void {
     store(turn, row, [{ op: "delRange", key: from, end: rest.at }]);
     return;
   }
-  mark(turn, "sync.walked", `runs that differed: ${walk.runCount}, rows taken: ${walk.takenCount}, dropped: ${walk.erasedCount}`);
+  mark(
+    turn,
+    "sync.walked",
+    `runs that differed: ${walk.runCount}, rows taken: ${walk.takenCount}, dropped: ${walk.erasedCount}`,
+  );
   requester.root = root.digest;
   closeWalk(turn);
   store(turn, row, eraseFrom(from));
@@ -167,7 +212,10 @@ function ask(turn: Turn, body: Question): void {
   const { provider, transfer, walk } = turn.state.requester;
   if (provider === null || transfer === null || walk === null) return;
   const about: Request = { ...body, ...scopeOf(turn), transfer, version: walk.version };
-  turn.state.requester.question = { requestId: send(turn, provider, about, { what: "range" }), body: about };
+  turn.state.requester.question = {
+    requestId: send(turn, provider, about, { what: "range" }),
+    body: about,
+  };
   arm(turn, "x.ask", timingOf(turn).stallMs);
 }
 
@@ -184,5 +232,11 @@ export function askAgain(turn: Turn): void {
 /** Rows that are as they must be, whether they came or were here. */
 function settle(turn: Turn, rowCount: number): void {
   const { progress } = turn.state.requester;
-  if (progress !== null) count(progress, rowCount, Math.round((rowCount * progress.bytes) / Math.max(1, progress.keys)), turn.upMs);
+  if (progress !== null)
+    count(
+      progress,
+      rowCount,
+      Math.round((rowCount * progress.bytes) / Math.max(1, progress.keys)),
+      turn.upMs,
+    );
 }

@@ -10,7 +10,14 @@ import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { mutant } from "../base/mutant.ts";
 import { finishDigest } from "../store/digest.ts";
-import { hashAt, hashOf, historyIn, NUMBERED_MAX, numberedSpan, replicatedOf } from "../store/versions.ts";
+import {
+  hashAt,
+  hashOf,
+  historyIn,
+  NUMBERED_MAX,
+  numberedSpan,
+  replicatedOf,
+} from "../store/versions.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { abandon, closeScan, forget } from "./abandon.ts";
 import { applyOps, decodeNext, syncRows } from "./records.ts";
@@ -45,14 +52,26 @@ function replayNext(turn: Turn): void {
   if (verify !== null && verify.version === cursor.position) startScan(turn);
   else if (verify !== null || requester.newest !== cursor.position) askRecent(turn);
   // the floor rose since it granted, and it does not have that much: another one goes on from here
-  else if (cursor.position < requester.floor && !mutant("sync.floor-ignored")) abandon(turn, "behind", wrongMs(turn));
-  else send(turn, provider, { kind: "sync.verify-req", ...scopeOf(turn), transfer }, { what: "verify" });
+  else if (cursor.position < requester.floor && !mutant("sync.floor-ignored"))
+    abandon(turn, "behind", wrongMs(turn));
+  else
+    send(
+      turn,
+      provider,
+      { kind: "sync.verify-req", ...scopeOf(turn), transfer },
+      { what: "verify" },
+    );
 }
 
 function askRecent(turn: Turn): void {
   const { cursor, provider, transfer } = turn.state.requester;
   if (cursor === null || provider === null || transfer === null) return;
-  send(turn, provider, { kind: "sync.recent-req", ...scopeOf(turn), transfer, from: cursor.position + 1 }, { what: "recent" });
+  send(
+    turn,
+    provider,
+    { kind: "sync.recent-req", ...scopeOf(turn), transfer, from: cursor.position + 1 },
+    { what: "recent" },
+  );
 }
 
 /** A question or its answer was lost: asked again, and a late answer changes nothing. */
@@ -68,7 +87,12 @@ export function onRecent(turn: Turn, body: AnswerOf<"sync.recent">): void {
     requester.ahead = body;
     return;
   }
-  if (requester.phase !== "replaying" || cursor === null || requester.awaited !== 0 || body.from !== cursor.position + 1) {
+  if (
+    requester.phase !== "replaying" ||
+    cursor === null ||
+    requester.awaited !== 0 ||
+    body.from !== cursor.position + 1
+  ) {
     mark(turn, "sync.late-recent", `versions from ${body.from} on were not waited for`);
     return;
   }
@@ -82,8 +106,10 @@ export function onRecent(turn: Turn, body: AnswerOf<"sync.recent">): void {
       // the trims behind a hold follow each other, and a range is erased in one step
       if (position === upTo || erasedCount >= NUMBERED_MAX) break;
       const decoded = decodeNext(raw, position + 1, positionHash);
-      for (const op of decoded.batch) if (op.op === "delRange") erasedCount += numberedSpan(op.key, op.end)?.count ?? 0;
-      for (const op of applyOps(position + 1, raw, decoded)) if (op.op === "put" || !mutant("sync.forgotten-erase")) ops.push(op);
+      for (const op of decoded.batch)
+        if (op.op === "delRange") erasedCount += numberedSpan(op.key, op.end)?.count ?? 0;
+      for (const op of applyOps(position + 1, raw, decoded))
+        if (op.op === "put" || !mutant("sync.forgotten-erase")) ops.push(op);
       position++;
       positionHash = hashOf(raw);
     }
@@ -108,7 +134,11 @@ export function onRecent(turn: Turn, body: AnswerOf<"sync.recent">): void {
     askRecent(turn);
     requester.ahead = "asked";
   }
-  write(turn, "replay", { db: "replicated", batch: ops, local: [syncRows.putCursor(requester.cursor)] });
+  write(turn, "replay", {
+    db: "replicated",
+    batch: ops,
+    local: [syncRows.putCursor(requester.cursor)],
+  });
 }
 
 export function onReplayed(turn: Turn): void {
@@ -123,7 +153,11 @@ export function onReplayed(turn: Turn): void {
 
 export function onVerify(turn: Turn, body: AnswerOf<"sync.verify">): void {
   const { requester } = turn.state;
-  if (requester.phase !== "replaying" || requester.cursor === null || body.version < requester.cursor.position) {
+  if (
+    requester.phase !== "replaying" ||
+    requester.cursor === null ||
+    body.version < requester.cursor.position
+  ) {
     mark(turn, "sync.late-verify", `a root at ${body.version} was not waited for`);
     return;
   }
@@ -136,7 +170,11 @@ export function onVerify(turn: Turn, body: AnswerOf<"sync.verify">): void {
 function startScan(turn: Turn): void {
   const { state, ports } = turn;
   enterRequester(state, "verifying");
-  state.requester.scan = newScan(state.config, ports.views.open(), state.requester.verify?.version ?? 0);
+  state.requester.scan = newScan(
+    state.config,
+    ports.views.open(),
+    state.requester.verify?.version ?? 0,
+  );
   arm(turn, "x.scan", 0);
 }
 
@@ -155,7 +193,10 @@ export function onScan(turn: Turn): void {
   const { last } = historyIn(turn.snap);
   if (!mutant("sync.flag-off-unverified")) {
     if (!equalBytes(digest, verify.root)) {
-      amend(turn, `root ${toHex(digest)} at ${last}, ${requester.provider} has ${toHex(verify.root)} at ${verify.version}`);
+      amend(
+        turn,
+        `root ${toHex(digest)} at ${last}, ${requester.provider} has ${toHex(verify.root)} at ${verify.version}`,
+      );
       return;
     }
     if (last < requester.floor && !mutant("sync.floor-ignored")) {
@@ -227,7 +268,13 @@ export function onFinished(turn: Turn): void {
   requester.failures.clear();
   state.synced = last;
   mark(turn, "sync.flag-off", `flag off at ${last}`);
-  if (provider !== null && transfer !== null) send(turn, provider, { kind: "sync.done", ...scopeOf(turn), transfer, version: last }, { what: "told" });
+  if (provider !== null && transfer !== null)
+    send(
+      turn,
+      provider,
+      { kind: "sync.done", ...scopeOf(turn), transfer, version: last },
+      { what: "told" },
+    );
   if (requester.phase !== "verifying") return; // given up meanwhile: it is probing already
   forget(turn);
   enterRequester(state, "probing");
@@ -239,5 +286,9 @@ function skipToNewest(turn: Turn): void {
   const { requester } = turn.state;
   if (requester.cursor === null) return;
   const { version, positionHash } = requester.cursor;
-  requester.cursor = { ...requester.cursor, position: version, positionHash: hashAt(replicatedOf(turn.snap), version) ?? positionHash };
+  requester.cursor = {
+    ...requester.cursor,
+    position: version,
+    positionHash: hashAt(replicatedOf(turn.snap), version) ?? positionHash,
+  };
 }

@@ -10,7 +10,15 @@ import { invariant } from "../base/invariant.ts";
 import { mutant } from "../base/mutant.ts";
 import type { RequestOf } from "../wire/messages.ts";
 import { type HoldPhase, holdTransitions } from "./phases.ts";
-import { factsOf, HOLDS_MAX, type Hold, type SyncState, scopeOf, type Turn, timingOf } from "./state.ts";
+import {
+  factsOf,
+  HOLDS_MAX,
+  type Hold,
+  type SyncState,
+  scopeOf,
+  type Turn,
+  timingOf,
+} from "./state.ts";
 
 /** HOLD_REQs that wait for one trim: no more than there can be holds. */
 const WAITING_MAX = HOLDS_MAX;
@@ -21,7 +29,8 @@ export function heldFrom({ holds, leading }: SyncState, upMs: number): number | 
   if (leading !== null && upMs < leading.waitUntilMs && !mutant("sync.new-leader-trims")) return 0;
   if (mutant("sync.no-hold")) return null;
   let lowest: number | null = null;
-  for (const hold of holds.values()) if (lowest === null || hold.lowest < lowest) lowest = hold.lowest;
+  for (const hold of holds.values())
+    if (lowest === null || hold.lowest < lowest) lowest = hold.lowest;
   return lowest;
 }
 
@@ -34,15 +43,22 @@ export function onHoldFacts(turn: Turn): void {
   if (leads && state.leading === null) {
     const waitMs = isFirstReign ? 0 : timingOf(turn).holdWaitMs;
     state.leading = { epoch, waitUntilMs: upMs + waitMs };
-    if (waitMs > 0) mark(turn, "hold.new-leader", `leads in epoch ${epoch}: nothing is trimmed for ${waitMs} ms, holds may live`);
+    if (waitMs > 0)
+      mark(
+        turn,
+        "hold.new-leader",
+        `leads in epoch ${epoch}: nothing is trimmed for ${waitMs} ms, holds may live`,
+      );
   }
-  if (!isTrimming) for (const { id, from, body } of state.holdAsks.splice(0)) onHoldReq(turn, id, from, body);
+  if (!isTrimming)
+    for (const { id, from, body } of state.holdAsks.splice(0)) onHoldReq(turn, id, from, body);
 }
 
 function depose(turn: Turn): void {
   const { state } = turn;
   for (const { name } of state.holds.values()) disarm(turn, timerOf(name));
-  if (state.holds.size > 0) mark(turn, "hold.deposed", `${state.holds.size} holds are the next leader's`);
+  if (state.holds.size > 0)
+    mark(turn, "hold.deposed", `${state.holds.size} holds are the next leader's`);
   state.holds.clear();
   state.leading = null;
 }
@@ -74,18 +90,43 @@ export function onHoldReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
   const leaseMs = Math.min(body.leaseMs, timingOf(turn).holdLeaseMs);
   const lowest = Math.max(body.lowest, first); // what was trimmed before is told by the ack
   if (before === undefined) {
-    state.holds.set(name, { id: body.hold, name, provider: from, phase: "active", lowest, sinceMs: upMs, renewedMs: upMs, leaseMs, bytes: 0 });
-    mark(turn, "hold.active", `hold ${name.slice(0, 4)} ACTIVE for ${from}, lowest ${lowest}, lease ${leaseMs} ms`);
+    state.holds.set(name, {
+      id: body.hold,
+      name,
+      provider: from,
+      phase: "active",
+      lowest,
+      sinceMs: upMs,
+      renewedMs: upMs,
+      leaseMs,
+      bytes: 0,
+    });
+    mark(
+      turn,
+      "hold.active",
+      `hold ${name.slice(0, 4)} ACTIVE for ${from}, lowest ${lowest}, lease ${leaseMs} ms`,
+    );
   } else before.renewedMs = upMs;
   arm(turn, timerOf(name), leaseMs);
   answer(turn, id, { kind: "hold.ack", ...scopeOf(turn), hold: body.hold, first, last, leaseMs });
 }
 
-export function onHoldRenew(turn: Turn, id: number, from: NodeId, body: RequestOf<"hold.renew">): void {
+export function onHoldRenew(
+  turn: Turn,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"hold.renew">,
+): void {
   const { state, upMs } = turn;
   const { first, last } = factsOf(turn);
   const hold = state.holds.get(body.hold.toHex());
-  const no = objection(turn, body.epoch) ?? (hold === undefined ? "unknown" : upMs - hold.sinceMs > timingOf(turn).holdAgeMaxMs ? "limit" : null);
+  const no =
+    objection(turn, body.epoch) ??
+    (hold === undefined
+      ? "unknown"
+      : upMs - hold.sinceMs > timingOf(turn).holdAgeMaxMs
+        ? "limit"
+        : null);
   if (no !== null || hold === undefined) {
     refuse(turn, id, body.hold, no ?? "unknown", from);
     return;
@@ -98,12 +139,25 @@ export function onHoldRenew(turn: Turn, id: number, from: NodeId, body: RequestO
     mark(turn, "hold.grace", `hold ${hold.name.slice(0, 4)} GRACE, ${hold.leaseMs} ms left`);
   }
   arm(turn, timerOf(hold.name), hold.leaseMs);
-  answer(turn, id, { kind: "hold.ack", ...scopeOf(turn), hold: body.hold, first, last, leaseMs: hold.leaseMs });
+  answer(turn, id, {
+    kind: "hold.ack",
+    ...scopeOf(turn),
+    hold: body.hold,
+    first,
+    last,
+    leaseMs: hold.leaseMs,
+  });
 }
 
-export function onHoldRelease(turn: Turn, id: number, from: NodeId, body: RequestOf<"hold.release">): void {
+export function onHoldRelease(
+  turn: Turn,
+  id: number,
+  from: NodeId,
+  body: RequestOf<"hold.release">,
+): void {
   const hold = turn.state.holds.get(body.hold.toHex());
-  if (hold === undefined || hold.provider !== from) mark(turn, "hold.late-release", `${from} releases what is not held`);
+  if (hold === undefined || hold.provider !== from)
+    mark(turn, "hold.late-release", `${from} releases what is not held`);
   else {
     enterHold(hold, "released");
     turn.state.holds.delete(hold.name);
@@ -119,7 +173,11 @@ export function onHoldTimer(turn: Turn, name: string): void {
   if (hold === undefined || mutant("sync.hold-never-ends")) return;
   enterHold(hold, "expired");
   turn.state.holds.delete(name);
-  mark(turn, "hold.expired", `hold ${name.slice(0, 4)} EXPIRED: ${hold.provider} did not renew it for ${hold.leaseMs} ms`);
+  mark(
+    turn,
+    "hold.expired",
+    `hold ${name.slice(0, 4)} EXPIRED: ${hold.provider} did not renew it for ${hold.leaseMs} ms`,
+  );
 }
 
 /** Why this node may not grant a hold at all, or null. */
@@ -135,10 +193,19 @@ function objection(turn: Turn, askedIn: number): string | null {
 
 function refuse(turn: Turn, id: number, hold: Uint8Array, reason: string, from: NodeId): void {
   mark(turn, "hold.refused", `no hold for ${from}: ${reason}`);
-  answer(turn, id, { kind: "hold.refused", ...scopeOf(turn), hold, reason, retryAfterMs: timingOf(turn).holdRetryMs });
+  answer(turn, id, {
+    kind: "hold.refused",
+    ...scopeOf(turn),
+    hold,
+    reason,
+    retryAfterMs: timingOf(turn).holdRetryMs,
+  });
 }
 
 function enterHold(hold: Hold, next: HoldPhase): void {
-  invariant(holdTransitions[hold.phase].includes(next), `hold ${hold.name}: ${next} may follow ${hold.phase}`);
+  invariant(
+    holdTransitions[hold.phase].includes(next),
+    `hold ${hold.name}: ${next} may follow ${hold.phase}`,
+  );
   hold.phase = next;
 }

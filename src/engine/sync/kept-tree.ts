@@ -5,7 +5,15 @@
  */
 import { compareBytes, equalBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { type DigestBuild, type DigestNode, type FoundNode, findNode, finishDigest, newDigestBuild, nodeOver } from "../store/digest.ts";
+import {
+  type DigestBuild,
+  type DigestNode,
+  type FoundNode,
+  findNode,
+  finishDigest,
+  newDigestBuild,
+  nodeOver,
+} from "../store/digest.ts";
 import { keyBehind } from "../store/keys.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { keyText } from "../store/value.ts";
@@ -32,14 +40,25 @@ export type KeptTree = {
   reading: { readonly build: DigestBuild; at: Uint8Array } | null;
 };
 
-export function lowestLevelFor({ treeRowsMax = TREE_ROWS_MAX }: SyncConfig, rowCount: number): number {
+export function lowestLevelFor(
+  { treeRowsMax = TREE_ROWS_MAX }: SyncConfig,
+  rowCount: number,
+): number {
   let level = 0;
   while (rowCount > treeRowsMax * FAN_OUT ** level) level++;
   return level;
 }
 
-export const keptTreeOf = ({ treeRowsMax = TREE_ROWS_MAX }: SyncConfig, build: DigestBuild): KeptTree => ({
-  ...{ root: finishDigest(build), seed: build.seed, lowest: build.lowest, openRowsMax: treeRowsMax * OPEN_SHARE },
+export const keptTreeOf = (
+  { treeRowsMax = TREE_ROWS_MAX }: SyncConfig,
+  build: DigestBuild,
+): KeptTree => ({
+  ...{
+    root: finishDigest(build),
+    seed: build.seed,
+    lowest: build.lowest,
+    openRowsMax: treeRowsMax * OPEN_SHARE,
+  },
   ...{ opened: new Map(), wanted: [], reading: null },
 });
 
@@ -62,7 +81,8 @@ export function prepare(tree: KeptTree, level: number, ends: readonly Uint8Array
   }
   tree.wanted = [...needed.values()].filter(({ node }) => !tree.opened.has(node));
   // until room is needed the others stay: the next questions are about what is below them
-  if (tree.wanted.length > 0) tree.opened = new Map([...tree.opened].filter(([node]) => needed.has(node)));
+  if (tree.wanted.length > 0)
+    tree.opened = new Map([...tree.opened].filter(([node]) => needed.has(node)));
   return count;
 }
 
@@ -72,7 +92,10 @@ export function openOn(tree: KeptTree, view: StoreSnapshot): void {
   if (first === undefined) return;
   const { node, after } = first;
   const end = node.end ?? new Uint8Array(0);
-  tree.reading ??= { build: newDigestBuild(tree.seed), at: (after === null ? null : keyBehind(after)) ?? new Uint8Array(0) };
+  tree.reading ??= {
+    build: newDigestBuild(tree.seed),
+    at: (after === null ? null : keyBehind(after)) ?? new Uint8Array(0),
+  };
   const next = digestStep(view, tree.reading, keyBehind(end) ?? undefined);
   if (next !== null && compareBytes(next, end) <= 0) {
     tree.reading.at = next;
@@ -80,7 +103,10 @@ export function openOn(tree: KeptTree, view: StoreSnapshot): void {
   }
   const whole = finishDigest(tree.reading.build, node.level);
   if (!equalBytes(nodeOver(whole, node.level, end).node.digest, node.digest))
-    throw new EngineError("STORE_CORRUPT", `${view.name}: the rows up to key ${keyText(end)} are not those that were read before`);
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `${view.name}: the rows up to key ${keyText(end)} are not those that were read before`,
+    );
   tree.opened.set(node, whole);
   tree.wanted.shift();
   tree.reading = null;

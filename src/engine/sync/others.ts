@@ -6,11 +6,13 @@
 import type { Requester, Turn } from "./state.ts";
 
 /** A store that was cleared has nothing left to lose, and with its rows went the map that says who votes (seed 4355). */
-export const mayHoldACopy = ({ isForced, flag }: Requester): boolean => isForced && flag?.isCleared !== true;
+export const mayHoldACopy = ({ isForced, flag }: Requester): boolean =>
+  isForced && flag?.isCleared !== true;
 
 /** A disk that took a lost one's place and does not vote yet decides nothing, whatever it has. */
 export function othersWith({ state, ports }: Turn, version: number): number {
   let count = 0;
-  for (const [peer, reply] of state.requester.replies) if (!reply.synchronizing && reply.last >= version && ports.votes(peer, reply.birth)) count++;
+  for (const [peer, reply] of state.requester.replies)
+    if (!reply.synchronizing && reply.last >= version && ports.votes(peer, reply.birth)) count++;
   return count;
 }

@@ -12,12 +12,21 @@ import type { StoreSnapshot } from "../store/types.ts";
 
 export type ChunkLimits = { readonly chunkBytes: number; readonly chunkKeys: number };
 /** `hi` is the first key that is not in it; null where none is left. */
-export type Packed = { readonly batch: Uint8Array; readonly hi: Uint8Array | null; readonly keyCount: number };
+export type Packed = {
+  readonly batch: Uint8Array;
+  readonly hi: Uint8Array | null;
+  readonly keyCount: number;
+};
 
 /** Used again for each chunk: a fresh megabyte costs more than what is done with it. */
 const block = new RowBlock();
 
-export function pack(view: StoreSnapshot, lo: Uint8Array, { chunkBytes, chunkKeys }: ChunkLimits, onRow: OnRow): Packed {
+export function pack(
+  view: StoreSnapshot,
+  lo: Uint8Array,
+  { chunkBytes, chunkKeys }: ChunkLimits,
+  onRow: OnRow,
+): Packed {
   const hi = view.fill(block, lo, { bytes: chunkBytes, keys: chunkKeys }, onRow);
   if (hi !== null && mutant("sync.cover-gap")) block.forgetLast();
   return { batch: block.encode(), hi, keyCount: block.count };
@@ -29,14 +38,19 @@ export function pack(view: StoreSnapshot, lo: Uint8Array, { chunkBytes, chunkKey
  */
 export function countRows(raw: Uint8Array, lo: Uint8Array, hi: Uint8Array | null): number {
   const rows = new CopiedRowCursor(raw, false);
-  const wrong = (at: number, end: number): EngineError => new EngineError("FRAME_CORRUPT", `key ${raw.subarray(at, end).toHex()} lies outside its chunk`);
+  const wrong = (at: number, end: number): EngineError =>
+    new EngineError("FRAME_CORRUPT", `key ${raw.subarray(at, end).toHex()} lies outside its chunk`);
   let [beforeAt, beforeEnd] = [0, 0];
   while (rows.next()) {
     const { keyAt, keyEnd } = rows;
-    const isBehind = beforeEnd === 0 ? comparePieces(raw, keyAt, keyEnd, lo) >= 0 : comparePieces(raw, keyAt, keyEnd, raw, beforeAt, beforeEnd) > 0;
+    const isBehind =
+      beforeEnd === 0
+        ? comparePieces(raw, keyAt, keyEnd, lo) >= 0
+        : comparePieces(raw, keyAt, keyEnd, raw, beforeAt, beforeEnd) > 0;
     if (!isBehind) throw wrong(keyAt, keyEnd);
     [beforeAt, beforeEnd] = [keyAt, keyEnd];
   }
-  if (hi !== null && beforeEnd > 0 && comparePieces(raw, beforeAt, beforeEnd, hi) >= 0) throw wrong(beforeAt, beforeEnd);
+  if (hi !== null && beforeEnd > 0 && comparePieces(raw, beforeAt, beforeEnd, hi) >= 0)
+    throw wrong(beforeAt, beforeEnd);
   return rows.count;
 }

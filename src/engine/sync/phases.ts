@@ -2,7 +2,14 @@
  * Phases of synchronisation (sync.md sections 4.2 to 4.4), and which may follow which: of a requester, of a provider's transfer and
  * of a leader's hold. Any other change is a broken invariant; `help states` prints these tables.
  */
-export type RequesterPhase = "probing" | "requested" | "clearing" | "copying" | "replaying" | "verifying" | "joined";
+export type RequesterPhase =
+  | "probing"
+  | "requested"
+  | "clearing"
+  | "copying"
+  | "replaying"
+  | "verifying"
+  | "joined";
 export const requesterTransitions: Record<RequesterPhase, readonly RequesterPhase[]> = {
   probing: ["requested", "joined"],
   requested: ["clearing", "probing"],

@@ -41,9 +41,21 @@ const WINDOW_MS = 1_000;
 /** A copy is whole when it is verified, not when an estimate says so. */
 const PERCENT_MAX = 99;
 
-export const newProgress = (all: { readonly keys: number; readonly bytes: number }, here: { keyCount: number; liveBytes: number }, upMs: number): Progress => ({
+export const newProgress = (
+  all: { readonly keys: number; readonly bytes: number },
+  here: { keyCount: number; liveBytes: number },
+  upMs: number,
+): Progress => ({
   ...{ keys: all.keys, bytes: all.bytes, sinceMs: upMs },
-  ...{ keysDone: here.keyCount, bytesDone: here.liveBytes, diskMs: 0, writingSinceMs: null, bytesPerS: 0, windowBytes: 0, windowSinceMs: upMs },
+  ...{
+    keysDone: here.keyCount,
+    bytesDone: here.liveBytes,
+    diskMs: 0,
+    writingSinceMs: null,
+    bytesPerS: 0,
+    windowBytes: 0,
+    windowSinceMs: upMs,
+  },
 });
 
 export function count(progress: Progress, keys: number, bytes: number, upMs: number): void {
@@ -66,7 +78,8 @@ export function endWrite(progress: Progress, upMs: number): void {
 }
 
 export function progressStatus(progress: Progress, upMs: number): ProgressStatus {
-  const { keys, keysDone, bytes, bytesDone, windowSinceMs, sinceMs, diskMs, writingSinceMs } = progress;
+  const { keys, keysDone, bytes, bytesDone, windowSinceMs, sinceMs, diskMs, writingSinceMs } =
+    progress;
   // in the first window, and where nothing came for longer than one, the last whole window says too much or too little
   const isLate = progress.bytesPerS === 0 || upMs - windowSinceMs >= 2 * WINDOW_MS;
   const bytesPerS = Math.round(isLate ? perSecond(progress, upMs) : progress.bytesPerS);
@@ -75,9 +88,19 @@ export function progressStatus(progress: Progress, upMs: number): ProgressStatus
   const inDiskMs = diskMs + (writingSinceMs === null ? 0 : upMs - writingSinceMs);
   return {
     // under writes more may come than there was
-    ...{ keys, keysDone, bytes: Math.max(bytes, bytesDone), bytesDone, percent: Math.min(PERCENT_MAX, Math.floor(share * 100)), bytesPerS },
+    ...{
+      keys,
+      keysDone,
+      bytes: Math.max(bytes, bytesDone),
+      bytesDone,
+      percent: Math.min(PERCENT_MAX, Math.floor(share * 100)),
+      bytesPerS,
+    },
     // the first chunk of a copy holds the small rows that come first: nothing can be said by them
-    etaMs: progress.bytesPerS === 0 || bytesPerS === 0 ? null : Math.round((bytes * (1 - share) * 1_000) / bytesPerS),
+    etaMs:
+      progress.bytesPerS === 0 || bytesPerS === 0
+        ? null
+        : Math.round((bytes * (1 - share) * 1_000) / bytesPerS),
     limitedBy: inDiskMs * 2 > upMs - sinceMs ? "disk" : "peer",
   };
 }

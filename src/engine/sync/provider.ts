@@ -18,7 +18,16 @@ import { type ProviderPhase, providerTransitions } from "./phases.ts";
 import { adjust, isDue } from "./rate.ts";
 import { chainHash } from "./records.ts";
 import { newScan, seedOf } from "./scan.ts";
-import { factsOf, MIB, scopeOf, send, TRANSFERS_MAX, type Transfer, type Turn, timingOf } from "./state.ts";
+import {
+  factsOf,
+  MIB,
+  scopeOf,
+  send,
+  TRANSFERS_MAX,
+  type Transfer,
+  type Turn,
+  timingOf,
+} from "./state.ts";
 
 const BUSY_MS = 1_000;
 /** Refusals of a leader that does not trim: it is not settled, or cannot be sure that it still leads. */
@@ -27,24 +36,42 @@ const UNSETTLED: readonly string[] = ["unsettled", "no-leases"];
 const GROWTH_MAX = 0.25;
 const GROWTH_BYTES_MIN = 16 * MIB;
 const ID_BYTES = 8;
-export const timerOf = (transfer: Transfer, what: "hold" | "renew" | "expire" | "stall" | "pack" | "drain" | "scan" | "tree"): string =>
-  `y.${transfer.name}.${what}`;
+export const timerOf = (
+  transfer: Transfer,
+  what: "hold" | "renew" | "expire" | "stall" | "pack" | "drain" | "scan" | "tree",
+): string => `y.${transfer.name}.${what}`;
 const TIMERS = ["hold", "renew", "expire", "stall", "pack", "drain", "scan", "tree"] as const;
 
 export function onSyncReq(turn: Turn, id: number, from: NodeId, body: RequestOf<"sync.req">): void {
   const { state, snap } = turn;
   const { config } = state;
-  for (const old of [...state.transfers.values()]) if (old.requester === from) giveUp(turn, old, "expired"); // it asks anew
+  for (const old of [...state.transfers.values()])
+    if (old.requester === from) giveUp(turn, old, "expired"); // it asks anew
   const no = objection(turn, body);
   if (no !== null) {
     mark(turn, "sync.refused", `${from} is refused: ${no}`);
-    answer(turn, id, { kind: "sync.aborted", ...scopeOf(turn), transfer: new Uint8Array(ID_BYTES), reason: no, retryAfterMs: BUSY_MS });
+    answer(turn, id, {
+      kind: "sync.aborted",
+      ...scopeOf(turn),
+      transfer: new Uint8Array(ID_BYTES),
+      reason: no,
+      retryAfterMs: BUSY_MS,
+    });
     return;
   }
   const own = historyIn(snap);
   const oldest = body.resume === null ? null : body.resume.oldest;
-  const resumes = body.resume !== null && oldest !== null && isHere(turn, oldest, body.resume.oldestHash) && own.last >= body.resume.version;
-  if (body.resume !== null && !resumes) mark(turn, "sync.no-resume", `${from} cannot go on from ${oldest}: held are ${own.first} to ${own.last}`);
+  const resumes =
+    body.resume !== null &&
+    oldest !== null &&
+    isHere(turn, oldest, body.resume.oldestHash) &&
+    own.last >= body.resume.version;
+  if (body.resume !== null && !resumes)
+    mark(
+      turn,
+      "sync.no-resume",
+      `${from} cannot go on from ${oldest}: held are ${own.first} to ${own.last}`,
+    );
   const transferId = nextName(turn);
   const limits = {
     chunkBytes: Math.min(body.limits.chunkBytes, config.limits.chunkBytes),
@@ -53,7 +80,15 @@ export function onSyncReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
     windowBytes: Math.min(body.limits.windowBytes, config.limits.windowBytes),
   };
   const transfer: Transfer = {
-    ...{ id: transferId, name: transferId.toHex(), requester: from, floor: body.floor, hold: nextName(turn), limits, oldest: resumes ? oldest : null },
+    ...{
+      id: transferId,
+      name: transferId.toHex(),
+      requester: from,
+      floor: body.floor,
+      hold: nextName(turn),
+      limits,
+      oldest: resumes ? oldest : null,
+    },
     ...{
       phase: "holding",
       epoch: -1,
@@ -91,7 +126,11 @@ export function onSyncReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
   };
   state.transfers.set(transfer.name, transfer);
   answer(turn, id, { kind: "sync.grant", ...scopeOf(turn), transfer: transferId, resumes, limits });
-  arm(turn, timerOf(transfer, "hold"), factsOf(turn).leader === null ? timingOf(turn).leaderlessMs : timingOf(turn).holdAnswerMs);
+  arm(
+    turn,
+    timerOf(transfer, "hold"),
+    factsOf(turn).leader === null ? timingOf(turn).leaderlessMs : timingOf(turn).holdAnswerMs,
+  );
   arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs); // also where the hold is there, and this node does not catch up
   askHold(turn, transfer);
 }
@@ -127,10 +166,23 @@ function askHold(turn: Turn, transfer: Transfer): void {
     return;
   }
   transfer.epoch = epoch;
-  const body = { hold: transfer.hold, lowest: lowestOf(turn, transfer), leaseMs: timingOf(turn).holdLeaseMs };
-  const requestId = send(turn, leader, { kind: "hold.req", ...scopeOf(turn), ...body }, { what: "hold", transfer: transfer.name, number: epoch });
+  const body = {
+    hold: transfer.hold,
+    lowest: lowestOf(turn, transfer),
+    leaseMs: timingOf(turn).holdLeaseMs,
+  };
+  const requestId = send(
+    turn,
+    leader,
+    { kind: "hold.req", ...scopeOf(turn), ...body },
+    { what: "hold", transfer: transfer.name, number: epoch },
+  );
   transfer.holdAsked.set(requestId, turn.upMs);
-  arm(turn, timerOf(transfer, "renew"), transfer.ack === null ? timingOf(turn).holdRetryMs : timingOf(turn).holdRenewMs);
+  arm(
+    turn,
+    timerOf(transfer, "renew"),
+    transfer.ack === null ? timingOf(turn).holdRetryMs : timingOf(turn).holdRenewMs,
+  );
 }
 
 function renewHold(turn: Turn, transfer: Transfer, ending: boolean): void {
@@ -139,19 +191,37 @@ function renewHold(turn: Turn, transfer: Transfer, ending: boolean): void {
     askHold(turn, transfer);
     return;
   }
-  const body = { hold: transfer.hold, lowest: lowestOf(turn, transfer), leaseMs: timingOf(turn).holdLeaseMs, bytes: transfer.sentBytes, ending };
-  const requestId = send(turn, leader, { kind: "hold.renew", ...scopeOf(turn), ...body }, { what: "hold", transfer: transfer.name, number: epoch });
+  const body = {
+    hold: transfer.hold,
+    lowest: lowestOf(turn, transfer),
+    leaseMs: timingOf(turn).holdLeaseMs,
+    bytes: transfer.sentBytes,
+    ending,
+  };
+  const requestId = send(
+    turn,
+    leader,
+    { kind: "hold.renew", ...scopeOf(turn), ...body },
+    { what: "hold", transfer: transfer.name, number: epoch },
+  );
   transfer.holdAsked.set(requestId, turn.upMs);
   arm(turn, timerOf(transfer, "renew"), timingOf(turn).holdRenewMs);
 }
 
 /** Everything in the seed profile, and before the snapshot, since first versions are compared; then what follows the oldest snapshot of this copy. */
 function lowestOf(turn: Turn, { oldest, version, view, phase }: Transfer): number {
-  if (turn.state.config.holdsAll || (view === null && phase === "holding")) return historyIn(turn.snap).first;
+  if (turn.state.config.holdsAll || (view === null && phase === "holding"))
+    return historyIn(turn.snap).first;
   return oldest ?? version;
 }
 
-export function onHoldAck(turn: Turn, transfer: Transfer, requestId: number, askedIn: number, ack: AnswerOf<"hold.ack">): void {
+export function onHoldAck(
+  turn: Turn,
+  transfer: Transfer,
+  requestId: number,
+  askedIn: number,
+  ack: AnswerOf<"hold.ack">,
+): void {
   const sentMs = transfer.holdAsked.get(requestId);
   transfer.holdAsked.delete(requestId);
   if (sentMs === undefined || askedIn !== factsOf(turn).epoch || ack.epoch !== askedIn) {
@@ -161,7 +231,8 @@ export function onHoldAck(turn: Turn, transfer: Transfer, requestId: number, ask
   if (transfer.phase !== "holding") {
     // a hold that lapsed before this one may have let a trim pass; where there was none yet, it begins here
     const isLost = transfer.heldFromMs !== null && !isHeld(turn, transfer);
-    if (isLost || ack.first > (transfer.oldest ?? transfer.version) + 1) abort(turn, transfer, "hold-lost");
+    if (isLost || ack.first > (transfer.oldest ?? transfer.version) + 1)
+      abort(turn, transfer, "hold-lost");
     else transfer.heldFromMs = Math.max(transfer.heldFromMs ?? 0, sentMs);
     return;
   }
@@ -171,7 +242,12 @@ export function onHoldAck(turn: Turn, transfer: Transfer, requestId: number, ask
   }
   if (!isHeld(turn, transfer)) {
     // behind a lapse it is another hold: a trim may have passed in between, and only what this one says still counts
-    if (transfer.ack !== null) mark(turn, "hold.anew", `held again from ${ack.first} on, before it was from ${transfer.ack.first}`);
+    if (transfer.ack !== null)
+      mark(
+        turn,
+        "hold.anew",
+        `held again from ${ack.first} on, before it was from ${transfer.ack.first}`,
+      );
     transfer.ack = { first: ack.first, last: ack.last };
   }
   transfer.heldFromMs = Math.max(transfer.heldFromMs ?? 0, sentMs);
@@ -180,24 +256,40 @@ export function onHoldAck(turn: Turn, transfer: Transfer, requestId: number, ask
   startStream(turn, transfer);
 }
 
-export function onHoldRefused(turn: Turn, transfer: Transfer, requestId: number, body: AnswerOf<"hold.refused">): void {
+export function onHoldRefused(
+  turn: Turn,
+  transfer: Transfer,
+  requestId: number,
+  body: AnswerOf<"hold.refused">,
+): void {
   transfer.holdAsked.delete(requestId);
   transfer.refusedFor = body.reason;
   mark(turn, "hold.was-refused", `no hold: ${body.reason}`);
   // an unknown hold is asked for again; what passes by itself is too; the rest ends by the lease
-  if (transfer.phase === "holding" && (body.reason === "disk-pressure" || body.reason === "too-many")) {
+  if (
+    transfer.phase === "holding" &&
+    (body.reason === "disk-pressure" || body.reason === "too-many")
+  ) {
     abort(turn, transfer, "busy");
     return;
   }
   if (body.reason === "unknown") transfer.epoch = -1;
   if (body.reason === "limit" && transfer.steps > transfer.heldSteps) {
-    mark(turn, "hold.follows", `${transfer.requester} got further while it was held: another hold follows`);
+    mark(
+      turn,
+      "hold.follows",
+      `${transfer.requester} got further while it was held: another hold follows`,
+    );
     transfer.hold = nextName(turn);
     transfer.heldSteps = transfer.steps;
     askHold(turn, transfer);
     return;
   }
-  arm(turn, timerOf(transfer, "renew"), Math.max(100, Math.min(timingOf(turn).holdRetryMs, body.retryAfterMs)));
+  arm(
+    turn,
+    timerOf(transfer, "renew"),
+    Math.max(100, Math.min(timingOf(turn).holdRetryMs, body.retryAfterMs)),
+  );
 }
 
 export function onRenewTimer(turn: Turn, transfer: Transfer): void {
@@ -209,7 +301,10 @@ export function onRenewTimer(turn: Turn, transfer: Transfer): void {
 }
 
 /** The lease counts from this node's own send: the leader's began later, and may be counted by a faster clock. */
-export const isHeld = ({ state, upMs }: Pick<Turn, "state" | "upMs">, { heldFromMs }: Transfer): boolean =>
+export const isHeld = (
+  { state, upMs }: Pick<Turn, "state" | "upMs">,
+  { heldFromMs }: Transfer,
+): boolean =>
   heldFromMs !== null && upMs - heldFromMs < state.config.timing.holdLeaseMs * (1 - CLOCK_MARGIN);
 
 // ------------------------------------------------------------------ the snapshot
@@ -218,16 +313,23 @@ export const isHeld = ({ state, upMs }: Pick<Turn, "state" | "upMs">, { heldFrom
 export function adjustRate({ state, ports, upMs }: Turn): void {
   let isStreaming = false;
   for (const { phase } of state.transfers.values()) isStreaming ||= phase === "streaming";
-  if (isDue(state.rate, upMs)) adjust(state.rate, { p99Us: ports.commitP99Us(upMs), writtenBytes: ports.writtenBytes(), isStreaming }, upMs);
+  if (isDue(state.rate, upMs))
+    adjust(
+      state.rate,
+      { p99Us: ports.commitP99Us(upMs), writtenBytes: ports.writtenBytes(), isStreaming },
+      upMs,
+    );
 }
 
 /** Something of Paxos or of the own history changed. */
 export function onProviderFacts(turn: Turn): void {
   adjustRate(turn);
   for (const transfer of [...turn.state.transfers.values()]) {
-    if (factsOf(turn).leader !== null && transfer.epoch !== factsOf(turn).epoch) askHold(turn, transfer);
+    if (factsOf(turn).leader !== null && transfer.epoch !== factsOf(turn).epoch)
+      askHold(turn, transfer);
     else if (transfer.phase === "holding") startStream(turn, transfer);
-    else if (historyIn(turn.snap).first > (transfer.oldest ?? transfer.version) + 1) abort(turn, transfer, "trimmed");
+    else if (historyIn(turn.snap).first > (transfer.oldest ?? transfer.version) + 1)
+      abort(turn, transfer, "trimmed");
   }
 }
 
@@ -244,7 +346,10 @@ function startStream(turn: Turn, transfer: Transfer): void {
     abort(turn, transfer, "hold-lost");
     return;
   }
-  invariant(own.first === ack.first, `first version ${own.first} here, ${ack.first} at the leader that holds it`);
+  invariant(
+    own.first === ack.first,
+    `first version ${own.first} here, ${ack.first} at the leader that holds it`,
+  );
   stream(turn, transfer, `first ${own.first}, as the leader says`);
   releaseLeft(turn, transfer.requester);
 }
@@ -254,7 +359,8 @@ function startStream(turn: Turn, transfer: Transfer): void {
  * is compared; the own history says when too much of it went, and a hold begins as soon as somebody can grant it.
  */
 function streamUnheld(turn: Turn, transfer: Transfer): void {
-  if (transfer.oldest !== null && historyIn(turn.snap).first > transfer.oldest + 1) abort(turn, transfer, "trimmed");
+  if (transfer.oldest !== null && historyIn(turn.snap).first > transfer.oldest + 1)
+    abort(turn, transfer, "trimmed");
   else stream(turn, transfer, `nobody can hold: ${transfer.refusedFor ?? "nobody leads"}`);
 }
 
@@ -284,11 +390,22 @@ export function takeView(turn: Turn, transfer: Transfer): void {
   transfer.tree = null;
   transfer.isWalked = false;
   transfer.question = null;
-  transfer.treeScan = transfer.isDelta ? newScan(turn.state.config, transfer.view, last, lowestLevelFor(turn.state.config, keys)) : null;
+  transfer.treeScan = transfer.isDelta
+    ? newScan(turn.state.config, transfer.view, last, lowestLevelFor(turn.state.config, keys))
+    : null;
   if (transfer.isDelta) arm(turn, timerOf(transfer, "tree"), 0);
-  transfer.build = isFirst && !transfer.isDelta ? newDigestBuild(seedOf(turn.state.config), TOP_ONLY) : null;
+  transfer.build =
+    isFirst && !transfer.isDelta ? newDigestBuild(seedOf(turn.state.config), TOP_ONLY) : null;
   const hash = hashAt(rows, last) ?? chainHash();
-  const about = { transfer: transfer.id, version: last, hash, first, keys, bytes, limits: transfer.limits };
+  const about = {
+    transfer: transfer.id,
+    version: last,
+    hash,
+    first,
+    keys,
+    bytes,
+    limits: transfer.limits,
+  };
   transfer.start = { kind: "sync.start", ...scopeOf(turn), ...about };
   mark(turn, "sync.snapshot", `snapshot at ${last}`);
   sendStart(turn, transfer, transfer.start);
@@ -297,14 +414,22 @@ export function takeView(turn: Turn, transfer: Transfer): void {
 export function isViewOld(turn: Turn, transfer: Transfer): boolean {
   const { viewSinceMs, viewFileBytes } = transfer;
   transfer.grownBytes = turn.ports.views.fileBytes() - viewFileBytes;
-  return turn.upMs - viewSinceMs > timingOf(turn).snapshotAgeMaxMs || hasGrown(viewFileBytes, transfer.grownBytes);
+  return (
+    turn.upMs - viewSinceMs > timingOf(turn).snapshotAgeMaxMs ||
+    hasGrown(viewFileBytes, transfer.grownBytes)
+  );
 }
 
 /** Pages that a view pins are not used again: the file may grow by so much meanwhile (sync.md 2.2). */
-export const hasGrown = (fileBytes: number, grownBytes: number): boolean => grownBytes > Math.max(GROWTH_BYTES_MIN, fileBytes * GROWTH_MAX);
+export const hasGrown = (fileBytes: number, grownBytes: number): boolean =>
+  grownBytes > Math.max(GROWTH_BYTES_MIN, fileBytes * GROWTH_MAX);
 
 export function sendStart(turn: Turn, transfer: Transfer, start: RequestOf<"sync.start">): void {
-  send(turn, transfer.requester, start, { what: "start", transfer: transfer.name, number: transfer.view ?? 0 });
+  send(turn, transfer.requester, start, {
+    what: "start",
+    transfer: transfer.name,
+    number: transfer.view ?? 0,
+  });
   arm(turn, timerOf(transfer, "stall"), timingOf(turn).stallMs);
 }
 
@@ -312,7 +437,8 @@ export function sendStart(turn: Turn, transfer: Transfer, start: RequestOf<"sync
 
 export function onSilence(turn: Turn, transfer: Transfer, what: "hold" | "expire" | "drain"): void {
   if (what === "hold") {
-    const canNobodyHold = factsOf(turn).leader === null || UNSETTLED.includes(transfer.refusedFor ?? "");
+    const canNobodyHold =
+      factsOf(turn).leader === null || UNSETTLED.includes(transfer.refusedFor ?? "");
     if (canNobodyHold) streamUnheld(turn, transfer);
     else abort(turn, transfer, "busy");
     return;
@@ -321,7 +447,11 @@ export function onSilence(turn: Turn, transfer: Transfer, what: "hold" | "expire
     abort(turn, transfer, "busy");
     return;
   }
-  mark(turn, `sync.${what === "expire" ? "expired" : "drained"}`, `${what === "expire" ? "nothing heard of" : "enough time for"} ${transfer.requester}`);
+  mark(
+    turn,
+    `sync.${what === "expire" ? "expired" : "drained"}`,
+    `${what === "expire" ? "nothing heard of" : "enough time for"} ${transfer.requester}`,
+  );
   close(turn, transfer, what === "expire" ? "expired" : "drained");
 }
 
@@ -333,7 +463,12 @@ export function endHold(turn: Turn, transfer: Transfer): void {
 /** Told to the requester too. */
 export function abort(turn: Turn, transfer: Transfer, reason: string): void {
   mark(turn, "sync.provider-aborts", `transfer to ${transfer.requester} ends: ${reason}`);
-  send(turn, transfer.requester, { kind: "sync.abort", ...scopeOf(turn), transfer: transfer.id, reason }, { what: "told" });
+  send(
+    turn,
+    transfer.requester,
+    { kind: "sync.abort", ...scopeOf(turn), transfer: transfer.id, reason },
+    { what: "told" },
+  );
   close(turn, transfer, reason);
 }
 
@@ -359,7 +494,8 @@ function releaseLeft(turn: Turn, requester: NodeId): void {
 
 function release(turn: Turn, hold: Uint8Array, reason: string): void {
   const { leader } = factsOf(turn);
-  if (leader !== null) send(turn, leader, { kind: "hold.release", ...scopeOf(turn), hold, reason }, { what: "told" });
+  if (leader !== null)
+    send(turn, leader, { kind: "hold.release", ...scopeOf(turn), hold, reason }, { what: "told" });
 }
 
 export function close(turn: Turn, transfer: Transfer, reason: string, keepsHold = false): void {
@@ -369,7 +505,8 @@ export function close(turn: Turn, transfer: Transfer, reason: string, keepsHold 
   if (transfer.view !== null) ports.views.close(transfer.view);
   if (transfer.scan !== null) ports.views.close(transfer.scan.view);
   for (const timer of TIMERS) disarm(turn, timerOf(transfer, timer));
-  for (const id of transfer.asks) answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer: transfer.id });
+  for (const id of transfer.asks)
+    answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer: transfer.id });
   if (!keepsHold) release(turn, transfer.hold, reason);
 }
 
@@ -378,7 +515,10 @@ export function closeTransfers(turn: Turn, reason: string): void {
 }
 
 export function enter(transfer: Transfer, next: ProviderPhase): void {
-  invariant(providerTransitions[transfer.phase].includes(next), `transfer ${transfer.name}: ${next} may follow ${transfer.phase}`);
+  invariant(
+    providerTransitions[transfer.phase].includes(next),
+    `transfer ${transfer.name}: ${next} may follow ${transfer.phase}`,
+  );
   transfer.phase = next;
 }
 

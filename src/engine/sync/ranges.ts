@@ -42,13 +42,23 @@ export function onTreeScan(turn: Turn, transfer: Transfer): void {
 
 export function onRangeAsk(turn: Turn, id: number, from: NodeId, body: RangeAsk): void {
   const transfer = turn.state.transfers.get(body.transfer.toHex());
-  if (transfer === undefined || transfer.requester !== from || !transfer.isDelta || transfer.phase !== "streaming") {
+  if (
+    transfer === undefined ||
+    transfer.requester !== from ||
+    !transfer.isDelta ||
+    transfer.phase !== "streaming"
+  ) {
     mark(turn, "sync.no-transfer", `${from} asks in a transfer that is over`);
     answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer: body.transfer });
     return;
   }
   arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
-  if (body.version !== transfer.version) mark(turn, "sync.late-range", `${from} asks about ${body.version}, the snapshot is ${transfer.version}`);
+  if (body.version !== transfer.version)
+    mark(
+      turn,
+      "sync.late-range",
+      `${from} asks about ${body.version}, the snapshot is ${transfer.version}`,
+    );
   else if (isViewOld(turn, transfer)) {
     mark(turn, "sync.snapshot-old", `snapshot ${transfer.version} is too old`);
     // before both sides had digested their stores: the next one would be no younger then
@@ -95,7 +105,10 @@ export function replyRange(turn: Turn, transfer: Transfer): void {
     answer(turn, id, { kind: "sync.range-rows", ...about, batch });
     return;
   }
-  const groups = body.ends.length === 0 ? rootOf(tree.root) : below(turn, transfer, tree, body.level, body.ends.slice(0, count));
+  const groups =
+    body.ends.length === 0
+      ? rootOf(tree.root)
+      : below(turn, transfer, tree, body.level, body.ends.slice(0, count));
   if (groups === null) return;
   account(turn, transfer, bytesOf(groups));
   const level = body.ends.length === 0 ? tree.root.level : Math.max(0, body.level - 1);
@@ -107,23 +120,41 @@ function account(turn: Turn, transfer: Transfer, bytes: number): void {
   spend(turn.state.rate, bytes);
 }
 
-const rootOf = ({ end, digest }: DigestNode): Groups => [{ nodes: end === null ? [] : [{ end, digest }], items: new Uint8Array(0) }];
+const rootOf = ({ end, digest }: DigestNode): Groups => [
+  { nodes: end === null ? [] : [{ end, digest }], items: new Uint8Array(0) },
+];
 
 const bytesOf = (groups: Groups): number =>
-  groups.reduce((sum, { nodes, items }) => sum + items.length + nodes.reduce((all, { end }) => all + end.length + NODE_BYTES, 0), 0);
+  groups.reduce(
+    (sum, { nodes, items }) =>
+      sum + items.length + nodes.reduce((all, { end }) => all + end.length + NODE_BYTES, 0),
+    0,
+  );
 
 /** Children of nodes, or digests of the rows of runs: of the first of them, as many as one answer holds. Null: the transfer is over. */
-function below(turn: Turn, transfer: Transfer, tree: KeptTree, level: number, ends: readonly Uint8Array[]): Groups | null {
+function below(
+  turn: Turn,
+  transfer: Transfer,
+  tree: KeptTree,
+  level: number,
+  ends: readonly Uint8Array[],
+): Groups | null {
   const groups: Groups[number][] = [];
   let bytes = 0;
   let readBytes = 0;
   for (const end of ends) {
     const found = findKept(tree, level, end);
-    if (found === null || Math.max(found.node.children.length, level === 0 ? found.node.rowCount : 0) > RANGE_BELOW_MAX) {
+    if (
+      found === null ||
+      Math.max(found.node.children.length, level === 0 ? found.node.rowCount : 0) > RANGE_BELOW_MAX
+    ) {
       abort(turn, transfer, found === null ? "digest-mismatch" : "no-delta");
       return null;
     }
-    const nodes = found.node.children.map((child) => ({ end: child.end ?? new Uint8Array(0), digest: child.digest }));
+    const nodes = found.node.children.map((child) => ({
+      end: child.end ?? new Uint8Array(0),
+      digest: child.digest,
+    }));
     const items = new Uint8Array(level === 0 ? found.node.rowCount * ITEM_BYTES : 0);
     if (level === 0) readBytes += listItems(turn, transfer, found.after, end, items);
     groups.push({ nodes, items });
@@ -134,7 +165,13 @@ function below(turn: Turn, transfer: Transfer, tree: KeptTree, level: number, en
 }
 
 /** The digests of a run's rows, and how much was read for them. */
-function listItems({ ports }: Turn, { view, id }: Transfer, after: Uint8Array | null, end: Uint8Array, items: Uint8Array): number {
+function listItems(
+  { ports }: Turn,
+  { view, id }: Transfer,
+  after: Uint8Array | null,
+  end: Uint8Array,
+  items: Uint8Array,
+): number {
   let at = 0;
   let bytes = 0;
   if (view === null) return bytes;
@@ -147,7 +184,12 @@ function listItems({ ports }: Turn, { view, id }: Transfer, after: Uint8Array | 
 }
 
 /** The first of the rows wanted: one chunk's worth. Null: the transfer is over. */
-function rowsOf(turn: Turn, transfer: Transfer, tree: KeptTree, runs: RequestOf<"sync.range-want">["runs"]): Uint8Array | null {
+function rowsOf(
+  turn: Turn,
+  transfer: Transfer,
+  tree: KeptTree,
+  runs: RequestOf<"sync.range-want">["runs"],
+): Uint8Array | null {
   const { chunkBytes, chunkKeys } = transfer.limits;
   const ops: Op[] = [];
   let bytes = 0;
@@ -163,9 +205,15 @@ function rowsOf(turn: Turn, transfer: Transfer, tree: KeptTree, runs: RequestOf<
     const rows = turn.ports.views.read(transfer.view);
     for (const [key, stored] of rowsBetween(rows, found.after, end, STAMPS)) {
       if (!wanted.has(at++)) continue;
-      const op: Op = { op: "put", key, value: openStored(rows.name, key, stored), wroteAt: wroteAtOf(stored) };
+      const op: Op = {
+        op: "put",
+        key,
+        value: openStored(rows.name, key, stored),
+        wroteAt: wroteAtOf(stored),
+      };
       bytes += encodedOpBytes(op);
-      if (ops.length > 0 && (ops.length === chunkKeys || bytes > chunkBytes)) return encodeBatch(ops, null);
+      if (ops.length > 0 && (ops.length === chunkKeys || bytes > chunkBytes))
+        return encodeBatch(ops, null);
       ops.push(op);
       if (at > last) break;
     }

@@ -41,7 +41,11 @@ export const newRate = (): Rate => ({
 });
 
 /** What the cluster shows: `p99Us` of the last second's commits, as the leader's LEASE told it, null where it told none. */
-export type Load = { readonly p99Us: number | null; readonly writtenBytes: number; readonly isStreaming: boolean };
+export type Load = {
+  readonly p99Us: number | null;
+  readonly writtenBytes: number;
+  readonly isStreaming: boolean;
+};
 
 export const isDue = (rate: Rate, upMs: number): boolean => upMs - rate.adjustedMs >= ADJUST_MS;
 
@@ -49,20 +53,27 @@ export function adjust(rate: Rate, { p99Us, writtenBytes, isStreaming }: Load, u
   if (!isDue(rate, upMs)) return;
   const elapsedMs = upMs - rate.adjustedMs;
   const sentPerS = (rate.sentBytes * 1_000) / elapsedMs;
-  rate.floorBytesPerS = Math.max(RATE_FLOOR, (WRITES_FLOOR * (writtenBytes - rate.writtenBytes) * 1_000) / elapsedMs);
+  rate.floorBytesPerS = Math.max(
+    RATE_FLOOR,
+    (WRITES_FLOOR * (writtenBytes - rate.writtenBytes) * 1_000) / elapsedMs,
+  );
   rate.writtenBytes = writtenBytes;
   rate.adjustedMs = upMs;
   rate.sentBytes = 0;
-  if (rate.bytesPerS !== null && rate.bytesPerS < rate.floorBytesPerS) limit(rate, rate.floorBytesPerS, upMs);
+  if (rate.bytesPerS !== null && rate.bytesPerS < rate.floorBytesPerS)
+    limit(rate, rate.floorBytesPerS, upMs);
   if (p99Us === null || p99Us === 0) return;
   if (!isStreaming) {
     rate.bytesPerS = null;
-    rate.idleP99Us = rate.idleP99Us === null ? p99Us : rate.idleP99Us * (1 - IDLE_WEIGHT) + p99Us * IDLE_WEIGHT;
+    rate.idleP99Us =
+      rate.idleP99Us === null ? p99Us : rate.idleP99Us * (1 - IDLE_WEIGHT) + p99Us * IDLE_WEIGHT;
     return;
   }
   if (rate.idleP99Us === null) return; // nothing to compare with: the node began with a transfer
-  if (p99Us > SUFFERS * rate.idleP99Us) limit(rate, Math.max(rate.floorBytesPerS, (rate.bytesPerS ?? sentPerS) / 2), upMs);
-  else if (p99Us < IS_WELL * rate.idleP99Us && rate.bytesPerS !== null) limit(rate, rate.bytesPerS * GROWTH, upMs);
+  if (p99Us > SUFFERS * rate.idleP99Us)
+    limit(rate, Math.max(rate.floorBytesPerS, (rate.bytesPerS ?? sentPerS) / 2), upMs);
+  else if (p99Us < IS_WELL * rate.idleP99Us && rate.bytesPerS !== null)
+    limit(rate, rate.bytesPerS * GROWTH, upMs);
 }
 
 function limit(rate: Rate, bytesPerS: number, upMs: number): void {
@@ -85,5 +96,8 @@ export function spend(rate: Rate, bytes: number): void {
 function fill(rate: Rate, upMs: number): void {
   const elapsedS = (upMs - rate.filledMs) / 1_000;
   rate.filledMs = upMs;
-  rate.allowance = rate.bytesPerS === null ? 0 : Math.min(rate.bytesPerS * BURST_S, rate.allowance + elapsedS * rate.bytesPerS);
+  rate.allowance =
+    rate.bytesPerS === null
+      ? 0
+      : Math.min(rate.bytesPerS * BURST_S, rate.allowance + elapsedS * rate.bytesPerS);
 }

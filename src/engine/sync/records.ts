@@ -50,15 +50,28 @@ export type CursorRow = Infer<typeof cursorFields>;
 export type ResumePoint = Pick<CursorRow, "oldest" | "oldestHash" | "version" | "cursor">;
 
 /** Behind its first snapshot or, once every row is here, behind what was replayed over it. */
-export const resumePoint = ({ cursor, oldest, oldestHash, version, position, positionHash }: CursorRow): ResumePoint =>
-  cursor === null ? { oldest: position, oldestHash: positionHash, version: Math.max(version, position), cursor } : { oldest, oldestHash, version, cursor };
+export const resumePoint = ({
+  cursor,
+  oldest,
+  oldestHash,
+  version,
+  position,
+  positionHash,
+}: CursorRow): ResumePoint =>
+  cursor === null
+    ? { oldest: position, oldestHash: positionHash, version: Math.max(version, position), cursor }
+    : { oldest, oldestHash, version, cursor };
 
 export const syncRows = {
   flag(snap: Snapshot): FlagRow | null {
     const raw = snap.get("local", localKeys.synchronizing());
     return raw === undefined ? null : flagRecord.decode(raw);
   },
-  putFlag: (row: FlagRow): Op => ({ op: "put", key: localKeys.synchronizing(), value: flagRecord.encode(row) }),
+  putFlag: (row: FlagRow): Op => ({
+    op: "put",
+    key: localKeys.synchronizing(),
+    value: flagRecord.encode(row),
+  }),
   dropFlag: (): Op => ({ op: "del", key: localKeys.synchronizing() }),
   floor: (snap: Snapshot): number => storedNumber(snap.get("local", localKeys.syncFloor())) ?? 0,
   putFloor: (floor: number): Op => ({ op: "put", key: localKeys.syncFloor(), value: u64be(floor) }),
@@ -68,7 +81,11 @@ export const syncRows = {
     const row = cursorRecord.decode(raw);
     return { ...row, cursor: row.cursor?.slice() ?? null };
   },
-  putCursor: (row: CursorRow): Op => ({ op: "put", key: localKeys.syncCursor(), value: cursorRecord.encode(row) }),
+  putCursor: (row: CursorRow): Op => ({
+    op: "put",
+    key: localKeys.syncCursor(),
+    value: cursorRecord.encode(row),
+  }),
   dropCursor: (): Op => ({ op: "del", key: localKeys.syncCursor() }),
 } as const;
 
@@ -80,7 +97,8 @@ export const isFlagged = (snap: Snapshot): boolean => syncRows.flag(snap) !== nu
  * chunk's XXH3. SHA-256 of the chunk itself was the dearest step on both sides. It finds mistakes; against malice stand the
  * link's seal and the root.
  */
-export const runningDigest = (before: Hash, batch: Uint8Array): Hash => chainHash(before, utf8(Bun.hash.xxHash3(batch).toString(16)));
+export const runningDigest = (before: Hash, batch: Uint8Array): Hash =>
+  chainHash(before, utf8(Bun.hash.xxHash3(batch).toString(16)));
 
 /** A digest over parts, as one. */
 export function chainHash(...parts: readonly Uint8Array[]): Hash {
@@ -102,4 +120,7 @@ export function decodeNext(raw: Uint8Array, version: number, hashBefore: Hash): 
 }
 
 /** All that replaying one version writes. */
-export const applyOps = (version: number, raw: Uint8Array, { batch }: EncodedBatch): Op[] => [...versionOps(version, raw, batch), lastOp(version)];
+export const applyOps = (version: number, raw: Uint8Array, { batch }: EncodedBatch): Op[] => [
+  ...versionOps(version, raw, batch),
+  lastOp(version),
+];

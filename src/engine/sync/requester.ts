@@ -13,13 +13,30 @@ import { historyIn } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { MODE_DELTA, MODE_FULL } from "../wire/sync-messages.ts";
 import { abandon, backOff, closeWalk, withdraw } from "./abandon.ts";
-import { askedFloor, candidates, isBehindCopy, isInfeasible, neededFloor, resumeOf } from "./choose.ts";
+import {
+  askedFloor,
+  candidates,
+  isBehindCopy,
+  isInfeasible,
+  neededFloor,
+  resumeOf,
+} from "./choose.ts";
 import { mayHoldACopy, othersWith } from "./others.ts";
 import { newProgress } from "./progress.ts";
 import { closeTransfers } from "./provider.ts";
 import { type CursorRow, syncRows } from "./records.ts";
 import { seedOf } from "./scan.ts";
-import { enterRequester, factsOf, type Requester, type SyncState, scopeOf, send, type Turn, timingOf, write } from "./state.ts";
+import {
+  enterRequester,
+  factsOf,
+  type Requester,
+  type SyncState,
+  scopeOf,
+  send,
+  type Turn,
+  timingOf,
+  write,
+} from "./state.ts";
 import { newWalk } from "./walk.ts";
 
 /** Rounds of probing until a wish is refused, because too few others have what this store had when it was made. */
@@ -44,7 +61,8 @@ export function startRequester(turn: Turn): void {
   const { requester } = turn.state;
   reload(turn);
   requester.isForced = requester.flag?.isForced ?? false;
-  if (requester.flag !== null) mark(turn, "sync.flag-on-boot", `flag found, floor ${requester.floor}: will not vote`);
+  if (requester.flag !== null)
+    mark(turn, "sync.flag-on-boot", `flag found, floor ${requester.floor}: will not vote`);
   if (!withdraw(turn)) probe(turn);
 }
 
@@ -60,7 +78,9 @@ export function probe(turn: Turn): void {
   const { config, requester } = turn.state;
   requester.replies.clear();
   requester.probedMs = turn.upMs;
-  for (const peer of config.members) if (peer !== config.self) send(turn, peer, { kind: "paxos.probe", ...scopeOf(turn) }, { what: "probe" });
+  for (const peer of config.members)
+    if (peer !== config.self)
+      send(turn, peer, { kind: "paxos.probe", ...scopeOf(turn) }, { what: "probe" });
   arm(turn, "x.probe", timingOf(turn).probeMs);
   if (config.members.every((peer) => peer === config.self)) decide(turn);
 }
@@ -86,16 +106,28 @@ export function decide(turn: Turn): void {
   }
   const own = historyIn(snap);
   // under writes others are a moment behind; once the flag is durable nothing comes any more, and they are asked for all of it
-  if (requester.isForced && requester.flag === null && othersWith(turn, requester.wishedLast) < turn.ports.majority()) {
+  if (
+    requester.isForced &&
+    requester.flag === null &&
+    othersWith(turn, requester.wishedLast) < turn.ports.majority()
+  ) {
     const tries = countRound(state);
     if (tries < WISH_TRIES) {
       arm(turn, "x.retry", Math.min(timingOf(turn).backoffMs, momentMs(tries - 1)));
       return;
     }
     requester.isForced = false;
-    mark(turn, "sync.force-refused", `too few others have ${requester.wishedLast}: this store stays`);
+    mark(
+      turn,
+      "sync.force-refused",
+      `too few others have ${requester.wishedLast}: this store stays`,
+    );
   }
-  if (requester.flag === null && !requester.isForced && !isInfeasible(own, requester.replies.values())) {
+  if (
+    requester.flag === null &&
+    !requester.isForced &&
+    !isInfeasible(own, requester.replies.values())
+  ) {
     if (factsOf(turn).mustSync) {
       backOff(turn); // Paxos met somebody else: either it hears better, or that one answers here
       return;
@@ -109,27 +141,52 @@ export function decide(turn: Turn): void {
   const rated = candidates(state, own, upMs);
   const [best] = rated;
   if (best === undefined || best.why !== null) {
-    mark(turn, "sync.no-provider", `nobody can provide: ${rated.map(({ peer, why }) => `${peer} ${why}`).join(", ")}`);
+    mark(
+      turn,
+      "sync.no-provider",
+      `nobody can provide: ${rated.map(({ peer, why }) => `${peer} ${why}`).join(", ")}`,
+    );
     if (requester.replies.size === 0) requester.aheadSinceMs = null;
     backOff(turn);
     return;
   }
   const { first = 0, last = 0 } = requester.replies.get(best.peer) ?? {};
   const point = resumeOf(state);
-  requester.aheadSinceMs = point !== null && isBehindCopy({ first, last }, point) ? (requester.aheadSinceMs ?? upMs) : null;
-  if (point !== null && requester.aheadSinceMs !== null && upMs - requester.aheadSinceMs < 2 * timingOf(turn).backoffMaxMs) {
-    mark(turn, "sync.copy-ahead", `${best.peer} has ${last}, and what was copied is of ${point.version}: it may catch up`);
+  requester.aheadSinceMs =
+    point !== null && isBehindCopy({ first, last }, point)
+      ? (requester.aheadSinceMs ?? upMs)
+      : null;
+  if (
+    point !== null &&
+    requester.aheadSinceMs !== null &&
+    upMs - requester.aheadSinceMs < 2 * timingOf(turn).backoffMaxMs
+  ) {
+    mark(
+      turn,
+      "sync.copy-ahead",
+      `${best.peer} has ${last}, and what was copied is of ${point.version}: it may catch up`,
+    );
     backOff(turn);
     return;
   }
-  if (requester.flag === null && !requester.isForced) mark(turn, "sync.infeasible", `last ${own.last}, ${best.peer} has first ${first}: not recoverable`);
+  if (requester.flag === null && !requester.isForced)
+    mark(
+      turn,
+      "sync.infeasible",
+      `last ${own.last}, ${best.peer} has first ${first}: not recoverable`,
+    );
   ask(turn, best.peer);
 }
 
 /** What this disk has, were it only accepted: that too may have been acknowledged, and be nowhere else behind a recovery. */
 function newestOwn({ state, snap }: Turn, last: number): number {
   if (state.requester.flag?.isCleared === true) return last;
-  const [[key] = []] = snap.range("accepts", acceptsKeys.accepted(last + 1), acceptsKeys.accepted(Number.MAX_SAFE_INTEGER), { reverse: true, limit: 1 });
+  const [[key] = []] = snap.range(
+    "accepts",
+    acceptsKeys.accepted(last + 1),
+    acceptsKeys.accepted(Number.MAX_SAFE_INTEGER),
+    { reverse: true, limit: 1 },
+  );
   return key === undefined ? last : (readU64be(key, key.length - 8) ?? last);
 }
 
@@ -147,41 +204,71 @@ function ask(turn: Turn, peer: NodeId): void {
     resume,
     limits: config.limits,
   };
-  requester.grantRequest = send(turn, peer, { kind: "sync.req", ...scopeOf(turn), ...wants }, { what: "grant" });
+  requester.grantRequest = send(
+    turn,
+    peer,
+    { kind: "sync.req", ...scopeOf(turn), ...wants },
+    { what: "grant" },
+  );
   arm(turn, "x.patience", timingOf(turn).patienceMs);
 }
 
 /** A store that is there, and not what an interrupted copy left, is worth comparing. */
 function wantsDelta({ state: { config, requester } }: Turn, last: number): boolean {
-  if (requester.avoidsDelta || (requester.cursor !== null && !requester.cursor.isDelta)) return false;
+  if (requester.avoidsDelta || (requester.cursor !== null && !requester.cursor.isDelta))
+    return false;
   return requester.isRepairing || (config.mode === "delta" && last > 0);
 }
 
 /** From here on this node abstains. Flag, floor and all that Paxos promised are durable before one key is cleared. */
-export function onGrant(turn: Turn, from: NodeId, requestId: number, grant: AnswerOf<"sync.grant">): void {
+export function onGrant(
+  turn: Turn,
+  from: NodeId,
+  requestId: number,
+  grant: AnswerOf<"sync.grant">,
+): void {
   const { state } = turn;
   const { requester } = state;
   if (requester.phase !== "requested" || requester.grantRequest !== requestId) {
     mark(turn, "sync.late-grant", `${from} grants what was given up`);
-    send(turn, from, { kind: "sync.abort", ...scopeOf(turn), transfer: grant.transfer, reason: "expired" }, { what: "told" });
+    send(
+      turn,
+      from,
+      { kind: "sync.abort", ...scopeOf(turn), transfer: grant.transfer, reason: "expired" },
+      { what: "told" },
+    );
     return;
   }
   if (!mutant("sync.provide-flagged")) closeTransfers(turn, "provider-syncing");
   requester.transfer = grant.transfer;
   requester.floor = neededFloor(state, historyIn(turn.snap));
-  requester.flag = { provider: from, transfer: grant.transfer, isForced: requester.isForced, isCleared: requester.flag?.isCleared ?? false };
+  requester.flag = {
+    provider: from,
+    transfer: grant.transfer,
+    isForced: requester.isForced,
+    isCleared: requester.flag?.isCleared ?? false,
+  };
   requester.resumes = grant.resumes && requester.cursor !== null;
   if (!requester.resumes) requester.cursor = null;
   requester.isCleared = requester.resumes;
-  if (requester.start !== null && !equalBytes(requester.start.body.transfer, grant.transfer)) requester.start = null;
+  if (requester.start !== null && !equalBytes(requester.start.body.transfer, grant.transfer))
+    requester.start = null;
   enterRequester(state, "clearing");
   if (mutant("sync.flag-after-clear")) clear(turn);
   const keeps = requester.resumes ? [] : [syncRows.dropCursor()];
   if (mutant("sync.promise-cleared"))
-    turn.out.push({ kind: "write", ticket: 0, db: "accepts", batch: [{ op: "delRange", key: utf8("paxos/"), end: utf8("paxos0") }] });
+    turn.out.push({
+      kind: "write",
+      ticket: 0,
+      db: "accepts",
+      batch: [{ op: "delRange", key: utf8("paxos/"), end: utf8("paxos0") }],
+    });
   arm(turn, "x.patience", timingOf(turn).patienceMs);
   arm(turn, "x.keep", timingOf(turn).keepaliveMs); // also while the own disk takes its time
-  write(turn, "flag", { db: "local", batch: [syncRows.putFlag(requester.flag), syncRows.putFloor(requester.floor), ...keeps] });
+  write(turn, "flag", {
+    db: "local",
+    batch: [syncRows.putFlag(requester.flag), syncRows.putFloor(requester.floor), ...keeps],
+  });
 }
 
 /** The flag is durable: clear, at once where distance forced it, else when a majority without this node has all it had. */
@@ -196,8 +283,15 @@ export function onFlagged(turn: Turn): void {
     requester.floor = last;
     requester.isForced = true;
     requester.flag = { ...flag, isForced: true };
-    mark(turn, "sync.floor-rose", `${last} was stored before the flag: the floor is raised, and others must have it`);
-    write(turn, "flag", { db: "local", batch: [syncRows.putFlag(requester.flag), syncRows.putFloor(last)] });
+    mark(
+      turn,
+      "sync.floor-rose",
+      `${last} was stored before the flag: the floor is raised, and others must have it`,
+    );
+    write(turn, "flag", {
+      db: "local",
+      batch: [syncRows.putFlag(requester.flag), syncRows.putFloor(last)],
+    });
     return;
   }
   if (requester.isCleared) {
@@ -222,7 +316,8 @@ export function confirmLater(turn: Turn): void {
 
 const momentMs = (tries: number): number => MOMENT_MS * MOMENT_GROWTH ** tries;
 
-const haveAllReplied = ({ config, requester }: SyncState): boolean => requester.replies.size === config.members.length - 1;
+const haveAllReplied = ({ config, requester }: SyncState): boolean =>
+  requester.replies.size === config.members.length - 1;
 
 /** One more round that showed too little. Without an answer of everybody there are no early ones: they count as over. */
 function countRound(state: SyncState): number {
@@ -238,11 +333,16 @@ function confirm(turn: Turn): void {
   if (!mayHoldACopy(requester) || requester.isCleared || requester.awaited !== 0) return;
   const count = othersWith(turn, requester.floor);
   if (count < turn.ports.majority()) {
-    if (haveAllReplied(state)) arm(turn, "x.probe", Math.min(timingOf(turn).probeMs, momentMs(requester.wishTries)));
+    if (haveAllReplied(state))
+      arm(turn, "x.probe", Math.min(timingOf(turn).probeMs, momentMs(requester.wishTries)));
     return;
   }
   disarm(turn, "x.probe");
-  mark(turn, "sync.confirmed", `${count} others have ${requester.floor}: this store may be cleared`);
+  mark(
+    turn,
+    "sync.confirmed",
+    `${count} others have ${requester.floor}: this store may be cleared`,
+  );
   makeRoom(turn);
 }
 
@@ -254,14 +354,22 @@ function makeRoom(turn: Turn): void {
     clear(turn);
     return;
   }
-  mark(turn, "sync.kept", `flag and floor ${requester.floor} durable, and nothing cleared: what differs is fetched`);
+  mark(
+    turn,
+    "sync.kept",
+    `flag and floor ${requester.floor} durable, and nothing cleared: what differs is fetched`,
+  );
   begin(turn);
 }
 
 function clear(turn: Turn): void {
   const { flag } = turn.state.requester;
   const cleared = flag === null ? [] : [syncRows.putFlag({ ...flag, isCleared: true })];
-  write(turn, "clear", { db: "replicated", batch: CLEAR, local: mutant("sync.flag-after-clear") ? [] : cleared });
+  write(turn, "clear", {
+    db: "replicated",
+    batch: CLEAR,
+    local: mutant("sync.flag-after-clear") ? [] : cleared,
+  });
 }
 
 export function onCleared(turn: Turn): void {
@@ -282,7 +390,10 @@ export function onStart(turn: Turn, id: number, from: NodeId, body: RequestOf<"s
   if (requester.phase === "requested" && requester.provider === from) {
     mark(turn, "sync.start-early", `${from} starts before its grant is here`);
     requester.start = { id, body };
-  } else if (isOurs(turn, from, body.transfer) && (requester.phase === "clearing" || requester.phase === "copying")) {
+  } else if (
+    isOurs(turn, from, body.transfer) &&
+    (requester.phase === "clearing" || requester.phase === "copying")
+  ) {
     requester.start = { id, body };
     begin(turn);
   } else if (requester.durable !== null && isOurs(turn, from, body.transfer)) {
@@ -298,9 +409,17 @@ export function begin(turn: Turn): void {
   const { state } = turn;
   const { requester } = state;
   const { start, cursor, isCleared, awaited, transfer } = requester;
-  if (start === null || !isCleared || awaited !== 0 || transfer === null || requester.waiting.has((cursor?.number ?? 0) + 1)) return;
+  if (
+    start === null ||
+    !isCleared ||
+    awaited !== 0 ||
+    transfer === null ||
+    requester.waiting.has((cursor?.number ?? 0) + 1)
+  )
+    return;
   // behind a chunk that was lost: they come again, of this snapshot
-  for (const { id } of requester.waiting.values()) if (requester.durable !== null) answer(turn, id, chunkAck(turn, requester.durable));
+  for (const { id } of requester.waiting.values())
+    if (requester.durable !== null) answer(turn, id, chunkAck(turn, requester.durable));
   requester.waiting.clear();
   const { version, hash } = start.body;
   if (cursor !== null && version < cursor.version) {
@@ -315,19 +434,34 @@ export function begin(turn: Turn): void {
   requester.cursor =
     cursor === null
       ? freshCursor(transfer, version, hash)
-      : { ...cursor, version, ...(equalBytes(cursor.transfer, transfer) ? {} : { transfer, number: 0, digest: NO_DIGEST }) };
+      : {
+          ...cursor,
+          version,
+          ...(equalBytes(cursor.transfer, transfer)
+            ? {}
+            : { transfer, number: 0, digest: NO_DIGEST }),
+        };
   requester.start = null;
   if (requester.phase === "clearing") {
     enterRequester(state, "copying");
-    requester.progress = newProgress(start.body, cursor === null ? { keyCount: 0, liveBytes: 0 } : turn.ports.views.stat(), turn.upMs);
+    requester.progress = newProgress(
+      start.body,
+      cursor === null ? { keyCount: 0, liveBytes: 0 } : turn.ports.views.stat(),
+      turn.upMs,
+    );
   }
   write(turn, "begin", { db: "local", batch: [syncRows.putCursor(requester.cursor)] });
-  if (requester.resumes && cursor !== null) mark(turn, "sync.resumed", `resumed: replay from ${cursor.oldest}, snapshot ${version}`);
+  if (requester.resumes && cursor !== null)
+    mark(turn, "sync.resumed", `resumed: replay from ${cursor.oldest}, snapshot ${version}`);
   answer(turn, start.id, chunkAck(turn, requester.cursor));
 }
 
 /** A walk of the snapshot, from its first key: what an earlier one made equal is passed. From here on the store is not whole. */
-function beginWalk(turn: Turn, transfer: Uint8Array, { id, body }: NonNullable<Requester["start"]>): void {
+function beginWalk(
+  turn: Turn,
+  transfer: Uint8Array,
+  { id, body }: NonNullable<Requester["start"]>,
+): void {
   const { state, ports, upMs } = turn;
   const { requester } = state;
   requester.start = null;
@@ -343,7 +477,12 @@ function beginWalk(turn: Turn, transfer: Uint8Array, { id, body }: NonNullable<R
   write(turn, "begin", { db: "local", batch: [...flag, syncRows.putCursor(requester.cursor)] });
   answer(turn, id, chunkAck(turn, requester.cursor));
   requester.progress = newProgress(body, { keyCount: 0, liveBytes: 0 }, upMs);
-  requester.walk = newWalk({ version: body.version, salt: transfer, view: ports.views.open(), seed: seedOf(state.config) });
+  requester.walk = newWalk({
+    version: body.version,
+    salt: transfer,
+    view: ports.views.open(),
+    seed: seedOf(state.config),
+  });
   arm(turn, "x.walk", 0);
 }
 
@@ -365,14 +504,29 @@ export function chunkAck(turn: Turn, row: CursorRow): AnswerOf<"sync.chunk-ack">
   const { config, requester } = turn.state;
   let bytes = config.limits.windowBytes;
   for (const { body } of requester.waiting.values()) bytes -= body.batch.length;
-  const room = { chunks: config.limits.windowChunks - requester.waiting.size, bytes: Math.max(0, bytes) };
-  return { kind: "sync.chunk-ack", ...scopeOf(turn), transfer: row.transfer, number: row.number, cursor: row.cursor, ...room };
+  const room = {
+    chunks: config.limits.windowChunks - requester.waiting.size,
+    bytes: Math.max(0, bytes),
+  };
+  return {
+    kind: "sync.chunk-ack",
+    ...scopeOf(turn),
+    transfer: row.transfer,
+    number: row.number,
+    cursor: row.cursor,
+    ...room,
+  };
 }
 
 /** Whether this is of the transfer that runs; its provider is alive then. */
 export function isOurs(turn: Turn, from: NodeId, transfer: Uint8Array): boolean {
   const { requester } = turn.state;
-  if (requester.transfer === null || requester.provider !== from || !equalBytes(requester.transfer, transfer)) return false;
+  if (
+    requester.transfer === null ||
+    requester.provider !== from ||
+    !equalBytes(requester.transfer, transfer)
+  )
+    return false;
   arm(turn, "x.patience", timingOf(turn).patienceMs);
   return true;
 }
@@ -383,14 +537,21 @@ export function isOurs(turn: Turn, from: NodeId, transfer: Uint8Array): boolean 
  */
 export function onAlive(turn: Turn, from: NodeId, transfer: Uint8Array): void {
   const { phase, awaited, isCleared, walk } = turn.state.requester;
-  const isItsTurn = awaited === 0 && ((phase === "clearing" && isCleared) || (phase === "copying" && walk === null));
+  const isItsTurn =
+    awaited === 0 &&
+    ((phase === "clearing" && isCleared) || (phase === "copying" && walk === null));
   if (!isItsTurn) isOurs(turn, from, transfer);
 }
 
 export function onKeep(turn: Turn): void {
   const { provider, transfer } = turn.state.requester;
   if (provider === null || transfer === null) return;
-  send(turn, provider, { kind: "sync.keepalive", ...scopeOf(turn), transfer }, { what: "keepalive" });
+  send(
+    turn,
+    provider,
+    { kind: "sync.keepalive", ...scopeOf(turn), transfer },
+    { what: "keepalive" },
+  );
   arm(turn, "x.keep", timingOf(turn).keepaliveMs);
 }
 
@@ -407,4 +568,5 @@ export function onWithdrawn(turn: Turn): void {
 }
 
 /** No vote, no lead, no read, no provider: while keys may be missing or mixed, and while it is not known. */
-export const abstains = ({ flag }: Requester): boolean => flag !== null && !mutant("sync.serve-flagged");
+export const abstains = ({ flag }: Requester): boolean =>
+  flag !== null && !mutant("sync.serve-flagged");

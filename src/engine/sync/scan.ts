@@ -13,7 +13,12 @@ import { SCAN_LIMITS, type Scan, type SyncConfig, type Turn } from "./state.ts";
 export const seedOf = ({ cluster }: SyncConfig): number => readU32be(cluster, 0);
 
 /** `lowest`: of a delta copy, whose nodes are asked for; else the root is enough, and no store is too large for it. */
-export const newScan = (config: SyncConfig, view: number, version: number, lowest = TOP_ONLY): Scan => ({
+export const newScan = (
+  config: SyncConfig,
+  view: number,
+  version: number,
+  lowest = TOP_ONLY,
+): Scan => ({
   view,
   version,
   build: newDigestBuild(seedOf(config), lowest),
@@ -25,11 +30,18 @@ export const newScan = (config: SyncConfig, view: number, version: number, lowes
 const block = new RowBlock();
 
 /** The first key behind one step's rows; null where they are the last. Throws STORE_CORRUPT. */
-export const keyAfterStep = (view: StoreSnapshot, from: Uint8Array): Uint8Array | null => view.fill(block, from, SCAN_LIMITS, () => {});
+export const keyAfterStep = (view: StoreSnapshot, from: Uint8Array): Uint8Array | null =>
+  view.fill(block, from, SCAN_LIMITS, () => {});
 
 /** Digests one step's rows, none from `to` on; the first key that was not, or null. Throws STORE_CORRUPT. */
-export const digestStep = (view: StoreSnapshot, { build, at }: Pick<Scan, "build" | "at">, to?: Uint8Array): Uint8Array | null =>
-  view.fill(block, at, { ...SCAN_LIMITS, to }, (key, bytes, storedAt) => digestRow(build, key, bytes, storedAt));
+export const digestStep = (
+  view: StoreSnapshot,
+  { build, at }: Pick<Scan, "build" | "at">,
+  to?: Uint8Array,
+): Uint8Array | null =>
+  view.fill(block, at, { ...SCAN_LIMITS, to }, (key, bytes, storedAt) =>
+    digestRow(build, key, bytes, storedAt),
+  );
 
 /** Reads on; true when the last row is digested. Throws STORE_CORRUPT. */
 export function scanOn({ ports }: Turn, scan: Scan): boolean {

@@ -11,13 +11,23 @@ import type { DigestBuild } from "../store/digest.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import type { Answer, AnswerOf, Request, RequestOf } from "../wire/messages.ts";
 import type { KeptTree } from "./kept-tree.ts";
-import { type HoldPhase, type ProviderPhase, type RequesterPhase, requesterTransitions } from "./phases.ts";
+import {
+  type HoldPhase,
+  type ProviderPhase,
+  type RequesterPhase,
+  requesterTransitions,
+} from "./phases.ts";
 import { beginWrite, type Progress, type ViewStat } from "./progress.ts";
 import { newRate, type Rate } from "./rate.ts";
 import type { CursorRow, FlagRow } from "./records.ts";
 import type { Walk } from "./walk.ts";
 
-export type Limits = { readonly chunkBytes: number; readonly chunkKeys: number; readonly windowChunks: number; readonly windowBytes: number };
+export type Limits = {
+  readonly chunkBytes: number;
+  readonly chunkKeys: number;
+  readonly windowChunks: number;
+  readonly windowBytes: number;
+};
 
 export type SyncTiming = {
   /** Until a round of probing is over, whoever has not answered. */
@@ -88,7 +98,12 @@ export type SyncConfig = {
 };
 
 export const MIB = 1_024 * 1_024;
-export const DEFAULT_LIMITS: Limits = { chunkBytes: MIB / 4, chunkKeys: 2_000, windowChunks: 32, windowBytes: 8 * MIB };
+export const DEFAULT_LIMITS: Limits = {
+  chunkBytes: MIB / 4,
+  chunkKeys: 2_000,
+  windowChunks: 32,
+  windowBytes: 8 * MIB,
+};
 /** The letter of the seed: one chunk, then its ack. */
 export const SEED_LIMITS: Limits = { ...DEFAULT_LIMITS, windowChunks: 1 };
 
@@ -158,7 +173,13 @@ export type SyncEvent = Event<Request | SyncCall, Answer>;
 export type SyncEffect = Effect<Request, Answer>;
 
 /** Rows of a view read in key order, so many a step. */
-export type Scan = { readonly view: number; readonly version: number; readonly build: DigestBuild; at: Uint8Array; rowCount: number };
+export type Scan = {
+  readonly view: number;
+  readonly version: number;
+  readonly build: DigestBuild;
+  at: Uint8Array;
+  rowCount: number;
+};
 
 /** With how long it took, from the start of its round. */
 export type Reply = AnswerOf<"paxos.probe-reply"> & { readonly tookMs: number };
@@ -216,7 +237,10 @@ export type Requester = {
   /** Of a delta copy. */
   walk: Walk | null;
   /** Of its questions the one on its way. */
-  question: { readonly requestId: number; readonly body: RequestOf<"sync.range-req"> | RequestOf<"sync.range-want"> } | null;
+  question: {
+    readonly requestId: number;
+    readonly body: RequestOf<"sync.range-req"> | RequestOf<"sync.range-want">;
+  } | null;
   /** SYNC_START that waits for the clear: its request, to be answered by CHUNK_ACK 0. */
   start: { readonly id: number; readonly body: RequestOf<"sync.start"> } | null;
   /** Chunks not stored yet, by number. Bounded by the window. */
@@ -277,7 +301,10 @@ export type Transfer = {
   /** Something below its root was asked for. */
   isWalked: boolean;
   /** What the requester asked and was not answered yet. */
-  question: { readonly id: number; readonly body: RequestOf<"sync.range-req"> | RequestOf<"sync.range-want"> } | null;
+  question: {
+    readonly id: number;
+    readonly body: RequestOf<"sync.range-req"> | RequestOf<"sync.range-want">;
+  } | null;
   /** Digest of what was packed, while that is everything. */
   build: DigestBuild | null;
   /** What is sent again until the requester says where it stands. */
@@ -309,7 +336,10 @@ export type Transfer = {
 };
 
 /** A chunk but for its rows. */
-export type FlyingChunk = Pick<RequestOf<"sync.chunk">, "number" | "lo" | "hi" | "digest" | "last" | "root"> & { readonly bytes: number };
+export type FlyingChunk = Pick<
+  RequestOf<"sync.chunk">,
+  "number" | "lo" | "hi" | "digest" | "last" | "root"
+> & { readonly bytes: number };
 
 export type Hold = {
   readonly id: Uint8Array;
@@ -326,9 +356,21 @@ export type Hold = {
 
 export type Asked =
   | { readonly what: "probe" | "grant" | "recent" | "verify" | "range" | "keepalive" | "told" }
-  | { readonly what: "hold" | "start" | "chunk"; readonly transfer: string; readonly number: number };
+  | {
+      readonly what: "hold" | "start" | "chunk";
+      readonly transfer: string;
+      readonly number: number;
+    };
 
-export type WritePurpose = "flag" | "clear" | "begin" | "copy" | "replay" | "finish" | "restart" | "withdraw";
+export type WritePurpose =
+  | "flag"
+  | "clear"
+  | "begin"
+  | "copy"
+  | "replay"
+  | "finish"
+  | "restart"
+  | "withdraw";
 
 export type SyncState = {
   readonly config: SyncConfig;
@@ -409,7 +451,13 @@ export const initialSync = (config: SyncConfig): SyncState => ({
 });
 
 /** One step of the core: what it may read, and the effects so far. */
-export type Turn = { readonly state: SyncState; readonly snap: Snapshot; readonly upMs: number; readonly ports: SyncPorts; readonly out: SyncEffect[] };
+export type Turn = {
+  readonly state: SyncState;
+  readonly snap: Snapshot;
+  readonly upMs: number;
+  readonly ports: SyncPorts;
+  readonly out: SyncEffect[];
+};
 
 export const timingOf = ({ state }: Turn): SyncTiming => state.config.timing;
 
@@ -421,7 +469,8 @@ const ASKED_MAX = 4_096;
 export function send({ state, out }: Turn, to: NodeId, body: Request, asked: Asked): number {
   const requestId = ++state.lastRequestId;
   state.asked.set(requestId, asked);
-  if (state.asked.size > ASKED_MAX) for (const oldest of state.asked.keys().take(1)) state.asked.delete(oldest); // nobody answers it any more
+  if (state.asked.size > ASKED_MAX)
+    for (const oldest of state.asked.keys().take(1)) state.asked.delete(oldest); // nobody answers it any more
   out.push({ kind: "send", to, requestId, body });
   return requestId;
 }
@@ -438,12 +487,19 @@ export function write({ state, out, upMs }: Turn, purpose: WritePurpose, what: W
 }
 
 /** What every message says of its sender. */
-export function scopeOf(turn: Turn): { readonly cluster: Uint8Array; readonly epoch: number; readonly birth: Uint8Array } {
+export function scopeOf(turn: Turn): {
+  readonly cluster: Uint8Array;
+  readonly epoch: number;
+  readonly birth: Uint8Array;
+} {
   const { cluster, birth } = turn.state.config;
   return { cluster, birth, epoch: factsOf(turn).epoch };
 }
 
 export function enterRequester({ requester }: SyncState, next: RequesterPhase): void {
-  invariant(requesterTransitions[requester.phase].includes(next), `requester: ${next} may follow ${requester.phase}`);
+  invariant(
+    requesterTransitions[requester.phase].includes(next),
+    `requester: ${next} may follow ${requester.phase}`,
+  );
   requester.phase = next;
 }

@@ -41,7 +41,12 @@ export type SyncStatus = {
     /** How much the store's file grew under the snapshot, whose pages no commit may use again. */
     readonly fileGrowthBytes: number | null;
   }[];
-  readonly holds: readonly { readonly for: string; readonly phase: HoldPhase; readonly lowest: number; readonly leftMs: number }[];
+  readonly holds: readonly {
+    readonly for: string;
+    readonly phase: HoldPhase;
+    readonly lowest: number;
+    readonly leftMs: number;
+  }[];
   /** What sending is held to, and whether it is the floor; null: no limit. */
   readonly rate: { readonly bytesPerS: number; readonly isFloor: boolean } | null;
   /** The lowest version that trimming must leave: 0 while a new leader waits, null where nothing is held. */
@@ -62,27 +67,52 @@ export function statusOf(state: SyncState, upMs: number): SyncStatus {
         ? null
         : {
             mode: durable.isDelta ? ("delta" as const) : ("full" as const),
-            ...{ version: durable.version, chunks: durable.number, complete: durable.cursor === null, replayedTo: durable.position, newest: requester.newest },
+            ...{
+              version: durable.version,
+              chunks: durable.number,
+              complete: durable.cursor === null,
+              replayedTo: durable.position,
+              newest: requester.newest,
+            },
             progress: progress === null ? null : progressStatus(progress, upMs),
           },
-    provides: [...state.transfers.values()].map(({ requester: to, phase, version, sent, acked, sentBytes, limitedBy, view, viewSinceMs, grownBytes }) => ({
-      to,
-      phase,
-      version,
-      chunksSent: sent,
-      chunksAcknowledged: acked,
-      bytesSent: sentBytes,
-      limitedBy: phase === "streaming" ? limitedBy : null,
-      snapshotAgeMs: view === null ? null : Math.round(upMs - viewSinceMs),
-      fileGrowthBytes: view === null ? null : grownBytes,
-    })),
+    provides: [...state.transfers.values()].map(
+      ({
+        requester: to,
+        phase,
+        version,
+        sent,
+        acked,
+        sentBytes,
+        limitedBy,
+        view,
+        viewSinceMs,
+        grownBytes,
+      }) => ({
+        to,
+        phase,
+        version,
+        chunksSent: sent,
+        chunksAcknowledged: acked,
+        bytesSent: sentBytes,
+        limitedBy: phase === "streaming" ? limitedBy : null,
+        snapshotAgeMs: view === null ? null : Math.round(upMs - viewSinceMs),
+        fileGrowthBytes: view === null ? null : grownBytes,
+      }),
+    ),
     holds: [...state.holds.values()].map(({ provider, phase, lowest, renewedMs, leaseMs }) => ({
       for: provider,
       phase,
       lowest,
       leftMs: Math.max(0, Math.round(renewedMs + leaseMs - upMs)),
     })),
-    rate: state.rate.bytesPerS === null ? null : { bytesPerS: state.rate.bytesPerS, isFloor: state.rate.bytesPerS <= state.rate.floorBytesPerS },
+    rate:
+      state.rate.bytesPerS === null
+        ? null
+        : {
+            bytesPerS: state.rate.bytesPerS,
+            isFloor: state.rate.bytesPerS <= state.rate.floorBytesPerS,
+          },
     heldFrom: heldFrom(state, upMs),
   };
 }
@@ -91,7 +121,12 @@ export function statusOf(state: SyncState, upMs: number): SyncStatus {
 export function explain(state: SyncState, own: History, upMs: number): readonly string[] {
   const lines = [whyOf(state, own), ...rateLines(state)];
   if (state.requester.phase === "joined") return lines;
-  return [...lines, waitOf(state), ...costLines(state), ...candidates(state, own, upMs).map((each) => candidateLine(each, state.requester.provider))];
+  return [
+    ...lines,
+    waitOf(state),
+    ...costLines(state),
+    ...candidates(state, own, upMs).map((each) => candidateLine(each, state.requester.provider)),
+  ];
 }
 
 /** Only commits that suffer limit it; at the floor a transfer goes on whatever they do. */
@@ -107,23 +142,30 @@ function costLines({ requester: { progress, walk, isDelta } }: SyncState): strin
   if (progress === null) return [];
   const full = `about ${progress.keys} keys, ${progress.bytes} bytes`;
   if (!isDelta) return [`in full: ${full}; there is nothing here to compare with`];
-  return [`in full: ${full}; as differences${walk === null ? " less" : `, so far: ${walk.runCount} runs, ${walk.takenCount} rows`}`];
+  return [
+    `in full: ${full}; as differences${walk === null ? " less" : `, so far: ${walk.runCount} runs, ${walk.takenCount} rows`}`,
+  ];
 }
 
 function whyOf({ requester, config }: SyncState, own: History): string {
   const { flag, floor, isForced, replies } = requester;
-  if (flag?.isForced === true || isForced) return `${config.self} syncs because an operator wants it; it had ${Math.max(floor, own.last)}`;
-  if (flag !== null) return `${config.self} syncs: its store is not whole, and it must come back to ${floor} at least`;
+  if (flag?.isForced === true || isForced)
+    return `${config.self} syncs because an operator wants it; it had ${Math.max(floor, own.last)}`;
+  if (flag !== null)
+    return `${config.self} syncs: its store is not whole, and it must come back to ${floor} at least`;
   const ahead = [...replies].filter(([, reply]) => !reply.synchronizing && reply.last > own.last);
-  if (!isInfeasible(own, replies.values())) return `${config.self} need not sync: it has ${own.first} to ${own.last}, and can take up what follows`;
+  if (!isInfeasible(own, replies.values()))
+    return `${config.self} need not sync: it has ${own.first} to ${own.last}, and can take up what follows`;
   return `${config.self} must sync: it ends at ${own.last}, and ${ahead.map(([peer, { first }]) => `${peer} begins at ${first}`).join(", ")}`;
 }
 
 function waitOf({ requester }: SyncState): string {
   const { phase, provider, awaited, start, durable } = requester;
   if (awaited !== 0) return "it waits for its own disk";
-  if (phase === "probing") return "it waits for members to say where they stand, or for one that can provide";
-  if (phase === "clearing" && start === null) return `it waits for ${provider}'s snapshot, and so for a hold of the leader's`;
+  if (phase === "probing")
+    return "it waits for members to say where they stand, or for one that can provide";
+  if (phase === "clearing" && start === null)
+    return `it waits for ${provider}'s snapshot, and so for a hold of the leader's`;
   return `it waits for ${provider}: ${durable === null ? "" : `${durable.number} ${durable.isDelta ? "steps" : "chunks"} of ${durable.version} are here, `}${phase}`;
 }
 

@@ -12,14 +12,29 @@ import { batchOf, historyOf, recentBatches, replicatedOf } from "../store/versio
 import type { AnswerOf, Request, RequestOf } from "../wire/messages.ts";
 import { SYNC_RECENT_COUNT_MAX, TOP_DIGESTS_MAX } from "../wire/sync-messages.ts";
 import { pack } from "./packer.ts";
-import { abort, adjustRate, endHold, enter, giveUp, isViewOld, sendStart, takeView, timerOf } from "./provider.ts";
+import {
+  abort,
+  adjustRate,
+  endHold,
+  enter,
+  giveUp,
+  isViewOld,
+  sendStart,
+  takeView,
+  timerOf,
+} from "./provider.ts";
 import { spend, waitMs } from "./rate.ts";
 import { runningDigest } from "./records.ts";
 import { newScan, scanOn } from "./scan.ts";
 import { type FlyingChunk, scopeOf, send, type Transfer, type Turn, timingOf } from "./state.ts";
 
 /** CHUNK_ACK, to SYNC_START or to a chunk. */
-export function onChunkAck(turn: Turn, transfer: Transfer, isStart: boolean, ack: AnswerOf<"sync.chunk-ack">): void {
+export function onChunkAck(
+  turn: Turn,
+  transfer: Transfer,
+  isStart: boolean,
+  ack: AnswerOf<"sync.chunk-ack">,
+): void {
   if (transfer.phase !== "streaming") {
     mark(turn, "sync.late-ack", `chunk ${ack.number} was acknowledged before`);
     return;
@@ -43,13 +58,15 @@ export function onChunkAck(turn: Turn, transfer: Transfer, isStart: boolean, ack
     return;
   }
   transfer.ackedDigest = transfer.flying.get(ack.number)?.digest ?? transfer.ackedDigest;
-  for (let number = transfer.acked + 1; number <= ack.number; number++) transfer.flying.delete(number);
+  for (let number = transfer.acked + 1; number <= ack.number; number++)
+    transfer.flying.delete(number);
   if (ack.number > transfer.acked) transfer.steps++;
   transfer.acked = Math.max(transfer.acked, ack.number);
   transfer.creditChunks = ack.chunks;
   transfer.creditBytes = ack.bytes;
   // an ack of chunks before a newer snapshot says nothing of its start
-  if (transfer.flying.size === 0 && transfer.start === null) disarm(turn, timerOf(transfer, "stall"));
+  if (transfer.flying.size === 0 && transfer.start === null)
+    disarm(turn, timerOf(transfer, "stall"));
   else arm(turn, timerOf(transfer, "stall"), timingOf(turn).stallMs);
   if (transfer.isReady && transfer.at === null && transfer.flying.size === 0) drain(turn, transfer);
   else arm(turn, timerOf(transfer, "pack"), 0);
@@ -63,7 +80,9 @@ export function pump(turn: Turn, transfer: Transfer): void {
   const { windowChunks, windowBytes } = transfer.limits;
   const room = Math.min(windowChunks, Math.max(1, transfer.creditChunks));
   const isFull =
-    transfer.flying.size >= room || (transfer.flying.size > 0 && flyingBytes + transfer.limits.chunkBytes > Math.min(windowBytes, transfer.creditBytes));
+    transfer.flying.size >= room ||
+    (transfer.flying.size > 0 &&
+      flyingBytes + transfer.limits.chunkBytes > Math.min(windowBytes, transfer.creditBytes));
   transfer.limitedBy = isFull ? "window" : "disk";
   if (isFull) return;
   if (isViewOld(turn, transfer)) {
@@ -90,16 +109,29 @@ function renewView(turn: Turn, transfer: Transfer): void {
 function sendNext(turn: Turn, transfer: Transfer, lo: Uint8Array, view: number): void {
   const { build } = transfer;
   const live = mutant("sync.live-iterator") ? turn.ports.views.open() : view;
-  const { batch, hi } = pack(turn.ports.views.read(live), lo, transfer.limits, (key, bytes, storedAt) => {
-    if (build !== null) digestRow(build, key, bytes, storedAt);
-  });
+  const { batch, hi } = pack(
+    turn.ports.views.read(live),
+    lo,
+    transfer.limits,
+    (key, bytes, storedAt) => {
+      if (build !== null) digestRow(build, key, bytes, storedAt);
+    },
+  );
   if (live !== view) turn.ports.views.close(live);
   transfer.digest = runningDigest(transfer.digest, batch);
   transfer.at = hi;
   const number = ++transfer.sent;
   const whole = hi === null && build !== null ? finishDigest(build) : null;
   if (whole !== null) mustBeAll(turn.ports.views.read(view), whole.rowCount);
-  const chunk: FlyingChunk = { number, lo, hi, digest: transfer.digest, last: hi === null, root: whole?.digest ?? null, bytes: batch.length };
+  const chunk: FlyingChunk = {
+    number,
+    lo,
+    hi,
+    digest: transfer.digest,
+    last: hi === null,
+    root: whole?.digest ?? null,
+    bytes: batch.length,
+  };
   transfer.flying.set(number, chunk);
   transfer.sentBytes += batch.length;
   spend(turn.state.rate, batch.length);
@@ -107,9 +139,24 @@ function sendNext(turn: Turn, transfer: Transfer, lo: Uint8Array, view: number):
   sendChunk(turn, transfer, chunk, batch);
 }
 
-function sendChunk(turn: Turn, transfer: Transfer, { bytes: _, ...cover }: FlyingChunk, batch: Uint8Array): void {
-  const body: RequestOf<"sync.chunk"> = { kind: "sync.chunk", ...scopeOf(turn), transfer: transfer.id, ...cover, batch };
-  send(turn, transfer.requester, body, { what: "chunk", transfer: transfer.name, number: cover.number });
+function sendChunk(
+  turn: Turn,
+  transfer: Transfer,
+  { bytes: _, ...cover }: FlyingChunk,
+  batch: Uint8Array,
+): void {
+  const body: RequestOf<"sync.chunk"> = {
+    kind: "sync.chunk",
+    ...scopeOf(turn),
+    transfer: transfer.id,
+    ...cover,
+    batch,
+  };
+  send(turn, transfer.requester, body, {
+    what: "chunk",
+    transfer: transfer.name,
+    number: cover.number,
+  });
   arm(turn, timerOf(transfer, "stall"), timingOf(turn).stallMs);
 }
 
@@ -130,8 +177,13 @@ export function onStall(turn: Turn, transfer: Transfer): void {
   }
   if (transfer.view === null) return;
   const view = turn.ports.views.read(transfer.view);
-  mark(turn, "sync.sent-again", `${transfer.flying.size} chunks from ${transfer.acked + 1} on are sent again`);
-  for (const chunk of transfer.flying.values()) sendChunk(turn, transfer, chunk, pack(view, chunk.lo, transfer.limits, () => {}).batch);
+  mark(
+    turn,
+    "sync.sent-again",
+    `${transfer.flying.size} chunks from ${transfer.acked + 1} on are sent again`,
+  );
+  for (const chunk of transfer.flying.values())
+    sendChunk(turn, transfer, chunk, pack(view, chunk.lo, transfer.limits, () => {}).batch);
 }
 
 function dropView(turn: Turn, transfer: Transfer): void {
@@ -143,7 +195,13 @@ function dropView(turn: Turn, transfer: Transfer): void {
 
 function drain(turn: Turn, transfer: Transfer): void {
   enter(transfer, "draining");
-  disarm(turn, timerOf(transfer, "expire"), timerOf(transfer, "stall"), timerOf(transfer, "pack"), timerOf(transfer, "tree"));
+  disarm(
+    turn,
+    timerOf(transfer, "expire"),
+    timerOf(transfer, "stall"),
+    timerOf(transfer, "pack"),
+    timerOf(transfer, "tree"),
+  );
   dropView(turn, transfer);
   transfer.heardMs = turn.upMs;
   transfer.steps++;
@@ -157,7 +215,10 @@ export function onDrainAsk(
   turn: Turn,
   from: NodeId,
   id: number,
-  body: Extract<Request, { readonly kind: "sync.recent-req" | "sync.verify-req" | "sync.done" | "sync.keepalive" }>,
+  body: Extract<
+    Request,
+    { readonly kind: "sync.recent-req" | "sync.verify-req" | "sync.done" | "sync.keepalive" }
+  >,
 ): void {
   const transfer = turn.state.transfers.get(body.transfer.toHex());
   if (transfer === undefined || transfer.requester !== from) {
@@ -166,9 +227,11 @@ export function onDrainAsk(
     return;
   }
   if (transfer.phase === "draining") transfer.heardMs = turn.upMs;
-  if (transfer.isDelta && transfer.view !== null && isViewOld(turn, transfer)) dropView(turn, transfer); // it may ask nothing more
+  if (transfer.isDelta && transfer.view !== null && isViewOld(turn, transfer))
+    dropView(turn, transfer); // it may ask nothing more
   stayAlive(turn, transfer);
-  if (body.kind === "sync.done" && transfer.phase === "streaming" && transfer.isDelta) drain(turn, transfer); // it asked for the last chunk itself
+  if (body.kind === "sync.done" && transfer.phase === "streaming" && transfer.isDelta)
+    drain(turn, transfer); // it asked for the last chunk itself
   const noted = { kind: "sync.noted", ...scopeOf(turn), transfer: transfer.id } as const;
   if (body.kind === "sync.recent-req" && body.from > transfer.replayedTo) {
     transfer.replayedTo = body.from;
@@ -181,8 +244,12 @@ export function onDrainAsk(
 
 /** A requester that finishes has all the time it needs: it reads a whole store. Once it is done it recovers by Paxos, for so long at most. */
 export function stayAlive(turn: Turn, transfer: Transfer): void {
-  if (transfer.phase === "streaming") arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
-  else if (transfer.phase === "draining" && turn.upMs - transfer.heardMs < timingOf(turn).drainMaxMs)
+  if (transfer.phase === "streaming")
+    arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
+  else if (
+    transfer.phase === "draining" &&
+    turn.upMs - transfer.heardMs < timingOf(turn).drainMaxMs
+  )
     arm(turn, timerOf(transfer, "drain"), timingOf(turn).drainMs);
 }
 
@@ -190,7 +257,12 @@ export function stayAlive(turn: Turn, transfer: Transfer): void {
 function recent(turn: Turn, transfer: Transfer, from: number): AnswerOf<"sync.recent"> {
   const rows = replicatedOf(turn.snap);
   const { last } = historyOf(rows);
-  const batches = recentBatches((version) => batchOf(rows, version), from, last, SYNC_RECENT_COUNT_MAX);
+  const batches = recentBatches(
+    (version) => batchOf(rows, version),
+    from,
+    last,
+    SYNC_RECENT_COUNT_MAX,
+  );
   return { kind: "sync.recent", ...scopeOf(turn), transfer: transfer.id, from, last, batches };
 }
 
@@ -214,8 +286,20 @@ export function onVerifyScan(turn: Turn, transfer: Transfer): void {
   turn.ports.views.close(scan.view);
   transfer.scan = null;
   const { digest, children } = finishDigest(scan.build);
-  const top = children.length > TOP_DIGESTS_MAX ? [] : children.flatMap(({ end, digest: below }) => (end === null ? [] : [{ end, digest: below }]));
-  const said = { kind: "sync.verify", ...scopeOf(turn), transfer: transfer.id, version: scan.version, root: digest, top } as const;
+  const top =
+    children.length > TOP_DIGESTS_MAX
+      ? []
+      : children.flatMap(({ end, digest: below }) =>
+          end === null ? [] : [{ end, digest: below }],
+        );
+  const said = {
+    kind: "sync.verify",
+    ...scopeOf(turn),
+    transfer: transfer.id,
+    version: scan.version,
+    root: digest,
+    top,
+  } as const;
   for (const id of transfer.asks.splice(0)) answer(turn, id, said);
 }
 

@@ -17,7 +17,15 @@ import { askAgain, onRangeDigests, onRangeRows, onWalkTimer } from "./delta.ts";
 import { onFinished, onRecent, onReplayed, onScan, onVerify, replayAgain } from "./finish.ts";
 import { onHoldFacts, onHoldRelease, onHoldRenew, onHoldReq, onHoldTimer } from "./hold.ts";
 import { endWrite } from "./progress.ts";
-import { GIVEN_UP, onHoldAck, onHoldRefused, onProviderFacts, onRenewTimer, onSilence, onSyncReq } from "./provider.ts";
+import {
+  GIVEN_UP,
+  onHoldAck,
+  onHoldRefused,
+  onProviderFacts,
+  onRenewTimer,
+  onSilence,
+  onSyncReq,
+} from "./provider.ts";
 import { onRangeAsk, onTreeScan, replyRange } from "./ranges.ts";
 import {
   abstains,
@@ -49,15 +57,33 @@ import {
   type Turn,
   timingOf,
 } from "./state.ts";
-import { onAbort, onChunkAck, onDrainAsk, onStall, onVerifyScan, pump, stayAlive } from "./stream.ts";
+import {
+  onAbort,
+  onChunkAck,
+  onDrainAsk,
+  onStall,
+  onVerifyScan,
+  pump,
+  stayAlive,
+} from "./stream.ts";
 
-const CALL_KINDS: readonly string[] = ["sync.facts", "sync.force", "sync.recent-asked"] satisfies SyncCall["kind"][];
+const CALL_KINDS: readonly string[] = [
+  "sync.facts",
+  "sync.force",
+  "sync.recent-asked",
+] satisfies SyncCall["kind"][];
 /** Whoever provides cannot tell what differs: the whole store is asked for instead. */
 const NO_DIFFERENCES: readonly string[] = ["mode", "no-delta"];
 /** Whether a daemon's request is for this core. */
-export const isSyncRequest = ({ kind }: { readonly kind: string }): boolean => Object.hasOwn(syncRequests, kind) || CALL_KINDS.includes(kind);
+export const isSyncRequest = ({ kind }: { readonly kind: string }): boolean =>
+  Object.hasOwn(syncRequests, kind) || CALL_KINDS.includes(kind);
 
-export function stepSync(state: SyncState, event: SyncEvent, snap: Snapshot, ports: SyncPorts): SyncEffect[] {
+export function stepSync(
+  state: SyncState,
+  event: SyncEvent,
+  snap: Snapshot,
+  ports: SyncPorts,
+): SyncEffect[] {
   const turn: Turn = { state, snap, upMs: event.upMs, ports, out: [] };
   take(turn, event);
   return loopBack(turn);
@@ -68,8 +94,10 @@ function loopBack(turn: Turn): SyncEffect[] {
   const { self } = turn.state.config;
   const done: SyncEffect[] = [];
   for (let effect = turn.out.shift(); effect !== undefined; effect = turn.out.shift()) {
-    if (effect.kind === "send" && effect.to === self) onRequest(turn, -effect.requestId, self, effect.body);
-    else if (effect.kind === "answer" && effect.id < 0) onAnswer(turn, self, -effect.id, effect.body);
+    if (effect.kind === "send" && effect.to === self)
+      onRequest(turn, -effect.requestId, self, effect.body);
+    else if (effect.kind === "answer" && effect.id < 0)
+      onAnswer(turn, self, -effect.id, effect.body);
     else done.push(effect);
   }
   return done;
@@ -115,7 +143,8 @@ function onRequest(turn: Turn, id: number, from: NodeId, body: Request | SyncCal
       force(turn, id);
       return;
     case "sync.recent-asked":
-      for (const transfer of turn.state.transfers.values()) if (transfer.requester === body.peer) stayAlive(turn, transfer);
+      for (const transfer of turn.state.transfers.values())
+        if (transfer.requester === body.peer) stayAlive(turn, transfer);
       return;
     case "sync.req":
       onSyncReq(turn, id, from, body);
@@ -181,7 +210,12 @@ function force(turn: Turn, id: number): void {
 function onAborted(turn: Turn, id: number, from: NodeId, name: Uint8Array, reason: string): void {
   const transfer = turn.state.transfers.get(name.toHex());
   if (transfer !== undefined && transfer.requester === from) onAbort(turn, transfer, reason);
-  else if (isOurs(turn, from, name)) endedBy(turn, reason, reason === "trimmed" || reason === "provider-syncing" ? timingOf(turn).backoffMs : 0);
+  else if (isOurs(turn, from, name))
+    endedBy(
+      turn,
+      reason,
+      reason === "trimmed" || reason === "provider-syncing" ? timingOf(turn).backoffMs : 0,
+    );
   else mark(turn, "sync.foreign", `${from} ends a transfer that is over`);
   answer(turn, id, { kind: "sync.noted", ...scopeOf(turn), transfer: name });
 }
@@ -212,9 +246,17 @@ function onAnswer(turn: Turn, from: NodeId, requestId: number, body: Answer): vo
       onGrant(turn, from, requestId, body);
       return;
     case "sync.aborted":
-      if (requestId !== turn.state.requester.grantRequest || turn.state.requester.phase !== "requested") return;
+      if (
+        requestId !== turn.state.requester.grantRequest ||
+        turn.state.requester.phase !== "requested"
+      )
+        return;
       if (body.reason === GIVEN_UP)
-        halt(turn, "PAXOS_FORK", `this disk has versions that were given up by \`cairn node recover\`, and ${from} went on without them`);
+        halt(
+          turn,
+          "PAXOS_FORK",
+          `this disk has versions that were given up by \`cairn node recover\`, and ${from} went on without them`,
+        );
       else endedBy(turn, body.reason, Math.max(timingOf(turn).backoffMs, body.retryAfterMs));
       return;
     case "sync.recent":
@@ -241,7 +283,12 @@ function onAnswer(turn: Turn, from: NodeId, requestId: number, body: Answer): vo
 }
 
 /** Answers to a provider: of the leader, or of the requester. */
-function onTransferAnswer(turn: Turn, about: Extract<Asked, { transfer: string }>, requestId: number, body: Answer): void {
+function onTransferAnswer(
+  turn: Turn,
+  about: Extract<Asked, { transfer: string }>,
+  requestId: number,
+  body: Answer,
+): void {
   const transfer = turn.state.transfers.get(about.transfer);
   if (transfer === undefined) {
     mark(turn, "sync.late-answer");
@@ -257,7 +304,11 @@ function onTransferAnswer(turn: Turn, about: Extract<Asked, { transfer: string }
   }
   if (body.kind === "sync.chunk-ack" && equalBytes(body.transfer, transfer.id)) {
     if (about.what === "start" && about.number !== transfer.view)
-      mark(turn, "sync.late-ack", `${transfer.requester} says where it stood with an older snapshot`);
+      mark(
+        turn,
+        "sync.late-ack",
+        `${transfer.requester} says where it stood with an older snapshot`,
+      );
     else onChunkAck(turn, transfer, about.what === "start", body);
     return;
   }
@@ -401,4 +452,5 @@ export function takeSynced(state: SyncState): number | null {
 }
 
 /** A provider's stream begins when its store has what the leader had. */
-export const waitsForStore = ({ transfers }: SyncState): boolean => transfers.size > 0 && transfers.values().some(({ phase }) => phase === "holding");
+export const waitsForStore = ({ transfers }: SyncState): boolean =>
+  transfers.size > 0 && transfers.values().some(({ phase }) => phase === "holding");

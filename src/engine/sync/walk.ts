@@ -9,7 +9,14 @@ import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { mutant } from "../base/mutant.ts";
 import { decodeBatch } from "../store/batch.ts";
-import { type DigestBuild, type DigestNode, findNode, itemDigest, newDigestBuild, rowsBetween } from "../store/digest.ts";
+import {
+  type DigestBuild,
+  type DigestNode,
+  findNode,
+  itemDigest,
+  newDigestBuild,
+  rowsBetween,
+} from "../store/digest.ts";
 import { keyBehind, LAST_KEY } from "../store/keys.ts";
 import type { BlockLimits } from "../store/row-block.ts";
 import type { StoreSnapshot } from "../store/types.ts";
@@ -21,10 +28,20 @@ import { ITEM_BYTES, RANGE_NODES_MAX } from "../wire/sync-messages.ts";
 export const ERASE_ROWS_MAX = 4_096;
 
 /** A node of the provider's tree: keys `(after, end]`. */
-export type FarNode = { readonly level: number; readonly after: Uint8Array | null; readonly end: Uint8Array; readonly digest: Uint8Array };
+export type FarNode = {
+  readonly level: number;
+  readonly after: Uint8Array | null;
+  readonly end: Uint8Array;
+  readonly digest: Uint8Array;
+};
 
 /** `missing`: digests of rows that were not found here, with their places; all of them before the own rows are read. */
-type FarRun = { readonly after: Uint8Array | null; readonly end: Uint8Array; readonly items: readonly string[]; readonly missing: Map<string, number> };
+type FarRun = {
+  readonly after: Uint8Array | null;
+  readonly end: Uint8Array;
+  readonly items: readonly string[];
+  readonly missing: Map<string, number>;
+};
 
 /** Own rows `[from, to]` with none in between that stays: `rowCount` at most, and all read in one step. */
 type Span = { readonly from: Uint8Array; to: Uint8Array; rowCount: number };
@@ -69,15 +86,45 @@ export type Walk = {
   erasedCount: number;
 };
 
-export const newWalk = (about: { version: number; salt: Uint8Array; view: number; seed: number }): Walk => ({
-  ...{ version: about.version, salt: about.salt, view: about.view, build: newDigestBuild(about.seed), at: new Uint8Array(0) },
-  ...{ rowCount: 0, own: null, root: null, stack: [], asked: [], batch: null, restAt: null, runCount: 0, takenCount: 0, erasedCount: 0 },
+export const newWalk = (about: {
+  version: number;
+  salt: Uint8Array;
+  view: number;
+  seed: number;
+}): Walk => ({
+  ...{
+    version: about.version,
+    salt: about.salt,
+    view: about.view,
+    build: newDigestBuild(about.seed),
+    at: new Uint8Array(0),
+  },
+  ...{
+    rowCount: 0,
+    own: null,
+    root: null,
+    stack: [],
+    asked: [],
+    batch: null,
+    restAt: null,
+    runCount: 0,
+    takenCount: 0,
+    erasedCount: 0,
+  },
 });
 
 /** The nodes to ask about next: the first that differ, all of one level. None: everything was compared. `onEqual` is told of what is passed. */
-export function nextNodes(walk: Walk, own: DigestNode, onEqual: (rowCount: number) => void): readonly FarNode[] {
+export function nextNodes(
+  walk: Walk,
+  own: DigestNode,
+  onEqual: (rowCount: number) => void,
+): readonly FarNode[] {
   const nodes: FarNode[] = [];
-  for (let node = walk.stack.at(-1); node !== undefined && nodes.length < RANGE_NODES_MAX; node = walk.stack.at(-1)) {
+  for (
+    let node = walk.stack.at(-1);
+    node !== undefined && nodes.length < RANGE_NODES_MAX;
+    node = walk.stack.at(-1)
+  ) {
     const equal = equalNode(own, node);
     if (equal === null && nodes.length > 0 && nodes[0]?.level !== node.level) break;
     walk.stack.pop();
@@ -99,7 +146,8 @@ function equalNode(own: DigestNode, far: FarNode): DigestNode | null {
 /** What RANGE_DIGESTS says of the nodes asked about. Throws FRAME_CORRUPT where it cannot be so. */
 export function takeDigests(walk: Walk, { level, groups }: AnswerOf<"sync.range-digests">): void {
   const { asked } = walk;
-  if (groups.length === 0 || groups.length > Math.max(1, asked.length)) throw wrong(`${groups.length} groups for ${asked.length} nodes`);
+  if (groups.length === 0 || groups.length > Math.max(1, asked.length))
+    throw wrong(`${groups.length} groups for ${asked.length} nodes`);
   if (walk.root === null) {
     const [only, ...more] = groups[0]?.nodes ?? [];
     if (only === undefined || more.length > 0) throw wrong("a tree has one root");
@@ -111,41 +159,68 @@ export function takeDigests(walk: Walk, { level, groups }: AnswerOf<"sync.range-
   for (const node of asked.slice(groups.length).reverse()) walk.stack.push(node);
   const answered = asked.slice(0, groups.length);
   if (answered[0]?.level === 0) {
-    walk.batch = newBatch(answered.map((node, at) => runOf(node, groups[at]?.items ?? new Uint8Array(0))));
+    walk.batch = newBatch(
+      answered.map((node, at) => runOf(node, groups[at]?.items ?? new Uint8Array(0))),
+    );
     walk.runCount += answered.length;
     return;
   }
   for (let at = answered.length - 1; at >= 0; at--) {
     const parent = answered[at] as FarNode;
-    for (const child of childrenOf(parent, groups[at]?.nodes ?? []).reverse()) walk.stack.push(child);
+    for (const child of childrenOf(parent, groups[at]?.nodes ?? []).reverse())
+      walk.stack.push(child);
   }
 }
 
-function childrenOf(parent: FarNode, said: AnswerOf<"sync.range-digests">["groups"][number]["nodes"]): FarNode[] {
+function childrenOf(
+  parent: FarNode,
+  said: AnswerOf<"sync.range-digests">["groups"][number]["nodes"],
+): FarNode[] {
   let { after } = parent;
   const children: FarNode[] = [];
   for (const { end, digest } of said) {
-    if (after !== null && compareBytes(end, after) <= 0) throw wrong("the children of a node do not ascend");
+    if (after !== null && compareBytes(end, after) <= 0)
+      throw wrong("the children of a node do not ascend");
     children.push({ level: parent.level - 1, after, end: end.slice(), digest });
     after = end.slice();
   }
-  if (after === null || !equalBytes(after, parent.end)) throw wrong("the children of a node end where it does");
+  if (after === null || !equalBytes(after, parent.end))
+    throw wrong("the children of a node end where it does");
   return children;
 }
 
 function runOf({ after, end }: FarNode, packed: Uint8Array): FarRun {
-  if (packed.length === 0 || packed.length % ITEM_BYTES !== 0) throw wrong(`${packed.length} bytes of digests`);
-  const items = Array.from({ length: packed.length / ITEM_BYTES }, (_, at) => packed.slice(at * ITEM_BYTES, (at + 1) * ITEM_BYTES).toHex());
+  if (packed.length === 0 || packed.length % ITEM_BYTES !== 0)
+    throw wrong(`${packed.length} bytes of digests`);
+  const items = Array.from({ length: packed.length / ITEM_BYTES }, (_, at) =>
+    packed.slice(at * ITEM_BYTES, (at + 1) * ITEM_BYTES).toHex(),
+  );
   return { after, end, items, missing: new Map(items.map((item, at) => [item, at])) };
 }
 
-const newBatch = (runs: readonly FarRun[]): RunBatch => ({ runs, readCount: 0, readAt: null, stale: [], wanted: [], taken: [] });
+const newBatch = (runs: readonly FarRun[]): RunBatch => ({
+  runs,
+  readCount: 0,
+  readAt: null,
+  stale: [],
+  wanted: [],
+  taken: [],
+});
 
 /** Holds own rows against the lists, until either limit is reached; true when all were. */
-export function readOwn(walk: Walk, batch: RunBatch, view: StoreSnapshot, limits: BlockLimits): boolean {
+export function readOwn(
+  walk: Walk,
+  batch: RunBatch,
+  view: StoreSnapshot,
+  limits: BlockLimits,
+): boolean {
   let left = limits.keys;
   let bytes = 0;
-  for (let run = batch.runs[batch.readCount]; run !== undefined; run = batch.runs[batch.readCount]) {
+  for (
+    let run = batch.runs[batch.readCount];
+    run !== undefined;
+    run = batch.runs[batch.readCount]
+  ) {
     let span: Span | null = null;
     const rows =
       batch.readAt === null
@@ -177,7 +252,10 @@ export function readOwn(walk: Walk, batch: RunBatch, view: StoreSnapshot, limits
 }
 
 /** The first rows wanted, as RANGE_WANT names them. */
-export function wantedRuns({ wanted }: RunBatch, countMax: number): { readonly end: Uint8Array; readonly items: readonly number[] }[] {
+export function wantedRuns(
+  { wanted }: RunBatch,
+  countMax: number,
+): { readonly end: Uint8Array; readonly items: readonly number[] }[] {
   const runs: { end: Uint8Array; items: number[] }[] = [];
   for (const { run, item } of wanted.slice(0, countMax)) {
     const last = runs.at(-1);
@@ -190,13 +268,21 @@ export function wantedRuns({ wanted }: RunBatch, countMax: number): { readonly e
 /** The rows of RANGE_ROWS, each of them the one that was listed; they are wanted no more. Throws FRAME_CORRUPT. */
 export function takeRows(walk: Walk, batch: RunBatch, raw: Uint8Array): readonly Op[] {
   const { batch: ops, prev } = decodeBatch(raw);
-  if (prev !== null || ops.length === 0 || ops.length > batch.wanted.length) throw wrong(`${ops.length} rows, ${batch.wanted.length} are wanted`);
+  if (prev !== null || ops.length === 0 || ops.length > batch.wanted.length)
+    throw wrong(`${ops.length} rows, ${batch.wanted.length} are wanted`);
   let before: Uint8Array | null = null;
   for (const [at, op] of ops.entries()) {
-    if (op.op !== "put" || op.wroteAt === undefined) throw wrong(`copied rows were wanted, not ${op.op}`);
+    if (op.op !== "put" || op.wroteAt === undefined)
+      throw wrong(`copied rows were wanted, not ${op.op}`);
     const { run, item } = batch.wanted[at] as RunBatch["wanted"][number];
-    const digest = itemDigest(walk.salt, op.key, encodeStored(op.key, op.value, op.wroteAt), ITEM_BYTES).toHex();
-    if (digest !== run.items[item] || (before !== null && compareBytes(op.key, before) <= 0)) throw wrong(`${op.key.toHex()} is not the row that was listed`);
+    const digest = itemDigest(
+      walk.salt,
+      op.key,
+      encodeStored(op.key, op.value, op.wroteAt),
+      ITEM_BYTES,
+    ).toHex();
+    if (digest !== run.items[item] || (before !== null && compareBytes(op.key, before) <= 0))
+      throw wrong(`${op.key.toHex()} is not the row that was listed`);
     before = op.key;
   }
   batch.wanted = batch.wanted.slice(ops.length);
@@ -235,7 +321,11 @@ export function erasures(batch: RunBatch, upTo: Uint8Array): Op[] {
   return mutant("sync.delta-keeps-stale") ? [] : ops;
 }
 
-const erase = (from: Uint8Array, to: Uint8Array): Op[] => (from === to ? [] : [{ op: "delRange", key: from, end: to } as Op]).concat({ op: "del", key: to });
+const erase = (from: Uint8Array, to: Uint8Array): Op[] =>
+  (from === to ? [] : [{ op: "delRange", key: from, end: to } as Op]).concat({
+    op: "del",
+    key: to,
+  });
 
 /** Everything from a key on. */
 export function eraseFrom(from: Uint8Array | null): readonly Op[] {
@@ -247,4 +337,5 @@ export function eraseFrom(from: Uint8Array | null): readonly Op[] {
       ];
 }
 
-const wrong = (what: string): EngineError => new EngineError("FRAME_CORRUPT", `digests of ranges: ${what}`);
+const wrong = (what: string): EngineError =>
+  new EngineError("FRAME_CORRUPT", `digests of ranges: ${what}`);

@@ -3,7 +3,15 @@
  * length against its cap and against what remains before it allocates, and refuses what it does not know
  * (FRAME_CORRUPT, and nothing else). An encoder's input is our own: a value out of its form is a broken invariant.
  */
-import { piece, putBytes, readU32be, readU64be, utf8, writeU32be, writeU64be } from "../base/bytes.ts";
+import {
+  piece,
+  putBytes,
+  readU32be,
+  readU64be,
+  utf8,
+  writeU32be,
+  writeU64be,
+} from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 
@@ -85,13 +93,17 @@ export class Reader {
   /** Never hands out a `Buffer`, even where it was given one: a `Buffer`'s `slice` is no copy. */
   constructor(bytes: Uint8Array, at = 0) {
     this.at = at;
-    this.bytes = bytes.constructor === Uint8Array ? bytes : new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
+    this.bytes =
+      bytes.constructor === Uint8Array
+        ? bytes
+        : new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength);
   }
   /** Steps over `length` bytes and says where they start. */
   private skip(length: number, what: string): number {
     const at = this.at;
     const left = this.bytes.length - at;
-    if (length > left) throw new EngineError("FRAME_CORRUPT", `${what}: ${length} bytes announced, ${left} left`);
+    if (length > left)
+      throw new EngineError("FRAME_CORRUPT", `${what}: ${length} bytes announced, ${left} left`);
     this.at = at + length;
     return at;
   }
@@ -117,18 +129,36 @@ export class Reader {
     return value;
   }
   end(what: string): void {
-    if (this.at !== this.bytes.length) throw new EngineError("FRAME_CORRUPT", `${what}: ${this.bytes.length - this.at} bytes too many`);
+    if (this.at !== this.bytes.length)
+      throw new EngineError(
+        "FRAME_CORRUPT",
+        `${what}: ${this.bytes.length - this.at} bytes too many`,
+      );
   }
 }
 
 export type Field<T> = { write(to: Writer, value: T): void; read(from: Reader, what: string): T };
 /** Any field at all: what a table of fields may hold. */
-export type AnyField = { write(to: Writer, value: never): void; read(from: Reader, what: string): unknown };
-export type Infer<Fields extends Record<string, AnyField>> = { readonly [Name in keyof Fields]: ReturnType<Fields[Name]["read"]> };
+export type AnyField = {
+  write(to: Writer, value: never): void;
+  read(from: Reader, what: string): unknown;
+};
+export type Infer<Fields extends Record<string, AnyField>> = {
+  readonly [Name in keyof Fields]: ReturnType<Fields[Name]["read"]>;
+};
 
-export const u8: Field<number> = { write: (to, value) => to.u8(value), read: (from, what) => from.u8(what) };
-export const u32: Field<number> = { write: (to, value) => to.u32(value), read: (from, what) => from.u32(what) };
-export const u53: Field<number> = { write: (to, value) => to.u53(value), read: (from, what) => from.u53(what) };
+export const u8: Field<number> = {
+  write: (to, value) => to.u8(value),
+  read: (from, what) => from.u8(what),
+};
+export const u32: Field<number> = {
+  write: (to, value) => to.u32(value),
+  read: (from, what) => from.u32(what),
+};
+export const u53: Field<number> = {
+  write: (to, value) => to.u53(value),
+  read: (from, what) => from.u53(what),
+};
 
 export const flag: Field<boolean> = {
   write: (to, value) => to.u8(value ? 1 : 0),
@@ -157,7 +187,8 @@ export const bytes = (bytesMax: number): Field<Uint8Array> => ({
   },
   read: (from, what) => {
     const length = from.u32(what);
-    if (length > bytesMax) throw new EngineError("FRAME_CORRUPT", `${what}: ${length} bytes, at most ${bytesMax}`);
+    if (length > bytesMax)
+      throw new EngineError("FRAME_CORRUPT", `${what}: ${length} bytes, at most ${bytesMax}`);
     return from.take(length, what);
   },
 });
@@ -187,7 +218,11 @@ export const hashes = (countMax: number): Field<Uint8Array> => {
     },
     read: (from, what) => {
       const raw = field.read(from, what);
-      if (raw.length % 32 !== 0) throw new EngineError("FRAME_CORRUPT", `${what}: ${raw.length} bytes are no list of hashes`);
+      if (raw.length % 32 !== 0)
+        throw new EngineError(
+          "FRAME_CORRUPT",
+          `${what}: ${raw.length} bytes are no list of hashes`,
+        );
       return raw;
     },
   };
@@ -201,7 +236,8 @@ export const list = <T>(item: Field<T>, countMax: number): Field<readonly T[]> =
   },
   read: (from, what) => {
     const count = from.u32(what);
-    if (count > countMax) throw new EngineError("FRAME_CORRUPT", `${what}: ${count} items, at most ${countMax}`);
+    if (count > countMax)
+      throw new EngineError("FRAME_CORRUPT", `${what}: ${count} items, at most ${countMax}`);
     const items: T[] = [];
     for (let i = 0; i < count; i++) items.push(item.read(from, what));
     return items;
@@ -217,11 +253,22 @@ export const nullable = <T>(item: Field<T>): Field<T | null> => ({
 });
 
 /** `readInto`: fields are added to a value that has some already. */
-type Struct<T> = Field<T> & { readInto<Given extends object>(value: Given, from: Reader, what: string): Given & T };
+type Struct<T> = Field<T> & {
+  readInto<Given extends object>(value: Given, from: Reader, what: string): Given & T;
+};
 
-export const struct = <Fields extends Record<string, AnyField>>(fields: Fields): Struct<Infer<Fields>> => {
-  const named = Object.entries(fields as Record<string, Field<unknown>>).map(([name, field]) => ({ name, field }));
-  const readInto = <Given extends object>(given: Given, from: Reader, what: string): Given & Infer<Fields> => {
+export const struct = <Fields extends Record<string, AnyField>>(
+  fields: Fields,
+): Struct<Infer<Fields>> => {
+  const named = Object.entries(fields as Record<string, Field<unknown>>).map(([name, field]) => ({
+    name,
+    field,
+  }));
+  const readInto = <Given extends object>(
+    given: Given,
+    from: Reader,
+    what: string,
+  ): Given & Infer<Fields> => {
     const value = given as Record<string, unknown>;
     try {
       for (const { name, field } of named) value[name] = field.read(from, name);
@@ -232,7 +279,8 @@ export const struct = <Fields extends Record<string, AnyField>>(fields: Fields):
   };
   return {
     write: (to, value) => {
-      for (const { name, field } of named) field.write(to, (value as Record<string, unknown>)[name]);
+      for (const { name, field } of named)
+        field.write(to, (value as Record<string, unknown>)[name]);
     },
     read: (from, what) => readInto({}, from, what),
     readInto,
@@ -241,11 +289,17 @@ export const struct = <Fields extends Record<string, AnyField>>(fields: Fields):
 
 /** A field's mistake with the way to it: put together where there is one, not for each field that is read. */
 const within = (what: string, cause: unknown): unknown =>
-  cause instanceof EngineError ? new EngineError(cause.code, `${what}.${cause.message}`, { cause: cause.cause }) : cause;
+  cause instanceof EngineError
+    ? new EngineError(cause.code, `${what}.${cause.message}`, { cause: cause.cause })
+    : cause;
 
 /** A closed set of messages, each with a number of its own on the wire. */
-export function messages<Table extends Record<string, readonly [tag: number, fields: Record<string, AnyField>]>>(table: Table) {
-  type Message = { [Kind in keyof Table & string]: { readonly kind: Kind } & Infer<Table[Kind][1]> }[keyof Table & string];
+export function messages<
+  Table extends Record<string, readonly [tag: number, fields: Record<string, AnyField>]>,
+>(table: Table) {
+  type Message = {
+    [Kind in keyof Table & string]: { readonly kind: Kind } & Infer<Table[Kind][1]>;
+  }[keyof Table & string];
   const byTag = new Map<number, { kind: string; codec: Struct<unknown> }>();
   const byKind = new Map<string, { tag: number; codec: Field<unknown> }>();
   for (const kind in table) {
@@ -278,7 +332,8 @@ export function messages<Table extends Record<string, readonly [tag: number, fie
       const from = new Reader(raw, at);
       const tag = from.u8("message");
       const found = byTag.get(tag);
-      if (found === undefined) throw new EngineError("FRAME_CORRUPT", `message tag ${tag} is unknown`);
+      if (found === undefined)
+        throw new EngineError("FRAME_CORRUPT", `message tag ${tag} is unknown`);
       const message = found.codec.readInto({ kind: found.kind }, from, found.kind);
       from.end(found.kind);
       return message as Message;

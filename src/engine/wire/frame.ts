@@ -17,7 +17,8 @@ const GATHER_BYTES_MIN = 1_024;
 const KEPT_BYTES_MAX = 2 * 1_024 * 1_024;
 
 /** Writes the length that leads a frame: `length` counts what follows it. */
-export const setFrameLength = (frame: Uint8Array, length: number): void => writeU32be(frame, 0, length);
+export const setFrameLength = (frame: Uint8Array, length: number): void =>
+  writeU32be(frame, 0, length);
 
 export class FrameDecoder {
   private readonly bytesMax: number;
@@ -43,7 +44,8 @@ export class FrameDecoder {
   /** The next whole frame, without its length, or null: a view that holds until the next call. Throws FRAME_CORRUPT, and is then finished. */
   next(): Uint8Array | null {
     for (let chunk = this.chunks[0]; chunk !== undefined; chunk = this.chunks[0]) {
-      const frame = this.wanted === null ? this.readHeader(chunk) : this.readBody(chunk, this.wanted);
+      const frame =
+        this.wanted === null ? this.readHeader(chunk) : this.readBody(chunk, this.wanted);
       if (this.at === chunk.length) {
         this.chunks.shift();
         this.at = 0;
@@ -59,10 +61,15 @@ export class FrameDecoder {
   }
 
   private readHeader(chunk: Uint8Array): Uint8Array | null {
-    while (this.headerUsed < FRAME_HEADER_BYTES && this.at < chunk.length) this.header[this.headerUsed++] = chunk[this.at++] as number;
+    while (this.headerUsed < FRAME_HEADER_BYTES && this.at < chunk.length)
+      this.header[this.headerUsed++] = chunk[this.at++] as number;
     if (this.headerUsed < FRAME_HEADER_BYTES) return null;
     const length = readU32be(this.header, 0);
-    if (length > this.bytesMax) throw new EngineError("FRAME_CORRUPT", `a frame of ${length} bytes is announced, at most ${this.bytesMax}`);
+    if (length > this.bytesMax)
+      throw new EngineError(
+        "FRAME_CORRUPT",
+        `a frame of ${length} bytes is announced, at most ${this.bytesMax}`,
+      );
     this.headerUsed = 0;
     this.wanted = length;
     return length === 0 ? this.finish(new Uint8Array(0)) : null;

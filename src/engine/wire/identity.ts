@@ -26,7 +26,10 @@ export function keyPairOf(seed: Uint8Array): KeyPair {
 
 /** The seed of a key for one duty: HMAC-SHA256 keyed by the identity's seed, which it does not give away. */
 export function derivedSeed(identitySeed: Uint8Array, purpose: KeyPurpose): Uint8Array {
-  invariant(identitySeed.length === SEED_BYTES, `a seed has ${SEED_BYTES} bytes, this one ${identitySeed.length}`);
+  invariant(
+    identitySeed.length === SEED_BYTES,
+    `a seed has ${SEED_BYTES} bytes, this one ${identitySeed.length}`,
+  );
   return new Uint8Array(
     createHmac("sha256", identitySeed)
       .update(utf8(`cairn ${purpose}`))
@@ -43,19 +46,35 @@ export const publicKeyText = (publicKey: Uint8Array): string => PREFIX + toBase6
 export function parsePublicKey(text: string): Uint8Array {
   const publicKey = text.startsWith(PREFIX) ? fromBase64(text.slice(PREFIX.length)) : null;
   if (publicKey === null || publicKey.length !== PUBLIC_KEY_BYTES)
-    throw new EngineError("BAD_CONFIG", `public key ${JSON.stringify(text)}: want ${PREFIX} and base64 of ${PUBLIC_KEY_BYTES} bytes`);
+    throw new EngineError(
+      "BAD_CONFIG",
+      `public key ${JSON.stringify(text)}: want ${PREFIX} and base64 of ${PUBLIC_KEY_BYTES} bytes`,
+    );
   return publicKey;
 }
 
 /** What others must know of a node: for its links, its cosignatures and its receipts. */
-export type PublicKeys<Form> = { readonly key: Form; readonly cosignerKey: Form; readonly receiptKey: Form };
+export type PublicKeys<Form> = {
+  readonly key: Form;
+  readonly cosignerKey: Form;
+  readonly receiptKey: Form;
+};
 
 export function publicKeysOf(identitySeed: Uint8Array): PublicKeys<Uint8Array> {
-  const publicKey = (purpose: KeyPurpose): Uint8Array => keyPairOf(derivedSeed(identitySeed, purpose)).publicKey;
-  return { key: keyPairOf(identitySeed).publicKey, cosignerKey: publicKey("cosigner"), receiptKey: publicKey("receipt") };
+  const publicKey = (purpose: KeyPurpose): Uint8Array =>
+    keyPairOf(derivedSeed(identitySeed, purpose)).publicKey;
+  return {
+    key: keyPairOf(identitySeed).publicKey,
+    cosignerKey: publicKey("cosigner"),
+    receiptKey: publicKey("receipt"),
+  };
 }
 
-export const publicKeyTexts = ({ key, cosignerKey, receiptKey }: PublicKeys<Uint8Array>): PublicKeys<string> => ({
+export const publicKeyTexts = ({
+  key,
+  cosignerKey,
+  receiptKey,
+}: PublicKeys<Uint8Array>): PublicKeys<string> => ({
   key: publicKeyText(key),
   cosignerKey: publicKeyText(cosignerKey),
   receiptKey: publicKeyText(receiptKey),

@@ -6,7 +6,21 @@
  */
 import { fromUtf8, utf8 } from "../base/bytes.ts";
 import { EngineError, errorCodeOf } from "../base/errors.ts";
-import { bytes, fixed, flag, hashes, list, type MessageOf, messages, nullable, struct, text, u8, u32, u53 } from "./codec.ts";
+import {
+  bytes,
+  fixed,
+  flag,
+  hashes,
+  list,
+  type MessageOf,
+  messages,
+  nullable,
+  struct,
+  text,
+  u8,
+  u32,
+  u53,
+} from "./codec.ts";
 import { paxosAnswers, paxosRequests } from "./paxos-messages.ts";
 import { syncAnswers, syncRequests } from "./sync-messages.ts";
 
@@ -41,14 +55,27 @@ export const requests = messages({
   "copy.missing": [9, { ...scope, from: u53, to: u53 }],
   "copy.entries": [10, { ...scope, start: u53, bundle }],
   "copy.read": [11, { ...scope, from: u53, to: u53, what: u8, level: u8 }],
-  "backup.verify": [12, { ...scope, ...sizeAndRoot, number: u32, k: u32, secondaries: list(name, 64), floor: u53 }],
-  "backup.head": [13, { ...scope, checkpoint: bytes(NOTE_BYTES_MAX), proof: hashes(PROOF_COUNT_MAX) }],
-  "dist.publish": [14, { ...scope, checkpoint: bytes(NOTE_BYTES_MAX), proof: hashes(PROOF_COUNT_MAX) }],
+  "backup.verify": [
+    12,
+    { ...scope, ...sizeAndRoot, number: u32, k: u32, secondaries: list(name, 64), floor: u53 },
+  ],
+  "backup.head": [
+    13,
+    { ...scope, checkpoint: bytes(NOTE_BYTES_MAX), proof: hashes(PROOF_COUNT_MAX) },
+  ],
+  "dist.publish": [
+    14,
+    { ...scope, checkpoint: bytes(NOTE_BYTES_MAX), proof: hashes(PROOF_COUNT_MAX) },
+  ],
   "merge.fence": [15, { ...scope, primary: name }],
   "register.read": [16, { ...scope }],
   "register.swap": [
     17,
-    { ...scope, expect: nullable(struct(sizeAndRoot)), next: struct({ epoch: u53, ...sizeAndRoot, note: bytes(NOTE_BYTES_MAX), timeMs: u53 }) },
+    {
+      ...scope,
+      expect: nullable(struct(sizeAndRoot)),
+      next: struct({ epoch: u53, ...sizeAndRoot, note: bytes(NOTE_BYTES_MAX), timeMs: u53 }),
+    },
   ],
   ...paxosRequests,
   ...syncRequests,
@@ -60,12 +87,25 @@ const head = struct({ epoch: u53, ...sizeAndRoot, note: bytes(NOTE_BYTES_MAX), t
 
 export const answers = messages({
   "storage.kept": [101, { count: u32 }],
-  "storage.listed": [102, { hashes: hashes(LIST_COUNT_MAX), bytes: list(u32, LIST_COUNT_MAX), born, nextSeq: u53, lastSeq: u53, oldestPendingSeq: u53 }],
+  "storage.listed": [
+    102,
+    {
+      hashes: hashes(LIST_COUNT_MAX),
+      bytes: list(u32, LIST_COUNT_MAX),
+      born,
+      nextSeq: u53,
+      lastSeq: u53,
+      oldestPendingSeq: u53,
+    },
+  ],
   /** The first `served` of the hashes asked for, less the absent ones, in asked order; the rest is asked again. */
   "storage.entries": [103, { bundle, served: u32, absent: list(u32, GET_COUNT_MAX) }],
   "storage.settled": [104, { settledSeq: u53 }],
   "storage.noted": [105, {}],
-  "log.found": [106, { indexes: list(nullable(u53), GET_COUNT_MAX), currentSize: u53, signedSize: u53 }],
+  "log.found": [
+    106,
+    { indexes: list(nullable(u53), GET_COUNT_MAX), currentSize: u53, signedSize: u53 },
+  ],
   "copy.at": [
     107,
     {
@@ -81,13 +121,26 @@ export const answers = messages({
     },
   ],
   "copy.ordered": [108, { orderSize: u53 }],
-  "copy.lacking": [109, { ranges: list(struct({ from: u53, to: u53 }), RANGE_COUNT_MAX), scannedTo: u53 }],
+  "copy.lacking": [
+    109,
+    { ranges: list(struct({ from: u53, to: u53 }), RANGE_COUNT_MAX), scannedTo: u53 },
+  ],
   "copy.stored": [110, { from: u53, to: u53 }],
   "copy.piece": [111, { bytes: bundle }],
   "backup.verified": [112, { ...sizeAndRoot }],
   "backup.cosigned": [113, { line: text(1_024) }],
   "dist.published": [114, { size: u53 }],
-  "merge.fenced": [115, { epoch: u53, verifiedSize: u53, verifiedRoot: hash, head: nullable(head), pairs: list(pair, 8), covered: u32 }],
+  "merge.fenced": [
+    115,
+    {
+      epoch: u53,
+      verifiedSize: u53,
+      verifiedRoot: hash,
+      head: nullable(head),
+      pairs: list(pair, 8),
+      covered: u32,
+    },
+  ],
   "register.is": [116, { head: nullable(head), epoch: u53, primary: name }],
   "register.swapped": [117, { head: nullable(head), epoch: u53, primary: name }],
   "register.conflict": [118, { head: nullable(head), epoch: u53, primary: name }],
@@ -123,7 +176,11 @@ function clip(detail: string, bytesMax: number): string {
 }
 
 /** A refusal with only the fields that matter. */
-export function refused(code: string, detail: string, fields: Partial<Omit<AnswerOf<"refused">, "kind" | "code" | "text">> = {}): AnswerOf<"refused"> {
+export function refused(
+  code: string,
+  detail: string,
+  fields: Partial<Omit<AnswerOf<"refused">, "kind" | "code" | "text">> = {},
+): AnswerOf<"refused"> {
   const none = new Uint8Array(0);
   return {
     kind: "refused",
@@ -141,4 +198,8 @@ export function refused(code: string, detail: string, fields: Partial<Omit<Answe
 }
 
 /** What a refusal is to whoever asked and cannot go on. */
-export const refusalError = ({ code, text }: Pick<AnswerOf<"refused">, "code" | "text">): EngineError => new EngineError(errorCodeOf(code), text);
+export const refusalError = ({
+  code,
+  text,
+}: Pick<AnswerOf<"refused">, "code" | "text">): EngineError =>
+  new EngineError(errorCodeOf(code), text);

@@ -33,7 +33,12 @@ const member = struct({ id: name, number: u32, rank: u32, birth: fixed(8) });
 const endpoint = text(ENDPOINT_BYTES_MAX);
 export const memberAddress = struct({ peer: endpoint, log: endpoint, admin: endpoint });
 /** Of a member's links, cosignatures and receipts, and the disk that it got them with. */
-export const memberKeys = { birth: fixed(8), key: fixed(32), cosignerKey: fixed(32), receiptKey: fixed(32) };
+export const memberKeys = {
+  birth: fixed(8),
+  key: fixed(32),
+  cosignerKey: fixed(32),
+  receiptKey: fixed(32),
+};
 const kvKey = bytes(KV_KEY_BYTES_MAX);
 const kvValue = bytes(KV_VALUE_BYTES_MAX);
 /** `ifMatch`: the version that the key must have, 0 for any there is. `ifNoneMatch`: there must be no such key. */
@@ -48,10 +53,16 @@ export const paxosRequests = {
   "paxos.collect": [43, { ...scope, ballot, first: u53, last: u53, hash }],
   "paxos.begin": [44, { ...scope, ballot, version: u53, batch, reached: u53 }],
   "paxos.commit": [45, { ...scope, ballot, reached: u53 }],
-  "paxos.lease": [46, { ...scope, ballot, leaseMs: u32, reached: u53, hash, first: u53, commitP99Us: u32 }],
+  "paxos.lease": [
+    46,
+    { ...scope, ballot, leaseMs: u32, reached: u53, hash, first: u53, commitP99Us: u32 },
+  ],
   "paxos.recent-req": [47, { ...scope, from: u53 }],
   /** For the leadership of one ballot only, and done at most once there: `run` and `number` tell a repeated one. */
-  "paxos.call": [48, { ...scope, ballot, run: u53, number: u53, from: name, body: bytes(CALL_BYTES_MAX) }],
+  "paxos.call": [
+    48,
+    { ...scope, ballot, run: u53, number: u53, from: name, body: bytes(CALL_BYTES_MAX) },
+  ],
   "paxos.version-req": [49, { ...scope }],
   "kv.put": [50, { key: kvKey, value: kvValue, ...conditions }],
   "kv.delete": [51, { key: kvKey, ifMatch: nullable(u53) }],
@@ -77,15 +88,31 @@ export const paxosRequests = {
 export const paxosAnswers = {
   "paxos.probe-reply": [
     140,
-    { ...scope, first: u53, last: u53, hash, floor: u53, synchronizing: flag, promised: ballot, quorum: list(u32, MEMBERS_COUNT_MAX), leader: name },
+    {
+      ...scope,
+      first: u53,
+      last: u53,
+      hash,
+      floor: u53,
+      synchronizing: flag,
+      promised: ballot,
+      quorum: list(u32, MEMBERS_COUNT_MAX),
+      leader: name,
+    },
   ],
   "paxos.ack": [141, { ...scope }],
   /** To what asks for nothing back. */
   "paxos.noted": [142, {}],
-  "paxos.last": [143, { ...scope, ballot, first: u53, last: u53, hash, accepted: list(entry, ACCEPTED_COUNT_MAX) }],
+  "paxos.last": [
+    143,
+    { ...scope, ballot, first: u53, last: u53, hash, accepted: list(entry, ACCEPTED_COUNT_MAX) },
+  ],
   "paxos.accept": [144, { ...scope, ballot, version: u53 }],
   /** Why not, in one word, and what the asker may not know: the promise, the range that is held, who leads. */
-  "paxos.refused": [145, { ...scope, why: name, promised: ballot, first: u53, last: u53, leader: name }],
+  "paxos.refused": [
+    145,
+    { ...scope, why: name, promised: ballot, first: u53, last: u53, leader: name },
+  ],
   "paxos.lease-ack": [146, { ...scope, ballot, first: u53, last: u53 }],
   "paxos.recent": [147, { ...scope, from: u53, last: u53, batches: list(batch, RECENT_COUNT_MAX) }],
   /** The outcome of a call, and the version that it was computed on. */
@@ -95,11 +122,21 @@ export const paxosAnswers = {
   /** A failed condition: the version that the key had at `readVersion`, 0 where there was no such key. */
   "kv.conflict": [151, { version: u53, readVersion: u53 }],
   "kv.value": [152, { value: nullable(kvValue), version: u53, readVersion: u53 }],
-  "kv.rows": [153, { rows: list(struct({ key: kvKey, value: kvValue, version: u53 }), KV_ROWS_MAX), readVersion: u53, more: flag }],
+  "kv.rows": [
+    153,
+    {
+      rows: list(struct({ key: kvKey, value: kvValue, version: u53 }), KV_ROWS_MAX),
+      readVersion: u53,
+      more: flag,
+    },
+  ],
   "cluster.is": [154, { version: u53, members: list(member, MEMBERS_COUNT_MAX) }],
   "cluster.booted": [155, { boot: u53, version: u53 }],
   /** What the asker is remembered to have acked, and accepted entries that were begun under its own ballots. */
-  "paxos.own": [156, { ...scope, known: ballot, version: u53, entries: list(entry, ACCEPTED_COUNT_MAX) }],
+  "paxos.own": [
+    156,
+    { ...scope, known: ballot, version: u53, entries: list(entry, ACCEPTED_COUNT_MAX) },
+  ],
   /** Versions `[first, next)` went with this version; with version 0 none did. `by` says what keeps `next` back, `waitMs` for how long at least. */
   "paxos.trimmed": [157, { first: u53, next: u53, version: u53, by: name, waitMs: u32 }],
 } as const;

@@ -7,7 +7,10 @@ import { type AnyField, type Infer, Reader, struct, Writer } from "./codec.ts";
 
 export type RecordCodec<T> = { encode(value: T): Uint8Array; decode(raw: Uint8Array): T };
 
-export function record<Fields extends { readonly [name: string]: AnyField }>(what: string, fields: Fields): RecordCodec<Infer<Fields>> {
+export function record<Fields extends { readonly [name: string]: AnyField }>(
+  what: string,
+  fields: Fields,
+): RecordCodec<Infer<Fields>> {
   const codec = struct(fields);
   return {
     encode(value) {
@@ -20,12 +23,14 @@ export function record<Fields extends { readonly [name: string]: AnyField }>(wha
       try {
         const from = new Reader(raw);
         const format = from.u8(what);
-        if (format !== 1) throw new EngineError("STORE_CORRUPT", `${what}: format ${format}, this build reads 1`);
+        if (format !== 1)
+          throw new EngineError("STORE_CORRUPT", `${what}: format ${format}, this build reads 1`);
         const value = codec.read(from, what);
         from.end(what);
         return value;
       } catch (cause) {
-        if (cause instanceof EngineError && cause.code === "FRAME_CORRUPT") throw new EngineError("STORE_CORRUPT", cause.message, { cause });
+        if (cause instanceof EngineError && cause.code === "FRAME_CORRUPT")
+          throw new EngineError("STORE_CORRUPT", cause.message, { cause });
         throw cause;
       }
     },

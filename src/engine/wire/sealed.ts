@@ -5,7 +5,13 @@
  * both sides move to HKDF-SHA256 of the key and forget the old one. Hot path: `test/wire/bench.ts` has the numbers.
  * Never goes on after a frame that did not open.
  */
-import { type CipherGCM, createCipheriv, createDecipheriv, type DecipherGCM, hkdfSync } from "node:crypto";
+import {
+  type CipherGCM,
+  createCipheriv,
+  createDecipheriv,
+  type DecipherGCM,
+  hkdfSync,
+} from "node:crypto";
 import { joinBytes, piece, plainPiece, utf8, writeU32be, writeU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
@@ -19,7 +25,10 @@ const JOINED_BYTES_MAX = 4_096;
 
 /** Far below where GCM weakens (2^32 frames, 2^36 bytes of one): small enough that a key seen in memory opens little. */
 export type RekeyLimits = { readonly framesPerKey: number; readonly bytesPerKey: number };
-export const REKEY_LIMITS: RekeyLimits = { framesPerKey: 65_536, bytesPerKey: 1_024 * 1_024 * 1_024 };
+export const REKEY_LIMITS: RekeyLimits = {
+  framesPerKey: 65_536,
+  bytesPerKey: 1_024 * 1_024 * 1_024,
+};
 
 /** One direction's key and counter, kept in step by both sides without a message. */
 class KeySchedule {
@@ -31,14 +40,18 @@ class KeySchedule {
   private byteCount = 0;
 
   constructor(key: Uint8Array, limits: RekeyLimits) {
-    invariant(key.length === KEY_BYTES, `a frame key has ${KEY_BYTES} bytes, this one ${key.length}`);
+    invariant(
+      key.length === KEY_BYTES,
+      `a frame key has ${KEY_BYTES} bytes, this one ${key.length}`,
+    );
     this.key = key.slice();
     this.limits = limits;
   }
 
   /** The key and nonce of the next frame, once those before it are counted. Each pair is given out once. */
   advance(): { key: Uint8Array; nonce: Uint8Array } {
-    if (this.frameCount >= this.limits.framesPerKey || this.byteCount >= this.limits.bytesPerKey) this.rekey();
+    if (this.frameCount >= this.limits.framesPerKey || this.byteCount >= this.limits.bytesPerKey)
+      this.rekey();
     writeU32be(this.nonce, 0, this.generation);
     writeU64be(this.nonce, 4, this.frameCount);
     this.frameCount += 1;
@@ -57,7 +70,9 @@ class KeySchedule {
 
   private rekey(): void {
     invariant(this.generation < 0xffff_ffff, "a link ends before its key generations do");
-    const next = new Uint8Array(hkdfSync("sha256", this.key, new Uint8Array(0), utf8("cairn rekey"), KEY_BYTES));
+    const next = new Uint8Array(
+      hkdfSync("sha256", this.key, new Uint8Array(0), utf8("cairn rekey"), KEY_BYTES),
+    );
     this.key.fill(0);
     this.key = next;
     this.generation += 1;
@@ -99,7 +114,8 @@ export class Sealer {
     this.schedule.count(length);
     cipher.setAAD(header);
     const pieces: Uint8Array[] = [header];
-    if (parts.length > 1 && length <= JOINED_BYTES_MAX) pieces.push(cipher.update(joinBytes(parts)));
+    if (parts.length > 1 && length <= JOINED_BYTES_MAX)
+      pieces.push(cipher.update(joinBytes(parts)));
     else for (const part of parts) pieces.push(cipher.update(part));
     cipher.final();
     pieces.push(cipher.getAuthTag());
@@ -128,7 +144,10 @@ export class Opener {
   /** Plaintext of a frame without its length, as `FrameDecoder` gives it. Throws FRAME_CORRUPT, and from then on always. */
   open(sealed: Uint8Array): Uint8Array {
     const length = sealed.length - TAG_BYTES;
-    if (this.isBroken || length < 0) throw this.corrupt(length < 0 ? `${sealed.length} bytes are no sealed frame` : "the stream is broken");
+    if (this.isBroken || length < 0)
+      throw this.corrupt(
+        length < 0 ? `${sealed.length} bytes are no sealed frame` : "the stream is broken",
+      );
     setFrameLength(this.header, sealed.length);
     const decipher = this.prepare();
     this.decipher = null;

@@ -39,13 +39,28 @@ export const syncRequests = {
   /** `resume`: the oldest snapshot a copy was begun from, its chain hash, the newest, and the first key that is missing (null: none). */
   "sync.req": [
     60,
-    { ...scope, mode: u8, last: u53, floor: u53, resume: nullable(struct({ oldest: u53, oldestHash: hash, version: u53, cursor: nullable(key) })), limits },
+    {
+      ...scope,
+      mode: u8,
+      last: u53,
+      floor: u53,
+      resume: nullable(
+        struct({ oldest: u53, oldestHash: hash, version: u53, cursor: nullable(key) }),
+      ),
+      limits,
+    },
   ],
   "hold.req": [61, { ...scope, hold: fixed(8), lowest: u53, leaseMs: u32 }],
-  "hold.renew": [62, { ...scope, hold: fixed(8), lowest: u53, leaseMs: u32, bytes: u53, ending: flag }],
+  "hold.renew": [
+    62,
+    { ...scope, hold: fixed(8), lowest: u53, leaseMs: u32, bytes: u53, ending: flag },
+  ],
   "hold.release": [63, { ...scope, hold: fixed(8), reason }],
   /** `keys` and `bytes` are estimates. */
-  "sync.start": [64, { ...scope, transfer, version: u53, hash, first: u53, keys: u53, bytes: u53, limits }],
+  "sync.start": [
+    64,
+    { ...scope, transfer, version: u53, hash, first: u53, keys: u53, bytes: u53, limits },
+  ],
   /** The rows of keys `[lo, hi)`, without `hi` to the end: an absent key is a deleted one. `digest` runs over all chunks. */
   "sync.chunk": [
     65,
@@ -67,9 +82,20 @@ export const syncRequests = {
   "sync.keepalive": [69, { ...scope, transfer }],
   "sync.abort": [70, { ...scope, transfer, reason }],
   /** What lies below nodes of one level of the tree at `version`, each named by its last key; none named: the root itself. */
-  "sync.range-req": [71, { ...scope, transfer, version: u53, level: u8, ends: list(key, RANGE_NODES_MAX) }],
+  "sync.range-req": [
+    71,
+    { ...scope, transfer, version: u53, level: u8, ends: list(key, RANGE_NODES_MAX) },
+  ],
   /** Rows of runs, by their places in the lists of RANGE_DIGESTS. */
-  "sync.range-want": [72, { ...scope, transfer, version: u53, runs: list(struct({ end: key, items: list(u32, RANGE_BELOW_MAX) }), RANGE_NODES_MAX) }],
+  "sync.range-want": [
+    72,
+    {
+      ...scope,
+      transfer,
+      version: u53,
+      runs: list(struct({ end: key, items: list(u32, RANGE_BELOW_MAX) }), RANGE_NODES_MAX),
+    },
+  ],
 } as const;
 
 export const syncAnswers = {
@@ -79,11 +105,29 @@ export const syncAnswers = {
   "hold.ack": [162, { ...scope, hold: fixed(8), first: u53, last: u53, leaseMs: u32 }],
   "hold.refused": [163, { ...scope, hold: fixed(8), reason, retryAfterMs: u32 }],
   /** The highest durable chunk, the first key that is missing (null: none), and room for more. Number 0: cleared and ready. */
-  "sync.chunk-ack": [164, { ...scope, transfer, number: u53, cursor: nullable(key), chunks: u32, bytes: u32 }],
-  "sync.recent": [165, { ...scope, transfer, from: u53, last: u53, batches: list(bytes(BATCH_BYTES_MAX), SYNC_RECENT_COUNT_MAX) }],
+  "sync.chunk-ack": [
+    164,
+    { ...scope, transfer, number: u53, cursor: nullable(key), chunks: u32, bytes: u32 },
+  ],
+  "sync.recent": [
+    165,
+    {
+      ...scope,
+      transfer,
+      from: u53,
+      last: u53,
+      batches: list(bytes(BATCH_BYTES_MAX), SYNC_RECENT_COUNT_MAX),
+    },
+  ],
   "sync.verify": [
     166,
-    { ...scope, transfer, version: u53, root: fixed(DIGEST_BYTES), top: list(struct({ end: key, digest: fixed(DIGEST_BYTES) }), TOP_DIGESTS_MAX) },
+    {
+      ...scope,
+      transfer,
+      version: u53,
+      root: fixed(DIGEST_BYTES),
+      top: list(struct({ end: key, digest: fixed(DIGEST_BYTES) }), TOP_DIGESTS_MAX),
+    },
   ],
   "sync.noted": [167, { ...scope, transfer }],
   "sync.no-transfer": [168, { ...scope, transfer }],
@@ -96,7 +140,10 @@ export const syncAnswers = {
       version: u53,
       level: u8,
       groups: list(
-        struct({ nodes: list(struct({ end: key, digest: fixed(DIGEST_BYTES) }), RANGE_BELOW_MAX), items: bytes(RANGE_BELOW_MAX * ITEM_BYTES) }),
+        struct({
+          nodes: list(struct({ end: key, digest: fixed(DIGEST_BYTES) }), RANGE_BELOW_MAX),
+          items: bytes(RANGE_BELOW_MAX * ITEM_BYTES),
+        }),
         RANGE_NODES_MAX,
       ),
     },

@@ -18,15 +18,26 @@ import { putEdge, readEdge, rows } from "../records.ts";
 export function mendOps(snap: Snapshot, log: LogId): Op[] {
   const sizes = rows.copy(snap, log);
   const edge = unlessDamaged(() => readEdge(snap, log));
-  const { size, root } = edge === undefined ? { size: sizes.verifiedSize, root: sizes.verifiedRoot } : { size: edge.size, root: edgeRoot(edge) };
+  const { size, root } =
+    edge === undefined
+      ? { size: sizes.verifiedSize, root: sizes.verifiedRoot }
+      : { size: edge.size, root: edgeRoot(edge) };
   const reader = new LogReader(snap, log);
   const tiles = tileOps(snap, log, reader, size);
   const mended = reader.edgeAt(size);
   if (!equalBytes(edgeRoot(mended), root))
-    throw new EngineError("STORE_CORRUPT", `what is left of the tree of size ${size} has root ${toHex(edgeRoot(mended))}, proven was ${toHex(root)}`);
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `what is left of the tree of size ${size} has root ${toHex(edgeRoot(mended))}, proven was ${toHex(root)}`,
+    );
   if (edge !== undefined && tiles.length === 0 && sizes.orderSize <= size) return [];
   const kept = { ...sizes, orderSize: size, storedSize: Math.min(sizes.storedSize, size) };
-  return [...orderCutOps(snap, log, size, sizes.orderSize), ...tiles, putEdge(log, mended), rows.putCopy(log, kept)];
+  return [
+    ...orderCutOps(snap, log, size, sizes.orderSize),
+    ...tiles,
+    putEdge(log, mended),
+    rows.putCopy(log, kept),
+  ];
 }
 
 /** The partial tiles that do not read, from the leaves up. The reader knows them from then on. */
@@ -35,7 +46,10 @@ function tileOps(snap: Snapshot, log: LogId, reader: LogReader, size: number): O
   for (const { level, fullCount: n, width } of tilesOf(size)) {
     const key = level === 0 ? logKeys.order(log, n) : logKeys.tile(log, level, n);
     if (width === 0 || unlessDamaged(() => snap.get("log", key) ?? null) !== undefined) continue;
-    const value = level === 0 ? reader.entryHashes(n * TILE_WIDTH, size, Number.POSITIVE_INFINITY).hashes : rootsBelow(reader, level, n, width);
+    const value =
+      level === 0
+        ? reader.entryHashes(n * TILE_WIDTH, size, Number.POSITIVE_INFINITY).hashes
+        : rootsBelow(reader, level, n, width);
     reader.suppose(level, n, value);
     ops.push({ op: "put", key, value });
   }
@@ -43,4 +57,8 @@ function tileOps(snap: Snapshot, log: LogId, reader: LogReader, size: number): O
 }
 
 const rootsBelow = (reader: LogReader, level: number, n: number, width: number): Uint8Array =>
-  concatBytes(...Array.from({ length: width }, (_, i) => rootOf(reader.tile(level - 1, n * TILE_WIDTH + i, TILE_WIDTH))));
+  concatBytes(
+    ...Array.from({ length: width }, (_, i) =>
+      rootOf(reader.tile(level - 1, n * TILE_WIDTH + i, TILE_WIDTH)),
+    ),
+  );

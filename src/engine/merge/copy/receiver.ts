@@ -14,10 +14,26 @@ import { dropTail } from "../../log/bundle-rows.ts";
 import { BUNDLE_COUNT, bundleCount, bundleOffsets, joinBundles } from "../../log/entry.ts";
 import { EMPTY_ROOT, leafHashesAt } from "../../log/merkle.ts";
 import { LogReader } from "../../log/reader.ts";
-import { type Answer, type AnswerOf, type Request, type RequestOf, refused } from "../../wire/messages.ts";
+import {
+  type Answer,
+  type AnswerOf,
+  type Request,
+  type RequestOf,
+  refused,
+} from "../../wire/messages.ts";
 import { type CopySizes, type Fence, putEdge, readEdge, rows } from "../records.ts";
 import { mendOps } from "./mend.ts";
-import { answer, commit, enter, type Fork, firstDifference, type ReceiverEffect, type ReceiverState, sizesOf, type Waiting } from "./state.ts";
+import {
+  answer,
+  commit,
+  enter,
+  type Fork,
+  firstDifference,
+  type ReceiverEffect,
+  type ReceiverState,
+  sizesOf,
+  type Waiting,
+} from "./state.ts";
 import { onHead, onPublish, onVerify, prove } from "./verifier.ts";
 
 /** Four chunks in flight from one sender, and its questions; past it the sender is told to come back. */
@@ -36,9 +52,14 @@ export const RECEIVER_KINDS = [
   "dist.publish",
   "merge.fence",
 ] as const;
-export const isReceiverRequest = (body: { readonly kind: string }): boolean => (RECEIVER_KINDS as readonly string[]).includes(body.kind);
+export const isReceiverRequest = (body: { readonly kind: string }): boolean =>
+  (RECEIVER_KINDS as readonly string[]).includes(body.kind);
 
-export function stepReceiver(state: ReceiverState, event: Event<Request, Answer>, snap: Snapshot): ReceiverEffect[] {
+export function stepReceiver(
+  state: ReceiverState,
+  event: Event<Request, Answer>,
+  snap: Snapshot,
+): ReceiverEffect[] {
   switch (event.kind) {
     case "request":
       return onRequest(state, event, snap);
@@ -60,10 +81,18 @@ export function stepReceiver(state: ReceiverState, event: Event<Request, Answer>
 
 function onRequest(state: ReceiverState, event: Waiting, snap: Snapshot): ReceiverEffect[] {
   const no = fenced(state, event, snap);
-  if (no !== null) return [{ kind: "mark", name: "copy.fenced", text: no.text }, answer(event.id, no)];
+  if (no !== null)
+    return [{ kind: "mark", name: "copy.fenced", text: no.text }, answer(event.id, no)];
   if (event.body.kind === "copy.where") return [answer(event.id, where(state, snap))];
   if (state.waiting.length >= WAITING_COUNT_MAX)
-    return [answer(event.id, refused("LOG_BUSY", `${state.config.self}: ${WAITING_COUNT_MAX} requests wait`, { retry: true }))];
+    return [
+      answer(
+        event.id,
+        refused("LOG_BUSY", `${state.config.self}: ${WAITING_COUNT_MAX} requests wait`, {
+          retry: true,
+        }),
+      ),
+    ];
   state.waiting.push(event);
   return pump(state, snap);
 }
@@ -72,15 +101,29 @@ function onRequest(state: ReceiverState, event: Waiting, snap: Snapshot): Receiv
 function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<"refused"> | null {
   const { config } = state;
   const request = event.body;
-  if (!("log" in request)) return refused("NOT_ALLOWED", `${config.self}: ${request.kind} speaks of no log`);
-  if (!equalBytes(request.log, config.log)) return refused("LOG_UNKNOWN", `${config.self} keeps log ${toHex(config.log)}, asked for ${toHex(request.log)}`);
-  if (request.kind === "merge.fence") return refused("NOT_ALLOWED", `${config.self}: no promotion has been announced to this node`);
-  const promised: Fence = rows.fence(snap, config.log) ?? { epoch: config.epoch, primary: config.primary, pairs: [] };
+  if (!("log" in request))
+    return refused("NOT_ALLOWED", `${config.self}: ${request.kind} speaks of no log`);
+  if (!equalBytes(request.log, config.log))
+    return refused(
+      "LOG_UNKNOWN",
+      `${config.self} keeps log ${toHex(config.log)}, asked for ${toHex(request.log)}`,
+    );
+  if (request.kind === "merge.fence")
+    return refused("NOT_ALLOWED", `${config.self}: no promotion has been announced to this node`);
+  const promised: Fence = rows.fence(snap, config.log) ?? {
+    epoch: config.epoch,
+    primary: config.primary,
+    pairs: [],
+  };
   if (request.epoch === promised.epoch && event.from === promised.primary) return null;
-  return refused("MERGE_FENCED", `${event.from} speaks for epoch ${request.epoch}; ${config.self} promised epoch ${promised.epoch} of ${promised.primary}`, {
-    epoch: promised.epoch,
-    primary: promised.primary,
-  });
+  return refused(
+    "MERGE_FENCED",
+    `${event.from} speaks for epoch ${request.epoch}; ${config.self} promised epoch ${promised.epoch} of ${promised.primary}`,
+    {
+      epoch: promised.epoch,
+      primary: promised.primary,
+    },
+  );
 }
 
 /** The disk was too full: whoever waited for this commit is told, nothing of it is there. */
@@ -88,7 +131,11 @@ function onFull(state: ReceiverState, ticket: number, snap: Snapshot): ReceiverE
   if (ticket !== state.writing) return [];
   state.writing = null;
   const effects = refuseTaken(state, refused("STORE_FULL", "the disk is full", { retry: true }));
-  return [{ kind: "mark", name: "copy.full", text: "disk full: chunk refused" }, ...effects, ...pump(state, snap)];
+  return [
+    { kind: "mark", name: "copy.full", text: "disk full: chunk refused" },
+    ...effects,
+    ...pump(state, snap),
+  ];
 }
 
 /** All that were taken together: one left without an answer would be waited for until its link is given up. */
@@ -111,9 +158,15 @@ export function pump(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
     } catch (cause) {
       // a peer's bad bytes, or a row of ours that fails its checksum: the peer is told, nothing was written
       if (!(cause instanceof EngineError)) throw cause;
-      const isCopying = state.proving !== null || next?.body.kind === "copy.order" || next?.body.kind === "copy.entries";
+      const isCopying =
+        state.proving !== null ||
+        next?.body.kind === "copy.order" ||
+        next?.body.kind === "copy.entries";
       if (isCopying && cause.code === "STORE_CORRUPT") effects.push(...mended(state, cause, snap));
-      else effects.push(...refuseTaken(state, refused(cause.code, `${state.config.self}: ${cause.message}`)));
+      else
+        effects.push(
+          ...refuseTaken(state, refused(cause.code, `${state.config.self}: ${cause.message}`)),
+        );
     }
   }
   return effects;
@@ -122,22 +175,30 @@ export function pump(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
 /** What can be had again is written anew, and the next run copies on; else only another copy of the folder helps. */
 function mended(state: ReceiverState, { message }: EngineError, snap: Snapshot): ReceiverEffect[] {
   const { config } = state;
-  const refuse = (text: string) => refuseTaken(state, refused("STORE_CORRUPT", `${config.self}: ${text}`));
+  const refuse = (text: string) =>
+    refuseTaken(state, refused("STORE_CORRUPT", `${config.self}: ${text}`));
   if (config.self === config.primary) return refuse(message);
   try {
     const ops = mendOps(snap, config.log);
     return ops.length === 0
       ? refuse(message)
-      : [{ kind: "mark", name: "copy.mended", text: `goes back to what it verified: ${message}` }, commit(state, ops), ...refuse(message)];
+      : [
+          { kind: "mark", name: "copy.mended", text: `goes back to what it verified: ${message}` },
+          commit(state, ops),
+          ...refuse(message),
+        ];
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
-    return refuse(`${message}; it cannot be made anew from the rest of this copy: ${cause.message}`);
+    return refuse(
+      `${message}; it cannot be made anew from the rest of this copy: ${cause.message}`,
+    );
   }
 }
 
 function take(state: ReceiverState, next: Waiting, snap: Snapshot): ReceiverEffect[] {
   const { body, id } = next;
-  if (state.fork !== null && body.kind !== "copy.read") return [answer(id, forkAnswer(state, state.fork))];
+  if (state.fork !== null && body.kind !== "copy.read")
+    return [answer(id, forkAnswer(state, state.fork))];
   switch (body.kind) {
     case "copy.order":
       return onOrder(state, id, body, snap);
@@ -154,7 +215,12 @@ function take(state: ReceiverState, next: Waiting, snap: Snapshot): ReceiverEffe
     case "dist.publish":
       return onPublish(state, next, body, snap);
     default:
-      return [answer(id, refused("NOT_ALLOWED", `${state.config.self} does not answer ${body.kind} here`))];
+      return [
+        answer(
+          id,
+          refused("NOT_ALLOWED", `${state.config.self} does not answer ${body.kind} here`),
+        ),
+      ];
   }
 }
 
@@ -178,20 +244,45 @@ function where(state: ReceiverState, snap: Snapshot): Answer {
 
 // ------------------------------------------------------------------ order and entries
 
-function onOrder(state: ReceiverState, id: number, first: RequestOf<"copy.order">, snap: Snapshot): ReceiverEffect[] {
+function onOrder(
+  state: ReceiverState,
+  id: number,
+  first: RequestOf<"copy.order">,
+  snap: Snapshot,
+): ReceiverEffect[] {
   const { config } = state;
-  if (config.self === config.primary) return [answer(id, refused("NOT_ALLOWED", `${config.self} is the primary: its order is its own`))];
+  if (config.self === config.primary)
+    return [
+      answer(id, refused("NOT_ALLOWED", `${config.self} is the primary: its order is its own`)),
+    ];
   const sizes = sizesOf(state, snap);
   if (first.start > sizes.orderSize) return [gap(id, state, sizes.orderSize, first.start)];
-  const group = neighbours(state, { id, ...orderChunk(first) }, (body) => (body.kind === "copy.order" ? orderChunk(body) : null));
-  const hashes = group.length === 1 ? first.hashes : concatBytes(...group.map((each) => each.bytes));
+  const group = neighbours(state, { id, ...orderChunk(first) }, (body) =>
+    body.kind === "copy.order" ? orderChunk(body) : null,
+  );
+  const hashes =
+    group.length === 1 ? first.hashes : concatBytes(...group.map((each) => each.bytes));
   const end = first.start + hashes.length / 32;
-  const known = new LogReader(snap, config.log).orderHashes(first.start, Math.min(end, sizes.orderSize));
+  const known = new LogReader(snap, config.log).orderHashes(
+    first.start,
+    Math.min(end, sizes.orderSize),
+  );
   const differs = firstDifference(known, hashes);
   const at = differs === null ? Math.max(first.start, sizes.orderSize) : first.start + differs;
   if (differs !== null && at < sizes.verifiedSize)
-    return onFork(state, group, at, known.slice(differs * 32, differs * 32 + 32), hashes.slice(differs * 32, differs * 32 + 32));
-  const answers = group.map((each) => answer(each.id, { kind: "copy.ordered", orderSize: Math.max(end, differs === null ? sizes.orderSize : 0) }));
+    return onFork(
+      state,
+      group,
+      at,
+      known.slice(differs * 32, differs * 32 + 32),
+      hashes.slice(differs * 32, differs * 32 + 32),
+    );
+  const answers = group.map((each) =>
+    answer(each.id, {
+      kind: "copy.ordered",
+      orderSize: Math.max(end, differs === null ? sizes.orderSize : 0),
+    }),
+  );
   if (at >= end) return answers; // all known already
   const cut = differs === null ? [] : cutOps(state, snap, at, sizes);
   const next: CopySizes = { ...sizes, orderSize: end, storedSize: Math.min(sizes.storedSize, at) };
@@ -199,7 +290,15 @@ function onOrder(state: ReceiverState, id: number, first: RequestOf<"copy.order"
   // orderOps keeps the tile's prefix below `at` and writes the rest anew, so the cut need not be visible to it
   const batch = [...cut, ...orderOps(snap, config.log, at, fresh), rows.putCopy(config.log, next)];
   const mark: ReceiverEffect[] =
-    differs === null ? [] : [{ kind: "mark", name: "copy.tail-replaced", text: `unverified order [${at}, ${sizes.orderSize}) replaced` }];
+    differs === null
+      ? []
+      : [
+          {
+            kind: "mark",
+            name: "copy.tail-replaced",
+            text: `unverified order [${at}, ${sizes.orderSize}) replaced`,
+          },
+        ];
   return [...mark, commit(state, batch), ...answers];
 }
 
@@ -212,16 +311,28 @@ function cutOps(state: ReceiverState, snap: Snapshot, at: number, sizes: CopySiz
   return ops;
 }
 
-function onEntries(state: ReceiverState, id: number, first: RequestOf<"copy.entries">, snap: Snapshot): ReceiverEffect[] {
+function onEntries(
+  state: ReceiverState,
+  id: number,
+  first: RequestOf<"copy.entries">,
+  snap: Snapshot,
+): ReceiverEffect[] {
   const { config } = state;
-  if (config.self === config.primary) return [answer(id, refused("NOT_ALLOWED", `${config.self} is the primary: its entries are its own`))];
+  if (config.self === config.primary)
+    return [
+      answer(id, refused("NOT_ALLOWED", `${config.self} is the primary: its entries are its own`)),
+    ];
   const sizes = sizesOf(state, snap);
   if (first.start > sizes.storedSize) return [gap(id, state, sizes.storedSize, first.start)];
-  const group = neighbours(state, { id, ...entriesChunk(first) }, (body) => (body.kind === "copy.entries" ? wholeChunk(body) : null));
+  const group = neighbours(state, { id, ...entriesChunk(first) }, (body) =>
+    body.kind === "copy.entries" ? wholeChunk(body) : null,
+  );
   const bundle = joinBundles(group.map((each) => each.bytes));
   const offsets = bundleOffsets(bundle);
   const end = first.start + offsets.length - 1;
-  const answers = group.map((each) => answer(each.id, { kind: "copy.stored", from: each.start, to: each.start + each.count }));
+  const answers = group.map((each) =>
+    answer(each.id, { kind: "copy.stored", from: each.start, to: each.start + each.count }),
+  );
   // what comes again behind the last full bundle is stored again: that is how `unreadable` is mended
   const start = Math.max(first.start, sizes.storedSize - (sizes.storedSize % BUNDLE_COUNT));
   if (end <= start) return answers; // all stored already
@@ -233,34 +344,75 @@ function onEntries(state: ReceiverState, id: number, first: RequestOf<"copy.entr
   const got = leafHashesAt(fresh, freshOffsets);
   const wrong = firstDifference(want, got);
   if (wrong !== null)
-    return group.map((each) => mismatch(each.id, start + wrong, want.slice(wrong * 32, wrong * 32 + 32), got.slice(wrong * 32, wrong * 32 + 32)));
+    return group.map((each) =>
+      mismatch(
+        each.id,
+        start + wrong,
+        want.slice(wrong * 32, wrong * 32 + 32),
+        got.slice(wrong * 32, wrong * 32 + 32),
+      ),
+    );
   const added = entriesBehind(snap, config.log, start, fresh, freshOffsets);
   if (added instanceof EngineError) return unreadable(group, start - (start % BUNDLE_COUNT), added);
   const storedSize = Math.max(sizes.storedSize, end);
-  const replaced = start < sizes.storedSize ? [dropTail(config.log, start, Math.min(sizes.storedSize, end))] : [];
-  return [commit(state, [...replaced, ...added, rows.putCopy(config.log, { ...sizes, storedSize })]), ...answers];
+  const replaced =
+    start < sizes.storedSize ? [dropTail(config.log, start, Math.min(sizes.storedSize, end))] : [];
+  return [
+    commit(state, [...replaced, ...added, rows.putCopy(config.log, { ...sizes, storedSize })]),
+    ...answers,
+  ];
 }
 
 /** The error where a bundle fills, and the entries it begins with are damaged or gone. */
-function entriesBehind(snap: Snapshot, log: LogId, start: number, bundle: Uint8Array, offsets: Uint32Array): Op[] | EngineError {
+function entriesBehind(
+  snap: Snapshot,
+  log: LogId,
+  start: number,
+  bundle: Uint8Array,
+  offsets: Uint32Array,
+): Op[] | EngineError {
   try {
     return entryOps(snap, log, start, bundle, offsets);
   } catch (cause) {
-    if (cause instanceof EngineError && (cause.code === "STORE_CORRUPT" || cause.code === "LOG_RANGE")) return cause;
+    if (
+      cause instanceof EngineError &&
+      (cause.code === "STORE_CORRUPT" || cause.code === "LOG_RANGE")
+    )
+      return cause;
     throw cause;
   }
 }
 
 /** The sender is told to begin with that bundle: its order is here, so its bytes can be checked once more. */
 function unreadable(group: readonly Chunk[], size: number, cause: EngineError): ReceiverEffect[] {
-  const no = refused("LOG_ORDER_GAP", `entries from ${size} on are needed once more: ${cause.message}`, { size, retry: true });
-  return [{ kind: "mark", name: "copy.entries-again", text: no.text }, ...group.map((each) => answer(each.id, no))];
+  const no = refused(
+    "LOG_ORDER_GAP",
+    `entries from ${size} on are needed once more: ${cause.message}`,
+    { size, retry: true },
+  );
+  return [
+    { kind: "mark", name: "copy.entries-again", text: no.text },
+    ...group.map((each) => answer(each.id, no)),
+  ];
 }
 
-type Chunk = { readonly id: number; readonly start: number; readonly count: number; readonly bytes: Uint8Array };
+type Chunk = {
+  readonly id: number;
+  readonly start: number;
+  readonly count: number;
+  readonly bytes: Uint8Array;
+};
 
-const orderChunk = (body: RequestOf<"copy.order">) => ({ start: body.start, count: body.hashes.length / 32, bytes: body.hashes });
-const entriesChunk = (body: RequestOf<"copy.entries">) => ({ start: body.start, count: bundleCount(body.bundle), bytes: body.bundle });
+const orderChunk = (body: RequestOf<"copy.order">) => ({
+  start: body.start,
+  count: body.hashes.length / 32,
+  bytes: body.hashes,
+});
+const entriesChunk = (body: RequestOf<"copy.entries">) => ({
+  start: body.start,
+  count: bundleCount(body.bundle),
+  bytes: body.bundle,
+});
 function wholeChunk(body: RequestOf<"copy.entries">): Omit<Chunk, "id"> | null {
   try {
     const chunk = entriesChunk(body);
@@ -271,14 +423,24 @@ function wholeChunk(body: RequestOf<"copy.entries">): Omit<Chunk, "id"> | null {
 }
 
 /** The first chunk and those right behind it that continue it: they share one commit. */
-function neighbours(state: ReceiverState, first: Chunk, read: (body: Request) => Omit<Chunk, "id"> | null): Chunk[] {
+function neighbours(
+  state: ReceiverState,
+  first: Chunk,
+  read: (body: Request) => Omit<Chunk, "id"> | null,
+): Chunk[] {
   const group = [first];
   let end = first.start + first.count;
   let total = first.bytes.length;
   for (;;) {
     const next = state.waiting[0];
     const chunk = next === undefined ? null : read(next.body);
-    if (next === undefined || chunk === null || chunk.start !== end || total + chunk.bytes.length > GROUP_BYTES_MAX) return group;
+    if (
+      next === undefined ||
+      chunk === null ||
+      chunk.start !== end ||
+      total + chunk.bytes.length > GROUP_BYTES_MAX
+    )
+      return group;
     state.waiting.shift();
     state.taken.push(next.id);
     group.push({ id: next.id, ...chunk });
@@ -287,11 +449,20 @@ function neighbours(state: ReceiverState, first: Chunk, read: (body: Request) =>
   }
 }
 
-function onFork(state: ReceiverState, group: readonly Chunk[], index: number, mine: Uint8Array, yours: Uint8Array): ReceiverEffect[] {
+function onFork(
+  state: ReceiverState,
+  group: readonly Chunk[],
+  index: number,
+  mine: Uint8Array,
+  yours: Uint8Array,
+): ReceiverEffect[] {
   const fork = { index, mine, yours };
   state.fork = fork;
   enter(state, "forked");
-  return [{ kind: "mark", name: "copy.fork", text: forkAnswer(state, fork).text }, ...group.map((each) => answer(each.id, forkAnswer(state, fork)))];
+  return [
+    { kind: "mark", name: "copy.fork", text: forkAnswer(state, fork).text },
+    ...group.map((each) => answer(each.id, forkAnswer(state, fork))),
+  ];
 }
 
 function forkAnswer(state: ReceiverState, fork: Fork): AnswerOf<"refused"> {
@@ -304,7 +475,11 @@ function forkAnswer(state: ReceiverState, fork: Fork): AnswerOf<"refused"> {
 function lacking(request: RequestOf<"copy.missing">, sizes: CopySizes): Answer {
   const from = Math.max(request.from, sizes.storedSize);
   const to = Math.min(request.to, sizes.orderSize);
-  return { kind: "copy.lacking", ranges: from < to ? [{ from, to }] : [], scannedTo: Math.max(to, request.from) };
+  return {
+    kind: "copy.lacking",
+    ranges: from < to ? [{ from, to }] : [],
+    scannedTo: Math.max(to, request.from),
+  };
 }
 
 /** `what`: 0 order hashes, 1 a bundle of entries, 2 a tile of `level`. */
@@ -312,17 +487,42 @@ function piece(state: ReceiverState, request: RequestOf<"copy.read">, snap: Snap
   const sizes = sizesOf(state, snap);
   const limit = request.what === 0 ? sizes.orderSize : sizes.storedSize;
   if (request.from >= request.to || request.to > limit)
-    return refused("LOG_RANGE", `[${request.from}, ${request.to}): ${state.config.self} has ${limit}`, { size: limit });
+    return refused(
+      "LOG_RANGE",
+      `[${request.from}, ${request.to}): ${state.config.self} has ${limit}`,
+      { size: limit },
+    );
   const reader = new LogReader(snap, state.config.log);
-  if (request.what === 0) return { kind: "copy.piece", bytes: reader.orderHashes(request.from, Math.min(request.to, request.from + 8_192)) };
-  if (request.what === 1) return { kind: "copy.piece", bytes: reader.entries(request.from, request.to, 1_024 * 1_024).bundle };
+  if (request.what === 0)
+    return {
+      kind: "copy.piece",
+      bytes: reader.orderHashes(request.from, Math.min(request.to, request.from + 8_192)),
+    };
+  if (request.what === 1)
+    return {
+      kind: "copy.piece",
+      bytes: reader.entries(request.from, request.to, 1_024 * 1_024).bundle,
+    };
   return refused("LOG_RANGE", `no piece of kind ${request.what}`);
 }
 
 function gap(id: number, state: ReceiverState, size: number, start: number): ReceiverEffect {
-  return answer(id, refused("LOG_ORDER_GAP", `${state.config.self} has ${size}, the chunk reaches ${start}`, { size, retry: true }));
+  return answer(
+    id,
+    refused("LOG_ORDER_GAP", `${state.config.self} has ${size}, the chunk reaches ${start}`, {
+      size,
+      retry: true,
+    }),
+  );
 }
 
 function mismatch(id: number, index: number, mine: Uint8Array, yours: Uint8Array): ReceiverEffect {
-  return answer(id, refused("LOG_ENTRY_MISMATCH", `entry ${index}: ordered ${toHex(mine)}, its bytes hash to ${toHex(yours)}`, { index, mine, yours }));
+  return answer(
+    id,
+    refused(
+      "LOG_ENTRY_MISMATCH",
+      `entry ${index}: ordered ${toHex(mine)}, its bytes hash to ${toHex(yours)}`,
+      { index, mine, yours },
+    ),
+  );
 }

@@ -85,20 +85,34 @@ export const newSender = (peer: NodeId, size: number): Sender => ({
   failure: null,
 });
 
-export const isOver = (sender: Sender): boolean => sender.phase === "done" || sender.phase === "refused";
+export const isOver = (sender: Sender): boolean =>
+  sender.phase === "done" || sender.phase === "refused";
 export const timerOf = (sender: Sender): string => `peer.${sender.peer}`;
 
 /** Asks where the peer stands: the start of a copy, and its resumption. */
 export function ask(sender: Sender, ctx: SendContext): SendEffect[] {
-  if (sender.askedCount >= ASK_COUNT_MAX) return fail(sender, { code: "UNAVAILABLE", detail: `${sender.peer} does not answer or makes no progress` });
+  if (sender.askedCount >= ASK_COUNT_MAX)
+    return fail(sender, {
+      code: "UNAVAILABLE",
+      detail: `${sender.peer} does not answer or makes no progress`,
+    });
   sender.askedCount++;
   enter(sender, "asking");
   sender.inFlight.clear();
-  return [send(sender, ctx, { what: "where", to: 0 }, { kind: "copy.where", ...scope(ctx.config) }), watch(sender)];
+  return [
+    send(sender, ctx, { what: "where", to: 0 }, { kind: "copy.where", ...scope(ctx.config) }),
+    watch(sender),
+  ];
 }
 
 /** An answer of the peer; late and repeated ones are marked and change nothing. */
-export function onAnswer(sender: Sender, requestId: number, body: Answer, ctx: SendContext, snap: Snapshot): SendEffect[] {
+export function onAnswer(
+  sender: Sender,
+  requestId: number,
+  body: Answer,
+  ctx: SendContext,
+  snap: Snapshot,
+): SendEffect[] {
   const asked = sender.inFlight.get(requestId);
   if (asked === undefined) return [{ kind: "mark", name: "copy.late-answer" }];
   sender.inFlight.delete(requestId);
@@ -124,20 +138,30 @@ export function onAnswer(sender: Sender, requestId: number, body: Answer, ctx: S
 /** The link broke, or nothing came for SILENCE_MS. */
 export function onSilence(sender: Sender, ctx: SendContext, why: "lost" | "timer"): SendEffect[] {
   if (isOver(sender)) return [];
-  if (why === "lost" && sender.at === null) return fail(sender, { code: "UNAVAILABLE", detail: `${sender.peer} cannot be reached` });
+  if (why === "lost" && sender.at === null)
+    return fail(sender, { code: "UNAVAILABLE", detail: `${sender.peer} cannot be reached` });
   return [{ kind: "mark", name: "copy.asked-again" }, ...ask(sender, ctx)];
 }
 
 function onRefused(sender: Sender, body: AnswerOf<"refused">, ctx: SendContext): SendEffect[] {
   if (body.code === "LOG_ORDER_GAP") sender.entriesWanted = body.size;
-  if (body.code === "LOG_ORDER_GAP" || body.code === "LOG_BUSY") return [{ kind: "mark", name: "copy.asked-again" }, ...ask(sender, ctx)];
+  if (body.code === "LOG_ORDER_GAP" || body.code === "LOG_BUSY")
+    return [{ kind: "mark", name: "copy.asked-again" }, ...ask(sender, ctx)];
   return fail(sender, { code: body.code, detail: `${sender.peer}: ${body.text}` });
 }
 
-function onAt(sender: Sender, at: AnswerOf<"copy.at">, ctx: SendContext, snap: Snapshot): SendEffect[] {
+function onAt(
+  sender: Sender,
+  at: AnswerOf<"copy.at">,
+  ctx: SendContext,
+  snap: Snapshot,
+): SendEffect[] {
   if (at.verifiedSize > at.storedSize || at.storedSize > at.orderSize) {
     const sizes = `order ${at.orderSize}, stored ${at.storedSize}, verified ${at.verifiedSize}`;
-    return fail(sender, { code: "FRAME_CORRUPT", detail: `${sender.peer} says ${sizes}, which cannot be` });
+    return fail(sender, {
+      code: "FRAME_CORRUPT",
+      detail: `${sender.peer} says ${sizes}, which cannot be`,
+    });
   }
   sender.at = at;
   const no = ctx.inspect(sender, at);
@@ -168,7 +192,14 @@ function pump(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[] {
     if (sender.entriesSent < sender.orderSent) {
       enter(sender, "filling");
       const { bundle, to } = reader.entries(sender.entriesSent, sender.orderSent, CHUNK_BYTES_MAX);
-      effects.push(send(sender, ctx, { what: "entries", to }, { kind: "copy.entries", ...scope(ctx.config), start: sender.entriesSent, bundle }));
+      effects.push(
+        send(
+          sender,
+          ctx,
+          { what: "entries", to },
+          { kind: "copy.entries", ...scope(ctx.config), start: sender.entriesSent, bundle },
+        ),
+      );
       sender.entriesSent = to;
     } else if (sender.orderSent < sender.size) {
       enter(sender, "ordering");
@@ -178,14 +209,22 @@ function pump(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[] {
           sender,
           ctx,
           { what: "order", to },
-          { kind: "copy.order", ...scope(ctx.config), start: sender.orderSent, hashes: reader.orderHashes(sender.orderSent, to) },
+          {
+            kind: "copy.order",
+            ...scope(ctx.config),
+            start: sender.orderSent,
+            hashes: reader.orderHashes(sender.orderSent, to),
+          },
         ),
       );
       sender.orderSent = to;
     } else break;
   }
   if (sender.inFlight.size > 0 || sender.entriesSent < sender.size) return effects;
-  invariant(sender.entriesAcked === sender.size && sender.orderAcked === sender.size, `copy to ${sender.peer}: all was acknowledged before the last message`);
+  invariant(
+    sender.entriesAcked === sender.size && sender.orderAcked === sender.size,
+    `copy to ${sender.peer}: all was acknowledged before the last message`,
+  );
   enter(sender, "proving");
   return [...effects, send(sender, ctx, { what: "last", to: sender.size }, ctx.last(sender))];
 }
@@ -196,12 +235,19 @@ function send(sender: Sender, ctx: SendContext, what: InFlight, body: Request): 
   return { kind: "send", to: sender.peer, requestId, body };
 }
 
-const watch = (sender: Sender): SendEffect => ({ kind: "arm", timer: timerOf(sender), afterMs: SILENCE_MS });
+const watch = (sender: Sender): SendEffect => ({
+  kind: "arm",
+  timer: timerOf(sender),
+  afterMs: SILENCE_MS,
+});
 
 export const scope = (config: MergeConfig) => ({ log: config.log, epoch: config.epoch });
 
 function wrongKind(sender: Sender, body: Answer): SendEffect[] {
-  return fail(sender, { code: "FRAME_CORRUPT", detail: `${sender.peer} answers ${body.kind} to another question` });
+  return fail(sender, {
+    code: "FRAME_CORRUPT",
+    detail: `${sender.peer} answers ${body.kind} to another question`,
+  });
 }
 
 export function fail(sender: Sender, failure: Failure): SendEffect[] {
@@ -216,7 +262,10 @@ export function fail(sender: Sender, failure: Failure): SendEffect[] {
 
 function enter(sender: Sender, next: SenderPhase): void {
   if (sender.phase === next) return;
-  invariant(senderTransitions[sender.phase].includes(next), `copy to ${sender.peer}: ${next} may follow ${sender.phase}`);
+  invariant(
+    senderTransitions[sender.phase].includes(next),
+    `copy to ${sender.peer}: ${next} may follow ${sender.phase}`,
+  );
   sender.phase = next;
 }
 
@@ -224,10 +273,23 @@ function enter(sender: Sender, next: SenderPhase): void {
  * What a copy's own proven size says of us: null where its root is ours; else the failure. A peer that verified more
  * than we have means that this folder is old; another root means a fork.
  */
-export function compare(peer: NodeId, size: number, root: Uint8Array, reader: LogReader, mySize: number): Failure | null {
-  if (size > mySize) return { code: "MERGE_BEHIND_SECONDARY", detail: `${peer} has verified ${size}, this folder's order ends at ${mySize}` };
+export function compare(
+  peer: NodeId,
+  size: number,
+  root: Uint8Array,
+  reader: LogReader,
+  mySize: number,
+): Failure | null {
+  if (size > mySize)
+    return {
+      code: "MERGE_BEHIND_SECONDARY",
+      detail: `${peer} has verified ${size}, this folder's order ends at ${mySize}`,
+    };
   if (size === 0) return null;
   const mine = reader.rootAt(size);
   if (equalBytes(mine, root)) return null;
-  return { code: "LOG_ORDER_FORK", detail: `size ${size}: this folder's root is ${toHex(mine)}, ${peer}'s is ${toHex(root)}` };
+  return {
+    code: "LOG_ORDER_FORK",
+    detail: `size ${size}: this folder's root is ${toHex(mine)}, ${peer}'s is ${toHex(root)}`,
+  };
 }

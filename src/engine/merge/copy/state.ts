@@ -10,10 +10,24 @@ import type { Answer, Request } from "../../wire/messages.ts";
 import type { MergeConfig } from "../config.ts";
 import { type CopySizes, readEdge, rows } from "../records.ts";
 
-export type Waiting = { readonly id: number; readonly from: string; readonly body: Request; readonly timeMs: number };
+export type Waiting = {
+  readonly id: number;
+  readonly from: string;
+  readonly body: Request;
+  readonly timeMs: number;
+};
 /** A range being proven for a verify or a publish. Invariant: the edge on disk is at most `size`, or the range is proven. */
-export type Proving = { readonly id: number; readonly size: number; readonly root: Uint8Array; readonly asked: Waiting };
-export type Fork = { readonly index: number; readonly mine: Uint8Array; readonly yours: Uint8Array };
+export type Proving = {
+  readonly id: number;
+  readonly size: number;
+  readonly root: Uint8Array;
+  readonly asked: Waiting;
+};
+export type Fork = {
+  readonly index: number;
+  readonly mine: Uint8Array;
+  readonly yours: Uint8Array;
+};
 export type ReceiverPhase = "following" | "verifying" | "forked";
 
 export type ReceiverState = {
@@ -55,7 +69,12 @@ export const initialReceiver = (config: MergeConfig): ReceiverState => ({
 export function sizesOf(state: ReceiverState, snap: Snapshot): CopySizes {
   if (state.config.self !== state.config.primary) return rows.copy(snap, state.config.log);
   const edge = readEdge(snap, state.config.log);
-  return { orderSize: edge.size, storedSize: edge.size, verifiedSize: edge.size, verifiedRoot: edgeRoot(edge) };
+  return {
+    orderSize: edge.size,
+    storedSize: edge.size,
+    verifiedSize: edge.size,
+    verifiedRoot: edgeRoot(edge),
+  };
 }
 
 export const answer = (id: number, body: Answer): ReceiverEffect => ({ kind: "answer", id, body });
@@ -69,7 +88,10 @@ export function commit(state: ReceiverState, batch: readonly Op[]): ReceiverEffe
 
 export function enter(state: ReceiverState, next: ReceiverPhase): void {
   if (state.phase === next) return;
-  invariant(receiverTransitions[state.phase].includes(next), `receiver: ${next} may follow ${state.phase}`);
+  invariant(
+    receiverTransitions[state.phase].includes(next),
+    `receiver: ${next} may follow ${state.phase}`,
+  );
   state.phase = next;
 }
 

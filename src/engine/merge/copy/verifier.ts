@@ -18,7 +18,17 @@ import { type AnswerOf, type RequestOf, refused } from "../../wire/messages.ts";
 import type { Head } from "../config.ts";
 import { type Pair, putEdge, readEdge, rows } from "../records.ts";
 import { mendOps } from "./mend.ts";
-import { answer, commit, enter, firstDifference, type Proving, type ReceiverEffect, type ReceiverState, sizesOf, type Waiting } from "./state.ts";
+import {
+  answer,
+  commit,
+  enter,
+  firstDifference,
+  type Proving,
+  type ReceiverEffect,
+  type ReceiverState,
+  sizesOf,
+  type Waiting,
+} from "./state.ts";
 
 /** Entries folded in one commit: enough to make its fsync cheap, few enough to answer others in between. */
 const PROVE_COUNT_MAX = 8_192;
@@ -26,29 +36,52 @@ const PROVE_BYTES_MAX = 8 * 1_024 * 1_024;
 
 // ------------------------------------------------------------------ backup.verify
 
-export function onVerify(state: ReceiverState, from: Waiting, request: RequestOf<"backup.verify">, snap: Snapshot): ReceiverEffect[] {
+export function onVerify(
+  state: ReceiverState,
+  from: Waiting,
+  request: RequestOf<"backup.verify">,
+  snap: Snapshot,
+): ReceiverEffect[] {
   const sizes = sizesOf(state, snap);
-  if (request.size > sizes.storedSize) return [answer(from.id, notStored(state, request.size, sizes.storedSize))];
+  if (request.size > sizes.storedSize)
+    return [answer(from.id, notStored(state, request.size, sizes.storedSize))];
   return begin(state, { id: from.id, size: request.size, root: request.root, asked: from });
 }
 
 /** The root is ours too: written down, then said. */
-function verified(state: ReceiverState, from: Waiting, request: RequestOf<"backup.verify">, snap: Snapshot): ReceiverEffect[] {
+function verified(
+  state: ReceiverState,
+  from: Waiting,
+  request: RequestOf<"backup.verify">,
+  snap: Snapshot,
+): ReceiverEffect[] {
   const { log } = state.config;
   const sizes = sizesOf(state, snap);
   const said = answer(from.id, { kind: "backup.verified", size: request.size, root: request.root });
-  const fence = rows.fence(snap, log) ?? { epoch: state.config.epoch, primary: state.config.primary, pairs: [] };
+  const fence = rows.fence(snap, log) ?? {
+    epoch: state.config.epoch,
+    primary: state.config.primary,
+    pairs: [],
+  };
   const pair: Pair = { number: request.number, k: request.k, secondaries: request.secondaries };
   const known = fence.pairs.some((each) => each.number === pair.number);
   const batch: Op[] = [];
   if (!known) batch.push(rows.putFence(log, { ...fence, pairs: [...fence.pairs, pair].slice(-8) }));
-  if (request.size > sizes.verifiedSize) batch.push(rows.putCopy(log, { ...sizes, verifiedSize: request.size, verifiedRoot: request.root }));
+  if (request.size > sizes.verifiedSize)
+    batch.push(
+      rows.putCopy(log, { ...sizes, verifiedSize: request.size, verifiedRoot: request.root }),
+    );
   return batch.length === 0 ? [said] : [commit(state, batch), said];
 }
 
 // ------------------------------------------------------------------ backup.head
 
-export function onHead(state: ReceiverState, from: Waiting, request: RequestOf<"backup.head">, snap: Snapshot): ReceiverEffect[] {
+export function onHead(
+  state: ReceiverState,
+  from: Waiting,
+  request: RequestOf<"backup.head">,
+  snap: Snapshot,
+): ReceiverEffect[] {
   const { config } = state;
   const head = openHead(state, request.checkpoint, request.epoch, from.timeMs);
   const sizes = sizesOf(state, snap);
@@ -56,39 +89,66 @@ export function onHead(state: ReceiverState, from: Waiting, request: RequestOf<"
     return [
       answer(
         from.id,
-        refused("LOG_NOT_VERIFIED", `${config.self} verified ${sizes.verifiedSize}, the head's size is ${head.size}`, {
-          size: sizes.verifiedSize,
-          retry: true,
-        }),
+        refused(
+          "LOG_NOT_VERIFIED",
+          `${config.self} verified ${sizes.verifiedSize}, the head's size is ${head.size}`,
+          {
+            size: sizes.verifiedSize,
+            retry: true,
+          },
+        ),
       ),
     ];
   }
   const no = objection(state, head, rows.cosigned(snap, config.log), snap);
-  if (no !== null) return [{ kind: "mark", name: "backup.head-refused", text: no.text }, answer(from.id, no)];
+  if (no !== null)
+    return [{ kind: "mark", name: "backup.head-refused", text: no.text }, answer(from.id, no)];
   const line = cosign({
     name: `${config.origin}/${config.self}`,
     seed: config.cosignerSeed,
     note: fromUtf8(request.checkpoint),
     timeSeconds: Math.floor(from.timeMs / 1_000),
   });
-  return [commit(state, [rows.putCosigned(config.log, head)]), answer(from.id, { kind: "backup.cosigned", line })];
+  return [
+    commit(state, [rows.putCosigned(config.log, head)]),
+    answer(from.id, { kind: "backup.cosigned", line }),
+  ];
 }
 
 // ------------------------------------------------------------------ dist.publish
 
-export function onPublish(state: ReceiverState, from: Waiting, request: RequestOf<"dist.publish">, snap: Snapshot): ReceiverEffect[] {
+export function onPublish(
+  state: ReceiverState,
+  from: Waiting,
+  request: RequestOf<"dist.publish">,
+  snap: Snapshot,
+): ReceiverEffect[] {
   const head = openHead(state, request.checkpoint, request.epoch, from.timeMs);
   const sizes = sizesOf(state, snap);
-  if (head.size > sizes.storedSize) return [{ kind: "mark", name: "dist.not-stored" }, answer(from.id, notStored(state, head.size, sizes.storedSize))];
+  if (head.size > sizes.storedSize)
+    return [
+      { kind: "mark", name: "dist.not-stored" },
+      answer(from.id, notStored(state, head.size, sizes.storedSize)),
+    ];
   const published = rows.published(snap, state.config.log);
   const no = mutant("merge.frontend-skips-consistency") ? null : rolledBack(state, head, published);
-  if (no !== null) return [{ kind: "mark", name: "dist.head-refused", text: no.text }, answer(from.id, no)];
-  if (published !== null && published.size === head.size && equalBytes(published.note, request.checkpoint))
+  if (no !== null)
+    return [{ kind: "mark", name: "dist.head-refused", text: no.text }, answer(from.id, no)];
+  if (
+    published !== null &&
+    published.size === head.size &&
+    equalBytes(published.note, request.checkpoint)
+  )
     return [answer(from.id, { kind: "dist.published", size: head.size })];
   return begin(state, { id: from.id, size: head.size, root: head.root, asked: from });
 }
 
-function serve(state: ReceiverState, from: Waiting, request: RequestOf<"dist.publish">, snap: Snapshot): ReceiverEffect[] {
+function serve(
+  state: ReceiverState,
+  from: Waiting,
+  request: RequestOf<"dist.publish">,
+  snap: Snapshot,
+): ReceiverEffect[] {
   const { log } = state.config;
   const head = openHead(state, request.checkpoint, request.epoch, from.timeMs);
   const sizes = sizesOf(state, snap);
@@ -115,10 +175,26 @@ export function prove(state: ReceiverState, proving: Proving, snap: Snapshot): R
   const { log, self, primary } = state.config;
   const reader = new LogReader(snap, log);
   const edge = readEdge(snap, log);
-  const renewal = self === primary ? null : renewalOps(snap, log, "i", edge.size, (from, to) => reader.indexHashes(from, to));
+  const renewal =
+    self === primary
+      ? null
+      : renewalOps(snap, log, "i", edge.size, (from, to) => reader.indexHashes(from, to));
   if (renewal !== null)
-    return [{ kind: "mark", name: "copy.index-anew", text: "the hash index was damaged: it is built anew from the order" }, commit(state, renewal)];
-  if (edge.size >= proving.size) return conclude(state, proving, edge.size === proving.size ? edgeRoot(edge) : reader.rootAt(proving.size), snap);
+    return [
+      {
+        kind: "mark",
+        name: "copy.index-anew",
+        text: "the hash index was damaged: it is built anew from the order",
+      },
+      commit(state, renewal),
+    ];
+  if (edge.size >= proving.size)
+    return conclude(
+      state,
+      proving,
+      edge.size === proving.size ? edgeRoot(edge) : reader.rootAt(proving.size),
+      snap,
+    );
   const to = Math.min(proving.size, edge.size + PROVE_COUNT_MAX);
   const { hashes: got, to: end } = reader.entryHashes(edge.size, to, PROVE_BYTES_MAX);
   const want = reader.orderHashes(edge.size, end);
@@ -128,25 +204,45 @@ export function prove(state: ReceiverState, proving: Proving, snap: Snapshot): R
     const mine = got.slice(wrong * 32, wrong * 32 + 32);
     const yours = want.slice(wrong * 32, wrong * 32 + 32);
     const text = `${state.config.self}: entry ${index} on disk hashes to ${toHex(mine)}, the order says ${toHex(yours)}`;
-    return copyAgain(state, proving, refused("LOG_ENTRY_MISMATCH", text, { index, mine, yours }), snap);
+    return copyAgain(
+      state,
+      proving,
+      refused("LOG_ENTRY_MISMATCH", text, { index, mine, yours }),
+      snap,
+    );
   }
   const tiles = tileOps(snap, log, edge, got);
-  const index = unlessDamaged(() => insertOps(snap, log, "i", got, edge.size)) ?? renewOps(snap, log, "i");
+  const index =
+    unlessDamaged(() => insertOps(snap, log, "i", got, edge.size)) ?? renewOps(snap, log, "i");
   return [commit(state, [...tiles.ops, ...index, putEdge(log, tiles.edge)])];
 }
 
 /** It was right when it came: what is not verified goes, and the next run copies it once more. */
-const copyAgain = (state: ReceiverState, proving: Proving, no: AnswerOf<"refused">, snap: Snapshot): ReceiverEffect[] =>
+const copyAgain = (
+  state: ReceiverState,
+  proving: Proving,
+  no: AnswerOf<"refused">,
+  snap: Snapshot,
+): ReceiverEffect[] =>
   finish(state, [commit(state, mendOps(snap, state.config.log)), answer(proving.id, no)]);
 
-function conclude(state: ReceiverState, proving: Proving, mine: Uint8Array, snap: Snapshot): ReceiverEffect[] {
+function conclude(
+  state: ReceiverState,
+  proving: Proving,
+  mine: Uint8Array,
+  snap: Snapshot,
+): ReceiverEffect[] {
   const { asked } = proving;
-  const forgiving = mutant("merge.frontend-skips-consistency") && asked.body.kind === "dist.publish";
+  const forgiving =
+    mutant("merge.frontend-skips-consistency") && asked.body.kind === "dist.publish";
   if (!equalBytes(mine, proving.root) && !forgiving) {
     const text = `size ${proving.size}: ${state.config.self} computes root ${toHex(mine)}, ${asked.from} says ${toHex(proving.root)}`;
     return finish(state, [
       { kind: "mark", name: "copy.root-mismatch", text },
-      answer(proving.id, refused("LOG_ROOT_MISMATCH", text, { size: proving.size, mine, yours: proving.root })),
+      answer(
+        proving.id,
+        refused("LOG_ROOT_MISMATCH", text, { size: proving.size, mine, yours: proving.root }),
+      ),
     ]);
   }
   const effects =
@@ -168,35 +264,63 @@ function finish(state: ReceiverState, effects: ReceiverEffect[]): ReceiverEffect
 
 /** Throws LOG_SIGNATURE or LOG_ENCODING: the pump answers with it. */
 function openHead(state: ReceiverState, note: Uint8Array, epoch: number, timeMs: number): Head {
-  const checkpoint: Checkpoint = openCheckpoint(note, { origin: state.config.origin, publicKey: state.config.logPublicKey });
+  const checkpoint: Checkpoint = openCheckpoint(note, {
+    origin: state.config.origin,
+    publicKey: state.config.logPublicKey,
+  });
   return { epoch, size: checkpoint.size, root: checkpoint.root, note: note.slice(), timeMs };
 }
 
 /** A head below the last one, or of the same size with another root, or with a root that is not our own. */
-function objection(state: ReceiverState, head: Head, last: Head | null, snap: Snapshot): AnswerOf<"refused"> | null {
+function objection(
+  state: ReceiverState,
+  head: Head,
+  last: Head | null,
+  snap: Snapshot,
+): AnswerOf<"refused"> | null {
   const back = rolledBack(state, head, last);
   if (back !== null) return back;
   const mine = new LogReader(snap, state.config.log).rootAt(head.size);
   if (equalBytes(mine, head.root)) return null;
-  return refused("LOG_ROOT_MISMATCH", `size ${head.size}: ${state.config.self} computes root ${toHex(mine)}, the head says ${toHex(head.root)}`, {
-    size: head.size,
-    mine,
-    yours: head.root,
-  });
+  return refused(
+    "LOG_ROOT_MISMATCH",
+    `size ${head.size}: ${state.config.self} computes root ${toHex(mine)}, the head says ${toHex(head.root)}`,
+    {
+      size: head.size,
+      mine,
+      yours: head.root,
+    },
+  );
 }
 
-function rolledBack(state: ReceiverState, head: Head, last: Head | null): AnswerOf<"refused"> | null {
+function rolledBack(
+  state: ReceiverState,
+  head: Head,
+  last: Head | null,
+): AnswerOf<"refused"> | null {
   if (last === null || head.size > last.size) return null;
   if (head.size < last.size)
-    return refused("LOG_HEAD_ROLLBACK", `${state.config.self} has a head of size ${last.size}, this one is of size ${head.size}`, { size: last.size });
+    return refused(
+      "LOG_HEAD_ROLLBACK",
+      `${state.config.self} has a head of size ${last.size}, this one is of size ${head.size}`,
+      { size: last.size },
+    );
   if (equalBytes(head.root, last.root)) return null;
-  return refused("LOG_HEAD_FORK", `size ${head.size}: ${state.config.self} holds a head with root ${toHex(last.root)}, this one has ${toHex(head.root)}`, {
-    size: head.size,
-    mine: last.root,
-    yours: head.root,
-  });
+  return refused(
+    "LOG_HEAD_FORK",
+    `size ${head.size}: ${state.config.self} holds a head with root ${toHex(last.root)}, this one has ${toHex(head.root)}`,
+    {
+      size: head.size,
+      mine: last.root,
+      yours: head.root,
+    },
+  );
 }
 
 function notStored(state: ReceiverState, size: number, storedSize: number): AnswerOf<"refused"> {
-  return refused("LOG_ORDER_GAP", `${state.config.self} stored ${storedSize}, asked about ${size}`, { size: storedSize, retry: true });
+  return refused(
+    "LOG_ORDER_GAP",
+    `${state.config.self} stored ${storedSize}, asked about ${size}`,
+    { size: storedSize, retry: true },
+  );
 }

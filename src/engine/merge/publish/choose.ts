@@ -43,15 +43,25 @@ export type Choice = {
 const desc = (sizes: readonly number[]): number[] => [...sizes].sort((a, b) => b - a);
 
 /** `desc([currentsize, …positions])[k]`; k above the number of positions has no answer. */
-export function quorumSize(currentSize: number, positions: readonly number[], k: number): number | null {
+export function quorumSize(
+  currentSize: number,
+  positions: readonly number[],
+  k: number,
+): number | null {
   const at = mutant("merge.quorum-off-by-one") && k > 0 ? k - 1 : k;
   return desc([currentSize, ...positions])[at] ?? null;
 }
 
-export function choose(snap: Snapshot, config: MergeConfig, k: number = config.backupquorum): Choice {
+export function choose(
+  snap: Snapshot,
+  config: MergeConfig,
+  k: number = config.backupquorum,
+): Choice {
   const reader = new LogReader(snap, config.log);
   const { currentSize, currentWhy } = readCurrent(snap, config, reader);
-  const standings = config.secondaries.map((secondary) => standing(snap, config, reader, secondary, currentSize));
+  const standings = config.secondaries.map((secondary) =>
+    standing(snap, config, reader, secondary, currentSize),
+  );
   const sizes = standings.map((each) => each.size);
   const size = quorumSize(currentSize, sizes, k) ?? 0;
   const behind = standings.filter((each) => each.size < currentSize).map((each) => each.secondary);
@@ -62,31 +72,63 @@ export function choose(snap: Snapshot, config: MergeConfig, k: number = config.b
     k,
     size,
     otherReading: desc(sizes)[k] ?? null,
-    counted: standings.filter((each) => each.size >= size && size > 0).map((each) => each.secondary),
+    counted: standings
+      .filter((each) => each.size >= size && size > 0)
+      .map((each) => each.secondary),
     missingCount: Math.max(0, k - (standings.length - behind.length)),
     behind,
   };
 }
 
 /** A file that says more than the order, or was written for another one, counts for nothing. */
-function readCurrent(snap: Snapshot, config: MergeConfig, reader: LogReader): Pick<Choice, "currentSize" | "currentWhy"> {
+function readCurrent(
+  snap: Snapshot,
+  config: MergeConfig,
+  reader: LogReader,
+): Pick<Choice, "currentSize" | "currentWhy"> {
   const current = readCurrentSize(snap, config);
   if (current.kind !== "ok") return { currentSize: 0, currentWhy: current.why };
   const { size, root } = current.value;
   const edgeSize = readEdge(snap, config.log).size;
-  if (size > edgeSize) return { currentSize: 0, currentWhy: `currentsize says ${size}, the order ends at ${edgeSize}` };
+  if (size > edgeSize)
+    return {
+      currentSize: 0,
+      currentWhy: `currentsize says ${size}, the order ends at ${edgeSize}`,
+    };
   const mine = reader.rootAt(size);
   if (equalBytes(mine, root)) return { currentSize: size, currentWhy: null };
-  return { currentSize: 0, currentWhy: `currentsize ${size} names root ${toHex(root)}, ours is ${toHex(mine)}` };
+  return {
+    currentSize: 0,
+    currentWhy: `currentsize ${size} names root ${toHex(root)}, ours is ${toHex(mine)}`,
+  };
 }
 
-function standing(snap: Snapshot, config: MergeConfig, reader: LogReader, secondary: NodeId, currentSize: number): Standing {
+function standing(
+  snap: Snapshot,
+  config: MergeConfig,
+  reader: LogReader,
+  secondary: NodeId,
+  currentSize: number,
+): Standing {
   const file = readPosition(snap, config, secondary);
-  if (file.kind !== "ok") return { secondary, size: 0, timeMs: null, why: file.kind === "missing" ? null : file.why };
+  if (file.kind !== "ok")
+    return { secondary, size: 0, timeMs: null, why: file.kind === "missing" ? null : file.why };
   const { size, root, timeMs } = file.value;
-  if (size > currentSize) return { secondary, size: 0, timeMs, why: `position ${size} is above currentsize ${currentSize}` };
+  if (size > currentSize)
+    return {
+      secondary,
+      size: 0,
+      timeMs,
+      why: `position ${size} is above currentsize ${currentSize}`,
+    };
   const mine = reader.rootAt(size);
-  if (!equalBytes(mine, root)) return { secondary, size: 0, timeMs, why: `position ${size} names root ${toHex(root)}, ours is ${toHex(mine)}` };
+  if (!equalBytes(mine, root))
+    return {
+      secondary,
+      size: 0,
+      timeMs,
+      why: `position ${size} names root ${toHex(root)}, ours is ${toHex(mine)}`,
+    };
   return { secondary, size, timeMs, why: null };
 }
 
@@ -95,7 +137,11 @@ function standing(snap: Snapshot, config: MergeConfig, reader: LogReader, second
  * an old folder has an old register, and what was signed since lies on k of them. A replicated one knows what was signed. Then k
  * must answer, without whom nothing new is signed anyway: an order that was put back shows itself by what they have verified.
  */
-export function gateCount(secondaryCount: number, k: number, register: MergeConfig["register"]): number {
+export function gateCount(
+  secondaryCount: number,
+  k: number,
+  register: MergeConfig["register"],
+): number {
   if (register === "replicated") return k;
   const majority = secondaryCount === 0 ? 0 : majorityAmong(secondaryCount);
   return k === 0 ? majority : Math.max(secondaryCount - k + 1, majority);

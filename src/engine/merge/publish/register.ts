@@ -21,14 +21,24 @@ export type RegisterState = {
 
 export type RegisterEffect = Effect<Request, Answer>;
 
-export const initialRegister = (config: MergeConfig): RegisterState => ({ config, waiting: [], writing: null, lastTicket: 0 });
+export const initialRegister = (config: MergeConfig): RegisterState => ({
+  config,
+  waiting: [],
+  writing: null,
+  lastTicket: 0,
+});
 
 const WAITING_COUNT_MAX = 64;
 
-export function stepRegister(state: RegisterState, event: Event<Request, Answer>, snap: Snapshot): RegisterEffect[] {
+export function stepRegister(
+  state: RegisterState,
+  event: Event<Request, Answer>,
+  snap: Snapshot,
+): RegisterEffect[] {
   switch (event.kind) {
     case "request":
-      if (state.waiting.length >= WAITING_COUNT_MAX) return [{ kind: "answer", id: event.id, body: { kind: "register.unknown" } }];
+      if (state.waiting.length >= WAITING_COUNT_MAX)
+        return [{ kind: "answer", id: event.id, body: { kind: "register.unknown" } }];
       state.waiting.push(event);
       return pump(state, snap);
     case "stored":
@@ -37,7 +47,18 @@ export function stepRegister(state: RegisterState, event: Event<Request, Answer>
       const failed = state.writing;
       state.writing = null;
       const answer: RegisterEffect[] =
-        failed === null ? [] : [{ kind: "answer", id: failed.id, body: refused("STORE_FULL", "the register's record could not be written: disk full") }];
+        failed === null
+          ? []
+          : [
+              {
+                kind: "answer",
+                id: failed.id,
+                body: refused(
+                  "STORE_FULL",
+                  "the register's record could not be written: disk full",
+                ),
+              },
+            ];
       return [...answer, ...pump(state, snap)];
     }
     case "start":
@@ -59,19 +80,41 @@ function pump(state: RegisterState, snap: Snapshot): RegisterEffect[] {
   while (state.writing === null) {
     const next = state.waiting.shift();
     if (next === undefined) break;
-    const row = rows.register(snap, state.config.log) ?? { epoch: state.config.epoch, primary: state.config.primary, head: null, moved: 0 };
-    if (next.body.kind === "register.read") effects.push({ kind: "answer", id: next.id, body: registerSays("register.is", row) });
-    else if (next.body.kind === "register.swap") effects.push(...onSwap(state, next.id, next.from, next.body, row));
-    else effects.push({ kind: "answer", id: next.id, body: refused("NOT_ALLOWED", `the register does not answer ${next.body.kind}`) });
+    const row = rows.register(snap, state.config.log) ?? {
+      epoch: state.config.epoch,
+      primary: state.config.primary,
+      head: null,
+      moved: 0,
+    };
+    if (next.body.kind === "register.read")
+      effects.push({ kind: "answer", id: next.id, body: registerSays("register.is", row) });
+    else if (next.body.kind === "register.swap")
+      effects.push(...onSwap(state, next.id, next.from, next.body, row));
+    else
+      effects.push({
+        kind: "answer",
+        id: next.id,
+        body: refused("NOT_ALLOWED", `the register does not answer ${next.body.kind}`),
+      });
   }
   return effects;
 }
 
-function onSwap(state: RegisterState, id: number, from: string, swap: RequestOf<"register.swap">, row: RegisterRow): RegisterEffect[] {
+function onSwap(
+  state: RegisterState,
+  id: number,
+  from: string,
+  swap: RequestOf<"register.swap">,
+  row: RegisterRow,
+): RegisterEffect[] {
   const why = objection(from, swap, row);
   if (why !== null) {
     return [
-      { kind: "mark", name: "register.conflict", text: `register refuses size ${swap.next.size}: ${why}` },
+      {
+        kind: "mark",
+        name: "register.conflict",
+        text: `register refuses size ${swap.next.size}: ${why}`,
+      },
       { kind: "answer", id, body: registerSays("register.conflict", row) },
     ];
   }
@@ -85,4 +128,8 @@ function onSwap(state: RegisterState, id: number, from: string, swap: RequestOf<
 }
 
 /** Whether two heads are the same, note and all. */
-export const sameHead = (a: Head, b: Head): boolean => a.size === b.size && a.epoch === b.epoch && equalBytes(a.root, b.root) && equalBytes(a.note, b.note);
+export const sameHead = (a: Head, b: Head): boolean =>
+  a.size === b.size &&
+  a.epoch === b.epoch &&
+  equalBytes(a.root, b.root) &&
+  equalBytes(a.note, b.note);

@@ -9,7 +9,17 @@ import { addCosignature, checkCosignature } from "../../log/cosignature.ts";
 import { LogReader } from "../../log/reader.ts";
 import type { Answer, AnswerOf, RequestOf } from "../../wire/messages.ts";
 import type { Head } from "../config.ts";
-import { ask, type Failure, isOver, newSender, onAnswer, onSilence, type SendContext, type Sender, scope } from "../copy/sender.ts";
+import {
+  ask,
+  type Failure,
+  isOver,
+  newSender,
+  onAnswer,
+  onSilence,
+  type SendContext,
+  type Sender,
+  scope,
+} from "../copy/sender.ts";
 import { readCovered } from "../cursor.ts";
 import { readSth, sthFile } from "../files.ts";
 import { rows } from "../records.ts";
@@ -28,13 +38,21 @@ export function release(state: DistState, head: Head, snap: Snapshot): DistEffec
   state.head = head;
   const effects: DistEffect[] = [...recordSth(state, head, snap)];
   const published = rows.published(snap, state.config.log);
-  state.note = published !== null && published.size === head.size && equalBytes(published.root, head.root) ? published.note : null;
+  state.note =
+    published !== null && published.size === head.size && equalBytes(published.root, head.root)
+      ? published.note
+      : null;
   if (state.note !== null || state.config.secondaries.length === 0 || head.size === 0)
     return [...effects, ...publish(state, head, state.note ?? head.note, snap)];
   for (const secondary of state.config.secondaries) {
     const requestId = ++state.lastRequestId;
     state.cosignAsked.set(requestId, secondary);
-    const body: RequestOf<"backup.head"> = { kind: "backup.head", ...scope(state.config), checkpoint: head.note, proof: new Uint8Array(0) };
+    const body: RequestOf<"backup.head"> = {
+      kind: "backup.head",
+      ...scope(state.config),
+      checkpoint: head.note,
+      proof: new Uint8Array(0),
+    };
     effects.push({ kind: "send", to: secondary, requestId, body });
   }
   return [...effects, { kind: "arm", timer: "cosign", afterMs: state.config.cosignWaitMs }];
@@ -44,18 +62,30 @@ export function release(state: DistState, head: Head, snap: Snapshot): DistEffec
 function recordSth(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
   const { config, stage } = state;
   const old = readSth(snap, config);
-  const same = old.kind === "ok" && old.value.size === head.size && equalBytes(old.value.root, head.root);
+  const same =
+    old.kind === "ok" && old.value.size === head.size && equalBytes(old.value.root, head.root);
   if (same && stage === null) return [];
   const counted = stage !== null && stage.size === head.size ? stage.counted : [];
   const { epoch, size, root, timeMs, note } = head;
   const effects: DistEffect[] = [];
-  if (!same) effects.push(write(state, [], [sthFile(config, { epoch, size, root, counted, timeMs, note: fromUtf8(note) })]));
+  if (!same)
+    effects.push(
+      write(
+        state,
+        [],
+        [sthFile(config, { epoch, size, root, counted, timeMs, note: fromUtf8(note) })],
+      ),
+    );
   // behind the file: whoever finds only one of them done still knows who was counted
   if (stage !== null) effects.push(write(state, [rows.delStage(config.log)], []));
   return effects;
 }
 
-const write = (state: DistState, batch: readonly Op[], files: readonly FileChange[]): DistEffect => ({
+const write = (
+  state: DistState,
+  batch: readonly Op[],
+  files: readonly FileChange[],
+): DistEffect => ({
   kind: "write",
   ticket: ++state.lastTicket,
   db: "log",
@@ -65,14 +95,21 @@ const write = (state: DistState, batch: readonly Op[], files: readonly FileChang
 
 // ------------------------------------------------------------------ cosignatures
 
-export function onCosign(state: DistState, requestId: number, body: Answer | "lost", snap: Snapshot): DistEffect[] {
+export function onCosign(
+  state: DistState,
+  requestId: number,
+  body: Answer | "lost",
+  snap: Snapshot,
+): DistEffect[] {
   const secondary = state.cosignAsked.get(requestId);
-  if (secondary === undefined || isPublishing(state)) return [{ kind: "mark", name: "sign.late-answer" }];
+  if (secondary === undefined || isPublishing(state))
+    return [{ kind: "mark", name: "sign.late-answer" }];
   state.cosignAsked.delete(requestId);
   if (body !== "lost" && body.kind === "backup.cosigned") takeLine(state, secondary, body);
   else if (body !== "lost" && body.kind === "refused" && body.code !== "LOG_NOT_VERIFIED")
     state.notes.push(`${secondary} does not cosign: ${body.code}: ${body.text}`);
-  const enough = state.cosignLines.size >= state.config.backupquorum && state.config.backupquorum > 0;
+  const enough =
+    state.cosignLines.size >= state.config.backupquorum && state.config.backupquorum > 0;
   return enough || state.cosignAsked.size === 0 ? onCosignEnd(state, snap) : [];
 }
 
@@ -80,7 +117,8 @@ function takeLine(state: DistState, secondary: NodeId, body: AnswerOf<"backup.co
   const publicKey = state.config.cosignerKeys[secondary];
   const name = `${state.config.origin}/${secondary}`;
   if (state.head === null || publicKey === undefined) return;
-  if (checkCosignature({ note: fromUtf8(state.head.note), line: body.line, name, publicKey })) state.cosignLines.set(secondary, body.line);
+  if (checkCosignature({ note: fromUtf8(state.head.note), line: body.line, name, publicKey }))
+    state.cosignLines.set(secondary, body.line);
   else state.notes.push(`${secondary}: its cosignature does not verify`);
 }
 
@@ -110,7 +148,10 @@ function publish(state: DistState, head: Head, note: Uint8Array, snap: Snapshot)
   state.note = note;
   const effects: DistEffect[] = [...startSenders(state, head, snap), ...settle(state, head, snap)];
   if (everyoneIsDone(state)) return [...effects, ...finish(state, refusal(state))];
-  return [...effects, { kind: "arm", timer: "publish", afterMs: state.signedNow ? PUBLISH_WAIT_MS : CATCH_UP_MS }];
+  return [
+    ...effects,
+    { kind: "arm", timer: "publish", afterMs: state.signedNow ? PUBLISH_WAIT_MS : CATCH_UP_MS },
+  ];
 }
 
 function startSenders(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
@@ -123,32 +164,63 @@ function context(state: DistState, snap: Snapshot): SendContext {
   return {
     config,
     nextRequestId: () => ++state.lastRequestId,
-    last: () => ({ kind: "dist.publish", ...scope(config), checkpoint: state.note ?? state.candidate?.note ?? new Uint8Array(0), proof: new Uint8Array(0) }),
+    last: () => ({
+      kind: "dist.publish",
+      ...scope(config),
+      checkpoint: state.note ?? state.candidate?.note ?? new Uint8Array(0),
+      proof: new Uint8Array(0),
+    }),
     inspect: (sender, at) => inspect(state, sender, at, snap),
     enough: (sender, at) => at.publishedSize === sender.size && sender.size > 0 && !state.signedNow,
   };
 }
 
 /** A frontend ahead of the head in force, or with another root below it, is a fork: told, never overwritten. */
-function inspect(state: DistState, sender: Sender, at: AnswerOf<"copy.at">, snap: Snapshot): Failure | null {
+function inspect(
+  state: DistState,
+  sender: Sender,
+  at: AnswerOf<"copy.at">,
+  snap: Snapshot,
+): Failure | null {
   if (at.publishedSize > sender.size)
-    return { code: "LOG_HEAD_ROLLBACK", detail: `${sender.peer} serves ${at.publishedSize}, the head in force is ${sender.size}` };
+    return {
+      code: "LOG_HEAD_ROLLBACK",
+      detail: `${sender.peer} serves ${at.publishedSize}, the head in force is ${sender.size}`,
+    };
   if (at.publishedSize === 0 || at.headSize !== at.publishedSize) return null;
   const mine = new LogReader(snap, state.config.log).rootAt(at.publishedSize);
-  return equalBytes(mine, at.headRoot) ? null : { code: "LOG_HEAD_FORK", detail: `${sender.peer} serves size ${at.publishedSize} with another root` };
+  return equalBytes(mine, at.headRoot)
+    ? null
+    : {
+        code: "LOG_HEAD_FORK",
+        detail: `${sender.peer} serves size ${at.publishedSize} with another root`,
+      };
 }
 
-export function onFrontend(state: DistState, requestId: number, body: Answer, snap: Snapshot): DistEffect[] {
+export function onFrontend(
+  state: DistState,
+  requestId: number,
+  body: Answer,
+  snap: Snapshot,
+): DistEffect[] {
   const sender = state.senders.find((each) => each.inFlight.has(requestId));
   if (sender === undefined) return onSettled(state, requestId, body);
   const effects: DistEffect[] = onAnswer(sender, requestId, body, context(state, snap), snap);
   return [...effects, ...end(state)];
 }
 
-export function onFrontendSilence(state: DistState, peer: string, why: "lost" | "timer", snap: Snapshot): DistEffect[] {
-  if (why === "lost") for (const [requestId, storage] of state.settleAsked) if (storage === peer) state.settleAsked.delete(requestId);
+export function onFrontendSilence(
+  state: DistState,
+  peer: string,
+  why: "lost" | "timer",
+  snap: Snapshot,
+): DistEffect[] {
+  if (why === "lost")
+    for (const [requestId, storage] of state.settleAsked)
+      if (storage === peer) state.settleAsked.delete(requestId);
   const sender = state.senders.find((each) => each.peer === peer);
-  const effects: DistEffect[] = sender === undefined ? [] : onSilence(sender, context(state, snap), why);
+  const effects: DistEffect[] =
+    sender === undefined ? [] : onSilence(sender, context(state, snap), why);
   return [...effects, ...end(state)];
 }
 
@@ -161,7 +233,8 @@ function onSettled(state: DistState, requestId: number, body: Answer): DistEffec
 /** The note that goes out is known from the moment that cosignatures are no longer waited for. */
 export const isPublishing = (state: DistState): boolean => state.note !== null;
 
-const everyoneIsDone = (state: DistState): boolean => state.senders.every(isOver) && state.settleAsked.size === 0;
+const everyoneIsDone = (state: DistState): boolean =>
+  state.senders.every(isOver) && state.settleAsked.size === 0;
 
 /** Once everybody who answered is done, silent frontends and storage nodes hold the next head back no longer than this. */
 function end(state: DistState): DistEffect[] {
@@ -171,13 +244,24 @@ function end(state: DistState): DistEffect[] {
   if (silent === state.hurried) return [];
   state.hurried = silent;
   if (!silent) return [{ kind: "disarm", timer: "silent" }];
-  return [{ kind: "arm", timer: "silent", afterMs: state.signedNow ? SILENT_WAIT_MS : SILENT_CATCH_UP_MS }];
+  return [
+    {
+      kind: "arm",
+      timer: "silent",
+      afterMs: state.signedNow ? SILENT_WAIT_MS : SILENT_CATCH_UP_MS,
+    },
+  ];
 }
 
 /** The time for publishing is over: what is missing stays owed. */
 export function onPublishEnd(state: DistState): DistEffect[] {
   for (const sender of state.senders)
-    if (!isOver(sender)) state.notes.push(sender.at === null ? `${sender.peer} did not answer in time` : `${sender.peer} is not done with ${sender.size} yet`);
+    if (!isOver(sender))
+      state.notes.push(
+        sender.at === null
+          ? `${sender.peer} did not answer in time`
+          : `${sender.peer} is not done with ${sender.size} yet`,
+      );
   return finish(state, refusal(state));
 }
 
@@ -187,7 +271,12 @@ function refusal(state: DistState): Failure | null {
   for (const { failure, peer } of state.senders) {
     if (failure === null) continue;
     state.notes.push(`${peer}: ${failure.code}: ${failure.detail}`);
-    if (failure.code.startsWith("LOG_HEAD_") || failure.code === "LOG_ORDER_FORK" || failure.code === "LOG_ROOT_MISMATCH") worst = failure;
+    if (
+      failure.code.startsWith("LOG_HEAD_") ||
+      failure.code === "LOG_ORDER_FORK" ||
+      failure.code === "LOG_ROOT_MISMATCH"
+    )
+      worst = failure;
   }
   return worst;
 }
@@ -205,6 +294,11 @@ function settle(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
   return covered.map(({ storage, born, seq }): DistEffect => {
     const requestId = ++state.lastRequestId;
     state.settleAsked.set(requestId, storage as NodeId);
-    return { kind: "send", to: storage as NodeId, requestId, body: { kind: "storage.settle", ...scope(state.config), born, settledSeq: seq } };
+    return {
+      kind: "send",
+      to: storage as NodeId,
+      requestId,
+      body: { kind: "storage.settle", ...scope(state.config), born, settledSeq: seq },
+    };
   });
 }

@@ -33,9 +33,15 @@ export function start(state: DistState, snap: Snapshot): DistEffect[] {
   const { config } = state;
   const shut = readLatch(snap, config);
   if (shut.kind !== "missing")
-    return finish(state, { code: "MERGE_LATCHED", detail: shut.kind === "ok" ? `${shut.value.code}: ${shut.value.detail}` : shut.why });
+    return finish(state, {
+      code: "MERGE_LATCHED",
+      detail: shut.kind === "ok" ? `${shut.value.code}: ${shut.value.detail}` : shut.why,
+    });
   if (config.backupquorum > config.secondaries.length) {
-    return finish(state, { code: "MERGE_QUORUM_IMPOSSIBLE", detail: `backupquorum ${config.backupquorum}, secondaries ${config.secondaries.length}` });
+    return finish(state, {
+      code: "MERGE_QUORUM_IMPOSSIBLE",
+      detail: `backupquorum ${config.backupquorum}, secondaries ${config.secondaries.length}`,
+    });
   }
   const gate = rows.gate(snap, config.log);
   state.gateNeeded = config.boot === null || gate === null || gate.boot !== config.boot;
@@ -45,7 +51,12 @@ export function start(state: DistState, snap: Snapshot): DistEffect[] {
     for (const secondary of config.secondaries) {
       const requestId = ++state.lastRequestId;
       state.gateAsked.set(requestId, secondary);
-      effects.push({ kind: "send", to: secondary, requestId, body: { kind: "copy.where", ...scope(config) } });
+      effects.push({
+        kind: "send",
+        to: secondary,
+        requestId,
+        body: { kind: "copy.where", ...scope(config) },
+      });
     }
   }
   return [...effects, { kind: "arm", timer: "gate", afterMs: GATE_MS }];
@@ -57,9 +68,16 @@ function askRegister(state: DistState, body: Request): DistEffect {
 }
 
 /** An answer in the gate, or word that a peer is gone; the last one opens or shuts it. */
-export function onGate(state: DistState, requestId: number, body: Answer | "lost", snap: Snapshot, timeMs: number): DistEffect[] {
+export function onGate(
+  state: DistState,
+  requestId: number,
+  body: Answer | "lost",
+  snap: Snapshot,
+  timeMs: number,
+): DistEffect[] {
   if (requestId === state.registerAsked) {
-    if (body !== "lost" && body.kind === "refused") return finish(state, { code: body.code, detail: `the register: ${body.text}` });
+    if (body !== "lost" && body.kind === "refused")
+      return finish(state, { code: body.code, detail: `the register: ${body.text}` });
     if (body !== "lost" && body.kind === "register.is") {
       state.registerAnswered = true;
       if (body.epoch !== state.config.epoch || body.primary !== state.config.self) {
@@ -75,7 +93,9 @@ export function onGate(state: DistState, requestId: number, body: Answer | "lost
     if (secondary === undefined) return [{ kind: "mark", name: "sign.late-answer" }];
     state.gateAnswers.set(secondary, body !== "lost" && body.kind === "copy.at" ? body : "lost");
   }
-  const complete = state.registerAnswered && (!state.gateNeeded || state.gateAnswers.size === state.config.secondaries.length);
+  const complete =
+    state.registerAnswered &&
+    (!state.gateNeeded || state.gateAnswers.size === state.config.secondaries.length);
   return complete ? closeGate(state, snap, timeMs) : [];
 }
 
@@ -83,9 +103,17 @@ export function onGate(state: DistState, requestId: number, body: Answer | "lost
 export function closeGate(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
   const { config, head } = state;
   const edgeSize = readEdge(snap, config.log).size;
-  if (!state.registerAnswered) return finish(state, { code: "UNAVAILABLE", detail: `the register did not answer within ${GATE_MS} ms` });
+  if (!state.registerAnswered)
+    return finish(state, {
+      code: "UNAVAILABLE",
+      detail: `the register did not answer within ${GATE_MS} ms`,
+    });
   const no = headObjection(state, head, edgeSize, snap);
-  if (no !== null) return [{ kind: "mark", name: "gate.behind", text: `gate shut: ${no.detail}` }, ...finish(state, no)];
+  if (no !== null)
+    return [
+      { kind: "mark", name: "gate.behind", text: `gate shut: ${no.detail}` },
+      ...finish(state, no),
+    ];
   if (!state.gateNeeded) return choosing(state, snap, timeMs);
   const reader = new LogReader(snap, config.log);
   const answered = config.secondaries.flatMap((secondary) => {
@@ -95,13 +123,22 @@ export function closeGate(state: DistState, snap: Snapshot, timeMs: number): Dis
   for (const { secondary, at } of answered) {
     const size = Math.max(at.verifiedSize, at.headSize);
     const root = at.headSize > at.verifiedSize ? at.headRoot : at.verifiedRoot;
-    const wrong = mutant("merge.gate-by-size") && size <= edgeSize ? null : compare(secondary, size, root, reader, edgeSize);
-    if (wrong !== null) return [{ kind: "mark", name: "gate.behind", text: `gate shut: ${wrong.detail}` }, ...finish(state, wrong)];
+    const wrong =
+      mutant("merge.gate-by-size") && size <= edgeSize
+        ? null
+        : compare(secondary, size, root, reader, edgeSize);
+    if (wrong !== null)
+      return [
+        { kind: "mark", name: "gate.behind", text: `gate shut: ${wrong.detail}` },
+        ...finish(state, wrong),
+      ];
     if (!mutant("merge.gate-without-floor")) state.floor = Math.max(state.floor, at.verifiedSize);
   }
   const needed = gateCount(config.secondaries.length, config.backupquorum, config.register);
   if (answered.length < needed) {
-    const silent = config.secondaries.filter((secondary) => !answered.some((each) => each.secondary === secondary));
+    const silent = config.secondaries.filter(
+      (secondary) => !answered.some((each) => each.secondary === secondary),
+    );
     return finish(state, {
       code: "MERGE_GATE",
       detail: `${needed} secondaries must answer after a start, ${answered.length} did; silent: ${silent.join(", ")}`,
@@ -110,19 +147,40 @@ export function closeGate(state: DistState, snap: Snapshot, timeMs: number): Dis
   const opened: DistEffect[] =
     config.boot === null
       ? []
-      : [{ kind: "write", ticket: ++state.lastTicket, db: "log", batch: [rows.putGate(config.log, { boot: config.boot, floor: state.floor })] }];
+      : [
+          {
+            kind: "write",
+            ticket: ++state.lastTicket,
+            db: "log",
+            batch: [rows.putGate(config.log, { boot: config.boot, floor: state.floor })],
+          },
+        ];
   return [...opened, ...choosing(state, snap, timeMs)];
 }
 
 /** Why the register's head forbids to sign from this folder, or null. */
-function headObjection(state: DistState, head: Head | null, edgeSize: number, snap: Snapshot): Failure | null {
+function headObjection(
+  state: DistState,
+  head: Head | null,
+  edgeSize: number,
+  snap: Snapshot,
+): Failure | null {
   const { config } = state;
   if (head === null) {
-    if (!state.init && edgeSize === 0) return { code: "LOG_UNINITIALISED", detail: `log ${config.origin}: the register holds no head` };
-    if (edgeSize > 0) return { code: "REGISTER_CONFLICT", detail: `the register holds no head, the order has ${edgeSize} entries: the register was lost` };
+    if (!state.init && edgeSize === 0)
+      return {
+        code: "LOG_UNINITIALISED",
+        detail: `log ${config.origin}: the register holds no head`,
+      };
+    if (edgeSize > 0)
+      return {
+        code: "REGISTER_CONFLICT",
+        detail: `the register holds no head, the order has ${edgeSize} entries: the register was lost`,
+      };
     return null;
   }
-  if (state.init) return { code: "LOG_EXISTS", detail: `log ${config.origin} has a head of size ${head.size}` };
+  if (state.init)
+    return { code: "LOG_EXISTS", detail: `log ${config.origin} has a head of size ${head.size}` };
   return compare(REGISTER, head.size, head.root, new LogReader(snap, config.log), edgeSize);
 }
 
@@ -131,17 +189,23 @@ function headObjection(state: DistState, head: Head | null, edgeSize: number, sn
 function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
   const { config, head } = state;
   enter(state, "choosing");
-  if (head === null) return stageIt(state, { epoch: config.epoch, size: 0, root: EMPTY_ROOT, timeMs, counted: [] });
+  if (head === null)
+    return stageIt(state, { epoch: config.epoch, size: 0, root: EMPTY_ROOT, timeMs, counted: [] });
   const stage = rows.stage(snap, config.log);
   if (stage !== null) {
     state.stage = stage;
     state.resumed = true;
-    if (stage.size > head.size) return rehash(state, head, stage, snap, timeMs, "sign.stage-resumed");
-    const root = stage.size === head.size ? head.root : new LogReader(snap, config.log).rootAt(stage.size);
+    if (stage.size > head.size)
+      return rehash(state, head, stage, snap, timeMs, "sign.stage-resumed");
+    const root =
+      stage.size === head.size ? head.root : new LogReader(snap, config.log).rootAt(stage.size);
     if (!equalBytes(root, stage.root))
       return latch(
         state,
-        { code: "LOG_HEAD_FORK", detail: `staged size ${stage.size} with root ${toHex(stage.root)}, the register's head has ${toHex(root)}` },
+        {
+          code: "LOG_HEAD_FORK",
+          detail: `staged size ${stage.size} with root ${toHex(stage.root)}, the register's head has ${toHex(root)}`,
+        },
         timeMs,
       );
     return [{ kind: "mark", name: "sign.stage-was-swapped" }, ...release(state, head, snap)];
@@ -153,43 +217,83 @@ function choosing(state: DistState, snap: Snapshot, timeMs: number): DistEffect[
   if (size <= head.size || size < state.floor) {
     const waits = choice.currentSize > head.size;
     const forWhom = choice.behind.map(
-      (name) => `${name} (${choice.currentSize - (choice.standings.find((each) => each.secondary === name)?.size ?? 0)} to go)`,
+      (name) =>
+        `${name} (${choice.currentSize - (choice.standings.find((each) => each.secondary === name)?.size ?? 0)} to go)`,
     );
-    const why = size > head.size ? `${size} is below ${state.floor}, the longest a secondary verified` : `waits for ${forWhom.join(" or ")}`;
+    const why =
+      size > head.size
+        ? `${size} is below ${state.floor}, the longest a secondary verified`
+        : `waits for ${forWhom.join(" or ")}`;
     if (waits) state.notes.push(`${formula(choice)}, nothing to sign, ${why}`);
-    const mark: DistEffect[] = waits ? [{ kind: "mark", name: "sign.quorum-waits", text: `${formula(choice)}, nothing to sign, ${why}` }] : [];
+    const mark: DistEffect[] = waits
+      ? [
+          {
+            kind: "mark",
+            name: "sign.quorum-waits",
+            text: `${formula(choice)}, nothing to sign, ${why}`,
+          },
+        ]
+      : [];
     return [...mark, ...release(state, head, snap)];
   }
   const root = new LogReader(snap, config.log).rootAt(size);
-  return rehash(state, head, { epoch: config.epoch, size, root, timeMs, counted: choice.counted }, snap, timeMs, "sign.chosen", formula(choice));
+  return rehash(
+    state,
+    head,
+    { epoch: config.epoch, size, root, timeMs, counted: choice.counted },
+    snap,
+    timeMs,
+    "sign.chosen",
+    formula(choice),
+  );
 }
 
 // ------------------------------------------------------------------ 3. re-read, re-hash
 
 /** The new head extends the old one by construction: its entries are folded onto the edge that gives the old root. */
-function rehash(state: DistState, head: Head, stage: Stage, snap: Snapshot, timeMs: number, mark: string, text?: string): DistEffect[] {
+function rehash(
+  state: DistState,
+  head: Head,
+  stage: Stage,
+  snap: Snapshot,
+  timeMs: number,
+  mark: string,
+  text?: string,
+): DistEffect[] {
   enter(state, "rehashing");
   const marked: DistEffect = { kind: "mark", name: mark, ...(text === undefined ? {} : { text }) };
   const reader = new LogReader(snap, state.config.log);
   let edge = reader.edgeAt(head.size);
-  if (!equalBytes(edgeRoot(edge), head.root)) return latch(state, mismatch(head.size, edgeRoot(edge), head.root, "the head's"), timeMs);
+  if (!equalBytes(edgeRoot(edge), head.root))
+    return latch(state, mismatch(head.size, edgeRoot(edge), head.root, "the head's"), timeMs);
   while (edge.size < stage.size) {
-    const { hashes, to } = reader.entryHashes(edge.size, Math.min(stage.size, edge.size + READ_COUNT_MAX), READ_BYTES_MAX);
+    const { hashes, to } = reader.entryHashes(
+      edge.size,
+      Math.min(stage.size, edge.size + READ_COUNT_MAX),
+      READ_BYTES_MAX,
+    );
     const order = reader.orderHashes(edge.size, to);
     for (let i = 0; i < hashes.length; i++) {
       if (hashes[i] !== order[i]) {
         const at = i >> 5;
-        const [mine, want] = [hashes.subarray(at * 32, at * 32 + 32), order.subarray(at * 32, at * 32 + 32)];
+        const [mine, want] = [
+          hashes.subarray(at * 32, at * 32 + 32),
+          order.subarray(at * 32, at * 32 + 32),
+        ];
         return latch(
           state,
-          { code: "LOG_ROOT_MISMATCH", detail: `entry ${edge.size + at} on disk hashes to ${toHex(mine)}, the order says ${toHex(want)}` },
+          {
+            code: "LOG_ROOT_MISMATCH",
+            detail: `entry ${edge.size + at} on disk hashes to ${toHex(mine)}, the order says ${toHex(want)}`,
+          },
           timeMs,
         );
       }
     }
     edge = foldEdge(edge, hashes);
   }
-  if (!equalBytes(edgeRoot(edge), stage.root)) return latch(state, mismatch(stage.size, edgeRoot(edge), stage.root, "the tiles'"), timeMs);
+  if (!equalBytes(edgeRoot(edge), stage.root))
+    return latch(state, mismatch(stage.size, edgeRoot(edge), stage.root, "the tiles'"), timeMs);
   return [marked, ...stageIt(state, stage)];
 }
 
@@ -211,9 +315,22 @@ function stageIt(state: DistState, stage: Stage): DistEffect[] {
 
 export function onStaged(state: DistState): DistEffect[] {
   const { config, stage } = state;
-  if (stage === null || config.logSeed === null) return finish(state, { code: "NOT_ALLOWED", detail: `${config.self} does not hold the log's key` });
-  const note = signCheckpoint({ origin: config.origin, size: stage.size, root: stage.root }, config.logSeed);
-  state.candidate = { epoch: config.epoch, size: stage.size, root: stage.root, note, timeMs: stage.timeMs };
+  if (stage === null || config.logSeed === null)
+    return finish(state, {
+      code: "NOT_ALLOWED",
+      detail: `${config.self} does not hold the log's key`,
+    });
+  const note = signCheckpoint(
+    { origin: config.origin, size: stage.size, root: stage.root },
+    config.logSeed,
+  );
+  state.candidate = {
+    epoch: config.epoch,
+    size: stage.size,
+    root: stage.root,
+    note,
+    timeMs: stage.timeMs,
+  };
   const early = mutant("merge.publish-before-swap") ? publishUnsworn(state, note) : [];
   return [...early, ...swap(state)];
 }
@@ -234,25 +351,41 @@ function swap(state: DistState): DistEffect[] {
   const { head, candidate, config } = state;
   if (candidate === null) return [];
   const expect = head === null ? null : { size: head.size, root: head.root };
-  return [askRegister(state, { kind: "register.swap", ...scope(config), expect, next: candidate }), { kind: "arm", timer: "swap", afterMs: SWAP_MS }];
+  return [
+    askRegister(state, { kind: "register.swap", ...scope(config), expect, next: candidate }),
+    { kind: "arm", timer: "swap", afterMs: SWAP_MS },
+  ];
 }
 
 /** The register's word on the swap, or on where it stands after an outcome that is not known. */
-export function onSwap(state: DistState, requestId: number, body: Answer | "lost", snap: Snapshot, timeMs: number): DistEffect[] {
+export function onSwap(
+  state: DistState,
+  requestId: number,
+  body: Answer | "lost",
+  snap: Snapshot,
+  timeMs: number,
+): DistEffect[] {
   if (requestId !== state.registerAsked) return [{ kind: "mark", name: "sign.late-answer" }];
   if (body === "lost" || body.kind === "register.unknown") return onUnknown(state);
   switch (body.kind) {
     case "register.swapped":
       return onSwapped(state, snap);
     case "register.conflict":
-      return isCandidate(state, body) ? [{ kind: "mark", name: "sign.swapped-late" }, ...onSwapped(state, snap)] : conflict(state, body, timeMs);
+      return isCandidate(state, body)
+        ? [{ kind: "mark", name: "sign.swapped-late" }, ...onSwapped(state, snap)]
+        : conflict(state, body, timeMs);
     case "register.is":
-      if (isCandidate(state, body)) return [{ kind: "mark", name: "sign.swapped-late" }, ...onSwapped(state, snap)];
-      if (isOldHead(state, body.head)) return [{ kind: "mark", name: "sign.swap-again" }, ...swap(state)];
+      if (isCandidate(state, body))
+        return [{ kind: "mark", name: "sign.swapped-late" }, ...onSwapped(state, snap)];
+      if (isOldHead(state, body.head))
+        return [{ kind: "mark", name: "sign.swap-again" }, ...swap(state)];
       return conflict(state, body, timeMs);
     case "refused":
       if (body.code === "PAXOS_OUTCOME_UNKNOWN") return onUnknown(state);
-      return [{ kind: "disarm", timer: "swap" }, ...finish(state, { code: body.code, detail: body.text })];
+      return [
+        { kind: "disarm", timer: "swap" },
+        ...finish(state, { code: body.code, detail: body.text }),
+      ];
     default:
       return conflict(state, body, timeMs);
   }
@@ -262,15 +395,27 @@ export function onSwap(state: DistState, requestId: number, body: Answer | "lost
 export function onUnknown(state: DistState): DistEffect[] {
   if (mutant("merge.unknown-swap-forgotten")) {
     return [
-      { kind: "write", ticket: ++state.lastTicket, db: "log", batch: [rows.delStage(state.config.log)] },
+      {
+        kind: "write",
+        ticket: ++state.lastTicket,
+        db: "log",
+        batch: [rows.delStage(state.config.log)],
+      },
       ...finish(state, { code: "UNAVAILABLE", detail: "the register did not answer" }),
     ];
   }
   if (state.phase === "reading")
-    return finish(state, { code: "UNAVAILABLE", detail: "the register does not answer; the staged head is finished by the next run" });
+    return finish(state, {
+      code: "UNAVAILABLE",
+      detail: "the register does not answer; the staged head is finished by the next run",
+    });
   enter(state, "reading");
   return [
-    { kind: "mark", name: "sign.outcome-unknown", text: "swap: outcome not known, reading the register" },
+    {
+      kind: "mark",
+      name: "sign.outcome-unknown",
+      text: "swap: outcome not known, reading the register",
+    },
     askRegister(state, { kind: "register.read", ...scope(state.config) }),
     { kind: "arm", timer: "swap", afterMs: SWAP_MS },
   ];
@@ -292,8 +437,15 @@ function onSwapped(state: DistState, snap: Snapshot): DistEffect[] {
 function conflict(state: DistState, body: Answer, timeMs: number): DistEffect[] {
   const held = "head" in body ? (body as AnswerOf<"register.conflict">).head : null;
   const holds = held === null ? "no head" : `size ${held.size}, root ${toHex(held.root)}`;
-  const mine = state.candidate === null ? "nothing" : `size ${state.candidate.size}, root ${toHex(state.candidate.root)}`;
-  return latch(state, { code: "REGISTER_CONFLICT", detail: `swapping to ${mine}: the register holds ${holds}` }, timeMs);
+  const mine =
+    state.candidate === null
+      ? "nothing"
+      : `size ${state.candidate.size}, root ${toHex(state.candidate.root)}`;
+  return latch(
+    state,
+    { code: "REGISTER_CONFLICT", detail: `swapping to ${mine}: the register holds ${holds}` },
+    timeMs,
+  );
 }
 
 const isCandidate = (state: DistState, body: { readonly head: Head | null }): boolean =>

@@ -11,7 +11,16 @@ import type { Failure, Sender } from "../copy/sender.ts";
 import { latchFile } from "../files.ts";
 import type { Stage } from "../records.ts";
 
-export type DistPhase = "gating" | "choosing" | "rehashing" | "staging" | "swapping" | "reading" | "releasing" | "done" | "latched";
+export type DistPhase =
+  | "gating"
+  | "choosing"
+  | "rehashing"
+  | "staging"
+  | "swapping"
+  | "reading"
+  | "releasing"
+  | "done"
+  | "latched";
 
 export const distTransitions: Record<DistPhase, readonly DistPhase[]> = {
   gating: ["choosing", "done", "latched"],
@@ -131,7 +140,13 @@ export function latch(state: DistState, failure: Failure, timeMs: number): DistE
   const ticket = ++state.lastTicket;
   return [
     { kind: "mark", name: "sign.latched", text: `latched: ${failure.code}: ${failure.detail}` },
-    { kind: "write", ticket, db: "log", batch: [], files: [latchFile(state.config, { ...failure, timeMs })] },
+    {
+      kind: "write",
+      ticket,
+      db: "log",
+      batch: [],
+      files: [latchFile(state.config, { ...failure, timeMs })],
+    },
     ...finish(state, failure),
   ];
 }

@@ -13,7 +13,15 @@ import { entryOps, orderOps, tileOps } from "../../log/append.ts";
 import { joinBundles } from "../../log/entry.ts";
 import { insertOps } from "../../log/hash-index.ts";
 import { edgeRoot } from "../../log/merkle.ts";
-import { type Covered, type Cursor, dropCovered, HELD_COUNT_MAX, NO_HELD, putCovered, putCursor } from "../cursor.ts";
+import {
+  type Covered,
+  type Cursor,
+  dropCovered,
+  HELD_COUNT_MAX,
+  NO_HELD,
+  putCovered,
+  putCursor,
+} from "../cursor.ts";
 import { currentSizeFile, readSth } from "../files.ts";
 import { emptyTable, type HashTable, pickHashes, tableAdd, tableHashes } from "../hash-table.ts";
 import { putEdge, readEdge } from "../records.ts";
@@ -22,18 +30,38 @@ import { ORDER_LINE_BYTES, orderFile, orderLines } from "./order-file.ts";
 import type { Batch, HeldLine, Lane, QueueEffect, QueueState, Slice } from "./state.ts";
 
 /** The write of a batch whose entries are all here or given up; none where nothing came of it and no cursor moves. */
-export function commitBatch(state: QueueState, batch: Batch, snap: Snapshot, timeMs: number): QueueEffect[] {
+export function commitBatch(
+  state: QueueState,
+  batch: Batch,
+  snap: Snapshot,
+  timeMs: number,
+): QueueEffect[] {
   const got: number[] = [];
-  for (let candidate = 0; candidate < batch.table.count; candidate++) if (batch.chunk[candidate] !== -1) got.push(candidate);
+  for (let candidate = 0; candidate < batch.table.count; candidate++)
+    if (batch.chunk[candidate] !== -1) got.push(candidate);
   const isWhole = got.length === batch.table.count;
   const hashes = isWhole ? tableHashes(batch.table) : pickHashes(tableHashes(batch.table), got);
   const effects: QueueEffect[] = [];
   const cursorOps = moveCursors(state, batch, isWhole, snap, effects);
   const { ops, files, size } = appendOps(state, snap, hashes, joinEntries(batch, got), timeMs);
   // also where all were repeats: their storage node has to hear that they are signed, or it takes no more
-  if (got.length + cursorOps.length > 0) ops.push(putCovered(state.config.log, size, coveredBy(state)), ...signedBefore(state, snap));
-  if (mutant("merge.cursor-before-entries")) effects.push({ kind: "write", ticket: ++state.lastTicket, db: "log", batch: cursorOps.splice(0) });
-  if (mutant("merge.currentsize-before-commit")) effects.push({ kind: "write", ticket: ++state.lastTicket, db: "log", batch: [], files: files.splice(1) });
+  if (got.length + cursorOps.length > 0)
+    ops.push(putCovered(state.config.log, size, coveredBy(state)), ...signedBefore(state, snap));
+  if (mutant("merge.cursor-before-entries"))
+    effects.push({
+      kind: "write",
+      ticket: ++state.lastTicket,
+      db: "log",
+      batch: cursorOps.splice(0),
+    });
+  if (mutant("merge.currentsize-before-commit"))
+    effects.push({
+      kind: "write",
+      ticket: ++state.lastTicket,
+      db: "log",
+      batch: [],
+      files: files.splice(1),
+    });
   if (ops.length + cursorOps.length === 0) return effects;
   const ticket = ++state.lastTicket;
   state.writing = { ticket, table: isWhole ? batch.table : tableOf(hashes), size };
@@ -43,12 +71,21 @@ export function commitBatch(state: QueueState, batch: Batch, snap: Snapshot, tim
 
 type Append = { readonly ops: Op[]; readonly files: FileChange[]; readonly size: number };
 
-function appendOps(state: QueueState, snap: Snapshot, hashes: Uint8Array, bundle: Uint8Array, timeMs: number): Append {
+function appendOps(
+  state: QueueState,
+  snap: Snapshot,
+  hashes: Uint8Array,
+  bundle: Uint8Array,
+  timeMs: number,
+): Append {
   const { config } = state;
   const { log, epoch } = config;
   const edge = readEdge(snap, log);
   const start = edge.size;
-  invariant(start === state.size, `the order ends at ${start}, the queue handler left it at ${state.size}`);
+  invariant(
+    start === state.size,
+    `the order ends at ${start}, the queue handler left it at ${state.size}`,
+  );
   if (hashes.length === 0) return { ops: [], files: [], size: start };
   const tiles = tileOps(snap, log, edge, hashes);
   const { size } = tiles.edge;
@@ -62,7 +99,12 @@ function appendOps(state: QueueState, snap: Snapshot, hashes: Uint8Array, bundle
       putEdge(log, tiles.edge),
     ],
     files: [
-      { change: "append", file: orderFile(config), at: start * ORDER_LINE_BYTES, bytes: orderLines(start, hashes) },
+      {
+        change: "append",
+        file: orderFile(config),
+        at: start * ORDER_LINE_BYTES,
+        bytes: orderLines(start, hashes),
+      },
       currentSizeFile(config, { epoch, size, last, root: edgeRoot(tiles.edge), timeMs }),
     ],
     size,
@@ -72,15 +114,23 @@ function appendOps(state: QueueState, snap: Snapshot, hashes: Uint8Array, bundle
 /** The entries in order as one bundle; neighbours in one chunk are copied at once. */
 function joinEntries(batch: Batch, got: readonly number[]): Uint8Array {
   let total = 0;
-  for (const candidate of got) total += (batch.to[candidate] as number) - (batch.from[candidate] as number);
+  for (const candidate of got)
+    total += (batch.to[candidate] as number) - (batch.from[candidate] as number);
   const bundle = new Uint8Array(total);
   let at = 0;
   for (let i = 0; i < got.length; ) {
     const first = got[i++] as number;
     let end = batch.to[first] as number;
-    while (i < got.length && batch.chunk[got[i] as number] === batch.chunk[first] && batch.from[got[i] as number] === end)
+    while (
+      i < got.length &&
+      batch.chunk[got[i] as number] === batch.chunk[first] &&
+      batch.from[got[i] as number] === end
+    )
       end = batch.to[got[i++] as number] as number;
-    const run = (batch.chunks[batch.chunk[first] as number] as Uint8Array).subarray(batch.from[first], end);
+    const run = (batch.chunks[batch.chunk[first] as number] as Uint8Array).subarray(
+      batch.from[first],
+      end,
+    );
     bundle.set(run, at);
     at += run.length;
   }
@@ -94,27 +144,59 @@ function tableOf(hashes: Uint8Array): HashTable {
 }
 
 /** Moves each lane's cursor over its lines of this batch, as far as they are sequenced, repeats, or held: all, where every entry came. */
-function moveCursors(state: QueueState, batch: Batch, isWhole: boolean, snap: Snapshot, effects: QueueEffect[]): Op[] {
+function moveCursors(
+  state: QueueState,
+  batch: Batch,
+  isWhole: boolean,
+  snap: Snapshot,
+  effects: QueueEffect[],
+): Op[] {
   const ops: Op[] = [];
   state.lanes.forEach((lane, at) => {
     const slices = batch.slices.filter((slice) => slice.lane === at);
-    const held = slices.length === 0 ? stillHeld(state, batch, lane, at, effects) : heldOfDisk(state, batch, lane, at, effects);
+    const held =
+      slices.length === 0
+        ? stillHeld(state, batch, lane, at, effects)
+        : heldOfDisk(state, batch, lane, at, effects);
     const isChanged = held.seqs.length !== (lane.cursor?.held.seqs.length ?? 0);
     if (lane.blocked || (slices.length === 0 && !isChanged)) return;
-    let { born, generation, offset, seq } = lane.cursor ?? { born: lane.born, generation: lane.generation, offset: slices[0]?.offset ?? 0, seq: 0 };
+    let { born, generation, offset, seq } = lane.cursor ?? {
+      born: lane.born,
+      generation: lane.generation,
+      offset: slices[0]?.offset ?? 0,
+      seq: 0,
+    };
     for (const slice of slices) {
       const stop = isWhole ? slice.seqs.length : firstOpen(batch, slice, at, held);
       const toEnd = stop === slice.seqs.length;
       ({ born, generation } = lane);
-      offset = toEnd ? slice.end : readQueueLines(snap, state.config, lane.storage, { offset: slice.offset, limit: slice.end, countMax: stop }).end;
-      if (slice.seqs.length > 0) seq = toEnd ? (slice.seqs[stop - 1] as number) + 1 : (slice.seqs[stop] as number);
+      offset = toEnd
+        ? slice.end
+        : readQueueLines(snap, state.config, lane.storage, {
+            offset: slice.offset,
+            limit: slice.end,
+            countMax: stop,
+          }).end;
+      if (slice.seqs.length > 0)
+        seq = toEnd ? (slice.seqs[stop - 1] as number) + 1 : (slice.seqs[stop] as number);
       lane.blocked = !toEnd;
       if (lane.blocked) break;
     }
     const heldBefore = lane.cursor?.held.seqs.length ?? 0;
-    lane.cursor = { born, generation, offset, seq, held: { seqs: held.seqs, hashes: joinBundles(held.hashes) } };
+    lane.cursor = {
+      born,
+      generation,
+      offset,
+      seq,
+      held: { seqs: held.seqs, hashes: joinBundles(held.hashes) },
+    };
     if (held.seqs.length > heldBefore)
-      effects.push(markOf("queue.held", `${lane.storage}: ${held.seqs.length - heldBefore} more entries that nobody can serve`));
+      effects.push(
+        markOf(
+          "queue.held",
+          `${lane.storage}: ${held.seqs.length - heldBefore} more entries that nobody can serve`,
+        ),
+      );
     ops.push(putCursor(state.config.log, lane.storage, lane.cursor));
   });
   return ops;
@@ -124,12 +206,21 @@ function moveCursors(state: QueueState, batch: Batch, isWhole: boolean, snap: Sn
 type Holding = { readonly seqs: number[]; readonly hashes: Uint8Array[] };
 
 /** What an earlier run held, less what this batch got or found, and what was given up. */
-function stillHeld(state: QueueState, batch: Batch, lane: Lane, at: number, effects: QueueEffect[]): Holding {
+function stillHeld(
+  state: QueueState,
+  batch: Batch,
+  lane: Lane,
+  at: number,
+  effects: QueueEffect[],
+): Holding {
   const old = lane.cursor?.held ?? NO_HELD;
   const holding: Holding = { seqs: [], hashes: [] };
   if (old.seqs.length === 0) return holding;
   const asked = batch.held.filter((line) => line.lane === at);
-  const isGone = (line: HeldLine): boolean => line.candidate === -1 || batch.chunk[line.candidate] !== -1 || isGivenUp(state, batch, line, effects);
+  const isGone = (line: HeldLine): boolean =>
+    line.candidate === -1 ||
+    batch.chunk[line.candidate] !== -1 ||
+    isGivenUp(state, batch, line, effects);
   const gone = new Set(asked.filter(isGone).map((line) => line.seq));
   old.seqs.forEach((seq, i) => {
     if (!gone.has(seq)) hold(holding, seq, old.hashes, i);
@@ -138,9 +229,15 @@ function stillHeld(state: QueueState, batch: Batch, lane: Lane, at: number, effe
 }
 
 /** A person gave it up, and its storage node said once more that it does not have it. */
-function isGivenUp(state: QueueState, batch: Batch, { lane, seq, candidate }: HeldLine, effects: QueueEffect[]): boolean {
+function isGivenUp(
+  state: QueueState,
+  batch: Batch,
+  { lane, seq, candidate }: HeldLine,
+  effects: QueueEffect[],
+): boolean {
   const hash = toHex(pickHashes(tableHashes(batch.table), [candidate]));
-  if (((batch.absent[candidate] as number) & (1 << lane)) === 0 || !state.givenUp.has(hash)) return false;
+  if (((batch.absent[candidate] as number) & (1 << lane)) === 0 || !state.givenUp.has(hash))
+    return false;
   const text = `${state.lanes[lane]?.storage}: seq ${seq} is given up: ${hash}`;
   state.notes.push(text);
   effects.push(markOf("queue.given-up", text));
@@ -151,7 +248,13 @@ function isGivenUp(state: QueueState, batch: Batch, { lane, seq, candidate }: He
  * The same where the cursor goes on; none where it moves on to another disk: held numbers are of the one that was lost.
  * Whoever else has such an entry has listed it too.
  */
-function heldOfDisk(state: QueueState, batch: Batch, lane: Lane, at: number, effects: QueueEffect[]): Holding {
+function heldOfDisk(
+  state: QueueState,
+  batch: Batch,
+  lane: Lane,
+  at: number,
+  effects: QueueEffect[],
+): Holding {
   const held = stillHeld(state, batch, lane, at, effects);
   if (lane.cursor === null || lane.cursor.born === lane.born || held.seqs.length === 0) return held;
   const text = `${lane.storage}: ${held.seqs.length} entries went with the disk it lost, the first ${toHex(held.hashes[0] as Uint8Array)}`;
@@ -181,8 +284,11 @@ function firstOpen(batch: Batch, slice: Slice, lane: number, held: Holding): num
 
 /** By storage node: everything it listed below is in the order after this batch. */
 function coveredBy(state: QueueState): Covered[] {
-  const coveredSeq = ({ seq, held }: Cursor): number => held.seqs.reduce((low, each) => Math.min(low, each), seq);
-  return state.lanes.flatMap(({ storage, cursor }) => (cursor === null ? [] : [{ storage, born: cursor.born, seq: coveredSeq(cursor) }]));
+  const coveredSeq = ({ seq, held }: Cursor): number =>
+    held.seqs.reduce((low, each) => Math.min(low, each), seq);
+  return state.lanes.flatMap(({ storage, cursor }) =>
+    cursor === null ? [] : [{ storage, born: cursor.born, seq: coveredSeq(cursor) }],
+  );
 }
 
 /** Rows of sizes below the signed one are of no more use. */

@@ -13,7 +13,16 @@ import { mutant } from "../../base/mutant.ts";
 import { type Answer, type AnswerOf, LIST_COUNT_MAX, type Request } from "../../wire/messages.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
 import { coveredBelow, cursorIn, readCursor } from "../cursor.ts";
-import { badQueueFile, QUEUE_BYTES_MAX, type QueueItems, queueFile, queueHeader, queueLines, readQueueLines, readQueueStart } from "./file.ts";
+import {
+  badQueueFile,
+  QUEUE_BYTES_MAX,
+  type QueueItems,
+  queueFile,
+  queueHeader,
+  queueLines,
+  readQueueLines,
+  readQueueStart,
+} from "./file.ts";
 
 /** How long an answer may take: a node that needs more is passed over until the next run, and nothing is lost. */
 export const ASK_WAIT_MS = 10_000;
@@ -76,7 +85,11 @@ export type FetchState = {
 
 export type FetchEffect = Effect<Request, StepResult>;
 
-export const initialFetch = (config: MergeConfig, storage: NodeId, known: QueueEnd | null = null): FetchState => ({
+export const initialFetch = (
+  config: MergeConfig,
+  storage: NodeId,
+  known: QueueEnd | null = null,
+): FetchState => ({
   config,
   storage,
   known,
@@ -98,7 +111,11 @@ export const initialFetch = (config: MergeConfig, storage: NodeId, known: QueueE
   notes: [],
 });
 
-export function stepFetch(state: FetchState, event: Event<never, Answer>, snap: Snapshot): FetchEffect[] {
+export function stepFetch(
+  state: FetchState,
+  event: Event<never, Answer>,
+  snap: Snapshot,
+): FetchEffect[] {
   if (state.phase === "done" || state.phase === "failed") return [late(state, event.kind)];
   switch (event.kind) {
     case "start":
@@ -112,7 +129,12 @@ export function stepFetch(state: FetchState, event: Event<never, Answer>, snap: 
     case "stored":
       return onStored(state, event.ticket);
     case "full":
-      return [end(state, { code: "STORE_FULL", detail: `queue.${state.storage} could not be written: disk full` })];
+      return [
+        end(state, {
+          code: "STORE_FULL",
+          detail: `queue.${state.storage} could not be written: disk full`,
+        }),
+      ];
     case "request":
       return [];
     default:
@@ -120,7 +142,11 @@ export function stepFetch(state: FetchState, event: Event<never, Answer>, snap: 
   }
 }
 
-const late = (state: FetchState, what: string): FetchEffect => ({ kind: "mark", name: "fetch.late", text: `${state.storage}: ${what} after the end` });
+const late = (state: FetchState, what: string): FetchEffect => ({
+  kind: "mark",
+  name: "fetch.late",
+  text: `${state.storage}: ${what} after the end`,
+});
 
 // ── where the last run stopped ───────────────────────────────────────────────────────────────────────────────────────
 
@@ -133,24 +159,52 @@ function resume(state: FetchState, snap: Snapshot, timeMs: number): FetchEffect[
     state.failure = { code: "MERGE_FILE_FOREIGN", detail: start.why };
     return [];
   }
-  const left = cursor === null ? { born: null, generation: 0, firstSeq: 0 } : { born: cursor.born, generation: cursor.generation, firstSeq: cursor.seq };
-  if (start.kind === "missing") return begin(state, { ...left, generation: left.generation + 1 }, "fetch.new-queue");
+  const left =
+    cursor === null
+      ? { born: null, generation: 0, firstSeq: 0 }
+      : { born: cursor.born, generation: cursor.generation, firstSeq: cursor.seq };
+  if (start.kind === "missing")
+    return begin(state, { ...left, generation: left.generation + 1 }, "fetch.new-queue");
   if (start.kind === "torn") return putAside(state, left, start.why);
   const { header, end: headerEnd } = start.value;
   const { born, generation } = header;
   const firstSeq = coveredBelow(cursor, born);
-  if (header.firstSeq > firstSeq) return begin(state, { born, generation: generation + 1, firstSeq }, "fetch.new-queue");
+  if (header.firstSeq > firstSeq)
+    return begin(state, { born, generation: generation + 1, firstSeq }, "fetch.new-queue");
   const passed = cursorIn(cursor, header);
   const size = snap.fileSize(queueFile(config, storage)) ?? 0;
   // a tail that was read before it was durable, and lost with the power: what the cursor covers is in the order
-  if (passed !== null && passed.offset > size) return begin(state, { born, generation: generation + 1, firstSeq: passed.seq }, "fetch.tail-lost");
-  Object.assign(state, { born, generation, endOffset: passed?.offset ?? headerEnd, nextSeq: passed?.seq ?? header.firstSeq });
+  if (passed !== null && passed.offset > size)
+    return begin(
+      state,
+      { born, generation: generation + 1, firstSeq: passed.seq },
+      "fetch.tail-lost",
+    );
+  Object.assign(state, {
+    born,
+    generation,
+    endOffset: passed?.offset ?? headerEnd,
+    nextSeq: passed?.seq ?? header.firstSeq,
+  });
   const passedAt = state.endOffset;
   goOn(state, size, timeMs);
-  if (!scan(state, snap, size)) return putAside(state, header, `bad line at byte ${state.endOffset}`);
+  if (!scan(state, snap, size))
+    return putAside(state, header, `bad line at byte ${state.endOffset}`);
   if (passed !== null && passed.offset === state.endOffset && passedAt >= QUEUE_BYTES_MAX)
-    return begin(state, { born, generation: generation + 1, firstSeq: passed.seq }, "fetch.rotated");
-  return state.endOffset < size ? [{ kind: "mark", name: "fetch.torn-tail", text: `queue.${storage}: ${size - state.endOffset} torn bytes cut` }] : [];
+    return begin(
+      state,
+      { born, generation: generation + 1, firstSeq: passed.seq },
+      "fetch.rotated",
+    );
+  return state.endOffset < size
+    ? [
+        {
+          kind: "mark",
+          name: "fetch.torn-tail",
+          text: `queue.${storage}: ${size - state.endOffset} torn bytes cut`,
+        },
+      ]
+    : [];
 }
 
 /** Passes over what a run of this process has looked at or written, while the queue handler gets on with it. */
@@ -158,7 +212,13 @@ function goOn(state: FetchState, size: number, timeMs: number): void {
   const { known, generation, endOffset } = state;
   const isMoving = known?.generation !== generation || known.cursorOffset !== endOffset;
   const cursorMs = isMoving ? timeMs : known.cursorMs;
-  state.known = { generation, offset: endOffset, nextSeq: state.nextSeq, cursorOffset: endOffset, cursorMs };
+  state.known = {
+    generation,
+    offset: endOffset,
+    nextSeq: state.nextSeq,
+    cursorOffset: endOffset,
+    cursorMs,
+  };
   if (known?.generation !== generation || known.offset < endOffset || known.offset > size) return;
   if (known.offset > endOffset && timeMs - cursorMs >= RECHECK_MS) {
     state.known = { ...state.known, cursorMs: timeMs };
@@ -169,14 +229,26 @@ function goOn(state: FetchState, size: number, timeMs: number): void {
 }
 
 /** What the next run of this process may pass over: told where this one ended well, since all it wrote is durable. */
-export function queueEnd({ phase, known, generation, endOffset, nextSeq }: FetchState): QueueEnd | null {
-  return phase === "done" && known?.generation === generation ? { ...known, offset: endOffset, nextSeq } : null;
+export function queueEnd({
+  phase,
+  known,
+  generation,
+  endOffset,
+  nextSeq,
+}: FetchState): QueueEnd | null {
+  return phase === "done" && known?.generation === generation
+    ? { ...known, offset: endOffset, nextSeq }
+    : null;
 }
 
 /** Walks good lines to the end; false at a bad one. */
 function scan(state: FetchState, snap: Snapshot, size: number): boolean {
   for (;;) {
-    const lines = readQueueLines(snap, state.config, state.storage, { offset: state.endOffset, limit: size, countMax: SCAN_COUNT });
+    const lines = readQueueLines(snap, state.config, state.storage, {
+      offset: state.endOffset,
+      limit: size,
+      countMax: SCAN_COUNT,
+    });
     state.endOffset = lines.end;
     if (lines.count > 0) state.nextSeq = (lines.seqs[lines.count - 1] as number) + 1;
     if (lines.badAt !== null) return false;
@@ -185,13 +257,27 @@ function scan(state: FetchState, snap: Snapshot, size: number): boolean {
 }
 
 /** How a queue file begins, or is to; `born` is null where nobody has said yet. */
-type Beginning = { readonly born: string | null; readonly generation: number; readonly firstSeq: number };
+type Beginning = {
+  readonly born: string | null;
+  readonly generation: number;
+  readonly firstSeq: number;
+};
 
 /** A new generation, listed from `firstSeq` on. The old file is replaced: the queue handler has passed it, or it never was. */
-function begin(state: FetchState, { born, generation, firstSeq }: Beginning, why: string): FetchEffect[] {
+function begin(
+  state: FetchState,
+  { born, generation, firstSeq }: Beginning,
+  why: string,
+): FetchEffect[] {
   Object.assign(state, { generation, nextSeq: firstSeq });
   if (born !== null) putHeader(state, born);
-  return [{ kind: "mark", name: why, text: `queue.${state.storage}: generation ${generation} from ${firstSeq}` }];
+  return [
+    {
+      kind: "mark",
+      name: why,
+      text: `queue.${state.storage}: generation ${generation} from ${firstSeq}`,
+    },
+  ];
 }
 
 function putHeader(state: FetchState, born: string): void {
@@ -203,7 +289,11 @@ function putHeader(state: FetchState, born: string): void {
 }
 
 /** The bad file is kept for whoever wants to look; listing its range again is harmless. */
-function putAside(state: FetchState, { born, generation, firstSeq }: Beginning, why: string): FetchEffect[] {
+function putAside(
+  state: FetchState,
+  { born, generation, firstSeq }: Beginning,
+  why: string,
+): FetchEffect[] {
   const { config, storage } = state;
   const to = badQueueFile(config, storage, generation);
   state.changes.push({ change: "rename", file: queueFile(config, storage), to });
@@ -215,7 +305,10 @@ function putAside(state: FetchState, { born, generation, firstSeq }: Beginning, 
 
 /** Writes what has come and asks for more while there is room; ends when both are over. The ask goes first: it waits for no write. */
 function advance(state: FetchState): FetchEffect[] {
-  const writes = state.writing === null && (state.ahead.length > 0 || state.changes.length > 0) ? [append(state)] : [];
+  const writes =
+    state.writing === null && (state.ahead.length > 0 || state.changes.length > 0)
+      ? [append(state)]
+      : [];
   const effects = [...(wantsMore(state) ? ask(state) : []), ...writes];
   enter(state, state.writing !== null ? "appending" : "asking");
   if (state.writing === null && state.asked === null) effects.push(end(state, state.failure));
@@ -223,13 +316,21 @@ function advance(state: FetchState): FetchEffect[] {
 }
 
 const wantsMore = (state: FetchState): boolean =>
-  state.failure === null && state.asked === null && state.ahead.length < AHEAD_COUNT_MAX && (state.goalSeq === null || state.nextSeq < state.goalSeq);
+  state.failure === null &&
+  state.asked === null &&
+  state.ahead.length < AHEAD_COUNT_MAX &&
+  (state.goalSeq === null || state.nextSeq < state.goalSeq);
 
 function ask(state: FetchState): FetchEffect[] {
   const { log, epoch } = state.config;
   state.asked = ++state.lastRequestId;
   return [
-    { kind: "send", to: state.storage, requestId: state.asked, body: { kind: "storage.list", log, epoch, fromSeq: state.nextSeq, limit: LIST_COUNT_MAX } },
+    {
+      kind: "send",
+      to: state.storage,
+      requestId: state.asked,
+      body: { kind: "storage.list", log, epoch, fromSeq: state.nextSeq, limit: LIST_COUNT_MAX },
+    },
     { kind: "arm", timer: ASK_TIMER, afterMs: ASK_WAIT_MS },
   ];
 }
@@ -239,7 +340,12 @@ function append(state: FetchState): FetchEffect {
   const items = state.ahead.splice(0);
   if (items.length > 0) {
     const bytes = concatBytes(...items.map((each) => queueLines(state.storage, each)));
-    files.push({ change: "append", file: queueFile(state.config, state.storage), at: state.endOffset, bytes });
+    files.push({
+      change: "append",
+      file: queueFile(state.config, state.storage),
+      at: state.endOffset,
+      bytes,
+    });
     state.endOffset += bytes.length;
   }
   state.writing = ++state.lastTicket;
@@ -253,12 +359,15 @@ function onStored(state: FetchState, ticket: number): FetchEffect[] {
 }
 
 function onAnswer(state: FetchState, from: NodeId, requestId: number, body: Answer): FetchEffect[] {
-  if (from !== state.storage || requestId !== state.asked) return [{ kind: "mark", name: "fetch.late", text: `${from}: answer ${requestId} is over` }];
+  if (from !== state.storage || requestId !== state.asked)
+    return [{ kind: "mark", name: "fetch.late", text: `${from}: answer ${requestId} is over` }];
   state.asked = null;
   const disarm: FetchEffect = { kind: "disarm", timer: ASK_TIMER };
   if (body.kind === "storage.listed") return [disarm, ...onListed(state, body), ...advance(state)];
   const told =
-    body.kind === "refused" ? { code: body.code, detail: body.text } : { code: "FRAME_CORRUPT", detail: `${from} answered storage.list with ${body.kind}` };
+    body.kind === "refused"
+      ? { code: body.code, detail: body.text }
+      : { code: "FRAME_CORRUPT", detail: `${from} answered storage.list with ${body.kind}` };
   state.failure = told;
   return [disarm, { kind: "mark", name: "fetch.refused", text: told.detail }, ...advance(state)];
 }
@@ -268,9 +377,16 @@ function onListed(state: FetchState, listed: AnswerOf<"storage.listed">): FetchE
   const isOther = state.born !== null && born !== state.born && !mutant("merge.born-ignored");
   if (isOther || lastSeq < state.nextSeq) return listAgain(state, listed);
   const firstSeq = nextSeq - bytes.length;
-  const whole = hashes.length === bytes.length * 32 && firstSeq >= state.nextSeq && nextSeq <= lastSeq && bytes.every((each) => each <= 65_535);
+  const whole =
+    hashes.length === bytes.length * 32 &&
+    firstSeq >= state.nextSeq &&
+    nextSeq <= lastSeq &&
+    bytes.every((each) => each <= 65_535);
   if (!whole || (nextSeq === state.nextSeq && nextSeq < lastSeq))
-    return nonsense(state, `${state.storage} listed ${bytes.length} entries up to ${nextSeq} of ${lastSeq}, asked from ${state.nextSeq}`);
+    return nonsense(
+      state,
+      `${state.storage} listed ${bytes.length} entries up to ${nextSeq} of ${lastSeq}, asked from ${state.nextSeq}`,
+    );
   if (state.born === null) putHeader(state, born);
   if (bytes.length > 0) state.ahead.push({ firstSeq, hashes, bytes });
   state.fetchedCount += bytes.length;
@@ -288,16 +404,27 @@ function nonsense(state: FetchState, detail: string): FetchEffect[] {
  * The node counts anew: its disk is another one, or an older copy of its own. So do we: numbers that both used name
  * different entries. What was listed before is in the order, or listed by the other nodes that keep it.
  */
-function listAgain(state: FetchState, { born, lastSeq }: AnswerOf<"storage.listed">): FetchEffect[] {
+function listAgain(
+  state: FetchState,
+  { born, lastSeq }: AnswerOf<"storage.listed">,
+): FetchEffect[] {
   const { storage, nextSeq, generation } = state;
-  if (state.isRelisted) return nonsense(state, `${storage} counts anew for the second time in this run, now from disk ${born}`);
+  if (state.isRelisted)
+    return nonsense(
+      state,
+      `${storage} counts anew for the second time in this run, now from disk ${born}`,
+    );
   const isOther = born !== state.born;
-  const had = isOther ? `another disk than the one it had listed ${nextSeq} entries of` : `entries below ${lastSeq}, it had listed up to ${nextSeq}`;
+  const had = isOther
+    ? `another disk than the one it had listed ${nextSeq} entries of`
+    : `entries below ${lastSeq}, it had listed up to ${nextSeq}`;
   if (nextSeq > 0) state.notes.push(`${storage} has ${had}; listed again from 0`);
   state.ahead.length = 0;
   state.goalSeq = null;
   state.isRelisted = true;
-  const text = isOther ? `${storage}: disk ${born} after ${state.born}` : `${storage}: ${lastSeq} below ${nextSeq}`;
+  const text = isOther
+    ? `${storage}: disk ${born} after ${state.born}`
+    : `${storage}: ${lastSeq} below ${nextSeq}`;
   return [
     { kind: "mark", name: isOther ? "fetch.other-disk" : "fetch.regressed", text },
     ...begin(state, { born, generation: generation + 1, firstSeq: 0 }, "fetch.new-queue"),
@@ -310,7 +437,11 @@ function onSilence(state: FetchState, why: string): FetchEffect[] {
   const detail = `${state.storage}: ${why}; its entries wait for the next run`;
   state.failure = { code: "UNAVAILABLE", detail };
   state.notes.push(detail);
-  return [{ kind: "disarm", timer: ASK_TIMER }, { kind: "mark", name: "fetch.silent", text: detail }, ...advance(state)];
+  return [
+    { kind: "disarm", timer: ASK_TIMER },
+    { kind: "mark", name: "fetch.silent", text: detail },
+    ...advance(state),
+  ];
 }
 
 function end(state: FetchState, error: FetchState["failure"]): FetchEffect {
@@ -329,6 +460,9 @@ function end(state: FetchState, error: FetchState["failure"]): FetchEffect {
 
 function enter(state: FetchState, next: FetchPhase): void {
   if (state.phase === next) return;
-  invariant(fetchTransitions[state.phase].includes(next), `fetcher of ${state.storage}: ${next} may follow ${state.phase}`);
+  invariant(
+    fetchTransitions[state.phase].includes(next),
+    `fetcher of ${state.storage}: ${next} may follow ${state.phase}`,
+  );
   state.phase = next;
 }

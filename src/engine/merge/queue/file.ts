@@ -10,7 +10,15 @@ import type { Snapshot } from "../../base/effects.ts";
 import { mutant } from "../../base/mutant.ts";
 import type { MergeConfig } from "../config.ts";
 import { type FileRead, filePath, isCount, parseLine } from "../files.ts";
-import { digitCount, digitsEnd, putDigits, putHex, readDigits, readHex, readHexU32 } from "../text-bytes.ts";
+import {
+  digitCount,
+  digitsEnd,
+  putDigits,
+  putHex,
+  readDigits,
+  readHex,
+  readHexU32,
+} from "../text-bytes.ts";
 
 /** Above this the file is replaced by the next generation, once the queue handler's cursor has passed its end. */
 export const QUEUE_BYTES_MAX = 16 * 1_024 * 1_024;
@@ -33,12 +41,21 @@ const CRC_TAIL_BYTES = crcText.length + CRC_DIGITS + endText.length;
 const LINE_BYTES_MIN = 64 + CRC_TAIL_BYTES;
 
 /** `born`: the disk of the storage node that the sequence numbers of this file are from. */
-export type QueueHeader = { readonly storage: string; readonly born: string; readonly generation: number; readonly firstSeq: number };
+export type QueueHeader = {
+  readonly storage: string;
+  readonly born: string;
+  readonly generation: number;
+  readonly firstSeq: number;
+};
 /** `end` is the offset of the first entry line. */
 export type QueueStart = { readonly header: QueueHeader; readonly end: number };
 
 /** Entries `[firstSeq …]` of one storage node: hashes 32 bytes each, one after the other. */
-export type QueueItems = { readonly firstSeq: number; readonly hashes: Uint8Array; readonly bytes: readonly number[] };
+export type QueueItems = {
+  readonly firstSeq: number;
+  readonly hashes: Uint8Array;
+  readonly bytes: readonly number[];
+};
 
 export type QueueLines = {
   readonly count: number;
@@ -51,21 +68,35 @@ export type QueueLines = {
   readonly badAt: number | null;
 };
 
-export const queueFile = (config: Pick<MergeConfig, "folder">, storage: string): string => filePath(config, `queue.${storage}`);
-export const badQueueFile = (config: Pick<MergeConfig, "folder">, storage: string, generation: number): string =>
-  filePath(config, `queue.${storage}.bad-${generation}`);
+export const queueFile = (config: Pick<MergeConfig, "folder">, storage: string): string =>
+  filePath(config, `queue.${storage}`);
+export const badQueueFile = (
+  config: Pick<MergeConfig, "folder">,
+  storage: string,
+  generation: number,
+): string => filePath(config, `queue.${storage}.bad-${generation}`);
 
-export function queueHeader(config: MergeConfig, { storage, born, generation, firstSeq }: QueueHeader): Uint8Array {
-  return utf8(`${JSON.stringify({ format: 1, log: config.origin, storage, born, generation, firstSeq })}\n`);
+export function queueHeader(
+  config: MergeConfig,
+  { storage, born, generation, firstSeq }: QueueHeader,
+): Uint8Array {
+  return utf8(
+    `${JSON.stringify({ format: 1, log: config.origin, storage, born, generation, firstSeq })}\n`,
+  );
 }
 
-export function readQueueStart(snap: Snapshot, config: MergeConfig, storage: string): FileRead<QueueStart> {
+export function readQueueStart(
+  snap: Snapshot,
+  config: MergeConfig,
+  storage: string,
+): FileRead<QueueStart> {
   const name = `queue.${storage}`;
   const raw = snap.fileRead(queueFile(config, storage), 0, HEADER_BYTES_MAX);
   if (raw === null) return { kind: "missing", why: `${name} is missing` };
   const end = raw.indexOf(LF) + 1;
   const fields = end === 0 ? null : parseLine(raw.subarray(0, end));
-  if (fields === null || fields["format"] !== 1) return { kind: "torn", why: `${name} has no header of format 1` };
+  if (fields === null || fields["format"] !== 1)
+    return { kind: "torn", why: `${name} has no header of format 1` };
   const { log, born, generation, firstSeq } = fields;
   if (log !== config.origin || fields["storage"] !== storage)
     return {
@@ -83,13 +114,32 @@ const nameText = (storage: string): Uint8Array => utf8(`,"storage":"${storage}",
 /** Whole lines of the listed entries. */
 export function queueLines(storage: string, items: QueueItems): Uint8Array {
   const name = nameText(storage);
-  const lines = new Uint8Array(items.bytes.length * (SEQ_AT + 16 + name.length + 64 + bytesText.length + 5 + CRC_TAIL_BYTES));
+  const lines = new Uint8Array(
+    items.bytes.length * (SEQ_AT + 16 + name.length + 64 + bytesText.length + 5 + CRC_TAIL_BYTES),
+  );
   let at = 0;
-  for (let i = 0; i < items.bytes.length; i++) at = putLine(lines, at, name, items.firstSeq + i, items.hashes, i * 32, items.bytes[i] as number);
+  for (let i = 0; i < items.bytes.length; i++)
+    at = putLine(
+      lines,
+      at,
+      name,
+      items.firstSeq + i,
+      items.hashes,
+      i * 32,
+      items.bytes[i] as number,
+    );
   return lines.subarray(0, at);
 }
 
-function putLine(to: Uint8Array, start: number, name: Uint8Array, seq: number, hashes: Uint8Array, hashAt: number, bytes: number): number {
+function putLine(
+  to: Uint8Array,
+  start: number,
+  name: Uint8Array,
+  seq: number,
+  hashes: Uint8Array,
+  hashAt: number,
+  bytes: number,
+): number {
   to.set(openText, start);
   let at = start + SEQ_AT + digitCount(seq);
   putDigits(to, at, seq);
@@ -101,7 +151,8 @@ function putLine(to: Uint8Array, start: number, name: Uint8Array, seq: number, h
   const crc = crc32(to.subarray(start, at));
   to.set(crcText, at);
   at += crcText.length;
-  for (let digit = CRC_DIGITS - 1, rest = crc; digit >= 0; digit--, rest >>>= 4) to[at + digit] = hexDigit(rest & 15);
+  for (let digit = CRC_DIGITS - 1, rest = crc; digit >= 0; digit--, rest >>>= 4)
+    to[at + digit] = hexDigit(rest & 15);
   to.set(endText, at + CRC_DIGITS);
   return at + CRC_DIGITS + endText.length;
 }
@@ -112,17 +163,38 @@ const hexDigit = (value: number): number => (value < 10 ? 0x30 + value : 0x57 + 
 export const lineCountMax = (bytes: number): number => Math.ceil(bytes / LINE_BYTES_MIN);
 
 /** Up to `countMax` lines from `offset` on, not beyond `limit`; stops before the first bad line. */
-export function readQueueLines(snap: Snapshot, config: MergeConfig, storage: string, range: { offset: number; limit: number; countMax: number }): QueueLines {
+export function readQueueLines(
+  snap: Snapshot,
+  config: MergeConfig,
+  storage: string,
+  range: { offset: number; limit: number; countMax: number },
+): QueueLines {
   const to = Math.min(range.limit, range.offset + range.countMax * LINE_BYTES_MAX);
   const raw = snap.fileRead(queueFile(config, storage), range.offset, to) ?? new Uint8Array(0);
-  return parseLines(raw, storage, range.offset, range.countMax, range.offset + raw.length < to || to === range.limit);
+  return parseLines(
+    raw,
+    storage,
+    range.offset,
+    range.countMax,
+    range.offset + raw.length < to || to === range.limit,
+  );
 }
 
 /** `whole` says that `raw` ends where the file does. */
-function parseLines(raw: Uint8Array, storage: string, offset: number, countMax: number, whole: boolean): QueueLines {
+function parseLines(
+  raw: Uint8Array,
+  storage: string,
+  offset: number,
+  countMax: number,
+  whole: boolean,
+): QueueLines {
   const name = nameText(storage);
   const room = Math.min(countMax, lineCountMax(raw.length) + 1); // a torn line counts in a mutant
-  const slots = { seqs: new Float64Array(room), bytes: new Uint32Array(room), hashes: new Uint8Array(room * 32) };
+  const slots = {
+    seqs: new Float64Array(room),
+    bytes: new Uint32Array(room),
+    hashes: new Uint8Array(room * 32),
+  };
   let count = 0;
   let at = 0;
   let badAt: number | null = null;
@@ -153,10 +225,21 @@ function parseLines(raw: Uint8Array, storage: string, offset: number, countMax: 
   };
 }
 
-type Slots = { readonly seqs: Float64Array; readonly bytes: Uint32Array; readonly hashes: Uint8Array };
+type Slots = {
+  readonly seqs: Float64Array;
+  readonly bytes: Uint32Array;
+  readonly hashes: Uint8Array;
+};
 
 /** One line `[at, end)` into a slot; false where a byte is not as written. */
-function parseOne(raw: Uint8Array, at: number, end: number, name: Uint8Array, slots: Slots, slot: number): boolean {
+function parseOne(
+  raw: Uint8Array,
+  at: number,
+  end: number,
+  name: Uint8Array,
+  slots: Slots,
+  slot: number,
+): boolean {
   const crcAt = end - CRC_TAIL_BYTES;
   if (
     end - at > LINE_BYTES_MAX ||
@@ -169,10 +252,17 @@ function parseOne(raw: Uint8Array, at: number, end: number, name: Uint8Array, sl
   const seqEnd = digitsEnd(raw, at + SEQ_AT);
   const hashAt = seqEnd + name.length;
   const bytesAt = hashAt + 64 + bytesText.length;
-  if (bytesAt > crcAt || !hasAt(raw, seqEnd, name) || !hasAt(raw, hashAt + 64, bytesText) || digitsEnd(raw, bytesAt) !== crcAt) return false;
+  if (
+    bytesAt > crcAt ||
+    !hasAt(raw, seqEnd, name) ||
+    !hasAt(raw, hashAt + 64, bytesText) ||
+    digitsEnd(raw, bytesAt) !== crcAt
+  )
+    return false;
   const seq = readDigits(raw, at + SEQ_AT, seqEnd);
   const size = readDigits(raw, bytesAt, crcAt);
-  if (seq < 0 || size < 0 || size > 65_535 || !readHex(raw, hashAt, slots.hashes, slot * 32, 32)) return false;
+  if (seq < 0 || size < 0 || size > 65_535 || !readHex(raw, hashAt, slots.hashes, slot * 32, 32))
+    return false;
   slots.seqs[slot] = seq;
   slots.bytes[slot] = size;
   return readHexU32(raw, crcAt + crcText.length) === crc32(raw.subarray(at, crcAt));

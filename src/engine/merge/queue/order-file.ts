@@ -33,14 +33,21 @@ export function orderLines(start: number, hashes: Uint8Array): Uint8Array {
 }
 
 /** Number of whole lines by size alone; `torn` bytes behind them belong to no line. */
-export function orderFileSize(snap: Snapshot, config: MergeConfig): { readonly count: number; readonly torn: number } {
+export function orderFileSize(
+  snap: Snapshot,
+  config: MergeConfig,
+): { readonly count: number; readonly torn: number } {
   const size = snap.fileSize(orderFile(config)) ?? 0;
   return { count: Math.floor(size / ORDER_LINE_BYTES), torn: size % ORDER_LINE_BYTES };
 }
 
 /** Hash in line `index`, or null where there is no such line or it is not byte for byte ours. */
 export function readOrderLine(snap: Snapshot, config: MergeConfig, index: number): Hash | null {
-  const line = snap.fileRead(orderFile(config), index * ORDER_LINE_BYTES, (index + 1) * ORDER_LINE_BYTES);
+  const line = snap.fileRead(
+    orderFile(config),
+    index * ORDER_LINE_BYTES,
+    (index + 1) * ORDER_LINE_BYTES,
+  );
   if (line === null || line.length !== ORDER_LINE_BYTES) return null;
   const hash = new Uint8Array(32);
   if (!readHex(line, HASH_AT, hash, 0, 32)) return null;

@@ -8,7 +8,12 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { bundleOffsets, LENGTH_BYTES } from "../../log/entry.ts";
 import { leafHashesAt } from "../../log/merkle.ts";
-import { type Answer, type AnswerOf, BUNDLE_BYTES_MAX, GET_COUNT_MAX } from "../../wire/messages.ts";
+import {
+  type Answer,
+  type AnswerOf,
+  BUNDLE_BYTES_MAX,
+  GET_COUNT_MAX,
+} from "../../wire/messages.ts";
 import { equalAt, pickHashes, tableHashes } from "../hash-table.ts";
 import type { Batch, Lane, QueueEffect, QueueState } from "./state.ts";
 
@@ -37,7 +42,12 @@ function assign(state: QueueState, batch: Batch, candidate: number): number {
   let best = -1;
   for (let at = 0; at < state.lanes.length; at++) {
     const lane = state.lanes[at] as Lane;
-    if ((left & (1 << at)) !== 0 && lane.gone === null && (best < 0 || lane.wanted.length < (state.lanes[best] as Lane).wanted.length)) best = at;
+    if (
+      (left & (1 << at)) !== 0 &&
+      lane.gone === null &&
+      (best < 0 || lane.wanted.length < (state.lanes[best] as Lane).wanted.length)
+    )
+      best = at;
   }
   if (best < 0) batch.openCount--;
   else (state.lanes[best] as Lane).wanted.push(candidate);
@@ -57,10 +67,16 @@ function sendGets(state: QueueState, batch: Batch, at: number): QueueEffect[] {
       kind: "send",
       to: lane.storage,
       requestId,
-      body: { kind: "storage.get", log, epoch, hashes: pickHashes(tableHashes(batch.table), candidates) },
+      body: {
+        kind: "storage.get",
+        log,
+        epoch,
+        hashes: pickHashes(tableHashes(batch.table), candidates),
+      },
     });
   }
-  if (effects.length > 0) effects.push({ kind: "arm", timer: pullTimer(lane), afterMs: PULL_WAIT_MS });
+  if (effects.length > 0)
+    effects.push({ kind: "arm", timer: pullTimer(lane), afterMs: PULL_WAIT_MS });
   return effects;
 }
 
@@ -74,7 +90,12 @@ function chunkCount(batch: Batch, wanted: readonly number[]): number {
   return count;
 }
 
-export function onEntries(state: QueueState, from: NodeId, requestId: number, body: Answer): QueueEffect[] {
+export function onEntries(
+  state: QueueState,
+  from: NodeId,
+  requestId: number,
+  body: Answer,
+): QueueEffect[] {
   const get = state.gets.get(requestId);
   const batch = state.pulling;
   const lane = get === undefined ? undefined : state.lanes[get.lane];
@@ -86,22 +107,40 @@ export function onEntries(state: QueueState, from: NodeId, requestId: number, bo
     get.candidates.forEach((candidate) => {
       lane.wanted.push(candidate);
     });
-    return leaveOut(state, get.lane, body.kind === "refused" ? `${body.code}: ${body.text}` : `answered ${body.kind}`);
+    return leaveOut(
+      state,
+      get.lane,
+      body.kind === "refused" ? `${body.code}: ${body.text}` : `answered ${body.kind}`,
+    );
   }
   const effects = takeEntries(state, batch, get, body);
-  const timer: QueueEffect = lane.askedCount > 0 ? { kind: "arm", timer: pullTimer(lane), afterMs: PULL_WAIT_MS } : { kind: "disarm", timer: pullTimer(lane) };
+  const timer: QueueEffect =
+    lane.askedCount > 0
+      ? { kind: "arm", timer: pullTimer(lane), afterMs: PULL_WAIT_MS }
+      : { kind: "disarm", timer: pullTimer(lane) };
   return [timer, ...effects, ...state.lanes.flatMap((_, at) => sendGets(state, batch, at))];
 }
 
 type Get = { readonly lane: number; readonly candidates: readonly number[] };
 
-function takeEntries(state: QueueState, batch: Batch, get: Get, answer: AnswerOf<"storage.entries">): QueueEffect[] {
+function takeEntries(
+  state: QueueState,
+  batch: Batch,
+  get: Get,
+  answer: AnswerOf<"storage.entries">,
+): QueueEffect[] {
   const came = openBundle(answer, get.candidates.length);
   // the batch was cut by the lengths listed: without them it could grow to 64 KiB an entry
   const isLonger = answer.bundle.length > listedBytes(batch, get.candidates, answer.served);
   if (came === null || isLonger) {
     (state.lanes[get.lane] as Lane).wanted.push(...get.candidates);
-    return leaveOut(state, get.lane, came === null ? "an answer that does not decode" : "it listed entries as shorter than they are");
+    return leaveOut(
+      state,
+      get.lane,
+      came === null
+        ? "an answer that does not decode"
+        : "it listed entries as shorter than they are",
+    );
   }
   const chunk = batch.chunks.push(answer.bundle) - 1;
   const absent = new Set(answer.absent);
@@ -129,25 +168,44 @@ function takeEntries(state: QueueState, batch: Batch, get: Get, answer: AnswerOf
 /** What the first of these have in a bundle, as they were listed. */
 function listedBytes(batch: Batch, candidates: readonly number[], count: number): number {
   let bytes = 0;
-  for (let i = 0; i < count; i++) bytes += (batch.bytes[candidates[i] as number] as number) + LENGTH_BYTES;
+  for (let i = 0; i < count; i++)
+    bytes += (batch.bytes[candidates[i] as number] as number) + LENGTH_BYTES;
   return bytes;
 }
 
 /** This node does not have them, or has other bytes: another lister is asked. */
-function passOn(state: QueueState, batch: Batch, at: number, candidates: readonly number[]): QueueEffect[] {
+function passOn(
+  state: QueueState,
+  batch: Batch,
+  at: number,
+  candidates: readonly number[],
+): QueueEffect[] {
   for (const candidate of candidates) {
     batch.absent[candidate] = (batch.absent[candidate] as number) | (1 << at);
     assign(state, batch, candidate);
   }
-  return candidates.length === 0 ? [] : [markOf("queue.absent", `${state.lanes[at]?.storage}: ${candidates.length} entries it listed are not there`)];
+  return candidates.length === 0
+    ? []
+    : [
+        markOf(
+          "queue.absent",
+          `${state.lanes[at]?.storage}: ${candidates.length} entries it listed are not there`,
+        ),
+      ];
 }
 
 /** Hashes and offsets of the entries that came; null where the answer contradicts itself. */
-function openBundle({ bundle, served, absent }: AnswerOf<"storage.entries">, asked: number): { hashes: Uint8Array; offsets: Uint32Array } | null {
+function openBundle(
+  { bundle, served, absent }: AnswerOf<"storage.entries">,
+  asked: number,
+): { hashes: Uint8Array; offsets: Uint32Array } | null {
   try {
     const offsets = bundleOffsets(bundle);
     const isWhole =
-      served > 0 && served <= asked && offsets.length - 1 === served - absent.length && absent.every((i, at) => i < served && i > (absent[at - 1] ?? -1));
+      served > 0 &&
+      served <= asked &&
+      offsets.length - 1 === served - absent.length &&
+      absent.every((i, at) => i < served && i > (absent[at - 1] ?? -1));
     return isWhole ? { hashes: leafHashesAt(bundle, offsets), offsets } : null;
   } catch (cause) {
     if (cause instanceof EngineError && cause.code === "LOG_ENCODING") return null;
@@ -170,8 +228,14 @@ export function leaveOut(state: QueueState, at: number, why: string): QueueEffec
   const batch = state.pulling;
   if (batch !== null) for (const candidate of orphans) assign(state, batch, candidate);
   state.notes.push(`${lane.storage}: ${why}; what only it listed waits for the next run`);
-  const effects: QueueEffect[] = [{ kind: "disarm", timer: pullTimer(lane) }, markOf("queue.left-out", `${lane.storage}: ${why}`)];
-  return batch === null ? effects : [...effects, ...state.lanes.flatMap((_, each) => sendGets(state, batch, each))];
+  const effects: QueueEffect[] = [
+    { kind: "disarm", timer: pullTimer(lane) },
+    markOf("queue.left-out", `${lane.storage}: ${why}`),
+  ];
+  return batch === null
+    ? effects
+    : [...effects, ...state.lanes.flatMap((_, each) => sendGets(state, batch, each))];
 }
 
-export const laneOfTimer = (state: QueueState, timer: string): number => state.lanes.findIndex((lane) => pullTimer(lane) === timer);
+export const laneOfTimer = (state: QueueState, timer: string): number =>
+  state.lanes.findIndex((lane) => pullTimer(lane) === timer);

@@ -20,7 +20,10 @@ import { openLanes, readBatch } from "./read.ts";
 import { recoverFiles } from "./recover.ts";
 import { enter, type QueueEffect, type QueueFailure, type QueueState } from "./state.ts";
 
-export const initialQueue = (config: MergeConfig, givenUp: ReadonlySet<string> = new Set()): QueueState => ({
+export const initialQueue = (
+  config: MergeConfig,
+  givenUp: ReadonlySet<string> = new Set(),
+): QueueState => ({
   config,
   givenUp,
   phase: "handing",
@@ -38,8 +41,13 @@ export const initialQueue = (config: MergeConfig, givenUp: ReadonlySet<string> =
   notes: [],
 });
 
-export function stepQueue(state: QueueState, event: Event<never, Answer>, snap: Snapshot): QueueEffect[] {
-  if (state.phase === "done" || state.phase === "latched") return [markOf("queue.late", `${event.kind} after the end`)];
+export function stepQueue(
+  state: QueueState,
+  event: Event<never, Answer>,
+  snap: Snapshot,
+): QueueEffect[] {
+  if (state.phase === "done" || state.phase === "latched")
+    return [markOf("queue.late", `${event.kind} after the end`)];
   try {
     return take(state, event, snap);
   } catch (cause) {
@@ -60,13 +68,18 @@ function take(state: QueueState, event: Event<never, Answer>, snap: Snapshot): Q
     case "message":
       return onMessage(state, event, snap);
     case "timer":
-      return [...leaveOut(state, laneOfTimer(state, event.timer), `no answer in ${PULL_WAIT_MS} ms`), ...advance(state, snap, event.timeMs)];
+      return [
+        ...leaveOut(state, laneOfTimer(state, event.timer), `no answer in ${PULL_WAIT_MS} ms`),
+        ...advance(state, snap, event.timeMs),
+      ];
     case "lost":
       return onLost(state, event.peer, snap, event.timeMs);
     case "stored":
       return onStored(state, event.ticket, snap, event.timeMs);
     case "full":
-      return [end(state, { code: "STORE_FULL", detail: `the order stays at ${state.size}: disk full` })];
+      return [
+        end(state, { code: "STORE_FULL", detail: `the order stays at ${state.size}: disk full` }),
+      ];
     case "request":
       return [];
     default:
@@ -77,7 +90,12 @@ function take(state: QueueState, event: Event<never, Answer>, snap: Snapshot): Q
 function onStart(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect[] {
   const latch = readLatch(snap, state.config);
   if (latch.kind !== "missing")
-    return [end(state, { code: "MERGE_LATCHED", detail: latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why })];
+    return [
+      end(state, {
+        code: "MERGE_LATCHED",
+        detail: latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why,
+      }),
+    ];
   state.size = readEdge(snap, state.config.log).size;
   // the first head is of size 0: entries ordered before it would look like a register that was lost
   if (state.size === 0 && readSth(snap, state.config).kind === "missing") {
@@ -94,10 +112,15 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
   if (tail.length > 0) {
     state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
     const why = `this log is a copy of a secondary's: what it had beyond ${state.size} was not verified there, and goes`;
-    return [markOf("queue.tail-cut", why), { kind: "write", ticket: state.lastTicket, db: "log", batch: tail, files: [] }];
+    return [
+      markOf("queue.tail-cut", why),
+      { kind: "write", ticket: state.lastTicket, db: "log", batch: tail, files: [] },
+    ];
   }
   const reader = new LogReader(snap, state.config.log);
-  const renewal = renewalOps(snap, state.config.log, "i", state.size, (from, to) => reader.indexHashes(from, to));
+  const renewal = renewalOps(snap, state.config.log, "i", state.size, (from, to) =>
+    reader.indexHashes(from, to),
+  );
   if (renewal !== null) {
     state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
     return [
@@ -110,7 +133,10 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
   if (recovery.files.length > 0) {
     state.changed = true;
     state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
-    return [markOf("queue.recovered", recovery.why), { kind: "write", ticket: state.lastTicket, db: "log", batch: [], files: recovery.files }];
+    return [
+      markOf("queue.recovered", recovery.why),
+      { kind: "write", ticket: state.lastTicket, db: "log", batch: [], files: recovery.files },
+    ];
   }
   enter(state, "reading");
   state.lanes.push(...openLanes(snap, state.config, state.notes));
@@ -119,8 +145,13 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
 
 type Message = Extract<Event<never, Answer>, { kind: "message" }>;
 
-function onMessage(state: QueueState, { from, requestId, body, timeMs }: Message, snap: Snapshot): QueueEffect[] {
-  if (body.kind === "refused" && body.code === "MERGE_FENCED" && state.gets.has(requestId)) return [end(state, { code: "MERGE_FENCED", detail: body.text })];
+function onMessage(
+  state: QueueState,
+  { from, requestId, body, timeMs }: Message,
+  snap: Snapshot,
+): QueueEffect[] {
+  if (body.kind === "refused" && body.code === "MERGE_FENCED" && state.gets.has(requestId))
+    return [end(state, { code: "MERGE_FENCED", detail: body.text })];
   return [...onEntries(state, from, requestId, body), ...advance(state, snap, timeMs)];
 }
 
@@ -129,7 +160,12 @@ function onLost(state: QueueState, peer: string, snap: Snapshot, timeMs: number)
   return at < 0 ? [] : [...leaveOut(state, at, "link lost"), ...advance(state, snap, timeMs)];
 }
 
-function onStored(state: QueueState, ticket: number, snap: Snapshot, timeMs: number): QueueEffect[] {
+function onStored(
+  state: QueueState,
+  ticket: number,
+  snap: Snapshot,
+  timeMs: number,
+): QueueEffect[] {
   const { writing } = state;
   if (writing === null || writing.ticket !== ticket) return [];
   state.writing = null;
@@ -170,15 +206,27 @@ function advance(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
 function end(state: QueueState, error: QueueFailure | null): QueueEffect {
   const isLatched = error !== null && error.code !== "STORE_FULL";
   enter(state, isLatched ? "latched" : "done");
-  const held = state.lanes.flatMap(({ storage, cursor }) => (cursor === null || cursor.held.seqs.length === 0 ? [] : [{ storage, ...cursor.held }]));
+  const held = state.lanes.flatMap(({ storage, cursor }) =>
+    cursor === null || cursor.held.seqs.length === 0 ? [] : [{ storage, ...cursor.held }],
+  );
   for (const { storage, seqs, hashes } of held)
-    state.notes.push(`${storage} listed ${seqs.length} entries that nobody can serve, the first as seq ${seqs[0]}: ${toHex(hashes.subarray(0, 32))}`);
+    state.notes.push(
+      `${storage} listed ${seqs.length} entries that nobody can serve, the first as seq ${seqs[0]}: ${toHex(hashes.subarray(0, 32))}`,
+    );
   const body: StepResult = {
     step: "queue",
     log: state.config.logName,
     changed: state.changed,
-    counts: { sequenced: state.sequencedCount, repeats: state.repeatCount, size: state.size, held: held.reduce((sum, each) => sum + each.seqs.length, 0) },
+    counts: {
+      sequenced: state.sequencedCount,
+      repeats: state.repeatCount,
+      size: state.size,
+      held: held.reduce((sum, each) => sum + each.seqs.length, 0),
+    },
     notes: state.notes,
   };
-  return { kind: "done", body: error === null ? body : { ...body, error: { code: error.code, detail: error.detail } } };
+  return {
+    kind: "done",
+    body: error === null ? body : { ...body, error: { code: error.code, detail: error.detail } },
+  };
 }

@@ -14,7 +14,14 @@ import { LogReader } from "../../log/reader.ts";
 import type { MergeConfig } from "../config.ts";
 import { type Cursor, coveredBelow, cursorIn, readCursor } from "../cursor.ts";
 import { emptyTable, equalAt, pickHashes, tableAdd, tableFind } from "../hash-table.ts";
-import { lineCountMax, type QueueHeader, type QueueLines, queueFile, readQueueLines, readQueueStart } from "./file.ts";
+import {
+  lineCountMax,
+  type QueueHeader,
+  type QueueLines,
+  queueFile,
+  readQueueLines,
+  readQueueStart,
+} from "./file.ts";
 import type { Batch, Lane, QueueEffect, QueueState } from "./state.ts";
 
 /** Four times what merge.md section 6 sketches: a quarter less CPU an entry here, and each later stage gets larger pieces. */
@@ -29,15 +36,38 @@ const LANE_COUNT_MAX = 31;
 
 /** The queue files as they are now, each from its cursor. */
 export function openLanes(snap: Snapshot, config: MergeConfig, notes: string[]): Lane[] {
-  invariant(config.storages.length <= LANE_COUNT_MAX, `${config.storages.length} storage nodes, at most ${LANE_COUNT_MAX}`);
+  invariant(
+    config.storages.length <= LANE_COUNT_MAX,
+    `${config.storages.length} storage nodes, at most ${LANE_COUNT_MAX}`,
+  );
   return config.storages.map((storage) => {
     const cursor = readCursor(snap, config.log, storage);
     const start = readQueueStart(snap, config, storage);
-    const lane = { storage, cursor, nextIndex: -1, askedCount: 0, wanted: [], gone: null, blocked: false };
-    const why = start.kind === "missing" ? null : start.kind === "ok" ? gapBefore(cursor, start.value.header) : start.why;
+    const lane = {
+      storage,
+      cursor,
+      nextIndex: -1,
+      askedCount: 0,
+      wanted: [],
+      gone: null,
+      blocked: false,
+    };
+    const why =
+      start.kind === "missing"
+        ? null
+        : start.kind === "ok"
+          ? gapBefore(cursor, start.value.header)
+          : start.why;
     if (why !== null) notes.push(`${why}; its fetcher has to replace it`);
     if (start.kind !== "ok" || why !== null) {
-      return { ...lane, born: cursor?.born ?? "", generation: cursor?.generation ?? 0, offset: cursor?.offset ?? 0, seq: cursor?.seq ?? 0, limit: 0 };
+      return {
+        ...lane,
+        born: cursor?.born ?? "",
+        generation: cursor?.generation ?? 0,
+        offset: cursor?.offset ?? 0,
+        seq: cursor?.seq ?? 0,
+        limit: 0,
+      };
     }
     const { header, end } = start.value;
     const limit = snap.fileSize(queueFile(config, storage)) ?? 0;
@@ -49,7 +79,9 @@ export function openLanes(snap: Snapshot, config: MergeConfig, notes: string[]):
 
 function gapBefore(cursor: Cursor | null, { storage, born, firstSeq }: QueueHeader): string | null {
   const below = coveredBelow(cursor, born);
-  return firstSeq > below ? `queue.${storage} begins with seq ${firstSeq}, this log was made from those below ${below}` : null;
+  return firstSeq > below
+    ? `queue.${storage} begins with seq ${firstSeq}, this log was made from those below ${below}`
+    : null;
 }
 
 const emptyBatch = (countHint: number): Batch => ({
@@ -70,14 +102,21 @@ const emptyBatch = (countHint: number): Batch => ({
 
 /** The next batch, or null where the run has nothing more to read. */
 export function readBatch(state: QueueState, snap: Snapshot, effects: QueueEffect[]): Batch | null {
-  const unread = state.lanes.reduce((total, lane) => total + lineCountMax(lane.limit - lane.offset), 0);
+  const unread = state.lanes.reduce(
+    (total, lane) => total + lineCountMax(lane.limit - lane.offset),
+    0,
+  );
   const batch = emptyBatch(Math.min(BATCH_COUNT_MAX, unread));
   const reader = new LogReader(snap, state.config.log);
   if (!state.heldAsked) askHeld(state, batch, snap, reader);
   for (let progress = true; progress; ) {
     progress = false;
     for (let lane = 0; lane < state.lanes.length; lane++) {
-      const room = Math.min(SLICE_COUNT, BATCH_COUNT_MAX - batch.table.count, BATCH_LINES_MAX - batch.lineCount);
+      const room = Math.min(
+        SLICE_COUNT,
+        BATCH_COUNT_MAX - batch.table.count,
+        BATCH_LINES_MAX - batch.lineCount,
+      );
       if (room <= 0 || batch.bytesTotal >= BATCH_BYTES_MAX) return batch;
       if (readSlice(state, batch, lane, room, snap, reader, effects)) progress = true;
     }
@@ -86,11 +125,26 @@ export function readBatch(state: QueueState, snap: Snapshot, effects: QueueEffec
 }
 
 /** One slice of a lane into the batch; false where the lane has nothing more. */
-function readSlice(state: QueueState, batch: Batch, at: number, countMax: number, snap: Snapshot, reader: LogReader, effects: QueueEffect[]): boolean {
+function readSlice(
+  state: QueueState,
+  batch: Batch,
+  at: number,
+  countMax: number,
+  snap: Snapshot,
+  reader: LogReader,
+  effects: QueueEffect[],
+): boolean {
   const lane = state.lanes[at] as Lane;
   // behind more lost entries than a cursor holds, a node that answers has others: they are repeats for the next run
   if (lane.offset >= lane.limit || (lane.blocked && lane.gone !== null)) return false;
-  const lines = fitting(state, lane, snap, countMax, BATCH_BYTES_MAX - batch.bytesTotal, batch.table.count === 0);
+  const lines = fitting(
+    state,
+    lane,
+    snap,
+    countMax,
+    BATCH_BYTES_MAX - batch.bytesTotal,
+    batch.table.count === 0,
+  );
   if (lines === null) return false; // for the next batch
   const now = readQueueStart(snap, state.config, lane.storage);
   if (now.kind !== "ok" || now.value.header.generation !== lane.generation) {
@@ -100,7 +154,9 @@ function readSlice(state: QueueState, batch: Batch, at: number, countMax: number
   }
   if (lines.badAt !== null && lines.end === lines.badAt) {
     lane.limit = lines.badAt;
-    state.notes.push(`queue.${lane.storage}: bad line at byte ${lines.badAt}; its fetcher has to replace the file`);
+    state.notes.push(
+      `queue.${lane.storage}: bad line at byte ${lines.badAt}; its fetcher has to replace the file`,
+    );
     effects.push(markOf("queue.bad-line", `queue.${lane.storage} at byte ${lines.badAt}`));
   }
   if (lines.end === lane.offset) {
@@ -109,8 +165,17 @@ function readSlice(state: QueueState, batch: Batch, at: number, countMax: number
   }
   const repeats = state.repeatCount;
   const candidates = takeLines(state, batch, at, lines, snap, reader);
-  if (state.repeatCount > repeats) effects.push(markOf("queue.repeat", `queue.${lane.storage}: ${state.repeatCount - repeats} repeats`));
-  batch.slices.push({ lane: at, offset: lane.offset, end: lines.end, seqs: lines.seqs, candidates });
+  if (state.repeatCount > repeats)
+    effects.push(
+      markOf("queue.repeat", `queue.${lane.storage}: ${state.repeatCount - repeats} repeats`),
+    );
+  batch.slices.push({
+    lane: at,
+    offset: lane.offset,
+    end: lines.end,
+    seqs: lines.seqs,
+    candidates,
+  });
   batch.lineCount += lines.count;
   lane.offset = lines.end;
   if (lines.count > 0) lane.seq = (lines.seqs[lines.count - 1] as number) + 1;
@@ -118,7 +183,14 @@ function readSlice(state: QueueState, batch: Batch, at: number, countMax: number
 }
 
 /** Lines whose entries fit the bytes left, never less than one for an empty batch; null where there are lines and none fits. */
-function fitting(state: QueueState, lane: Lane, snap: Snapshot, countMax: number, bytesMax: number, isFirst: boolean): QueueLines | null {
+function fitting(
+  state: QueueState,
+  lane: Lane,
+  snap: Snapshot,
+  countMax: number,
+  bytesMax: number,
+  isFirst: boolean,
+): QueueLines | null {
   const range = { offset: lane.offset, limit: lane.limit, countMax };
   const lines = readQueueLines(snap, state.config, lane.storage, range);
   let fit = 0;
@@ -127,11 +199,20 @@ function fitting(state: QueueState, lane: Lane, snap: Snapshot, countMax: number
     if (bytes > bytesMax && (fit > 0 || !isFirst)) break;
   }
   if (fit === 0 && lines.count > 0) return null;
-  return fit === lines.count ? lines : readQueueLines(snap, state.config, lane.storage, { ...range, countMax: fit });
+  return fit === lines.count
+    ? lines
+    : readQueueLines(snap, state.config, lane.storage, { ...range, countMax: fit });
 }
 
 /** Candidate of each line, or -1 for a repeat of the order. */
-function takeLines(state: QueueState, batch: Batch, lane: number, lines: QueueLines, snap: Snapshot, reader: LogReader): Int32Array {
+function takeLines(
+  state: QueueState,
+  batch: Batch,
+  lane: number,
+  lines: QueueLines,
+  snap: Snapshot,
+  reader: LogReader,
+): Int32Array {
   const candidates = new Int32Array(lines.count).fill(-1);
   const unknown: number[] = [];
   const isChecked = !mutant("merge.dedup-skipped");
@@ -139,7 +220,11 @@ function takeLines(state: QueueState, batch: Batch, lane: number, lines: QueueLi
     const known = tableFind(batch.table, lines.hashes, i * 32);
     if (known >= 0) {
       candidates[i] = relist(state, batch, known, lane, lines.bytes[i] as number);
-    } else if (isChecked && isSequenced(state, state.lanes[lane] as Lane, lines.hashes, i * 32, reader)) state.repeatCount++;
+    } else if (
+      isChecked &&
+      isSequenced(state, state.lanes[lane] as Lane, lines.hashes, i * 32, reader)
+    )
+      state.repeatCount++;
     else unknown.push(i);
   }
   const found = findOrdered(state, snap, pickHashes(lines.hashes, unknown), reader);
@@ -149,12 +234,26 @@ function takeLines(state: QueueState, batch: Batch, lane: number, lines: QueueLi
     if (index >= 0) {
       state.repeatCount++;
       (state.lanes[lane] as Lane).nextIndex = index + 1;
-    } else candidates[i] = addCandidate(state, batch, lines.hashes, i * 32, lines.bytes[i] as number, lane);
+    } else
+      candidates[i] = addCandidate(
+        state,
+        batch,
+        lines.hashes,
+        i * 32,
+        lines.bytes[i] as number,
+        lane,
+      );
   }
   return candidates;
 }
 
-function relist(state: QueueState, batch: Batch, candidate: number, lane: number, bytes: number): number {
+function relist(
+  state: QueueState,
+  batch: Batch,
+  candidate: number,
+  lane: number,
+  bytes: number,
+): number {
   const more = Math.max(0, bytes - (batch.bytes[candidate] as number));
   batch.bytes[candidate] = (batch.bytes[candidate] as number) + more;
   batch.bytesTotal += more;
@@ -163,7 +262,14 @@ function relist(state: QueueState, batch: Batch, candidate: number, lane: number
   return candidate;
 }
 
-function addCandidate(state: QueueState, batch: Batch, hashes: Uint8Array, at: number, bytes: number, lane: number): number {
+function addCandidate(
+  state: QueueState,
+  batch: Batch,
+  hashes: Uint8Array,
+  at: number,
+  bytes: number,
+  lane: number,
+): number {
   const before = batch.table.count;
   const candidate = tableAdd(batch.table, hashes, at);
   if (candidate < before) return relist(state, batch, candidate, lane, bytes);
@@ -179,7 +285,13 @@ function addCandidate(state: QueueState, batch: Batch, hashes: Uint8Array, at: n
 }
 
 /** Whether it is in the batch being written, or next in the order behind the lane's last repeat. */
-function isSequenced(state: QueueState, lane: Lane, hashes: Uint8Array, at: number, reader: LogReader): boolean {
+function isSequenced(
+  state: QueueState,
+  lane: Lane,
+  hashes: Uint8Array,
+  at: number,
+  reader: LogReader,
+): boolean {
   const table = state.writing?.table ?? null;
   if (table !== null && tableFind(table, hashes, at) >= 0) return true;
   if (lane.nextIndex < 0) return false;
@@ -188,8 +300,14 @@ function isSequenced(state: QueueState, lane: Lane, hashes: Uint8Array, at: numb
   return lane.nextIndex >= 0;
 }
 
-function findOrdered(state: QueueState, snap: Snapshot, hashes: Uint8Array, reader: LogReader): Float64Array {
-  if (hashes.length === 0 || mutant("merge.dedup-skipped")) return new Float64Array(hashes.length / 32).fill(-1);
+function findOrdered(
+  state: QueueState,
+  snap: Snapshot,
+  hashes: Uint8Array,
+  reader: LogReader,
+): Float64Array {
+  if (hashes.length === 0 || mutant("merge.dedup-skipped"))
+    return new Float64Array(hashes.length / 32).fill(-1);
   return find(snap, state.config.log, "i", hashes, (index) => reader.orderHashes(index, index + 1));
 }
 
@@ -201,7 +319,10 @@ function askHeld(state: QueueState, batch: Batch, snap: Snapshot, reader: LogRea
     if (held === undefined || held.seqs.length === 0) continue;
     const found = findOrdered(state, snap, held.hashes, reader);
     for (let i = 0; i < held.seqs.length; i++) {
-      const candidate = (found[i] as number) >= 0 ? -1 : addCandidate(state, batch, held.hashes, i * 32, ENTRY_BYTES_MAX, lane); // a cursor keeps no lengths
+      const candidate =
+        (found[i] as number) >= 0
+          ? -1
+          : addCandidate(state, batch, held.hashes, i * 32, ENTRY_BYTES_MAX, lane); // a cursor keeps no lengths
       batch.held.push({ lane, seq: held.seqs[i] as number, candidate });
     }
   }

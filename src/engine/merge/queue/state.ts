@@ -88,7 +88,11 @@ export type QueueState = {
   /** Being pulled, or waiting for the write in flight. */
   pulling: Batch | null;
   /** Being written: its hashes count as sequenced. */
-  writing: { readonly ticket: number; readonly table: HashTable | null; readonly size: number } | null;
+  writing: {
+    readonly ticket: number;
+    readonly table: HashTable | null;
+    readonly size: number;
+  } | null;
   /** By request id. */
   readonly gets: Map<number, { readonly lane: number; readonly candidates: readonly number[] }>;
   /** Hashes in hex that a person gave up: held no longer, where their storage node says once more that it does not have them. */
@@ -110,6 +114,9 @@ export type QueueFailure = { readonly code: ErrorCode; readonly detail: string }
 
 export function enter(state: QueueState, next: QueuePhase): void {
   if (state.phase === next) return;
-  invariant(queueTransitions[state.phase].includes(next), `queue handler: ${next} may follow ${state.phase}`);
+  invariant(
+    queueTransitions[state.phase].includes(next),
+    `queue handler: ${next} may follow ${state.phase}`,
+  );
   state.phase = next;
 }

@@ -12,8 +12,17 @@ import { checkInclusion } from "../../log/proof.ts";
 import { isCount, parseLine } from "../files.ts";
 import { receiptBody, receiptKeyName } from "./receipt.ts";
 
-export type ReceiptSigner = { readonly origin: string; readonly storage: NodeId; readonly publicKey: Uint8Array };
-export type Receipt = { readonly storage: NodeId; readonly leafHash: Uint8Array; readonly timeMs: number; readonly promiseMs: number };
+export type ReceiptSigner = {
+  readonly origin: string;
+  readonly storage: NodeId;
+  readonly publicKey: Uint8Array;
+};
+export type Receipt = {
+  readonly storage: NodeId;
+  readonly leafHash: Uint8Array;
+  readonly timeMs: number;
+  readonly promiseMs: number;
+};
 
 /** The entry that a receipt must be for: its leaf hash and its length. */
 export type Receipted = { readonly leaf: Uint8Array; readonly bytes: number };
@@ -21,11 +30,21 @@ export type Receipted = { readonly leaf: Uint8Array; readonly bytes: number };
 /** `line` with its LF, as the node answered it. Throws LOG_ENCODING, LOG_SIGNATURE or LOG_PROOF. */
 export function checkReceipt(line: Uint8Array, entry: Uint8Array, signer: ReceiptSigner): Receipt {
   const fields = parseLine(line);
-  if (fields === null) throw malformed(`${JSON.stringify(textOf(line).slice(0, 80))} is not one line of JSON`);
-  return checkReceiptFields(fields, { leaf: leafHash(entry), bytes: entry.length }, signer, (note) => verifyNote(note, receiptVkey(signer)));
+  if (fields === null)
+    throw malformed(`${JSON.stringify(textOf(line).slice(0, 80))} is not one line of JSON`);
+  return checkReceiptFields(
+    fields,
+    { leaf: leafHash(entry), bytes: entry.length },
+    signer,
+    (note) => verifyNote(note, receiptVkey(signer)),
+  );
 }
 
-export const receiptVkey = ({ origin, storage, publicKey }: ReceiptSigner): Vkey => ({ name: receiptKeyName(origin, storage), type: 1, publicKey });
+export const receiptVkey = ({ origin, storage, publicKey }: ReceiptSigner): Vkey => ({
+  name: receiptKeyName(origin, storage),
+  type: 1,
+  publicKey,
+});
 
 /** The same for a line that was parsed. `open` verifies a note and gives its text: up to 256 receipts share one. */
 export function checkReceiptFields(
@@ -42,7 +61,11 @@ export function checkReceiptFields(
   const body = open(note);
   const root = fromBase64(/\nroot (.*)\n$/.exec(body)?.[1] ?? "") ?? new Uint8Array(0);
   // The signed text is rebuilt, not parsed: what the line says beside it counts only when it gives the same bytes.
-  mustBe("note", body, receiptBody({ origin, self: storage }, { timeMs, promiseMs, size: batch.size, root }));
+  mustBe(
+    "note",
+    body,
+    receiptBody({ origin, self: storage }, { timeMs, promiseMs, size: batch.size, root }),
+  );
   checkInclusion({ index: batch.index, size: batch.size, leaf, root, path: batch.path });
   return { storage, leafHash: leaf, timeMs, promiseMs };
 }
@@ -61,11 +84,29 @@ type Fields = {
 function receiptFields(fields: Readonly<Record<string, unknown>>): Fields {
   mustBe("receipt", fields["receipt"], 1);
   const { log, storage, leafHash, bytes, timeMs, promiseMs, note } = fields;
-  const { index, size, path } = (fields["batch"] ?? {}) as { readonly index?: unknown; readonly size?: unknown; readonly path?: unknown };
-  if (!isCount(timeMs) || !isCount(promiseMs) || typeof note !== "string") throw malformed("time, promise or note is missing");
-  const hashes = Array.isArray(path) && path.every((each) => typeof each === "string") ? fromHex(path.join("")) : null;
-  if (!isCount(index) || !isCount(size) || hashes === null) throw malformed("its batch has no index, size or path");
-  return { log, storage, leafHash, bytes, timeMs, promiseMs, batch: { index, size, path: hashes }, note };
+  const { index, size, path } = (fields["batch"] ?? {}) as {
+    readonly index?: unknown;
+    readonly size?: unknown;
+    readonly path?: unknown;
+  };
+  if (!isCount(timeMs) || !isCount(promiseMs) || typeof note !== "string")
+    throw malformed("time, promise or note is missing");
+  const hashes =
+    Array.isArray(path) && path.every((each) => typeof each === "string")
+      ? fromHex(path.join(""))
+      : null;
+  if (!isCount(index) || !isCount(size) || hashes === null)
+    throw malformed("its batch has no index, size or path");
+  return {
+    log,
+    storage,
+    leafHash,
+    bytes,
+    timeMs,
+    promiseMs,
+    batch: { index, size, path: hashes },
+    note,
+  };
 }
 
 function textOf(line: Uint8Array): string {
@@ -77,7 +118,9 @@ function textOf(line: Uint8Array): string {
 }
 
 function mustBe(what: string, told: unknown, wanted: unknown): void {
-  if (told !== wanted) throw malformed(`${what} is ${JSON.stringify(told)}, want ${JSON.stringify(wanted)}`);
+  if (told !== wanted)
+    throw malformed(`${what} is ${JSON.stringify(told)}, want ${JSON.stringify(wanted)}`);
 }
 
-const malformed = (what: string): EngineError => new EngineError("LOG_ENCODING", `receipt: ${what}`);
+const malformed = (what: string): EngineError =>
+  new EngineError("LOG_ENCODING", `receipt: ${what}`);

@@ -14,14 +14,31 @@ import { bundleCount, joinBundles } from "../../log/entry.ts";
 import { logKeys } from "../../store/keys.ts";
 import { type Answer, BUNDLE_BYTES_MAX, refused } from "../../wire/messages.ts";
 import type { MergeConfig } from "../config.ts";
-import { batchReceiptLine, lineBytesMax, putReceiptLine, type ReceiptBatch, type ReceiptPrinter, receiptCount, receiptPrinter, receiptsAt } from "./receipt.ts";
-import { answer, type Group, type Lot, type OpenAdd, type StorageEffect, type StorageState } from "./state.ts";
+import {
+  batchReceiptLine,
+  lineBytesMax,
+  putReceiptLine,
+  type ReceiptBatch,
+  type ReceiptPrinter,
+  receiptCount,
+  receiptPrinter,
+  receiptsAt,
+} from "./receipt.ts";
+import {
+  answer,
+  type Group,
+  type Lot,
+  type OpenAdd,
+  type StorageEffect,
+  type StorageState,
+} from "./state.ts";
 
 /** A storage node commits in milliseconds: one that needs more is replaced, which leaves time for two more within an answer. */
 export const PUT_WAIT_MS = 2_000;
 /** A line has all hashes of its batch, whichever were added. New entries lie side by side: theirs have some 5 MiB at most. */
 const BATCH_LINES_BYTES_MAX = 8 * 1_024 * 1_024;
-const TOO_MANY_BATCHES = "receipts=batch: the entries were added before, in too many batches for one answer; ask entry by entry, or for fewer";
+const TOO_MANY_BATCHES =
+  "receipts=batch: the entries were added before, in too many batches for one answer; ask entry by entry, or for fewer";
 
 const putTimer = (requestId: number): string => `put.${requestId}`;
 
@@ -39,11 +56,13 @@ export function copyGroup(state: StorageState, group: Group, snap: Snapshot): St
     else state.adds.set(add.id, add);
   }
   // what another node put here is its to copy: in doubt for us until somebody adds it here
-  for (const lot of group.lots) if (!isKept(state.config, lot) && !state.lots.has(lot.firstSeq)) doubt(state, lot);
+  for (const lot of group.lots)
+    if (!isKept(state.config, lot) && !state.lots.has(lot.firstSeq)) doubt(state, lot);
   return [...answerAdds(state, ready, group.lots, snap), ...askOthers(state, wanting)];
 }
 
-const isKept = (config: MergeConfig, lot: Lot): boolean => lot.holders.length + 1 >= config.storagequorum;
+const isKept = (config: MergeConfig, lot: Lot): boolean =>
+  lot.holders.length + 1 >= config.storagequorum;
 
 function open(state: StorageState, lot: Lot, wanting: Lot[]): void {
   state.lots.set(lot.firstSeq, lot);
@@ -52,7 +71,13 @@ function open(state: StorageState, lot: Lot, wanting: Lot[]): void {
 }
 
 /** The lots that an add has to wait for. One that is in doubt since a restart or a failed copy is copied again. */
-function lotsOf(state: StorageState, group: Group, add: OpenAdd, snap: Snapshot, wanting: Lot[]): Set<Lot> {
+function lotsOf(
+  state: StorageState,
+  group: Group,
+  add: OpenAdd,
+  snap: Snapshot,
+  wanting: Lot[],
+): Set<Lot> {
   const lots = new Set<Lot>();
   if (state.config.storagequorum <= 1) return lots;
   const firstNew = group.lots[0]?.firstSeq ?? group.endSeq;
@@ -94,7 +119,16 @@ function oldLotAt(state: StorageState, seq: number, snap: Snapshot): Lot | null 
   if (known !== undefined || !inDoubt) return known ?? null;
   const bundle = snap.get("log", logKeys.pending(state.config.log, found.firstSeq));
   if (bundle === undefined) return null;
-  return { firstSeq: found.firstSeq, count: bundleCount(bundle), bundle, receipts: found.row, holders: [], asked: [], silent: [], waiters: [] };
+  return {
+    firstSeq: found.firstSeq,
+    count: bundleCount(bundle),
+    bundle,
+    receipts: found.row,
+    holders: [],
+    asked: [],
+    silent: [],
+    waiters: [],
+  };
 }
 
 /** Asks as many more storage nodes as each lot needs; gives up on those for which there are not enough. */
@@ -125,8 +159,14 @@ function askedFor(lot: Lot): number {
 
 /** The other storage nodes, from the next one by name on; those that failed last come last, or each add would wait for a dead one first. */
 function others({ config: { storages, self }, failing }: StorageState): readonly NodeId[] {
-  const ring = [...storages.filter((name) => name > self), ...storages.filter((name) => name < self)];
-  return [...ring.filter((name) => !failing.has(name)), ...ring.filter((name) => failing.has(name))];
+  const ring = [
+    ...storages.filter((name) => name > self),
+    ...storages.filter((name) => name < self),
+  ];
+  return [
+    ...ring.filter((name) => !failing.has(name)),
+    ...ring.filter((name) => failing.has(name)),
+  ];
 }
 
 /** Runs of lots whose bundles fit one message. */
@@ -147,22 +187,45 @@ function packed(lots: readonly Lot[]): Lot[][] {
 function sendPut(state: StorageState, to: NodeId, lots: readonly Lot[]): StorageEffect[] {
   const requestId = ++state.lastRequestId;
   const { log, epoch } = state.config;
-  state.puts.set(requestId, { to, lots: lots.map((lot) => lot.firstSeq), count: lots.reduce((sum, lot) => sum + lot.count, 0) });
+  state.puts.set(requestId, {
+    to,
+    lots: lots.map((lot) => lot.firstSeq),
+    count: lots.reduce((sum, lot) => sum + lot.count, 0),
+  });
   return [
-    { kind: "send", to, requestId, body: { kind: "storage.put", log, epoch, bundle: joinBundles(lots.map((lot) => lot.bundle)) } },
+    {
+      kind: "send",
+      to,
+      requestId,
+      body: { kind: "storage.put", log, epoch, bundle: joinBundles(lots.map((lot) => lot.bundle)) },
+    },
     { kind: "arm", timer: putTimer(requestId), afterMs: PUT_WAIT_MS },
   ];
 }
 
 /** A storage node's answer to a put. */
-export function onPutAnswer(state: StorageState, from: NodeId, requestId: number, body: Answer, snap: Snapshot): StorageEffect[] {
+export function onPutAnswer(
+  state: StorageState,
+  from: NodeId,
+  requestId: number,
+  body: Answer,
+  snap: Snapshot,
+): StorageEffect[] {
   if (body.kind === "storage.kept") state.failing.delete(from); // however late
   const put = state.puts.get(requestId);
-  if (put === undefined || put.to !== from) return body.kind === "storage.noted" ? [] : [markOf("storage.late-kept", `${from}: answer to a put that is over`)];
+  if (put === undefined || put.to !== from)
+    return body.kind === "storage.noted"
+      ? []
+      : [markOf("storage.late-kept", `${from}: answer to a put that is over`)];
   const disarm: StorageEffect = { kind: "disarm", timer: putTimer(requestId) };
-  if (body.kind === "storage.kept" && body.count === put.count) return [disarm, ...onKept(state, requestId, snap)];
+  if (body.kind === "storage.kept" && body.count === put.count)
+    return [disarm, ...onKept(state, requestId, snap)];
   const why = body.kind === "refused" ? `${body.code}` : `answered ${body.kind}`;
-  return [disarm, markOf("storage.put-refused", `${from}: ${why}`), ...onSilent(state, [requestId], why)];
+  return [
+    disarm,
+    markOf("storage.put-refused", `${from}: ${why}`),
+    ...onSilent(state, [requestId], why),
+  ];
 }
 
 function onKept(state: StorageState, requestId: number, snap: Snapshot): StorageEffect[] {
@@ -190,17 +253,32 @@ function onKept(state: StorageState, requestId: number, snap: Snapshot): Storage
 export function onPutTimer(state: StorageState, timer: string): StorageEffect[] {
   const requestId = Number(timer.slice(putTimer(0).length - 1));
   const to = state.puts.get(requestId)?.to;
-  return [markOf("storage.put-silent", `${to}: no answer in ${PUT_WAIT_MS} ms`), ...onSilent(state, [requestId], "silent")];
+  return [
+    markOf("storage.put-silent", `${to}: no answer in ${PUT_WAIT_MS} ms`),
+    ...onSilent(state, [requestId], "silent"),
+  ];
 }
 
 export function onPeerLost(state: StorageState, peer: NodeId): StorageEffect[] {
-  const over = [...state.puts.entries()].filter(([, put]) => put.to === peer).map(([requestId]) => requestId);
+  const over = [...state.puts.entries()]
+    .filter(([, put]) => put.to === peer)
+    .map(([requestId]) => requestId);
   if (over.length === 0) return [];
-  const disarms = over.map((requestId): StorageEffect => ({ kind: "disarm", timer: putTimer(requestId) }));
-  return [...disarms, markOf("storage.put-lost", `${peer}: link lost`), ...onSilent(state, over, "not reachable")];
+  const disarms = over.map(
+    (requestId): StorageEffect => ({ kind: "disarm", timer: putTimer(requestId) }),
+  );
+  return [
+    ...disarms,
+    markOf("storage.put-lost", `${peer}: link lost`),
+    ...onSilent(state, over, "not reachable"),
+  ];
 }
 
-function onSilent(state: StorageState, requestIds: readonly number[], why: string): StorageEffect[] {
+function onSilent(
+  state: StorageState,
+  requestIds: readonly number[],
+  why: string,
+): StorageEffect[] {
   const again: Lot[] = [];
   for (const requestId of requestIds) {
     const put = state.puts.get(requestId);
@@ -226,14 +304,21 @@ function giveUp(state: StorageState, lot: Lot): StorageEffect[] {
   const text = `storagequorum ${storagequorum}: on disk at ${have}; not kept by ${missing}`;
   const effects: StorageEffect[] = [];
   for (const id of lot.waiters)
-    if (state.adds.delete(id)) effects.push(markOf("storage.quorum-missed", text), answer(id, refused("LOG_STORAGE_QUORUM", text, { retry: true })));
+    if (state.adds.delete(id))
+      effects.push(
+        markOf("storage.quorum-missed", text),
+        answer(id, refused("LOG_STORAGE_QUORUM", text, { retry: true })),
+      );
   return effects;
 }
 
 /** One range for all: what is in it without need costs a copy more when it is added again, and nothing else. */
 function doubt(state: StorageState, { firstSeq, count }: Lot): void {
   const { from, to } = state.doubt;
-  state.doubt = from < to ? { from: Math.min(from, firstSeq), to: Math.max(to, firstSeq + count) } : { from: firstSeq, to: firstSeq + count };
+  state.doubt =
+    from < to
+      ? { from: Math.min(from, firstSeq), to: Math.max(to, firstSeq + count) }
+      : { from: firstSeq, to: firstSeq + count };
 }
 
 function close(state: StorageState, lot: Lot): void {
@@ -242,15 +327,30 @@ function close(state: StorageState, lot: Lot): void {
 }
 
 /** Where receipt batches are found: lots at hand, in ascending order, then the stored rows, which are the same. */
-type Batches = { readonly config: MergeConfig; readonly lots: readonly Lot[]; readonly snap: Snapshot };
+type Batches = {
+  readonly config: MergeConfig;
+  readonly lots: readonly Lot[];
+  readonly snap: Snapshot;
+};
 
 /** Adds that share a batch share its tree. */
-function answerAdds({ config }: StorageState, adds: readonly OpenAdd[], lots: readonly Lot[], snap: Snapshot): StorageEffect[] {
+function answerAdds(
+  { config }: StorageState,
+  adds: readonly OpenAdd[],
+  lots: readonly Lot[],
+  snap: Snapshot,
+): StorageEffect[] {
   const printers = new Map<number, ReceiptPrinter>();
   const batches = { config, lots: [...lots].sort((a, b) => a.firstSeq - b.firstSeq), snap };
   return adds.map((add) => {
-    const lines = add.receipts === "batch" ? batchLines(batches, add) : receiptLines(batches, add, printers);
-    return answer(add.id, lines === null ? refused("USAGE", TOO_MANY_BATCHES) : { kind: "added", lines, hashes: add.hashes });
+    const lines =
+      add.receipts === "batch" ? batchLines(batches, add) : receiptLines(batches, add, printers);
+    return answer(
+      add.id,
+      lines === null
+        ? refused("USAGE", TOO_MANY_BATCHES)
+        : { kind: "added", lines, hashes: add.hashes },
+    );
   });
 }
 
@@ -279,18 +379,35 @@ function batchAt({ config, lots, snap }: Batches, seq: number): ReceiptBatch {
   const lot = lotAt(lots, seq);
   if (lot !== null) return { firstSeq: lot.firstSeq, row: lot.receipts };
   const found = receiptsAt(snap, config.log, seq);
-  if (found === null) throw new EngineError("STORE_CORRUPT", `${config.self}: entry ${seq} is known, and no receipt batch holds it`);
+  if (found === null)
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `${config.self}: entry ${seq} is known, and no receipt batch holds it`,
+    );
   return found;
 }
 
-function receiptLines(batches: Batches, add: OpenAdd, printers: Map<number, ReceiptPrinter>): Uint8Array {
+function receiptLines(
+  batches: Batches,
+  add: OpenAdd,
+  printers: Map<number, ReceiptPrinter>,
+): Uint8Array {
   const { seqs } = add;
-  const runs: { readonly firstSeq: number; readonly printer: ReceiptPrinter; readonly from: number; readonly to: number }[] = [];
+  const runs: {
+    readonly firstSeq: number;
+    readonly printer: ReceiptPrinter;
+    readonly from: number;
+    readonly to: number;
+  }[] = [];
   let bytesMax = 0;
   for (let from = 0, to = 0; from < seqs.length; from = to) {
     const [firstSeq, printer] = printerAt(batches, seqs[from] as number, printers);
     const end = firstSeq + receiptCount(printer.row);
-    for (to = from + 1; to < seqs.length && (seqs[to] as number) >= firstSeq && (seqs[to] as number) < end; ) to++;
+    for (
+      to = from + 1;
+      to < seqs.length && (seqs[to] as number) >= firstSeq && (seqs[to] as number) < end;
+    )
+      to++;
     runs.push({ firstSeq, printer, from, to });
     bytesMax += (to - from) * lineBytesMax(printer);
   }
@@ -305,7 +422,11 @@ function receiptLines(batches: Batches, add: OpenAdd, printers: Map<number, Rece
   return lines.subarray(0, at);
 }
 
-function printerAt(batches: Batches, seq: number, printers: Map<number, ReceiptPrinter>): readonly [firstSeq: number, printer: ReceiptPrinter] {
+function printerAt(
+  batches: Batches,
+  seq: number,
+  printers: Map<number, ReceiptPrinter>,
+): readonly [firstSeq: number, printer: ReceiptPrinter] {
   const { firstSeq, row } = batchAt(batches, seq);
   const known = printers.get(firstSeq);
   if (known !== undefined) return [firstSeq, known];

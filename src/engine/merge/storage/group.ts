@@ -12,8 +12,23 @@ import { logKeys } from "../../store/keys.ts";
 import { BUNDLE_BYTES_MAX } from "../../wire/messages.ts";
 import { emptyTable, pickHashes, tableAdd, tableHashes } from "../hash-table.ts";
 import { findKept, takeBackLost } from "./reads.ts";
-import { putReceipts, RECEIPT_COUNT_MAX, receiptHashes, receiptsAt, signReceipts } from "./receipt.ts";
-import { encodeCounters, type Group, heldBytes, type Lot, type OpenAdd, type StorageEffect, type StorageState, type Waiting } from "./state.ts";
+import {
+  putReceipts,
+  RECEIPT_COUNT_MAX,
+  receiptHashes,
+  receiptsAt,
+  signReceipts,
+} from "./receipt.ts";
+import {
+  encodeCounters,
+  type Group,
+  heldBytes,
+  type Lot,
+  type OpenAdd,
+  type StorageEffect,
+  type StorageState,
+  type Waiting,
+} from "./state.ts";
 
 /** One write takes no more new requests above these: what waits behind it is answered a few milliseconds later. */
 const GROUP_BYTES_MAX = 8 * 1_024 * 1_024;
@@ -32,40 +47,73 @@ type Source = { readonly holder: NodeId | null; readonly requests: Entries[] };
 export function pump(state: StorageState, snap: Snapshot, timeMs: number): StorageEffect[] {
   if (state.writing !== null || state.phase === "failed") return [];
   if (state.isRenewing) {
-    const renewal = renewalOps(snap, state.config.log, "j", state.storedSeq, (from, to) => receiptHashes(snap, state.config.log, from, to));
+    const renewal = renewalOps(snap, state.config.log, "j", state.storedSeq, (from, to) =>
+      receiptHashes(snap, state.config.log, from, to),
+    );
     if (renewal !== null) return renew(state, renewal);
     state.isRenewing = false;
   }
   const taken = take(state);
-  const settledSeq = taken.reduce((seq, each) => (each.kind === "settle" ? Math.max(seq, each.seq) : seq), state.settledSeq);
+  const settledSeq = taken.reduce(
+    (seq, each) => (each.kind === "settle" ? Math.max(seq, each.seq) : seq),
+    state.settledSeq,
+  );
   const forgottenSeq = forgettable(state, snap, timeMs);
   const ops = takeBackLost(state);
   if (taken.length === 0 && forgottenSeq === state.forgottenSeq && ops.length === 0) return [];
   if (forgottenSeq > state.forgottenSeq)
-    ops.push({ op: "delRange", key: logKeys.pending(state.config.log, state.forgottenSeq), end: logKeys.pending(state.config.log, forgottenSeq) });
+    ops.push({
+      op: "delRange",
+      key: logKeys.pending(state.config.log, state.forgottenSeq),
+      end: logKeys.pending(state.config.log, forgottenSeq),
+    });
   const lostSeqs = new Set<number>();
   const group = number(state, snap, { taken, ops, timeMs, settledSeq, forgottenSeq, lostSeqs });
   const confirmedSeq = Math.min(confirmedBelow(state), group.lots[0]?.firstSeq ?? group.endSeq);
   ops.push({
     op: "put",
     key: logKeys.storage(state.config.log),
-    value: encodeCounters({ born: state.born, nextSeq: group.endSeq, settledSeq, forgottenSeq, confirmedSeq }),
+    value: encodeCounters({
+      born: state.born,
+      nextSeq: group.endSeq,
+      settledSeq,
+      forgottenSeq,
+      confirmedSeq,
+    }),
   });
   state.writing = group;
-  return [...[...lostSeqs].map(unreadable), { kind: "write", ticket: group.ticket, db: "log", batch: ops }];
+  return [
+    ...[...lostSeqs].map(unreadable),
+    { kind: "write", ticket: group.ticket, db: "log", batch: ops },
+  ];
 }
 
 /** A write of nobody's entries: those who wait are answered when the index is whole. */
 function renew(state: StorageState, batch: Op[]): StorageEffect[] {
   const { storedSeq: endSeq, settledSeq, forgottenSeq } = state;
-  state.writing = { ticket: ++state.lastTicket, endSeq, adds: [], puts: [], settles: [], lots: [], settledSeq, forgottenSeq };
-  const mark = markOf("storage.index-anew", "the hash index was damaged: it is built anew from the receipts");
+  state.writing = {
+    ticket: ++state.lastTicket,
+    endSeq,
+    adds: [],
+    puts: [],
+    settles: [],
+    lots: [],
+    settledSeq,
+    forgottenSeq,
+  };
+  const mark = markOf(
+    "storage.index-anew",
+    "the hash index was damaged: it is built anew from the receipts",
+  );
   return [mark, { kind: "write", ticket: state.lastTicket, db: "log", batch }];
 }
 
 /** An entry that cannot be served does not count as kept: whoever brings it again heals that. */
 const unreadable = (seq: number): StorageEffect =>
-  markOf("storage.unreadable", `pending row ${seq} does not read: its entries that come again are stored anew`);
+  markOf(
+    "storage.unreadable",
+    `pending row ${seq} does not read: its entries that come again are stored anew`,
+  );
 
 /** Everything below is on enough nodes, as far as this process knows. */
 function confirmedBelow(state: StorageState): number {
@@ -83,7 +131,10 @@ function take(state: StorageState): Waiting[] {
   let openCount = 0;
   for (const { seqs } of state.adds.values()) openCount += seqs.length;
   for (const each of state.waiting) {
-    const fits = bytes < GROUP_BYTES_MAX && count < GROUP_COUNT_MAX && (each.kind !== "add" || (state.lotBytes < LOT_BYTES_MAX && openCount < OPEN_COUNT_MAX));
+    const fits =
+      bytes < GROUP_BYTES_MAX &&
+      count < GROUP_COUNT_MAX &&
+      (each.kind !== "add" || (state.lotBytes < LOT_BYTES_MAX && openCount < OPEN_COUNT_MAX));
     if (each.kind !== "settle" && !fits) {
       left.push(each);
       continue;
@@ -102,7 +153,11 @@ function take(state: StorageState): Waiting[] {
 /** Bytes below may go: signed for `storageKeepMs`, and no lot is cut. */
 function forgettable(state: StorageState, snap: Snapshot, timeMs: number): number {
   let seq = state.forgottenSeq;
-  while ((state.settled[0]?.timeMs ?? Number.POSITIVE_INFINITY) + state.config.storageKeepMs <= timeMs) seq = Math.max(seq, state.settled.shift()?.seq ?? 0);
+  while (
+    (state.settled[0]?.timeMs ?? Number.POSITIVE_INFINITY) + state.config.storageKeepMs <=
+    timeMs
+  )
+    seq = Math.max(seq, state.settled.shift()?.seq ?? 0);
   if (seq === state.forgottenSeq) return seq;
   return Math.max(state.forgottenSeq, receiptsAt(snap, state.config.log, seq)?.firstSeq ?? seq);
 }
@@ -130,14 +185,20 @@ function number(state: StorageState, snap: Snapshot, draft: Draft): Group {
     seqs[slot] = seq < 0 ? state.storedSeq + fresh.length : seq;
     if (seq < 0) fresh.push(slot);
   }
-  const freshHashes = fresh.length === table.count ? tableHashes(table) : pickHashes(tableHashes(table), fresh);
+  const freshHashes =
+    fresh.length === table.count ? tableHashes(table) : pickHashes(tableHashes(table), fresh);
   const lots = cutLots(state, sources, { seqs, slots, freshHashes }, draft);
-  if (fresh.length > 0) draft.ops.push(...insertOps(snap, state.config.log, "j", freshHashes, state.storedSeq));
+  if (fresh.length > 0)
+    draft.ops.push(...insertOps(snap, state.config.log, "j", freshHashes, state.storedSeq));
   return {
     ticket: ++state.lastTicket,
     endSeq: state.storedSeq + fresh.length,
-    adds: requests.flatMap((each, i) => (each.kind === "add" ? [openAdd(each, slots[i] as Int32Array, seqs)] : [])),
-    puts: requests.flatMap((each) => (each.kind === "put" ? [{ id: each.id, count: each.hashes.length / 32 }] : [])),
+    adds: requests.flatMap((each, i) =>
+      each.kind === "add" ? [openAdd(each, slots[i] as Int32Array, seqs)] : [],
+    ),
+    puts: requests.flatMap((each) =>
+      each.kind === "put" ? [{ id: each.id, count: each.hashes.length / 32 }] : [],
+    ),
     settles: draft.taken.flatMap((each) => (each.kind === "settle" ? [each.id] : [])),
     lots,
     settledSeq: draft.settledSeq,
@@ -165,23 +226,44 @@ function slotsOf(table: ReturnType<typeof emptyTable>, hashes: Uint8Array): Int3
   return slots;
 }
 
-function openAdd(request: Entries & { kind: "add" }, slots: Int32Array, seqOfSlot: Float64Array): OpenAdd {
+function openAdd(
+  request: Entries & { kind: "add" },
+  slots: Int32Array,
+  seqOfSlot: Float64Array,
+): OpenAdd {
   const seqs = new Float64Array(slots.length);
   for (let i = 0; i < slots.length; i++) seqs[i] = seqOfSlot[slots[i] as number] as number;
-  return { id: request.id, receipts: request.receipts, hashes: request.hashes, seqs, lots: [], missingCount: 0 };
+  return {
+    id: request.id,
+    receipts: request.receipts,
+    hashes: request.hashes,
+    seqs,
+    lots: [],
+    missingCount: 0,
+  };
 }
 
-type Numbered = { readonly seqs: Float64Array; readonly slots: readonly Int32Array[]; readonly freshHashes: Uint8Array };
+type Numbered = {
+  readonly seqs: Float64Array;
+  readonly slots: readonly Int32Array[];
+  readonly freshHashes: Uint8Array;
+};
 
 /** Lots of up to 256 entries and 1 MiB, each with its rows. Walks the requests in the order the numbers were given. */
-function cutLots(state: StorageState, sources: readonly Source[], { seqs, slots, freshHashes }: Numbered, { ops, timeMs }: Draft): Lot[] {
+function cutLots(
+  state: StorageState,
+  sources: readonly Source[],
+  { seqs, slots, freshHashes }: Numbered,
+  { ops, timeMs }: Draft,
+): Lot[] {
   const lots: Lot[] = [];
   let next = state.storedSeq;
   let request = 0;
   for (const { holder, requests } of sources) {
     let open = newLot(next);
     const close = (): void => {
-      if (open.lengths.length > 0) lots.push(closeLot(state, open, holder, freshHashes, ops, timeMs));
+      if (open.lengths.length > 0)
+        lots.push(closeLot(state, open, holder, freshHashes, ops, timeMs));
       open = newLot(next);
     };
     for (const { bundle, offsets } of requests) {
@@ -190,7 +272,8 @@ function cutLots(state: StorageState, sources: readonly Source[], { seqs, slots,
         if (seqs[slotOf[i] as number] !== next) continue; // known, or a repeat of one that has its number
         const from = offsets[i] as number;
         const to = offsets[i + 1] as number;
-        if (open.lengths.length === RECEIPT_COUNT_MAX || open.bytes + to - from > BUNDLE_BYTES_MAX) close();
+        if (open.lengths.length === RECEIPT_COUNT_MAX || open.bytes + to - from > BUNDLE_BYTES_MAX)
+          close();
         addPart(open, bundle, from, to);
         next++;
       }
@@ -201,7 +284,12 @@ function cutLots(state: StorageState, sources: readonly Source[], { seqs, slots,
 }
 
 /** `parts` are runs of neighbouring entries of one request. */
-type LotDraft = { readonly firstSeq: number; readonly lengths: number[]; bytes: number; readonly parts: { bundle: Uint8Array; from: number; to: number }[] };
+type LotDraft = {
+  readonly firstSeq: number;
+  readonly lengths: number[];
+  bytes: number;
+  readonly parts: { bundle: Uint8Array; from: number; to: number }[];
+};
 
 const newLot = (firstSeq: number): LotDraft => ({ firstSeq, lengths: [], bytes: 0, parts: [] });
 
@@ -213,7 +301,14 @@ function addPart(lot: LotDraft, bundle: Uint8Array, from: number, to: number): v
   lot.bytes += to - from;
 }
 
-function closeLot(state: StorageState, draft: LotDraft, holder: NodeId | null, freshHashes: Uint8Array, ops: Op[], timeMs: number): Lot {
+function closeLot(
+  state: StorageState,
+  draft: LotDraft,
+  holder: NodeId | null,
+  freshHashes: Uint8Array,
+  ops: Op[],
+  timeMs: number,
+): Lot {
   const { log } = state.config;
   const { firstSeq } = draft;
   const count = draft.lengths.length;
@@ -228,5 +323,14 @@ function closeLot(state: StorageState, draft: LotDraft, holder: NodeId | null, f
   ops.push({ op: "put", key: logKeys.pending(log, firstSeq), value: bundle });
   const receipts = signReceipts(state.config, { hashes, lengths, timeMs });
   ops.push(putReceipts(log, firstSeq, receipts));
-  return { firstSeq, count, bundle, receipts, holders: holder === null ? [] : [holder], asked: [], silent: [], waiters: [] };
+  return {
+    firstSeq,
+    count,
+    bundle,
+    receipts,
+    holders: holder === null ? [] : [holder],
+    asked: [],
+    silent: [],
+    waiters: [],
+  };
 }

@@ -20,16 +20,24 @@ import { digitCount, putDigits, putHex } from "../text-bytes.ts";
 /** Entries behind one signature: a path of 8 hashes. More would make each receipt longer, fewer each entry dearer. */
 export const RECEIPT_COUNT_MAX = 256;
 
-const rowFields = { timeMs: u53, promiseMs: u32, hashes: hashes(RECEIPT_COUNT_MAX), lengths: bytes(2 * RECEIPT_COUNT_MAX), note: bytes(8_192) };
+const rowFields = {
+  timeMs: u53,
+  promiseMs: u32,
+  hashes: hashes(RECEIPT_COUNT_MAX),
+  lengths: bytes(2 * RECEIPT_COUNT_MAX),
+  note: bytes(8_192),
+};
 const receiptRecord = record("receipt batch", rowFields);
 /** `lengths`: bytes of each entry, uint16 big-endian. Invariant: as many lengths as hashes. */
 export type ReceiptRow = Infer<typeof rowFields>;
 
 /** Name of the key that signs receipts: under the origin, so that no other note can be taken for one. */
-export const receiptKeyName = (origin: string, storage: string): string => `${origin}/receipt/${storage}`;
+export const receiptKeyName = (origin: string, storage: string): string =>
+  `${origin}/receipt/${storage}`;
 
 export const receiptCount = (row: ReceiptRow): number => row.hashes.length / 32;
-export const entryLength = (row: ReceiptRow, i: number): number => ((row.lengths[2 * i] as number) << 8) | (row.lengths[2 * i + 1] as number);
+export const entryLength = (row: ReceiptRow, i: number): number =>
+  ((row.lengths[2 * i] as number) << 8) | (row.lengths[2 * i + 1] as number);
 
 /** The text that the note signs. Its first line is no origin of a log, so it can never be read as a checkpoint. */
 export function receiptBody(
@@ -41,21 +49,42 @@ export function receiptBody(
 }
 
 /** Signs for one batch of entries. */
-export function signReceipts(config: MergeConfig, batch: { hashes: Uint8Array; lengths: Uint8Array; timeMs: number }): ReceiptRow {
-  invariant(batch.hashes.length / 32 === batch.lengths.length / 2, "a receipt batch has a length for each hash");
+export function signReceipts(
+  config: MergeConfig,
+  batch: { hashes: Uint8Array; lengths: Uint8Array; timeMs: number },
+): ReceiptRow {
+  invariant(
+    batch.hashes.length / 32 === batch.lengths.length / 2,
+    "a receipt batch has a length for each hash",
+  );
   const { timeMs } = batch;
   const { promiseMs } = config;
   const levels = pathLevels(batch.hashes);
-  const body = receiptBody(config, { timeMs, promiseMs, size: batch.hashes.length / 32, root: levels[levels.length - 1] as Uint8Array });
-  const note = signNote(body, { name: receiptKeyName(config.origin, config.self), type: 1, seed: config.receiptSeed });
+  const body = receiptBody(config, {
+    timeMs,
+    promiseMs,
+    size: batch.hashes.length / 32,
+    root: levels[levels.length - 1] as Uint8Array,
+  });
+  const note = signNote(body, {
+    name: receiptKeyName(config.origin, config.self),
+    type: 1,
+    seed: config.receiptSeed,
+  });
   return { ...batch, promiseMs, note: utf8(note) };
 }
 
 /** Whether this node's receipt key, as it is now, made the signature. */
-export function isSignedBy({ origin, self, receiptKeys }: Pick<MergeConfig, "origin" | "self" | "receiptKeys">, { note }: ReceiptRow): boolean {
+export function isSignedBy(
+  { origin, self, receiptKeys }: Pick<MergeConfig, "origin" | "self" | "receiptKeys">,
+  { note }: ReceiptRow,
+): boolean {
   const publicKey = receiptKeys[self];
   const name = receiptKeyName(origin, self);
-  return publicKey === undefined || signaturesOf(parseNote(fromUtf8(note)), { name, type: 1, publicKey }).length > 0;
+  return (
+    publicKey === undefined ||
+    signaturesOf(parseNote(fromUtf8(note)), { name, type: 1, publicKey }).length > 0
+  );
 }
 
 export const putReceipts = (log: LogId, firstSeq: number, row: ReceiptRow): Op => ({
@@ -65,7 +94,8 @@ export const putReceipts = (log: LogId, firstSeq: number, row: ReceiptRow): Op =
 });
 
 /** Hashes and numbers stay, the promise goes: whoever brings one of these entries again gets a new one. */
-export const takeBackReceipts = (log: LogId, { firstSeq, row }: ReceiptBatch): Op => putReceipts(log, firstSeq, { ...row, note: new Uint8Array(0) });
+export const takeBackReceipts = (log: LogId, { firstSeq, row }: ReceiptBatch): Op =>
+  putReceipts(log, firstSeq, { ...row, note: new Uint8Array(0) });
 export const isTakenBack = ({ note }: ReceiptRow): boolean => note.length === 0;
 
 export const decodeReceipts = (raw: Uint8Array): ReceiptRow => receiptRecord.decode(raw);
@@ -74,7 +104,12 @@ export type ReceiptBatch = { readonly firstSeq: number; readonly row: ReceiptRow
 
 /** The batch that holds sequence number `seq`, or null. */
 export function receiptsAt(snap: Snapshot, log: LogId, seq: number): ReceiptBatch | null {
-  for (const [key, value] of snap.range("log", logKeys.receipt(log, 0), logKeys.receipt(log, seq + 1), { reverse: true, limit: 1 })) {
+  for (const [key, value] of snap.range(
+    "log",
+    logKeys.receipt(log, 0),
+    logKeys.receipt(log, seq + 1),
+    { reverse: true, limit: 1 },
+  )) {
     const row = decodeReceipts(value);
     const firstSeq = keySeq(key);
     if (seq < firstSeq + receiptCount(row)) return { firstSeq, row };
@@ -83,11 +118,20 @@ export function receiptsAt(snap: Snapshot, log: LogId, seq: number): ReceiptBatc
 }
 
 /** Batches with entries in `[fromSeq, toSeq)`: the first one may begin before it. */
-export function* receiptRows(snap: Snapshot, log: LogId, fromSeq: number, toSeq: number): Iterable<ReceiptBatch> {
+export function* receiptRows(
+  snap: Snapshot,
+  log: LogId,
+  fromSeq: number,
+  toSeq: number,
+): Iterable<ReceiptBatch> {
   const first = receiptsAt(snap, log, fromSeq);
   if (first !== null) yield first;
   const from = first === null ? fromSeq : first.firstSeq + receiptCount(first.row);
-  for (const [key, value] of snap.range("log", logKeys.receipt(log, from), logKeys.receipt(log, Math.max(from, toSeq))))
+  for (const [key, value] of snap.range(
+    "log",
+    logKeys.receipt(log, from),
+    logKeys.receipt(log, Math.max(from, toSeq)),
+  ))
     yield { firstSeq: keySeq(key), row: decodeReceipts(value) };
 }
 
@@ -96,16 +140,25 @@ export function receiptHashes(snap: Snapshot, log: LogId, from: number, to: numb
   const hashes = new Uint8Array((to - from) * 32);
   for (const { firstSeq, row } of receiptRows(snap, log, from, to)) {
     const start = Math.max(from, firstSeq);
-    hashes.set(row.hashes.subarray((start - firstSeq) * 32, (to - firstSeq) * 32), (start - from) * 32);
+    hashes.set(
+      row.hashes.subarray((start - firstSeq) * 32, (to - firstSeq) * 32),
+      (start - from) * 32,
+    );
   }
   return hashes;
 }
 
 /** Sequence number of each of the hashes in the storage role's index, -1 where there is none; one that `isGood` denies is passed over. */
-export function findSeqs(snap: Snapshot, log: LogId, hashes: Uint8Array, isGood: (batch: ReceiptBatch, seq: number) => boolean): Float64Array {
+export function findSeqs(
+  snap: Snapshot,
+  log: LogId,
+  hashes: Uint8Array,
+  isGood: (batch: ReceiptBatch, seq: number) => boolean,
+): Float64Array {
   let last: ReceiptBatch | null = null;
   return find(snap, log, "j", hashes, (seq) => {
-    if (last === null || seq < last.firstSeq || seq >= last.firstSeq + receiptCount(last.row)) last = receiptsAt(snap, log, seq);
+    if (last === null || seq < last.firstSeq || seq >= last.firstSeq + receiptCount(last.row))
+      last = receiptsAt(snap, log, seq);
     const at = last === null ? 0 : (seq - last.firstSeq) * 32;
     return last !== null && isGood(last, seq) ? last.row.hashes.subarray(at, at + 32) : null;
   });
@@ -128,10 +181,15 @@ export type ReceiptPrinter = {
   readonly levels: readonly Uint8Array[];
 };
 
-export function receiptPrinter(config: Pick<MergeConfig, "origin" | "self">, row: ReceiptRow): ReceiptPrinter {
+export function receiptPrinter(
+  config: Pick<MergeConfig, "origin" | "self">,
+  row: ReceiptRow,
+): ReceiptPrinter {
   return {
     row,
-    head: utf8(`{"receipt":1,"log":${JSON.stringify(config.origin)},"storage":"${config.self}","leafHash":"`),
+    head: utf8(
+      `{"receipt":1,"log":${JSON.stringify(config.origin)},"storage":"${config.self}","leafHash":"`,
+    ),
     middle: utf8(`,"timeMs":${row.timeMs},"promiseMs":${row.promiseMs},"batch":{"index":`),
     size: utf8(`,"size":${receiptCount(row)},"path":[`),
     tail: utf8(`]},"note":${JSON.stringify(fromUtf8(row.note))}}\n`),
@@ -160,7 +218,13 @@ export const lineBytesMax = (printer: ReceiptPrinter): number =>
  * Writes the line of entry i; returns the offset behind it. `before` is the entry whose line ends at `start`, or -1: the
  * upper part of its path and the note behind it are mostly the same, and copied at once.
  */
-export function putReceiptLine(to: Uint8Array, start: number, printer: ReceiptPrinter, i: number, before: number): number {
+export function putReceiptLine(
+  to: Uint8Array,
+  start: number,
+  printer: ReceiptPrinter,
+  i: number,
+  before: number,
+): number {
   let at = put(to, start, printer.head);
   at = putHex(to, at, printer.row.hashes, i * 32, 32);
   at = putNumber(to, put(to, at, bytesText), entryLength(printer.row, i));
@@ -168,7 +232,8 @@ export function putReceiptLine(to: Uint8Array, start: number, printer: ReceiptPr
   at = put(to, at, printer.size);
   const { levels, tail } = printer;
   const pathLevelCount = levels.length - 1;
-  const sameFrom = before < 0 ? pathLevelCount : Math.min(pathLevelCount, 32 - Math.clz32(i ^ before));
+  const sameFrom =
+    before < 0 ? pathLevelCount : Math.min(pathLevelCount, 32 - Math.clz32(i ^ before));
   const sameCount = stepCount(levels, i, sameFrom);
   at = putPath(to, at, levels, i, sameFrom);
   if (sameCount === 0) return put(to, at, tail);
@@ -181,7 +246,8 @@ export function putReceiptLine(to: Uint8Array, start: number, printer: ReceiptPr
 /** Siblings on the path of a leaf from this level up: a last odd node has none. */
 function stepCount(levels: readonly Uint8Array[], leaf: number, fromLevel: number): number {
   let count = 0;
-  for (let level = fromLevel; level < levels.length - 1; level++) if (((leaf >> level) ^ 1) * 32 < (levels[level] as Uint8Array).length) count++;
+  for (let level = fromLevel; level < levels.length - 1; level++)
+    if (((leaf >> level) ^ 1) * 32 < (levels[level] as Uint8Array).length) count++;
   return count;
 }
 
@@ -189,7 +255,11 @@ function stepCount(levels: readonly Uint8Array[], leaf: number, fromLevel: numbe
  * The same promise for the entries at these indexes of a batch, once for all of them: the note signs size and root of
  * `leafHashes`, 64 digits each in one text, so each entry's own receipt follows. Seventy bytes an entry in place of a thousand.
  */
-export function batchReceiptLine(config: Pick<MergeConfig, "origin" | "self">, row: ReceiptRow, indexes: readonly number[]): Uint8Array {
+export function batchReceiptLine(
+  config: Pick<MergeConfig, "origin" | "self">,
+  row: ReceiptRow,
+  indexes: readonly number[],
+): Uint8Array {
   const bytes: number[] = [];
   for (let i = 0; i < receiptCount(row); i++) bytes.push(entryLength(row, i));
   const line = {
@@ -207,7 +277,13 @@ export function batchReceiptLine(config: Pick<MergeConfig, "origin" | "self">, r
 }
 
 /** The path's steps below level `toLevel`. */
-function putPath(to: Uint8Array, start: number, levels: readonly Uint8Array[], leaf: number, toLevel: number): number {
+function putPath(
+  to: Uint8Array,
+  start: number,
+  levels: readonly Uint8Array[],
+  leaf: number,
+  toLevel: number,
+): number {
   let at = start;
   for (let level = 0; level < toLevel; level++) {
     const nodes = levels[level] as Uint8Array;
@@ -241,6 +317,7 @@ function pathLevels(leaves: Uint8Array): Uint8Array[] {
     const odd = complete.length % 64 === 0 ? null : complete.slice(complete.length - 32);
     last = odd === null || last === null ? (odd ?? last) : nodeHash(odd, last);
   });
-  if (last !== null && levels.length > 0 && (levels[levels.length - 1] as Uint8Array).length > 32) levels.push(last);
+  if (last !== null && levels.length > 0 && (levels[levels.length - 1] as Uint8Array).length > 32)
+    levels.push(last);
   return levels;
 }

@@ -49,7 +49,12 @@ export type Waiting =
   | { readonly kind: "settle"; readonly id: number; readonly seq: number };
 
 /** Bytes that a waiting request keeps: an entry of none still has its hash. */
-export const heldBytes = ({ bundle, hashes, offsets }: Exclude<Waiting, { kind: "settle" }>): number => bundle.length + hashes.length + 4 * offsets.length;
+export const heldBytes = ({
+  bundle,
+  hashes,
+  offsets,
+}: Exclude<Waiting, { kind: "settle" }>): number =>
+  bundle.length + hashes.length + 4 * offsets.length;
 
 /** Entries of one write, in batches with a receipt row each, and who is answered when it is stored. */
 export type Group = {
@@ -121,7 +126,10 @@ export type StorageState = {
   /** By request id: stored here, waiting for lots. */
   readonly adds: Map<number, OpenAdd>;
   /** By request id: lots that a storage node was asked to keep. */
-  readonly puts: Map<number, { readonly to: NodeId; readonly lots: readonly number[]; readonly count: number }>;
+  readonly puts: Map<
+    number,
+    { readonly to: NodeId; readonly lots: readonly number[]; readonly count: number }
+  >;
   /** Storage nodes that did not keep what they were asked to, and have neither kept nor put anything here since: asked last. */
   readonly failing: Set<NodeId>;
   /** Sizes the primary settled, and when: bytes go `storageKeepMs` later. */
@@ -135,19 +143,34 @@ export type StorageState = {
 
 export function enter(state: StorageState, next: StoragePhase): void {
   if (state.phase === next) return;
-  invariant(storageTransitions[state.phase].includes(next), `storage role of ${state.config.self}: ${next} may follow ${state.phase}`);
+  invariant(
+    storageTransitions[state.phase].includes(next),
+    `storage role of ${state.config.self}: ${next} may follow ${state.phase}`,
+  );
   state.phase = next;
 }
 
-export const answer = (id: number, body: StorageReply): StorageEffect => ({ kind: "answer", id, body });
+export const answer = (id: number, body: StorageReply): StorageEffect => ({
+  kind: "answer",
+  id,
+  body,
+});
 
 /** `confirmedSeq`: entries below it are on enough nodes; after a restart, what lies above is in doubt. */
-const countersRecord = record("storage counters", { born: text(64), nextSeq: u53, settledSeq: u53, forgottenSeq: u53, confirmedSeq: u53 });
+const countersRecord = record("storage counters", {
+  born: text(64),
+  nextSeq: u53,
+  settledSeq: u53,
+  forgottenSeq: u53,
+  confirmedSeq: u53,
+});
 export type Counters = ReturnType<typeof countersRecord.decode>;
 export const encodeCounters = countersRecord.encode;
 
 /** A disk without the row takes its name from this run of the daemon, and keeps it with the first write. */
 export function readCounters(snap: Snapshot, config: MergeConfig): Counters {
   const raw = snap.get("log", logKeys.storage(config.log));
-  return raw === undefined ? { born: config.boot ?? "", nextSeq: 0, settledSeq: 0, forgottenSeq: 0, confirmedSeq: 0 } : countersRecord.decode(raw);
+  return raw === undefined
+    ? { born: config.boot ?? "", nextSeq: 0, settledSeq: 0, forgottenSeq: 0, confirmedSeq: 0 }
+    : countersRecord.decode(raw);
 }

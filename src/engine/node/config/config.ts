@@ -16,7 +16,16 @@ import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/en
 import { POLL_US, POLL_US_MAX } from "../os/poll.ts";
 import { readSeedFile } from "./identity-file.ts";
 import { readRunning } from "./running.ts";
-import { choiceForm, countForm, type Form, listForm, type Setting, TomlFile, type TomlSection, textForm } from "./toml-section.ts";
+import {
+  choiceForm,
+  countForm,
+  type Form,
+  listForm,
+  type Setting,
+  TomlFile,
+  type TomlSection,
+  textForm,
+} from "./toml-section.ts";
 
 export const CONFIG_FILE = "config.toml";
 export const IDENTITY_FILE = "identity";
@@ -72,13 +81,18 @@ export type NodeConfig = {
 
 const nameForm: Form<NodeId> = {
   what: `a node name, ${NODE_ID_PATTERN}`,
-  parse: (value) => (typeof value === "string" && NODE_ID_PATTERN.test(value) ? nodeId(value) : null),
+  parse: (value) =>
+    typeof value === "string" && NODE_ID_PATTERN.test(value) ? nodeId(value) : null,
 };
 const hexForm = (bytes: number): Form<Uint8Array> => ({
   what: `${bytes} bytes in lower-case hex`,
-  parse: (value) => (typeof value === "string" && value.length === 2 * bytes ? fromHex(value) : null),
+  parse: (value) =>
+    typeof value === "string" && value.length === 2 * bytes ? fromHex(value) : null,
 });
-const endpointForm: Form<Endpoint> = { what: "HOST:PORT", parse: (value) => (typeof value === "string" ? parseEndpoint(value) : null) };
+const endpointForm: Form<Endpoint> = {
+  what: "HOST:PORT",
+  parse: (value) => (typeof value === "string" ? parseEndpoint(value) : null),
+};
 const keyForm: Form<Uint8Array> = {
   what: "a public key, ed25519: and base64",
   parse: (value) => {
@@ -96,7 +110,12 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   const file = new TomlFile(path, text ?? (await readText(path)));
   const cluster = file.root.table("cluster");
   const clusterId = cluster.take("id", hexForm(32));
-  const origin = cluster.takeOr("origin", originForm, defaultOrigin(clusterId), "default: from cluster.id");
+  const origin = cluster.takeOr(
+    "origin",
+    originForm,
+    defaultOrigin(clusterId),
+    "default: from cluster.id",
+  );
   const epoch = cluster.takeOr("epoch", countForm(1, Number.MAX_SAFE_INTEGER), 1);
   const logPublicKey = cluster.take("logKey", keyForm);
   const node = file.root.table("node");
@@ -106,11 +125,18 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   const mergeSection = file.root.table("merge");
   const syncSection = file.root.table("sync");
   const memberSections = file.root.tables("member");
-  if (memberSections.length > MEMBERS_MAX) memberSections[MEMBERS_MAX]?.refuse("name", `is member ${MEMBERS_MAX + 1}: at most ${MEMBERS_MAX}`);
+  if (memberSections.length > MEMBERS_MAX)
+    memberSections[MEMBERS_MAX]?.refuse(
+      "name",
+      `is member ${MEMBERS_MAX + 1}: at most ${MEMBERS_MAX}`,
+    );
   const members = memberSections.map(readMember).sort((a, b) => (a.name < b.name ? -1 : 1));
   checkMembers(file, members);
-  const self = members.find((member) => member.name === name) ?? node.refuse("name", `is ${name}, which is none of the members`);
-  const withRole = (role: Role): readonly NodeId[] => members.filter((member) => member.roles.includes(role)).map((member) => member.name);
+  const self =
+    members.find((member) => member.name === name) ??
+    node.refuse("name", `is ${name}, which is none of the members`);
+  const withRole = (role: Role): readonly NodeId[] =>
+    members.filter((member) => member.roles.includes(role)).map((member) => member.name);
   const [primary] = withRole("primary");
   if (primary === undefined) return file.refuse(0, "no member has the role primary");
   const knobs = readKnobs(mergeSection, withRole("secondary"), withRole("storage"));
@@ -119,7 +145,8 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
 
   const seed = readSeedFile(join(dir, IDENTITY_FILE));
   checkKey(node, seed, self);
-  const keysOf = (pick: (member: Member) => Uint8Array): Record<string, Uint8Array> => Object.fromEntries(members.map((each) => [each.name, pick(each)]));
+  const keysOf = (pick: (member: Member) => Uint8Array): Record<string, Uint8Array> =>
+    Object.fromEntries(members.map((each) => [each.name, pick(each)]));
   const merge: MergeConfig = {
     log: logIdOf(origin),
     origin,
@@ -141,15 +168,29 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     cosignerSeed: derivedSeed(seed, "cosigner"),
     receiptSeed: derivedSeed(seed, "receipt"),
   };
-  return { dir, clusterId, self, members, ...listening, seed, merge, syncMode, pollUs, settings: file.settings };
+  return {
+    dir,
+    clusterId,
+    self,
+    members,
+    ...listening,
+    seed,
+    merge,
+    syncMode,
+    pollUs,
+    settings: file.settings,
+  };
 }
 
 /** The members as Paxos knows them before its first version: their order of rank is that of their numbers. */
 export const votersOf = ({ members }: Pick<NodeConfig, "members">): Voter[] =>
-  members.flatMap(({ name, voter }) => (voter === null ? [] : [{ id: name, ...voter, rank: voter.number }]));
+  members.flatMap(({ name, voter }) =>
+    voter === null ? [] : [{ id: name, ...voter, rank: voter.number }],
+  );
 
 /** Origin of the log `main` where none is configured. */
-export const defaultOrigin = (clusterId: Uint8Array): string => `cairn/${toHex(clusterId.subarray(0, 4))}`;
+export const defaultOrigin = (clusterId: Uint8Array): string =>
+  `cairn/${toHex(clusterId.subarray(0, 4))}`;
 
 /** First 8 bytes of SHA-256(origin). */
 export function logIdOf(origin: string): LogId {
@@ -159,13 +200,26 @@ export function logIdOf(origin: string): LogId {
 }
 
 /** C2SP: an origin has no plus sign and no white space, since vkeys and notes use both. */
-const originForm = textForm("an origin of up to 200 visible characters without +", /^[\x21-\x2a\x2c-\x7e]{1,200}$/);
+const originForm = textForm(
+  "an origin of up to 200 visible characters without +",
+  /^[\x21-\x2a\x2c-\x7e]{1,200}$/,
+);
 
 function readListen(section: TomlSection): Pick<NodeConfig, "listen" | "adminToken"> {
-  const listen = { peer: section.take("peer", endpointForm), admin: section.take("admin", endpointForm), log: section.take("log", endpointForm) };
-  const adminToken = section.maybe("adminToken", { ...textForm("16 to 256 visible characters", ADMIN_TOKEN), isSecret: true });
+  const listen = {
+    peer: section.take("peer", endpointForm),
+    admin: section.take("admin", endpointForm),
+    log: section.take("log", endpointForm),
+  };
+  const adminToken = section.maybe("adminToken", {
+    ...textForm("16 to 256 visible characters", ADMIN_TOKEN),
+    isSecret: true,
+  });
   if (!isLoopback(listen.admin.host) && adminToken === null)
-    section.refuse("admin", `is ${endpointText(listen.admin)}, which others reach: set listen.adminToken, or listen on 127.0.0.1`);
+    section.refuse(
+      "admin",
+      `is ${endpointText(listen.admin)}, which others reach: set listen.adminToken, or listen on 127.0.0.1`,
+    );
   section.end();
   return { listen, adminToken };
 }
@@ -183,7 +237,10 @@ function readMember(section: TomlSection): Member {
     voter: readVoter(section),
   };
   if (member.roles.includes("primary") && member.roles.includes("secondary"))
-    section.refuse("roles", "has primary and secondary: a copy on the primary itself proves nothing");
+    section.refuse(
+      "roles",
+      "has primary and secondary: a copy on the primary itself proves nothing",
+    );
   section.end();
   return member;
 }
@@ -209,21 +266,46 @@ function checkMembers(file: TomlFile, members: readonly Member[]): void {
       const value = memberText[what](member);
       if (value === null) continue;
       const other = seen.get(value);
-      if (other !== undefined) file.refuse(0, `members ${other} and ${member.name} have the same ${what}, ${value}`);
+      if (other !== undefined)
+        file.refuse(0, `members ${other} and ${member.name} have the same ${what}, ${value}`);
       seen.set(value, member.name);
     }
   }
-  const primaries = members.filter((member) => member.roles.includes("primary")).map((member) => member.name);
-  if (primaries.length > 1) file.refuse(0, `one member is the primary, not ${primaries.join(" and ")}`);
+  const primaries = members
+    .filter((member) => member.roles.includes("primary"))
+    .map((member) => member.name);
+  if (primaries.length > 1)
+    file.refuse(0, `one member is the primary, not ${primaries.join(" and ")}`);
 }
 
-type Knobs = Pick<MergeConfig, "backupquorum" | "storagequorum" | "promiseMs" | "intervalMs" | "cosign" | "cosignWaitMs" | "storageKeepMs">;
+type Knobs = Pick<
+  MergeConfig,
+  | "backupquorum"
+  | "storagequorum"
+  | "promiseMs"
+  | "intervalMs"
+  | "cosign"
+  | "cosignWaitMs"
+  | "storageKeepMs"
+>;
 
-function readKnobs(section: TomlSection, secondaries: readonly NodeId[], storages: readonly NodeId[]): Knobs {
+function readKnobs(
+  section: TomlSection,
+  secondaries: readonly NodeId[],
+  storages: readonly NodeId[],
+): Knobs {
   const duration = countForm(1, 365 * 24 * HOUR_MS);
   const merge: Knobs = {
-    backupquorum: section.takeOr("backupquorum", countForm(0, MEMBERS_MAX), Math.min(1, secondaries.length)),
-    storagequorum: section.takeOr("storagequorum", countForm(1, MEMBERS_MAX), Math.min(2, storages.length)),
+    backupquorum: section.takeOr(
+      "backupquorum",
+      countForm(0, MEMBERS_MAX),
+      Math.min(1, secondaries.length),
+    ),
+    storagequorum: section.takeOr(
+      "storagequorum",
+      countForm(1, MEMBERS_MAX),
+      Math.min(2, storages.length),
+    ),
     promiseMs: section.takeOr("promiseMs", duration, 60_000),
     intervalMs: section.takeOr("intervalMs", duration, 50),
     cosign: section.takeOr("cosign", choiceForm("prefer", "require"), "prefer"),
@@ -235,20 +317,35 @@ function readKnobs(section: TomlSection, secondaries: readonly NodeId[], storage
       "MERGE_QUORUM_IMPOSSIBLE",
       `backupquorum is ${merge.backupquorum}, and there are ${secondaries.length} secondaries (${secondaries.join(", ")})`,
     );
-  if (storages.length === 0) section.refuse("storagequorum", "has nothing to count: no member has the role storage");
+  if (storages.length === 0)
+    section.refuse("storagequorum", "has nothing to count: no member has the role storage");
   if (merge.storagequorum > storages.length)
-    section.refuse("storagequorum", `is ${merge.storagequorum}, and there are ${storages.length} storage nodes (${storages.join(", ")})`);
+    section.refuse(
+      "storagequorum",
+      `is ${merge.storagequorum}, and there are ${storages.length} storage nodes (${storages.join(", ")})`,
+    );
   // Admission stops when the oldest pending entry has used half its promise: one round must fit well below that.
   const roundMs = merge.intervalMs + merge.cosignWaitMs;
-  if (roundMs * 4 > merge.promiseMs) section.refuse("promiseMs", `is ${merge.promiseMs}: want at least 4 × (intervalMs + cosignWaitMs) = ${roundMs * 4}`);
-  if (merge.storageKeepMs < merge.promiseMs) section.refuse("storageKeepMs", `is ${merge.storageKeepMs}, less than promiseMs, ${merge.promiseMs}`);
+  if (roundMs * 4 > merge.promiseMs)
+    section.refuse(
+      "promiseMs",
+      `is ${merge.promiseMs}: want at least 4 × (intervalMs + cosignWaitMs) = ${roundMs * 4}`,
+    );
+  if (merge.storageKeepMs < merge.promiseMs)
+    section.refuse(
+      "storageKeepMs",
+      `is ${merge.storageKeepMs}, less than promiseMs, ${merge.promiseMs}`,
+    );
   return merge;
 }
 
 function checkKey(node: TomlSection, seed: Uint8Array, self: Member): void {
   const own = keyPairOf(seed).publicKey;
   if (!equalBytes(own, self.key))
-    node.refuse("name", `is ${self.name}, whose key is ${publicKeyText(self.key)}; the file ${IDENTITY_FILE} gives ${publicKeyText(own)}`);
+    node.refuse(
+      "name",
+      `is ${self.name}, whose key is ${publicKeyText(self.key)}; the file ${IDENTITY_FILE} gives ${publicKeyText(own)}`,
+    );
 }
 
 function readLogSeed(dir: string, logPublicKey: Uint8Array): Uint8Array {
@@ -256,7 +353,10 @@ function readLogSeed(dir: string, logPublicKey: Uint8Array): Uint8Array {
   const seed = readSeedFile(path);
   const own = keyPairOf(seed).publicKey;
   if (!equalBytes(own, logPublicKey))
-    throw new EngineError("BAD_CONFIG", `${path} gives the public key ${publicKeyText(own)}, cluster.logKey is ${publicKeyText(logPublicKey)}`);
+    throw new EngineError(
+      "BAD_CONFIG",
+      `${path} gives the public key ${publicKeyText(own)}, cluster.logKey is ${publicKeyText(logPublicKey)}`,
+    );
   return seed;
 }
 
@@ -264,6 +364,10 @@ async function readText(path: string): Promise<string> {
   try {
     return await readFile(path, "utf8");
   } catch (cause) {
-    throw new EngineError("NOT_FOUND", `${path}: no node's folder: ${cause instanceof Error ? cause.message : String(cause)}`, { cause });
+    throw new EngineError(
+      "NOT_FOUND",
+      `${path}: no node's folder: ${cause instanceof Error ? cause.message : String(cause)}`,
+      { cause },
+    );
   }
 }

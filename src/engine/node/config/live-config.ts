@@ -50,9 +50,14 @@ export class LiveConfig {
     const { id, ...keys } = told;
     return this.take((text) => {
       const { members, self, dir } = this.node;
-      if (id === self.name) throw new EngineError("NOT_ALLOWED", `${id} is this node: its keys are those of its identity`);
+      if (id === self.name)
+        throw new EngineError(
+          "NOT_ALLOWED",
+          `${id} is this node: its keys are those of its identity`,
+        );
       const owner = members.find(({ name, key }) => name !== id && publicKeyText(key) === keys.key);
-      if (owner !== undefined) throw new EngineError("NOT_ALLOWED", `the key told for ${id} is that of ${owner.name}`);
+      if (owner !== undefined)
+        throw new EngineError("NOT_ALLOWED", `the key told for ${id} is that of ${owner.name}`);
       return withKeys(text, id, keys, join(dir, CONFIG_FILE));
     });
   }
@@ -75,11 +80,16 @@ export class LiveConfig {
    */
   async checkRemoved(id: string, voters: readonly string[]): Promise<boolean> {
     const { members, self } = this.node;
-    if (id === self.name) throw new EngineError("NOT_ALLOWED", `${id} is this node: ask another one to remove it`);
+    if (id === self.name)
+      throw new EngineError("NOT_ALLOWED", `${id} is this node: ask another one to remove it`);
     const member = members.find(({ name }) => name === id);
     if (member?.roles.includes("primary") === true)
-      throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log, which no other node can take over`);
-    const stays = ({ name, roles }: Member): boolean => name !== id && (voters.includes(name) || name === self.name || roles.includes("primary"));
+      throw new EngineError(
+        "MERGE_PRIMARY_STAYS",
+        `${id} orders and signs the log, which no other node can take over`,
+      );
+    const stays = ({ name, roles }: Member): boolean =>
+      name !== id && (voters.includes(name) || name === self.name || roles.includes("primary"));
     const leaving = members.filter((each) => !stays(each));
     await this.check((text) => leaving.reduce((rest, { name }) => withoutMember(rest, name), text));
     return member !== undefined;
@@ -98,21 +108,44 @@ export class LiveConfig {
     const { members, merge } = await loadNode(node.dir, next);
     if (next !== text) await rewriteFile(path, next);
     const known = new Map(now.members.map((member) => [member.name, member]));
-    const changed = now.members.filter(({ name }) => !members.some((member) => member.name === name)).map(({ name }) => name);
+    const changed = now.members
+      .filter(({ name }) => !members.some((member) => member.name === name))
+      .map(({ name }) => name);
     now.members = members.map((member) => {
       const before = known.get(member.name);
-      if (before !== undefined && (member.name === node.self.name || sameKeys(before, member))) return before;
+      if (before !== undefined && (member.name === node.self.name || sameKeys(before, member)))
+        return before;
       changed.push(member.name);
       return member;
     });
-    const { cosignerKeys, receiptKeys, secondaries, storages, frontends, backupquorum, storagequorum } = merge;
-    now.merge = { ...now.merge, cosignerKeys, receiptKeys, secondaries, storages, frontends, backupquorum, storagequorum };
+    const {
+      cosignerKeys,
+      receiptKeys,
+      secondaries,
+      storages,
+      frontends,
+      backupquorum,
+      storagequorum,
+    } = merge;
+    now.merge = {
+      ...now.merge,
+      cosignerKeys,
+      receiptKeys,
+      secondaries,
+      storages,
+      frontends,
+      backupquorum,
+      storagequorum,
+    };
     this.allowedKeys = allowedOf(now.members);
     return changed;
   }
 }
 
-const allowedOf = (members: readonly Member[]): ReadonlyMap<string, NodeId> => new Map(members.map(({ key, name }) => [toHex(key), name]));
+const allowedOf = (members: readonly Member[]): ReadonlyMap<string, NodeId> =>
+  new Map(members.map(({ key, name }) => [toHex(key), name]));
 
 export const sameKeys = (a: PublicKeys<Uint8Array>, b: PublicKeys<Uint8Array>): boolean =>
-  equalBytes(a.key, b.key) && equalBytes(a.cosignerKey, b.cosignerKey) && equalBytes(a.receiptKey, b.receiptKey);
+  equalBytes(a.key, b.key) &&
+  equalBytes(a.cosignerKey, b.cosignerKey) &&
+  equalBytes(a.receiptKey, b.receiptKey);

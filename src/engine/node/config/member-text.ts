@@ -44,9 +44,13 @@ export const textOf = ({ name, roles, voter, ...member }: Member): MemberText =>
 const valueText = (value: string | number | readonly string[]): string =>
   Array.isArray(value) ? `[${value.map(valueText).join(", ")}]` : JSON.stringify(value);
 
-export const pair = (key: string, value: string | number | readonly string[]): string => `${key} = ${valueText(value)}`;
+export const pair = (key: string, value: string | number | readonly string[]): string =>
+  `${key} = ${valueText(value)}`;
 
-export const memberLines = (member: MemberText): string[] => ["[[member]]", ...Object.entries(member).map(([key, value]) => pair(key, value))];
+export const memberLines = (member: MemberText): string[] => [
+  "[[member]]",
+  ...Object.entries(member).map(([key, value]) => pair(key, value)),
+];
 
 /** The member's section as given, in the place of the one that is there, or behind all others. */
 export function withMember(text: string, member: MemberText): string {
@@ -61,13 +65,20 @@ export function withoutMember(text: string, name: string): string {
 }
 
 /** The member's keys as text of its section. Throws UNKNOWN_NODE, naming the file. */
-export function withKeys(text: string, name: string, keys: Readonly<Record<string, string>>, path: string): string {
+export function withKeys(
+  text: string,
+  name: string,
+  keys: Readonly<Record<string, string>>,
+  path: string,
+): string {
   const section = sectionOf(text, name);
   if (section === null) throw new EngineError("UNKNOWN_NODE", `${name} is no member in ${path}`);
   const lines = section.lines.map((line) => {
     const key = keyIn(line) ?? "";
     // the value alone: behind it may be somebody's comment
-    return Object.hasOwn(keys, key) ? line.replace(/(?<==\s*)(?:"[^"]*"|'[^']*')/, JSON.stringify(keys[key])) : line;
+    return Object.hasOwn(keys, key)
+      ? line.replace(/(?<==\s*)(?:"[^"]*"|'[^']*')/, JSON.stringify(keys[key]))
+      : line;
   });
   return spliced(text, section, lines);
 }
@@ -103,7 +114,11 @@ function sectionOf(text: string, name: string): Section | null {
     if (headerIn(header) !== "member") continue;
     const next = all.findIndex((line, at) => at > from && headerIn(line) !== null);
     const lines = all.slice(from, next < 0 ? all.length : next);
-    if (nameIn(lines) === name) return { from, lines: lines.slice(0, lines.findLastIndex((line) => !/^\s*(?:#|$)/.test(line)) + 1) };
+    if (nameIn(lines) === name)
+      return {
+        from,
+        lines: lines.slice(0, lines.findLastIndex((line) => !/^\s*(?:#|$)/.test(line)) + 1),
+      };
   }
   return null;
 }

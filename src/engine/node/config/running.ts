@@ -22,21 +22,31 @@ export async function writeRunning(dir: string, running: Running): Promise<void>
   await replaceFile(join(dir, RUNNING_FILE), `${line}\n`, 0o644);
 }
 
-export const removeRunning = (dir: string): Promise<void> => rm(join(dir, RUNNING_FILE), { force: true });
+export const removeRunning = (dir: string): Promise<void> =>
+  rm(join(dir, RUNNING_FILE), { force: true });
 
 /** What runs in this folder, or null where nothing does or it cannot be known. */
 export async function readRunning(dir: string): Promise<Running | null> {
   const text = await readFile(join(dir, RUNNING_FILE), "utf8").catch(() => null);
   const found = text === null ? null : parseRunning(text);
-  return found !== null && found.started !== null && processMark(found.pid) === found.started ? found : null;
+  return found !== null && found.started !== null && processMark(found.pid) === found.started
+    ? found
+    : null;
 }
 
 function parseRunning(text: string): (Running & { started: string | null }) | null {
   try {
     const { format, pid, boot, ports, started } = JSON.parse(text) as Record<string, unknown>;
-    if (format !== 1 || typeof pid !== "number" || typeof boot !== "string" || typeof started !== "string") return null;
+    if (
+      format !== 1 ||
+      typeof pid !== "number" ||
+      typeof boot !== "string" ||
+      typeof started !== "string"
+    )
+      return null;
     const { peer, admin, log } = (ports ?? {}) as Record<string, unknown>;
-    if (typeof peer !== "number" || typeof admin !== "number" || typeof log !== "number") return null;
+    if (typeof peer !== "number" || typeof admin !== "number" || typeof log !== "number")
+      return null;
     return { pid, boot, ports: { peer, admin, log }, started };
   } catch {
     return null; // torn or foreign: nothing is known

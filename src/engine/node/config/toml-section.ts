@@ -25,7 +25,10 @@ export const textForm = (what: string, pattern: RegExp): Form<string> => ({
 });
 export const countForm = (least: number, most: number): Form<number> => ({
   what: `a whole number from ${least} to ${most}`,
-  parse: (value) => (typeof value === "number" && Number.isSafeInteger(value) && value >= least && value <= most ? value : null),
+  parse: (value) =>
+    typeof value === "number" && Number.isSafeInteger(value) && value >= least && value <= most
+      ? value
+      : null,
 });
 export const choiceForm = <T extends string>(...choices: readonly T[]): Form<T> => ({
   what: `one of ${choices.join(", ")}`,
@@ -46,10 +49,12 @@ export const listForm = <T>(item: Form<T>): Form<readonly T[]> => ({
 });
 
 /** The name in a header `[name]` or `[[name]]`; null for any other line. */
-export const headerIn = (line: string): string | null => /^\s*\[\[?\s*([^\]]*?)\s*\]/.exec(line)?.[1] ?? null;
+export const headerIn = (line: string): string | null =>
+  /^\s*\[\[?\s*([^\]]*?)\s*\]/.exec(line)?.[1] ?? null;
 
 /** The key of a line `key = …`; null for any other. */
-export const keyIn = (line: string): string | null => /^\s*["']?([^\s"'=[#]+)["']?\s*=/.exec(line)?.[1] ?? null;
+export const keyIn = (line: string): string | null =>
+  /^\s*["']?([^\s"'=[#]+)["']?\s*=/.exec(line)?.[1] ?? null;
 
 /** A whole file; `settings` grows in the order the keys are taken. */
 export class TomlFile {
@@ -103,7 +108,9 @@ export class TomlSection {
   /** The value of a key that must be there. */
   take<T>(key: string, form: Form<T>): T {
     const value = this.maybe(key, form);
-    return value ?? this.file.refuse(this.header, `${this.label(key)} is missing: want ${form.what}`);
+    return (
+      value ?? this.file.refuse(this.header, `${this.label(key)} is missing: want ${form.what}`)
+    );
   }
 
   /** The value of a key, or the fallback; `why` is shown as the origin of the fallback. */
@@ -120,8 +127,16 @@ export class TomlSection {
     this.left.delete(key);
     const line = this.file.keyLine(this.header, key);
     const value = form.parse(raw);
-    if (value === null) this.file.refuse(line, `${this.label(key)} is ${form.isSecret === true ? '"…"' : JSON.stringify(raw)}: want ${form.what}`);
-    this.file.settings.push({ key: this.label(key), value: JSON.stringify(raw), origin: `${baseName(this.file.file)}:${line}` });
+    if (value === null)
+      this.file.refuse(
+        line,
+        `${this.label(key)} is ${form.isSecret === true ? '"…"' : JSON.stringify(raw)}: want ${form.what}`,
+      );
+    this.file.settings.push({
+      key: this.label(key),
+      value: JSON.stringify(raw),
+      origin: `${baseName(this.file.file)}:${line}`,
+    });
     return value;
   }
 
@@ -130,7 +145,8 @@ export class TomlSection {
     const raw = this.left.get(key) ?? {};
     this.left.delete(key);
     const header = this.file.headerLine(key, 0);
-    if (typeof raw !== "object" || raw === null || Array.isArray(raw)) this.file.refuse(header, `${this.label(key)} is no table`);
+    if (typeof raw !== "object" || raw === null || Array.isArray(raw))
+      this.file.refuse(header, `${this.label(key)} is no table`);
     return new TomlSection(this.file, key, header, raw);
   }
 
@@ -138,10 +154,12 @@ export class TomlSection {
   tables(key: string): readonly TomlSection[] {
     const raw = this.left.get(key) ?? [];
     this.left.delete(key);
-    if (!Array.isArray(raw)) this.file.refuse(this.file.headerLine(key, 0), `${this.label(key)} is no list of tables`);
+    if (!Array.isArray(raw))
+      this.file.refuse(this.file.headerLine(key, 0), `${this.label(key)} is no list of tables`);
     return raw.map((each: unknown, at) => {
       const header = this.file.headerLine(key, at);
-      if (typeof each !== "object" || each === null) this.file.refuse(header, `${this.label(key)} is no list of tables`);
+      if (typeof each !== "object" || each === null)
+        this.file.refuse(header, `${this.label(key)} is no list of tables`);
       return new TomlSection(this.file, `${key}[${at}]`, header, each);
     });
   }
@@ -153,7 +171,8 @@ export class TomlSection {
 
   /** Everything was taken, or BAD_CONFIG. */
   end(): void {
-    for (const key of this.left.keys()) this.file.refuse(this.file.keyLine(this.header, key), `${this.label(key)} is unknown`);
+    for (const key of this.left.keys())
+      this.file.refuse(this.file.keyLine(this.header, key), `${this.label(key)} is unknown`);
   }
 
   private label(key: string): string {
@@ -166,7 +185,10 @@ function parseToml(file: string, text: string): object {
     return Bun.TOML.parse(text);
   } catch (cause) {
     // what it quotes stands in the line, and may be a token without its quotes
-    const reason = cause instanceof Error ? cause.message.replace(/^TOML Parse error: /, "").replace(/: ".*"$/s, "") : String(cause);
+    const reason =
+      cause instanceof Error
+        ? cause.message.replace(/^TOML Parse error: /, "").replace(/: ".*"$/s, "")
+        : String(cause);
     throw new EngineError("BAD_CONFIG", `${file}:${badLine(text)}: not TOML: ${reason}`, { cause });
   }
 }

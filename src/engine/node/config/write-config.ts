@@ -25,16 +25,26 @@ export type ConfigDraft = {
 };
 
 /** Mode 0600: the file may come to hold a token. */
-export const writeConfig = (dir: string, draft: ConfigDraft): Promise<void> => replaceFile(join(dir, CONFIG_FILE), configText(draft), 0o600);
+export const writeConfig = (dir: string, draft: ConfigDraft): Promise<void> =>
+  replaceFile(join(dir, CONFIG_FILE), configText(draft), 0o600);
 
 function configText(draft: ConfigDraft): string {
   const sections = [
-    ["# Settings of one node. `cairn config show --origin` prints every setting in force, and where it comes from."],
-    ["[cluster]", pair("id", toHex(draft.clusterId)), pair("origin", draft.origin), pair("logKey", publicKeyText(draft.logKey))],
+    [
+      "# Settings of one node. `cairn config show --origin` prints every setting in force, and where it comes from.",
+    ],
+    [
+      "[cluster]",
+      pair("id", toHex(draft.clusterId)),
+      pair("origin", draft.origin),
+      pair("logKey", publicKeyText(draft.logKey)),
+    ],
     ["[node]", pair("name", draft.self)],
     [
       "[listen]",
-      ...(["peer", "admin", "log"] as const).map((port) => pair(port, endpointText(draft.listen[port]))),
+      ...(["peer", "admin", "log"] as const).map((port) =>
+        pair(port, endpointText(draft.listen[port])),
+      ),
       ...(draft.adminToken === null ? [] : [pair("adminToken", draft.adminToken)]),
     ],
     ["[merge]", ...Object.entries(draft.knobs).map(([key, value]) => pair(key, value))],

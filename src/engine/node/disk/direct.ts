@@ -24,14 +24,16 @@ const staged = new Map<number, Staged>();
 
 /** Of a file that exists, for `writeAt` and `makeDurable` in turn. */
 export function openDirect(path: string): number {
-  if (process.platform !== "linux" || !DIRECT_TYPES.includes(statfsSync(path).type)) return openSync(path, "r+");
+  if (process.platform !== "linux" || !DIRECT_TYPES.includes(statfsSync(path).type))
+    return openSync(path, "r+");
   try {
     const fd = openSync(path, constants.O_RDWR | constants.O_DIRECT | constants.O_DSYNC);
     const kept = alignedPages(KEPT_BYTES);
     staged.set(fd, { kept, pages: kept, from: 0, to: 0 });
     return fd;
   } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "EINVAL") return openSync(path, "r+"); // not as it is mounted
+    if (error instanceof Error && "code" in error && error.code === "EINVAL")
+      return openSync(path, "r+"); // not as it is mounted
     throw error;
   }
 }
@@ -45,13 +47,21 @@ export function closeDirect(fd: number): void {
 export function writeAt(fd: number, bytes: Uint8Array, at: number): void {
   const last = staged.get(fd);
   if (last !== undefined) stage(fd, last, bytes, at);
-  else for (let done = 0; done < bytes.length; ) done += writeSync(fd, bytes, done, bytes.length - done, at + done);
+  else
+    for (let done = 0; done < bytes.length; )
+      done += writeSync(fd, bytes, done, bytes.length - done, at + done);
 }
 
 /** What `writeAt` was given is on the disk when it resolves; rejects with the system's error. */
 export function makeDurable(fd: number): Promise<void> {
   const last = staged.get(fd);
-  return last === undefined ? flush(fd) : writeThrough(fd, { bytes: last.pages, length: wholePages(last.to - last.from), at: last.from });
+  return last === undefined
+    ? flush(fd)
+    : writeThrough(fd, {
+        bytes: last.pages,
+        length: wholePages(last.to - last.from),
+        at: last.from,
+      });
 }
 
 function stage(fd: number, last: Staged, bytes: Uint8Array, at: number): void {
@@ -62,8 +72,12 @@ function stage(fd: number, last: Staged, bytes: Uint8Array, at: number): void {
   if (at < last.from || at > last.to) {
     last.to = -1; // a read that fails may have changed the pages
     if (before > 0 && readSync(fd, pages, 0, PAGE_BYTES, from) < PAGE_BYTES)
-      throw new EngineError("STORE_TRUNCATED", `the file ends before ${from + PAGE_BYTES}, where it is written`);
-  } else if (pages !== last.pages || from !== last.from) pages.set(last.pages.subarray(from - last.from, at - last.from));
+      throw new EngineError(
+        "STORE_TRUNCATED",
+        `the file ends before ${from + PAGE_BYTES}, where it is written`,
+      );
+  } else if (pages !== last.pages || from !== last.from)
+    pages.set(last.pages.subarray(from - last.from, at - last.from));
   pages.set(bytes, before);
   pages.fill(0, before + bytes.length, length);
   last.pages = pages;

@@ -10,12 +10,25 @@ import { join } from "node:path";
 import type { Batch, CopiedRows, Db, FileChange, Row, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
-import { type Environment, type EnvironmentSnapshot, type EnvironmentStat, openEnvironmentSync } from "../../store/lmdb.ts";
+import {
+  type Environment,
+  type EnvironmentSnapshot,
+  type EnvironmentStat,
+  openEnvironmentSync,
+} from "../../store/lmdb.ts";
 import { fileBytesOf, roomBytesOf } from "../../store/lmdb-file.ts";
 import { mirrorEnvironment } from "../../store/mirrored.ts";
 import type { RangeOptions, Store, StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";
-import { changeFile, type FileCalls, fileCalls, fileList, fileRead, fileSize, insidePath } from "./file-changes.ts";
+import {
+  changeFile,
+  type FileCalls,
+  fileCalls,
+  fileList,
+  fileRead,
+  fileSize,
+  insidePath,
+} from "./file-changes.ts";
 import { JOURNAL_FILE, type JournalCalls, makeJournal, openJournal } from "./journal.ts";
 import { journalExists } from "./journal-files.ts";
 import { MappedPages } from "./mapped-pages.ts";
@@ -64,8 +77,17 @@ export type DiskOptions = {
 export type EnvironmentName = "store" | "log" | "small";
 
 type LmdbName = Exclude<Db, "accepts">;
-const ENVIRONMENTS: Readonly<Record<LmdbName, EnvironmentName>> = { replicated: "store", local: "store", log: "log", small: "small" };
-const DATABASES: Readonly<Record<EnvironmentName, readonly LmdbName[]>> = { store: ["replicated", "local"], log: ["log"], small: ["small"] };
+const ENVIRONMENTS: Readonly<Record<LmdbName, EnvironmentName>> = {
+  replicated: "store",
+  local: "store",
+  log: "log",
+  small: "small",
+};
+const DATABASES: Readonly<Record<EnvironmentName, readonly LmdbName[]>> = {
+  store: ["replicated", "local"],
+  log: ["log"],
+  small: ["small"],
+};
 
 /** Room for what is already promised: merging and trimming write before they free. */
 const NEARLY_FULL_SHARE = 0.05;
@@ -121,7 +143,8 @@ class RealDisk implements Disk {
           pause: () => Bun.sleep(OPENED_MS),
         }),
       );
-      if (this.paranoidBytesMax !== undefined && name === "store") found = mirrorEnvironment<LmdbName>(found, ["replicated"], this.paranoidBytesMax);
+      if (this.paranoidBytesMax !== undefined && name === "store")
+        found = mirrorEnvironment<LmdbName>(found, ["replicated"], this.paranoidBytesMax);
       this.environments.set(name, found);
     }
     return found;
@@ -132,8 +155,12 @@ class RealDisk implements Disk {
     return new DiskSnapshot(this.dir, this.openEnvironment, this.openAccepts, this.pages);
   }
 
-  private readonly openEnvironment = (name: EnvironmentName): EnvironmentSnapshot<LmdbName> | null =>
-    name === "small" && !existsSync(join(this.dir, name)) ? null : this.environment(name).snapshot();
+  private readonly openEnvironment = (
+    name: EnvironmentName,
+  ): EnvironmentSnapshot<LmdbName> | null =>
+    name === "small" && !existsSync(join(this.dir, name))
+      ? null
+      : this.environment(name).snapshot();
 
   private readonly openAccepts = (): StoreSnapshot => this.journal().snapshot();
 
@@ -193,16 +220,28 @@ class RealDisk implements Disk {
     return this.orDie(() => this.journal().commit(batch, 0, copied), true);
   }
 
-  private async perform(db: LmdbName, { batch, copied = [], local = [], files = [], wroteAt }: DiskWrite): Promise<void> {
-    for (const change of files) for (const file of change.change === "rename" ? [change.file, change.to] : [change.file]) insidePath(this.dir, file);
+  private async perform(
+    db: LmdbName,
+    { batch, copied = [], local = [], files = [], wroteAt }: DiskWrite,
+  ): Promise<void> {
+    for (const change of files)
+      for (const file of change.change === "rename" ? [change.file, change.to] : [change.file])
+        insidePath(this.dir, file);
     const hasBatch = batch.length + copied.length + local.length > 0;
     if (hasBatch && files.length > 0) this.requireRoom(batch, files);
     invariant(local.length === 0 || db === "replicated", "local rows go beside replicated ones");
     const batches = local.length === 0 ? { [db]: batch } : { [db]: batch, local };
-    const commit = (): Promise<void> => this.environment(ENVIRONMENTS[db]).commit(batches, wroteAt, copied.length === 0 ? undefined : { [db]: copied });
-    if (hasBatch) await this.orDie(() => this.pages.whileWriting(commit, db === "replicated"), true);
+    const commit = (): Promise<void> =>
+      this.environment(ENVIRONMENTS[db]).commit(
+        batches,
+        wroteAt,
+        copied.length === 0 ? undefined : { [db]: copied },
+      );
+    if (hasBatch)
+      await this.orDie(() => this.pages.whileWriting(commit, db === "replicated"), true);
     // With a stored batch a lack of space is final too: "full" would say that nothing of this write is there.
-    for (const change of files) await this.orDie(() => changeFile(this.dir, change, this.calls), !hasBatch);
+    for (const change of files)
+      await this.orDie(() => changeFile(this.dir, change, this.calls), !hasBatch);
   }
 
   private async orDie(act: () => Promise<void>, survivesFull: boolean): Promise<void> {
@@ -210,7 +249,11 @@ class RealDisk implements Disk {
     try {
       await act();
     } catch (error) {
-      if (error instanceof BrokenInvariant || (survivesFull && error instanceof EngineError && error.code === "STORE_FULL")) throw error;
+      if (
+        error instanceof BrokenInvariant ||
+        (survivesFull && error instanceof EngineError && error.code === "STORE_FULL")
+      )
+        throw error;
       this.dead ??= syncFailure(this.dir, error);
       throw this.dead;
     }
@@ -221,11 +264,17 @@ class RealDisk implements Disk {
     for (const op of batch) wantBytes += op.key.length + (op.op === "put" ? op.value.length : 0);
     for (const change of files) wantBytes += change.change === "rename" ? 0 : change.bytes.length;
     const freeBytes = this.freeBytes();
-    if (freeBytes < wantBytes) throw new EngineError("STORE_FULL", `${this.dir}: ${freeBytes} bytes are free, a write asks for ${wantBytes}`);
+    if (freeBytes < wantBytes)
+      throw new EngineError(
+        "STORE_FULL",
+        `${this.dir}: ${freeBytes} bytes are free, a write asks for ${wantBytes}`,
+      );
   }
 
   environmentStat(): Readonly<Partial<Record<EnvironmentName, EnvironmentStat>>> {
-    return Object.fromEntries([...this.environments].map(([name, environment]) => [name, environment.stat()]));
+    return Object.fromEntries(
+      [...this.environments].map(([name, environment]) => [name, environment.stat()]),
+    );
   }
 
   freeBytes(): number {
@@ -271,7 +320,12 @@ class DiskSnapshot implements Snapshot, Disposable {
   private accepts: StoreSnapshot | null = null;
   private closed = false;
 
-  constructor(dir: string, open: (name: EnvironmentName) => EnvironmentSnapshot<LmdbName> | null, openAccepts: () => StoreSnapshot, pages: MappedPages) {
+  constructor(
+    dir: string,
+    open: (name: EnvironmentName) => EnvironmentSnapshot<LmdbName> | null,
+    openAccepts: () => StoreSnapshot,
+    pages: MappedPages,
+  ) {
     this.dir = dir;
     this.pages = pages;
     this.open = open;
@@ -298,7 +352,12 @@ class DiskSnapshot implements Snapshot, Disposable {
     return this.store(db)?.wroteAt(key);
   }
 
-  range(db: Db, from: Uint8Array, to: Uint8Array, options?: RangeOptions): Iterable<readonly [Uint8Array, Uint8Array]> {
+  range(
+    db: Db,
+    from: Uint8Array,
+    to: Uint8Array,
+    options?: RangeOptions,
+  ): Iterable<readonly [Uint8Array, Uint8Array]> {
     this.pages.reading(options?.limit ?? RANGE_READS);
     return this.store(db)?.iterate(from, to, options) ?? [];
   }
@@ -318,7 +377,8 @@ class DiskSnapshot implements Snapshot, Disposable {
   [Symbol.dispose](): void {
     if (this.closed) return;
     this.closed = true;
-    if (this.opened !== null) for (const snapshot of this.opened.values()) snapshot?.[Symbol.dispose]();
+    if (this.opened !== null)
+      for (const snapshot of this.opened.values()) snapshot?.[Symbol.dispose]();
     this.accepts?.[Symbol.dispose]();
   }
 

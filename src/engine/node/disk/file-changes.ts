@@ -29,7 +29,8 @@ export type FileCalls = {
 export const fileCalls: FileCalls = {
   open,
   async write(file, bytes, at) {
-    for (let done = 0; done < bytes.length; ) done += (await file.write(bytes, done, bytes.length - done, at + done)).bytesWritten;
+    for (let done = 0; done < bytes.length; )
+      done += (await file.write(bytes, done, bytes.length - done, at + done)).bytesWritten;
   },
   truncate: (file, length) => file.truncate(length),
   datasync: (file) => file.datasync(),
@@ -40,8 +41,13 @@ export const fileCalls: FileCalls = {
 /** The absolute path of a core's file. */
 export function insidePath(dir: string, file: string): string {
   const parts = file.split("/");
-  const plain = parts.every((part) => part !== "" && part !== "." && part !== ".." && !part.includes("\0"));
-  invariant(plain && !RESERVED.has(parts[0] as string), `a file's path stays inside the node's folder and outside its stores, unlike ${JSON.stringify(file)}`);
+  const plain = parts.every(
+    (part) => part !== "" && part !== "." && part !== ".." && !part.includes("\0"),
+  );
+  invariant(
+    plain && !RESERVED.has(parts[0] as string),
+    `a file's path stays inside the node's folder and outside its stores, unlike ${JSON.stringify(file)}`,
+  );
   return join(dir, file);
 }
 
@@ -60,17 +66,29 @@ export async function changeFile(dir: string, change: FileChange, calls: FileCal
         return unreachable(change);
     }
   } catch (error) {
-    if (isNoSpace(error)) throw new EngineError("STORE_FULL", `${join(dir, change.file)}: no room for ${change.change}`, { cause: error });
+    if (isNoSpace(error))
+      throw new EngineError(
+        "STORE_FULL",
+        `${join(dir, change.file)}: no room for ${change.change}`,
+        { cause: error },
+      );
     throw error;
   }
 }
 
-async function append(dir: string, name: string, at: number, bytes: Uint8Array, calls: FileCalls): Promise<void> {
+async function append(
+  dir: string,
+  name: string,
+  at: number,
+  bytes: Uint8Array,
+  calls: FileCalls,
+): Promise<void> {
   const path = insidePath(dir, name);
   const file = await openForAppend(dir, path, calls);
   try {
     const { size } = await file.stat();
-    if (size < at) throw new EngineError("STORE_TRUNCATED", `${path}: ${size} bytes, an append starts at ${at}`);
+    if (size < at)
+      throw new EngineError("STORE_TRUNCATED", `${path}: ${size} bytes, an append starts at ${at}`);
     if (size > at) await calls.truncate(file, at);
     // its name first: whoever made it may have got no further, and where it has bytes nobody asks again
     if (size === 0) await syncFolders(dir, [name], calls);
@@ -96,7 +114,12 @@ async function openForAppend(dir: string, path: string, calls: FileCalls): Promi
   }
 }
 
-async function replace(dir: string, name: string, bytes: Uint8Array, calls: FileCalls): Promise<void> {
+async function replace(
+  dir: string,
+  name: string,
+  bytes: Uint8Array,
+  calls: FileCalls,
+): Promise<void> {
   const path = insidePath(dir, name);
   const temp = join(dirname(path), `.${basename(path)}.tmp`);
   await makeFolder(dir, path, calls);
@@ -118,11 +141,13 @@ async function replace(dir: string, name: string, bytes: Uint8Array, calls: File
 async function makeFolder(dir: string, path: string, calls: FileCalls): Promise<void> {
   const made = await mkdir(dirname(path), { recursive: true });
   if (made === undefined) return;
-  for (let folder = dirname(path); folder.length >= dir.length; folder = dirname(folder)) await syncFolder(folder, calls);
+  for (let folder = dirname(path); folder.length >= dir.length; folder = dirname(folder))
+    await syncFolder(folder, calls);
 }
 
 async function syncFolders(dir: string, files: readonly string[], calls: FileCalls): Promise<void> {
-  for (const folder of new Set(files.map((file) => dirname(join(dir, file))))) await syncFolder(folder, calls);
+  for (const folder of new Set(files.map((file) => dirname(join(dir, file)))))
+    await syncFolder(folder, calls);
 }
 
 async function syncFolder(folder: string, calls: FileCalls): Promise<void> {
@@ -165,7 +190,9 @@ export function fileRead(dir: string, file: string, from: number, to: number): U
 /** Names of the plain files in a folder, sorted; `""` is the node's own. */
 export function fileList(dir: string, folder: string): readonly string[] {
   try {
-    const entries = readdirSync(folder === "" ? dir : insidePath(dir, folder), { withFileTypes: true });
+    const entries = readdirSync(folder === "" ? dir : insidePath(dir, folder), {
+      withFileTypes: true,
+    });
     return entries
       .filter((entry) => entry.isFile())
       .map((entry) => entry.name)
@@ -176,4 +203,7 @@ export function fileList(dir: string, folder: string): readonly string[] {
   }
 }
 
-const isMissing = (error: unknown): boolean => error instanceof Error && "code" in error && (error.code === "ENOENT" || error.code === "ENOTDIR");
+const isMissing = (error: unknown): boolean =>
+  error instanceof Error &&
+  "code" in error &&
+  (error.code === "ENOENT" || error.code === "ENOTDIR");

@@ -19,7 +19,9 @@ type Flush = (fd: number, pages: Pages | null) => Promise<void>;
 type Waiter = { readonly pages: Pages | null; resolve(): void; reject(error: Error): void };
 
 /** The C library has no names for these calls. */
-const CALLS: Partial<Record<string, { readonly setup: number; readonly submit: number; readonly events: number }>> = {
+const CALLS: Partial<
+  Record<string, { readonly setup: number; readonly submit: number; readonly events: number }>
+> = {
   x64: { setup: 206, submit: 209, events: 208 },
   arm64: { setup: 0, submit: 2, events: 4 },
 };
@@ -74,12 +76,18 @@ function byKernel(): Flush | null {
   const loops = loopFds();
   if (calls === undefined || loops.length === 0) return null;
   const libc = fromLibc({
-    syscall: { args: [FFIType.i64, FFIType.u64, FFIType.u64, FFIType.u64, FFIType.u64, FFIType.u64], returns: FFIType.i64_fast },
+    syscall: {
+      args: [FFIType.i64, FFIType.u64, FFIType.u64, FFIType.u64, FFIType.u64, FFIType.u64],
+      returns: FFIType.i64_fast,
+    },
     sched_yield: { args: [], returns: FFIType.i32 },
     eventfd: { args: [FFIType.u32, FFIType.i32], returns: FFIType.i32 },
     epoll_create1: { args: [FFIType.i32], returns: FFIType.i32 },
     epoll_ctl: { args: [FFIType.i32, FFIType.i32, FFIType.i32, FFIType.ptr], returns: FFIType.i32 },
-    epoll_wait: { args: [FFIType.i32, FFIType.ptr, FFIType.i32, FFIType.i32], returns: FFIType.i32 },
+    epoll_wait: {
+      args: [FFIType.i32, FFIType.ptr, FFIType.i32, FFIType.i32],
+      returns: FFIType.i32,
+    },
   });
   const context = new BigUint64Array(1);
   if (libc === null || libc.syscall(calls.setup, SLOTS, ptr(context), 0, 0, 0) !== 0) return null;
@@ -112,11 +120,13 @@ function byKernel(): Flush | null {
     if (result === (waiter?.pages?.length ?? 0)) waiter?.resolve();
     else waiter?.reject(systemError(result < 0 ? -result : constants.errno.EIO));
   };
-  const fetchEnded = (): number => Number(libc.syscall(calls.events, ring, 0, SLOTS, ptr(events), 0));
+  const fetchEnded = (): number =>
+    Number(libc.syscall(calls.events, ring, 0, SLOTS, ptr(events), 0));
   const take = (): void => {
     let count = fetchEnded();
     for (let left = FETCHES_MAX - 1; count < 0 && left > 0; left--) count = fetchEnded();
-    for (let at = 0; at < count * EVENT_BYTES; at += EVENT_BYTES) end(events.getUint32(at, true), events.getInt32(at + 16, true));
+    for (let at = 0; at < count * EVENT_BYTES; at += EVENT_BYTES)
+      end(events.getUint32(at, true), events.getInt32(at + 16, true));
     if (count >= 0) return;
     flushing = byThread; // whose end a later event would tell is not known
     for (const slot of waiters.keys()) end(slot, -constants.errno.EIO);
@@ -135,7 +145,17 @@ function byKernel(): Flush | null {
     const slot = waiters.indexOf(null);
     if (slot < 0) return byThread(fd, pages);
     describe(requests, slot * REQUEST_BYTES, fd, pages);
-    if (libc.syscall(calls.submit, ring, 1, ptr(addresses) + slot * addresses.BYTES_PER_ELEMENT, 0, 0) !== 1) return byThread(fd, pages);
+    if (
+      libc.syscall(
+        calls.submit,
+        ring,
+        1,
+        ptr(addresses) + slot * addresses.BYTES_PER_ELEMENT,
+        0,
+        0,
+      ) !== 1
+    )
+      return byThread(fd, pages);
     if (poller.asked(pollMs)) pollInTurns(poller.poll);
     return new Promise((resolve, reject) => {
       waiters[slot] = { pages, resolve, reject };
@@ -163,10 +183,14 @@ function setU64(view: DataView, at: number, value: number): void {
  * the kernel refuses a chain of more than five.
  */
 function loopFds(): number[] {
-  const isLoop = (fd: string): boolean => told(() => readlinkSync(`/proc/self/fd/${fd}`)) === "anon_inode:[eventpoll]";
-  const watchedBy = (fd: string): string[] => told(() => readFileSync(`/proc/self/fdinfo/${fd}`, "latin1"))?.match(/(?<=^tfd: +)\d+/gm) ?? [];
+  const isLoop = (fd: string): boolean =>
+    told(() => readlinkSync(`/proc/self/fd/${fd}`)) === "anon_inode:[eventpoll]";
+  const watchedBy = (fd: string): string[] =>
+    told(() => readFileSync(`/proc/self/fdinfo/${fd}`, "latin1"))?.match(/(?<=^tfd: +)\d+/gm) ?? [];
   const loops = told(() => readdirSync("/proc/self/fd"))?.filter(isLoop) ?? [];
-  return loops.filter((fd) => !watchedBy(fd).some((watched) => loops.includes(watched))).map(Number);
+  return loops
+    .filter((fd) => !watchedBy(fd).some((watched) => loops.includes(watched)))
+    .map(Number);
 }
 
 /** Null where the system does not tell, or the descriptor is closed by now, as the one is that listed them. */
@@ -179,6 +203,7 @@ function told<T>(read: () => T): T | null {
 }
 
 function systemError(errno: number): Error {
-  const [code = `errno ${errno}`] = Object.entries(constants.errno).find(([, number]) => number === errno) ?? [];
+  const [code = `errno ${errno}`] =
+    Object.entries(constants.errno).find(([, number]) => number === errno) ?? [];
   return Object.assign(new Error(`${code}: a flush failed`), { code });
 }

@@ -11,13 +11,21 @@ import { emptyTree, type Tree, treeBytes } from "../../store/tree.ts";
 
 /** From here on the rows may go to the other file, unless they themselves are so long. */
 export const SEGMENT_BYTES = 4 * 1_024 * 1_024;
-export const isLongEnough = (end: number, rows: () => Tree): boolean => end >= SEGMENT_BYTES && end >= 2 * treeBytes(rows());
+export const isLongEnough = (end: number, rows: () => Tree): boolean =>
+  end >= SEGMENT_BYTES && end >= 2 * treeBytes(rows());
 /** A file grows by so much at a time: only such a flush has metadata to write. */
 export const GROW_BYTES = 1_024 * 1_024;
 
-export const journalExists = (path: string): boolean => existsSync(`${path}.0`) || existsSync(`${path}.1`);
+export const journalExists = (path: string): boolean =>
+  existsSync(`${path}.0`) || existsSync(`${path}.1`);
 
-export type Recovered = { readonly current: 0 | 1; readonly root: Tree; readonly sequence: number; readonly end: number; readonly last: Uint8Array };
+export type Recovered = {
+  readonly current: 0 | 1;
+  readonly root: Tree;
+  readonly sequence: number;
+  readonly end: number;
+  readonly last: Uint8Array;
+};
 
 /** Throws STORE_CORRUPT and STORE_TRUNCATED. */
 export function recovered(path: string): Recovered {
@@ -25,7 +33,9 @@ export function recovered(path: string): Recovered {
     const bytes = readOr(`${path}.${number}`);
     return { number, bytes, first: beginning(bytes) };
   });
-  const [newer, older] = files.toSorted((a, b) => (b.first?.sequence ?? 0) - (a.first?.sequence ?? 0)) as [(typeof files)[0], (typeof files)[0]];
+  const [newer, older] = files.toSorted(
+    (a, b) => (b.first?.sequence ?? 0) - (a.first?.sequence ?? 0),
+  ) as [(typeof files)[0], (typeof files)[0]];
   if (newer.first === null)
     throw new EngineError(
       "STORE_CORRUPT",
@@ -36,7 +46,11 @@ export function recovered(path: string): Recovered {
   let end = 0;
   const ends: number[] = [];
   let isLeft = false;
-  for (let next: JournalRecord | null = newer.first; next !== null; next = decodeRecord(newer.bytes, end, sequence + 1)) {
+  for (
+    let next: JournalRecord | null = newer.first;
+    next !== null;
+    next = decodeRecord(newer.bytes, end, sequence + 1)
+  ) {
     for (const batch of next.batches) root = applyBatch(root, copied(batch), 0);
     ({ sequence, end } = next);
     ends.push(end);
@@ -45,12 +59,26 @@ export function recovered(path: string): Recovered {
   mustHaveGrown(`${path}.${newer.number}`, newer.bytes.length, ends);
   // a torn record is the last one there is: nothing was written behind it
   if (holdsRecordFrom(newer.bytes, end, sequence + 1))
-    throw new EngineError("STORE_CORRUPT", `${path}.${newer.number}: record ${sequence + 1} at ${end} is damaged`);
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `${path}.${newer.number}: record ${sequence + 1} at ${end} is damaged`,
+    );
   if (older.first === null && holdsRecordFrom(older.bytes, 0, sequence + 1))
     throw new EngineError("STORE_CORRUPT", `${path}.${older.number}: its first record is damaged`);
-  if (older.first === null && isLongEnough(end, () => root)) mustBeLeftWhole(`${path}.${older.number}`, older.bytes.length, newer.first);
-  if (isLeft) throw new EngineError("STORE_TRUNCATED", `${path}.${older.number}: ${older.bytes.length} bytes, and ${path}.${newer.number} was left for it`);
-  return { current: newer.number, root, sequence, end, last: newer.bytes.subarray(ends.at(-2) ?? 0, end) };
+  if (older.first === null && isLongEnough(end, () => root))
+    mustBeLeftWhole(`${path}.${older.number}`, older.bytes.length, newer.first);
+  if (isLeft)
+    throw new EngineError(
+      "STORE_TRUNCATED",
+      `${path}.${older.number}: ${older.bytes.length} bytes, and ${path}.${newer.number} was left for it`,
+    );
+  return {
+    current: newer.number,
+    root,
+    sequence,
+    end,
+    last: newer.bytes.subarray(ends.at(-2) ?? 0, end),
+  };
 }
 
 /**
@@ -75,7 +103,10 @@ function mustHaveGrown(path: string, bytes: number, ends: readonly number[]): vo
  */
 function mustBeLeftWhole(path: string, bytes: number, first: JournalRecord): void {
   if (first.batches.length > 0 && bytes < SEGMENT_BYTES)
-    throw new EngineError("STORE_TRUNCATED", `${path}: ${bytes} bytes, and it was ${SEGMENT_BYTES} at least when the other file took over`);
+    throw new EngineError(
+      "STORE_TRUNCATED",
+      `${path}: ${bytes} bytes, and it was ${SEGMENT_BYTES} at least when the other file took over`,
+    );
 }
 
 function beginning(bytes: Uint8Array): JournalRecord | null {
@@ -84,13 +115,15 @@ function beginning(bytes: Uint8Array): JournalRecord | null {
 }
 
 /** Rows outlive the bytes that they were read from. */
-const copied = (batch: Batch): Batch => batch.map((op): Op => (op.op === "put" ? { ...op, key: op.key.slice() } : op));
+const copied = (batch: Batch): Batch =>
+  batch.map((op): Op => (op.op === "put" ? { ...op, key: op.key.slice() } : op));
 
 function readOr(path: string): Uint8Array {
   try {
     return new Uint8Array(readFileSync(path));
   } catch (error) {
-    if (error instanceof Error && "code" in error && error.code === "ENOENT") return new Uint8Array(0);
+    if (error instanceof Error && "code" in error && error.code === "ENOENT")
+      return new Uint8Array(0);
     throw error;
   }
 }

@@ -23,7 +23,13 @@ import { type Tree, treeBytes, treeCount, treeIterate } from "../../store/tree.t
 import type { Store, StoreSnapshot, StoreStat } from "../../store/types.ts";
 import { payloadOf, wroteAtOf } from "../../store/value.ts";
 import { closeDirect, makeDurable, openDirect, PAGE_BYTES, writeAt } from "./direct.ts";
-import { GROW_BYTES, isLongEnough, type Recovered, recovered, SEGMENT_BYTES } from "./journal-files.ts";
+import {
+  GROW_BYTES,
+  isLongEnough,
+  type Recovered,
+  recovered,
+  SEGMENT_BYTES,
+} from "./journal-files.ts";
 
 /** In a node's folder: the journal of the database `accepts`, whose files are `accepts.0` and `accepts.1`. */
 export const JOURNAL_FILE = "accepts";
@@ -74,7 +80,8 @@ export async function makeJournal(path: string, calls: JournalCalls = journalCal
 }
 
 /** Of 2^52, and as many are left for what follows. */
-const randomSequence = (): number => Number((crypto.getRandomValues(new BigUint64Array(1))[0] as bigint) >> 12n) + 1;
+const randomSequence = (): number =>
+  Number((crypto.getRandomValues(new BigUint64Array(1))[0] as bigint) >> 12n) + 1;
 
 export async function removeJournal(path: string): Promise<void> {
   for (const number of [0, 1]) await rm(`${path}.${number}`, { force: true });
@@ -108,9 +115,13 @@ function keepLast(path: string, { last, end }: Recovered, calls: JournalCalls): 
     calls.write(fd, last, end - last.length);
     calls.datasyncNow(fd);
   } catch (cause) {
-    throw new EngineError(isNoSpace(cause) ? "STORE_FULL" : "STORE_SYNC_FAILED", `${path}: ${cause instanceof Error ? cause.message : String(cause)}`, {
-      cause,
-    });
+    throw new EngineError(
+      isNoSpace(cause) ? "STORE_FULL" : "STORE_SYNC_FAILED",
+      `${path}: ${cause instanceof Error ? cause.message : String(cause)}`,
+      {
+        cause,
+      },
+    );
   } finally {
     closeSync(fd);
   }
@@ -118,8 +129,17 @@ function keepLast(path: string, { last, end }: Recovered, calls: JournalCalls): 
 
 // ------------------------------------------------------------------ the open store
 
-type Pending = { readonly batch: Batch; readonly encoded: Uint8Array; readonly resolve: () => void; readonly reject: (error: unknown) => void };
-type Segment = { readonly path: string; fd: number | null /** As far as it is allocated, known once something was written. */; size: number };
+type Pending = {
+  readonly batch: Batch;
+  readonly encoded: Uint8Array;
+  readonly resolve: () => void;
+  readonly reject: (error: unknown) => void;
+};
+type Segment = {
+  readonly path: string;
+  fd: number | null /** As far as it is allocated, known once something was written. */;
+  size: number;
+};
 
 class Journal {
   private readonly path: string;
@@ -151,7 +171,8 @@ class Journal {
   face(): Store {
     return {
       name: this.path,
-      commit: (batch, wroteAt = 0, copied = []) => this.commit(copied.length === 0 ? batch : [...copiedOps(copied), ...batch], wroteAt),
+      commit: (batch, wroteAt = 0, copied = []) =>
+        this.commit(copied.length === 0 ? batch : [...copiedOps(copied), ...batch], wroteAt),
       snapshot: () => this.snapshot(),
       stat: () => this.stat(),
       close: () => this.close(),
@@ -167,7 +188,12 @@ class Journal {
   private stat(): StoreStat {
     invariant(!this.closed, `${this.path} is open`);
     const fileBytes = this.segments.reduce((sum, { size }) => sum + size, 0);
-    return { keyCount: treeCount(this.rows.tree()), fileBytes, liveBytes: treeBytes(this.rows.tree()), openSnapshotCount: this.openCount };
+    return {
+      keyCount: treeCount(this.rows.tree()),
+      fileBytes,
+      liveBytes: treeBytes(this.rows.tree()),
+      openSnapshotCount: this.openCount,
+    };
   }
 
   private commit(batch: Batch, wroteAt: number): Promise<void> {
@@ -208,7 +234,11 @@ class Journal {
     const turns = mayTurn && isLongEnough(this.end, this.rows.tree);
     const into = turns ? (this.current === 0 ? 1 : 0) : this.current;
     const at = turns ? 0 : this.end;
-    const record = encodeRecord(sequence, turns, turns ? [...wholeParts(this.rows.tree()), ...parts] : parts);
+    const record = encodeRecord(
+      sequence,
+      turns,
+      turns ? [...wholeParts(this.rows.tree()), ...parts] : parts,
+    );
     try {
       await this.store(this.segments[into], record, at);
       if (turns) await this.leave(sequence);
@@ -250,7 +280,8 @@ class Journal {
       const before = fstatSync(fd).size;
       const size = Math.ceil(Math.max(wanted, before) / GROW_BYTES) * GROW_BYTES;
       // zeros, since space alone would be metadata again when used; page by page, since what is cached in one piece is written back in one
-      for (let from = before; from < size; from += PAGE_BYTES - (from % PAGE_BYTES)) this.calls.write(fd, PAGE.subarray(from % PAGE_BYTES), from);
+      for (let from = before; from < size; from += PAGE_BYTES - (from % PAGE_BYTES))
+        this.calls.write(fd, PAGE.subarray(from % PAGE_BYTES), from);
       await this.calls.datasync(fd);
       segment.size = size;
     } finally {
@@ -275,15 +306,24 @@ class Journal {
         closeSync(fd);
       }
     } catch (cause) {
-      throw new EngineError("STORE_SYNC_FAILED", `${path}: a record that found no room cannot be taken back`, { cause });
+      throw new EngineError(
+        "STORE_SYNC_FAILED",
+        `${path}: a record that found no room cannot be taken back`,
+        { cause },
+      );
     }
   }
 
   /** What does not fit was taken back, and the next record goes over it. */
   private failed(error: unknown): EngineError {
     const what = error instanceof Error ? error.message : String(error);
-    if (isNoSpace(error)) return new EngineError("STORE_FULL", `${this.path}: no room for a record (${what})`, { cause: error });
-    this.broken = new EngineError("STORE_SYNC_FAILED", `${this.path}: a commit failed: ${what}`, { cause: error });
+    if (isNoSpace(error))
+      return new EngineError("STORE_FULL", `${this.path}: no room for a record (${what})`, {
+        cause: error,
+      });
+    this.broken = new EngineError("STORE_SYNC_FAILED", `${this.path}: a commit failed: ${what}`, {
+      cause: error,
+    });
     return this.broken;
   }
 

@@ -135,7 +135,9 @@ export function mappingsOf(file: string): Mapping[] {
     .split("\n")
     .filter((line) => line.endsWith(` ${path}`))
     .flatMap((line) => {
-      const [start, end] = (line.split(" ", 1)[0] ?? "").split("-").map((each) => Number.parseInt(each, 16));
+      const [start, end] = (line.split(" ", 1)[0] ?? "")
+        .split("-")
+        .map((each) => Number.parseInt(each, 16));
       return start === undefined || end === undefined ? [] : [{ path, start, bytes: end - start }];
     });
 }
@@ -154,5 +156,8 @@ let madvise: Madvise | null = null;
 
 /** Without it nothing is let go. */
 function openMadvise(): Madvise {
-  return fromLibc({ madvise: { args: [FFIType.u64, FFIType.u64, FFIType.i32], returns: FFIType.i32 } })?.madvise ?? (() => -1);
+  return (
+    fromLibc({ madvise: { args: [FFIType.u64, FFIType.u64, FFIType.i32], returns: FFIType.i32 } })
+      ?.madvise ?? (() => -1)
+  );
 }

@@ -40,7 +40,11 @@ export function markForRecheck(dir: string, detail: string): void {
 }
 
 /** Rows read, told in between as well; null where no write had failed. Throws STORE_CORRUPT. */
-export async function recheck(dir: string, disk: Pick<Disk, "snapshot">, tell: (rows: number) => void): Promise<number | null> {
+export async function recheck(
+  dir: string,
+  disk: Pick<Disk, "snapshot">,
+  tell: (rows: number) => void,
+): Promise<number | null> {
   if (!existsSync(join(dir, MARK_FILE))) return null;
   let rows = 0;
   for (const db of DATABASES.filter((each) => isOwn(disk, each)))
@@ -58,7 +62,12 @@ export async function recheck(dir: string, disk: Pick<Disk, "snapshot">, tell: (
  * Until it is aborted; tells the rows of each whole reading. Throws STORE_CORRUPT, and leaves the mark: nobody is to be served
  * from there before all was read.
  */
-export async function scrub(dir: string, disk: Pick<Disk, "snapshot">, signal: AbortSignal, tell: (rows: number) => void): Promise<void> {
+export async function scrub(
+  dir: string,
+  disk: Pick<Disk, "snapshot">,
+  signal: AbortSignal,
+  tell: (rows: number) => void,
+): Promise<void> {
   for (; !signal.aborted; await pause(SCRUB_REST_MS, signal)) {
     let rows = 0;
     for (const db of SCRUBBED.filter((each) => isOwn(disk, each)))
@@ -82,7 +91,10 @@ export async function scrub(dir: string, disk: Pick<Disk, "snapshot">, signal: A
  * Before a store is cleared to copy another one: a damaged row does no harm there, but at a damaged page LMDB ends the process,
  * or takes all memory. Throws STORE_CORRUPT, and NOT_READY where the node is stopping, since the disk is closed then.
  */
-export async function mustBeClearable(disk: Pick<Disk, "views">, isStopping = (): boolean => false): Promise<void> {
+export async function mustBeClearable(
+  disk: Pick<Disk, "views">,
+  isStopping = (): boolean => false,
+): Promise<void> {
   const views = disk.views();
   const view = views.open();
   try {
@@ -96,7 +108,11 @@ export async function mustBeClearable(disk: Pick<Disk, "views">, isStopping = ()
     mustBeAll(rows, count);
   } catch (cause) {
     if (!(cause instanceof EngineError) || cause.code !== "STORE_CORRUPT") throw cause;
-    throw new EngineError("STORE_CORRUPT", `${cause.message}, so it cannot be cleared to copy another store`, { cause });
+    throw new EngineError(
+      "STORE_CORRUPT",
+      `${cause.message}, so it cannot be cleared to copy another store`,
+      { cause },
+    );
   } finally {
     views.close(view);
   }
@@ -111,14 +127,23 @@ function isOwn(disk: Pick<Disk, "snapshot">, db: Db): boolean {
 
 type Page = { readonly count: number; readonly next: Uint8Array | null };
 
-function readPage(disk: Pick<Disk, "snapshot">, db: Db, from: Uint8Array, limits: PageLimits): Page {
+function readPage(
+  disk: Pick<Disk, "snapshot">,
+  db: Db,
+  from: Uint8Array,
+  limits: PageLimits,
+): Page {
   using snap = disk.snapshot();
   let count = 0;
   let bytes = 0;
   let last = from;
   for (const [key, value] of snap.range(db, from, END, { limit: limits.count })) {
     // a damaged page above the row may lead a lookup elsewhere
-    if (snap.get(db, key) === undefined) throw new EngineError("STORE_CORRUPT", `${db}: key ${keyText(key)} is there, and is not found where it is looked up`);
+    if (snap.get(db, key) === undefined)
+      throw new EngineError(
+        "STORE_CORRUPT",
+        `${db}: key ${keyText(key)} is there, and is not found where it is looked up`,
+      );
     last = key;
     count++;
     bytes += value.length;

@@ -12,7 +12,13 @@ import type { NodeId } from "../../base/ids.ts";
 import type { NewMember } from "../../gateway/operate.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { publicKeysOf } from "../../wire/identity.ts";
-import { CONFIG_FILE, IDENTITY_FILE, loadNode, type Member, type NodeConfig } from "../config/config.ts";
+import {
+  CONFIG_FILE,
+  IDENTITY_FILE,
+  loadNode,
+  type Member,
+  type NodeConfig,
+} from "../config/config.ts";
 import { ADDED_ROLES, textFor, textOf, withMember } from "../config/member-text.ts";
 import { type Endpoint, endpointText, isLoopback } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
@@ -31,26 +37,58 @@ export type AddPlan = {
 };
 
 /** Throws where there is a node in the folder already, or the others would not reach this one. */
-export async function planAdded(id: NodeId, dir: string, sibling: string, host: string | undefined): Promise<AddPlan> {
+export async function planAdded(
+  id: NodeId,
+  dir: string,
+  sibling: string,
+  host: string | undefined,
+): Promise<AddPlan> {
   const { clusterId, self, members } = await loadNode(sibling);
   if (existsSync(join(dir, CONFIG_FILE))) {
     const found = await loadNode(dir);
-    if (found.self.name !== id || !equalBytes(found.clusterId, clusterId) || found.self.voter !== null || (await wasUsed(dir)))
-      throw new EngineError("NODE_EXISTS", `${dir} is the folder of node ${found.self.name} already: move it away, or name another one with --dir`);
+    if (
+      found.self.name !== id ||
+      !equalBytes(found.clusterId, clusterId) ||
+      found.self.voter !== null ||
+      (await wasUsed(dir))
+    )
+      throw new EngineError(
+        "NODE_EXISTS",
+        `${dir} is the folder of node ${found.self.name} already: move it away, or name another one with --dir`,
+      );
     const madeFor = found.self.peer.host;
     if (host !== undefined && host !== madeFor)
-      throw new EngineError("BAD_OPTION", `--host ${host}: ${dir} was made for ${madeFor}, and never used: delete it, or leave out --host`);
+      throw new EngineError(
+        "BAD_OPTION",
+        `--host ${host}: ${dir} was made for ${madeFor}, and never used: delete it, or leave out --host`,
+      );
     return { id, dir, sibling, host: host ?? (isLoopback(madeFor) ? null : madeFor) };
   }
   if (existsSync(join(dir, "store")) && (await wasUsed(dir)))
-    throw new EngineError("NODE_EXISTS", `${dir} has a node's store already: name another folder with --dir`);
+    throw new EngineError(
+      "NODE_EXISTS",
+      `${dir} has a node's store already: name another folder with --dir`,
+    );
   const isHere = isLoopback(self.peer.host);
   if (host === undefined && !isHere)
-    throw new EngineError("BAD_OPTION", `${self.name} runs on ${self.peer.host}, others elsewhere: name the machine of ${id} with --host`);
+    throw new EngineError(
+      "BAD_OPTION",
+      `${self.name} runs on ${self.peer.host}, others elsewhere: name the machine of ${id} with --host`,
+    );
   if (host !== undefined && isHere && !isLoopback(host))
-    throw new EngineError("BAD_OPTION", `--host ${host}: ${self.name} is on ${self.peer.host}, which nobody reaches from there`);
-  const taken = members.find(({ name, peer }) => host !== undefined && name !== id && peer.host === host && peer.port === HOST_PORTS[0]);
-  if (taken !== undefined) throw new EngineError("BAD_OPTION", `--host ${host}: ${taken.name} runs there, at ${endpointText(taken.peer)}`);
+    throw new EngineError(
+      "BAD_OPTION",
+      `--host ${host}: ${self.name} is on ${self.peer.host}, which nobody reaches from there`,
+    );
+  const taken = members.find(
+    ({ name, peer }) =>
+      host !== undefined && name !== id && peer.host === host && peer.port === HOST_PORTS[0],
+  );
+  if (taken !== undefined)
+    throw new EngineError(
+      "BAD_OPTION",
+      `--host ${host}: ${taken.name} runs there, at ${endpointText(taken.peer)}`,
+    );
   return { id, dir, sibling, host: host ?? null };
 }
 
@@ -62,20 +100,39 @@ export type Added = {
 };
 
 /** Makes what is missing of the folder; `voters` are the members of now. Throws NODE_RUNNING, and what the plan or a start would. */
-export async function makeAdded({ id, dir, sibling, host }: AddPlan, voters: readonly Voter[]): Promise<Added> {
+export async function makeAdded(
+  { id, dir, sibling, host }: AddPlan,
+  voters: readonly Voter[],
+): Promise<Added> {
   await mkdir(dir, { recursive: true, mode: 0o700 });
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
   const now = await planAdded(id, dir, sibling, host ?? undefined); // another run may have made the folder since the plan
   if (now.host !== host)
-    throw new EngineError("NODE_EXISTS", `${dir} was made for ${now.host} meanwhile, not for this machine: name another folder with --dir`);
+    throw new EngineError(
+      "NODE_EXISTS",
+      `${dir} was made for ${now.host} meanwhile, not for this machine: name another folder with --dir`,
+    );
   const birth = await createStore(dir);
   const keys = publicKeysOf(keptSeed(join(dir, IDENTITY_FILE)));
   if (!existsSync(join(dir, CONFIG_FILE))) {
     const known = await loadNode(sibling);
-    const taken = known.members.flatMap(({ peer, admin, log }) => [peer.port, admin.port, log.port]);
-    const addresses = host === null ? portsOn(known.self.peer.host, await freePorts(HOST_PORTS.length, taken)) : portsOn(host, HOST_PORTS);
+    const taken = known.members.flatMap(({ peer, admin, log }) => [
+      peer.port,
+      admin.port,
+      log.port,
+    ]);
+    const addresses =
+      host === null
+        ? portsOn(known.self.peer.host, await freePorts(HOST_PORTS.length, taken))
+        : portsOn(host, HOST_PORTS);
     const own: Member = { name: id, roles: ADDED_ROLES, ...addresses, ...keys, voter: null };
-    const text = textFor(withMembers(await readFile(join(sibling, CONFIG_FILE), "utf8"), [...membersNow(known, voters), own]), id);
+    const text = textFor(
+      withMembers(await readFile(join(sibling, CONFIG_FILE), "utf8"), [
+        ...membersNow(known, voters),
+        own,
+      ]),
+      id,
+    );
     await loadNode(dir, text); // whoever starts it later should not be the first to hear of a mistake
     await replaceFile(join(dir, CONFIG_FILE), text, 0o600);
   }
@@ -87,16 +144,23 @@ export async function makeAdded({ id, dir, sibling, host }: AddPlan, voters: rea
   return { member: { id, peer, log, admin, key, cosignerKey, receiptKey }, birth, done };
 }
 
-const withMembers = (text: string, members: readonly Member[]): string => members.reduce((before, member) => withMember(before, textOf(member)), text);
+const withMembers = (text: string, members: readonly Member[]): string =>
+  members.reduce((before, member) => withMember(before, textOf(member)), text);
 
 /** With the numbers and disks that the cluster map has: those of the config may have left long ago. */
 const membersNow = ({ members }: NodeConfig, voters: readonly Voter[]): Member[] =>
   members.map((member) => {
     const voter = voters.find(({ id }) => id === member.name);
-    return { ...member, voter: voter === undefined ? null : { number: voter.number, birth: voter.birth } };
+    return {
+      ...member,
+      voter: voter === undefined ? null : { number: voter.number, birth: voter.birth },
+    };
   });
 
-function portsOn(host: string, [peer = 0, admin = 0, log = 0]: readonly number[]): Pick<Member, "peer" | "admin" | "log"> {
+function portsOn(
+  host: string,
+  [peer = 0, admin = 0, log = 0]: readonly number[],
+): Pick<Member, "peer" | "admin" | "log"> {
   const on = (port: number): Endpoint => ({ host, port });
   return { peer: on(peer), admin: on(admin), log: on(log) };
 }

@@ -31,13 +31,24 @@ const SECRETS = [IDENTITY_FILE, LOG_KEY_FILE];
 export async function beginBackup(to: string, wantBytes: number): Promise<Lock> {
   const mark = join(to, MARK_FILE);
   const found = await readdir(to);
-  if (found.length > 0 && !existsSync(mark)) throw new EngineError("NODE_EXISTS", `${to} is not empty: it has ${found[0]}; a backup wants a folder of its own`);
-  const lock = await lockFile(mark, { busy: () => new EngineError("NODE_EXISTS", `${to}: another backup is being written there`) });
+  if (found.length > 0 && !existsSync(mark))
+    throw new EngineError(
+      "NODE_EXISTS",
+      `${to} is not empty: it has ${found[0]}; a backup wants a folder of its own`,
+    );
+  const lock = await lockFile(mark, {
+    busy: () => new EngineError("NODE_EXISTS", `${to}: another backup is being written there`),
+  });
   try {
-    if (existsSync(join(to, CONFIG_FILE))) throw new EngineError("NODE_EXISTS", `${to} has a whole backup already`); // finished since we looked, or all but the mark
+    if (existsSync(join(to, CONFIG_FILE)))
+      throw new EngineError("NODE_EXISTS", `${to} has a whole backup already`); // finished since we looked, or all but the mark
     for (const name of found) if (name !== MARK_FILE) await rm(join(to, name), { recursive: true });
     const [freeBytes, needed] = [roomBytesOf(to), wantBytes + SPARE_BYTES];
-    if (freeBytes < needed) throw new EngineError("STORE_FULL", `${to}: ${freeBytes} bytes are free, a backup may take ${needed}`);
+    if (freeBytes < needed)
+      throw new EngineError(
+        "STORE_FULL",
+        `${to}: ${freeBytes} bytes are free, a backup may take ${needed}`,
+      );
     return lock;
   } catch (error) {
     await lock.release();
@@ -46,7 +57,12 @@ export async function beginBackup(to: string, wantBytes: number): Promise<Lock> 
 }
 
 /** Every row of a snapshot, durable when it returns how many there are. Throws STORE_CORRUPT where one is damaged or missing. */
-export async function copyRows(disk: Disk, db: Db, rows: StoreSnapshot, heard: (bytes: number) => void): Promise<number> {
+export async function copyRows(
+  disk: Disk,
+  db: Db,
+  rows: StoreSnapshot,
+  heard: (bytes: number) => void,
+): Promise<number> {
   const block = new RowBlock();
   let count = 0;
   for (let from: Uint8Array | null = FIRST_KEY; from !== null; ) {
@@ -62,9 +78,14 @@ export async function copyRows(disk: Disk, db: Db, rows: StoreSnapshot, heard: (
 }
 
 /** What a node has beside its databases; the merge makes its files again from the log, but for what a person has to look at. Returns the names of the secrets. */
-export async function finishBackup({ dir, merge }: NodeConfig, to: string, mark: Lock): Promise<readonly string[]> {
+export async function finishBackup(
+  { dir, merge }: NodeConfig,
+  to: string,
+  mark: Lock,
+): Promise<readonly string[]> {
   const isThere = (name: string): boolean => existsSync(join(dir, name));
-  const copy = async (name: string): Promise<void> => replaceFile(join(to, name), await readFile(join(dir, name)), 0o600);
+  const copy = async (name: string): Promise<void> =>
+    replaceFile(join(to, name), await readFile(join(dir, name)), 0o600);
   const secrets = SECRETS.filter(isThere);
   for (const name of secrets) await copy(name);
   const latch = filePath(merge, "latch");

@@ -13,7 +13,14 @@ import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import { vkeyOf } from "../../log/note.ts";
 import { keyPairOf, publicKeysOf } from "../../wire/identity.ts";
-import { CONFIG_FILE, defaultOrigin, IDENTITY_FILE, LOG_KEY_FILE, type Member, type Role } from "../config/config.ts";
+import {
+  CONFIG_FILE,
+  defaultOrigin,
+  IDENTITY_FILE,
+  LOG_KEY_FILE,
+  type Member,
+  type Role,
+} from "../config/config.ts";
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
 import { writeConfig } from "../config/write-config.ts";
 import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
@@ -31,7 +38,13 @@ export const CLUSTER_NODES_MAX = 26;
 const USUAL_PORTS: PortRange = { first: 10_100, last: 32_000 };
 const PORT_TRIES = 100;
 
-export type ClusterNode = { readonly id: NodeId; readonly dir: string; readonly peer: Endpoint; readonly admin: Endpoint; readonly log: Endpoint };
+export type ClusterNode = {
+  readonly id: NodeId;
+  readonly dir: string;
+  readonly peer: Endpoint;
+  readonly admin: Endpoint;
+  readonly log: Endpoint;
+};
 export type Cluster = {
   readonly dir: string;
   readonly id: Uint8Array;
@@ -56,20 +69,27 @@ export async function readCluster(dir: string): Promise<Cluster | null> {
   const text = await readFile(path, "utf8").catch(() => null);
   if (text === null) return null;
   const cluster = parseCluster(dir, text);
-  if (cluster === null) throw new EngineError("BAD_CONFIG", `${path} is no cluster file of format 1`);
+  if (cluster === null)
+    throw new EngineError("BAD_CONFIG", `${path} is no cluster file of format 1`);
   return cluster;
 }
 
 /** Makes all that a cluster is; nothing runs yet. Throws NODE_EXISTS where there are nodes that no making broken off left behind. */
 export async function createCluster(dir: string, draft: ClusterDraft): Promise<Cluster> {
   const { hosts } = draft;
-  const names = Array.from({ length: draft.nodeCount }, (_, at) => nodeId(String.fromCharCode(97 + at)));
+  const names = Array.from({ length: draft.nodeCount }, (_, at) =>
+    nodeId(String.fromCharCode(97 + at)),
+  );
   const id = crypto.getRandomValues(new Uint8Array(32));
   const origin = defaultOrigin(id);
-  const ports = hosts === undefined ? await freePorts(names.length * 3) : names.flatMap(() => HOST_PORTS);
-  const adminToken = hosts === undefined ? null : toHex(crypto.getRandomValues(new Uint8Array(TOKEN_BYTES)));
+  const ports =
+    hosts === undefined ? await freePorts(names.length * 3) : names.flatMap(() => HOST_PORTS);
+  const adminToken =
+    hosts === undefined ? null : toHex(crypto.getRandomValues(new Uint8Array(TOKEN_BYTES)));
   const mark = join(dir, MARK_FILE);
-  const found = existsSync(mark) ? undefined : names.map((name) => join(dir, name)).find((each) => existsSync(join(each, CONFIG_FILE)));
+  const found = existsSync(mark)
+    ? undefined
+    : names.map((name) => join(dir, name)).find((each) => existsSync(join(each, CONFIG_FILE)));
   if (found !== undefined)
     throw new EngineError(
       "NODE_EXISTS",
@@ -94,8 +114,23 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
   }
   const logKey = keyPairOf(keptSeed(join(dir, names[0] ?? "a", LOG_KEY_FILE))).publicKey;
   for (const { name, peer, admin, log } of members)
-    await writeConfig(join(dir, name), { clusterId: id, origin, logKey, self: name, listen: { peer, admin, log }, adminToken, members, knobs: draft.knobs });
-  const nodes = members.map(({ name, peer, admin, log }) => ({ id: name, dir: join(dir, name), peer, admin, log }));
+    await writeConfig(join(dir, name), {
+      clusterId: id,
+      origin,
+      logKey,
+      self: name,
+      listen: { peer, admin, log },
+      adminToken,
+      members,
+      knobs: draft.knobs,
+    });
+  const nodes = members.map(({ name, peer, admin, log }) => ({
+    id: name,
+    dir: join(dir, name),
+    peer,
+    admin,
+    log,
+  }));
   const cluster = { dir, id, origin, vkey: vkeyOf(origin, 1, logKey), nodes };
   if (hosts === undefined) await replaceFile(join(dir, CLUSTER_FILE), clusterText(cluster), 0o644); // else `up` would run them all here
   await rm(mark);
@@ -112,17 +147,31 @@ async function clusterAround(nodeDir: string): Promise<string | null> {
  * In the data folder that a member's folder lies in, where it lies in one: who is added, or moved, takes the place of the one of that
  * name; `null` takes it out. Whoever starts the cluster next goes by it.
  */
-export async function putClusterNode(memberDir: string, id: NodeId, node: ClusterNode | null): Promise<void> {
+export async function putClusterNode(
+  memberDir: string,
+  id: NodeId,
+  node: ClusterNode | null,
+): Promise<void> {
   const dir = await clusterAround(memberDir);
   if (dir === null) return;
-  await using _lock = await lockFile(join(dir, "lock.cluster"), { busy: "NODE_RUNNING", wait: true });
+  await using _lock = await lockFile(join(dir, "lock.cluster"), {
+    busy: "NODE_RUNNING",
+    wait: true,
+  });
   const cluster = await readCluster(dir);
   if (cluster === null) return;
-  const nodes = [...cluster.nodes.filter((each) => each.id !== id), ...(node === null ? [] : [node])];
+  const nodes = [
+    ...cluster.nodes.filter((each) => each.id !== id),
+    ...(node === null ? [] : [node]),
+  ];
   await replaceFile(join(dir, CLUSTER_FILE), clusterText({ ...cluster, nodes }), 0o644);
 }
 
-function memberOf(name: NodeId, seed: Uint8Array, role: Role): Pick<Member, "name" | "roles" | "key" | "cosignerKey" | "receiptKey"> {
+function memberOf(
+  name: NodeId,
+  seed: Uint8Array,
+  role: Role,
+): Pick<Member, "name" | "roles" | "key" | "cosignerKey" | "receiptKey"> {
   return { name, roles: [role, "storage", "frontend"], ...publicKeysOf(seed) };
 }
 
@@ -144,7 +193,10 @@ function portRange(): PortRange {
   if (text === undefined || text === "") return USUAL_PORTS;
   const [first = 0, last = 0] = /^(\d+)-(\d+)$/.exec(text)?.slice(1).map(Number) ?? [];
   if (first >= 1 && first <= last && last <= 65_535) return { first, last };
-  throw new EngineError("USAGE", `CAIRN_PORTS is ${JSON.stringify(text)}, want FIRST-LAST from 1 to 65535, as in 20000-20099`);
+  throw new EngineError(
+    "USAGE",
+    `CAIRN_PORTS is ${JSON.stringify(text)}, want FIRST-LAST from 1 to 65535, as in 20000-20099`,
+  );
 }
 
 /**
@@ -161,7 +213,8 @@ export async function freePorts(count: number, taken: readonly number[] = []): P
     const ports = Array.from({ length: count }, (_, at) => first + at);
     if (ports.some((port) => taken.includes(port))) continue;
     const servers = await Promise.all(ports.map(listenOn));
-    for (const server of servers) if (server !== null) await new Promise((resolve) => server.close(resolve));
+    for (const server of servers)
+      if (server !== null) await new Promise((resolve) => server.close(resolve));
     if (!servers.includes(null)) return ports;
   }
   throw new EngineError(
@@ -194,7 +247,14 @@ function parseCluster(dir: string, text: string): Cluster | null {
   try {
     const { format, id, origin, vkey, nodes } = JSON.parse(text) as Record<string, unknown>;
     const clusterId = typeof id === "string" ? fromHex(id) : null;
-    if (format !== 1 || clusterId?.length !== 32 || typeof origin !== "string" || typeof vkey !== "string" || !Array.isArray(nodes)) return null;
+    if (
+      format !== 1 ||
+      clusterId?.length !== 32 ||
+      typeof origin !== "string" ||
+      typeof vkey !== "string" ||
+      !Array.isArray(nodes)
+    )
+      return null;
     const parsed = nodes.map((each: unknown) => parseNode(dir, each));
     return { dir, id: clusterId, origin, vkey, nodes: parsed };
   } catch {
@@ -210,5 +270,11 @@ function parseNode(dir: string, value: unknown): ClusterNode {
     if (endpoint === null) throw new TypeError(name);
     return endpoint;
   };
-  return { id: nodeId(String(fields["id"])), dir: join(dir, String(fields["dir"])), peer: at("peer"), admin: at("admin"), log: at("log") };
+  return {
+    id: nodeId(String(fields["id"])),
+    dir: join(dir, String(fields["dir"])),
+    peer: at("peer"),
+    admin: at("admin"),
+    log: at("log"),
+  };
 }

@@ -13,9 +13,25 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { digestSnapshot } from "../../store/diff.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
-import { type History, hashAt, historyIn, historyOf, replicatedOf, ZERO_HASH } from "../../store/versions.ts";
+import {
+  type History,
+  hashAt,
+  historyIn,
+  historyOf,
+  replicatedOf,
+  ZERO_HASH,
+} from "../../store/versions.ts";
 import { isFlagged, resumePoint, syncRows } from "../../sync/records.ts";
-import { DEFAULT_LIMITS, initialSync, type PaxosFacts, SYNC_TIMING, type SyncCall, type SyncConfig, type SyncState, type Views } from "../../sync/state.ts";
+import {
+  DEFAULT_LIMITS,
+  initialSync,
+  type PaxosFacts,
+  SYNC_TIMING,
+  type SyncCall,
+  type SyncConfig,
+  type SyncState,
+  type Views,
+} from "../../sync/state.ts";
 import { isSyncRequest } from "../../sync/sync.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -39,7 +55,12 @@ export type OfflinePlan = {
   /** Nothing is cleared: the copy goes on where an earlier one ended. */
   readonly resumes: boolean;
 };
-export type OfflineResult = { readonly version: number; readonly chunks: number; readonly bytes: number; readonly digest: string };
+export type OfflineResult = {
+  readonly version: number;
+  readonly chunks: number;
+  readonly bytes: number;
+  readonly digest: string;
+};
 
 /** A core that says nothing for so long is not going to. */
 const SILENCE_MS = 60_000;
@@ -48,7 +69,12 @@ const TIMING = { ...SYNC_TIMING, probeMs: 20, backoffMs: 20, backoffMaxMs: 100 }
 const NONCE_BYTES = 8;
 const EPOCH = 2;
 /** What ends a copy that can not be finished here. */
-const FATAL: readonly string[] = ["sync.no-provider", "sync.force-refused", "sync.withdrawn", "sync.refused"];
+const FATAL: readonly string[] = [
+  "sync.no-provider",
+  "sync.force-refused",
+  "sync.withdrawn",
+  "sync.refused",
+];
 
 type Pipe = Driver<Request | SyncCall, Answer>;
 
@@ -59,11 +85,20 @@ export type OfflineSync = AsyncDisposable & {
 };
 
 /** Opens both folders, TO under its node's lock. Throws NODE_RUNNING, NOT_ALLOWED, SYNC_BEHIND, NOT_READY. */
-export async function openOfflineSync(from: NodeConfig, to: NodeConfig, mode: OfflineMode): Promise<OfflineSync> {
+export async function openOfflineSync(
+  from: NodeConfig,
+  to: NodeConfig,
+  mode: OfflineMode,
+): Promise<OfflineSync> {
   const closers = new AsyncDisposableStack();
   try {
-    if (!equalBytes(from.clusterId, to.clusterId)) throw new EngineError("NOT_ALLOWED", `${from.dir} and ${to.dir} are of two clusters`);
-    if (from.self.name === to.self.name) throw new EngineError("BAD_OPTION", `${from.dir} and ${to.dir} are both of node ${to.self.name}`);
+    if (!equalBytes(from.clusterId, to.clusterId))
+      throw new EngineError("NOT_ALLOWED", `${from.dir} and ${to.dir} are of two clusters`);
+    if (from.self.name === to.self.name)
+      throw new EngineError(
+        "BAD_OPTION",
+        `${from.dir} and ${to.dir} are both of node ${to.self.name}`,
+      );
     const lock = await lockFile(join(to.dir, "lock.node"), { busy: "NODE_RUNNING" });
     closers.defer(() => lock.release());
     const source = await openDisk(from.dir, { create: false });
@@ -72,7 +107,11 @@ export async function openOfflineSync(from: NodeConfig, to: NodeConfig, mode: Of
     closers.defer(() => target.close());
     const copy = new OfflineCopy(new Source(from, source), { node: to, disk: target }, mode);
     closers.defer(() => copy.close());
-    return { plan: copy.plan, run: (mark, signal) => copy.run(mark, signal), [Symbol.asyncDispose]: () => closers.disposeAsync() };
+    return {
+      plan: copy.plan,
+      run: (mark, signal) => copy.run(mark, signal),
+      [Symbol.asyncDispose]: () => closers.disposeAsync(),
+    };
   } catch (error) {
     await closers.disposeAsync();
     throw error;
@@ -91,7 +130,11 @@ class Source {
 
   constructor(node: NodeConfig, disk: Disk) {
     using now = disk.snapshot();
-    if (isFlagged(now)) throw new EngineError("NOT_READY", `${node.dir} is half a store itself: its own copy was not finished`);
+    if (isFlagged(now))
+      throw new EngineError(
+        "NOT_READY",
+        `${node.dir} is half a store itself: its own copy was not finished`,
+      );
     const views = disk.views();
     const view = views.open();
     const rows = views.read(view);
@@ -106,7 +149,8 @@ class Source {
       peek: (db, key) => (db === "replicated" ? rows.peek(key) : undefined),
       row: (db, key) => (db === "replicated" ? rows.row(key) : undefined),
       wroteAt: (db, key) => (db === "replicated" ? rows.wroteAt(key) : undefined),
-      range: (db, low, high, options) => (db === "replicated" ? rows.iterate(low, high, options) : []),
+      range: (db, low, high, options) =>
+        db === "replicated" ? rows.iterate(low, high, options) : [],
       fileSize: () => null,
       fileRead: () => null,
       fileList: () => [],
@@ -146,11 +190,21 @@ class OfflineCopy {
     const isHalf = isFlagged(snap);
     const needed = isHalf ? floor : Math.max(floor, own.last);
     if (source.history.last < needed)
-      throw new EngineError("SYNC_BEHIND", `${source.node.dir} ends at ${source.history.last}, ${target.node.dir} has served ${needed}`);
+      throw new EngineError(
+        "SYNC_BEHIND",
+        `${source.node.dir} ends at ${source.history.last}, ${target.node.dir} has served ${needed}`,
+      );
     const cursor = isHalf && mode === "resume" ? syncRows.cursor(snap) : null;
     const point = cursor === null || cursor.isDelta ? null : resumePoint(cursor);
-    const resumes = point !== null && point.oldest >= source.history.first && point.version <= source.history.last;
-    return { from: { id: source.node.self.name, ...source.history }, to: { id: target.node.self.name, ...own, floor, isHalf }, resumes };
+    const resumes =
+      point !== null &&
+      point.oldest >= source.history.first &&
+      point.version <= source.history.last;
+    return {
+      from: { id: source.node.self.name, ...source.history },
+      to: { id: target.node.self.name, ...own, floor, isHalf },
+      resumes,
+    };
   }
 
   async run(mark: (text: string) => void, signal: AbortSignal): Promise<OfflineResult | null> {
@@ -160,7 +214,9 @@ class OfflineCopy {
     await this.forgetWish();
     if (signal.aborted) return null;
     const { promise, resolve, reject } = Promise.withResolvers<void>();
-    const watch = new Silence(SILENCE_MS, () => reject(new EngineError("TIMEOUT", `nothing happened for ${SILENCE_MS} ms`)));
+    const watch = new Silence(SILENCE_MS, () =>
+      reject(new EngineError("TIMEOUT", `nothing happened for ${SILENCE_MS} ms`)),
+    );
     const onAbort = (): void => resolve();
     signal.addEventListener("abort", onAbort, { once: true });
     const heard = (name: string, text: string | undefined): void => {
@@ -173,7 +229,10 @@ class OfflineCopy {
       const provider = this.provider(heard, watch);
       const requester = this.requester(heard, watch, () => provider);
       this.drivers.push(provider, requester);
-      for (const driver of this.drivers) void driver.ended.then((end) => end.kind === "halt" && reject(new EngineError(end.code, end.detail)));
+      for (const driver of this.drivers)
+        void driver.ended.then(
+          (end) => end.kind === "halt" && reject(new EngineError(end.code, end.detail)),
+        );
       provider.start();
       requester.start();
       // where the distance does not force it, the wish does
@@ -192,7 +251,8 @@ class OfflineCopy {
     const { disk } = this.target;
     using snap = disk.snapshot();
     const flag = syncRows.flag(snap);
-    if (flag?.isForced && !flag.isCleared) await disk.write({ db: "local", batch: [syncRows.dropFlag(), syncRows.dropCursor()] });
+    if (flag?.isForced && !flag.isCleared)
+      await disk.write({ db: "local", batch: [syncRows.dropFlag(), syncRows.dropCursor()] });
   }
 
   /** Every row, read once more: what the cores proved is not taken on trust. */
@@ -202,7 +262,11 @@ class OfflineCopy {
     const view = views.open();
     try {
       const got = digestSnapshot(views.read(view)).toHex();
-      if (wanted !== got) throw new EngineError("STORE_CORRUPT", `${target.node.dir} has digest ${got}, ${source.node.dir} has ${wanted}`);
+      if (wanted !== got)
+        throw new EngineError(
+          "STORE_CORRUPT",
+          `${target.node.dir} has digest ${got}, ${source.node.dir} has ${wanted}`,
+        );
       return { version: source.history.last, chunks, bytes, digest: got };
     } finally {
       views.close(view);
@@ -217,8 +281,21 @@ class OfflineCopy {
     const { source } = this;
     const { node, disk } = source;
     const state = initialSync(this.config(node, disk, [node.self.name]));
-    const facts = (): PaxosFacts => ({ ...FACTS, ...source.history, leader: node.self.name, isSettled: true, hasLeases: true });
-    const core = assembleSync(state, { views: source.views, facts, commitP99Us: () => null, votes: () => true, majority: () => 1, writtenBytes: () => 0 });
+    const facts = (): PaxosFacts => ({
+      ...FACTS,
+      ...source.history,
+      leader: node.self.name,
+      isSettled: true,
+      hasLeases: true,
+    });
+    const core = assembleSync(state, {
+      views: source.views,
+      facts,
+      commitP99Us: () => null,
+      votes: () => true,
+      majority: () => 1,
+      writtenBytes: () => 0,
+    });
     return openDriver<Request | SyncCall, Answer, Request, Answer>({
       core: {
         name: "offline provider",
@@ -233,22 +310,37 @@ class OfflineCopy {
         send: (to, requestId, body) => {
           watch.heard();
           if (body.kind === "sync.chunk") this.count(body.batch);
-          carry(this.drivers[1], node.self.name, body, (answer) => on.message(to, requestId, answer));
+          carry(this.drivers[1], node.self.name, body, (answer) =>
+            on.message(to, requestId, answer),
+          );
         },
         close: () => {},
       }),
     });
   }
 
-  private requester(mark: (name: string, text: string | undefined) => void, watch: Silence, provider: () => Pipe): Pipe {
+  private requester(
+    mark: (name: string, text: string | undefined) => void,
+    watch: Silence,
+    provider: () => Pipe,
+  ): Pipe {
     const { node, disk } = this.target;
     // the others who vote are not asked: what they have is not known here, FROM has all that this store ever served
-    const state = initialSync(this.config(node, disk, [node.self.name, this.source.node.self.name]));
+    const state = initialSync(
+      this.config(node, disk, [node.self.name, this.source.node.self.name]),
+    );
     const facts = (): PaxosFacts => {
       using snap = disk.snapshot();
       return { ...FACTS, ...historyIn(snap) };
     };
-    const core = assembleSync(state, { views: disk.views(), facts, commitP99Us: () => null, votes: () => true, majority: () => 1, writtenBytes: () => 0 });
+    const core = assembleSync(state, {
+      views: disk.views(),
+      facts,
+      commitP99Us: () => null,
+      votes: () => true,
+      majority: () => 1,
+      writtenBytes: () => 0,
+    });
     return openDriver<Request | SyncCall, Answer, Request, Answer>({
       core,
       disk,
@@ -270,7 +362,11 @@ class OfflineCopy {
     this.bytes += batch.length;
   }
 
-  private config({ clusterId, self }: NodeConfig, disk: Disk, members: readonly NodeId[]): SyncConfig {
+  private config(
+    { clusterId, self }: NodeConfig,
+    disk: Disk,
+    members: readonly NodeId[],
+  ): SyncConfig {
     return {
       cluster: clusterId.slice(0, 8),
       self: self.name,
@@ -316,6 +412,11 @@ const FACTS = {
 } as const;
 
 /** A question through the pipe; one that finds nobody is as good as lost. */
-function carry(to: Pipe | undefined, from: NodeId, body: Request, answered: (answer: Answer) => void): void {
+function carry(
+  to: Pipe | undefined,
+  from: NodeId,
+  body: Request,
+  answered: (answer: Answer) => void,
+): void {
   to?.request(from, body).then(answered, () => {});
 }

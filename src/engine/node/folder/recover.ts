@@ -10,7 +10,14 @@ import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { Hash, NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
-import { type ClusterMap, configMap, decodeMap, type Member, memberOf, putMap } from "../../paxos/cluster-map.ts";
+import {
+  type ClusterMap,
+  configMap,
+  decodeMap,
+  type Member,
+  memberOf,
+  putMap,
+} from "../../paxos/cluster-map.ts";
 import { emptyLayer, lay, opsOf } from "../../paxos/layer.ts";
 import { entryOf, follows, isOldCopy, storedAccepted } from "../../paxos/records.ts";
 import { clusterService } from "../../paxos/service-cluster.ts";
@@ -20,7 +27,17 @@ import { trimVersions } from "../../paxos/trim.ts";
 import { foundIn, type View } from "../../paxos/view.ts";
 import { encodeBatch } from "../../store/batch.ts";
 import { replicatedKeys } from "../../store/keys.ts";
-import { type History, hashAt, historyIn, historyOf, lastOp, type Reads, replicatedOf, versionOps, ZERO_HASH } from "../../store/versions.ts";
+import {
+  type History,
+  hashAt,
+  historyIn,
+  historyOf,
+  lastOp,
+  type Reads,
+  replicatedOf,
+  versionOps,
+  ZERO_HASH,
+} from "../../store/versions.ts";
 import { isFlagged } from "../../sync/records.ts";
 import type { RequestOf } from "../../wire/messages.ts";
 import { type NodeConfig, votersOf } from "../config/config.ts";
@@ -74,12 +91,18 @@ export async function openRecovery(node: NodeConfig): Promise<Recovery> {
 function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDisposable> {
   using snap = disk.snapshot();
   const id = node.self.name;
-  if (isFlagged(snap)) throw new EngineError("NOT_READY", `${node.dir} is half a store: its copy was not finished`);
+  if (isFlagged(snap))
+    throw new EngineError("NOT_READY", `${node.dir} is half a store: its copy was not finished`);
   const { last } = historyIn(snap);
-  if (isOldCopy(snap, last)) throw new EngineError("PAXOS_REGRESSED", `${node.dir} is an old copy of its disk`);
+  if (isOldCopy(snap, last))
+    throw new EngineError("PAXOS_REGRESSED", `${node.dir} is an old copy of its disk`);
   const stored = mapOf(node, replicatedOf(snap));
   const self = memberOf(stored, id);
-  if (self === null) throw new EngineError("UNKNOWN_NODE", `${id} is no member any more: ${stored.members.map((each) => each.id).join(", ")} are`);
+  if (self === null)
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `${id} is no member any more: ${stored.members.map((each) => each.id).join(", ")} are`,
+    );
   const entries = acceptedAbove(snap, last);
   const birth = birthOf(disk, node.dir);
   const draft = new Draft(snap, `recovered by ${id}, disk ${birth.toHex()}`);
@@ -89,7 +112,8 @@ function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDispos
   const leaving = map.members.flatMap((each) => (each.id === id ? [] : [each.id]));
   const from = last + LOST_VERSIONS_MAX;
   draft.decide(from, (version) => settledMap(map, { ...self, birth }, version));
-  for (const other of leaving) draft.decide(from, (version) => removal(draft.view, id, other, version));
+  for (const other of leaving)
+    draft.decide(from, (version) => removal(draft.view, id, other, version));
   const [batch, version] = [opsOf(draft.layer), historyOf(draft.rows).last];
   const plan = { id, last, accepted: entries.map((each) => each.version), leaving };
   return {
@@ -103,10 +127,19 @@ function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDispos
 
 /** As they follow the newest version, without a gap: others can not have been chosen. */
 function acceptedAbove(snap: Snapshot, last: number): Entry[] {
-  const known = new Map([...storedAccepted(snap)].map(({ version, ballot, batch }) => [version, entryOf(version, ballot, batch.slice())]));
+  const known = new Map(
+    [...storedAccepted(snap)].map(({ version, ballot, batch }) => [
+      version,
+      entryOf(version, ballot, batch.slice()),
+    ]),
+  );
   const entries: Entry[] = [];
   let hash = hashAt(replicatedOf(snap), last) ?? ZERO_HASH;
-  for (let next = known.get(last + 1); next !== undefined && follows(next, hash); next = known.get(next.version + 1)) {
+  for (
+    let next = known.get(last + 1);
+    next !== undefined && follows(next, hash);
+    next = known.get(next.version + 1)
+  ) {
     entries.push(next);
     hash = next.hash;
   }
@@ -122,16 +155,39 @@ function mapOf(node: NodeConfig, rows: Reads): ClusterMap {
 function settledMap(map: ClusterMap, self: Member, version: number): Op[] {
   const known = memberOf(map, self.id);
   if (map.version > 0 && known !== null && equalBytes(known.birth, self.birth)) return [];
-  if (known !== null) return [putMap({ ...map, version, members: map.members.map((each) => (each === known ? { ...known, birth: self.birth } : each)) })];
+  if (known !== null)
+    return [
+      putMap({
+        ...map,
+        version,
+        members: map.members.map((each) =>
+          each === known ? { ...known, birth: self.birth } : each,
+        ),
+      }),
+    ];
   const number = map.lastNumber + 1;
   return [putMap({ version, lastNumber: number, members: [...map.members, { ...self, number }] })];
 }
 
 function removal(view: View, from: NodeId, id: NodeId, version: number): readonly Op[] {
-  const body: RequestOf<"cluster.change"> = { kind: "cluster.change", what: "remove", id, rank: 0, birth: new Uint8Array(8) };
-  const { operations, outcomes } = evaluate([clusterService], [{ id: 0, isForwarded: false, deadlineMs: 0, from, body }], view, version);
+  const body: RequestOf<"cluster.change"> = {
+    kind: "cluster.change",
+    what: "remove",
+    id,
+    rank: 0,
+    birth: new Uint8Array(8),
+  };
+  const { operations, outcomes } = evaluate(
+    [clusterService],
+    [{ id: 0, isForwarded: false, deadlineMs: 0, from, body }],
+    view,
+    version,
+  );
   const [outcome] = outcomes;
-  invariant(outcome?.body.kind === "cluster.is", `${id} leaves the map: ${JSON.stringify(outcome?.body.kind)}`);
+  invariant(
+    outcome?.body.kind === "cluster.is",
+    `${id} leaves the map: ${JSON.stringify(outcome?.body.kind)}`,
+  );
   return operations;
 }
 
@@ -164,7 +220,11 @@ class Draft {
     const changes = changesOf(version);
     if (changes.length === 0) return;
     const passed = version > history.last + 1 ? passOver(this.rows, history, version) : [];
-    const ops: Op[] = [...changes, ...passed, { op: "put", key: replicatedKeys.proposer(), value: utf8(this.proposer) }];
+    const ops: Op[] = [
+      ...changes,
+      ...passed,
+      { op: "put", key: replicatedKeys.proposer(), value: utf8(this.proposer) },
+    ];
     this.add(version, encodeBatch(ops, this.hash), ops);
   }
 }
@@ -173,5 +233,8 @@ class Draft {
 function passOver(rows: Reads, { first, last }: History, version: number): Op[] {
   const before = rows.get(replicatedKeys.passedOver()) ?? new Uint8Array(0);
   const numbers = concatBytes(before, u64be(last + 1), u64be(version));
-  return [...trimVersions(first, version), { op: "put", key: replicatedKeys.passedOver(), value: numbers }];
+  return [
+    ...trimVersions(first, version),
+    { op: "put", key: replicatedKeys.passedOver(), value: numbers },
+  ];
 }

@@ -13,7 +13,13 @@ import { openEnvironment } from "../../store/lmdb.ts";
 import { checkDataFile } from "../../store/lmdb-file.ts";
 import { historyOf } from "../../store/versions.ts";
 import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
-import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, loadNode, type NodeConfig } from "../config/config.ts";
+import {
+  CONFIG_FILE,
+  IDENTITY_FILE,
+  LOG_KEY_FILE,
+  loadNode,
+  type NodeConfig,
+} from "../config/config.ts";
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
 import { textFor, withKeys } from "../config/member-text.ts";
 import { openDisk } from "../disk/disk.ts";
@@ -43,18 +49,31 @@ export type Replacement = {
 export const hasConfig = (dir: string): boolean => existsSync(join(dir, CONFIG_FILE));
 
 /** What `replaceNode` would find; throws what it would refuse. */
-export async function checkReplaceable(dir: string, id: NodeId, siblings: readonly string[]): Promise<{ readonly isNewIdentity: boolean }> {
+export async function checkReplaceable(
+  dir: string,
+  id: NodeId,
+  siblings: readonly string[],
+): Promise<{ readonly isNewIdentity: boolean }> {
   const isBegun = existsSync(join(dir, MARK_FILE));
   if (existsSync(join(dir, "store", "data.mdb")) && (!isBegun || (await wasUsed(dir))))
-    throw new EngineError("NODE_EXISTS", `${join(dir, "store")} is there: move it away, if it is an old copy or damaged`);
+    throw new EngineError(
+      "NODE_EXISTS",
+      `${join(dir, "store")} is there: move it away, if it is an old copy or damaged`,
+    );
   const log = join(dir, "log", "data.mdb"); // it stays, and would keep the node from starting
   if (existsSync(log)) checkDataFile(log);
   if (!hasConfig(dir) && siblings.length === 0)
-    throw new EngineError("NOT_FOUND", `${join(dir, CONFIG_FILE)} is lost, and no other member's folder is here to make it from`);
+    throw new EngineError(
+      "NOT_FOUND",
+      `${join(dir, CONFIG_FILE)} is lost, and no other member's folder is here to make it from`,
+    );
   const [sibling] = siblings;
   const { merge } = await loadNode(sibling ?? dir);
   if (merge.primary === id && !existsSync(join(dir, LOG_KEY_FILE)))
-    throw new EngineError("NOT_FOUND", `${id} signs the log, and ${join(dir, LOG_KEY_FILE)} is lost: bring it back first, nothing else can sign`);
+    throw new EngineError(
+      "NOT_FOUND",
+      `${id} signs the log, and ${join(dir, LOG_KEY_FILE)} is lost: bring it back first, nothing else can sign`,
+    );
   return { isNewIdentity: !existsSync(join(dir, IDENTITY_FILE)) };
 }
 
@@ -81,7 +100,11 @@ async function hasLog({ dir, merge }: NodeConfig): Promise<boolean> {
 }
 
 /** Throws NODE_RUNNING, and what `checkReplaceable` does. */
-export async function replaceNode(dir: string, id: NodeId, siblings: readonly string[]): Promise<Replacement> {
+export async function replaceNode(
+  dir: string,
+  id: NodeId,
+  siblings: readonly string[],
+): Promise<Replacement> {
   const { isNewIdentity } = await checkReplaceable(dir, id, siblings);
   await mkdir(dir, { recursive: true, mode: 0o700 });
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
@@ -91,9 +114,12 @@ export async function replaceNode(dir: string, id: NodeId, siblings: readonly st
   if (!existsSync(join(dir, "store", "data.mdb"))) await removeJournal(join(dir, JOURNAL_FILE));
   const birth = await createStore(dir);
   const path = join(dir, IDENTITY_FILE);
-  const keys = publicKeyTexts(publicKeysOf(isNewIdentity ? createSeedFile(path) : readSeedFile(path)));
+  const keys = publicKeyTexts(
+    publicKeysOf(isNewIdentity ? createSeedFile(path) : readSeedFile(path)),
+  );
   const [sibling] = siblings;
-  if (!hasConfig(dir) && sibling !== undefined) await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id), 0o600);
+  if (!hasConfig(dir) && sibling !== undefined)
+    await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id), 0o600);
   await putKeys(join(dir, CONFIG_FILE), id, keys);
   const node = await loadNode(dir); // whoever starts it later should not be the first to hear of a mistake
   const lacksLog = node.merge.primary === id && !(await hasLog(node));
@@ -109,12 +135,19 @@ export async function replaceNode(dir: string, id: NodeId, siblings: readonly st
 async function configFrom(sibling: string, id: NodeId): Promise<string> {
   const { members } = await loadNode(sibling);
   if (!members.some(({ name }) => name === id))
-    throw new EngineError("UNKNOWN_NODE", `${id} is no member in ${join(sibling, CONFIG_FILE)}: ${members.map(({ name }) => name).join(", ")}`);
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `${id} is no member in ${join(sibling, CONFIG_FILE)}: ${members.map(({ name }) => name).join(", ")}`,
+    );
   return textFor(await readFile(join(sibling, CONFIG_FILE), "utf8"), id);
 }
 
 /** The member's keys into its section, and nothing else of a file that people write in. Throws UNKNOWN_NODE. */
-export async function putKeys(path: string, id: NodeId, keys: Readonly<Record<string, string>>): Promise<void> {
+export async function putKeys(
+  path: string,
+  id: NodeId,
+  keys: Readonly<Record<string, string>>,
+): Promise<void> {
   const text = await readFile(path, "utf8");
   const next = withKeys(text, id, keys, path);
   if (next !== text) await rewriteFile(path, next);

@@ -7,7 +7,12 @@
 import { STATUS_CODES } from "node:http";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
 import type { BodyReader } from "../../gateway/http-body.ts";
-import { HEAD_BYTES_MAX, type HttpFields, type HttpHead, parseHead } from "../../gateway/http-head.ts";
+import {
+  HEAD_BYTES_MAX,
+  type HttpFields,
+  type HttpHead,
+  parseHead,
+} from "../../gateway/http-head.ts";
 import type { HttpAnswer, HttpRequest } from "../../gateway/http-types.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 import { Exchange, type ExchangeHost } from "./exchange.ts";
@@ -25,7 +30,10 @@ export type ConnectionHost = ExchangeHost & {
   makeRoom(bytes: number): void;
 };
 
-export type ClientSocket = Pick<Bun.Socket<unknown>, "write" | "end" | "shutdown" | "terminate" | "pause" | "resume">;
+export type ClientSocket = Pick<
+  Bun.Socket<unknown>,
+  "write" | "end" | "shutdown" | "terminate" | "pause" | "resume"
+>;
 
 /** A client that still sends has this long to read why it is refused; cut off at once it might see a reset instead. */
 const LINGER_MS = 200;
@@ -72,7 +80,8 @@ export class HttpConnection {
 
   take(bytes: Buffer): void {
     if (this.phase !== "open") return;
-    const left = this.exchange?.isReading === true ? bytes.subarray(this.exchange.take(bytes)) : bytes;
+    const left =
+      this.exchange?.isReading === true ? bytes.subarray(this.exchange.take(bytes)) : bytes;
     if (left.length === 0) return;
     this.inbox = this.inbox.length === 0 ? left : Buffer.concat([this.inbox, left]);
     if (this.exchange === null) this.next();
@@ -144,7 +153,11 @@ export class HttpConnection {
     if (from > 0) this.inbox = this.inbox.subarray(from); // and nobody fills the memory with them
     const end = this.inbox.indexOf(HEAD_END);
     const isLong = (end < 0 ? this.inbox.length : end) > HEAD_BYTES_MAX;
-    const head = isLong ? 431 : end < 0 ? this.begun() : parseHead(this.inbox.toString("latin1", 0, end), this.fields);
+    const head = isLong
+      ? 431
+      : end < 0
+        ? this.begun()
+        : parseHead(this.inbox.toString("latin1", 0, end), this.fields);
     if (head === null) return;
     if (typeof head === "number") {
       this.refuse(head);
@@ -163,7 +176,11 @@ export class HttpConnection {
 
   /** What is no request has no answer but its status, and nothing behind it can be trusted. */
   private refuse(status: number): void {
-    this.write(Buffer.from(`HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n`));
+    this.write(
+      Buffer.from(
+        `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}\r\nconnection: close\r\ncontent-length: 0\r\n\r\n`,
+      ),
+    );
     this.linger();
   }
 
@@ -177,7 +194,8 @@ export class HttpConnection {
     const answer = await host.answer(exchange);
     if (this.exchange !== exchange) return; // the client is gone
     exchange.isLast = exchange.isLast || host.isClosing || exchange.isUnread;
-    if (answer.stream !== undefined && head.method !== "HEAD") return this.isHalfClosed ? this.hangUp() : this.stream(exchange, answer, answer.stream);
+    if (answer.stream !== undefined && head.method !== "HEAD")
+      return this.isHalfClosed ? this.hangUp() : this.stream(exchange, answer, answer.stream);
     this.respond(exchange, answer);
     this.answered();
   }
@@ -186,12 +204,21 @@ export class HttpConnection {
     const { status, body, stream } = answer;
     const length = status === 204 || status === 304 || stream !== undefined ? null : body.length;
     const bodyBytes = head.method === "HEAD" ? 0 : body.length;
-    this.write(headWith(headText(answer, length, isLast), bodyBytes > 0 && bodyBytes <= JOINED_BYTES_MAX ? body : NOTHING));
+    this.write(
+      headWith(
+        headText(answer, length, isLast),
+        bodyBytes > 0 && bodyBytes <= JOINED_BYTES_MAX ? body : NOTHING,
+      ),
+    );
     if (bodyBytes > JOINED_BYTES_MAX) this.write(body);
   }
 
   /** One piece after the other, each taken in time. A stream that fails is cut off: its client must not take that for the end. */
-  private async stream(exchange: Exchange, answer: HttpAnswer, pieces: AsyncIterable<Uint8Array>): Promise<void> {
+  private async stream(
+    exchange: Exchange,
+    answer: HttpAnswer,
+    pieces: AsyncIterable<Uint8Array>,
+  ): Promise<void> {
     const isChunked = exchange.head.fields.minor === 1;
     exchange.isLast ||= !isChunked;
     exchange.isStream = true;
@@ -207,7 +234,9 @@ export class HttpConnection {
       }
     } catch (error) {
       if (error instanceof BrokenInvariant) throw error; // nobody waits for it: the process ends
-      process.stderr.write(`a stream failed: ${error instanceof Error ? error.stack : String(error)}\n`);
+      process.stderr.write(
+        `a stream failed: ${error instanceof Error ? error.stack : String(error)}\n`,
+      );
       this.cut();
     }
     if (isChunked) this.write(LAST_CHUNK);
@@ -218,8 +247,11 @@ export class HttpConnection {
   private writePiece(bytes: Uint8Array, isChunked: boolean): void {
     this.host.makeRoom(bytes.length);
     this.tookMs = performance.now();
-    const parts = isChunked ? [Buffer.from(`${bytes.length.toString(16)}\r\n`), bytes, LINE_END] : [bytes];
-    for (const part of bytes.length > JOINED_BYTES_MAX ? parts : [Buffer.concat(parts)]) this.write(part);
+    const parts = isChunked
+      ? [Buffer.from(`${bytes.length.toString(16)}\r\n`), bytes, LINE_END]
+      : [bytes];
+    for (const part of bytes.length > JOINED_BYTES_MAX ? parts : [Buffer.concat(parts)])
+      this.write(part);
   }
 
   /** Something of a stream waits for its client. */
@@ -314,14 +346,21 @@ export class HttpConnection {
 // ------------------------------------------------------------------ text
 
 /** `framing`: how the client knows where the body ends, by its length or by its chunks. */
-export function headText({ status, headers }: HttpAnswer, framing: number | "chunked" | null, isLast: boolean): string {
-  let text = status === 200 ? "HTTP/1.1 200 OK" : `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}`;
+export function headText(
+  { status, headers }: HttpAnswer,
+  framing: number | "chunked" | null,
+  isLast: boolean,
+): string {
+  let text =
+    status === 200 ? "HTTP/1.1 200 OK" : `HTTP/1.1 ${status} ${STATUS_CODES[status] ?? ""}`;
   for (const name in headers) {
     const value = headers[name] as string;
     invariant(!NO_FIELD.test(name) && !NO_FIELD.test(value), "a header is one line of ASCII");
     text += `\r\n${name}: ${value}`;
   }
-  if (framing !== null) text += framing === "chunked" ? "\r\ntransfer-encoding: chunked" : `\r\ncontent-length: ${framing}`;
+  if (framing !== null)
+    text +=
+      framing === "chunked" ? "\r\ntransfer-encoding: chunked" : `\r\ncontent-length: ${framing}`;
   if (isLast) text += "\r\nconnection: close";
   return `${text}\r\nx-content-type-options: nosniff\r\ndate: ${dateText()}\r\n\r\n`;
 }

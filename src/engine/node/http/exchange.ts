@@ -40,7 +40,11 @@ export class Exchange implements HttpRequest {
   isStream = false;
   private readonly connection: Carrier;
   private readonly host: ExchangeHost;
-  private reading: { readonly body: BodyReader; resolve(): void; reject(error: unknown): void } | null = null;
+  private reading: {
+    readonly body: BodyReader;
+    resolve(): void;
+    reject(error: unknown): void;
+  } | null = null;
   private isRead: boolean;
   private reservedBytes = 0;
   private gone: AbortController | null = null;
@@ -84,7 +88,8 @@ export class Exchange implements HttpRequest {
 
   async body(bytesMax: number, tooLarge: ErrorCode): Promise<Uint8Array> {
     const { bodyBytes, wantsContinue } = this.head.fields;
-    if (bodyBytes !== null && bodyBytes > bytesMax) throw new EngineError(tooLarge, `the body has ${bodyBytes} bytes, at most ${bytesMax}`);
+    if (bodyBytes !== null && bodyBytes > bytesMax)
+      throw new EngineError(tooLarge, `the body has ${bodyBytes} bytes, at most ${bytesMax}`);
     const body = new BodyReader(bodyBytes, { bytesMax, tooLarge });
     if (wantsContinue) this.connection.write(CONTINUE);
     this.connection.takeInbox(body);
@@ -121,8 +126,11 @@ export class Exchange implements HttpRequest {
   }
 
   tooSlow(): void {
-    const detail = (bytes: number): string => `${bytes} bytes of the body came within ${this.host.limits.bodyMs} ms`;
-    this.stopReading(({ body, reject }) => reject(new EngineError("HTTP_TOO_SLOW", detail(body.bytesSoFar))));
+    const detail = (bytes: number): string =>
+      `${bytes} bytes of the body came within ${this.host.limits.bodyMs} ms`;
+    this.stopReading(({ body, reject }) =>
+      reject(new EngineError("HTTP_TOO_SLOW", detail(body.bytesSoFar))),
+    );
   }
 
   stopStream(): void {

@@ -7,7 +7,12 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
-import { failureAnswer, type HttpAnswer, type HttpHandler, type HttpRequest } from "../../gateway/http-types.ts";
+import {
+  failureAnswer,
+  type HttpAnswer,
+  type HttpHandler,
+  type HttpRequest,
+} from "../../gateway/http-types.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { type ConnectionHost, HttpConnection } from "./connection.ts";
 import type { ConnectionLimits } from "./exchange.ts";
@@ -46,12 +51,20 @@ export type HttpServer = {
   close(graceMs: number): Promise<void>;
 };
 
-export async function listenHttp(at: Endpoint, handle: HttpHandler, limits: HttpLimits = HTTP_LIMITS): Promise<HttpServer> {
+export async function listenHttp(
+  at: Endpoint,
+  handle: HttpHandler,
+  limits: HttpLimits = HTTP_LIMITS,
+): Promise<HttpServer> {
   return new HttpService(at, handle, limits);
 }
 
 /** A connection that was let in, and whose it is; null where it was not. */
-type Admitted = { readonly connection: HttpConnection; readonly client: string; isCounted: boolean } | null;
+type Admitted = {
+  readonly connection: HttpConnection;
+  readonly client: string;
+  isCounted: boolean;
+} | null;
 type Client = Bun.Socket<Admitted>;
 
 class HttpService implements HttpServer, ConnectionHost {
@@ -99,11 +112,15 @@ class HttpService implements HttpServer, ConnectionHost {
     try {
       const answer = await this.handle(request);
       this.makeRoom(answer.body.length);
-      if (answer.body.length > SMALL_BYTES) this.mustHaveRoom(answer.body.length, request.method === "GET" ? 1 : DONE_SHARE);
+      if (answer.body.length > SMALL_BYTES)
+        this.mustHaveRoom(answer.body.length, request.method === "GET" ? 1 : DONE_SHARE);
       return answer;
     } catch (error) {
       if (error instanceof BrokenInvariant) throw error; // nobody waits for it: the process ends
-      if (!(error instanceof EngineError)) process.stderr.write(`${request.method} failed: ${error instanceof Error ? error.stack : String(error)}\n`);
+      if (!(error instanceof EngineError))
+        process.stderr.write(
+          `${request.method} failed: ${error instanceof Error ? error.stack : String(error)}\n`,
+        );
       return failureAnswer(error);
     }
   }
@@ -118,7 +135,10 @@ class HttpService implements HttpServer, ConnectionHost {
 
   reserve(bytes: number): void {
     if (this.bodyBytes + bytes > this.limits.bodyBytesMax)
-      throw new EngineError("LOG_BUSY", `bodies of ${this.bodyBytes} bytes are being handled, at most ${this.limits.bodyBytesMax}`);
+      throw new EngineError(
+        "LOG_BUSY",
+        `bodies of ${this.bodyBytes} bytes are being handled, at most ${this.limits.bodyBytesMax}`,
+      );
     this.bodyBytes += bytes;
   }
 
@@ -135,7 +155,9 @@ class HttpService implements HttpServer, ConnectionHost {
     if (bytes <= SMALL_BYTES) return;
     while (this.unreadBytes + bytes > this.limits.unreadBytesMax) {
       let slowest: HttpConnection | null = null;
-      for (const each of this.connections) if (each.isUnreadStream && each.tookMs < (slowest?.tookMs ?? Number.POSITIVE_INFINITY)) slowest = each;
+      for (const each of this.connections)
+        if (each.isUnreadStream && each.tookMs < (slowest?.tookMs ?? Number.POSITIVE_INFINITY))
+          slowest = each;
       if (slowest === null) return;
       slowest.cut();
     }
@@ -145,7 +167,10 @@ class HttpService implements HttpServer, ConnectionHost {
   private mustHaveRoom(bytes: number, share: number): void {
     const unreadBytesMax = this.limits.unreadBytesMax * share;
     if (this.unreadBytes > 0 && this.unreadBytes + bytes > unreadBytesMax)
-      throw new EngineError("LOG_BUSY", `answers of ${this.unreadBytes} bytes wait for their clients, this one has ${bytes}, and ${unreadBytesMax} may wait`);
+      throw new EngineError(
+        "LOG_BUSY",
+        `answers of ${this.unreadBytes} bytes wait for their clients, this one has ${bytes}, and ${unreadBytesMax} may wait`,
+      );
   }
 
   // ---------------------------------------------------------------- sockets
@@ -176,7 +201,10 @@ class HttpService implements HttpServer, ConnectionHost {
     const client = socket.remoteAddress;
     const count = this.perClient.get(client) ?? 0;
     if (this.connections.size >= this.limits.connectionsMax) this.cutHalfClosed();
-    if (this.connections.size >= this.limits.connectionsMax || count >= this.limits.connectionsPerClientMax) {
+    if (
+      this.connections.size >= this.limits.connectionsMax ||
+      count >= this.limits.connectionsPerClientMax
+    ) {
       socket.data = null;
       socket.terminate();
       return;

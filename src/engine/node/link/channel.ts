@@ -8,7 +8,13 @@
 import { concatBytes, joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { FRAME_BYTES_MAX, FrameDecoder } from "../../wire/frame.ts";
-import { type Handshake, type HandshakeStep, type Session, takeHandshake, wantedBytes } from "../../wire/handshake.ts";
+import {
+  type Handshake,
+  type HandshakeStep,
+  type Session,
+  takeHandshake,
+  wantedBytes,
+} from "../../wire/handshake.ts";
 import { Opener, Sealer } from "../../wire/sealed.ts";
 
 /** Pieces up to here are copied into one write; a longer one is a write of its own. */
@@ -19,7 +25,10 @@ const LINGER_MS = 1_000;
 const KEEPALIVE_MS = 15_000;
 
 /** What a write returns may be less than it was given; `drain` tells when there is room again. */
-export type ChannelSocket = Pick<Bun.Socket<unknown>, "write" | "shutdown" | "end" | "pause" | "resume" | "setNoDelay" | "setKeepAlive">;
+export type ChannelSocket = Pick<
+  Bun.Socket<unknown>,
+  "write" | "shutdown" | "end" | "pause" | "resume" | "setNoDelay" | "setKeepAlive"
+>;
 
 /** What the runtime tells a socket's channel, beside `open`. Null: a connection that was not taken. */
 export const channelHandlers = {
@@ -40,7 +49,11 @@ export type ChannelLimits = {
   readonly frameBytesMax: number;
 };
 
-export const CHANNEL_LIMITS: ChannelLimits = { handshakeMs: 5_000, stallMs: 30_000, frameBytesMax: FRAME_BYTES_MAX };
+export const CHANNEL_LIMITS: ChannelLimits = {
+  handshakeMs: 5_000,
+  stallMs: 30_000,
+  frameBytesMax: FRAME_BYTES_MAX,
+};
 
 export type ChannelHooks = {
   /** The handshake is done. */
@@ -92,7 +105,13 @@ export class Channel {
     this.handshake = options.first.next;
     this.decoder = new FrameDecoder(options.limits.frameBytesMax);
     this.deadline = setTimeout(
-      () => this.fail(new EngineError("TIMEOUT", `${this.name}: no handshake within ${this.limits.handshakeMs} ms`)),
+      () =>
+        this.fail(
+          new EngineError(
+            "TIMEOUT",
+            `${this.name}: no handshake within ${this.limits.handshakeMs} ms`,
+          ),
+        ),
       this.limits.handshakeMs,
     );
     this.put(options.first.send);
@@ -195,19 +214,31 @@ export class Channel {
   gone(cause?: Error): void {
     this.socket = null;
     if (this.phase === "leaves") this.finish();
-    else this.fail(cause === undefined ? this.cutOff() : new EngineError("UNAVAILABLE", `${this.name}: ${cause.message}`, { cause }));
+    else
+      this.fail(
+        cause === undefined
+          ? this.cutOff()
+          : new EngineError("UNAVAILABLE", `${this.name}: ${cause.message}`, { cause }),
+      );
   }
 
   /** A handshake that the other side breaks off says nothing of its reason: neither side tells a stranger. */
   private cutOff(): EngineError {
     if (this.handshake === null)
-      return new EngineError("UNAVAILABLE", `${this.name}: the connection broke off${this.decoder.isInside ? " inside a frame" : ""}`);
-    return new EngineError("HANDSHAKE_FAILED", `${this.name}: broke off in phase ${this.handshake.phase}: another cluster, another key, or not allowed`);
+      return new EngineError(
+        "UNAVAILABLE",
+        `${this.name}: the connection broke off${this.decoder.isInside ? " inside a frame" : ""}`,
+      );
+    return new EngineError(
+      "HANDSHAKE_FAILED",
+      `${this.name}: broke off in phase ${this.handshake.phase}: another cluster, another key, or not allowed`,
+    );
   }
 
   take(chunk: Uint8Array): void {
     let rest = chunk;
-    while (rest.length > 0 && this.handshake !== null && !this.isOver) rest = this.shake(this.handshake, rest);
+    while (rest.length > 0 && this.handshake !== null && !this.isOver)
+      rest = this.shake(this.handshake, rest);
     if (this.isOver) return;
     this.decoder.push(rest);
     this.pump();
@@ -317,7 +348,8 @@ export class Channel {
       bytes += length;
       count += 1;
     }
-    const front = count === this.outbox.length ? this.outbox : this.outbox.splice(0, Math.max(1, count));
+    const front =
+      count === this.outbox.length ? this.outbox : this.outbox.splice(0, Math.max(1, count));
     if (front === this.outbox) this.outbox = [];
     return front.length === 1 ? (front[0] as Uint8Array) : joinBytes(front);
   }
@@ -332,7 +364,13 @@ export class Channel {
 
   private watchStall(): void {
     this.stall ??= setTimeout(
-      () => this.fail(new EngineError("TIMEOUT", `${this.name}: took nothing of ${this.queuedBytes()} waiting bytes for ${this.limits.stallMs} ms`)),
+      () =>
+        this.fail(
+          new EngineError(
+            "TIMEOUT",
+            `${this.name}: took nothing of ${this.queuedBytes()} waiting bytes for ${this.limits.stallMs} ms`,
+          ),
+        ),
       this.limits.stallMs,
     );
   }

@@ -8,7 +8,12 @@ import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
-import { EPHEMERAL_SEED_BYTES, type HandshakeKeys, handshakeKeys, startClient } from "../../wire/handshake.ts";
+import {
+  EPHEMERAL_SEED_BYTES,
+  type HandshakeKeys,
+  handshakeKeys,
+  startClient,
+} from "../../wire/handshake.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
 import { CHANNEL_LIMITS, Channel, type ChannelLimits, channelHandlers } from "./channel.ts";
 
@@ -45,14 +50,23 @@ export function identityKeys(identity: LinkIdentity): HandshakeKeys {
   return keys;
 }
 
-export const freshEphemeral = (): Uint8Array => crypto.getRandomValues(new Uint8Array(EPHEMERAL_SEED_BYTES));
+export const freshEphemeral = (): Uint8Array =>
+  crypto.getRandomValues(new Uint8Array(EPHEMERAL_SEED_BYTES));
 
-const lengthOf = (pieces: readonly Uint8Array[]): number => pieces.reduce((sum, piece) => sum + piece.length, 0);
+const lengthOf = (pieces: readonly Uint8Array[]): number =>
+  pieces.reduce((sum, piece) => sum + piece.length, 0);
 
 /** Request id and message of a frame's plaintext. */
-export function readPayload<Body>(payload: Uint8Array, codec: { decode(raw: Uint8Array, at: number): Body }): { requestId: number; body: Body } {
+export function readPayload<Body>(
+  payload: Uint8Array,
+  codec: { decode(raw: Uint8Array, at: number): Body },
+): { requestId: number; body: Body } {
   const requestId = payload.length > REQUEST_ID_BYTES ? readU64be(payload) : null;
-  if (requestId === null) throw new EngineError("FRAME_CORRUPT", `a payload of ${payload.length} bytes without a request id below 2^53`);
+  if (requestId === null)
+    throw new EngineError(
+      "FRAME_CORRUPT",
+      `a payload of ${payload.length} bytes without a request id below 2^53`,
+    );
   return { requestId, body: codec.decode(payload, REQUEST_ID_BYTES) };
 }
 
@@ -87,7 +101,8 @@ const PATIENT_MAX = 256;
  * Before some of these are answered a whole store is read, which takes as long as the store is large. Whoever synchronises has
  * timers of its own for all of them, and a KEEPALIVE that has a deadline like anything else.
  */
-const mayTakeLong = ({ kind }: Request): boolean => kind.startsWith("sync.") && kind !== "sync.keepalive";
+const mayTakeLong = ({ kind }: Request): boolean =>
+  kind.startsWith("sync.") && kind !== "sync.keepalive";
 
 /** Connects at once; what is sent before the handshake's end waits for it. */
 export function openLink(options: LinkOptions): Link {
@@ -96,12 +111,21 @@ export function openLink(options: LinkOptions): Link {
 
 /** Whatever goes wrong is told later, never from within. */
 async function dial(channel: Channel, { host, port }: LinkOptions): Promise<void> {
-  const socket: Bun.SocketHandler<Channel | null> = { ...channelHandlers, open: (opened) => channel.connected(opened) };
+  const socket: Bun.SocketHandler<Channel | null> = {
+    ...channelHandlers,
+    open: (opened) => channel.connected(opened),
+  };
   await null; // an option that is refused is thrown at once: whoever opens the link must have it by then
   try {
     await Bun.connect<Channel | null>({ hostname: host, port, data: channel, socket });
   } catch (cause) {
-    channel.fail(new EngineError("UNAVAILABLE", `${channel.name}: ${cause instanceof Error ? cause.message : String(cause)}`, { cause }));
+    channel.fail(
+      new EngineError(
+        "UNAVAILABLE",
+        `${channel.name}: ${cause instanceof Error ? cause.message : String(cause)}`,
+        { cause },
+      ),
+    );
   }
 }
 
@@ -129,7 +153,9 @@ class OpenLink implements Link {
         drained: () => undefined,
         closed: (reason) => {
           clearTimeout(this.timer);
-          options.onLost(reason ?? new EngineError("UNAVAILABLE", `${this.channel.name}: closed the link`));
+          options.onLost(
+            reason ?? new EngineError("UNAVAILABLE", `${this.channel.name}: closed the link`),
+          );
         },
       },
     });
@@ -174,7 +200,11 @@ class OpenLink implements Link {
   private take(payload: Uint8Array): void {
     const answer = this.channel.attempt(() => readPayload(payload, answers));
     // an answer to nothing open: the second one of a request that was sent twice
-    if (answer === null || !(this.unanswered.delete(answer.requestId) || this.patient.delete(answer.requestId))) return;
+    if (
+      answer === null ||
+      !(this.unanswered.delete(answer.requestId) || this.patient.delete(answer.requestId))
+    )
+      return;
     this.options.onAnswer(answer.requestId, answer.body);
   }
 
@@ -190,6 +220,12 @@ class OpenLink implements Link {
     this.timer = undefined;
     const first = this.unanswered.entries().next().value;
     if (first === undefined || first[1] > performance.now()) this.watch();
-    else this.channel.fail(new EngineError("TIMEOUT", `${this.channel.name}: request ${first[0]} was not answered within ${this.limits.answerMs} ms`));
+    else
+      this.channel.fail(
+        new EngineError(
+          "TIMEOUT",
+          `${this.channel.name}: request ${first[0]} was not answered within ${this.limits.answerMs} ms`,
+        ),
+      );
   }
 }

@@ -70,13 +70,20 @@ export async function listenLinks(options: ListenOptions): Promise<Listener> {
   return { port: listener.port, close, stats: () => connections.stats() };
 }
 
-function listening({ host, port }: ListenOptions, connections: Connections): Bun.TCPSocketListener<Channel | null> {
+function listening(
+  { host, port }: ListenOptions,
+  connections: Connections,
+): Bun.TCPSocketListener<Channel | null> {
   const close: typeof channelHandlers.close = (socket, cause) => {
     channelHandlers.close(socket, cause);
     connections.left();
   };
   try {
-    return Bun.listen<Channel | null>({ hostname: host, port, socket: { ...channelHandlers, open: (socket) => connections.accept(socket), close } });
+    return Bun.listen<Channel | null>({
+      hostname: host,
+      port,
+      socket: { ...channelHandlers, open: (socket) => connections.accept(socket), close },
+    });
   } catch (cause) {
     throw listenError({ host, port }, cause);
   }
@@ -116,7 +123,12 @@ class Connections {
     if (this.halfOpen.size + this.open.size >= this.limits.connectionCountMax) {
       socket.data = null;
       socket.terminate();
-      this.count(new EngineError("UNAVAILABLE", `${name}: ${this.limits.connectionCountMax} connections are open already`));
+      this.count(
+        new EngineError(
+          "UNAVAILABLE",
+          `${name}: ${this.limits.connectionCountMax} connections are open already`,
+        ),
+      );
       return;
     }
     const channel: Channel = new Channel({
@@ -147,7 +159,13 @@ class Connections {
   stats(): ListenStats {
     let inFlightCount = 0;
     for (const each of this.open) inFlightCount += each.inFlightCount;
-    return { openCount: this.open.size, halfOpenCount: this.halfOpen.size, inFlightCount, evictedCount: this.evictedCount, endedCount: { ...this.endedCount } };
+    return {
+      openCount: this.open.size,
+      halfOpenCount: this.halfOpen.size,
+      inFlightCount,
+      evictedCount: this.evictedCount,
+      endedCount: { ...this.endedCount },
+    };
   }
 
   /** Resolves when the last one has hung up. */
@@ -197,7 +215,12 @@ class Connections {
     connection.peer = { node, keyHex };
     const others = [...this.open].filter((each) => each.peer?.keyHex === keyHex);
     if (others.length >= this.limits.peerCountMax)
-      others[0]?.channel.fail(new EngineError("UNAVAILABLE", `${others[0].channel.name}: replaced, ${node} has ${others.length} connections already`));
+      others[0]?.channel.fail(
+        new EngineError(
+          "UNAVAILABLE",
+          `${others[0].channel.name}: replaced, ${node} has ${others.length} connections already`,
+        ),
+      );
     this.halfOpen.delete(connection);
     this.open.add(connection);
   }
@@ -213,7 +236,12 @@ class Connections {
     void this.serve(connection, peer.node, request, payload.length);
   }
 
-  private async serve(connection: Connection, from: NodeId, { requestId, body }: { requestId: number; body: Request }, bytes: number): Promise<void> {
+  private async serve(
+    connection: Connection,
+    from: NodeId,
+    { requestId, body }: { requestId: number; body: Request },
+    bytes: number,
+  ): Promise<void> {
     connection.inFlightCount += 1;
     connection.heldBytes += bytes;
     this.regulate(connection);
@@ -232,10 +260,18 @@ class Connections {
 
   /** Reads on only while the peer's requests and the answers it has not taken are within bounds. */
   private regulate({ channel, inFlightCount, heldBytes }: Connection): void {
-    channel.setReading(inFlightCount < this.limits.inFlightCountMax && heldBytes + channel.queuedBytes() < this.limits.heldBytesMax);
+    channel.setReading(
+      inFlightCount < this.limits.inFlightCountMax &&
+        heldBytes + channel.queuedBytes() < this.limits.heldBytesMax,
+    );
   }
 
   private cutOff(connection: Connection, keyHex: string): void {
-    connection.channel.fail(new EngineError("PEER_UNKNOWN", `${connection.channel.name}: the key ${keyHex} is no longer in the allow list`));
+    connection.channel.fail(
+      new EngineError(
+        "PEER_UNKNOWN",
+        `${connection.channel.name}: the key ${keyHex} is no longer in the allow list`,
+      ),
+    );
   }
 }

@@ -14,7 +14,11 @@ import { type OpenPeer, openPeers, type PeerTransport } from "./peers.ts";
 
 type Hooks = Parameters<Connect<Answer, Request>>[0];
 
-export const identityOf = (node: NodeConfig): LinkIdentity => ({ node: node.self.name, seed: node.seed, cluster: node.clusterId });
+export const identityOf = (node: NodeConfig): LinkIdentity => ({
+  node: node.self.name,
+  seed: node.seed,
+  cluster: node.clusterId,
+});
 
 /** Links to the members, shared by the runs of this process. */
 export class MemberLinks {
@@ -25,22 +29,42 @@ export class MemberLinks {
   /** Peers that did not prove who they are, or took us for nobody: no matter of waiting. */
   private readonly refusals = new Map<NodeId, EngineError>();
   /** Who asked what is on its way, and under which id of its own; by id on the wire. */
-  private readonly asked = new Map<number, { readonly run: Hooks; readonly to: NodeId; readonly requestId: number }>();
+  private readonly asked = new Map<
+    number,
+    { readonly run: Hooks; readonly to: NodeId; readonly requestId: number }
+  >();
 
   constructor(node: NodeConfig, note: (peer: NodeId, reason: EngineError) => void) {
     this.self = node.self.name;
     const identity = identityOf(node);
     const open: OpenPeer = (to, on) => {
       const member = node.members.find(({ name }) => name === to);
-      if (member === undefined) throw new EngineError("UNKNOWN_NODE", `${to} is none of ${node.members.map(({ name }) => name).join(", ")}`);
-      return openLink({ to, ...member.peer, identity, peerKey: member.key, onAnswer: on.answer, onLost: on.lost });
+      if (member === undefined)
+        throw new EngineError(
+          "UNKNOWN_NODE",
+          `${to} is none of ${node.members.map(({ name }) => name).join(", ")}`,
+        );
+      return openLink({
+        to,
+        ...member.peer,
+        identity,
+        peerKey: member.key,
+        onAnswer: on.answer,
+        onLost: on.lost,
+      });
     };
     const noted = (peer: NodeId, reason: EngineError): void => {
-      if (reason.code === "PEER_UNKNOWN" || reason.code === "HANDSHAKE_FAILED") this.refusals.set(peer, reason);
+      if (reason.code === "PEER_UNKNOWN" || reason.code === "HANDSHAKE_FAILED")
+        this.refusals.set(peer, reason);
       else this.refusals.delete(peer);
       note(peer, reason);
     };
-    this.peers = openPeers({ open, message: (_from, wireId, body) => this.answered(wireId, body), lost: (peer) => this.lost(peer), note: noted });
+    this.peers = openPeers({
+      open,
+      message: (_from, wireId, body) => this.answered(wireId, body),
+      lost: (peer) => this.lost(peer),
+      note: noted,
+    });
   }
 
   /** Why the last try to reach it failed, where trying again is of no use. */
@@ -51,7 +75,10 @@ export class MemberLinks {
   /** The transport of one run. */
   readonly connect: Connect<Answer, Request> = (run) => {
     this.runs.add(run);
-    return { send: (to, requestId, body) => this.send(run, to, requestId, body), close: () => this.forget(run) };
+    return {
+      send: (to, requestId, body) => this.send(run, to, requestId, body),
+      close: () => this.forget(run),
+    };
   };
 
   /** Members with other keys than before. */
@@ -85,7 +112,8 @@ export class MemberLinks {
   /** What was asked of it is not answered any more. */
   private lost(peer: NodeId): void {
     const lost = peer === this.self ? [peer, REGISTER] : [peer];
-    for (const [wireId, asked] of this.asked) if (lost.includes(asked.to)) this.asked.delete(wireId);
+    for (const [wireId, asked] of this.asked)
+      if (lost.includes(asked.to)) this.asked.delete(wireId);
     for (const run of [...this.runs]) for (const each of lost) run.lost(each);
   }
 

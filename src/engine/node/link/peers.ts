@@ -22,7 +22,10 @@ export type PeerTransport = {
   close(): void;
 };
 /** Opens a link to a peer; exactly one `lost` ends it, unless `close` did. Throws UNKNOWN_NODE. */
-export type OpenPeer = (to: NodeId, on: { answer(requestId: number, body: Answer): void; lost(reason: EngineError): void }) => PeerLink;
+export type OpenPeer = (
+  to: NodeId,
+  on: { answer(requestId: number, body: Answer): void; lost(reason: EngineError): void },
+) => PeerLink;
 
 type Peer = {
   link: PeerLink | null;

@@ -47,7 +47,11 @@ export function startMergeChild(dir: string, note: (text: string) => void): Merg
 type Stop = { readonly promise: Promise<void>; isSet(): boolean; started(child: Child): void };
 
 async function keepRunning(dir: string, note: (text: string) => void, stop: Stop): Promise<void> {
-  for (let waitMs = RESTART_FIRST_MS; !stop.isSet(); waitMs = Math.min(waitMs * 2, RESTART_MAX_MS)) {
+  for (
+    let waitMs = RESTART_FIRST_MS;
+    !stop.isSet();
+    waitMs = Math.min(waitMs * 2, RESTART_MAX_MS)
+  ) {
     const startedMs = performance.now();
     try {
       await runOnce(dir, note, stop);
@@ -62,10 +66,20 @@ async function keepRunning(dir: string, note: (text: string) => void, stop: Stop
 
 async function runOnce(dir: string, note: (text: string) => void, stop: Stop): Promise<void> {
   const words = selfCommand("merge", "run", "--dir", dir, "--stdin");
-  const child = atUsualPriority(() => Bun.spawn(words, { stdin: "pipe", stdout: "ignore", stderr: "inherit", env: nodeEnvironment() }));
+  const child = atUsualPriority(() =>
+    Bun.spawn(words, {
+      stdin: "pipe",
+      stdout: "ignore",
+      stderr: "inherit",
+      env: nodeEnvironment(),
+    }),
+  );
   stop.started(child);
   await Promise.race([stop.promise, child.exited]);
-  if (!stop.isSet()) return note(`the merge loop ended with ${child.exitCode ?? child.signalCode}; it is started again`);
+  if (!stop.isSet())
+    return note(
+      `the merge loop ended with ${child.exitCode ?? child.signalCode}; it is started again`,
+    );
   await child.stdin.end();
   const killer = setTimeout(() => child.kill("SIGKILL"), CLOSE_MS);
   await child.exited;

@@ -9,7 +9,14 @@ import type { DaemonAnswer, DaemonRequest } from "../../assembly/assemble.ts";
 import { concatBytes, fromUtf8, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
-import { type HttpAnswer, type HttpHandler, type HttpRequest, methodRefused, NO_STORE, splitTarget } from "../../gateway/http-types.ts";
+import {
+  type HttpAnswer,
+  type HttpHandler,
+  type HttpRequest,
+  methodRefused,
+  NO_STORE,
+  splitTarget,
+} from "../../gateway/http-types.ts";
 import { answerLogRead, proofText } from "../../gateway/loghttp.ts";
 import { bundleCount, bundleOf, ENTRY_BYTES_MAX } from "../../log/entry.ts";
 import { LogReader } from "../../log/reader.ts";
@@ -41,11 +48,15 @@ export type LogPort = {
 export function answerLog(port: LogPort): HttpHandler {
   return (request) => {
     const { path } = splitTarget(request.target);
-    if (path !== LOG_PATH && !path.startsWith(`${LOG_PATH}/`)) throw new EngineError("NOT_FOUND", `${path}: the log is below ${LOG_PATH}/`);
+    if (path !== LOG_PATH && !path.startsWith(`${LOG_PATH}/`))
+      throw new EngineError("NOT_FOUND", `${path}: the log is below ${LOG_PATH}/`);
     const rest = path.slice(LOG_PATH.length + 1);
     if (rest === "add" || rest === "add-many") return add(port, request, rest);
     if (!port.node.self.roles.includes("frontend"))
-      throw new EngineError("NOT_FOUND", `${port.node.self.name} is no frontend; ask ${port.node.merge.frontends.join(", ")}`);
+      throw new EngineError(
+        "NOT_FOUND",
+        `${port.node.self.name} is no frontend; ask ${port.node.merge.frontends.join(", ")}`,
+      );
     using snap = port.disk.snapshot();
     return answerLogRead(request, rest, snap, port.node.merge);
   };
@@ -53,65 +64,104 @@ export function answerLog(port: LogPort): HttpHandler {
 
 type Wait = { readonly until: "kept" | "sequenced" | "signed"; readonly timeoutMs: number };
 
-async function add(port: LogPort, request: HttpRequest, path: "add" | "add-many"): Promise<HttpAnswer> {
+async function add(
+  port: LogPort,
+  request: HttpRequest,
+  path: "add" | "add-many",
+): Promise<HttpAnswer> {
   if (request.method !== "POST") return methodRefused(request.method, "POST");
   // A page in a browser may post to a loopback port without being asked; no client of ours sends this header.
-  if (request.header("sec-fetch-site") !== undefined && request.header("sec-fetch-site") !== "same-origin")
+  if (
+    request.header("sec-fetch-site") !== undefined &&
+    request.header("sec-fetch-site") !== "same-origin"
+  )
     throw new EngineError("NOT_ALLOWED", "entries are not taken from pages of other sites");
   if (!port.node.self.roles.includes("storage"))
-    throw new EngineError("NOT_FOUND", `${port.node.self.name} stores no entries; ask ${port.node.merge.storages.join(", ")}`);
+    throw new EngineError(
+      "NOT_FOUND",
+      `${port.node.self.name} stores no entries; ask ${port.node.merge.storages.join(", ")}`,
+    );
   const { query } = splitTarget(request.target);
   const wait = readWait(query);
   const receipts = readForm(query, path, wait);
   const bundle =
-    path === "add" ? bundleOf([await request.body(ENTRY_BYTES_MAX, "LOG_ENTRY_TOO_LARGE")]) : await request.body(BUNDLE_BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
+    path === "add"
+      ? bundleOf([await request.body(ENTRY_BYTES_MAX, "LOG_ENTRY_TOO_LARGE")])
+      : await request.body(BUNDLE_BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
   if (bundle.length === 0) throw new EngineError("LOG_ENCODING", "the bundle holds no entry");
   if (wait.until === "signed" && bundleCount(bundle) > PROVED_COUNT_MAX)
-    throw new EngineError("USAGE", `wait=signed is for at most ${PROVED_COUNT_MAX} entries a request`);
+    throw new EngineError(
+      "USAGE",
+      `wait=signed is for at most ${PROVED_COUNT_MAX} entries a request`,
+    );
   const answer = await port.ask({ kind: "add", bundle, receipts });
   if (answer.kind === "refused") throw refusalError(answer);
-  if (answer.kind !== "added") throw new EngineError("FAILED", `the storage role answered ${answer.kind}`);
+  if (answer.kind !== "added")
+    throw new EngineError("FAILED", `the storage role answered ${answer.kind}`);
   const type = path === "add" ? "application/json" : "application/jsonl";
-  if (wait.until === "kept") return { status: 202, headers: { "content-type": type, ...NO_STORE }, body: answer.lines };
+  if (wait.until === "kept")
+    return { status: 202, headers: { "content-type": type, ...NO_STORE }, body: answer.lines };
   return waited(port, request, answer, wait, type);
 }
 
 function readForm(query: URLSearchParams, path: "add" | "add-many", wait: Wait): ReceiptForm {
   const form = query.get("receipts") ?? "entry";
-  if (form !== "entry" && form !== "batch") throw new EngineError("USAGE", `receipts=${JSON.stringify(form)}: want entry or batch`);
+  if (form !== "entry" && form !== "batch")
+    throw new EngineError("USAGE", `receipts=${JSON.stringify(form)}: want entry or batch`);
   if (form === "batch" && (path === "add" || wait.until !== "kept"))
-    throw new EngineError("USAGE", "receipts=batch is for add-many without wait: what is waited for is told entry by entry");
+    throw new EngineError(
+      "USAGE",
+      "receipts=batch is for add-many without wait: what is waited for is told entry by entry",
+    );
   return form;
 }
 
 function readWait(query: URLSearchParams): Wait {
   const wait = query.get("wait");
   if (wait === null) return { until: "kept", timeoutMs: 0 };
-  if (wait !== "sequenced" && wait !== "signed") throw new EngineError("USAGE", `wait=${JSON.stringify(wait)}: want sequenced or signed`);
+  if (wait !== "sequenced" && wait !== "signed")
+    throw new EngineError("USAGE", `wait=${JSON.stringify(wait)}: want sequenced or signed`);
   const text = query.get("timeoutMs") ?? "10000";
   const timeoutMs = /^[1-9][0-9]{0,5}$/.test(text) ? Number(text) : Number.NaN;
-  if (!(timeoutMs <= WAIT_MS_MAX)) throw new EngineError("USAGE", `timeoutMs=${JSON.stringify(text)}: want 1 to ${WAIT_MS_MAX}`);
+  if (!(timeoutMs <= WAIT_MS_MAX))
+    throw new EngineError("USAGE", `timeoutMs=${JSON.stringify(text)}: want 1 to ${WAIT_MS_MAX}`);
   return { until: wait, timeoutMs };
 }
 
 /** What was kept is never an error: where this node's copy is damaged, whoever reads it is told, and who added gets the receipts. */
-async function waited(port: LogPort, request: HttpRequest, added: AddAnswer, wait: Wait, type: string): Promise<HttpAnswer> {
+async function waited(
+  port: LogPort,
+  request: HttpRequest,
+  added: AddAnswer,
+  wait: Wait,
+  type: string,
+): Promise<HttpAnswer> {
   const headers = { "content-type": type, ...NO_STORE };
   const body = await soughtLines(port, request, added, wait).catch((error: unknown) => {
     if (error instanceof EngineError && error.code === "STORE_CORRUPT") return null;
     throw error;
   });
   if (body !== null) return { status: 200, headers, body };
-  return { status: 202, headers: { ...headers, "retry-after": String(RETRY_AFTER_S) }, body: added.lines };
+  return {
+    status: 202,
+    headers: { ...headers, "retry-after": String(RETRY_AFTER_S) },
+    body: added.lines,
+  };
 }
 
 /** Looks into this node's own copy once an interval: what is sequenced elsewhere arrives here with the next step. Null where it did not in time. */
-async function soughtLines(port: LogPort, request: HttpRequest, added: AddAnswer, wait: Wait): Promise<Uint8Array | null> {
+async function soughtLines(
+  port: LogPort,
+  request: HttpRequest,
+  added: AddAnswer,
+  wait: Wait,
+): Promise<Uint8Array | null> {
   const { merge } = port.node;
   const deadline = performance.now() + wait.timeoutMs;
   for (let seenSize = -1; !request.signal.aborted; ) {
     const size = knownSize(port.disk, merge, wait.until);
-    const found = size > seenSize ? await findAll(port.disk, merge, added.hashes, wait.until) : null;
+    const found =
+      size > seenSize ? await findAll(port.disk, merge, added.hashes, wait.until) : null;
     if (found !== null) return foundLines(port.disk, merge, added, found);
     seenSize = size; // until it grows, there is nothing new to find
     const leftMs = deadline - performance.now();
@@ -137,14 +187,23 @@ function publishedHead(disk: Disk, merge: MergeConfig): Head | null {
 type Found = { readonly indexes: readonly number[]; readonly head: Head | null };
 
 /** Where the entries stand; null while one of them is not there. */
-async function findAll(disk: Disk, merge: MergeConfig, hashes: Uint8Array, until: Wait["until"]): Promise<Found | null> {
+async function findAll(
+  disk: Disk,
+  merge: MergeConfig,
+  hashes: Uint8Array,
+  until: Wait["until"],
+): Promise<Found | null> {
   const head = until === "signed" ? publishedHead(disk, merge) : null;
   if (until === "signed" && head === null) return null;
   const indexes: number[] = [];
   for (let from = 0; from < hashes.length; from += FOUND_AT_ONCE * HASH_BYTES) {
     if (from > 0) await new Promise<void>(atTurnsEnd);
     using snap = disk.snapshot();
-    for (const index of findEntries(snap, merge, hashes.subarray(from, from + FOUND_AT_ONCE * HASH_BYTES)).indexes) {
+    for (const index of findEntries(
+      snap,
+      merge,
+      hashes.subarray(from, from + FOUND_AT_ONCE * HASH_BYTES),
+    ).indexes) {
       if (index === null || (head !== null && index >= head.size)) return null;
       indexes.push(index);
     }
@@ -153,7 +212,12 @@ async function findAll(disk: Disk, merge: MergeConfig, hashes: Uint8Array, until
 }
 
 /** A line for each receipt, with its index, and its proof where there is a head. */
-async function foundLines(disk: Disk, merge: MergeConfig, added: AddAnswer, { indexes, head }: Found): Promise<Uint8Array> {
+async function foundLines(
+  disk: Disk,
+  merge: MergeConfig,
+  added: AddAnswer,
+  { indexes, head }: Found,
+): Promise<Uint8Array> {
   const receipts = receiptLines(added.lines);
   const lines: Uint8Array[] = [];
   while (lines.length < indexes.length) {
@@ -161,14 +225,21 @@ async function foundLines(disk: Disk, merge: MergeConfig, added: AddAnswer, { in
     using snap = disk.snapshot();
     const reader = new LogReader(snap, merge.log);
     for (const index of indexes.slice(lines.length, lines.length + PROOFS_AT_ONCE)) {
-      const proof = head === null ? "" : `,"proof":${JSON.stringify(proofText(reader, index, head))}`;
-      lines.push(utf8Line(`{"index":${index}${proof},"receipt":`, receipts[lines.length] ?? missingReceipt(added, lines.length)));
+      const proof =
+        head === null ? "" : `,"proof":${JSON.stringify(proofText(reader, index, head))}`;
+      lines.push(
+        utf8Line(
+          `{"index":${index}${proof},"receipt":`,
+          receipts[lines.length] ?? missingReceipt(added, lines.length),
+        ),
+      );
     }
   }
   return concatBytes(...lines);
 }
 
-const utf8Line = (before: string, receipt: Uint8Array): Uint8Array => concatBytes(Buffer.from(before), receipt, Buffer.from("}\n"));
+const utf8Line = (before: string, receipt: Uint8Array): Uint8Array =>
+  concatBytes(Buffer.from(before), receipt, Buffer.from("}\n"));
 
 /** Views of the lines, without their LF. */
 function receiptLines(lines: Uint8Array): Uint8Array[] {
@@ -183,5 +254,8 @@ function receiptLines(lines: Uint8Array): Uint8Array[] {
 
 function missingReceipt(added: AddAnswer, at: number): never {
   const hash = toHex(added.hashes.subarray(at * HASH_BYTES, (at + 1) * HASH_BYTES));
-  throw new EngineError("FAILED", `no receipt for entry ${at}, ${hash}, in ${fromUtf8(added.lines).length} characters of receipts`);
+  throw new EngineError(
+    "FAILED",
+    `no receipt for entry ${at}, ${hash}, in ${fromUtf8(added.lines).length} characters of receipts`,
+  );
 }

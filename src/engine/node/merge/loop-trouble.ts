@@ -19,7 +19,9 @@ export class LoopTrouble {
     const known = this.byStep.get(step);
     if (result.error === undefined) {
       this.byStep.delete(step);
-      return known === undefined || known.text === null ? null : `merge ${step}: goes on after ${Math.round((nowMs - known.sinceMs) / 1_000)} s`;
+      return known === undefined || known.text === null
+        ? null
+        : `merge ${step}: goes on after ${Math.round((nowMs - known.sinceMs) / 1_000)} s`;
     }
     const trouble = known ?? { sinceMs: nowMs, text: null };
     this.byStep.set(step, trouble);

@@ -23,9 +23,15 @@ const OWED_MS = 1_000;
 /** Secondaries are asked what they have also where nothing is new: one may have lost its log since. */
 const ASKED_AGAIN_MS = 10_000;
 
-export const fetchStep = (storage: NodeId): LoopStep => ({ key: `fetch.${storage}`, words: ["fetch", "--storage", storage] });
+export const fetchStep = (storage: NodeId): LoopStep => ({
+  key: `fetch.${storage}`,
+  words: ["fetch", "--storage", storage],
+});
 export const queueStep: LoopStep = { key: "queue", words: ["queue"] };
-export const backupStep = (secondary: NodeId): LoopStep => ({ key: `backup.${secondary}`, words: ["backup", "--secondary", secondary] });
+export const backupStep = (secondary: NodeId): LoopStep => ({
+  key: `backup.${secondary}`,
+  words: ["backup", "--secondary", secondary],
+});
 export const distStep: LoopStep = { key: "dist", words: ["dist"] };
 
 export type LoopOptions = {
@@ -64,7 +70,17 @@ class Worker {
   }
 
   private spawn(): Bun.Subprocess<"pipe", "pipe", "pipe"> {
-    const command = selfCommand("merge", ...this.step.words, "--dir", this.options.dir, "--log", this.options.config.logName, "--warm", "--wait", "--json");
+    const command = selfCommand(
+      "merge",
+      ...this.step.words,
+      "--dir",
+      this.options.dir,
+      "--log",
+      this.options.config.logName,
+      "--warm",
+      "--wait",
+      "--json",
+    );
     const env = this.step === queueStep ? nodeEnvironment() : stepEnvironment(); // a batch of the order is the largest thing there is
     const child = Bun.spawn(command, { stdin: "pipe", stdout: "pipe", stderr: "pipe", env });
     this.child = child;
@@ -73,7 +89,10 @@ class Worker {
     return child;
   }
 
-  private async read(child: Bun.Subprocess<"pipe", "pipe", "pipe">, said: Promise<string>): Promise<void> {
+  private async read(
+    child: Bun.Subprocess<"pipe", "pipe", "pipe">,
+    said: Promise<string>,
+  ): Promise<void> {
     for await (const line of lines(child.stdout)) {
       const result = parseResult(line);
       if (result === null) continue;
@@ -84,7 +103,11 @@ class Worker {
     await child.exited;
     this.child = null;
     const text = await said;
-    if (!this.options.signal.aborted) this.options.onTrouble(this.step, text || `ended with status ${child.exitCode ?? child.signalCode}`);
+    if (!this.options.signal.aborted)
+      this.options.onTrouble(
+        this.step,
+        text || `ended with status ${child.exitCode ?? child.signalCode}`,
+      );
     this.settle(null);
   }
 
@@ -109,7 +132,12 @@ export async function runParallel(options: LoopOptions): Promise<void> {
   const { config, signal } = options;
   const backups = config.secondaries.map(backupStep);
   const fetchers = config.storages.map(fetchStep);
-  const workers = new Map([...fetchers, queueStep, ...backups, distStep].map((step) => [step.key, new Worker(step, options)]));
+  const workers = new Map(
+    [...fetchers, queueStep, ...backups, distStep].map((step) => [
+      step.key,
+      new Worker(step, options),
+    ]),
+  );
   const wanted = new Map<string, () => void>();
   const wants = new Set<string>();
   const want = (key: string): void => {
@@ -126,7 +154,9 @@ export async function runParallel(options: LoopOptions): Promise<void> {
   /** How long until this step runs again without being asked; null: it does not. */
   const after = (step: LoopStep, result: StepResult): number | null => {
     if (fetchers.includes(step)) {
-      const idleMs = result.changed ? config.intervalMs : Math.min(2 * (idle.get(step.key) ?? config.intervalMs / 2), IDLE_MS_MAX);
+      const idleMs = result.changed
+        ? config.intervalMs
+        : Math.min(2 * (idle.get(step.key) ?? config.intervalMs / 2), IDLE_MS_MAX);
       idle.set(step.key, idleMs);
       return idleMs;
     }
@@ -135,7 +165,11 @@ export async function runParallel(options: LoopOptions): Promise<void> {
       return result.notes.length > 0 ? OWED_MS : null;
     }
     if (step === distStep && (result.counts["resumed"] ?? 0) > 0) want(distStep.key); // for what was verified beyond: nothing else may ask
-    if (step === distStep) return (result.counts["published"] ?? 0) < config.frontends.length || (result.counts["owed"] ?? 0) > 0 ? OWED_MS : null;
+    if (step === distStep)
+      return (result.counts["published"] ?? 0) < config.frontends.length ||
+        (result.counts["owed"] ?? 0) > 0
+        ? OWED_MS
+        : null;
     return ASKED_AGAIN_MS;
   };
   const drive = async (step: LoopStep, worker: Worker): Promise<void> => {
@@ -165,8 +199,14 @@ export async function runParallel(options: LoopOptions): Promise<void> {
     }
     await closed;
   };
-  options.onHint?.((storage) => fetchers.some(({ key }) => key === `fetch.${storage}`) && want(`fetch.${storage}`));
-  await Promise.all([...fetchers, queueStep, ...backups, distStep].map((step) => drive(step, workers.get(step.key) as Worker)));
+  options.onHint?.(
+    (storage) => fetchers.some(({ key }) => key === `fetch.${storage}`) && want(`fetch.${storage}`),
+  );
+  await Promise.all(
+    [...fetchers, queueStep, ...backups, distStep].map((step) =>
+      drive(step, workers.get(step.key) as Worker),
+    ),
+  );
 }
 
 type Wish = {
@@ -201,10 +241,29 @@ const aborted = (signal: AbortSignal): Promise<void> =>
 /** One round, step after step, each a process that runs once. */
 export async function runSequential(options: LoopOptions): Promise<void> {
   const { config } = options;
-  for (const step of [...config.storages.map(fetchStep), queueStep, ...config.secondaries.map(backupStep), distStep]) {
+  for (const step of [
+    ...config.storages.map(fetchStep),
+    queueStep,
+    ...config.secondaries.map(backupStep),
+    distStep,
+  ]) {
     if (options.signal.aborted) return;
-    const command = selfCommand("merge", ...step.words, "--dir", options.dir, "--log", config.logName, "--wait", "--json");
-    const child = Bun.spawn(command, { stdin: "ignore", stdout: "pipe", stderr: "pipe", env: nodeEnvironment() });
+    const command = selfCommand(
+      "merge",
+      ...step.words,
+      "--dir",
+      options.dir,
+      "--log",
+      config.logName,
+      "--wait",
+      "--json",
+    );
+    const child = Bun.spawn(command, {
+      stdin: "ignore",
+      stdout: "pipe",
+      stderr: "pipe",
+      env: nodeEnvironment(),
+    });
     const said = lastLine(child.stderr);
     let answered = false;
     for await (const line of lines(child.stdout)) {
@@ -214,14 +273,20 @@ export async function runSequential(options: LoopOptions): Promise<void> {
       options.onResult(step, result);
     }
     await child.exited;
-    if (!answered) options.onTrouble(step, (await said) || `ended with status ${child.exitCode ?? child.signalCode}`);
+    if (!answered)
+      options.onTrouble(
+        step,
+        (await said) || `ended with status ${child.exitCode ?? child.signalCode}`,
+      );
   }
 }
 
 function parseResult(line: string): StepResult | null {
   try {
     const value: unknown = JSON.parse(line);
-    return typeof value === "object" && value !== null && "step" in value && "counts" in value ? (value as StepResult) : null;
+    return typeof value === "object" && value !== null && "step" in value && "counts" in value
+      ? (value as StepResult)
+      : null;
   } catch {
     return null; // not a line of result: the process's own trouble, told on its stderr
   }
@@ -244,6 +309,7 @@ async function* lines(stream: ReadableStream<Uint8Array>): AsyncIterable<string>
 
 async function lastLine(stream: ReadableStream<Uint8Array>): Promise<string> {
   let last = "";
-  for await (const line of lines(stream)) if (line.trim() !== "" && !line.startsWith("hint:")) last = line;
+  for await (const line of lines(stream))
+    if (line.trim() !== "" && !line.startsWith("hint:")) last = line;
   return last;
 }

@@ -46,7 +46,11 @@ export async function openSteps(node: NodeConfig): Promise<StepHost> {
 }
 
 /** One run, and everything closed behind it. */
-export async function runStep(node: NodeConfig, step: StepName, options: StepOptions = {}): Promise<StepResult> {
+export async function runStep(
+  node: NodeConfig,
+  step: StepName,
+  options: StepOptions = {},
+): Promise<StepResult> {
   const host = await openSteps(node);
   try {
     return await host.run(step, options);
@@ -59,11 +63,21 @@ export async function runStep(node: NodeConfig, step: StepName, options: StepOpt
  * Makes the log's first head: tried until it is there, fails for good, or the time is over. Nodes that run may have no leader
  * yet, and the daemon's own `dist` holds the lock while it looks for that head.
  */
-export async function makeFirstHead(node: NodeConfig, totalMs: number, signal = new AbortController().signal): Promise<StepResult> {
+export async function makeFirstHead(
+  node: NodeConfig,
+  totalMs: number,
+  signal = new AbortController().signal,
+): Promise<StepResult> {
   for (const untilMs = performance.now() + totalMs; ; ) {
-    const result = await runStep(node, { step: "init" }, { wait: true, totalMs: Math.ceil(untilMs - performance.now()), signal });
-    const mayPass = result.error !== undefined && errorTable[errorCodeOf(result.error.code)].retryable;
-    if (!mayPass || signal.aborted || performance.now() + TRY_AGAIN_MS + TRY_MS > untilMs) return result;
+    const result = await runStep(
+      node,
+      { step: "init" },
+      { wait: true, totalMs: Math.ceil(untilMs - performance.now()), signal },
+    );
+    const mayPass =
+      result.error !== undefined && errorTable[errorCodeOf(result.error.code)].retryable;
+    if (!mayPass || signal.aborted || performance.now() + TRY_AGAIN_MS + TRY_MS > untilMs)
+      return result;
     await pause(TRY_AGAIN_MS, signal);
   }
 }
@@ -109,7 +123,12 @@ class Steps implements StepHost {
     const folder = join(this.node.dir, this.node.merge.folder);
     await mkdir(folder, { recursive: true });
     const { wait = false, totalMs = STEP_TOTAL_MS, signal } = options;
-    const lock = await lockFile(join(folder, `lock.${lockName(step)}`), { wait, waitMs: totalMs, signal, busy: "MERGE_STEP_BUSY" });
+    const lock = await lockFile(join(folder, `lock.${lockName(step)}`), {
+      wait,
+      waitMs: totalMs,
+      signal,
+      busy: "MERGE_STEP_BUSY",
+    });
     try {
       return await this.runCore(step, options);
     } finally {
@@ -117,11 +136,26 @@ class Steps implements StepHost {
     }
   }
 
-  private async runCore(step: StepName, { totalMs = STEP_TOTAL_MS, signal, mark }: StepOptions): Promise<StepResult> {
+  private async runCore(
+    step: StepName,
+    { totalMs = STEP_TOTAL_MS, signal, mark }: StepOptions,
+  ): Promise<StepResult> {
     const { node, disk } = this;
     const { connect } = this.links;
-    const driver = openDriver({ core: assembleStep(node.merge, step, this.ends), disk, connect, ...(mark === undefined ? {} : { mark }) });
-    const timer = setTimeout(() => driver.halt("TIMEOUT", `${lockName(step)} was not done within ${totalMs} ms${this.lastLoss}`), totalMs);
+    const driver = openDriver({
+      core: assembleStep(node.merge, step, this.ends),
+      disk,
+      connect,
+      ...(mark === undefined ? {} : { mark }),
+    });
+    const timer = setTimeout(
+      () =>
+        driver.halt(
+          "TIMEOUT",
+          `${lockName(step)} was not done within ${totalMs} ms${this.lastLoss}`,
+        ),
+      totalMs,
+    );
     const stop = (): void => driver.halt("NOT_READY", "the process is stopping");
     signal?.addEventListener("abort", stop, { once: true });
     driver.start();
@@ -131,19 +165,40 @@ class Steps implements StepHost {
     clearTimeout(timer);
     await driver.close(); // writes in flight end before the lock is given up
     if (ending.kind === "done") return this.withRefusal(ending.body);
-    return this.failed(step, ending.kind === "halt" ? ending : { code: "NOT_READY", detail: "the process is stopping" });
+    return this.failed(
+      step,
+      ending.kind === "halt" ? ending : { code: "NOT_READY", detail: "the process is stopping" },
+    );
   }
 
   /** A core knows that its peer was lost; only the links know that a key was refused. */
   private withRefusal(result: StepResult): StepResult {
     const { target, error } = result;
-    const reason = target === undefined || error?.code !== "UNAVAILABLE" ? undefined : this.links.refusalOf(nodeId(target));
-    return reason === undefined ? result : { ...result, error: { code: reason.code, detail: `${target}: ${reason.message}` } };
+    const reason =
+      target === undefined || error?.code !== "UNAVAILABLE"
+        ? undefined
+        : this.links.refusalOf(nodeId(target));
+    return reason === undefined
+      ? result
+      : { ...result, error: { code: reason.code, detail: `${target}: ${reason.message}` } };
   }
 
   private failed(name: StepName, { code, detail }: { code: string; detail: string }): StepResult {
-    const target = name.step === "fetch" ? { target: name.storage } : name.step === "backup" ? { target: name.secondary } : {};
-    return { step: name.step, log: this.node.merge.logName, ...target, changed: false, counts: {}, notes: [], error: { code, detail } };
+    const target =
+      name.step === "fetch"
+        ? { target: name.storage }
+        : name.step === "backup"
+          ? { target: name.secondary }
+          : {};
+    return {
+      step: name.step,
+      log: this.node.merge.logName,
+      ...target,
+      changed: false,
+      counts: {},
+      notes: [],
+      error: { code, detail },
+    };
   }
 }
 

@@ -15,10 +15,13 @@ export function parseEndpoint(text: string): Endpoint | null {
   const match = /^(?:\[([0-9a-fA-F:.]+)\]|([A-Za-z0-9.-]+)):(0|[1-9][0-9]{0,4})$/.exec(text);
   const host = match?.[1] ?? match?.[2];
   const port = Number(match?.[3]);
-  return host === undefined || host.length > HOST_LENGTH_MAX || port > 65_535 ? null : { host, port };
+  return host === undefined || host.length > HOST_LENGTH_MAX || port > 65_535
+    ? null
+    : { host, port };
 }
 
-export const endpointText = ({ host, port }: Endpoint): string => `${host.includes(":") ? `[${host}]` : host}:${port}`;
+export const endpointText = ({ host, port }: Endpoint): string =>
+  `${host.includes(":") ? `[${host}]` : host}:${port}`;
 
 /** Why nobody can listen there: the runtime's own text does not say. */
 export function listenError(endpoint: Endpoint, cause: unknown): EngineError {
@@ -31,7 +34,9 @@ export function listenError(endpoint: Endpoint, cause: unknown): EngineError {
         : cause instanceof Error
           ? cause.message
           : String(cause);
-  return new EngineError("CANNOT_LISTEN", `cannot listen on ${endpointText(endpoint)}: ${why}`, { cause });
+  return new EngineError("CANNOT_LISTEN", `cannot listen on ${endpointText(endpoint)}: ${why}`, {
+    cause,
+  });
 }
 
 /** What the runtime says of a request that failed, without its advice to whoever wrote the program. */
@@ -41,4 +46,5 @@ export const fetchReason = (cause: unknown): string =>
     "",
   );
 
-export const isLoopback = (host: string): boolean => host === "localhost" || host === "::1" || /^127(?:\.[0-9]{1,3}){3}$/.test(host);
+export const isLoopback = (host: string): boolean =>
+  host === "localhost" || host === "::1" || /^127(?:\.[0-9]{1,3}){3}$/.test(host);

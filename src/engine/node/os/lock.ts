@@ -41,7 +41,8 @@ export async function lockFile(path: string, options: LockOptions): Promise<Lock
     const untilMs = performance.now() + (options.wait === true ? (options.waitMs ?? WAIT_MS) : 0);
     while (!flock(file.fd, "exclusive")) {
       if (performance.now() >= untilMs) throw await busy(path, file, options.busy);
-      if (options.signal?.aborted === true) throw new EngineError("NOT_READY", `${path}: the process is stopping`);
+      if (options.signal?.aborted === true)
+        throw new EngineError("NOT_READY", `${path}: the process is stopping`);
       await Bun.sleep(RETRY_MS);
     }
     await nameOwner(file);
@@ -71,9 +72,18 @@ async function nameOwner(file: FileHandle): Promise<void> {
   }
 }
 
-async function busy(path: string, file: FileHandle, say: LockOptions["busy"]): Promise<EngineError> {
+async function busy(
+  path: string,
+  file: FileHandle,
+  say: LockOptions["busy"],
+): Promise<EngineError> {
   if (typeof say === "function") return say();
-  const { bytesRead, buffer } = await file.read(new Uint8Array(OWNER_BYTES_MAX), 0, OWNER_BYTES_MAX, 0);
+  const { bytesRead, buffer } = await file.read(
+    new Uint8Array(OWNER_BYTES_MAX),
+    0,
+    OWNER_BYTES_MAX,
+    0,
+  );
   const owner = new TextDecoder().decode(buffer.subarray(0, bytesRead)).trim();
   return new EngineError(say, `${path} is locked by process ${owner === "" ? "unknown" : owner}`);
 }

@@ -5,4 +5,6 @@
 import { setTimeout } from "node:timers/promises";
 
 export const pause = (forMs: number, signal: AbortSignal): Promise<void> =>
-  forMs > 0 && !signal.aborted ? setTimeout(forMs, undefined, { signal }).catch(() => {}) : Promise.resolve();
+  forMs > 0 && !signal.aborted
+    ? setTimeout(forMs, undefined, { signal }).catch(() => {})
+    : Promise.resolve();

@@ -62,7 +62,8 @@ export class Poller {
   };
 
   private pause(nowMs: number): void {
-    this.pauseMs = this.polledCount < WORTH_COUNT ? Math.min(2 * this.pauseMs, PAUSE_MS_MAX) : PAUSE_MS;
+    this.pauseMs =
+      this.polledCount < WORTH_COUNT ? Math.min(2 * this.pauseMs, PAUSE_MS_MAX) : PAUSE_MS;
     this.pausedUntilMs = nowMs + this.pauseMs;
     this.untilMs = nowMs;
     this.polledCount = 0;

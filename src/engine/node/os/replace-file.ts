@@ -12,20 +12,33 @@ import { isNoSpace } from "../../store/lmdb-file.ts";
  * Owner and readers become those of `old`, where it is given. Throws STORE_FULL or STORE_SYNC_FAILED, naming the file; what else
  * may be wrong, such as a folder that is lost, as it comes.
  */
-export async function replaceFile(path: string, bytes: string | Uint8Array, mode: number, old: Stats | null = null): Promise<void> {
+export async function replaceFile(
+  path: string,
+  bytes: string | Uint8Array,
+  mode: number,
+  old: Stats | null = null,
+): Promise<void> {
   try {
     await replaced(path, bytes, mode, old);
   } catch (cause) {
-    if (isNoSpace(cause)) throw new EngineError("STORE_FULL", `${path}: no room for ${bytes.length} bytes`, { cause });
-    if (cause instanceof Error && "code" in cause && cause.code === "EIO") throw new EngineError("STORE_SYNC_FAILED", `${path}: ${cause.message}`, { cause });
+    if (isNoSpace(cause))
+      throw new EngineError("STORE_FULL", `${path}: no room for ${bytes.length} bytes`, { cause });
+    if (cause instanceof Error && "code" in cause && cause.code === "EIO")
+      throw new EngineError("STORE_SYNC_FAILED", `${path}: ${cause.message}`, { cause });
     throw cause;
   }
 }
 
 /** A file that people have a hand in: who may read it stays as it is, also where another user writes than the one it belongs to. */
-export const rewriteFile = async (path: string, text: string): Promise<void> => replaceFile(path, text, 0o600, await stat(path));
+export const rewriteFile = async (path: string, text: string): Promise<void> =>
+  replaceFile(path, text, 0o600, await stat(path));
 
-async function replaced(path: string, bytes: string | Uint8Array, mode: number, old: Stats | null): Promise<void> {
+async function replaced(
+  path: string,
+  bytes: string | Uint8Array,
+  mode: number,
+  old: Stats | null,
+): Promise<void> {
   const temp = join(dirname(path), `.${basename(path)}.tmp`);
   const file = await open(temp, "w", mode);
   try {

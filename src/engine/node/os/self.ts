@@ -5,7 +5,8 @@
 import { join } from "node:path";
 
 /** A compiled program's own modules lie in a file system inside it. */
-const isCompiled = (): boolean => Bun.main.startsWith("/$bunfs/") || Bun.main.startsWith("B:/~BUN/");
+const isCompiled = (): boolean =>
+  Bun.main.startsWith("/$bunfs/") || Bun.main.startsWith("B:/~BUN/");
 
 /** Words of the command that runs `cairn` with these arguments. */
 export function selfCommand(...args: readonly string[]): string[] {
@@ -43,7 +44,9 @@ const DAEMON_SETTINGS = {
 };
 
 /** Our environment, less what would change how the child's runtime itself behaves, but for that hint. */
-export function selfEnvironment(heapHintBytes = HEAP_HINT_BYTES): Record<string, string | undefined> {
+export function selfEnvironment(
+  heapHintBytes = HEAP_HINT_BYTES,
+): Record<string, string | undefined> {
   const { BUN_OPTIONS: _options, BUN_BE_BUN: _bun, ...rest } = process.env;
   for (const name in DAEMON_SETTINGS) delete rest[name];
   return { ...rest, BUN_JSC_forceRAMSize: String(heapHintBytes) }; // not the parent's, which may be of another kind
@@ -58,12 +61,21 @@ const HOLES_EVERY_MS = 1_000;
  * For the steps beside a daemon: up to a dozen processes, each of which compiles its own copy of the same code. The last tier of
  * the compiler would gain them some hundredths, and costs more than that for the first million entries.
  */
-export function nodeEnvironment(freedKeptMs = FREED_KEPT_MS, heapHintBytes = HEAP_HINT_BYTES): Record<string, string | undefined> {
-  const allocator = { MIMALLOC_PURGE_DELAY: String(freedKeptMs), MIMALLOC_PURGE_HOLES_MIN_INTERVAL: String(HOLES_EVERY_MS) };
+export function nodeEnvironment(
+  freedKeptMs = FREED_KEPT_MS,
+  heapHintBytes = HEAP_HINT_BYTES,
+): Record<string, string | undefined> {
+  const allocator = {
+    MIMALLOC_PURGE_DELAY: String(freedKeptMs),
+    MIMALLOC_PURGE_HOLES_MIN_INTERVAL: String(HOLES_EVERY_MS),
+  };
   return { BUN_JSC_useFTLJIT: "0", ...allocator, ...selfEnvironment(heapHintBytes) };
 }
 
-export const daemonEnvironment = (): Record<string, string | undefined> => ({ ...nodeEnvironment(FREED_KEPT_MS, DAEMON_HEAP_HINT_BYTES), ...DAEMON_SETTINGS });
+export const daemonEnvironment = (): Record<string, string | undefined> => ({
+  ...nodeEnvironment(FREED_KEPT_MS, DAEMON_HEAP_HINT_BYTES),
+  ...DAEMON_SETTINGS,
+});
 
 /** The same for a process that needs little memory, and the same memory in each of its runs: it keeps it. */
 export const stepEnvironment = (): Record<string, string | undefined> => nodeEnvironment(-1);
@@ -75,7 +87,10 @@ export function restartAsDaemon(words: readonly string[]): void {
 }
 
 /** A line for a child of ours. One that is ending may have closed its end already: whoever waits for the child hears of that. */
-export async function tellChild({ stdin }: { readonly stdin: Bun.FileSink }, line: string): Promise<void> {
+export async function tellChild(
+  { stdin }: { readonly stdin: Bun.FileSink },
+  line: string,
+): Promise<void> {
   try {
     stdin.write(`${line}\n`);
     await stdin.flush();

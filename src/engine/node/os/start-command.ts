@@ -5,4 +5,5 @@
 export const startCommand = (dir: string): string => `cairn node run --dir ${shellWord(dir)}`;
 
 /** One word of a shell (POSIX 2.2.2): as it is where nothing in it means anything to one. */
-export const shellWord = (text: string): string => (/^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`);
+export const shellWord = (text: string): string =>
+  /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;

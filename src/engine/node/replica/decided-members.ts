@@ -8,7 +8,13 @@ import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import type { MemberKeys, NewMember } from "../../gateway/operate.ts";
-import { decodeMap, memberAddressRow, memberKeysRow, memberOf, type Member as Voter } from "../../paxos/cluster-map.ts";
+import {
+  decodeMap,
+  memberAddressRow,
+  memberKeysRow,
+  memberOf,
+  type Member as Voter,
+} from "../../paxos/cluster-map.ts";
 import { BEHIND_NAMES, replicatedKeys } from "../../store/keys.ts";
 import { publicKeyText, publicKeyTexts } from "../../wire/identity.ts";
 import { CONFIG_FILE, type NodeConfig } from "../config/config.ts";
@@ -42,7 +48,11 @@ export type DecidedMembers = {
 
 type Watched = Pick<NodeConfig, "members" | "self" | "dir">;
 
-export function watchDecidedMembers(disk: Pick<Disk, "snapshot">, node: Watched, hooks: DecidedHooks): DecidedMembers {
+export function watchDecidedMembers(
+  disk: Pick<Disk, "snapshot">,
+  node: Watched,
+  hooks: DecidedHooks,
+): DecidedMembers {
   /** Keys that were taken, or that an operator knew better than. */
   const passed = new Set<string>();
   /** How often each member was seen to be removed. */
@@ -51,11 +61,13 @@ export function watchDecidedMembers(disk: Pick<Disk, "snapshot">, node: Watched,
   const look = async (): Promise<void> => {
     if (!hooks.isWhole()) return;
     const { isMember, taken, removed } = read(disk, (snap) => decidedIn(snap, node));
-    if (wasMember && !isMember) hooks.note(`${node.self.name} is no member of the cluster any more: stop it`);
+    if (wasMember && !isMember)
+      hooks.note(`${node.self.name} is no member of the cluster any more: stop it`);
     wasMember = isMember;
     const failures: unknown[] = [];
     /** One that fails keeps nobody else waiting, and is tried again: it may wait for a removal, whose address it has. */
-    const attempt = (work: Promise<void>): Promise<void> => work.catch((error: unknown) => void failures.push(error));
+    const attempt = (work: Promise<void>): Promise<void> =>
+      work.catch((error: unknown) => void failures.push(error));
     for (const each of taken) await attempt(take(each));
     for (const id of removed) await attempt(letGo(id));
     if (failures.length > 0) throw failures[0];
@@ -89,8 +101,10 @@ export function watchDecidedMembers(disk: Pick<Disk, "snapshot">, node: Watched,
       trouble = "";
     } catch (error) {
       // of a file that cannot be written the system says enough
-      const detail = error instanceof Error && "code" in error ? error.message : describeFailure(error).detail;
-      if (detail !== trouble) hooks.note(`what the cluster decided about its members was not taken: ${detail}`);
+      const detail =
+        error instanceof Error && "code" in error ? error.message : describeFailure(error).detail;
+      if (detail !== trouble)
+        hooks.note(`what the cluster decided about its members was not taken: ${detail}`);
       trouble = detail;
     }
     isLooking = false;
@@ -113,7 +127,11 @@ function read<T>(disk: Pick<Disk, "snapshot">, work: (snap: Snapshot) => T): T {
 }
 
 type Taken = { readonly member: MemberKeys; readonly isNew: boolean; readonly edit: EditConfig };
-type Decided = { readonly isMember: boolean; readonly taken: readonly Taken[]; readonly removed: readonly NodeId[] };
+type Decided = {
+  readonly isMember: boolean;
+  readonly taken: readonly Taken[];
+  readonly removed: readonly NodeId[];
+};
 
 /** What differs from the config. Throws STORE_CORRUPT. */
 function decidedIn(snap: Snapshot, node: Watched): Decided {
@@ -122,7 +140,8 @@ function decidedIn(snap: Snapshot, node: Watched): Decided {
   const map = decodeMap(raw);
   const known = node.members.map(({ name }) => name);
   const others = [...new Set([...known, ...addressed(snap)])].filter((id) => id !== node.self.name);
-  const isRemoved = (id: NodeId): boolean => known.includes(id) && memberOf(map, id) === null && addressOf(snap, id) === null;
+  const isRemoved = (id: NodeId): boolean =>
+    known.includes(id) && memberOf(map, id) === null && addressOf(snap, id) === null;
   return {
     isMember: memberOf(map, node.self.name) !== null,
     taken: others.flatMap((id) => takenOf(snap, node, id, memberOf(map, id)) ?? []),
@@ -131,10 +150,18 @@ function decidedIn(snap: Snapshot, node: Watched): Decided {
 }
 
 /** What is to be taken of a member: all that there is, or of one that was never added its keys. */
-function takenOf(snap: Snapshot, { members, dir }: Watched, id: NodeId, voter: Voter | null): Taken | null {
+function takenOf(
+  snap: Snapshot,
+  { members, dir }: Watched,
+  id: NodeId,
+  voter: Voter | null,
+): Taken | null {
   const row = snap.get("replicated", replicatedKeys.memberKeys(id));
   const address = addressOf(snap, id) ?? null;
-  const isWanted = voter !== null || address !== null || snap.get("replicated", replicatedKeys.invitation(id)) !== undefined;
+  const isWanted =
+    voter !== null ||
+    address !== null ||
+    snap.get("replicated", replicatedKeys.invitation(id)) !== undefined;
   if (row === undefined || !isWanted) return null;
   const keys = memberKeysRow.decode(row);
   if (voter !== null && !equalBytes(keys.birth, voter.birth)) return null; // another disk has its place since, or is about to
@@ -142,9 +169,12 @@ function takenOf(snap: Snapshot, { members, dir }: Watched, id: NodeId, voter: V
   if (known !== undefined && sameKeys(keys, known)) return null;
   const texts = publicKeyTexts(keys);
   // one that has another disk now keeps what people gave it; one that was removed, and added again, begins anew
-  const isReplaced = address === null || (known?.voter === null && endpointText(known.peer) === address.peer);
+  const isReplaced =
+    address === null || (known?.voter === null && endpointText(known.peer) === address.peer);
   const edit: EditConfig = (text) =>
-    isReplaced ? withKeys(text, id, texts, join(dir, CONFIG_FILE)) : withMember(text, { name: id, roles: ADDED_ROLES, ...address, ...texts });
+    isReplaced
+      ? withKeys(text, id, texts, join(dir, CONFIG_FILE))
+      : withMember(text, { name: id, roles: ADDED_ROLES, ...address, ...texts });
   return { member: { id, ...texts }, isNew: known === undefined, edit };
 }
 

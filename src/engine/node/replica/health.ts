@@ -19,24 +19,47 @@ const SYNC_PERCENT: Readonly<Record<SyncStatus["phase"], number>> = {
 const QUORUM_PERCENT = 75;
 
 /** The step that comes next; none where the replica serves. */
-export function missingOf(replica: Pick<Replica, "sync" | "facts" | "hasQuorum" | "silent" | "refusalOf" | "voteless">): Missing[] {
+export function missingOf(
+  replica: Pick<Replica, "sync" | "facts" | "hasQuorum" | "silent" | "refusalOf" | "voteless">,
+): Missing[] {
   const sync = replica.sync();
   const { isFull, mustSync } = replica.facts();
-  if (isFull || sync.isFull) return [step("store", "space", 0, "the disk is full (STORE_FULL): this node promises and stores nothing until there is room")];
+  if (isFull || sync.isFull)
+    return [
+      step(
+        "store",
+        "space",
+        0,
+        "the disk is full (STORE_FULL): this node promises and stores nothing until there is room",
+      ),
+    ];
   if (sync.synchronizing) return [syncStep(sync)];
   if (replica.hasQuorum()) {
     if (mustSync === null) return []; // without a vote of its own it serves all the same: /status and /metrics tell
-    return [step("store", "sync", SYNC_PERCENT.probing, `probing: ${mustSync} has trimmed what this node needs next, and a store to copy is looked for`)];
+    return [
+      step(
+        "store",
+        "sync",
+        SYNC_PERCENT.probing,
+        `probing: ${mustSync} has trimmed what this node needs next, and a store to copy is looked for`,
+      ),
+    ];
   }
   const voteless = replica.voteless();
   if (voteless !== null)
     return [
-      step("store", "replace", 0, `this node has no vote: ${voteless}; \`cairn node replace\` takes in another one, \`cairn node add\` where it was removed`),
+      step(
+        "store",
+        "replace",
+        0,
+        `this node has no vote: ${voteless}; \`cairn node replace\` takes in another one, \`cairn node add\` where it was removed`,
+      ),
     ];
   const silent = replica.silent();
   const refusals = silent.flatMap((id) => replica.refusalOf(id)?.message ?? []);
   const isRefused = silent.length > 0 && refusals.length === silent.length;
-  const whom = silent.length === 0 ? "" : `: no answer from ${[silent.join(", "), ...refusals].join("; ")}`;
+  const whom =
+    silent.length === 0 ? "" : `: no answer from ${[silent.join(", "), ...refusals].join("; ")}`;
   return [
     step(
       "cluster",
@@ -48,13 +71,27 @@ export function missingOf(replica: Pick<Replica, "sync" | "facts" | "hasQuorum" 
 }
 
 function syncStep({ phase, provider, copy }: SyncStatus): Missing {
-  const copied = copy === null ? "" : `, ${copy.chunks} chunks of its version ${copy.version} are here`;
-  const replayed = phase === "replaying" && copy !== null ? `, and versions up to ${copy.replayedTo} of ${Math.max(copy.replayedTo, copy.newest)}` : "";
+  const copied =
+    copy === null ? "" : `, ${copy.chunks} chunks of its version ${copy.version} are here`;
+  const replayed =
+    phase === "replaying" && copy !== null
+      ? `, and versions up to ${copy.replayedTo} of ${Math.max(copy.replayedTo, copy.newest)}`
+      : "";
   const from = provider === null ? "looks for a provider" : `copies the store of ${provider}`;
   const progress = copy?.progress ?? null;
   const share = phase === "copying" && progress !== null ? progress.percent / 100 : 0;
-  const percent = Math.floor(SYNC_PERCENT[phase] + (SYNC_PERCENT.replaying - SYNC_PERCENT.copying) * share);
-  return { ...step("store", "sync", percent, `${phase}: ${from}${copied}${replayed}`), etaMs: phase === "copying" ? (progress?.etaMs ?? null) : null };
+  const percent = Math.floor(
+    SYNC_PERCENT[phase] + (SYNC_PERCENT.replaying - SYNC_PERCENT.copying) * share,
+  );
+  return {
+    ...step("store", "sync", percent, `${phase}: ${from}${copied}${replayed}`),
+    etaMs: phase === "copying" ? (progress?.etaMs ?? null) : null,
+  };
 }
 
-export const step = (task: Missing["task"], name: string, percent: number, detail: string): Missing => ({ task, step: name, percent, etaMs: null, detail });
+export const step = (
+  task: Missing["task"],
+  name: string,
+  percent: number,
+  detail: string,
+): Missing => ({ task, step: name, percent, etaMs: null, detail });

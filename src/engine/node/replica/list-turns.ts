@@ -14,8 +14,11 @@ export function listsInTurn(ask: AskReplica): AskReplica {
   const [led, local] = [new Slots(AT_ONCE), new Slots(AT_ONCE)];
   return (body, patienceMs) => {
     if (body.kind !== "kv.scan") return ask(body, patienceMs);
-    const untilMs = performance.now() + Math.min(patienceMs ?? PAXOS_TIMING.requestMs, PAXOS_TIMING.requestMs); // its turn may come late
-    return (body.local ? local : led).run(() => ask(body, Math.max(1, Math.ceil(untilMs - performance.now()))));
+    const untilMs =
+      performance.now() + Math.min(patienceMs ?? PAXOS_TIMING.requestMs, PAXOS_TIMING.requestMs); // its turn may come late
+    return (body.local ? local : led).run(() =>
+      ask(body, Math.max(1, Math.ceil(untilMs - performance.now()))),
+    );
   };
 }
 

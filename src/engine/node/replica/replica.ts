@@ -4,7 +4,12 @@
  * same reason. The store is its alone.
  */
 import { setTimeout as sleep } from "node:timers/promises";
-import { assembleMember, joinsOthers, type MemberCore, type MemberRequest } from "../../assembly/member.ts";
+import {
+  assembleMember,
+  joinsOthers,
+  type MemberCore,
+  type MemberRequest,
+} from "../../assembly/member.ts";
 import { equalBytes } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -94,21 +99,38 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
   const paxos = paxosConfig(node, birthOf(disk, node.dir));
   const registers = [{ log: node.merge.log, epoch: node.merge.epoch, primary: node.merge.primary }];
   const isWatched = (): boolean => applied.isWatched;
-  const core = assembleMember({ paxos, registers, sync: syncConfig(paxos, node), views: disk.views(), isCrowded: hooks.isCrowded, isWatched });
+  const core = assembleMember({
+    paxos,
+    registers,
+    sync: syncConfig(paxos, node),
+    views: disk.views(),
+    isCrowded: hooks.isCrowded,
+    isWatched,
+  });
   const links = new MemberLinks(node, hooks.linkLost);
   const applied = new AppliedReplica(core, disk);
   const trace = new ReplicaTrace();
   /** What this node took before it ended, or never answered, may be with the others: nobody is told that it was surely not done. */
   const unanswered = (body: MemberRequest, cause: EngineError): EngineError =>
-    core.mayWrite(body) ? new EngineError("PAXOS_OUTCOME_UNKNOWN", cause.message, { cause }) : cause;
-  const driver = openDriver({ core: trace.watch(applied.watched), disk, connect: links.connect, mark: hooks.mark, joins: joinsOthers, unanswered });
+    core.mayWrite(body)
+      ? new EngineError("PAXOS_OUTCOME_UNKNOWN", cause.message, { cause })
+      : cause;
+  const driver = openDriver({
+    core: trace.watch(applied.watched),
+    disk,
+    connect: links.connect,
+    mark: hooks.mark,
+    joins: joinsOthers,
+    unanswered,
+  });
   driver.start();
   let isRunning = true;
   void driver.ended.then(() => {
     isRunning = false;
     setBackground(false);
   });
-  const request: Replica["request"] = (from, body, patienceMs) => driver.request(from, body, patienceMs);
+  const request: Replica["request"] = (from, body, patienceMs) =>
+    driver.request(from, body, patienceMs);
   const facts = (): ReplicaFacts => factsOf(core.state, performance.now());
   return {
     request,
@@ -134,7 +156,8 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     trace,
     close: async () => {
       // a bystander has what it learned nowhere else on its disk
-      if (isRunning) await applied.moved(core.state.last - 1, LAST_COMMIT_MS, new AbortController().signal);
+      if (isRunning)
+        await applied.moved(core.state.last - 1, LAST_COMMIT_MS, new AbortController().signal);
       trace.close();
       applied.close();
       links.close();
@@ -179,7 +202,8 @@ class AppliedReplica implements AppliedStore, PinnedStore {
 
   pin(): Pinned {
     this.mustBeWhole();
-    if (this.pinned >= PINNED_MAX) throw new EngineError("LOG_BUSY", `${PINNED_MAX} others compare this node's store`);
+    if (this.pinned >= PINNED_MAX)
+      throw new EngineError("LOG_BUSY", `${PINNED_MAX} others compare this node's store`);
     const views = this.disk.views();
     const view = views.open();
     const [sinceMs, fileBytes] = [performance.now(), views.fileBytes()];
@@ -193,7 +217,10 @@ class AppliedReplica implements AppliedStore, PinnedStore {
       const ageMs = performance.now() - sinceMs;
       const grownBytes = views.fileBytes() - fileBytes;
       if (ageMs > SYNC_TIMING.snapshotAgeMaxMs || hasGrown(fileBytes, grownBytes))
-        throw new EngineError("TIMEOUT", `what is compared is ${Math.round(ageMs / 1_000)} s old, and the store has grown by ${grownBytes} bytes meanwhile`);
+        throw new EngineError(
+          "TIMEOUT",
+          `what is compared is ${Math.round(ageMs / 1_000)} s old, and the store has grown by ${grownBytes} bytes meanwhile`,
+        );
       views.read(view);
     };
     return { rows: views.read(view), stepped, close };
@@ -205,7 +232,8 @@ class AppliedReplica implements AppliedStore, PinnedStore {
 
   private mustBeWhole(): void {
     this.mustBeOpen();
-    if (mustAbstain(this.core.sync)) throw new EngineError("NOT_READY", "this node's store is being replaced by another one's");
+    if (mustAbstain(this.core.sync))
+      throw new EngineError("NOT_READY", "this node's store is being replaced by another one's");
   }
 
   async pause(ms: number, signal: AbortSignal): Promise<void> {
@@ -213,7 +241,8 @@ class AppliedReplica implements AppliedStore, PinnedStore {
   }
 
   async moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void> {
-    if (this.isClosed || signal.aborted || (this.core.state.applied > behind && !this.isWaking)) return;
+    if (this.isClosed || signal.aborted || (this.core.state.applied > behind && !this.isWaking))
+      return;
     const { promise, resolve: end } = Promise.withResolvers<void>();
     const resolve = (): void => end();
     const timer = setTimeout(resolve, withinMs);
@@ -237,7 +266,8 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     const { state, sync } = this.core;
     if (hindranceOf(state) === null) this.followedMs = event.upMs;
     setBackground(mustAbstain(sync) && sync.requester.phase !== "replaying"); // there it must be faster than the writers
-    if (this.waiting.size > 0 && (state.applied !== applied || state.phase !== phase)) this.wake(state.phase !== phase);
+    if (this.waiting.size > 0 && (state.applied !== applied || state.phase !== phase))
+      this.wake(state.phase !== phase);
     return effects;
   }
 
@@ -305,7 +335,17 @@ function paxosConfig(node: NodeConfig, birth: Uint8Array): PaxosConfig {
 /** Its members are those of now: who was added can provide a store, also to one whose own store says nothing of it. */
 function syncConfig({ cluster, self, birth }: PaxosConfig, node: NodeConfig): SyncConfig {
   const nonce = crypto.getRandomValues(new Uint8Array(NONCE_BYTES));
-  const fixed = { cluster, self, birth, nonce, limits: DEFAULT_LIMITS, timing: SYNC_TIMING, isResuming: true, holdsAll: false, mode: node.syncMode };
+  const fixed = {
+    cluster,
+    self,
+    birth,
+    nonce,
+    limits: DEFAULT_LIMITS,
+    timing: SYNC_TIMING,
+    isResuming: true,
+    holdsAll: false,
+    mode: node.syncMode,
+  };
   return {
     ...fixed,
     get members() {

@@ -27,7 +27,12 @@ const HIDDEN = ["kind", "cluster", "birth"];
 /** Of the member's two parts, by the first word of a timer and the rest of a ticket. */
 const SYNC_PART = 1;
 
-type Follower = { readonly filter: TraceFilter; readonly lines: Line[]; missed: number; wake(): void };
+type Follower = {
+  readonly filter: TraceFilter;
+  readonly lines: Line[];
+  missed: number;
+  wake(): void;
+};
 
 export class ReplicaTrace implements Tracer {
   private readonly followers = new Set<Follower>();
@@ -37,11 +42,18 @@ export class ReplicaTrace implements Tracer {
 
   /** The core, with every step seen. */
   watch(core: MemberCore): MemberCore {
-    return { ...core, step: (event, snap) => (this.followers.size === 0 ? core.step(event, snap) : this.seen(core, event, () => core.step(event, snap))) };
+    return {
+      ...core,
+      step: (event, snap) =>
+        this.followers.size === 0
+          ? core.step(event, snap)
+          : this.seen(core, event, () => core.step(event, snap)),
+    };
   }
 
   async *follow(filter: TraceFilter, signal: AbortSignal): AsyncGenerator<object> {
-    if (this.followers.size >= FOLLOWERS_MAX) throw new EngineError("LOG_BUSY", `${FOLLOWERS_MAX} others follow this node`);
+    if (this.followers.size >= FOLLOWERS_MAX)
+      throw new EngineError("LOG_BUSY", `${FOLLOWERS_MAX} others follow this node`);
     const own: Follower = { filter, lines: [], missed: 0, wake: () => {} };
     this.followers.add(own);
     try {
@@ -63,14 +75,20 @@ export class ReplicaTrace implements Tracer {
     for (const { wake } of this.followers) wake();
   }
 
-  private seen(core: MemberCore, event: Event<MemberRequest, Answer>, step: () => ReturnType<MemberCore["step"]>): ReturnType<MemberCore["step"]> {
+  private seen(
+    core: MemberCore,
+    event: Event<MemberRequest, Answer>,
+    step: () => ReturnType<MemberCore["step"]>,
+  ): ReturnType<MemberCore["step"]> {
     const timeMs = event.timeMs;
     const before = phasesOf(core);
     if (event.kind === "request") this.remember(event.id, event.from);
     this.tell(timeMs, eventLine(event));
     const effects = step();
-    for (const [part, to] of changed(before, phasesOf(core))) this.tell(timeMs, { what: "state", part, from: before.get(part) ?? "-", to });
-    for (const effect of effects) this.tell(timeMs, effect.kind === "answer" ? this.answerLine(effect) : effectLine(effect));
+    for (const [part, to] of changed(before, phasesOf(core)))
+      this.tell(timeMs, { what: "state", part, from: before.get(part) ?? "-", to });
+    for (const effect of effects)
+      this.tell(timeMs, effect.kind === "answer" ? this.answerLine(effect) : effectLine(effect));
     return effects;
   }
 
@@ -83,7 +101,13 @@ export class ReplicaTrace implements Tracer {
   private answerLine({ id, body }: Extract<Effect<Request, Answer>, { kind: "answer" }>): Line {
     const peer = this.askers.get(id);
     this.askers.delete(id);
-    return { what: "message", way: "out", ...(peer === undefined ? {} : { peer }), re: id, ...bodyFields(body) };
+    return {
+      what: "message",
+      way: "out",
+      ...(peer === undefined ? {} : { peer }),
+      re: id,
+      ...bodyFields(body),
+    };
   }
 
   private tell(timeMs: number, line: Line | null): void {
@@ -115,7 +139,8 @@ function wanted({ what, kind, part, peer, isSync }: Line, filter: TraceFilter): 
   if (filter.peer !== null && peer !== filter.peer) return false;
   if (filter.kind !== null) return typeof kind === "string" && kind.startsWith(filter.kind);
   if (filter.isAll) return true;
-  if (what === "message") return typeof kind === "string" && /^(sync|hold)\.|^paxos\.probe/.test(kind);
+  if (what === "message")
+    return typeof kind === "string" && /^(sync|hold)\.|^paxos\.probe/.test(kind);
   return what === "state" ? true : what === "mark" ? true : isSync === true || part === "sync";
 }
 
@@ -126,14 +151,31 @@ function eventLine(event: Event<MemberRequest, Answer>): Line | null {
     case "start":
       return { what: "state", part: "process", from: "-", to: "started" };
     case "request":
-      return { what: "message", way: "in", peer: event.from, id: event.id, ...bodyFields(event.body) };
+      return {
+        what: "message",
+        way: "in",
+        peer: event.from,
+        id: event.id,
+        ...bodyFields(event.body),
+      };
     case "message":
-      return { what: "message", way: "in", peer: event.from, re: event.requestId, ...bodyFields(event.body) };
+      return {
+        what: "message",
+        way: "in",
+        peer: event.from,
+        re: event.requestId,
+        ...bodyFields(event.body),
+      };
     case "timer":
       return { what: "timer", timer: event.timer, isSync: isSyncTimer(event.timer) };
     case "stored":
     case "full":
-      return { what: "commit", done: event.kind, ticket: event.ticket, isSync: event.ticket % 2 === SYNC_PART };
+      return {
+        what: "commit",
+        done: event.kind,
+        ticket: event.ticket,
+        isSync: event.ticket % 2 === SYNC_PART,
+      };
     case "lost":
       return { what: "message", way: "lost", peer: event.peer, kind: "sync.link-lost" };
   }
@@ -142,16 +184,42 @@ function eventLine(event: Event<MemberRequest, Answer>): Line | null {
 function effectLine(effect: Effect<Request, Answer>): Line | null {
   switch (effect.kind) {
     case "send":
-      return { what: "message", way: "out", peer: effect.to, id: effect.requestId, ...bodyFields(effect.body) };
+      return {
+        what: "message",
+        way: "out",
+        peer: effect.to,
+        id: effect.requestId,
+        ...bodyFields(effect.body),
+      };
     case "write": {
       const { ticket, db, batch, copied = [], local = [] } = effect;
-      const operations = copied.reduce((sum, rows) => sum + new CopiedRowCursor(rows, true).count, batch.length);
-      return { what: "commit", done: "asked", ticket, db, operations, localOperations: local.length, isSync: ticket % 2 === SYNC_PART };
+      const operations = copied.reduce(
+        (sum, rows) => sum + new CopiedRowCursor(rows, true).count,
+        batch.length,
+      );
+      return {
+        what: "commit",
+        done: "asked",
+        ticket,
+        db,
+        operations,
+        localOperations: local.length,
+        isSync: ticket % 2 === SYNC_PART,
+      };
     }
     case "mark":
-      return { what: "mark", mark: effect.name, ...(effect.text === undefined ? {} : { text: effect.text }) };
+      return {
+        what: "mark",
+        mark: effect.name,
+        ...(effect.text === undefined ? {} : { text: effect.text }),
+      };
     case "halt":
-      return { what: "state", part: "process", from: "-", to: `halted: ${effect.code}: ${effect.detail}` };
+      return {
+        what: "state",
+        part: "process",
+        from: "-",
+        to: `halted: ${effect.code}: ${effect.detail}`,
+      };
     default:
       return null; // timers are told when they fire
   }
@@ -162,28 +230,44 @@ const isSyncTimer = (timer: string): boolean => timer.startsWith(`${SYNC_PART}.`
 /** Numbers and words as they are, bytes by their beginning, lists by their length. */
 function bodyFields(body: MemberRequest | Answer): { readonly kind: string } {
   const fields: Record<string, unknown> = {};
-  for (const [name, value] of Object.entries(body as Readonly<Record<string, unknown>>)) if (!HIDDEN.includes(name)) fields[name] = shown(value);
+  for (const [name, value] of Object.entries(body as Readonly<Record<string, unknown>>))
+    if (!HIDDEN.includes(name)) fields[name] = shown(value);
   return { kind: body.kind, ...fields };
 }
 
 function shown(value: unknown): unknown {
-  if (value instanceof Uint8Array) return value.length <= SHOWN_BYTES ? value.toHex() : `${value.subarray(0, SHOWN_BYTES).toHex()}… (${value.length} bytes)`;
+  if (value instanceof Uint8Array)
+    return value.length <= SHOWN_BYTES
+      ? value.toHex()
+      : `${value.subarray(0, SHOWN_BYTES).toHex()}… (${value.length} bytes)`;
   if (Array.isArray(value)) return `${value.length} of them`;
-  if (typeof value === "object" && value !== null) return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, shown(each)]));
+  if (typeof value === "object" && value !== null)
+    return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, shown(each)]));
   return value;
 }
 
-function phasesOf({ state, sync }: { readonly state: { readonly phase: string }; readonly sync: SyncState }): Map<string, string> {
+function phasesOf({
+  state,
+  sync,
+}: {
+  readonly state: { readonly phase: string };
+  readonly sync: SyncState;
+}): Map<string, string> {
   const phases = new Map([
     ["paxos", state.phase],
     ["sync", sync.requester.phase],
   ]);
-  for (const { name, requester, phase } of sync.transfers.values()) phases.set(`transfer ${name.slice(0, 4)} to ${requester}`, phase);
-  for (const { name, provider, phase } of sync.holds.values()) phases.set(`hold ${name.slice(0, 4)} for ${provider}`, phase);
+  for (const { name, requester, phase } of sync.transfers.values())
+    phases.set(`transfer ${name.slice(0, 4)} to ${requester}`, phase);
+  for (const { name, provider, phase } of sync.holds.values())
+    phases.set(`hold ${name.slice(0, 4)} for ${provider}`, phase);
   return phases;
 }
 
-function* changed(before: ReadonlyMap<string, string>, after: ReadonlyMap<string, string>): Generator<readonly [part: string, to: string]> {
+function* changed(
+  before: ReadonlyMap<string, string>,
+  after: ReadonlyMap<string, string>,
+): Generator<readonly [part: string, to: string]> {
   for (const [part, phase] of after) if (before.get(part) !== phase) yield [part, phase];
   for (const part of before.keys()) if (!after.has(part)) yield [part, "over"];
 }

@@ -19,7 +19,10 @@ export async function mustBeOnlyOne(node: NodeConfig): Promise<void> {
   const { self, dir } = node;
   if (self.peer.port === 0 || !(await isAnswered(node))) return;
   const twin = `${self.name} answers at ${endpointText(self.peer)} already, under the identity in ${dir}`;
-  throw new EngineError("NODE_RUNNING", `${twin}: where that is another folder, one of them is a copy, and only one may ever run`);
+  throw new EngineError(
+    "NODE_RUNNING",
+    `${twin}: where that is another folder, one of them is a copy, and only one may ever run`,
+  );
 }
 
 async function isAnswered(node: NodeConfig): Promise<boolean> {

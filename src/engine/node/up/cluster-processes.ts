@@ -91,7 +91,9 @@ export class ClusterProcesses {
   }
 
   private async startAll(): Promise<void> {
-    const started = await Promise.allSettled(this.cluster.nodes.map((node) => this.startNode(node)));
+    const started = await Promise.allSettled(
+      this.cluster.nodes.map((node) => this.startNode(node)),
+    );
     for (const each of started) if (each.status === "rejected") throw each.reason;
     await Promise.all(this.cluster.nodes.map((node) => this.awaitReady(node)));
     await this.initialise();
@@ -106,7 +108,11 @@ export class ClusterProcesses {
       if (this.isStopping) throw stoppingError();
       const end = this.ends.get(node.id);
       if (end !== undefined && !this.options.restart) throw end;
-      if (performance.now() >= deadline(missing)) throw new EngineError("TIMEOUT", `node ${node.id} was not ready within ${READY_MS / 1_000} s: ${missing}`);
+      if (performance.now() >= deadline(missing))
+        throw new EngineError(
+          "TIMEOUT",
+          `node ${node.id} was not ready within ${READY_MS / 1_000} s: ${missing}`,
+        );
       await Bun.sleep(ASK_EVERY_MS);
     }
   }
@@ -117,11 +123,19 @@ export class ClusterProcesses {
     if (this.isStopping) throw stoppingError();
     const words = ["node", "run", "--dir", node.dir, "--stdin", "--json"];
     if (!this.options.merge) words.push("--no-merge");
-    if (this.options.paranoidBytesMax !== undefined) words.push("--paranoid", "--paranoid-max", String(this.options.paranoidBytesMax));
-    const child: Child = Bun.spawn(selfCommand(...words), { stdin: "pipe", stdout: "pipe", stderr: "pipe", env: daemonEnvironment() });
+    if (this.options.paranoidBytesMax !== undefined)
+      words.push("--paranoid", "--paranoid-max", String(this.options.paranoidBytesMax));
+    const child: Child = Bun.spawn(selfCommand(...words), {
+      stdin: "pipe",
+      stdout: "pipe",
+      stderr: "pipe",
+      env: daemonEnvironment(),
+    });
     this.children.add(child);
     void child.exited.then(() => this.children.delete(child));
-    const { ready: starting, said } = listenTo(child, (line) => this.options.note(`${node.id}: ${line}`));
+    const { ready: starting, said } = listenTo(child, (line) =>
+      this.options.note(`${node.id}: ${line}`),
+    );
     const ready = await starting;
     if (ready === null) {
       await endChild(child);
@@ -131,7 +145,12 @@ export class ClusterProcesses {
     this.watchers.push(this.watch(node, child, said, delayMs));
   }
 
-  private async watch(node: ClusterNode, child: Child, said: Promise<string>, delayMs: number): Promise<void> {
+  private async watch(
+    node: ClusterNode,
+    child: Child,
+    said: Promise<string>,
+    delayMs: number,
+  ): Promise<void> {
     const startedMs = performance.now();
     await child.exited;
     const last = await said;
@@ -139,7 +158,9 @@ export class ClusterProcesses {
     this.ends.set(node.id, startFailure(node, last, child));
     if (this.isStopping) return;
     let waitMs = performance.now() - startedMs > HEALTHY_MS ? RESTART_FIRST_MS : delayMs;
-    const next = this.options.restart ? `it is started again in ${waitMs} ms` : `start it again with: ${startCommand(node.dir)}`;
+    const next = this.options.restart
+      ? `it is started again in ${waitMs} ms`
+      : `start it again with: ${startCommand(node.dir)}`;
     this.options.note(`node ${node.id} ended with ${child.exitCode ?? child.signalCode}; ${next}`);
     while (this.options.restart && !this.isStopping) {
       await Promise.race([Bun.sleep(waitMs), this.stopped.promise]);
@@ -165,16 +186,25 @@ export class ClusterProcesses {
 
   private async makeHead(node: NodeConfig): Promise<void> {
     const { error } = await makeFirstHead(node, HEAD_MS, this.stopping.signal);
-    if (error !== undefined && error.code !== "LOG_EXISTS") throw new EngineError(errorCodeOf(error.code), `log init: ${error.detail}`);
+    if (error !== undefined && error.code !== "LOG_EXISTS")
+      throw new EngineError(errorCodeOf(error.code), `log init: ${error.detail}`);
   }
 
   private async pushHead(node: NodeConfig): Promise<void> {
     if (await this.allServeHead(ASK_EVERY_MS)) return;
     for (const untilMs = performance.now() + HEAD_MS; ; ) {
-      const { error, notes } = await runStep(node, { step: "dist" }, { wait: true, totalMs: HEAD_MS, signal: this.stopping.signal });
+      const { error, notes } = await runStep(
+        node,
+        { step: "dist" },
+        { wait: true, totalMs: HEAD_MS, signal: this.stopping.signal },
+      );
       if (await this.allServeHead(TRY_AGAIN_MS)) return;
       if (this.isStopping) throw stoppingError();
-      if (performance.now() >= untilMs) throw new EngineError("TIMEOUT", `the log's head did not reach every frontend: ${error?.detail ?? notes.join("; ")}`);
+      if (performance.now() >= untilMs)
+        throw new EngineError(
+          "TIMEOUT",
+          `the log's head did not reach every frontend: ${error?.detail ?? notes.join("; ")}`,
+        );
     }
   }
 
@@ -191,7 +221,9 @@ export class ClusterProcesses {
 
 async function servesHead({ log }: ClusterNode): Promise<boolean> {
   try {
-    const answer = await fetch(`http://${endpointText(log)}/log/checkpoint`, { signal: AbortSignal.timeout(5_000) });
+    const answer = await fetch(`http://${endpointText(log)}/log/checkpoint`, {
+      signal: AbortSignal.timeout(5_000),
+    });
     await answer.arrayBuffer();
     return answer.ok;
   } catch {
@@ -202,8 +234,12 @@ async function servesHead({ log }: ClusterNode): Promise<boolean> {
 /** Why a node is not ready, or null where it is. */
 async function missingOf({ admin }: ClusterNode, token: string | null): Promise<string | null> {
   try {
-    const headers: Record<string, string> = token === null ? {} : { authorization: `Bearer ${token}` };
-    const answer = await fetch(`http://${endpointText(admin)}/health`, { headers, signal: AbortSignal.timeout(5_000) });
+    const headers: Record<string, string> =
+      token === null ? {} : { authorization: `Bearer ${token}` };
+    const answer = await fetch(`http://${endpointText(admin)}/health`, {
+      headers,
+      signal: AbortSignal.timeout(5_000),
+    });
     const text = (await answer.text()).trim();
     return answer.ok ? null : text;
   } catch (error) {
@@ -237,11 +273,16 @@ function copyIn(text: string): string | null {
   }
 }
 
-const stoppingError = (): EngineError => new EngineError("NOT_READY", "the cluster is being stopped");
+const stoppingError = (): EngineError =>
+  new EngineError("NOT_READY", "the cluster is being stopped");
 
 /** The nodes of an `up` that was killed end by themselves, a moment after it. Throws NODE_RUNNING where one stays. */
 async function awaitEnd({ dir }: ClusterNode): Promise<void> {
-  const lock = await lockFile(join(dir, "lock.node"), { wait: true, waitMs: STOP_MS, busy: "NODE_RUNNING" });
+  const lock = await lockFile(join(dir, "lock.node"), {
+    wait: true,
+    waitMs: STOP_MS,
+    busy: "NODE_RUNNING",
+  });
   await lock.release();
 }
 
@@ -281,7 +322,10 @@ export function listenTo(
   return { ready: ready.finally(() => silence.end()), said };
 }
 
-async function readStderr({ stderr }: Pick<Child, "stderr">, found: (line: string) => void): Promise<string> {
+async function readStderr(
+  { stderr }: Pick<Child, "stderr">,
+  found: (line: string) => void,
+): Promise<string> {
   let last = "";
   const decoder = new TextDecoder();
   let rest = "";
@@ -296,7 +340,10 @@ async function readStderr({ stderr }: Pick<Child, "stderr">, found: (line: strin
   return last;
 }
 
-async function readStdout({ stdout }: Pick<Child, "stdout">, found: (ready: ReadyLine | null) => void): Promise<void> {
+async function readStdout(
+  { stdout }: Pick<Child, "stdout">,
+  found: (ready: ReadyLine | null) => void,
+): Promise<void> {
   const decoder = new TextDecoder();
   let text = "";
   for await (const chunk of stdout) {
@@ -309,7 +356,13 @@ async function readStdout({ stdout }: Pick<Child, "stdout">, found: (ready: Read
 function parseReady(line: string): ReadyLine | null {
   try {
     const value: unknown = JSON.parse(line);
-    const isReady = typeof value === "object" && value !== null && "event" in value && value.event === "ready" && "pid" in value && "log" in value;
+    const isReady =
+      typeof value === "object" &&
+      value !== null &&
+      "event" in value &&
+      value.event === "ready" &&
+      "pid" in value &&
+      "log" in value;
     return isReady ? (value as ReadyLine) : null; // made by this very program
   } catch {
     return null; // an error line: stderr says more

@@ -11,7 +11,12 @@ import { replaceFile } from "../os/replace-file.ts";
 /** `$XDG_STATE_HOME/cairn`, else `~/.local/state/cairn`. A relative value is to be ignored, says the XDG specification. */
 export function stateFolder(): string {
   const configured = process.env["XDG_STATE_HOME"];
-  return join(configured !== undefined && isAbsolute(configured) ? configured : join(homedir(), ".local/state"), "cairn");
+  return join(
+    configured !== undefined && isAbsolute(configured)
+      ? configured
+      : join(homedir(), ".local/state"),
+    "cairn",
+  );
 }
 
 const runningFolder = (): string => join(stateFolder(), "running");
@@ -20,10 +25,19 @@ const runningFolder = (): string => join(stateFolder(), "running");
  * Says that this process runs the cluster of a data folder; the returned function takes it back. One that lives for a single
  * command counts as older than all others: who names no cluster rarely means it.
  */
-export async function registerCluster(dir: string, { isForCommand = false } = {}): Promise<() => Promise<void>> {
+export async function registerCluster(
+  dir: string,
+  { isForCommand = false } = {},
+): Promise<() => Promise<void>> {
   await mkdir(runningFolder(), { recursive: true, mode: 0o700 });
   const path = join(runningFolder(), `${process.pid}.json`);
-  const line = { format: 1, pid: process.pid, started: processMark(process.pid), dir, timeMs: isForCommand ? 0 : Date.now() };
+  const line = {
+    format: 1,
+    pid: process.pid,
+    started: processMark(process.pid),
+    dir,
+    timeMs: isForCommand ? 0 : Date.now(),
+  };
   await replaceFile(path, `${JSON.stringify(line)}\n`, 0o600);
   return () => rm(path, { force: true });
 }
@@ -44,8 +58,16 @@ export async function newestCluster(): Promise<string | null> {
 
 async function readEntry(path: string): Promise<{ dir: string; timeMs: number } | null> {
   try {
-    const { format, pid, started, dir, timeMs } = JSON.parse(await readFile(path, "utf8")) as Record<string, unknown>;
-    if (format !== 1 || typeof pid !== "number" || typeof dir !== "string" || typeof timeMs !== "number") return null;
+    const { format, pid, started, dir, timeMs } = JSON.parse(
+      await readFile(path, "utf8"),
+    ) as Record<string, unknown>;
+    if (
+      format !== 1 ||
+      typeof pid !== "number" ||
+      typeof dir !== "string" ||
+      typeof timeMs !== "number"
+    )
+      return null;
     return isAlive(pid, started) ? { dir, timeMs } : null;
   } catch {
     return null; // torn, or gone since it was listed

@@ -24,7 +24,12 @@ import { type MergeScene, mergeVerbs } from "./verbs.ts";
 /** A bigger world is made by a story's own rounds, or is a campaign. */
 const SIZE_MAX = 100_000;
 
-type Roles = { readonly storage: string; readonly primary: string; readonly secondaries: string; readonly frontends: string };
+type Roles = {
+  readonly storage: string;
+  readonly primary: string;
+  readonly secondaries: string;
+  readonly frontends: string;
+};
 
 const mergeRoles: Roles = { storage: "a,b", primary: "p", secondaries: "s1,s2", frontends: "f" };
 const logRoles: Roles = { storage: "p", primary: "p", secondaries: "", frontends: "p" };
@@ -47,8 +52,20 @@ const makeWorld =
     for (const id of [...storages, primary, ...secondaries, ...frontends]) nodeId(id); // words let `register` pass: here it names no node
     if (storages.length === 0) throw words.refuse("storage: want one node or more");
     if (size > SIZE_MAX) throw words.refuse(`size is ${size}, at most ${SIZE_MAX}`);
-    if (backupquorum > secondaries.length) throw new EngineError("MERGE_QUORUM_IMPOSSIBLE", `backupquorum ${backupquorum}, secondaries ${secondaries.length}`);
-    const story = new StoryCluster(seed, { storages, primary, secondaries, frontends, backupquorum, storagequorum, cosign });
+    if (backupquorum > secondaries.length)
+      throw new EngineError(
+        "MERGE_QUORUM_IMPOSSIBLE",
+        `backupquorum ${backupquorum}, secondaries ${secondaries.length}`,
+      );
+    const story = new StoryCluster(seed, {
+      storages,
+      primary,
+      secondaries,
+      frontends,
+      backupquorum,
+      storagequorum,
+      cosign,
+    });
     if (isBare && size > 0) throw words.refuse("size= wants a first head");
     if (isBare) story.beginBare();
     else story.begin(size);
@@ -64,14 +81,19 @@ const conditions: readonly Condition<MergeScene>[] = [
   {
     name: "ordered",
     summary: "ordered(100): so many entries are sequenced",
-    holds: ({ story }, size) => readEdge(story.snapOf(story.primary), story.config(story.primary).log).size >= Number(size),
+    holds: ({ story }, size) =>
+      readEdge(story.snapOf(story.primary), story.config(story.primary).log).size >= Number(size),
   },
   {
     name: "position",
     summary: "position(s1,100): the position of a secondary has got there",
     holds({ story }, argument) {
       const [secondary = "", size = "0"] = argument.split(",");
-      const found = readPosition(story.snapOf(story.primary), story.config(story.primary), secondary);
+      const found = readPosition(
+        story.snapOf(story.primary),
+        story.config(story.primary),
+        secondary,
+      );
       return found.kind === "ok" && found.value.size >= Number(size);
     },
   },
@@ -80,7 +102,10 @@ const conditions: readonly Condition<MergeScene>[] = [
     summary: "published(f,100): a frontend serves a head of that size or a larger one",
     holds({ story }, argument) {
       const [frontend = "", size = "0"] = argument.split(",");
-      return (rows.published(story.snapOf(frontend as NodeId), story.config(story.primary).log)?.size ?? -1) >= Number(size);
+      return (
+        (rows.published(story.snapOf(frontend as NodeId), story.config(story.primary).log)?.size ??
+          -1) >= Number(size)
+      );
     },
   },
   {
@@ -90,7 +115,12 @@ const conditions: readonly Condition<MergeScene>[] = [
   },
 ];
 
-const spec = (name: string, summary: string, roles: Roles, example: string): AreaSpec<MergeScene> => ({
+const spec = (
+  name: string,
+  summary: string,
+  roles: Roles,
+  example: string,
+): AreaSpec<MergeScene> => ({
   name,
   summary,
   example,
@@ -122,4 +152,6 @@ export const mergeArea: Area = defineArea({
 });
 
 /** No seeds of its own: the log is part of every merge. */
-export const logArea: Area = defineArea(spec("log", "the log on one node that is everything", logRoles, "world log size=300"));
+export const logArea: Area = defineArea(
+  spec("log", "the log on one node that is everything", logRoles, "world log size=300"),
+);

@@ -64,7 +64,11 @@ export class MergeCheckers {
       const before = this.seen.get(id);
       if (disk === before) continue;
       this.seen.set(id, disk);
-      const wrong = this.checkNode(id, new DiskSnapshot(disk, id), before === undefined || before.files !== disk.files);
+      const wrong = this.checkNode(
+        id,
+        new DiskSnapshot(disk, id),
+        before === undefined || before.files !== disk.files,
+      );
       if (wrong !== null) return wrong;
     }
     return null;
@@ -73,11 +77,27 @@ export class MergeCheckers {
   /** A disk was wiped, or an older copy put in its place: what it held is remembered, its floors are not. */
   diskReplaced(id: NodeId): void {
     const before = this.seen.get(id);
-    if (before !== undefined) this.heldBefore.set(id, Math.max(this.heldBefore.get(id) ?? 0, rows.copy(new DiskSnapshot(before, id), this.log).verifiedSize));
-    if (before !== undefined) this.keptBefore.set(id, new Set([...(this.keptBefore.get(id) ?? []), ...heldEntries(new DiskSnapshot(before, id), this.log)]));
-    if (this.cluster.shape.storages.includes(id) && this.cluster.shape.storagequorum === 1) this.excuse(id);
+    if (before !== undefined)
+      this.heldBefore.set(
+        id,
+        Math.max(
+          this.heldBefore.get(id) ?? 0,
+          rows.copy(new DiskSnapshot(before, id), this.log).verifiedSize,
+        ),
+      );
+    if (before !== undefined)
+      this.keptBefore.set(
+        id,
+        new Set([
+          ...(this.keptBefore.get(id) ?? []),
+          ...heldEntries(new DiskSnapshot(before, id), this.log),
+        ]),
+      );
+    if (this.cluster.shape.storages.includes(id) && this.cluster.shape.storagequorum === 1)
+      this.excuse(id);
     this.seen.delete(id);
-    for (const name of [...this.floors.keys()]) if (name.startsWith(`${id} `)) this.floors.delete(name);
+    for (const name of [...this.floors.keys()])
+      if (name.startsWith(`${id} `)) this.floors.delete(name);
     if (id !== this.cluster.shape.primary) return;
     this.ordered = new Set();
     this.orderedSize = 0;
@@ -88,7 +108,11 @@ export class MergeCheckers {
     const { shape, world } = this.cluster;
     const others = shape.storages.filter((each) => each !== id);
     for (const text of this.receipts)
-      if (!this.everOrdered.has(text) && !others.some((each) => this.holds(each, world.node(each).disk, text))) this.receipts.delete(text);
+      if (
+        !this.everOrdered.has(text) &&
+        !others.some((each) => this.holds(each, world.node(each).disk, text))
+      )
+        this.receipts.delete(text);
   }
 
   /** I6, at the moment a receipt reaches a client: the entry is on `storagequorum` storage disks, or in the order. */
@@ -113,13 +137,20 @@ export class MergeCheckers {
     const { shape, world } = this.cluster;
     const text = toHex(hash);
     if (this.everOrdered.has(text)) return null;
-    const holders = shape.storages.filter((id) => this.holds(id, world.node(id).disk, text) || this.keptBefore.get(id)?.has(text) === true);
+    const holders = shape.storages.filter(
+      (id) =>
+        this.holds(id, world.node(id).disk, text) || this.keptBefore.get(id)?.has(text) === true,
+    );
     if (holders.length >= shape.storagequorum) return null;
     return `receipt of ${text.slice(0, 12)}: on ${holders.join(", ") || "no disk"}, storagequorum is ${shape.storagequorum}`;
   }
 
   private holds(id: NodeId, disk: DiskImage, text: string): boolean {
-    for (const [key, stored] of treeIterate(disk.dbs.log, logKeys.pending(this.log, 0), logKeys.pending(this.log, Number.MAX_SAFE_INTEGER))) {
+    for (const [key, stored] of treeIterate(
+      disk.dbs.log,
+      logKeys.pending(this.log, 0),
+      logKeys.pending(this.log, Number.MAX_SAFE_INTEGER),
+    )) {
       const hashes = this.held.get(stored) ?? hexesOf(leafHashes(openStored(id, key, stored)));
       this.held.set(stored, hashes);
       if (hashes.has(text)) return true;
@@ -129,7 +160,12 @@ export class MergeCheckers {
 
   private checkNode(id: NodeId, snap: DiskSnapshot, filesChanged: boolean): string | null {
     if (id !== this.cluster.shape.primary) return this.checkCopy(id, snap);
-    return this.checkOrder(snap) ?? this.checkRegister(id, snap) ?? this.checkCopy(id, snap) ?? (filesChanged ? this.checkFiles(id, snap) : null);
+    return (
+      this.checkOrder(snap) ??
+      this.checkRegister(id, snap) ??
+      this.checkCopy(id, snap) ??
+      (filesChanged ? this.checkFiles(id, snap) : null)
+    );
   }
 
   // ── a copy: secondaries and frontends ────────────────────────────────────────────────────────────────────────────
@@ -175,7 +211,9 @@ export class MergeCheckers {
     if (head === null) return null;
     const wrong = this.oneRoot(head.size, head.root, by, true);
     if (wrong !== null) return wrong;
-    return this.final.get(head.size) === toHex(head.root) ? null : `I4 ${by} ${head.size}, which is not final`;
+    return this.final.get(head.size) === toHex(head.root)
+      ? null
+      : `I4 ${by} ${head.size}, which is not final`;
   }
 
   // ── the primary ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -189,12 +227,14 @@ export class MergeCheckers {
     const hashes = reader.orderHashes(this.orderedSize, edge.size);
     for (let at = 0; at < hashes.length; at += 32) {
       const text = toHex(hashes.slice(at, at + 32));
-      if (this.ordered.has(text)) return `I5 entry ${this.orderedSize + at / 32} is a second ${text.slice(0, 12)}`;
+      if (this.ordered.has(text))
+        return `I5 entry ${this.orderedSize + at / 32} is a second ${text.slice(0, 12)}`;
       this.ordered.add(text);
       this.everOrdered.add(text);
     }
     this.orderedSize = edge.size;
-    if (!equalBytes(reader.rootAt(edge.size), edgeRoot(edge))) return `I4 order ${edge.size}: tiles and edge disagree`;
+    if (!equalBytes(reader.rootAt(edge.size), edgeRoot(edge)))
+      return `I4 order ${edge.size}: tiles and edge disagree`;
     return null;
   }
 
@@ -206,11 +246,16 @@ export class MergeCheckers {
     if (wrong !== null) return wrong;
     if (head.size < this.finalMax) return `I3 signed ${head.size} after ${this.finalMax}`;
     const last = this.final.get(this.finalMax);
-    if (last !== undefined && this.finalMax > 0 && toHex(new LogReader(snap, this.log).rootAt(this.finalMax)) !== last)
+    if (
+      last !== undefined &&
+      this.finalMax > 0 &&
+      toHex(new LogReader(snap, this.log).rootAt(this.finalMax)) !== last
+    )
       return `I2 signed ${head.size} does not extend ${this.finalMax}`;
     const { secondaries, backupquorum } = this.cluster.shape;
     const able = secondaries.filter((each) => this.canProduce(each, head));
-    if (able.length < backupquorum) return `I1 signed ${head.size}: only ${able.join(", ") || "nobody"} can produce it, backupquorum is ${backupquorum}`;
+    if (able.length < backupquorum)
+      return `I1 signed ${head.size}: only ${able.join(", ") || "nobody"} can produce it, backupquorum is ${backupquorum}`;
     this.final.set(head.size, toHex(head.root));
     this.finalMax = head.size;
     return null;
@@ -244,9 +289,11 @@ export class MergeCheckers {
     if (current.kind === "ok" && current.value.size > edge.size && !this.doubtful)
       return `I4 currentsize ${current.value.size}, the order ends at ${edge.size}`;
     const sth = readSth(snap, config);
-    if (sth.kind === "ok" && this.final.get(sth.value.size) !== toHex(sth.value.root)) return `I4 sth ${sth.value.size}, which is not final`;
+    if (sth.kind === "ok" && this.final.get(sth.value.size) !== toHex(sth.value.root))
+      return `I4 sth ${sth.value.size}, which is not final`;
     const latch = readLatch(snap, config);
-    if (latch.kind === "ok" && !this.doubtful) return `LATCH without a fault: ${latch.value.code}: ${latch.value.detail}`;
+    if (latch.kind === "ok" && !this.doubtful)
+      return `LATCH without a fault: ${latch.value.code}: ${latch.value.detail}`;
     const reader = new LogReader(snap, this.log);
     for (const secondary of this.cluster.shape.secondaries) {
       const position = readPosition(snap, config, secondary);
@@ -256,8 +303,12 @@ export class MergeCheckers {
         if (!this.doubtful) return `I7 position.${secondary} ${size}: its root is not the order's`;
         continue;
       }
-      const verified = rows.copy(new DiskSnapshot(this.cluster.world.node(secondary).disk, secondary), this.log).verifiedSize;
-      if (Math.max(verified, this.heldBefore.get(secondary) ?? 0) < size) return `I7 position.${secondary} ${size}, it verified ${verified}`;
+      const verified = rows.copy(
+        new DiskSnapshot(this.cluster.world.node(secondary).disk, secondary),
+        this.log,
+      ).verifiedSize;
+      if (Math.max(verified, this.heldBefore.get(secondary) ?? 0) < size)
+        return `I7 position.${secondary} ${size}, it verified ${verified}`;
     }
     return null;
   }

@@ -53,12 +53,18 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
       const config = story.config(story.primary);
       if (why !== "") {
         story.checkers.doubtful = true;
-        const file = latchFile(config, { code: "FAILED", detail: why, timeMs: story.timeMs(story.primary) });
+        const file = latchFile(config, {
+          code: "FAILED",
+          detail: why,
+          timeMs: story.timeMs(story.primary),
+        });
         story.world.changeDisk(story.primary, (disk) => applyFlush(disk, file));
       }
       const latch = readLatch(story.snapOf(story.primary), config);
       if (latch.kind === "missing") return [`${story.primary}: nothing is latched`];
-      return [`${story.primary}: latched, ${latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why}`];
+      return [
+        `${story.primary}: latched, ${latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why}`,
+      ];
     },
   },
   {
@@ -69,8 +75,15 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     run({ story }, words) {
       words.done();
       const { folder } = story.config(story.primary);
-      if (fileOf(story.world.diskOf(story.primary), `${folder}/latch`) === undefined) throw new EngineError("NOT_FOUND", `${folder}/latch: nothing is latched`);
-      story.world.changeDisk(story.primary, (disk) => applyFlush(disk, { change: "rename", file: `${folder}/latch`, to: `${folder}/latch.cleared` }));
+      if (fileOf(story.world.diskOf(story.primary), `${folder}/latch`) === undefined)
+        throw new EngineError("NOT_FOUND", `${folder}/latch: nothing is latched`);
+      story.world.changeDisk(story.primary, (disk) =>
+        applyFlush(disk, {
+          change: "rename",
+          file: `${folder}/latch`,
+          to: `${folder}/latch.cleared`,
+        }),
+      );
       return [`${story.primary}: the latch is lifted`];
     },
   },
@@ -94,8 +107,10 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     name: "flip",
     forms: ["NODE entry=INDEX [bit=N]", "NODE tile=L/N [bit=N]", "NODE seq=FIRST [bit=N]"],
     example: "flip f entry=7",
-    summary: "flip one bit of the row that holds an entry, a tile, or what a storage node took from a sequence number on: its checksum tells",
-    run: (scene, words) => damage(scene, words, (disk, key, bit) => flipBit(disk, "log", key, bit), "flipped"),
+    summary:
+      "flip one bit of the row that holds an entry, a tile, or what a storage node took from a sequence number on: its checksum tells",
+    run: (scene, words) =>
+      damage(scene, words, (disk, key, bit) => flipBit(disk, "log", key, bit), "flipped"),
   },
   {
     name: "forge",
@@ -106,7 +121,12 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
   },
   {
     name: "file",
-    forms: ["NODE PATH cut=BYTES", "NODE PATH find=TEXT put=TEXT", "NODE PATH text=LINE", "NODE PATH remove"],
+    forms: [
+      "NODE PATH cut=BYTES",
+      "NODE PATH find=TEXT put=TEXT",
+      "NODE PATH text=LINE",
+      "NODE PATH remove",
+    ],
     example: "file p merge/queue.a cut=10",
     summary: "damage a file by hand: cut its end, change a text in it, write one line, remove it",
     run: (scene, words) => file(scene, words),
@@ -115,7 +135,8 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     name: "folder",
     forms: ["NODE restore=NAME", "NODE wipe"],
     example: "folder s1 wipe",
-    summary: "the same; whoever watches the invariants remembers what that disk has sworn to, and forgets what it must not lose",
+    summary:
+      "the same; whoever watches the invariants remembers what that disk has sworn to, and forgets what it must not lose",
     run({ story }, words) {
       const node = words.optional("node");
       const isWipe = words.flag("wipe");
@@ -148,14 +169,21 @@ function knob({ story }: MergeScene, words: Words): string[] {
     runNow(story.world);
     trace.recording = true;
     const said = Object.entries(knobs).map(([name, value]) => `${name} = ${value}`);
-    return [`${ids.length === story.nodesByRole.length ? "all" : ids.join(" ")}: ${said.join(", ")}; ${statusLine(story)}`];
+    return [
+      `${ids.length === story.nodesByRole.length ? "all" : ids.join(" ")}: ${said.join(", ")}; ${statusLine(story)}`,
+    ];
   });
 }
 
 type Damage = (disk: DiskImage, key: Uint8Array, bit: number) => DiskImage;
 
 /** Null where none of its rows is named: then it is the world's verb. */
-function damage({ story }: MergeScene, words: Words, change: Damage, done: string): string[] | null {
+function damage(
+  { story }: MergeScene,
+  words: Words,
+  change: Damage,
+  done: string,
+): string[] | null {
   const node = member(story.nodesByRole, words.text("node"), "node");
   const row = rowNamed(story.world.diskOf(node), story.config(node).log, words);
   if (row === null) return null;
@@ -166,7 +194,11 @@ function damage({ story }: MergeScene, words: Words, change: Damage, done: strin
   return [`${node}: one bit of ${row.what} ${done}`];
 }
 
-function rowNamed(disk: DiskImage, log: LogId, words: Words): { readonly key: Uint8Array; readonly what: string } | null {
+function rowNamed(
+  disk: DiskImage,
+  log: LogId,
+  words: Words,
+): { readonly key: Uint8Array; readonly what: string } | null {
   if (words.has("seq")) {
     const seq = words.count("seq", 0);
     return { key: logKeys.pending(log, seq), what: `pending row ${seq}` };
@@ -188,7 +220,9 @@ function entryKey(disk: DiskImage, log: LogId, index: number): Uint8Array {
 function tileKey(log: LogId, text: string, words: Words): Uint8Array {
   const [, level, n] = /^(\d{1,2})\/(\d{1,9})$/.exec(text) ?? [];
   if (level === undefined) throw words.refuse(`tile is ${text}, want L/N`);
-  return level === "0" ? logKeys.order(log, Number(n)) : logKeys.tile(log, Number(level), Number(n));
+  return level === "0"
+    ? logKeys.order(log, Number(n))
+    : logKeys.tile(log, Number(level), Number(n));
 }
 
 function forged(disk: DiskImage, key: Uint8Array, bit: number): DiskImage {
@@ -197,7 +231,10 @@ function forged(disk: DiskImage, key: Uint8Array, bit: number): DiskImage {
   const payload = payloadOf(stored).slice();
   const at = (bit >> 3) % payload.length;
   payload[at] = (payload[at] as number) ^ (1 << (bit & 7));
-  return { ...disk, dbs: { ...disk.dbs, log: treePut(disk.dbs.log, key, encodeStored(key, payload, 0)) } };
+  return {
+    ...disk,
+    dbs: { ...disk.dbs, log: treePut(disk.dbs.log, key, encodeStored(key, payload, 0)) },
+  };
 }
 
 function file({ story }: MergeScene, words: Words): string[] {
@@ -209,7 +246,8 @@ function file({ story }: MergeScene, words: Words): string[] {
   const cut = words.count("cut", 0);
   const isRemove = words.flag("remove");
   words.done();
-  if (text === null && old === undefined) throw new EngineError("NOT_FOUND", `${node} has no ${path}`);
+  if (text === null && old === undefined)
+    throw new EngineError("NOT_FOUND", `${node} has no ${path}`);
   const set = (bytes: Uint8Array | null): void => {
     story.checkers.doubtful = true;
     story.world.changeDisk(node, (disk) => setFile(disk, path, bytes));
@@ -221,15 +259,19 @@ function file({ story }: MergeScene, words: Words): string[] {
   }
   if (isCut) {
     set(before.subarray(0, Math.max(0, before.length - cut)));
-    return [`${node}: ${path} cut from ${before.length} to ${Math.max(0, before.length - cut)} bytes`];
+    return [
+      `${node}: ${path} cut from ${before.length} to ${Math.max(0, before.length - cut)} bytes`,
+    ];
   }
   if (text !== null) {
     set(utf8(`${text}\n`));
     return [`${node}: ${path} written`];
   }
-  if (find === null || put === null) throw words.refuse("want cut=, find= with put=, text= or remove");
+  if (find === null || put === null)
+    throw words.refuse("want cut=, find= with put=, text= or remove");
   const content = fromUtf8(before);
-  if (!content.includes(find)) throw new EngineError("NOT_FOUND", `${path} does not contain ${find}`);
+  if (!content.includes(find))
+    throw new EngineError("NOT_FOUND", `${path} does not contain ${find}`);
   set(utf8(content.replace(find, () => put)));
   return [`${node}: ${path} changed`];
 }

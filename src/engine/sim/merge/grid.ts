@@ -40,15 +40,21 @@ function play(run: MergeRun): void {
   let next = 0;
   for (const count of BATCHES) {
     const entries = Array.from({ length: count }, () => utf8(`grid entry ${next++}`));
-    for (const storage of cluster.shape.storages) run.add(storage, entries.slice(storage === "a" ? 0 : count >> 1));
+    for (const storage of cluster.shape.storages)
+      run.add(storage, entries.slice(storage === "a" ? 0 : count >> 1));
     for (const group of cluster.roundSteps) {
-      if (cluster.world.running(cluster.shape.primary, "daemon") === null || cluster.world.violations.length > 0) return;
+      if (
+        cluster.world.running(cluster.shape.primary, "daemon") === null ||
+        cluster.world.violations.length > 0
+      )
+        return;
       cluster.runSteps(group);
     }
   }
 }
 
-const newRun = (): MergeRun => new MergeRun({ seed: SEED, shape: SHAPE, recording: false, flushMs: [1, 1], keep: "torn" });
+const newRun = (): MergeRun =>
+  new MergeRun({ seed: SEED, shape: SHAPE, recording: false, flushMs: [1, 1], keep: "torn" });
 
 /** Every boundary of the run without a crash, in order. */
 export function gridBoundaries(): readonly Boundary[] {
@@ -61,7 +67,8 @@ export function gridBoundaries(): readonly Boundary[] {
   return seen;
 }
 
-export const boundaryText = ({ node, process, kind, what }: Boundary): string => `${node} ${process} ${kind} ${what}`.trimEnd();
+export const boundaryText = ({ node, process, kind, what }: Boundary): string =>
+  `${node} ${process} ${kind} ${what}`.trimEnd();
 
 /** One cell: a crash right after the nth boundary of the run. */
 export function runCell(boundary: number, at: string, scope: GridScope): GridCell {
@@ -71,5 +78,11 @@ export function runCell(boundary: number, at: string, scope: GridScope): GridCel
   play(run);
   run.heal();
   const [violation] = world.violations;
-  return { boundary, scope, at, outcome: world.crashPointCount === 0 ? "ok" : "not reached", violation: violation ?? null };
+  return {
+    boundary,
+    scope,
+    at,
+    outcome: world.crashPointCount === 0 ? "ok" : "not reached",
+    violation: violation ?? null,
+  };
 }

@@ -40,14 +40,18 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     name: "log proof",
     forms: ["INDEX [size=N] [node=NODE]", "against=OLD [size=N] [node=NODE]"],
     example: "log proof 3 size=90",
-    summary: "that an entry lies in a published head, or that the head extends an older size; made from the tiles, checked offline",
+    summary:
+      "that an entry lies in a published head, or that the head extends an older size; made from the tiles, checked offline",
     isReading: true,
     run({ story }, words) {
       const node = words.key("node");
       const size = words.has("size") ? words.count("size", 0) : null;
       const against = words.has("against") ? words.count("against", 0) : null;
       const found = headOf(story, node, size);
-      const line = against === null ? inclusionLine(found, words.count("index")) : consistencyLine(found, against);
+      const line =
+        against === null
+          ? inclusionLine(found, words.count("index"))
+          : consistencyLine(found, against);
       return [line];
     },
   },
@@ -55,7 +59,8 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     name: "log verify",
     forms: ["[NODE…]"],
     example: "log verify p s1 f",
-    summary: "derive everything anew from a node's disk: entries, tiles, root, signature, each published head; all nodes that keep the log where none is named",
+    summary:
+      "derive everything anew from a node's disk: entries, tiles, root, signature, each published head; all nodes that keep the log where none is named",
     isReading: true,
     run({ story }, words) {
       const { primary, secondaries, frontends } = story.shape;
@@ -79,23 +84,40 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
       const { indexes, currentSize } = findEntries(story.snapOf(id), story.config(id), leaf);
       const [index] = indexes;
       const signed = story.signedSize ?? 0;
-      if (index === null || index === undefined) return [shortened(`${id}: leaf ${toHex(leaf)} is not in the order of ${currentSize}`)];
-      return [shortened(`${id}: leaf ${toHex(leaf)} is entry ${index} of ${currentSize}, ${index < signed ? `signed in ${signed}` : "not signed yet"}`)];
+      if (index === null || index === undefined)
+        return [shortened(`${id}: leaf ${toHex(leaf)} is not in the order of ${currentSize}`)];
+      return [
+        shortened(
+          `${id}: leaf ${toHex(leaf)} is entry ${index} of ${currentSize}, ${index < signed ? `signed in ${signed}` : "not signed yet"}`,
+        ),
+      ];
     },
   },
 ];
 
 // ------------------------------------------------------------------ heads
 
-type Found = { readonly id: NodeId; readonly config: MergeConfig; readonly head: Head; readonly reader: LogReader };
+type Found = {
+  readonly id: NodeId;
+  readonly config: MergeConfig;
+  readonly head: Head;
+  readonly reader: LogReader;
+};
 
 /** A node's head: published, else cosigned, else the register's; or the published head of exactly this size. */
 function headOf(story: StoryCluster, node: string | null, size: number | null): Found {
-  const id = node === null ? (story.shape.frontends[0] ?? story.primary) : member(story.nodesByRole, node, "node");
+  const id =
+    node === null
+      ? (story.shape.frontends[0] ?? story.primary)
+      : member(story.nodesByRole, node, "node");
   const config = story.config(id);
   const snap = story.snapOf(id);
   const head = size === null ? lastHead(snap, config.log) : rows.head(snap, config.log, size);
-  if (head === null) throw new EngineError("NOT_FOUND", size === null ? `${id} has no head` : `${id} published no head of size ${size}`);
+  if (head === null)
+    throw new EngineError(
+      "NOT_FOUND",
+      size === null ? `${id} has no head` : `${id} published no head of size ${size}`,
+    );
   return { id, config, head, reader: new LogReader(snap, config.log) };
 }
 
@@ -106,18 +128,33 @@ const lastHead = (snap: DiskSnapshot, log: LogId): Head | null =>
 
 /** Made from the tiles, written as a file, read and checked as somebody would who has only the log's key. */
 function inclusionLine({ id, config, head, reader }: Found, index: number): string {
-  const text = encodeProof({ index, path: reader.inclusion(index, head.size), checkpoint: fromUtf8(head.note), extra: null });
+  const text = encodeProof({
+    index,
+    path: reader.inclusion(index, head.size),
+    checkpoint: fromUtf8(head.note),
+    extra: null,
+  });
   const proof = parseProof(text);
   const leaf = leafHashes(reader.entries(index, index + 1, CHUNK_BYTES).bundle);
-  const { size, root } = openProof(proof, { vkey: { name: config.origin, type: 1, publicKey: config.logPublicKey }, leaf });
-  return shortened(`${id}: entry ${index}, leaf ${toHex(leaf)}, ${manyHashes(proof.path)} to root ${toHex(root)} of signed size ${size}`);
+  const { size, root } = openProof(proof, {
+    vkey: { name: config.origin, type: 1, publicKey: config.logPublicKey },
+    leaf,
+  });
+  return shortened(
+    `${id}: entry ${index}, leaf ${toHex(leaf)}, ${manyHashes(proof.path)} to root ${toHex(root)} of signed size ${size}`,
+  );
 }
 
 function consistencyLine({ id, config, head, reader }: Found, oldSize: number): string {
-  const { size: newSize, root: newRoot } = openCheckpoint(head.note, { origin: config.origin, publicKey: config.logPublicKey });
+  const { size: newSize, root: newRoot } = openCheckpoint(head.note, {
+    origin: config.origin,
+    publicKey: config.logPublicKey,
+  });
   const path = reader.consistency(oldSize, newSize);
   checkConsistency({ oldSize, oldRoot: reader.rootAt(oldSize), newSize, newRoot, path });
-  return shortened(`${id}: signed size ${newSize} extends size ${oldSize}, ${manyHashes(path)} to both roots`);
+  return shortened(
+    `${id}: signed size ${newSize} extends size ${oldSize}, ${manyHashes(path)} to both roots`,
+  );
 }
 
 // ------------------------------------------------------------------ the check
@@ -143,8 +180,15 @@ function checkLog(snap: DiskSnapshot, config: MergeConfig, head: Head): number {
   const leaves = checkEntries(reader, head.size);
   checkTiles(reader, leaves);
   const key = { origin: config.origin, publicKey: config.logPublicKey };
-  const published = [...snap.range("log", logKeys.head(config.log, 0), logKeys.head(config.log, head.size))];
-  const heads = [...published.map(([rowKey]) => rows.head(snap, config.log, readU64be(rowKey, rowKey.length - 8) ?? 0)), head];
+  const published = [
+    ...snap.range("log", logKeys.head(config.log, 0), logKeys.head(config.log, head.size)),
+  ];
+  const heads = [
+    ...published.map(([rowKey]) =>
+      rows.head(snap, config.log, readU64be(rowKey, rowKey.length - 8) ?? 0),
+    ),
+    head,
+  ];
   for (const each of heads) {
     if (each === null) continue;
     const { size, root } = openCheckpoint(each.note, key);
@@ -162,7 +206,10 @@ function checkEntries(reader: LogReader, size: number): Uint8Array {
     const order = reader.orderHashes(at, to);
     for (let i = 0; at + i < to; i++) {
       if (!equalBytes(hashAt(hashes, i), hashAt(order, i)))
-        throw new EngineError("LOG_ENTRY_MISMATCH", `entry ${at + i} hashes to ${toHex(hashAt(hashes, i))}, the order says ${toHex(hashAt(order, i))}`);
+        throw new EngineError(
+          "LOG_ENTRY_MISMATCH",
+          `entry ${at + i} hashes to ${toHex(hashAt(hashes, i))}, the order says ${toHex(hashAt(order, i))}`,
+        );
     }
     leaves.set(hashes, at * 32);
     at = to;
@@ -176,19 +223,27 @@ function checkTiles(reader: LogReader, leaves: Uint8Array): void {
   for (let level = 1; below.length >= TILE_WIDTH * 32; level++) {
     const count = Math.floor(below.length / (TILE_WIDTH * 32));
     const derived = new Uint8Array(count * 32);
-    for (let i = 0; i < count; i++) derived.set(rootOf(below.subarray(i * TILE_WIDTH * 32, (i + 1) * TILE_WIDTH * 32)), i * 32);
+    for (let i = 0; i < count; i++)
+      derived.set(rootOf(below.subarray(i * TILE_WIDTH * 32, (i + 1) * TILE_WIDTH * 32)), i * 32);
     for (let n = 0; n * TILE_WIDTH < count; n++) {
       const width = Math.min(TILE_WIDTH, count - n * TILE_WIDTH);
       const tile = reader.tile(level, n, width);
-      for (let i = 0; i < width; i++) mustBe(hashAt(tile, i), hashAt(derived, n * TILE_WIDTH + i), `hash ${i} of tile ${level}/${n}:`);
+      for (let i = 0; i < width; i++)
+        mustBe(
+          hashAt(tile, i),
+          hashAt(derived, n * TILE_WIDTH + i),
+          `hash ${i} of tile ${level}/${n}:`,
+        );
     }
     below = derived;
   }
 }
 
 const hashAt = (hashes: Uint8Array, i: number): Hash => hashes.subarray(i * 32, i * 32 + 32);
-const manyHashes = (path: Uint8Array): string => (path.length === 32 ? "1 hash leads" : `${path.length / 32} hashes lead`);
+const manyHashes = (path: Uint8Array): string =>
+  path.length === 32 ? "1 hash leads" : `${path.length / 32} hashes lead`;
 
 function mustBe(mine: Hash, wanted: Hash, what: string): void {
-  if (!equalBytes(mine, wanted)) throw new EngineError("LOG_ROOT_MISMATCH", `${what} ${toHex(mine)}, want ${toHex(wanted)}`);
+  if (!equalBytes(mine, wanted))
+    throw new EngineError("LOG_ROOT_MISMATCH", `${what} ${toHex(mine)}, want ${toHex(wanted)}`);
 }

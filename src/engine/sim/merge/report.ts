@@ -22,7 +22,8 @@ const ENDINGS = /: crash (before|after) |^\S+: its folder is /;
 const OLD_MS = 10_000;
 
 /** The first eight digits of every hash. */
-export const shortened = (text: string): string => text.replaceAll(/\b([0-9a-f]{8})[0-9a-f]{56}\b/g, "$1…");
+export const shortened = (text: string): string =>
+  text.replaceAll(/\b([0-9a-f]{8})[0-9a-f]{56}\b/g, "$1…");
 
 /** What was said while `act` ran, then its own lines: with `trace on` everything, else marks and endings. */
 export function told(story: StoryCluster, act: () => readonly string[]): string[] {
@@ -30,7 +31,12 @@ export function told(story: StoryCluster, act: () => readonly string[]): string[
   const before = trace.position;
   const lines = act();
   const said = trace.since(before);
-  return merged(story.tracing ? said : said.filter((line) => MARKED.test(line) || ENDINGS.test(line) || isNeverHidden(line)), lines).map(shortened);
+  return merged(
+    story.tracing
+      ? said
+      : said.filter((line) => MARKED.test(line) || ENDINGS.test(line) || isNeverHidden(line)),
+    lines,
+  ).map(shortened);
 }
 
 /** A line of the answer that says what a mark says takes the mark along; lines that come again are counted. */
@@ -61,7 +67,9 @@ function counted(lines: readonly string[]): string[] {
 
 function manyTimes(line: string, count: number): string {
   const [, text = line, mark] = MARKED.exec(line) ?? [];
-  return mark === undefined ? `${text} (${count} times)` : withMark(`${text} (${count} times)`, mark);
+  return mark === undefined
+    ? `${text} (${count} times)`
+    : withMark(`${text} (${count} times)`, mark);
 }
 
 // ------------------------------------------------------------------ what a step came to
@@ -73,8 +81,15 @@ export function stepLines(process: MergeProcess, said: readonly string[]): strin
   if (process.end.kind !== "done") return []; // told by its ending
   const result = process.end.body as StepResult;
   const marked = said.filter((line) => MARKED.test(line));
-  const notes = result.notes.filter((note) => !marked.some((line) => line.includes(note)) && !(result.error?.detail.includes(note) ?? false));
-  const failed = result.error === undefined ? [] : [`${label}: ${errorLine(result.error.code, result.error.detail)}`];
+  const notes = result.notes.filter(
+    (note) =>
+      !marked.some((line) => line.includes(note)) &&
+      !(result.error?.detail.includes(note) ?? false),
+  );
+  const failed =
+    result.error === undefined
+      ? []
+      : [`${label}: ${errorLine(result.error.code, result.error.detail)}`];
   return [...notes.map((note) => `${label}: ${note}`), ...failed, ...outcome(process.node, result)];
 }
 
@@ -85,7 +100,11 @@ function outcome(primary: NodeId, { step, target, counts, changed, error }: Step
       return error !== undefined ? [] : [`queue.${target} +${count("fetched")}`];
     case "queue": {
       const held = count("held") === 0 ? "" : `, ${count("held")} held`;
-      return error !== undefined ? [] : [`${primary}: ${count("sequenced")} sequenced, ${count("repeats")} repeats${held}, currentsize ${count("size")}`];
+      return error !== undefined
+        ? []
+        : [
+            `${primary}: ${count("sequenced")} sequenced, ${count("repeats")} repeats${held}, currentsize ${count("size")}`,
+          ];
     }
     case "backup":
       return changed ? [] : [`position.${target} stays ${count("position")}`];
@@ -113,8 +132,14 @@ export function statusLine(story: StoryCluster): string {
     [paused, "paused"],
     [down, "down"],
   ] as const;
-  const nodes = groups.flatMap(([ids, what]) => (ids.length === 0 ? [] : [`${ids.join(" ")} ${what}`]));
-  return [...nodes, `signed ${story.signedSize ?? "nothing"}`, `epoch ${story.config(story.primary).epoch}`].join(", ");
+  const nodes = groups.flatMap(([ids, what]) =>
+    ids.length === 0 ? [] : [`${ids.join(" ")} ${what}`],
+  );
+  return [
+    ...nodes,
+    `signed ${story.signedSize ?? "nothing"}`,
+    `epoch ${story.config(story.primary).epoch}`,
+  ].join(", ");
 }
 
 /** Files of the primary, then each copy and storage node from its own disk. */
@@ -130,7 +155,11 @@ export function statusLines(story: StoryCluster): string[] {
   const lines = [
     `${primary}: order ${order}, currentsize ${current.kind === "ok" ? current.value.size : current.kind}, signed ${story.signedSize ?? "nothing"}`,
     ...(stage === null ? [] : [`${primary}: staged ${stage.size}`]),
-    ...(latch.kind === "missing" ? [] : [`${primary}: latched, ${latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why}`]),
+    ...(latch.kind === "missing"
+      ? []
+      : [
+          `${primary}: latched, ${latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why}`,
+        ]),
   ];
   for (const id of secondaries) {
     const position = readPosition(snap, config, id);
@@ -140,7 +169,8 @@ export function statusLines(story: StoryCluster): string[] {
       `${id}: position ${position.kind === "ok" ? position.value.size : position.kind}, order ${orderSize}, stored ${storedSize}, verified ${verifiedSize}, cosigned ${cosigned?.size ?? "nothing"}`,
     );
   }
-  for (const id of frontends) lines.push(`${id}: serves ${rows.published(story.snapOf(id), log)?.size ?? "nothing"}`);
+  for (const id of frontends)
+    lines.push(`${id}: serves ${rows.published(story.snapOf(id), log)?.size ?? "nothing"}`);
   for (const id of storages) {
     const { nextSeq, settledSeq } = readCounters(story.snapOf(id), story.config(id));
     lines.push(`${id}: took ${nextSeq} entries, ${settledSeq} settled`);
@@ -153,15 +183,28 @@ export function explainLines(story: StoryCluster, k: number): string[] {
   const { primary } = story.shape;
   const choice = choose(story.snapOf(primary), story.config(primary), k);
   const { standings, currentSize } = choice;
-  const positions = standings.map(({ secondary, size, timeMs }) => `position.${secondary} ${size}${ageText(story.timeMs(primary), timeMs)}`);
-  const worthless = standings.flatMap(({ secondary, why }) => (why === null ? [] : [`position.${secondary} counts for nothing: ${why}`]));
+  const positions = standings.map(
+    ({ secondary, size, timeMs }) =>
+      `position.${secondary} ${size}${ageText(story.timeMs(primary), timeMs)}`,
+  );
+  const worthless = standings.flatMap(({ secondary, why }) =>
+    why === null ? [] : [`position.${secondary} counts for nothing: ${why}`],
+  );
   const sizes = standings.map((each) => each.size).sort((a, b) => b - a);
-  const inForce = k > standings.length ? `backupquorum ${k}, secondaries ${standings.length}` : formula(choice);
-  const other = choice.otherReading === null ? `desc([${sizes.join(", ")}])[${k}]: none` : `desc([${sizes.join(", ")}])[${k}] = ${choice.otherReading}`;
+  const inForce =
+    k > standings.length ? `backupquorum ${k}, secondaries ${standings.length}` : formula(choice);
+  const other =
+    choice.otherReading === null
+      ? `desc([${sizes.join(", ")}])[${k}]: none`
+      : `desc([${sizes.join(", ")}])[${k}] = ${choice.otherReading}`;
   const width = Math.max(inForce.length, other.length);
-  const missing = standings.filter(({ secondary }) => choice.behind.includes(secondary)).map(({ secondary, size }) => `${secondary} ${currentSize - size}`);
+  const missing = standings
+    .filter(({ secondary }) => choice.behind.includes(secondary))
+    .map(({ secondary, size }) => `${secondary} ${currentSize - size}`);
   const toSign =
-    choice.missingCount === 0 || k > standings.length ? "" : ` To sign ${currentSize}, ${choice.missingCount} must verify more: ${missing.join(", ")}.`;
+    choice.missingCount === 0 || k > standings.length
+      ? ""
+      : ` To sign ${currentSize}, ${choice.missingCount} must verify more: ${missing.join(", ")}.`;
   return [
     [`currentsize ${currentSize} ${primary}`, ...positions, `backupquorum = ${k}`].join("     "),
     ...(choice.currentWhy === null ? [] : [choice.currentWhy]),
@@ -174,4 +217,6 @@ export function explainLines(story: StoryCluster, k: number): string[] {
 
 /** A position that was written long ago says so. */
 const ageText = (nowMs: number, timeMs: number | null): string =>
-  timeMs === null || nowMs - timeMs < OLD_MS ? "" : ` (${Math.floor((nowMs - timeMs) / 1_000)} s old)`;
+  timeMs === null || nowMs - timeMs < OLD_MS
+    ? ""
+    : ` (${Math.floor((nowMs - timeMs) / 1_000)} s old)`;

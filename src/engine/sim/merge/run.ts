@@ -32,7 +32,9 @@ export class MergeRun {
   }
 
   add(storage: NodeId, entries: readonly Uint8Array[]): void {
-    this.adds.follow(this.cluster.world.request(storage, { kind: "add", bundle: bundleOf(entries) }));
+    this.adds.follow(
+      this.cluster.world.request(storage, { kind: "add", bundle: bundleOf(entries) }),
+    );
   }
 
   /** The disk of a node that is not the primary is gone. */
@@ -59,7 +61,8 @@ export class MergeRun {
   heal(): void {
     const { world, nodeIds } = this.cluster;
     healLinks(world);
-    for (const frame of world.network.release({ kind: "*", from: "*", to: "*" })) world.courier.launch(frame, 0);
+    for (const frame of world.network.release({ kind: "*", from: "*", to: "*" }))
+      world.courier.launch(frame, 0);
     for (const id of nodeIds) {
       healNode(world, id);
       world.crashNode(id, "none");
@@ -69,7 +72,10 @@ export class MergeRun {
     for (let round = 0; round < HEALED_ROUNDS_MAX && world.violations.length === 0; round++) {
       for (const group of this.cluster.roundSteps) {
         const results = this.cluster.runSteps(group).map(resultOf);
-        shut ||= results.some((result) => result?.error !== undefined && (this.restored || result.error.code === "MERGE_LATCHED"));
+        shut ||= results.some(
+          (result) =>
+            result?.error !== undefined && (this.restored || result.error.code === "MERGE_LATCHED"),
+        );
       }
       if (this.unfinished() === null) return;
     }
@@ -87,7 +93,9 @@ export class MergeRun {
     const order = readEdge(snapOf(shape.primary), log).size;
     const signed = rows.register(snapOf(shape.primary), log)?.head?.size ?? 0;
     if (signed !== order) return `signed ${signed}, order ${order}`;
-    const behind = shape.frontends.filter((id) => (rows.published(snapOf(id), log)?.size ?? 0) !== signed);
+    const behind = shape.frontends.filter(
+      (id) => (rows.published(snapOf(id), log)?.size ?? 0) !== signed,
+    );
     if (behind.length > 0) return `${behind.join(", ")} does not serve ${signed}`;
     const lost = this.restored ? null : this.checkers.receiptMissing();
     return lost === null ? null : `receipt of ${lost.slice(0, 12)} is not in the order`;

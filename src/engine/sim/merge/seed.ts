@@ -16,9 +16,28 @@ import type { MergeCluster, MergeShape } from "./world.ts";
 
 /** Events of a safety phase where nobody says: enough for a dozen rounds with faults. */
 export const SEED_EVENTS = 3_000;
-const FAULTS = ["crash", "kill", "cut", "pause", "full", "fsync", "wipe", "restore", "late-swap", "replay"] as const;
+const FAULTS = [
+  "crash",
+  "kill",
+  "cut",
+  "pause",
+  "full",
+  "fsync",
+  "wipe",
+  "restore",
+  "late-swap",
+  "replay",
+] as const;
 /** What may reach a node again, or late, from a process that is gone: it was on its way in a socket. */
-const REPLAYED = ["dist.publish", "backup.verify", "backup.head", "copy.order", "copy.entries", "storage.put", "register.swap"];
+const REPLAYED = [
+  "dist.publish",
+  "backup.verify",
+  "backup.head",
+  "copy.order",
+  "copy.entries",
+  "storage.put",
+  "register.swap",
+];
 const SWAPS = { kind: "register.swap", from: "*", to: "*" };
 /** Between two deeds time moves no further: a timer of an hour is for other seeds than those of a merge round. */
 const DRIFT_MS_MAX = 15_000;
@@ -36,15 +55,22 @@ function drawShape(dice: Prng): MergeShape {
   const secondaryCount = nextBelow(dice, 4);
   const shared = nextChance(dice, 0.5);
   const secondaries = ["s1", "s2", "s3"].slice(0, secondaryCount).map(name);
-  const storages = (shared ? ["p", ...secondaries].slice(0, storageCount) : ["a", "b", "c"].slice(0, storageCount)).map(name);
-  const frontends = (shared ? ["p", ...secondaries].slice(0, 2) : ["f", "g"].slice(0, 1 + nextBelow(dice, 2))).map(name);
+  const storages = (
+    shared ? ["p", ...secondaries].slice(0, storageCount) : ["a", "b", "c"].slice(0, storageCount)
+  ).map(name);
+  const frontends = (
+    shared ? ["p", ...secondaries].slice(0, 2) : ["f", "g"].slice(0, 1 + nextBelow(dice, 2))
+  ).map(name);
   return {
     storages: storages.toSorted(),
     primary: name("p"),
     secondaries,
     frontends: frontends.toSorted(),
     // mostly above 0: only then does a register that is a local record guard anything
-    backupquorum: secondaryCount > 0 && nextChance(dice, 0.75) ? 1 + nextBelow(dice, secondaryCount) : nextBelow(dice, secondaryCount + 1),
+    backupquorum:
+      secondaryCount > 0 && nextChance(dice, 0.75)
+        ? 1 + nextBelow(dice, secondaryCount)
+        : nextBelow(dice, secondaryCount + 1),
     storagequorum: Math.min(storages.length, 1 + nextBelow(dice, 2)),
     cosign: "prefer",
   };
@@ -74,11 +100,25 @@ class SeedRun {
     const shape = drawShape(this.dice);
     const slow = nextChance(this.dice, 0.4);
     const lossy = nextChance(this.dice, 0.5);
-    const link = { delayMs: [1, slow ? 400 : 20] as const, loss: lossy ? 0.03 : 0, repeat: lossy ? 0.05 : 0, corrupt: lossy ? 0.005 : 0 };
-    this.merge = new MergeRun({ seed, shape, recording: false, flushMs: [0, slow ? 30 : 4], keep: "random" });
+    const link = {
+      delayMs: [1, slow ? 400 : 20] as const,
+      loss: lossy ? 0.03 : 0,
+      repeat: lossy ? 0.05 : 0,
+      corrupt: lossy ? 0.005 : 0,
+    };
+    this.merge = new MergeRun({
+      seed,
+      shape,
+      recording: false,
+      flushMs: [0, slow ? 30 : 4],
+      keep: "random",
+    });
     this.cluster = this.merge.cluster;
     this.allowed = new Set(FAULTS.filter(() => nextChance(this.dice, 0.5)));
-    this.cold = shape.secondaries.length > 1 && nextChance(this.dice, 0.3) ? nextOf(this.dice, shape.secondaries) : null;
+    this.cold =
+      shape.secondaries.length > 1 && nextChance(this.dice, 0.3)
+        ? nextOf(this.dice, shape.secondaries)
+        : null;
     this.loss = this.drawLoss();
     this.cluster.world.network.faults = link;
     onWorld?.(this.cluster.world);
@@ -120,7 +160,9 @@ class SeedRun {
 
   private add(): void {
     const storage = nextOf(this.dice, this.cluster.shape.storages);
-    const entries = Array.from({ length: 1 + nextBelow(this.dice, 8) }, () => utf8(`entry ${nextBelow(this.dice, ENTRY_COUNT)}`));
+    const entries = Array.from({ length: 1 + nextBelow(this.dice, 8) }, () =>
+      utf8(`entry ${nextBelow(this.dice, ENTRY_COUNT)}`),
+    );
     this.merge.add(storage, entries);
   }
 
@@ -133,9 +175,23 @@ class SeedRun {
       { step: "dist" },
     ];
     const step = nextOf(this.dice, steps);
-    if (step.step === "backup" && step.secondary === this.cold && this.cluster.world.eventCount < this.eventsMax / 2) return;
-    const name = step.step === "fetch" ? `fetch.${step.storage}` : step.step === "backup" ? `backup.${step.secondary}` : step.step;
-    if (this.cluster.world.running(primary, "daemon") === null || this.cluster.world.running(primary, name) !== null) return;
+    if (
+      step.step === "backup" &&
+      step.secondary === this.cold &&
+      this.cluster.world.eventCount < this.eventsMax / 2
+    )
+      return;
+    const name =
+      step.step === "fetch"
+        ? `fetch.${step.storage}`
+        : step.step === "backup"
+          ? `backup.${step.secondary}`
+          : step.step;
+    if (
+      this.cluster.world.running(primary, "daemon") === null ||
+      this.cluster.world.running(primary, name) !== null
+    )
+      return;
     this.cluster.startStep(step);
   }
 
@@ -144,11 +200,15 @@ class SeedRun {
     const { world } = this.cluster;
     const id = nextOf(this.dice, this.cluster.nodeIds);
     const node = world.node(id);
-    if (!node.running.has("daemon") || (node.services.has("register") && !node.running.has("register"))) {
+    if (
+      !node.running.has("daemon") ||
+      (node.services.has("register") && !node.running.has("register"))
+    ) {
       if (node.running.size > 0) world.crashNode(id);
       world.startNode(id);
     } else if (world.network.holdList().length > 0) {
-      for (const frame of world.network.release(SWAPS)) world.courier.launch(frame, nextBelow(this.dice, 50));
+      for (const frame of world.network.release(SWAPS))
+        world.courier.launch(frame, nextBelow(this.dice, 50));
     } else endOneFault(world, id);
   }
 
@@ -162,7 +222,9 @@ class SeedRun {
         world.crashNode(id);
         return;
       case "kill": {
-        const steps = [...world.live()].filter((process) => process.name !== "daemon" && process.name !== "register");
+        const steps = [...world.live()].filter(
+          (process) => process.name !== "daemon" && process.name !== "register",
+        );
         if (steps.length > 0) world.kill(nextOf(this.dice, steps));
         return;
       }

@@ -20,7 +20,14 @@ import { MergeCheckers } from "./checkers.ts";
 import { MergeCluster, type MergeIn, type MergeReply, type MergeShape } from "./world.ts";
 
 /** Settings that a story may turn; the node starts anew for it, as after an edit of its config.toml. */
-export type Knobs = { -readonly [Name in "backupquorum" | "storagequorum" | "promiseMs" | "epoch" | "cosign"]?: MergeConfig[Name] };
+export type Knobs = {
+  -readonly [Name in
+    | "backupquorum"
+    | "storagequorum"
+    | "promiseMs"
+    | "epoch"
+    | "cosign"]?: MergeConfig[Name];
+};
 type OpenShape = { -readonly [Name in keyof MergeShape]: MergeShape[Name] };
 type DaemonCore = Core<MergeIn, Answer, Request, MergeReply>;
 
@@ -47,7 +54,12 @@ export class StoryCluster extends MergeCluster {
 
   constructor(seed: number, shape: MergeShape) {
     const open: OpenShape = { ...shape };
-    const options = { seed, shape: open, recording: true, periodic: (timer: string) => PERIODIC_TIMER.test(timer) };
+    const options = {
+      seed,
+      shape: open,
+      recording: true,
+      periodic: (timer: string) => PERIODIC_TIMER.test(timer),
+    };
     super(options);
     this.open = open;
     this.checkers = new MergeCheckers(this);
@@ -79,7 +91,9 @@ export class StoryCluster extends MergeCluster {
   }
 
   get signedSize(): number | null {
-    return rows.register(this.snapOf(this.primary), this.config(this.primary).log)?.head?.size ?? null;
+    return (
+      rows.register(this.snapOf(this.primary), this.config(this.primary).log)?.head?.size ?? null
+    );
   }
 
   /** Everything up, and nothing else: `log init` has not been run. */
@@ -98,9 +112,17 @@ export class StoryCluster extends MergeCluster {
     world.trace.recording = false;
     this.startNodes();
     this.init();
-    while (this.nextEntry < size) this.add(this.shape.storages[0] as NodeId, this.generate(Math.min(GROW_COUNT, size - this.nextEntry)));
+    while (this.nextEntry < size)
+      this.add(
+        this.shape.storages[0] as NodeId,
+        this.generate(Math.min(GROW_COUNT, size - this.nextEntry)),
+      );
     if (size > 0) for (const group of this.roundSteps) this.runSteps(group);
-    if (this.signedSize !== size) throw new EngineError("FAILED", `a world of size ${size} was asked for, ${this.signedSize} entries are signed`);
+    if (this.signedSize !== size)
+      throw new EngineError(
+        "FAILED",
+        `a world of size ${size} was asked for, ${this.signedSize} entries are signed`,
+      );
     this.adds.forget();
     world.check = () => this.check();
     world.trace.recording = true;
@@ -140,7 +162,8 @@ export class StoryCluster extends MergeCluster {
       this.said.add(wrong);
       return wrong;
     } catch (error) {
-      if (error instanceof EngineError && error.code === "STORE_CORRUPT" && this.checkers.doubtful) return null;
+      if (error instanceof EngineError && error.code === "STORE_CORRUPT" && this.checkers.doubtful)
+        return null;
       throw error;
     }
   }
@@ -148,14 +171,23 @@ export class StoryCluster extends MergeCluster {
   /** Puts a liar's mouth before a secondary's daemon: silent until the node is among the liars. */
   private letLie(id: NodeId): void {
     const node = this.world.node(id);
-    const services = new Map([...node.services].map(([name, make]) => [name, name === DAEMON ? () => this.liar(id, make()) : make]));
+    const services = new Map(
+      [...node.services].map(([name, make]) => [
+        name,
+        name === DAEMON ? () => this.liar(id, make()) : make,
+      ]),
+    );
     this.world.nodes.set(id, { ...node, services });
   }
 
   private liar(id: NodeId, core: DaemonCore): DaemonCore {
     const step: DaemonCore["step"] = (event, snap) => {
       const effects = core.step(event, snap);
-      return this.liars.has(id) ? effects.map((effect) => (effect.kind === "answer" ? { ...effect, body: untrue(effect.body) } : effect)) : effects;
+      return this.liars.has(id)
+        ? effects.map((effect) =>
+            effect.kind === "answer" ? { ...effect, body: untrue(effect.body) } : effect,
+          )
+        : effects;
     };
     return { name: core.name, step };
   }

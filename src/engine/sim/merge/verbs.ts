@@ -31,14 +31,16 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     name: "add",
     forms: ["NODE TEXT…", "NODE count=N [from=N] [bytes=N]", "NODE pem=LINE|LINE|…"],
     example: "add a count=60",
-    summary: "a client adds entries at a storage node: texts, generated ones (from= adds older ones again), or the certificates of a PEM text",
+    summary:
+      "a client adds entries at a storage node: texts, generated ones (from= adds older ones again), or the certificates of a PEM text",
     run: ({ story }, words) => add(story, words),
   },
   {
     name: "round",
     forms: ["[adds=a:60,b:40] [repeat=N] [steps=fetch,queue,backup:s1,dist]"],
     example: "round adds=a:60,b:40 repeat=10 steps=fetch,queue,backup:s1",
-    summary: "adds, each but the first beginning with so many entries of the one before, then steps in order (all of them where none are named)",
+    summary:
+      "adds, each but the first beginning with so many entries of the one before, then steps in order (all of them where none are named)",
     run: ({ story }, words) => round(story, words),
   },
   {
@@ -49,7 +51,16 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     run({ story }, words) {
       const storage = words.key("storage");
       const only =
-        storage === null ? story.roundSteps.slice(0, 2) : [[{ step: "fetch", storage: member(story.shape.storages, storage, "storage node") } as const]];
+        storage === null
+          ? story.roundSteps.slice(0, 2)
+          : [
+              [
+                {
+                  step: "fetch",
+                  storage: member(story.shape.storages, storage, "storage node"),
+                } as const,
+              ],
+            ];
       return steps(story, words, only);
     },
   },
@@ -64,35 +75,40 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     name: "merge backup",
     forms: ["[NODE] [chunks=N] [start]"],
     example: "merge backup s1",
-    summary: "copy to every secondary side by side, or to one; with chunks=, the step is killed after so many chunks of entries are stored",
+    summary:
+      "copy to every secondary side by side, or to one; with chunks=, the step is killed after so many chunks of entries are stored",
     run: ({ story }, words) => backup(story, words),
   },
   {
     name: "merge dist",
     forms: ["[start]"],
     example: "merge dist",
-    summary: "sign what the quorum verified, and publish; `start` only starts a step: `run`, `step` and `deliver` take it further",
+    summary:
+      "sign what the quorum verified, and publish; `start` only starts a step: `run`, `step` and `deliver` take it further",
     run: ({ story }, words) => steps(story, words, [[{ step: "dist" }]]),
   },
   {
     name: "log init",
     forms: ["[start]"],
     example: "log init",
-    summary: "make the first head, of size 0: once in the life of a log, a world has it unless it was made with init=no",
+    summary:
+      "make the first head, of size 0: once in the life of a log, a world has it unless it was made with init=no",
     run: ({ story }, words) => steps(story, words, [[{ step: "init" }]]),
   },
   {
     name: "merge run",
     forms: ["[rounds=N] [mode=sequence|parallel]"],
     example: "merge run rounds=3 mode=parallel",
-    summary: "rounds of all steps: one after the other, or each started every 50 ms where it is not running; answers what changed",
+    summary:
+      "rounds of all steps: one after the other, or each started every 50 ms where it is not running; answers what changed",
     run: ({ story }, words) => runRounds(story, words),
   },
   {
     name: "merge status",
     forms: [""],
     example: "merge status",
-    summary: "sizes on every disk: order, currentsize, positions, signed and served heads, entries that storage nodes hold",
+    summary:
+      "sizes on every disk: order, currentsize, positions, signed and served heads, entries that storage nodes hold",
     isReading: true,
     run: ({ story }) => statusLines(story),
   },
@@ -133,7 +149,11 @@ function add(story: StoryCluster, words: Words): string[] {
   const texts = words.rest().map(utf8);
   if (count > ENTRIES_MAX) throw words.refuse(`count is ${count}, at most ${ENTRIES_MAX}`);
   const certificates = pem === null ? [] : [...certificatesOf(pem.replaceAll("|", "\n"))];
-  const entries = [...texts, ...certificates, ...(isGenerated ? story.generate(count, from, bytes) : [])];
+  const entries = [
+    ...texts,
+    ...certificates,
+    ...(isGenerated ? story.generate(count, from, bytes) : []),
+  ];
   if (entries.length === 0) throw words.refuse("no entry is given");
   return told(story, () => addLines(story, storage, entries));
 }
@@ -156,7 +176,8 @@ function addLines(story: StoryCluster, storage: NodeId, entries: readonly Uint8A
 function unanswered(storage: NodeId, { state, body }: ClientCall<MergeReply>): string {
   if (state === "waiting") return `${storage}: no answer yet, the client gave up`;
   if (state === "lost") return `${storage}: the client lost its connection`;
-  if (body !== null && "kind" in body && body.kind === "refused") return errorLine(body.code, body.text);
+  if (body !== null && "kind" in body && body.kind === "refused")
+    return errorLine(body.code, body.text);
   return `${storage}: an answer that is no receipt`;
 }
 
@@ -170,10 +191,19 @@ function round(story: StoryCluster, words: Words): string[] {
     if (node === "") throw words.refuse(`adds=${text}: want NODE:COUNT`);
     return { storage: member(story.shape.storages, node, "storage node"), count: Number(count) };
   });
-  const groups = names === null ? story.roundSteps : names.split(",").map((name) => stepsNamed(story, name, words));
+  const groups =
+    names === null
+      ? story.roundSteps
+      : names.split(",").map((name) => stepsNamed(story, name, words));
   words.done();
   const added = batches.flatMap(({ storage, count }, i) =>
-    told(story, () => addLines(story, storage, story.generate(count, Math.max(0, story.nextEntry - (i === 0 ? 0 : repeat))))),
+    told(story, () =>
+      addLines(
+        story,
+        storage,
+        story.generate(count, Math.max(0, story.nextEntry - (i === 0 ? 0 : repeat))),
+      ),
+    ),
   );
   return [...added, ...groups.flatMap((group) => runGroup(story, group))];
 }
@@ -184,14 +214,23 @@ function round(story: StoryCluster, words: Words): string[] {
 function stepsNamed(story: StoryCluster, text: string, words: Words): readonly StepName[] {
   const [name = "", target] = text.split(":");
   const { storages, secondaries } = story.shape;
-  if (name === "fetch") return (target === undefined ? storages : [member(storages, target, "storage node")]).map((storage) => ({ step: "fetch", storage }));
+  if (name === "fetch")
+    return (target === undefined ? storages : [member(storages, target, "storage node")]).map(
+      (storage) => ({ step: "fetch", storage }),
+    );
   if (name === "backup")
-    return (target === undefined ? secondaries : [member(secondaries, target, "secondary")]).map((secondary) => ({ step: "backup", secondary }));
+    return (target === undefined ? secondaries : [member(secondaries, target, "secondary")]).map(
+      (secondary) => ({ step: "backup", secondary }),
+    );
   if ((name === "queue" || name === "dist") && target === undefined) return [{ step: name }];
   throw words.refuse(`${text} is none of fetch, fetch:NODE, queue, backup, backup:NODE, dist`);
 }
 
-function steps(story: StoryCluster, words: Words, groups: readonly (readonly StepName[])[]): string[] {
+function steps(
+  story: StoryCluster,
+  words: Words,
+  groups: readonly (readonly StepName[])[],
+): string[] {
   const isStart = words.flag("start");
   words.done();
   if (!isStart) return groups.flatMap((group) => runGroup(story, group));
@@ -215,7 +254,8 @@ function backup(story: StoryCluster, words: Words): string[] {
   const { secondaries } = story.shape;
   const named = words.has("chunks") ? words.text("node") : words.next(/^(?!start$).+$/);
   const targets = named === null ? secondaries : [member(secondaries, named, "secondary")];
-  if (!words.has("chunks")) return steps(story, words, [targets.map((secondary) => ({ step: "backup", secondary }))]);
+  if (!words.has("chunks"))
+    return steps(story, words, [targets.map((secondary) => ({ step: "backup", secondary }))]);
   const chunks = words.count("chunks", 1);
   words.done();
   return told(story, () => backupSome(story, targets[0] as NodeId, chunks));
@@ -228,13 +268,22 @@ function backupSome(story: StoryCluster, secondary: NodeId, chunks: number): str
   let stored = 0;
   const outer = world.onBoundary;
   world.onBoundary = ({ node, kind, what, when }) => {
-    if (node === secondary && kind === "answer" && what === "copy.stored" && when === "after") stored++;
+    if (node === secondary && kind === "answer" && what === "copy.stored" && when === "after")
+      stored++;
   };
-  while (process.end === null && stored < chunks && (world.nextMs() ?? Number.POSITIVE_INFINITY) < Number.POSITIVE_INFINITY) world.step();
+  while (
+    process.end === null &&
+    stored < chunks &&
+    (world.nextMs() ?? Number.POSITIVE_INFINITY) < Number.POSITIVE_INFINITY
+  )
+    world.step();
   world.onBoundary = outer;
   if (process.end !== null) return stepLines(process, []);
   world.kill(process);
-  const { orderSize, storedSize, verifiedSize } = rows.copy(story.snapOf(secondary), story.config(secondary).log);
+  const { orderSize, storedSize, verifiedSize } = rows.copy(
+    story.snapOf(secondary),
+    story.config(secondary).log,
+  );
   return [`${secondary}: ${storedSize} of ${orderSize} stored, ${verifiedSize} verified`];
 }
 
@@ -242,10 +291,14 @@ function runRounds(story: StoryCluster, words: Words): string[] {
   const rounds = words.count("rounds", 1);
   const mode = words.oneOf("mode", ["sequence", "parallel"], "sequence");
   words.done();
-  if (rounds < 1 || rounds > ROUNDS_MAX) throw words.refuse(`rounds is ${rounds}, want 1 to ${ROUNDS_MAX}`);
+  if (rounds < 1 || rounds > ROUNDS_MAX)
+    throw words.refuse(`rounds is ${rounds}, want 1 to ${ROUNDS_MAX}`);
   const lines: string[] = [];
   for (let number = 1; number <= rounds; number++) {
-    const changed = mode === "sequence" ? story.roundSteps.flatMap((group) => told(story, () => changes(story.runSteps(group)))) : sideBySide(story);
+    const changed =
+      mode === "sequence"
+        ? story.roundSteps.flatMap((group) => told(story, () => changes(story.runSteps(group))))
+        : sideBySide(story);
     lines.push(...changed.map((line) => `${number}: ${line}`));
   }
   return lines.length === 0 ? ["nothing changed"] : lines;
@@ -255,24 +308,40 @@ function runRounds(story: StoryCluster, words: Words): string[] {
 function sideBySide(story: StoryCluster): string[] {
   const { world, primary } = story;
   return told(story, () => {
-    for (const step of story.roundSteps.flat()) if (world.running(primary, processName(step)) === null) story.startStep(step);
-    const running = [...world.live()].filter((process) => process.node === primary && process.name !== DAEMON && process.name !== REGISTER);
+    for (const step of story.roundSteps.flat())
+      if (world.running(primary, processName(step)) === null) story.startStep(step);
+    const running = [...world.live()].filter(
+      (process) => process.node === primary && process.name !== DAEMON && process.name !== REGISTER,
+    );
     runFor(world, story.config(primary).intervalMs);
     return changes(running);
   });
 }
 
 const processName = (step: StepName): string =>
-  step.step === "fetch" ? `fetch.${step.storage}` : step.step === "backup" ? `backup.${step.secondary}` : step.step;
+  step.step === "fetch"
+    ? `fetch.${step.storage}`
+    : step.step === "backup"
+      ? `backup.${step.secondary}`
+      : step.step;
 
 const changes = (processes: readonly MergeProcess[]): string[] =>
   processes
-    .filter((process) => process.end === null || resultOf(process)?.changed !== false || resultOf(process)?.error !== undefined)
+    .filter(
+      (process) =>
+        process.end === null ||
+        resultOf(process)?.changed !== false ||
+        resultOf(process)?.error !== undefined,
+    )
     .flatMap((process) => stepLines(process, []));
 
 /** The one of these nodes with that name. */
 export function member(nodes: readonly NodeId[], name: string, what: string): NodeId {
   const found = nodes.find((id) => id === name);
-  if (found === undefined) throw new EngineError("UNKNOWN_NODE", `${name} is no ${what}: there are ${nodes.join(", ") || "none"}`);
+  if (found === undefined)
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `${name} is no ${what}: there are ${nodes.join(", ") || "none"}`,
+    );
   return found;
 }

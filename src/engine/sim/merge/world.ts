@@ -3,13 +3,24 @@
  * and the step processes, all built by `assembly/assemble.ts` as real nodes are. Stories and seed runs both start here.
  */
 
-import { assembleDaemon, assembleRegister, assembleStep, type StepName } from "../../assembly/assemble.ts";
+import {
+  assembleDaemon,
+  assembleRegister,
+  assembleStep,
+  type StepName,
+} from "../../assembly/assemble.ts";
 import { utf8 } from "../../base/bytes.ts";
 import { publicKeyOf } from "../../base/ed25519.ts";
 import type { Core } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
-import type { AddAnswer, AddRequest, MergeConfig, SpaceRequest, StepResult } from "../../merge/config.ts";
+import type {
+  AddAnswer,
+  AddRequest,
+  MergeConfig,
+  SpaceRequest,
+  StepResult,
+} from "../../merge/config.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
 import type { WireCodec } from "../world/courier.ts";
 import type { LinkFaults } from "../world/network.ts";
@@ -57,12 +68,17 @@ export class MergeCluster {
   /** Starts of each node's daemon: they name its runs. */
   private readonly boots = new Map<NodeId, number>();
   /** What every node's config says alike; deriving keys is dear. */
-  private readonly common: Omit<MergeConfig, "self" | "boot" | "logSeed" | "cosignerSeed" | "receiptSeed">;
+  private readonly common: Omit<
+    MergeConfig,
+    "self" | "boot" | "logSeed" | "cosignerSeed" | "receiptSeed"
+  >;
 
   constructor({ seed, shape, ...rest }: MergeWorldOptions) {
     this.seed = seed;
     this.shape = shape;
-    this.nodeIds = [...new Set([...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends])].sort();
+    this.nodeIds = [
+      ...new Set([...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends]),
+    ].sort();
     this.common = this.commonConfig();
     this.world = new World({ seed, wire, periodic: () => false, ...rest });
     for (const id of this.nodeIds) {
@@ -71,7 +87,9 @@ export class MergeCluster {
           this.boots.set(id, (this.boots.get(id) ?? 0) + 1);
           return assembleDaemon(this.config(id)) as MergeCore;
         },
-        ...(id === shape.primary ? { register: () => assembleRegister(this.config(id)) as MergeCore } : {}),
+        ...(id === shape.primary
+          ? { register: () => assembleRegister(this.config(id)) as MergeCore }
+          : {}),
       });
     }
   }
@@ -91,7 +109,8 @@ export class MergeCluster {
 
   private commonConfig(): MergeCluster["common"] {
     const origin = `sim.example/${this.seed}`;
-    const keys = (purpose: string): Record<string, Uint8Array> => Object.fromEntries(this.nodeIds.map((id) => [id, publicKeyOf(this.secret(id, purpose))]));
+    const keys = (purpose: string): Record<string, Uint8Array> =>
+      Object.fromEntries(this.nodeIds.map((id) => [id, publicKeyOf(this.secret(id, purpose))]));
     return {
       ...this.shape,
       log: sha256(origin).slice(0, 8),
@@ -121,7 +140,8 @@ export class MergeCluster {
   /** Starts a step on the primary; refused with MERGE_STEP_BUSY while another instance of it runs. */
   startStep(name: StepName): MergeProcess {
     const { primary } = this.shape;
-    if (this.world.running(primary, "daemon") === null) throw new EngineError("UNAVAILABLE", `${primary} is down`);
+    if (this.world.running(primary, "daemon") === null)
+      throw new EngineError("UNAVAILABLE", `${primary} is down`);
     const core = assembleStep(this.config(primary), name) as unknown as MergeCore;
     return this.world.startProcess(primary, core.name, core);
   }
@@ -140,7 +160,11 @@ export class MergeCluster {
   runSteps(steps: readonly StepName[], limitMs = 60_000): MergeProcess[] {
     const started = steps.map((step) => this.startStep(step));
     const endMs = this.world.nowMs + limitMs;
-    while (started.some((process) => process.end === null) && (this.world.nextMs() ?? Number.POSITIVE_INFINITY) <= endMs) this.world.step();
+    while (
+      started.some((process) => process.end === null) &&
+      (this.world.nextMs() ?? Number.POSITIVE_INFINITY) <= endMs
+    )
+      this.world.step();
     return started;
   }
 
@@ -148,7 +172,11 @@ export class MergeCluster {
   init(): void {
     const [made] = this.runSteps([{ step: "init" }]);
     const result = made === undefined ? null : resultOf(made);
-    if (result === null || result.error !== undefined) throw new EngineError("FAILED", `the first head was not made: ${result?.error?.detail ?? "no result"}`);
+    if (result === null || result.error !== undefined)
+      throw new EngineError(
+        "FAILED",
+        `the first head was not made: ${result?.error?.detail ?? "no result"}`,
+      );
   }
 }
 

@@ -9,7 +9,13 @@ import type { Batch, Op } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Ballot, ballotText, compareBallots, NO_BALLOT } from "../../paxos/ballot.ts";
 import { type ClusterMap, configMap, majorityOf, mapIn } from "../../paxos/cluster-map.ts";
-import { entryOf, readAccepted, type StoredAccepted, storedAccepted, storedVote } from "../../paxos/records.ts";
+import {
+  entryOf,
+  readAccepted,
+  type StoredAccepted,
+  storedAccepted,
+  storedVote,
+} from "../../paxos/records.ts";
 import { type Entry, isSettled, leasesHold, type PaxosState } from "../../paxos/state.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
@@ -21,7 +27,12 @@ import { DAEMON } from "../world/process.ts";
 import type { PaxosCluster } from "./world.ts";
 
 /** A version as it was chosen, for ever. */
-type Chosen = { readonly hash: Uint8Array; readonly ops: Batch; readonly by: NodeId /** Of the leader that learned it first. */; readonly ballot: Ballot };
+type Chosen = {
+  readonly hash: Uint8Array;
+  readonly ops: Batch;
+  readonly by: NodeId /** Of the leader that learned it first. */;
+  readonly ballot: Ballot;
+};
 /** What was last seen of a node. */
 type Seen = {
   disk: DiskImage | null;
@@ -71,7 +82,10 @@ export class PaxosCheckers {
   private readonly heldBefore = new Set<string>();
   private readonly leaders = new Map<number, NodeId>();
   /** Values of every key after each version that touched it, oldest first. */
-  private readonly keys = new Map<string, { readonly version: number; readonly value: Uint8Array | null }[]>();
+  private readonly keys = new Map<
+    string,
+    { readonly version: number; readonly value: Uint8Array | null }[]
+  >();
   /** Votes by their stored form, which never changes: a disk of hundreds is looked through at each new one. */
   private readonly decodedVotes = new WeakMap<Uint8Array, StoredAccepted>();
 
@@ -104,7 +118,11 @@ export class PaxosCheckers {
     for (const id of others) {
       const state = this.seen.get(id)?.state;
       const { nowMs } = this.cluster.world;
-      if (state && isSettled(state) && leasesHold(state, nowMs * this.cluster.world.node(id).clockRate))
+      if (
+        state &&
+        isSettled(state) &&
+        leasesHold(state, nowMs * this.cluster.world.node(id).clockRate)
+      )
         return `I13 ${id} may still read on its leases, and ${newest?.id} leads under ${ballotText(newest?.ballot ?? NO_BALLOT)}`;
     }
     return null;
@@ -136,7 +154,10 @@ export class PaxosCheckers {
   }
 
   /** What a key was as of a version. */
-  valueAt(key: Uint8Array, version: number): { readonly version: number; readonly value: Uint8Array | null } {
+  valueAt(
+    key: Uint8Array,
+    version: number,
+  ): { readonly version: number; readonly value: Uint8Array | null } {
     const writes = this.keys.get(toHex(key)) ?? [];
     for (let at = writes.length - 1; at >= 0; at--) {
       const found = writes[at];
@@ -150,11 +171,19 @@ export class PaxosCheckers {
     if (version <= this.acknowledged) return null;
     this.acknowledged = version;
     const map = this.mapFor(version);
-    const holders = map.members.filter(({ id, birth }) => equalBytes(birth, this.cluster.birthOf(id)) && this.holds(id, version)).map(({ id }) => id);
+    const holders = map.members
+      .filter(
+        ({ id, birth }) => equalBytes(birth, this.cluster.birthOf(id)) && this.holds(id, version),
+      )
+      .map(({ id }) => id);
     const hash = toHex(this.chosen[version]?.hash ?? new Uint8Array(0));
-    const lost = map.members.filter(({ id }) => !holders.includes(id) && this.heldBefore.has(`${id} ${hash}`));
+    const lost = map.members.filter(
+      ({ id }) => !holders.includes(id) && this.heldBefore.has(`${id} ${hash}`),
+    );
     const wanted = majorityOf(map);
-    return holders.length + lost.length >= wanted ? null : `I2 version ${version} was acknowledged and is on ${holders.join(", ") || "no disk"} only`;
+    return holders.length + lost.length >= wanted
+      ? null
+      : `I2 version ${version} was acknowledged and is on ${holders.join(", ") || "no disk"} only`;
   }
 
   private holds(id: NodeId, version: number): boolean {
@@ -163,7 +192,11 @@ export class PaxosCheckers {
     if (historyIn(snap).last >= version && syncRows.flag(snap)?.isCleared !== true) return true;
     const wanted = this.chosen[version]?.hash;
     const row = snap.get("accepts", acceptsKeys.accepted(version));
-    return wanted !== undefined && row !== undefined && equalBytes(hashOf(readAccepted(acceptsKeys.accepted(version), row).batch), wanted);
+    return (
+      wanted !== undefined &&
+      row !== undefined &&
+      equalBytes(hashOf(readAccepted(acceptsKeys.accepted(version), row).batch), wanted)
+    );
   }
 
   // ── one node ─────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -193,7 +226,10 @@ export class PaxosCheckers {
     const before = seen.disk;
     seen.disk = node.disk;
     const snap = new DiskSnapshot(node.disk, id);
-    return (before?.dbs.accepts === node.disk.dbs.accepts ? null : this.checkVotes(id, snap, seen)) ?? this.checkApplied(id, before, snap, seen);
+    return (
+      (before?.dbs.accepts === node.disk.dbs.accepts ? null : this.checkVotes(id, snap, seen)) ??
+      this.checkApplied(id, before, snap, seen)
+    );
   }
 
   /** Its store is being replaced: what it had binds it no more, what it promised does. Compared as a whole when the flag falls. */
@@ -203,17 +239,22 @@ export class PaxosCheckers {
     if (disk === seen.disk) return null;
     const before = seen.disk;
     Object.assign(seen, { disk, first: 1, applied: 0 });
-    return before?.dbs.accepts === disk.dbs.accepts ? null : this.checkVotes(id, new DiskSnapshot(disk, id), seen);
+    return before?.dbs.accepts === disk.dbs.accepts
+      ? null
+      : this.checkVotes(id, new DiskSnapshot(disk, id), seen);
   }
 
   private ended(id: NodeId, process: number): string | null {
     const end = this.cluster.world.processes.get(process)?.end;
-    return end?.kind === "halted" && end.code !== "STORE_SYNC_FAILED" ? `I1 ${id} halted with ${end.code}: ${end.detail}` : null;
+    return end?.kind === "halted" && end.code !== "STORE_SYNC_FAILED"
+      ? `I1 ${id} halted with ${end.code}: ${end.detail}`
+      : null;
   }
 
   /** I1 and I5: every node that holds a version as chosen holds the same batch, and each follows the one before. */
   private checkHistory(id: NodeId, state: PaxosState, seen: Seen): string | null {
-    if (state.last < seen.last) return `I5 ${id} went back from version ${seen.last} to ${state.last}`;
+    if (state.last < seen.last)
+      return `I5 ${id} went back from version ${seen.last} to ${state.last}`;
     for (const { version, ballot, batch } of state.unapplied) {
       if (version <= seen.last) continue;
       const wrong = this.agree(id, entryOf(version, ballot, batch));
@@ -233,7 +274,8 @@ export class PaxosCheckers {
       return equalBytes(known.hash, hash)
         ? null
         : `I1 version ${version} is ${toHex(hash).slice(0, 12)} on ${id} and ${toHex(known.hash).slice(0, 12)} on ${known.by}`;
-    if (version > 1 && this.chosen[version - 1] === undefined) return `I5 version ${version} is chosen before ${version - 1}`;
+    if (version > 1 && this.chosen[version - 1] === undefined)
+      return `I5 version ${version} is chosen before ${version - 1}`;
     const map = mapIn(ops);
     if (map !== null) this.maps.push(map);
     this.chosen[version] = { hash, ops, by: id, ballot: entry.ballot };
@@ -260,7 +302,8 @@ export class PaxosCheckers {
 
   private foldRange(version: number, { key, end }: Extract<Op, { op: "delRange" }>): void {
     const [from, to] = [toHex(key), toHex(end)]; // in the order of the bytes
-    for (const [name, writes] of this.keys) if (from <= name && name < to) writes.push({ version, value: null });
+    for (const [name, writes] of this.keys)
+      if (from <= name && name < to) writes.push({ version, value: null });
   }
 
   /** I3, and I2's other half: one leader an epoch, and each holds all that was acknowledged before it proposes. */
@@ -268,7 +311,8 @@ export class PaxosCheckers {
     const { leading } = state;
     if (leading === null) return null;
     const other = this.leaders.get(state.epoch);
-    if (other !== undefined && other !== id) return `I3 epoch ${state.epoch} is led by ${id} and by ${other}`;
+    if (other !== undefined && other !== id)
+      return `I3 epoch ${state.epoch} is led by ${id} and by ${other}`;
     this.leaders.set(state.epoch, id);
     for (let version = state.last + 1; version <= this.acknowledged; version++) {
       const [entry, known] = [state.accepted.get(version), this.chosen[version]];
@@ -284,10 +328,15 @@ export class PaxosCheckers {
   private checkVotes(id: NodeId, snap: DiskSnapshot, seen: Seen): string | null {
     const { epoch, promised } = storedVote(snap);
     if (epoch < seen.epoch) return `I3 ${id}: epoch fell from ${seen.epoch} to ${epoch}`;
-    if (compareBallots(promised, seen.promised) < 0) return `I3 ${id}: promise fell from ${ballotText(seen.promised)} to ${ballotText(promised)}`;
+    if (compareBallots(promised, seen.promised) < 0)
+      return `I3 ${id}: promise fell from ${ballotText(seen.promised)} to ${ballotText(promised)}`;
     const accepted = new Map<number, Ballot>();
     const { accepts } = this.cluster.world.node(id).disk.dbs;
-    for (const [key, stored] of treeIterate(accepts, acceptsKeys.accepted(0), acceptsKeys.accepted(Number.MAX_SAFE_INTEGER))) {
+    for (const [key, stored] of treeIterate(
+      accepts,
+      acceptsKeys.accepted(0),
+      acceptsKeys.accepted(Number.MAX_SAFE_INTEGER),
+    )) {
       const { version, ballot } = this.decodedVotes.get(stored) ?? this.readOnce(id, key, stored);
       accepted.set(version, ballot);
       // what is accepted goes when it is applied, the promise stays
@@ -309,18 +358,27 @@ export class PaxosCheckers {
   }
 
   /** I5 and I6, from the disk: `[first, last]` has no gap, trim leaves enough, and rows are what the batches say. */
-  private checkApplied(id: NodeId, before: DiskImage | null, snap: DiskSnapshot, seen: Seen): string | null {
+  private checkApplied(
+    id: NodeId,
+    before: DiskImage | null,
+    snap: DiskSnapshot,
+    seen: Seen,
+  ): string | null {
     if (before?.dbs.replicated === this.cluster.world.node(id).disk.dbs.replicated) return null;
     const { first, last } = historyIn(snap);
-    if (first < seen.first || last < seen.applied) return `I5 ${id}: versions fell from [${seen.first}, ${seen.applied}] to [${first}, ${last}]`;
+    if (first < seen.first || last < seen.applied)
+      return `I5 ${id}: versions fell from [${seen.first}, ${seen.applied}] to [${first}, ${last}]`;
     if (first > seen.first) {
       const left = last - first + 1;
-      if (left < this.cluster.keepCount) return `I5 ${id}: a trim left ${left} versions, at least ${this.cluster.keepCount} are kept`;
-      if (batchOf(replicatedOf(snap), first - 1) !== undefined) return `I5 ${id}: version ${first - 1} is below first and was not removed`;
+      if (left < this.cluster.keepCount)
+        return `I5 ${id}: a trim left ${left} versions, at least ${this.cluster.keepCount} are kept`;
+      if (batchOf(replicatedOf(snap), first - 1) !== undefined)
+        return `I5 ${id}: version ${first - 1} is below first and was not removed`;
     }
     for (let version = Math.max(seen.applied + 1, first); version <= last; version++) {
       const known = this.chosen[version];
-      if (known === undefined) return `I5 ${id} applied version ${version}, which is not known to be chosen`;
+      if (known === undefined)
+        return `I5 ${id} applied version ${version}, which is not known to be chosen`;
       const wrong = this.checkRows(id, snap, known.ops, last);
       if (wrong !== null) return wrong;
     }
@@ -333,9 +391,13 @@ export class PaxosCheckers {
       if (op.op === "delRange") continue;
       const wanted = this.valueAt(op.key, last);
       const found = snap.get("replicated", op.key);
-      const isEqual = wanted.value === null ? found === undefined : found !== undefined && equalBytes(found, wanted.value);
+      const isEqual =
+        wanted.value === null
+          ? found === undefined
+          : found !== undefined && equalBytes(found, wanted.value);
       const wroteAt = snap.wroteAt("replicated", op.key) ?? wanted.version;
-      if (!isEqual || wroteAt !== wanted.version) return `I6 ${id}: ${keyText(op.key)} is not what version ${wanted.version} made of it`;
+      if (!isEqual || wroteAt !== wanted.version)
+        return `I6 ${id}: ${keyText(op.key)} is not what version ${wanted.version} made of it`;
     }
     return null;
   }
@@ -343,7 +405,8 @@ export class PaxosCheckers {
   /** A disk is about to be lost, or replaced by an older copy: what it once said binds it no more, what it held was held. */
   diskReplaced(id: NodeId): void {
     const snap = this.cluster.snapOf(id);
-    for (const { batch } of storedAccepted(snap)) this.heldBefore.add(`${id} ${toHex(hashOf(batch))}`);
+    for (const { batch } of storedAccepted(snap))
+      this.heldBefore.add(`${id} ${toHex(hashOf(batch))}`);
     for (let version = this.acknowledged + 1; version <= historyIn(snap).last; version++)
       this.heldBefore.add(`${id} ${toHex(this.chosen[version]?.hash ?? new Uint8Array(0))}`);
     this.seen.set(id, { ...NOTHING, accepted: new Map(), disk: null });

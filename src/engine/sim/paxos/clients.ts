@@ -18,7 +18,8 @@ type Open = { readonly call: PaxosCall; readonly body: Ask; readonly floor: numb
 
 /** Clients that ask one node at one moment: mostly one, or a few whose requests are taken together (duty 11). */
 const TOGETHER_MAX = 6;
-export const drawTogether = (dice: Prng): number => (nextChance(dice, 0.3) ? 2 + nextBelow(dice, TOGETHER_MAX - 1) : 1);
+export const drawTogether = (dice: Prng): number =>
+  nextChance(dice, 0.3) ? 2 + nextBelow(dice, TOGETHER_MAX - 1) : 1;
 
 export class PaxosClients {
   readonly checkers: PaxosCheckers;
@@ -81,7 +82,12 @@ export class PaxosClients {
 
   private end({ call, body, floor }: Open): string | null {
     const answer = call.body;
-    const kind = call.state === "lost" || answer === null ? "lost" : answer.kind === "refused" ? answer.code : answer.kind;
+    const kind =
+      call.state === "lost" || answer === null
+        ? "lost"
+        : answer.kind === "refused"
+          ? answer.code
+          : answer.kind;
     this.endings.set(kind, (this.endings.get(kind) ?? 0) + 1);
     if (call.state === "lost" || answer === null) return null;
     const wrong = this.judge(call.node, body, floor, answer);
@@ -91,21 +97,30 @@ export class PaxosClients {
   private judge(node: NodeId, body: Ask, floor: number, answer: Answer): string | null {
     const key = replicatedKeys.kv(body.key);
     const name = fromUtf8(body.key);
-    if (answer.kind === "refused") return answer.code === "PAXOS_NO_QUORUM" && body.kind === "kv.put" ? this.neverDone(body) : null;
+    if (answer.kind === "refused")
+      return answer.code === "PAXOS_NO_QUORUM" && body.kind === "kv.put"
+        ? this.neverDone(body)
+        : null;
     if (answer.kind === "kv.written") return this.judgeWrite(node, body, floor, answer.version);
     if (answer.kind === "kv.conflict") {
       const had = this.checkers.valueAt(key, answer.readVersion);
-      if (answer.readVersion < floor) return `${name} was refused at ${node} as of version ${answer.readVersion}, ${floor} had been seen before`;
+      if (answer.readVersion < floor)
+        return `${name} was refused at ${node} as of version ${answer.readVersion}, ${floor} had been seen before`;
       this.ended = Math.max(this.ended, answer.readVersion);
       if ((had.value === null ? 0 : had.version) === answer.version) return null;
       return `${name} was refused at ${node} for version ${answer.version}, at ${answer.readVersion} it had ${had.version}`;
     }
-    if (answer.kind !== "kv.value" || body.kind !== "kv.read") return `${answer.kind} answers ${body.kind}`;
+    if (answer.kind !== "kv.value" || body.kind !== "kv.read")
+      return `${answer.kind} answers ${body.kind}`;
     const wanted = this.checkers.valueAt(key, answer.readVersion);
-    const isEqual = (wanted.value === null ? null : fromUtf8(wanted.value)) === (answer.value === null ? null : fromUtf8(answer.value));
-    if (!isEqual) return `${name} read at ${node} at version ${answer.readVersion} is not what version ${wanted.version} wrote`;
+    const isEqual =
+      (wanted.value === null ? null : fromUtf8(wanted.value)) ===
+      (answer.value === null ? null : fromUtf8(answer.value));
+    if (!isEqual)
+      return `${name} read at ${node} at version ${answer.readVersion} is not what version ${wanted.version} wrote`;
     if (body.local) return null;
-    if (answer.readVersion < floor) return `${name} read at ${node} at version ${answer.readVersion}, ${floor} had been seen before`;
+    if (answer.readVersion < floor)
+      return `${name} read at ${node} at version ${answer.readVersion}, ${floor} had been seen before`;
     this.ended = Math.max(this.ended, answer.readVersion);
     return null;
   }
@@ -114,10 +129,17 @@ export class PaxosClients {
     const found = this.checkers.valueAt(replicatedKeys.kv(body.key), version);
     this.ended = Math.max(this.ended, version);
     if (body.kind === "kv.delete")
-      return found.value === null && version >= floor ? null : `${fromUtf8(body.key)} deleted at ${node} is there at version ${version}`;
+      return found.value === null && version >= floor
+        ? null
+        : `${fromUtf8(body.key)} deleted at ${node} is there at version ${version}`;
     if (body.kind !== "kv.put") return `kv.written answers ${body.kind}`;
-    if (version <= floor) return `${fromUtf8(body.key)} written at ${node} at version ${version}, ${floor} had been seen before`;
-    if (found.version !== version || found.value === null || fromUtf8(found.value) !== fromUtf8(body.value))
+    if (version <= floor)
+      return `${fromUtf8(body.key)} written at ${node} at version ${version}, ${floor} had been seen before`;
+    if (
+      found.version !== version ||
+      found.value === null ||
+      fromUtf8(found.value) !== fromUtf8(body.value)
+    )
       return `${fromUtf8(body.key)} written at ${node} is not in version ${version}`;
     return this.checkers.told(version);
   }
@@ -128,7 +150,8 @@ export class PaxosClients {
     this.refused.add(text);
     for (let version = 1; version <= this.checkers.newest; version++) {
       const ops = this.checkers.chosen[version]?.ops ?? [];
-      if (ops.some((op) => op.op === "put" && isKv(op.key) && fromUtf8(op.value) === text)) return `${text} was surely not written, version ${version} has it`;
+      if (ops.some((op) => op.op === "put" && isKv(op.key) && fromUtf8(op.value) === text))
+        return `${text} was surely not written, version ${version} has it`;
     }
     return null;
   }
@@ -145,7 +168,11 @@ export class PaxosClients {
 const KV_PREFIX = replicatedKeys.kv(new Uint8Array(0));
 const isKv = (key: Uint8Array): boolean => KV_PREFIX.every((byte, at) => key[at] === byte);
 
-export const put = (key: string, value: Uint8Array, conditions: { ifMatch?: number | null; ifNoneMatch?: boolean } = {}): RequestOf<"kv.put"> => ({
+export const put = (
+  key: string,
+  value: Uint8Array,
+  conditions: { ifMatch?: number | null; ifNoneMatch?: boolean } = {},
+): RequestOf<"kv.put"> => ({
   kind: "kv.put",
   key: utf8(key),
   value,
@@ -153,6 +180,15 @@ export const put = (key: string, value: Uint8Array, conditions: { ifMatch?: numb
   ifNoneMatch: conditions.ifNoneMatch ?? false,
 });
 
-export const read = (key: string, local = false): RequestOf<"kv.read"> => ({ kind: "kv.read", key: utf8(key), local, minVersion: 0 });
+export const read = (key: string, local = false): RequestOf<"kv.read"> => ({
+  kind: "kv.read",
+  key: utf8(key),
+  local,
+  minVersion: 0,
+});
 
-export const remove = (key: string): RequestOf<"kv.delete"> => ({ kind: "kv.delete", key: utf8(key), ifMatch: null });
+export const remove = (key: string): RequestOf<"kv.delete"> => ({
+  kind: "kv.delete",
+  key: utf8(key),
+  ifMatch: null,
+});

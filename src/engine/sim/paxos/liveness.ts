@@ -11,7 +11,11 @@ const PROGRESS_MS = 10_000;
 const AGAIN_MS = 100;
 
 /** What is wrong, or null: also where another invariant broke meanwhile. */
-export function stuckWrite({ world }: Pick<PaxosCluster, "world">, clients: PaxosClients, ids: readonly NodeId[]): string | null {
+export function stuckWrite(
+  { world }: Pick<PaxosCluster, "world">,
+  clients: PaxosClients,
+  ids: readonly NodeId[],
+): string | null {
   const isBroken = (): boolean => world.violations.length > 0;
   for (const id of ids) {
     const endMs = world.nowMs + PROGRESS_MS;
@@ -24,7 +28,8 @@ export function stuckWrite({ world }: Pick<PaxosCluster, "world">, clients: Paxo
       runFor(world, AGAIN_MS);
     }
     if (isBroken()) return null;
-    if (call?.body?.kind !== "kv.written") return `L1 a write at ${id} did not go through within ${PROGRESS_MS / 1_000} s of a whole majority`;
+    if (call?.body?.kind !== "kv.written")
+      return `L1 a write at ${id} did not go through within ${PROGRESS_MS / 1_000} s of a whole majority`;
   }
   return null;
 }

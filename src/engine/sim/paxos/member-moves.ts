@@ -47,7 +47,10 @@ export class MemberMoves {
     const { world } = cluster;
     this.settle(); // else somebody may still be removed
     const missing = (): NodeId[] => cluster.nodeIds.filter((id) => !this.isMember(id));
-    for (const endMs = world.nowMs + withinMs; missing().length > 0 && world.nowMs < endMs && world.violations.length === 0; ) {
+    for (
+      const endMs = world.nowMs + withinMs;
+      missing().length > 0 && world.nowMs < endMs && world.violations.length === 0;
+    ) {
       const at = cluster.leader();
       const [id] = missing();
       if (at !== null && id !== undefined) this.ask(at, "add", id);
@@ -72,20 +75,31 @@ export class MemberMoves {
     if (!this.areDrawn || nextBelow(this.dice, 100) >= MOVES_PERCENT) return;
     const { cluster, dice } = this;
     const outside = cluster.nodeIds.filter((id) => !this.isMember(id));
-    const joins = outside.length > 0 && (this.members.length <= MEMBERS_MIN || nextChance(dice, 0.6));
+    const joins =
+      outside.length > 0 && (this.members.length <= MEMBERS_MIN || nextChance(dice, 0.6));
     const id = joins ? nextOf(dice, outside) : nextOf(dice, this.members).id;
     const at = nextOf(dice, cluster.nodeIds);
-    if (cluster.isUp(at) && (joins || this.mayLeave(id))) this.ask(at, joins ? "add" : "remove", id);
+    if (cluster.isUp(at) && (joins || this.mayLeave(id)))
+      this.ask(at, joins ? "add" : "remove", id);
   }
 
   /** Those who stay must be able to decide: a laggard is copied to by a leader, whom only a majority elects. */
   private mayLeave(id: NodeId): boolean {
     const others = this.members.filter((member) => member.id !== id);
-    return others.length >= MEMBERS_MIN && others.filter((member) => this.cluster.isWhole(member.id)).length * 2 > others.length;
+    return (
+      others.length >= MEMBERS_MIN &&
+      others.filter((member) => this.cluster.isWhole(member.id)).length * 2 > others.length
+    );
   }
 
   private ask(at: NodeId, what: "add" | "remove", id: NodeId): void {
     const { cluster } = this;
-    cluster.request(at, { kind: "cluster.change", what, id, rank: cluster.nodeIds.indexOf(id), birth: cluster.birthOf(id) });
+    cluster.request(at, {
+      kind: "cluster.change",
+      what,
+      id,
+      rank: cluster.nodeIds.indexOf(id),
+      birth: cluster.birthOf(id),
+    });
   }
 }

@@ -12,7 +12,15 @@ import { storedAccepted } from "../../paxos/records.ts";
 import { firstIn } from "../../paxos/trim.ts";
 import { decodeBatch } from "../../store/batch.ts";
 import { historyIn } from "../../store/versions.ts";
-import { endOneFault, healLinks, healNode, replayOne, safetyPhase, seedReport, storesEqual } from "../seeds/seed-run.ts";
+import {
+  endOneFault,
+  healLinks,
+  healNode,
+  replayOne,
+  safetyPhase,
+  seedReport,
+  storesEqual,
+} from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { PERFECT_LINK } from "../world/network.ts";
 import { runFor } from "../world/steer.ts";
@@ -27,7 +35,20 @@ import { lagCountOf, PaxosCluster } from "./world.ts";
 export const SEED_EVENTS = 6_000;
 /** Versions that a trim leaves. */
 const KEEP_COUNT = 12;
-const FAULTS = ["crash", "cut", "isolate", "pause", "full", "fsync", "slow", "replay", "disk", "wipe", "coup", "duel"] as const;
+const FAULTS = [
+  "crash",
+  "cut",
+  "isolate",
+  "pause",
+  "full",
+  "fsync",
+  "slow",
+  "replay",
+  "disk",
+  "wipe",
+  "coup",
+  "duel",
+] as const;
 const REPLAYED = [
   "paxos.begin",
   "paxos.collect",
@@ -84,7 +105,12 @@ class SeedRun {
     });
     const { world, nodeIds } = this.cluster;
     for (const id of nodeIds) world.node(id).clockRate = 0.96 + nextBelow(this.dice, 81) / 1_000;
-    world.network.faults = { delayMs: [1, slow ? 120 : 12], loss: lossy ? 0.03 : 0, repeat: lossy ? 0.05 : 0, corrupt: lossy ? 0.003 : 0 };
+    world.network.faults = {
+      delayMs: [1, slow ? 120 : 12],
+      loss: lossy ? 0.03 : 0,
+      repeat: lossy ? 0.05 : 0,
+      corrupt: lossy ? 0.003 : 0,
+    };
     const checkers = new PaxosCheckers(this.cluster);
     this.clients = new PaxosClients(this.cluster, checkers);
     this.moves = new MemberMoves(seed, this.cluster, checkers);
@@ -101,7 +127,8 @@ class SeedRun {
     const { dice, eventsMax, tape } = this;
     safetyPhase(world, { dice, eventsMax, tape, driftMax: 30, act: () => this.act() });
     if (world.violations.length === 0) this.heal();
-    if (world.trace.marks.has("paxos.old-copy")) this.broken("I4 a disk that is no old copy was taken for one");
+    if (world.trace.marks.has("paxos.old-copy"))
+      this.broken("I4 a disk that is no old copy was taken for one");
     return seedReport(world, this.seed);
   }
 
@@ -119,7 +146,8 @@ class SeedRun {
   private askTogether(): void {
     const id = nextOf(this.dice, this.cluster.nodeIds);
     if (!this.cluster.isUp(id)) return;
-    for (let left = drawTogether(this.dice); left > 0 && this.clients.openCount < OPEN_MAX; left--) this.ask(id);
+    for (let left = drawTogether(this.dice); left > 0 && this.clients.openCount < OPEN_MAX; left--)
+      this.ask(id);
   }
 
   private ask(id: NodeId): void {
@@ -127,8 +155,14 @@ class SeedRun {
     const roll = nextBelow(this.dice, 10);
     if (roll < 4) this.clients.ask(id, put(key, this.clients.nextValue()));
     else if (roll < 5)
-      this.clients.ask(id, put(key, this.clients.nextValue(), { ifMatch: this.clients.checkers.valueAt(kvKey(key), Number.MAX_SAFE_INTEGER).version }));
-    else if (roll < 6) this.clients.ask(id, put(key, this.clients.nextValue(), { ifNoneMatch: true }));
+      this.clients.ask(
+        id,
+        put(key, this.clients.nextValue(), {
+          ifMatch: this.clients.checkers.valueAt(kvKey(key), Number.MAX_SAFE_INTEGER).version,
+        }),
+      );
+    else if (roll < 6)
+      this.clients.ask(id, put(key, this.clients.nextValue(), { ifNoneMatch: true }));
     else if (roll < 7) this.clients.ask(id, remove(key));
     else this.clients.ask(id, read(key, nextChance(this.dice, 0.1)));
   }
@@ -145,7 +179,9 @@ class SeedRun {
     const { world, nodeIds } = this.cluster;
     const kind = nextOf(this.dice, FAULTS);
     if (!this.allowed.has(kind)) return;
-    const id = nextChance(this.dice, 0.5) ? (this.cluster.leader() ?? nextOf(this.dice, nodeIds)) : nextOf(this.dice, nodeIds);
+    const id = nextChance(this.dice, 0.5)
+      ? (this.cluster.leader() ?? nextOf(this.dice, nodeIds))
+      : nextOf(this.dice, nodeIds);
     switch (kind) {
       case "crash":
         if (this.cluster.isUp(id)) world.crashNode(id);
@@ -169,14 +205,17 @@ class SeedRun {
         world.pauseNode(id);
         return;
       case "full":
-        if (nextChance(this.dice, 0.5)) world.node(id).faults.full = nextChance(this.dice, 0.5) || "store";
+        if (nextChance(this.dice, 0.5))
+          world.node(id).faults.full = nextChance(this.dice, 0.5) || "store";
         else world.node(id).faults.fullNext = 1 + nextBelow(this.dice, 2);
         return;
       case "fsync":
         if (nextChance(this.dice, 0.3)) world.node(id).faults.failNext = 1;
         return;
       case "slow":
-        for (const other of nodeIds) if (other !== id) world.network.setLink(id, other, { ...PERFECT_LINK, delayMs: [100, 900] });
+        for (const other of nodeIds)
+          if (other !== id)
+            world.network.setLink(id, other, { ...PERFECT_LINK, delayMs: [100, 900] });
         return;
       case "wipe":
         if (this.lost === null && nextChance(this.dice, 0.5)) this.wipe(nextOf(this.dice, nodeIds));
@@ -210,7 +249,8 @@ class SeedRun {
     if (member !== undefined && equalBytes(member.birth, birth)) this.lost = null;
     else {
       const at = nextOf(this.dice, this.cluster.nodeIds);
-      if (this.cluster.isUp(at)) this.cluster.request(at, { kind: "cluster.change", what: "replace", id, rank: 0, birth });
+      if (this.cluster.isUp(at))
+        this.cluster.request(at, { kind: "cluster.change", what: "replace", id, rank: 0, birth });
     }
   }
 
@@ -255,7 +295,8 @@ class SeedRun {
       [two, one],
     ] as const)
       world.network.cut(from, to);
-    for (const other of others) world.network.setLink(one, other, { ...PERFECT_LINK, delayMs: [50, 500] });
+    for (const other of others)
+      world.network.setLink(one, other, { ...PERFECT_LINK, delayMs: [50, 500] });
     for (const id of nodeIds) {
       if (this.cluster.isUp(id)) world.crashNode(id);
       world.startNode(id);
@@ -282,7 +323,9 @@ class SeedRun {
     if (world.violations.length > 0) return;
     runFor(world, EQUAL_MS, () => world.violations.length > 0 || storesEqual(world, live));
     if (world.violations.length === 0 && !storesEqual(world, live))
-      this.broken(`L1 stores of ${live.join(", ")} are not equal ${EQUAL_MS / 1_000} s after the last write`);
+      this.broken(
+        `L1 stores of ${live.join(", ")} are not equal ${EQUAL_MS / 1_000} s after the last write`,
+      );
   }
 
   private drawMajority(): NodeId[] {
@@ -290,20 +333,37 @@ class SeedRun {
     const least = majorityAmong(nodeIds.length);
     // whoever is behind what others trimmed needs the store's synchronisation, which is not what this phase is about
     const first = Math.max(...nodeIds.map((id) => this.firstLeftBy(id)));
-    const left = nodeIds.filter((id) => historyIn(this.cluster.snapOf(id)).last + 1 >= first && !this.isForeign(id));
+    const left = nodeIds.filter(
+      (id) => historyIn(this.cluster.snapOf(id)).last + 1 >= first && !this.isForeign(id),
+    );
     const count = Math.min(left.length, least + nextBelow(this.dice, nodeIds.length - least + 1));
-    return Array.from({ length: count }, () => left.splice(nextBelow(this.dice, left.length), 1)[0] as NodeId);
+    return Array.from(
+      { length: count },
+      () => left.splice(nextBelow(this.dice, left.length), 1)[0] as NodeId,
+    );
   }
 
   /** Trims that a node applied, knows of or accepted: a proposed one waits for nobody who is down, and is chosen before he is back (seed 4546). */
   private firstLeftBy(id: NodeId): number {
     const snap = this.cluster.snapOf(id);
     const state = this.cluster.stateOf(id);
-    const accepted = [...storedAccepted(snap)].map(({ version, batch }) => ({ version, ops: decodeBatch(batch).batch }));
+    const accepted = [...storedAccepted(snap)].map(({ version, batch }) => ({
+      version,
+      ops: decodeBatch(batch).batch,
+    }));
     accepted.push(...(state?.accepted.values() ?? []));
-    const newest = Math.max(historyIn(snap).last, state?.last ?? 0, ...accepted.map(({ version }) => version));
+    const newest = Math.max(
+      historyIn(snap).last,
+      state?.last ?? 0,
+      ...accepted.map(({ version }) => version),
+    );
     const next = newest + 1 - KEEP_COUNT; // a trim waits for nobody who has not joined yet (seed 369)
-    return Math.max(next, historyIn(snap).first, state?.first ?? 1, ...accepted.map(({ ops }) => firstIn(ops) ?? 1));
+    return Math.max(
+      next,
+      historyIn(snap).first,
+      state?.first ?? 1,
+      ...accepted.map(({ ops }) => firstIn(ops) ?? 1),
+    );
   }
 
   /** Whether a node's disk is not the one that votes. */

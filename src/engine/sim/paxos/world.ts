@@ -4,7 +4,12 @@
  */
 
 import { assembleReplica, type ReplicaCore } from "../../assembly/assemble.ts";
-import { assembleMember, joinsOthers, type MemberCore, type MemberRequest } from "../../assembly/member.ts";
+import {
+  assembleMember,
+  joinsOthers,
+  type MemberCore,
+  type MemberRequest,
+} from "../../assembly/member.ts";
 import { utf8 } from "../../base/bytes.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
@@ -13,7 +18,12 @@ import { SWEEP_TIMER } from "../../paxos/clients.ts";
 import type { ClusterMap, Member } from "../../paxos/cluster-map.ts";
 import { LAG_COUNT } from "../../paxos/history.ts";
 import { RENEW_TIMER } from "../../paxos/standing.ts";
-import { PAXOS_TIMING, type PaxosConfig, type PaxosState, type PaxosTiming } from "../../paxos/state.ts";
+import {
+  PAXOS_TIMING,
+  type PaxosConfig,
+  type PaxosState,
+  type PaxosTiming,
+} from "../../paxos/state.ts";
 import { treeSnapshot, treeStat } from "../../store/memory.ts";
 import type { Tree } from "../../store/tree.ts";
 import { keyText } from "../../store/value.ts";
@@ -32,7 +42,10 @@ import { World } from "../world/world.ts";
 export type PaxosWorld = World<MemberRequest, Answer, Request, Answer>;
 export type PaxosCall = ClientCall<Answer>;
 
-export type SyncProfile = Pick<SyncConfig, "limits" | "timing" | "isResuming" | "holdsAll" | "mode">;
+export type SyncProfile = Pick<
+  SyncConfig,
+  "limits" | "timing" | "isResuming" | "holdsAll" | "mode"
+>;
 
 export type PaxosWorldOptions = {
   readonly seed: number;
@@ -85,13 +98,23 @@ export class PaxosCluster {
   private readonly views = new Map<NodeId, ReadonlyMap<number, Tree>>();
 
   constructor(options: PaxosWorldOptions) {
-    const { seed, nodeCount, spareCount = 0, keepCount, sharesRank = false, timing: _, sync: __, ...rest } = options;
+    const {
+      seed,
+      nodeCount,
+      spareCount = 0,
+      keepCount,
+      sharesRank = false,
+      timing: _,
+      sync: __,
+      ...rest
+    } = options;
     this.options = options;
     this.keepCount = keepCount;
     this.clusterId = digest(`${seed}/cluster`).slice(0, 8);
     this.log = digest(`${seed}/log`).slice(0, 8);
     this.nodeIds = Array.from({ length: nodeCount + spareCount }, (_, at) => NAMES[at] as NodeId);
-    for (const [at, id] of this.nodeIds.entries()) this.births.set(id, digest(`${seed}/${at}/birth`).slice(0, 8));
+    for (const [at, id] of this.nodeIds.entries())
+      this.births.set(id, digest(`${seed}/${at}/birth`).slice(0, 8));
     this.members = Array.from({ length: nodeCount }, (_, at) => ({
       id: NAMES[at] as NodeId,
       number: at + 1,
@@ -118,7 +141,10 @@ export class PaxosCluster {
     const was = this.birthOf(id);
     this.world.saveFolder(id, was.toHex());
     const birth = next ?? this.freshBirth(id);
-    this.world.restoreFolder(id, this.world.node(id).saved.has(birth.toHex()) ? birth.toHex() : null);
+    this.world.restoreFolder(
+      id,
+      this.world.node(id).saved.has(birth.toHex()) ? birth.toHex() : null,
+    );
     this.births.set(id, birth);
     return was;
   }
@@ -143,7 +169,14 @@ export class PaxosCluster {
 
   private syncConfigOf({ cluster, self, birth }: PaxosConfig, profile: SyncProfile): SyncConfig {
     const members = [...this.members].sort((a, b) => a.rank - b.rank).map(({ id }) => id);
-    return { cluster, self, birth, members, nonce: digest(`${this.options.seed}/${self}/${++this.bootCount}`).slice(0, 8), ...profile };
+    return {
+      cluster,
+      self,
+      birth,
+      members,
+      nonce: digest(`${this.options.seed}/${self}/${++this.bootCount}`).slice(0, 8),
+      ...profile,
+    };
   }
 
   /** One that nobody closes keeps what commits free for ever. */
@@ -170,7 +203,15 @@ export class PaxosCluster {
 
   private configOf(self: NodeId): PaxosConfig {
     const { timing, keepCount, lagCount = LAG_COUNT } = this.options;
-    return { cluster: this.clusterId, self, birth: this.birthOf(self), members: this.members, timing: { ...PAXOS_TIMING, ...timing }, keepCount, lagCount };
+    return {
+      cluster: this.clusterId,
+      self,
+      birth: this.birthOf(self),
+      members: this.members,
+      timing: { ...PAXOS_TIMING, ...timing },
+      keepCount,
+      lagCount,
+    };
   }
 
   /** The synchronisation's part of it; null too where there is none. */
@@ -205,7 +246,8 @@ export class PaxosCluster {
    */
   isKnownWithout(id: NodeId, change: ClusterMap | null): boolean {
     if (change === null) return true;
-    const hasIt = (snap: DiskSnapshot): boolean => !isFlagged(snap) && historyIn(snap).last >= change.version;
+    const hasIt = (snap: DiskSnapshot): boolean =>
+      !isFlagged(snap) && historyIn(snap).last >= change.version;
     return this.nodeIds.some((other) => other !== id && hasIt(this.snapOf(other)));
   }
 
@@ -226,7 +268,8 @@ export class PaxosCluster {
     let best: { id: NodeId; round: number } | null = null;
     for (const id of this.nodeIds) {
       const leading = this.stateOf(id)?.leading;
-      if (leading && (best === null || leading.ballot.round > best.round)) best = { id, round: leading.ballot.round };
+      if (leading && (best === null || leading.ballot.round > best.round))
+        best = { id, round: leading.ballot.round };
     }
     return best?.id ?? null;
   }
@@ -245,21 +288,30 @@ function describe(body: unknown): string {
   if (typeof body !== "object" || body === null) return describeBody(body);
   const shown: Record<string, unknown> = {};
   for (const [name, value] of Object.entries(body))
-    if (!OMITTED.includes(name)) shown[name] = isBallot(value) ? ballotText(value) : isBound(name, value) ? keyName(value) : value;
+    if (!OMITTED.includes(name))
+      shown[name] = isBallot(value)
+        ? ballotText(value)
+        : isBound(name, value)
+          ? keyName(value)
+          : value;
   if ("accepted" in body)
-    shown["accepted"] = (body.accepted as readonly { version: number; ballot: Ballot }[]).map((entry) => `${entry.version}:${ballotText(entry.ballot)}`);
+    shown["accepted"] = (body.accepted as readonly { version: number; ballot: Ballot }[]).map(
+      (entry) => `${entry.version}:${ballotText(entry.ballot)}`,
+    );
   return describeBody(shown);
 }
 
 /** Where a chunk begins and ends, and how far a copy is. */
-const isBound = (name: string, value: unknown): value is Uint8Array => value instanceof Uint8Array && ["lo", "hi", "cursor"].includes(name);
+const isBound = (name: string, value: unknown): value is Uint8Array =>
+  value instanceof Uint8Array && ["lo", "hi", "cursor"].includes(name);
 /** A key of the store for people: numbers behind the last slash in hex. */
 export function keyName(key: Uint8Array): string {
   const slash = key.lastIndexOf(0x2f) + 1;
   return key.length === 0 ? "first" : `${keyText(key.slice(0, slash))}${keyText(key.slice(slash))}`;
 }
 
-const isBallot = (value: unknown): value is Ballot => typeof value === "object" && value !== null && "round" in value && "member" in value;
+const isBallot = (value: unknown): value is Ballot =>
+  typeof value === "object" && value !== null && "round" in value && "member" in value;
 
 function digest(text: string): Uint8Array {
   const out = new Uint8Array(32);
@@ -268,4 +320,5 @@ function digest(text: string): Uint8Array {
 }
 
 /** In each fourth seed more versions wait for the store than a trim leaves, and than a new leader sends ahead: as on a real node. */
-export const lagCountOf = (seed: number, usual: number): number => (seed % 4 === 3 ? 8 * usual : usual);
+export const lagCountOf = (seed: number, usual: number): number =>
+  seed % 4 === 3 ? 8 * usual : usual;

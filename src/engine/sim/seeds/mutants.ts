@@ -8,7 +8,11 @@ import type { Area, SeedReport } from "../story/area.ts";
 
 export const MUTANT_SEEDS_MAX = 500;
 
-export type KeptMutant = { readonly mutant: string; readonly seed: number; readonly invariant: string };
+export type KeptMutant = {
+  readonly mutant: string;
+  readonly seed: number;
+  readonly invariant: string;
+};
 
 /** Lines of `fixtures/mutants.txt`; `#` opens a comment. */
 export function parseMutants(text: string): readonly KeptMutant[] {
@@ -16,16 +20,21 @@ export function parseMutants(text: string): readonly KeptMutant[] {
     if (line === "" || line.startsWith("#")) return [];
     const [, mutant, seed, invariant] = /^([a-z]+\.[a-z-]+) (\d+) (\S+)$/.exec(line) ?? [];
     if (mutant === undefined || seed === undefined || invariant === undefined)
-      throw new EngineError("PARSE", `mutants, line ${at + 1}: want NAME SEED INVARIANT, got ${line}`);
+      throw new EngineError(
+        "PARSE",
+        `mutants, line ${at + 1}: want NAME SEED INVARIANT, got ${line}`,
+      );
     return [{ mutant, seed: Number(seed), invariant }];
   });
 }
 
-export const printMutant = ({ mutant, seed, invariant }: KeptMutant): string => `${mutant} ${seed} ${invariant}`;
+export const printMutant = ({ mutant, seed, invariant }: KeptMutant): string =>
+  `${mutant} ${seed} ${invariant}`;
 
 /** One seed with a mistake planted. */
 export function runWithMutant(area: Area, mutant: string, seed: number): SeedReport {
-  if (area.runSeed === undefined) throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
+  if (area.runSeed === undefined)
+    throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
   setMutant(mutant);
   try {
     return area.runSeed(seed);
@@ -35,7 +44,11 @@ export function runWithMutant(area: Area, mutant: string, seed: number): SeedRep
 }
 
 /** The first seed that sees the mistake, or null; `between` is awaited after each seed. */
-export async function huntMutant(area: Area, mutant: string, between: () => Promise<void>): Promise<KeptMutant | null> {
+export async function huntMutant(
+  area: Area,
+  mutant: string,
+  between: () => Promise<void>,
+): Promise<KeptMutant | null> {
   for (let seed = 1; seed <= MUTANT_SEEDS_MAX; seed++) {
     const { violation } = runWithMutant(area, mutant, seed);
     if (violation !== null) return { mutant, seed, invariant: firstWord(violation.invariant) };
@@ -45,6 +58,7 @@ export async function huntMutant(area: Area, mutant: string, between: () => Prom
 }
 
 /** Whether the seeds of an area hunt this mistake. */
-export const isHuntedBy = (area: Area, mutant: string): boolean => (area.mutants ?? [area.name]).some((word) => mutant.startsWith(`${word}.`));
+export const isHuntedBy = (area: Area, mutant: string): boolean =>
+  (area.mutants ?? [area.name]).some((word) => mutant.startsWith(`${word}.`));
 
 export const firstWord = (text: string): string => text.split(" ", 1)[0] ?? "";

@@ -11,7 +11,11 @@ import { doDeeds, type Tape } from "../world/tape.ts";
 import type { World } from "../world/world.ts";
 
 /** Up to so many events, none due at `endMs` or later; a broken invariant ends it. */
-function drift<In, Ans, Send, Reply>(world: World<In, Ans, Send, Reply>, count: number, endMs?: number): void {
+function drift<In, Ans, Send, Reply>(
+  world: World<In, Ans, Send, Reply>,
+  count: number,
+  endMs?: number,
+): void {
   for (let i = 0; i < count && world.violations.length === 0 && world.step(endMs); i++);
 }
 
@@ -26,13 +30,21 @@ export type Safety = {
   act(): void;
 };
 
-export function safetyPhase<In, Ans, Send, Reply>(world: World<In, Ans, Send, Reply>, { dice, eventsMax, tape, driftMax, driftMs, act }: Safety): void {
+export function safetyPhase<In, Ans, Send, Reply>(
+  world: World<In, Ans, Send, Reply>,
+  { dice, eventsMax, tape, driftMax, driftMs, act }: Safety,
+): void {
   const deeds = {
     dice,
     isOpen: () => world.eventCount < eventsMax,
     isBroken: () => world.violations.length > 0,
     act,
-    drift: () => drift(world, nextBelow(dice, driftMax), driftMs === undefined ? undefined : world.nowMs + driftMs),
+    drift: () =>
+      drift(
+        world,
+        nextBelow(dice, driftMax),
+        driftMs === undefined ? undefined : world.nowMs + driftMs,
+      ),
   };
   doDeeds(deeds, tape);
 }
@@ -48,7 +60,10 @@ export function replayOne<In, Ans, Send, Reply>(
 }
 
 /** Ends one standing fault of a node that is up; where it has none, those of the links. */
-export function endOneFault<In, Ans, Send, Reply>(world: World<In, Ans, Send, Reply>, id: NodeId): void {
+export function endOneFault<In, Ans, Send, Reply>(
+  world: World<In, Ans, Send, Reply>,
+  id: NodeId,
+): void {
   const { paused, faults } = world.node(id);
   if (paused) world.resumeNode(id);
   else if (faults.paused) world.resumeDisk(id);
@@ -62,19 +77,37 @@ export function healLinks<In, Ans, Send, Reply>({ network }: World<In, Ans, Send
 }
 
 /** A node and its disk work again; whether it runs is another matter. */
-export function healNode<In, Ans, Send, Reply>(world: World<In, Ans, Send, Reply>, id: NodeId): void {
+export function healNode<In, Ans, Send, Reply>(
+  world: World<In, Ans, Send, Reply>,
+  id: NodeId,
+): void {
   const { faults, paused } = world.node(id);
   Object.assign(faults, { full: false, fullNext: 0, failNext: 0 });
   if (paused) world.resumeNode(id);
   if (faults.paused) world.resumeDisk(id);
 }
 
-export function storesEqual<In, Ans, Send, Reply>(world: World<In, Ans, Send, Reply>, ids: readonly NodeId[]): boolean {
+export function storesEqual<In, Ans, Send, Reply>(
+  world: World<In, Ans, Send, Reply>,
+  ids: readonly NodeId[],
+): boolean {
   const [one, ...others] = ids.map((id) => world.node(id).disk);
-  return one !== undefined && others.every((other) => diffDisks(one, other, "replicated", 1).length === 0);
+  return (
+    one !== undefined &&
+    others.every((other) => diffDisks(one, other, "replicated", 1).length === 0)
+  );
 }
 
-export function seedReport<In, Ans, Send, Reply>(world: World<In, Ans, Send, Reply>, seed: number): SeedReport {
+export function seedReport<In, Ans, Send, Reply>(
+  world: World<In, Ans, Send, Reply>,
+  seed: number,
+): SeedReport {
   const [violation] = world.violations;
-  return { seed, events: world.eventCount, traceHash: world.trace.hash, violation: violation ?? null, marks: world.trace.marks };
+  return {
+    seed,
+    events: world.eventCount,
+    traceHash: world.trace.hash,
+    violation: violation ?? null,
+    marks: world.trace.marks,
+  };
 }

@@ -16,7 +16,12 @@ export type SeedsReport = {
   readonly seeds: number;
   readonly events: number;
   readonly traceHash: string;
-  readonly violations: readonly { readonly seed: number; readonly invariant: string; readonly at: number; readonly reproduce: string }[];
+  readonly violations: readonly {
+    readonly seed: number;
+    readonly invariant: string;
+    readonly at: number;
+    readonly reproduce: string;
+  }[];
   /** How often each mark was hit, by name. */
   readonly marks: Readonly<Record<string, number>>;
 };
@@ -27,9 +32,15 @@ const SEEDS_COUNT_MAX = 1_000_000;
 /** `20` is the seeds 1 to 20, `100..200` those from 100 up to and with 200. */
 export function parseSeeds(text: string): SeedRange {
   const [, first, last] = /^(\d{1,9})(?:\.\.(\d{1,9}))?$/.exec(text) ?? [];
-  const range = last === undefined ? { from: 1, to: Number(first) + 1 } : { from: Number(first), to: Number(last) + 1 };
+  const range =
+    last === undefined
+      ? { from: 1, to: Number(first) + 1 }
+      : { from: Number(first), to: Number(last) + 1 };
   if (first === undefined || range.to <= range.from || range.to - range.from > SEEDS_COUNT_MAX)
-    throw new EngineError("BAD_OPTION", `--seeds ${text}: want a count, or A..B with A not above B, at most ${SEEDS_COUNT_MAX} seeds`);
+    throw new EngineError(
+      "BAD_OPTION",
+      `--seeds ${text}: want a count, or A..B with A not above B, at most ${SEEDS_COUNT_MAX} seeds`,
+    );
   return range;
 }
 
@@ -42,8 +53,14 @@ export function joinHashes(hashes: readonly string[]): string {
 }
 
 /** Runs one seed after the other; `between` is awaited after each, so that a signal can end it. */
-export async function runSeeds(area: Area, range: SeedRange, bounds: SeedBounds, between: () => Promise<void>): Promise<SeedsReport> {
-  if (area.runSeed === undefined) throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
+export async function runSeeds(
+  area: Area,
+  range: SeedRange,
+  bounds: SeedBounds,
+  between: () => Promise<void>,
+): Promise<SeedsReport> {
+  if (area.runSeed === undefined)
+    throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
   const hashes: string[] = [];
   const marks = new Map<string, number>();
   const broken: SeedReport[] = [];
@@ -66,12 +83,23 @@ export async function runSeeds(area: Area, range: SeedRange, bounds: SeedBounds,
 }
 
 /** Where a seed's run met a break: what was said up to there, and what is under way. */
-export type SeedStop = { readonly at: number; readonly nowMs: number; readonly trace: readonly string[]; readonly queue: readonly string[] };
+export type SeedStop = {
+  readonly at: number;
+  readonly nowMs: number;
+  readonly trace: readonly string[];
+  readonly queue: readonly string[];
+};
 const STOP_LINES_MAX = 60;
 
 /** One seed up to its first event that meets the break, said as the verb `break` wants it; null where none does. */
-export function seedToBreak(area: Area, seed: number, what: string, how: SeedOptions = {}): SeedStop | null {
-  if (area.runSeed === undefined) throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
+export function seedToBreak(
+  area: Area,
+  seed: number,
+  what: string,
+  how: SeedOptions = {},
+): SeedStop | null {
+  if (area.runSeed === undefined)
+    throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
   const words = (parseCalls(`break ${what}`)[0] ?? []).slice(1);
   let stop: SeedStop | null = null;
   const onWorld = (world: WorldFace): void => {
@@ -89,8 +117,13 @@ export function seedToBreak(area: Area, seed: number, what: string, how: SeedOpt
 }
 
 /** One seed up to where it breaks an invariant; null where it breaks none. */
-export function seedToViolation(area: Area, seed: number, how: SeedOptions): (SeedStop & { readonly violation: string }) | null {
-  if (area.runSeed === undefined) throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
+export function seedToViolation(
+  area: Area,
+  seed: number,
+  how: SeedOptions,
+): (SeedStop & { readonly violation: string }) | null {
+  if (area.runSeed === undefined)
+    throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
   const worlds: WorldFace[] = [];
   const onWorld = (world: WorldFace): void => {
     world.trace.recording = true;
@@ -98,7 +131,9 @@ export function seedToViolation(area: Area, seed: number, how: SeedOptions): (Se
   };
   const { violation } = area.runSeed(seed, { ...how, onWorld });
   const last = worlds.at(-1);
-  return violation === null || last === undefined ? null : { violation: violation.invariant, ...stopOf(last) };
+  return violation === null || last === undefined
+    ? null
+    : { violation: violation.invariant, ...stopOf(last) };
 }
 
 const stopOf = (world: WorldFace): SeedStop => ({
@@ -107,11 +142,27 @@ const stopOf = (world: WorldFace): SeedStop => ({
 });
 
 function noCondition(text: string): never {
-  throw new EngineError("BAD_OPTION", `--break ${text}: in a seed want message KIND, mark NAME or commit NODE; conditions are for stories`);
+  throw new EngineError(
+    "BAD_OPTION",
+    `--break ${text}: in a seed want message KIND, mark NAME or commit NODE; conditions are for stories`,
+  );
 }
 
-function violationOf(area: Area, { seed, violation }: SeedReport, bounds: SeedBounds): SeedsReport["violations"][number][] {
-  return violation === null ? [] : [{ seed, invariant: violation.invariant, at: violation.at, reproduce: reproduceSeed(area, seed, bounds) }];
+function violationOf(
+  area: Area,
+  { seed, violation }: SeedReport,
+  bounds: SeedBounds,
+): SeedsReport["violations"][number][] {
+  return violation === null
+    ? []
+    : [
+        {
+          seed,
+          invariant: violation.invariant,
+          at: violation.at,
+          reproduce: reproduceSeed(area, seed, bounds),
+        },
+      ];
 }
 
 /** The command that runs this seed again. */

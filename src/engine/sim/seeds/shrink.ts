@@ -26,23 +26,35 @@ export type Shrunk = {
 type Wanted = SeedBounds & { readonly seed: number };
 
 /** Null where the seed breaks nothing. `between` is told of each try, and may end it by throwing. */
-export async function shrinkSeed(area: Area, wanted: Wanted, between: (left: number, tries: number) => Promise<void>): Promise<Shrunk | null> {
+export async function shrinkSeed(
+  area: Area,
+  wanted: Wanted,
+  between: (left: number, tries: number) => Promise<void>,
+): Promise<Shrunk | null> {
   const tape = new Tape();
   const whole = runOn(area, wanted, tape).violation;
   if (whole === null) return null;
   const name = firstWord(whole.invariant);
-  let best = { deeds: Array.from({ length: tape.deedCount }, (_, number) => number), violation: whole };
+  let best = {
+    deeds: Array.from({ length: tape.deedCount }, (_, number) => number),
+    violation: whole,
+  };
   let tries = 0;
   for (let parts = 2; best.deeds.length > 0 && tries < TRIES_MAX; ) {
     const size = Math.ceil(best.deeds.length / parts);
     let smaller: typeof best | null = null;
     // the last deeds first: what came long before the break matters least often, but what came after it never
-    for (let from = best.deeds.length - size; smaller === null && from > -size && tries < TRIES_MAX; from -= size) {
+    for (
+      let from = best.deeds.length - size;
+      smaller === null && from > -size && tries < TRIES_MAX;
+      from -= size
+    ) {
       const deeds = best.deeds.filter((_, at) => at < from || at >= from + size);
       const { violation } = runOn(area, wanted, tape.rewind(deeds));
       tries++;
       await between(best.deeds.length, tries);
-      if (violation !== null && firstWord(violation.invariant) === name) smaller = { deeds, violation };
+      if (violation !== null && firstWord(violation.invariant) === name)
+        smaller = { deeds, violation };
     }
     if (smaller !== null) {
       best = smaller;
@@ -51,7 +63,14 @@ export async function shrinkSeed(area: Area, wanted: Wanted, between: (left: num
     else parts = Math.min(best.deeds.length, parts * 2);
   }
   const { deeds, violation } = best;
-  return { seed: wanted.seed, invariant: violation.invariant, deedCount: tape.deedCount, deeds, at: { whole: whole.at, shrunk: violation.at }, tries };
+  return {
+    seed: wanted.seed,
+    invariant: violation.invariant,
+    deedCount: tape.deedCount,
+    deeds,
+    at: { whole: whole.at, shrunk: violation.at },
+    tries,
+  };
 }
 
 /** A seed with these deeds alone. */
@@ -60,8 +79,15 @@ export function runDeeds(area: Area, wanted: Wanted, deeds: readonly number[]): 
 }
 
 /** What was said up to the break, and what was under way then. */
-export function deedsToStop(area: Area, wanted: Wanted, deeds: readonly number[]): ReturnType<typeof seedToViolation> {
-  return seedToViolation(area, wanted.seed, { ...wanted, tape: tapeOf(area, wanted).rewind(deeds) });
+export function deedsToStop(
+  area: Area,
+  wanted: Wanted,
+  deeds: readonly number[],
+): ReturnType<typeof seedToViolation> {
+  return seedToViolation(area, wanted.seed, {
+    ...wanted,
+    tape: tapeOf(area, wanted).rewind(deeds),
+  });
 }
 
 function tapeOf(area: Area, wanted: Wanted): Tape {
@@ -71,7 +97,8 @@ function tapeOf(area: Area, wanted: Wanted): Tape {
 }
 
 function runOn(area: Area, { seed, ...bounds }: Wanted, tape: Tape): SeedReport {
-  if (area.runSeed === undefined) throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
+  if (area.runSeed === undefined)
+    throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
   return area.runSeed(seed, { ...bounds, tape });
 }
 
@@ -97,7 +124,10 @@ export function parseDeeds(text: string): readonly number[] {
   for (const part of text.split(",")) {
     const [, first, last = first] = /^(\d{1,6})(?:\.\.(\d{1,6}))?$/.exec(part) ?? [];
     if (first === undefined || Number(last) < Number(first) || Number(last) >= DEEDS_MAX)
-      throw new EngineError("BAD_OPTION", `--deeds ${text}: want numbers and ranges below ${DEEDS_MAX}, like 3,17..20, or none`);
+      throw new EngineError(
+        "BAD_OPTION",
+        `--deeds ${text}: want numbers and ranges below ${DEEDS_MAX}, like 3,17..20, or none`,
+      );
     for (let number = Number(first); number <= Number(last); number++) deeds.add(number);
   }
   return [...deeds].sort((a, b) => a - b);

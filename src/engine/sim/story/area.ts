@@ -29,7 +29,11 @@ export type Verb<S extends Scene> = VerbInfo & {
 };
 
 /** `until=NAME` or `until=NAME(argument)`. */
-export type Condition<S extends Scene> = { readonly name: string; readonly summary: string; holds(scene: S, argument: string): boolean };
+export type Condition<S extends Scene> = {
+  readonly name: string;
+  readonly summary: string;
+  holds(scene: S, argument: string): boolean;
+};
 
 export type SeedReport = {
   readonly seed: number;
@@ -88,7 +92,18 @@ export type OpenScene = Scene & {
   condition(text: string): () => boolean;
 };
 
-export type Area = Pick<AreaSpec<Scene>, "name" | "summary" | "example" | "examples" | "forms" | "transitions" | "mutants" | "runSeed" | "nodeCounts"> & {
+export type Area = Pick<
+  AreaSpec<Scene>,
+  | "name"
+  | "summary"
+  | "example"
+  | "examples"
+  | "forms"
+  | "transitions"
+  | "mutants"
+  | "runSeed"
+  | "nodeCounts"
+> & {
   readonly verbs: readonly VerbInfo[];
   readonly conditions: readonly Pick<Condition<Scene>, "name" | "summary">[];
   open(call: Call): OpenScene;
@@ -113,7 +128,12 @@ export function defineArea<S extends Scene>(spec: AreaSpec<S>): Area {
 }
 
 /** Runs the first verb of this name that takes these words; null where none does. */
-export function runVerb<S extends Scene>(verbs: readonly Verb<S>[], scene: S, name: string, call: Call): readonly string[] | null {
+export function runVerb<S extends Scene>(
+  verbs: readonly Verb<S>[],
+  scene: S,
+  name: string,
+  call: Call,
+): readonly string[] | null {
   for (const verb of verbs) {
     if (verb.name !== name || !knowsKeys(verb, call)) continue;
     const words = new Words(name, call);
@@ -127,21 +147,36 @@ export function runVerb<S extends Scene>(verbs: readonly Verb<S>[], scene: S, na
 
 /** Keys that a verb's forms name. */
 export const keysOf = ({ forms }: Pick<VerbInfo, "forms">): string[] => [
-  ...new Set(forms.flatMap((form) => [...form.matchAll(/([A-Za-z][\w.-]*)=/g)].map(([, key = ""]) => key))),
+  ...new Set(
+    forms.flatMap((form) => [...form.matchAll(/([A-Za-z][\w.-]*)=/g)].map(([, key = ""]) => key)),
+  ),
 ];
 
-const knowsKeys = (verb: VerbInfo, call: Call): boolean => call.every(({ key }) => key === null || keysOf(verb).includes(key));
+const knowsKeys = (verb: VerbInfo, call: Call): boolean =>
+  call.every(({ key }) => key === null || keysOf(verb).includes(key));
 
-function conditionOf<S extends Scene>(conditions: readonly Condition<S>[], scene: S, text: string): () => boolean {
+function conditionOf<S extends Scene>(
+  conditions: readonly Condition<S>[],
+  scene: S,
+  text: string,
+): () => boolean {
   const [, name = text, argument = ""] = /^([\w.-]+)(?:\((.*)\))?$/.exec(text) ?? [];
   const found = conditions.find((condition) => condition.name === name);
-  if (found === undefined) throw new EngineError("PARSE", `condition ${text}: there are ${conditions.map((each) => each.name).join(", ") || "none"}`);
+  if (found === undefined)
+    throw new EngineError(
+      "PARSE",
+      `condition ${text}: there are ${conditions.map((each) => each.name).join(", ") || "none"}`,
+    );
   return () => found.holds(scene, argument);
 }
 
 export function areaNamed(name: string, known: readonly Area[]): Area {
   const found = known.find((area) => area.name === name);
-  if (found === undefined) throw new EngineError("NOT_FOUND", `no area ${name}: there are ${known.map((area) => area.name).join(", ") || "none"}`);
+  if (found === undefined)
+    throw new EngineError(
+      "NOT_FOUND",
+      `no area ${name}: there are ${known.map((area) => area.name).join(", ") || "none"}`,
+    );
   return found;
 }
 

@@ -18,9 +18,19 @@ export type Break = {
   watch(): () => string | null;
 };
 
-export const BREAK_FORMS = ["COND", "message KIND [b→a]", "mark NAME", "commit NODE [db=NAME] [key=KEY]", "off"];
+export const BREAK_FORMS = [
+  "COND",
+  "message KIND [b→a]",
+  "mark NAME",
+  "commit NODE [db=NAME] [key=KEY]",
+  "off",
+];
 
-export function breakOf(world: WorldFace, words: Words, condition: (text: string) => () => boolean): Break {
+export function breakOf(
+  world: WorldFace,
+  words: Words,
+  condition: (text: string) => () => boolean,
+): Break {
   if (words.flag("message")) return onMessage(world, words.frames(world.nodeIds()));
   if (words.flag("mark")) return onMark(world, words.text("mark"));
   if (words.flag("commit")) return onCommit(world, words);
@@ -50,7 +60,12 @@ function onMessage(world: WorldFace, match: FrameMatch): Break {
   const seen = new WeakSet<Frame>();
   const next = (): string | null => {
     const nextMs = world.nextMs();
-    const due = world.courier.frames().find(({ frame, atMs }) => atMs !== null && atMs === nextMs && matches(match, frame) && !seen.has(frame));
+    const due = world.courier
+      .frames()
+      .find(
+        ({ frame, atMs }) =>
+          atMs !== null && atMs === nextMs && matches(match, frame) && !seen.has(frame),
+      );
     if (due === undefined) return null;
     seen.add(due.frame);
     return world.courier.lineOf(due.frame);
@@ -82,11 +97,20 @@ function onCommit(world: WorldFace, words: Words): Break {
 }
 
 /** Whether one of the databases is another one than before; with a key, or all keys that begin with `KEY*`, whether that is. */
-function changed(world: WorldFace, node: NodeId, dbs: readonly Db[], key: string | null): () => boolean {
+function changed(
+  world: WorldFace,
+  node: NodeId,
+  dbs: readonly Db[],
+  key: string | null,
+): () => boolean {
   let before = world.diskOf(node).dbs;
   return () => {
     const now = world.diskOf(node).dbs;
-    const isMet = now !== before && dbs.some((db) => now[db] !== before[db] && (key === null || !sameAt(before[db], now[db], key)));
+    const isMet =
+      now !== before &&
+      dbs.some(
+        (db) => now[db] !== before[db] && (key === null || !sameAt(before[db], now[db], key)),
+      );
     before = now;
     return isMet;
   };
@@ -95,7 +119,10 @@ function changed(world: WorldFace, node: NodeId, dbs: readonly Db[], key: string
 /** A value that no commit touched is the same object in both trees. */
 function sameAt(before: Tree, now: Tree, key: string): boolean {
   if (!key.endsWith("*")) return treeGet(before, keyOf(key)) === treeGet(now, keyOf(key));
-  const [left, right] = [rowsAt(before, keyOf(key.slice(0, -1))), rowsAt(now, keyOf(key.slice(0, -1)))];
+  const [left, right] = [
+    rowsAt(before, keyOf(key.slice(0, -1))),
+    rowsAt(now, keyOf(key.slice(0, -1))),
+  ];
   return left.length === right.length && left.every((value, at) => value === right[at]);
 }
 
@@ -109,4 +136,5 @@ function rowsAt(tree: Tree, prefix: Uint8Array): Uint8Array[] {
 }
 
 /** `kv/key/k1`, or `0x…` in hex. */
-const keyOf = (text: string): Uint8Array => (text.startsWith("0x") ? (fromHex(text.slice(2)) ?? utf8(text)) : utf8(text));
+const keyOf = (text: string): Uint8Array =>
+  text.startsWith("0x") ? (fromHex(text.slice(2)) ?? utf8(text)) : utf8(text);

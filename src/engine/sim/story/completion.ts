@@ -17,25 +17,43 @@ export type Offered = {
 /** What the last of these words may become. */
 export function completionsOf(offered: Offered, words: readonly string[]): string[] {
   const typed = words.at(-1) ?? "";
-  return [...new Set(candidates(offered, words, typed))].filter((text) => text.startsWith(typed)).sort();
+  return [...new Set(candidates(offered, words, typed))]
+    .filter((text) => text.startsWith(typed))
+    .sort();
 }
 
-function candidates({ verbs, areas, area, nodes }: Offered, words: readonly string[], typed: string): string[] {
+function candidates(
+  { verbs, areas, area, nodes }: Offered,
+  words: readonly string[],
+  typed: string,
+): string[] {
   const [first = "", second = ""] = words;
   const firstWords = verbs.map(({ name }) => name.split(" ")[0] ?? name);
-  const secondWords = (of: string): string[] => verbs.flatMap(({ name }) => (name.startsWith(`${of} `) ? [name.slice(of.length + 1)] : []));
+  const secondWords = (of: string): string[] =>
+    verbs.flatMap(({ name }) => (name.startsWith(`${of} `) ? [name.slice(of.length + 1)] : []));
   if (words.length <= 1) return firstWords;
-  if (first === "help") return words.length === 2 ? [...firstWords, "states", "conditions"] : secondWords(second);
-  if (first === "world") return words.length === 2 ? areas.map(({ name }) => name) : keyWords(areas.filter(({ name }) => name === second));
+  if (first === "help")
+    return words.length === 2 ? [...firstWords, "states", "conditions"] : secondWords(second);
+  if (first === "world")
+    return words.length === 2
+      ? areas.map(({ name }) => name)
+      : keyWords(areas.filter(({ name }) => name === second));
   const named = verbs.filter(({ name }) => name === first || name === `${first} ${second}`);
   const choices = named.flatMap(choicesOf);
   if (typed.includes("=")) return [...choices, ...valuesOf(first, area)];
   if (first === "break" && words.length === 2) choices.push(...conditionTexts(area));
   const kinds = typed !== "" && named.some((verb) => wantsKind(verb, words)) ? messageKinds() : [];
-  return [...(words.length === 2 ? secondWords(first) : []), ...choices.filter((word) => !word.includes("=")), ...keyWords(named), ...nodes, ...kinds];
+  return [
+    ...(words.length === 2 ? secondWords(first) : []),
+    ...choices.filter((word) => !word.includes("=")),
+    ...keyWords(named),
+    ...nodes,
+    ...kinds,
+  ];
 }
 
-const keyWords = (forms: readonly Pick<VerbInfo, "forms">[]): string[] => forms.flatMap((each) => keysOf(each).map((key) => `${key}=`));
+const keyWords = (forms: readonly Pick<VerbInfo, "forms">[]): string[] =>
+  forms.flatMap((each) => keysOf(each).map((key) => `${key}=`));
 
 /** Words that the forms spell out: `on`, and for a key with a choice `keep=torn`. */
 function choicesOf({ forms }: VerbInfo): string[] {
@@ -59,4 +77,6 @@ function valuesOf(verb: string, area: Area | null): string[] {
 
 /** `LEADING(`, to be gone on with, or `ANSWERED`. */
 const conditionTexts = (area: Area | null): string[] =>
-  (area?.conditions ?? []).map(({ name, summary }) => (summary.startsWith(`${name}(`) ? `${name}(` : name));
+  (area?.conditions ?? []).map(({ name, summary }) =>
+    summary.startsWith(`${name}(`) ? `${name}(` : name,
+  );

@@ -18,7 +18,8 @@ export const diskVerbs: readonly Verb<Scene>[] = [
     name: "disk",
     forms: ["NODE full|store-full|free", "NODE pause|resume", "NODE fail|refuse [next=COUNT]"],
     example: "disk a fail",
-    summary: "no space until freed; nothing gets durable until resumed; the next flushes fail, or the next writes are refused for space",
+    summary:
+      "no space until freed; nothing gets durable until resumed; the next flushes fail, or the next writes are refused for space",
     run: ({ world }, words) => disk(world, words),
   },
   {
@@ -32,7 +33,8 @@ export const diskVerbs: readonly Verb<Scene>[] = [
     name: "folder",
     forms: ["NODE save=NAME", "NODE restore=NAME", "NODE wipe"],
     example: "folder a save=old",
-    summary: "keep a copy of a node's folder; put it back, or an empty one: the node goes down for it and comes up again",
+    summary:
+      "keep a copy of a node's folder; put it back, or an empty one: the node goes down for it and comes up again",
     run: ({ world }, words) => folder(world, words),
   },
   {
@@ -60,7 +62,9 @@ export const diskVerbs: readonly Verb<Scene>[] = [
       const path = words.text("folder");
       words.done();
       const snap = new DiskSnapshot(world.diskOf(node), node);
-      const names = snap.fileList(path).map((name) => `${name}  ${snap.fileSize(`${path}/${name}`)} bytes`);
+      const names = snap
+        .fileList(path)
+        .map((name) => `${name}  ${snap.fileSize(`${path}/${name}`)} bytes`);
       return names.length === 0 ? [`no files in ${path}`] : names;
     },
   },
@@ -77,7 +81,9 @@ export const diskVerbs: readonly Verb<Scene>[] = [
       const bytes = fileOf(world.diskOf(node), file);
       if (bytes === undefined) return [`${node} has no ${file}`];
       const lines = new TextDecoder().decode(bytes).replace(/\n$/, "").split("\n");
-      return lines.length > LINES_SHOWN_MAX ? [...lines.slice(0, LINES_SHOWN_MAX), `… ${lines.length - LINES_SHOWN_MAX} lines more`] : lines;
+      return lines.length > LINES_SHOWN_MAX
+        ? [...lines.slice(0, LINES_SHOWN_MAX), `… ${lines.length - LINES_SHOWN_MAX} lines more`]
+        : lines;
     },
   },
 ];
@@ -126,7 +132,8 @@ function flip(world: WorldFace, words: Words): string[] {
   }
   const key = hex === null ? null : fromHex(hex);
   const name: Db | undefined = DB_NAMES.find((each) => each === db);
-  if (key === null || name === undefined) throw words.refuse(`want file=PATH, or db= (${DB_NAMES.join(", ")}) and key=HEX`);
+  if (key === null || name === undefined)
+    throw words.refuse(`want file=PATH, or db= (${DB_NAMES.join(", ")}) and key=HEX`);
   world.changeDisk(node, (image) => flipBit(image, name, key, bit));
   return [`${node}: bit ${bit} of a value in ${name} flipped`];
 }

@@ -54,11 +54,15 @@ export class StanzaReader {
     const line = raw.endsWith("\r") ? raw.slice(0, -1) : raw;
     if (line.trim() === "") return this.end();
     if (this.lines.length + this.begun.length + (this.answer?.length ?? 0) >= STANZA_LINES_MAX)
-      throw parseError(this.lineNumber, `an empty line is missing: a stanza has at most ${STANZA_LINES_MAX} lines`);
+      throw parseError(
+        this.lineNumber,
+        `an empty line is missing: a stanza has at most ${STANZA_LINES_MAX} lines`,
+      );
     if (this.answer !== null) this.answer.push(line);
     else if (line === ANSWER_MARK) {
       this.endLine();
-      if (this.lines.length === 0) throw parseError(this.lineNumber, `${ANSWER_MARK} with no verb before it`);
+      if (this.lines.length === 0)
+        throw parseError(this.lineNumber, `${ANSWER_MARK} with no verb before it`);
       this.answer = [];
     } else {
       if (this.lines.length + this.begun.length === 0) this.firstLine = this.lineNumber;
@@ -93,11 +97,14 @@ export function printStory(stanzas: readonly Stanza[]): string {
 
 /** One stanza, each line with its LF; stories put an empty line between two. */
 export function printStanza({ lines, answer }: Stanza): string {
-  return [...lines.map(({ text }) => text), ANSWER_MARK, ...answer.map(answerLine)].map((line) => `${line}\n`).join("");
+  return [...lines.map(({ text }) => text), ANSWER_MARK, ...answer.map(answerLine)]
+    .map((line) => `${line}\n`)
+    .join("");
 }
 
 /** An answer as it is printed: one line, never empty. */
-export const answerLine = (text: string): string => (text.trim() === "" ? EMPTY_ANSWER : text.replaceAll(/\s*\n\s*/g, " "));
+export const answerLine = (text: string): string =>
+  text.trim() === "" ? EMPTY_ANSWER : text.replaceAll(/\s*\n\s*/g, " ");
 
 /** Whether a line waits for its next verb or word: it ends with `;` or `\`. */
 export const goesOn = (line: string): boolean => /[;\\]\s*$/.test(line);
@@ -108,7 +115,11 @@ export const isComment = (line: string): boolean => line.trimStart().startsWith(
 export function parseLine(text: string, lineNumber = 1): StoryLine {
   if (isComment(text)) return { kind: "comment", text };
   const code = text.split("\n").filter((line) => !isComment(line));
-  return { kind: "verbs", text, calls: parseCalls(code.map((line) => line.replace(/\\\s*$/, "")).join("\n"), lineNumber) };
+  return {
+    kind: "verbs",
+    text,
+    calls: parseCalls(code.map((line) => line.replace(/\\\s*$/, "")).join("\n"), lineNumber),
+  };
 }
 
 /** Verbs of one line, separated by `; `. */
@@ -128,7 +139,8 @@ export function parseCalls(line: string, lineNumber = 1): Call[] {
   }
   for (const call of calls) {
     if (call[0] === undefined) throw parseError(lineNumber, "a verb is missing beside `;`");
-    if (call[0].key !== null) throw parseError(lineNumber, `${call[0].key}=${call[0].value}: a verb comes first`);
+    if (call[0].key !== null)
+      throw parseError(lineNumber, `${call[0].key}=${call[0].value}: a verb comes first`);
   }
   return calls;
 }
@@ -143,7 +155,8 @@ function printWord({ key, value }: Word): string {
   return key === null ? text : `${key}=${text}`;
 }
 
-const endsWord = (line: string, at: number): boolean => at >= line.length || /\s/.test(line[at] as string);
+const endsWord = (line: string, at: number): boolean =>
+  at >= line.length || /\s/.test(line[at] as string);
 
 /** A word runs to a blank, or to a `;` before one; what is quoted in it hides both, and `=`. */
 function readWord(line: string, start: number, lineNumber: number): { word: Word; end: number } {
@@ -166,7 +179,11 @@ function readWord(line: string, start: number, lineNumber: number): { word: Word
   return { word: { key, value }, end: at };
 }
 
-function readQuoted(line: string, start: number, lineNumber: number): { text: string; end: number } {
+function readQuoted(
+  line: string,
+  start: number,
+  lineNumber: number,
+): { text: string; end: number } {
   let text = "";
   for (let at = start + 1; at < line.length; at++) {
     if (line[at] === '"') return { text, end: at + 1 };
@@ -176,4 +193,5 @@ function readQuoted(line: string, start: number, lineNumber: number): { text: st
   throw parseError(lineNumber, `a quote that begins at column ${start + 1} does not end`);
 }
 
-const parseError = (lineNumber: number, what: string): EngineError => new EngineError("PARSE", `line ${lineNumber}: ${what}`);
+const parseError = (lineNumber: number, what: string): EngineError =>
+  new EngineError("PARSE", `line ${lineNumber}: ${what}`);

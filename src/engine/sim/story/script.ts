@@ -7,7 +7,15 @@ import { BrokenInvariant } from "../../base/invariant.ts";
 import { type Area, type OpenScene, runVerb, type VerbInfo } from "./area.ts";
 import { BREAK_FORMS, breakOf } from "./breaks.ts";
 import { completionsOf } from "./completion.ts";
-import { answerLine, type Call, parseCalls, parseStory, printCalls, printStory, type Stanza } from "./grammar.ts";
+import {
+  answerLine,
+  type Call,
+  parseCalls,
+  parseStory,
+  printCalls,
+  printStory,
+  type Stanza,
+} from "./grammar.ts";
 import { errorLine, type StoryScene, worldVerbs } from "./verbs.ts";
 import { Words } from "./words.ts";
 
@@ -26,8 +34,19 @@ const storyVerbs: readonly VerbInfo[] = [
     summary:
       "`run` stops when a condition turns true, before a message arrives, at a mark, after a commit (of a key, or KEY*); off forgets all. Only `run` stops: a client starts before, as `kv put k v start`",
   },
-  { name: "story", forms: [""], example: "story", summary: "the verbs so far that changed something, to be kept and played again", isReading: true },
-  { name: "undo", forms: ["[COUNT]"], example: "undo", summary: "take the last verb back, or so many: the rest is played again from the start" },
+  {
+    name: "story",
+    forms: [""],
+    example: "story",
+    summary: "the verbs so far that changed something, to be kept and played again",
+    isReading: true,
+  },
+  {
+    name: "undo",
+    forms: ["[COUNT]"],
+    example: "undo",
+    summary: "take the last verb back, or so many: the rest is played again from the start",
+  },
   {
     name: "help",
     forms: ["[VERB]", "states", "conditions"],
@@ -64,20 +83,32 @@ export class Story {
 
   /** Every verb that can be called now. */
   verbs(): readonly VerbInfo[] {
-    const general = [...storyVerbs, ...worldVerbs].map((verb) => ({ ...verb, example: this.area?.examples?.[verb.name] ?? verb.example }));
+    const general = [...storyVerbs, ...worldVerbs].map((verb) => ({
+      ...verb,
+      example: this.area?.examples?.[verb.name] ?? verb.example,
+    }));
     return [...general, ...(this.area?.verbs ?? [])];
   }
 
   /** What the last of these words may become. */
   completions(words: readonly string[]): string[] {
-    return completionsOf({ verbs: this.verbs(), areas: this.areas, area: this.area, nodes: this.scene?.world.nodeIds() ?? [] }, words);
+    return completionsOf(
+      {
+        verbs: this.verbs(),
+        areas: this.areas,
+        area: this.area,
+        nodes: this.scene?.world.nodeIds() ?? [],
+      },
+      words,
+    );
   }
 
   private answerOne(call: Call): readonly string[] {
     const before = this.happenedCount;
     try {
       const answer = this.perform(call);
-      if (this.scene !== null && call[0]?.value !== "undo" && !this.isReading(call)) this.done.push(call);
+      if (this.scene !== null && call[0]?.value !== "undo" && !this.isReading(call))
+        this.done.push(call);
       return answer;
     } catch (error) {
       if (!(error instanceof EngineError || error instanceof BrokenInvariant)) throw error;
@@ -93,16 +124,23 @@ export class Story {
   }
 
   private isReading([first, second]: Call): boolean {
-    const named = (name: string): readonly VerbInfo[] => this.verbs().filter((verb) => verb.name === name);
+    const named = (name: string): readonly VerbInfo[] =>
+      this.verbs().filter((verb) => verb.name === name);
     const long = named(`${first?.value} ${second?.value}`);
-    return (long.length > 0 ? long : named(first?.value ?? "")).every((verb) => verb.isReading === true);
+    return (long.length > 0 ? long : named(first?.value ?? "")).every(
+      (verb) => verb.isReading === true,
+    );
   }
 
   private perform(call: Call): readonly string[] {
     const [{ value: name = "" } = { value: "" }, ...rest] = call;
     if (name === "help") return this.help(rest.map(({ value }) => value).join(" "));
     if (name === "world") return this.makeWorld(rest);
-    if (this.scene === null) throw new EngineError("PARSE", `${name}: no world yet; begin with \`${this.exampleFor(name)}\``);
+    if (this.scene === null)
+      throw new EngineError(
+        "PARSE",
+        `${name}: no world yet; begin with \`${this.exampleFor(name)}\``,
+      );
     if (name === "undo") return this.undo(rest);
     if (name === "story" && rest.length === 0) return this.done.map((each) => printCalls([each]));
     if (name === "break") return this.setBreak(this.scene, rest);
@@ -111,7 +149,8 @@ export class Story {
 
   /** A world in which there is such a verb. */
   private exampleFor(name: string): string {
-    const knows = ({ verbs }: Area): boolean => verbs.some((verb) => verb.name.split(" ", 1)[0] === name);
+    const knows = ({ verbs }: Area): boolean =>
+      verbs.some((verb) => verb.name.split(" ", 1)[0] === name);
     return (this.areas.find(knows) ?? this.areas[0])?.example ?? "world AREA";
   }
 
@@ -122,7 +161,11 @@ export class Story {
       this.done = [];
       return ["no world"];
     }
-    if (this.scene !== null) throw new EngineError("PARSE", "world: there is one already; `world off` forgets it, `undo` takes verbs back");
+    if (this.scene !== null)
+      throw new EngineError(
+        "PARSE",
+        "world: there is one already; `world off` forgets it, `undo` takes verbs back",
+      );
     const found = this.areas.find(({ name }) => name === area?.value);
     if (found === undefined) throw new EngineError("PARSE", this.noSuchArea(area?.value ?? ""));
     const open = found.open(words);
@@ -143,21 +186,35 @@ export class Story {
     const [first, second, ...rest] = call;
     const name = first?.value ?? "";
     const before = scene.world.violations.length;
-    const long = second === undefined || second.key !== null ? null : scene.open.run(`${name} ${second.value}`, rest);
-    const answer = long ?? scene.open.run(name, call.slice(1)) ?? runVerb(worldVerbs, scene, name, call.slice(1));
+    const long =
+      second === undefined || second.key !== null
+        ? null
+        : scene.open.run(`${name} ${second.value}`, rest);
+    const answer =
+      long ??
+      scene.open.run(name, call.slice(1)) ??
+      runVerb(worldVerbs, scene, name, call.slice(1));
     if (answer === null) throw new EngineError("PARSE", this.whatIsWrong(name, second?.value));
-    return [...answer, ...scene.world.violations.slice(before).map(({ invariant }) => errorLine("VIOLATION", invariant))];
+    return [
+      ...answer,
+      ...scene.world.violations
+        .slice(before)
+        .map(({ invariant }) => errorLine("VIOLATION", invariant)),
+    ];
   }
 
   private whatIsWrong(name: string, second: string | undefined): string {
-    const known = this.verbs().filter((verb) => verb.name === name || verb.name === `${name} ${second}`);
+    const known = this.verbs().filter(
+      (verb) => verb.name === name || verb.name === `${name} ${second}`,
+    );
     if (known.length > 0)
       return `${known[0]?.name}: want ${known.flatMap((verb) => verb.forms.map((form) => `\`${`${verb.name} ${form}`.trim()}\``)).join(" or ")}`;
     return `${name} is no verb: \`help\` lists them`;
   }
 
   private setBreak({ breaks, open, world }: StoryScene, call: Call): readonly string[] {
-    if (call.length === 0) return breaks.length === 0 ? ["no breaks"] : breaks.map(({ text }) => `break ${text}`);
+    if (call.length === 0)
+      return breaks.length === 0 ? ["no breaks"] : breaks.map(({ text }) => `break ${text}`);
     const words = new Words("break", call);
     if (words.flag("off")) {
       words.done();
@@ -176,7 +233,11 @@ export class Story {
     const words = new Words("undo", call);
     const count = Number(words.next(/^\d{1,9}$/) ?? "1");
     words.done();
-    if (count < 1 || count >= this.done.length) throw new EngineError("PARSE", `undo ${count}: ${this.done.length - 1} verbs can be taken back`);
+    if (count < 1 || count >= this.done.length)
+      throw new EngineError(
+        "PARSE",
+        `undo ${count}: ${this.done.length - 1} verbs can be taken back`,
+      );
     const kept = this.done.slice(0, -count);
     const undone = this.done.slice(-count);
     this.scene = null;
@@ -186,18 +247,29 @@ export class Story {
   }
 
   private help(topic: string): readonly string[] {
-    const line = ({ name, summary }: Pick<VerbInfo, "name" | "summary">): string => `${name.padEnd(16)} ${summary}`;
+    const line = ({ name, summary }: Pick<VerbInfo, "name" | "summary">): string =>
+      `${name.padEnd(16)} ${summary}`;
     if (topic === "states") {
       const cores = Object.entries(this.area?.transitions ?? {});
-      return cores.flatMap(([core, phases]) => Object.entries(phases).map(([phase, next]) => `${core.padEnd(16)} ${phase} → ${next.join(" | ") || "(ends)"}`));
+      return cores.flatMap(([core, phases]) =>
+        Object.entries(phases).map(
+          ([phase, next]) => `${core.padEnd(16)} ${phase} → ${next.join(" | ") || "(ends)"}`,
+        ),
+      );
     }
     if (topic === "conditions") return (this.area?.conditions ?? []).map(line);
-    if (topic === "") return [...this.verbs().map(line), ...(this.area === null ? this.areas.map(areaLine) : [])];
+    if (topic === "")
+      return [...this.verbs().map(line), ...(this.area === null ? this.areas.map(areaLine) : [])];
     const found = this.verbs().filter(({ name }) => name === topic);
-    if (found.length === 0) throw new EngineError("NOT_FOUND", `no verb ${topic}: \`help\` lists them`);
+    if (found.length === 0)
+      throw new EngineError("NOT_FOUND", `no verb ${topic}: \`help\` lists them`);
     const areas = topic === "world" ? this.areas : [];
     return [
-      ...found.flatMap((verb) => [verb.summary, ...verb.forms.map((form) => `  ${`${verb.name} ${form}`.trim()}`), `example: ${verb.example}`]),
+      ...found.flatMap((verb) => [
+        verb.summary,
+        ...verb.forms.map((form) => `  ${`${verb.name} ${form}`.trim()}`),
+        `example: ${verb.example}`,
+      ]),
       ...areas.flatMap(({ name, summary, forms, example }) => [
         `${name}: ${summary}`,
         ...forms.map((form) => `  world ${name} ${form}`),
@@ -216,7 +288,9 @@ function areaLine({ name, summary, verbs }: Area): string {
 /** The story with what is answered now: what `--rewrite` writes, and what a pipe prints. */
 export function runScript(text: string, areas: readonly Area[]): string {
   const story = new Story(areas);
-  return printStory(parseStory(text).map((stanza) => ({ ...stanza, answer: story.answerStanza(stanza) })));
+  return printStory(
+    parseStory(text).map((stanza) => ({ ...stanza, answer: story.answerStanza(stanza) })),
+  );
 }
 
 export type ScriptResult = {
@@ -249,12 +323,15 @@ export function runToBreak(text: string, areas: readonly Area[], what: string): 
 }
 
 const callsOf = (stanzas: readonly Stanza[]): readonly Call[] =>
-  stanzas.flatMap(({ lines }) => lines.flatMap((line) => (line.kind === "verbs" ? line.calls : [])));
+  stanzas.flatMap(({ lines }) =>
+    lines.flatMap((line) => (line.kind === "verbs" ? line.calls : [])),
+  );
 
 /** A break that cannot be read would never be met. */
 function mustBeSet(what: string, [said = ""]: readonly string[]): void {
   const [, detail] = /^error\[\w+\]: (?:break: )?(.*)$/.exec(said) ?? [];
-  if (detail !== undefined) throw new EngineError("BAD_OPTION", `--break ${JSON.stringify(what)}: ${detail}`);
+  if (detail !== undefined)
+    throw new EngineError("BAD_OPTION", `--break ${JSON.stringify(what)}: ${detail}`);
 }
 
 /** Runs a story and compares each answer with the one that is written. */
@@ -264,11 +341,13 @@ export function checkScript(name: string, text: string, areas: readonly Area[]):
   const differences: string[] = [];
   const answered = stanzas.map((stanza): Stanza => {
     const answer = story.answerStanza(stanza);
-    if (answer.join("\n") !== stanza.answer.join("\n")) differences.push(...difference(name, stanza, answer));
+    if (answer.join("\n") !== stanza.answer.join("\n"))
+      differences.push(...difference(name, stanza, answer));
     return { ...stanza, answer };
   });
   const transcript = printStory(answered);
-  if (differences.length === 0 && transcript !== text) differences.push(`${name}: not in the form that --rewrite gives it (empty lines, line ends)`);
+  if (differences.length === 0 && transcript !== text)
+    differences.push(`${name}: not in the form that --rewrite gives it (empty lines, line ends)`);
   return { transcript, differences };
 }
 
@@ -277,7 +356,8 @@ function difference(name: string, stanza: Stanza, answer: readonly string[]): st
   const head = stanza.lines.filter(({ kind }) => kind === "verbs").map(({ text }) => text);
   const gone = stanza.answer.filter((line) => !answer.includes(line)).map((line) => `  - ${line}`);
   const come = answer.filter((line) => !stanza.answer.includes(line)).map((line) => `  + ${line}`);
-  const order = gone.length + come.length === 0 ? ["  the same lines, in another order or number"] : [];
+  const order =
+    gone.length + come.length === 0 ? ["  the same lines, in another order or number"] : [];
   return [`${name}:${lineNumber}: ${head.join("; ")}`, ...gone, ...come, ...order];
 }
 

@@ -38,7 +38,8 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "queue",
     forms: [""],
     example: "queue",
-    summary: "the time, messages in flight and held, armed timers, and what will be held, lost or crash",
+    summary:
+      "the time, messages in flight and held, armed timers, and what will be held, lost or crash",
     isReading: true,
     run: ({ world }) => queueLines(world),
   },
@@ -59,7 +60,8 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "run",
     forms: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
     example: "run 50ms until=signed(100)",
-    summary: "let time pass: so long, until a condition holds, or until only periodic timers are left; show=sync,sync.chunk,commits: marks, messages, commits",
+    summary:
+      "let time pass: so long, until a condition holds, or until only periodic timers are left; show=sync,sync.chunk,commits: marks, messages, commits",
     run: (scene, words) => run(scene, words),
   },
   {
@@ -80,7 +82,8 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "drop",
     forms: ["KIND b→a [next=COUNT]"],
     example: "drop backup.verified s1→p",
-    summary: "the oldest such message in flight or held is lost; with next=, so many that will be sent",
+    summary:
+      "the oldest such message in flight or held is lost; with next=, so many that will be sent",
     run({ world }, words) {
       if (words.has("next")) {
         const count = words.count("next", 1);
@@ -98,12 +101,19 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "dup",
     forms: ["KIND b→a"],
     example: "dup storage.list p→a",
-    summary: "a copy of the oldest such message in flight, or else of the last one delivered, arrives now",
+    summary:
+      "a copy of the oldest such message in flight, or else of the last one delivered, arrives now",
     run({ world }, words) {
       const match = words.frames(world.nodeIds());
       words.done();
-      const frame = world.courier.frames().find((each) => matches(match, each.frame))?.frame ?? world.network.lastDelivered(match);
-      if (frame === undefined) throw new EngineError("NOT_FOUND", `no message ${matchText(match)} is in flight or was delivered`);
+      const frame =
+        world.courier.frames().find((each) => matches(match, each.frame))?.frame ??
+        world.network.lastDelivered(match);
+      if (frame === undefined)
+        throw new EngineError(
+          "NOT_FOUND",
+          `no message ${matchText(match)} is in flight or was delivered`,
+        );
       return traced(world, () => {
         world.courier.launch(world.courier.copyOf(frame), 0);
         runNow(world);
@@ -114,7 +124,8 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "delay",
     forms: ["KIND b→a 50ms", "b→a 50ms"],
     example: "delay a→b 50ms",
-    summary: "the oldest such message arrives so much later; with a route alone, everything on that link from now on",
+    summary:
+      "the oldest such message arrives so much later; with a route alone, everything on that link from now on",
     run: ({ world }, words) => delay(world, words),
   },
   {
@@ -126,7 +137,8 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
       const match = words.frames(world.nodeIds());
       words.done();
       world.network.hold(match);
-      for (const { frame, atMs } of world.courier.frames()) if (atMs !== null && matches(match, frame)) holdFrame(world, frame);
+      for (const { frame, atMs } of world.courier.frames())
+        if (atMs !== null && matches(match, frame)) holdFrame(world, frame);
       return [`holding ${matchText(match)}`];
     },
   },
@@ -244,12 +256,22 @@ function run({ world, open, breaks }: StoryScene, words: Words): readonly string
   const [beforeMs, before] = [world.nowMs, world.trace.position];
   using shown = world.trace.follow(isShown(show));
   const end: RunEnd = forMs === null ? runUntil(world, stops) : runFor(world, forMs, stops);
-  const said = show === "all" ? world.trace.since(before) : show === "marks" ? shown.lines : foldMarks(shown.lines);
+  const said =
+    show === "all"
+      ? world.trace.since(before)
+      : show === "marks"
+        ? shown.lines
+        : foldMarks(shown.lines);
   const told = [...said, ...met.map((text) => `break: ${text}`)];
   if (met.length > 0 || (until !== null && isMet())) return told;
   const busy = `still busy after ${world.nowMs - beforeMs} ms of virtual time`;
   if (until !== null) {
-    const why = end === "bound" ? busy : end === "time" ? `${forMs} ms have passed` : "nothing is left to happen";
+    const why =
+      end === "bound"
+        ? busy
+        : end === "time"
+          ? `${forMs} ms have passed`
+          : "nothing is left to happen";
     return [...told, errorLine("TIMEOUT", `${until} does not hold: ${why}`)];
   }
   return end === "bound" ? [...told, errorLine("TIMEOUT", busy)] : told;
@@ -272,24 +294,42 @@ function isShown(show: string): (line: string) => boolean {
     if (isNeverHidden(line)) return true;
     const [, area = "", name = ""] = MARK.exec(line) ?? [];
     if ((wanted.has(area) && !ORDINARY.test(name)) || wanted.has(`${area}.${name}`)) return true;
-    return wanted.has(MESSAGE.exec(line)?.[1] ?? "") || (wanted.has("commits") && COMMIT.test(line));
+    return (
+      wanted.has(MESSAGE.exec(line)?.[1] ?? "") || (wanted.has("commits") && COMMIT.test(line))
+    );
   };
 }
 
 export function queueLines(world: WorldFace): string[] {
-  const whenText = (atMs: number): string => (atMs < world.nowMs ? "waits for a paused node" : `in ${atMs - world.nowMs}ms`);
-  const frames = world.courier.frames().map(({ frame, atMs }) => `${world.courier.lineOf(frame)}  (${atMs === null ? "held" : whenText(atMs)})`);
-  const timers = world.timers().map(({ owner, timer, atMs }) => `${owner}: timer ${timer} ${whenText(atMs)}`);
+  const whenText = (atMs: number): string =>
+    atMs < world.nowMs ? "waits for a paused node" : `in ${atMs - world.nowMs}ms`;
+  const frames = world.courier
+    .frames()
+    .map(
+      ({ frame, atMs }) =>
+        `${world.courier.lineOf(frame)}  (${atMs === null ? "held" : whenText(atMs)})`,
+    );
+  const timers = world
+    .timers()
+    .map(({ owner, timer, atMs }) => `${owner}: timer ${timer} ${whenText(atMs)}`);
   const rules = world.network.holdList().map((rule) => `holding ${rule}`);
   const now = `at ${world.nowMs}ms${frames.length + timers.length === 0 ? ": nothing is in flight, no timer is armed" : ""}`;
-  return [now, ...frames, ...timers, ...rules, ...world.network.faultList(), ...world.crashPoints.list()];
+  return [
+    now,
+    ...frames,
+    ...timers,
+    ...rules,
+    ...world.network.faultList(),
+    ...world.crashPoints.list(),
+  ];
 }
 
 function oneFrame(world: WorldFace, words: Words): Frame {
   const match = words.frames(world.nodeIds());
   words.done();
   const found = world.courier.frames().find(({ frame }) => matches(match, frame));
-  if (found === undefined) throw new EngineError("NOT_FOUND", `no message ${matchText(match)} is in flight or held`);
+  if (found === undefined)
+    throw new EngineError("NOT_FOUND", `no message ${matchText(match)} is in flight or held`);
   return found.frame;
 }
 
@@ -305,18 +345,26 @@ function delay(world: WorldFace, words: Words): string[] {
   if (ms === null) throw words.refuse("how long is missing: 50ms");
   words.done();
   if (route !== null) {
-    world.network.setLink(route.from, route.to, { ...world.network.linkOf(route.from, route.to), delayMs: [ms, ms] });
+    world.network.setLink(route.from, route.to, {
+      ...world.network.linkOf(route.from, route.to),
+      delayMs: [ms, ms],
+    });
     return [`${route.from}→${route.to} takes ${ms}ms`];
   }
   const found = world.courier.frames().find(({ frame }) => match !== null && matches(match, frame));
-  if (found === undefined || match === null) throw new EngineError("NOT_FOUND", `no message ${match === null ? "" : matchText(match)} is in flight or held`);
+  if (found === undefined || match === null)
+    throw new EngineError(
+      "NOT_FOUND",
+      `no message ${match === null ? "" : matchText(match)} is in flight or held`,
+    );
   world.courier.pluck(found.frame);
   world.courier.launch(found.frame, msUntil(world, found.atMs) + ms);
   return [`${world.courier.lineOf(found.frame)}  (${ms}ms later)`];
 }
 
 /** What waits for a paused node was due before. */
-const msUntil = (world: WorldFace, atMs: number | null): number => Math.max(0, (atMs ?? 0) - world.nowMs);
+const msUntil = (world: WorldFace, atMs: number | null): number =>
+  Math.max(0, (atMs ?? 0) - world.nowMs);
 
 function partition(world: WorldFace, words: Words): string[] {
   const route = words.route(world.nodeIds());
@@ -325,10 +373,15 @@ function partition(world: WorldFace, words: Words): string[] {
     world.network.cut(route.from, route.to);
     return [`${route.from}→${route.to} is cut`];
   }
-  const groups = words.rest().map((group) => group.split(",").map((name) => knownNode(world, name)));
+  const groups = words
+    .rest()
+    .map((group) => group.split(",").map((name) => knownNode(world, name)));
   words.done();
   if (groups.length < 2) throw words.refuse("want two groups or more, `a,b c`, or a route, `b→a`");
-  for (const group of groups) for (const other of groups) if (group !== other) for (const from of group) for (const to of other) world.network.cut(from, to);
+  for (const group of groups)
+    for (const other of groups)
+      if (group !== other)
+        for (const from of group) for (const to of other) world.network.cut(from, to);
   return [`${groups.map((group) => group.join(",")).join(" | ")} cannot reach each other`];
 }
 
@@ -354,22 +407,49 @@ function crash(world: WorldFace, words: Words): string[] {
     });
   }
   const [kind = "", ...what] = at.split(":");
-  const anyPoint: CrashPoint = { node, kind: boundaryKind(words, kind), when, nth, keep, scope: process === null ? "node" : "process" };
-  const point = { ...anyPoint, ...(process === null ? {} : { process }), ...(what.length === 0 ? {} : { what: what.join(":") }) };
+  const anyPoint: CrashPoint = {
+    node,
+    kind: boundaryKind(words, kind),
+    when,
+    nth,
+    keep,
+    scope: process === null ? "node" : "process",
+  };
+  const point = {
+    ...anyPoint,
+    ...(process === null ? {} : { process }),
+    ...(what.length === 0 ? {} : { what: what.join(":") }),
+  };
   world.crashAt(point);
   return [crashPointText(point)];
 }
 
-export const BOUNDARY_KINDS: readonly BoundaryKind[] = ["send", "answer", "arm", "disarm", "done", "halt", "mark", "commit", "append", "replace", "rename"];
+export const BOUNDARY_KINDS: readonly BoundaryKind[] = [
+  "send",
+  "answer",
+  "arm",
+  "disarm",
+  "done",
+  "halt",
+  "mark",
+  "commit",
+  "append",
+  "replace",
+  "rename",
+];
 
 function boundaryKind(words: Words, text: string): BoundaryKind {
   const kind = BOUNDARY_KINDS.find((each) => each === text);
-  if (kind === undefined) throw words.refuse(`at=${text}: want one of ${BOUNDARY_KINDS.join(", ")}`);
+  if (kind === undefined)
+    throw words.refuse(`at=${text}: want one of ${BOUNDARY_KINDS.join(", ")}`);
   return kind;
 }
 
 function diff(world: WorldFace, words: Words): string[] {
-  const [left, right] = [knownNode(world, words.text("node")), knownNode(world, words.text("node"))];
+  const [left, right] = [
+    knownNode(world, words.text("node")),
+    knownNode(world, words.text("node")),
+  ];
   const wanted = words.key("db");
   words.done();
   const dbs: readonly Db[] = DB_NAMES.filter((db) => wanted === null || db === wanted);
@@ -378,7 +458,12 @@ function diff(world: WorldFace, words: Words): string[] {
     const found = diffDisks(world.diskOf(left), world.diskOf(right), db, DIFFERENCES_SHOWN_MAX + 1);
     if (found.length === 0) return [`${db}: equal`];
     const lines = found.slice(0, DIFFERENCES_SHOWN_MAX).map((each) => {
-      const where = each.left === null ? `only on ${right}` : each.right === null ? `only on ${left}` : "differs";
+      const where =
+        each.left === null
+          ? `only on ${right}`
+          : each.right === null
+            ? `only on ${left}`
+            : "differs";
       return `${db}: ${keyOwner(db, each.key).what} ${keyText(each.key)}: ${where}`;
     });
     return found.length > DIFFERENCES_SHOWN_MAX ? [...lines, `${db}: and more`] : lines;

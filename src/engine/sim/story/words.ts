@@ -8,7 +8,12 @@ import { answers, requests } from "../../wire/messages.ts";
 import type { FrameMatch } from "../world/network.ts";
 import type { Call } from "./grammar.ts";
 
-const DURATION_UNITS_MS: Readonly<Record<string, number>> = { ms: 1, s: 1_000, m: 60_000, h: 3_600_000 };
+const DURATION_UNITS_MS: Readonly<Record<string, number>> = {
+  ms: 1,
+  s: 1_000,
+  m: 60_000,
+  h: 3_600_000,
+};
 const ARROW = /^([\w*-]+)(?:→|->)([\w*-]+)$/;
 
 export type Route = { readonly from: NodeId; readonly to: NodeId };
@@ -66,7 +71,9 @@ export class Words {
 
   /** The next bare word if it has this form. */
   next(form: RegExp): string | null {
-    return this.bare[0] !== undefined && form.test(this.bare[0]) ? (this.bare.shift() ?? null) : null;
+    return this.bare[0] !== undefined && form.test(this.bare[0])
+      ? (this.bare.shift() ?? null)
+      : null;
   }
 
   /** All bare words that are left. */
@@ -92,7 +99,8 @@ export class Words {
   count(name: string, absent?: number, max = Number.MAX_SAFE_INTEGER): number {
     const value = absent === undefined ? this.text(name) : this.key(name);
     if (value === null) return absent as number;
-    if (!/^(0|[1-9]\d*)$/.test(value) || !Number.isSafeInteger(Number(value))) throw this.refuse(`${name} is ${value}, want a count`);
+    if (!/^(0|[1-9]\d*)$/.test(value) || !Number.isSafeInteger(Number(value)))
+      throw this.refuse(`${name} is ${value}, want a count`);
     if (Number(value) > max) throw this.refuse(`${name} is ${value}, at most ${max}`);
     return Number(value);
   }
@@ -108,7 +116,8 @@ export class Words {
   /** The next bare word if it is a duration: `50ms`, `10s`. A number alone is refused. */
   duration(): number | null {
     const bare = this.next(/^\d+$/);
-    if (bare !== null) throw this.refuse(`${bare} has no unit: ${bare}ms, ${bare}s, ${bare}m or ${bare}h`);
+    if (bare !== null)
+      throw this.refuse(`${bare} has no unit: ${bare}ms, ${bare}s, ${bare}m or ${bare}h`);
     const value = this.next(/^\d+(ms|s|m|h)$/);
     return value === null ? null : toMs(value);
   }
@@ -123,7 +132,8 @@ export class Words {
   /** `KIND b→a`, `KIND` or `b→a`, of these nodes; `*` stands for any kind or node. A name that is none would wait for ever. */
   frames(nodes: readonly NodeId[]): FrameMatch {
     const kind = this.next(/^(?!.*(→|->)).+$/) ?? "*";
-    if (kind !== "*" && !messageKinds().includes(kind)) throw this.refuse(`no message is called ${kind}: there are ${kindsLike(kind).join(", ")}`);
+    if (kind !== "*" && !messageKinds().includes(kind))
+      throw this.refuse(`no message is called ${kind}: there are ${kindsLike(kind).join(", ")}`);
     const [, from = "*", to = "*"] = ARROW.exec(this.next(ARROW) ?? "") ?? [];
     for (const name of [from, to]) if (name !== "*" && name !== REGISTER) nodeAmong(nodes, name);
     return { kind, from, to };
@@ -151,12 +161,15 @@ export const messageKinds = (): readonly string[] => [...requests.kinds, ...answ
 function kindsLike(kind: string): readonly string[] {
   const areaOf = (name: string): string => name.split(".")[0] ?? name;
   const near = messageKinds().filter((each) => areaOf(each) === areaOf(kind));
-  return near.length > 0 ? near : [...new Set(messageKinds().map((each) => each.replace(/\..*/, ".…")))];
+  return near.length > 0
+    ? near
+    : [...new Set(messageKinds().map((each) => each.replace(/\..*/, ".…")))];
 }
 
 export function nodeAmong(nodes: readonly NodeId[], name: string): NodeId {
   const found = nodes.find((id) => id === name);
-  if (found === undefined) throw new EngineError("UNKNOWN_NODE", `node ${name}: there are ${nodes.join(", ")}`);
+  if (found === undefined)
+    throw new EngineError("UNKNOWN_NODE", `node ${name}: there are ${nodes.join(", ")}`);
   return found;
 }
 

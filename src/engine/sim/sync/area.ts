@@ -7,7 +7,13 @@ import { holdTransitions, providerTransitions, requesterTransitions } from "../.
 import { DEFAULT_LIMITS, type Limits, SEED_LIMITS, SYNC_TIMING } from "../../sync/state.ts";
 import { runPaxosSeed } from "../paxos/seed.ts";
 import { NODES_MAX, type SyncProfile } from "../paxos/world.ts";
-import { type Area, type Condition, defineArea, type SeedOptions, type SeedReport } from "../story/area.ts";
+import {
+  type Area,
+  type Condition,
+  defineArea,
+  type SeedOptions,
+  type SeedReport,
+} from "../story/area.ts";
 import type { Words } from "../story/words.ts";
 import { type PaxosScene, paxosVerbs } from "./paxos-verbs.ts";
 import { runSyncSeed } from "./seed.ts";
@@ -27,16 +33,25 @@ function makeWorld(words: Words): PaxosScene {
   const keepCount = words.count("keep", 500);
   const trimWaitMs = words.count("trim-wait", 60_000);
   const collectMs = words.count("collect-wait", PAXOS_TIMING.collectMs);
-  if (nodeCount < 1 || nodeCount > NODES_MAX) throw words.refuse(`nodes is ${nodeCount}, want 1 to ${NODES_MAX}`);
+  if (nodeCount < 1 || nodeCount > NODES_MAX)
+    throw words.refuse(`nodes is ${nodeCount}, want 1 to ${NODES_MAX}`);
   if (last < 1 || last > LAST_MAX) throw words.refuse(`last is ${last}, want 1 to ${LAST_MAX}`);
   if (keepCount < 1) throw words.refuse("keep is 0, want 1 or more");
   const spareCount = words.count("spares", 0);
-  if (nodeCount + spareCount > NODES_MAX) throw words.refuse(`${nodeCount + spareCount} nodes, at most ${NODES_MAX}`);
+  if (nodeCount + spareCount > NODES_MAX)
+    throw words.refuse(`${nodeCount + spareCount} nodes, at most ${NODES_MAX}`);
   const profile = words.oneOf("profile", ["none", "seed", "default"], "none");
   const chunkKeys = words.count("chunk-keys", 2_000);
   const mode = words.oneOf("mode", ["full", "delta"], "full");
   const sync = profileNamed(profile, chunkKeys, mode);
-  const story = new PaxosStory({ seed, nodeCount, spareCount, keepCount, timing: { trimWaitMs, collectMs }, ...(sync === null ? {} : { sync }) });
+  const story = new PaxosStory({
+    seed,
+    nodeCount,
+    spareCount,
+    keepCount,
+    timing: { trimWaitMs, collectMs },
+    ...(sync === null ? {} : { sync }),
+  });
   story.begin(last, laggardsOf(words));
   return { world: story.world, story };
 }
@@ -51,10 +66,20 @@ function laggardsOf(words: Words): Laggards | null {
 }
 
 /** `seed` is the letter of seed 002: everything held, one chunk at a time, no resume. */
-function profileNamed(name: "none" | "seed" | "default", chunkKeys: number, mode: SyncProfile["mode"]): SyncProfile | null {
+function profileNamed(
+  name: "none" | "seed" | "default",
+  chunkKeys: number,
+  mode: SyncProfile["mode"],
+): SyncProfile | null {
   if (name === "none") return null;
   const isSeed = name === "seed";
-  return { limits: { ...(isSeed ? SEED_LIMITS : STORY_LIMITS), chunkKeys }, timing: SYNC_TIMING, isResuming: !isSeed, holdsAll: isSeed, mode };
+  return {
+    limits: { ...(isSeed ? SEED_LIMITS : STORY_LIMITS), chunkKeys },
+    timing: SYNC_TIMING,
+    isResuming: !isSeed,
+    holdsAll: isSeed,
+    mode,
+  };
 }
 
 const conditions: readonly Condition<PaxosScene>[] = [
@@ -81,7 +106,8 @@ const conditions: readonly Condition<PaxosScene>[] = [
   },
   {
     name: "SYNC",
-    summary: "SYNC(c,copying): the node's requester is in this phase: probing, requested, clearing, copying, replaying, verifying, joined",
+    summary:
+      "SYNC(c,copying): the node's requester is in this phase: probing, requested, clearing, copying, replaying, verifying, joined",
     holds({ story }, argument) {
       const [node = "", phase = ""] = argument.split(",");
       return story.syncOf(node as NodeId)?.requester.phase === phase;
@@ -89,10 +115,13 @@ const conditions: readonly Condition<PaxosScene>[] = [
   },
   {
     name: "PROVIDES",
-    summary: "PROVIDES(b,draining): a transfer of the node is in this phase: holding, streaming, draining",
+    summary:
+      "PROVIDES(b,draining): a transfer of the node is in this phase: holding, streaming, draining",
     holds({ story }, argument) {
       const [node = "", phase = ""] = argument.split(",");
-      return [...(story.syncOf(node as NodeId)?.transfers.values() ?? [])].some((transfer) => transfer.phase === phase);
+      return [...(story.syncOf(node as NodeId)?.transfers.values() ?? [])].some(
+        (transfer) => transfer.phase === phase,
+      );
     },
   },
   {
@@ -117,7 +146,12 @@ function runSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const copied = runSyncSeed(seed, how);
   const marks = new Map(decided.marks);
   for (const [name, count] of copied.marks) marks.set(name, (marks.get(name) ?? 0) + count);
-  return { ...copied, events: decided.events + copied.events, traceHash: decided.traceHash + copied.traceHash, marks };
+  return {
+    ...copied,
+    events: decided.events + copied.events,
+    traceHash: decided.traceHash + copied.traceHash,
+    marks,
+  };
 }
 
 export const syncArea: Area = defineArea<PaxosScene>({
@@ -131,7 +165,12 @@ export const syncArea: Area = defineArea<PaxosScene>({
   verbs: [...paxosVerbs, ...syncVerbs],
   conditions,
   status: ({ story }) => [story.statusLine()],
-  transitions: { paxos: paxosTransitions, requester: requesterTransitions, provider: providerTransitions, hold: holdTransitions },
+  transitions: {
+    paxos: paxosTransitions,
+    requester: requesterTransitions,
+    provider: providerTransitions,
+    hold: holdTransitions,
+  },
   examples: {
     run: "run 5s until=LEADING(b) show=marks",
     deliver: "deliver paxos.begin a→b",

@@ -92,14 +92,22 @@ export class SyncCheckers {
 
   private checkDisk(now: OnDisk, before: OnDisk | undefined): string | null {
     const { replicated } = now.disk.dbs;
-    if (before !== undefined && before.disk.dbs.local === now.disk.dbs.local && before.disk.dbs.replicated === replicated) return null;
+    if (
+      before !== undefined &&
+      before.disk.dbs.local === now.disk.dbs.local &&
+      before.disk.dbs.replicated === replicated
+    )
+      return null;
     if (now.flagged) return this.checkCopy(replicated, now);
-    if (before !== undefined && !before.flagged && now.last < before.last) return `I8 it had version ${before.last}, has ${now.last}, and no flag`;
+    if (before !== undefined && !before.flagged && now.last < before.last)
+      return `I8 it had version ${before.last}, has ${now.last}, and no flag`;
     if (now.last < now.floor) return `I12 serves ${now.last}, below its floor ${now.floor}`;
-    if (before !== undefined && replicated === before.disk.dbs.replicated && !before.flagged) return null;
+    if (before !== undefined && replicated === before.disk.dbs.replicated && !before.flagged)
+      return null;
     const want = this.cluster.treeAt(now.last);
     if (want === undefined) this.cluster.showTree(now.last, replicated);
-    else if (!this.sameRows(replicated, want)) return `I8 no flag, and its keys are not those of version ${now.last}`;
+    else if (!this.sameRows(replicated, want))
+      return `I8 no flag, and its keys are not those of version ${now.last}`;
     return null;
   }
 
@@ -109,7 +117,9 @@ export class SyncCheckers {
     if (this.equal.get(a) === b) return true;
     const isAlike = treeCount(a.left) === treeCount(b.left) && equalBytes(a.key, b.key);
     const isSame = isAlike
-      ? equalBytes(a.value, b.value) && this.sameRows(a.left, b.left) && this.sameRows(a.right, b.right)
+      ? equalBytes(a.value, b.value) &&
+        this.sameRows(a.left, b.left) &&
+        this.sameRows(a.right, b.right)
       : sameIterators(treeIterate(a), treeIterate(b));
     if (isSame) this.equal.set(a, b);
     return isSame;
@@ -118,14 +128,24 @@ export class SyncCheckers {
   /** I9: what was copied is the state of its snapshot; nothing is there that a snapshot did not bring. */
   private checkCopy(replicated: Tree, { row, found }: OnDisk): string | null {
     if (row === null || this.damaged) return null; // between flag and clear, or cleared: nothing of it will be believed
-    if (row.oldest !== row.version || row.position !== row.version) return this.checkMixture(replicated, row);
+    if (row.oldest !== row.version || row.position !== row.version)
+      return this.checkMixture(replicated, row);
     const tree = this.cluster.treeAt(row.version);
     if (tree === undefined) return null;
-    if (row.isDelta && row.cursor !== null && !sameIterators(treeIterate(replicated, row.cursor), treeIterate(found, row.cursor)))
+    if (
+      row.isDelta &&
+      row.cursor !== null &&
+      !sameIterators(treeIterate(replicated, row.cursor), treeIterate(found, row.cursor))
+    )
       return `I9 behind the cursor: not the rows that were here before version ${row.version} was copied`;
-    const has = row.isDelta && row.cursor !== null ? treeIterate(replicated, undefined, row.cursor) : treeIterate(replicated);
+    const has =
+      row.isDelta && row.cursor !== null
+        ? treeIterate(replicated, undefined, row.cursor)
+        : treeIterate(replicated);
     const want = row.cursor === null ? treeIterate(tree) : treeIterate(tree, undefined, row.cursor);
-    return sameIterators(has, want) ? null : `I9 up to chunk ${row.number}: not the rows of version ${row.version}`;
+    return sameIterators(has, want)
+      ? null
+      : `I9 up to chunk ${row.number}: not the rows of version ${row.version}`;
   }
 
   private checkMixture(replicated: Tree, row: CursorRow): string | null {
@@ -136,8 +156,10 @@ export class SyncCheckers {
       versions.push(tree);
     }
     for (const [key, stored] of treeIterate(replicated)) {
-      if (row.cursor !== null && compareBytes(key, row.cursor) >= 0) return "I9 a row at or behind the cursor";
-      if (!versions.some((tree) => sameBytes(treeGet(tree, key), stored))) return `I9 ${key.toHex()} is of no version from ${row.oldest} on`;
+      if (row.cursor !== null && compareBytes(key, row.cursor) >= 0)
+        return "I9 a row at or behind the cursor";
+      if (!versions.some((tree) => sameBytes(treeGet(tree, key), stored)))
+        return `I9 ${key.toHex()} is of no version from ${row.oldest} on`;
     }
     return null;
   }
@@ -152,25 +174,43 @@ export class SyncCheckers {
     for (const transfer of state.transfers.values()) {
       const row = this.seen.get(transfer.requester)?.row ?? null;
       // a newer snapshot may begin the count again: until the requester says where it stands, the number is the older one's
-      if (row !== null && transfer.isReady && transfer.acked > row.number && equalBytes(row.transfer, transfer.id))
+      if (
+        row !== null &&
+        transfer.isReady &&
+        transfer.acked > row.number &&
+        equalBytes(row.transfer, transfer.id)
+      )
         return `I10 chunk ${transfer.acked} is acknowledged, ${row.number} durable`;
       const last = this.seen.get(id)?.last ?? 0;
       if (last < transfer.floor) return `I12 provides ${last} to a floor of ${transfer.floor}`;
       const { phase, oldest, version, ack } = transfer;
       // what the requester will ask for next is on its own disk, whatever the provider believes
       const isBegun = row !== null && equalBytes(row.transfer, transfer.id);
-      const needs = phase === "holding" ? (ack?.first ?? first) : (isBegun ? row.position : (oldest ?? version)) + 1;
-      if (first > needs && isHeld({ state, upMs }, transfer)) return `I7 trimmed to ${first}, a hold keeps ${needs}`;
+      const needs =
+        phase === "holding"
+          ? (ack?.first ?? first)
+          : (isBegun ? row.position : (oldest ?? version)) + 1;
+      if (first > needs && isHeld({ state, upMs }, transfer))
+        return `I7 trimmed to ${first}, a hold keeps ${needs}`;
     }
     for (const hold of state.holds.values()) {
       if (this.renewed.get(hold) === hold.renewedMs) continue;
       this.renewed.set(hold, hold.renewedMs);
-      if (!this.cluster.mayGrant(id)) return `I7 hold ${hold.name} was granted by a leader without a majority's leases`;
+      if (!this.cluster.mayGrant(id))
+        return `I7 hold ${hold.name} was granted by a leader without a majority's leases`;
     }
     for (const hold of state.holds.values())
-      if (upMs - hold.renewedMs > hold.leaseMs * 1.05 && upMs - (this.pausedMs.get(id) ?? -1_000) > 100)
+      if (
+        upMs - hold.renewedMs > hold.leaseMs * 1.05 &&
+        upMs - (this.pausedMs.get(id) ?? -1_000) > 100
+      )
         return `I7 hold ${hold.name} was renewed ${upMs - hold.renewedMs} ms ago`;
-    if (state.holds.size === 0 && state.leading !== null && upMs >= state.leading.waitUntilMs && heldFrom(state, upMs) !== null)
+    if (
+      state.holds.size === 0 &&
+      state.leading !== null &&
+      upMs >= state.leading.waitUntilMs &&
+      heldFrom(state, upMs) !== null
+    )
       return "I7 trimming is off, and nothing is held";
     return null;
   }
@@ -180,12 +220,26 @@ function readDisk(disk: DiskImage, id: NodeId, before: OnDisk | undefined): OnDi
   const snap = new DiskSnapshot(disk, id);
   const { last } = historyOf(treeSnapshot(disk.dbs.replicated, id));
   const row = syncRows.cursor(snap);
-  const isSame = before?.row?.isDelta === true && row?.isDelta === true && equalBytes(before.row.transfer, row.transfer) && before.row.version === row.version;
+  const isSame =
+    before?.row?.isDelta === true &&
+    row?.isDelta === true &&
+    equalBytes(before.row.transfer, row.transfer) &&
+    before.row.version === row.version;
   const found = isSame ? before.found : disk.dbs.replicated;
-  return { disk, last, flagged: syncRows.flag(snap) !== null, floor: syncRows.floor(snap), row, found };
+  return {
+    disk,
+    last,
+    flagged: syncRows.flag(snap) !== null,
+    floor: syncRows.floor(snap),
+    row,
+    found,
+  };
 }
 
-function sameIterators(left: Iterator<readonly [Uint8Array, Uint8Array]>, right: Iterator<readonly [Uint8Array, Uint8Array]>): boolean {
+function sameIterators(
+  left: Iterator<readonly [Uint8Array, Uint8Array]>,
+  right: Iterator<readonly [Uint8Array, Uint8Array]>,
+): boolean {
   for (;;) {
     const [a, b] = [left.next(), right.next()];
     if (a.done === true || b.done === true) return a.done === b.done;
@@ -193,4 +247,5 @@ function sameIterators(left: Iterator<readonly [Uint8Array, Uint8Array]>, right:
   }
 }
 
-const sameBytes = (a: Uint8Array | undefined, b: Uint8Array): boolean => a !== undefined && equalBytes(a, b);
+const sameBytes = (a: Uint8Array | undefined, b: Uint8Array): boolean =>
+  a !== undefined && equalBytes(a, b);

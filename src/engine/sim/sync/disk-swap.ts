@@ -54,8 +54,18 @@ export class DiskSwap {
     const { cluster } = this;
     const { world } = cluster;
     world.crashNode(swapped);
-    cluster.request(leader, { kind: "cluster.change", what: "replace", id: swapped, rank: 0, birth });
-    this.run(() => [...(cluster.stateOf(deaf)?.accepted.values() ?? [])].some(({ ops, stored }) => stored && mapIn(ops) !== null));
+    cluster.request(leader, {
+      kind: "cluster.change",
+      what: "replace",
+      id: swapped,
+      rank: 0,
+      birth,
+    });
+    this.run(() =>
+      [...(cluster.stateOf(deaf)?.accepted.values() ?? [])].some(
+        ({ ops, stored }) => stored && mapIn(ops) !== null,
+      ),
+    );
     world.network.cut(leader, deaf);
     this.run(() => this.isMember(swapped, birth));
     world.crashNode(deaf);
@@ -69,16 +79,25 @@ export class DiskSwap {
   }
 
   private isMember(id: NodeId, birth: Uint8Array): boolean {
-    return this.clients.checkers.map?.members.some((member) => member.id === id && equalBytes(member.birth, birth)) === true;
+    return (
+      this.clients.checkers.map?.members.some(
+        (member) => member.id === id && equalBytes(member.birth, birth),
+      ) === true
+    );
   }
 
   /** Clients write all the while. */
   private run(isMet: () => boolean = () => false, withinMs = TURN_MS): void {
     const { world } = this.cluster;
     const isOver = (): boolean => isMet() || world.violations.length > 0;
-    for (const endMs = world.nowMs + withinMs; world.nowMs < endMs && !isOver(); runFor(world, WRITE_MS, isOver)) {
+    for (
+      const endMs = world.nowMs + withinMs;
+      world.nowMs < endMs && !isOver();
+      runFor(world, WRITE_MS, isOver)
+    ) {
       const at = this.cluster.leader();
-      if (at !== null && this.clients.openCount < OPEN_MAX) this.clients.ask(at, put("swap", this.clients.nextValue()));
+      if (at !== null && this.clients.openCount < OPEN_MAX)
+        this.clients.ask(at, put("swap", this.clients.nextValue()));
     }
   }
 

@@ -36,8 +36,25 @@ const FAULTS = [
   "damage",
 ] as const;
 type Fault = (typeof FAULTS)[number];
-const REPLAYED = ["sync.chunk", "sync.chunk", "sync.chunk-ack", "sync.start", "sync.grant", "hold.req", "hold.ack", "sync.abort", "sync.recent", "sync.verify"];
-const REPLAYED_DELTA = [...REPLAYED, "sync.range-req", "sync.range-want", "sync.range-digests", "sync.range-rows"];
+const REPLAYED = [
+  "sync.chunk",
+  "sync.chunk",
+  "sync.chunk-ack",
+  "sync.start",
+  "sync.grant",
+  "hold.req",
+  "hold.ack",
+  "sync.abort",
+  "sync.recent",
+  "sync.verify",
+];
+const REPLAYED_DELTA = [
+  ...REPLAYED,
+  "sync.range-req",
+  "sync.range-want",
+  "sync.range-digests",
+  "sync.range-rows",
+];
 /** Chunks kept for an echo. */
 const KEPT_MAX = 16;
 const ECHO_MS = 30;
@@ -104,8 +121,10 @@ export class SyncFaults {
       case "provider":
       case "requester":
       case "leader":
-        if (this.downCount() * 2 + 2 < nodeIds.length + 1 && this.cluster.isUp(role)) world.crashNode(role);
-        if (kind !== "laggard" && !this.cluster.isUp(role) && nextChance(this.dice, 0.7)) world.startNode(role);
+        if (this.downCount() * 2 + 2 < nodeIds.length + 1 && this.cluster.isUp(role))
+          world.crashNode(role);
+        if (kind !== "laggard" && !this.cluster.isUp(role) && nextChance(this.dice, 0.7))
+          world.startNode(role);
         return;
       case "cut":
         world.network.cut(any, nextOf(this.dice, nodeIds));
@@ -120,7 +139,8 @@ export class SyncFaults {
         world.pauseDisk(any);
         return;
       case "full":
-        if (nextChance(this.dice, 0.5)) world.node(any).faults.full = nextChance(this.dice, 0.5) || "store";
+        if (nextChance(this.dice, 0.5))
+          world.node(any).faults.full = nextChance(this.dice, 0.5) || "store";
         else world.node(any).faults.fullNext = 1;
         return;
       case "force":
@@ -141,7 +161,9 @@ export class SyncFaults {
   /** Between deeds: what waits for a copy to begin, or to be under way. */
   lurk(): void {
     if (this.losses !== null) this.loseDisks(this.losses);
-    const id = this.find(({ requester }) => requester.phase === "copying" || requester.phase === "clearing");
+    const id = this.find(
+      ({ requester }) => requester.phase === "copying" || requester.phase === "clearing",
+    );
     const transfer = id === null ? undefined : this.cluster.syncOf(id)?.requester.transfer?.toHex();
     if (id === null || transfer === undefined) return;
     this.keep(id);
@@ -164,7 +186,8 @@ export class SyncFaults {
     const { courier } = this.cluster.world;
     this.echoed = transfer;
     for (const { frame, transfer: earlier } of this.chunks)
-      if (frame.to === id && earlier !== transfer) courier.launch(courier.copyOf(frame), nextBelow(this.dice, ECHO_MS));
+      if (frame.to === id && earlier !== transfer)
+        courier.launch(courier.copyOf(frame), nextBelow(this.dice, ECHO_MS));
   }
 
   /** A row that was copied changes before its checksum is made: nothing but the root tells. */
@@ -177,7 +200,10 @@ export class SyncFaults {
     this.checkers.damaged = true;
     const [key] = nextOf(this.dice, rows);
     const wrong: Op = { op: "put", key, value: utf8("of nobody") };
-    world.changeDisk(id, (disk) => ({ ...disk, dbs: { ...disk.dbs, replicated: applyBatch(disk.dbs.replicated, [wrong], 1) } }));
+    world.changeDisk(id, (disk) => ({
+      ...disk,
+      dbs: { ...disk.dbs, replicated: applyBatch(disk.dbs.replicated, [wrong], 1) },
+    }));
   }
 
   /**
@@ -189,9 +215,15 @@ export class SyncFaults {
     for (const [id, old] of lost) this.replace(dice, id, old);
     for (const [id, fresh] of misled) if (nextChance(dice, 0.1)) this.comeToSenses(id, fresh);
     const goneCount = lost.size + misled.size;
-    if ((goneCount + 1) * 2 >= cluster.nodeIds.length || !nextChance(dice, goneCount === 0 ? LOSS_CHANCE : SECOND_LOSS_CHANCE)) return;
+    if (
+      (goneCount + 1) * 2 >= cluster.nodeIds.length ||
+      !nextChance(dice, goneCount === 0 ? LOSS_CHANCE : SECOND_LOSS_CHANCE)
+    )
+      return;
     const id = nextOf(dice, cluster.nodeIds);
-    const others = cluster.nodeIds.filter((other) => other !== id && !lost.has(other) && !misled.has(other) && cluster.isWhole(other));
+    const others = cluster.nodeIds.filter(
+      (other) => other !== id && !lost.has(other) && !misled.has(other) && cluster.isWhole(other),
+    );
     // two of three stores are no majority, whoever has the third
     if (lost.has(id) || misled.has(id) || others.length * 2 <= cluster.nodeIds.length) return;
     if (cluster.isKnownWithout(id, this.paxos.change)) lost.set(id, this.putDisk(id, null));
@@ -224,14 +256,16 @@ export class SyncFaults {
       if (nextChance(dice, 0.5)) this.misled.set(id, this.putDisk(id, old));
     } else if (nextChance(dice, 0.1)) {
       const at = this.cluster.leader();
-      if (at !== null) this.cluster.request(at, { kind: "cluster.change", what: "replace", id, rank: 0, birth });
+      if (at !== null)
+        this.cluster.request(at, { kind: "cluster.change", what: "replace", id, rank: 0, birth });
     }
   }
 
   /** The node that a fault is meant for, where somebody plays that part now. */
   private inRole(kind: Fault): NodeId | null {
     if (kind === "leader") return this.cluster.leader();
-    if (kind === "provider" || kind === "turn" || kind === "mute") return this.find(({ transfers }) => transfers.size > 0);
+    if (kind === "provider" || kind === "turn" || kind === "mute")
+      return this.find(({ transfers }) => transfers.size > 0);
     if (kind === "requester") return this.find(({ requester }) => requester.flag !== null);
     return null;
   }

@@ -29,13 +29,20 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "kv put",
     forms: ["KEY VALUE [at=NODE] [if=VERSION|*|absent] [start]"],
     example: "kv put k v",
-    summary: "a client writes a key, at the leader or another node; with `start` it does not wait: `answers` shows what it was told",
+    summary:
+      "a client writes a key, at the leader or another node; with `start` it does not wait: `answers` shows what it was told",
     run({ story }, words) {
       const [key, value] = [words.text("key"), words.text("value")];
       const at = nodeOf(story, words);
       const condition = words.key("if");
       const body = put(key, utf8(value), conditionOf(words, condition));
-      return ask(story, words, `kv put ${key}${at.said}`, (id) => story.clients.ask(id, body), at.id);
+      return ask(
+        story,
+        words,
+        `kv put ${key}${at.said}`,
+        (id) => story.clients.ask(id, body),
+        at.id,
+      );
     },
   },
   {
@@ -47,8 +54,19 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
       const key = words.text("key");
       const at = nodeOf(story, words);
       const local = words.flag("local");
-      const body: RequestOf<"kv.read"> = { kind: "kv.read", key: utf8(key), local, minVersion: words.count("min", 0) };
-      return ask(story, words, `kv get ${key}${at.said}${local ? " local" : ""}`, (id) => story.clients.ask(id, body), at.id);
+      const body: RequestOf<"kv.read"> = {
+        kind: "kv.read",
+        key: utf8(key),
+        local,
+        minVersion: words.count("min", 0),
+      };
+      return ask(
+        story,
+        words,
+        `kv get ${key}${at.said}${local ? " local" : ""}`,
+        (id) => story.clients.ask(id, body),
+        at.id,
+      );
     },
   },
   {
@@ -61,7 +79,13 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
       const at = nodeOf(story, words);
       const { ifMatch } = conditionOf(words, words.key("if"));
       const body: RequestOf<"kv.delete"> = { kind: "kv.delete", key: utf8(key), ifMatch };
-      return ask(story, words, `kv delete ${key}${at.said}`, (id) => story.clients.ask(id, body), at.id);
+      return ask(
+        story,
+        words,
+        `kv delete ${key}${at.said}`,
+        (id) => story.clients.ask(id, body),
+        at.id,
+      );
     },
   },
   {
@@ -74,32 +98,54 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
       const after = words.key("after");
       const limit = words.count("limit", 0, U32_MAX);
       const prefix = words.optional("prefix") ?? "";
-      const body: Request = { kind: "kv.scan", prefix: utf8(prefix), after: after === null ? null : utf8(after), limit, local: false, minVersion: 0 };
-      return ask(story, words, `kv scan${prefix === "" ? "" : ` ${prefix}`}${at.said}`, (id) => story.request(id, body), at.id);
+      const body: Request = {
+        kind: "kv.scan",
+        prefix: utf8(prefix),
+        after: after === null ? null : utf8(after),
+        limit,
+        local: false,
+        minVersion: 0,
+      };
+      return ask(
+        story,
+        words,
+        `kv scan${prefix === "" ? "" : ` ${prefix}`}${at.said}`,
+        (id) => story.request(id, body),
+        at.id,
+      );
     },
   },
   {
     name: "register",
     forms: ["[at=NODE]", "expect=SIZE|none next=SIZE [at=NODE]"],
     example: "register expect=none next=0",
-    summary: "the signer's register in the service `log`: what it holds, or a swap of its head by the node that is asked",
+    summary:
+      "the signer's register in the service `log`: what it holds, or a swap of its head by the node that is asked",
     run: ({ story }, words) => register(story, words),
   },
   {
     name: "trim",
     forms: ["[at=NODE]"],
     example: "trim",
-    summary: "a person wants old versions trimmed now, as far as nothing needs them; `at` must lead",
+    summary:
+      "a person wants old versions trimmed now, as far as nothing needs them; `at` must lead",
     run({ story }, words) {
       const { id, said } = nodeOf(story, words);
-      return ask(story, words, `trim${said}`, (node) => story.request(node, { kind: "paxos.trim" }), id);
+      return ask(
+        story,
+        words,
+        `trim${said}`,
+        (node) => story.request(node, { kind: "paxos.trim" }),
+        id,
+      );
     },
   },
   {
     name: "history",
     forms: ["NODE"],
     example: "history a",
-    summary: "which versions a node's store keeps, and of each service which changes are still told, with the versions they are about",
+    summary:
+      "which versions a node's store keeps, and of each service which changes are still told, with the versions they are about",
     isReading: true,
     run({ story }, words) {
       const node = words.node("node");
@@ -114,22 +160,41 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     summary: "who votes, as the cluster map says",
     run({ story }, words) {
       const { id, said } = nodeOf(story, words);
-      return ask(story, words, `members${said}`, (node) => story.request(node, { kind: "cluster.read" }), id);
+      return ask(
+        story,
+        words,
+        `members${said}`,
+        (node) => story.request(node, { kind: "cluster.read" }),
+        id,
+      );
     },
   },
   {
     name: "member",
     forms: ["add|join|remove|replace NODE [rank=N] [at=NODE] [start]"],
     example: "member replace c",
-    summary: "change the members: a node that is added joins by itself once it has the store; a member that is replaced votes with the disk it has now",
+    summary:
+      "change the members: a node that is added joins by itself once it has the store; a member that is replaced votes with the disk it has now",
     run({ story }, words) {
       const what = words.text("change");
       const { id, said } = nodeOf(story, words);
       const node = words.node("node");
       if (!story.nodeIds.includes(node)) throw unknown(story, node);
       const rank = words.count("rank", story.nodeIds.indexOf(node), U32_MAX);
-      const body: Request = { kind: "cluster.change", what, id: node, rank, birth: story.birthOf(node) };
-      return ask(story, words, `member ${what} ${node}${said}`, (to) => story.request(to, body), id);
+      const body: Request = {
+        kind: "cluster.change",
+        what,
+        id: node,
+        rank,
+        birth: story.birthOf(node),
+      };
+      return ask(
+        story,
+        words,
+        `member ${what} ${node}${said}`,
+        (to) => story.request(to, body),
+        id,
+      );
     },
   },
   {
@@ -139,14 +204,21 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     summary: "a node that has started asks for its boot number",
     run({ story }, words) {
       const node = words.node("node");
-      return ask(story, words, `boot ${node}`, (to) => story.request(to, { kind: "cluster.boot", id: node }), node);
+      return ask(
+        story,
+        words,
+        `boot ${node}`,
+        (to) => story.request(to, { kind: "cluster.boot", id: node }),
+        node,
+      );
     },
   },
   {
     name: "lose-disk",
     forms: ["NODE"],
     example: "lose-disk c",
-    summary: "a node's disk is gone, and an empty one with another birth is in its place; the node is down",
+    summary:
+      "a node's disk is gone, and an empty one with another birth is in its place; the node is down",
     run({ story }, words) {
       const node = words.node("node");
       words.done();
@@ -162,7 +234,8 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "folder",
     forms: ["NODE restore=NAME", "NODE wipe"],
     example: "folder c wipe",
-    summary: "put an older copy of a node's folder in its place, or an empty one with another birth: the node goes down for it and comes up again",
+    summary:
+      "put an older copy of a node's folder in its place, or an empty one with another birth: the node goes down for it and comes up again",
     run({ story }, words) {
       const name = words.key("restore");
       const node = words.node("node");
@@ -209,7 +282,9 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     run({ story }, words) {
       const only = words.optionalNode("node");
       if (only !== null && !story.nodeIds.includes(only)) throw unknown(story, only);
-      return story.nodeIds.filter((id) => only === null || id === only).map((id) => story.nodeLine(id));
+      return story.nodeIds
+        .filter((id) => only === null || id === only)
+        .map((id) => story.nodeLine(id));
     },
   },
   {
@@ -239,21 +314,35 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
 
 function nodeOf(story: PaxosStory, words: Words): { readonly id: NodeId; readonly said: string } {
   const named = words.key("at");
-  const id = (named ?? story.leader() ?? story.nodeIds.find((each) => story.isUp(each)) ?? story.nodeIds[0]) as NodeId;
+  const id = (named ??
+    story.leader() ??
+    story.nodeIds.find((each) => story.isUp(each)) ??
+    story.nodeIds[0]) as NodeId;
   if (!story.nodeIds.includes(id)) throw unknown(story, id);
   return { id, said: named === null ? "" : ` at ${id}` };
 }
 
-const unknown = (story: PaxosStory, id: string): EngineError => new EngineError("UNKNOWN_NODE", `node ${id}: there are ${story.nodeIds.join(", ")}`);
+const unknown = (story: PaxosStory, id: string): EngineError =>
+  new EngineError("UNKNOWN_NODE", `node ${id}: there are ${story.nodeIds.join(", ")}`);
 
 /** A version, any version, or none at all. */
-function conditionOf(words: Words, text: string | null): { ifMatch: number | null; ifNoneMatch: boolean } {
+function conditionOf(
+  words: Words,
+  text: string | null,
+): { ifMatch: number | null; ifNoneMatch: boolean } {
   if (text === null || text === "absent") return { ifMatch: null, ifNoneMatch: text !== null };
-  if (text !== "*" && !/^[1-9]\d{0,14}$/.test(text)) throw words.refuse(`if=${text}: want a version, * or absent`);
+  if (text !== "*" && !/^[1-9]\d{0,14}$/.test(text))
+    throw words.refuse(`if=${text}: want a version, * or absent`);
   return { ifMatch: text === "*" ? 0 : Number(text), ifNoneMatch: false };
 }
 
-function ask(story: PaxosStory, words: Words, text: string, send: (id: NodeId) => PaxosCall, id: NodeId): string[] {
+function ask(
+  story: PaxosStory,
+  words: Words,
+  text: string,
+  send: (id: NodeId) => PaxosCall,
+  id: NodeId,
+): string[] {
   const isWaiting = !words.flag("start");
   words.done();
   return story.told(() => {
@@ -270,16 +359,21 @@ function writeMany(story: PaxosStory, words: Words): string[] {
   const { id } = nodeOf(story, words);
   const isBurst = words.flag("burst");
   words.done();
-  if (count < 1 || count > WRITES_MAX) throw words.refuse(`count is ${count}, want 1 to ${WRITES_MAX}`);
+  if (count < 1 || count > WRITES_MAX)
+    throw words.refuse(`count is ${count}, want 1 to ${WRITES_MAX}`);
   return story.told(() => {
     const calls: PaxosCall[] = [];
     for (let i = 0; i < count; i++) {
       const call = story.put(id);
       calls.push(isBurst ? call : story.wait(call));
     }
-    const written = calls.map((call) => story.wait(call)).flatMap(({ body }) => (body?.kind === "kv.written" ? [body.version] : []));
+    const written = calls
+      .map((call) => story.wait(call))
+      .flatMap(({ body }) => (body?.kind === "kv.written" ? [body.version] : []));
     const versions = new Set(written).size;
-    return [`${written.length} of ${count} written in ${versions} versions${versions === 0 ? "" : `, ${Math.min(...written)} to ${Math.max(...written)}`}`];
+    return [
+      `${written.length} of ${count} written in ${versions} versions${versions === 0 ? "" : `, ${Math.min(...written)} to ${Math.max(...written)}`}`,
+    ];
   });
 }
 
@@ -290,11 +384,24 @@ function register(story: PaxosStory, words: Words): string[] {
   const { log } = story;
   const root = (size: number): Uint8Array => new Uint8Array(32).fill(size % 251);
   if (expect === null || next === null)
-    return story.told(() => [answerText(`register${said}`, story.wait(story.request(id, { kind: "register.read", log, epoch: 1 })))]);
-  const [size, before] = [Number(next), expect === "none" ? null : { size: Number(expect), root: root(Number(expect)) }];
+    return story.told(() => [
+      answerText(
+        `register${said}`,
+        story.wait(story.request(id, { kind: "register.read", log, epoch: 1 })),
+      ),
+    ]);
+  const [size, before] = [
+    Number(next),
+    expect === "none" ? null : { size: Number(expect), root: root(Number(expect)) },
+  ];
   const head = { epoch: 1, size, root: root(size), note: utf8(`size ${size}`), timeMs: 0 };
   const body: Request = { kind: "register.swap", log, epoch: 1, expect: before, next: head };
-  return story.told(() => [answerText(`register ${expect} to ${next}${said}`, story.wait(story.request(id, body, "a" as NodeId)))]);
+  return story.told(() => [
+    answerText(
+      `register ${expect} to ${next}${said}`,
+      story.wait(story.request(id, body, "a" as NodeId)),
+    ),
+  ]);
 }
 
 /** Every service that ever wrote something. */
@@ -304,9 +411,17 @@ function historyLines(story: PaxosStory, node: NodeId): string[] {
   const snap = story.snapOf(node);
   const { first, last } = historyIn(snap);
   const lines = SERVICES.flatMap((service) => {
-    const rows = [...snap.range("replicated", replicatedKeys.history(service, 0), replicatedKeys.history(service, Number.MAX_SAFE_INTEGER))];
+    const rows = [
+      ...snap.range(
+        "replicated",
+        replicatedKeys.history(service, 0),
+        replicatedKeys.history(service, Number.MAX_SAFE_INTEGER),
+      ),
+    ];
     const versions = rows.map(([, value]) => historyVersion(value));
-    return versions.length === 0 ? [`${service}: nothing`] : [`${service}: ${versions.length} changes, versions ${versions[0]} to ${versions.at(-1)}`];
+    return versions.length === 0
+      ? [`${service}: nothing`]
+      : [`${service}: ${versions.length} changes, versions ${versions[0]} to ${versions.at(-1)}`];
   });
   return [`${node}: versions ${first} to ${last}`, ...lines];
 }
@@ -314,6 +429,12 @@ function historyLines(story: PaxosStory, node: NodeId): string[] {
 function diffAll(story: PaxosStory): string {
   const [one, ...others] = story.nodeIds;
   let count = 0;
-  for (const other of others) count += diffDisks(story.world.diskOf(one as NodeId), story.world.diskOf(other), "replicated", 1_000).length;
+  for (const other of others)
+    count += diffDisks(
+      story.world.diskOf(one as NodeId),
+      story.world.diskOf(other),
+      "replicated",
+      1_000,
+    ).length;
   return `${story.nodeIds.map((id) => `${id} at ${story.appliedOf(id)}`).join(", ")}: ${count} differences`;
 }

@@ -12,7 +12,14 @@ import { drawTogether, PaxosClients, put, remove } from "../paxos/clients.ts";
 import { stuckWrite } from "../paxos/liveness.ts";
 import { MemberMoves } from "../paxos/member-moves.ts";
 import { lagCountOf, PaxosCluster } from "../paxos/world.ts";
-import { endOneFault, healLinks, healNode, safetyPhase, seedReport, storesEqual } from "../seeds/seed-run.ts";
+import {
+  endOneFault,
+  healLinks,
+  healNode,
+  safetyPhase,
+  seedReport,
+  storesEqual,
+} from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { runFor } from "../world/steer.ts";
 import type { Tape } from "../world/tape.ts";
@@ -26,7 +33,9 @@ const OPEN_MAX = 8;
 const WHOLE_MS = 120_000;
 
 /** A twentieth of the real times: the same order of waits in fewer events. */
-const TIMING = Object.fromEntries(Object.entries(SYNC_TIMING).map(([name, ms]) => [name, Math.max(20, ms / 20)])) as unknown as SyncTiming;
+const TIMING = Object.fromEntries(
+  Object.entries(SYNC_TIMING).map(([name, ms]) => [name, Math.max(20, ms / 20)]),
+) as unknown as SyncTiming;
 
 /** A few round trips of the slowest link. */
 const SHORT_AGE_MS = 800;
@@ -49,7 +58,10 @@ class SyncSeedRun {
   /** Those that are there in the end. Where no disk is lost a minority stays away: a majority must do. */
   private readonly left: readonly NodeId[];
 
-  constructor(seed: number, { eventsMax = SYNC_SEED_EVENTS, nodeCount, onWorld, tape }: SeedOptions) {
+  constructor(
+    seed: number,
+    { eventsMax = SYNC_SEED_EVENTS, nodeCount, onWorld, tape }: SeedOptions,
+  ) {
     this.seed = seed;
     this.eventsMax = eventsMax;
     this.tape = tape;
@@ -59,7 +71,9 @@ class SyncSeedRun {
     const profile = prng(seed ^ 0xde17a);
     const isDelta = nextChance(profile, 1 / 3);
     const drawnCount = nextChance(this.dice, 0.6) ? 3 : 5;
-    const timing = nextChance(profile, 0.25) ? { ...TIMING, snapshotAgeMaxMs: SHORT_AGE_MS } : TIMING;
+    const timing = nextChance(profile, 0.25)
+      ? { ...TIMING, snapshotAgeMaxMs: SHORT_AGE_MS }
+      : TIMING;
     this.cluster = new PaxosCluster({
       seed,
       nodeCount: nodeCount ?? drawnCount,
@@ -68,7 +82,12 @@ class SyncSeedRun {
       lagCount: lagCountOf(seed, 6),
       timing: { trimWaitMs: TIMING.holdWaitMs },
       sync: {
-        limits: { chunkBytes: 1_024, chunkKeys: 1 + nextBelow(this.dice, 8), windowChunks: isSeedProfile ? 1 : 4, windowBytes: 8_192 },
+        limits: {
+          chunkBytes: 1_024,
+          chunkKeys: 1 + nextBelow(this.dice, 8),
+          windowChunks: isSeedProfile ? 1 : 4,
+          windowBytes: 8_192,
+        },
         timing,
         isResuming: !isSeedProfile,
         mode: isDelta ? "delta" : "full",
@@ -79,13 +98,25 @@ class SyncSeedRun {
     });
     const { world, nodeIds } = this.cluster;
     for (const id of nodeIds) world.node(id).clockRate = 0.97 + nextBelow(this.dice, 61) / 1_000;
-    world.network.faults = { delayMs: [1, nextOf(this.dice, [4, 40])], loss: lossy ? 0.02 : 0, repeat: lossy ? 0.04 : 0, corrupt: lossy ? 0.002 : 0 };
+    world.network.faults = {
+      delayMs: [1, nextOf(this.dice, [4, 40])],
+      loss: lossy ? 0.02 : 0,
+      repeat: lossy ? 0.04 : 0,
+      corrupt: lossy ? 0.002 : 0,
+    };
     const checkers = new PaxosCheckers(this.cluster);
     const watched = watchSync(this.cluster);
     this.clients = new PaxosClients(this.cluster, checkers);
     world.check = () => checkers.check() ?? this.clients.check() ?? watched.check();
     this.faultShare = nextOf(this.dice, [2, 5, 10]);
-    this.faults = new SyncFaults({ cluster: this.cluster, dice: this.dice, checkers: watched, paxos: checkers, seed, isDelta });
+    this.faults = new SyncFaults({
+      cluster: this.cluster,
+      dice: this.dice,
+      checkers: watched,
+      paxos: checkers,
+      seed,
+      isDelta,
+    });
     this.moves = new MemberMoves(seed, this.cluster, checkers);
     this.swap = new DiskSwap(seed, this.cluster, this.clients, this.faults);
     this.left = this.faults.losesDisks ? nodeIds : leastMajority(nodeIds, prng(seed ^ 0x1ef7));
@@ -100,7 +131,10 @@ class SyncSeedRun {
     safetyPhase(world, { dice, eventsMax, tape, driftMax: 40, act: () => this.act() });
     if (world.violations.length === 0) this.heal();
     if (world.trace.marks.has("paxos.old-copy") && !this.faults.losesDisks)
-      world.violations.push({ invariant: "I4 a disk that is no old copy was taken for one", at: world.eventCount });
+      world.violations.push({
+        invariant: "I4 a disk that is no old copy was taken for one",
+        at: world.eventCount,
+      });
     return seedReport(world, this.seed);
   }
 
@@ -122,9 +156,16 @@ class SyncSeedRun {
   private write(): void {
     const id = this.cluster.leader();
     if (id === null) return;
-    for (let left = drawTogether(this.dice); left > 0 && this.clients.openCount < OPEN_MAX; left--) {
+    for (
+      let left = drawTogether(this.dice);
+      left > 0 && this.clients.openCount < OPEN_MAX;
+      left--
+    ) {
       const key = nextOf(this.dice, KEYS);
-      this.clients.ask(id, nextChance(this.dice, 0.2) ? remove(key) : put(key, this.clients.nextValue()));
+      this.clients.ask(
+        id,
+        nextChance(this.dice, 0.2) ? remove(key) : put(key, this.clients.nextValue()),
+      );
     }
   }
 
@@ -141,7 +182,10 @@ class SyncSeedRun {
     this.faults.end();
     healLinks(world);
     if (this.isMoving && !this.moves.bringBack(WHOLE_MS))
-      world.violations.push({ invariant: "L1 a member that left is not taken in again", at: world.eventCount });
+      world.violations.push({
+        invariant: "L1 a member that left is not taken in again",
+        at: world.eventCount,
+      });
     if (world.violations.length > 0) return;
     for (const id of nodeIds) {
       healNode(world, id);
@@ -151,13 +195,16 @@ class SyncSeedRun {
     }
     runFor(world, WHOLE_MS, () => world.violations.length > 0 || this.isWhole());
     if (world.violations.length > 0) return;
-    const wrong = this.isWhole() ? stuckWrite(this.cluster, this.clients, this.left) : this.notWhole();
+    const wrong = this.isWhole()
+      ? stuckWrite(this.cluster, this.clients, this.left)
+      : this.notWhole();
     if (wrong !== null) world.violations.push({ invariant: wrong, at: world.eventCount });
   }
 
   private notWhole(): string {
     const phases = this.cluster.nodeIds.map(
-      (id) => `${id} ${this.cluster.stateOf(id)?.phase} ${this.cluster.syncOf(id)?.requester.phase} ${this.cluster.stateOf(id)?.last}`,
+      (id) =>
+        `${id} ${this.cluster.stateOf(id)?.phase} ${this.cluster.syncOf(id)?.requester.phase} ${this.cluster.stateOf(id)?.last}`,
     );
     return `L1 not whole ${WHOLE_MS / 1_000} s after the last fault: ${phases.join(", ")}`;
   }
@@ -166,7 +213,10 @@ class SyncSeedRun {
     const { world } = this.cluster;
     const isQuiet = this.left.every((id) => {
       const state = this.cluster.syncOf(id);
-      return state?.requester.phase === "joined" && state.transfers.size + state.holds.size + this.cluster.openViewCount(id) === 0;
+      return (
+        state?.requester.phase === "joined" &&
+        state.transfers.size + state.holds.size + this.cluster.openViewCount(id) === 0
+      );
     });
     return isQuiet && storesEqual(world, this.left);
   }

@@ -49,7 +49,8 @@ export class PaxosStory extends PaxosCluster {
     const checkers = new PaxosCheckers(this);
     this.clients = new PaxosClients(this, checkers);
     this.watched = options.sync === undefined ? null : watchSync(this);
-    this.world.check = () => checkers.check() ?? this.clients.check() ?? this.watched?.check() ?? null;
+    this.world.check = () =>
+      checkers.check() ?? this.clients.check() ?? this.watched?.check() ?? null;
   }
 
   /** Everything up, a leader settled, `last` versions on every disk but those of laggards; nothing of it is told. */
@@ -67,7 +68,11 @@ export class PaxosStory extends PaxosCluster {
   private grow(last: number): void {
     while (this.clients.checkers.newest < last) this.wait(this.put(this.leader() as NodeId));
     runFor(this.world, READY_MS, () => this.isReady(last));
-    if (!this.isReady(last)) throw new EngineError("FAILED", `a world of ${last} versions was asked for: ${this.statusLine()}`);
+    if (!this.isReady(last))
+      throw new EngineError(
+        "FAILED",
+        `a world of ${last} versions was asked for: ${this.statusLine()}`,
+      );
   }
 
   /** They go down, the others go on, and trim what the laggards would need next. */
@@ -78,17 +83,30 @@ export class PaxosStory extends PaxosCluster {
     runFor(this.world, TRIM_WAIT_MS);
     const leader = this.leader() as NodeId;
     this.wait(this.request(leader, { kind: "paxos.trim" }));
-    runFor(this.world, READY_MS, () => (this.stateOf(leader)?.first ?? 0) > at + 1 && this.isReady(this.stateOf(leader)?.last ?? 0));
+    runFor(
+      this.world,
+      READY_MS,
+      () =>
+        (this.stateOf(leader)?.first ?? 0) > at + 1 &&
+        this.isReady(this.stateOf(leader)?.last ?? 0),
+    );
     const { first } = historyIn(this.snapOf(leader));
     if (first <= at + 1)
-      throw new EngineError("FAILED", `laggards at ${at}, and ${leader} has versions from ${first} on: want a larger last, or a smaller keep`);
+      throw new EngineError(
+        "FAILED",
+        `laggards at ${at}, and ${leader} has versions from ${first} on: want a larger last, or a smaller keep`,
+      );
   }
 
   /** Of the nodes that are up. */
   private isReady(last: number): boolean {
     const leader = this.leader();
     const live = this.members.filter(({ id }) => this.isUp(id));
-    return leader !== null && this.isSettledAt(leader) && live.every(({ id }) => (this.stateOf(id)?.applied ?? 0) >= last);
+    return (
+      leader !== null &&
+      this.isSettledAt(leader) &&
+      live.every(({ id }) => (this.stateOf(id)?.applied ?? 0) >= last)
+    );
   }
 
   /** Whoever watches the invariants remembers what that disk has sworn to, and forgets what it must not lose. */
@@ -122,7 +140,10 @@ export class PaxosStory extends PaxosCluster {
   told(act: () => readonly string[]): string[] {
     const { trace } = this.world;
     const before = trace.position;
-    using deeds = trace.follow((line) => (MARKED.test(line) && !ORDINARY.test(line)) || ENDINGS.test(line) || isNeverHidden(line));
+    using deeds = trace.follow(
+      (line) =>
+        (MARKED.test(line) && !ORDINARY.test(line)) || ENDINGS.test(line) || isNeverHidden(line),
+    );
     const lines = act();
     return [...(this.tracing ? trace.since(before) : foldMarks(deeds.lines)), ...lines];
   }
@@ -132,11 +153,19 @@ export class PaxosStory extends PaxosCluster {
     const groups = new Map<string, NodeId[]>();
     for (const id of this.nodeIds) {
       const state = this.stateOf(id);
-      const where = state === null ? `down at ${this.appliedOf(id)}` : `${this.world.node(id).paused ? "paused" : "up"} at ${state.last}`;
+      const where =
+        state === null
+          ? `down at ${this.appliedOf(id)}`
+          : `${this.world.node(id).paused ? "paused" : "up"} at ${state.last}`;
       groups.set(where, [...(groups.get(where) ?? []), id]);
     }
     const leader = this.leader();
-    return [...groups].map(([where, ids]) => `${ids.join(" ")} ${where}${leader !== null && ids.includes(leader) ? `, leader ${leader}` : ""}`).join("; ");
+    return [...groups]
+      .map(
+        ([where, ids]) =>
+          `${ids.join(" ")} ${where}${leader !== null && ids.includes(leader) ? `, leader ${leader}` : ""}`,
+      )
+      .join("; ");
   }
 
   appliedOf(id: NodeId): number {
@@ -150,14 +179,21 @@ export class PaxosStory extends PaxosCluster {
     const { phase, epoch, promised, first, last, applied, leading, accepted } = state;
     const old = state.isRegressed ? ", an old copy" : "";
     const above =
-      accepted.size === 0 ? "" : `, accepted ${[...accepted.values()].map(({ version, ballot }) => `${version} under ${ballotText(ballot)}`).join(", ")}`;
-    const held = leading === null ? "" : `, leases of ${this.leaseHolders(id).join(" ") || "nobody"}${isSettled(state) ? "" : ", not settled"}`;
+      accepted.size === 0
+        ? ""
+        : `, accepted ${[...accepted.values()].map(({ version, ballot }) => `${version} under ${ballotText(ballot)}`).join(", ")}`;
+    const held =
+      leading === null
+        ? ""
+        : `, leases of ${this.leaseHolders(id).join(" ") || "nobody"}${isSettled(state) ? "" : ", not settled"}`;
     return `${id}: ${phase}${phase === "following" ? ` ${state.leader ?? "nobody"}` : ""}, epoch ${epoch}, promised ${ballotText(promised)}, versions ${first} to ${last}, applied ${applied}${above}${held}${old}`;
   }
 
   private leaseHolders(id: NodeId): string[] {
     const heldUntilMs = this.stateOf(id)?.leading?.heldUntilMs ?? new Map<number, number>();
-    return this.members.filter(({ number }) => (heldUntilMs.get(number) ?? 0) > this.upMs(id)).map((member) => member.id);
+    return this.members
+      .filter(({ number }) => (heldUntilMs.get(number) ?? 0) > this.upMs(id))
+      .map((member) => member.id);
   }
 }
 

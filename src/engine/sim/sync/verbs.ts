@@ -24,7 +24,10 @@ function syncAt(story: PaxosStory, id: NodeId): SyncState {
   const state = story.syncOf(id);
   if (state !== null) return state;
   if (!story.isUp(id)) throw new EngineError("UNAVAILABLE", `${id} is down`);
-  throw new EngineError("UNAVAILABLE", "this world has no synchronisation: make it with profile=default, or profile=seed");
+  throw new EngineError(
+    "UNAVAILABLE",
+    "this world has no synchronisation: make it with profile=default, or profile=seed",
+  );
 }
 
 export const syncVerbs: readonly Verb<PaxosScene>[] = [
@@ -51,11 +54,13 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     name: "sync disk",
     forms: ["NODE"],
     example: "sync disk c",
-    summary: "what a node's disk says of its sync, also of one that is down: flag, floor, cursor, and what Paxos accepted",
+    summary:
+      "what a node's disk says of its sync, also of one that is down: flag, floor, cursor, and what Paxos accepted",
     isReading: true,
     run({ story }, words) {
       const id = words.node("node");
-      if (!story.nodeIds.includes(id)) throw new EngineError("UNKNOWN_NODE", `node ${id}: there are ${story.nodeIds.join(", ")}`);
+      if (!story.nodeIds.includes(id))
+        throw new EngineError("UNKNOWN_NODE", `node ${id}: there are ${story.nodeIds.join(", ")}`);
       return [diskLine(id, story.snapOf(id))];
     },
   },
@@ -63,7 +68,8 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     name: "sync force",
     forms: ["NODE"],
     example: "sync force c",
-    summary: "an operator wants the node's store replaced: it is cleared only when enough others have all it had",
+    summary:
+      "an operator wants the node's store replaced: it is cleared only when enough others have all it had",
     run({ story }, words) {
       const id = words.node("node");
       words.done();
@@ -79,7 +85,8 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     name: "sync spoil",
     forms: ["NODE KEY"],
     example: "sync spoil c k3",
-    summary: "another value for a key of the service kv, behind the node's back and with a right checksum: only comparing stores tells",
+    summary:
+      "another value for a key of the service kv, behind the node's back and with a right checksum: only comparing stores tells",
     run({ story }, words) {
       const [id, key] = [words.node("node"), words.text("key")];
       words.done();
@@ -91,7 +98,10 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
 /** A wrong row that nobody's checksum tells: only a comparison with the provider's can. */
 function spoil(story: PaxosStory, id: NodeId, name: string): string {
   const row: Op = { op: "put", key: replicatedKeys.kv(utf8(name)), value: utf8("of nobody") };
-  story.world.changeDisk(id, (disk) => ({ ...disk, dbs: { ...disk.dbs, replicated: applyBatch(disk.dbs.replicated, [row], 1) } }));
+  story.world.changeDisk(id, (disk) => ({
+    ...disk,
+    dbs: { ...disk.dbs, replicated: applyBatch(disk.dbs.replicated, [row], 1) },
+  }));
   if (story.watched !== null) story.watched.damaged = true; // a failed verification is no surprise from here on
   return `${id}: ${name} is another value, with a right checksum`;
 }
@@ -99,7 +109,10 @@ function spoil(story: PaxosStory, id: NodeId, name: string): string {
 function statusLines(story: PaxosStory, id: NodeId): string[] {
   const state = story.syncOf(id);
   if (state === null) return [`${id}: ${story.isUp(id) ? "without synchronisation" : "down"}`];
-  const { phase, provider, synchronizing, floor, copy, provides, holds, rate, heldFrom } = statusOf(state, story.upMs(id));
+  const { phase, provider, synchronizing, floor, copy, provides, holds, rate, heldFrom } = statusOf(
+    state,
+    story.upMs(id),
+  );
   const copied =
     copy === null
       ? ""
@@ -107,16 +120,31 @@ function statusLines(story: PaxosStory, id: NodeId): string[] {
   return [
     `${id}: ${phase}${provider === null ? "" : ` from ${provider}`}${synchronizing ? `, flag on, floor ${floor}` : ""}${copied}`,
     ...provides.map((each) => `  to ${each.to}: ${transferText(each)}`),
-    ...(rate === null ? [] : [`  sends at most ${(rate.bytesPerS / MIB).toFixed(1)} MiB/s${rate.isFloor ? ", the floor" : ""}`]),
-    ...holds.map((hold) => `  holds for ${hold.for}: ${hold.phase}, versions from ${hold.lowest} on`),
+    ...(rate === null
+      ? []
+      : [
+          `  sends at most ${(rate.bytesPerS / MIB).toFixed(1)} MiB/s${rate.isFloor ? ", the floor" : ""}`,
+        ]),
+    ...holds.map(
+      (hold) => `  holds for ${hold.for}: ${hold.phase}, versions from ${hold.lowest} on`,
+    ),
     ...(heldFrom === 0 ? ["  leads newly: nothing is trimmed"] : []),
   ];
 }
 
 const progressText = (progress: ProgressStatus | null): string =>
-  progress === null ? "" : `, ${progress.keysDone} of about ${progress.keys} keys came, ${progress.percent} %, limited by ${progress.limitedBy}`;
+  progress === null
+    ? ""
+    : `, ${progress.keysDone} of about ${progress.keys} keys came, ${progress.percent} %, limited by ${progress.limitedBy}`;
 
-function transferText({ phase, version, chunksAcknowledged, chunksSent, bytesSent, limitedBy }: SyncStatus["provides"][number]): string {
+function transferText({
+  phase,
+  version,
+  chunksAcknowledged,
+  chunksSent,
+  bytesSent,
+  limitedBy,
+}: SyncStatus["provides"][number]): string {
   if (phase === "holding") return "holding";
   const limit = limitedBy === null ? "" : `, limited by ${limitedBy}`;
   return `${phase}, snapshot ${version}, ${chunksAcknowledged} of ${chunksSent} chunks acknowledged, ${bytesSent} bytes${limit}`;
@@ -124,12 +152,21 @@ function transferText({ phase, version, chunksAcknowledged, chunksSent, bytesSen
 
 function diskLine(id: NodeId, snap: Snapshot): string {
   const [flag, cursor] = [syncRows.flag(snap), syncRows.cursor(snap)];
-  const flagged = flag === null ? "no flag" : `flag on (${flag.provider}${flag.isCleared ? ", cleared" : ""})`;
+  const flagged =
+    flag === null ? "no flag" : `flag on (${flag.provider}${flag.isCleared ? ", cleared" : ""})`;
   const next = cursor?.cursor == null ? "every key" : `next key ${keyName(cursor.cursor)}`;
   const where =
-    cursor === null ? "no cursor" : `chunk ${cursor.number}, ${next}, snapshots ${cursor.oldest} to ${cursor.version}, replayed to ${cursor.position}`;
+    cursor === null
+      ? "no cursor"
+      : `chunk ${cursor.number}, ${next}, snapshots ${cursor.oldest} to ${cursor.version}, replayed to ${cursor.position}`;
   const keys = [...snap.range("replicated", FIRST_KEY, LAST_KEY)].length;
-  const accepted = [...snap.range("accepts", acceptsKeys.accepted(0), acceptsKeys.accepted(Number.MAX_SAFE_INTEGER))].length;
+  const accepted = [
+    ...snap.range(
+      "accepts",
+      acceptsKeys.accepted(0),
+      acceptsKeys.accepted(Number.MAX_SAFE_INTEGER),
+    ),
+  ].length;
   return `${id}: ${flagged}, floor ${syncRows.floor(snap)}, ${where}; ${keys} keys, ${accepted} accepted versions`;
 }
 

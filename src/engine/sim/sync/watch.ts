@@ -54,4 +54,5 @@ class Watched implements SyncClusterView {
   }
 }
 
-export const watchSync = (cluster: PaxosCluster): SyncCheckers => new SyncCheckers(new Watched(cluster));
+export const watchSync = (cluster: PaxosCluster): SyncCheckers =>
+  new SyncCheckers(new Watched(cluster));

@@ -4,9 +4,15 @@
  */
 import { invariant } from "../../base/invariant.ts";
 
-export type Entry<T> = { readonly atMs: number; readonly seq: number; readonly what: T; cancelled: boolean };
+export type Entry<T> = {
+  readonly atMs: number;
+  readonly seq: number;
+  readonly what: T;
+  cancelled: boolean;
+};
 
-const before = (a: Entry<unknown>, b: Entry<unknown>): boolean => a.atMs < b.atMs || (a.atMs === b.atMs && a.seq < b.seq);
+const before = (a: Entry<unknown>, b: Entry<unknown>): boolean =>
+  a.atMs < b.atMs || (a.atMs === b.atMs && a.seq < b.seq);
 
 export class Agenda<T extends { readonly kind: string }> {
   nowMs = 0;
@@ -73,7 +79,8 @@ export class Agenda<T extends { readonly kind: string }> {
     for (;;) {
       let child = 2 * at + 1;
       if (child >= heap.length) break;
-      if (child + 1 < heap.length && before(heap[child + 1] as Entry<T>, heap[child] as Entry<T>)) child++;
+      if (child + 1 < heap.length && before(heap[child + 1] as Entry<T>, heap[child] as Entry<T>))
+        child++;
       if (!before(heap[child] as Entry<T>, last)) break;
       heap[at] = heap[child] as Entry<T>;
       at = child;

@@ -47,29 +47,62 @@ export class Courier<In, Ans, Send, Reply> {
   private readonly flying = new Map<number, Entry<Item<In, Ans>>>();
   private lastFrameId = 0;
 
-  constructor(host: CourierHost<In, Ans, Send, Reply>, options: CourierOptions<In, Ans, Send, Reply>) {
+  constructor(
+    host: CourierHost<In, Ans, Send, Reply>,
+    options: CourierOptions<In, Ans, Send, Reply>,
+  ) {
     this.host = host;
     this.options = options;
   }
 
-  sendRequest(client: Process<In, Ans, Send, Reply>, server: NodeId, requestId: number, body: Send): void {
+  sendRequest(
+    client: Process<In, Ans, Send, Reply>,
+    server: NodeId,
+    requestId: number,
+    body: Send,
+  ): void {
     client.links.add(server);
     const bytes = this.options.wire.encodeRequest(body);
     const [from, to] = [client.node, server];
-    this.transmit(client, { id: ++this.lastFrameId, client: client.id, server, toward: "server", from, to, requestId, kind: kindOf(body), bytes });
+    this.transmit(client, {
+      id: ++this.lastFrameId,
+      client: client.id,
+      server,
+      toward: "server",
+      from,
+      to,
+      requestId,
+      kind: kindOf(body),
+      bytes,
+    });
   }
 
-  sendAnswer({ client: id, server, requestId }: Caller<Reply> & { kind: "process" }, body: Reply): void {
+  sendAnswer(
+    { client: id, server, requestId }: Caller<Reply> & { kind: "process" },
+    body: Reply,
+  ): void {
     const client = this.host.alive(id);
     if (client === null) return;
     const bytes = this.options.wire.encodeAnswer(body);
     const [from, to] = [server, client.node];
-    this.transmit(client, { id: ++this.lastFrameId, client: id, server, toward: "client", from, to, requestId, kind: kindOf(body), bytes });
+    this.transmit(client, {
+      id: ++this.lastFrameId,
+      client: id,
+      server,
+      toward: "client",
+      from,
+      to,
+      requestId,
+      kind: kindOf(body),
+      bytes,
+    });
   }
 
   /** Frames on their way, oldest first; then those that are held. */
   frames(): { frame: Frame; atMs: number | null }[] {
-    const flying = [...this.flying.values()].flatMap(({ what, atMs }) => (what.kind === "frame" ? [{ frame: what.frame, atMs }] : []));
+    const flying = [...this.flying.values()].flatMap(({ what, atMs }) =>
+      what.kind === "frame" ? [{ frame: what.frame, atMs }] : [],
+    );
     return [...flying, ...this.host.network.held.map((frame) => ({ frame, atMs: null }))];
   }
 
@@ -97,7 +130,8 @@ export class Courier<In, Ans, Send, Reply> {
     const target = this.targetOf(frame);
     if (target === null) {
       if (this.host.trace.recording) this.host.trace.say(`${this.lineOf(frame)}  (nobody there)`);
-      if (frame.toward === "server") this.loseLink(this.host.alive(frame.client), frame.server, REFUSED_AFTER_MS);
+      if (frame.toward === "server")
+        this.loseLink(this.host.alive(frame.client), frame.server, REFUSED_AFTER_MS);
       return null;
     }
     this.host.network.remember(frame);
@@ -117,27 +151,41 @@ export class Courier<In, Ans, Send, Reply> {
   /** The process that a frame reaches now. Before Paxos each node keeps its own register (merge.md section 2). */
   targetOf(frame: Frame): Process<In, Ans, Send, Reply> | null {
     if (frame.toward === "client") return this.host.alive(frame.client);
-    return frame.server === REGISTER ? this.host.running(frame.from, REGISTER) : this.host.running(frame.server, DAEMON);
+    return frame.server === REGISTER
+      ? this.host.running(frame.from, REGISTER)
+      : this.host.running(frame.server, DAEMON);
   }
 
   /** Every process that had a link to this one, which has just ended, is told. */
-  loseLinksTo(server: Process<In, Ans, Send, Reply>, clients: Iterable<Process<In, Ans, Send, Reply>>): void {
-    const address = server.name === REGISTER ? REGISTER : server.name === DAEMON ? server.node : null;
+  loseLinksTo(
+    server: Process<In, Ans, Send, Reply>,
+    clients: Iterable<Process<In, Ans, Send, Reply>>,
+  ): void {
+    const address =
+      server.name === REGISTER ? REGISTER : server.name === DAEMON ? server.node : null;
     if (address === null) return;
-    for (const client of clients) if (address !== REGISTER || client.node === server.node) this.loseLink(client, address, REFUSED_AFTER_MS);
+    for (const client of clients)
+      if (address !== REGISTER || client.node === server.node)
+        this.loseLink(client, address, REFUSED_AFTER_MS);
   }
 
-  private loseLink(client: Process<In, Ans, Send, Reply> | null, peer: NodeId, afterMs: number): void {
+  private loseLink(
+    client: Process<In, Ans, Send, Reply> | null,
+    peer: NodeId,
+    afterMs: number,
+  ): void {
     if (client === null || !client.links.delete(peer)) return;
     this.host.agenda.push(afterMs, { kind: "lost", process: client.id, peer });
   }
 
   private transmit(client: Process<In, Ans, Send, Reply>, frame: Frame): void {
     const fate = this.host.network.route(frame, this.host.dice);
-    if (fate.fate !== "arrives" && this.host.trace.recording) this.host.trace.say(`${this.lineOf(frame)}  (${fate.fate})`);
+    if (fate.fate !== "arrives" && this.host.trace.recording)
+      this.host.trace.say(`${this.lineOf(frame)}  (${fate.fate})`);
     switch (fate.fate) {
       case "arrives":
-        for (const [copy, delayMs] of fate.delaysMs.entries()) this.launch(copy === 0 ? frame : this.copyOf(frame), delayMs);
+        for (const [copy, delayMs] of fate.delaysMs.entries())
+          this.launch(copy === 0 ? frame : this.copyOf(frame), delayMs);
         return;
       case "held":
       case "lost":
@@ -147,7 +195,8 @@ export class Courier<In, Ans, Send, Reply> {
         return;
       case "corrupt":
         // The link is authenticated: a frame that was changed on its way ends it, with everything else that is on it.
-        for (const { frame: other } of this.frames()) if (other.client === client.id && other.server === frame.server) this.pluck(other);
+        for (const { frame: other } of this.frames())
+          if (other.client === client.id && other.server === frame.server) this.pluck(other);
         this.loseLink(client, frame.server, REFUSED_AFTER_MS);
         return;
       default:

@@ -15,7 +15,14 @@ function atPoint(point: CrashPoint, at: Boundary): boolean {
 }
 
 /** `a will crash after commit:log, number 2` */
-export function crashPointText({ node, process, kind, what, when = "after", nth = 1 }: CrashPoint): string {
+export function crashPointText({
+  node,
+  process,
+  kind,
+  what,
+  when = "after",
+  nth = 1,
+}: CrashPoint): string {
   const who = [node ?? "a node", process].filter((each) => each !== undefined).join(" ");
   return `${who} will crash ${when} ${kind ?? "anything"}${what === undefined ? "" : `:${what}`}${nth === 1 ? "" : `, number ${nth}`}`;
 }

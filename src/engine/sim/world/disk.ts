@@ -18,12 +18,20 @@ export type DiskImage = { readonly dbs: Readonly<Record<Db, Tree>>; readonly fil
 export const DB_NAMES: readonly Db[] = ["replicated", "local", "log", "small", "accepts"];
 
 export const emptyDisk: DiskImage = {
-  dbs: { replicated: emptyTree, local: emptyTree, log: emptyTree, small: emptyTree, accepts: emptyTree },
+  dbs: {
+    replicated: emptyTree,
+    local: emptyTree,
+    log: emptyTree,
+    small: emptyTree,
+    accepts: emptyTree,
+  },
   files: emptyTree,
 };
 
 /** One thing that becomes durable at once. */
-export type Flush = { readonly change: "commit"; readonly db: Db; readonly batch: Batch; readonly local?: Batch } | FileChange;
+export type Flush =
+  | { readonly change: "commit"; readonly db: Db; readonly batch: Batch; readonly local?: Batch }
+  | FileChange;
 
 /** The flushes of one `write` effect, in order. */
 export function flushesOf({
@@ -32,7 +40,10 @@ export function flushesOf({
   copied = [],
   local,
   files = [],
-}: Pick<Extract<Effect<never, never>, { kind: "write" }>, "db" | "batch" | "copied" | "local" | "files">): readonly Flush[] {
+}: Pick<
+  Extract<Effect<never, never>, { kind: "write" }>,
+  "db" | "batch" | "copied" | "local" | "files"
+>): readonly Flush[] {
   invariant(local === undefined || db === "replicated", "local rows go beside replicated ones");
   const batch = copied.length === 0 ? operations : [...copiedOps(copied), ...operations];
   const commit: Flush = { change: "commit", db, batch, ...(local === undefined ? {} : { local }) };
@@ -40,7 +51,8 @@ export function flushesOf({
 }
 
 /** What a flush is about, for crash points and the trace: the database or the file. */
-export const flushTarget = (flush: Flush): string => (flush.change === "commit" ? flush.db : flush.file);
+export const flushTarget = (flush: Flush): string =>
+  flush.change === "commit" ? flush.db : flush.file;
 
 export function flushText(flush: Flush): string {
   switch (flush.change) {
@@ -74,7 +86,11 @@ export function applyFlush(disk: DiskImage, flush: Flush): DiskImage {
       return withFile(disk, flush.file, flush.bytes.slice());
     case "rename": {
       const bytes = fileOf(disk, flush.file);
-      if (bytes === undefined) throw new EngineError("STORE_SYNC_FAILED", `rename of ${flush.file} to ${flush.to}: no such file`);
+      if (bytes === undefined)
+        throw new EngineError(
+          "STORE_SYNC_FAILED",
+          `rename of ${flush.file} to ${flush.to}: no such file`,
+        );
       return withFile({ ...disk, files: treeDel(disk.files, utf8(flush.file)) }, flush.to, bytes);
     }
     default:
@@ -82,15 +98,27 @@ export function applyFlush(disk: DiskImage, flush: Flush): DiskImage {
   }
 }
 
-function applyCommit(disk: DiskImage, { db, batch, local }: Extract<Flush, { change: "commit" }>): DiskImage {
+function applyCommit(
+  disk: DiskImage,
+  { db, batch, local }: Extract<Flush, { change: "commit" }>,
+): DiskImage {
   const dbs = { ...disk.dbs, [db]: applyBatch(disk.dbs[db], batch, 0) };
-  return { ...disk, dbs: local === undefined ? dbs : { ...dbs, local: applyBatch(dbs.local, local, 0) } };
+  return {
+    ...disk,
+    dbs: local === undefined ? dbs : { ...dbs, local: applyBatch(dbs.local, local, 0) },
+  };
 }
 
 /** What a crash may leave of a flush that was under way: `bytes` of an append or of a temp file, nothing of a commit. */
 export function tearFlush(disk: DiskImage, flush: Flush, bytes: number): DiskImage {
-  if (flush.change === "append") return withFile(disk, flush.file, appended(disk, flush.file, flush.at, flush.bytes.subarray(0, bytes)));
-  if (flush.change === "replace") return withFile(disk, tempName(flush.file), flush.bytes.slice(0, bytes));
+  if (flush.change === "append")
+    return withFile(
+      disk,
+      flush.file,
+      appended(disk, flush.file, flush.at, flush.bytes.subarray(0, bytes)),
+    );
+  if (flush.change === "replace")
+    return withFile(disk, tempName(flush.file), flush.bytes.slice(0, bytes));
   return disk;
 }
 
@@ -110,17 +138,21 @@ export function flipBit(disk: DiskImage, db: Db, key: Uint8Array, bit: number): 
 /** Flips one bit of a plain file. */
 export function flipFileBit(disk: DiskImage, file: string, bit: number): DiskImage {
   const bytes = fileOf(disk, file);
-  if (bytes === undefined || bytes.length === 0) throw new EngineError("NOT_FOUND", `no bytes in file ${file}`);
+  if (bytes === undefined || bytes.length === 0)
+    throw new EngineError("NOT_FOUND", `no bytes in file ${file}`);
   return withFile(disk, file, flipped(bytes, bit));
 }
 
 /** The disk with a file written, or removed with null, behind the node's back. */
 export function setFile(disk: DiskImage, file: string, bytes: Uint8Array | null): DiskImage {
-  return bytes === null ? { ...disk, files: treeDel(disk.files, utf8(file)) } : withFile(disk, file, bytes.slice());
+  return bytes === null
+    ? { ...disk, files: treeDel(disk.files, utf8(file)) }
+    : withFile(disk, file, bytes.slice());
 }
 
 /** The bytes of a file: not to be changed. */
-export const fileOf = (disk: DiskImage, file: string): Uint8Array | undefined => treeGet(disk.files, utf8(file));
+export const fileOf = (disk: DiskImage, file: string): Uint8Array | undefined =>
+  treeGet(disk.files, utf8(file));
 
 /** What lent bytes turn into: no row of ours begins so. */
 const SPOILED = 0xdd;
@@ -155,7 +187,9 @@ export class DiskSnapshot implements Snapshot {
 
   row(db: Db, key: Uint8Array): Row | undefined {
     const stored = treeGet(this.read().dbs[db], key);
-    return stored === undefined ? undefined : { value: checkedValue(this.owner, db, key, stored), wroteAt: wroteAtOf(stored) };
+    return stored === undefined
+      ? undefined
+      : { value: checkedValue(this.owner, db, key, stored), wroteAt: wroteAtOf(stored) };
   }
 
   wroteAt(db: Db, key: Uint8Array): number | undefined {
@@ -163,7 +197,12 @@ export class DiskSnapshot implements Snapshot {
     return stored === undefined ? undefined : wroteAtOf(stored);
   }
 
-  *range(db: Db, from: Uint8Array, to: Uint8Array, options: { reverse?: boolean; limit?: number } = {}): Iterable<readonly [Uint8Array, Uint8Array]> {
+  *range(
+    db: Db,
+    from: Uint8Array,
+    to: Uint8Array,
+    options: { reverse?: boolean; limit?: number } = {},
+  ): Iterable<readonly [Uint8Array, Uint8Array]> {
     for (const [key, stored] of treeIterate(this.read().dbs[db], from, to, options)) {
       yield [key.slice(), checkedValue(this.owner, db, key, stored)];
       this.read();
@@ -196,25 +235,41 @@ export class DiskSnapshot implements Snapshot {
   }
 }
 
-export type DiskDifference = { readonly db: Db; readonly key: Uint8Array; readonly left: Uint8Array | null; readonly right: Uint8Array | null };
+export type DiskDifference = {
+  readonly db: Db;
+  readonly key: Uint8Array;
+  readonly left: Uint8Array | null;
+  readonly right: Uint8Array | null;
+};
 
 /** Keys of one database whose stored values differ, in key order, at most `limit`. */
-export function diffDisks(left: DiskImage, right: DiskImage, db: Db, limit: number): DiskDifference[] {
+export function diffDisks(
+  left: DiskImage,
+  right: DiskImage,
+  db: Db,
+  limit: number,
+): DiskDifference[] {
   const differences: DiskDifference[] = [];
   const a = treeIterate(left.dbs[db])[Symbol.iterator]();
   const b = treeIterate(right.dbs[db])[Symbol.iterator]();
   let [x, y] = [a.next(), b.next()];
   while (differences.length < limit && !(x.done && y.done)) {
     const order = x.done ? 1 : y.done ? -1 : compareBytes(x.value[0], y.value[0]);
-    const [key, mine, yours] = order <= 0 && !x.done ? [x.value[0], x.value[1], order === 0 && !y.done ? y.value[1] : null] : sideOf(y);
-    if (mine === null || yours === null || compareBytes(mine, yours) !== 0) differences.push({ db, key, left: mine, right: yours });
+    const [key, mine, yours] =
+      order <= 0 && !x.done
+        ? [x.value[0], x.value[1], order === 0 && !y.done ? y.value[1] : null]
+        : sideOf(y);
+    if (mine === null || yours === null || compareBytes(mine, yours) !== 0)
+      differences.push({ db, key, left: mine, right: yours });
     if (order <= 0) x = a.next();
     if (order >= 0) y = b.next();
   }
   return differences;
 }
 
-function sideOf(row: IteratorResult<readonly [Uint8Array, Uint8Array]>): [Uint8Array, null, Uint8Array] {
+function sideOf(
+  row: IteratorResult<readonly [Uint8Array, Uint8Array]>,
+): [Uint8Array, null, Uint8Array] {
   invariant(!row.done, "the side that is behind has a row");
   return [row.value[0], null, row.value[1]];
 }
@@ -232,11 +287,18 @@ function checkedValue(owner: string, db: Db, key: Uint8Array, stored: Uint8Array
 
 function appended(disk: DiskImage, file: string, at: number, bytes: Uint8Array): Uint8Array {
   const before = fileOf(disk, file) ?? new Uint8Array(0);
-  if (at > before.length) throw new EngineError("STORE_SYNC_FAILED", `append to ${file} at ${at}: the file has ${before.length} bytes`);
+  if (at > before.length)
+    throw new EngineError(
+      "STORE_SYNC_FAILED",
+      `append to ${file} at ${at}: the file has ${before.length} bytes`,
+    );
   return concatBytes(before.subarray(0, at), bytes);
 }
 
-const withFile = (disk: DiskImage, file: string, bytes: Uint8Array): DiskImage => ({ ...disk, files: treePut(disk.files, utf8(file), bytes) });
+const withFile = (disk: DiskImage, file: string, bytes: Uint8Array): DiskImage => ({
+  ...disk,
+  files: treePut(disk.files, utf8(file), bytes),
+});
 
 function flipped(bytes: Uint8Array, bit: number): Uint8Array {
   const copy = bytes.slice();

@@ -36,7 +36,9 @@ export type Frame = {
 export type FrameMatch = { readonly kind: string; readonly from: string; readonly to: string };
 
 export const matches = (match: FrameMatch, frame: Pick<Frame, "kind" | "from" | "to">): boolean =>
-  (match.kind === "*" || match.kind === frame.kind) && (match.from === "*" || match.from === frame.from) && (match.to === "*" || match.to === frame.to);
+  (match.kind === "*" || match.kind === frame.kind) &&
+  (match.from === "*" || match.from === frame.from) &&
+  (match.to === "*" || match.to === frame.to);
 
 export const matchText = ({ kind, from, to }: FrameMatch): string => `${kind} ${from}→${to}`;
 
@@ -99,8 +101,13 @@ export class Network {
 
   /** What is not as on a whole link, in words. */
   faultList(): string[] {
-    const slow = [...this.links].map(([route, { delayMs }]) => `${route} takes ${delayMs[0] === delayMs[1] ? delayMs[0] : delayMs.join(" to ")}ms`);
-    const drops = this.drops.map(({ match, left }) => `the next ${left} ${matchText(match)} will be lost`);
+    const slow = [...this.links].map(
+      ([route, { delayMs }]) =>
+        `${route} takes ${delayMs[0] === delayMs[1] ? delayMs[0] : delayMs.join(" to ")}ms`,
+    );
+    const drops = this.drops.map(
+      ({ match, left }) => `the next ${left} ${matchText(match)} will be lost`,
+    );
     return [...drops, ...slow, ...[...this.cuts].sort().map((route) => `${route} is cut`)];
   }
 
@@ -115,7 +122,9 @@ export class Network {
 
   /** Ends the rules that `match` covers and hands back what they kept, oldest first. */
   release(match: FrameMatch): Frame[] {
-    this.holds = this.holds.filter((rule) => !(matches(match, rule as Frame) || matchText(rule) === matchText(match)));
+    this.holds = this.holds.filter(
+      (rule) => !(matches(match, rule as Frame) || matchText(rule) === matchText(match)),
+    );
     return this.held.filter((frame) => matches(match, frame)).map((frame) => this.unhold(frame));
   }
 
@@ -142,7 +151,8 @@ export class Network {
     if (faults.loss > 0 && nextChance(dice, faults.loss)) return { fate: "lost" };
     if (faults.corrupt > 0 && nextChance(dice, faults.corrupt)) return { fate: "corrupt" };
     const delaysMs = [drawDelayMs(faults, dice)];
-    if (faults.repeat > 0 && nextChance(dice, faults.repeat)) delaysMs.push(drawDelayMs(faults, dice));
+    if (faults.repeat > 0 && nextChance(dice, faults.repeat))
+      delaysMs.push(drawDelayMs(faults, dice));
     return { fate: "arrives", delaysMs };
   }
 

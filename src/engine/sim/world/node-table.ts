@@ -13,16 +13,33 @@ export class NodeTable<In, Ans, Send, Reply> {
   readonly nodes = new Map<NodeId, SimNode<In, Ans, Send, Reply>>();
 
   /** A node that is down, with the long-running processes it will start: `daemon`, and `register` where it keeps one. */
-  addNode(id: NodeId, services: Readonly<Record<string, () => Core<In, Ans, Send, Reply>>>, disk: DiskImage = emptyDisk): void {
+  addNode(
+    id: NodeId,
+    services: Readonly<Record<string, () => Core<In, Ans, Send, Reply>>>,
+    disk: DiskImage = emptyDisk,
+  ): void {
     invariant(!this.nodes.has(id), `node ${id} is added once`);
     const faults = { paused: false, full: false, fullNext: 0, failNext: 0 };
     const empty = { saved: new Map(), running: new Map<string, number>() };
-    this.nodes.set(id, { id, disk, faults, ...empty, services: new Map(Object.entries(services)), clockSkewMs: 0, clockRate: 1, paused: false });
+    this.nodes.set(id, {
+      id,
+      disk,
+      faults,
+      ...empty,
+      services: new Map(Object.entries(services)),
+      clockSkewMs: 0,
+      clockRate: 1,
+      paused: false,
+    });
   }
 
   node(id: NodeId): SimNode<In, Ans, Send, Reply> {
     const node = this.nodes.get(id);
-    if (node === undefined) throw new EngineError("UNKNOWN_NODE", `node ${id}: there are ${[...this.nodes.keys()].sort().join(", ")}`);
+    if (node === undefined)
+      throw new EngineError(
+        "UNKNOWN_NODE",
+        `node ${id}: there are ${[...this.nodes.keys()].sort().join(", ")}`,
+      );
     return node;
   }
 
@@ -60,13 +77,21 @@ export class NodeTable<In, Ans, Send, Reply> {
   savedFolder(id: NodeId, name: string | null): DiskImage {
     const { saved } = this.node(id);
     const disk = name === null ? emptyDisk : saved.get(name);
-    if (disk === undefined) throw new EngineError("NOT_FOUND", `${id} has no saved folder ${name}: there are ${[...saved.keys()].join(", ") || "none"}`);
+    if (disk === undefined)
+      throw new EngineError(
+        "NOT_FOUND",
+        `${id} has no saved folder ${name}: there are ${[...saved.keys()].join(", ") || "none"}`,
+      );
     return disk;
   }
 
   /** Puts a folder in place of the node's: a copy saved earlier, or with null an empty one. The node must be down. */
   restoreFolder(id: NodeId, name: string | null): void {
-    if (this.node(id).running.size > 0) throw new EngineError("NODE_RUNNING", `${id} runs ${this.runningOn(id).join(", ")}: crash it first`);
+    if (this.node(id).running.size > 0)
+      throw new EngineError(
+        "NODE_RUNNING",
+        `${id} runs ${this.runningOn(id).join(", ")}: crash it first`,
+      );
     this.node(id).disk = this.savedFolder(id, name);
   }
 }

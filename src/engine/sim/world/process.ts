@@ -16,7 +16,12 @@ export const DAEMON = "daemon";
 export type Item<In, Ans> =
   | { readonly kind: "event"; readonly process: number; readonly event: Happening<In, Ans> }
   | { readonly kind: "frame"; readonly frame: Frame }
-  | { readonly kind: "timer"; readonly process: number; readonly timer: string; readonly armed: number }
+  | {
+      readonly kind: "timer";
+      readonly process: number;
+      readonly timer: string;
+      readonly armed: number;
+    }
   | { readonly kind: "flush"; readonly process: number; readonly lane: Lane }
   | { readonly kind: "lost"; readonly process: number; readonly peer: NodeId };
 
@@ -39,14 +44,28 @@ export type PendingWrite<Send, Reply> = {
 /** Who asked request `id`, and so where its one answer goes. */
 export type Caller<Reply> =
   | { readonly kind: "client"; readonly call: ClientCall<Reply> }
-  | { readonly kind: "process"; readonly client: number; readonly server: NodeId; readonly requestId: number };
+  | {
+      readonly kind: "process";
+      readonly client: number;
+      readonly server: NodeId;
+      readonly requestId: number;
+    };
 
 /** A local client's question; changes in place until it is answered, or lost with the process that was asked. */
-export type ClientCall<Reply> = { readonly node: NodeId; readonly service: string; state: "waiting" | "answered" | "lost"; body: Reply | null };
+export type ClientCall<Reply> = {
+  readonly node: NodeId;
+  readonly service: string;
+  state: "waiting" | "answered" | "lost";
+  body: Reply | null;
+};
 
 export type ProcessEnd<Reply> =
   | { readonly kind: "done"; readonly body: Reply }
-  | { readonly kind: "halted"; readonly code: ErrorCode | "BROKEN_INVARIANT"; readonly detail: string }
+  | {
+      readonly kind: "halted";
+      readonly code: ErrorCode | "BROKEN_INVARIANT";
+      readonly detail: string;
+    }
   | { readonly kind: "crashed" };
 
 export type Process<In, Ans, Send, Reply> = {
@@ -101,7 +120,18 @@ export type SimNode<In, Ans, Send, Reply> = {
   paused: boolean;
 };
 
-export type BoundaryKind = "send" | "answer" | "arm" | "disarm" | "done" | "halt" | "mark" | "commit" | "append" | "replace" | "rename";
+export type BoundaryKind =
+  | "send"
+  | "answer"
+  | "arm"
+  | "disarm"
+  | "done"
+  | "halt"
+  | "mark"
+  | "commit"
+  | "append"
+  | "replace"
+  | "rename";
 
 /**
  * A place in the run where something crashes: the nth boundary that all the given fields match. Every effect that is
@@ -137,7 +167,8 @@ export const labelOf = (process: { readonly node: NodeId; readonly name: string 
   process.name === DAEMON ? process.node : `${process.node} ${process.name}`;
 
 /** The kind of a message body. */
-export const kindOf = (body: unknown): string => (typeof body === "object" && body !== null && "kind" in body ? String(body.kind) : typeof body);
+export const kindOf = (body: unknown): string =>
+  typeof body === "object" && body !== null && "kind" in body ? String(body.kind) : typeof body;
 
 /** What an effect is about, for crash points: message kind, timer, mark or code. */
 export function whatOf(effect: Exclude<Effect<unknown, unknown>, { kind: "write" }>): string {

@@ -10,7 +10,17 @@ import { nextBelow, type Prng } from "../../base/prng.ts";
 import type { Agenda } from "./agenda.ts";
 import type { Courier } from "./courier.ts";
 import { DiskSnapshot, flushesOf } from "./disk.ts";
-import { type BoundaryKind, type Caller, type Item, labelOf, type PendingWrite, type Process, type ProcessEnd, type SimNode, whatOf } from "./process.ts";
+import {
+  type BoundaryKind,
+  type Caller,
+  type Item,
+  labelOf,
+  type PendingWrite,
+  type Process,
+  type ProcessEnd,
+  type SimNode,
+  whatOf,
+} from "./process.ts";
 import { type Trace, withMark } from "./trace.ts";
 
 /** What a step needs of its world. */
@@ -19,9 +29,16 @@ export type StepperHost<In, Ans, Send, Reply> = {
   readonly trace: Trace;
   readonly dice: Prng;
   readonly courier: Courier<In, Ans, Send, Reply>;
-  readonly writes: { ask(process: Process<In, Ans, Send, Reply>, write: PendingWrite<Send, Reply>): void };
+  readonly writes: {
+    ask(process: Process<In, Ans, Send, Reply>, write: PendingWrite<Send, Reply>): void;
+  };
   node(id: NodeId): SimNode<In, Ans, Send, Reply>;
-  crashesHere(process: Process<In, Ans, Send, Reply>, kind: BoundaryKind, what: string, when: "before" | "after"): boolean;
+  crashesHere(
+    process: Process<In, Ans, Send, Reply>,
+    kind: BoundaryKind,
+    what: string,
+    when: "before" | "after",
+  ): boolean;
   end(process: Process<In, Ans, Send, Reply>, end: ProcessEnd<Reply>): void;
   halt(process: Process<In, Ans, Send, Reply>, code: ErrorCode, detail: string): void;
   fail(process: Process<In, Ans, Send, Reply>, error: unknown): void;
@@ -35,7 +52,10 @@ export class Stepper<In, Ans, Send, Reply> {
   private readonly host: StepperHost<In, Ans, Send, Reply>;
   private readonly describe: (body: unknown) => string;
 
-  constructor(host: StepperHost<In, Ans, Send, Reply>, { describe }: { readonly describe: (body: unknown) => string }) {
+  constructor(
+    host: StepperHost<In, Ans, Send, Reply>,
+    { describe }: { readonly describe: (body: unknown) => string },
+  ) {
     this.host = host;
     this.describe = describe;
   }
@@ -43,7 +63,8 @@ export class Stepper<In, Ans, Send, Reply> {
   /** `start` is the first event of every process, also where something else was on its way to a node that just came up. */
   deliver(process: Process<In, Ans, Send, Reply>, event: Happening<In, Ans>): void {
     if (process.stepCount > 0 && event.kind === "start") return;
-    if (process.stepCount === 0 && event.kind !== "start") this.stepOnce(process, { kind: "start" });
+    if (process.stepCount === 0 && event.kind !== "start")
+      this.stepOnce(process, { kind: "start" });
     if (process.end === null) this.stepOnce(process, event);
   }
 
@@ -53,7 +74,10 @@ export class Stepper<In, Ans, Send, Reply> {
     process.stepCount++;
     let effects: readonly Effect<Send, Reply>[] = NO_EFFECTS;
     try {
-      const clocks = { timeMs: EPOCH_MS + this.host.agenda.nowMs + node.clockSkewMs, upMs: this.host.agenda.nowMs * node.clockRate };
+      const clocks = {
+        timeMs: EPOCH_MS + this.host.agenda.nowMs + node.clockSkewMs,
+        upMs: this.host.agenda.nowMs * node.clockRate,
+      };
       effects = process.core.step(Object.assign(event, clocks), snapshot);
     } catch (error) {
       this.host.fail(process, error);
@@ -64,7 +88,10 @@ export class Stepper<In, Ans, Send, Reply> {
   }
 
   /** Duties 1 and 2: in the order listed; what may not overtake the write before it waits with that write. */
-  private perform(process: Process<In, Ans, Send, Reply>, effects: readonly Effect<Send, Reply>[]): void {
+  private perform(
+    process: Process<In, Ans, Send, Reply>,
+    effects: readonly Effect<Send, Reply>[],
+  ): void {
     let barrier: PendingWrite<Send, Reply> | null = null;
     for (const effect of effects) {
       if (process.end !== null) return;
@@ -78,12 +105,16 @@ export class Stepper<In, Ans, Send, Reply> {
           waiting: [],
         };
         this.host.writes.ask(process, barrier);
-      } else if (barrier === null || effect.kind === "disarm" || effect.kind === "mark") this.performOne(process, effect);
+      } else if (barrier === null || effect.kind === "disarm" || effect.kind === "mark")
+        this.performOne(process, effect);
       else barrier.waiting.push(effect);
     }
   }
 
-  performOne(process: Process<In, Ans, Send, Reply>, effect: Exclude<Effect<Send, Reply>, { kind: "write" }>): void {
+  performOne(
+    process: Process<In, Ans, Send, Reply>,
+    effect: Exclude<Effect<Send, Reply>, { kind: "write" }>,
+  ): void {
     const what = whatOf(effect);
     if (this.host.crashesHere(process, effect.kind, what, "before")) return;
     switch (effect.kind) {
@@ -95,7 +126,12 @@ export class Stepper<In, Ans, Send, Reply> {
         break;
       case "arm":
         forgetWaitingArms(process, effect.timer);
-        this.arm(process, effect.timer, effect.afterMs + (effect.jitterMs === undefined ? 0 : nextBelow(this.host.dice, effect.jitterMs + 1)));
+        this.arm(
+          process,
+          effect.timer,
+          effect.afterMs +
+            (effect.jitterMs === undefined ? 0 : nextBelow(this.host.dice, effect.jitterMs + 1)),
+        );
         break;
       case "disarm":
         forgetWaitingArms(process, effect.timer);
@@ -103,10 +139,14 @@ export class Stepper<In, Ans, Send, Reply> {
         break;
       case "mark":
         this.host.trace.mark(effect.name);
-        if (this.host.trace.recording) this.host.trace.say(withMark(`${labelOf(process)}: ${effect.text ?? markWords(effect.name)}`, effect.name));
+        if (this.host.trace.recording)
+          this.host.trace.say(
+            withMark(`${labelOf(process)}: ${effect.text ?? markWords(effect.name)}`, effect.name),
+          );
         break;
       case "done":
-        if (this.host.trace.recording) this.host.trace.say(`${labelOf(process)}: done, ${this.describe(effect.body)}`);
+        if (this.host.trace.recording)
+          this.host.trace.say(`${labelOf(process)}: done, ${this.describe(effect.body)}`);
         this.host.end(process, { kind: "done", body: effect.body });
         break;
       case "halt":
@@ -136,21 +176,33 @@ export class Stepper<In, Ans, Send, Reply> {
     }
     caller.call.state = "answered";
     caller.call.body = body;
-    if (this.host.trace.recording) this.host.trace.say(`${labelOf(process)}: answers ${this.describe(body)}`);
+    if (this.host.trace.recording)
+      this.host.trace.say(`${labelOf(process)}: answers ${this.describe(body)}`);
   }
 }
 
 /** Registers who asked, and makes the event of it: `answer` finds the way back. */
-export function asked<In, Ans, Send, Reply>(process: Process<In, Ans, Send, Reply>, caller: Caller<Reply>, from: NodeId, body: In): Happening<In, Ans> {
+export function asked<In, Ans, Send, Reply>(
+  process: Process<In, Ans, Send, Reply>,
+  caller: Caller<Reply>,
+  from: NodeId,
+  body: In,
+): Happening<In, Ans> {
   const id = ++process.lastRequestId;
   process.requests.set(id, caller);
   return { kind: "request", id, from, body };
 }
 
 /** Duty 6: an arm that still waits for its write is replaced or disarmed like one that does not. */
-function forgetWaitingArms<In, Ans, Send, Reply>(process: Process<In, Ans, Send, Reply>, timer: string): void {
+function forgetWaitingArms<In, Ans, Send, Reply>(
+  process: Process<In, Ans, Send, Reply>,
+  timer: string,
+): void {
   for (const write of process.writes) {
-    if (write.waiting.length > 0) write.waiting = write.waiting.filter((effect) => effect.kind !== "arm" || effect.timer !== timer);
+    if (write.waiting.length > 0)
+      write.waiting = write.waiting.filter(
+        (effect) => effect.kind !== "arm" || effect.timer !== timer,
+      );
   }
 }
 

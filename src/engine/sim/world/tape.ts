@@ -68,7 +68,11 @@ export class Tape {
   }
 
   /** A run that the recording never came to has no deeds. */
-  private play({ dice, isBroken, act, drift }: Deeds, kept: ReadonlySet<number>, run: Run | undefined): void {
+  private play(
+    { dice, isBroken, act, drift }: Deeds,
+    kept: ReadonlySet<number>,
+    run: Run | undefined,
+  ): void {
     if (run === undefined) return;
     for (const { before, after } of run.deeds) {
       const number = this.deedNumber++;

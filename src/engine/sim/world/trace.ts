@@ -8,10 +8,12 @@ const TRACE_LINES_MAX = 100_000;
 const MARK_COLUMN = 34;
 
 /** What people must not miss, whichever lines they asked for: that something went down, and that lines are missing. */
-export const isNeverHidden = (line: string): boolean => /^[^→]*: (crashed$|killed$|halts, )|^… \d+ older lines are forgotten$/.test(line);
+export const isNeverHidden = (line: string): boolean =>
+  /^[^→]*: (crashed$|killed$|halts, )|^… \d+ older lines are forgotten$/.test(line);
 
 /** A trace line that ends with a mark: `a: ignores it                     [hold.late-ask]`. */
-export const withMark = (text: string, mark: string): string => `${text.padEnd(MARK_COLUMN - 1)} [${mark}]`;
+export const withMark = (text: string, mark: string): string =>
+  `${text.padEnd(MARK_COLUMN - 1)} [${mark}]`;
 
 const MARKED = /^([^:\s]+: .*?) +\[([\w-]+\.[\w-]+)\]$/;
 /** So many of one node's same mark among the lines of one answer say no more than the first of them. */
@@ -58,7 +60,8 @@ export class Trace {
     if (!this.recording) return;
     this.lines.push(line);
     for (const follow of this.followers) follow(line);
-    if (this.lines.length > TRACE_LINES_MAX) this.droppedCount += this.lines.splice(0, TRACE_LINES_MAX / 2).length;
+    if (this.lines.length > TRACE_LINES_MAX)
+      this.droppedCount += this.lines.splice(0, TRACE_LINES_MAX / 2).length;
   }
 
   mark(name: string): void {
@@ -73,7 +76,9 @@ export class Trace {
   /** Lines said from a position on, and how many of them are gone. */
   since(position: number): string[] {
     const goneCount = this.droppedCount - Math.max(0, position);
-    return goneCount > 0 ? [`… ${goneCount} older lines are forgotten`, ...this.lines] : this.lines.slice(-goneCount);
+    return goneCount > 0
+      ? [`… ${goneCount} older lines are forgotten`, ...this.lines]
+      : this.lines.slice(-goneCount);
   }
 
   /** Keeps the wanted lines said from now on until it is disposed of, however many others there are between them. */

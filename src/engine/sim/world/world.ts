@@ -56,7 +56,10 @@ export type WorldOptions<In, Ans, Send, Reply> = {
 /** Numbers for the trace hash. */
 const ITEM_CODES = { event: 1, frame: 2, timer: 3, flush: 4, lost: 5 } as const;
 
-export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, Send, Reply> implements WorldFace {
+export class World<In, Ans, Send = In, Reply = Ans>
+  extends NodeTable<In, Ans, Send, Reply>
+  implements WorldFace
+{
   readonly dice: Prng;
   readonly trace: Trace;
   readonly network: Network;
@@ -109,17 +112,36 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
 
   /** Starts those of a node's services that are not running. */
   startNode(id: NodeId): void {
-    for (const [name, make] of this.node(id).services) if (!this.node(id).running.has(name)) this.startProcess(id, name, make());
+    for (const [name, make] of this.node(id).services)
+      if (!this.node(id).running.has(name)) this.startProcess(id, name, make());
   }
 
   /** Starts one process: a step that runs once, or a service. A name that is running is refused: it is the step's lock. */
-  startProcess(id: NodeId, name: string, core: Core<In, Ans, Send, Reply>): Process<In, Ans, Send, Reply> {
+  startProcess(
+    id: NodeId,
+    name: string,
+    core: Core<In, Ans, Send, Reply>,
+  ): Process<In, Ans, Send, Reply> {
     const node = this.node(id);
     const holder = node.running.get(name);
-    if (holder !== undefined) throw new EngineError("MERGE_STEP_BUSY", `${name} on ${id} is running as process ${holder}`);
+    if (holder !== undefined)
+      throw new EngineError("MERGE_STEP_BUSY", `${name} on ${id} is running as process ${holder}`);
     const counts = { lastRequestId: 0, stepCount: 0, end: null };
-    const collections = { timers: new Map(), writes: [], flushing: new Set<Lane>(), requests: new Map(), links: new Set<NodeId>() };
-    const process: Process<In, Ans, Send, Reply> = { id: ++this.lastProcessId, node: id, name, core, ...collections, ...counts };
+    const collections = {
+      timers: new Map(),
+      writes: [],
+      flushing: new Set<Lane>(),
+      requests: new Map(),
+      links: new Set<NodeId>(),
+    };
+    const process: Process<In, Ans, Send, Reply> = {
+      id: ++this.lastProcessId,
+      node: id,
+      name,
+      core,
+      ...collections,
+      ...counts,
+    };
     this.processes.set(process.id, process);
     this.alivePerId.set(process.id, process);
     node.running.set(name, process.id);
@@ -139,14 +161,25 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
   /** A local client's request to a node; the answer appears in the call that is returned. */
   request(id: NodeId, body: In, service = DAEMON, from: NodeId = CLIENT): ClientCall<Reply> {
     const process = this.running(id, service);
-    const call: ClientCall<Reply> = { node: this.node(id).id, service, state: process === null ? "lost" : "waiting", body: null };
-    if (process !== null) this.agenda.push(0, { kind: "event", process: process.id, event: asked(process, { kind: "client", call }, from, body) });
+    const call: ClientCall<Reply> = {
+      node: this.node(id).id,
+      service,
+      state: process === null ? "lost" : "waiting",
+      body: null,
+    };
+    if (process !== null)
+      this.agenda.push(0, {
+        kind: "event",
+        process: process.id,
+        event: asked(process, { kind: "client", call }, from, body),
+      });
     return call;
   }
 
   /** Power cut: every process of the node ends, and what was not durable may be gone. */
   crashNode(id: NodeId, keep: Keep = this.options.keep): void {
-    for (const number of [...this.node(id).running.values()]) this.endHard(this.alive(number), keep);
+    for (const number of [...this.node(id).running.values()])
+      this.endHard(this.alive(number), keep);
     this.trace.say(`${id}: crashed`);
     if (this.node(id).paused) this.resumeNode(id);
   }
@@ -159,7 +192,11 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
 
   killByName(id: NodeId, name: string, keep?: Keep): void {
     const process = this.running(id, name);
-    if (process === null) throw new EngineError("NOT_FOUND", `${name} does not run on ${id}: there are ${this.runningOn(id).join(", ") || "none"}`);
+    if (process === null)
+      throw new EngineError(
+        "NOT_FOUND",
+        `${name} does not run on ${id}: there are ${this.runningOn(id).join(", ") || "none"}`,
+      );
     this.kill(process, keep);
   }
 
@@ -238,7 +275,8 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
 
   get idle(): boolean {
     if (!this.settled) return false;
-    for (const { name, timers } of this.live()) for (const timer of timers.keys()) if (!this.options.periodic(timer, name)) return false;
+    for (const { name, timers } of this.live())
+      for (const timer of timers.keys()) if (!this.options.periodic(timer, name)) return false;
     return true;
   }
 
@@ -254,7 +292,9 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
   }
 
   timers(): { owner: string; timer: string; atMs: number }[] {
-    return [...this.live()].flatMap((process) => [...process.timers].map(([timer, { atMs }]) => ({ owner: labelOf(process), timer, atMs })));
+    return [...this.live()].flatMap((process) =>
+      [...process.timers].map(([timer, { atMs }]) => ({ owner: labelOf(process), timer, atMs })),
+    );
   }
 
   // What happens
@@ -264,8 +304,23 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
     const target = this.courier.land(frame);
     if (target === null) return;
     const { client, server, requestId } = frame;
-    if (frame.toward === "client") this.stepper.deliver(target, { kind: "message", from: server, requestId, body: this.courier.decodeAnswer(frame) });
-    else this.stepper.deliver(target, asked(target, { kind: "process", client, server, requestId }, frame.from, this.courier.decodeRequest(frame)));
+    if (frame.toward === "client")
+      this.stepper.deliver(target, {
+        kind: "message",
+        from: server,
+        requestId,
+        body: this.courier.decodeAnswer(frame),
+      });
+    else
+      this.stepper.deliver(
+        target,
+        asked(
+          target,
+          { kind: "process", client, server, requestId },
+          frame.from,
+          this.courier.decodeRequest(frame),
+        ),
+      );
   }
 
   /** The next entry that somebody waits for; what it passes over is gone, or parked. */
@@ -311,7 +366,10 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
     let event: Happening<In, Ans> | null = first;
     while (event !== null && process.end === null) {
       const next: Happening<In, Ans> | null = this.joins(event) ? this.takeJoining(process) : null;
-      this.stepper.deliver(process, next !== null && event.kind === "request" ? { ...event, more: true } : event);
+      this.stepper.deliver(
+        process,
+        next !== null && event.kind === "request" ? { ...event, more: true } : event,
+      );
       event = next;
     }
   }
@@ -319,7 +377,13 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
   /** Takes what is due next, where that is a request to this process at this moment that joins the one before it. */
   private takeJoining(process: Process<In, Ans, Send, Reply>): Happening<In, Ans> | null {
     const entry = this.due();
-    if (entry?.atMs !== this.nowMs || entry.what.kind !== "event" || entry.what.process !== process.id || !this.joins(entry.what.event)) return null;
+    if (
+      entry?.atMs !== this.nowMs ||
+      entry.what.kind !== "event" ||
+      entry.what.process !== process.id ||
+      !this.joins(entry.what.event)
+    )
+      return null;
     this.pop(entry);
     return entry.what.event;
   }
@@ -332,12 +396,16 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
   private isStale(item: Item<In, Ans>): boolean {
     if (item.kind === "frame") return false;
     const process = this.alive(item.process);
-    return process === null || (item.kind === "timer" && process.timers.get(item.timer)?.armed !== item.armed);
+    return (
+      process === null ||
+      (item.kind === "timer" && process.timers.get(item.timer)?.armed !== item.armed)
+    );
   }
 
   /** Puts an item of a paused node aside. */
   private park(atMs: number, item: Item<In, Ans>): boolean {
-    const process = item.kind === "frame" ? this.courier.targetOf(item.frame) : this.alive(item.process);
+    const process =
+      item.kind === "frame" ? this.courier.targetOf(item.frame) : this.alive(item.process);
     if (process === null || !this.node(process.node).paused) return false;
     this.parked.push({ atMs, item });
     return true;
@@ -358,7 +426,12 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
   // Endings
 
   /** Counts boundaries, and crashes where that was asked for; true when the process is gone. */
-  crashesHere(process: Process<In, Ans, Send, Reply>, kind: BoundaryKind, what: string, when: "before" | "after"): boolean {
+  crashesHere(
+    process: Process<In, Ans, Send, Reply>,
+    kind: BoundaryKind,
+    what: string,
+    when: "before" | "after",
+  ): boolean {
     if (when === "after") this.boundaryCount++;
     if (this.crashPoints.count === 0 && this.onBoundary === null) return process.end !== null;
     const here = { node: process.node, process: process.name, kind, what, when };
@@ -367,9 +440,14 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
     if (point === null) return process.end !== null;
     this.trace.say(`${labelOf(process)}: crash ${when} ${kind} ${what}`);
     // After a flush the next one has not begun: there is nothing under way of which a part could be kept.
-    const keep = when === "after" && process.writes[0]?.flushes.some((flush) => flush.change === kind) ? "none" : point.keep;
+    const keep =
+      when === "after" && process.writes[0]?.flushes.some((flush) => flush.change === kind)
+        ? "none"
+        : point.keep;
     if (point.scope === "process") this.kill(process, keep);
-    else for (const id of point.scope === "cluster" ? this.nodeIds() : [process.node]) this.crashNode(id, keep);
+    else
+      for (const id of point.scope === "cluster" ? this.nodeIds() : [process.node])
+        this.crashNode(id, keep);
     return true;
   }
 
@@ -390,7 +468,10 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
       this.halt(process, error.code, error.message);
       return;
     }
-    const detail = error instanceof BrokenInvariant ? error.message : `${process.core.name} threw: ${error instanceof Error ? error.stack : String(error)}`;
+    const detail =
+      error instanceof BrokenInvariant
+        ? error.message
+        : `${process.core.name} threw: ${error instanceof Error ? error.stack : String(error)}`;
     this.violations.push({ invariant: detail, at: this.eventCount });
     this.trace.say(`${labelOf(process)}: halts, ${detail}`);
     this.end(process, { kind: "halted", code: "BROKEN_INVARIANT", detail });
@@ -403,7 +484,8 @@ export class World<In, Ans, Send = In, Reply = Ans> extends NodeTable<In, Ans, S
     process.writes.length = 0;
     this.alivePerId.delete(process.id);
     this.node(process.node).running.delete(process.name);
-    for (const caller of process.requests.values()) if (caller.kind === "client") caller.call.state = "lost";
+    for (const caller of process.requests.values())
+      if (caller.kind === "client") caller.call.state = "lost";
     process.requests.clear();
     this.courier.loseLinksTo(process, this.live());
   }

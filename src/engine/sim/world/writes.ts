@@ -9,7 +9,17 @@ import { invariant } from "../../base/invariant.ts";
 import { nextBelow, type Prng } from "../../base/prng.ts";
 import type { Agenda } from "./agenda.ts";
 import { applyFlush, type Flush, flushTarget, flushText, tearFlush } from "./disk.ts";
-import { type BoundaryKind, type Item, type Keep, LANES, type Lane, labelOf, type PendingWrite, type Process, type SimNode } from "./process.ts";
+import {
+  type BoundaryKind,
+  type Item,
+  type Keep,
+  LANES,
+  type Lane,
+  labelOf,
+  type PendingWrite,
+  type Process,
+  type SimNode,
+} from "./process.ts";
 import type { Trace } from "./trace.ts";
 
 /** What the writes need of their world. */
@@ -18,11 +28,19 @@ export type WritesHost<In, Ans, Send, Reply> = {
   readonly trace: Trace;
   readonly dice: Prng;
   readonly stepper: {
-    performOne(process: Process<In, Ans, Send, Reply>, effect: Exclude<Effect<Send, Reply>, { kind: "write" }>): void;
+    performOne(
+      process: Process<In, Ans, Send, Reply>,
+      effect: Exclude<Effect<Send, Reply>, { kind: "write" }>,
+    ): void;
     deliver(process: Process<In, Ans, Send, Reply>, event: Happening<In, Ans>): void;
   };
   node(id: NodeId): SimNode<In, Ans, Send, Reply>;
-  crashesHere(process: Process<In, Ans, Send, Reply>, kind: BoundaryKind, what: string, when: "before" | "after"): boolean;
+  crashesHere(
+    process: Process<In, Ans, Send, Reply>,
+    kind: BoundaryKind,
+    what: string,
+    when: "before" | "after",
+  ): boolean;
   halt(process: Process<In, Ans, Send, Reply>, code: ErrorCode, detail: string): void;
   fail(process: Process<In, Ans, Send, Reply>, error: unknown): void;
 };
@@ -31,7 +49,10 @@ export class Writes<In, Ans, Send, Reply> {
   private readonly host: WritesHost<In, Ans, Send, Reply>;
   private readonly flushMs: readonly [min: number, max: number];
 
-  constructor(host: WritesHost<In, Ans, Send, Reply>, { flushMs }: { readonly flushMs: readonly [number, number] }) {
+  constructor(
+    host: WritesHost<In, Ans, Send, Reply>,
+    { flushMs }: { readonly flushMs: readonly [number, number] },
+  ) {
     this.host = host;
     this.flushMs = flushMs;
   }
@@ -48,7 +69,11 @@ export class Writes<In, Ans, Send, Reply> {
     for (const lane of LANES) {
       if (process.flushing.has(lane) || underWay(process, lane) === undefined) continue;
       process.flushing.add(lane);
-      this.host.agenda.push(min === max ? min : min + nextBelow(this.host.dice, max - min + 1), { kind: "flush", process: process.id, lane });
+      this.host.agenda.push(min === max ? min : min + nextBelow(this.host.dice, max - min + 1), {
+        kind: "flush",
+        process: process.id,
+        lane,
+      });
     }
   }
 
@@ -63,7 +88,11 @@ export class Writes<In, Ans, Send, Reply> {
     if (write.next === 0 && (isFull || faults.fullNext > 0)) {
       if (!isFull) faults.fullNext--;
       this.refuseForSpace(process, write);
-    } else if (this.makeDurable(process, write.flushes[write.next] as Flush) && ++write.next === write.flushes.length) this.finish(process, write);
+    } else if (
+      this.makeDurable(process, write.flushes[write.next] as Flush) &&
+      ++write.next === write.flushes.length
+    )
+      this.finish(process, write);
     if (process.end === null) this.schedule(process);
   }
 
@@ -105,26 +134,43 @@ export class Writes<In, Ans, Send, Reply> {
       invariant(effect.kind !== "write", "writes wait for nobody");
       this.host.stepper.performOne(process, effect);
     }
-    if (process.end === null) this.host.stepper.deliver(process, { kind: "stored", ticket: write.ticket });
+    if (process.end === null)
+      this.host.stepper.deliver(process, { kind: "stored", ticket: write.ticket });
   }
 
   /** The write leaves nothing behind, and what its step listed after it never happens. */
-  private refuseForSpace(process: Process<In, Ans, Send, Reply>, write: PendingWrite<Send, Reply>): void {
+  private refuseForSpace(
+    process: Process<In, Ans, Send, Reply>,
+    write: PendingWrite<Send, Reply>,
+  ): void {
     process.writes.splice(process.writes.indexOf(write), 1);
     for (const later of process.writes) if (later.step === write.step) later.waiting = [];
-    this.host.trace.say(`${labelOf(process)}: no space for ${write.flushes.map(flushTarget).join(", ")}`);
+    this.host.trace.say(
+      `${labelOf(process)}: no space for ${write.flushes.map(flushTarget).join(", ")}`,
+    );
     this.host.stepper.deliver(process, { kind: "full", ticket: write.ticket });
   }
 
   private keepPart(node: SimNode<In, Ans, Send, Reply>, flush: Flush, keep: Keep): void {
-    const luck = keep === "random" ? nextBelow(this.host.dice, 3) : ["none", "torn", "all"].indexOf(keep);
+    const luck =
+      keep === "random" ? nextBelow(this.host.dice, 3) : ["none", "torn", "all"].indexOf(keep);
     if (luck === 2) node.disk = applyFlush(node.disk, flush);
-    if (luck === 1) node.disk = tearFlush(node.disk, flush, "bytes" in flush ? nextBelow(this.host.dice, flush.bytes.length + 1) : 0);
+    if (luck === 1)
+      node.disk = tearFlush(
+        node.disk,
+        flush,
+        "bytes" in flush ? nextBelow(this.host.dice, flush.bytes.length + 1) : 0,
+      );
   }
 }
 
 /** A lane's first write, unless an earlier one of the same step is still on its way in the other lane. */
-function underWay<In, Ans, Send, Reply>({ writes }: Process<In, Ans, Send, Reply>, lane: Lane): PendingWrite<Send, Reply> | undefined {
+function underWay<In, Ans, Send, Reply>(
+  { writes }: Process<In, Ans, Send, Reply>,
+  lane: Lane,
+): PendingWrite<Send, Reply> | undefined {
   const first = writes.find((write) => write.lane === lane);
-  return first === undefined || writes.find(({ step }) => step === first.step) !== first ? undefined : first;
+  return first === undefined || writes.find(({ step }) => step === first.step) !== first
+    ? undefined
+    : first;
 }
