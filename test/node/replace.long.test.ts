@@ -211,7 +211,11 @@ test("what was cut off is finished by the next run, with the same disk and ident
   });
   const [own, others] = await Promise.all([loadNode(b), loadNode(a)]);
   expect(own.self).toEqual(others.members.find(({ name }) => name === "b") as typeof own.self);
-  expect(own.listen).toEqual({ peer: own.self.peer, admin: own.self.admin, log: own.self.log });
+  expect(own.listen).toMatchObject({
+    peer: own.self.peer,
+    admin: own.self.admin,
+    log: own.self.log,
+  });
 });
 
 test("a member whose identity was not lost has no keys that others lack", async () => {

@@ -100,6 +100,8 @@ export const up = command({
     const lock = await lockFile(join(dir, "lock.up"), { busy: "NODE_RUNNING" });
     closers.defer(() => lock.release());
     const cluster = await openCluster(dir, ctx.options);
+    const { addServicePorts } = await import("../../engine/node/folder/service-ports.ts");
+    await addServicePorts(cluster, ctx.note);
     const processes = new ClusterProcesses(cluster, {
       merge: !ctx.options["no-merge"],
       paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,

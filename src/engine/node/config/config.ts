@@ -38,6 +38,10 @@ const HOUR_MS = 3_600_000;
 const MEMBER_NUMBER_MAX = 1_000_000;
 const ADMIN_TOKEN = /^[\x21-\x7e]{16,256}$/;
 
+/** Optional keys of `[listen]`: the ports for NBD and S3 clients. */
+export const SERVICE_PORTS = ["nbd", "s3"] as const;
+export type ServicePort = (typeof SERVICE_PORTS)[number];
+
 export const ROLES = ["primary", "secondary", "storage", "frontend"] as const;
 export type Role = (typeof ROLES)[number];
 
@@ -65,7 +69,11 @@ export type NodeConfig = {
   readonly self: Member;
   /** Sorted by name, this node among them. */
   readonly members: readonly Member[];
-  readonly listen: { readonly peer: Endpoint; readonly admin: Endpoint; readonly log: Endpoint };
+  readonly listen: {
+    readonly peer: Endpoint;
+    readonly admin: Endpoint;
+    readonly log: Endpoint;
+  } & Readonly<Record<ServicePort, Endpoint | null>>;
   /** Asked of every admin request where it is set; it must be where admin is not on loopback. */
   readonly adminToken: string | null;
   /** Ed25519 seed of this node's links. */
@@ -92,6 +100,10 @@ const hexForm = (bytes: number): Form<Uint8Array> => ({
 const endpointForm: Form<Endpoint> = {
   what: "HOST:PORT",
   parse: (value) => (typeof value === "string" ? parseEndpoint(value) : null),
+};
+const flagForm: Form<boolean> = {
+  what: "true or false",
+  parse: (value) => (typeof value === "boolean" ? value : null),
 };
 const keyForm: Form<Uint8Array> = {
   what: "a public key, ed25519: and base64",
@@ -210,7 +222,15 @@ function readListen(section: TomlSection): Pick<NodeConfig, "listen" | "adminTok
     peer: section.take("peer", endpointForm),
     admin: section.take("admin", endpointForm),
     log: section.take("log", endpointForm),
+    nbd: section.maybe("nbd", endpointForm),
+    s3: section.maybe("s3", endpointForm),
   };
+  const allowsPlain = section.maybe("nbdAllowPlain", flagForm) === true;
+  if (listen.nbd !== null && !isLoopback(listen.nbd.host) && !allowsPlain)
+    section.refuse(
+      "nbd",
+      `is ${endpointText(listen.nbd)}, but NBD has no authentication or encryption: listen on 127.0.0.1, or set listen.nbdAllowPlain = true`,
+    );
   const adminToken = section.maybe("adminToken", {
     ...textForm("16 to 256 visible characters", ADMIN_TOKEN),
     isSecret: true,

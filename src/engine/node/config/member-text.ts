@@ -6,8 +6,8 @@
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { publicKeyTexts } from "../../wire/identity.ts";
-import { endpointText } from "../os/endpoint.ts";
-import type { Member, Role } from "./config.ts";
+import { type Endpoint, endpointText } from "../os/endpoint.ts";
+import { type Member, type Role, SERVICE_PORTS, type ServicePort } from "./config.ts";
 import { headerIn, keyIn } from "./toml-section.ts";
 
 /** A section's values as they stand in the file. */
@@ -90,13 +90,24 @@ export function textFor(text: string, name: string): string {
   let section: string | null = null;
   return text
     .split("\n")
-    .map((line) => {
+    .flatMap((line) => {
       section = headerIn(line) ?? section;
       const key = keyIn(line) ?? "";
       if (section === "node" && key === "name") return pair("name", name);
+      if (section === "listen" && SERVICE_PORTS.some((port) => port === key)) return []; // the other node's
       return section === "listen" && ["peer", "admin", "log"].includes(key) ? address(key) : line;
     })
     .join("\n");
+}
+
+/** Adds a service port to `[listen]`, after the `log` port. */
+export function withListen(text: string, service: ServicePort, at: Endpoint): string {
+  const lines = text.split("\n");
+  const header = lines.findIndex((line) => headerIn(line) === "listen");
+  if (header < 0) return text; // written as an inline table: left to its author
+  const log = lines.findIndex((line, index) => index > header && keyIn(line) === "log");
+  const after = keyIn(lines[log + 1] ?? "") === "nbd" ? log + 1 : Math.max(header, log);
+  return lines.toSpliced(after + 1, 0, pair(service, endpointText(at))).join("\n");
 }
 
 type Section = { readonly from: number; readonly lines: readonly string[] };

@@ -9,7 +9,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { publicKeyText } from "../../wire/identity.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
 import { replaceFile } from "../os/replace-file.ts";
-import { CONFIG_FILE, type Member } from "./config.ts";
+import { CONFIG_FILE, type Member, SERVICE_PORTS, type ServicePort } from "./config.ts";
 import { memberLines, pair, textOf } from "./member-text.ts";
 
 export type ConfigDraft = {
@@ -17,7 +17,11 @@ export type ConfigDraft = {
   readonly origin: string;
   readonly logKey: Uint8Array;
   readonly self: NodeId;
-  readonly listen: { readonly peer: Endpoint; readonly admin: Endpoint; readonly log: Endpoint };
+  readonly listen: {
+    readonly peer: Endpoint;
+    readonly admin: Endpoint;
+    readonly log: Endpoint;
+  } & Readonly<Partial<Record<ServicePort, Endpoint>>>;
   readonly adminToken: string | null;
   readonly members: readonly Member[];
   /** `[merge]` settings that differ from their defaults. */
@@ -42,9 +46,10 @@ function configText(draft: ConfigDraft): string {
     ["[node]", pair("name", draft.self)],
     [
       "[listen]",
-      ...(["peer", "admin", "log"] as const).map((port) =>
-        pair(port, endpointText(draft.listen[port])),
-      ),
+      ...(["peer", "admin", "log", ...SERVICE_PORTS] as const).flatMap((port) => {
+        const at = draft.listen[port];
+        return at === undefined ? [] : [pair(port, endpointText(at))];
+      }),
       ...(draft.adminToken === null ? [] : [pair("adminToken", draft.adminToken)]),
     ],
     ["[merge]", ...Object.entries(draft.knobs).map(([key, value]) => pair(key, value))],

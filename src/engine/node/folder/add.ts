@@ -3,6 +3,7 @@
  * config of a member's folder with this node as itself. It has no vote by its config: once it has copied the store it asks for
  * one. The config comes last, so a run that was cut off is finished by the next one, with the same identity and disk.
  */
+
 import { existsSync } from "node:fs";
 import { mkdir, readFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -26,6 +27,7 @@ import { replaceFile } from "../os/replace-file.ts";
 import { freePorts, HOST_PORTS, keptSeed, putClusterNode } from "./cluster-folder.ts";
 import { createStore } from "./init.ts";
 import { wasUsed } from "./replace.ts";
+import { servicePortsBeside, withServicePorts } from "./service-ports.ts";
 
 export type AddPlan = {
   readonly id: NodeId;
@@ -121,6 +123,7 @@ export async function makeAdded(
       admin.port,
       log.port,
     ]);
+    taken.push(...(await servicePortsBeside(sibling)));
     const addresses =
       host === null
         ? portsOn(known.self.peer.host, await freePorts(HOST_PORTS.length, taken))
@@ -133,8 +136,8 @@ export async function makeAdded(
       ]),
       id,
     );
-    await loadNode(dir, text); // whoever starts it later should not be the first to hear of a mistake
-    await replaceFile(join(dir, CONFIG_FILE), text, 0o600);
+    const served = await withServicePorts(dir, text); // whoever starts it later should not be the first to hear of a mistake
+    await replaceFile(join(dir, CONFIG_FILE), served ?? text, 0o600);
   }
   const { self } = await loadNode(dir);
   const { peer, log, admin, key, cosignerKey, receiptKey } = textOf(self);

@@ -20,10 +20,17 @@ import {
   LOG_KEY_FILE,
   type Member,
   type Role,
+  type ServicePort,
 } from "../config/config.ts";
 import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
 import { writeConfig } from "../config/write-config.ts";
-import { type Endpoint, endpointText, LOOPBACK_HOST, parseEndpoint } from "../os/endpoint.ts";
+import {
+  type Endpoint,
+  endpointText,
+  isLoopback,
+  LOOPBACK_HOST,
+  parseEndpoint,
+} from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { startCommand } from "../os/start-command.ts";
@@ -61,6 +68,11 @@ export type ClusterDraft = {
 };
 /** Of a node that has a machine to itself. */
 export const HOST_PORTS = [7_101, 7_102, 7_103];
+/** The service ports of such a node. NBD has no authentication, so it stays on loopback. */
+export const hostServicePorts = (host: string): Record<ServicePort, Endpoint> => ({
+  nbd: { host: isLoopback(host) ? host : LOOPBACK_HOST, port: 7_104 },
+  s3: { host, port: 7_105 },
+});
 const TOKEN_BYTES = 16;
 
 /** The cluster of a data folder, or null where there is none. Throws BAD_CONFIG where `cluster.json` is not ours. */
@@ -119,7 +131,7 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
       origin,
       logKey,
       self: name,
-      listen: { peer, admin, log },
+      listen: { peer, admin, log, ...(hosts === undefined ? {} : hostServicePorts(peer.host)) },
       adminToken,
       members,
       knobs: draft.knobs,

@@ -3,6 +3,7 @@
  * where the old one is gone too, and an empty store with a new birth, which has no vote until the cluster map names it. What is
  * there stays as it is: a folder with a store is refused, unless an earlier run of this was cut off, which its mark says.
  */
+
 import { existsSync } from "node:fs";
 import { mkdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
@@ -27,6 +28,7 @@ import { JOURNAL_FILE, removeJournal } from "../disk/journal.ts";
 import { lockFile } from "../os/lock.ts";
 import { replaceFile, rewriteFile } from "../os/replace-file.ts";
 import { createStore, type NodeKeys } from "./init.ts";
+import { withServicePorts } from "./service-ports.ts";
 
 const MARK_FILE = "replacing";
 
@@ -121,6 +123,9 @@ export async function replaceNode(
   if (!hasConfig(dir) && sibling !== undefined)
     await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id), 0o600);
   await putKeys(join(dir, CONFIG_FILE), id, keys);
+  const text = await readFile(join(dir, CONFIG_FILE), "utf8");
+  const served = await withServicePorts(dir, text);
+  if (served !== null && served !== text) await rewriteFile(join(dir, CONFIG_FILE), served);
   const node = await loadNode(dir); // whoever starts it later should not be the first to hear of a mistake
   const lacksLog = node.merge.primary === id && !(await hasLog(node));
   const done = async (untold: readonly string[]): Promise<void> => {

@@ -4,7 +4,6 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import { describeFailure } from "../driver.ts";
-import { atUsualPriority } from "../os/priority.ts";
 import { nodeEnvironment, selfCommand, tellChild } from "../os/self.ts";
 
 const RESTART_FIRST_MS = 200;
@@ -66,14 +65,12 @@ async function keepRunning(dir: string, note: (text: string) => void, stop: Stop
 
 async function runOnce(dir: string, note: (text: string) => void, stop: Stop): Promise<void> {
   const words = selfCommand("merge", "run", "--dir", dir, "--stdin");
-  const child = atUsualPriority(() =>
-    Bun.spawn(words, {
-      stdin: "pipe",
-      stdout: "ignore",
-      stderr: "inherit",
-      env: nodeEnvironment(),
-    }),
-  );
+  const child = Bun.spawn(words, {
+    stdin: "pipe",
+    stdout: "ignore",
+    stderr: "inherit",
+    env: nodeEnvironment(),
+  });
   stop.started(child);
   await Promise.race([stop.promise, child.exited]);
   if (!stop.isSet())

@@ -37,7 +37,6 @@ import { BIRTH_BYTES, birthOf } from "../disk/birth.ts";
 import type { Disk } from "../disk/disk.ts";
 import { type Driver, openDriver } from "../driver.ts";
 import { MemberLinks } from "../link/member-links.ts";
-import { setBackground } from "../os/priority.ts";
 import { listsInTurn } from "./list-turns.ts";
 import { ReplicaTrace } from "./trace.ts";
 
@@ -127,7 +126,6 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
   let isRunning = true;
   void driver.ended.then(() => {
     isRunning = false;
-    setBackground(false);
   });
   const request: Replica["request"] = (from, body, patienceMs) =>
     driver.request(from, body, patienceMs);
@@ -263,9 +261,8 @@ class AppliedReplica implements AppliedStore, PinnedStore {
   private step(...[event, snap]: Parameters<MemberCore["step"]>): ReturnType<MemberCore["step"]> {
     const { applied, phase } = this.core.state;
     const effects = this.core.step(event, snap);
-    const { state, sync } = this.core;
+    const { state } = this.core;
     if (hindranceOf(state) === null) this.followedMs = event.upMs;
-    setBackground(mustAbstain(sync) && sync.requester.phase !== "replaying"); // there it must be faster than the writers
     if (this.waiting.size > 0 && (state.applied !== applied || state.phase !== phase))
       this.wake(state.phase !== phase);
     return effects;

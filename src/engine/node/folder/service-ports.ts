@@ -1,0 +1,69 @@
+/**
+ * Chooses the NBD and S3 ports of a node (`listen.nbd`, `listen.s3`). They are optional and are not
+ * part of `[[member]]`: no other node needs them, and a folder without them serves neither protocol.
+ */
+import { existsSync } from "node:fs";
+import { readFile } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import { CONFIG_FILE, loadNode, SERVICE_PORTS } from "../config/config.ts";
+import { withListen } from "../config/member-text.ts";
+import { readRunning } from "../config/running.ts";
+import { LOOPBACK_HOST } from "../os/endpoint.ts";
+import { rewriteFile } from "../os/replace-file.ts";
+import {
+  type Cluster,
+  freePorts,
+  HOST_PORTS,
+  hostServicePorts,
+  readCluster,
+} from "./cluster-folder.ts";
+
+/** Gives every stopped node of the cluster the service ports that it lacks. */
+export async function addServicePorts(
+  { nodes }: Cluster,
+  note: (text: string) => void,
+): Promise<void> {
+  for (const { id, dir } of nodes) {
+    if ((await readRunning(dir)) !== null) continue; // a running node is its config's only writer
+    const path = join(dir, CONFIG_FILE);
+    const text = await readFile(path, "utf8");
+    const next = await withServicePorts(dir, text);
+    if (next === null) note(`node ${id} serves neither NBD nor S3: CAIRN_PORTS has no free ports`);
+    else if (next !== text) await rewriteFile(path, next);
+  }
+}
+
+/** The config text of the node in `dir` with both service ports; null if no ports are free. */
+export async function withServicePorts(dir: string, text: string): Promise<string | null> {
+  const { listen, self, members } = await loadNode(dir, text);
+  const missing = SERVICE_PORTS.filter((service) => listen[service] === null);
+  if (missing.length === 0) return text;
+  if (self.peer.port === HOST_PORTS[0]) {
+    const fixed = hostServicePorts(self.peer.host);
+    return missing.reduce((before, service) => withListen(before, service, fixed[service]), text);
+  }
+  const taken = members.flatMap(({ peer, admin, log }) => [peer.port, admin.port, log.port]);
+  try {
+    const ports = await freePorts(missing.length, [...taken, ...(await servicePortsBeside(dir))]);
+    return missing.reduce(
+      (before, service, at) =>
+        withListen(before, service, { host: LOOPBACK_HOST, port: ports[at] ?? 0 }),
+      text,
+    );
+  } catch (error) {
+    if (error instanceof EngineError && error.code === "UNAVAILABLE") return null;
+    throw error;
+  }
+}
+
+/** The service ports of all nodes in the data folder that contains `nodeDir`, stopped or not. */
+export async function servicePortsBeside(nodeDir: string): Promise<number[]> {
+  const ports: number[] = [];
+  for (const { dir } of (await readCluster(dirname(nodeDir)))?.nodes ?? []) {
+    if (!existsSync(join(dir, CONFIG_FILE))) continue;
+    const node = await loadNode(dir).catch(() => null); // a broken folder is reported when it starts
+    for (const service of SERVICE_PORTS) ports.push(node?.listen[service]?.port ?? 0);
+  }
+  return ports;
+}
