@@ -1,7 +1,8 @@
 /**
- * `cairn bench …`: measures this build on this machine, with real processes and real fsyncs (merge.md section 8, sync.md
- * section 7). With --beside another program does the same work in alternation, A B A B, since only ratios of one run mean
- * anything on a busy machine; it prints one line of JSON with the same keys. What did not verify is never given a number.
+ * `cairn bench …`: measures this build on this machine, with real processes and real fsyncs
+ * (docs/performance.md). With --beside, another program does the same work in alternating rounds
+ * and prints one JSON line with the same keys, since on a busy machine only ratios within one run
+ * are meaningful. A round that fails verification reports no figures.
  */
 import { availableParallelism } from "node:os";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";

@@ -1,6 +1,7 @@
 /**
- * The other program of a bench (`--beside CMD`): a shell runs it, its environment tells it what to do, its last line of
- * output is its answer, and it ends with the bench. What that line must hold is the caller's to say.
+ * Runs the comparison program of a benchmark (`--beside CMD`) in a shell. Its parameters are in its
+ * environment, and its last output line is its result, which the caller validates. It exits with
+ * the benchmark.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { stopCommand } from "../cli/stop-command.ts";

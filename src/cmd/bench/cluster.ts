@@ -1,7 +1,7 @@
 /**
- * A cluster of its own for a bench: `up` started from this very program in a fresh folder, and what can be seen of it from
- * outside: the hand-over files of its primary and the checkpoints its frontends serve. Ends with the bench, however that
- * ends: the nodes hang on a pipe. Never looks into a node's memory.
+ * A benchmark's private cluster: this program's `up` in a fresh directory. It is observed only from
+ * outside, through the primary's hand-over files and the checkpoints that the frontends serve. The
+ * nodes are tied to a pipe, so they exit however the benchmark ends.
  */
 import { readFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";

@@ -1,6 +1,6 @@
 /**
- * What the benches make of their measurements: a median, percentiles, a readable number of digits. Not a command itself,
- * and never a judgement: whether a figure is good is said where it is compared.
+ * Statistics for benchmarks: medians, percentiles and rounding for display. Comparison with targets
+ * happens elsewhere.
  */
 
 export const hundredths = (value: number): number => Math.round(value * 100) / 100;

@@ -1,7 +1,8 @@
 /**
- * The clients of `bench kv` where no other program brings its own: each asks the leader over HTTP, one operation after the
- * other, values of one size under ten thousand keys. And the kill of a leader, as a power cut would end it, until the nodes
- * that are left acknowledge a write. An operation that fails ends the bench: what failed is never counted as fast.
+ * The built-in clients of `bench kv`, used unless another program brings its own. Each sends one
+ * operation at a time to the leader over HTTP, with fixed-size values over 10,000 keys. The
+ * failover test kills the leader abruptly and waits until the remaining nodes acknowledge a write.
+ * A failed operation ends the benchmark, so it is never counted as fast.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import type { BenchCluster, BenchNode } from "./cluster.ts";

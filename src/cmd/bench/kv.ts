@@ -1,7 +1,8 @@
 /**
- * `cairn bench kv` (sync.md section 7): puts and linearizable reads of a fresh cluster with one client and with 64, and how
- * long writes are away when the leader is killed. With --beside another program brings the clients for both sides, the same
- * code for either, and a store to compare with; the sides take turns, and figures are medians with their spread.
+ * `cairn bench kv` (docs/performance.md): measures puts and linearizable reads on a fresh cluster
+ * with 1 and 64 clients, and how long writes are unavailable after the leader is killed. With
+ * --beside, another program supplies a store to compare with and the same client code for both. The
+ * two sides alternate, and figures are medians with their spread.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import type { Context } from "../cli/spec.ts";

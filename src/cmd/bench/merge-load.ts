@@ -1,8 +1,8 @@
 /**
- * The client of `bench merge`: submits entries over HTTP as anybody would, on several connections, spread over all storage
- * nodes; and single entries at a low rate, to see how long one takes. Every entry is different; a node that is busy is
- * asked again. Entries that are not yet published are bounded, so that a slow merge slows the client down.
- * Hot path: one buffer a connection, refilled in place.
+ * The client of `bench merge`. It submits distinct entries over HTTP on several connections, spread
+ * over all storage nodes, and retries when a node is busy. It also submits single entries at a low
+ * rate to measure latency. The number of unpublished entries is limited, so a slow merge applies
+ * backpressure. Hot path: one buffer per connection, refilled in place.
  */
 import { viewOf, writeU64be } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -1,7 +1,8 @@
 /**
- * One round of `bench merge` (merge.md section 8): a fresh cluster, warmed up; entries submitted as fast as they are taken, until every
- * frontend serves a signed head over all of them; then single entries at a low rate; then the fsck of what is on the disks
- * and of what is served. A round that does not verify has no numbers. CPU and memory are of the time before the fsck.
+ * One round of `bench merge` (docs/performance.md). It warms up a fresh cluster and submits entries
+ * at full speed until every frontend serves a signed head that covers them. It then submits single
+ * entries at a low rate, and finally verifies the disks and the served log. A round that fails
+ * verification reports no figures. CPU and memory figures exclude the verification.
  */
 import { loadavg } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -1,8 +1,9 @@
 /**
- * `cairn bench sync` (sync.md section 7): a node of a fresh cluster copies a whole store while clients write. Counted from the
- * wish to the moment when it has what the others had decided by then: payload a second, by how much its provider grows, and
- * what the writes of others wait meanwhile beside what they wait without. The copy is verified by the node itself, as ever.
- * With --beside another program does the same after each round.
+ * `cairn bench sync` (docs/performance.md): a node of a fresh cluster copies a whole store while
+ * clients write. Timing runs from the request until the node has what the others had committed by
+ * then. It reports payload throughput, the provider's memory growth, and write latency with and
+ * without the sync. The node verifies its copy as usual. With --beside, another program does the
+ * same after each round.
  */
 import { readFileSync } from "node:fs";
 import { EngineError } from "../../engine/base/errors.ts";

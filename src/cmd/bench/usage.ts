@@ -1,7 +1,8 @@
 /**
- * What the processes of a cluster cost, read from /proc (merge.md section 8): CPU time, bytes written to disk, largest
- * resident memory, by the part each process plays: a node's daemon, a step of the merge, the loop, `up` itself. Looks a few
- * times a second, so a process that ended keeps what it was seen with. Linux only; of a process it only resets the peak.
+ * Resource usage of a cluster's processes, read from /proc (Linux only): CPU time, bytes written
+ * and peak resident memory, grouped by role (daemon, merge step, loop, `up`). It samples a few
+ * times a second, and an exited process keeps its last sample. Its only effect on a process is to
+ * reset the memory peak.
  */
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename } from "node:path";

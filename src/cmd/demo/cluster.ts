@@ -1,7 +1,7 @@
 /**
- * The demo's cluster: real node processes on loopback, as `cairn up` runs them, in a temporary folder. A node can be killed
- * and brought back by the very command a person would type. All processes hang on pipes of this one, so none outlives
- * it, and the folder is removed at the end.
+ * The demo's cluster: real node processes on loopback in a temporary directory, as `cairn up` runs
+ * them. A node can be killed, and restarted with the command that a user would type. All processes
+ * are tied to pipes from this one, so none outlives it. The directory is removed at the end.
  */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";

@@ -1,8 +1,9 @@
 /**
- * `cairn demo`, which is what `npm start` runs: a real cluster of three nodes, real entries, the merge in parallel; one
- * secondary is killed while entries go on, and brought back; it is killed again until the replicated store has left it
- * behind, and is synchronised; at the end everything is verified from the outside. Progress goes to stderr, as a live
- * picture on a terminal and as lines elsewhere; the summary is the answer. Leaves nothing behind.
+ * `cairn demo`, which `npm start` runs. It starts three real nodes and logs real entries, with the
+ * merge steps in parallel. One secondary is killed under load and restarted. It is killed again
+ * until the replicated store has moved too far ahead, and is then synced. Finally everything is
+ * verified from outside. Progress goes to stderr (a live display on a terminal, lines otherwise)
+ * and the summary to stdout. Leaves nothing behind.
  */
 import { setTimeout } from "node:timers/promises";
 import { EngineError } from "../../engine/base/errors.ts";

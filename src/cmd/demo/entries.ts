@@ -1,6 +1,6 @@
 /**
- * What the demo logs: the certificates of the authorities that this machine trusts, each as its DER bytes and each once;
- * where the machine has none, those of the project's own fixtures, which the binary carries. Only reads.
+ * The demo's entries: this machine's trusted CA certificates, as DER, without duplicates. If the
+ * machine has none, the fixture certificates embedded in the binary are used. Read-only.
  */
 import { readFile } from "node:fs/promises";
 import fixture from "../../../fixtures/certificates.pem" with { type: "text" };

@@ -1,7 +1,7 @@
 /**
- * The demo's act about the replicated store (sync.md section 1): a node is killed, the others write on until what it needs
- * next is trimmed away, and once started it is brought back by a copy of another one's store, nobody typing anything. At
- * the end every node lists the same keys, versions and values. Not a command itself.
+ * The store sync part of the demo. A node is killed, and the others keep writing until the versions
+ * that it needs are trimmed. When restarted, it copies another node's store automatically. At the
+ * end every node must list the same keys, versions and values.
  */
 import { setTimeout } from "node:timers/promises";
 import { utf8 } from "../../engine/base/bytes.ts";

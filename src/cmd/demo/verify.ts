@@ -1,6 +1,7 @@
 /**
- * What a stranger can check of the demo's log, knowing its keys and nothing else: a whole fsck over HTTP at every frontend,
- * a proof for each entry, cosignatures, and that the log only grew since checkpoints kept before. Believes no node.
+ * Verifies the demo's log as an outsider who has only its public keys and trusts no node: a full
+ * check over HTTP at every frontend, a proof for each entry, the cosignatures, and consistency with
+ * checkpoints saved earlier.
  */
 import { equalBytes, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -1,7 +1,8 @@
 /**
- * `cairn node add`: a running cluster takes in one more member (sync.md 3.7). Its folder is made, with an identity and an empty
- * store; the cluster decides its address and keys, which every member finds in its store, and invites it. Started, it copies the
- * store and joins by itself. Never starts it: that is for whoever keeps the processes of that machine.
+ * `cairn node add`: adds a member to a running cluster (docs/operations.md). It creates the node's
+ * directory, with an identity and an empty store. The cluster commits the node's address and keys,
+ * which every member reads from its store, and invites it. Once started, the node copies the store
+ * and joins automatically. This command never starts it.
  */
 import { dirname, join } from "node:path";
 import { fromHex } from "../../engine/base/bytes.ts";

@@ -1,8 +1,9 @@
 /**
- * `cairn node backup`: a copy of a node's folder from which a cluster can be started again when every machine is lost. Its
- * databases are read as of one moment, beside the node that writes to them, in an order that a crash could have left: first
- * the store, then the votes, then the log. Votes that rest on a newer store than the copy's would make it an old copy, which
- * nobody can recover; and a store that knows a head of which the log lacks entries would never sign again. Never stops a node.
+ * `cairn node backup`: copies a node's directory so that a cluster can be restarted after every
+ * machine is lost. Never stops the node. The databases are snapshotted in an order that a crash
+ * could have produced: the store, then the votes, then the log. If the votes depended on a newer
+ * store than the copy's, it would count as an old copy and could not be recovered. If the store
+ * held a head whose entries the log lacks, it could never sign again.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";

@@ -1,5 +1,5 @@
 /**
- * `cairn config show`: the settings of a node's folder as they are in force, and where each came from.
+ * `cairn config show`: prints a node's effective settings and where each came from.
  */
 import { resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -1,6 +1,6 @@
 /**
- * The name of a machine in an option: what other machines reach it by, and what its nodes listen on. Never asks whether there is
- * such a machine. Not a command itself.
+ * Validates a host name given in an option: the name by which other machines reach a node, and on
+ * which it listens. Never checks that the host exists.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { parseEndpoint } from "../../engine/node/os/endpoint.ts";

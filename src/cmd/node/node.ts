@@ -1,6 +1,6 @@
 /**
- * `cairn node`: one node of a cluster. `init` makes an identity, `run` runs the node of a folder in the foreground,
- * `status` asks running nodes how they are.
+ * `cairn node`: commands for one node. `init` creates an identity, `run` runs a node in the
+ * foreground, and `status` queries running nodes.
  */
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";

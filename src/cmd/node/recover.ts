@@ -1,7 +1,8 @@
 /**
- * `cairn node recover`: a cluster that lost a majority of its disks goes on with one survivor (sync.md 3.7), which gives up
- * what only the lost ones held. Refused while enough members are there to decide, and where another survivor has come further.
- * The others begin anew afterwards, with `cairn node replace`.
+ * `cairn node recover`: after a majority of disks is lost, continues the cluster from one survivor,
+ * giving up whatever only the lost disks held (docs/operations.md). It refuses if a quorum is still
+ * available or another survivor is further ahead. The other members are then rebuilt with `cairn
+ * node replace`.
  */
 import { dirname, join } from "node:path";
 import { equalBytes } from "../../engine/base/bytes.ts";

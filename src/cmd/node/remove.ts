@@ -1,7 +1,8 @@
 /**
- * `cairn node remove`: a member leaves a running cluster for good (sync.md 3.7). The others decide it, drop it from their configs
- * and link to it no more; where it runs, it says of itself that it is no member. Never stops its process, and never touches its
- * folder.
+ * `cairn node remove`: permanently removes a member from a running cluster (docs/operations.md).
+ * The others commit the change, drop the node from their configs and stop linking to it. If it is
+ * running, it reports that it is no longer a member. Never stops its process or touches its
+ * directory.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";

@@ -1,8 +1,9 @@
 /**
- * `cairn node replace`: a member whose disk is lost begins anew with another one (sync.md 3.7). Its folder is made again,
- * and one proposal, decided without its vote, puts the new disk and its keys in the place of those that the plan named: the old one
- * never votes again, and the new one votes from there on. It gets its store by synchronisation once it is started. The command
- * ends when a majority's stores have that proposal.
+ * `cairn node replace`: gives a member a new disk after its old one is lost (docs/operations.md).
+ * It recreates the directory. One proposal, committed without this member's vote, swaps the disk ID
+ * and keys named in the plan for the new ones. From then on the new disk votes and the old one
+ * never can. The command returns when a majority has applied the proposal. The node syncs its store
+ * once it is started.
  */
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -1,7 +1,8 @@
 /**
- * `cairn up`: a whole cluster of real node processes on this machine (architecture.md section 7). The data folder keeps
- * identities, ports and data; running `up` on it again goes on where it ended. With --run a command takes the place of
- * the wait: stdout is then the command's alone.
+ * `cairn up`: runs a whole cluster of real node processes on this machine
+ * (docs/getting-started.md). The data directory keeps identities, ports and data, so running `up`
+ * on it again resumes the cluster. With --run, it runs a command instead of waiting, and leaves
+ * stdout to that command.
  */
 import { existsSync } from "node:fs";
 import { basename, dirname, join } from "node:path";

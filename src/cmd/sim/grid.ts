@@ -1,7 +1,8 @@
 /**
- * `cairn sim grid merge` (merge.md section 9): one fixed run of the merge, crashed after each of its boundaries, of the
- * node where it happens or of the whole cluster, then started again. A long grid is cut into jobs that are this command
- * on a part of it; lines come in the order of the boundaries however many ran at once.
+ * `cairn sim grid merge` (docs/design/simulator.md): repeats one fixed merge run, crashing one node
+ * or the whole cluster after each boundary in turn and then restarting. A long grid is split into
+ * jobs, each running this command on a part. Output is in boundary order, however many jobs run at
+ * once.
  */
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";

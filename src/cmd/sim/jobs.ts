@@ -1,6 +1,6 @@
 /**
- * Seeds over several processes: a range is cut into jobs, each is `cairn sim run` on its own and tells of each seed, and the
- * hash over all seeds is the same however it was cut.
+ * Runs seeds in several processes. A range is split into jobs, each a `cairn sim run` that reports
+ * every seed. The hash over all seeds does not depend on the split.
  */
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -1,5 +1,6 @@
 /**
- * `cairn repl [FIXTURE]`: step a simulated cluster by hand on a terminal, or print a story's transcript from a pipe.
+ * `cairn repl [FIXTURE]`: steps a simulated cluster interactively, or prints the transcript of a
+ * scenario read from a pipe.
  */
 import { errorTable } from "../../engine/base/errors.ts";
 import type { Area } from "../../engine/sim/story/area.ts";

@@ -1,5 +1,6 @@
 /**
- * `cairn sim run`: stories compared with what is written in them, or seeds of an area with every invariant looked at.
+ * `cairn sim run`: runs scenarios and compares their output with the expected text, or runs seeds
+ * of a subsystem and checks every invariant.
  */
 import { readFile } from "node:fs/promises";
 import { EngineError } from "../../engine/base/errors.ts";

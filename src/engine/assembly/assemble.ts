@@ -1,6 +1,7 @@
 /**
- * Binds the cores to their state: what runs in a node's daemon, what a step process runs, and the register beside it.
- * Both drivers build nodes here, so the simulator runs what ships. Knows no clock, socket or file.
+ * Assembly: binds each core to its state for a node's daemon, a merge step process and the signer's
+ * register. Both drivers build their nodes here, so the simulator runs the code that ships. Uses no
+ * clock, socket or file.
  */
 import type { Clocks, Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";

@@ -1,7 +1,8 @@
 /**
- * One member of the cluster: Paxos and store synchronisation as one core (sync.md section 3.1). The two never import each
- * other; here each hears what the other one's functions say: whether this node must abstain, that a sync ended and at which
- * version, what is held against trimming, that only a sync helps, and that something changed. Both drivers run this core.
+ * A cluster member: Paxos and store sync combined into one core, which both drivers run
+ * (docs/design/store-sync.md). The two never import each other. This file passes on what each needs
+ * from the other: whether the node must abstain from voting, the version at which a sync ended,
+ * which versions are held against trimming, that a sync is needed, and that state changed.
  */
 import type { Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";

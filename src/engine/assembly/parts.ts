@@ -1,6 +1,7 @@
 /**
- * Several cores in one process: an event goes to the part that it is for; tickets, request ids and timers carry the part's
- * number, so that what comes back finds its way. Used by the daemon and by the member; decides nothing else.
+ * Combines several cores in one process and routes each event to its part. Tickets, request IDs and
+ * timers carry the part's number, so that replies reach the part that asked. Used by the daemon and
+ * by the member.
  */
 import type { Effect, Event } from "../base/effects.ts";
 

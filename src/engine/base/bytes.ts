@@ -1,6 +1,6 @@
 /**
- * Byte-string helpers shared by every codec: comparison, concatenation, hex, base64, big-endian integers.
- * `subarray` views and copies are never mixed up here: each function says which it returns.
+ * Byte-string functions shared by every codec: comparison, concatenation, hex, base64 and
+ * big-endian integers. Each function documents whether it returns a view or a copy.
  */
 const encoder = new TextEncoder();
 /** Every byte counts: without `ignoreBOM` a byte order mark at the beginning would be left out. */

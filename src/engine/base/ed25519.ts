@@ -1,8 +1,8 @@
 /**
- * Ed25519 (RFC 8032) on the built-in crypto library, for what is signed and verified often: notes, receipts, cosignatures.
- * Raw keys of 32 bytes are wrapped in the fixed DER prefixes of RFC 8410; the wrapped keys are kept in small maps,
- * since making one costs as much as a signature. Deterministic: the same seed and message give the same bytes.
- * Never throws on what a stranger sent: a key or signature of the wrong form does not verify.
+ * Ed25519 (RFC 8032) on the built-in crypto library, for frequent signatures: notes, receipts and
+ * cosignatures. Raw 32-byte keys are wrapped in the fixed DER prefixes of RFC 8410. Wrapped keys
+ * are cached, because creating one costs as much as a signature. Signing is deterministic.
+ * Verification never throws on untrusted input: a malformed key or signature just fails.
  */
 import { createPrivateKey, createPublicKey, type KeyObject, sign, verify } from "node:crypto";
 import { concatBytes, toHex } from "./bytes.ts";

@@ -1,7 +1,7 @@
 /**
- * How a core lists its effects: into the `out` of the step under way, in the order in which they are to happen (the
- * driver's duty 1). For cores whose steps pass such a turn along; others make their effects as values. What needs a
- * counter of the core, `send` and `write`, is the core's own.
+ * Functions that append an effect to the current step's `out` list, in execution order (driver duty
+ * 1). They serve cores that pass a turn object through their step; other cores return effects as
+ * values. `send` and `write` need a counter, so each core defines its own.
  */
 import type { Effect } from "./effects.ts";
 import type { ErrorCode } from "./errors.ts";

@@ -1,24 +1,34 @@
 /**
- * What a core may ask of the world, and what the world tells it. A core is `step(state, event, snap): Effect[]`:
- * no clock, no dice, no I/O; state is plain data (`structuredClone` works between any two steps).
+ * Effects and events: the interface between a core and its driver. A core is `step(state, event,
+ * snap): Effect[]`. It uses no clock, randomness or I/O, and its state is plain data
+ * (`structuredClone` works between any two steps).
  *
- * The driver's duties. Both drivers (node/driver.ts, sim/world/world.ts) pass one contract suite that cites these numbers.
- *  1. One event at a time: `step` is never re-entered; effects of one step are taken in the order listed.
- *  2. A `send`, `answer`, `arm`, `done` or `halt` listed after writes of the same step happens only once they are stored.
- *     If one of them fails, it never happens.
- *  3. A `write` is one atomic batch of one environment (its `local` rows are in the same commit as those of `db`), then its
- *     file changes in the order listed. `stored` is delivered after the last of them is durable. Writes of one core are
- *     performed in the order they were asked for, but for those of `accepts`: they wait for each other and for no other write.
- *  4. A write refused for lack of space left nothing of its batch behind and is answered by `full`; the core goes on. Any
- *     other write error is final: nothing more of this process is sent, written or answered, and it halts with STORE_SYNC_FAILED.
- *  5. A snapshot shows every write whose `stored` was delivered, and no part of a batch that was not committed.
- *     It is valid only during the step it was passed to.
- *  6. `arm` of an armed timer replaces it; a disarmed or replaced timer never fires. Jitter is drawn by the driver.
- *  7. A `send` is best effort: lost, late, repeated or reordered is all possible. A link known to be gone is told by `lost`.
- *  8. Each request is answered at most once; an answer to a client or peer that went away is dropped silently.
- *  9. A crash loses the state, timers and everything not stored. A file `replace` is whole or absent; an `append` may be torn.
- * 10. `upMs` of an event is read when it is stepped, not when it came, and never falls within one process.
- * 11. A request with `more` is followed at once by another one that a core may take together with it; the last has none.
+ * The driver's duties follow. Both drivers (node/driver.ts, sim/world/world.ts) pass one contract
+ * suite, which cites these numbers.
+ * 1. One event at a time: `step` is never re-entered. A step's effects run in the order listed.
+ * 2. A `send`, `answer`, `arm`, `done` or `halt` listed after writes of the same step happens only
+ *    once those writes are durable. If one of them fails, it never happens.
+ * 3. A `write` commits one atomic batch to one environment (its `local` rows are in the same commit
+ *    as those of `db`), then applies its file changes in the order listed. `stored` is delivered
+ *    once the last of them is durable. A core's writes run in the order requested, except that
+ *    writes to `accepts` wait only for each other.
+ * 4. A write rejected for lack of space leaves nothing of its batch behind and is answered by
+ *    `full`; the core continues. Any other write error is fatal: the process sends, writes and
+ *    answers nothing more, and halts with STORE_SYNC_FAILED.
+ * 5. A snapshot shows every write whose `stored` was delivered, and no part of an uncommitted
+ *    batch. It is valid only during the step that it was passed to.
+ * 6. `arm` replaces a timer that is already armed. A disarmed or replaced timer never fires. The
+ *    driver draws the jitter.
+ * 7. A `send` is best effort: the message may be lost, delayed, duplicated or reordered. `lost`
+ *    reports a link that is known to be down.
+ * 8. Each request is answered at most once. An answer to a client or peer that has gone is dropped
+ *    silently.
+ * 9. A crash loses the state, the timers and everything not stored. A file `replace` is atomic; an
+ *    `append` may be torn.
+ * 10. An event's `upMs` is read when the event is stepped, not when it arrived. It never decreases
+ *     within a process.
+ * 11. A request with `more` is followed at once by another, and a core may batch them. The last
+ *     request of such a group has no `more`.
  */
 import type { ErrorCode } from "./errors.ts";
 import type { NodeId } from "./ids.ts";

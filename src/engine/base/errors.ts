@@ -1,9 +1,10 @@
 /**
- * The one table of errors: command line, REPL, HTTP, `cairn explain` and the docs all print from it.
- * The thrower adds the thing and the two values that disagree; `means` and `hint` are the same for every case.
+ * The error table. The command line, the REPL, HTTP responses, `cairn explain` and the docs all
+ * print from it. `means` and `hint` are fixed for each code. The message, written where the error
+ * is thrown, names the object and the two values that disagree.
  */
 export type ErrorRow = {
-  /** Exit status of a command that ends with it (architecture section 7). */
+  /** Exit status of a command that fails with this code. */
   readonly exit: number;
   /** HTTP status of an answer that carries it. */
   readonly http: number;

@@ -1,5 +1,5 @@
 /**
- * Branded names and counters. Each is made at the edge that checked it and never re-checked inside.
+ * Branded types for names and counters. Each value is validated once, where it enters the program.
  */
 import { EngineError } from "./errors.ts";
 
@@ -30,7 +30,7 @@ export function nodeId(text: string): NodeId {
   return text as NodeId;
 }
 
-/** The peer that holds the signer's guard register (merge.md section 2). */
+/** The peer name of the signer's guard register (docs/design/log.md). */
 export const REGISTER = "register" as NodeId;
 /** A client outside the cluster, as the sender of a request. */
 export const CLIENT = "client" as NodeId;

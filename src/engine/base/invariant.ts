@@ -1,6 +1,7 @@
 /**
- * Assertions about our own facts. They stay on in the shipped binary; a broken one stops the node and is never
- * caught and retried. What a peer, a disk or a user got wrong is an EngineError, never an invariant.
+ * Assertions about the program's own state. They stay enabled in the shipped binary. A failed one
+ * stops the node and is never caught and retried. Bad input from a peer, a disk or a user is an
+ * EngineError, never a failed invariant.
  */
 export class BrokenInvariant extends Error {
   override readonly name = "BrokenInvariant";

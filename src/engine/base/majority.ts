@@ -1,5 +1,5 @@
 /**
- * The least number of which any two sets have one in common. By itself, so that a command which only tells of majorities
- * counts as those that decide do, and loads nothing of theirs.
+ * The size of a majority: the smallest count at which any two subsets overlap. It has its own file
+ * so that commands can count as Paxos does without loading Paxos.
  */
 export const majorityAmong = (count: number): number => Math.floor(count / 2) + 1;

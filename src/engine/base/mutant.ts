@@ -1,6 +1,7 @@
 /**
- * Planted mistakes, for proving that the checkers see them. `mutant(name)` is folded to `false` in a release build
- * (the build defines CAIRN_MUTANTS as false and a test greps the binary); in a source tree the simulator turns one on.
+ * Mutants: deliberate bugs, used to prove that the checkers detect them. When run from source, the
+ * simulator can enable one. A release build defines CAIRN_MUTANTS as false, which folds
+ * `mutant(name)` to `false`; a test greps the binary to check that.
  */
 declare const CAIRN_MUTANTS: boolean;
 

@@ -1,6 +1,6 @@
 /**
- * Seeded randomness (xoshiro128**, seeded through splitmix32): the only source of chance in the simulator.
- * State is plain data, so a world can be copied and forked.
+ * A seeded random number generator (xoshiro128**, seeded through splitmix32): the simulator's only
+ * source of randomness. Its state is plain data, so a world can be copied and forked.
  */
 export type Prng = { a: number; b: number; c: number; d: number };
 

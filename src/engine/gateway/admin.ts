@@ -1,7 +1,8 @@
 /**
- * The admin side of a node (architecture.md section 7): `GET /health` in the form of table.md section 1.2, `GET /status`,
- * `GET /metrics`. Pure: what is asked and what is known give the answer. A loopback address alone keeps no web page out
- * (DNS rebinding), so the Host header must name this machine; where a token is set, it must come along instead.
+ * The admin endpoints `GET /health`, `GET /status` and `GET /metrics` (docs/http-api.md), as a pure
+ * function of the request and the node's state. Listening on loopback does not keep web pages out
+ * (DNS rebinding), so the Host header must name this machine. If a token is configured, the request
+ * must carry the token instead.
  */
 import { createHash, timingSafeEqual } from "node:crypto";
 import { EngineError } from "../base/errors.ts";

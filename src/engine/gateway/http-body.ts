@@ -1,7 +1,8 @@
 /**
- * The body of one HTTP/1.1 request as it comes, in pieces of any size: of a length told before, or in chunks (RFC 9112
- * section 7.1), whose extensions and trailers are passed over. Nothing is allocated for what was only announced, and what
- * belongs to the next request is left. What is longer than the path takes is refused when a chunk announces it.
+ * Incremental reader for the body of an HTTP/1.1 request, with a Content-Length or chunked (RFC
+ * 9112 section 7.1). Chunk extensions and trailers are skipped. It allocates only for bytes that
+ * have arrived, and leaves the bytes of the next request unread. A body over the path's limit is
+ * rejected as soon as a chunk header announces it.
  */
 import { concatBytes, plainPiece } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";

@@ -1,7 +1,8 @@
 /**
- * The head of an HTTP/1.1 request (RFC 9112 sections 3, 5 and 6), from text to fields. Strict wherever two readers could take
- * one request for two: lines end in CRLF alone, nothing is folded, a name touches its colon, a length is digits and stands
- * once, beside no transfer coding, and the only coding is `chunked`. The target is handed on as it came.
+ * Parser for the head of an HTTP/1.1 request (RFC 9112 sections 3, 5 and 6). It is strict wherever
+ * two parsers could disagree about where a request ends: lines end in CRLF, headers are not folded,
+ * no space precedes a colon, Content-Length is digits only and appears once and never with
+ * Transfer-Encoding, and the only coding is `chunked`. The target is passed on unchanged.
  */
 
 /** Request line and headers, with the empty line. */
@@ -34,7 +35,7 @@ const NAME = /^[!#$%&'*+.^_`|~0-9A-Za-z-]+$/;
 /** Control characters: a lone CR or LF is among them, since lines were split at CRLF. */
 const FORBIDDEN = /[^\t -~\x80-\xff]/;
 const LENGTH = /^[0-9]+$/;
-/** A server takes a whole URL too (RFC 9112 section 3.2.2), whose path may be missing. */
+/** A server must also accept an absolute URL (RFC 9112 section 3.2.2), which may have no path. */
 const ORIGIN = /^https?:\/\/[^/?]*\/?/i;
 const CLOSE = /(?:^|,)[ \t]*close[ \t]*(?:,|$)/i;
 /** A second one would be another request to whoever takes the other. */

@@ -1,6 +1,7 @@
 /**
- * What a handler of HTTP sees and says, whatever carries it: the target is the raw one of the request line, never
- * normalised. Errors become one JSON shape, made from the table of base/errors.ts.
+ * Request and response types for HTTP handlers, independent of the server. The target is the raw
+ * one from the request line and is never normalised. All errors share one JSON shape, built from
+ * the table in base/errors.ts.
  */
 import { utf8 } from "../base/bytes.ts";
 import { EngineError, type ErrorCode, errorTable } from "../base/errors.ts";

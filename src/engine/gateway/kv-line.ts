@@ -1,6 +1,6 @@
 /**
- * A row of the service `kv` as one line of JSON (sync.md 3.8): keys and values are bytes, so what is no text is told as
- * base64 under a name of its own. Lists and watches print the same lines.
+ * Formats a `kv` row as one line of JSON, for lists and watches (docs/http-api.md). Keys and values
+ * are bytes: one that is not text is printed as base64, under a different field name.
  */
 import { fromUtf8, utf8 } from "../base/bytes.ts";
 import { type EngineError, errorTable } from "../base/errors.ts";

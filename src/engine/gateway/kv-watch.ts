@@ -1,9 +1,12 @@
 /**
- * Watching keys (sync.md 3.8): every change after a version, in the order in which it was decided, as this node applies it.
- * The service's history says which versions touched which keys, the batches of those versions say what became of them: a
- * watcher sees each value, not only the newest. It holds one page at a time and asks for the next when its client took that,
- * so one that is too slow for the trimming is told `SYNC_TRIMMED`, and never costs memory; one that reads nothing may be cut off
- * where others need the room. A large value is encoded once for all who are near it. It reads applied state alone.
+ * KV watches (docs/store.md): streams all changes after a version, in commit order, as this node
+ * applies them. The service's history gives the keys that each version changed, and that version's
+ * batch gives the values, so a watcher sees every value and not only the newest.
+ *
+ * A watch holds one page at a time and reads the next once the client has consumed it. A slow
+ * client therefore costs no more memory: it gets `SYNC_TRIMMED` if trimming overtakes it. A client
+ * that stops reading may be disconnected when others need the memory. A large value is encoded once
+ * for all watchers near its version. Only applied state is read.
  */
 import { equalBytes, utf8 } from "../base/bytes.ts";
 import type { Snapshot } from "../base/effects.ts";

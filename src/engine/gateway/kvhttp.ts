@@ -1,7 +1,8 @@
 /**
- * The KV endpoints of the admin port (sync.md 3.8, architecture.md section 7): a request becomes one question to the node's
- * replica, its answer becomes status, headers and bytes. Keys are the bytes behind `/kv/`, percent-decoded and nothing
- * else; a version is the number in an ETag. Knows nothing of Paxos but the messages that its clients use.
+ * The KV endpoints of the admin port (docs/http-api.md). Each HTTP request becomes one request to
+ * the node's replica, and the reply becomes status, headers and body. The key is the bytes after
+ * `/kv/`, percent-decoded and otherwise unchanged. The ETag holds the version. Of Paxos, this file
+ * knows only the client messages.
  */
 import { concatBytes, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
@@ -246,7 +247,10 @@ function countOf(text: string | null, what: string): number | null {
   return count;
 }
 
-/** The entity tags of a read's condition (RFC 9110 section 13.1), or `*`; one that we never gave out names nothing. Null without the header. */
+/**
+ * The entity tags of a conditional read (RFC 9110 section 13.1), or `*`. A tag in a form that we
+ * never issue matches nothing. Null if the header is absent.
+ */
 function tagsIn(header: string | undefined, name: string): readonly string[] | null {
   if (header === undefined) return null;
   if (header.trim() === "*") return ["*"];

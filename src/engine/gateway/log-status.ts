@@ -1,6 +1,7 @@
 /**
- * What one node knows of a log, read from its own rows and hand-over files: sizes of its copy, heads, and on the
- * primary the positions and the signed head. For `GET /status`, `GET /metrics` and the log's `GET /`. Pure reads.
+ * A node's view of a log, read from its own rows and hand-over files: the sizes of its copy, its
+ * heads and, on the primary, the secondaries' positions and the signed head. Used by `GET /status`,
+ * `GET /metrics` and the log's `GET /`. Read-only.
  */
 import type { Snapshot } from "../base/effects.ts";
 import type { MergeConfig } from "../merge/config.ts";
@@ -53,7 +54,10 @@ export type MergeStatus = {
   readonly notes: readonly string[];
 };
 
-/** Merge.md section 5, step 1: no answer of a secondary and no other disk would know better than an old folder. */
+/**
+ * No secondary and no other disk could reveal that this directory was restored from an old copy
+ * (docs/design/log.md).
+ */
 const UNGUARDED =
   "backupquorum 0 with a local register: nothing keeps an old copy of this folder from signing again";
 

@@ -1,7 +1,8 @@
 /**
- * The read side of a log over HTTP (C2SP tlog-tiles; merge.md section 4): checkpoint, tiles, bundles, proofs, and what the
- * log is. Pure: a target and a snapshot give the answer. Served is what this frontend published, never a byte beyond it;
- * every tile has one path, so a cache never holds one twice. Entries are hashed against the order before they leave.
+ * The log's HTTP read endpoints (C2SP tlog-tiles; docs/http-api.md): checkpoint, tiles, bundles,
+ * proofs and the log's description, as a pure function of the target and a snapshot. Nothing beyond
+ * the size that this frontend has published is served. Each tile has exactly one path, so a cache
+ * never holds it twice. Entries are checked against their hashes in the order before they are sent.
  */
 import { fromHex, fromUtf8 } from "../base/bytes.ts";
 import type { Snapshot } from "../base/effects.ts";

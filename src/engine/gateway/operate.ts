@@ -1,7 +1,7 @@
 /**
- * What an operator asks of a running node over its admin port, beside reading: `POST` of a path below, answered by one object
- * of JSON. Each is a question to the node's replica, whose rules decide; nothing is done here. A path that changes something
- * is never read with GET, so that no link or picture can do it.
+ * Operator actions on the admin port: a `POST` to one of the paths below, answered by one JSON
+ * object. Each is forwarded to the node's replica, which decides. A path that changes state never
+ * accepts GET, so that a link or an image cannot trigger it.
  */
 import { fromHex, fromUtf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

@@ -1,8 +1,8 @@
 /**
- * The replicated store of a running node, for a comparison from afar (sync.md, table B row 5): rows without their values,
- * each with the version that wrote it and its checksum, which says as much as the bytes. So that two stores are compared at
- * one version, a node lays its later versions over a snapshot, or tells the keys that they touched. Which rows are asked for
- * is found out by `store-trees.ts`.
+ * Lists the rows of a running node's replicated store for remote comparison. A row is sent without
+ * its value, with the version that wrote it and its checksum. To compare two stores at the same
+ * version, a node either overlays its later versions on a snapshot or lists the keys that they
+ * changed. The digests of `store-trees.ts` determine which rows to request.
  */
 import { fromHex } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";

@@ -1,9 +1,12 @@
 /**
- * Digests of a running node's replicated store over its admin port (sync.md section 2.6 and table B row 5), so that a
- * comparison from afar costs what differs. `GET /store/tree` pins a snapshot and reads every row of the range once, in steps
- * beside whatever else the node does; tree and snapshot live as long as that answer goes on, and under the name that its
- * client chose are asked for digests (`/store/digests`) and rows (`/store/rows`). With `of=TREE` it is made of that tree's snapshot,
- * brought to version `at` exactly. `GET /store/digest` is one digest of all rows.
+ * Digest trees of a running node's replicated store, served on the admin port, so that a remote
+ * comparison costs in proportion to the difference.
+ *
+ * `GET /store/tree` pins a snapshot and reads each row of the range once, in steps that interleave
+ * with the node's other work. The tree and the snapshot live as long as that response is open. The
+ * client queries them, under a name that it chose, with `/store/digests` and `/store/rows`. With
+ * `of=TREE`, the new tree is built from that tree's snapshot, advanced to exactly version `at`.
+ * `GET /store/digest` returns one digest of all rows.
  */
 import { EngineError } from "../base/errors.ts";
 import { digestInSteps } from "../store/diff.ts";

@@ -1,6 +1,6 @@
 /**
- * Following a live node over HTTP (sync.md, table B row 10): one JSON object a line for each message, change of phase,
- * commit, timer and mark of its replica that the filter lets through, until the client leaves. Read only.
+ * Streams a live node's trace over HTTP until the client disconnects: one JSON line for each
+ * message, phase change, commit, timer and mark of its replica that passes the filter. Read-only.
  */
 import { EngineError } from "../base/errors.ts";
 import { type HttpAnswer, type HttpRequest, NO_STORE, splitTarget } from "./http-types.ts";

@@ -1,7 +1,8 @@
 /**
- * A node as a process: takes the folder's lock, opens the disk, hosts the daemon core, serves links and HTTP, and on the
- * primary keeps the merge loop running as a child. The admin port answers from the first moment on, so that somebody can ask
- * what is missing. Everything is closed in the opposite order; a halt of the core ends the process with its code.
+ * A node's process. It locks the directory, opens the disk, hosts the daemon core, serves links and
+ * HTTP and, on the primary, runs the merge loop as a child. The admin port answers from the start,
+ * so that an operator can see what the node is waiting for. Shutdown closes everything in reverse
+ * order. If the core halts, the process exits with that error code.
  */
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
@@ -49,7 +50,10 @@ const GRACE_MS = 2_000;
 export type DaemonOptions = {
   /** Whether the primary runs the merge loop. */
   readonly merge: boolean;
-  /** Keep the replicated store in memory too, while it has at most so many bytes, and compare every read of it (sync.md section 2.4). */
+  /**
+   * Mirror the replicated store in memory while it has at most this many bytes, and check every
+   * read against the mirror.
+   */
   readonly paranoidBytesMax?: number | undefined;
   /** Shown by `/status`. */
   readonly version: string;

@@ -1,8 +1,8 @@
 /**
- * The real driver: performs the effects of one core against a disk, a transport and the clocks of this machine. It keeps
- * the numbered duties of base/effects.ts; `test/contract/driver.ts` holds it and the simulator's driver to them.
- * Hot path: events and effects are handed on as they are; nothing here copies or serialises a body.
- * It never decides anything about a protocol, and it does nothing more after the first failed write.
+ * The real driver: performs one core's effects on a disk, a transport and this machine's clocks. It
+ * fulfils the numbered duties of base/effects.ts, which `test/contract/driver.ts` checks for both
+ * drivers. It makes no protocol decisions, and does nothing after the first failed write. Hot path:
+ * events and effects are passed on without copying or serialising a body.
  */
 import type { Clocks, Core, Db, Effect, Happening } from "../base/effects.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";

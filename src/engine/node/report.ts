@@ -1,6 +1,7 @@
 /**
- * What a node says of itself (architecture.md section 7): `/status` as one object, `/metrics` as numbers for a time series.
- * Only words for what its parts say; never asks another node, and never changes anything.
+ * A node's report on itself: `/status` as one object and `/metrics` as time-series values
+ * (docs/http-api.md). It only formats what the node's parts report. Never contacts another node or
+ * changes anything.
  */
 import { toHex } from "../base/bytes.ts";
 import type { Health, Metric } from "../gateway/admin.ts";

@@ -1,7 +1,8 @@
 /**
- * How a service plugs into Paxos (sync.md 3.8): what it answers, which one row a command writes, and a pure evaluation at
- * the leader, in arrival order, on the newest proposed state. The rows that every service keeps beside its own (`first`,
- * `last`, `hist/<n>`, `format`) are written here, once a batch. Assembly says which services there are.
+ * The interface between Paxos and its services (docs/design/paxos.md). A service defines its reads,
+ * the one row that each command writes, and a pure evaluation, which the leader runs in arrival
+ * order on the newest proposed state. The bookkeeping rows of every service (`first`, `last`,
+ * `hist/<n>`, `format`) are written here, once per batch. The list of services is in assembly/.
  */
 import { piece, readU64be, toHex, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
@@ -34,7 +35,7 @@ export type Service = {
   nameOf(key: Uint8Array): Uint8Array;
 };
 
-/** Of one proposal (sync.md 3.4). A single command above the bytes travels alone. */
+/** Limits of one proposal. A command larger than the byte limit is proposed alone. */
 export const PROPOSAL_OPS_MAX = 1_024;
 export const PROPOSAL_BYTES_MAX = 1_024 * 1_024;
 /** Each service that is touched writes three rows of its own at most. */

@@ -1,6 +1,7 @@
 /**
- * The one table of key prefixes: given a raw key, it says which module wrote it. Keys of the `log` database begin
- * with the log's 8-byte id, then a one-byte tag from here, so that one log is one range.
+ * The table of key prefixes, which maps a raw key to the module that wrote it. Keys in the `log`
+ * database start with the log's 8-byte ID and then a one-byte tag from here, so each log is one key
+ * range.
  */
 import { concatBytes, u64be, utf8, writeU64be } from "../base/bytes.ts";
 import type { LogId } from "../base/ids.ts";
@@ -14,7 +15,10 @@ function key(log: LogId, tag: string, ...rest: readonly Uint8Array[]): Uint8Arra
   return concatBytes(log, bytes, ...rest);
 }
 
-/** `log` database (merge.md section 6). Numbers are 8 bytes big-endian: they sort as numbers do. */
+/**
+ * The `log` database (docs/design/storage.md). Numbers are 8 bytes, big-endian, so they sort
+ * numerically.
+ */
 export const logKeys = {
   /** Up to 256 leaf hashes of tile n: also the level-0 tile. */
   order: (log: LogId, tile: number) => key(log, "o", u64be(tile)),
@@ -97,7 +101,7 @@ export const localKeys = {
   syncCursor: fixed("sync/cursor"),
 } as const;
 
-/** `accepts` database: what this member's vote rests on, one flush a commit (sync.md 3.5). */
+/** The `accepts` database: the state behind this member's vote. Each commit costs one fsync. */
 export const acceptsKeys = {
   /** Epoch and newest promise of this member. */
   vote: fixed("paxos/vote"),
@@ -114,7 +118,10 @@ export const acceptsKeys = {
 /** No node's name comes behind it. */
 export const BEHIND_NAMES = "~";
 
-/** `replicated` database: what Paxos decides, equal on all nodes at equal version (sync.md 3.8). */
+/**
+ * The `replicated` database: the state that Paxos decides, identical on all nodes at the same
+ * version.
+ */
 export const replicatedKeys = {
   /** The encoded batch of a version. */
   version: numbered("paxos/"),

@@ -1,7 +1,8 @@
 /**
- * Field codecs for wire messages: big-endian, length-prefixed, one encoding of each value. A decoder checks every
- * length against its cap and against what remains before it allocates, and refuses what it does not know
- * (FRAME_CORRUPT, and nothing else). An encoder's input is our own: a value out of its form is a broken invariant.
+ * Field codecs for wire messages: big-endian, length-prefixed, with exactly one encoding per value.
+ * A decoder checks each length against its limit and the remaining input before it allocates, and
+ * rejects anything unknown with FRAME_CORRUPT, its only error. Encoder input is trusted: a
+ * malformed value fails an invariant.
  */
 import {
   piece,

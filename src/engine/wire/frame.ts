@@ -1,8 +1,8 @@
 /**
- * Frames on a byte stream: four bytes of length, big-endian, then that many bytes. The decoder takes chunks as the
- * socket cuts them and copies each byte at most twice, however finely they are cut. A length is held against the cap
- * before anything is allocated, and what is allocated follows what has arrived, not what was announced.
- * Frames know nothing of keys: `sealed.ts` says what is inside.
+ * Frames on a byte stream: a four-byte big-endian length, then that many bytes. The decoder accepts
+ * chunks of any size and copies each byte at most twice. It checks the length against the limit
+ * first, and allocates in proportion to the bytes received, not the length announced. Encryption is
+ * in `sealed.ts`.
  */
 import { piece, readU32be, writeU32be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

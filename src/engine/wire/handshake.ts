@@ -1,14 +1,21 @@
 /**
- * The handshake of a link: Secret Handshake version 1, byte for byte, as a state machine without a socket. K is the
- * cluster id; A and B are the identities of client and server, a and b one-time X25519 keys; · is X25519.
- *   1  client → server   hmac(K, a) ‖ a                        knows the cluster; a stranger learns nothing
- *   2  server → client   hmac(K, b) ‖ b                        the same; only a holder of K is ever answered
- *   3  client → server   box(K, a·b, a·B: sign_A(K ‖ B ‖ h) ‖ A)   is A, and means B: only B can open it
- *   4  server → client   box(K, a·b, a·B, A·b: sign_B(K ‖ 3 ‖ h)) is B, and accepts A, who is on its allow list
- * h = SHA-256(a·b). Both then hold one key a direction, lost with a and b: later theft of A and B opens nothing old.
- * Differs from it in three things: AES-256-GCM with counters (sealed.ts) replaces its box stream; a node's link to itself has
- * its keys by role; a shared secret of zeros (a point of small order) is refused. Never keeps a socket, a clock, or
- * randomness of its own.
+ * The link handshake: Secret Handshake version 1, byte for byte, as a state machine without a
+ * socket, clock or randomness of its own. K is the cluster ID. A and B are the identities of client
+ * and server, a and b their ephemeral X25519 keys. · is X25519, and h = SHA-256(a·b).
+ *
+ *   1  client → server   hmac(K, a) ‖ a
+ *        The client knows the cluster ID. An outsider learns nothing.
+ *   2  server → client   hmac(K, b) ‖ b
+ *        So does the server. It answers only clients that hold K.
+ *   3  client → server   box(K, a·b, a·B: sign_A(K ‖ B ‖ h) ‖ A)
+ *        The client is A and wants B. Only B can open the box.
+ *   4  server → client   box(K, a·b, a·B, A·b: sign_B(K ‖ 3 ‖ h))
+ *        The server is B and accepts A, which is on its allow list.
+ *
+ * Both sides then hold one key per direction. The keys depend on a and b, so stealing A and B later
+ * does not decrypt old traffic. There are three differences from Secret Handshake: AES-256-GCM with
+ * counters (sealed.ts) replaces its box stream, a node's link to itself has its keys assigned by
+ * role, and an all-zero shared secret (a point of small order) is rejected.
  */
 import { createHash, createHmac } from "node:crypto";
 import nacl from "tweetnacl";

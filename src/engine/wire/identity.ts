@@ -1,7 +1,8 @@
 /**
- * Who a node is: an Ed25519 key pair (RFC 8032) made from a seed of 32 bytes, its text form, the seeds derived from it
- * for other duties, and the X25519 keys that the handshake needs of it (RFC 7748: u = (1 + y) / (1 − y)).
- * Never reads a file: `node/config/identity-file.ts` does, and refuses one that others may read.
+ * A node's identity: an Ed25519 key pair (RFC 8032) from a 32-byte seed. Also its text form, the
+ * seeds derived from it for other purposes, and the X25519 keys for the handshake (RFC 7748: u = (1
+ * + y) / (1 − y)). The key file is read by `node/config/identity-file.ts`, which rejects one that
+ * others can read.
  */
 import { createHmac } from "node:crypto";
 import nacl from "tweetnacl";

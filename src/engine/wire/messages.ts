@@ -1,8 +1,9 @@
 /**
- * The messages of the wire, requests and answers: those of the merge (merge.md section 2) here, those of Paxos in
- * `paxos-messages.ts`, of store synchronisation in `sync-messages.ts`. Every request of the merge carries `log` (8-byte id) and `epoch`; the request id travels in the
- * frame and comes back with the answer. Ranges are `[from, to)`.
- * Limits are checked before allocation: bundle 1 MiB, 8,192 hashes, 1,024 ranges, proofs of 63 hashes.
+ * All wire messages (docs/design/wire.md). The merge's are defined here, those of Paxos in
+ * `paxos-messages.ts` and those of store sync in `sync-messages.ts`. Every merge request carries
+ * `log` (an 8-byte ID) and `epoch`. The request ID travels in the frame and returns with the reply.
+ * Ranges are `[from, to)`. Limits are checked before allocation: 1 MiB per bundle, 8,192 hashes,
+ * 1,024 ranges, 63 hashes per proof.
  */
 import { fromUtf8, utf8 } from "../base/bytes.ts";
 import { EngineError, errorCodeOf } from "../base/errors.ts";

@@ -1,8 +1,9 @@
 /**
- * The messages of Paxos (sync.md 3.1) as field tables, tags 40–59, 80 and 140–159 of the one wire: BEGIN is answered by
- * ACCEPT, COLLECT by LAST, LEASE by LEASE_ACK, ELECT by ACK, PROBE by PROBE_REPLY, RECENT_REQ by RECENT, and each of them
- * by `paxos.refused` where a rule forbids it. Behind them what clients ask of a replica: a member that does not lead sends
- * a write on as `paxos.call`, and asks for the leader's version once for many reads. `wire/messages.ts` composes them.
+ * The Paxos messages as field tables: wire tags 40–59, 80 and 140–159 (docs/design/paxos.md). BEGIN
+ * is answered by ACCEPT, COLLECT by LAST, LEASE by LEASE_ACK, ELECT by ACK, PROBE by PROBE_REPLY
+ * and RECENT_REQ by RECENT; any of them may get `paxos.refused` instead. The client messages
+ * follow. A follower forwards a write as `paxos.call`, and requests the leader's version once for
+ * many reads. `wire/messages.ts` includes these tables.
  */
 import { bytes, fixed, flag, list, nullable, struct, text, u32, u53 } from "./codec.ts";
 

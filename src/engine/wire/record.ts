@@ -1,6 +1,6 @@
 /**
- * A stored row's codec made of wire fields, behind one format byte: what rests in a database is decoded as strictly as
- * what comes off the wire. A row that does not decode is STORE_CORRUPT.
+ * Codecs for stored rows, built from wire fields after one format byte, so that rows are decoded as
+ * strictly as messages. A row that does not decode is STORE_CORRUPT.
  */
 import { EngineError } from "../base/errors.ts";
 import { type AnyField, type Infer, Reader, struct, Writer } from "./codec.ts";

@@ -1,9 +1,10 @@
 /**
- * What a link carries after its handshake: frames sealed by AES-256-GCM (NIST SP 800-38D), one key a direction.
- * The nonce is never sent: 4 bytes of key generation and 8 of a counter that both sides keep, so a frame that is
- * changed, repeated, left out or moved does not open. The frame's length is authenticated with it. After so many frames or bytes
- * both sides move to HKDF-SHA256 of the key and forget the old one. Hot path: `test/wire/bench.ts` has the numbers.
- * Never goes on after a frame that did not open.
+ * A link's encryption after the handshake: AES-256-GCM frames (NIST SP 800-38D), with one key per
+ * direction. The nonce, 4 bytes of key generation and an 8-byte counter, is tracked by both sides
+ * and never sent, so a modified, replayed, dropped or reordered frame fails to decrypt. The frame's
+ * length is authenticated too. After a fixed number of frames or bytes, both sides replace the key
+ * by its HKDF-SHA256. Never continues after a frame fails. Hot path: measured by
+ * `test/wire/bench.ts`.
  */
 import {
   type CipherGCM,

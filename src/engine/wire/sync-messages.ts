@@ -1,9 +1,9 @@
 /**
- * The messages of store synchronisation (sync.md section 4.1) as field tables, tags 60–79 and 160–179 of the one wire. X is
- * the requester, Y the provider. What is asked and what answers it: SYNC_REQ by SYNC_GRANT, HOLD_REQ and HOLD_RENEW by
- * HOLD_ACK, SYNC_START and CHUNK by CHUNK_ACK, RECENT_REQ by RECENT, VERIFY_REQ by VERIFY, RANGE_REQ by RANGE_DIGESTS,
- * RANGE_WANT by RANGE_ROWS, the rest by `sync.noted`; each of them by `sync.aborted` where it is refused, and by
- * `sync.no-transfer` where the transfer is not known.
+ * The store sync messages as field tables: wire tags 60–79 and 160–179 (docs/design/store-sync.md).
+ * X is the requester and Y the provider. SYNC_REQ is answered by SYNC_GRANT, HOLD_REQ and
+ * HOLD_RENEW by HOLD_ACK, SYNC_START and CHUNK by CHUNK_ACK, RECENT_REQ by RECENT, VERIFY_REQ by
+ * VERIFY, RANGE_REQ by RANGE_DIGESTS, RANGE_WANT by RANGE_ROWS, and the rest by `sync.noted`. Any
+ * request may instead get `sync.aborted` (refused) or `sync.no-transfer` (unknown transfer).
  */
 import { bytes, fixed, flag, list, nullable, struct, text, u8, u32, u53 } from "./codec.ts";
 

@@ -1,7 +1,8 @@
 /**
- * A node's settings: `config.toml` of its folder, the seeds beside it, and what follows from both (architecture.md
- * section 7, knobs of merge.md section 2). Strict: an unknown key, a wrong form or a contradiction is BAD_CONFIG naming
- * file, line and key. Relations between limits are checked here, once. Nothing here changes while a process runs.
+ * A node's settings: `config.toml` in its directory, the key seeds next to it, and the values
+ * derived from both (docs/configuration.md). An unknown key, a malformed value or a contradiction
+ * is BAD_CONFIG with the file, line and key. Relations between limits are checked here, once. A
+ * loaded config is immutable.
  */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -56,8 +57,9 @@ export type Member = {
   readonly cosignerKey: Uint8Array;
   readonly receiptKey: Uint8Array;
   /**
-   * As a voter (sync.md 3.1 and 3.7): the number is never another member's again, the 8 bytes name the disk it began with. Null
-   * of a node that was added since the cluster was made: the cluster map alone says whether it votes.
+   * The member as a voter: its number, which is never reused, and the 8-byte ID of its first disk.
+   * Null for a node added after the cluster was created: only the cluster map says whether it
+   * votes.
    */
   readonly voter: { readonly number: number; readonly birth: Uint8Array } | null;
 };
@@ -79,7 +81,10 @@ export type NodeConfig = {
   /** Ed25519 seed of this node's links. */
   readonly seed: Uint8Array;
   readonly merge: MergeConfig;
-  /** What this node asks for where it must copy another one's store: all of it, or what differs (sync.md section 4.5). */
+  /**
+   * What this node requests when it must copy another node's store: everything, or only the
+   * differences (docs/design/store-sync.md).
+   */
   readonly syncMode: "full" | "delta";
   /** While its votes follow each other within so long, the node does not sleep between them (`node/os/poll.ts`); 0: it always does. */
   readonly pollUs: number;

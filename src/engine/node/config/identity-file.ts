@@ -1,7 +1,8 @@
 /**
- * The seed of an Ed25519 key on disk: two lines, the seed as 64 hex digits and the public key that it makes, so that
- * a damaged file is refused instead of being another node. Nobody but its owner may read it.
- * Never overwrites a file, and never repairs a mode: a key that others could read is to be replaced.
+ * An Ed25519 key file. It has two lines, the seed as 64 hex digits and its public key, so that a
+ * damaged file is rejected instead of becoming another identity. Only the owner may have read
+ * access. Never overwrites a file and never fixes its mode: a key that others could read must be
+ * replaced.
  */
 import {
   closeSync,

@@ -1,7 +1,8 @@
 /**
- * The config of a node while it runs: as it was loaded, but for who the other members are and which keys they have, which changes
- * in `config.toml` when one is added, removed, or lost with its identity (sync.md 3.7), and with them the log's quorums. Links and
- * allow lists ask here each time. Everything else of the file waits for the next start. What a start would refuse is never written.
+ * The config of a running node. Only the other members, their keys and the log quorums that depend
+ * on them can change: `config.toml` is updated when a member is added, removed or given a new
+ * identity (docs/operations.md). Links and allow lists look them up here on every use. Other edits
+ * to the file take effect at the next start. Never writes a config that a start would reject.
  */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";

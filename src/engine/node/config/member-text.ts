@@ -1,7 +1,7 @@
 /**
- * The `[[member]]` sections of `config.toml` as text: a running node and the commands about members change one of them, and
- * leave the rest of a file that people write in as it is. Only text comes and goes here: nothing is read or written, and what a
- * section means is for `config.ts` to say.
+ * Edits the `[[member]]` sections of `config.toml` as text. A running node or a membership command
+ * changes one section and leaves the rest of the hand-edited file as it is. Does no I/O, and leaves
+ * the meaning of a section to `config.ts`.
  */
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";

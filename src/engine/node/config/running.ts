@@ -1,7 +1,8 @@
 /**
- * `running.json` of a node's folder: which process is the node's daemon, and on which ports. It names the process by
- * pid and start time, so a file left behind by a killed process, or restored with an old folder, is recognised even
- * where the pid is in use again. Where the system has no /proc nothing is believed, which is always safe.
+ * `running.json` in a node's directory: the daemon's process and ports. The process is identified
+ * by pid and start time, so a stale file (from a killed process or a restored directory) is
+ * detected even if the pid was reused. Without /proc the file is never trusted, which is always
+ * safe.
  */
 import { readFile, rm } from "node:fs/promises";
 import { join } from "node:path";

@@ -1,6 +1,6 @@
 /**
- * Strict reading of a TOML file: every key is taken once by the code that knows it, and what nobody took is refused
- * with BAD_CONFIG naming file, line and key. Each taken setting remembers where its value came from, for
+ * A strict TOML reader. Each key is consumed once by the code that knows it, and a leftover key is
+ * BAD_CONFIG with the file, line and key. Each setting records where its value came from, for
  * `config show --origin`. Knows nothing about what the settings mean.
  */
 import { EngineError } from "../../base/errors.ts";

@@ -1,7 +1,7 @@
 /**
- * Writes `config.toml` of a node's folder, in the layout that `config.ts` reads. Only what a node cannot do without is
- * written; the knobs follow as given, so that defaults stay defaults. The file is for people: a running node changes
- * nothing in it but who the other members are (`live-config.ts`).
+ * Writes a node's `config.toml` in the layout that `config.ts` reads. It writes the required keys
+ * and only those settings that were given, so that defaults stay defaults. The file is meant for
+ * hand editing: a running node changes only the other members in it (`live-config.ts`).
  */
 import { join } from "node:path";
 import { toHex } from "../../base/bytes.ts";

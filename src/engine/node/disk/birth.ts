@@ -1,6 +1,7 @@
 /**
- * The birth of a data folder (sync.md 3.7): 8 random bytes in its store, made with it. The cluster map names the birth that
- * each member votes with, so a disk that was lost and replaced has no vote until the map says so.
+ * A data directory's disk ID ("birth"): 8 random bytes, written when its store is created. The
+ * cluster map records the disk ID that each member votes with, so a replacement disk cannot vote
+ * until the map names it (docs/design/paxos.md).
  */
 import { EngineError } from "../../base/errors.ts";
 import { localKeys } from "../../store/keys.ts";

@@ -1,8 +1,9 @@
 /**
- * Files that are written from front to back past the kernel's cache (O_DIRECT and O_DSYNC of open(2)): the disk is at work when the
- * call returns, not when a thread of the kernel comes to it, and one that can force a write (FUA) needs no flush. Whole pages are
- * written: before the bytes what lay there, behind them zeros. Never lets a file grow. On other file systems than those that do it
- * without holding up the caller, and with files opened elsewhere, these are the usual calls. Hot path: one copy, no allocation.
+ * Sequential file writes that bypass the page cache (O_DIRECT and O_DSYNC, open(2)). The disk has
+ * started when the call returns, without waiting for a kernel thread, and a disk with FUA needs no
+ * flush. Whole pages are written: the existing bytes before the data, zeros after it. A file never
+ * grows. Ordinary calls are used on file systems where direct I/O would block the caller, and for
+ * files opened elsewhere. Hot path: one copy, no allocation.
  */
 import { ptr } from "bun:ffi";
 import { closeSync, constants, openSync, readSync, statfsSync, writeSync } from "node:fs";

@@ -1,9 +1,12 @@
 /**
- * The disk behind the effects (base/effects.ts, duties 3, 4, 5 and 9): three LMDB environments, a journal and the plain
- * files of one node's folder. `store/` holds `replicated` and `local`, `log/` and `small/` one database each; `small/` is
- * opened when first used, and so is the journal `accepts`, which belongs to one process. A write is one LMDB commit, then its file changes in order; it resolves when the last is durable. Writes
- * that must keep an order are awaited one after the other by whoever asks. Lack of space is STORE_FULL; anything else
- * that fails is STORE_SYNC_FAILED, and from then on every write is refused.
+ * A node's disk as the driver uses it (base/effects.ts, duties 3, 4, 5 and 9): three LMDB
+ * environments, a journal and plain files (docs/design/storage.md). `store/` holds `replicated` and
+ * `local`; `log/` and `small/` hold one database each. `small/` and the journal `accepts` are
+ * opened on first use, and only one process may use the journal.
+ *
+ * A write is one LMDB commit followed by its file changes in order, and resolves when the last is
+ * durable. A caller that needs writes ordered awaits each in turn. Lack of space is STORE_FULL. Any
+ * other failure is STORE_SYNC_FAILED, after which every write is rejected.
  */
 import { existsSync, mkdirSync, statfsSync } from "node:fs";
 import { join } from "node:path";
@@ -58,7 +61,7 @@ export type Disk = {
   freeBytes(): number;
   /** Whether so little is left that nothing new should be promised: below 5 % or below 1 GiB. */
   isNearlyFull(): boolean;
-  /** Over 90 % are used: old versions are not kept for others any more (sync.md section 4.4). */
+  /** The disk is over 90% full, so old versions are no longer kept for other nodes. */
   isCrowded(): boolean;
   /** Frees what snapshots of dead processes hold. Called each minute. */
   clearDeadReaders(): void;
@@ -70,7 +73,10 @@ export type DiskOptions = {
   readonly create?: boolean;
   readonly calls?: FileCalls;
   readonly journalCalls?: JournalCalls;
-  /** `replicated` is kept in memory too, while it has at most so many bytes, and every read of it compared (sync.md section 2.4). */
+  /**
+   * Mirror `replicated` in memory while it has at most this many bytes, and check every read
+   * against the mirror.
+   */
   readonly paranoidBytesMax?: number | undefined;
 };
 

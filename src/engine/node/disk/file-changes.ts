@@ -1,7 +1,8 @@
 /**
- * Plain files in a node's folder: the three changes of base/effects.ts, each durable when it returns, and reading.
- * An append cuts the file to where it starts, so a tail torn by a crash goes; a replacement is seen whole or not at all.
- * Paths are relative to the folder; one that leaves it, or enters a store, is refused.
+ * Reads and changes plain files in a node's directory. Each of the three changes of base/effects.ts
+ * is durable when it returns. An append first truncates the file to its start offset, which drops a
+ * tail torn by a crash. A replacement is atomic. Paths are relative to the directory; one that
+ * leaves it or enters a store is rejected.
  */
 import { closeSync, fstatSync, openSync, readdirSync, readSync, statSync } from "node:fs";
 import { type FileHandle, mkdir, open, rename, unlink } from "node:fs/promises";

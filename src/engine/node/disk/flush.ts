@@ -1,7 +1,8 @@
 /**
- * Flushes files, or writes through to their disk, without a thread of the runtime's: the kernel does it (io_submit(2)), and the event
- * loop hears of the end in its own place (`node/os/turn.ts`). Through those threads a put costs a sixth more CPU, and 6 % more time. A disk that
- * hangs keeps nobody but who waits for it, while its queue has room. Where the system or its sandbox has no such calls, a thread does it.
+ * Asynchronous fsync and write-through by io_submit(2), without the runtime's thread pool. The
+ * event loop collects completions itself (`node/os/turn.ts`). With the thread pool, a put costs a
+ * sixth more CPU and 6% more time. A hung disk blocks only those who wait for it, as long as its
+ * queue has room. Falls back to a thread if the system or sandbox lacks these calls.
  */
 import { FFIType, ptr } from "bun:ffi";
 import { fdatasync, readdirSync, readFileSync, readlinkSync, write } from "node:fs";

@@ -1,6 +1,6 @@
 /**
- * What the two files of a journal hold (`journal.ts`): the rows after the newest record that was written whole, or which of the
- * files lacks what was acknowledged on it. Reads them as a start does; never writes.
+ * Reads a journal's two files (`journal.ts`) as a start does. The result is the rows as of the
+ * newest complete record, or the file that is missing acknowledged records. Never writes.
  */
 import { existsSync, readFileSync } from "node:fs";
 import type { Batch, Op } from "../../base/effects.ts";

@@ -1,12 +1,17 @@
 /**
- * A small store whose commits cost one flush (sync.md section 3.5): rows in memory, batches appended to one of two
- * preallocated files, `<name>.0` and `<name>.1`. When one is long enough, all rows go to the other as its first record, and
- * on it goes there: so a flush overwrites what is there and changes no metadata. What waits while a flush runs shares the
- * next one. Opening replays the newer file. A tail that a crash tore is cut; a record that is damaged before later ones
- * is STORE_CORRUPT, and a file that was cut off STORE_TRUNCATED, for what was acknowledged on it would be forgotten. Values lie
- * in it as clients sent them: what tells a record from a value made to look like one is its number, which nobody can guess. Lack of
- * space is STORE_FULL and leaves nothing; any other failed write or flush is final. One process a journal: the node's lock
- * sees to that. Gap: a file system that was frozen (fsfreeze) holds up the whole process until it thaws, not only its votes.
+ * The journal: a small store whose commits cost one fsync each (docs/design/storage.md). Rows live
+ * in memory, and batches are appended to one of two preallocated files, `<name>.0` and `<name>.1`.
+ * When a file is long enough, all rows are written to the other as its first record and appending
+ * continues there, so an fsync never changes file metadata. Commits that arrive during an fsync
+ * share the next one.
+ *
+ * Opening replays the newer file and drops a torn tail. A damaged record followed by later ones is
+ * STORE_CORRUPT and a truncated file is STORE_TRUNCATED, since acknowledged data would be lost.
+ * Values are stored verbatim; a client cannot forge a record inside a value, because record numbers
+ * are unguessable. Lack of space is STORE_FULL and leaves nothing behind. Any other failed write or
+ * fsync is fatal. The node's lock ensures that only one process uses a journal.
+ *
+ * Gap: a frozen file system (fsfreeze) blocks the whole process until it thaws, not only its votes.
  */
 import { closeSync, existsSync, fdatasyncSync, fstatSync, openSync, renameSync } from "node:fs";
 import { rm } from "node:fs/promises";

@@ -1,8 +1,9 @@
 /**
- * Keeps a process's resident memory from growing with its store. LMDB maps the whole data file, and every page ever read
- * stays resident until the system is short of memory. Letting go of a page costs nothing but a soft fault when it is read
- * again: it stays in the system's cache, and the mapping is read-only, so no byte can be lost. Linux only; elsewhere nothing
- * is done. Only ever called on a mapping that is known to stand: while its environment is open and far from being regrown.
+ * Keeps resident memory from growing with the store. LMDB maps the whole data file, and every page
+ * that was read stays resident until the system is short of memory. Releasing a page costs only a
+ * soft fault on the next read: it stays in the page cache, and the mapping is read-only, so no data
+ * can be lost. Does nothing outside Linux. Call it only on a mapping that is known to be stable:
+ * its environment is open and not about to be resized.
  */
 import { FFIType } from "bun:ffi";
 import { existsSync, openSync, readFileSync, readSync, realpathSync, statSync } from "node:fs";

@@ -1,9 +1,9 @@
 /**
- * After a failed write (sync.md 2.2, rule 6): the process that met it halts and leaves a mark in the folder, and the next one
- * reads every row of every database before it serves anybody, since what the disk said of that write proves nothing. Where
- * one is damaged, the node ends with STORE_CORRUPT at each start until its store was mended or replaced. And while a node runs,
- * what votes and clients' reads rest on is read slowly, at its start and every ten minutes: a damaged page may hide rows, and
- * nobody misses them.
+ * Rechecks the store. After a failed write the disk's contents are unknown, so the process halts
+ * and leaves a marker file, and the next process reads every row of every database before it
+ * serves. If a row is damaged, the node exits with STORE_CORRUPT at every start until the store is
+ * repaired or replaced. A running node also slowly scrubs the data that votes and reads depend on,
+ * at start and every ten minutes, because a damaged page can hide rows silently.
  */
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

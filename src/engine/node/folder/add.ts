@@ -1,7 +1,8 @@
 /**
- * A folder for a node that a running cluster is to take in (sync.md 3.7): a new identity, an empty store with its birth, and the
- * config of a member's folder with this node as itself. It has no vote by its config: once it has copied the store it asks for
- * one. The config comes last, so a run that was cut off is finished by the next one, with the same identity and disk.
+ * Creates the directory of a node that joins a running cluster (docs/operations.md): a new
+ * identity, an empty store with a disk ID, and a member's config rewritten for this node. The
+ * config gives it no vote; it asks for one after it has copied the store. The config is written
+ * last, so rerunning after an interruption finishes with the same identity and disk ID.
  */
 
 import { existsSync } from "node:fs";

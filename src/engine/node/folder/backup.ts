@@ -1,8 +1,8 @@
 /**
- * The folder that a backup of a node is written to (README, "When something is lost"): rows of snapshots that the caller
- * holds, then the secrets, and `config.toml` last, so that a folder which has one is whole. Until then a mark says that a backup
- * was begun there: no node starts from it, and the next backup begins it anew. Never writes to the node's own folder, and never
- * over anything that no backup left behind.
+ * Writes a node's backup directory (docs/operations.md): the rows of the caller's snapshots, then
+ * the secrets, and `config.toml` last, so a backup with that file is complete. Until then a marker
+ * file flags it as unfinished: no node starts from it, and the next backup starts over. Never
+ * writes to the node's own directory, and overwrites only what a backup left behind.
  */
 import { existsSync } from "node:fs";
 import { mkdir, readdir, readFile, rm } from "node:fs/promises";

@@ -1,8 +1,9 @@
 /**
- * The data folder of `cairn up`: one folder a node, and `cluster.json` beside them, which says who and where they are.
- * Everything is made once and kept: identities, ports, the log's key. Creation may be broken off anywhere and run again;
- * `cluster.json` is written last and says that it is whole. Folders are named relative to it, so the whole may be moved.
- * A cluster for several machines has no such file.
+ * The data directory of `cairn up`: one subdirectory per node, and `cluster.json`, which lists the
+ * nodes and their addresses. Identities, ports and the log's key are created once and kept.
+ * Creation can be interrupted and rerun: `cluster.json` is written last and marks it complete.
+ * Paths in it are relative, so the directory can be moved. A multi-machine cluster has no such
+ * file.
  */
 import { existsSync } from "node:fs";
 import { mkdir, readFile, rm } from "node:fs/promises";

@@ -1,7 +1,8 @@
 /**
- * Makes a node's identity and its empty store in a folder, and gives the lines that other nodes need of it for their
- * `[[member]]`. The rest of config.toml is the administrator's: who the members are is nobody else's decision. No other
- * part of the program makes a store, so that one which is lost later is missed instead of replaced by an empty one.
+ * Creates a node's identity and empty store, and returns the `[[member]]` lines that other nodes
+ * need. The administrator writes the rest of config.toml, including who the members are. Nothing
+ * else in the program creates a store, so a lost store is reported instead of being silently
+ * replaced by an empty one.
  */
 import { existsSync } from "node:fs";
 import { mkdir } from "node:fs/promises";

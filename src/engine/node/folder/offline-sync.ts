@@ -1,8 +1,9 @@
 /**
- * A store copied from one folder to another without a cluster (sync.md, table B row 8): the two cores of synchronisation, each
- * with the real driver on its own disk, joined by a pipe in this process. FROM is read as of one moment, also while its node
- * runs; TO must be stopped, is locked, and keeps its identity, its promises and what it accepted: only `replicated` is replaced,
- * under the same flag, floor and cursor as ever, so a run that is cut off is finished by the next one or by the cluster.
+ * Offline sync: copies a store from one directory to another without a cluster. The two sync cores
+ * run in this process, each with the real driver on its own disk, joined by a pipe. FROM is read
+ * from one snapshot, and its node may be running. TO must be stopped, and is locked. Only its
+ * `replicated` database is replaced; it keeps its identity, promises and accepted values. The usual
+ * sync flag, floor and cursor apply, so the next run or the cluster finishes an interrupted one.
  */
 import { join } from "node:path";
 import { assembleSync } from "../../assembly/assemble.ts";

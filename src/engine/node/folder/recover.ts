@@ -1,8 +1,10 @@
 /**
- * The way on after a majority of the disks is lost (sync.md 3.7): nobody is left to decide, so one survivor's store decides
- * alone, offline and by an operator's word. What it accepted is taken as chosen, for it may have been acknowledged; then the
- * others leave the cluster map, one version each, written as a proposal would have. What only their disks held is lost, and the
- * numbers of its versions are not used again. All of it is one commit. Never done to a store that is half, an old copy, or runs.
+ * Recovery after a majority of disks is lost (docs/operations.md). No quorum is left, so on the
+ * operator's command one survivor's store is changed offline, in one commit. Values that it
+ * accepted count as chosen, since they may have been acknowledged. The other members are then
+ * removed from the cluster map, one version each, as proposals would do it. Versions that only they
+ * held are lost, and their numbers are not reused. Refuses a store that is partly synced, restored
+ * from an old copy, or in use.
  */
 import { join } from "node:path";
 import { concatBytes, equalBytes, u64be, utf8 } from "../../base/bytes.ts";

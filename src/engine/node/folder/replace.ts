@@ -1,7 +1,9 @@
 /**
- * A folder for a member whose disk is lost (sync.md 3.7): the config of another member with this one as itself, a new identity
- * where the old one is gone too, and an empty store with a new birth, which has no vote until the cluster map names it. What is
- * there stays as it is: a folder with a store is refused, unless an earlier run of this was cut off, which its mark says.
+ * Creates a new directory for a member whose disk is lost (docs/operations.md): another member's
+ * config rewritten for this node, a new identity if the old one is lost too, and an empty store
+ * with a new disk ID, which cannot vote until the cluster map names it. Existing files are kept. A
+ * directory that has a store is rejected, unless a marker file shows that an earlier run was
+ * interrupted.
  */
 
 import { existsSync } from "node:fs";

@@ -1,8 +1,8 @@
 /**
- * One client's connection to the HTTP server: requests one after the other, each read whole by its handler's wish and answered
- * before the next is looked at, however many were sent ahead. One deadline runs at any time: for a head, a body, an answer
- * being taken. A body that nobody read ends its connection, so that it is never taken for a request.
- * Hot path: a small answer is one write, and a request arms no timer.
+ * One client connection of the HTTP server. Requests are handled in order, even if pipelined: each
+ * is read as its handler asks and answered before the next is parsed. One deadline runs at a time,
+ * for the head, the body or the response. An unread body closes the connection, so that it is never
+ * parsed as a request. Hot path: a small response is one write, and a request arms no timer.
  */
 import { STATUS_CODES } from "node:http";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";

@@ -1,6 +1,7 @@
 /**
- * One request on a connection, as its handler sees it: the body is read when it is asked for and not before, within its own
- * deadline and out of the budget of all; the signal is made for whoever wants it. It writes nothing but "100 Continue".
+ * One HTTP request as its handler sees it. The body is read only on demand, with its own deadline
+ * and within the shared memory budget. The abort signal is created lazily. The only thing that this
+ * file writes is "100 Continue".
  */
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { BodyReader } from "../../gateway/http-body.ts";

@@ -1,9 +1,9 @@
 /**
- * An HTTP/1.1 server that a hostile client cannot hold: raw targets, deadlines of its own for headers, bodies and slow
- * readers (the platform's are reset by every byte), caps for one client and overall, a budget for all bodies in memory.
- * A body is refused by its announced length before a byte of it is read, also on `Expect: 100-continue`.
- * It stands on plain sockets: a read of the store cost 108 µs of CPU in all over `node:http`, and 56 here.
- * It knows no path: `handle` answers.
+ * An HTTP/1.1 server that a hostile client cannot tie up. It passes targets on raw, and has its own
+ * deadlines for headers, bodies and slow readers (the platform's reset on every byte), per-client
+ * and total limits, and a memory budget for all bodies. An oversized body is rejected by its
+ * declared length before it is read, also with `Expect: 100-continue`. It uses plain sockets: a
+ * store read costs 56 µs of CPU here and 108 µs over `node:http`. Routing is up to `handle`.
  */
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";

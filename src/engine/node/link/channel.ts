@@ -1,9 +1,10 @@
 /**
- * One socket of a link: runs the handshake, then seals what leaves and opens what comes. Both sides use it; `link.ts` and
- * `listener.ts` give it meaning. Everything that waits has a bound: the handshake a total deadline (each byte of a slow peer resets nothing),
- * output a number of bytes, a reader that stands still a time. Frames of one turn leave in one write. An empty frame
- * is a goodbye, so that a cut connection cannot pass for a finished one. It stands on the runtime's own sockets: a message over
- * `node:net` cost some 10 µs more on each side, and a copy of what waits. Never decides who is allowed, and never reconnects.
+ * One socket of a link: runs the handshake, then encrypts outgoing frames and decrypts incoming
+ * ones. `link.ts` and `listener.ts` use it for the two ends. All waiting is bounded: the handshake
+ * by a total deadline, queued output in bytes, and a stalled reader by a timeout. The frames of one
+ * event-loop turn go out in one write. An empty frame means goodbye, which distinguishes a clean
+ * close from a cut connection. It uses the runtime's own sockets, because `node:net` costs about 10
+ * µs more per message on each side and copies queued data. Never authorises or reconnects.
  */
 import { concatBytes, joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";

@@ -1,8 +1,9 @@
 /**
- * Links between nodes (merge.md section 2): one sealed connection a direction of asking. The node that opened it sends
- * requests, the other answers (`listener.ts`), in any order; a frame is 8 bytes of request id and one message. A link is used
- * until it is lost, which is told once; whoever wants another opens one. Nothing is sent twice, and nothing waits without a
- * bound. Never retries, and never knows what a message means.
+ * The requesting end of a link between nodes (docs/design/wire.md). Each direction has its own
+ * encrypted connection: the node that opened it sends requests, and the other (`listener.ts`)
+ * replies in any order. A frame is an 8-byte request ID and one message. The loss of a link is
+ * reported once, and the caller opens a new one. All waits are bounded. Never resends, and never
+ * interprets a message.
  */
 import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -33,7 +34,7 @@ export type LinkLimits = ChannelLimits & {
 
 const LINK_LIMITS: LinkLimits = {
   ...CHANNEL_LIMITS,
-  answerMs: 10_000, // merge.md section 2
+  answerMs: 10_000,
   queueBytesMax: 4 * FRAME_BYTES_MAX,
 };
 

@@ -1,7 +1,8 @@
 /**
- * The side of the links that answers (`link.ts`): everybody who connects to this node. Each proves who he is, and his right is
- * asked for again with each request. Bounded are the requests in flight, the bytes held and queued, the connections of one peer
- * and of all, and those that have not proven who they are.
+ * The answering end of links (`link.ts`): accepts connections to this node. Each peer authenticates
+ * in the handshake, and is authorised again on every request. There are limits on requests in
+ * flight, bytes held and queued, connections per peer and in total, and unauthenticated
+ * connections.
  */
 import { toHex } from "../../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";

@@ -1,7 +1,7 @@
 /**
- * What every process of a node needs around its core: links to the members of the cluster. The register (merge.md
- * section 2) is a service of the replicated store, so whoever asks it asks the daemon of its own node.
- * Links outlive the run of a step: ids on the wire are never used twice, so an answer to an earlier run finds nobody.
+ * Links from any process of a node to the cluster's members. The signer's register is a service of
+ * the replicated store, so requests for it go to the node's own daemon. Links outlive one run of a
+ * merge step. Request IDs are never reused, so a late reply to an earlier run is dropped.
  */
 import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";

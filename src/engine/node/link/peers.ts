@@ -1,7 +1,7 @@
 /**
- * The outgoing side of a process: at most one link to each peer, opened when there is something to send. After a loss
- * the next link waits, longer each time and with jitter, until the peer has answered once; what is sent meanwhile is
- * held, up to a bound. A loss is told once for each link that was tried. Best effort: nothing is sent twice here.
+ * A process's outgoing links: at most one per peer, opened on demand. After a loss, reconnection
+ * backs off with jitter until the peer has answered once. Messages sent meanwhile are queued, up to
+ * a limit. A loss is reported once per attempted link. Delivery is best effort: nothing is resent.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";

@@ -1,6 +1,7 @@
 /**
- * The merge loop as a child of the primary's daemon: `cairn merge run`, started again when it dies, ended by closing
- * its stdin. That also ends it when the daemon is killed, so no loop outlives its node.
+ * Runs the merge loop (`cairn merge run`) as a child of the primary's daemon, and restarts it if it
+ * dies. The child exits when its stdin closes, which also happens if the daemon is killed, so a
+ * loop never outlives its node.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { describeFailure } from "../driver.ts";

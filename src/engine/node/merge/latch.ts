@@ -1,7 +1,8 @@
 /**
- * The latch after a failed fsync (merge.md section 5): on the primary the first failed write stops more than the process
- * that met it. It goes straight to the folder, since the process's own disk writes nothing any more; where even that
- * fails, the process still halts and says so.
+ * Writes the latch (a halt that is kept on disk) after a failed fsync on the primary, so that the
+ * failure stops more than the process that saw it (docs/design/log.md). The file is written
+ * directly, because the process's disk object rejects all further writes. If that fails too, the
+ * process still halts and reports it.
  */
 import { mkdir } from "node:fs/promises";
 import { dirname, join } from "node:path";

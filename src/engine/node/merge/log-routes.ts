@@ -1,8 +1,9 @@
 /**
- * The log port: reads go to gateway/loghttp.ts, `add` and `add-many` to the storage role of this node (merge.md section 4).
- * `?wait=` holds the request until the entries are sequenced or signed here; when the time is over the answer is 202 with
- * the receipts again, never an error for something kept. `?receipts=batch` on `add-many` answers one line a signed batch,
- * from which each entry's receipt follows. Hot path: a bundle goes to the core as it came.
+ * Routes of the log port (docs/http-api.md). Reads go to gateway/loghttp.ts; `add` and `add-many`
+ * go to this node's storage role. `?wait=` holds the request until the entries are sequenced or
+ * signed here. If the wait times out, the response is 202 with the receipts, never an error for
+ * stored entries. `add-many?receipts=batch` returns one line per signed batch, from which each
+ * entry's receipt can be derived. Hot path: a bundle is passed to the core unchanged.
  */
 
 import type { DaemonAnswer, DaemonRequest } from "../../assembly/assemble.ts";

@@ -1,6 +1,7 @@
 /**
- * What a merge loop tells people about its steps: one that keeps failing, or that runs for very long, is said once, and
- * once more when it is over. What mends itself within seconds is not worth a line. Reads no clock: the caller does.
+ * The merge loop's warnings. A step that keeps failing or runs very long is reported once, and
+ * again when it recovers. Failures that clear within seconds are not reported. The caller supplies
+ * the time.
  */
 import type { StepResult } from "../../merge/config.ts";
 

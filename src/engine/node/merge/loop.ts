@@ -1,7 +1,8 @@
 /**
- * The loop around the merge's steps (seed 000: each program executes once, the loop is in the caller). Every step is a
- * process of its own; a warm one waits for `go` on its stdin, and each `go` is one run and one line of result. The loop
- * holds no state of the merge: it only knows which step reads what another one changed.
+ * The merge loop. Each step runs once, and this caller repeats it (docs/design/log.md). Every step
+ * is a separate process. A warm one waits for `go` on its stdin, and answers each `go` with one run
+ * and one result line. The loop holds no merge state: it knows only which step reads another's
+ * output.
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { MergeConfig, StepResult } from "../../merge/config.ts";

@@ -1,7 +1,8 @@
 /**
- * Runs steps of the merge in this process (merge.md sections 1 and 3): each run takes the step's lock, steps a fresh core until
- * it is done, and gives up after a bounded time. Disk and links stay open from run to run, so that a warm step costs no
- * start. A step that ended with an error is a result too: the caller decides what becomes of the process.
+ * Runs merge steps in this process (docs/design/log.md). Each run takes the step's lock and steps a
+ * fresh core until it is done or times out. The disk and links stay open between runs, so a warm
+ * step has no startup cost. An error is returned as a result, and the caller decides whether the
+ * process exits.
  */
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";

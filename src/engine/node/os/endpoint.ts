@@ -1,6 +1,6 @@
 /**
- * Addresses as `host:port`. An IPv6 host stands in brackets. Loopback is decided by the text alone: a name other than
- * `localhost` is never trusted to be local.
+ * Network addresses as `host:port`, with IPv6 hosts in brackets. Whether a host is loopback is
+ * decided from its text: no name other than `localhost` is trusted to be local.
  */
 import { EngineError } from "../../base/errors.ts";
 
@@ -8,7 +8,7 @@ export type Endpoint = { readonly host: string; readonly port: number };
 
 export const LOOPBACK_HOST = "127.0.0.1";
 
-/** Of a name (RFC 1035 section 2.3.4). */
+/** Maximum length of a host name (RFC 1035 section 2.3.4). */
 const HOST_LENGTH_MAX = 253;
 
 export function parseEndpoint(text: string): Endpoint | null {

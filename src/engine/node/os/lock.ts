@@ -1,7 +1,7 @@
 /**
- * Exclusive locks between processes: the kernel's flock on a file that holds the owner's process id. The lock goes with
- * its process, however that dies; the file itself is never deleted, since a second locker may already have it open.
- * flock is reached through the C library; a waiting locker asks again at intervals, so that the event loop never blocks.
+ * Exclusive locks between processes: flock, called through libc, on a file that holds the owner's
+ * pid. The kernel releases the lock however the process dies. The file is never deleted, since
+ * another process may already have it open. A waiter polls, so the event loop never blocks.
  */
 import { mkdirSync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";

@@ -1,6 +1,6 @@
 /**
- * Waiting that a signal cuts short: what loops that run until they are told to stop do between two rounds. It never rejects:
- * the loop looks at the signal itself.
+ * A sleep that an abort signal cuts short, for use between the rounds of a loop. It never rejects:
+ * the loop checks the signal itself.
  */
 import { setTimeout } from "node:timers/promises";
 

@@ -1,8 +1,9 @@
 /**
- * When a node looks for what comes instead of sleeping until it does, as qemu's AioContext and KVM's halt polling do: while its votes
- * follow each other closely. A put wakes a process six times, and a processor that has halted is slow to wake: that was a third of
- * its time. Between two looks it gives way to whoever wants the processor, and where somebody kept that, it sleeps as usual for a while:
- * only who sleeps is let in ahead of others. Knows no system call, and no clock but the one that it is given.
+ * Adaptive busy polling, like QEMU's AioContext and KVM's halt polling. While votes follow each
+ * other closely, the event loop spins instead of sleeping. A put wakes a process six times, and
+ * waking a halted CPU would be a third of its latency. The loop yields the CPU between polls. If
+ * another process then keeps the CPU, polling pauses for a while, because the scheduler favours
+ * only processes that sleep. The caller supplies the clock and the system calls.
  */
 
 /** `[node] pollUs` where the config has none. */

@@ -1,6 +1,7 @@
 /**
- * Names a process for ever: the system's boot id and the process's start in clock ticks since then. A pid alone is used
- * again, and in a container often by the same program; this is not. Null where the system has no /proc.
+ * A unique identifier for a process: the system's boot ID and the process's start time in clock
+ * ticks. Unlike a pid, which a container often reuses for the same program, it never repeats. Null
+ * without /proc.
  */
 import { readFileSync } from "node:fs";
 

@@ -1,6 +1,6 @@
 /**
- * Replaces a small file whole: write a temp file, fsync, rename, fsync the folder. A reader sees the old bytes or the
- * new ones, also after a power cut.
+ * Replaces a small file atomically: write a temporary file, fsync, rename, fsync the directory. A
+ * reader sees the old or the new contents, even after a power cut.
  */
 import type { Stats } from "node:fs";
 import { type FileHandle, open, rename, stat } from "node:fs/promises";

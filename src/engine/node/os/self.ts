@@ -1,6 +1,6 @@
 /**
- * How this program starts itself again: the compiled binary runs `process.execPath`; in a source tree that is the
- * runtime, which is told to run `src/cmd/main.ts`.
+ * How this program starts another copy of itself. The compiled binary runs `process.execPath`. When
+ * run from source, that path is the runtime, which is given `src/cmd/main.ts`.
  */
 import { join } from "node:path";
 

@@ -1,6 +1,7 @@
 /**
- * The timer of a stream between processes: it ends what nothing was heard of for too long, begins anew with each word, and
- * never again once it was ended. It decides nothing else; a protocol's own timers belong to its core.
+ * An idle timeout for a stream between processes. It fires if nothing arrives for too long,
+ * restarts on each message, and stays off once ended. Protocol timers belong to their cores, not
+ * here.
  */
 export class Silence {
   waitedMs: number;

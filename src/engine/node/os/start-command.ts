@@ -1,6 +1,6 @@
 /**
- * What a person types to start the node of a folder, as messages say it: to be pasted into a shell, also where the folder's name
- * has blanks or quotes in it. Never runs anything.
+ * Formats the shell command that starts a node, for use in messages. The directory is quoted, so
+ * the command can be pasted even if the path has spaces or quotes. Never runs anything.
  */
 export const startCommand = (dir: string): string => `cairn node run --dir ${shellWord(dir)}`;
 

@@ -1,7 +1,8 @@
 /**
- * The end of a turn of the event loop. First what was put off until all that the turn brought is heard; then, while somebody waits
- * for the kernel, a wait for that or for whatever else the runtime waits for. It is short, and there is none where more is to be done.
- * Pieces of long work stand back for such a wait, a moment each: a vote takes a tenth of the time of a chunk that it would wait for.
+ * Runs at the end of each event-loop iteration. First it runs the deferred callbacks. Then, if
+ * kernel I/O is in flight and no work is pending, it blocks briefly until the I/O completes or the
+ * runtime has an event. Each slice of a long task yields briefly to such a wait, because a vote
+ * takes a tenth of the time of a chunk that would delay it.
  */
 
 /** Waits for so long at most; false where there is nothing to wait for any more. */

@@ -1,7 +1,8 @@
 /**
- * What the cluster decided about its members and this node's `config.toml` does not say yet (sync.md 3.7): the keys of those that
- * lost their identities, who was added, and who was removed. Commands tell the cluster; every member finds it in its replicated
- * store, one that was away too. Keys that count belong to the disk that the map names, or that is invited. Never decides anything.
+ * Finds membership changes that the cluster has committed and this node's `config.toml` still
+ * lacks: added members, removed members, and new keys of members that lost their identity. Every
+ * member reads them from its replicated store, even one that was down. Only keys of the disk that
+ * the cluster map names, or of an invited disk, count. Makes no decisions itself.
  */
 import { join } from "node:path";
 import { equalBytes, fromUtf8 } from "../../base/bytes.ts";

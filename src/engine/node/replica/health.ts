@@ -1,6 +1,7 @@
 /**
- * What a replica still waits for, in the form of `/health` (table.md section 1.2): a synchronisation, room, a leader, or a
- * person, where nobody leads and this node's disk may not vote. Only words for what the replica says of itself.
+ * Describes what a replica is waiting for, in the format of `/health` (docs/http-api.md): a sync,
+ * disk space, a leader, or an operator if there is no leader and this disk may not vote. It only
+ * formats the state that the replica reports.
  */
 import type { Missing } from "../../gateway/admin.ts";
 import type { SyncStatus } from "../../sync/status.ts";

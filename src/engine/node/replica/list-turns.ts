@@ -1,7 +1,8 @@
 /**
- * Lists of the KV store go a few at a time. One is up to 4 MiB, and a step of the replica: 32 clients that listed the same 8 MB
- * at a leader cost it its leases. Between the end of one and the start of the next the event loop turns, so that votes and
- * leases come in between. What is no list passes by.
+ * Limits concurrent KV scans. A scan reads up to 4 MiB in one step of the replica, so many in a row
+ * would block the event loop until the leader's leases expire. The event loop turns between the end
+ * of one scan and the start of the next, which lets votes and leases through. Other requests are
+ * not queued here.
  */
 import type { AskReplica } from "../../gateway/kvhttp.ts";
 import { PAXOS_TIMING } from "../../paxos/state.ts";

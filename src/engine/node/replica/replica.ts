@@ -1,7 +1,7 @@
 /**
- * The replica of a node as it runs beside the daemon (sync.md sections 3 and 4): Paxos and synchronisation as one core, with
- * a driver of its own over the same disk, so that no chunk of the merge stands before a vote, and links of its own for the
- * same reason. The store is its alone.
+ * A node's replica at run time: Paxos and store sync as one core, next to the daemon
+ * (docs/design/paxos.md, docs/design/store-sync.md). It shares the daemon's disk but has its own
+ * driver and links, so a vote never waits for a merge chunk. Only the replica uses the store.
  */
 import { setTimeout as sleep } from "node:timers/promises";
 import {
@@ -40,7 +40,7 @@ import { MemberLinks } from "../link/member-links.ts";
 import { listsInTurn } from "./list-turns.ts";
 import { ReplicaTrace } from "./trace.ts";
 
-/** Trim leaves so many versions (sync.md 3.6). */
+/** Number of versions that a trim keeps. */
 const KEEP_COUNT = 500;
 /** The first bytes of the cluster's id that every message carries. */
 const CLUSTER_BYTES = 8;

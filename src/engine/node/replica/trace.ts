@@ -1,7 +1,7 @@
 /**
- * What a live node's replica hears, says and does, a line each, for those who follow it (sync.md, table B row 10): messages,
- * changes of phase, commits, timers and marks, as its core steps. Costs nothing while nobody follows. Each follower has a
- * queue of its own with a bound, and is told how much it missed; the core never waits for one, and hears nothing of them.
+ * Traces a live replica as its core steps: one line per message, phase change, commit, timer and
+ * mark. It costs nothing without subscribers. Each subscriber has a bounded queue and is told how
+ * many lines it missed. The core never waits for subscribers and is unaware of them.
  */
 
 import type { MemberCore, MemberRequest } from "../../assembly/member.ts";

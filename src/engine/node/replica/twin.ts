@@ -1,8 +1,8 @@
 /**
- * Whether another process already answers as this node (sync.md 3.7): where a folder was copied and both are started, the
- * members' messages go to one of the two, and what that one acked the other disk would not know. Asked at the address where
- * the members reach this node, before this process listens anywhere: whoever proves this node's key there is the twin.
- * Never says that there is none: it may be out of reach.
+ * Detects another process running as this node. If a directory is copied and both copies are
+ * started, peers reach only one of them, and the other disk misses what that one acknowledged.
+ * Before listening, this process connects to the node's advertised address: anything that proves
+ * the node's key there is a twin. Finding none proves nothing, as a twin may be unreachable.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeConfig } from "../config/config.ts";

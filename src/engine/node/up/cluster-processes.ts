@@ -1,7 +1,8 @@
 /**
- * The node processes of one cluster on this machine: starts each with `cairn node run`, waits until all are ready and the
- * log has its first head, stops them all. The nodes hang on our stdin pipe: when this process dies, however it dies,
- * they stop by themselves. A node that dies is started again only where that was asked for.
+ * Supervises the node processes of a local cluster: starts each with `cairn node run`, waits until
+ * all are ready and the log has its first head, and stops them. Each node's stdin is a pipe from
+ * this process, so the nodes exit however this process dies. A node that dies is restarted only if
+ * that was requested.
  */
 import { join } from "node:path";
 import { EngineError, errorCodeOf, errorTable, isErrorCode } from "../../base/errors.ts";

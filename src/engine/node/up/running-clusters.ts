@@ -1,6 +1,7 @@
 /**
- * Which clusters `cairn up` runs on this machine for this user: one small file each in the state folder, so that a
- * client command without `--cluster` finds the newest. A file of a process that is gone is not believed, and removed.
+ * A registry of the clusters that `cairn up` runs for this user: one small file each in the state
+ * directory. A client command without `--cluster` uses the newest. A file whose process is gone is
+ * ignored and removed.
  */
 import { mkdir, readdir, readFile, rm } from "node:fs/promises";
 import { homedir } from "node:os";

@@ -1,6 +1,7 @@
 /**
- * What an area (merge, sync, volume, table) brings to stories and seed runs: how to make its world, its verbs, its
- * conditions, its status, and one run of a seed. `defineArea` hides the scene's type, so one list holds every area.
+ * The interface that a subsystem ("area") gives to scenarios and seed runs: how to create its
+ * world, its verbs, conditions and status, and how to run one seed. `defineArea` hides the scene's
+ * type, so that one list can hold every area.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Tape } from "../world/tape.ts";

@@ -1,7 +1,8 @@
 /**
- * Where runs stop (sync.md section 8): before a message arrives, once a mark was made, after a commit of a node or of one
- * key, or when a condition of the area turns true. Then whoever steers may drop, repeat or delay that very message, or
- * crash a node right there. A break is watched during a run only, and stops it once for each time.
+ * Breakpoints (docs/repl.md). A run can stop before a message arrives, after a mark, after a commit
+ * of a node or of one key, or when one of the area's conditions becomes true. The user can then
+ * drop, duplicate or delay that message, or crash a node at that point. Breakpoints are checked
+ * only during a run, and stop it once per occurrence.
  */
 import { fromHex, utf8 } from "../../base/bytes.ts";
 import type { Db } from "../../base/effects.ts";

@@ -1,6 +1,6 @@
 /**
- * What Tab offers in a REPL: names of verbs, words and keys of their forms, nodes, messages, conditions. All of it is read
- * from the tables that help is made from. Runs nothing.
+ * Tab completion in the REPL: verbs, their arguments and keys, nodes, messages and conditions. All
+ * of it comes from the tables that generate the help. Runs nothing.
  */
 import { type Area, keysOf, type VerbInfo } from "./area.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";

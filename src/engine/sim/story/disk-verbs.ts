@@ -1,6 +1,6 @@
 /**
- * Verbs about the disks of a simulated world, the same for every area: what they hold, what goes wrong with them, copies
- * of a whole folder, and a node's clock.
+ * Disk verbs, shared by every area: inspect a simulated disk, inject faults, save and restore a
+ * node's directory, and change a node's clock.
  */
 import { fromHex } from "../../base/bytes.ts";
 import type { Db } from "../../base/effects.ts";

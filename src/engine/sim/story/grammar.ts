@@ -1,7 +1,8 @@
 /**
- * The text of stories (style.md section 4), the same in file, REPL, pipe and test: stanzas of comments and verbs, a line
- * `----`, what is expected as the answer. `parse(print(x))` is x, and printing keeps comments and verbs as they were read.
- * Knows no verb: a call is a list of words, and whoever runs it gives them meaning.
+ * The scenario ("story") format, shared by files, the REPL, pipes and tests (docs/repl.md). Each
+ * stanza has comments and verbs, a `----` line, and the expected output. `parse(print(x))` equals
+ * x, and printing preserves comments and verbs as they were read. Knows no verbs: a call is a list
+ * of words that the runner interprets.
  */
 import { EngineError } from "../../base/errors.ts";
 

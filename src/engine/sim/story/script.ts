@@ -1,6 +1,7 @@
 /**
- * Running stories: the verbs of a stanza in order, one answer for all, the same for file, REPL, pipe and test. A story's
- * world is made by its first verb. Errors are answers, and the story goes on; only a line that cannot be read stops it.
+ * Runs scenarios, the same way for files, the REPL, pipes and tests. A stanza's verbs run in order
+ * and produce one output. The first verb creates the world. An error is printed as output and the
+ * scenario continues; only a line that cannot be parsed stops it.
  */
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";

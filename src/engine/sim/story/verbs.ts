@@ -1,6 +1,7 @@
 /**
- * The verbs that every simulated world has (style.md section 4), as data: help, completion and the checks are made from
- * this table. They steer time, messages, nodes and links, and know nothing of what messages mean.
+ * The table of verbs that every simulated world has (docs/repl.md). Help, completion and checks are
+ * generated from it. These verbs control time, messages, nodes and links, and never interpret a
+ * message.
  */
 import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";

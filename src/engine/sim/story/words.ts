@@ -1,6 +1,6 @@
 /**
- * The words of one call as its verb reads them: by name where the call says `name=value`, else the next bare word. Every
- * reader names what it wants in its refusal, and `done` refuses what nobody read.
+ * Reads a verb's arguments: by name if the call has `name=value`, otherwise the next positional
+ * word. Each reader's error says what it expected, and `done` rejects leftover arguments.
  */
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";

@@ -1,6 +1,6 @@
 /**
- * Virtual time and what is due in it: a binary heap ordered by (time, sequence number), so equal times keep the order
- * in which they were pushed and a run never depends on anything but its seed. Entries are plain data.
+ * The event queue of virtual time: a binary heap ordered by (time, sequence number). Events at the
+ * same time keep their insertion order, so a run depends only on its seed. Entries are plain data.
  */
 import { invariant } from "../../base/invariant.ts";
 

@@ -1,6 +1,7 @@
 /**
- * Frames under way in a simulated world: bodies become bytes, meet their fate in the network and arrive as bodies; and
- * what a process learns of links that are gone (duty 7). Never steps a core: the host does, when a frame arrives.
+ * Carries frames in a simulated world. It encodes bodies, passes them through the network, decodes
+ * them on arrival, and notifies processes of lost links (duty 7). The host, not this file, steps a
+ * core when a frame arrives.
  */
 import { type NodeId, REGISTER } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
@@ -148,7 +149,9 @@ export class Courier<In, Ans, Send, Reply> {
     return `${frame.from} → ${frame.to}  ${this.options.describe(frame.toward === "server" ? this.decodeRequest(frame) : this.decodeAnswer(frame))}`;
   }
 
-  /** The process that a frame reaches now. Before Paxos each node keeps its own register (merge.md section 2). */
+  /**
+   * The process that would receive this frame now. Without Paxos, each node keeps its own register.
+   */
   targetOf(frame: Frame): Process<In, Ans, Send, Reply> | null {
     if (frame.toward === "client") return this.host.alive(frame.client);
     return frame.server === REGISTER

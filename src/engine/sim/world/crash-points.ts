@@ -1,6 +1,7 @@
 /**
- * Places in a simulated run where something crashes: every effect that is performed is a boundary, every flush of a
- * write one of its own. A crash grid walks through all of them; a story names one. Knows what is asked for, crashes nothing.
+ * Crash points in a simulated run. Every effect is a boundary, and so is every flush of a write. A
+ * crash grid visits all of them; a scenario names one. This file tracks the requests and crashes
+ * nothing itself.
  */
 import type { Boundary, CrashPoint } from "./process.ts";
 

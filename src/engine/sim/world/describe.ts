@@ -1,6 +1,7 @@
 /**
- * Message bodies in one line for trace lines and listings: `kind name=value …`. Hashes are shortened, other bytes are
- * counted, the log's id is left out: a story keeps its text when a field's bytes change.
+ * Formats a message as one line for traces and listings: `kind name=value …`. Hashes are shortened,
+ * other byte strings are shown by length, and the log ID is omitted, so a scenario's text survives
+ * changes to a field's bytes.
  */
 import { toHex } from "../../base/bytes.ts";
 

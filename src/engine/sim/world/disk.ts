@@ -1,8 +1,9 @@
 /**
- * A node's disk as a value: databases and plain files as persistent trees, so a copy of a whole folder is one reference
- * (sync.md 2.3). A write becomes a list of flushes, each a crash boundary of its own: the commit, then every file
- * change. Values rest encoded with their checksum, as in the real store, so a flipped bit is seen at the next read.
- * Never schedules anything: the world decides when a flush happens and what a crash keeps of it.
+ * A simulated disk as a value. Databases and files are persistent trees, so copying a node's
+ * directory copies one reference. A write becomes a list of flushes (the commit, then each file
+ * change), each a crash boundary. Values are stored with their checksums, as in the real store, so
+ * the next read detects a flipped bit. The world decides when a flush happens and what survives a
+ * crash.
  */
 import { compareBytes, concatBytes, equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import type { Batch, Db, Effect, FileChange, Row, Snapshot } from "../../base/effects.ts";

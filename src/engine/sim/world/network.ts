@@ -1,7 +1,8 @@
 /**
- * The simulated network: which fate a frame meets. Links have a direction; each may delay (so reorder), lose, repeat,
- * corrupt or be cut, and single messages may be held, released or dropped by rule. It decides and keeps what is held;
- * the world owns time and delivers. A corrupted frame never arrives: links are authenticated, so the link is dropped.
+ * The simulated network, which decides what happens to each frame. A link is directional and may
+ * delay (and so reorder), lose, duplicate or corrupt frames, or be cut. Rules can hold, release or
+ * drop single messages. This file keeps the held frames; the world owns time and delivers. A
+ * corrupted frame never arrives: links are authenticated, so the link drops instead.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng } from "../../base/prng.ts";

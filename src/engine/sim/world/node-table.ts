@@ -1,6 +1,6 @@
 /**
- * The nodes of a simulated world and what rests with them: disk, its faults, saved copies of the folder, wall clock.
- * Nothing happens here: the world runs the processes.
+ * The nodes of a simulated world and their lasting state: disk, disk faults, saved copies of the
+ * directory, and wall clock. Data only; the world runs the processes.
  */
 import type { Core } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";

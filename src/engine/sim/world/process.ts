@@ -1,6 +1,6 @@
 /**
- * What a simulated world is made of: nodes with one disk each, the processes that share it, and the points at which a
- * crash can be asked for. Plain data and queries on it; `world.ts` is the only one to change it.
+ * The data types of a simulated world: nodes with one disk each, the processes that share it, and
+ * the points where a crash can be requested. Plain data and queries; only `world.ts` changes them.
  */
 import type { Core, Effect, Happening } from "../../base/effects.ts";
 import type { ErrorCode } from "../../base/errors.ts";

@@ -1,6 +1,6 @@
 /**
- * How far a world runs: until it is settled, for a while, until a condition holds. All loops are bounded; whoever
- * steers is told what ended the run.
+ * Runs a world until it is idle, for a duration, or until a condition holds. Every loop is bounded
+ * and returns why it ended.
  */
 import type { WorldFace } from "./world-face.ts";
 

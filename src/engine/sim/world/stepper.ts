@@ -1,6 +1,6 @@
 /**
- * One step of one simulated core, and what comes of it (duties 1, 2, 5, 6, 8 and 10): effects in the order listed, those
- * behind a write once it is durable, every one of them a boundary at which something may crash.
+ * Runs one step of a simulated core and its effects (duties 1, 2, 5, 6, 8 and 10). Effects run in
+ * the order listed, and those after a write wait until it is durable. Each one is a crash boundary.
  */
 import type { Effect, Happening } from "../../base/effects.ts";
 import type { ErrorCode } from "../../base/errors.ts";

@@ -1,7 +1,8 @@
 /**
- * The deeds of a seed's run and the dice that each drew from: played again, some can be left out and every other one stays
- * what it was (sync.md section 5.5). So a failure that took hundreds of deeds shrinks to the few that matter. A seed may make
- * several runs, one after the other; their deeds are numbered through. The links' and disks' own dice are not on the tape.
+ * Records a seed's actions ("deeds") and the random state that each used
+ * (docs/design/simulator.md). A replay can omit some actions without changing the others, which
+ * shrinks a failure of hundreds of actions to the few that matter. If a seed makes several runs,
+ * their actions are numbered consecutively. The randomness of links and disks is not recorded.
  */
 import type { Prng } from "../../base/prng.ts";
 

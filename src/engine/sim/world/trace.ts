@@ -1,6 +1,6 @@
 /**
- * What a simulated run leaves behind: lines for people (only while recording), how often each mark was hit, and a
- * running hash of everything that happened. Two runs of one seed must end with the same hash.
+ * The trace of a simulated run: readable lines (only while recording), a count for each mark, and a
+ * running hash of all events. Two runs of one seed must end with the same hash.
  */
 
 /** Older lines are dropped beyond this: a REPL session may run for hours. */

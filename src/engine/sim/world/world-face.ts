@@ -1,6 +1,6 @@
 /**
- * A world as those see it who steer it without knowing its messages: verbs of stories, seed runs, the crash grid.
- * `World` is the one implementation.
+ * The interface of a world for code that controls it without knowing its message types: scenario
+ * verbs, seed runs and the crash grid. `World` is the only implementation.
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { CrashPoints } from "./crash-points.ts";

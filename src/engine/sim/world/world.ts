@@ -1,8 +1,9 @@
 /**
- * The simulated driver (sync.md 5.5): runs cores exactly by the duties of `base/effects.ts` (`stepper.ts`, `writes.ts`), in
- * virtual time, on simulated disks and links. One seeded generator is the only chance there is, so a seed is a run.
- * Nodes hold processes (one daemon, a register, steps that run once) that share the node's disk, as real ones share a
- * folder. Never reads a clock, and never looks into a message: bodies pass through the wire codec as bytes.
+ * The simulated driver (docs/design/simulator.md). It runs cores by the duties of `base/effects.ts`
+ * (`stepper.ts`, `writes.ts`), in virtual time, on simulated disks and links. All randomness comes
+ * from one seeded generator, so a seed determines a run. A node's processes (a daemon, a register,
+ * one-shot steps) share its disk, as real ones share a directory. Never reads a clock or inspects a
+ * message: bodies pass through the wire codec as bytes.
  */
 import type { Core, Happening } from "../../base/effects.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";

@@ -1,6 +1,7 @@
 /**
- * The writes of simulated processes on their way to disk (duties 2, 3, 4 and 9): in each lane in the order they were asked
- * for, one flush at a time, each flush a crash boundary of its own. Shares the node's disk between its processes.
+ * Performs the writes of simulated processes on their node's shared disk (duties 2, 3, 4 and 9).
+ * Within a lane, writes run in the order requested, one flush at a time. Each flush is a crash
+ * boundary.
  */
 import type { Effect, Happening } from "../../base/effects.ts";
 import type { ErrorCode } from "../../base/errors.ts";
