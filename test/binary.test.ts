@@ -1,6 +1,6 @@
 /**
- * The compiled binary (platform.md, "Building one binary" and "Command line"): hostile values, pipes that
- * close, folders with files it must not read. Runs dist/cairn as `npm test` built it.
+ * The compiled binary: hostile values, pipes that close, folders with files it must not read. Runs
+ * dist/cairn as `npm test` built it.
  */
 import { describe, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";

@@ -1,7 +1,7 @@
 /**
- * Every mark in the sources of the merge is met by a story, a seed run or, where no cluster brings it about, one core
- * alone (style.md section 1): from a guard one finds the story that shows why it exists. The lists are exact: a mark
- * that a story meets may not stay on them.
+ * Every mark in the sources of the merge is met by a story, a seed run or, where no cluster brings
+ * it about, one core alone: from a guard one finds the story that shows why it exists. The lists
+ * are exact: a mark that a story meets may not stay on them.
  */
 import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";

@@ -1,7 +1,8 @@
 /**
- * Stands in for `node-gyp-build-optional-packages` in the compiled binary (platform.md, "Building one binary"): lmdb
- * looks its native addon up by a computed path, which no bundler can follow; here the path is static, so it is embedded.
- * Bun unpacks an embedded addon into the temporary folder when it is first asked for: an unusable folder is said so.
+ * Replaces `node-gyp-build-optional-packages` in the compiled binary. lmdb finds its native addon
+ * by a computed path, which no bundler can follow; here the path is static, so the addon is
+ * embedded. Bun unpacks it into the temporary directory on first use, and an unusable directory is
+ * reported as such.
  */
 import { EngineError } from "../../src/engine/base/errors.ts";
 

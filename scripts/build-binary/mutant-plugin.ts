@@ -1,6 +1,7 @@
 /**
- * Bundler plugin that folds every `mutant("…")` of the engine to `false`: planted mistakes and their names exist only in a
- * source tree (architecture.md section 7), and test/binary.test.ts greps the binary for them. Lines stay where they are.
+ * Bundler plugin that folds every `mutant("…")` of the engine to `false`: planted mistakes and
+ * their names exist only in a source tree, and test/binary.test.ts greps the binary for them. Lines
+ * stay where they are.
  */
 import type { BunPlugin } from "bun";
 

@@ -1,5 +1,6 @@
 /**
- * The binary's entry: argv → command → exit status. Compiled or from source, the words begin at index 2.
+ * The binary's entry point: argv → command → exit status. Arguments start at index 2, whether
+ * compiled or run from source.
  */
 import { restartAsDaemon } from "../engine/node/os/self.ts";
 import { giveBackPipes } from "./cli/pipes.ts";

@@ -1,6 +1,6 @@
 /**
- * Every command of the binary, in the order help shows them. A command group's file exports its specs; adding one is one
- * import and one line here.
+ * The list of all commands, in the order that help shows them. Each command group's file exports
+ * its specs; adding a group takes one import and one line here.
  */
 import { benchCommands } from "./bench/bench.ts";
 import { completeCommand } from "./cli/complete.ts";

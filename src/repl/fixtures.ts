@@ -1,6 +1,6 @@
 /**
- * Fixture clusters: a world line in file form, one `key = "value"` a word, with `area` first. Those of this project are
- * compiled in by name; any other is read from a file.
+ * Fixture clusters: the arguments of a `world` line as a file, one `key = "value"` per line, with
+ * `area` first. The project's own are compiled in and found by name; others are read from a file.
  */
 import { readFile } from "node:fs/promises";
 import mergeLone from "../../fixtures/clusters/merge-lone.toml";

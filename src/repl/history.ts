@@ -1,6 +1,6 @@
 /**
- * Lines typed in earlier sessions: one a line, newest last, in the state folder of the user. A history that cannot be
- * read or written is none: it must never keep a REPL from starting or ending.
+ * REPL history: one line per entry, newest last, in the user's state directory. Read and write
+ * errors are ignored, since they must never keep the REPL from starting or exiting.
  */
 import { mkdir, readFile, writeFile } from "node:fs/promises";
 import { homedir } from "node:os";

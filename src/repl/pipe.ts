@@ -1,7 +1,8 @@
 /**
- * A story from a pipe: prints the transcript, stanza by stanza as each is read (style.md section 4): comments and verbs
- * as they came, `----`, what was answered now, an empty line between. No prompt, banner or colour. Expected text in the
- * input is skipped. Ends with PARSE at a line that is none, such as an open quote, after everything before it was answered.
+ * Runs a scenario from a pipe and prints its transcript as each stanza is read: the comments and
+ * verbs unchanged, `----`, the actual output, and an empty line between stanzas. There is no
+ * prompt, banner or colour, and expected output in the input is skipped. An invalid line, such as
+ * one with an open quote, ends the run with PARSE after all earlier lines have been answered.
  */
 import { printStanza, type Stanza, StanzaReader } from "../engine/sim/story/grammar.ts";
 import type { Session } from "./session.ts";

@@ -1,6 +1,7 @@
 /**
- * The line loop on a terminal: history, completion, lines that go on, Ctrl-C to clear, Ctrl-D or `exit` to end. A pasted story
- * reads as in a file: after `----` nothing is a verb until an empty line. Never used in a pipe (pipe.ts).
+ * The interactive REPL loop: history, completion, continuation lines, Ctrl-C to clear, and Ctrl-D
+ * or `exit` to quit. A pasted scenario is read as in a file: after `----`, lines are skipped until
+ * an empty one. Pipes use pipe.ts instead.
  */
 import { createInterface, type Interface } from "node:readline";
 import { EngineError } from "../engine/base/errors.ts";

@@ -1,6 +1,6 @@
 /**
- * What a REPL talks to: something that answers the verbs of a line and completes words. A simulated world is one;
- * the line loop and the pipe know no more than this face.
+ * The interface between the REPL and what it drives: it runs the verbs of a line and completes
+ * words. A simulated world implements it. The interactive loop and the pipe depend on nothing else.
  */
 import { EngineError } from "../engine/base/errors.ts";
 import type { Area } from "../engine/sim/story/area.ts";

@@ -1,4 +1,7 @@
-/** `cairn log add` beside a node whose receipts are not what they say, where a node's folder names the keys (merge.md section 4). */
+/**
+ * `cairn log add` beside a node whose receipts are not what they say, where a node's folder names
+ * the keys.
+ */
 import { afterEach, beforeEach, expect, setDefaultTimeout, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";

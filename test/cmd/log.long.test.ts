@@ -1,5 +1,5 @@
 /**
- * `cairn log …` (merge.md section 4) as processes beside one real cluster of three nodes with its merge running. What is
+ * `cairn log …` as processes beside one real cluster of three nodes with its merge running. What is
  * printed is judged by RFC 6962 as test/log/naive.ts writes it down.
  */
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";

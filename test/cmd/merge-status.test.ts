@@ -159,7 +159,7 @@ describe("gate", () => {
 });
 
 describe("explain", () => {
-  test("the page of merge.md section 1: both readings, and what is missing for the next size", () => {
+  test("both readings of the quorum formula, and what is missing for the next size", () => {
     expect(explainText(explain("p", primary(view), 2), NOW_MS).split("\n")).toEqual([
       "currentsize 100 p     position.s1 90     position.s2 70     position.s3 40 (31 s old)     backupquorum = 2",
       "  in force       desc([100, 90, 70, 40])[2]  = 70   2 secondaries verified it: s1, s2",

@@ -1,5 +1,5 @@
 /**
- * What every store promises (sync.md section 2.7), run over LMDB and over the memory twin. A bench is one store's place:
+ * What every store promises, run over LMDB and over the memory twin. A bench is one store's place:
  * `open` opens what an earlier `close` left there.
  */
 import { expect, test } from "bun:test";

@@ -1,6 +1,6 @@
 /**
- * Secondaries and folders that are not what they should be, on real processes (merge.md sections 1 and 5): slow, wiped,
- * rolled back, lying, damaged; and a primary whose folder is an old copy. For each the signed size is what
+ * Secondaries and folders that are not what they should be, on real processes: slow, wiped, rolled
+ * back, lying, damaged; and a primary whose folder is an old copy. For each the signed size is what
  * `desc([currentsize, …positions])[k]` says it is, and what holds it back is named.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";

@@ -1,6 +1,7 @@
 /**
- * A laggard with `[sync] mode = "delta"` in real processes (sync.md section 4.5): large values stay where they are, what differs is
- * fetched; killed on the way it walks again; in the end all stores are equal. On the binary.
+ * A laggard with `[sync] mode = "delta"` in real processes: large values stay where they are, what
+ * differs is fetched; killed on the way it walks again; in the end all stores are equal. On the
+ * binary.
  */
 import { expect, test } from "bun:test";
 import { appendFile } from "node:fs/promises";

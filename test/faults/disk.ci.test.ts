@@ -1,4 +1,6 @@
-/** Disks that fail below real nodes and steps: full and free again, and an fsync that fails once (architecture.md section 5, rule 6). */
+/**
+ * Disks that fail below real nodes and steps: full and free again, and an fsync that fails once.
+ */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,7 +1,7 @@
 /**
- * One flush of a member of the replicated store fails (sync.md 2.2, rule 6), on the binary: strace makes the n-th call of its
- * process that flushes fail, and later ones would do. The node ends, names what failed, acknowledged nothing from it, and
- * reads every row before it serves again; the others go on.
+ * One flush of a member of the replicated store fails, on the binary: strace makes the n-th call of
+ * its process that flushes fail, and later ones would do. The node ends, names what failed,
+ * acknowledged nothing from it, and reads every row before it serves again; the others go on.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync } from "node:fs";

@@ -1,8 +1,8 @@
 /**
- * Kill -9 on a real cluster while clients add (merge.md section 3, architecture.md section 5): after each kill everything
- * is started again and must hold what it said. Every acknowledged entry is in the log in the end, every node's log
- * verifies, no frontend ever serves a smaller head, no two heads of one size differ, and each head that was ever seen is
- * the root of the log's own entries at that size, folded here by the plain definition of RFC 6962.
+ * Kill -9 on a real cluster while clients add. After each kill everything is restarted and must
+ * keep its promises: every acknowledged entry ends up in the log, every node's log verifies, no
+ * frontend ever serves a smaller head, no two heads of one size differ, and each head ever seen is
+ * the root of the log's entries at that size, computed here by the plain definition of RFC 6962.
  */
 import { fromHex, toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";

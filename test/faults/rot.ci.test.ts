@@ -1,6 +1,7 @@
 /**
- * Damaged stores in a live cluster (sync.md 2.1, 2.2 and 3.7), on the binary: whichever file of a member is damaged, it refuses
- * with exit 7 and names file and key, the others go on and answer what it cannot, and each way back that the hint names works.
+ * Damaged stores in a live cluster, on the binary: whichever file of a member is damaged, it
+ * refuses with exit 7 and names file and key, the others go on and answer what it cannot, and each
+ * way back that the hint names works.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import {

@@ -1,7 +1,8 @@
 /**
- * Kill -9 of real processes at the steps of a synchronisation (sync.md section 5.3, level "real"): a node is told to have its
- * store replaced while clients write; it, its provider or the leader dies, at a call to the disk or in a phase, and is
- * started again. Whoever holds half a store serves nothing; in the end all are ready, equal, and nothing acknowledged is gone.
+ * Kill -9 of real processes at the steps of a synchronisation: a node is told to have its store
+ * replaced while clients write; it, its provider or the leader dies, at a call to the disk or in a
+ * phase, and is started again. Whoever holds half a store serves nothing; in the end all are ready,
+ * equal, and nothing acknowledged is gone.
  */
 import { nextBelow, nextOf, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { eventually, healthOf, type NodeStatus, statusOf } from "../node/up-bench.ts";

@@ -1,6 +1,7 @@
 /**
- * A laggard in real processes (sync.md section 1, rows 7 and 12): killed, its versions trimmed away, started and killed again at
- * each phase of its sync; it never serves or votes with half a store, and in the end all stores are equal. On the binary.
+ * A laggard in real processes: killed, its versions trimmed away, started and killed again at each
+ * phase of its sync; it never serves or votes with half a store, and in the end all stores are
+ * equal. On the binary.
  */
 import { expect, test } from "bun:test";
 import { liveCluster } from "../node/live-cluster.ts";

@@ -1,7 +1,8 @@
 /**
- * The long trimming run with real processes (sync.md section 1, row 7): three nodes, clients that write all the while, and
- * nodes killed or stopped in turn until what they need next is trimmed away. Each comes back by itself; then writes
- * pause, all stores must be equal, and their files may not have grown beyond a bound however long it runs.
+ * The long trimming run with real processes: three nodes, clients that write all the while, and
+ * nodes killed or stopped in turn until what they need next is trimmed away. Each comes back by
+ * itself; then writes pause, all stores must be equal, and their files may not have grown beyond a
+ * bound however long it runs.
  */
 import { stat } from "node:fs/promises";
 import { join } from "node:path";

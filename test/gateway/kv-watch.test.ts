@@ -1,4 +1,4 @@
-/** When a watch that has nothing to tell goes on, and when it sends its client elsewhere (sync.md 3.8). */
+/** When a watch that has nothing to tell goes on, and when it sends its client elsewhere. */
 import { expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { type AppliedStore, pageBehind, watchLines } from "../../src/engine/gateway/kv-watch.ts";

@@ -1,7 +1,8 @@
 /**
- * Histories of concurrent clients on three real nodes, through kills, stops, partitions and a store synchronisation, judged from
- * outside (sync.md I13): Porcupine finds an order in which one copy of each key would have answered like that, and afterwards
- * all stores are equal. Needs Go, so it runs in the ci tier; on the compiled binary.
+ * Histories of concurrent clients on three real nodes, through kills, stops, partitions and a store
+ * synchronisation, judged from outside (invariant I13): Porcupine finds an order in which one copy
+ * of each key would have answered like that, and afterwards all stores are equal. Needs Go, so it
+ * runs in the ci tier; on the compiled binary.
  */
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rm } from "node:fs/promises";

@@ -1,7 +1,7 @@
 /**
- * Outside judges (merge.md section 4): golang.org/x/mod/sumdb and Tessera's fsck accept our logs of every size at which
- * tiles begin or end, from a folder and over HTTP, and refuse damaged ones; our fsck accepts what Tessera wrote.
- * Needs Go, so it runs in the ci tier.
+ * Outside judges: golang.org/x/mod/sumdb and Tessera's fsck accept our logs of every size at which
+ * tiles begin or end, from a folder and over HTTP, and refuse damaged ones; our fsck accepts what
+ * Tessera wrote. Needs Go, so it runs in the ci tier.
  */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { mkdtemp, readFile, rm } from "node:fs/promises";

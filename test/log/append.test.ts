@@ -27,7 +27,7 @@ const grown = (size: number, split: readonly number[] = []): MapSnapshot => {
   return snap;
 };
 
-test("rows of a log of 600 entries (merge.md section 6)", () => {
+test("rows of a log of 600 entries", () => {
   const snap = grown(600);
   const count = new Map<string, number>();
   for (const name of snap.rows.keys()) {

@@ -1,4 +1,4 @@
-/** The dist step after the swap (merge.md section 5, step 6): what a peer that goes, or answers late, may not end. */
+/** The dist step after the swap: what a peer that goes, or answers late, may not end. */
 import { describe, expect, test } from "bun:test";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";

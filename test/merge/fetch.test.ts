@@ -1,4 +1,4 @@
-/** The fetcher (merge.md section 3): its cursor is the last good line, nothing listed is lost, nothing torn survives. */
+/** The fetcher: its cursor is the last good line, nothing listed is lost, nothing torn survives. */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { concatBytes, fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";

@@ -1,4 +1,7 @@
-/** The hand-over files of merge.md section 3: bytes as documented, strict readers, bad and torn lines told apart. */
+/**
+ * The hand-over files (docs/design/log.md): bytes as documented, strict readers, bad and torn lines
+ * told apart.
+ */
 import { describe, expect, test } from "bun:test";
 import { crc32 } from "node:zlib";
 import fc from "fast-check";
@@ -44,7 +47,7 @@ const scope = { epoch: 3, size: 4242, root: hash(2), timeMs: 1_700_000_000_000 }
 const current = { ...scope, last: { index: 4241, hash: hash(1) } };
 
 describe("replaced files", () => {
-  test("currentsize is the line of section 3, keys in its order", () => {
+  test("currentsize is the documented line, with its keys in order", () => {
     const change = currentSizeFile(config, current);
     expect(change).toMatchObject({ change: "replace", file: "merge/currentsize" });
     expect(textOf(change)).toBe(
@@ -179,7 +182,7 @@ describe("queue lines", () => {
       countMax,
     });
 
-  test("header and line are those of section 3, the CRC that of the line before it", () => {
+  test("header and line are as documented, the CRC that of the line before it", () => {
     expect(fromUtf8(header)).toBe(
       `{"format":1,"log":"example.org/log","storage":"a","born":"a.1","generation":5,"firstSeq":120}\n`,
     );

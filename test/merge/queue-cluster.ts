@@ -102,7 +102,7 @@ export class QueueCluster {
     for (const id of this.storages) this.finish(this.fetcher(id));
   }
 
-  /** One round of the seed's first program. */
+  /** One round of `merge fetch`. */
   round(): StepResult {
     this.fetchAll();
     return this.finish(this.queue());

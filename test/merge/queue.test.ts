@@ -1,4 +1,4 @@
-/** The queue handler (merge.md sections 1, 3, 7): the order is made once, files never say more than LMDB, nothing is lost. */
+/** The queue handler: the order is made once, files never say more than LMDB, nothing is lost. */
 import { afterEach, describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";

@@ -1,4 +1,7 @@
-/** `desc([currentsize, …positions])[k]` against an oracle that only counts (merge.md section 1): all k, 0 to 4 secondaries. */
+/**
+ * `desc([currentsize, …positions])[k]` against an oracle that only counts: all k, 0 to 4
+ * secondaries.
+ */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { nextSize, readingOf, type Sizes, waitFor } from "../../src/cmd/merge/quorum.ts";

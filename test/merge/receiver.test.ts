@@ -1,4 +1,4 @@
-/** The receiving side of a copy (merge.md sections 2 and 6): every request is answered, whatever the disk does. */
+/** The receiving side of a copy: every request is answered, whatever the disk does. */
 import { describe, expect, test } from "bun:test";
 import { EMPTY_ROOT, rootOf } from "../../src/engine/log/merkle.ts";
 import type { MergeConfig } from "../../src/engine/merge/config.ts";

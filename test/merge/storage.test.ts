@@ -1,4 +1,4 @@
-/** The storage role (merge.md sections 2 and 4): receipts, repeats, storage quorum, listing, serving, settling, admission. */
+/** The storage role: receipts, repeats, storage quorum, listing, serving, settling, admission. */
 import { afterEach, describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";

@@ -1,4 +1,4 @@
-/** `config show`, `node init`, `node status`, and the forms in which a cluster is addressed (architecture.md section 7). */
+/** `config show`, `node init`, `node status`, and the forms in which a cluster is addressed. */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { cp, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";

@@ -56,7 +56,7 @@ const add =
     text.replace(`[${section}]\n`, `[${section}]\n${line}\n`);
 
 describe("what is taken", () => {
-  test("the roles and knobs of a new cluster of three are those of merge.md section 2", async () => {
+  test("a new cluster of three has the default roles and settings", async () => {
     const { merge, self, members, settings } = await loadNode(join(data, "a"));
     expect(self.roles).toEqual(["primary", "storage", "frontend"]);
     expect(members.map(({ name }) => String(name))).toEqual(["a", "b", "c"]);

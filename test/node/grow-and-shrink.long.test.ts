@@ -1,6 +1,7 @@
 /**
- * A running cluster takes in members and lets them go (sync.md 3.7), on real nodes and while clients write: three become five, two
- * of the old ones die and are removed, and what was acknowledged is on all that are left.
+ * A running cluster takes in members and lets them go, on real nodes and while clients write: three
+ * become five, two of the old ones die and are removed, and what was acknowledged is on all that
+ * are left.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, readFileSync, rmSync } from "node:fs";

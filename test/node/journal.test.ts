@@ -1,4 +1,4 @@
-/** The journal: the store contract, and what a crash or damage leaves of its two files (sync.md section 3.5). */
+/** The journal: the store contract, and what a crash or damage leaves of its two files. */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import {
   existsSync,

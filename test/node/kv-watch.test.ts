@@ -1,6 +1,7 @@
 /**
- * Watching keys (sync.md 3.8): on real nodes what many clients wrote is told once, in order and with each value, also where
- * the watched node dies; on the rows alone, against a list of what was done, page by page and behind every version.
+ * Watching keys: on real nodes what many clients wrote is told once, in order and with each value,
+ * also where the watched node dies; on the rows alone, against a list of what was done, page by
+ * page and behind every version.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import fc from "fast-check";

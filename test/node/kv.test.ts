@@ -1,4 +1,7 @@
-/** The KV endpoints on three real nodes (sync.md 3.8): what each request answers, on any node, and without a majority. */
+/**
+ * The KV endpoints on three real nodes: what each request answers, on any node, and without a
+ * majority.
+ */
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { type Ready, UpBench } from "./up-bench.ts";
 

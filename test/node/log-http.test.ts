@@ -1,6 +1,6 @@
 /**
- * The log and admin ports of a real node (merge.md section 4, C2SP tlog-tiles): entries in over HTTP, the merge's steps run
- * by hand, everything out again and verified by what an outsider would use.
+ * The log and admin ports of a real node (C2SP tlog-tiles): entries in over HTTP, the merge's steps
+ * run by hand, everything out again and verified by what an outsider would use.
  */
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
 import { connect } from "node:net";

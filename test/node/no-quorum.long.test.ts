@@ -1,7 +1,7 @@
 /**
- * Three nodes of which some hang: stopped processes whose connections stand. With a majority left every command finds it,
- * whichever node hangs; without one each command and endpoint says within its own timeout who does not answer
- * (architecture.md section 5, guarantee 7).
+ * Three nodes of which some hang: stopped processes whose connections stand. With a majority left
+ * every command finds it, whichever node hangs; without one each command and endpoint says within
+ * its own timeout who does not answer.
  */
 import { afterEach, expect, setDefaultTimeout, test } from "bun:test";
 import { liveCluster } from "./live-cluster.ts";

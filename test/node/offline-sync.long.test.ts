@@ -1,4 +1,4 @@
-/** `cairn sync offline` (sync.md, table B row 8): folders of a real cluster, copied while one runs, cut off, refused. */
+/** `cairn sync offline`: folders of a real cluster, copied while one runs, cut off, refused. */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

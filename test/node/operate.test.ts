@@ -1,4 +1,7 @@
-/** What an operator asks of running nodes (sync.md 3.6, 4.7): over the admin port and by the commands, on three real nodes. */
+/**
+ * What an operator asks of running nodes: over the admin port and by the commands, on three real
+ * nodes.
+ */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";

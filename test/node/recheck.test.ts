@@ -1,4 +1,4 @@
-/** The start after a failed write reads every row of every database, and only that one does (sync.md 2.2, rule 6). */
+/** The start after a failed write reads every row of every database, and only that one does. */
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";

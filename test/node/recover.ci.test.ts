@@ -1,4 +1,7 @@
-/** A majority of the disks is lost (sync.md 3.7), on real nodes: one survivor goes on with all it had, and the others begin anew. */
+/**
+ * A majority of the disks is lost, on real nodes: one survivor goes on with all it had, and the
+ * others begin anew.
+ */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { renameSync, rmSync } from "node:fs";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";

@@ -1,6 +1,6 @@
 /**
- * A member loses its disk (sync.md 3.7), on real nodes: killed, its whole folder deleted, replaced, and synchronised; the old disk
- * never counts again, the new one makes a majority.
+ * A member loses its disk, on real nodes: killed, its whole folder deleted, replaced, and
+ * synchronised; the old disk never counts again, the new one makes a majority.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";

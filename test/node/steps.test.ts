@@ -1,4 +1,7 @@
-/** Steps of the merge in a process (merge.md sections 1 and 3): their locks, their bound in time, and runs side by side on shared links. */
+/**
+ * Steps of the merge in a process: their locks, their bound in time, and runs side by side on
+ * shared links.
+ */
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";

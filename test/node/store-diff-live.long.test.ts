@@ -1,4 +1,7 @@
-/** `cairn store diff` of running nodes (sync.md, table B row 5): while clients write, of a folder and a node, and of one that was changed. */
+/**
+ * `cairn store diff` of running nodes: while clients write, of a folder and a node, and of one that
+ * was changed.
+ */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";

@@ -1,6 +1,7 @@
 /**
- * One identity in two folders (sync.md 3.7), on real nodes: a copy does not start beside the original, and an old copy in its
- * place is told from it by what the others remember, votes no more, says so, and is replaced.
+ * One identity in two folders, on real nodes: a copy does not start beside the original, and an old
+ * copy in its place is told from it by what the others remember, votes no more, says so, and is
+ * replaced.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { cpSync, readFileSync, renameSync, writeFileSync } from "node:fs";

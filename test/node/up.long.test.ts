@@ -1,4 +1,4 @@
-/** `cairn up` as somebody sees it who starts it, breaks it and starts it again (architecture.md section 7). */
+/** `cairn up` as somebody sees it who starts it, breaks it and starts it again. */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { mkdir, readdir, rm, writeFile } from "node:fs/promises";

@@ -1,7 +1,7 @@
 /**
- * The acceptor against what the wire said (sync.md 5.1, I4): whatever comes, in whatever order, with crashes in between, an
- * ACCEPT is never said below a ballot that was promised, a LAST reports every value whose ACCEPT was said, and both are on
- * disk when they are said.
+ * The acceptor against what the wire said (invariant I4): whatever comes, in whatever order, with
+ * crashes in between, an ACCEPT is never said below a ballot that was promised, a LAST reports
+ * every value whose ACCEPT was said, and both are on disk when they are said.
  */
 
 import { describe, expect, test } from "bun:test";

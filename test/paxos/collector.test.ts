@@ -1,4 +1,6 @@
-/** COLLECT, as one winner of an election sees it (sync.md 3.4 and 3.7): what it takes from the answers, and whose count. */
+/**
+ * COLLECT, as one winner of an election sees it: what it takes from the answers, and whose count.
+ */
 
 import { describe, expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";

@@ -1,6 +1,7 @@
 /**
- * Killed, or without space, at the first, second, third… thing that a node does while clients write: whatever was
- * acknowledged stays, invariants hold after every event, and the node catches up when it is back (sync.md 5.3).
+ * Killed, or without space, at the first, second, third… thing that a node does while clients
+ * write: whatever was acknowledged stays, invariants hold after every event, and the node catches
+ * up when it is back.
  */
 import { describe, expect, test } from "bun:test";
 import type { NodeId } from "../../src/engine/base/ids.ts";

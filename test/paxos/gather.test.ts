@@ -1,4 +1,7 @@
-/** How what clients ask becomes versions at a leader (sync.md 3.4): together where it comes together, and while a version is in flight, for a moment. */
+/**
+ * How what clients ask becomes versions at a leader: together where it comes together, and while a
+ * version is in flight, for a moment.
+ */
 import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";

@@ -1,4 +1,7 @@
-/** What waits for the store, put there at once, is what its versions would have made of it one after the other (sync.md 3.5). */
+/**
+ * What waits for the store, put there at once, is what its versions would have made of it one after
+ * the other.
+ */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";

@@ -1,4 +1,4 @@
-/** What a start checks of the chain of versions (sync.md 3.5): its end, and no more than one step may read. */
+/** What a start checks of the chain of versions: its end, and no more than one step may read. */
 import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";

@@ -1,4 +1,7 @@
-/** Single rules of sync.md 3.2 to 3.7 that need one replica only, and the facts that assembly carries for the synchronisation. */
+/**
+ * Single rules of Paxos that need only one replica, and the facts that assembly passes to store
+ * sync.
+ */
 
 import { describe, expect, test } from "bun:test";
 import { assembleReplica } from "../../src/engine/assembly/assemble.ts";

@@ -1,6 +1,7 @@
 /**
- * Evaluation against one map and one command at a time (sync.md 3.4 and 3.8): whatever waits, in batches as they come, keys,
- * versions and outcomes are those of a store that does one command after the other in the order they were taken.
+ * Evaluation against one map and one command at a time: whatever waits, in batches as they come,
+ * keys, versions and outcomes are those of a store that does one command after the other in the
+ * order they were taken.
  */
 import { expect, test } from "bun:test";
 import fc from "fast-check";

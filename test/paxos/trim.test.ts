@@ -1,4 +1,7 @@
-/** How far a leader may trim (sync.md 3.6): one case for each thing that holds it back, on a state that says just that. */
+/**
+ * How far a leader may trim: one case for each thing that holds it back, on a state that says just
+ * that.
+ */
 import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT } from "../../src/engine/base/ids.ts";

@@ -1,4 +1,7 @@
-/** The state that services see (sync.md 3.8) is the store as it will be, and a list reads no more of it than it tells. */
+/**
+ * The state that services see is the store as it will be, and a list reads no more of it than it
+ * tells.
+ */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";

@@ -1,4 +1,4 @@
-/** The text of stories: what is read is what is printed (style.md section 4). */
+/** The text of stories: what is read is what is printed. */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import {

@@ -1,6 +1,6 @@
 /**
- * The crash grid of merge.md section 9 in small: a sample of its boundaries in both scopes, the same however many
- * processes share the work. All cells run in the campaign `merge-grid`.
+ * A small version of the merge's crash grid: a sample of its boundaries in both scopes, the same
+ * however many processes share the work. All cells run in the campaign `merge-grid`.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { join } from "node:path";

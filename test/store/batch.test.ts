@@ -1,4 +1,4 @@
-/** The batch codec against vectors made elsewhere, and against whatever a stranger may send (sync.md section 2.5). */
+/** The batch codec against vectors made elsewhere, and against whatever a stranger may send. */
 import { expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,4 @@
-/** The digest of a store (sync.md Table B row 5), and what a key is. */
+/** The digest of a store, and what a key is. */
 import { expect, test } from "bun:test";
 import { concatBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { digestSnapshot } from "../../src/engine/store/diff.ts";

@@ -1,6 +1,7 @@
 /**
- * The walk over two digest trees (sync.md section 2.6), as `store diff` makes it, against an oracle that knows no tree: every
- * row of both stores side by side. Rows below the nodes that are left must tell the same differences, and few digests.
+ * The walk over two digest trees, as `store diff` makes it, against an oracle that knows no tree:
+ * every row of both stores side by side. Rows below the nodes that are left must tell the same
+ * differences, and few digests.
  */
 import { expect, test } from "bun:test";
 import fc from "fast-check";

@@ -1,6 +1,7 @@
 /**
- * The digest tree (sync.md section 2.6) against an oracle that knows only the definition: sort, cut into runs, hash, cut into
- * groups. Histories and deletions; a planted mistake is seen. Comparing two trees: `digest-levels.prop.test.ts`.
+ * The digest tree against an oracle that knows only the definition: sort, cut into runs, hash, cut
+ * into groups. Histories and deletions; a planted mistake is seen. Comparing two trees:
+ * `digest-levels.prop.test.ts`.
  */
 import { afterEach, describe, expect, test } from "bun:test";
 import fc from "fast-check";

@@ -1,6 +1,6 @@
 /**
- * The store under strace: what is durable before it is acknowledged, and what the n-th failing system call leaves
- * (sync.md section 2.2, rules 4 and 6).
+ * The store under strace: what is durable before it is acknowledged, and what the n-th failing
+ * system call leaves.
  */
 import { expect, test } from "bun:test";
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";

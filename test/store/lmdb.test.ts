@@ -1,4 +1,4 @@
-/** The store on disk: the contract, and what a file, other processes and a dying machine add (sync.md section 2.2). */
+/** The store on disk: the contract, and what a file, other processes and a dying machine add. */
 import { afterAll, expect, test } from "bun:test";
 import {
   existsSync,

@@ -1,4 +1,4 @@
-/** The memory twin: the store contract, and what only it can do (sync.md section 2.3). */
+/** The memory twin: the store contract, and what only it can do. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";

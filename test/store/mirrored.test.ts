@@ -1,4 +1,6 @@
-/** The mirrored store (sync.md section 2.4): the contract, states that are under way, and what it does at a difference. */
+/**
+ * The mirrored store: the contract, states that are under way, and what it does at a difference.
+ */
 import { afterAll, describe, expect, test } from "bun:test";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,4 +1,4 @@
-/** Whom a laggard asks (sync.md section 4.7), and when a provider's snapshot is too old (section 4.3). */
+/** Which provider a lagging node asks, and when a provider's snapshot is too old. */
 import { describe, expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { candidates } from "../../src/engine/sync/choose.ts";

@@ -1,6 +1,7 @@
 /**
- * Delta copies (sync.md section 4.5): from any store to any other, only what differs; a snapshot that is replaced on the way;
- * roots that are unequal in the end; a provider that has no list to offer. The bytes of the 1 % case are counted.
+ * Delta copies: from any store to any other, only what differs; a snapshot that is replaced on the
+ * way; roots that are unequal in the end; a provider that has no list to offer. The bytes of the 1
+ * % case are counted.
  */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";

@@ -1,6 +1,7 @@
 /**
- * A forced sync clears its store only when enough others have all it had (sync.md section 4.2), and only members that vote
- * are others: a disk that took a lost one's place has the versions, and could decide nothing while this node abstains.
+ * A forced sync clears its store only when enough others have all it had, and only members that
+ * vote are others: a disk that took a lost one's place has the versions, and could decide nothing
+ * while this node abstains.
  */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";

@@ -1,6 +1,6 @@
 /**
- * The provider alone (sync.md section 4.3): whom it refuses and why, what it agrees to, and what it keeps to, whatever the requester
- * says: its own limits, one transfer to one node, and an end.
+ * The provider alone: whom it refuses and why, what it agrees to, and what it keeps to, whatever
+ * the requester says: its own limits, one transfer to one node, and an end.
  */
 import { describe, expect, test } from "bun:test";
 import { concatBytes, u64be } from "../../src/engine/base/bytes.ts";

@@ -1,6 +1,6 @@
 /**
- * Holds (sync.md section 4.4) under any order of asks, renewals, releases, elections and time: what is kept from trimming is
- * never above what a live promise needs, and never below it for longer than a lease without one.
+ * Holds under any order of asks, renewals, releases, elections and time: what is kept from trimming
+ * is never above what a live promise needs, and never below it for longer than a lease without one.
  */
 import { expect, test } from "bun:test";
 import fc from "fast-check";

@@ -1,6 +1,6 @@
 /**
- * A hold that lapses while its provider still waits to apply what the leader had (sync.md sections 4.3 and 4.4): a trim may
- * pass, so the hold that follows is another one, and the transfer counts on what that one says.
+ * A hold that lapses while its provider still waits to apply what the leader had: a trim may pass,
+ * so the hold that follows is another one, and the transfer counts on what that one says.
  */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";

@@ -1,6 +1,7 @@
 /**
- * Planted mistakes (sync.md section 5.4): each breaks its invariant in the story made for it, and the same story holds
- * without it. One story for the rule that a mistake forgets; the checkers are those of every other run.
+ * Planted mistakes: each breaks its invariant in the story made for it, and the same story holds
+ * without it. One story for the rule that a mistake forgets; the checkers are those of every other
+ * run.
  */
 import { afterEach, describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";

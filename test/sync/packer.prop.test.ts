@@ -1,4 +1,7 @@
-/** The packer (sync.md section 4.5): whatever the store, chunks tile the key space, keep their limits and give back every row. */
+/**
+ * The packer: whatever the store, chunks tile the key space, keep their limits and give back every
+ * row.
+ */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { equalBytes } from "../../src/engine/base/bytes.ts";

@@ -1,4 +1,7 @@
-/** What a copy says of itself (sync.md section 4.7): percent by bytes, rate by the last whole second, ETA, what holds it up. */
+/**
+ * What a copy says of itself: percent by bytes, rate by the last whole second, ETA, what holds it
+ * up.
+ */
 import { describe, expect, test } from "bun:test";
 import { treeCount } from "../../src/engine/store/tree.ts";
 import {

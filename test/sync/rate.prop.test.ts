@@ -1,4 +1,4 @@
-/** The provider's rate (sync.md section 4.6): it yields to commits, never below its floor, and comes back. */
+/** The provider's rate: it yields to commits, never below its floor, and comes back. */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import {

@@ -1,6 +1,7 @@
 /**
- * A copy of several snapshots is made whole by replaying what came since the first (sync.md section 4.5), while its provider goes
- * on and answers come late: a root that is newer than what is here, and versions that were asked for twice.
+ * A copy of several snapshots is made whole by replaying what came since the first, while its
+ * provider goes on and answers come late: a root that is newer than what is here, and versions that
+ * were asked for twice.
  */
 import { expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";

@@ -1,7 +1,7 @@
 /**
- * A copy that goes on where it stood (sync.md sections 4.3 to 4.5). Until its provider has a snapshot, trimming is held from the first
- * version on, as for a fresh copy; what the earlier snapshot needs is less, and counts from then on. And a newer snapshot is
- * sent only once the requester said where it stands with that one.
+ * A copy that goes on where it stood. Until its provider has a snapshot, trimming is held from the
+ * first version on, as for a fresh copy; what the earlier snapshot needs is less, and counts from
+ * then on. And a newer snapshot is sent only once the requester said where it stands with that one.
  */
 import { expect, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";

@@ -1,7 +1,7 @@
 /**
- * Table A of sync.md on a cluster whose Paxos is a script: the seventeen steps in the seed profile and with window and
- * resume; then the step table of section 5.3: every boundary of such a run, and at each the requester, the provider or the
- * leader dies. Checkers look after every event; in the end every store is equal and nothing is held.
+ * Store sync on a cluster whose Paxos is a script: the seventeen steps in the profile `seed`, and
+ * with window and resume. Then the requester, the provider or the leader dies at each boundary of
+ * such a run. Checkers run after every event; in the end every store is equal and nothing is held.
  */
 import { describe, expect, test } from "bun:test";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";

@@ -1,7 +1,8 @@
 /**
- * The long trimming run of the seed's work plan in virtual time (sync.md section 1, row 7): updates all the while, trimming as it
- * comes due, and nodes taken offline in turn, most for so long that they come back by a copy. Every invariant after every
- * event; at the end of each turn all stores are compared, and none may hold more than trimming leaves.
+ * The long trimming run in virtual time: updates all the while, trimming as it comes due, and nodes
+ * taken offline in turn, most for so long that they come back by a copy. Every invariant after
+ * every event; at the end of each turn all stores are compared, and none may hold more than
+ * trimming leaves.
  */
 import { nextBelow, nextOf, prng } from "../../src/engine/base/prng.ts";
 import { PaxosCheckers } from "../../src/engine/sim/paxos/checkers.ts";

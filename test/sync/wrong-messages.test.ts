@@ -1,7 +1,7 @@
 /**
- * What no honest provider says (sync.md sections 4.2 and 4.5): one message on its way to the requester is changed. It is found
- * out there and then, not when all was copied and the roots differ; the transfer ends, nothing of the message is stored, and the next
- * transfer makes the store whole.
+ * What no honest provider says: one message on its way to the requester is changed. It is found out
+ * there and then, not when all was copied and the roots differ; the transfer ends, nothing of the
+ * message is stored, and the next transfer makes the store whole.
  */
 import { describe, expect, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";

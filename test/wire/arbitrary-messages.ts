@@ -1,6 +1,6 @@
 /**
- * Random messages of every kind, within the caps of merge.md section 2 and sync.md sections 3 and 4. The tables are closed over the unions: a kind
- * without a row here does not compile.
+ * Random messages of every kind, within the limits of the wire format. The tables are closed over
+ * the unions: a kind without a row here does not compile.
  */
 import fc from "fast-check";
 import {

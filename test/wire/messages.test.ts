@@ -1,6 +1,6 @@
 /**
- * The codec and the message tables: vectors of a second encoder, a round trip of every kind, and decoders fed with
- * damage: whatever the bytes, only FRAME_CORRUPT may come out (architecture section 5, guarantee 7).
+ * The codec and the message tables: vectors of a second encoder, a round trip of every kind, and
+ * decoders fed with damage: whatever the bytes, only FRAME_CORRUPT may come out.
  */
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";

@@ -1,6 +1,7 @@
 /**
- * Asking a person before something that cannot be taken back. The plan and the question go to stderr, so stdout stays
- * the answer; where stdin or stderr is no terminal nothing is asked, and the error names the flag that answers.
+ * Confirmation before an irreversible action. The plan and the prompt go to stderr, so stdout holds
+ * only the result. If stdin or stderr is not a terminal there is no prompt, and the error names the
+ * option that confirms.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 

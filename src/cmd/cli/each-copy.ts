@@ -1,6 +1,7 @@
 /**
- * A check of several copies of one thing: a damaged one does not hide what the others are. One copy fails with its own
- * error; of several, each failure is a row of the answer, and the first one's code is the command's.
+ * Runs a check on several copies of one thing, so that a damaged copy does not hide the state of
+ * the others. A single copy fails with its own error. With several, each failure becomes an output
+ * row, and the command fails with the first one's code.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import type { AnyContext } from "./spec.ts";

@@ -1,5 +1,5 @@
 /**
- * `cairn explain [CODE]`: the error table, for people and programs. Needs no cluster and no store.
+ * `cairn explain [CODE]`: prints the error table as text or JSON. Needs no cluster and no store.
  */
 import { EngineError, type ErrorCode, errorTable, isErrorCode } from "../../engine/base/errors.ts";
 import { nearest } from "./nearest.ts";

@@ -1,7 +1,8 @@
 /**
- * Some lines at the end of a terminal that are drawn again in place, with ordinary lines going by above them. Where the
- * stream is no terminal there is no block: only the ordinary lines are written. Never wider than the terminal, since a
- * wrapped line could not be taken back; escapes only ever reach a terminal.
+ * A block of lines at the bottom of a terminal that is redrawn in place, while ordinary lines
+ * scroll above it. If the stream is not a terminal, only the ordinary lines are written, without
+ * escape sequences. The block is never wider than the terminal, since a wrapped line cannot be
+ * erased.
  */
 import { pause } from "../../engine/node/os/pause.ts";
 import type { Context } from "./spec.ts";

@@ -1,6 +1,6 @@
 /**
- * A word now and then about work that takes long, on stderr: none where it is done within seconds. Whoever works calls it as
- * often as it likes; it owns no timer, since a loop that never waits would starve one. Not a command itself.
+ * Occasional progress lines on stderr for slow work; none if it finishes within seconds. The worker
+ * calls in as often as it likes. There is no timer, since a busy loop would starve one.
  */
 const SILENT_MS = 3_000;
 

@@ -1,6 +1,6 @@
 /**
- * A folder that an option names, made where it is missing (architecture.md section 7): what stands in its way is said of the
- * option, with the way out. Never changes what is there. Not a command itself.
+ * Creates the directory named by an option, if it is missing. An error names the option and how to
+ * fix it. Never changes what already exists.
  */
 import { mkdir, stat } from "node:fs/promises";
 import { resolve } from "node:path";

@@ -1,7 +1,7 @@
 /**
- * The nearest of a few known words, for "did you mean": the only one that begins with what was typed, however short that
- * is; else the one at the least Damerau-Levenshtein distance (optimal string alignment), where a swapped pair of letters
- * counts once and more than a third of the word wrong is no match.
+ * Finds the known word nearest to a typo, for "did you mean". A unique prefix match wins, however
+ * short. Otherwise the smallest Damerau-Levenshtein distance (optimal string alignment) wins: a
+ * swapped pair of letters counts once, and a distance above a third of the word is no match.
  */
 const WORD_LENGTH_MAX = 64; // names are shorter; a pasted page is not worth comparing
 

@@ -1,7 +1,8 @@
 /**
- * The one way to stdout and stderr. `write` resolves when the text has left the process, so nothing is lost when it ends;
- * a reader that went away (`cairn … | head`) is a quiet end, told to the caller by PipeClosed. A full disk is an error.
- * Never calls process.exit: the caller sets process.exitCode and lets the streams drain.
+ * All output to stdout and stderr. `write` resolves once the text has left the process, so nothing
+ * is lost at exit. A closed pipe (`cairn … | head`) throws PipeClosed, for a quiet exit; a full
+ * disk is an error. Never calls process.exit: the caller sets process.exitCode and lets the streams
+ * drain.
  */
 /** Thrown by `write` when nobody reads any more: main ends quietly with what status there is. */
 export class PipeClosed extends Error {

@@ -1,7 +1,8 @@
 /**
- * Words to a call: which command, and the values of its options and arguments. cac keeps the table of commands, matches
- * and checks arity; it never sees a value, because it makes numbers of them (platform.md, "Command line"): the raw words
- * are read by node:util's parseArgs and checked here against the declared forms.
+ * Parses the command line into a command, its options and its arguments. cac holds the command
+ * table, matches commands and checks arity. It never sees a value, because it would turn `0012`
+ * into 12: values are read by node:util's parseArgs and validated here against their declared
+ * forms.
  */
 import { parseArgs } from "node:util";
 import { cac } from "cac";

@@ -1,6 +1,7 @@
 /**
- * Pipes of stdout and stderr, left as a shell gives them. The runtime turns a pipe non-blocking for everybody who has it:
- * in `(cairn kv get key; cat big) | slow` it is `cat` that would lose what it writes.
+ * Keeps the stdout and stderr pipes blocking, as the shell passed them. The runtime makes a pipe
+ * non-blocking for every process that shares it, so in `(cairn kv get key; cat big) | slow` it is
+ * `cat` that would lose output.
  */
 import { FFIType } from "bun:ffi";
 import { fstatSync } from "node:fs";

@@ -1,8 +1,8 @@
 /**
- * One call from words to exit status: parse, run, report. What went wrong is printed in one place: `error[CODE]: …` and
- * `hint: …` on stderr, and with --json also one object on stdout, so that a program reading stdout sees it too.
- * Calls process.exit only on a signal that the command does not watch, and on an error that nobody waits for: the runtime
- * would print that one and go on, with whatever it broke.
+ * Runs one command: parse, run, report, and return the exit status. All errors are printed here, as
+ * `error[CODE]: …` and `hint: …` on stderr and, with --json, also as one object on stdout.
+ * process.exit is called only for a signal that the command does not handle, and for an unhandled
+ * error, which the runtime would otherwise print and ignore.
  */
 import { EngineError, type ErrorCode, errorTable } from "../../engine/base/errors.ts";
 import { confirmPlan } from "./ask.ts";

@@ -1,7 +1,8 @@
 /**
- * A command is data: help, completion, the README's table, and the checks on what was typed are all made from its
- * CommandSpec (architecture.md section 7). `command` ties the declared options and arguments to the types that `run` sees.
- * A spec file does nothing at import time, and imports the engine inside `run` where that would load the store.
+ * CommandSpec describes a command as data. Help, completion, the command reference and argument
+ * validation are generated from it. `command` derives the types that `run` sees from the declared
+ * options and arguments. A spec file does nothing at import time, and imports engine modules that
+ * load the store inside `run`.
  */
 export type OptionForm = "string" | "count" | "duration" | "size" | "flag" | readonly string[];
 

@@ -1,7 +1,7 @@
 /**
- * Ends a shell command that was started for the person (`up --run`, `bench --beside`): the shell and all that it started,
- * since one that is told to stop leaves behind what it waits for. What does not end on SIGTERM is killed later, be the shell
- * gone or not.
+ * Stops a shell command started for the user (`up --run`, `bench --beside`), together with
+ * everything that it started, since a signalled shell leaves its children running. Whatever
+ * survives SIGTERM is killed later, even if the shell has exited.
  */
 import { readFileSync } from "node:fs";
 

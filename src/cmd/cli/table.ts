@@ -1,6 +1,6 @@
 /**
- * Columns of text for people: as wide as the widest cell, two blanks between, nothing after the last. Width is what a
- * terminal shows, not the number of code units.
+ * Formats text tables. Each column is as wide as its widest cell, with two spaces between columns
+ * and none after the last. Width means display width in a terminal, not code units.
  */
 export function formatTable(
   rows: readonly (readonly unknown[])[],

@@ -1,8 +1,8 @@
 /**
- * Durations and sizes as people write them (architecture.md section 7): `500ms`, `10s`, `5m`; `64M`, `1G` in powers of
- * 1,024; a bare number is seconds or bytes. Each parser answers null for what it cannot read, and has its printer beside it:
- * what the printer writes, the parser reads back exactly. Never rounds silently: a value that is no whole number of
- * milliseconds or bytes, or lies above 2^53 - 1, is refused.
+ * Parses and prints durations (`500ms`, `10s`, `5m`) and sizes (`64M`, `1G`, in powers of 1,024). A
+ * bare number is seconds or bytes. A parser returns null for invalid input, and reads back exactly
+ * what its printer writes. Never rounds: a fraction of a millisecond or byte, or a value above 2^53
+ * - 1, is rejected.
  */
 const NUMBER = /^(0|[1-9][0-9]*)(\.[0-9]+)?([a-zA-Z]*)$/;
 const DURATION_UNITS: Readonly<Record<string, number>> = {

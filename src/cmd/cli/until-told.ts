@@ -1,6 +1,7 @@
 /**
- * What ends a command that runs until it is told to stop: a signal, or the end of a parent that holds its stdin. Both are
- * promises of null, so that they race with work whose result is something. Neither ends anything itself.
+ * Stop conditions for long-running commands: a signal, or the exit of a parent that holds stdin.
+ * Both are promises of null, to be raced against work that has a non-null result. Neither stops
+ * anything itself.
  */
 
 /** Null, once it is aborted. */

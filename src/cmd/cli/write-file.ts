@@ -1,6 +1,6 @@
 /**
- * Writes a file that a person named: one that is there is replaced whole, through links, and what is none (a device, a
- * pipe) is written to, never put out of its place. Not a command itself.
+ * Writes an output file named by the user. An existing regular file is replaced whole, following
+ * symlinks. A device or pipe is written to, never replaced.
  */
 import { lstat, realpath, stat, writeFile } from "node:fs/promises";
 import { resolve } from "node:path";

@@ -1,8 +1,8 @@
 /**
- * A question that any node of a cluster may answer: all are asked in turn, round by round, until one does it or the time is
- * over. Only a node that surely did nothing leaves it to the next; what broke off in the middle of a write is
- * PAXOS_OUTCOME_UNKNOWN, never a quiet second try. So a node is asked only where it says something at all: one that hangs
- * would keep the question, and nobody could tell what became of it. Not a command itself.
+ * Sends a request that any node may answer, trying the nodes round-robin until one succeeds or the
+ * timeout passes. The next node is tried only if the last one certainly did nothing. A write
+ * interrupted midway is PAXOS_OUTCOME_UNKNOWN, never a silent retry. A request is therefore sent
+ * only to a node that is responding: a hung one would leave its outcome unknown.
  */
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
 import { fetchReason } from "../../engine/node/os/endpoint.ts";

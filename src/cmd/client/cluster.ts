@@ -1,7 +1,7 @@
 /**
- * Which cluster a client command speaks to: `--cluster DIR|FILE|URL,…`, else CAIRN_CLUSTER, else the newest running `up`
- * (architecture.md section 7); and questions to the admin ports of its nodes. Not a command itself.
- * An answer is parsed and bounded here, and never believed further: the node may be newer than we are.
+ * Finds the cluster for a client command: `--cluster DIR|FILE|URL,…`, then CAIRN_CLUSTER, then the
+ * newest running `up`. Also sends requests to the nodes' admin ports. Responses are size-limited
+ * and parsed here, but their fields are not trusted: the node may run a newer version.
  */
 import { readFile, stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";

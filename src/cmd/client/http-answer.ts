@@ -1,6 +1,6 @@
 /**
- * What a client reads of an HTTP answer: never more bytes than it asked for, fields that may be missing, and the error
- * that the other side told, with its code. Nothing here is believed further. Not a command itself.
+ * Reads an HTTP response on the client side: a body of limited size, fields that may be missing,
+ * and the server's error with its code. The contents are not trusted.
  */
 import { concatBytes } from "../../engine/base/bytes.ts";
 import { EngineError, errorCodeOf } from "../../engine/base/errors.ts";

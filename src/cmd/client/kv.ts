@@ -1,7 +1,7 @@
 /**
- * The KV endpoints of a cluster as a client uses them: its nodes are asked one after the other until one answers or the
- * time is over. A read may be asked anywhere again. A write goes to the next node only where it was surely not done;
- * whatever broke off in the middle is PAXOS_OUTCOME_UNKNOWN, never a quiet second try. Not a command itself.
+ * The client of the KV endpoints. It tries the nodes in turn until one answers or the timeout
+ * passes. A read can be retried anywhere. A write moves to the next node only if it certainly did
+ * not happen; one interrupted midway is PAXOS_OUTCOME_UNKNOWN, never a silent retry.
  */
 import { fromBase64 } from "../../engine/base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";

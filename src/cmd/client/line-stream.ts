@@ -1,7 +1,8 @@
 /**
- * An answer of an admin port that goes on: one JSON object a line, until the node or we have enough. A line is bounded, and
- * so is the silence between two: the node says something every few seconds. An end is an end only where a last line says
- * so; whoever reads decides what a connection that broke off means. Not a command itself.
+ * Reads a streaming response from an admin port, one JSON object per line, until either side stops.
+ * The length of a line is limited, and so is the time between lines: the node sends something every
+ * few seconds. Only a final line marks a clean end; the caller decides what a broken connection
+ * means.
  */
 import { concatBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -1,7 +1,7 @@
 /**
- * A log as a client reads and feeds it over HTTP (merge.md section 4): the addresses of a cluster's nodes, tried one after
- * the other, or one address of any C2SP log. What comes back is bounded and carries no trust: signatures, hashes and proofs
- * are checked by whoever asked. Not a command itself.
+ * The HTTP client that reads and adds to a log (docs/log.md). It tries a cluster's nodes in turn,
+ * or uses one URL of any C2SP log. Responses are size-limited and untrusted: the caller checks
+ * signatures, hashes and proofs.
  */
 import { existsSync } from "node:fs";
 import { EngineError } from "../../engine/base/errors.ts";

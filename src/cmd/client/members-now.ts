@@ -1,6 +1,6 @@
 /**
- * Who the members are, for the commands that change it: asked of the running nodes, and answered only where a majority stands
- * behind the answer. Never changes anything, and is no command itself.
+ * Asks the running nodes for the current members, for the commands that change membership. It
+ * returns only an answer that a majority backs. Read-only.
  */
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
 import { told } from "./ask-in-turn.ts";

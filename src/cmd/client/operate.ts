@@ -1,7 +1,7 @@
 /**
- * What is asked of running nodes beside reading them: a POST to an admin port, answered by one object. Where the node that
- * can do it is not known, all are asked in turn until one did it; one that surely did nothing leaves it to the next. Not a
- * command itself.
+ * Sends an operator action to running nodes: a POST to an admin port, answered by one object. If it
+ * is not known which node can perform it, they are tried in turn. The next is tried only if the
+ * last one certainly did nothing.
  */
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
 import { askInTurn, brokenOff, SENT_ONCE } from "./ask-in-turn.ts";

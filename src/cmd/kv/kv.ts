@@ -1,6 +1,6 @@
 /**
- * `cairn kv`: small values under names, decided by a majority of the cluster (sync.md 3.8). A value is bytes: `get` prints
- * exactly them, `put` takes them from an argument or from stdin.
+ * `cairn kv`: the replicated key-value store, whose writes a majority commits (docs/store.md).
+ * Values are bytes: `get` prints them exactly, and `put` takes them from an argument or stdin.
  */
 import { concatBytes, equalBytes, fromUtf8, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";

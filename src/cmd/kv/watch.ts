@@ -1,7 +1,7 @@
 /**
- * `cairn kv watch`: changes of keys as they are decided (sync.md 3.8), each once and in order, from one node after the other:
- * where a node goes away, the next one is asked from the version that everything was told of. A watch ends when its versions
- * were trimmed before they were read, and says so; nothing is skipped silently.
+ * `cairn kv watch`: streams committed changes, each once and in order (docs/store.md). If a node
+ * fails, the watch resumes on the next from the last version that was fully delivered. If versions
+ * are trimmed before they are read, it ends with an error; nothing is skipped silently.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { command } from "../cli/spec.ts";

@@ -1,8 +1,9 @@
 /**
- * `cairn log add`: entries to a storage node, in batches, the next node where one does not answer (merge.md section 4).
- * A batch is accepted whole or not at all, adding again is harmless, and a receipt is checked before it is shown; so the
- * receipts on stdout are exactly what is kept, and any status but 0 says that something is not. Receipts keep the order of the
- * entries. Busy and full nodes are asked again until --timeout is over, counted for each batch.
+ * `cairn log add`: sends entries to a storage node in batches, moving to the next node if one does
+ * not answer (docs/log.md). A batch is accepted whole or not at all, and adding it again is
+ * harmless. Receipts are verified and then printed in the order of the entries, so stdout lists
+ * exactly what is stored, and a nonzero exit status means that something is not. Busy and full
+ * nodes are retried until --timeout, which applies to each batch.
  */
 import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";

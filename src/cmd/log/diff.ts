@@ -1,6 +1,7 @@
 /**
- * `cairn log diff`: what the log gained between two sizes (merge.md section 9, time travel), any two that lie below the signed
- * head. Both roots are computed from proven tiles, the consistency of the two is checked, and so is each entry shown.
+ * `cairn log diff`: prints the entries added between any two sizes covered by the signed head. Both
+ * roots are computed from verified tiles. Their consistency is checked, and so is each entry
+ * printed.
  */
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";

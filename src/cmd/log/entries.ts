@@ -1,7 +1,8 @@
 /**
- * Entries out of files and stdin for `cairn log add`: each file whole, each line, the DER of each certificate of a PEM
- * text, or the records of a bundle. Streams what has no bound, so a file may be larger than memory. What is no entry
- * (too long, cut short, not base64) is an error that names file and place: nothing is skipped.
+ * Reads entries for `cairn log add` from files and stdin: whole files, lines, the DER of each
+ * certificate in a PEM file, or the records of a bundle. Unbounded input is streamed, so a file may
+ * be larger than memory. An invalid entry (too long, truncated, not base64) is an error that names
+ * the file and position; nothing is skipped.
  */
 import { createReadStream } from "node:fs";
 import { concatBytes } from "../../engine/base/bytes.ts";

@@ -1,6 +1,6 @@
 /**
- * The head of a log as a client takes it: read from whoever serves it, its signature verified, and its cosignatures where
- * the cosigners are known. Also `cairn log checkpoint`, which prints it, to be kept for a later `log verify --old`.
+ * Fetches a log's head and verifies its signature, and its cosignatures if the cosigners are known.
+ * Also `cairn log checkpoint`, which prints the head, to be saved for a later `log verify --old`.
  */
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -1,6 +1,7 @@
 /**
- * `cairn log …` (merge.md section 4): the log as its users see it. What feeds it is in add.ts, what reads it in
- * proof.ts, tail.ts and head.ts, what checks it in verify.ts. Here: making its first head.
+ * `cairn log …`: the log's user commands (docs/log.md). This file has `log init`, which signs the
+ * first head. Adding is in add.ts, reading in proof.ts, tail.ts and head.ts, and verification in
+ * verify.ts.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";

@@ -1,6 +1,7 @@
 /**
- * A node's own rows as a published log, for the fsck: tiles and entries as they rest in its folder, the newest head that
- * it published, cosigned or signed, and older heads by their size. A damaged row is named by its path as well.
+ * Presents a node's own rows as a published log, for `log verify`: its stored tiles and entries,
+ * the newest head that it published, cosigned or signed, and older heads by size. An error about a
+ * damaged row also names its tile path.
  */
 
 import { utf8 } from "../../engine/base/bytes.ts";

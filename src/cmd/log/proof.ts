@@ -1,7 +1,8 @@
 /**
- * `cairn log proof`: the inclusion of an entry as a `.tlog-proof`, or the consistency of two sizes of the log. Asked of a
- * frontend and checked here before it is printed: against the log's key, and against the tiles where the entry is known by
- * its index only. A consistency proof has the form in which a C2SP witness is asked: `old N`, hashes, checkpoint.
+ * `cairn log proof`: prints an inclusion proof as a `.tlog-proof`, or a consistency proof between
+ * two sizes. The proof comes from a frontend and is verified before printing: against the log's
+ * key, and against the tiles if the entry was given only by index. A consistency proof has the
+ * format of a C2SP witness request: `old N`, hashes, checkpoint.
  */
 import { stat } from "node:fs/promises";
 import { fromHex, toBase64, toHex } from "../../engine/base/bytes.ts";

@@ -1,8 +1,8 @@
 /**
- * Tiles of a published log that are proven before they are used: the partial tiles of a head are its right edge and must
- * give the signed root; every full tile must fold to its hash in a proven tile above it. So any entry, proof or older
- * root costs a few tiles, whatever the size, and whoever serves them can lie about none.
- * Memory: the partial tiles, and the last few full ones.
+ * Fetches the tiles of a published log and verifies them before use. A head's partial tiles are its
+ * right edge and must yield the signed root. Every full tile must hash to its entry in a verified
+ * tile above. Any entry, proof or older root thus costs a few tiles at any log size, and the server
+ * cannot forge one. Only the partial tiles and the last few full ones stay in memory.
  */
 import { concatBytes, equalBytes, readU64be, toHex } from "../../engine/base/bytes.ts";
 import type { Db, Snapshot } from "../../engine/base/effects.ts";

@@ -1,7 +1,8 @@
 /**
- * The receipts that `cairn log add` is given (merge.md section 4), held against the keys in a node's folder where one is here.
- * A node may have got new keys since that folder was written: receipts under a key that is not known there are shown all the
- * same, and that is said once a node. What claims a known key and does not check is refused.
+ * Verifies the receipts that `cairn log add` receives against the keys in a local node directory,
+ * if there is one. A node may have changed keys since that directory was written, so a receipt
+ * under an unknown key is still printed, with one warning per node. A receipt that claims a known
+ * key and fails verification is rejected.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { nodeId } from "../../engine/base/ids.ts";

@@ -1,6 +1,7 @@
 /**
- * `cairn log tail`: entries as they get signed. Each head's signature is verified, its tiles are proven up to its root,
- * each entry is hashed into its place, and each head must extend the one before: what is printed is in the log.
+ * `cairn log tail`: prints entries as they are signed. Everything printed is proven to be in the
+ * log: each head's signature is verified, its tiles are checked against its root, each entry is
+ * checked against its leaf hash, and each head must extend the previous one.
  */
 import { X509Certificate } from "node:crypto";
 import { equalBytes, fromUtf8, toBase64, toHex } from "../../engine/base/bytes.ts";

@@ -1,7 +1,8 @@
 /**
- * `cairn log verify`: the check of one `.tlog-proof`, offline; or the fsck of a whole log (engine/log/verify.ts), wherever
- * it lies: a C2SP folder, an address, a node's data folder, or every node of a cluster. The key is --vkey, else the one
- * that the folder or cluster itself names. Ends with exit status 7 at the first difference, and never repairs.
+ * `cairn log verify`: checks one `.tlog-proof` offline, or a whole log (engine/log/verify.ts) in a
+ * C2SP directory, at a URL, in a node's data directory, or on every node of a cluster. The key is
+ * --vkey, or else the one that the directory or cluster names. Exits with status 7 at the first
+ * mismatch, and never repairs.
  */
 import { readFile, stat } from "node:fs/promises";
 import { join, resolve } from "node:path";

@@ -1,7 +1,8 @@
 /**
- * What would be lost with the disks of some nodes (merge.md section 9): which signed entries, which unsigned ones, which
- * receipts, and who still has the bytes. Pure, over what the nodes told: a copy counts as far as it was verified, a silent
- * node's disk counts as there. An entry that is not signed yet is safe as long as one storage node that promised it is left.
+ * Computes what would be lost with the disks of some nodes: which signed entries, unsigned entries
+ * and receipts, and who would still have the bytes. It is a pure function of the nodes' reports. A
+ * copy counts as far as it was verified, and an unreachable node's disk counts as intact. An
+ * unsigned entry is safe while one storage node that promised it remains.
  */
 import type { MergeView, PrimaryView } from "./view.ts";
 

@@ -1,6 +1,7 @@
 /**
- * `cairn merge …`: the steps of the merge, each running once; the loop around them; and what they show (merge.md
- * sections 1 and 9). A step prints one line of result. It works in the primary's folder: `--dir`, or the cluster's.
+ * `cairn merge …`: the merge steps, each of which runs once and prints one result line; the loop
+ * that repeats them; and the status commands (docs/log.md). Steps work in the primary's directory,
+ * given by `--dir` or found through the cluster.
  */
 import { createInterface } from "node:readline";
 import type { StepName } from "../../engine/assembly/assemble.ts";

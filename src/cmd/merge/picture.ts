@@ -1,6 +1,7 @@
 /**
- * A merge as a picture: a bar for the primary's currentsize and one for each secondary's position, a line through all of
- * them where the signed size is, and the quorum formula below. Pure text of a given width; colours are a function of the caller.
+ * Draws the merge's state as text of a given width: a bar for the primary's currentsize and for
+ * each secondary's position, a line through them at the signed size, and the quorum formula below.
+ * The caller supplies the colours.
  */
 
 import { nextSize, readingOf, waitFor, waitText } from "./quorum.ts";

@@ -1,6 +1,7 @@
 /**
- * What the merge's quorum line says, in words (merge.md sections 1 and 9): both readings of the seed's formula, what each
- * backupquorum would sign, and which secondary the next head waits for. Pure; the formula itself is `quorumSize` of the signer.
+ * Explains the merge's quorum in words (docs/design/log.md): the two readings of the quorum
+ * formula, the size that each backupquorum would sign, and which secondary the next head waits for.
+ * Pure; the formula itself is the signer's `quorumSize`.
  */
 import { quorumSize } from "../../engine/merge/publish/choose.ts";
 

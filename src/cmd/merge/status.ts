@@ -1,6 +1,7 @@
 /**
- * `cairn merge status` and `cairn merge explain` (merge.md sections 1 and 9): where every node of a merge stands, what the
- * quorum formula makes of it in both readings of the seed, and for whom the next head waits. They only read `/status`.
+ * `cairn merge status` and `cairn merge explain`: each node's progress, the size that the quorum
+ * formula allows under its two readings, and which nodes the next head waits for. Both only read
+ * `/status`.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { gateCount } from "../../engine/merge/publish/choose.ts";

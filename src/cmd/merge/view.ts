@@ -1,6 +1,7 @@
 /**
- * A merge as its nodes tell it: `/status` of all of them, checked and put into one plain value that pictures, `merge status`,
- * `merge explain` and the demo read. What a node does not say, or says in another form, is null: it may be newer than we are.
+ * Collects `/status` from all nodes into one validated value, which the picture, `merge status`,
+ * `merge explain` and the demo read. A field that is missing or has another form is null, since the
+ * node may run a newer version.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { askNodes, type ClientCluster, type NodeAnswer } from "../client/cluster.ts";

@@ -1,6 +1,7 @@
 /**
- * `cairn store check`: whether every row of every database is there, and what was written (sync.md section 2.1). Each folder is
- * read in a process of its own: at some damaged pages LMDB ends the process that reads them, and that is an answer too.
+ * `cairn store check`: verifies that every row of every database is present and matches its
+ * checksum. Each directory is read in a separate process, because LMDB crashes on some damaged
+ * pages, and such a crash is reported as a result.
  */
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";

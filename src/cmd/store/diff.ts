@@ -1,8 +1,10 @@
 /**
- * `cairn store diff`: how two stores differ (sync.md, table B row 5): data folders, running nodes, or one of each. Two folders
- * are read side by side; where a node is asked, two digest trees tell first which rows are worth it. With --at running nodes
- * first come to a version; then the side that is behind is brought to the other's, whatever is written meanwhile. Where it
- * cannot be, as a folder, they are compared at its own: keys that newer versions touched are counted and left out.
+ * `cairn store diff`: compares two stores, each a data directory or a running node. Two directories
+ * are read side by side. If a node is involved, digest trees first narrow down which rows to fetch.
+ * With --at, running nodes first reach that version. The side that lags is then advanced to the
+ * other's version, regardless of concurrent writes. A side that cannot advance, such as a
+ * directory, is compared at its own version, and keys changed by newer versions are counted and
+ * left out.
  */
 import { compareBytes, equalBytes, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -1,7 +1,7 @@
 /**
- * Keys of the store for people, and back: `be6cfa06f0ebe200/tile/1/0` for a row of a log, `node/birth` for text, `0x…` where
- * nothing readable stands for the bytes. Names come from the one table of prefixes, store/keys.ts. What `describeKey`
- * writes, `parseKey` reads back to the same bytes, whatever they are.
+ * Converts store keys to readable text and back: `be6cfa06f0ebe200/tile/1/0` for a log row,
+ * `node/birth` for a text key, `0x…` for anything else. Names come from the prefix table in
+ * store/keys.ts. `parseKey` inverts `describeKey` for any bytes.
  */
 import { concatBytes, fromHex, readU64be, toHex, u64be, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";

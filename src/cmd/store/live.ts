@@ -1,7 +1,7 @@
 /**
- * A running node's replicated store as others compare it, asked over its admin port (engine/gateway/store-trees.ts): one
- * answer goes on for as long as the comparison and keeps its snapshot, the others are about its tree. Nothing that is told is
- * believed further than its form. Not a command itself.
+ * The client for comparing a running node's replicated store over its admin port
+ * (engine/gateway/store-trees.ts). One response stays open for the whole comparison and pins the
+ * snapshot; the other requests query its tree. Responses are validated for form only.
  */
 import { fromHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -1,7 +1,8 @@
 /**
- * The databases of a node's folder, opened for reading beside whoever else has them open: LMDB orders the processes, and a
- * snapshot is the state of one moment; of the journal `accepts` it is what was whole when it was read. Says which folders are
- * meant by a path, a node's name, or nothing. Never makes a store where there is none.
+ * Opens a node's databases read-only, even while other processes use them. LMDB coordinates the
+ * processes and gives a consistent snapshot; for the journal `accepts`, the snapshot is the records
+ * that were complete when it was read. Also resolves a path, a node name or no argument to
+ * directories. Never creates a store.
  */
 import { existsSync } from "node:fs";
 import { stat } from "node:fs/promises";

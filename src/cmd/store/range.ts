@@ -1,6 +1,6 @@
 /**
- * Which keys a `store` command is about, as people write them: those that begin like a key that `store ls` shows, and how
- * many of them are listed. Not a command itself.
+ * The key range of a `store` command: a prefix, written as `store ls` prints keys, and a limit on
+ * how many are listed.
  */
 import type { OptionSpec } from "../cli/spec.ts";
 import { parseKey, prefixRange } from "./key.ts";

@@ -1,7 +1,8 @@
 /**
- * One side of `store diff`: a node's folder, read from its databases, or a running node, asked over its admin port. Either
- * tells as of one moment the digests of its tree and the rows below some of its nodes; and the keys that versions behind an
- * earlier one touched, so that sides which stand at two versions can be compared at the one that both have. Not a command itself.
+ * One side of `store diff`: a node's directory, read from its databases, or a running node, queried
+ * over its admin port. Either provides, from one snapshot, its tree's digests and the rows under
+ * given tree nodes. It also lists the keys changed after an earlier version, so that sides at
+ * different versions can be compared at the one that both have.
  */
 import { type Touched, touched } from "../../engine/gateway/store-rows.ts";
 import type { FillBlock } from "../../engine/store/diff.ts";

@@ -1,7 +1,7 @@
 /**
- * `cairn store …`: what a node's store holds, row by row, its digests, and (`check.ts`) whether it is whole; and
- * how two stores differ (Table B, row 5). Works on data folders, of nodes that run or not; a running node is read as of one
- * moment. Never writes.
+ * `cairn store …`: inspects a node's store. It lists rows, prints digests, checks integrity
+ * (`check.ts`) and compares two stores. It works on the data directories of running or stopped
+ * nodes, and reads a running node from one snapshot. Never writes.
  */
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";

@@ -1,6 +1,6 @@
 /**
- * `cairn sync trace` and `cairn sync force`: one running node, followed as it synchronises (sync.md, table B rows 10 and 12),
- * and told to. What is forced is followed until it ended, so that the answer says how; following changes nothing.
+ * `cairn sync trace` and `cairn sync force`: follow one running node as it syncs, or make it sync.
+ * `force` follows the sync to its end and reports the outcome. Tracing changes nothing.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { TRACE_PATH, TRACE_WHATS } from "../../engine/gateway/trace.ts";

@@ -1,6 +1,7 @@
 /**
- * `cairn sync offline`: a stopped node's store is replaced by a copy of another folder's (sync.md, table B row 8), chunk by
- * chunk and verified, without a network: for a first copy over a slow line, or a node that nobody can provide for.
+ * `cairn sync offline`: replaces a stopped node's store with a verified copy of another
+ * directory's, chunk by chunk and without a network. It is meant for a first copy when the link is
+ * slow, or for a node that has no provider.
  */
 import { command } from "../cli/spec.ts";
 import { nodeFolder } from "../store/open.ts";

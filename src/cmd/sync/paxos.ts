@@ -1,6 +1,6 @@
 /**
- * `cairn paxos`: how the cluster decides (sync.md section 3): who leads, and which versions each member holds. Asks every
- * node for its own view; where views differ, that is the answer.
+ * `cairn paxos`: shows the leader and the versions that each member holds (docs/design/paxos.md).
+ * It asks every node for its own view, and shows where the views differ.
  */
 
 import { type Context, command } from "../cli/spec.ts";

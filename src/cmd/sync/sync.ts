@@ -1,6 +1,7 @@
 /**
- * `cairn sync`: nodes that copy another one's store, and the versions that are kept for them (sync.md section 4.7). Asks
- * every node for its own view; what is shown is how it was when each of them answered.
+ * `cairn sync`: shows the nodes that are copying another node's store, and the versions held for
+ * them (docs/design/store-sync.md). It asks every node for its own view, so each row is as of that
+ * node's reply.
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";

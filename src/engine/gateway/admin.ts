@@ -153,7 +153,8 @@ export function healthAnswer(health: Health): HttpAnswer {
 
 function checkCaller(request: Pick<HttpRequest, "header">, { token, hosts }: AdminView): void {
   if (token !== null) {
-    const given = /^bearer +(.+)$/i.exec(request.header("authorization") ?? "")?.[1]; // RFC 9110 section 11.1: the scheme's name has no case
+    // Scheme names are case-insensitive (RFC 9110 section 11.1).
+    const given = /^bearer +(.+)$/i.exec(request.header("authorization") ?? "")?.[1];
     if (given === undefined || !sameToken(given, token))
       throw new EngineError(
         "NOT_ALLOWED",

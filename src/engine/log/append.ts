@@ -1,8 +1,9 @@
 /**
- * What appending to a log, and cutting its unverified end, changes in the `log` database (merge.md section 6). Pure:
- * each function reads the snapshot and gives operations for one atomic batch. A batch appends once: two calls of one
- * function on one snapshot would not see each other. Rows depend on the entries alone, never on how they were batched.
- * Hot: values are written by tile and bundle, never by entry, but for the 255 entries at most behind the last bundle.
+ * Computes the changes to the `log` database for appending to a log and for truncating its
+ * unverified tail (docs/design/log.md). Each function reads a snapshot and returns operations for
+ * one atomic batch. Call each at most once per batch: two calls on one snapshot would not see each
+ * other. Rows depend only on the entries, never on how they were batched. Hot path: values are
+ * written per tile and bundle, except for the up to 255 entries after the last full bundle.
  */
 import { concatBytes, equalBytes, readU64be, u64be } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";

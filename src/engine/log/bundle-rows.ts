@@ -1,7 +1,8 @@
 /**
- * Bundles and single entries as rows of the `log` database (merge.md section 6). Up to 255 entries behind the last full
- * bundle are rows of their own; a full bundle is one row, or several where it is longer than a value may be: a value of
- * exactly VALUE_BYTES_MAX bytes goes on under the same key with one more byte. All parts of a bundle are one key range.
+ * Stores bundles and single entries as rows of the `log` database (docs/design/storage.md). The up
+ * to 255 entries after the last full bundle have one row each. A full bundle is one row, or several
+ * if it exceeds the value limit: a value of exactly VALUE_BYTES_MAX bytes continues under the same
+ * key plus one byte. All parts of a bundle form one key range.
  */
 import { concatBytes, readU64be } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";

@@ -1,7 +1,8 @@
 /**
- * Checkpoints (C2SP tlog-checkpoint): a note of three lines, origin, size and root. Ours have no extension lines, since
- * nobody could audit them, and no time, so that signing one head twice gives the same bytes.
- * Never compares a root with a tree: it says what was signed, and by whom.
+ * Checkpoints (C2SP tlog-checkpoint): a signed note of three lines, with origin, size and root.
+ * Ours have no extension lines, which nobody could audit, and no timestamp, so signing a head twice
+ * gives the same bytes. This file reports what was signed and by whom; it never compares a root
+ * with a tree.
  */
 import { fromBase64, toBase64, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

@@ -1,8 +1,9 @@
 /**
- * Cosignatures (C2SP tlog-cosignature, Ed25519, type 04): a secondary's or witness's word that, at a time, this was the
- * largest consistent head it had seen. The time is signed with the checkpoint's body and rides in front of the signature.
- * A line is one line of a note with its LF: a cosigned checkpoint is the log's note with lines appended.
- * Never asks whether the cosigner saw the log: who calls `cosign` has checked that before.
+ * Cosignatures (C2SP tlog-cosignature, Ed25519, type 04). A secondary or witness states that, at a
+ * given time, this was the largest consistent head that it had seen. The time is signed with the
+ * checkpoint's body and precedes the signature. A cosigned checkpoint is the log's note with
+ * signature lines appended, each ending in LF. The caller of `cosign` must already have verified
+ * the log.
  */
 import { concatBytes, equalBytes, readU64be, u64be, utf8 } from "../base/bytes.ts";
 import {

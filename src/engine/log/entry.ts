@@ -1,7 +1,8 @@
 /**
- * Entry bundles (C2SP tlog-tiles, merge.md section 4): per entry a uint16 big-endian length and its bytes, nothing
- * before, between or after. The same bytes on the wire, on disk and over HTTP, so joining bundles is concatenation.
- * Never copies an entry: offsets are into the bundle, and what is returned is a view of it.
+ * Entry bundles (C2SP tlog-tiles): each entry is a big-endian uint16 length and its bytes, with no
+ * other framing. The format is the same on the wire, on disk and over HTTP, so bundles join by
+ * concatenation. Entries are never copied: offsets point into the bundle, and results are views of
+ * it.
  */
 import { concatBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

@@ -1,8 +1,9 @@
 /**
- * The filter of one sorted run (merge.md section 6): 16 bits a record answer "surely not here" for all but about one new
- * hash in a thousand. A Bloom filter in blocks of 64 bytes, the block chosen by the leading bits of the hash: a run that
- * is written in hash order writes its filter front to back, so a merge may stop after any record. Stored in rows of 252
- * blocks. What is known of finished runs is cached, up to a limit; dropping it costs reads, never an answer.
+ * The Bloom filter of one sorted run of the hash index. At 16 bits per record it rules out all but
+ * about one new hash in a thousand. It has 64-byte blocks, selected by the hash's leading bits, so
+ * a run written in hash order fills its filter front to back and a merge can stop after any record.
+ * Each row stores 252 blocks. Filters of finished runs are cached up to a limit; eviction costs
+ * reads but never changes a result.
  */
 import type { Op, Snapshot } from "../base/effects.ts";
 

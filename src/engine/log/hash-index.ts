@@ -1,7 +1,7 @@
 /**
- * From leaf hashes to indexes: the index that the engine uses (merge.md section 6). Sorted runs, whose cost an entry does
- * not grow with the log; the tests hold them against plain rows, one a hash. One with a damaged row is emptied and built anew by
- * whoever inserts; see `hash-renewal.ts`.
+ * The index from leaf hash to entry index. It uses sorted runs, whose cost per entry does not grow
+ * with the log; tests compare it with a plain row-per-hash index. An index with a damaged row is
+ * emptied and rebuilt by the inserter (`hash-renewal.ts`).
  */
 import type { Op, Snapshot } from "../base/effects.ts";
 import { EngineError, unlessDamaged } from "../base/errors.ts";

@@ -1,6 +1,6 @@
 /**
- * The table of contents of one hash index (merge.md section 6): which sorted runs there are, which merges are under way,
- * which runs are being removed. One row, rewritten with each change in the batch that makes it true.
+ * The manifest of a hash index: its sorted runs, the merges in progress, and the runs being
+ * deleted. It is one row, rewritten in the same batch as each change.
  */
 
 import { concatBytes, u64be } from "../base/bytes.ts";

@@ -1,7 +1,8 @@
 /**
- * Merges sorted runs of the hash index a slice at a time (merge.md section 6), so that no insert pays for a whole merge.
- * A slice reads as many blocks as it will write, goes on behind the last record written, and ends with that record as
- * the new position. The sources stay readable until the output is complete; all state is in the manifest and the rows.
+ * Merges sorted runs of the hash index one slice at a time, so that no insert pays for a whole
+ * merge. A slice reads as many blocks as it will write, resumes after the last record written, and
+ * saves its own last record as the new position. The sources stay readable until the output is
+ * complete. All state is in the manifest and the rows.
  */
 import { viewOf } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";

@@ -1,7 +1,7 @@
 /**
- * Records of the hash index (merge.md section 6): 10 bytes of a hash and a 6-byte index, big-endian, so that byte order is
- * the order by hash, then by index. 80 bits do not name a hash for certain: every hit is a candidate, to be compared with
- * the full hash. Hot: sorting and searching work on arrays of records, never on an object per record.
+ * Records of the hash index: 10 bytes of a hash and a 6-byte index, big-endian, so they sort by
+ * hash and then by index. 80 bits can collide, so every hit must be checked against the full hash.
+ * Hot path: sorting and searching work on byte arrays, without an object per record.
  */
 import { viewOf } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";

@@ -1,7 +1,8 @@
 /**
- * A hash index with a damaged row is built anew (merge.md section 6): it is emptied, then the hashes it speaks of are inserted
- * once more, a part a commit, and a row of its own says how far that has come. All it held follows from them, so nothing is
- * lost; and nobody asks it before it is whole, for what is not there yet would be taken for new.
+ * Rebuilds a hash index that has a damaged row. The index is emptied and its hashes are reinserted,
+ * one part per commit, with the progress in a row of its own. Nothing is lost, since the index is
+ * derived from those hashes. It is not queried until it is complete, because a missing hash would
+ * be taken for a new one.
  */
 import { readU64be, u64be } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";

@@ -1,8 +1,9 @@
 /**
- * The hash index as sorted runs (merge.md section 6). New records gather in one small row; from 1,024 on they become a run,
- * written once in hash order; four runs of a level are merged into one of the next, a slice with every new run. So an
- * insert writes few, ascending rows however large the log is, and a new hash is answered by the runs' filters alone.
- * All state is in the store; the cache of filters may be dropped at any time. Hot: one insert and one find a batch.
+ * The hash index as sorted runs (docs/design/storage.md). New records collect in one small row. At
+ * 1,024 they become a run, written once in hash order. Four runs of a level merge into one of the
+ * next, one slice per new run. An insert thus writes a few ascending rows at any log size, and the
+ * runs' filters alone answer for a new hash. All state is in the store; the filter cache can be
+ * dropped at any time. Hot path: one insert and one find per batch.
  */
 import { concatBytes, viewOf, writeU32be } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";

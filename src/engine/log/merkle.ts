@@ -1,8 +1,9 @@
 /**
- * The hash tree of RFC 6962 section 2.1: leaf SHA-256(00 ‖ entry), node SHA-256(01 ‖ left ‖ right), empty root
- * SHA-256(""). A growing tree is kept as its right edge: the roots of its complete subtrees, all that appending needs.
- * Hot: `leafHashes` and `foldEdge` see every entry of the log. They work in preallocated buffers, level by level, and
- * make no object per node. Never reads a store and never keeps a tree.
+ * The Merkle tree of RFC 6962 section 2.1: a leaf is SHA-256(00 ‖ entry), a node is SHA-256(01 ‖
+ * left ‖ right), and the empty root is SHA-256(""). A growing tree is represented by its right
+ * edge, the roots of its complete subtrees, which is all that appending needs. Never reads a store
+ * or keeps a tree. Hot path: `leafHashes` and `foldEdge` see every entry, so they work level by
+ * level in preallocated buffers, without an object per node.
  */
 import { HASH_BYTES, type Hash } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";

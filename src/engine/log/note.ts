@@ -1,8 +1,9 @@
 /**
- * Signed notes (C2SP signed-note): a text, an empty line, and a line for each signature. A key is known by its name and
- * a 4-byte id made from name, type and public key; `vkey` is the text form of all three.
- * Signatures of unknown keys are ignored, one of the known key that does not verify spoils the note.
- * Strict and bounded: a note has one spelling, and what is spelt otherwise is LOG_ENCODING before anything is verified.
+ * Signed notes (C2SP signed-note): a text, an empty line, and one line per signature. A key is
+ * identified by its name and a 4-byte ID derived from name, type and public key; a `vkey` is the
+ * text form of all three. Signatures by unknown keys are ignored. A bad signature by the known key
+ * invalidates the note. Parsing is strict and bounded: a non-canonical note is LOG_ENCODING before
+ * anything is verified.
  */
 import { createHash } from "node:crypto";
 import { concatBytes, equalBytes, fromBase64, toBase64, toHex, utf8 } from "../base/bytes.ts";

@@ -1,7 +1,8 @@
 /**
- * The DER of each CERTIFICATE block of a PEM text (RFC 7468), so that any CA bundle is real input for a log. Text between
- * the blocks, other blocks, and either line ending are passed over; what lies inside a block must be base64.
- * Never looks into a certificate: an entry is opaque bytes.
+ * Extracts the DER of each CERTIFICATE block in a PEM text (RFC 7468), so that any CA bundle can be
+ * added to a log. Other blocks and text between blocks are skipped, and both line endings are
+ * accepted. A block's contents must be base64. Certificates are not parsed: an entry is opaque
+ * bytes.
  */
 import { fromBase64 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

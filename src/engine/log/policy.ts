@@ -1,8 +1,9 @@
 /**
- * Trust policies (C2SP tlog-policy): which logs are known, which witnesses, and how many of them must have cosigned. A
- * text of lines `log VKEY [URL]`, `witness NAME VKEY [URL]`, `group NAME all|any|K MEMBER…`, `quorum NAME|none`.
- * A name is defined before it is used and is a member of one group at most, so a witness counts once.
- * Never asks a witness for anything: it counts the lines a checkpoint already carries.
+ * Trust policies (C2SP tlog-policy): the known logs and witnesses, and how many witnesses must have
+ * cosigned. The lines are `log VKEY [URL]`, `witness NAME VKEY [URL]`, `group NAME all|any|K
+ * MEMBER…` and `quorum NAME|none`. A name is defined before use and belongs to at most one group,
+ * so a witness counts once. Never contacts a witness: it counts the signatures already on a
+ * checkpoint.
  */
 import { toHex, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

@@ -1,7 +1,7 @@
 /**
- * `.tlog-proof` files (C2SP tlog-proof): an inclusion proof with the checkpoint it leads to, so that an entry can be
- * proved offline, years later, to somebody who has only the log's verifier key and perhaps a policy.
- * The extra data is nobody's word: it is carried, never believed.
+ * `.tlog-proof` files (C2SP tlog-proof): an inclusion proof together with its checkpoint. Anyone
+ * who has the log's verifier key, and optionally a policy, can verify the entry offline at any
+ * later time. The extra data is unauthenticated: it is carried along but never trusted.
  */
 import { fromBase64, toBase64, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

@@ -1,7 +1,8 @@
 /**
- * Checks inclusion and consistency proofs, by the algorithms of RFC 9162 sections 2.1.3.2 and 2.1.4.2, over the trees of
- * RFC 6962. A path is its hashes one after the other, 32 bytes each, leaf to root. Reads nothing but its arguments, so a
- * proof can be checked offline. What does not lead to the root is LOG_PROOF, with both roots.
+ * Verifies inclusion and consistency proofs for RFC 6962 trees, with the algorithms of RFC 9162
+ * sections 2.1.3.2 and 2.1.4.2. A path is its 32-byte hashes concatenated from leaf to root. Only
+ * the arguments are read, so verification works offline. A proof that does not lead to the root is
+ * LOG_PROOF, with both roots.
  */
 import { equalBytes, toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

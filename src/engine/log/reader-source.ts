@@ -1,6 +1,7 @@
 /**
- * A node's own rows as a published log: the paths of C2SP tlog-tiles, cut out of the packed tiles and bundles, for the
- * fsck of the node's own data and for writing a log out as plain files. Valid as long as the reader's snapshot.
+ * Serves a node's own rows under the paths of C2SP tlog-tiles, cut from the packed tiles and
+ * bundles. Used to verify the node's data and to export a log as plain files. Valid as long as the
+ * reader's snapshot.
  */
 import { EngineError } from "../base/errors.ts";
 import type { LogReader } from "./reader.ts";

@@ -1,8 +1,9 @@
 /**
- * Reads a log out of the packed rows of the `log` database (merge.md section 6): order, entries, tiles, and what
- * RFC 6962 section 2.1 derives from them. Nodes come from the stored upper tiles, so a root or a proof costs a tile or two a
- * level, whatever the size. A reader lives as long as its snapshot; it keeps the last few tiles and nothing else.
- * Never trusts a length: what is not there is LOG_RANGE. Never compares entries with the order: who serves them does.
+ * Reads a log from the packed rows of the `log` database: order, entries, tiles, and the roots and
+ * proofs of RFC 6962 section 2.1. Inner nodes come from the stored upper tiles, so a root or proof
+ * costs one or two tiles per level at any size. A reader is valid as long as its snapshot and
+ * caches only the last few tiles. A range that is not stored is LOG_RANGE. Code that serves entries
+ * must check them against the order; the reader does not.
  */
 import { concatBytes } from "../base/bytes.ts";
 import type { Snapshot } from "../base/effects.ts";

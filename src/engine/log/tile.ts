@@ -1,7 +1,8 @@
 /**
- * Tiles and their paths (C2SP tlog-tiles, merge.md section 4). Tile n of level L holds up to 256 hashes; hash i is the
- * root of leaves `[(256n + i)·256^L, (256n + i + 1)·256^L)`. A partial tile is a prefix of the full one and has its width
- * in its path. Every tile has one path: what is spelt otherwise is refused, so a cache never holds one tile twice.
+ * Tiles and their paths (C2SP tlog-tiles). Tile n of level L holds up to 256 hashes, and hash i is
+ * the root of leaves `[(256n + i)·256^L, (256n + i + 1)·256^L)`. A partial tile is a prefix of the
+ * full one and has its width in its path. Each tile has one canonical path and other spellings are
+ * rejected, so a cache never holds a tile twice.
  */
 import { invariant } from "../base/invariant.ts";
 

@@ -1,9 +1,10 @@
 /**
- * The fsck of a log (merge.md section 4, `log verify`): reads everything a published checkpoint covers and derives it anew.
- * Signatures, strict texts, the width of each tile, each entry into its leaf hash, each upper tile from the tiles below,
- * the root twice (folded from the leaves, and from the right edge of the stored tiles), and the root at each older head.
- * Ends at the first difference with an error that names the place and both values. Never writes, never repairs.
- * Memory is bounded by what is read ahead, whatever the size. Hot: a million entries in a few seconds.
+ * The fsck of a log (`log verify`): reads everything that a published checkpoint covers and
+ * recomputes it. It checks signatures, encodings, each tile's width, each entry against its leaf
+ * hash, each upper tile against the tiles below, the root (both from the leaves and from the right
+ * edge of the stored tiles), and the root at each older head. It stops at the first mismatch, with
+ * the location and both values. Never writes or repairs. Memory is bounded by the read-ahead. Hot
+ * path: a million entries take a few seconds.
  */
 import { concatBytes, equalBytes, toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

@@ -1,6 +1,6 @@
 /**
- * What the merge's cores know of their cluster (merge.md section 2): roles, knobs, keys. Plain data, read once from
- * config.toml by `node/config/config.ts`; nothing here changes while a process runs.
+ * The merge cores' configuration: roles, settings and keys (docs/configuration.md). It is plain
+ * data, read once from config.toml by `node/config/config.ts`, and immutable.
  */
 import type { Hash, LogId, NodeId } from "../base/ids.ts";
 

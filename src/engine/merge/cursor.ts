@@ -1,7 +1,8 @@
 /**
- * The queue handler's cursors (merge.md sections 3 and 6): how far it has read each queue file, committed in the same
- * transaction as the entries that this covers; and, by size of the order, which sequence numbers of each storage node lie
- * below it, so that `dist` can tell storage nodes what is signed. The fetcher reads a cursor and never writes one.
+ * The queue handler's cursors. They record how far it has read each queue file, and are committed
+ * in the same transaction as the entries that they cover. They also map sizes of the order to each
+ * storage node's sequence numbers, so that `dist` can tell storage nodes what is signed. The
+ * fetcher reads cursors but never writes them.
  */
 import { readU64be } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";

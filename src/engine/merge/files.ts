@@ -1,8 +1,9 @@
 /**
- * The small hand-over files of the merge (merge.md section 3): `currentsize`, `position.<secondary>`, `sth` and
- * `latch`, each one JSON object on one line that a shell script can read. LMDB stays the truth; each file can be rebuilt.
- * A reader never throws on what it finds and never guesses: a line is what our writer would have written, or it is torn.
- * The two appended files are in `merge/queue/file.ts` and `merge/queue/order-file.ts`.
+ * The merge's small hand-over files (docs/design/log.md): `currentsize`, `position.<secondary>`,
+ * `sth` and `latch`. Each is one line of JSON that a shell script can read. LMDB is authoritative,
+ * and each file can be rebuilt. A reader never throws or guesses: a line is exactly what the writer
+ * produces, or it counts as torn. The two append-only files are in `merge/queue/file.ts` and
+ * `merge/queue/order-file.ts`.
  */
 import { fromHex, fromUtf8, toHex, utf8 } from "../base/bytes.ts";
 import type { FileChange, Snapshot } from "../base/effects.ts";

@@ -1,5 +1,6 @@
 /**
- * `log.find`: where entries stand, by leaf hash; answered by any node from its own index and heads. Pure reads.
+ * `log.find`: looks up entries by leaf hash. Any node answers it from its own index and heads.
+ * Read-only.
  */
 import type { Snapshot } from "../base/effects.ts";
 import { find } from "../log/hash-index.ts";

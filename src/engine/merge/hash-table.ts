@@ -1,8 +1,8 @@
 /**
- * A set of leaf hashes that remembers the order they came in: open addressing over the hashes' own first bytes, in typed
- * arrays. Finds repeats within a batch without an object or a string per entry (hot path of storage role and queue handler).
- * Plain data. Each hash has a step of its own: neighbours of one slot can be made with a few million hashes, and would be
- * looked through one by one.
+ * An insertion-ordered set of leaf hashes, for finding duplicates within a batch. It uses open
+ * addressing on the hashes' first bytes, in typed arrays: plain data, without an object or string
+ * per entry (hot path of the storage role and the queue handler). Each hash has its own probe step,
+ * because a few million tries would let a client craft neighbouring hashes and force linear scans.
  */
 import { viewOf } from "../base/bytes.ts";
 

@@ -1,6 +1,7 @@
 /**
- * The merge's own rows in LMDB (merge.md section 6), each with its codec: copy sizes, fence and pairs, heads, the
- * signer's stage and its open gate. Values carry the store's checksum; what does not decode is STORE_CORRUPT.
+ * The merge's rows in LMDB and their codecs: copy sizes, the fence, quorum pairs, heads, and the
+ * signer's staged head and open gate. Values carry the store's checksum. A row that does not decode
+ * is STORE_CORRUPT.
  */
 
 import type { Op, Snapshot } from "../base/effects.ts";
@@ -31,7 +32,7 @@ export type CopySizes = Infer<{
 }>;
 
 const pairFields = { number: u32, k: u32, secondaries: list(text(32), 64) };
-/** A numbered (k, list of secondaries): merge.md section 5, "Changing k". */
+/** A numbered pair of backupquorum and list of secondaries (docs/design/log.md). */
 export type Pair = Infer<typeof pairFields>;
 const fenceRecord = record("fence", {
   epoch: u53,

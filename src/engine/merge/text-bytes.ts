@@ -1,6 +1,7 @@
 /**
- * Digits and lower-case hex written into and read from byte arrays in place, for the files that hold one line an entry.
- * Hot path: nothing is allocated. The readers accept only what the writers make: no sign, leading zero or capital.
+ * Writes and reads decimal digits and lower-case hex in place in byte arrays, for the files that
+ * have one line per entry. Readers accept only what the writers produce: no sign, leading zero or
+ * upper case. Hot path: nothing is allocated.
  */
 const DIGIT_0 = 0x30;
 const DIGIT_9 = 0x39;

@@ -1,7 +1,8 @@
 /**
- * The acceptor (sync.md 3.1 and 3.4): promises and accepts, each on disk before its answer leaves. It promises nothing
- * while a lease that it gave may run, accepts nothing below its promise and no version whose predecessor it lacks, and
- * reports every accepted value to whoever collects.
+ * The Paxos acceptor (docs/design/paxos.md). Each promise and accept is durable before its reply is
+ * sent. It makes no promise while a lease that it granted may still be valid. It accepts nothing
+ * below its promise, and no version whose predecessor it lacks. It reports every accepted value to
+ * a collector.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { answer, halt } from "../base/effect-list.ts";

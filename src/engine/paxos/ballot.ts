@@ -1,6 +1,6 @@
 /**
- * Ballots (sync.md 3.1): round, then member number. Numbers are never reused, so no two members ever make the same one;
- * a rank may be, which is why it is not in here.
+ * Ballots: a round, then a member number. Member numbers are never reused, so two members never
+ * produce the same ballot. Ranks can be reused, so they are not part of it.
  */
 import { mutant } from "../base/mutant.ts";
 import type { Member } from "./cluster-map.ts";

@@ -1,7 +1,8 @@
 /**
- * Members that a version need not wait for: it goes at once to as many as make a majority with the leader, and to those with
- * clients of their own. The others learn many versions at a time once they are chosen, write no votes for them, and are asked
- * where one that was asked does not answer. Who accepts decides; who is asked first is only a matter of speed.
+ * Bystanders: followers that a version does not wait for. A proposal goes at once to just enough
+ * followers for a majority with the leader, and to followers that have clients. The others learn
+ * chosen versions in batches and write no votes for them. They are asked to vote if another
+ * follower does not answer. This choice affects only speed, never what is decided.
  */
 import type { NodeId } from "../base/ids.ts";
 import { majorityOf } from "./cluster-map.ts";

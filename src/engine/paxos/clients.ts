@@ -1,9 +1,12 @@
 /**
- * What clients ask of a replica (sync.md 3.3, 3.4 and 3.8). Writes wait for the leader's next proposal, here or at the
- * leader they are sent on to; their answers leave when the version they were computed on is chosen, and where they came in
- * only once this node has come to it. Reads are made at a leader whose leases hold, or here after it was asked for its
- * version. Every request is answered by its deadline: `PAXOS_NO_QUORUM` where it was surely not done,
- * `PAXOS_OUTCOME_UNKNOWN` where nobody can tell, `TIMEOUT` where a read's own version did not come.
+ * Client requests at a replica (docs/design/paxos.md). A write waits for the leader's next
+ * proposal; a follower forwards it. It is answered once the version that it was evaluated on is
+ * chosen and the receiving node has reached that version. A read is served by a leader whose leases
+ * are valid, or by a follower after it has asked the leader for its version.
+ *
+ * Every request is answered by its deadline: `PAXOS_NO_QUORUM` if it certainly did not happen,
+ * `PAXOS_OUTCOME_UNKNOWN` if it may have, and `TIMEOUT` if the version that a read needs did not
+ * arrive.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { answer, arm, mark } from "../base/effect-list.ts";

@@ -1,6 +1,7 @@
 /**
- * The cluster map (sync.md 3.7): who votes, under which number and rank, and which disk each of them has. It is a row of
- * the service `cluster`, decided like everything else; before the first version it is what the node's config says.
+ * The cluster map: the voting members, each with its number, rank and disk ID. It is a row of the
+ * `cluster` service and changes through Paxos like any other. Before the first version, it comes
+ * from the node's config.
  */
 import { equalBytes } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";

@@ -1,7 +1,9 @@
 /**
- * What a winner of an election does before it leads (sync.md 3.1 and 3.4): collects promises and accepted values of a
- * majority, takes up newer commits first, and goes up version by version: of the values whose `prev` fits the one selected
- * before, that of the highest ballot. A value that fits nowhere cannot have been chosen, and everything above it is dropped.
+ * The collect phase, which an election winner runs before it leads (docs/design/paxos.md). It
+ * gathers promises and accepted values from a majority, and first learns any newer commits. Then,
+ * version by version, it selects the value with the highest ballot among those whose `prev` matches
+ * the previous selection. A value that matches nothing cannot have been chosen, and everything
+ * above it is dropped.
  */
 import { arm, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";

@@ -1,7 +1,8 @@
 /**
- * Elections by rank and epoch (sync.md 3.2): the lowest rank that can lead wins, one ack an epoch. Elections decide who
- * tries, never what is true: that is the ballot's work. A member that hears a live leader neither stands nor acks, so one
- * that returns with a low rank deposes nobody; it is told who leads and joins.
+ * Leader election by rank and epoch (docs/design/paxos.md). The eligible member with the lowest
+ * rank wins, and each member acks once per epoch. An election only picks who tries to lead; safety
+ * comes from ballots. A member that hears from a live leader neither stands nor acks, so a
+ * returning member with a low rank deposes nobody: it is told who leads, and joins.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { answer, arm, mark } from "../base/effect-list.ts";

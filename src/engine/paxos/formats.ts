@@ -1,7 +1,7 @@
 /**
- * The formats of the services' rows (sync.md 3.8): each service keeps the number of its own in a row. A build that meets a
- * higher one cannot read what follows, and must not apply or serve it: it stops, and what it holds stays as it is. A lower
- * one is what an older build wrote, and every build reads those.
+ * Format versions of the services' rows. Each service stores its format number in a row. A build
+ * that finds a higher number cannot read what follows, so it stops without applying or serving it,
+ * and leaves its data unchanged. Every build reads the lower formats that older builds wrote.
  */
 import { equalBytes } from "../base/bytes.ts";
 import type { Batch, Snapshot } from "../base/effects.ts";

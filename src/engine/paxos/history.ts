@@ -1,8 +1,9 @@
 /**
- * Versions as they become known to be chosen (sync.md 3.3 and 3.5): in order, each following the hash before it; visible
- * at once, applied to `replicated` a little later, as many as wait in one commit. A version whose hash does not fit is two
- * histories that met, one of a newer format cannot be read: the node stops. Decides nothing: the proposer and the learners
- * say what is chosen.
+ * The history of chosen versions (docs/design/paxos.md). They are added in order, each chained to
+ * the previous hash. A version is visible at once and is applied to `replicated` later, in one
+ * commit with all others that wait. The node stops if a hash does not chain, which means that two
+ * histories have met, or if a version has a newer format. The proposer and learner, not this file,
+ * decide what is chosen.
  */
 import { arm, halt } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";

@@ -1,7 +1,8 @@
 /**
- * What versions make of rows before these are in the store, as one layer: a later version goes over an earlier one, so a row
- * that a hundred versions wrote is looked up, and put into the store, once. Views lay it over the snapshot, applying empties it.
- * Plain data; knows nothing of ballots or of who decided.
+ * An overlay of the row changes from versions that are not yet in the store. Later versions
+ * overwrite earlier ones, so a row written by a hundred versions is looked up and stored once.
+ * Views read it on top of the snapshot, and applying empties it. Plain data; knows nothing about
+ * ballots.
  */
 import { compareBytes, equalBytes, toHex } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";

@@ -1,7 +1,8 @@
 /**
- * How a member that does not lead comes to know what is chosen (sync.md 3.1): COMMIT, and what BEGIN and LEASE carry of
- * it, cover entries that it accepted under the same ballot; everything else is fetched, at most 1 MiB at a time. A peer
- * whose first version lies beyond what is missing cannot help: then the store must be synchronised.
+ * The learner: how a follower finds out what is chosen (docs/design/paxos.md). A COMMIT, alone or
+ * carried by BEGIN or LEASE, covers the entries that it accepted under the same ballot. Everything
+ * else is fetched, at most 1 MiB at a time. If the peer has already trimmed the missing versions, a
+ * store sync is needed.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { answer, arm, halt, mark } from "../base/effect-list.ts";

@@ -1,7 +1,8 @@
 /**
- * Leases (sync.md 3.2 and 3.3): a member promises its leader to ack and promise nobody else for a while, and the leader
- * reads from its own state as long as a majority has promised. The leader counts from its send, less the margin for clock
- * rates; a member from receipt. A lease raises nothing on disk. LEASE also tells what is chosen, with its chain hash.
+ * Leader leases (docs/design/paxos.md). A follower promises not to ack or promise anyone else for a
+ * while, and the leader serves reads locally while a majority's leases are valid. The leader counts
+ * from sending, minus a margin for clock drift; the follower counts from receipt. A lease writes
+ * nothing to disk. LEASE also carries the newest chosen version and its chain hash.
  */
 import { answer, arm, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";

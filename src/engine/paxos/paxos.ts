@@ -1,7 +1,8 @@
 /**
- * One replica: elector, collector, proposer, acceptor, learner, lease, trim and clients as one core (sync.md section 3).
- * Events go to the part that knows them; afterwards whatever can go on goes on: the queue, reads, news for members, apply.
- * Between Paxos and the store's synchronisation assembly carries three facts, as plain values: see the last section.
+ * One Paxos replica: elector, collector, proposer, acceptor, learner, leases, trim and clients as
+ * one core (docs/design/paxos.md). Each event goes to its part. Afterwards all pending work
+ * advances: the write queue, reads, updates for followers, and apply. The functions at the end
+ * exchange plain values with store sync, through assembly/.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { answer, arm, mark } from "../base/effect-list.ts";

@@ -1,8 +1,9 @@
 /**
- * What this member remembers of the others, so that an old copy of a disk is noticed (sync.md 3.7): the newest ballot and
- * version that each acked to it or asked it for. A process that begins is told what is remembered of it. One that has less
- * abstains like a lost disk; all others take back what was begun under their own ballots, for a leader's own vote is acked
- * to nobody. Answers to what was asked before a peer's start are those of its earlier run, and are dropped.
+ * Detects a member that was restored from an old copy of its disk (docs/design/paxos.md). Each
+ * member remembers the newest ballot and version that each peer acked or requested, and reports
+ * them to that peer when it starts. A peer that has less abstains, as after a disk loss. Any other
+ * discards what it began under its own ballots, because a leader's own vote is acked to nobody.
+ * Replies to requests sent before a peer's restart come from its previous process and are dropped.
  */
 import { answer, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";

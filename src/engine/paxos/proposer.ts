@@ -1,7 +1,8 @@
 /**
- * The leader's half of deciding (sync.md 3.3 and 3.4): batches go out to members while they become durable here; a
- * version is chosen when a majority of all voting members has it on disk, and versions are chosen in order. At most four
- * new ones are in flight; everything that waits becomes one proposal, and nobody waits for a batch to fill.
+ * The proposer: the leader's side of Paxos (docs/design/paxos.md). A batch is sent to followers
+ * while it is written locally. A version is chosen once a majority of all voting members has it on
+ * disk, and versions are chosen in order. At most four new versions are in flight. All waiting
+ * writes become one proposal, without waiting for a batch to fill.
  */
 import { utf8 } from "../base/bytes.ts";
 import { answer, arm, mark } from "../base/effect-list.ts";
@@ -461,7 +462,10 @@ function note({ upMs }: Turn, leading: Leading, version: number): void {
   };
 }
 
-/** How long 99 of 100 versions of the last second were in flight, in microseconds: what a provider's rate follows (sync.md 4.6). */
+/**
+ * The 99th percentile of the time that versions were in flight over the last second, in
+ * microseconds. A sync provider adapts its rate to it.
+ */
 export function commitP99Us(leading: Leading, upMs: number): number {
   const took = leading.took.filter(({ atMs }) => atMs >= upMs - 1_000).map(({ tookMs }) => tookMs);
   took.sort((a, b) => a - b);

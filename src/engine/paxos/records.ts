@@ -1,7 +1,8 @@
 /**
- * The rows of Paxos: vote and accepted entries in `accepts`, versions with their range in `replicated` (architecture.md
- * section 3), and what a start reads of them. An encoded batch becomes an entry here and nowhere else, so nothing in the
- * state was not hashed, and decoded unless this node has just encoded it.
+ * The rows of Paxos and how a start reads them: the vote and accepted entries in `accepts`,
+ * versions and their range in `replicated` (docs/design/storage.md). Only this file turns an
+ * encoded batch into an entry, so every entry in the state has been hashed, and decoded unless this
+ * node just encoded it.
  */
 import { equalBytes, readU64be, u64be } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";

@@ -1,7 +1,8 @@
 /**
- * The signer's guard register (merge.md section 2), wherever it lives: its row, and the rule by which a swap is refused.
- * It refuses another epoch or primary, an `expect` that is not the current head, a smaller size, and an equal size with
- * another root. `merge/publish/register.ts` keeps the row in `local`, the service `log` in the replicated store.
+ * The row and the swap rule of the signer's guard register (docs/design/log.md). A swap is rejected
+ * if it has another epoch or primary, an `expect` that is not the current head, a smaller size, or
+ * the same size with another root. `merge/publish/register.ts` keeps the row in `local`; the `log`
+ * service keeps it in the replicated store.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { bytes, fixed, type Infer, nullable, struct, text, u32, u53 } from "../wire/codec.ts";

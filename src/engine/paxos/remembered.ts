@@ -1,6 +1,7 @@
 /**
- * The rows of what a member remembers of the others (sync.md 3.7): the newest ballot and version that each acked to it, or
- * asked it for, under the birth of the disk that did. They ride on whatever is written next; `peers.ts` says what they are for.
+ * The rows in which a member remembers, for each peer's disk ID, the newest ballot and version that
+ * the peer acked or requested. They are saved with the next write that happens anyway. `peers.ts`
+ * explains their purpose.
  */
 import { equalBytes } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";

@@ -1,8 +1,10 @@
 /**
- * The service `cluster` (sync.md 3.7): who the members are and which disks they vote with, one change a proposal; the keys of
- * members that got a new identity; the addresses of those that were added, and the boot numbers, raised at each start of a node's
- * process. A change is in force from the next version on; the member that comes back with another disk is taken in by a proposal that is decided without its vote. A node
- * that is added is invited: it copies the store without a vote, finds the invitation there, and asks to join.
+ * The `cluster` service (docs/design/paxos.md). It stores the members and their disk IDs, the keys
+ * of members that got a new identity, the addresses of added members, and boot numbers, which
+ * increase at each process start. Each proposal makes at most one membership change, effective from
+ * the next version. A replacement disk is admitted by a proposal that is decided without its vote.
+ * A new node is first invited: it copies the store without voting, finds the invitation there, and
+ * asks to join.
  */
 import { equalBytes, fromUtf8, readU64be } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";

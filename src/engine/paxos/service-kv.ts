@@ -1,6 +1,7 @@
 /**
- * The service `kv` (sync.md 3.8): small values under the user's keys, with the conditions of HTTP. A key's version is the
- * one that wrote it; one version writes a key at most once, so `If-Match` is exact.
+ * The `kv` service: small values under user keys, with HTTP-style conditions (docs/store.md). A
+ * key's version is the version that wrote it. A version writes each key at most once, so `If-Match`
+ * is exact.
  */
 import { compareBytes, concatBytes, piece } from "../base/bytes.ts";
 import { invariant } from "../base/invariant.ts";

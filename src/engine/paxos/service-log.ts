@@ -1,6 +1,7 @@
 /**
- * The service `log`: the signer's guard register in the replicated store (merge.md section 2). Requests, answers and the
- * rule by which a swap is refused are those of the local record; what Paxos adds is that no single disk can lose it.
+ * The `log` service: the signer's guard register in the replicated store (docs/design/log.md). Its
+ * requests, replies and swap rule are those of the local record. Replication ensures that no single
+ * disk can lose it.
  */
 import { invariant } from "../base/invariant.ts";
 import { replicatedKeys } from "../store/keys.ts";

@@ -1,6 +1,6 @@
 /**
- * Who says nothing (architecture.md section 5, guarantee 7): what errors, `/health` and `/status` name members by. Only words
- * for people; no vote and no lease rests on it.
+ * Lists the members that are not responding, for errors, `/health` and `/status`. It is
+ * informational: no vote or lease depends on it.
  */
 import type { NodeId } from "../base/ids.ts";
 import type { Member } from "./cluster-map.ts";

@@ -1,6 +1,6 @@
 /**
- * Where a member stands towards the others (sync.md 3.2 and 3.7): whether it may ack and promise at all, whose word counts
- * by the birth of the disk, and how it falls back to looking for a leader.
+ * A member's standing in the cluster: whether it may ack and promise, which peers count according
+ * to their disk IDs, and how it falls back to looking for a leader (docs/design/paxos.md).
  */
 import { equalBytes } from "../base/bytes.ts";
 import { arm, mark } from "../base/effect-list.ts";

@@ -1,7 +1,7 @@
 /**
- * What a replica knows (sync.md section 3), as plain data, and how the parts of Paxos speak: every function of a part
- * takes a `Turn`, changes the state in place and lists its effects. Which field is on disk is said beside it; all others
- * are gone with the process, and the rules hold without them.
+ * A replica's state, as plain data (docs/design/paxos.md). Every function of a Paxos part takes a
+ * `Turn`, changes the state in place and appends its effects. Fields that are on disk say so. All
+ * others are lost with the process, and safety does not depend on them.
  */
 import { u64be } from "../base/bytes.ts";
 import { answer, mark } from "../base/effect-list.ts";
@@ -33,7 +33,9 @@ export type PaxosTiming = {
   readonly collectMs: number;
   /** Until a client is told that it is not known what became of its request. */
   readonly requestMs: number;
-  /** A new leader trims nothing for so long: holds that an earlier one granted have lapsed by then (sync.md 4.4). */
+  /**
+   * A new leader does not trim for this long, by which time its predecessor's holds have expired.
+   */
   readonly trimWaitMs: number;
 };
 
@@ -247,7 +249,7 @@ export type PaxosState = {
   fetchNext: NodeId | null;
   /** A peer whose first version is beyond what this node could take up. */
   mustSync: NodeId | null;
-  /** The lowest version that a hold keeps from being trimmed (sync.md 4.4). */
+  /** The lowest version that a hold protects from trimming. */
   held: number | null;
   /** What other members acked to this one, or asked it for. */
   readonly memory: Memory;
@@ -395,7 +397,7 @@ export function canVote(state: PaxosState): boolean {
 export const leaseRuns = ({ lease }: PaxosState, upMs: number): boolean =>
   lease !== null && lease.untilMs > upMs;
 
-/** The newest map known: chosen, or proposed by this leader (sync.md 3.7). */
+/** The newest known cluster map: chosen, or proposed by this leader. */
 export const newestMap = ({ leading, map }: PaxosState): ClusterMap =>
   leading?.maps.at(-1)?.map ?? map;
 

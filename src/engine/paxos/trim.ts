@@ -1,8 +1,9 @@
 /**
- * Trimming (sync.md 3.6): old versions go only by a committed proposal, which erases `[first, t)` of Paxos and of every
- * service's history in one batch. `t` is computed from committed state alone, keeps the newest `keepCount` versions, removes
- * at most 500 at a time, and never passes a live hold, nor a member that is joined, or has just left, and may still catch up.
- * A long backlog goes over several commits of the store.
+ * Trimming of old versions (docs/design/paxos.md). A committed proposal erases `[first, t)` of
+ * Paxos and of every service's history in one batch. `t` is computed from committed state only. It
+ * keeps the newest `keepCount` versions and removes at most 500 at a time. It never passes a live
+ * hold, or a current or just-departed follower that can still catch up. A long backlog is spread
+ * over several store commits.
  */
 import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";

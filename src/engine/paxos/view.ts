@@ -1,6 +1,7 @@
 /**
- * The replicated state at one version, as services and reads see it: the snapshot, and laid over it what is chosen and
- * not applied yet and, for the leader's own evaluation, what it has proposed. Read only; valid until another version is proposed or learned.
+ * A read-only view of the replicated state at one version, for services and reads. It is the
+ * snapshot, overlaid with versions that are chosen but not yet applied and, when the leader
+ * evaluates writes, with its own proposals. Valid until another version is proposed or learned.
  */
 import { toHex } from "../base/bytes.ts";
 import type { Snapshot } from "../base/effects.ts";

@@ -1,5 +1,6 @@
 /**
- * Every area that stories and seed runs know, in the order help shows them. An area is one import and one line here.
+ * The list of subsystems ("areas") available to scenarios and seed runs, in the order that help
+ * shows them. Adding one takes one import and one line here.
  */
 
 import { logArea, mergeArea } from "./merge/area.ts";

@@ -1,11 +1,19 @@
 /**
- * The encoded batch (sync.md section 2.5): what Paxos decides, sync carries and history keeps. Big-endian:
- *   "CBAT" | format u8 = 1 | flags u8 (1: prev follows) | prev 32 bytes | op count u32 | ops | CRC-32 of all before, u32
- *   op: tag u8, key length u16, key; put (1): value length u32, value; del (2); delRange (3): end length u16, end;
- *   put of a copied row (4): version that wrote it u64, then as put; the same in stored form (5): length u32, `store/value.ts`
- * Each batch has one encoding; only copies hold operation 5 (`store/row-block.ts`). `prev` is the SHA-256 of the encoded
- * batch before it, which makes history a hash chain.
- * A decoder checks each length against its cap and against what remains before it allocates.
+ * The encoded batch: the value that Paxos decides, sync transfers and the history stores
+ * (docs/design/storage.md). Integers are big-endian.
+ *
+ *   batch: "CBAT" | format u8 = 1 | flags u8 (1: prev follows) | prev 32 bytes | op count u32
+ *          | ops | CRC-32 of all preceding bytes, u32
+ *   op:    tag u8, key length u16, key, and then by tag:
+ *          1 put: value length u32, value
+ *          2 del: nothing
+ *          3 delRange: end length u16, end
+ *          4 put of a copied row: version that wrote it u64, then as put
+ *          5 the same in stored form: length u32, then as in `store/value.ts`
+ *
+ * Each batch has one encoding, and only copies contain operation 5 (`store/row-block.ts`). `prev`
+ * is the SHA-256 of the previous encoded batch, which makes the history a hash chain. A decoder
+ * checks each length against its limit and the remaining input before it allocates.
  */
 import { crc32 } from "node:zlib";
 import { piece, readU32be, readU64be, writeU16be, writeU32be, writeU64be } from "../base/bytes.ts";
@@ -16,7 +24,7 @@ import { invariant, unreachable } from "../base/invariant.ts";
 import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from "./types.ts";
 import { isStored, STORED_HEADER_BYTES, wroteAtOf } from "./value.ts";
 
-/** One proposal's worth (sync.md section 3.4): a batch travels in one frame of at most 16 MiB. */
+/** The size limit of one proposal: a batch travels in one frame of at most 16 MiB. */
 export const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 export const BATCH_OPS_MAX = 65_536;
 

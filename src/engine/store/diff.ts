@@ -1,7 +1,7 @@
 /**
- * Comparing two stores byte for byte, and digesting one (sync.md Table B row 5 and section 2.6, without the digest tree): in
- * constant memory, a block of rows at a time. Equal means equal key, equal writing version and equal bytes, so a crafted
- * checksum hides nothing here. Throws STORE_CORRUPT as every read does.
+ * Compares two stores byte for byte, or digests one, without a digest tree. It uses constant
+ * memory, one block of rows at a time. Rows are equal only if key, writing version and bytes are
+ * equal, so a crafted checksum hides nothing. Throws STORE_CORRUPT like any read.
  */
 import { compareBytes } from "../base/bytes.ts";
 import type { Hash } from "../base/ids.ts";

@@ -1,8 +1,9 @@
 /**
- * Comparing two digest trees (sync.md section 2.6) that lie anywhere: in this process, or at a node that is asked. Nodes are
- * numbered from the left on each level, so that a question names no key. Both trees are walked from their roots, a level at a
- * time; what both have is passed. Equal digests on one level are the same rows, and a key is in one node of a level: so what
- * is left on either side holds every row that the other has not, and a row that both have is left on both or on neither.
+ * Compares two digest trees, each local or on a remote node (docs/design/store-sync.md). Tree nodes
+ * are numbered from the left on each level, so a request contains no key. Both trees are walked
+ * from the root, one level at a time, skipping nodes that both have. Equal digests on a level mean
+ * equal rows, and each key is under one node per level. So the nodes left on each side cover every
+ * row that the other side lacks, and a shared row is left on both sides or on neither.
  */
 import { type DigestNode, digestRow, finishDigest, newDigestBuild } from "./digest.ts";
 import { keyBehind } from "./keys.ts";

@@ -1,9 +1,12 @@
 /**
- * The digest tree of a store (sync.md section 2.6): equal rows give equal trees, whatever their history. A key ends a run at
- * level k when the low 4·k bits of its XXH3-64 are zero, so runs and inner nodes average 16 members. SHA-256, cut to 16
- * bytes: a run's over 0, then (key length u16, key, checksum 8 bytes, wroteAt u64) of each row; a node's over its level and
- * its children's digests. Kept in memory only; a commit marks the paths of the keys it touches, a question recomputes those.
- * Hot path: a scan costs one hash of each key and one SHA-256 of each run.
+ * A store's digest tree (docs/design/store-sync.md). Equal rows give equal trees, whatever their
+ * history. A key ends a run at level k if the low 4·k bits of its XXH3-64 are zero, so runs and
+ * inner nodes average 16 members.
+ *
+ * Digests are SHA-256 truncated to 16 bytes. A run's covers a 0, then (key length u16, key,
+ * checksum 8 bytes, wroteAt u64) of each row. An inner node's covers its level and its children's
+ * digests. The tree is kept only in memory: a commit marks the paths of the keys that it touches,
+ * and a query recomputes them. Hot path: a scan costs one hash per key and one SHA-256 per run.
  */
 import { compareBytes, equalBytes } from "../base/bytes.ts";
 import type { Batch } from "../base/effects.ts";

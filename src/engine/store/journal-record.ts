@@ -1,10 +1,14 @@
 /**
- * Records of a journal (sync.md section 3.5): what one flush makes durable. Big-endian, each at a multiple of 8 bytes:
- *   "CJRN" | flags u32 (1: whole) | sequence u64 | body length u32 | CRC-32 of all else, u32 | body
- *   body: batches, each its length u32 and its encoding (store/batch.ts)
- * Sequence numbers go up by one over both files, from a random one, so what an earlier pass left behind the end is told from
- * what follows, and what a client wrote to look like a record from both.
- * A whole record holds every row that there is, and begins a file. Hot path: one buffer a record.
+ * Journal records (docs/design/storage.md). A record is what one fsync makes durable. Each starts
+ * at a multiple of 8 bytes, and integers are big-endian.
+ *
+ *   record: "CJRN" | flags u32 (1: whole) | sequence u64 | body length u32
+ *           | CRC-32 of everything else, u32 | body
+ *   body:   batches, each as its length u32 and its encoding (store/batch.ts)
+ *
+ * Sequence numbers increase by one across both files, from a random start. That distinguishes the
+ * next record from leftovers of an earlier pass, and from client data crafted to look like a
+ * record. A "whole" record holds all rows and starts a file. Hot path: one buffer per record.
  */
 import { crc32 } from "node:zlib";
 import { piece, viewOf, writeU32be, writeU64be } from "../base/bytes.ts";

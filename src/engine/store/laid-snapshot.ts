@@ -1,7 +1,8 @@
 /**
- * A snapshot with later operations laid over it: the rows that its store would have behind them, byte for byte. So a store
- * that is written once in thousands of versions can be read at any of them (sync.md, table B row 5). What is laid is in
- * memory; the snapshot below is never changed, and is closed by whoever opened it.
+ * A snapshot overlaid with later operations, showing exactly the rows that the store would have
+ * after them. A store that is committed only once in thousands of versions can thus be read at any
+ * of them. The overlay is in memory. The underlying snapshot is never changed, and its opener
+ * closes it.
  */
 import { compareBytes } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";

@@ -1,6 +1,6 @@
 /**
- * Functions of the system's C library, for the few calls on files and memory that the runtime does not offer: locks, room
- * on a disk, pages that are let go. Never loads another library.
+ * Bindings to the system's C library, for the few file and memory calls that the runtime lacks:
+ * locks, reserving disk space, and releasing pages. Never loads another library.
  */
 import { dlopen, type FFIFunction, FFIType, type Library } from "bun:ffi";
 import { EngineError } from "../base/errors.ts";

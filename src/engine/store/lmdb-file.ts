@@ -1,9 +1,12 @@
 /**
- * LMDB's data file, looked at from outside (sync.md section 2.2): whether it is as long as its pages need before it is
- * mapped (a page beyond the end kills the process with SIGBUS), and whether a failed commit met a full disk.
- * Layout of data version 2, little-endian: page = 24-byte header (flags u16 at 18, lower u16 at 20), content; pages 0 and
- * 1 are meta pages. The file may end before the last page that the meta page names where nothing refers to what is
- * missing (a page taken and freed in one transaction is never written): only then are the trees walked. Never writes to it.
+ * Inspects LMDB's data file without LMDB (docs/design/storage.md). It checks that the file is long
+ * enough before it is mapped, since a page beyond the end kills the process with SIGBUS, and
+ * whether a failed commit hit a full disk. Never writes to the file.
+ *
+ * In data version 2 (little-endian), a page is a 24-byte header (flags u16 at 18, lower u16 at 20)
+ * and its content; pages 0 and 1 are meta pages. A valid file may end before the last page that the
+ * meta page names, if nothing refers to the missing pages (a page allocated and freed in one
+ * transaction is never written). The trees are walked only in that case.
  */
 import {
   closeSync,

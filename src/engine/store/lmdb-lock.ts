@@ -1,10 +1,15 @@
 /**
- * Keeps the opening of an LMDB environment apart from the commits of other processes. LMDB 3.5.6 (`mdb_env_open2`) reads the
- * newest commit's number from the file and writes it to the table that all processes share, without the writer's lock: a commit
- * in between, durable and acknowledged, is undone by the next one. So commits share a lock (flock(2)) on the folder, and an opening
- * has it alone. That first closes a gate, a lock on the data file, or commits that follow each other would never let it in.
- * Never touches `lock.mdb`: a process that closes that loses LMDB's own locks. Gap: a process that is stopped while it opens holds up
- * all commits until it goes on or ends, as one that is stopped in its own commit does.
+ * Keeps opening an LMDB environment from overlapping with other processes' commits. LMDB 3.5.6
+ * (`mdb_env_open2`) copies the newest commit's number from the file to the shared lock table
+ * without the writer's lock, so a durable, acknowledged commit in between is undone by the next
+ * one.
+ *
+ * Commits therefore take a shared flock(2) on the directory, and opening takes it exclusively. The
+ * opener first takes a gate lock on the data file, or back-to-back commits would starve it. Never
+ * touches `lock.mdb`: closing that file would drop LMDB's own locks.
+ *
+ * Gap: a process that is suspended while opening blocks all commits until it resumes or exits, as
+ * does one suspended in its own commit.
  */
 import { closeSync, existsSync, fstatSync, openSync } from "node:fs";
 import { dirname } from "node:path";

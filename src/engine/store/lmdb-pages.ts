@@ -1,8 +1,9 @@
 /**
- * Rows of one database from the pages of LMDB's data file, in key order: the way through a whole store. LMDB's own cursor
- * costs a call into native code and some objects for each row, and leaves every page mapped into the process; here sixteen
- * leaves that lie side by side are one read. The caller holds a read transaction, which keeps the pages from being used
- * again, and says where its tree begins. Layout: `lmdb-file.ts`. Hot path: what is read lies in buffers that are used again.
+ * Scans a whole database in key order, directly from the pages of LMDB's data file. LMDB's cursor
+ * costs a native call and several objects per row, and leaves every page mapped; here sixteen
+ * adjacent leaves take one read. The caller holds a read transaction, which keeps the pages from
+ * being reused, and supplies the tree's root. The layout is in `lmdb-file.ts`. Hot path: read
+ * buffers are reused.
  */
 import { closeSync, openSync, readSync } from "node:fs";
 import { EngineError } from "../base/errors.ts";

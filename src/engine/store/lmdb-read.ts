@@ -1,7 +1,7 @@
 /**
- * Reading an LMDB environment: one read transaction seen through its databases. What LMDB hands out lies in buffers that
- * the next call reuses: every key and value is copied before that, into plain arrays (a Buffer's `slice` is a view).
- * Never outlives its environment: closing that closes what is open here. Hot path.
+ * Reads an LMDB environment: one read transaction across its databases. LMDB reuses its buffers on
+ * the next call, so every key and value is first copied into a plain array (a Buffer's `slice`
+ * would be a view). Closing the environment closes everything open here. Hot path.
  */
 import { compareBytes, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

@@ -1,9 +1,10 @@
 /**
- * Room on the disk that is the data file's own before it grows. LMDB 3.5.6 overruns a buffer when a page finds none, so a
- * commit begins only where the file has room for all that it may add. Pages that are free within the file prove nothing: a
- * long value needs neighbouring ones, and a snapshot keeps those that were freed behind it. What the file was given stays
- * its own, over restarts too: on a full disk deleting goes on there. The file's length does not change. Where the file
- * system has no such call (ZFS, macOS) its free space must do, which another process may take first.
+ * Reserves disk space for the data file before it grows. LMDB 3.5.6 overruns a buffer if the disk
+ * fills while it writes a page, so a commit starts only once there is room for all that it may add.
+ * Free pages inside the file do not count: a long value needs adjacent ones, and a snapshot pins
+ * those freed after it. The reservation does not change the file's length and survives restarts, so
+ * deletes still work on a full disk. Without fallocate (ZFS, macOS) only the free space is checked,
+ * and another process may take it first.
  */
 import { FFIType } from "bun:ffi";
 import { closeSync, openSync, statSync } from "node:fs";

@@ -1,7 +1,8 @@
 /**
- * A batch on its way into LMDB: encoded when it is asked for, applied when its transaction runs. LMDB's writer reads the
- * bytes from another thread, so they lie in one buffer that nobody else knows; rows of a copy stay in the chunk that brought
- * them, since nobody changes it. Hot path: one allocation a batch, none a copied row.
+ * Prepares a batch for LMDB: it is encoded when requested and applied when its transaction runs.
+ * LMDB's writer reads the bytes from another thread, so they are kept in one private buffer. Copied
+ * rows stay in the chunk that delivered them, which nothing modifies. Hot path: one allocation per
+ * batch, none per copied row.
  */
 import { compareBytes } from "../base/bytes.ts";
 import type { Batch, CopiedRows, Op } from "../base/effects.ts";

@@ -1,10 +1,12 @@
 /**
- * The store on disk: one LMDB environment with named databases (sync.md section 2.2). Never WRITEMAP, never NOSYNC, and
- * no overlapping sync: a commit resolves after LMDB's fdatasync and its durable meta page. Commits queue in the order
- * asked; what waits while one runs becomes one transaction, off the event loop. Several processes may share an
- * environment: LMDB's own lock orders them, and a snapshot sees every commit finished before it, whoever made it.
- * Disk full is STORE_FULL, leaves nothing and may pass; any other failed commit is STORE_SYNC_FAILED and final: a later
- * fsync that "succeeds" would prove nothing.
+ * The on-disk store: one LMDB environment with named databases (docs/design/storage.md). It never
+ * uses WRITEMAP, NOSYNC or overlapping sync, so a commit resolves only after LMDB's fdatasync and
+ * durable meta page. Commits run in the order requested, off the event loop, and those that queue
+ * up share one transaction. Several processes may share an environment: LMDB's lock orders them,
+ * and a snapshot sees every earlier commit of any process.
+ *
+ * A full disk is STORE_FULL, which leaves nothing behind and may be temporary. Any other failed
+ * commit is STORE_SYNC_FAILED and fatal, because a later successful fsync would prove nothing.
  */
 import { existsSync, mkdirSync, truncateSync } from "node:fs";
 import { dirname, join } from "node:path";

@@ -1,7 +1,8 @@
 /**
- * The memory twin (sync.md section 2.3): the store contract over a persistent tree. A commit builds a new root and swaps
- * it in; a snapshot is a root, free to take and to keep. Values rest in the same stored form as in LMDB, checksum
- * included. The simulator keeps roots of its own and uses `applyBatch` and `treeSnapshot` directly.
+ * The in-memory store: the store contract on a persistent tree. A commit builds a new root and
+ * swaps it in. A snapshot is a root, so it is free to take and keep. Values have the same stored
+ * form as in LMDB, checksum included. The simulator keeps its own roots and calls `applyBatch` and
+ * `treeSnapshot` directly.
  */
 import type { Batch, CopiedRows } from "../base/effects.ts";
 import { invariant, unreachable } from "../base/invariant.ts";

@@ -1,8 +1,9 @@
 /**
- * The mirrored store (sync.md section 2.4, `--paranoid`): an environment whose databases each have a twin in memory. Every
- * commit goes to both, every read and every step of an iterator is compared, after a commit the keys it touched are read
- * back, and every 1,000 commits the digest that was kept up is compared with one made from the disk. The first difference
- * names operation, key and both values, and is a broken invariant: the node stops. Never mirrors what other processes write.
+ * The mirrored store (`--paranoid`): each database also has an in-memory copy. Commits go to both,
+ * and every read and iterator step is compared. After a commit its keys are read back, and every
+ * 1,000 commits the incrementally maintained digest is compared with one computed from disk. The
+ * first difference fails an invariant, which names the operation, key and both values and stops the
+ * node. Other processes' writes are not mirrored.
  */
 import { compareBytes, equalBytes, toHex } from "../base/bytes.ts";
 import type { Batch, CopiedRows, Row as StoredRow } from "../base/effects.ts";

@@ -1,7 +1,7 @@
 /**
- * Rows one behind the other in one buffer that is used again: how a store is read from end to end, to be sent or to be
- * digested, without an object for each row. They lie there as operation 5 of an encoded batch, so a block is a chunk but for
- * its last four bytes. Hot path. What a block holds is gone when it is filled again.
+ * A block of consecutive rows in one reusable buffer, for sending or digesting a whole store
+ * without an object per row. Rows are laid out as operation 5 of an encoded batch, so a block is a
+ * chunk except for its last four bytes. Refilling a block overwrites its contents. Hot path.
  */
 import { compareBytes, equalBytes, readU32be, writeU32be } from "../base/bytes.ts";
 import { BATCH_HEADER_BYTES, closeBatch, PUT_STORED } from "./batch.ts";

@@ -1,7 +1,7 @@
 /**
- * Reading many rows without holding up whoever else lives in this process: a few at a time, with a pause that is the
- * caller's. A step is bounded in rows and in bytes, some milliseconds at most, since a lease lasts a second and a vote must
- * not wait behind a scan.
+ * Reads many rows without blocking the event loop: in steps, with a pause that the caller supplies.
+ * A step is limited in rows and bytes to a few milliseconds, since a lease lasts a second and a
+ * vote must not wait for a scan.
  */
 
 import { compareBytes } from "../base/bytes.ts";

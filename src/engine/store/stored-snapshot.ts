@@ -1,6 +1,6 @@
 /**
- * What every snapshot does with rows in their stored form, wherever they lie: hand out a value only where its checksum
- * fits its key, and be closed once. Who holds the rows says how they are found. Hot path.
+ * The part that all snapshots share: it returns a stored value only if its checksum matches its
+ * key, and closes once. The underlying store supplies the row lookup. Hot path.
  */
 import { compareBytes } from "../base/bytes.ts";
 import type { Row } from "../base/effects.ts";

@@ -1,8 +1,9 @@
 /**
- * A persistent ordered map from byte strings to byte strings: nodes never change, every update shares what it did not
- * touch, so a root is a snapshot and a thousand of them are cheap. Weight-balanced (Nievergelt and Reingold, with the
- * proven parameters 3 and 2 of Hirai and Yamamoto); ranges go by split and join. Plain data: a root can be cloned.
- * Keys and values are kept as given and never copied: neither the giver nor a reader may change them.
+ * A persistent ordered map from byte strings to byte strings. Nodes are immutable and updates share
+ * structure, so a root is a cheap snapshot, and plain data that can be cloned. The tree is
+ * weight-balanced (Nievergelt and Reingold, with the parameters 3 and 2 proven by Hirai and
+ * Yamamoto), and range operations use split and join. Keys and values are never copied, so neither
+ * the writer nor a reader may modify them.
  */
 import { compareBytes } from "../base/bytes.ts";
 

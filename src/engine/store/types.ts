@@ -1,6 +1,7 @@
 /**
- * The store contract (sync.md section 2.1): an ordered map of byte strings with atomic durable batches and stable
- * snapshots. `store/lmdb.ts` and `store/memory.ts` implement it; `test/contract/store.ts` holds both to it.
+ * The store contract: an ordered map of byte strings with atomic, durable batches and stable
+ * snapshots (docs/design/storage.md). `store/lmdb.ts` and `store/memory.ts` implement it, and
+ * `test/contract/store.ts` tests both.
  */
 import type { Batch, CopiedRows, Row } from "../base/effects.ts";
 import type { EngineError } from "../base/errors.ts";

@@ -1,8 +1,9 @@
 /**
- * How a value rests in a store (sync.md section 2.1): format byte, 8-byte checksum, the version that wrote it (u64),
- * payload; numbers big-endian. LMDB and the memory twin hold the same bytes. The checksum is XXH3-64 over the payload,
- * seeded from key and version: a right value under a wrong key or version fails. It finds damage, not malice.
- * Hot path: two hashes and one copy a value, and no view of a short array (see `viewOf`).
+ * The stored form of a value, the same in LMDB and in memory: a format byte, an 8-byte checksum,
+ * the version that wrote it (u64), and the payload. Integers are big-endian. The checksum is
+ * XXH3-64 of the payload, seeded from the key and version, so a value under the wrong key or
+ * version fails too. It detects damage, not tampering. Hot path: two hashes and one copy per value,
+ * and no view of a short array (see `viewOf`).
  */
 import { piece, readU32be, writeU32be, writeU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

@@ -1,7 +1,7 @@
 /**
- * The replicated history as rows (architecture.md section 3): `paxos/<version>` encoded batches, each naming the hash of the one
- * before, and the range `[first, last]` that a store holds. What reading one is, and what applying one writes, is the same
- * whether Paxos or a sync does it. Decides nothing.
+ * The replicated history as rows (docs/design/storage.md): an encoded batch under each
+ * `paxos/<version>`, chained by hash to the previous one, and the range `[first, last]` that the
+ * store holds. Paxos and store sync both read and apply versions through this file.
  */
 import { equalBytes, readU64be, u64be, writeU64be } from "../base/bytes.ts";
 import type { Batch, Op, Snapshot } from "../base/effects.ts";
@@ -115,7 +115,7 @@ export function numberedSpan(
   return first === null || last === null ? null : { first, count: last - first };
 }
 
-/** Whether this version was given up with the disks that had it (sync.md 3.7): no store that went on without them has it. */
+/** Whether this version was lost in a recovery, so that no store that continued has it. */
 export function isPassedOver(rows: Reads, version: number): boolean {
   const raw = rows.get(replicatedKeys.passedOver()) ?? new Uint8Array(0);
   for (let at = 0; at < raw.length; at += 16)

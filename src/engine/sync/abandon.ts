@@ -1,7 +1,8 @@
 /**
- * How a transfer ends at the requester before it is done (sync.md section 4.2, the last row): what belongs to it alone is
- * forgotten, flag and cursor stay, and somebody is asked again after a while that doubles. Only a store that was to be replaced
- * for a wish, and is whole still, goes back into service. It asks nobody itself: `requester.ts` probes.
+ * Abandons an unfinished transfer at the requester (docs/design/store-sync.md). The transfer's own
+ * state is dropped, the flag and cursor stay, and the node retries with exponential backoff. It
+ * returns to service only if the sync was forced and the store is still intact. Probing for the
+ * next provider is in `requester.ts`.
  */
 import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import { syncRows } from "./records.ts";

@@ -1,7 +1,8 @@
 /**
- * Whom a laggard asks (sync.md section 4.7), and why not each of the others: the last word of every member is kept, so that
- * the choice can be explained. Joined, unflagged, of the same cluster, not below the floor; those first that have what a
- * resumed copy needs, then those that do not lead, those that answer soonest, then by rank. It asks nobody.
+ * Chooses a sync provider (docs/design/store-sync.md). A candidate must have joined, not be syncing
+ * itself, belong to this cluster, and not be below the floor. Preferred, in order: members that
+ * have what a resumed copy needs, followers, fast responders, lower ranks. Each member's last reply
+ * is kept, so that the choice can be explained. Sends nothing.
  */
 import { equalBytes } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";

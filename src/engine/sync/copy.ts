@@ -1,7 +1,9 @@
 /**
- * The requester while it copies (seed 002 steps 11 to 13, sync.md section 4.2): chunks in the order of their numbers, each
- * checked against its cover and the running digest; rows and cursor become durable in one commit, and only then the chunk
- * is acknowledged. What waits while a commit runs shares the next one. Repeated, early and foreign chunks change nothing.
+ * The requester's copy phase (docs/design/store-sync.md). Chunks are taken in sequence order, each
+ * checked against the key range that it covers and the running digest. Rows and cursor become
+ * durable in one commit, and only then is the chunk acknowledged. Chunks that arrive during a
+ * commit share the next one. Duplicate and early chunks, and those of another transfer, change
+ * nothing.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { answer, mark } from "../base/effect-list.ts";

@@ -1,7 +1,8 @@
 /**
- * The requester of a delta copy (sync.md section 4.5): flagged as always, and nothing is cleared. It asks, the provider
- * answers; one question is on its way at a time, and asked again after a silence. What a run must lose and what it gets
- * become durable in one commit with the cursor, so that a crash needs no case of its own: the next transfer walks again.
+ * The requester of a delta copy (docs/design/store-sync.md). The sync flag is set as usual, but
+ * nothing is cleared. One request to the provider is in flight at a time, and is resent after a
+ * timeout. The deletions and new rows of a run are committed together with the cursor, so a crash
+ * needs no special handling: the next transfer walks the tree again.
  */
 
 import { compareBytes } from "../base/bytes.ts";

@@ -1,8 +1,9 @@
 /**
- * The requester from the last chunk to the fall of the flag (seed 002 steps 13, 14 and 16, sync.md sections 4.2 and 4.5).
- * A copy of one snapshot is compared with that snapshot's root; a copy of several is made whole by replaying every version
- * since the oldest of them, then compared at the provider's version. The root is this node's own, read back row by row.
- * The flag never falls unproved.
+ * The requester from the last chunk until the sync flag is cleared (docs/design/store-sync.md). A
+ * copy of one snapshot is compared with that snapshot's root. A copy of several snapshots is first
+ * made consistent by replaying every version since the oldest, then compared at the provider's
+ * version. The local root is computed by reading back every row. The flag is never cleared without
+ * this check.
  */
 import { equalBytes, toHex } from "../base/bytes.ts";
 import { answer, arm, halt, mark } from "../base/effect-list.ts";

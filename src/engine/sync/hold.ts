@@ -1,8 +1,9 @@
 /**
- * The leader's promise not to trim what transfers still need (seed 002 steps 5 to 7 and 15, sync.md section 4.4): granted
- * while this leader is settled, a majority's leases hold and no trim is in flight; renewed by the provider, lapsing by
- * itself; in its grace while the laggard recovers. A new leader trims nothing for a while: holds of its predecessor may
- * live. It never trims itself: Paxos asks `heldFrom` before it proposes a trim.
+ * Holds: the leader's promise not to trim versions that a transfer needs
+ * (docs/design/store-sync.md). A hold is granted only while the leader is settled, a majority's
+ * leases are valid and no trim is in flight. The provider renews it, or it expires. It has a grace
+ * period while the requester catches up. A new leader does not trim for a while, since its
+ * predecessor's holds may still be live. Paxos calls `heldFrom` before it proposes a trim.
  */
 import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";

@@ -1,7 +1,8 @@
 /**
- * What the provider of a delta copy keeps of its digest tree (sync.md sections 4.5 and 7). A whole one takes 19 bytes a row, so
- * of a large store only the upper levels stay. What is below one of their lowest nodes is digested again when it is asked for,
- * in steps and from the same snapshot: that node is opened. The requester is told the same either way.
+ * The part of its digest tree that a delta provider keeps in memory. A full tree takes 19 bytes per
+ * row, so for a large store only the upper levels are kept. When a request goes below them, that
+ * subtree is "opened": digested again, in steps, from the same snapshot. The requester gets the
+ * same answers either way.
  */
 import { compareBytes, equalBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

@@ -1,7 +1,8 @@
 /**
- * Whether this store may be replaced where distance did not force it (sync.md section 4.2): not before a majority without this
- * node shows that it has all that is here, for this may be one of the copies that made a version chosen. It looks at the
- * answers of a round of probing; who asks, and what becomes of the store, is `requester.ts`.
+ * Decides whether a store may be replaced when it is not simply too far behind. It may not until a
+ * majority without this node shows that it has everything stored here, because this may be one of
+ * the copies that made a version chosen. This file evaluates the replies of one probe round;
+ * `requester.ts` sends the probes and acts on the result.
  */
 import type { Requester, Turn } from "./state.ts";
 

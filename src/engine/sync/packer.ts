@@ -1,7 +1,8 @@
 /**
- * Packs chunks of the key space (Table A step 10, sync.md section 4.5): from a snapshot and a key, the rows that follow as
- * one encoded batch with the cover it stands for. Bounded in bytes and keys, or one larger row; each row goes from the store's
- * page into the batch as it rests there. Each row keeps the version that wrote it. Never looks beyond one chunk.
+ * Packs a chunk for store sync: the rows of a snapshot from a given key on, as one encoded batch,
+ * with the key range that it covers. A chunk is limited in bytes and keys, or holds one larger row.
+ * Rows are copied from the store's pages in stored form, and keep the version that wrote them.
+ * Never reads beyond one chunk.
  */
 import { comparePieces } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";

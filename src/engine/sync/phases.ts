@@ -1,6 +1,7 @@
 /**
- * Phases of synchronisation (sync.md sections 4.2 to 4.4), and which may follow which: of a requester, of a provider's transfer and
- * of a leader's hold. Any other change is a broken invariant; `help states` prints these tables.
+ * The phases of store sync and their allowed transitions, for a requester, a provider's transfer
+ * and a leader's hold (docs/design/store-sync.md). Any other transition fails an invariant. `help
+ * states` prints these tables.
  */
 export type RequesterPhase =
   | "probing"

@@ -1,6 +1,6 @@
 /**
- * How far a copy is, how fast it goes and what it waits for (sync.md section 4.7), against what the provider's accounting says
- * its snapshot holds. Estimates for people, gone with the process: nothing is decided by them.
+ * A copy's progress, rate and current wait, measured against the snapshot size that the provider
+ * reported. These are estimates for display: they are not stored, and no decision depends on them.
  */
 
 /** What a store's own accounting says, without a scan. */

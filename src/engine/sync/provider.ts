@@ -1,7 +1,8 @@
 /**
- * The provider, one machine a transfer (seed 002 steps 5 to 12 and 15, sync.md section 4.3): grants a slot, has trimming held
- * by the leader, snapshots only once it has applied what the leader had, sends chunks as the requester's acknowledgements
- * allow, and keeps the hold through the grace. It reads and never writes; its timer forgets a requester that fell silent.
+ * The sync provider, with one state machine per transfer (docs/design/store-sync.md). It grants a
+ * slot, asks the leader to hold trimming, and takes a snapshot only after applying what the leader
+ * had. It sends chunks as the requester's acknowledgements allow, and keeps the hold through the
+ * grace period. It never writes, and drops a silent requester after a timeout.
  */
 import { equalBytes, utf8 } from "../base/bytes.ts";
 import { answer, arm, disarm, mark } from "../base/effect-list.ts";
@@ -420,7 +421,7 @@ export function isViewOld(turn: Turn, transfer: Transfer): boolean {
   );
 }
 
-/** Pages that a view pins are not used again: the file may grow by so much meanwhile (sync.md 2.2). */
+/** Pages pinned by a view cannot be reused. The file may grow by this much meanwhile. */
 export const hasGrown = (fileBytes: number, grownBytes: number): boolean =>
   grownBytes > Math.max(GROWTH_BYTES_MIN, fileBytes * GROWTH_MAX);
 

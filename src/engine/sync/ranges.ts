@@ -1,7 +1,7 @@
 /**
- * The provider of a delta copy (sync.md section 4.5): digests its snapshot once, in steps, and answers what the requester asks of
- * the tree and of rows, a megabyte at a time and no faster than its rate allows. It keeps one question, and nothing of the
- * walk: that is the requester's.
+ * The provider of a delta copy (docs/design/store-sync.md). It digests its snapshot once, in steps,
+ * and answers the requester's queries for tree nodes and rows, a megabyte at a time and within its
+ * rate limit. It keeps only the current request; the requester holds the state of the walk.
  */
 import { answer, arm, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";

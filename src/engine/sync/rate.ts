@@ -1,7 +1,8 @@
 /**
- * How fast a provider may send (sync.md section 4.6): without a limit until commits of the cluster suffer, then half of it,
- * and a tenth more each second once they are well again; never below a floor, nor below twice what the cluster writes, so
- * every transfer ends. One rate for all transfers of a node. Times are the process's own clock; it sends nothing and arms nothing.
+ * A provider's send rate, shared by all its transfers (docs/design/store-sync.md). It is unlimited
+ * until the cluster's commits slow down, is then halved, and grows by a tenth each second once they
+ * recover. It never falls below a floor or below twice the cluster's write rate, so every transfer
+ * ends. Times come from the process's own clock. Sends nothing and arms no timer.
  */
 /** Against the p99 of commits with no transfer under way. */
 const SUFFERS = 2.5;

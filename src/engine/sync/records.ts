@@ -1,6 +1,7 @@
 /**
- * What a sync keeps on disk (sync.md sections 4.2 and 4.5), rows of `local` under `sync/`: the flag, the floor and the
- * cursor; and how one version is replayed over a copy. The replicated history itself is read by `store/versions.ts`.
+ * The durable state of a sync, as rows of `local` under `sync/`: the flag, the floor and the cursor
+ * (docs/design/store-sync.md). Also replays one version over a copy. `store/versions.ts` reads the
+ * replicated history itself.
  */
 import { equalBytes, u64be, utf8 } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";

@@ -1,7 +1,8 @@
 /**
- * The requester up to the first chunk (seed 002 steps 1 to 4, sync.md section 4.2): probes, asks a provider, makes flag and
- * floor durable, and only then clears `replicated`, and nothing else. Until a grant came it still owns its data; from the
- * flag on it abstains, whatever happens, until `finish.ts` has proved the copy. A flagged node that starts goes on here.
+ * The requester up to the first chunk (docs/design/store-sync.md). It probes, asks a provider,
+ * makes the flag and floor durable, and only then clears `replicated` and nothing else. Its data
+ * stays intact until a grant arrives. Once the flag is set, the node abstains from voting until
+ * `finish.ts` has verified the copy. A node that starts with the flag set resumes here.
  */
 import { equalBytes, readU64be, utf8 } from "../base/bytes.ts";
 import { answer, arm, disarm, mark } from "../base/effect-list.ts";

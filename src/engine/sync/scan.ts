@@ -1,6 +1,6 @@
 /**
- * The digest of a snapshot in steps (sync.md sections 2.6 and 4.5): both sides of a verification read their whole store, and
- * neither may stop its event loop for it. A scan is plain data beside a view; whoever opened the view closes it.
+ * Digests a snapshot in steps. Both sides of a verification read their whole store, and neither may
+ * block its event loop. A scan is plain data that refers to a view, which its opener closes.
  */
 import { readU32be } from "../base/bytes.ts";
 import { digestRow, newDigestBuild, TOP_ONLY } from "../store/digest.ts";

@@ -1,8 +1,9 @@
 /**
- * What a node knows of store synchronisation (sync.md section 4), as plain data: as the requester of at most one transfer, as
- * the provider of a few, and as the leader that holds trimming for others. All of it but the rows of `records.ts` is gone
- * with the process, and the rules hold without it. Phases change only along the tables of `phases.ts`. Paxos is seen as facts that
- * assembly reads for us; it is told `held`, `synced` and whether this node abstains.
+ * A node's store sync state, as plain data (docs/design/store-sync.md): as the requester of at most
+ * one transfer, as the provider of a few, and as the leader that holds trimming for others. Only
+ * the rows of `records.ts` survive a restart, and safety depends on nothing else. Phases follow the
+ * tables in `phases.ts`. Assembly passes in facts about Paxos, and passes `held`, `synced` and
+ * whether this node abstains back to it.
  */
 import type { Effect, Event, Snapshot } from "../base/effects.ts";
 import type { Hash, NodeId } from "../base/ids.ts";

@@ -1,6 +1,7 @@
 /**
- * What a person asks of synchronisation (sync.md section 4.7): where each transfer and hold stands, and why: why this node
- * syncs, why this provider, why not each other one, what it waits for. Plain values made from the state; it decides nothing.
+ * Status and explanations of store sync, for operators: the state of each transfer and hold, why
+ * this node is syncing, why it chose this provider and not the others, and what it waits for. Plain
+ * values derived from the state.
  */
 
 import type { History } from "../store/versions.ts";

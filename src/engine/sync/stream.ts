@@ -1,7 +1,8 @@
 /**
- * The provider while it sends (seed 002 steps 9 to 12, 15 and 16, sync.md sections 4.3 and 4.5): one chunk a step while the
- * requester's credit lasts, packed and sent again after a silence until it is acknowledged; the last one carries the
- * root. Then it answers what the laggard still asks for. Only messages of the transfer itself keep it alive.
+ * The provider's send phase (docs/design/store-sync.md). It packs and sends one chunk per step
+ * while the requester's credit lasts, and resends after a timeout until the chunk is acknowledged.
+ * The last chunk carries the root. It then answers the requester's remaining requests. Only the
+ * transfer's own messages keep it alive.
  */
 import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";

@@ -1,7 +1,8 @@
 /**
- * Store synchronisation of one node (sync.md section 4): requester, provider and holds behind one `step`. Who leads itself
- * asks itself for a hold by the same messages, which never leave the node. Reads Paxos through `SyncPorts`, tells it what
- * the functions at the end say, and never imports it.
+ * One node's store sync: requester, provider and holds in one `step` (docs/design/store-sync.md). A
+ * provider that is also the leader requests its hold with the same messages, delivered locally.
+ * This core never imports Paxos: it reads it through `SyncPorts`, and reports to it through the
+ * functions at the end.
  */
 import { equalBytes } from "../base/bytes.ts";
 import { answer, arm, halt, mark } from "../base/effect-list.ts";

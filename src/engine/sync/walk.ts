@@ -1,8 +1,8 @@
 /**
- * How a delta copy finds out what differs (sync.md section 4.5): the provider's digest tree is walked in key order beside the
- * own one. Nodes that are equal here are passed; of the others the children are asked for; of a run the digests of its
- * rows, against which the own rows are held: those not listed go, those not found are wanted. Plain data; sends nothing and
- * writes nothing.
+ * How a delta copy finds differences (docs/design/store-sync.md). It walks the provider's digest
+ * tree in key order, alongside the local one. Equal nodes are skipped. For a differing inner node
+ * it requests the children, and for a run the row digests. Local rows that are not listed are
+ * deleted, and listed rows that are missing are requested. Plain data; sends and writes nothing.
  */
 import { compareBytes, equalBytes } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";

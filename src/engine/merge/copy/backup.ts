@@ -1,7 +1,8 @@
 /**
- * The backup step for one secondary: copies order and entries up to `currentsize`, has the secondary verify, and moves
- * `position.<secondary>` only to a size whose root both sides computed and found equal (merge.md sections 1 to 3).
- * Runs once: it does what is visible at its start. It never signs and never looks at other secondaries.
+ * The backup step for one secondary (docs/design/log.md). It copies the order and entries up to
+ * `currentsize` and has the secondary verify them. `position.<secondary>` moves only to a size at
+ * which both sides computed the same root. It runs once, on what is visible at its start. Never
+ * signs, and ignores other secondaries.
  */
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Effect, Event, FileChange, Snapshot } from "../../base/effects.ts";

@@ -1,7 +1,8 @@
 /**
- * How a copy of the log gets over a damaged row that its tree ends in (merge.md section 6): the last tile of the order is made
- * from its entries, an upper one from the tiles below it, the edge from the tiles. None of it is stored unless it leads to the
- * root that was proven here. What was not proven yet goes, and is copied once more. Never for the primary: its order is its own.
+ * Repairs a damaged row at the right edge of a log copy's tree. The last tile of the order is
+ * rebuilt from its entries, an upper tile from the tiles below, and the edge from the tiles. The
+ * result is stored only if it yields the root that this node has verified. The unverified tail is
+ * dropped and copied again. Never used on the primary, whose order is the original.
  */
 import { concatBytes, equalBytes, toHex } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";

@@ -1,8 +1,9 @@
 /**
- * The receiving side of a copy: what a secondary and a frontend do with the primary's order, entries and heads
- * (merge.md sections 2 and 6). Each entry is hashed before it is stored; a size counts as verified only when this
- * node re-read it from its own disk and got the primary's root. It never signs for the log and never trusts a size.
- * Requests are taken in order, neighbours of one kind share a commit, one commit is in flight at a time.
+ * The receiving side of a log copy: how a secondary or frontend handles the primary's order,
+ * entries and heads (docs/design/log.md). Each entry is hashed before it is stored. A size is
+ * verified only after this node has reread it from its own disk and computed the primary's root. It
+ * never signs for the log and never trusts a claimed size. Requests are handled in order,
+ * consecutive ones of the same kind share a commit, and one commit is in flight at a time.
  */
 import { concatBytes, equalBytes, toHex } from "../../base/bytes.ts";
 import type { Event, Op, Snapshot } from "../../base/effects.ts";

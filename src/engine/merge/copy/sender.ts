@@ -1,8 +1,9 @@
 /**
- * The sending side of a copy: brings one peer's order and entries up to a size, then asks it to verify or to publish
- * (merge.md sections 2 and 6). Four chunks in flight, each acknowledged; after a refused chunk or a silence it asks
- * the peer where it stands and goes on from there. It believes no size that the peer did not answer in this run.
- * Used by the backup step for its secondary and by the dist step for each frontend.
+ * The sending side of a log copy (docs/design/log.md): brings one peer's order and entries up to a
+ * size, then asks it to verify or publish. Up to four chunks are in flight, each acknowledged.
+ * After a rejected chunk or a timeout, it asks the peer for its size and resumes there. It trusts
+ * only sizes that the peer reported in this run. The backup step uses it for its secondary, and the
+ * dist step for each frontend.
  */
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Effect, Snapshot } from "../../base/effects.ts";

@@ -1,6 +1,6 @@
 /**
- * State and small moves that the receiver (`receiver.ts`) and its proving half (`verifier.ts`) share: what a node
- * remembers between two requests for its copy of the log. Nothing here reads a request.
+ * State and small functions shared by `receiver.ts` and `verifier.ts`: what a node remembers
+ * between requests about its copy of the log. Nothing here handles a request.
  */
 import type { Effect, Op, Snapshot } from "../../base/effects.ts";
 import { invariant } from "../../base/invariant.ts";

@@ -1,8 +1,9 @@
 /**
- * The part of a copy that proves: it re-reads entries from this node's own disk, hashes them, holds them against the
- * order, folds them onto the right edge, and only then compares roots (merge.md sections 2 and 5). For a verify the
- * result is this secondary's word; for a head its cosignature; for a publish the head that this frontend serves.
- * Chunk by chunk: one commit a chunk, so that a million entries block nobody.
+ * Verifies a copy of the log (docs/design/log.md). It rereads entries from this node's disk, hashes
+ * them, checks them against the order, folds them into the right edge, and only then compares
+ * roots. The result is the secondary's reply to a verify, its cosignature for a head, or the head
+ * that a frontend serves after a publish. It commits once per chunk, so that a million entries do
+ * not block other work.
  */
 import { equalBytes, fromUtf8, toHex } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";

@@ -1,6 +1,7 @@
 /**
- * The size a head may have: `desc([currentsize, …positions])[k]`, zero-based (merge.md section 1), with what each
- * position is worth and who the next one waits for. Pure; `merge explain` and the signer share it.
+ * Chooses the size that may be signed: `desc([currentsize, …positions])[k]`, zero-based
+ * (docs/design/log.md). Also reports how each position counts and which secondary the next head
+ * waits for. Pure; shared by `merge explain` and the signer.
  */
 
 import { equalBytes, toHex } from "../../base/bytes.ts";
@@ -133,9 +134,10 @@ function standing(
 }
 
 /**
- * So many secondaries must answer before the primary signs after its start. With a local register it is F of merge.md section 5:
- * an old folder has an old register, and what was signed since lies on k of them. A replicated one knows what was signed. Then k
- * must answer, without whom nothing new is signed anyway: an order that was put back shows itself by what they have verified.
+ * How many secondaries must answer before a restarted primary signs. With a local register, a
+ * restored directory has an old register too, so enough must answer to include one of the k that
+ * hold whatever was signed since. A replicated register knows what was signed. Then k must answer,
+ * which signing needs anyway: the sizes that they verified expose an order that was rolled back.
  */
 export function gateCount(
   secondaryCount: number,

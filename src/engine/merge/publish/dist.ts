@@ -1,6 +1,7 @@
 /**
- * The dist step: signs the largest size that `backupquorum` secondaries have verified, and brings the head to the
- * frontends (merge.md sections 1 and 5). Runs once. `log init` is the same step, making the head of size 0.
+ * The dist step: signs the largest size that `backupquorum` secondaries have verified, and sends
+ * the head to the frontends (docs/design/log.md). Runs once. `log init` is the same step, signing
+ * the head of size 0.
  */
 import type { Event, Snapshot } from "../../base/effects.ts";
 import { REGISTER } from "../../base/ids.ts";

@@ -1,7 +1,7 @@
 /**
- * The signer's guard register as a local record (merge.md section 2): the compare-and-swap row in which a head becomes
- * final, before Paxos holds it or on a lone node. What it refuses is the rule of `paxos/register.ts`: one rule for both
- * homes of the register. It never signs and never reads a log.
+ * The signer's guard register as a local record: the compare-and-swap row that makes a head final,
+ * for use without Paxos or on a single node. It applies the same rule as the replicated register
+ * (`paxos/register.ts`). Never signs or reads a log.
  */
 import { equalBytes } from "../../base/bytes.ts";
 import type { Effect, Event, Snapshot } from "../../base/effects.ts";

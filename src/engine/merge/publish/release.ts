@@ -1,6 +1,7 @@
 /**
- * The half of dist after the swap: `sth`, cosignatures, frontends, and word to the storage nodes of what is settled
- * (merge.md section 5, step 6). Whatever fails here stays owed: the next run goes on with the same head, byte for byte.
+ * The part of dist after the swap (docs/design/log.md): writes `sth`, collects cosignatures,
+ * publishes to frontends, and tells storage nodes what is signed. Whatever fails here is retried by
+ * the next run, with the identical head.
  */
 import { equalBytes, fromUtf8, utf8 } from "../../base/bytes.ts";
 import type { FileChange, Op, Snapshot } from "../../base/effects.ts";

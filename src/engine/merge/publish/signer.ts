@@ -1,7 +1,8 @@
 /**
- * The signing half of dist, in the order Sunlight made known (merge.md section 5): gate, choose, re-read, stage, swap.
- * A signature leaves this process only inside the swap, and nobody but the register sees it before the register said
- * `swapped`. It signs one size with one root: the body has no time, so a repeat gives the same bytes.
+ * The signing part of dist, in the order that Sunlight uses: gate, choose, reread, stage, swap
+ * (docs/design/log.md). A signature leaves this process only in the swap request, and only the
+ * register sees it until it replies `swapped`. Each size is signed with one root. The body has no
+ * timestamp, so signing again gives the same bytes.
  */
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";

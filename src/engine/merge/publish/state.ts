@@ -1,6 +1,6 @@
 /**
- * State of one run of the dist step, shared by its two halves: `signer.ts` up to the swap, `release.ts` after it
- * (merge.md section 5). Phases are data; every change of phase is checked here.
+ * State of one run of the dist step, shared by `signer.ts` (up to the swap) and `release.ts` (after
+ * it). Phases are data, and every transition is checked here.
  */
 import type { Effect } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";

@@ -1,8 +1,8 @@
 /**
- * Writes one batch of the queue handler (merge.md sections 3 and 6): order, entries, tiles, edge, index and cursors in one
- * commit; then `logorder`; then `currentsize`. So the files never say more than LMDB, and a cursor never passes an entry
- * that is not in the order: one that its node listed and nobody has is held by name, one that could not be asked for keeps
- * the cursor where it is.
+ * Writes one batch of the queue handler: order, entries, tiles, edge, index and cursors in one
+ * commit, then `logorder`, then `currentsize`. The files are therefore never ahead of LMDB. A
+ * cursor never silently passes an entry that is not in the order: one that was listed but that no
+ * node has is recorded by hash, and one that could not be requested stops the cursor.
  */
 import { toHex } from "../../base/bytes.ts";
 import { markOf } from "../../base/effect-list.ts";

@@ -1,9 +1,12 @@
 /**
- * The fetcher of one storage node (merge.md sections 1, 3 and 6; seed 000's third step): asks what the node has listed
- * since the last good line of `queue.<storage>` and appends it, tens of thousands of lines an fdatasync. Its cursor is that
- * line. Runs once: it stops at what the node had when first asked. It never touches the order and pulls no entry.
- * A torn tail is cut by the next append; a bad line inside puts the file aside and lists again from its first number.
- * Sequence numbers are those of one disk, named in the file's header: a node that answers from another is listed from 0.
+ * The fetcher for one storage node (docs/design/log.md). It asks what the node has listed since the
+ * last good line of `queue.<storage>`, which is its cursor, and appends that, tens of thousands of
+ * lines per fdatasync. It runs once, up to what the node had when first asked. It never touches the
+ * order or pulls entries.
+ *
+ * The next append drops a torn tail. A bad line in the middle moves the file aside, and listing
+ * restarts at the file's first number. Sequence numbers belong to the disk named in the file's
+ * header: a node that answers from another disk is listed from 0.
  */
 import { concatBytes } from "../../base/bytes.ts";
 import type { Effect, Event, FileChange, Snapshot } from "../../base/effects.ts";

@@ -1,8 +1,9 @@
 /**
- * `queue.<storage>` (merge.md section 3): a header line, then one line for each entry that a storage node listed, each
- * ending in a CRC-32 of itself. The fetcher appends, the queue handler reads from its cursor; neither writes to the other.
- * Hot path: tens of thousands of lines a run, built and parsed in place, without JSON and without an object per line.
- * A line that is not byte for byte what the writer makes is a bad line; what lies behind the last LF is torn, never a line.
+ * The `queue.<storage>` file (docs/design/log.md): a header line, then one line per entry that the
+ * storage node listed, each ending in its own CRC-32. The fetcher appends, and the queue handler
+ * reads from its cursor; they share nothing else. A line that is not exactly what the writer
+ * produces is bad. Bytes after the last LF are a torn tail, never a line. Hot path: lines are built
+ * and parsed in place, without a JSON parser or an object per line.
  */
 import { crc32 } from "node:zlib";
 import { utf8 } from "../../base/bytes.ts";

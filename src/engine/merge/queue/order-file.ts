@@ -1,7 +1,8 @@
 /**
- * `logorder` (merge.md section 3): one 96-byte line a sequenced entry, so line i starts at byte 96·i and any script can
- * seek in it. The queue handler appends it after the commit that made the order; it can be rebuilt from LMDB at any size.
- * Hot path: 4,096 lines a batch, one output buffer, no object per line.
+ * The `logorder` file (docs/design/log.md): one 96-byte line per sequenced entry, so line i starts
+ * at byte 96·i and any script can seek to it. The queue handler appends to it after committing the
+ * order. It can be rebuilt from LMDB at any size. Hot path: one output buffer per batch, no object
+ * per line.
  */
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";

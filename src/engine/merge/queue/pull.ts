@@ -1,7 +1,8 @@
 /**
- * Gets the entries of a batch (merge.md section 1): each once, from a storage node that listed it, up to four requests in
- * flight with each of them; from another lister where one is silent or does not have it. The hash of every entry that comes
- * is compared with the hash asked for. An entry that nobody gives is left out of the batch and blocks no other.
+ * Pulls the entries of a batch. Each is requested once, from a storage node that listed it, with up
+ * to four requests in flight per node. If that node is silent or lacks the entry, another that
+ * listed it is tried. Every entry received is checked against the requested hash. An entry that no
+ * node supplies is left out of the batch and blocks no other.
  */
 import { markOf } from "../../base/effect-list.ts";
 import { EngineError } from "../../base/errors.ts";

@@ -1,8 +1,8 @@
 /**
- * The queue handler (merge.md sections 1, 3 and 6; seed 000's third step): the one process that makes the order. It reads
- * what the fetchers queued, drops repeats, pulls each entry once, and commits batch by batch; then it says so in `logorder`
- * and `currentsize`. Runs once: it stops at what the queue files held at its start. While one batch is being written, the
- * next one is read and pulled. It never signs, and never writes to a queue file.
+ * The queue handler: the only process that orders entries (docs/design/log.md). It reads what the
+ * fetchers queued, drops duplicates, pulls each entry once, commits in batches, and then updates
+ * `logorder` and `currentsize`. It runs once, up to what the queue files held at its start. The
+ * next batch is read and pulled while one is being written. Never signs or writes to a queue file.
  */
 import { toHex } from "../../base/bytes.ts";
 import { markOf } from "../../base/effect-list.ts";

@@ -1,8 +1,9 @@
 /**
- * Forms the next batch of the queue handler from the queue files (merge.md sections 1 and 6): slices of each storage
- * node's lines in turn, by name, so that an entry listed by two of them is usually met twice in one batch. What is in the
- * batch, being written, or in the order is a repeat and only moves the cursor. The same files give the same batch.
- * Hot path: hashes are compared in place; the index is asked once a slice, for what was met nowhere else.
+ * Forms the queue handler's next batch. It takes slices of the queue files in turn, by node name,
+ * so an entry listed by two nodes usually appears twice in one batch. An entry that is already in
+ * this batch, the batch being written or the order is a duplicate and only advances the cursor. The
+ * same files always give the same batch. Hot path: hashes are compared in place, and the index is
+ * queried once per slice, for hashes found nowhere else.
  */
 import { markOf } from "../../base/effect-list.ts";
 import type { Snapshot } from "../../base/effects.ts";
@@ -24,7 +25,10 @@ import {
 } from "./file.ts";
 import type { Batch, Lane, QueueEffect, QueueState } from "./state.ts";
 
-/** Four times what merge.md section 6 sketches: a quarter less CPU an entry here, and each later stage gets larger pieces. */
+/**
+ * Compared with 4,096, this size saves a quarter of the CPU per entry here, and each later stage
+ * gets larger pieces.
+ */
 export const BATCH_COUNT_MAX = 16_384;
 export const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 /** Lines of one batch, repeats included: bounds a step that finds nothing new. */

@@ -1,7 +1,7 @@
 /**
- * What the queue handler finds at its start (merge.md section 3, "found / what happens"): LMDB is the truth, `logorder`
- * and `currentsize` are completed from it. A file that says more than LMDB, or another thing, belongs to another folder or
- * log: MERGE_FILE_FOREIGN, and nothing is overwritten.
+ * The queue handler's recovery at start. LMDB is authoritative, and `logorder` and `currentsize`
+ * are completed from it. A file that is ahead of LMDB or contradicts it belongs to another
+ * directory or log: that is MERGE_FILE_FOREIGN, and nothing is overwritten.
  */
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { FileChange, Snapshot } from "../../base/effects.ts";

@@ -1,7 +1,7 @@
 /**
- * State of the queue handler (merge.md sections 1, 3 and 6), shared by its parts: `recover.ts` puts the files right,
- * `read.ts` forms a batch from the queue files, `pull.ts` gets its entries, `commit.ts` writes it.
- * At most one batch is being pulled while one is being written. Plain data; nothing here decides anything.
+ * State of the queue handler, as plain data shared by its parts: `recover.ts` repairs the files,
+ * `read.ts` forms a batch from the queue files, `pull.ts` fetches its entries, and `commit.ts`
+ * writes it. At most one batch is being pulled while one is being written.
  */
 import type { Effect } from "../../base/effects.ts";
 import type { ErrorCode } from "../../base/errors.ts";

@@ -1,7 +1,8 @@
 /**
- * A receipt as its holder checks it (merge.md section 4): the storage node's signature over its batch, and the path from the
- * entry's leaf hash to the batch's root. Needs nothing but the line, the entry and the node's receipt key, so it can be
- * checked offline, years later. Never asks whether the promise was kept: an inclusion proof says that.
+ * Verifies a receipt (docs/log.md): the storage node's signature over the batch, and the path from
+ * the entry's leaf hash to the batch's root. It needs only the receipt line, the entry and the
+ * node's receipt key, so it works offline. Whether the promise was kept is shown by an inclusion
+ * proof, not here.
  */
 import { fromBase64, fromHex, fromUtf8, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";

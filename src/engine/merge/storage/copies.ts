@@ -1,8 +1,10 @@
 /**
- * Gets entries of clients onto `storagequorum` storage nodes before a receipt leaves (merge.md section 4, invariant I6).
- * A `storage.put` leaves only after our own commit, so whoever receives one knows that the sender has it on disk. The next
- * storage nodes by name are asked first; one that is silent for 2 s, gone or unwilling is replaced by another, and asked last from then on. Too few:
- * the add is refused, naming them; the entries stay and will be merged, and adding again is harmless.
+ * Copies clients' entries to `storagequorum` storage nodes before a receipt is sent
+ * (docs/design/log.md). A `storage.put` is sent only after the local commit, so its receiver knows
+ * that the sender has the entries on disk. The next storage nodes by name are asked first. One that
+ * is silent for 2 s, down or refusing is replaced by another, and asked last from then on. If too
+ * few remain, the add fails and names them; the entries are still kept and merged, and adding them
+ * again is harmless.
  */
 import { concatBytes } from "../../base/bytes.ts";
 import { markOf } from "../../base/effect-list.ts";

@@ -1,7 +1,8 @@
 /**
- * The storage role's one write in flight (merge.md sections 4 and 6): whatever came while the last write was on its way is
- * deduplicated, numbered, cut into lots with one signature each, and committed together. Group commit needs no timer.
- * Hot path: no object per entry; hashes lie one after the other, entries are copied once, from request to lot.
+ * Group commit for the storage role, which has one write in flight and needs no timer. Everything
+ * that arrived during the previous write is deduplicated, numbered, split into lots with one
+ * signature each, and committed together. Hot path: no object per entry; hashes are contiguous, and
+ * entries are copied once, from request to lot.
  */
 import { markOf } from "../../base/effect-list.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";

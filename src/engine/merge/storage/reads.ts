@@ -1,7 +1,8 @@
 /**
- * What the storage role gives away (merge.md section 2): `storage.list` in the order entries came, `storage.get` by hash.
- * Only what is durable is listed. A row that does not read any more is an entry that this node cannot serve, and said so:
- * another lister can. Hot path: entries are asked for in the order they were listed, so the index is asked once a run.
+ * The storage role's reads: `storage.list` in arrival order and `storage.get` by hash. Only durable
+ * entries are listed. An entry whose row is damaged is reported as unavailable, so that another
+ * node can supply it. Hot path: entries are requested in listed order, so the index is queried once
+ * per consecutive run.
  */
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";

@@ -1,8 +1,9 @@
 /**
- * Receipts of the storage role (merge.md section 4). One signature covers a batch of up to 256 entries: a signed note
- * over origin, storage node, time, promise, and size and RFC 6962 root of the batch; each receipt carries the path there.
- * What is kept is the note, the hashes and the lengths; lines are rebuilt from it byte for byte, also years later.
- * Hot path: a line is about 1 KB of text an entry, put together in one buffer without a string per entry.
+ * The storage role's receipts (docs/log.md). One signature covers a batch of up to 256 entries: a
+ * signed note with the origin, storage node, time, promise, and the batch's size and RFC 6962 root.
+ * Each receipt carries its path to that root. The note, hashes and lengths are stored, and
+ * identical receipt lines can always be rebuilt from them. Hot path: lines, about 1 KB each, are
+ * built in one buffer without a string per entry.
  */
 import { concatBytes, fromUtf8, readU64be, toBase64, toHex, utf8 } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";

@@ -1,7 +1,7 @@
 /**
- * State of the storage role and the row of its counters (merge.md sections 2 and 6), shared by its three parts:
- * `storage.ts` takes requests and answers reads, `group.ts` forms the one write in flight, `copies.ts`
- * gets entries onto other storage nodes. Plain data; nothing here decides anything.
+ * State of the storage role and the row with its counters, as plain data shared by its parts:
+ * `storage.ts` takes requests and answers reads, `group.ts` forms the write in flight, and
+ * `copies.ts` copies entries to other storage nodes.
  */
 import type { Effect, Snapshot } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";

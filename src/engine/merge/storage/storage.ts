@@ -1,8 +1,9 @@
 /**
- * The storage role (merge.md sections 2, 4 and 6): accepts entries and promises to have them merged, lists them in the
- * order they came, serves them by hash. Nothing is answered before it is durable, and no receipt leaves before the entry
- * is on `storagequorum` disks. One write is in flight at a time; whatever comes meanwhile goes into the next one.
- * Never orders, never forgets an entry before the primary said that it is signed, never reads a clock.
+ * The storage role (docs/design/log.md): accepts entries with a promise to merge them, lists them
+ * in arrival order, and serves them by hash. Nothing is acknowledged before it is durable, and no
+ * receipt is sent before the entry is on `storagequorum` disks. One write is in flight at a time,
+ * and whatever arrives meanwhile joins the next. It never orders entries, reads a clock, or drops
+ * an entry before the primary reports it signed.
  */
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import { markOf } from "../../base/effect-list.ts";

@@ -1,6 +1,6 @@
 /**
- * Clients' adds that were not answered yet: each receipt is held against the disks at the moment it comes (I6 of merge.md
- * section 7). Stories, seed runs and the crash grid follow theirs here.
+ * Tracks clients' unanswered adds for scenarios, seed runs and the crash grid. Each receipt is
+ * checked against the disks at the moment when it arrives (invariant I6 of the merge).
  */
 import type { AddAnswer } from "../../merge/config.ts";
 import type { ClientCall } from "../world/process.ts";

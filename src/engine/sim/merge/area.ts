@@ -1,6 +1,7 @@
 /**
- * The areas `merge` and `log` of stories: a simulated merge cluster with every verb of the merge, and the same with one
- * node that is everything, for stories about the log alone. Seeds of the merge run from here too.
+ * The scenario areas `merge` and `log`. `merge` is a simulated cluster with all merge verbs, and
+ * also runs the merge's seeds. `log` is the same with one node in every role, for scenarios about
+ * the log alone.
  */
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";

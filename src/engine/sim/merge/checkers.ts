@@ -1,7 +1,8 @@
 /**
- * The invariants of merge.md section 7 over a whole simulated cluster, looked at after every event: a node is read
- * again only when its disk changed. The oracle is dumb on purpose: it recomputes roots from the stored entries and
- * believes no size that a node wrote down. I1 to I7 here; I9 is the end of a seed run (`seed.ts`).
+ * Checks the merge's invariants I1 to I7 over a simulated cluster after every event
+ * (docs/design/simulator.md). A node is reread only if its disk changed. The oracle is deliberately
+ * naive: it recomputes roots from the stored entries and trusts no recorded size. I9 is checked at
+ * the end of a seed run (`seed.ts`).
  */
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Hash, LogId, NodeId } from "../../base/ids.ts";

@@ -1,6 +1,7 @@
 /**
- * Verbs of the merge for what goes wrong and what people do about it: settings, lies, latches, damaged rows and files.
- * They change the world behind the cores' backs; what the cores make of it is the story.
+ * Merge verbs for faults and operator responses: settings, lying secondaries, latches, and damaged
+ * rows and files. They change the world without telling the cores, and the scenario shows how the
+ * cores react.
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";

@@ -1,7 +1,7 @@
 /**
- * The crash-point grid of merge.md section 9: one fixed run of the merge, and the same run again with a crash at each of
- * its boundaries (every effect and every flush), of the node where it happens or of the whole cluster. After each the
- * cluster is started again and must finish what it promised, with every invariant held on the way.
+ * The merge's crash grid (docs/design/simulator.md). It repeats one fixed run with a crash at each
+ * boundary (every effect and every flush), of that node or of the whole cluster. After each crash
+ * the cluster restarts and must fulfil its promises, with every invariant holding throughout.
  */
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";

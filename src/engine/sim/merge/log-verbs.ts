@@ -1,7 +1,8 @@
 /**
- * Verbs that read a log as its users do: proofs, checkpoints, where an entry stands, and a check that derives everything
- * anew from one node's disk. The fsck of `log/verify.ts` reads through promises, which a story cannot wait for; this one
- * is its plain counterpart for small logs: every entry, every tile, every published head. Nothing is written.
+ * Read-only verbs that use a log as a client does: proofs, checkpoints, entry lookup, and a check
+ * that recomputes everything from one node's disk. `log/verify.ts` is asynchronous and scenarios
+ * cannot await, so this file has a synchronous version for small logs, which checks every entry,
+ * tile and published head.
  */
 import { equalBytes, fromHex, fromUtf8, readU64be, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";

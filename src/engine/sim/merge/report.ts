@@ -1,6 +1,7 @@
 /**
- * What stories of the merge say: one line for what a step came to, the marks that were met on the way, where everything
- * stands. Reads disks and results, changes nothing. Hashes are shortened: a story is about what happened, not about bytes.
+ * Formats the output of merge scenarios: one line per step result, the marks that were hit, and
+ * each node's progress. Read-only. Hashes are shortened, because scenarios are about events, not
+ * bytes.
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { StepResult } from "../../merge/config.ts";

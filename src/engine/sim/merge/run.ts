@@ -1,7 +1,8 @@
 /**
- * A merge cluster under watch: clients' adds are followed to their receipts, every invariant is looked at after every
- * event, and at the end the faults stop and what was promised must come true within bounded rounds (I9 of merge.md
- * section 7). Seed runs, the crash grid and campaigns are this with different things done in the middle.
+ * A checked run of a merge cluster. It tracks clients' adds to their receipts and checks every
+ * invariant after every event. At the end the faults stop, and all promises must be fulfilled
+ * within a bounded number of rounds (I9). Seed runs, the crash grid and campaigns differ only in
+ * what they do in between.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { bundleOf } from "../../log/entry.ts";

@@ -1,7 +1,8 @@
 /**
- * One seed of the merge: a cluster drawn from the seed, steps and clients and faults in an order drawn from it, every
- * invariant looked at after every event (safety phase); then the faults stop, and what was promised must come true
- * within bounded rounds (liveness phase, I9). The same seed is the same run, down to the trace hash.
+ * One seed run of the merge. The seed determines the cluster and the order of steps, client
+ * requests and faults. In the safety phase, every invariant is checked after every event. In the
+ * liveness phase the faults stop, and all promises must be fulfilled within a bounded number of
+ * rounds (I9). The same seed gives the same run and trace hash.
  */
 
 import type { StepName } from "../../assembly/assemble.ts";
@@ -271,7 +272,10 @@ class SeedRun {
     this.merge.wipe(id);
   }
 
-  /** The primary's folder is saved, and later put back; with k = 0 nothing guards a local register against that (merge.md section 5). */
+  /**
+   * The primary's directory is saved and later restored. With k = 0, nothing protects a local
+   * register against that.
+   */
   private restore(primary: NodeId): void {
     const { world, shape } = this.cluster;
     if (shape.backupquorum === 0) return;

@@ -1,7 +1,7 @@
 /**
- * A merge cluster as stories act on it: under watch of every invariant after every event, its knobs turned by hand, a
- * secondary of it made to lie, clients' adds followed to their receipts. What lies or is turned lives here: the shipped
- * cores know nothing of it.
+ * The merge cluster that scenarios act on. It checks every invariant after every event, lets verbs
+ * change settings or make a secondary lie, and tracks clients' adds to their receipts. The lies and
+ * setting changes are implemented here; the shipped cores know nothing of them.
  */
 import { utf8 } from "../../base/bytes.ts";
 import type { Core } from "../../base/effects.ts";

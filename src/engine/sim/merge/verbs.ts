@@ -1,6 +1,6 @@
 /**
- * Verbs of the merge that clients and the merge's own programs have too: adding entries, running steps, looking at where
- * they stand. Each answers with what came of it and the marks that were met; `trace on` adds every message.
+ * Merge verbs that mirror real commands: adding entries, running steps and showing status. Each
+ * prints its result and the marks that were hit; `trace on` adds every message.
  */
 
 import type { StepName } from "../../assembly/assemble.ts";

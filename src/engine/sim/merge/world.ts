@@ -1,6 +1,7 @@
 /**
- * A simulated cluster for the merge: nodes with their roles, keys made from the seed, the daemon and register of each,
- * and the step processes, all built by `assembly/assemble.ts` as real nodes are. Stories and seed runs both start here.
+ * A simulated merge cluster, for scenarios and seed runs: nodes with roles and seed-derived keys,
+ * each node's daemon and register, and the step processes. `assembly/assemble.ts` builds them, as
+ * it does for real nodes.
  */
 
 import {

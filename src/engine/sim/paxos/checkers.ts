@@ -1,7 +1,8 @@
 /**
- * The invariants I1 to I6 of sync.md 5.1 over a simulated cluster, looked at after every event: a node is read again only
- * where its disk or its newest version changed. The oracle is dumb on purpose: one list of batches by version, and one
- * map of keys folded from it; it believes nothing that a node says about itself.
+ * Checks the Paxos invariants I1 to I6 over a simulated cluster after every event
+ * (docs/design/simulator.md). A node is reread only if its disk or newest version changed. The
+ * oracle is deliberately naive: one list of batches by version, and one key map folded from it. It
+ * trusts nothing that a node reports about itself.
  */
 
 import { equalBytes, toHex } from "../../base/bytes.ts";

@@ -1,7 +1,9 @@
 /**
- * Clients of a simulated cluster, and I13: what they were told is linearizable. Every value is written once, so a read
- * names its write; versions order all writes, so a history needs no search: an operation takes effect at the version it
- * names, which must not lie before anything that had ended when it began. What was refused as surely not done never happens.
+ * The clients of a simulated cluster, and the check that their history is linearizable (I13). Each
+ * value is written once, so a read identifies its write. Versions order all writes, so no search is
+ * needed: an operation takes effect at the version that it reports, which must not precede any
+ * operation that ended before it began. A write reported as certainly not done must never take
+ * effect.
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
 import type { Batch } from "../../base/effects.ts";

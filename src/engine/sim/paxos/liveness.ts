@@ -1,6 +1,7 @@
 /**
- * L1 of sync.md 5.1, the half that clients see: where faults have stopped and a majority hears each other, a write goes through
- * within ten virtual seconds, wherever it is asked for. A client that is refused asks again.
+ * The client side of the liveness property L1 (docs/design/simulator.md): once faults have stopped
+ * and a majority is connected, a write to any node succeeds within ten virtual seconds. A rejected
+ * client retries.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { runFor } from "../world/steer.ts";

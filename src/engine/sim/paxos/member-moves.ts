@@ -1,6 +1,7 @@
 /**
- * Members that leave and join while a seed runs, in a few seeds of many: from dice of its own, so that the others run as they
- * did. Asked of any node, like an operator who does not know who leads; a change that was refused is asked for again some time.
+ * Membership changes during a small share of seed runs. They use a separate random generator, so
+ * other seeds are unaffected. A change is sent to any node, as by an operator who does not know the
+ * leader, and is retried later if rejected.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";

@@ -1,7 +1,8 @@
 /**
- * One seed of the area `sync`: a cluster drawn from the seed, clients and faults in an order drawn from it, every invariant
- * looked at after every event (safety phase); then a majority is healed, the rest stays dead, and writes must go through
- * within ten virtual seconds, all live stores become equal (liveness phase, L1 of sync.md 5.1).
+ * One Paxos seed run of the area `sync`. The seed determines the cluster and the order of client
+ * requests and faults. In the safety phase, every invariant is checked after every event. In the
+ * liveness phase (L1) a majority is healed and the rest stay down: writes must succeed within ten
+ * virtual seconds, and all live stores must become equal.
  */
 
 import { equalBytes, utf8 } from "../../base/bytes.ts";

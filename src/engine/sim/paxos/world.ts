@@ -1,6 +1,7 @@
 /**
- * A simulated cluster of symmetric replicas: names, ranks and births made from the seed, each node one daemon built by
- * `assembly/assemble.ts` as real nodes are. Stories and seed runs of the area `sync` both start here.
+ * A simulated cluster of symmetric replicas, for scenarios and seed runs of the area `sync`. Names,
+ * ranks and disk IDs derive from the seed. Each node is one daemon, which `assembly/assemble.ts`
+ * builds as it does for real nodes.
  */
 
 import { assembleReplica, type ReplicaCore } from "../../assembly/assemble.ts";

@@ -1,6 +1,7 @@
 /**
- * Planted mistakes against the seeds of an area (sync.md 5.4): each must be seen within 500 of them, and the seed that
- * saw it is kept in `fixtures/mutants.txt`, one line each: name, seed, the invariant's first word. Source tree only.
+ * Runs an area's seeds against mutants (deliberate bugs). Each must be detected within 500 seeds.
+ * `fixtures/mutants.txt` has one line per mutant: its name, the detecting seed, and the first word
+ * of the invariant. Works only when run from source.
  */
 import { EngineError } from "../../base/errors.ts";
 import { setMutant } from "../../base/mutant.ts";

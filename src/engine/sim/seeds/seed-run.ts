@@ -1,6 +1,7 @@
 /**
- * What the seed runs of every area do alike: let time go on between two deeds, send again what was delivered long ago, end
- * standing faults, compare stores, and say how it went. What a seed draws, and in which order, is the area's own.
+ * Steps shared by the seed runs of every area: advancing time between actions, replaying old
+ * messages, ending persistent faults, comparing stores, and reporting the result. Each area decides
+ * what it draws from the seed, and in which order.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextOf, type Prng } from "../../base/prng.ts";

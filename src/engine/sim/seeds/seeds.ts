@@ -1,6 +1,7 @@
 /**
- * Seed runs of one area: each seed is a run of its own, and one hash over all of them says whether two campaigns were
- * the same. What broke is told with the command that shows it again. Reads no clock: the caller does.
+ * Runs a range of seeds of one area. Each seed is an independent run, and one hash over all of them
+ * shows whether two campaigns were identical. A failure is reported with the command that
+ * reproduces it. The caller supplies the time.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Area, SeedBounds, SeedOptions, SeedReport } from "../story/area.ts";

@@ -1,7 +1,7 @@
 /**
- * Makes a failing seed small (sync.md section 5.5): leaves out deeds as long as the same invariant still breaks, in halves,
- * then ever smaller parts, down to single ones (delta debugging). What is left is one line that shows it again. Deterministic:
- * the same seed shrinks to the same deeds.
+ * Shrinks a failing seed by delta debugging. It omits actions ("deeds") as long as the same
+ * invariant still fails: first halves, then smaller parts, down to single actions. The result is
+ * one command line that reproduces the failure. The same seed always shrinks to the same actions.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Area, SeedBounds, SeedReport } from "../story/area.ts";

@@ -1,5 +1,5 @@
 /**
- * The area `sync` of stories and seed runs: a simulated cluster of symmetric replicas that decide by Paxos.
+ * The area `sync` for scenarios and seed runs: a simulated cluster of symmetric Paxos replicas.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { PAXOS_TIMING, paxosTransitions } from "../../paxos/state.ts";
@@ -65,7 +65,7 @@ function laggardsOf(words: Words): Laggards | null {
   return { ids: names.split(",") as NodeId[], at: Number(at) };
 }
 
-/** `seed` is the letter of seed 002: everything held, one chunk at a time, no resume. */
+/** The profile `seed` is the basic protocol: all versions held, one chunk at a time, no resume. */
 function profileNamed(
   name: "none" | "seed" | "default",
   chunkKeys: number,

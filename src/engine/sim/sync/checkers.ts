@@ -1,7 +1,8 @@
 /**
- * The invariants of sync.md section 5.1 that synchronisation answers for (I4 and I7 to I12), looked at after every event over
- * a simulated cluster: a disk is compared with what its version was elsewhere only when it changed. They believe no state
- * but what rests on disk and what was promised to others. I1 to I6 are `sim/paxos/checkers.ts`.
+ * Checks the store sync invariants (I4 and I7 to I12) over a simulated cluster after every event
+ * (docs/design/simulator.md). When a disk changes, it is compared with the same version on other
+ * nodes. The checks trust only what is on disk and what was promised to others. I1 to I6 are in
+ * `sim/paxos/checkers.ts`.
  */
 
 import { compareBytes, equalBytes } from "../../base/bytes.ts";

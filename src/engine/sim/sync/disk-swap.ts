@@ -1,7 +1,9 @@
 /**
- * A replaced disk that comes back (sync.md 3.7): in few seeds of three members, once, by dice of their own, so that the others run as
- * they did. Of the two that stay one accepts the replacement and never hears that it is chosen. When the other one has decided more
- * with the new disk, that one is left alone with the old disk: whoever goes by what he knows to be chosen decides all that anew.
+ * A fault in which a replaced disk comes back. It happens once in a few three-member seeds, and
+ * uses a separate random generator, so other seeds are unaffected. One of the two remaining members
+ * accepts the replacement but never learns that it is chosen. After the other has committed more
+ * with the new disk, the first is left alone with the old disk. A member that relied only on the
+ * map that it knows to be chosen would decide those versions again.
  */
 import { equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";

@@ -1,7 +1,8 @@
 /**
- * What a seed of store synchronisation does to its cluster (sync.md section 5.2), each deed where it hurts a copy: who leads,
- * provides or is copied to dies, links fail in silence, disks stall, fill or lie, an operator has a provider replaced, and
- * chunks of a transfer that is over come once more. It draws from the seed's dice and decides nothing about what is right.
+ * The faults of a store sync seed, each aimed at a transfer: the leader, provider or requester
+ * dies; links fail silently; disks stall, fill up or return wrong data; an operator forces a
+ * provider to sync; chunks of a finished transfer are replayed. It draws from the seed's generator
+ * and checks nothing itself.
  */
 import { equalBytes, utf8 } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";

@@ -1,6 +1,6 @@
 /**
- * Verbs of the area `sync` that clients of a cluster have too: keys, the signer's register, and where every member stands.
- * Each answers with what its client was told and the marks that were met meanwhile.
+ * Verbs of the area `sync` that mirror client commands: keys, the signer's register, and member
+ * status. Each prints the client's result and the marks that were hit meanwhile.
  */
 
 import { utf8 } from "../../base/bytes.ts";

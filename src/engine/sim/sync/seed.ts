@@ -1,8 +1,10 @@
 /**
- * One seed about store synchronisation: members that trim early, so that whoever was away must be copied to; writes all the
- * while, and faults where they hurt a copy: provider, laggard or leader dies, links fail, disks fill, an operator forces a
- * sync. A third of the seeds copies differences only; in a quarter snapshots are soon too old. Every invariant after every
- * event; then all is healed, and every node must be joined, equal, nothing held, and take writes.
+ * One seed run of store sync. Members trim early, so a node that was down must copy a store. Writes
+ * continue throughout, and faults target transfers: the provider, requester or leader dies, links
+ * fail, disks fill up, an operator forces a sync. A third of the seeds use delta copies, and in a
+ * quarter snapshots expire quickly. Every invariant is checked after every event. At the end all
+ * faults are healed: every node must have joined, have an equal store and accept writes, and no
+ * hold may remain.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";

@@ -1,6 +1,7 @@
 /**
- * A simulated cluster of replicas as stories act on it: under watch of every invariant after every event, its clients
- * followed to their answers, and what is told of a verb: deeds, marks and endings, or with `trace on` every message.
+ * The cluster of replicas that scenarios act on. It checks every invariant after every event and
+ * tracks client requests to their replies. A verb's output lists actions, marks and outcomes or,
+ * with `trace on`, every message.
  */
 import { fromUtf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";

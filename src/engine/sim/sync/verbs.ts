@@ -1,6 +1,6 @@
 /**
- * Verbs of store synchronisation for stories and the REPL: where each node stands, and an operator's wish to have a store
- * replaced. Everything else happens by itself.
+ * Store sync verbs for scenarios and the REPL: show each node's status, and force a sync.
+ * Everything else happens automatically.
  */
 import { utf8 } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";

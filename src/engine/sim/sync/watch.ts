@@ -1,6 +1,7 @@
 /**
- * A cluster of members under the checkers of synchronisation: which store each version had, as the first node in service
- * showed it, and which first version a chosen trim left. Remembers the newest versions only.
+ * Runs the store sync checkers on a cluster of members. It records the store at each version, as
+ * first seen on a serving node, and the first version left by each chosen trim. Only the newest
+ * versions are remembered.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { isSettled, leasesHold } from "../../paxos/state.ts";
