@@ -1,10 +1,10 @@
 /**
- * `npm run campaign -- list | NAME`: what takes too long for a test run and is run before something is called done: all
- * seeds, all planted mistakes, the full crash grid, many real kills, the bench. A result is appended to
- * test/campaigns.md with its day, the machine and the figures, also when something broke; the exit status says which.
+ * `npm run campaign -- list | NAME`: runs that are too long for CI: all seeds, all mutants, the full crash grid, many
+ * real kills, the benchmarks. Prints the result with its date, commit and machine, and exits with 8 if the run failed.
+ * Writes no file: current figures are copied into docs/performance.md.
  */
 import { existsSync } from "node:fs";
-import { appendFile, mkdtemp, rm } from "node:fs/promises";
+import { mkdtemp, rm } from "node:fs/promises";
 import { cpus, loadavg, tmpdir, totalmem } from "node:os";
 import { join } from "node:path";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
@@ -12,7 +12,6 @@ import { runSyncKills } from "../test/faults/sync-kill-run.ts";
 import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
 
-const RESULTS = "test/campaigns.md";
 const BINARY = "dist/cairn";
 const SEEDS = 2_000;
 const SYNC_SEEDS = 10_000;
@@ -122,7 +121,6 @@ async function perform({ name: title, run }: Campaign): Promise<void> {
   ];
   const facts = [`commit ${await commit()}`, machine, `${seconds} s`].map((fact) => `- ${fact}`);
   const text = [...head, ...facts, ...says.map((line) => `- ${line}`)].join("\n");
-  await appendFile(RESULTS, `\n${text}\n`);
   process.stdout.write(`${text}\n`);
   process.exitCode = isOk ? 0 : 8;
 }

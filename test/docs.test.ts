@@ -1,58 +1,44 @@
 /**
- * What the documents claim is true today: the table of commands is made from the CommandSpecs, the README's transcripts
- * are what the binary answers, every file that is named is there, and every command's examples parse.
+ * The manual matches the code: generated pages are current, REPL examples give the output shown, and every command in a
+ * `sh` block or in a command's help parses. test/docs/examples.long.test.ts runs the `console` blocks.
  */
 import { describe, expect, test } from "bun:test";
-import { existsSync, readFileSync } from "node:fs";
-import { join } from "node:path";
-import { withCommandTable } from "../scripts/command-table.ts";
+import { fencedBlocks, readPages, scenariosIn } from "../scripts/docs/pages.ts";
+import { referencePages } from "../scripts/docs/reference.ts";
 import { parseWords } from "../src/cmd/cli/parse.ts";
 import { registry } from "../src/cmd/registry.ts";
 import { isErrorCode } from "../src/engine/base/errors.ts";
 import { areas } from "../src/engine/sim/areas.ts";
 import { checkScript } from "../src/engine/sim/story/script.ts";
-import { emptyFolder } from "./cli/run-cairn.ts";
-import { playTranscript } from "./cli/transcript.ts";
 
-const root = join(import.meta.dir, "..");
-const read = (name: string): string => readFileSync(join(root, name), "utf8");
+const pages = readPages();
+const generated = referencePages(registry);
 
-test("the README's table of commands is current (`npm run docs` writes it)", () => {
-  const readme = read("README.md");
-  expect(readme).toContain("<!-- commands -->");
-  expect(withCommandTable(readme, registry)).toBe(readme);
-});
-
-describe("the README's transcripts are what the binary answers", () => {
-  const blocks = [...read("README.md").matchAll(/^```console\n([\s\S]*?)^```$/gm)].map(
-    ([, block]) => block ?? "",
+test("the generated pages are current (`npm run docs` writes them)", () => {
+  const found = pages.filter(
+    ({ path }) => generated.has(path) || path.startsWith("docs/commands/"),
   );
-  test("there is one", () => expect(blocks.length).toBeGreaterThan(0));
-  for (const block of blocks)
-    test(block.split("\n", 1)[0] ?? "", async () => {
-      await using folder = await emptyFolder();
-      expect(await playTranscript(block, folder.path)).toBe(block);
-    });
-});
-
-test("the README's stories are what the REPL answers", () => {
-  const stories = [...read("README.md").matchAll(/^```text\n([\s\S]*?)^```$/gm)].map(
-    ([, story]) => story ?? "",
+  expect(Object.fromEntries(found.map(({ path, text }) => [path, text]))).toEqual(
+    Object.fromEntries(generated),
   );
-  expect(stories.length).toBeGreaterThan(0);
-  for (const story of stories)
-    expect(checkScript("README.md", story, areas).differences).toEqual([]);
 });
 
-for (const name of ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "CHANGELOG.md"])
-  test(`${name} names files that are there`, () => {
-    const named = [
-      ...read(name).matchAll(
-        /`((?:src|test|scripts|fixtures|\.ci)\/[\w./-]+)`|\]\((?!http)([\w./-]+)\)/g,
-      ),
-    ].map(([, code, link]) => code ?? link ?? "");
-    expect(named.filter((path) => !existsSync(join(root, path)))).toEqual([]);
-  });
+test("REPL examples give the output shown (`npm run docs` records it)", () => {
+  const results = pages.flatMap(({ path, text }) =>
+    scenariosIn(text).map((scenario) => checkScript(path, scenario, areas)),
+  );
+  expect(results.length).toBeGreaterThan(0);
+  expect(results.flatMap(({ differences }) => differences)).toEqual([]);
+});
+
+describe("commands in `sh` blocks parse", () => {
+  for (const { path, text } of pages.filter(({ path }) => !generated.has(path)))
+    for (const block of fencedBlocks(text, "sh"))
+      for (const [, line = ""] of block.matchAll(/^cairn ((?:.*\\\n)*.*)$/gm))
+        test(`${path}: cairn ${line}`, () => {
+          expect(parseWords(wordsOf(line.replaceAll("\\\n", " ")), registry).kind).toBe("run");
+        });
+});
 
 describe("every command", () => {
   for (const spec of registry)
@@ -72,10 +58,11 @@ describe("every command", () => {
     });
 });
 
-/** Words of a line as a shell would split them; quotes hold blanks. */
+/** Splits a command as a shell would, up to its first redirection, pipe or comment. */
 function wordsOf(line: string): string[] {
-  const withoutRedirections = line.replace(/\s[<>].*$/, "");
-  return [...withoutRedirections.matchAll(/'([^']*)'|"([^"]*)"|(\S+)/g)].map(
-    ([, single, double, bare]) => single ?? double ?? bare ?? "",
-  );
+  const words = [...line.matchAll(/'([^']*)'|"([^"]*)"|(\S+)/g)];
+  const end = words.findIndex(([word]) => /^(?:2?>|[<|#&])/.test(word));
+  return words
+    .slice(0, end === -1 ? undefined : end)
+    .map(([, single, double, bare]) => single ?? double ?? bare ?? "");
 }

@@ -49,7 +49,7 @@ export function formatEnd({ stdout, stderr, status }: Ended): string[] {
 }
 
 /** Line by line, an expected line that fits stays as it is written. */
-function keepFitting(expected: readonly string[], answered: readonly string[]): string[] {
+export function keepFitting(expected: readonly string[], answered: readonly string[]): string[] {
   return answered.map((line, index) => {
     const wanted = expected[index];
     return wanted?.includes("…") && fits(wanted, line) ? wanted : line;

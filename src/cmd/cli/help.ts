@@ -8,16 +8,16 @@ import { argUsage } from "./parse.ts";
 import { type CommandSpec, commonOptions, commonOptionsOf, type OptionSpec } from "./spec.ts";
 import { formatTable } from "./table.ts";
 
-const EXIT_STATUS = [
-  [0, "done"],
-  [1, "failed"],
-  [2, "the command line is wrong, or the command would have to ask"],
+export const EXIT_STATUS = [
+  [0, "success"],
+  [1, "failure"],
+  [2, "invalid usage, or a confirmation is needed and stdin is not a terminal"],
   [3, "not found"],
   [4, "not allowed"],
-  [5, "conflict, or a condition that does not hold"],
-  [6, "unavailable: no quorum, gate shut, timeout"],
-  [7, "corrupt, or does not verify"],
-  [8, "the check found differences or problems"],
+  [5, "conflict or failed condition"],
+  [6, "unavailable: no quorum, not ready, or timed out"],
+  [7, "corrupt data or failed verification"],
+  [8, "a check found differences or problems"],
   ["130, 143", "ended by SIGINT, SIGTERM"],
 ] as const;
 
@@ -55,7 +55,7 @@ function programHelp(specs: readonly CommandSpec[]): string {
 }
 
 function commandHelp(spec: CommandSpec): string {
-  const usage = ["Usage: cairn", spec.name, ...spec.args.map(argUsage), "[options]"].join(" ");
+  const usage = `Usage: cairn ${commandUsage(spec)} [options]`;
   const args = spec.args.map((arg) => [argUsage(arg), arg.means]);
   const codes = spec.errors
     .filter(isErrorCode)
@@ -83,15 +83,12 @@ const commandList = (specs: readonly CommandSpec[]): string =>
 
 const optionList = (options: readonly OptionSpec[]): string =>
   formatTable(
-    options.map((option) => [
-      optionUsage(option),
-      `${option.means}${option.default === undefined ? "" : ` (default ${option.default})`}`,
-    ]),
+    options.map((option) => [optionUsage(option), optionMeaning(option)]),
     { indent: "  " },
   );
 
 /** `--data DIR`, `-o, --out FILE`, `--wait sequenced|signed`, `--old CHECKPOINT …`. */
-function optionUsage({ name, short, form, value, many }: OptionSpec): string {
+export function optionUsage({ name, short, form, value, many }: OptionSpec): string {
   const names = short === undefined ? `--${name}` : `-${short}, --${name}`;
   if (form === "flag") return names;
   const shape =
@@ -101,3 +98,10 @@ function optionUsage({ name, short, form, value, many }: OptionSpec): string {
       : form.join("|"));
   return `${names} ${shape}${many === true ? " …" : ""}`;
 }
+
+export const optionMeaning = (option: OptionSpec): string =>
+  option.default === undefined ? option.means : `${option.means} (default ${option.default})`;
+
+/** `log proof [entry]`. */
+export const commandUsage = (spec: CommandSpec): string =>
+  [spec.name, ...spec.args.map(argUsage)].join(" ");

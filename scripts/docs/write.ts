@@ -1,0 +1,20 @@
+/**
+ * `npm run docs`: writes the generated pages, and records the output of the REPL examples in all others.
+ */
+import { rmSync } from "node:fs";
+import { join } from "node:path";
+import { registry } from "../../src/cmd/registry.ts";
+import { areas } from "../../src/engine/sim/areas.ts";
+import { checkScript } from "../../src/engine/sim/story/script.ts";
+import { ROOT, readPages, scenariosIn } from "./pages.ts";
+import { referencePages } from "./reference.ts";
+
+rmSync(join(ROOT, "docs/commands"), { recursive: true, force: true });
+for (const [path, text] of referencePages(registry)) await Bun.write(join(ROOT, path), text);
+
+for (const { path, text } of readPages()) {
+  let recorded = text;
+  for (const scenario of scenariosIn(text))
+    recorded = recorded.replace(scenario, () => checkScript(path, scenario, areas).transcript);
+  if (recorded !== text) await Bun.write(join(ROOT, path), recorded);
+}

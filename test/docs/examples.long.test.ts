@@ -1,0 +1,64 @@
+/**
+ * Runs the `console` blocks of each page of the manual against the compiled binary, in one shell and an empty directory.
+ * A page that mentions `cairn up --data cluster` gets that cluster. Output must match, with `…` for any text, and a
+ * command must succeed unless the page shows an error.
+ */
+import { expect, test } from "bun:test";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { fencedBlocks, readPages } from "../../scripts/docs/pages.ts";
+import { emptyFolder, shell } from "../cli/run-cairn.ts";
+import { keepFitting } from "../cli/transcript.ts";
+
+type Step = { readonly command: string; readonly output: readonly string[]; readonly ok: boolean };
+
+const UP = "cairn up --data cluster";
+const PAGE_SECONDS_MAX = 100;
+/** ASCII record separator: no example prints it. */
+const SEPARATOR = "\x1e";
+const STOP_JOBS = "trap 'kill $(jobs -p) 2> /dev/null; wait' EXIT";
+/** `ADMIN_URL` is the first node's admin address. `up --run` sets the other variables that the pages use. */
+const SET_ADMIN_URL = `ADMIN_URL=$(grep -o '"admin":"[^"]*' <<< "$CAIRN_READY" | head -n 1 | cut -d '"' -f 4)`;
+
+function stepsOf(block: string): Step[] {
+  return block
+    .split(/^\$ /m)
+    .slice(1)
+    .map((part) => {
+      const [command = "", ...output] = part.trimEnd().split("\n");
+      return { command, output, ok: !output.some((line) => line.startsWith("error[")) };
+    });
+}
+
+async function play(steps: readonly Step[], needsCluster: boolean): Promise<Step[]> {
+  await using folder = await emptyFolder();
+  const lines = steps.map(({ command }) => `${command}\nprintf '${SEPARATOR}%s${SEPARATOR}' $?`);
+  const script = ["exec 2>&1", "unset CAIRN_CLUSTER", STOP_JOBS, SET_ADMIN_URL, ...lines].join(
+    "\n",
+  );
+  writeFileSync(join(folder.path, "page.sh"), script);
+  const run = `timeout ${PAGE_SECONDS_MAX} bash page.sh`;
+  const { stdout } = await shell(needsCluster ? `${UP} --run '${run}'` : run, {
+    folder: folder.path,
+  });
+  const parts = stdout.split(SEPARATOR);
+  return steps.map(({ command, output }, index) => {
+    const printed = (parts[2 * index] ?? "").trimEnd();
+    return {
+      command,
+      output: keepFitting(output, printed === "" ? [] : printed.split("\n")),
+      ok: parts[2 * index + 1] === "0",
+    };
+  });
+}
+
+for (const { path, text } of readPages()) {
+  const steps = fencedBlocks(text, "console").flatMap(stepsOf);
+  if (steps.length === 0) continue;
+  const needsCurl = steps.some(({ command }) => command.includes("curl "));
+  test.skipIf(needsCurl && Bun.which("curl") === null)(
+    `the examples of ${path} work as shown${needsCurl ? " (needs curl)" : ""}`,
+    async () => expect(await play(steps, text.includes(UP))).toEqual(steps),
+    (PAGE_SECONDS_MAX + 30) * 1_000,
+  );
+}
