@@ -145,6 +145,21 @@ describe("what opens the store says what is wrong with the temporary folder", ()
     ));
 });
 
+test("an unusable system library is named, and the temporary directory is not blamed", async () => {
+  await using folder = await emptyFolder();
+  const node = join(folder.path, "node");
+  expect((await cairn(["node", "init", "--dir", node])).status).toBe(0);
+  writeFileSync(join(folder.path, "libstdc++.so.6"), "");
+  const { stdout, status } = await cairn(["node", "run", "--dir", node, "--json"], {
+    env: { LD_LIBRARY_PATH: folder.path },
+  });
+  expect(status).toBe(1);
+  expect(JSON.parse(stdout).error).toMatchObject({
+    code: "LIBRARY_MISSING",
+    message: expect.stringContaining("needs libstdc++.so.6"),
+  });
+});
+
 test("planted mistakes are not in it", async () => {
   const names = new Set<string>();
   for (const file of new Bun.Glob("src/engine/**/*.ts").scanSync(root))

@@ -1,53 +1,87 @@
 /**
- * `npm run build`: one file, dist/cairn, that runs from an empty folder without node_modules (platform.md, "Building one
- * binary"). Two builds of one commit and one lock file are the same bytes: nothing absolute and no time goes in.
- * Never reads the network; the runtime it compiles with is the pinned npm package that runs this file.
+ * `npm run build`: compiles dist/cairn, one file that needs no node_modules. `--out FILE` names another path.
+ * `--target T`, repeated or `all`, writes dist/cairn-T and dist/SHA256SUMS instead.
+ * The build is reproducible: no absolute path and no time goes in. Only a build for another platform uses the network.
  */
 import { createHash } from "node:crypto";
-import { mkdirSync, readFileSync, rmSync } from "node:fs";
-import { join } from "node:path";
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { dirname, join, resolve } from "node:path";
+import { parseArgs } from "node:util";
 import { lmdbAddonPlugin } from "./lmdb-plugin.ts";
 import { mutantPlugin } from "./mutant-plugin.ts";
+import { addonPath, hostTarget, isTarget, runtimePath, TARGETS, type Target } from "./targets.ts";
 
-const root = join(import.meta.dir, "..", "..");
-process.chdir(root); // the sourcemap names files relative to the working folder
+const { values } = parseArgs({
+  options: { target: { type: "string", multiple: true, default: [] }, out: { type: "string" } },
+});
+const out = values.out === undefined ? "dist/cairn" : resolve(values.out);
+const targets = values.target.flatMap((name) => (name === "all" ? [...TARGETS] : [name]));
+process.chdir(join(import.meta.dir, "..", "..")); // the source map names files relative to the working directory
 
-const git = (...words: string[]): string | null => {
-  const found = Bun.which("git");
-  if (found === null) return null;
-  const { exitCode, stdout } = Bun.spawnSync([found, ...words], { stderr: "ignore" });
-  return exitCode === 0 ? stdout.toString().trim() : null;
-};
+if (!targets.every(isTarget) || (targets.length > 0 && values.out !== undefined)) {
+  process.stderr.write(
+    `usage: npm run build -- [--out FILE | --target ${TARGETS.join("|")}|all]\n`,
+  );
+  process.exitCode = 2;
+} else if (targets.length === 0) await build(hostTarget(), out);
+else {
+  for (const target of targets) await build(target, `dist/cairn-${target}`);
+  writeChecksums();
+}
 
-/** 12 hex digits, with `-dirty` when the tree differs from it; `unknown` outside git. */
+async function build(target: Target, outfile: string): Promise<void> {
+  const { version }: { version: string } = JSON.parse(readFileSync("package.json", "utf8"));
+  const lockHash = existsSync("package-lock.json") ? sha256("package-lock.json") : "none"; // npm does not pack it
+  const executablePath = runtimePath(target);
+  mkdirSync(dirname(outfile), { recursive: true });
+  const { logs } = await Bun.build({
+    entrypoints: ["src/cmd/main.ts"],
+    compile: {
+      outfile,
+      autoloadDotenv: false, // by default the binary would read .env and run bunfig.toml's code from any directory
+      autoloadBunfig: false,
+      ...(executablePath === undefined ? {} : { target: `bun-${target}`, executablePath }),
+    },
+    format: "esm",
+    minify: true,
+    bytecode: true,
+    sourcemap: "inline",
+    define: {
+      CAIRN_MUTANTS: "false",
+      CAIRN_VERSION: JSON.stringify(version),
+      CAIRN_COMMIT: JSON.stringify(commit()),
+      CAIRN_LOCK_HASH: JSON.stringify(lockHash.slice(0, 12)),
+    },
+    plugins: [mutantPlugin, lmdbAddonPlugin(addonPath(target))],
+  });
+  for (const log of logs) process.stderr.write(`${log}\n`);
+  rmSync(`${outfile}.map`, { force: true }); // the binary holds its own copy
+}
+
+/** Covers every target in dist/, in the format of `sha256sum --check`. */
+function writeChecksums(): void {
+  const text = TARGETS.map((target) => `cairn-${target}`)
+    .filter((name) => existsSync(`dist/${name}`))
+    .map((name) => `${sha256(`dist/${name}`)}  ${name}\n`)
+    .join("");
+  writeFileSync("dist/SHA256SUMS", text);
+  process.stdout.write(text);
+}
+
+/** Twelve hex digits, with `-dirty` if the tree differs. An installed package may lie inside someone else's repository. */
 function commit(): string {
-  const head = git("rev-parse", "--short=12", "HEAD");
+  const head = existsSync(".git") ? git("rev-parse", "--short=12", "HEAD") : null;
   if (head === null) return "unknown";
   return git("status", "--porcelain") === "" ? head : `${head}-dirty`;
 }
 
-const packageJson: { version: string } = JSON.parse(readFileSync("package.json", "utf8"));
-const lockHash = createHash("sha256")
-  .update(readFileSync("package-lock.json"))
-  .digest("hex")
-  .slice(0, 12);
+function git(...words: string[]): string | null {
+  const found = Bun.which("git");
+  if (found === null) return null;
+  const { exitCode, stdout } = Bun.spawnSync([found, ...words], { stderr: "ignore" });
+  return exitCode === 0 ? stdout.toString().trim() : null;
+}
 
-mkdirSync("dist", { recursive: true });
-const result = await Bun.build({
-  entrypoints: ["src/cmd/main.ts"],
-  compile: { outfile: "dist/cairn", autoloadDotenv: false, autoloadBunfig: false },
-  format: "esm",
-  minify: true,
-  bytecode: true,
-  sourcemap: "inline",
-  define: {
-    CAIRN_MUTANTS: "false",
-    CAIRN_VERSION: JSON.stringify(packageJson.version),
-    CAIRN_COMMIT: JSON.stringify(commit()),
-    CAIRN_LOCK_HASH: JSON.stringify(lockHash),
-  },
-  plugins: [mutantPlugin, lmdbAddonPlugin(`${process.platform}-${process.arch}`)],
-});
-for (const log of result.logs) process.stderr.write(`${log}\n`);
-rmSync("dist/cairn.map", { force: true }); // the binary holds its own copy
-if (!result.success) process.exitCode = 1;
+function sha256(path: string): string {
+  return createHash("sha256").update(readFileSync(path)).digest("hex");
+}

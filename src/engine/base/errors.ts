@@ -40,6 +40,13 @@ export const errorTable = {
     "an fsync or a commit failed; from here on the disk's answers prove nothing",
     "check the disk, then restart the node: it re-reads every checksum before it serves",
   ),
+  LIBRARY_MISSING: row(
+    1,
+    500,
+    false,
+    "a system library that the LMDB addon needs is missing or too old",
+    "Cairn needs glibc 2.34 or newer and libstdc++ (Debian: libstdc++6); on Alpine, use a musl build",
+  ),
   TEMP_DIR_UNUSABLE: row(
     1,
     500,
