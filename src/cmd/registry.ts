@@ -6,7 +6,9 @@ import { benchCommands } from "./bench/bench.ts";
 import { completeCommand } from "./cli/complete.ts";
 import { completion } from "./cli/completion.ts";
 import { explain } from "./cli/explain.ts";
+import { manCommand } from "./cli/man.ts";
 import type { CommandSpec } from "./cli/spec.ts";
+import { versionCommand } from "./cli/version.ts";
 import { demo } from "./demo/demo.ts";
 import { kvCommands } from "./kv/kv.ts";
 import { logCommands } from "./log/log.ts";
@@ -19,6 +21,7 @@ import { simGrid } from "./sim/grid.ts";
 import { repl } from "./sim/repl.ts";
 import { simRun } from "./sim/sim.ts";
 import { storeCommands } from "./store/store.ts";
+import { suggest } from "./suggestions.ts";
 import { paxosCommands } from "./sync/paxos.ts";
 import { syncCommands } from "./sync/sync.ts";
 
@@ -41,5 +44,7 @@ export const registry: readonly CommandSpec[] = [
   ...benchCommands,
   explain,
   completion,
-  completeCommand(() => registry),
+  manCommand(() => registry),
+  versionCommand,
+  completeCommand(() => registry, suggest),
 ];

@@ -21,7 +21,7 @@ const builtIn: ReadonlyMap<string, unknown> = new Map(
   }),
 );
 
-const fixtureNames: readonly string[] = [...builtIn.keys()];
+export const fixtureNames: readonly string[] = [...builtIn.keys()];
 
 /** The world line of a fixture, by name or path. */
 export async function worldLineOf(fixture: string): Promise<string> {

@@ -1,11 +1,10 @@
 /**
- * Completion: what is offered where, and that TAB in a real bash never runs what was typed.
+ * Completion: what is offered at each position of a command line.
  */
 import { expect, test } from "bun:test";
-import { readdir } from "node:fs/promises";
 import { type Completion, complete } from "../../src/cmd/cli/complete.ts";
 import { command } from "../../src/cmd/cli/spec.ts";
-import { BINARY, cairn, emptyFolder, until } from "../cli/run-cairn.ts";
+import { cairn, emptyFolder } from "../cli/run-cairn.ts";
 import { hostileWords } from "./hostile-words.ts";
 
 const none = async (): Promise<void> => {};
@@ -57,50 +56,24 @@ test("hostile words are compared, nothing more", () => {
     if (word !== "") expect(complete([word, word, ""], specs).candidates).toEqual([]);
 });
 
-test("TAB in bash completes, and never runs a typed word", async () => {
+test("error codes, fixtures, shells and node names are offered", async () => {
   await using folder = await emptyFolder();
-  const { stdout: script } = await cairn(["completion", "bash"]);
-  await Bun.write(
-    `${folder.path}/rc`,
-    `PS1='> '\nPATH='${BINARY.replace(/\/cairn$/, "")}':$PATH\nbind 'set bell-style none'\n${script}`,
-  );
-  const pieces: Uint8Array[] = [];
-  const screen = (): string => Buffer.concat(pieces).toString();
-  const bash = Bun.spawn(["bash", "--noprofile", "--rcfile", "rc", "-i"], {
-    cwd: folder.path,
-    env: { PATH: "/usr/bin:/bin", HOME: folder.path, TERM: "dumb", HISTFILE: "/dev/null" },
-    terminal: { cols: 200, rows: 24, data: (_, bytes) => void pieces.push(bytes.slice()) },
-  });
-  const type = (keys: string): void => void bash.terminal?.write(keys);
-  let count = 0;
-  /** Keys, then a line of which only bash can make the answer: all before it has been dealt with. */
-  const typed = async (keys: string): Promise<string> => {
-    const from = screen().length;
-    type(keys);
-    type(`\u0015echo done$((${++count} + 1000))\r`); // Ctrl-U empties the line first
-    await until(() =>
-      screen()
-        .slice(from)
-        .includes(`\ndone${count + 1000}`),
-    );
-    return screen().slice(from);
+  const options = { folder: folder.path };
+  await cairn(["node", "init", "--dir", "c", "--hosts", "one.test,two.test"], options);
+  const offered = async (line: string, env = {}): Promise<string> => {
+    const words = ["complete", "--json", "--", ...line.split(" ")];
+    return values(JSON.parse((await cairn(words, { ...options, env })).stdout));
   };
-  await until(() => screen().includes("> "));
-  expect(await typed("cairn expl\t")).toContain("cairn explain ");
-  for (const word of [
-    "$(touch x)",
-    "`touch x`",
-    "'$(touch x)'",
-    '"$(touch x)',
-    "a;touch x",
-    "--cluster=$(touch x)",
-    "$(touch x)/cairn",
-  ]) {
-    await typed(`cairn ${word} \t\t`);
-    await typed(`cairn explain ${word}\t\t`);
-  }
-  await typed("$(touch x)/cairn \t\t");
-  expect((await readdir(folder.path)).sort()).toEqual(["rc"]);
-  bash.terminal?.close();
-  await bash.exited;
+  const inCluster = { CAIRN_CLUSTER: "c/a" };
+  expect(await offered("explain STORE_FU")).toBe("STORE_FULL");
+  expect(await offered("explain STORE_FULL ")).toBe("");
+  expect(await offered("repl paxos-")).toBe("paxos-three <files>");
+  expect(await offered("completion ")).toBe("bash zsh fish");
+  expect(await offered("sync force ")).toBe("<files>");
+  expect(await offered("sync force --cluster c/a ")).toBe("a b <files>");
+  expect(await offered("sync force --cluster = c/a ")).toBe("a b <files>");
+  expect(await offered("store diff a ", inCluster)).toBe("a b <files>");
+  expect(await offered("store diff --prefix ", inCluster)).toBe("<files>");
+  expect(await offered("merge backup --secondary=b", inCluster)).toBe("--secondary=b <files>");
+  expect(await offered("node add ", inCluster)).toBe("<files>");
 });

@@ -1,7 +1,7 @@
 /**
- * What could stand in place of the last word, from the same CommandSpecs as help. The protocol is that of the common
- * completion libraries: `cairn complete -- WORD…` prints `candidate TAB meaning` lines, then `:4` (nothing else) or `:0` (files too).
- * Words are only compared, never expanded: the shell code that calls this (completion.ts) evaluates nothing either.
+ * Completes the last word of a command line from the command table. `cairn complete -- WORD…`
+ * prints `candidate TAB meaning` lines, then `:4`, or `:0` if file names are also valid. This is
+ * the protocol of the common completion libraries. Words are compared and never expanded.
  */
 import {
   type CommandSpec,
@@ -13,9 +13,20 @@ import {
 
 export type Candidate = { readonly value: string; readonly means: string };
 export type Completion = {
-  readonly candidates: readonly Candidate[] /** File names would do as well. */;
+  readonly candidates: readonly Candidate[];
+  /** File names are also valid. */
   readonly files: boolean;
+  /** Set if the word is a free-form value, for which the command table has no candidates. */
+  readonly slot?: Slot;
 };
+/** An argument or option of a command. `prefix` is `--name=` if the value is typed in that form. */
+export type Slot = {
+  readonly command: string;
+  readonly name: string;
+  readonly isOption: boolean;
+  readonly prefix: string;
+};
+type Suggest = (slot: Slot, cluster: string | undefined) => Promise<Completion | null>;
 
 export function complete(words: readonly string[], specs: readonly CommandSpec[]): Completion {
   const shown = specs.filter((spec) => spec.hidden !== true);
@@ -24,9 +35,56 @@ export function complete(words: readonly string[], specs: readonly CommandSpec[]
     .filter(({ name }) => startsWithWords(before, name.split(" ")))
     .sort((a, b) => b.name.length - a.name.length)[0];
   const declared = spec === undefined ? commonOptions : [...spec.options, ...commonOptionsOf(spec)];
-  const { candidates, files } = candidatesFor({ before, current, spec, declared, shown });
-  return { candidates: candidates.filter(({ value }) => value.startsWith(current)), files };
+  return matching(candidatesFor({ before, current, spec, declared, shown }), current);
 }
+
+const matching = (found: Completion, current: string): Completion => ({
+  ...found,
+  candidates: found.candidates.filter(({ value }) => value.startsWith(current)),
+});
+
+/** As `complete`, with the values that `suggest` knows for a free-form slot. */
+async function completeValues(
+  words: readonly string[],
+  specs: readonly CommandSpec[],
+  suggest: Suggest,
+  cluster: string | undefined,
+): Promise<Completion> {
+  const found = complete(words, specs);
+  const { slot } = found;
+  if (slot === undefined) return found;
+  const { before, current } = splitAtCursor(words);
+  const typed = joinOptionValues(before).findLast((word) => word.startsWith("--cluster="));
+  const suggested = await suggest(slot, typed?.slice("--cluster=".length) ?? cluster);
+  if (suggested === null) return found;
+  const candidates = suggested.candidates.map((each) => ({
+    ...each,
+    value: slot.prefix + each.value,
+  }));
+  return matching({ ...suggested, candidates }, current);
+}
+
+/** Rewrites each option that takes a value, and that value, as one word: `--name=value`. */
+function joinOptionValues(
+  words: readonly string[],
+  declared: readonly OptionSpec[] = commonOptions,
+): string[] {
+  const joined: string[] = [];
+  for (const word of words.filter((each) => each !== "=")) {
+    const open = optionAwaitingValue(joined.at(-1), declared);
+    if (open === undefined) joined.push(word);
+    else joined.splice(-1, 1, `--${open.name}=${word}`);
+  }
+  return joined;
+}
+
+const optionAwaitingValue = (
+  word: string | undefined,
+  declared: readonly OptionSpec[],
+): OptionSpec | undefined =>
+  declared.find(
+    ({ name, short, form }) => form !== "flag" && (word === `--${name}` || word === `-${short}`),
+  );
 
 /** bash makes three words of `--wait=se`: option, `=`, value. */
 function splitAtCursor(words: readonly string[]): { before: readonly string[]; current: string } {
@@ -49,15 +107,13 @@ type Place = {
 
 function candidatesFor({ before, current, spec, declared, shown }: Place): Completion {
   if (before.includes("--")) return { candidates: [], files: true };
-  const open = declared.find(
-    ({ name, short, form }) =>
-      form !== "flag" && (before.at(-1) === `--${name}` || before.at(-1) === `-${short}`),
-  );
-  if (open !== undefined) return valuesOf(open, "");
+  const command = spec?.name ?? "";
+  const open = optionAwaitingValue(before.at(-1), declared);
+  if (open !== undefined) return valuesOf(command, open, "");
   const inline = declared.find(
     ({ name, form }) => form !== "flag" && current.startsWith(`--${name}=`),
   );
-  if (inline !== undefined) return valuesOf(inline, `--${inline.name}=`);
+  if (inline !== undefined) return valuesOf(command, inline, `--${inline.name}=`);
   if (current.startsWith("-"))
     return {
       candidates: declared.map(({ name, means }) => ({ value: `--${name}`, means })),
@@ -70,11 +126,23 @@ function candidatesFor({ before, current, spec, declared, shown }: Place): Compl
       candidates: [...next, { value: "help", means: "Show help on a command" }],
       files: false,
     };
-  return { candidates: next, files: !help && spec !== undefined && spec.args.length > 0 };
+  if (spec === undefined || next.length > 0) return { candidates: next, files: false };
+  const given = joinOptionValues(before.slice(command.split(" ").length), declared).filter(
+    (word) => word === "-" || !word.startsWith("-"),
+  );
+  const arg = spec.args[given.length] ?? spec.args.find(({ many }) => many === true);
+  if (arg === undefined) return { candidates: [], files: false };
+  return {
+    candidates: [],
+    files: true,
+    slot: { command, name: arg.name, isOption: false, prefix: "" },
+  };
 }
 
-function valuesOf({ form, means }: OptionSpec, prefix: string): Completion {
-  if (typeof form === "string") return { candidates: [], files: form === "string" };
+function valuesOf(command: string, { name, form, means }: OptionSpec, prefix: string): Completion {
+  if (form === "string")
+    return { candidates: [], files: true, slot: { command, name, isOption: true, prefix } };
+  if (typeof form === "string") return { candidates: [], files: false };
   return { candidates: form.map((word) => ({ value: prefix + word, means })), files: false };
 }
 
@@ -95,10 +163,13 @@ const startsWithWords = (words: readonly string[], start: readonly string[]): bo
   start.every((word, index) => words[index] === word);
 
 /** The command that the shells call. The registry is passed in: this command is part of it. */
-export const completeCommand = (specs: () => readonly CommandSpec[]): CommandSpec =>
+export const completeCommand = (
+  specs: () => readonly CommandSpec[],
+  suggest: Suggest,
+): CommandSpec =>
   command({
     name: "complete",
-    summary: "Print what could complete the last word",
+    summary: "Print the completions of the last word",
     hidden: true,
     args: [
       {
@@ -112,7 +183,12 @@ export const completeCommand = (specs: () => readonly CommandSpec[]): CommandSpe
     errors: [],
     examples: ["cairn complete -- merge f"],
     async run(ctx) {
-      const { candidates, files } = complete(ctx.args.words, specs());
+      const { candidates, files } = await completeValues(
+        ctx.args.words,
+        specs(),
+        suggest,
+        ctx.cluster,
+      );
       const lines = candidates.map(({ value, means }) => `${value}\t${means}\n`).join("");
       await ctx.answer({ candidates, files }, `${lines}:${files ? 0 : 4}\n`);
     },

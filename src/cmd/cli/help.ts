@@ -1,12 +1,50 @@
 /**
- * Help, made from the same CommandSpecs as completion and the README: for the whole program, for a group such as
- * `merge`, and for one command. Never reads a terminal's width: the same bytes everywhere.
+ * Help for the whole program, for a group such as `merge`, and for one command, made from the
+ * command table. It ignores the terminal's width, so it prints the same bytes everywhere.
  */
 import { EngineError, errorTable, isErrorCode } from "../../engine/base/errors.ts";
 import { nearest } from "./nearest.ts";
 import { argUsage } from "./parse.ts";
 import { type CommandSpec, commonOptions, commonOptionsOf, type OptionSpec } from "./spec.ts";
 import { formatTable } from "./table.ts";
+
+export const TAGLINE = "a small, verifiable storage cluster in one binary";
+const COLUMNS_MAX = 100;
+const OPTIONS_TOPIC = "options";
+const EXIT_TOPIC = "exit-status";
+
+/** The top-level help, by each command's first word. A word that is not listed appears under "Other". */
+const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
+  "Run a cluster": {
+    demo: "See a cluster lose a node, recover and verify itself",
+    up: "Run a cluster on this machine",
+    node: "Manage nodes",
+    config: "Read a node's settings",
+  },
+  "Use it": {
+    log: "Transparency log",
+    kv: "Key-value store",
+    volume: "Block volumes",
+    s3: "S3 objects",
+  },
+  "Inspect and repair": {
+    merge: "The log's pipeline",
+    paxos: "Consensus",
+    sync: "Store synchronisation",
+    store: "A node's databases",
+  },
+  "Simulate and measure": {
+    repl: "Step a simulated cluster by hand",
+    sim: "Scenarios and random runs",
+    bench: "Benchmarks",
+  },
+  Reference: {
+    explain: "Explain an error code",
+    completion: "Print the completion script for bash, zsh or fish",
+    man: "Print the manual page",
+    version: "Print the version",
+  },
+};
 
 export const EXIT_STATUS = [
   [0, "success"],
@@ -21,16 +59,16 @@ export const EXIT_STATUS = [
   ["130, 143", "ended by SIGINT, SIGTERM"],
 ] as const;
 
-/** `topic` is empty, a group, or a command. */
+/** `topic` is empty, a group, a command, or one of the two general topics. */
 export function helpText(topic: string, specs: readonly CommandSpec[]): string {
   const shown = specs.filter((spec) => spec.hidden !== true);
   if (topic === "") return programHelp(shown);
+  if (topic === OPTIONS_TOPIC) return `Options of every command:\n${optionList(commonOptions)}`;
+  if (topic === EXIT_TOPIC) return `Exit status:\n${formatTable(EXIT_STATUS, { indent: "  " })}`;
   const spec = specs.find(({ name }) => name === topic);
   const group = shown.filter(({ name }) => name.startsWith(`${topic} `));
   if (spec !== undefined)
-    return (
-      commandHelp(spec) + (group.length > 0 ? `\n\nCommands below it:\n${commandList(group)}` : "")
-    );
+    return commandHelp(spec) + (group.length > 0 ? `\n\nSubcommands:\n${commandList(group)}` : "");
   if (group.length > 0)
     return `Usage: cairn ${topic} COMMAND [options]\n\nCommands:\n${commandList(group)}\n\nMore: cairn help ${topic} COMMAND`;
   const guess = nearest(topic, [
@@ -43,15 +81,41 @@ export function helpText(topic: string, specs: readonly CommandSpec[]): string {
   );
 }
 
+/** One line for each group, so that the list fits on a screen. */
 function programHelp(specs: readonly CommandSpec[]): string {
+  const groups = Map.groupBy(specs, ({ name }) => name.replace(/ .*/, ""));
+  const placed = Object.values(SECTIONS).flatMap((section) => Object.keys(section));
+  const unplaced = [...groups.keys()].filter((name) => !placed.includes(name));
+  const sections = Object.entries({
+    ...SECTIONS,
+    Other: Object.fromEntries(unplaced.map((name) => [name, `${name} commands`])),
+  });
+  const width = Math.max(...[...groups.keys()].map((name) => name.length));
+  const lines = sections.flatMap(([title, section]) => {
+    const rows = Object.entries(section).flatMap(([name, about]) => {
+      const members = groups.get(name);
+      return members === undefined ? [] : [groupLine(`  ${name.padEnd(width)}  ${about}`, members)];
+    });
+    return rows.length === 0 ? [] : [`${title}:`, ...rows];
+  });
   return [
-    "cairn: a small, verifiable storage cluster in one binary",
-    "Usage: cairn COMMAND [options]",
-    `Commands:\n${commandList(specs)}`,
-    `Options of every command:\n${optionList(commonOptions)}`,
-    `Exit status:\n${formatTable(EXIT_STATUS, { indent: "  " })}`,
-    "More: cairn help COMMAND, cairn explain CODE",
+    `cairn: ${TAGLINE}\nUsage: cairn COMMAND [options]`,
+    lines.join("\n"),
+    `Options: ${commonOptions.map(({ name }) => `--${name}`).join(", ")}\n` +
+      `More: cairn help COMMAND, cairn help ${OPTIONS_TOPIC}, cairn help ${EXIT_TOPIC}`,
   ].join("\n\n");
+}
+
+/** Appends as many of the group's verbs as fit. */
+function groupLine(start: string, members: readonly CommandSpec[]): string {
+  const verbs = members.flatMap(({ name }) => name.split(" ").slice(1, 2));
+  const unique = [...new Set(verbs)];
+  for (let count = unique.length; count > 0; count--) {
+    const shown = [...unique.slice(0, count), ...(count < unique.length ? ["…"] : [])];
+    const line = `${start}: ${shown.join(", ")}`;
+    if (line.length <= COLUMNS_MAX) return line;
+  }
+  return start;
 }
 
 function commandHelp(spec: CommandSpec): string {

@@ -1,15 +1,27 @@
 /**
- * Which build this is. The three names are replaced by the build (scripts/build-binary/build.ts); in a source tree
- * they do not exist.
+ * `cairn version`, and the build's identity. scripts/build-binary/build.ts replaces the three
+ * constants; they do not exist when the program runs from source.
  */
+import { command } from "./spec.ts";
+
 declare const CAIRN_VERSION: string;
 declare const CAIRN_COMMIT: string;
 declare const CAIRN_LOCK_HASH: string;
 
-const build = {
+export const build = {
   version: typeof CAIRN_VERSION === "undefined" ? "0.0.0" : CAIRN_VERSION,
   commit: typeof CAIRN_COMMIT === "undefined" ? "source" : CAIRN_COMMIT,
   lockHash: typeof CAIRN_LOCK_HASH === "undefined" ? "none" : CAIRN_LOCK_HASH,
 } as const;
 
 export const versionLine = `cairn ${build.version} (${build.commit}, ${build.lockHash})`;
+
+export const versionCommand = command({
+  name: "version",
+  summary: "Print the version, the commit and the hash of the lock file",
+  args: [],
+  options: [],
+  errors: [],
+  examples: ["cairn version", "cairn version --json"],
+  run: (ctx) => ctx.answer({ ...build, os: process.platform, arch: process.arch }, versionLine),
+});

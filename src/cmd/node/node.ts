@@ -18,6 +18,7 @@ import { machineName } from "./machine-name.ts";
 import { nodeRecover } from "./recover.ts";
 import { nodeRemove } from "./remove.ts";
 import { nodeReplace } from "./replace.ts";
+import { nodeUnit } from "./unit.ts";
 
 const nodeInit = command({
   name: "node init",
@@ -222,4 +223,5 @@ export const nodeCommands = [
   nodeReplace,
   nodeRecover,
   nodeBackup,
+  nodeUnit,
 ];

@@ -1,0 +1,96 @@
+/**
+ * `cairn man`: prints the manual page cairn(1) in roff, made from the command table.
+ * The page has no date, so one build always prints the same bytes.
+ */
+import { commandUsage, EXIT_STATUS, optionMeaning, optionUsage, TAGLINE } from "./help.ts";
+import { argUsage } from "./parse.ts";
+import { type CommandSpec, command, commonOptions, type OptionSpec } from "./spec.ts";
+import { build } from "./version.ts";
+
+const DESCRIPTION =
+  "Results go to stdout and everything else to stderr. Durations take a unit (500ms, 10s, 5m), " +
+  "and so do sizes (64M, 1G). An error prints a code, which `cairn explain CODE` describes.";
+
+const ENVIRONMENT = [
+  ["CAIRN_CLUSTER", "default for --cluster"],
+  ["CAIRN_PORTS", "port range for new local nodes, such as 20000-20099"],
+  ["CAIRN_TRACE", "if set, errors include a stack trace"],
+  ["NO_COLOR", "turns colour off"],
+  ["XDG_STATE_HOME", "where REPL history and the list of running clusters are kept"],
+  ["BUN_TMPDIR", "where the LMDB addon is unpacked; must not be mounted noexec"],
+] as const;
+
+export function manPage(specs: readonly CommandSpec[]): string {
+  return [
+    `.TH CAIRN 1 "" "cairn ${build.version}" "User Commands"`,
+    ".nh",
+    ".ad l",
+    ".SH NAME",
+    `cairn \\- ${TAGLINE}`,
+    ".SH SYNOPSIS",
+    "\\fBcairn\\fR \\fICOMMAND\\fR [\\fIoptions\\fR]",
+    ".SH DESCRIPTION",
+    escaped(DESCRIPTION),
+    ".SH OPTIONS",
+    ...commonOptions.flatMap(optionItem),
+    ".SH COMMANDS",
+    ...specs.filter((spec) => spec.hidden !== true).flatMap(commandSection),
+    '.SH "EXIT STATUS"',
+    ...EXIT_STATUS.flatMap(([status, means]) => item(String(status), means)),
+    ".SH ENVIRONMENT",
+    ...ENVIRONMENT.flatMap(([name, means]) => item(name, means)),
+    "",
+  ].join("\n");
+}
+
+function commandSection(spec: CommandSpec): string[] {
+  return [
+    `.SS "cairn ${escaped(commandUsage(spec))}"`,
+    escaped(`${spec.summary}.`),
+    ...(spec.details === undefined ? [] : [".PP", escaped(spec.details)]),
+    ...spec.args.flatMap((arg) => item(argUsage(arg), arg.means)),
+    ...spec.options.flatMap(optionItem),
+    ...spec.examples.flatMap((example) => [".PP", escaped(`$ ${example}`)]),
+  ];
+}
+
+const item = (term: string, text: string): string[] => [
+  ".TP",
+  `\\fB${escaped(term)}\\fR`,
+  escaped(text),
+];
+
+const optionItem = (option: OptionSpec): string[] =>
+  item(optionUsage(option), optionMeaning(option));
+
+const ESCAPES: Readonly<Record<string, string>> = {
+  "\\": "\\e",
+  "-": "\\-",
+  "'": "\\(aq",
+  '"': "\\(dq",
+  "`": "\\(ga",
+};
+
+/** Text as ASCII roff. A line that starts with a dot would be a request. */
+const escaped = (text: string): string =>
+  text
+    .replace(/[\\\-'"`]|[^\n -~]/gu, (char) => ESCAPES[char] ?? unicodeEscape(char))
+    .replace(/^\./gm, "\\&.");
+
+const unicodeEscape = (char: string): string =>
+  `\\[u${(char.codePointAt(0) ?? 0).toString(16).toUpperCase().padStart(4, "0")}]`;
+
+/** The registry is passed in, because this command is part of it. */
+export const manCommand = (specs: () => readonly CommandSpec[]): CommandSpec =>
+  command({
+    name: "man",
+    summary: "Print the manual page, in roff",
+    args: [],
+    options: [],
+    errors: [],
+    examples: ["cairn man | man -l -", "cairn man > /usr/local/share/man/man1/cairn.1"],
+    async run(ctx) {
+      const page = manPage(specs());
+      await ctx.answer({ page }, page);
+    },
+  });

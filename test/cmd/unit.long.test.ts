@@ -1,0 +1,39 @@
+/**
+ * `cairn node unit`: the unit names this binary and the node's directory, and systemd accepts it.
+ */
+import { expect, test } from "bun:test";
+import { realpathSync, statSync } from "node:fs";
+import { BINARY, cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
+
+test("the unit runs this binary on the absolute directory, as its owner", async () => {
+  await using folder = await emptyFolder();
+  const options = { folder: folder.path };
+  await cairn(["node", "init", "--dir", "c", "--hosts", "one.test"], options);
+  const { stdout, stderr } = await cairn(["node", "unit", "--dir", "c/a"], options);
+  expect(stderr).toBe("");
+  expect(stdout).toContain(`\nUser=${statSync(folder.path).uid}\n`);
+  expect(/^ExecStart=:(.*)$/m.exec(stdout)?.[1]?.replaceAll('"', "")).toBe(
+    `${realpathSync(BINARY)} node run --dir ${realpathSync(folder.path)}/c/a`,
+  );
+});
+
+test("a value that would add a line to the unit is refused", async () => {
+  for (const option of ["--dir=/a\nExecStartPre=/bin/true", "--user=a\nb"])
+    expect(await cairn(["node", "unit", option])).toMatchObject({ status: 2, stdout: "" });
+});
+
+for (const dir of ["/var/lib/cairn/a", `/srv/100% "odd" $HOME's node`])
+  test.skipIf(Bun.which("systemd-analyze") === null)(
+    `systemd accepts the unit for ${dir} (needs systemd-analyze)`,
+    async () => {
+      await using folder = await emptyFolder();
+      const options = { folder: folder.path, env: { DIR: dir } };
+      await shell('cairn node unit --dir "$DIR" --user cairn > cairn.service', options);
+      const verify = "systemd-analyze verify ./cairn.service";
+      const { status, stderr } = await shell(verify, options);
+      expect(stderr).not.toContain("cairn.service");
+      expect(status).toBe(0);
+      const { stdout: parsed } = await shell(`SYSTEMD_LOG_LEVEL=debug ${verify}`, options);
+      expect(parsed).toContain(`RequiresMountsFor: ${dir} `);
+    },
+  );
