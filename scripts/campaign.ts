@@ -18,11 +18,11 @@ const SYNC_SEEDS = 10_000;
 const SYNC_KILLS = 40;
 const TRIM_MINUTES = 10;
 const TRIM_VIRTUAL_MS = 3_600_000;
-/** Provider's growth in a sync, and what commits wait beside it, as sync.md section 7 wants them. */
+/** Provider's growth in a sync, and what commits wait beside it. */
 const SYNC_GROWTH_MIB_MAX = 32;
 const SYNC_P99_RATIO_MAX = 3;
 const KV_MEASURED = ["put1", "put64", "read1", "read64"];
-/** Throughput of the store against etcd's (sync.md section 7). */
+/** Throughput of the store against etcd's. */
 const KV_RATIO = 2;
 const KILLS = 100;
 /** Another seed is another campaign: it draws other points. */
@@ -367,7 +367,7 @@ async function besideEtcd(bench: (peer: string) => Promise<Outcome>): Promise<Ou
   }
 }
 
-/** With one client program for both; fails where a ratio is not the one asked for (sync.md section 7). */
+/** With one client program for both; fails where a ratio is not the one asked for. */
 function kvBench(options: readonly string[]): Promise<Outcome> {
   return besideEtcd(async (peer) => {
     const says: string[] = [];
@@ -395,7 +395,7 @@ function kvBench(options: readonly string[]): Promise<Outcome> {
   });
 }
 
-/** Fails where the copy is slower than etcd's, its provider grows or others wait longer than they may (sync.md section 7). */
+/** Fails where the copy is slower than etcd's, its provider grows or others wait longer than they may. */
 function syncBench(options: readonly string[]): Promise<Outcome> {
   return besideEtcd(async (peer) => {
     const says: string[] = [];

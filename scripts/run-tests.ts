@@ -1,14 +1,11 @@
 /**
- * `npm test`: build, lint, types, dead code, then the tests, all of them even when an early one fails. Output passes
- * through; the last line is always `N passed, N failed` (and `, N skipped`), counted from bun's own summary, with each of
- * the four checks as one. Before it stands once more what failed, with its file and error: thousands of lines lie between.
- * Exit status 0 only when nothing failed.
+ * `npm test`: runs the build, the linter, the type checker, the dead-code check and then the tests, even if an earlier
+ * step fails. Failures are repeated at the end. The last line is always `N passed, N failed` (and `, N skipped`), where
+ * each check counts as one test. The exit status is 0 only if nothing failed.
  *
- * Tiers: quick tests run side by side, a file a core. A file `*.long.test.ts` takes half a minute of clusters that start, wait and
- * end: it runs only with `--tier ci`, beside the quick ones. A file `*.ci.test.ts` needs Debian tools, Go or minutes; it runs only
- * there too, and alone: several of them keep every core busy. `--forbid-skips` makes a skipped test a failure: on the
- * build machine every tool is there. Words after that name test files (substrings); lint, types and dead code are then
- * left out.
+ * `--tier ci` adds `*.long.test.ts`, which run in parallel with the quick tests, and `*.ci.test.ts`, which run one at a
+ * time because they use every core. `--forbid-skips` makes a skipped test a failure. Other arguments select test files by
+ * substring; only the build then runs before them.
  */
 import { availableParallelism } from "node:os";
 import { parseArgs } from "node:util";
@@ -43,6 +40,7 @@ const bin = (name: string): string => `node_modules/.bin/${name}`;
 const checks: readonly (readonly [name: string, command: string[]])[] = [
   ["build", [process.execPath, "scripts/build-binary/build.ts"]],
   ["lint", [bin("biome"), "check", "--error-on-warnings"]],
+  ["types of the source alone", [bin("tsc"), "-p", "tsconfig.src.json"]],
   ["types", [bin("tsc"), "-p", "."]],
   ["dead code", [bin("knip"), "--no-progress"]],
 ];

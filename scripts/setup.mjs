@@ -1,7 +1,6 @@
-// First step of `npm start`, `npm test` and `npm run build` (npm skips pre-scripts where ignore-scripts is set, as it is
-// here), with nothing but node and npm there: installs the packages
-// when node_modules is missing or older than the lock file, and puts bun's executable in place of the stub that npm
-// leaves when install scripts are off. Does nothing, quickly, when nothing is to be done.
+// The first step of every npm script. It is not a pre-script, because ignore-scripts would skip that. Installs the
+// packages if node_modules is missing or older than the lock file, then replaces the stub that npm leaves for Bun's
+// executable when install scripts are off. Needs only node and npm.
 import { spawnSync } from "node:child_process";
 import { statSync } from "node:fs";
 import { dirname, join } from "node:path";

@@ -6,17 +6,23 @@ import { describe, expect, test } from "bun:test";
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { codeOnly } from "./tidy/code-only.ts";
-import { type Finding, formatFinding, type Source, tidy } from "./tidy/rules.ts";
+import { documentRules } from "./tidy/documents.ts";
+import { formatFinding, tidy } from "./tidy/rules.ts";
+import type { Finding, Source } from "./tidy/source.ts";
 
 const root = join(import.meta.dir, "..");
+const paths = ["*", "{src,test,scripts,fixtures,docs,.ci}/**/*"]
+  .flatMap((pattern) => [...new Bun.Glob(pattern).scanSync({ cwd: root, dot: true })])
+  .sort();
+const TEXT_FILE = /\.(ts|mjs|go|md|txt|toml)$|^[^/]*\.json$|^(\.ci|scripts)\//;
 const readTree = (): Source[] =>
-  [
-    ...new Bun.Glob("{src,test,scripts}/**/*.{ts,mjs}").scanSync(root),
-    ...new Bun.Glob("*.{md,json}").scanSync(root),
-    ...new Bun.Glob("fixtures/**/*.{txt,toml,md}").scanSync(root),
-  ]
-    .sort()
+  paths
+    .filter((path) => TEXT_FILE.test(path))
     .map((path) => ({ path, text: readFileSync(join(root, path), "utf8") }));
+
+test("no reference to a document is dead, and no page is too long", () => {
+  expect(documentRules(readTree(), paths).map(formatFinding).join("\n")).toBe("");
+});
 
 test("the tree is tidy", () => {
   expect(tidy(readTree()).map(formatFinding).join("\n")).toBe("");
@@ -181,6 +187,41 @@ test("what only looks like a mistake is left alone", () => {
   ].join("\n");
   // biome-ignore-end lint/suspicious/noTemplateCurlyInString: it is source text
   expect(lines(tidy([main("../engine/log/a.ts"), file("src/engine/log/a.ts", body)]))).toEqual([]);
+});
+
+describe("the document rules", () => {
+  const guide = { path: "docs/guide.md", text: "# Guide\n\n## A node's `disk`\n" };
+  const check = (path: string, text: string): string[] =>
+    lines(documentRules([guide, { path, text }], [guide.path, path, "src/a/b.ts"]));
+  for (const [path, text, reference] of [
+    ["src/a.ts", "// see sync.md section 4", "sync.md"],
+    ["src/a.ts", "// see docs/gone.md.", "docs/gone.md"],
+    ["src/a.ts", "// see guide.md", "guide.md"],
+    ["src/a.ts", "// see docs/guide.md#gone", "docs/guide.md#gone"],
+    ["fixtures/a.txt", "# as in seed 002", "seed 002"],
+    ["docs/a.md", "[a](gone.md)", "gone.md"],
+    ["docs/a.md", "[a](docs/guide.md)", "docs/guide.md"],
+    ["docs/a.md", "[a](#gone)", "#gone"],
+    ["README.md", "see `src/a/gone.ts`", "src/a/gone.ts"],
+  ] as const)
+    test(`find ${text} in ${path}`, () =>
+      expect(check(path, `\n${text}\n`)).toEqual([
+        `${path}:2: refers to ${reference}, which is not in the repository`,
+      ]));
+
+  test("accept live references and URLs", () => {
+    expect(check("src/a.ts", "// docs/guide.md, https://example.org/x/spec.md, seed 2")).toEqual(
+      [],
+    );
+    expect(check("docs/a.md", "# A\n[a](guide.md#a-nodes-disk) [b](#a) `src/a/`")).toEqual([]);
+  });
+
+  test("find a page that is too long", () => {
+    expect(check("a.md", "x".repeat(25_000))).toEqual([]);
+    expect(check("a.md", "x".repeat(25_001))).toEqual([
+      "a.md:1: a.md has 25001 bytes, more than 25000",
+    ]);
+  });
 });
 
 test("blanking keeps every character's place", () => {

@@ -1,7 +1,6 @@
 /**
- * Bundler plugin that folds every `mutant("…")` of the engine to `false`: planted mistakes and
- * their names exist only in a source tree, and test/binary.test.ts greps the binary for them. Lines
- * stay where they are.
+ * Bundler plugin that replaces every `mutant("…")` in the engine with `false`, so that the binary has no deliberate bugs
+ * (docs/design/simulator.md). test/binary.test.ts searches the binary for their names. Line numbers are unchanged.
  */
 import type { BunPlugin } from "bun";
 

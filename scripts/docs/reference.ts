@@ -35,7 +35,7 @@ function indexPage(groups: ReadonlyMap<string, readonly CommandSpec[]>): string 
   );
   return page(
     "Commands",
-    "`cairn help COMMAND` prints the same reference in a terminal.",
+    "`cairn help COMMAND` and `cairn man` print the same reference.",
     table(["Command", "Purpose"], rows),
     "## Options of every command",
     table(["Option", "Meaning"], commonOptions.map(optionRow)),

@@ -1,18 +1,12 @@
 /**
- * The rules that neither the compiler nor the linter holds us to (architecture.md sections 1 and 2, style.md section 3):
- * who may import whom, which names only the drivers may say, what every file carries. Each rule is a function from
- * sources to findings; `test/tidy.test.ts` runs them on the tree and on planted mistakes.
+ * Rules for code that neither the compiler nor the linter checks (ARCHITECTURE.md): which folder may import which, which
+ * names only the drivers may use, and what every file needs. Each rule maps sources to findings. `test/tidy.test.ts` runs
+ * them on the repository and on planted mistakes.
  */
 import { basename, dirname, join } from "node:path";
 import { codeOnly } from "./code-only.ts";
+import type { Finding, Source } from "./source.ts";
 
-export type Source = { readonly path: string; readonly text: string };
-export type Finding = {
-  readonly path: string;
-  readonly line: number;
-  readonly what: string;
-  readonly remedy: string;
-};
 type Import = {
   readonly from: Source;
   readonly line: number;
@@ -115,7 +109,7 @@ function layerRules(imports: readonly Import[]): Finding[] {
     if (mine === null || theirs === null)
       return finding(
         `${mine === null ? from.path : to} is in no layer`,
-        "put it in a folder of architecture.md section 2, or add the folder to LAYERS here",
+        "put it in a folder of ARCHITECTURE.md, or add the folder to LAYERS here",
       );
     if (folderOf(from.path) === folderOf(to)) return [];
     if (theirs > mine)
@@ -238,7 +232,7 @@ function bannedNames(source: Source): Finding[] {
     for (const match of code.matchAll(BANNED_NAMES))
       report(
         match,
-        "a core knows no clock, dice, environment or I/O: take it from the event, or ask the driver with an effect",
+        "a core has no clock, randomness, environment or I/O: take it from the event, or ask the driver with an effect",
       );
   if (!source.path.startsWith("src/engine/node/") && !STORE_ON_DISK.test(source.path))
     for (const match of code.matchAll(/(?<![\w.])Buffer\b/g))
@@ -255,8 +249,7 @@ function headers({ path, text }: Source): Finding[] {
       path,
       line: 1,
       what: "has no header",
-      remedy:
-        "begin with a comment of 3 to 8 lines: what this is, which section it follows, what it never does",
+      remedy: "begin with a short comment that says what the file is for",
     },
   ];
 }
