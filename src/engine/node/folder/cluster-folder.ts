@@ -5,6 +5,7 @@
  * Paths in it are relative, so the directory can be moved. A multi-machine cluster has no such
  * file.
  */
+
 import { existsSync } from "node:fs";
 import { mkdir, readFile, rm } from "node:fs/promises";
 import { createServer, type Server } from "node:net";
@@ -14,6 +15,7 @@ import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import { vkeyOf } from "../../log/note.ts";
 import { keyPairOf, publicKeysOf } from "../../wire/identity.ts";
+import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import {
   CONFIG_FILE,
   defaultOrigin,
@@ -40,8 +42,8 @@ import { createStore } from "./init.ts";
 export const CLUSTER_FILE = "cluster.json";
 /** Lies beside it while a cluster is being made. */
 const MARK_FILE = "making";
-/** Nodes are named a to z. */
-export const CLUSTER_NODES_MAX = 26;
+/** Every founding node votes, so all must fit in the cluster map. They are named from a. */
+export const CLUSTER_NODES_MAX = MEMBERS_COUNT_MAX;
 /** Above the last that browsers refuse, below those that systems give to outgoing connections, which could take a node's port while it is down. */
 const USUAL_PORTS: PortRange = { first: 10_100, last: 32_000 };
 const PORT_TRIES = 100;
