@@ -26,11 +26,11 @@ describe("hostile values reach the command as they were typed", () => {
     test(JSON.stringify(value), async () => {
       const option = await cairn(["explain", `--timeout=${value}`, "--json"]);
       expect(JSON.parse(option.stdout).error.message).toBe(
-        `--timeout is ${JSON.stringify(value)}, want a time such as 500ms, 10s or 5m`,
+        `--timeout is ${JSON.stringify(value)}, expected a duration such as 500ms, 10s or 5m`,
       );
       const argument = await cairn(["explain", "--json", "--", value]);
       expect(JSON.parse(argument.stdout).error.message).toStartWith(
-        `${JSON.stringify(value)} is no error code`,
+        `unknown error code ${JSON.stringify(value)}`,
       );
       expect([option.status, argument.status]).toEqual([2, 3]);
     });

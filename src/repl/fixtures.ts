@@ -56,7 +56,7 @@ function lineOf(fixture: string, parsed: unknown): string {
   const entries = typeof parsed === "object" && parsed !== null ? Object.entries(parsed) : [];
   const words = entries.map(([key, value]: [string, unknown]) => {
     if (typeof value !== "string" && typeof value !== "number")
-      throw new EngineError("PARSE", `fixture ${fixture}: ${key} is neither a text nor a number`);
+      throw new EngineError("PARSE", `fixture ${fixture}: ${key} is neither a string nor a number`);
     return { key, value: String(value) };
   });
   const area = words.find(({ key }) => key === "area");

@@ -196,7 +196,7 @@ test(
       ["total", undefined],
     ]);
     expect(rows[2]?.["ratios"]).toEqual({ put1: 3, put64: 3, read1: 3, read64: 3 });
-    await expect(kvRows({ beside: "echo no etcd >&2; exit 2" })).rejects.toThrow("ended with 2");
+    await expect(kvRows({ beside: "echo no etcd >&2; exit 2" })).rejects.toThrow("exited with 2");
   },
   LIMIT_MS,
 );

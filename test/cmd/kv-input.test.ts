@@ -22,7 +22,7 @@ test("a value from a closed or empty stdin is refused, an empty one is said", ()
   for (const from of ["< /dev/null", "<&-"])
     expect(said(`cairn kv put k ${NOWHERE} ${from}`)).toEqual([
       2,
-      "error[USAGE]: stdin is closed or empty; an empty value is written as ''",
+      "error[USAGE]: stdin is closed or empty; to write an empty value, pass ''",
     ]);
   expect(said(`cairn kv put k '' ${NOWHERE}`)).toEqual([
     6,

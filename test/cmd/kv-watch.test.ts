@@ -41,7 +41,7 @@ test("a node that told something and then hangs is left for the next one, though
   }
   expect([told, notes[0]]).toEqual([
     [6, 7],
-    expect.stringContaining(`said nothing for ${SILENCE_MS} ms; goes on behind version 5`),
+    expect.stringContaining(`sent nothing for ${SILENCE_MS} ms; resuming after version 5`),
   ]);
   expect(next.asked[0]).toBe("GET /kv/?prefix=&watch=5");
 });
@@ -62,5 +62,5 @@ test("a node that hangs from the start has its share of the timeout, not all of 
     break;
   }
   expect(notes[0]).toContain("a at");
-  expect(notes[0]).toContain("said nothing for 500 ms");
+  expect(notes[0]).toContain("sent nothing for 500 ms");
 });

@@ -94,6 +94,6 @@ test("a node that has new keys since is believed, and that its receipts are not 
   expect([run.status, rowsOf(run.stdout).length, run.stderr.trimEnd().split("\n")]).toEqual([
     0,
     3,
-    [expect.stringContaining("receipts of a are not checked")],
+    [expect.stringContaining("receipts from a are not verified")],
   ]);
 });

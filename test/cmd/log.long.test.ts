@@ -149,14 +149,14 @@ describe("add", () => {
     const cases: [string[], string, string][] = [
       [["big"], "LOG_ENTRY_TOO_LARGE 2", "big: more than 65535 bytes"],
       [["--lines", "long"], "LOG_ENTRY_TOO_LARGE 2", "long line 2"],
-      [["--bundle", "cut"], "LOG_ENCODING 7", "cut: the entry at byte 4 is cut short"],
+      [["--bundle", "cut"], "LOG_ENCODING 7", "cut: the entry at byte 4 is truncated"],
       [["--pem", "bad.pem"], "LOG_ENCODING 7", "bad.pem line 14"],
       [["--pem", "no.pem"], "LOG_ENCODING 7", "no.pem: no CERTIFICATE block"],
       [["missing"], "NOT_FOUND 3", "missing: "],
       [["."], "USAGE 2", ".: "],
       [["-"], "USAGE 2", "stdin is closed or empty"],
-      [["-", "-"], "USAGE 2", "stdin (-) can be read once"],
-      [["--lines", "--pem", "long"], "BAD_OPTION 2", "want one of them"],
+      [["-", "-"], "USAGE 2", "stdin (-) can be given only once"],
+      [["--lines", "--pem", "long"], "BAD_OPTION 2", "are mutually exclusive"],
       [["--wait", "later", "hello"], "BAD_OPTION 2", "one of sequenced, signed"],
     ];
     const runs = await Promise.all(cases.map(([words]) => cairn(["log", "add", ...words])));

@@ -79,8 +79,8 @@ for (const spec of [nodeReplace, nodeRemove]) {
       "02",
       "c was a member with disk 01 when the plan was made, and is a member with disk 02 now",
     ],
-    ["01", null, "c was a member with disk 01 when the plan was made, and is no member now"],
-    [null, "02", "c was no member when the plan was made, and is a member with disk 02 now"],
+    ["01", null, "c was a member with disk 01 when the plan was made, and is not a member now"],
+    [null, "02", "c was not a member when the plan was made, and is a member with disk 02 now"],
   ] as const)
     test(`${spec.name} refuses: ${message}`, async () => {
       expect(await confirmedLate(spec, { birth: planned }, { birth: later })).toMatchObject({

@@ -162,8 +162,8 @@ describe("explain", () => {
   test("both readings of the quorum formula, and what is missing for the next size", () => {
     expect(explainText(explain("p", primary(view), 2), NOW_MS).split("\n")).toEqual([
       "currentsize 100 p     position.s1 90     position.s2 70     position.s3 40 (31 s old)     backupquorum = 2",
-      "  in force       desc([100, 90, 70, 40])[2]  = 70   2 secondaries verified it: s1, s2",
-      "  other reading  desc([90, 70, 40])[2]       = 40   list without the primary: one copy more than the knob says; not used",
+      "  effective      desc([100, 90, 70, 40])[2]  = 70   2 secondaries verified it: s1, s2",
+      "  other reading  desc([90, 70, 40])[2]       = 40   without the primary in the list: one more copy than configured; not used",
       "signed 70. To sign 90, s2 must verify 20 more (or s3 50). To sign 100, s1 must verify 10 more and s2 must verify 30 more (or s3 60).",
       "",
       "K    SIGNS NOW  OTHER READING  WAITS FOR, TO SIGN ALL",
@@ -175,11 +175,11 @@ describe("explain", () => {
   });
 
   test("another k is said to be one, and a file that counts for nothing is named", () => {
-    const noted = { ...primary(view), notes: ["position.s3 is not one whole line of format 1"] };
+    const noted = { ...primary(view), notes: ["position.s3 is not one complete line of format 1"] };
     const lines = explainText(explain("p", noted, 3), NOW_MS).split("\n");
-    expect(lines[0]).toEndWith("backupquorum = 3 (in force: 2)");
-    expect(lines[1]).toContain("if it were so");
-    expect(lines.at(-1)).toBe("note: position.s3 is not one whole line of format 1");
+    expect(lines[0]).toEndWith("backupquorum = 3 (effective: 2)");
+    expect(lines[1]).toContain("hypothetical");
+    expect(lines.at(-1)).toBe("note: position.s3 is not one complete line of format 1");
   });
 });
 
@@ -223,16 +223,16 @@ describe("burn", () => {
     expect(burnText(burn(view, primary(view), ["a"]), "a").split("\n")).toEqual([
       "If the disks of a were lost:",
       "  signed    nothing is lost, b has it all",
-      "  unsigned  entries 70 to 99 are in no order any more, and are merged again from the storage nodes",
+      "  unsigned  entries 70 to 99 lose their place in the order, and are merged again from the storage nodes",
       "  receipts  none is broken: each is on 2 storage nodes, 1 of them lost",
-      "  signing   stops: a is the primary, and the log's key was in its folder",
-      "Something signed is lost only with all of: a, b.",
+      "  signing   stops: a is the primary, and the log's key was in its directory",
+      "Signed entries are lost only if all of these disks are: a, b.",
     ]);
     expect(burnText(burn(view, primary(view), ["a", "b"]), "a")).toContain(
       "  signed    entries 40 to 69 are lost\n",
     );
     expect(burnText(burn(view, primary(view), []), "a")).toBe(
-      "Something signed is lost only with all of: a, b.",
+      "Signed entries are lost only if all of these disks are: a, b.",
     );
   });
 

@@ -54,13 +54,13 @@ async function refusal(
 test("nodes tell their names: two of three decide about the third", async () => {
   expect(await refusal("c", ["a", "b"], ["a", "b", "c"])).toStartWith("error[NOT_FOUND]"); // the next thing that is looked for
   expect(await refusal("c", ["a"], ["a", "b", "c"])).toContain(
-    "2 members must decide this without c, and b is not there either",
+    "2 members other than c must agree to this, but b is also down",
   );
 });
 
 test("of two members one cannot decide alone, and nobody else is missing", async () => {
   expect(await refusal("b", ["a"], ["a", "b"])).toContain(
-    "2 members must decide this without b, and there is only a. Start b; where its disk is lost, see",
+    "2 members other than b must agree to this, but there is only a. Start b; if its disk is lost, see",
   );
 });
 
@@ -107,9 +107,7 @@ test("the signer that lost its log is told who has most of it: one that began an
   );
   expect([replaced.status, replaced.stderr]).toEqual([
     0,
-    expect.stringContaining(
-      "has no copy of it: stop c, and put a copy of its folder `log` in the place of",
-    ),
+    expect.stringContaining("has no copy of it: stop c and replace"),
   ]);
 });
 
@@ -142,7 +140,7 @@ test("a replacement that one store alone has is not called done, and is finished
   ];
   const early = await bench.run(...words, "--timeout", "1s");
   expect(early.stderr).toContain(
-    "error[TIMEOUT]: version 9 replaces the disk of c, and is not in 2 stores after 1000 ms: not in that of b.",
+    "error[TIMEOUT]: version 9 replaces the disk of c, but has not reached 2 stores after 1000 ms: it is missing on b.",
   );
   applied.b = 9;
   expect((await bench.run(...words)).stdout).toContain("from version 9 on");
@@ -264,7 +262,7 @@ test("of those that did not take the new keys, only members are named", async ()
     "--yes",
   );
   for (const node of up) node[Symbol.dispose]();
-  expect(stderr.match(/\w+(?= has not taken the new keys)/g)).toEqual(["e"]);
+  expect(stderr.match(/\w+(?= has not received the new keys)/g)).toEqual(["e"]);
 });
 
 test("where no majority answers, that is said with the way on, whoever was asked last", async () => {
@@ -283,6 +281,6 @@ test("where no majority answers, that is said with the way on, whoever was asked
     "--yes",
   );
   expect(stderr).toMatch(
-    /^error\[PAXOS_NO_QUORUM\]: no majority answers: b, d are silent.*`cairn node recover`/,
+    /^error\[PAXOS_NO_QUORUM\]: no majority is reachable: b, d are silent.*`cairn node recover`/,
   );
 });

@@ -173,13 +173,10 @@ test("an argument may begin with a dash behind --", () => {
 
 const refusals: readonly (readonly [readonly string[], string])[] = [
   [[], "USAGE: no command given"],
-  [["merg"], 'USAGE: there is no command "merg"; did you mean `cairn merge`?'],
-  [
-    ["merge", "fetsh"],
-    'USAGE: there is no command "merge fetsh"; did you mean `cairn merge fetch`?',
-  ],
-  [["merge", "fet"], 'USAGE: there is no command "merge fet"; did you mean `cairn merge fetch`?'],
-  [["frobnicate"], 'USAGE: there is no command "frobnicate"'],
+  [["merg"], 'USAGE: unknown command "merg"; did you mean `cairn merge`?'],
+  [["merge", "fetsh"], 'USAGE: unknown command "merge fetsh"; did you mean `cairn merge fetch`?'],
+  [["merge", "fet"], 'USAGE: unknown command "merge fet"; did you mean `cairn merge fetch`?'],
+  [["frobnicate"], 'USAGE: unknown command "frobnicate"'],
   [["--storage=a", "merge"], 'USAGE: `cairn` has no option "--storage"'],
   [
     ["merge", "fetch", "a", "--storge=a"],
@@ -187,43 +184,40 @@ const refusals: readonly (readonly [readonly string[], string])[] = [
   ],
   [
     ["merge", "fetch", "a", "-q"],
-    'USAGE: `cairn merge fetch` has no option "-q"; as an argument it stands behind --: `cairn merge fetch -- <first> [...rest]`',
+    'USAGE: `cairn merge fetch` has no option "-q"; to pass it as an argument, put it after --: `cairn merge fetch -- <first> [...rest]`',
   ],
-  [["merge", "fetch", "a", "--storage"], "BAD_OPTION: --storage needs a value: --storage a text"],
+  [["merge", "fetch", "a", "--storage"], "BAD_OPTION: --storage needs a value: --storage a string"],
   [
     ["merge", "fetch", "a", "--storage", "--json"],
-    'BAD_OPTION: --storage needs a value and "--json" follows; if that is the value, write --storage=--json',
+    'BAD_OPTION: --storage needs a value, but "--json" follows; if that is the value, write --storage=--json',
   ],
   [
     ["merge", "fetch", "a", "--storage=a", "--storage=b"],
     'BAD_OPTION: --storage is given twice: "a" and "b"',
   ],
-  [
-    ["merge", "fetch", "a", "--no-merge=yes"],
-    'BAD_OPTION: --no-merge takes no value, "yes" was given',
-  ],
+  [["merge", "fetch", "a", "--no-merge=yes"], 'BAD_OPTION: --no-merge takes no value, got "yes"'],
   [
     ["merge", "fetch", "a", "--count", "0012"],
-    'BAD_OPTION: --count is "0012", want a whole number',
+    'BAD_OPTION: --count is "0012", expected a whole number',
   ],
   [
     ["merge", "fetch", "a", "--timeout=5x"],
-    'BAD_OPTION: --timeout is "5x", want a time such as 500ms, 10s or 5m',
+    'BAD_OPTION: --timeout is "5x", expected a duration such as 500ms, 10s or 5m',
   ],
   [
     ["merge", "fetch", "a", "--timeout", "0"],
-    'BAD_OPTION: --timeout is "0", which is over at once: want a time such as 500ms, 10s or 5m',
+    'BAD_OPTION: --timeout is "0", which would expire at once: expected a duration such as 500ms, 10s or 5m',
   ],
   [
     ["merge", "fetch", "a", "--timeout=0.000s"],
-    'BAD_OPTION: --timeout is "0.000s", which is over at once: want a time such as 500ms, 10s or 5m',
+    'BAD_OPTION: --timeout is "0.000s", which would expire at once: expected a duration such as 500ms, 10s or 5m',
   ],
   [
     ["merge", "fetch", "a", "--wait=never"],
-    'BAD_OPTION: --wait is "never", want one of sequenced, signed',
+    'BAD_OPTION: --wait is "never", expected one of sequenced, signed',
   ],
-  [["merge", "fetch"], "USAGE: 0 arguments given, want `cairn merge fetch <first> [...rest]`"],
-  [["up", "x"], "USAGE: 1 argument given, want `cairn up`"],
+  [["merge", "fetch"], "USAGE: 0 arguments given, expected `cairn merge fetch <first> [...rest]`"],
+  [["up", "x"], "USAGE: 1 argument given, expected `cairn up`"],
 ];
 for (const [words, expected] of refusals)
   test(`refused: cairn ${words.join(" ")}`, () => expect(refusal(...words)).toBe(expected));

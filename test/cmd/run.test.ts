@@ -46,11 +46,11 @@ test("notes go to stderr, and a command may end with a status of its own", async
 test("an error names code, detail and hint, and takes its status from the table", async () => {
   const [error, hint] = [
     "! error[STORE_FULL]: store/ has 1 MiB free, wants 5 MiB",
-    "! hint: free space; what was accepted is kept, reads go on",
+    "! hint: free some disk space; accepted data is kept, and reads still work",
   ];
   expect(await run("refuse")).toEqual(["half", error, hint, "= 6"]);
   const json =
-    '{"error":{"code":"STORE_FULL","message":"store/ has 1 MiB free, wants 5 MiB","hint":"free space; what was accepted is kept, reads go on","exit":6,"retryable":true}}';
+    '{"error":{"code":"STORE_FULL","message":"store/ has 1 MiB free, wants 5 MiB","hint":"free some disk space; accepted data is kept, and reads still work","exit":6,"retryable":true}}';
   expect(await run("refuse --json")).toEqual(['{"half":true}', json, error, hint, "= 6"]);
 });
 
@@ -58,7 +58,7 @@ test("what nobody expected is one line, with a stack only when asked for", async
   const quiet = await run("break");
   expect(quiet).toEqual([
     "! error[FAILED]: TypeError: one line; and another",
-    "! hint: read the message; with CAIRN_TRACE=1 in the environment the stack follows it",
+    "! hint: set CAIRN_TRACE=1 to print a stack trace",
     "= 1",
   ]);
   expect((await run("break", { CAIRN_TRACE: "1" })).join("\n")).toContain("toy-cairn.ts");
@@ -68,7 +68,7 @@ test("an error that nobody waits for ends the process like any other", async () 
   expect(await run("stray")).toEqual([
     "ready",
     "! error[STORE_FULL]: nobody waits for it",
-    "! hint: free space; what was accepted is kept, reads go on",
+    "! hint: free some disk space; accepted data is kept, and reads still work",
     "= 6",
   ]);
 });
@@ -76,8 +76,8 @@ test("an error that nobody waits for ends the process like any other", async () 
 test("nobody to ask: the plan is shown, and the error names the flag", async () => {
   expect(await run("destroy")).toEqual([
     "! removes everything",
-    "! error[NEEDS_ANSWER]: nobody can be asked here: look at the plan above, then pass --yes",
-    "! hint: give the flag that the message names",
+    "! error[NEEDS_ANSWER]: cannot prompt: stdin or stderr is not a terminal; review the plan above, then pass --yes",
+    "! hint: pass --yes to confirm without a prompt",
     "= 2",
   ]);
   expect(await run("destroy --yes --json")).toEqual(['{"gone":true}', "! removes everything"]);
@@ -98,7 +98,7 @@ for (const [answer, keys, status] of [
       terminal: { cols: 100, rows: 30, data },
     });
     await until(
-      () => shown.includes("Go on?"),
+      () => shown.includes("Continue?"),
       () => shown,
     );
     child.terminal?.write(keys);

@@ -66,8 +66,8 @@ test("what is no key is refused", () => {
     "be6cfa06f0ebe200/order/01",
     "order/1",
   ])
-    expect(() => parseKey("log", text)).toThrow("want it as");
-  expect(() => parseKey("local", "two words")).toThrow("want it as");
+    expect(() => parseKey("log", text)).toThrow("expected the form that");
+  expect(() => parseKey("local", "two words")).toThrow("expected the form that");
 });
 
 test("a prefix's range holds exactly the keys that begin so", () => {

@@ -131,7 +131,7 @@ describe("of a running node", () => {
     const few = ok(await cairn(["store", "ls", "log", "--limit", "3"]));
     expect([few.stdout.trimEnd().split("\n").length, few.stderr]).toEqual([
       4,
-      "there are more: --limit is 3\n",
+      "more keys remain (--limit is 3)\n",
     ]);
   });
 
@@ -157,7 +157,7 @@ describe("of a running node", () => {
     const word = await cairn(["store", "digest", "b"]);
     expect([failureOf(word), word.stderr]).toEqual([
       "USAGE 2",
-      expect.stringContaining(`b is a folder here, and a node of`),
+      expect.stringContaining(`b is both a directory here and a node of`),
     ]);
     expect(failureOf(await cairn(["store", "digest", "./b"]))).toBe("NOT_FOUND 3");
     rmSync(path("b"), { recursive: true });
@@ -275,7 +275,7 @@ describe("of a stopped node", () => {
       const run = await cairn(["store", "check", dir]);
       expect([failureOf(run), run.stderr]).toEqual([
         "STORE_CORRUPT 7",
-        expect.stringContaining(`${lost}/data.mdb is lost`),
+        expect.stringContaining(`${lost}/data.mdb is missing`),
       ]);
       expect(run.stdout).toContain(" accepts: ");
     }
@@ -313,7 +313,7 @@ describe("of a stopped node", () => {
     const run = await cairn(["store", "check", dir]);
     expect([failureOf(run), run.stderr]).toEqual([
       "STORE_CORRUPT 7",
-      expect.stringContaining("400 are there"),
+      expect.stringContaining("out of 400"),
     ]);
     cpSync(dir, path("hidden2"), { recursive: true });
     for (const words of [
@@ -345,7 +345,7 @@ describe("of a stopped node", () => {
     const run = await cairn(["store", "check", dir]);
     expect([failureOf(run), run.stderr]).toEqual([
       "STORE_CORRUPT 7",
-      expect.stringMatching(/deadly log: a process that reads it ends by SIG(BUS|SEGV)/),
+      expect.stringMatching(/deadly log: reading it crashes with SIG(BUS|SEGV)/),
     ]);
   });
 
@@ -365,7 +365,7 @@ describe("of a stopped node", () => {
     expect([failureOf(run), run.stdout]).toEqual([
       "STORE_CORRUPT 7",
       expect.stringMatching(
-        /log: [0-9]+ of 400 rows damaged\n.* is not found where it is looked up/,
+        /log: [0-9]+ of 400 rows damaged\n.* is found by a scan but not by a lookup/,
       ),
     ]);
   });

@@ -44,7 +44,7 @@ test("a node that answers and has nothing to tell is followed on", async () => {
   expect(child.exitCode).toBeNull();
   child.kill("SIGINT");
   expect([await child.stderr.text(), await child.exited]).toEqual([
-    expect.stringMatching(/^follows .* from here on\n$/),
+    expect.stringMatching(/^tracing .*\n$/),
     130,
   ]);
 });
@@ -89,6 +89,6 @@ test("sync explain --trim says of a hold in its grace that it is renewed too", a
     { stdin: "ignore", stdout: "pipe", stderr: "pipe" },
   );
   expect(await child.stdout.text()).toBe(
-    "nothing may go of 26 to 900: held from 26 on for b, grace, 21 s left unless renewed\n",
+    "nothing can be trimmed (stored: 26 to 900): held from 26 on for b, grace, 21 s left unless renewed\n",
   );
 });

@@ -33,13 +33,13 @@ test("a node that is not there, a node of another role, a log that is not there"
       cluster.merge("fetch", "--storage", "x"),
       "UNKNOWN_NODE",
       3,
-      "x is no storage node: there are a, b, c",
+      "x is not a storage node; choose from: a, b, c",
     ],
     [
       cluster.merge("backup", "--secondary", "a"),
       "UNKNOWN_NODE",
       3,
-      "a is no secondary: there are b, c",
+      "a is not a secondary; choose from: b, c",
     ],
     [cluster.step("b", "fetch"), "NOT_ALLOWED", 4, "not the primary"],
     [cluster.merge("queue", "--log", "nope"), "NOT_FOUND", 3, "log nope"],
@@ -148,7 +148,7 @@ describe("hand-over files", () => {
         (text) => text.replace(/"root":"[0-9a-f]{64}"/, `"root":"${"0".repeat(64)}"`),
         `position ${size} names root 0000`,
       ],
-      [(text) => text.slice(0, 30), "position.b is not one whole line"],
+      [(text) => text.slice(0, 30), "position.b is not one complete line"],
     ];
     for (const [change, says] of changes) {
       const path = cluster.path("a", "merge/position.b");

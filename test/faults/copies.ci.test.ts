@@ -147,7 +147,7 @@ test("a primary whose folder is an old copy: the gate is shut, nothing is signed
   expect([...ended(dist), dist.message]).toEqual([
     "MERGE_BEHIND_SECONDARY",
     6,
-    expect.stringContaining("has verified 10, this folder's order ends at 5"),
+    expect.stringContaining("has verified 10, this directory's order ends at 5"),
   ]);
   expect(ended(backup)).toEqual(["MERGE_BEHIND_SECONDARY", 6]);
   expect(readFileSync(cluster.path("a", "merge/sth"), "utf8")).toBe(sth);

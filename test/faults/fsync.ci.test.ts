@@ -98,7 +98,7 @@ test("a leader's or a follower's n-th flush fails once: it ends, nothing acknowl
       rechecked++;
       const { value } = await notes.read();
       expect(new TextDecoder().decode(value)).toMatch(
-        /after a failed write or a damaged row \d+ rows were read, every checksum is right/,
+        /checked \d+ rows after a failed write or a damaged row: every checksum is right/,
       );
     }
     await live.serves(at);

@@ -413,7 +413,7 @@ test("a snapshot is not brought to a version that is not there or no later, nor 
       await allOf(await trees.answerTree(request(`/store/tree?tree=${NAME}&${query}`))),
     ).toMatchObject([{ error: { code } }]);
   expect(await firstLine(trees, `of=${NAME}ee&at=8`)).toMatchObject({
-    error: { message: expect.stringContaining("at is 8: want a version above 9") },
+    error: { message: expect.stringContaining("at is 8: expected a version above 9") },
   });
   await earlier.return(undefined);
   expect(openCount()).toBe(0);

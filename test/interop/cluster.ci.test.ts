@@ -91,7 +91,7 @@ async function untilServed(size: number): Promise<void> {
   for (const { id, log } of ready.nodes) {
     while ((await servedSize(log)) !== size) {
       if (Date.now() > endMs)
-        throw new Error(`${id} serves ${await servedSize(log)}, want ${size}`);
+        throw new Error(`${id} serves ${await servedSize(log)}, expected ${size}`);
       await Bun.sleep(50);
     }
   }

@@ -229,9 +229,9 @@ describe("a damaged row below what was verified", () => {
     const asked = verify(bench, last);
     const find = () => findEntries(bench.snap, bench.state.config, hashesOf(4_129)).indexes;
     bench.storeNext(); // the first new entries, and with them the index is empty
-    expect(find).toThrow("0 hashes are in it again");
+    expect(find).toThrow("0 hashes so far");
     bench.storeNext();
-    expect(find).toThrow("8192 hashes are in it again");
+    expect(find).toThrow("8192 hashes so far");
     bench.storeAll();
     expect(said(bench, asked)).toBe("backup.verified");
     expect(find()).toEqual([4_129]);
@@ -246,7 +246,7 @@ describe("a damaged row below what was verified", () => {
     expect(bench.answers.get(asked)).toMatchObject({
       kind: "refused",
       code: "STORE_CORRUPT",
-      text: expect.stringContaining("cannot be made anew"),
+      text: expect.stringContaining("cannot be rebuilt"),
     });
     expect(bench.writes).toEqual([]);
   });

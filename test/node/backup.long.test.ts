@@ -119,7 +119,7 @@ test("every disk is lost: a cluster grows from one copy, with all that was ackno
   const recovered = await bench.run("node", "recover", a.dir, "--yes");
   expect([recovered.status, recovered.stdout]).toEqual([
     0,
-    expect.stringContaining("a decides alone from version"),
+    expect.stringContaining("a is the only member from version"),
   ]);
   const start = (dir: string): unknown => bench.spawn("node", "run", "--dir", dir, "--stdin");
   start(a.dir);
@@ -180,7 +180,7 @@ test("a copy that is put back beside the others has no vote, and is not recovere
   start(c); // nobody leads, from whom it could learn what it lacks before a tells what it remembers
   await eventually(
     async () => (await bench.run("paxos", "status")).stderr,
-    (text) => text.includes("nobody counts the vote of c"),
+    (text) => text.includes("the vote of c is not counted"),
     30_000,
   );
   const alone = await fetch(`${a.admin}/kv/alone`, {
@@ -207,7 +207,7 @@ test("what is no backup's folder is left alone, and one that was cut off is begu
   writeFileSync(join(to, "mine"), "");
   expect(await backup("--to", to)).toMatchObject({
     status: 5,
-    stderr: expect.stringContaining("is not empty: it has mine"),
+    stderr: expect.stringContaining("is not empty: it contains mine"),
   });
   expect(readdirSync(to)).toEqual(["mine"]);
   rmSync(join(to, "mine"));

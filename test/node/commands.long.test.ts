@@ -154,7 +154,9 @@ test("a cluster whose nodes want a token is spoken to by its folder, and no mess
   const broken = await bench.run("node", "status", "--cluster", "http://:100%secret@127.0.0.1:1");
   expect([broken.status, broken.stderr]).toEqual([
     2,
-    expect.stringMatching(/^error\[BAD_OPTION\]: --cluster http:\/\/127\.0\.0\.1:1: .* want %25/),
+    expect.stringMatching(
+      /^error\[BAD_OPTION\]: --cluster http:\/\/127\.0\.0\.1:1: .* write a literal % as %25/,
+    ),
   ]);
   await server.stop(true);
 });
@@ -189,7 +191,7 @@ test("config show takes a node's folder from --cluster, and asks for one where t
     await bench.run("config", "show", "--dir", dir),
   );
   expect((await bench.run("config", "show", "--cluster", bench.data)).stderr).toContain(
-    "name one with --dir",
+    "pass one with --dir",
   );
 });
 
@@ -238,7 +240,7 @@ test("up makes no cluster inside a node's folder, and names the one around it", 
   const dir = join(bench.data, "b");
   const before = await readdir(dir);
   const { status, stderr } = await bench.run("up", "--data", dir, "--run", "true");
-  const detail = `--data ${dir} is the folder of node b; its cluster is one level up: --data ${bench.data}`;
+  const detail = `--data ${dir} is the directory of node b; its cluster is one level up: --data ${bench.data}`;
   expect([status, stderr.split("\n")[0]]).toEqual([5, `error[NODE_EXISTS]: ${detail}`]);
   expect(await readdir(dir)).toEqual(before);
 });
@@ -266,7 +268,7 @@ test("new nodes get their ports from CAIRN_PORTS; a range that is none, or too s
     expect(await upWith(none)).toEqual([2, expect.stringContaining(`CAIRN_PORTS is "${none}"`)]);
   expect(await upWith(`${first}-${first + 1}`)).toEqual([
     6,
-    expect.stringContaining("no 3 free ports"),
+    expect.stringContaining("no 3 consecutive free ports"),
   ]);
   expect(await upWith(`${first}-${first + 2}`)).toEqual([
     0,
@@ -290,7 +292,7 @@ test("a folder cannot be made where a file is, and the option that named it is t
   const file = join(bench.folder, "plain-file");
   await Bun.write(file, "mine\n");
   const refusal = (option: string): string =>
-    `error[BAD_OPTION]: ${option} ${file} is a file, want a folder, or a name that is free\n`;
+    `error[BAD_OPTION]: ${option} ${file} is a file, expected a directory or an unused path\n`;
   const init = await bench.run("node", "init", "--dir", file);
   expect([init.status, init.stdout, init.stderr]).toEqual([
     2,
@@ -306,7 +308,7 @@ test("a folder cannot be made where a file is, and the option that named it is t
   const below = await bench.run("node", "init", "--dir", join(file, "a"));
   expect([below.status, below.stderr]).toEqual([
     2,
-    expect.stringContaining(`error[BAD_OPTION]: --dir ${file}/a cannot be made: ENOTDIR`),
+    expect.stringContaining(`error[BAD_OPTION]: --dir ${file}/a cannot be created: ENOTDIR`),
   ]);
   expect(await Bun.file(file).text()).toBe("mine\n");
 });
@@ -332,7 +334,7 @@ test("machines are named as others reach them, by an IPv6 address too", async ()
     const { status, stderr } = await bench.run("node", "init", "--dir", dir, "--hosts", host);
     expect([status, stderr]).toEqual([
       2,
-      expect.stringContaining("want a name or address without a port"),
+      expect.stringContaining("expected a name or address without a port"),
     ]);
   }
   expect((await bench.run("node", "init", "--dir", dir, "--hosts", "[fd00::1],Beta.")).status).toBe(

@@ -115,7 +115,7 @@ describe("what is refused", () => {
     [
       "a word for a number",
       add("merge", 'promiseMs = "60s"'),
-      'merge.promiseMs is "60s": want a whole number',
+      'merge.promiseMs is "60s": expected a whole number',
       "promiseMs",
     ],
     ["a fraction", add("merge", "promiseMs = 1.5"), "merge.promiseMs is 1.5", "promiseMs"],
@@ -134,13 +134,13 @@ describe("what is refused", () => {
     [
       "another word",
       add("merge", 'cosign = "maybe"'),
-      'merge.cosign is "maybe": want one of prefer, require',
+      'merge.cosign is "maybe": expected one of prefer, require',
       "cosign",
     ],
     [
       "another way to copy",
       (text: string) => `${text}\n[sync]\nmode = "quick"\n`,
-      'sync.mode is "quick": want one of full, delta',
+      'sync.mode is "quick": expected one of full, delta',
       'mode = "quick"',
     ],
     [
@@ -152,7 +152,7 @@ describe("what is refused", () => {
     [
       "a promise shorter than four rounds",
       add("merge", "promiseMs = 900"),
-      "want at least 4 × (intervalMs + cosignWaitMs) = 1000",
+      "expected at least 4 × (intervalMs + cosignWaitMs) = 1000",
       "promiseMs",
     ],
     [
@@ -182,7 +182,7 @@ describe("what is refused", () => {
     [
       "a node that is no member",
       (text: string) => text.replace('name = "a"', 'name = "z"'),
-      "node.name is z, which is none of the members",
+      "node.name is z, which is not a member",
       'name = "z"',
     ],
     [
@@ -200,7 +200,7 @@ describe("what is refused", () => {
     [
       "two primaries",
       (text: string) => text.replace('["secondary"', '["primary"'),
-      "one member is the primary, not a and b",
+      "only one member may be the primary, not a and b",
       null,
     ],
     [
@@ -416,6 +416,6 @@ describe("forms", () => {
     );
     expect(() =>
       new TomlFile("t.toml", "x = [1]").root.take("x", listForm(choiceForm("a"))),
-    ).toThrow("t.toml:1: x is [1]: want a list of: one of a");
+    ).toThrow("t.toml:1: x is [1]: expected a list of: one of a");
   });
 });

@@ -103,9 +103,9 @@ test("a member that was added and lost its disk keeps the roles that people gave
 test("where the file cannot be written one line says why, and it is tried again", async () => {
   const said: string[] = [];
   expect(await rolesOfD(d, said)).toEqual(d.roles);
-  expect(said.filter((line) => line.startsWith("what the cluster")).length).toBe(1);
+  expect(said.filter((line) => line.startsWith("could not apply")).length).toBe(1);
   expect(said[0]).toMatch(
-    /^what the cluster decided about its members was not taken: EISDIR: [^\n]*config\.toml\.tmp'$/,
+    /^could not apply the cluster's membership change: EISDIR: [^\n]*config\.toml\.tmp'$/,
   );
 });
 

@@ -53,7 +53,7 @@ test("merge give-up names what is lost, and the log goes on without it", async (
   expect((await run("merge", "fetch")).stdout).toContain(
     `that nobody can serve, the first as seq 0: ${hash}`,
   );
-  expect((await run("merge", "explain")).stdout).toContain("a: nobody can serve 1 of the entries");
+  expect((await run("merge", "explain")).stdout).toContain("a: no node can serve 1 of the entries");
   const asked = await run("merge", "give-up");
   expect([asked.status, asked.stderr]).toEqual([
     2,

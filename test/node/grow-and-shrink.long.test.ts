@@ -63,18 +63,18 @@ test("what would not be done is said before anything is made", async () => {
   expect([plan.status, plan.stderr]).toEqual([
     2,
     expect.stringMatching(
-      /d joins a, b, c, in .* 3 of 4 decide; with 4 no more may be away than with 3.*\n.*NEEDS_ANSWER/,
+      /d joins a, b, c, in .* a majority is 3 of 4; 4 members tolerate no more failures than 3.*\n.*NEEDS_ANSWER/,
     ),
   ]);
   const known = await cairn("node", "add", "b", "--yes");
   expect([known.status, known.stderr]).toEqual([
     5,
-    expect.stringContaining("b is a member already: number 2"),
+    expect.stringContaining("b is already a member (number 2)"),
   ]);
   const far = await cairn("node", "add", "d", "--host", "delta", "--yes");
   expect([far.status, far.stderr]).toEqual([
     2,
-    expect.stringContaining("a is on 127.0.0.1, which nobody reaches from there"),
+    expect.stringContaining("a is on 127.0.0.1, which cannot be reached from there"),
   ]);
   expect(existsSync(join(live.bench.data, "d"))).toBe(false);
   const signer = await cairn("node", "remove", "a", "--yes");
@@ -85,7 +85,7 @@ test("what would not be done is said before anything is made", async () => {
   const nobody = await cairn("node", "remove", "z", "--yes");
   expect([nobody.status, nobody.stderr]).toEqual([
     3,
-    expect.stringContaining("z is no member: there are a, b, c"),
+    expect.stringContaining("z is not a member; the members are a, b, c"),
   ]);
   expect(await members()).toBe("abc");
 });
@@ -141,7 +141,7 @@ test("two that are lost are removed, and what is left holds the same", async () 
   const plan = await cairn("node", "remove", "b");
   expect([plan.status, plan.stderr]).toEqual([
     2,
-    expect.stringContaining("3 of a, c, d, e decide from then on: 1 may be away"),
+    expect.stringContaining("A majority is then 3 of a, c, d, e: 1 may be down"),
   ]);
   for (const id of ["b", "c"])
     expect(await cairn("node", "remove", id, "--yes")).toMatchObject({ status: 0 });
@@ -161,7 +161,7 @@ test("two that are lost are removed, and what is left holds the same", async () 
   // nobody is left of those that it knew when it started
   expect(await cairn("sync", "force", "a", "--yes", "--timeout", "30s")).toMatchObject({
     status: 0,
-    stdout: "a has a whole new store\n",
+    stdout: "a has resynchronised its store\n",
   });
 });
 
@@ -175,7 +175,7 @@ test("a member that runs is removed, says so of itself, and counts for nothing; 
   expect(await members()).toBe("ae");
   await eventually(
     async () => (await fetch(`${d.admin}/health`)).text(),
-    (text) => text.includes("it is no member of the cluster any more"),
+    (text) => text.includes("it is no longer a member of the cluster"),
     20_000,
   );
   await eventually(() => !knows(live.node(0).dir, "d"), Boolean, 20_000);
@@ -236,7 +236,7 @@ test("a folder that was half made is finished with the same identity and disk; o
   expect([made.self.voter, votersOf(made)]).toEqual([null, voters]);
   await expect(planAdded(nodeId("c"), dir, a, "127.0.0.9")).rejects.toMatchObject({
     code: "BAD_OPTION",
-    message: expect.stringContaining("was made for 127.0.0.1"),
+    message: expect.stringContaining("was created for 127.0.0.1"),
   });
   await expect(planAdded(nodeId("d"), dir, a, undefined)).rejects.toMatchObject({
     code: "NODE_EXISTS",
@@ -271,7 +271,7 @@ test("where each node has a machine, that of a new one is named", async () => {
   const here = { id, dir, sibling: a, host: null }; // of a run that planned before the folder was made for gamma
   await expect(makeAdded(here, [])).rejects.toMatchObject({
     code: "NODE_EXISTS",
-    message: expect.stringContaining("made for gamma"),
+    message: expect.stringContaining("created for gamma"),
   });
   const { listen, adminToken } = await loadNode(dir);
   expect([member.peer, listen.peer, adminToken]).toEqual([

@@ -43,7 +43,7 @@ test("nothing where it serves, with a vote or without", () => {
 test("a node that follows, and is about to copy a store, does not serve yet", () => {
   const behind = { facts: () => ({ ...facts, ...flags, mustSync: nodeId("b") }) };
   expect(stepsOf(behind)).toEqual([
-    ["sync", expect.stringContaining("b has trimmed what this node needs next")],
+    ["sync", expect.stringContaining("b has trimmed the versions that this node needs")],
   ]);
   expect(stepsOf({ ...behind, hasQuorum: () => false })).toEqual([["quorum", expect.any(String)]]);
 });
@@ -73,7 +73,7 @@ test("each cause is named, and what only a person can mend before what passes", 
     ["space", expect.stringContaining("STORE_FULL")],
   ]);
   expect(stepsOf({ ...silent, ...voteless })).toEqual([
-    ["replace", expect.stringContaining("its disk is an old copy; `cairn node replace`")],
+    ["replace", expect.stringContaining("its disk is an old copy; run `cairn node replace`")],
   ]);
   const copying = { ...sync, phase: "probing", synchronizing: true } as ReturnType<Replica["sync"]>;
   expect(stepsOf({ ...voteless, sync: () => copying })).toEqual([

@@ -143,7 +143,7 @@ test("a client that closes its side is hung up on where nothing is left to answe
   await turns();
   for (const { seen } of [idle, reading, stream, early])
     expect([seen.calls, seen.openCount, seen.heldBytes]).toEqual([["end"], 0, 0]);
-  expect([reading.seen.text, told, early.seen.text]).toEqual(["", "the client went away", ""]);
+  expect([reading.seen.text, told, early.seen.text]).toEqual(["", "the client disconnected", ""]);
 });
 
 test("an answer for a client that is gone costs nothing, and its handler hears of it", async () => {

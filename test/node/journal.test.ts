@@ -291,11 +291,11 @@ test("so it is at their first turn, from the first commit on that lies in the ne
   for (const size of [0, 100, 30_000]) {
     writeFileSync(`${path}.1`, whole.subarray(0, size));
     expect(() => openJournal(path)).toThrow(
-      `${path}.1: ${size} bytes, and ${path}.0 was left for it`,
+      `${path}.1 has only ${size} bytes, although writing had moved to it from ${path}.0`,
     );
   }
   rmSync(`${path}.1`);
-  expect(() => openJournal(path)).toThrow(`${path}.1: 0 bytes`);
+  expect(() => openJournal(path)).toThrow(`${path}.1 has only 0 bytes`);
 });
 
 test("power cuts in a row, each in the flush behind which the file has grown in part, leave a journal that opens", async () => {

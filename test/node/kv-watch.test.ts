@@ -194,14 +194,14 @@ test("a version that nobody has is refused, one that is only not applied yet is 
     expect([refused.status, await refused.text()]).toEqual([
       404,
       expect.stringContaining(
-        `behind version ${newest + 1} are asked for, the newest is ${newest}`,
+        `after version ${newest + 1} were requested, but the newest version is ${newest}`,
       ),
     ]);
   }
   const command = await live.bench.run("kv", "watch", "--from", String(newest + 1));
   expect([command.status, command.stderr]).toEqual([
     3,
-    expect.stringContaining("error[NOT_FOUND]: changes behind version"),
+    expect.stringContaining("error[NOT_FOUND]: changes after version"),
   ]);
 });
 
@@ -346,7 +346,7 @@ test("pages behind any version are the changes that were made behind it", () => 
         const watch = { prefix: utf8(prefix), after };
         if (after + 1 < first) {
           expect(() => changesAfter(store.snapshot, watch, changesOfVersion)).toThrow(
-            `the first version kept is ${first}`,
+            `the oldest version kept is ${first}`,
           );
           continue;
         }

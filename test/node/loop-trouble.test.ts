@@ -26,7 +26,7 @@ test("a failure that lasts is said once, another one again, and its end", () => 
   expect(said.filter((line) => line !== null)).toEqual([
     "merge dist: error[NOT_READY]: b is away",
     "merge dist: error[NOT_READY]: the disk is full",
-    "merge dist: goes on after 20 s",
+    "merge dist: recovered after 20 s",
   ]);
 });
 
@@ -40,6 +40,6 @@ test("a failure that passes within seconds is not said, nor is its end", () => {
 
 test("a run that lasts is said, and that it came to an end", () => {
   const trouble = new LoopTrouble();
-  expect(trouble.lasts("queue", 31_000)).toBe("merge queue: its run has lasted for 30 s");
-  expect(trouble.ended("queue", fine, 45_000)).toBe("merge queue: goes on after 44 s");
+  expect(trouble.lasts("queue", 31_000)).toBe("merge queue: has been running for 30 s");
+  expect(trouble.ended("queue", fine, 45_000)).toBe("merge queue: recovered after 44 s");
 });

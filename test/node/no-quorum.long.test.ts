@@ -111,7 +111,7 @@ test("without a majority every command and every endpoint names who is silent, w
   expect([forced.status, forced.stderr]).toEqual([
     6,
     expect.stringContaining(
-      "a is not done after 1500 ms, and goes on as long as it can: it waits for members",
+      "a has not finished after 1500 ms, and keeps trying: it waits for members",
     ),
   ]);
 });

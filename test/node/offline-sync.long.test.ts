@@ -60,7 +60,7 @@ test("a signal ends it at its question", async () => {
   });
   await eventually(
     () => shown,
-    (text) => text.includes("Go on?"),
+    (text) => text.includes("Continue?"),
   );
   child.kill("SIGTERM");
   expect(await child.exited).toBe(143);

@@ -56,7 +56,9 @@ test("what keeps versions is explained, of the cluster or of a node, not of both
   const told = await live.bench.run("sync", "explain", "--trim");
   expect([told.status, told.stdout]).toEqual([
     0,
-    expect.stringMatching(/^nothing may go of 1 to \d+: the newest versions stay\n$/),
+    expect.stringMatching(
+      /^nothing can be trimmed \(stored: 1 to \d+\): the newest versions are kept\n$/,
+    ),
   ]);
   expect((await live.bench.run("sync", "explain", "c", "--trim")).status).toBe(2);
   expect((await live.bench.run("sync", "explain")).status).toBe(2);
@@ -97,7 +99,7 @@ test("what nothing needs is trimmed at once, and a watch behind it is told so", 
   const watch = await live.bench.run("kv", "watch", "--from", "0");
   expect([watch.status, watch.stderr]).toEqual([
     5,
-    expect.stringContaining(`the first version kept is ${told.next}`),
+    expect.stringContaining(`the oldest version kept is ${told.next}`),
   ]);
   expect(
     (await live.bench.run("kv", "watch", "--from", String(told.next - 1), "--limit", "1")).stdout,
@@ -154,7 +156,7 @@ test("a node is forced to copy another one's store, is followed meanwhile, and h
     }
   })();
   const { value: note } = await follower.stderr.getReader().read();
-  expect(new TextDecoder().decode(note)).toContain("follows c");
+  expect(new TextDecoder().decode(note)).toContain("tracing c");
   const plan = await live.bench.run("sync", "force", "c");
   expect([plan.status, plan.stderr]).toEqual([2, expect.stringContaining("NEEDS_ANSWER")]);
   const forced = await live.bench.run("sync", "force", "c", "--yes", "--json", "--timeout", "30s");

@@ -31,7 +31,7 @@ test("a survivor goes on alone with everything it had, the others begin anew, an
   const needless = await live.bench.run("node", "recover", "a", "--yes"); // b is stopped, and its disk is whole
   expect([needless.status, needless.stderr]).toEqual([
     5,
-    expect.stringContaining("the disks of b and a are there"),
+    expect.stringContaining("the disks of b and a are intact"),
   ]);
   renameSync(node(1).dir, `${node(1).dir}-lost`);
   const plan = await live.bench.run("node", "recover", "a");
@@ -77,7 +77,7 @@ test("a survivor goes on alone with everything it had, the others begin anew, an
     const replaced = await live.bench.run("node", "replace", id, "--yes");
     expect([id, replaced.stderr, replaced.status]).toEqual([
       id,
-      expect.stringContaining("becomes one again"),
+      expect.stringContaining("rejoins in"),
       0,
     ]);
     expect(replaced.stdout).toContain("once it has the store");

@@ -79,7 +79,7 @@ async function recovered(
 const isContested = {
   status: 5,
   stderr: expect.stringContaining(
-    "e has another version 2 than a, decided later: recover that one",
+    "e has a different version 2 than a, committed later: recover that node instead",
   ),
 };
 
@@ -102,7 +102,7 @@ test("nor where the other disk's votes are damaged and its store is whole", asyn
 
 test("another disk has come further by what it accepted next, not by what it accepted behind a gap", async () => {
   const { stderr } = await recovered({ accepts: "of a", round: 1, alsoAccepts: 3 });
-  expect(stderr).toContain("e has version 3, a only 2: recover that one");
+  expect(stderr).toContain("e has version 3, a only 2: recover that node instead");
   expect((await recovered({ accepts: "of a", round: 1, alsoAccepts: 4 })).stderr).toContain(
     "NEEDS_ANSWER",
   );
@@ -144,7 +144,7 @@ async function writeTo(dir: string, db: Db, batch: readonly Op[]): Promise<void>
 }
 
 test("a disk that would vote makes a majority with the survivor; a damaged one, an old copy and another one do not", async () => {
-  expect(await recoveredBeside(() => {})).toContain("the disks of c and b are there, 2 of 3");
+  expect(await recoveredBeside(() => {})).toContain("the disks of c and b are intact, 2 of 3");
   expect(await recoveredBeside((dir) => truncateSync(join(dir, "accepts.0"), 10))).toContain(
     "NEEDS_ANSWER",
   );
@@ -167,7 +167,7 @@ test("what lies in a journal whose store is lost is not given up without a word"
     ]);
     rmSync(join(dir, "store"), { recursive: true });
   });
-  expect(said).toContain("c has accepted version 2, b only 1, and cannot be recovered");
+  expect(said).toContain("c has accepted version 2, b only 1, but cannot be recovered");
 });
 
 const NEW_DISK = new Uint8Array(8).fill(7);

@@ -65,7 +65,7 @@ test("keys that are none, and a member's own, are refused", async () => {
   const taken = publicKeyText(other?.key ?? new Uint8Array(32));
   expect(await tell({ id: "c", ...keys, key: taken })).toEqual([
     403,
-    expect.stringContaining("is that of b"),
+    expect.stringContaining("belongs to b"),
   ]);
   expect(await tell([])).toEqual([200, '{"changed":[]}\n']);
 });
@@ -101,7 +101,7 @@ test("its folder is deleted: it begins anew, is synchronised, and votes; what is
   expect([plan.status, plan.stderr]).toEqual([2, expect.stringContaining("NEEDS_ANSWER")]);
   const replaced = await live.bench.run("node", "replace", "c", "--yes", "--json");
   expect([replaced.stderr, replaced.status]).toEqual([
-    expect.not.stringContaining("has not taken the new keys"),
+    expect.not.stringContaining("has not received the new keys"),
     0,
   ]);
   const said = JSON.parse(replaced.stdout) as {
@@ -115,7 +115,7 @@ test("its folder is deleted: it begins anew, is synchronised, and votes; what is
   const late = await fetch(`${node(1).admin}/members/change`, { method: "POST", body: rival });
   expect([late.status, await late.text()]).toEqual([
     409,
-    expect.stringContaining(`was to give up disk ${before}, and has disk ${said.birth} now`),
+    expect.stringContaining(`to have disk ${before}, but it now has disk ${said.birth}`),
   ]);
   expect(await birthOf("c")).toBe(said.birth);
   expect(said.birth).not.toBe(before);
@@ -267,7 +267,7 @@ test("a new identity's keys are taken at once by members that run, also where th
     "--json",
   );
   expect([replaced.stderr, replaced.status]).toEqual([
-    expect.not.stringContaining("has not taken the new keys"),
+    expect.not.stringContaining("has not received the new keys"),
     0,
   ]);
   const { key, cosignerKey, receiptKey } = JSON.parse(replaced.stdout) as Record<string, string>;

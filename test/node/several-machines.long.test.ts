@@ -45,7 +45,7 @@ test("node init --hosts makes a folder a machine; once all run, the cluster is a
   expect([digest.status, digest.stdout.trim().split("\n").length, digest.stderr]).toEqual([
     0,
     1,
-    expect.stringContaining("a, c: not looked at"),
+    expect.stringContaining("a, c: skipped"),
   ]);
 
   // one more machine: its folder is made beside that of a member, and moved there

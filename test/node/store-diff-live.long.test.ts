@@ -95,7 +95,7 @@ test("a node tells more than a MiB of keys that newer versions touched", async (
     "--at",
     String(last),
   );
-  const left = Number(/^(\d+) keys were written behind it/.exec(diff.stderr)?.[1]);
+  const left = Number(/^(\d+) keys were written after it/.exec(diff.stderr)?.[1]);
   expect([diff.status, diff.stdout]).toEqual([
     0,
     expect.stringContaining(`equal at version ${last}, ${left} keys left out\n`),

@@ -20,7 +20,7 @@ test("a copy is refused beside the original, with its ports and with others", as
   const refused = [
     5,
     expect.stringMatching(
-      /error\[NODE_RUNNING\]: c answers at \S+ already, under the identity in \S+copy: /,
+      /error\[NODE_RUNNING\]: c is already running at \S+, with the identity in \S+copy: /,
     ),
   ];
   const start = (): ReturnType<typeof live.bench.run> =>
@@ -86,7 +86,7 @@ test("an old copy in the place of the original has no vote, says so, and is repl
 
   await live.kill(2);
   const there = await live.bench.run("node", "replace", "c", "--yes");
-  expect([there.status, there.stderr]).toEqual([5, expect.stringContaining("move it away")]);
+  expect([there.status, there.stderr]).toEqual([5, expect.stringContaining("move it aside")]);
   renameSync(dir, join(live.bench.folder, "regressed"));
   const replaced = await live.bench.run("node", "replace", "c", "--yes");
   expect([replaced.stderr, replaced.status]).toEqual([expect.not.stringContaining("error"), 0]);

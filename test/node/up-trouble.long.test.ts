@@ -101,7 +101,7 @@ test("up --restart: a node that ends each time it is ready is started again less
   })();
   await eventually(
     () =>
-      [...said.matchAll(/^node a ended with 7; it is started again in (\d+) ms$/gm)].map(([, ms]) =>
+      [...said.matchAll(/^node a ended with 7; restarting it in (\d+) ms$/gm)].map(([, ms]) =>
         Number(ms),
       ),
     ([first, second, third]) => first === 200 && second === 400 && third === 800,

@@ -138,7 +138,7 @@ describe("a read that wants a version which nobody has", () => {
     const refusal = {
       kind: "refused",
       code: "TIMEOUT",
-      text: "a has version 1, version 9 was asked for",
+      text: "a has version 1, but version 9 was requested",
       retry: true,
     };
     for (const id of ids) expect(bench.answers.get(id)).toMatchObject(refusal);
@@ -284,7 +284,7 @@ test("a disk that is only now taken in is not there yet: with another member awa
       receiptKey: key,
     };
   };
-  const text = "2 of 3 members would have to decide from then on, and b, c would not be there";
+  const text = "a majority would then be 2 of 3 members, and b, c would be unavailable";
   expect(bench.answers.get(bench.request(CLIENT, replace(C)))).toMatchObject({
     code: "PAXOS_NO_QUORUM",
     text,

@@ -37,26 +37,26 @@ describe("verbs", () => {
   });
 
   test.each([
-    ["add z x", "error[UNKNOWN_NODE]: z is no storage node: there are a, b"],
+    ["add z x", "error[UNKNOWN_NODE]: z is not a storage node; choose from: a, b"],
     ["add a", "error[PARSE]: add: no entry is given"],
     ["add a count=100001", "error[PARSE]: add: count is 100001, at most 100000"],
-    ["round adds=a60", "error[PARSE]: round: adds=a60: want NODE:COUNT"],
+    ["round adds=a60", "error[PARSE]: round: adds=a60: expected NODE:COUNT"],
     [
       "round steps=fetch,sleep",
-      "error[PARSE]: round: sleep is none of fetch, fetch:NODE, queue, backup, backup:NODE, dist",
+      "error[PARSE]: round: unknown step sleep: expected fetch, fetch:NODE, queue, backup, backup:NODE or dist",
     ],
-    ["merge backup s9", "error[UNKNOWN_NODE]: s9 is no secondary: there are s1, s2, s3"],
-    ["merge run rounds=0", "error[PARSE]: merge run: rounds is 0, want 1 to 100"],
-    ["merge run mode=fast", "error[PARSE]: merge run: mode is fast, want sequence, parallel"],
-    ["liar f on", "error[UNKNOWN_NODE]: f is no secondary: there are s1, s2, s3"],
+    ["merge backup s9", "error[UNKNOWN_NODE]: s9 is not a secondary; choose from: s1, s2, s3"],
+    ["merge run rounds=0", "error[PARSE]: merge run: rounds is 0, expected 1 to 100"],
+    ["merge run mode=fast", "error[PARSE]: merge run: mode is fast, expected sequence, parallel"],
+    ["liar f on", "error[UNKNOWN_NODE]: f is not a secondary; choose from: s1, s2, s3"],
     ["knob", "error[PARSE]: knob: no setting is given"],
-    ["trace maybe", "error[PARSE]: trace: want on or off"],
+    ["trace maybe", "error[PARSE]: trace: expected on or off"],
     ["forge p entry=3", "error[NOT_FOUND]: log has no such row"],
-    ["flip p tile=x", "error[PARSE]: flip: tile is x, want L/N"],
+    ["flip p tile=x", "error[PARSE]: flip: tile is x, expected L/N"],
     ["file p merge/none cut=1", "error[NOT_FOUND]: p has no merge/none"],
-    ["file p merge/sth", "error[PARSE]: file: want cut=, find= with put=, text= or remove"],
+    ["file p merge/sth", "error[PARSE]: file: expected cut=, find= with put=, text= or remove"],
     ["log proof 0 size=9", "error[NOT_FOUND]: f published no head of size 9"],
-    ["log checkpoint q", "error[UNKNOWN_NODE]: q is no node: there are a, b, p, s1, s2, s3, f"],
+    ["log checkpoint q", "error[UNKNOWN_NODE]: q is not a node; choose from: a, b, p, s1, s2, s3, f"],
     ["unlatch", "error[NOT_FOUND]: merge/latch: nothing is latched"],
   ])("%s is refused by name", (line, answer) => {
     expect(last(line)).toEqual([answer]);
@@ -87,10 +87,10 @@ describe("verbs", () => {
 describe("worlds", () => {
   test.each([
     ["world merge quorum=3", "error[MERGE_QUORUM_IMPOSSIBLE]: backupquorum 3, secondaries 2"],
-    ["world merge primary=p,q", "error[PARSE]: world merge: primary: want one node"],
-    ["world merge storage=", "error[PARSE]: world merge: storage: want one node or more"],
+    ["world merge primary=p,q", "error[PARSE]: world merge: primary: expected one node"],
+    ["world merge storage=", "error[PARSE]: world merge: storage: expected one node or more"],
     ["world merge size=100001", "error[PARSE]: world merge: size is 100001, at most 100000"],
-    ["world merge register=paxos", "error[PARSE]: world merge: register is paxos, want local"],
+    ["world merge register=paxos", "error[PARSE]: world merge: register is paxos, expected local"],
     ["world merge storage=register", "error[BAD_NODE_NAME]"],
   ])("%s is refused", (line, answer) => {
     expect(tell(line).answers[0]?.[0]).toStartWith(answer);

@@ -44,32 +44,32 @@ describe("stories", () => {
 
   test.each([
     ["ask a", "error[PARSE]: ask: no world yet; begin with `world toy nodes=a,b`"],
-    ["world sea", "error[PARSE]: world sea: want one of toy; `help world` shows their keys"],
+    ["world sea", "error[PARSE]: world sea: expected one of toy; `help world` shows their keys"],
     [
       "world chatter",
-      "error[PARSE]: world chatter: want one of toy; chatter runs in `world toy`; `help world` shows their keys",
+      "error[PARSE]: world chatter: expected one of toy; chatter runs in `world toy`; `help world` shows their keys",
     ],
     [
       "world toy nodes=a,B",
-      'error[BAD_NODE_NAME]: node name "B": want /^[a-z0-9-]{1,32}$/, and none of objects, register, client',
+      'error[BAD_NODE_NAME]: node name "B": expected /^[a-z0-9-]{1,32}$/, and none of objects, register, client',
     ],
-    ["world toy noodles=3", "error[PARSE]: world toy: noodles= is not one of its words"],
+    ["world toy noodles=3", "error[PARSE]: world toy: unknown argument noodles="],
   ])("before there is a world: %s", (line, answer) => {
     expect(new Story(areas).answer(parseCalls(line))).toEqual([answer]);
   });
 
   test.each([
-    ["fly", "error[PARSE]: fly is no verb: `help` lists them"],
+    ["fly", "error[PARSE]: unknown verb fly: `help` lists the verbs"],
     [
       "world toy",
-      "error[PARSE]: world: there is one already; `world off` forgets it, `undo` takes verbs back",
+      "error[PARSE]: world: one already exists; `world off` discards it, `undo` undoes verbs",
     ],
-    ["run fast", "error[PARSE]: run: fast is one word too many"],
+    ["run fast", 'error[PARSE]: run: unexpected argument "fast"'],
     [
       "run untill=x",
-      "error[PARSE]: run: want `run [50ms] [until=COND] [show=all|marks|none|WHAT,…]`",
+      "error[PARSE]: run: expected `run [50ms] [until=COND] [show=all|marks|none|WHAT,…]`",
     ],
-    ["run until=x(1)", "error[PARSE]: condition x(1): there are heard"],
+    ["run until=x(1)", "error[PARSE]: unknown condition x(1); choose from: heard"],
     [
       "run 5ms until=heard(a,b,99)",
       "error[TIMEOUT]: heard(a,b,99) does not hold: 5 ms have passed",
@@ -82,21 +82,21 @@ describe("stories", () => {
       "deliver storage.ready a→b",
       "error[NOT_FOUND]: no message storage.ready a→b is in flight or held",
     ],
-    ["crash z", "error[UNKNOWN_NODE]: node z: there are a, b"],
+    ["crash z", "error[UNKNOWN_NODE]: unknown node z; the nodes are a, b"],
     [
       "crash a at=lunch",
-      "error[PARSE]: crash: at=lunch: want one of send, answer, arm, disarm, done, halt, mark, commit, append, replace, rename",
+      "error[PARSE]: crash: at=lunch: expected one of send, answer, arm, disarm, done, halt, mark, commit, append, replace, rename",
     ],
     ["crash a process=queue", "error[NOT_FOUND]: queue does not run on a: there are daemon"],
-    ["toy shout a loud=very", "error[PARSE]: toy shout: loud is very, want yes, no"],
+    ["toy shout a loud=very", "error[PARSE]: toy shout: loud is very, expected yes, no"],
     [
       "break message storage.redy",
-      "error[PARSE]: break: no message is called storage.redy: there are storage.put, storage.list, storage.get, storage.settle, storage.ready, storage.kept, storage.listed, storage.entries, storage.settled, storage.noted",
+      "error[PARSE]: break: unknown message storage.redy; choose from: storage.put, storage.list, storage.get, storage.settle, storage.ready, storage.kept, storage.listed, storage.entries, storage.settled, storage.noted",
     ],
-    ["drop storage.ready a→c", "error[UNKNOWN_NODE]: node c: there are a, b"],
-    ["partition a→c", "error[UNKNOWN_NODE]: node c: there are a, b"],
+    ["drop storage.ready a→c", "error[UNKNOWN_NODE]: unknown node c; the nodes are a, b"],
+    ["partition a→c", "error[UNKNOWN_NODE]: unknown node c; the nodes are a, b"],
     ["run 50", "error[PARSE]: run: 50 has no unit: 50ms, 50s, 50m or 50h"],
-    ["undo 9", "error[PARSE]: undo 9: 0 verbs can be taken back"],
+    ["undo 9", "error[PARSE]: undo 9: only 0 verbs can be undone"],
   ])("an error is an answer: %s", (line, answer) => {
     expect(last(line).at(-1)).toBe(answer);
   });
@@ -173,7 +173,7 @@ describe("verbs of the world", () => {
       )[0],
     ).toMatch(/^a=([8-9]|1\d)$/);
     expect(last("partition a,b")).toEqual([
-      "error[PARSE]: partition: want two groups or more, `a,b c`, or a route, `b→a`",
+      "error[PARSE]: partition: expected two groups or more, `a,b c`, or a route, `b→a`",
     ]);
   });
 
@@ -252,9 +252,11 @@ describe("verbs of the world", () => {
     ]);
     expect(last("break commit b db=log", "run 50ms show=none")).toEqual([]);
     expect(last("break commit b db=sea")).toEqual([
-      "error[PARSE]: break: db=sea: want one of replicated, local, log, small, accepts",
+      "error[PARSE]: break: db=sea: expected one of replicated, local, log, small, accepts",
     ]);
-    expect(last("break commit z")).toEqual(["error[UNKNOWN_NODE]: node z: there are a, b"]);
+    expect(last("break commit z")).toEqual([
+      "error[UNKNOWN_NODE]: unknown node z; the nodes are a, b",
+    ]);
   });
 
   test("a story is played up to a break, with what is under way there", () => {
@@ -266,9 +268,11 @@ describe("verbs of the world", () => {
     expect(transcript).not.toContain("counted");
     expect(runToBreak(text, areas, "mark nothing.such")).toBeNull();
     expect(runToBreak(text, areas, "heard(b,a,3)")).toContain("break: heard(b,a,3)\n");
-    expect(() => runToBreak(text, areas, "heard")).toThrow('--break "heard": node name "": want');
+    expect(() => runToBreak(text, areas, "heard")).toThrow(
+      '--break "heard": node name "": expected',
+    );
     expect(() => runToBreak(text, areas, "sea(1)")).toThrow(
-      '--break "sea(1)": condition sea(1): there are heard',
+      '--break "sea(1)": unknown condition sea(1); choose from: heard',
     );
   });
 

@@ -32,26 +32,29 @@ describe("verbs", () => {
 
   test.each([
     ["kv put k", "error[PARSE]: kv put: value is missing"],
-    ["kv put k v if=old", "error[PARSE]: kv put: if=old: want a version, * or absent"],
-    ["kv put k v at=z", "error[UNKNOWN_NODE]: node z: there are a, b, c, d"],
-    ["write 0", "error[PARSE]: write: count is 0, want 1 to 10000"],
-    ["paxos status z", "error[UNKNOWN_NODE]: node z: there are a, b, c, d"],
+    ["kv put k v if=old", "error[PARSE]: kv put: if=old: expected a version, * or absent"],
+    ["kv put k v at=z", "error[UNKNOWN_NODE]: unknown node z; the nodes are a, b, c, d"],
+    ["write 0", "error[PARSE]: write: count is 0, expected 1 to 10000"],
+    ["paxos status z", "error[UNKNOWN_NODE]: unknown node z; the nodes are a, b, c, d"],
     [
       "member retire c",
-      "error[USAGE]: member retire c: retire is no change of members: add, remove, replace",
+      "error[USAGE]: member retire c: unknown membership change retire: expected add, remove or replace",
     ],
-    ["member remove d", "error[UNKNOWN_NODE]: member remove d: d is no member: there are a, b, c"],
-    ["member add c", "error[NODE_EXISTS]: member add c: c is a member: number 3"],
-    ["trace maybe", "error[PARSE]: trace: want on or off"],
+    [
+      "member remove d",
+      "error[UNKNOWN_NODE]: member remove d: d is not a member; the members are a, b, c",
+    ],
+    ["member add c", "error[NODE_EXISTS]: member add c: c is already a member (number 3)"],
+    ["trace maybe", "error[PARSE]: trace: expected on or off"],
   ])("%s is refused by name", (line, answer) => {
     expect(last(WORLD, line)).toEqual([answer]);
   });
 
   test.each([
-    ["world sync nodes=0", "error[PARSE]: world sync: nodes is 0, want 1 to 9"],
+    ["world sync nodes=0", "error[PARSE]: world sync: nodes is 0, expected 1 to 9"],
     ["world sync nodes=9 spares=1", "error[PARSE]: world sync: 10 nodes, at most 9"],
-    ["world sync last=0", "error[PARSE]: world sync: last is 0, want 1 to 10000"],
-    ["world sync keep=0", "error[PARSE]: world sync: keep is 0, want 1 or more"],
+    ["world sync last=0", "error[PARSE]: world sync: last is 0, expected 1 to 10000"],
+    ["world sync keep=0", "error[PARSE]: world sync: keep is 0, expected 1 or more"],
   ])("%s is refused", (line, answer) => {
     expect(last(line)).toEqual([answer]);
   });
@@ -119,7 +122,7 @@ describe("seeds", () => {
     expect(seedToBreak(syncArea, 2, "mark hold.active")).toEqual(stop);
     expect(seedToBreak(syncArea, 2, "mark nothing.such", { eventsMax: 500 })).toBeNull();
     expect(() => seedToBreak(syncArea, 2, "SYNC(c,joined)", { eventsMax: 500 })).toThrow(
-      "conditions are for stories",
+      "conditions need a scenario",
     );
   }, 60_000);
 

@@ -66,7 +66,7 @@ test.each([
     "folder s1 restore=nosuch",
     "error[NOT_FOUND]: s1 has no saved folder nosuch: there are none",
   ],
-  ["world sync", "member add e", "error[UNKNOWN_NODE]: node e: there are a, b, c"],
+  ["world sync", "member add e", "error[UNKNOWN_NODE]: unknown node e; the nodes are a, b, c"],
   [
     "world sync spares=1",
     "member add d rank=99999999999",
@@ -112,5 +112,5 @@ test("a condition that asks for nobody is no break", () => {
   const story = new Story(areas);
   expect(
     story.answer(parseCalls("world sync; break LEADING(z); run 1s show=none; break")).slice(1),
-  ).toEqual(["error[UNKNOWN_NODE]: node z: there are a, b, c", "no breaks"]);
+  ).toEqual(["error[UNKNOWN_NODE]: unknown node z; the nodes are a, b, c", "no breaks"]);
 });

@@ -160,7 +160,7 @@ test("a branch page that leads back to rows it passed is an error, not a walk wi
   writeFileSync(join(dir, "data.mdb"), bytes);
   using snap = env.stores.a.snapshot();
   expect(() => void rowsFrom(snap, new Uint8Array(0), { bytes: 1_000_000, keys: 1 })).toThrow(
-    "stands behind a larger one",
+    "is out of order, after a larger one",
   );
   await env.close();
 });

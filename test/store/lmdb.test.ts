@@ -209,7 +209,7 @@ test("a damaged page above the rows leads lookups elsewhere: whoever looks at al
   bytes[bytes.indexOf("key/1", branches[0])] = 0xff;
   writeFileSync(path, bytes);
   const damaged = await openEnvironment(dir, ["a"]);
-  expect(() => keysAt(damaged.stores)).toThrow("is not where it should be");
+  expect(() => keysAt(damaged.stores)).toThrow("is out of place");
   await damaged.close();
 });
 

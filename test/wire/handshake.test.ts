@@ -286,7 +286,7 @@ describe("what a listener learns", () => {
     const one = startClient(client, server.identity.publicKey, clientEphemeral);
     const two = takeHandshake(startServer(impostor, serverEphemeral), one.send, everybody);
     const three = takeHandshake(one.next, two.send, everybody);
-    expect(() => takeHandshake(two.next, three.send, everybody)).toThrow("does not open");
+    expect(() => takeHandshake(two.next, three.send, everybody)).toThrow("cannot decrypt");
   });
   test("a server says nothing to a client that does not know its key", () => {
     const step: { taken?: HandshakeStep } = {};

@@ -124,7 +124,7 @@ describe("seed file", () => {
       createSeedFile(path);
       chmodSync(path, mode);
       expect(codeOf(() => readSeedFile(path))).toBe("IDENTITY_MODE");
-      expect(() => readSeedFile(path)).toThrow(`has mode 0${mode.toString(8)}, want 0600`);
+      expect(() => readSeedFile(path)).toThrow(`has mode 0${mode.toString(8)}, expected 0600`);
     });
   test("a mode that is narrower than 0600 is read", () => {
     const path = fresh();

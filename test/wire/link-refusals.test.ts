@@ -54,7 +54,7 @@ describe("not let in", () => {
       "both ends to see it",
     );
     expect(codes(server.refused)).toEqual(["HANDSHAKE_FAILED"]);
-    expect(server.refused[0]?.message).toContain("not of this cluster");
+    expect(server.refused[0]?.message).toContain("from another cluster");
     expect(codes(client.lost)).toEqual(["HANDSHAKE_FAILED"]);
   });
   test("a server with another key than the client expects", async () => {
@@ -125,24 +125,24 @@ describe("an attacker on the path", () => {
   > = {
     "a replayed frame": {
       act: (frame) => [frame, frame],
-      says: "changed, repeated, left out or out of order",
+      says: "modified, replayed, dropped or reordered",
     },
-    "a frame left out": { act: () => [], says: "changed, repeated, left out or out of order" },
+    "a frame left out": { act: () => [], says: "modified, replayed, dropped or reordered" },
     "a flipped bit in the ciphertext": {
       act: (frame) => [flip(frame, 9)],
-      says: "changed, repeated, left out or out of order",
+      says: "modified, replayed, dropped or reordered",
     },
     "a flipped bit in the tag": {
       act: (frame) => [flip(frame, frame.length - 1)],
-      says: "changed, repeated, left out or out of order",
+      says: "modified, replayed, dropped or reordered",
     },
     "a frame announced shorter": {
       act: (frame) => [flip(frame, 3).with(3, frame[3]! - 1)],
-      says: "changed, repeated, left out or out of order",
+      says: "modified, replayed, dropped or reordered",
     },
     "a truncated frame, and the next behind it": {
       act: (frame) => [frame.subarray(0, frame.length - 1)],
-      says: "changed, repeated, left out or out of order",
+      says: "modified, replayed, dropped or reordered",
     },
     "an oversize frame announced": {
       act: () => [announce(16 * 1_024 * 1_024 + 1)],
@@ -154,7 +154,7 @@ describe("an attacker on the path", () => {
     },
     "a frame too short for a tag": {
       act: () => [announce(15), new Uint8Array(15)],
-      says: "15 bytes are no sealed frame",
+      says: "15 bytes are too few for an encrypted frame",
     },
   };
   const attack =
@@ -217,7 +217,7 @@ describe("an attacker on the path", () => {
     const frame = peer.sealer.seal(new Uint8Array(8), requests.encode(ask(0)));
     peer.socket.end(frame.subarray(0, frame.length - 3));
     await until(() => server.refused.length === 1, "the end");
-    expect(server.refused[0]?.message).toContain("broke off inside a frame");
+    expect(server.refused[0]?.message).toContain("was lost inside a frame");
     expect(server.requests).toEqual([]);
   });
 });

@@ -195,7 +195,7 @@ describe("bounds", () => {
       deaf.socket.write(deaf.sealer.seal(new Uint8Array(8).fill(i, 7), requests.encode(ask(i))));
     await until(() => server.refused.length === 1, "the end of the connection");
     expect(server.refused[0]).toMatchObject({ code: "TIMEOUT" });
-    expect(server.refused[0]?.message).toContain("took nothing");
+    expect(server.refused[0]?.message).toContain("read none");
     expect(server.requests.length).toBeLessThan(100); // 64 in work, and what the kernel took of their answers
     expect(server.stats().openCount).toBe(0);
   });

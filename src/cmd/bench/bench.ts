@@ -29,16 +29,16 @@ const SINGLES_COUNT = 30;
 
 const merge = command({
   name: "bench merge",
-  summary: "Measure the merge on a cluster of its own, from submit to published by every frontend",
+  summary: "Benchmark the log, from submit until every frontend has published",
   args: [],
   options: [
-    { name: "entries", form: "count", value: "N", default: "100000", means: "entries a round" },
+    { name: "entries", form: "count", value: "N", default: "100000", means: "entries per round" },
     {
       name: "bytes",
       form: "count",
       value: "N",
       default: "200",
-      means: "bytes of each entry, at least 8",
+      means: "bytes per entry, at least 8",
     },
     {
       name: "rounds",
@@ -52,28 +52,29 @@ const merge = command({
       form: "count",
       value: "K",
       default: "2",
-      means: "so many of the two secondaries have verified what is signed",
+      means: "how many of the two secondaries must verify an entry before it is signed",
     },
     {
       name: "storagequorum",
       form: "count",
       value: "N",
       default: "1",
-      means: "so many storage nodes have an entry on disk before its receipt; a peer's add has one",
+      means:
+        "how many storage nodes must store an entry before its receipt; the compared program uses one",
     },
     {
       name: "warm-up",
       form: "count",
       value: "N",
       default: String(WARM_UP_COUNT),
-      means: "entries published before the clock starts, on both sides",
+      means: "entries to publish before timing starts, on both sides",
     },
     {
       name: "beside",
       form: "string",
       value: "CMD",
       means:
-        "a program to alternate with; $BENCH_ENTRIES, $BENCH_WARM_UP, $BENCH_BYTES and $BENCH_COPIES tell it what to do",
+        "a program to compare with, in alternating rounds; it reads $BENCH_ENTRIES, $BENCH_WARM_UP, $BENCH_BYTES and $BENCH_COPIES",
     },
   ],
   errors: ["BAD_OPTION", "UNAVAILABLE", "TIMEOUT"],
@@ -143,9 +144,9 @@ async function checkOptions(
   const { ENTRY_BYTES_MAX } = await import("../../engine/log/entry.ts");
   const bad = (what: string): EngineError => new EngineError("BAD_OPTION", what);
   if (bytes < ENTRY_BYTES_MIN || bytes > ENTRY_BYTES_MAX)
-    throw bad(`--bytes ${bytes}: want ${ENTRY_BYTES_MIN} to ${ENTRY_BYTES_MAX}`);
-  if (entries < 1) throw bad(`--entries ${entries}: want at least 1`);
-  if (rounds < 1) throw bad(`--rounds ${rounds}: want at least 1`);
+    throw bad(`--bytes ${bytes}: expected ${ENTRY_BYTES_MIN} to ${ENTRY_BYTES_MAX}`);
+  if (entries < 1) throw bad(`--entries ${entries}: expected at least 1`);
+  if (rounds < 1) throw bad(`--rounds ${rounds}: expected at least 1`);
   if (storagequorum < 1 || storagequorum > 3)
     throw bad(`--storagequorum ${storagequorum}: the bench's cluster has 3 storage nodes`);
   if (k > 2) throw bad(`--k ${k}: the bench's cluster has 2 secondaries`);
@@ -175,7 +176,7 @@ async function runPeer(
   if (peer.entries !== entries)
     throw new EngineError(
       "BAD_OPTION",
-      `--beside ${command}: did ${peer.entries} entries, asked for ${entries}`,
+      `--beside ${command}: processed ${peer.entries} entries, expected ${entries}`,
     );
   return peer;
 }
@@ -242,7 +243,7 @@ function roundText(round: number, result: MergeRound): string {
   const verdicts = Object.entries(result.fsck).map(([what, verdict]) => `${what} ${verdict}`);
   if (!result.verified)
     return [
-      `${round} cairn  does not verify, no numbers`,
+      `${round} cairn failed verification; no figures`,
       ...verdicts.map((each) => `  ${each}`),
     ].join("\n");
   const parts = Object.entries(result.cpuMicrosPerEntryByPart).map(
@@ -269,8 +270,7 @@ const compareText = ({
 
 const kv = command({
   name: "bench kv",
-  summary:
-    "Measure puts and linearizable reads of the replicated store on a cluster of its own, and how soon it writes again without its leader",
+  summary: "Benchmark puts, linearizable reads and leader failover",
   args: [],
   options: [
     {
@@ -278,9 +278,9 @@ const kv = command({
       form: "count",
       value: "N",
       default: "3",
-      means: "how long each of the four is measured, behind a warm-up half as long",
+      means: "how long to measure each of the four workloads, after a warm-up half as long",
     },
-    { name: "bytes", form: "count", value: "N", default: "256", means: "bytes of each value" },
+    { name: "bytes", form: "count", value: "N", default: "256", means: "bytes per value" },
     {
       name: "rounds",
       form: "count",
@@ -293,21 +293,21 @@ const kv = command({
       form: "count",
       value: "N",
       default: "0",
-      means: "kills of the leader in the last round",
+      means: "how many times to kill the leader in the last round",
     },
     {
       name: "via",
       form: "string",
       value: "leader|spread",
       default: "leader",
-      means: "every client asks the leader, or they are spread over the nodes",
+      means: "send all requests to the leader, or spread clients over the nodes",
     },
     {
       name: "beside",
       form: "string",
       value: "CMD",
       means:
-        "a program that brings the clients for both sides: it loads $BENCH_NODES, or a store of its own where there are none",
+        "a program that supplies the clients for both sides; it loads $BENCH_NODES, or its own store if that is empty",
     },
   ],
   errors: ["BAD_OPTION", "UNAVAILABLE", "TIMEOUT"],
@@ -320,8 +320,7 @@ const kv = command({
 
 const sync = command({
   name: "bench sync",
-  summary:
-    "Measure how fast a node copies a whole store while clients write, on a cluster of its own",
+  summary: "Benchmark a full store sync while clients write",
   args: [],
   options: [
     {
@@ -329,9 +328,9 @@ const sync = command({
       form: "count",
       value: "N",
       default: "200000",
-      means: "so many values are in the store",
+      means: "number of values in the store",
     },
-    { name: "bytes", form: "count", value: "N", default: "1024", means: "bytes of each value" },
+    { name: "bytes", form: "count", value: "N", default: "1024", means: "bytes per value" },
     {
       name: "rounds",
       form: "count",
@@ -344,14 +343,14 @@ const sync = command({
       form: "count",
       value: "N",
       default: "5",
-      means: "how long writes are measured without a copy",
+      means: "how long to measure writes without a sync",
     },
     {
       name: "beside",
       form: "string",
       value: "CMD",
       means:
-        "a program that copies a store of its own; $BENCH_KEYS, $BENCH_BYTES and $BENCH_SECONDS tell it what to do",
+        "a program to compare with, which copies its own store; it reads $BENCH_KEYS, $BENCH_BYTES and $BENCH_SECONDS",
     },
   ],
   errors: ["BAD_OPTION", "UNAVAILABLE", "TIMEOUT"],

@@ -34,7 +34,7 @@ export async function runBeside<T>({ command, env, signal, wants, read }: Beside
   if (found === null)
     throw new EngineError(
       "BAD_OPTION",
-      `--beside ${command}: ended with ${status}, and no line with ${wants}`,
+      `--beside ${command}: exited with ${status} without printing a line with ${wants}`,
     );
   return found;
 }

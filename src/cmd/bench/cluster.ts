@@ -78,7 +78,7 @@ export class BenchCluster implements AsyncDisposable {
     await rm(folder, { recursive: true, force: true });
     throw new EngineError(
       "UNAVAILABLE",
-      `the bench's cluster did not start: up ended with ${child.exitCode ?? child.signalCode}`,
+      `the benchmark cluster did not start: up exited with ${child.exitCode ?? child.signalCode}`,
     );
   }
 

@@ -118,7 +118,7 @@ export async function leaderOf(
   }
   throw new EngineError(
     "TIMEOUT",
-    `the bench's nodes did not follow one leader within ${BACK_MS} ms`,
+    `the benchmark nodes did not agree on a leader within ${BACK_MS} ms`,
   );
 }
 

@@ -31,9 +31,9 @@ type KvContext = Pick<Context, "signal" | "note" | "answer"> & { readonly option
 export async function benchKv(ctx: KvContext): Promise<void> {
   const { rounds, beside, ...settings } = ctx.options;
   if (settings.via !== "leader" && settings.via !== "spread")
-    throw new EngineError("BAD_OPTION", `--via ${settings.via}: want leader or spread`);
+    throw new EngineError("BAD_OPTION", `--via ${settings.via}: expected leader or spread`);
   if (settings.seconds < 1 || rounds < 1 || settings.bytes < 1)
-    throw new EngineError("BAD_OPTION", "--seconds, --rounds and --bytes want at least 1");
+    throw new EngineError("BAD_OPTION", "--seconds, --rounds and --bytes must be at least 1");
   const ours: Side[] = [];
   const theirs: Side[] = [];
   for (let round = 1; round <= rounds; round++) {

@@ -43,7 +43,10 @@ const MIB = 2 ** 20;
 export async function benchSync(ctx: SyncContext): Promise<void> {
   const { keys, bytes, rounds, seconds, beside } = ctx.options;
   if ([keys, bytes, rounds, seconds].some((each) => each < 1))
-    throw new EngineError("BAD_OPTION", "--keys, --bytes, --rounds and --seconds want at least 1");
+    throw new EngineError(
+      "BAD_OPTION",
+      "--keys, --bytes, --rounds and --seconds must be at least 1",
+    );
   const settings = { keys, bytes, rounds, seconds };
   const done: SyncRound[] = [];
   const theirs: PeerRound[] = [];
@@ -142,7 +145,7 @@ async function oneRound({ options, signal }: SyncContext): Promise<SyncRound> {
   const leader = await leaderOf(cluster, signal);
   const laggard = cluster.nodes.findLast(({ id }) => id !== leader.id);
   if (laggard === undefined)
-    throw new EngineError("UNAVAILABLE", "a cluster of one has nobody to copy from");
+    throw new EngineError("UNAVAILABLE", "a cluster of one node has no other node to copy from");
   await fill(leader, options, signal);
   const others = cluster.nodes.filter(({ id }) => id !== laggard.id);
   const idle = await whileWriting(leader, signal, () => Bun.sleep(options.seconds * 1_000));
@@ -228,7 +231,10 @@ async function synced(
   const asked = await fetch(`${laggard.admin}/sync/force`, { method: "POST" });
   const beganMs = performance.now();
   if (!asked.ok)
-    throw new EngineError("UNAVAILABLE", `${laggard.id} was not forced: HTTP ${asked.status}`);
+    throw new EngineError(
+      "UNAVAILABLE",
+      `could not force a sync of ${laggard.id}: HTTP ${asked.status}`,
+    );
   let provider = "-";
   let target: number | null = null;
   while (performance.now() - beganMs < SYNC_MS) {

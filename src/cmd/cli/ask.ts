@@ -12,9 +12,13 @@ export async function confirmPlan(plan: string, yes: boolean): Promise<number> {
   if (!process.stdin.isTTY || !process.stderr.isTTY)
     throw new EngineError(
       "NEEDS_ANSWER",
-      "nobody can be asked here: look at the plan above, then pass --yes",
+      "cannot prompt: stdin or stderr is not a terminal; review the plan above, then pass --yes",
     );
   const { confirm, isCancel } = await import("@clack/prompts");
-  const answer = await confirm({ message: "Go on?", initialValue: false, output: process.stderr });
+  const answer = await confirm({
+    message: "Continue?",
+    initialValue: false,
+    output: process.stderr,
+  });
   return isCancel(answer) ? 130 : answer ? 0 : 1;
 }

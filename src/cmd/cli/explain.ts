@@ -16,19 +16,19 @@ function textOf(code: ErrorCode): string {
     `exit ${exit}`,
     `HTTP ${http}`,
     ...(s3 === null ? [] : [`S3 ${s3}`]),
-    retryable ? "may succeed later unchanged" : "stays so until something changes",
+    retryable ? "retryable" : "not retryable",
   ];
   return `${code}: ${means}\n  ${head.join(", ")}\n  hint: ${hint}`;
 }
 
 export const explain = command({
   name: "explain",
-  summary: "Say what an error code means and what to do about it",
+  summary: "Explain an error code and what to do about it",
   args: [
     {
       name: "code",
       optional: true,
-      means: "an error code such as STORE_FULL; without it, all of them",
+      means: "an error code such as STORE_FULL (default: list all)",
     },
   ],
   options: [],
@@ -45,7 +45,7 @@ export const explain = command({
     const guess = nearest(code, entries);
     throw new EngineError(
       "UNKNOWN_CODE",
-      `${JSON.stringify(typed)} is no error code${guess === null ? "" : `; did you mean ${guess}?`}`,
+      `unknown error code ${JSON.stringify(typed)}${guess === null ? "" : `; did you mean ${guess}?`}`,
     );
   },
 });

@@ -9,7 +9,10 @@ import { EngineError } from "../../engine/base/errors.ts";
 /** What an option names. Throws BAD_OPTION where that is nothing: it would be the folder that the shell is in. */
 export function namedFolder(option: string, dir: string): string {
   if (dir === "")
-    throw new EngineError("BAD_OPTION", `${option} is empty, want DIR: is a variable not set?`);
+    throw new EngineError(
+      "BAD_OPTION",
+      `${option} is empty, expected DIR (is a shell variable unset?)`,
+    );
   return resolve(dir);
 }
 
@@ -20,8 +23,8 @@ export async function makeFolder(option: string, dir: string): Promise<void> {
   } catch (cause) {
     const isFile = (await stat(dir).catch(() => null))?.isFile() === true;
     const what = isFile
-      ? "is a file, want a folder, or a name that is free"
-      : `cannot be made: ${cause instanceof Error ? cause.message : String(cause)}`;
+      ? "is a file, expected a directory or an unused path"
+      : `cannot be created: ${cause instanceof Error ? cause.message : String(cause)}`;
     throw new EngineError("BAD_OPTION", `${option} ${dir} ${what}`, { cause });
   }
 }

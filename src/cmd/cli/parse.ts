@@ -85,7 +85,7 @@ function findCommand(words: readonly string[], specs: readonly CommandSpec[]): C
   if (verbs.length > 0 && (second === undefined || second.startsWith("-")))
     throw new EngineError(
       "USAGE",
-      `\`cairn ${first}\` needs one more word: ${verbs.map((name) => name.slice(first.length + 1)).join(", ")}`,
+      `\`cairn ${first}\` needs a subcommand: ${verbs.map((name) => name.slice(first.length + 1)).join(", ")}`,
     );
   const wanted = verbs.length > 0 ? `${first} ${second}` : first;
   const groups = specs
@@ -94,7 +94,7 @@ function findCommand(words: readonly string[], specs: readonly CommandSpec[]): C
   const guess = nearest(wanted, verbs.length > 0 ? verbs : [...groups, "help"]);
   throw new EngineError(
     "USAGE",
-    `there is no command ${JSON.stringify(wanted)}${guess === null ? "" : `; did you mean \`cairn ${guess}\`?`}`,
+    `unknown command ${JSON.stringify(wanted)}${guess === null ? "" : `; did you mean \`cairn ${guess}\`?`}`,
   );
 }
 
@@ -170,7 +170,7 @@ function readValue(
     if (value !== undefined)
       throw new EngineError(
         "BAD_OPTION",
-        `${rawName} takes no value, ${JSON.stringify(value)} was given`,
+        `${rawName} takes no value, got ${JSON.stringify(value)}`,
       );
     return true;
   }
@@ -182,7 +182,7 @@ function readValue(
   if (inlineValue === false && value.length > 1 && value.startsWith("-"))
     throw new EngineError(
       "BAD_OPTION",
-      `${rawName} needs a value and ${JSON.stringify(value)} follows; if that is the value, write --${option.name}=${value}`,
+      `${rawName} needs a value, but ${JSON.stringify(value)} follows; if that is the value, write --${option.name}=${value}`,
     );
   return checkForm(option, rawName, value);
 }
@@ -192,17 +192,17 @@ function checkForm(option: OptionSpec, rawName: string, value: string): string |
   if (read === null)
     throw new EngineError(
       "BAD_OPTION",
-      `${rawName} is ${JSON.stringify(value)}, want ${formOf(option)}`,
+      `${rawName} is ${JSON.stringify(value)}, expected ${formOf(option)}`,
     );
   if (option.form === "duration" && read === 0)
     throw new EngineError(
       "BAD_OPTION",
-      `${rawName} is ${JSON.stringify(value)}, which is over at once: want ${formOf(option)}`,
+      `${rawName} is ${JSON.stringify(value)}, which would expire at once: expected ${formOf(option)}`,
     );
   if (option.form === "duration" && Number(read) > TIMER_MS_MAX)
     throw new EngineError(
       "BAD_OPTION",
-      `${rawName} is ${JSON.stringify(value)}: no timer runs for longer than 596h`,
+      `${rawName} is ${JSON.stringify(value)}, above the maximum of 596h`,
     );
   return read;
 }
@@ -231,12 +231,12 @@ function formOf({ form }: OptionSpec): string {
     case "count":
       return "a whole number";
     case "duration":
-      return "a time such as 500ms, 10s or 5m";
+      return "a duration such as 500ms, 10s or 5m";
     case "size":
       return "a size such as 4096, 64M or 1G";
     case "string":
     case "flag":
-      return "a text";
+      return "a string";
     default:
       return `one of ${form.join(", ")}`;
   }
@@ -255,7 +255,7 @@ function unknownOption(
   const asArgument =
     spec === null || spec.args.length === 0
       ? ""
-      : `; as an argument it stands behind --: \`cairn ${[spec.name, "--", ...spec.args.map(argUsage)].join(" ")}\``;
+      : `; to pass it as an argument, put it after --: \`cairn ${[spec.name, "--", ...spec.args.map(argUsage)].join(" ")}\``;
   const wayOut = guess === null ? asArgument : `; did you mean ${guess}?`;
   return new EngineError(
     "USAGE",
@@ -282,7 +282,7 @@ function bindArgs(spec: CommandSpec, positionals: readonly string[]): ArgValues 
     const usage = `cairn ${[spec.name, ...spec.args.map(argUsage)].join(" ")}`;
     throw new EngineError(
       "USAGE",
-      `${positionals.length === 1 ? "1 argument" : `${positionals.length} arguments`} given, want \`${usage}\``,
+      `${positionals.length === 1 ? "1 argument" : `${positionals.length} arguments`} given, expected \`${usage}\``,
       { cause },
     );
   }

@@ -111,12 +111,12 @@ export function command<const O extends readonly OptionSpec[], const A extends r
 
 /** Every command has these. */
 export const commonOptions: readonly OptionSpec[] = [
-  { name: "json", form: "flag", means: "answer and errors as JSON, one object a line" },
+  { name: "json", form: "flag", means: "print results and errors as JSON, one object per line" },
   {
     name: "cluster",
     form: "string",
     value: "DIR|FILE|URL,…",
-    means: "which cluster; else CAIRN_CLUSTER, else the newest running `up`",
+    means: "the cluster to use (default: CAIRN_CLUSTER, then the newest running `up`)",
   },
   {
     name: "timeout",
@@ -125,7 +125,7 @@ export const commonOptions: readonly OptionSpec[] = [
     default: "10s",
     means: "give up after this long",
   },
-  { name: "yes", form: "flag", means: "do not ask" },
+  { name: "yes", form: "flag", means: "do not ask for confirmation" },
   { name: "help", short: "h", form: "flag", means: "show this help" },
 ];
 

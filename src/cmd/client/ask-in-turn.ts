@@ -68,7 +68,7 @@ export function told(failed: readonly EngineError[], name: string): EngineError 
   const knows = failed.findLast(({ code }) => code !== "UNAVAILABLE" && code !== "TIMEOUT");
   const last = failed.at(-1);
   if (knows !== undefined || last === undefined)
-    return knows ?? new EngineError("UNAVAILABLE", `${name}: it has no nodes`);
+    return knows ?? new EngineError("UNAVAILABLE", `${name}: the cluster has no nodes`);
   return new EngineError(last.code, failed.map(({ message }) => message).join("; "), {
     cause: last,
   });

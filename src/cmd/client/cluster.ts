@@ -41,7 +41,7 @@ export async function resolveCluster(given: string | undefined): Promise<ClientC
   if (given === "")
     throw new EngineError(
       "BAD_OPTION",
-      "--cluster is empty, want DIR|FILE|URL,…: is a variable not set?",
+      "--cluster is empty, expected DIR|FILE|URL,… (is a shell variable unset?)",
     );
   if (given !== undefined)
     return /^https?:\/\//.test(given) ? fromUrls(given) : fromPath(resolve(given));
@@ -67,7 +67,7 @@ export async function primaryDir(given: string | undefined): Promise<string> {
   }
   throw new EngineError(
     "NOT_FOUND",
-    `${cluster.name}: the primary's folder is not known here; name it with --dir`,
+    `${cluster.name}: cannot find the primary's directory; pass it with --dir`,
   );
 }
 
@@ -77,7 +77,7 @@ export function namedNode({ nodes }: ClientCluster, name: string): ClientNode {
   if (found === undefined)
     throw new EngineError(
       "UNKNOWN_NODE",
-      `${name} is none of ${nodes.map(({ id }) => id).join(", ")}`,
+      `unknown node ${name}; the nodes are ${nodes.map(({ id }) => id).join(", ")}`,
     );
   return found;
 }
@@ -147,7 +147,7 @@ export async function logAddresses(
         error ??
           new EngineError(
             "UNAVAILABLE",
-            `${node.id} at ${node.admin} does not tell where its log is`,
+            `${node.id} at ${node.admin} did not report its log address`,
           ),
       );
     else addresses.push(log);
@@ -219,7 +219,7 @@ function fromUrls(text: string): ClientCluster {
     )
       throw new EngineError(
         "BAD_OPTION",
-        `--cluster ${JSON.stringify(each.replace(/\/\/[^/]*@/, "//"))}: want http://HOST:PORT of a node's admin port`,
+        `--cluster ${JSON.stringify(each.replace(/\/\/[^/]*@/, "//"))}: expected http://HOST:PORT of a node's admin port`,
       );
     return { id: url.host, admin: url.origin, log: null, dir: null, token: tokenInUrl(url) };
   });
@@ -233,7 +233,7 @@ function tokenInUrl({ password, origin }: URL): string | null {
   } catch (cause) {
     throw new EngineError(
       "BAD_OPTION",
-      `--cluster ${origin}: its token has a % with no two hex digits behind it: want %25 for a % itself`,
+      `--cluster ${origin}: the token has a % that is not followed by two hex digits; write a literal % as %25`,
       { cause },
     );
   }
@@ -242,7 +242,7 @@ function tokenInUrl({ password, origin }: URL): string | null {
 async function fromPath(path: string): Promise<ClientCluster> {
   const found = await stat(path).catch(() => null);
   if (found === null)
-    throw new EngineError("NOT_FOUND", `--cluster ${path}: no such file or folder`);
+    throw new EngineError("NOT_FOUND", `--cluster ${path}: no such file or directory`);
   if (!found.isDirectory()) return fromFile(path);
   return (await fromDataFolder(path)) ?? (await fromNodeFolder(path));
 }
@@ -300,7 +300,7 @@ async function fromFile(path: string): Promise<ClientCluster> {
   if (cluster === null)
     throw new EngineError(
       "BAD_OPTION",
-      `--cluster ${path}: neither ${CLUSTER_FILE} of a data folder nor a ready line of \`up\``,
+      `--cluster ${path}: neither a data directory's ${CLUSTER_FILE} nor the ready line of \`up\``,
     );
   return cluster;
 }

@@ -22,7 +22,7 @@ export async function boundedBody(
   for await (const part of answer.body ?? []) {
     total += part.length;
     if (total > bytesMax)
-      throw new EngineError("FRAME_CORRUPT", `${from}: an answer of more than ${bytesMax} bytes`);
+      throw new EngineError("FRAME_CORRUPT", `${from}: the response exceeds ${bytesMax} bytes`);
     parts.push(part);
   }
   return concatBytes(...parts);

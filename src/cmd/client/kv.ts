@@ -57,8 +57,7 @@ export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
   const [, base64] = /^base64:(.*)$/s.exec(cell) ?? [];
   if (base64 !== undefined) {
     const bytes = fromBase64(base64);
-    if (bytes === null)
-      throw new EngineError("USAGE", `${JSON.stringify(cell)}: no base64 follows`);
+    if (bytes === null) throw new EngineError("USAGE", `${JSON.stringify(cell)}: invalid base64`);
     return new Uint8Array(bytes);
   }
   mustBeText("the key", cell);
@@ -71,7 +70,7 @@ export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
       if (char === undefined)
         throw new EngineError(
           "USAGE",
-          `${JSON.stringify(cell)}: ${escaped} stands for nothing; a backslash is written as \\\\`,
+          `${JSON.stringify(cell)}: invalid escape ${escaped}; write a backslash as \\\\`,
         );
       return char;
     }),
@@ -80,7 +79,7 @@ export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
 
 /** For the help of commands that print such rows. */
 export const CELLS_TOLD =
-  "Keys and values are told as in JSON: \\n, \\t, \\\\, \\u001b for what would break the line; bytes that are no text as base64:….";
+  "Keys and values are escaped as in JSON (\\n, \\t, \\\\, \\u001b). Bytes that are not text are printed as base64:….";
 
 /** What is no UTF-8 comes as this character: two keys would become one, and a value another one, with nobody told. */
 const NO_TEXT = "\ufffd";
@@ -95,7 +94,7 @@ function mustBeText(what: string, text: string): void {
   if (!text.includes(NO_TEXT)) return;
   throw new EngineError(
     "USAGE",
-    `${what} ${JSON.stringify(text)} is not UTF-8: values of any bytes are read from stdin, keys of any bytes are written over HTTP`,
+    `${what} ${JSON.stringify(text)} is not UTF-8: pass a binary value on stdin, and use HTTP for a binary key`,
   );
 }
 
@@ -136,7 +135,7 @@ async function askOne(
   if (!answer.headers.has("x-cairn-read-version"))
     throw new EngineError(
       method === "GET" ? "UNAVAILABLE" : "PAXOS_OUTCOME_UNKNOWN",
-      `${at}: what answers there is no node's store`,
+      `${at}: the response is not from a Cairn store`,
     );
   const header = (name: string): number | null => {
     const text = answer.headers.get(name);

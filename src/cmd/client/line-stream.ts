@@ -53,7 +53,7 @@ export async function* streamLines(
     )) {
       const value = parseObject(line);
       if (value === null)
-        throw new EngineError("FRAME_CORRUPT", `${at}: a line that is no JSON object`);
+        throw new EngineError("FRAME_CORRUPT", `${at}: a response line is not a JSON object`);
       const told = toldError(value);
       if (told !== null) throw told;
       silence.pause();
@@ -66,7 +66,7 @@ export async function* streamLines(
     if (late.signal.aborted)
       throw new EngineError(
         "TIMEOUT",
-        `${node.id} at ${node.admin} said nothing for ${silence.waitedMs} ms`,
+        `${node.id} at ${node.admin} sent nothing for ${silence.waitedMs} ms`,
         { cause },
       );
     throw new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: ${fetchReason(cause)}`, {

@@ -44,7 +44,7 @@ export const logOption = {
   form: "string",
   value: "NAME",
   default: "main",
-  means: "which log",
+  means: "name of the log",
 } as const satisfies OptionSpec;
 
 /** A cluster's log: where it is served, and the key it is verified with. */
@@ -94,7 +94,8 @@ export const askedFirst = (address: string, addresses: readonly string[]): reado
 ];
 
 export function mustBeMain(log: string, where: string): void {
-  if (log !== "main") throw new EngineError("NOT_FOUND", `log ${log}: ${where} has main`);
+  if (log !== "main")
+    throw new EngineError("NOT_FOUND", `unknown log ${log}: ${where} has only main`);
 }
 
 async function toldVkey(address: string, timeoutMs: number): Promise<string> {
@@ -103,7 +104,7 @@ async function toldVkey(address: string, timeoutMs: number): Promise<string> {
   if (typeof info?.["vkey"] !== "string")
     throw new EngineError(
       "FRAME_CORRUPT",
-      `${address}/ does not tell the log's vkey; give it with --vkey`,
+      `${address}/ does not report the log's vkey; pass it with --vkey`,
     );
   return info["vkey"];
 }

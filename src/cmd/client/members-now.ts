@@ -34,7 +34,7 @@ export async function membersNow(
   if (!NO_MAJORITY.includes(cause.code)) throw cause;
   throw new EngineError(
     cause.code,
-    `no majority answers: ${cause.message}. Start those that are stopped; where most disks are lost, see \`cairn node recover\``,
+    `no majority is reachable: ${cause.message}. Start the stopped nodes; if most disks are lost, see \`cairn node recover\``,
     { cause },
   );
 }
@@ -61,7 +61,7 @@ export async function mustBeAsPlanned(
 }
 
 const memberText = (birth: unknown): string =>
-  birth === undefined ? "no member" : `a member with disk ${birth}`;
+  birth === undefined ? "not a member" : `a member with disk ${birth}`;
 
 export const namesOf = (members: readonly Fields[]): string =>
   members.map(({ id }) => id).join(", ");

@@ -101,7 +101,7 @@ export function nodeOf(nodes: readonly ReadyLine[], id: string): ReadyLine {
   if (node === undefined)
     throw new EngineError(
       "UNKNOWN_NODE",
-      `${id} is none of ${nodes.map((each) => each.id).join(", ")}`,
+      `unknown node ${id}; the nodes are ${nodes.map((each) => each.id).join(", ")}`,
     );
   return node;
 }

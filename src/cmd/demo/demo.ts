@@ -39,17 +39,20 @@ const PIPE_COLUMNS = 80;
 
 export const demo = command({
   name: "demo",
-  summary:
-    "Run three nodes, log this machine's CA certificates, kill a node and bring it back, synchronise its store, verify everything",
+  summary: "Run a three-node demo: log certificates, kill and sync a node, verify",
   args: [],
   options: [
     {
       name: "pem",
       form: "string",
       value: "FILE",
-      means: "log the certificates of this file instead",
+      means: "log the certificates in this file instead of this machine's CA certificates",
     },
-    { name: "no-repl", form: "flag", means: "on a terminal: end, instead of going on in the REPL" },
+    {
+      name: "no-repl",
+      form: "flag",
+      means: "exit at the end instead of starting the REPL (on a terminal)",
+    },
   ],
   errors: [
     "NOT_FOUND",
@@ -150,7 +153,7 @@ async function perform(
     `  ${primary} is the primary, ${secondaries.join(" and ")} are secondaries; each takes entries and serves the log.`,
   );
   show.say(
-    `  backupquorum ${backupquorum}: so many secondaries verify an entry before it is signed.`,
+    `  backupquorum ${backupquorum}: the number of secondaries that must verify an entry before it is signed.`,
   );
   show.say(`  From another terminal: cairn merge status --watch --cluster ${cluster.dir}`);
 
@@ -215,7 +218,7 @@ async function perform(
   if (head.size !== entries.length)
     throw new EngineError(
       "DIFFERENCES",
-      `${entries.length} different entries were added, the signed head has ${head.size}`,
+      `${entries.length} distinct entries were added, but the signed head has ${head.size}`,
     );
   const verified = {
     frontends: reports.length,
@@ -255,7 +258,7 @@ function heldBy({ merge }: MergeView, victim: NodeId, signedWithout: number): Re
   if (position >= signedWithout || counted.length === 0 || counted.includes(victim))
     throw new EngineError(
       "FAILED",
-      `${victim} was dead at ${position}, and ${signedWithout} was signed on the word of ${counted.join(", ") || "nobody"}`,
+      `${victim} was down at ${position}, but ${signedWithout} was signed after verification by ${counted.join(", ") || "nobody"}`,
     );
   return { node: victim, position, signedWithout, heldBy: counted };
 }
@@ -353,7 +356,7 @@ class Show {
       if (performance.now() > deadline)
         throw new EngineError(
           "TIMEOUT",
-          `not within ${WAIT_MS} ms: ${what}; ${drawMerge(view, { columns: PIPE_COLUMNS }).join("; ")}`,
+          `timed out after ${WAIT_MS} ms waiting for: ${what}; ${drawMerge(view, { columns: PIPE_COLUMNS }).join("; ")}`,
         );
       await setTimeout(ASK_EVERY_MS, undefined, { signal: this.signal });
     }

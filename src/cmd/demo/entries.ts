@@ -41,7 +41,7 @@ export async function demoEntries(file: string | undefined): Promise<DemoEntries
     if (entries.length < COUNT_MIN)
       throw new EngineError(
         "BAD_OPTION",
-        `--pem ${file} holds ${entries.length} certificates, want at least ${COUNT_MIN}`,
+        `--pem ${file} holds ${entries.length} certificates, expected at least ${COUNT_MIN}`,
       );
     return { source: file, entries };
   }

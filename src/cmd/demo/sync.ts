@@ -99,13 +99,13 @@ async function writePast(stage: Stage, others: ClientCluster, last: number): Pro
       const waitMs = Math.max(...views.map((view) => view.waitMs));
       if (waitMs > 0 && !isTold)
         stage.say(
-          `   a new leader trims nothing for ${Math.ceil(waitMs / 1_000)} s: holds of the one before it may live`,
+          `   a new leader trims nothing for ${Math.ceil(waitMs / 1_000)} s: the previous leader's holds may still be live`,
         );
       isTold ||= waitMs > 0;
       if (performance.now() > deadline)
         throw new EngineError(
           "TIMEOUT",
-          `not within ${TRIM_MS} ms: versions up to ${last + 1} trimmed; they begin at ${first}`,
+          `timed out after ${TRIM_MS} ms waiting for versions up to ${last + 1} to be trimmed; the first is ${first}`,
         );
     }
   } finally {
@@ -147,7 +147,7 @@ async function awaitSync(
     if (performance.now() > startMs + BACK_MS)
       throw new EngineError(
         "TIMEOUT",
-        `not within ${BACK_MS} ms: ${node.id} synchronised; it is ${phase || "silent"}`,
+        `timed out after ${BACK_MS} ms waiting for ${node.id} to sync; it is ${phase || "silent"}`,
       );
     await setTimeout(ASK_EVERY_MS, undefined, { signal: stage.signal });
   }
@@ -169,7 +169,7 @@ async function sameKeys({ name, vkey, nodes }: ClientCluster): Promise<number> {
     if (different >= 0)
       throw new EngineError(
         "DIFFERENCES",
-        `${nodes[0]?.id} and ${nodes[different]?.id} differ in the keys behind ${JSON.stringify(after)}`,
+        `${nodes[0]?.id} and ${nodes[different]?.id} differ in the keys after ${JSON.stringify(after)}`,
       );
     const rows: string[] = (texts[0] ?? "").split("\n").filter((line) => line !== "");
     keys += rows.length;

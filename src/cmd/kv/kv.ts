@@ -30,13 +30,13 @@ const keyArg = { name: "key", means: "up to 1,000 bytes" } as const;
 const localOption = {
   name: "local",
   form: "flag",
-  means: "the state of the first node that answers, which may be old",
+  means: "read the local state of the first node that answers, which may be stale",
 } as const;
 const ifVersionOption = {
   name: "if-version",
   form: "count",
   value: "V",
-  means: "only where the key has this version; `kv get --json` tells it",
+  means: "only if the key has this version, as shown by `kv get --json`",
 } as const;
 
 type Asked = Pick<Context, "cluster" | "timeoutMs">;
@@ -56,7 +56,7 @@ function pathOf(key: string): string {
 
 const get = command({
   name: "kv get",
-  summary: "Print the value of a key, as its bytes",
+  summary: "Print the value of a key",
   args: [keyArg],
   options: [localOption],
   errors,
@@ -88,18 +88,18 @@ function valueField(
 
 const put = command({
   name: "kv put",
-  summary: "Write a value, from the argument or from stdin; print the version that wrote it",
+  summary: "Write a value and print its version",
   args: [
     keyArg,
     {
       name: "value",
       optional: true,
-      means: "the value, up to 1 MiB; without it stdin is read to its end",
+      means: "the value, up to 1 MiB (default: read stdin)",
     },
   ],
   options: [
     ifVersionOption,
-    { name: "if-absent", form: "flag", means: "only where there is no such key" },
+    { name: "if-absent", form: "flag", means: "only if the key does not exist" },
   ],
   errors: [...errors, "KV_CONDITION", "HTTP_BODY_TOO_LARGE"],
   examples: ["cairn kv put motd 'all is well'", "cairn kv put motd --if-version 12 < motd.txt"],
@@ -107,7 +107,7 @@ const put = command({
     const { key, value } = ctx.args;
     const { "if-version": version, "if-absent": isAbsent } = ctx.options;
     if (version !== undefined && isAbsent)
-      throw new EngineError("USAGE", "--if-version and --if-absent exclude each other");
+      throw new EngineError("USAGE", "--if-version and --if-absent are mutually exclusive");
     const headers = isAbsent ? { "if-none-match": "*" } : matching(version);
     const reply = await ask(ctx, {
       method: "PUT",
@@ -122,20 +122,24 @@ const put = command({
 
 const cas = command({
   name: "kv cas",
-  summary:
-    "Write a value where the key has the one that is expected; print the version that wrote it",
+  summary: "Compare and swap: write a value only if the key is as expected",
   args: [
     keyArg,
     {
       name: "value",
       optional: true,
-      means: "the new value, up to 1 MiB; without it stdin is read to its end",
+      means: "the new value, up to 1 MiB (default: read stdin)",
     },
   ],
   options: [
     { name: "expect", form: "string", value: "VALUE", means: "the value that the key must have" },
-    { name: "expect-version", form: "count", value: "V", means: "the version that it must have" },
-    { name: "expect-absent", form: "flag", means: "there must be no such key" },
+    {
+      name: "expect-version",
+      form: "count",
+      value: "V",
+      means: "the version that the key must have",
+    },
+    { name: "expect-absent", form: "flag", means: "the key must not exist" },
   ],
   errors: [...errors, "KV_CONDITION", "HTTP_BODY_TOO_LARGE"],
   examples: [
@@ -148,7 +152,7 @@ const cas = command({
     if ([expect !== undefined, version !== undefined, isAbsent].filter(Boolean).length !== 1)
       throw new EngineError(
         "USAGE",
-        "say what is expected by one of --expect, --expect-version and --expect-absent",
+        "pass exactly one of --expect, --expect-version and --expect-absent",
       );
     const path = pathOf(key);
     const body = await inputOf(value);
@@ -186,7 +190,7 @@ async function swap(
     if (!equalBytes(now.body, wanted))
       throw new EngineError(
         "KV_CONDITION",
-        `key ${JSON.stringify(key)} has another value, of version ${version}`,
+        `key ${JSON.stringify(key)} has a different value, at version ${version}`,
       );
     try {
       return await put(matching(version), left());
@@ -210,19 +214,19 @@ async function inputOf(given: string | undefined): Promise<Uint8Array<ArrayBuffe
     if (bytes > KV_VALUE_BYTES_MAX)
       throw new EngineError(
         "HTTP_BODY_TOO_LARGE",
-        `stdin has more than the ${KV_VALUE_BYTES_MAX} bytes that a value may have`,
+        `stdin exceeds the value limit of ${KV_VALUE_BYTES_MAX} bytes`,
       );
     parts.push(part);
   }
   // a script that lost its input would empty the key
   if (bytes === 0)
-    throw new EngineError("USAGE", "stdin is closed or empty; an empty value is written as ''");
+    throw new EngineError("USAGE", "stdin is closed or empty; to write an empty value, pass ''");
   return new Uint8Array(concatBytes(...parts));
 }
 
 const remove = command({
   name: "kv delete",
-  summary: "Remove a key; one that is not there is no error",
+  summary: "Delete a key; succeeds even if it does not exist",
   args: [keyArg],
   options: [ifVersionOption],
   errors: [...errors, "KV_CONDITION"],
@@ -243,7 +247,7 @@ function matching(version: number | undefined): Record<string, string> {
   if (version === 0)
     throw new EngineError(
       "BAD_OPTION",
-      "--if-version 0: no version is 0; --if-absent asks for a key that is not there",
+      "--if-version 0: versions start at 1; use --if-absent to require a missing key",
     );
   return version === undefined ? {} : { "if-match": `"${version}"` };
 }
@@ -260,25 +264,25 @@ type Row = {
 const PAGE_COUNT = 1_024;
 
 const WATCH_TOLD =
-  "`kv watch --from` the version that --read-version tells misses no change; behind a list of several pages it may repeat some.";
+  "To miss no change, pass the version from --read-version to `kv watch --from`. After a scan of several pages, the watch may repeat some changes.";
 
 const scan = command({
   name: "kv scan",
   summary: "List keys with their versions and values, in key order",
-  details: `${CELLS_TOLD}\n--timeout is for each page of ${PAGE_COUNT} keys: a long list may take longer in all.\n${WATCH_TOLD}`,
-  args: [{ name: "prefix", optional: true, means: "only keys that begin with this" }],
+  details: `${CELLS_TOLD}\n--timeout applies to each page of ${PAGE_COUNT} keys, so a long scan may take longer.\n${WATCH_TOLD}`,
+  args: [{ name: "prefix", optional: true, means: "only keys with this prefix" }],
   options: [
     {
       name: "after",
       form: "string",
       value: "KEY",
-      means: "only keys behind this one, written as an earlier list printed it",
+      means: "start after this key, written as an earlier scan printed it",
     },
-    { name: "limit", form: "count", value: "N", means: "so many at most (all)" },
+    { name: "limit", form: "count", value: "N", means: "list at most N keys (default: all)" },
     {
       name: "read-version",
       form: "flag",
-      means: "begin with a line that tells the version at which the first page was read",
+      means: "first print the version at which the first page was read",
     },
     localOption,
   ],
@@ -290,7 +294,7 @@ const scan = command({
   ],
   async run(ctx) {
     const { after, limit = Number.POSITIVE_INFINITY, local } = ctx.options;
-    if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: want at least 1");
+    if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
     const query = `prefix=${encodeKey(bytesOf("the prefix", ctx.args.prefix ?? ""))}${local ? "&consistency=local" : ""}`;
     let behind = after === undefined ? "" : `&after=${encodeKey(keyOfCell(after))}`;
     let headers: Record<string, string> = {};
@@ -319,7 +323,7 @@ const scan = command({
       if (left === 0) break;
       behind = `&after=${encodeKey(keyOf(last))}`;
     }
-    ctx.note(`there are more: --limit is ${limit}, --after goes on behind the last key`);
+    ctx.note(`more keys remain (--limit is ${limit}); pass the last key to --after to continue`);
   },
 });
 

@@ -23,25 +23,24 @@ const AGAIN_MS = 200;
 
 export const kvWatch = command({
   name: "kv watch",
-  summary: "Print changes of keys as they are decided, until interrupted",
-  details: `${CELLS_TOLD}\n--timeout is how long it goes on without any node that answers; for a change it waits as long as it takes.\nTo follow a list: \`kv scan --read-version\` tells the version for --from.`,
-  args: [{ name: "prefix", optional: true, means: "only keys that begin with this" }],
+  summary: "Stream changes to keys until interrupted",
+  details: `${CELLS_TOLD}\n--timeout is how long to keep trying while no node answers. The wait for a change has no limit.\nTo continue from a scan, pass the version from \`kv scan --read-version\` to --from.`,
+  args: [{ name: "prefix", optional: true, means: "only keys with this prefix" }],
   options: [
     {
       name: "from",
       form: "count",
       value: "V",
-      means:
-        "changes behind this version, which must be there; else behind the newest there is now",
+      means: "stream all changes after version V, which must exist (default: the current version)",
     },
-    { name: "limit", form: "count", value: "N", means: "end after so many" },
+    { name: "limit", form: "count", value: "N", means: "exit after N changes" },
   ],
   errors: ["SYNC_TRIMMED", "PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "TIMEOUT", "NOT_FOUND"],
   examples: ["cairn kv watch users/", "cairn kv watch --from 120 --limit 1 --json"],
   async run(ctx) {
     const prefix = bytesOf("the prefix", ctx.args.prefix ?? "");
     const { limit = Number.POSITIVE_INFINITY } = ctx.options;
-    if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: want at least 1");
+    if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
     const cluster = await resolveCluster(ctx.cluster);
     const from = ctx.options.from ?? (await newestVersion(cluster, ctx.timeoutMs));
     let count = 0;
@@ -75,7 +74,7 @@ export async function* changes(
   { prefix, from, timeoutMs, silenceMs, signal, note }: Watch,
 ): AsyncGenerator<Fields> {
   const told = new Told(from);
-  let last = new EngineError("UNAVAILABLE", `${name}: it has no nodes`);
+  let last = new EngineError("UNAVAILABLE", `${name}: the cluster has no nodes`);
   /** Since when no node has told anything, as far as we know: what it takes to notice a silence is not counted. */
   let failingMs: number | null = performance.now();
   for (let at = 0; !signal.aborted; at = (at + 1) % nodes.length) {
@@ -93,10 +92,7 @@ export async function* changes(
         failingMs = null;
         if (told.isNew(line)) yield line;
       }
-      last = new EngineError(
-        "UNAVAILABLE",
-        `${node.id} at ${node.admin}: the connection broke off`,
-      );
+      last = new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: the connection was lost`);
     } catch (error) {
       if (!(error instanceof EngineError) || !TRY_NEXT.includes(error.code)) throw error;
       last = error;
@@ -104,7 +100,7 @@ export async function* changes(
     if (signal.aborted) return;
     failingMs ??= performance.now();
     if (performance.now() - failingMs > timeoutMs) throw last;
-    note(`${last.message}; goes on behind version ${told.upTo} at another node`);
+    note(`${last.message}; resuming after version ${told.upTo} on another node`);
     await Bun.sleep(AGAIN_MS);
   }
 }

@@ -65,18 +65,18 @@ export const logAdd = command({
   name: "log add",
   finishesUnread: true,
   summary: "Add entries to the log and print their receipts",
-  args: [{ name: "file", many: true, means: "files, or - for stdin; each one is an entry" }],
+  args: [{ name: "file", many: true, means: "files, or - for stdin; each is one entry" }],
   options: [
     {
       name: "lines",
       form: "flag",
-      means: "each line is an entry, without its line end: LF, or CR LF",
+      means: "add each line as an entry, without its LF or CRLF",
     },
-    { name: "pem", form: "flag", means: "each CERTIFICATE block is an entry, as DER" },
+    { name: "pem", form: "flag", means: "add each CERTIFICATE block as an entry, in DER" },
     {
       name: "bundle",
       form: "flag",
-      means: "entries with two bytes of length before each, as in an entry bundle",
+      means: "read an entry bundle: each entry is preceded by a two-byte length",
     },
     {
       name: "wait",
@@ -88,7 +88,7 @@ export const logAdd = command({
       name: "proof-dir",
       form: "string",
       value: "DIR",
-      means: "write HASH.tlog-proof of each entry there; waits for signed",
+      means: "write each entry's HASH.tlog-proof to DIR; implies waiting until signed",
     },
     logOption,
   ],
@@ -111,9 +111,10 @@ export const logAdd = command({
     const form = formOf(ctx.options);
     const proofDir = ctx.options["proof-dir"];
     const until: Until = proofDir !== undefined ? "signed" : (ctx.options.wait ?? "kept");
-    if (ctx.args.file.length === 0) throw new EngineError("USAGE", "no file given; - is stdin");
+    if (ctx.args.file.length === 0)
+      throw new EngineError("USAGE", "no file given; use - for stdin");
     if (ctx.args.file.filter((file) => file === "-").length > 1)
-      throw new EngineError("USAGE", "stdin (-) can be read once");
+      throw new EngineError("USAGE", "stdin (-) can be given only once");
     const access = await openLogAccess(ctx);
     if (proofDir !== undefined)
       await mkdir(proofDir, { recursive: true }).catch((cause: unknown) => {
@@ -172,7 +173,7 @@ function formOf({
   readonly bundle: boolean;
 }): EntryForm {
   if ([lines, pem, bundle].filter(Boolean).length > 1)
-    throw new EngineError("BAD_OPTION", "--lines, --pem and --bundle: want one of them");
+    throw new EngineError("BAD_OPTION", "--lines, --pem and --bundle are mutually exclusive");
   return lines ? "lines" : pem ? "pem" : bundle ? "bundle" : "whole";
 }
 
@@ -381,7 +382,7 @@ class LineChecker {
     if (value["index"] !== index)
       throw new EngineError(
         "LOG_PROOF",
-        `${address}: index ${String(value["index"])} is told, the proof is of ${index}`,
+        `${address}: the receipt has index ${String(value["index"])}, but the proof is for ${index}`,
       );
     return { text, value, hash, proof };
   }
@@ -411,6 +412,6 @@ function parseLine(address: string, text: string): Readonly<Record<string, unkno
   }
   throw new EngineError(
     "FRAME_CORRUPT",
-    `${address}: ${JSON.stringify(text.slice(0, 80))} is no receipt`,
+    `${address}: ${JSON.stringify(text.slice(0, 80))} is not a receipt`,
   );
 }

@@ -17,14 +17,13 @@ import { entryLine, entryRow } from "./tail.ts";
 
 export const logDiff = command({
   name: "log diff",
-  summary:
-    "Print the entries between two sizes of the log, and prove that the one extends the other",
+  summary: "Print the entries between two log sizes and prove their consistency",
   args: [
     { name: "from", means: "the smaller size" },
-    { name: "to", optional: true, means: "the larger size; else that of the signed head" },
+    { name: "to", optional: true, means: "the larger size (default: the signed size)" },
   ],
   options: [
-    { name: "text", form: "flag", means: "show certificates, JSON and other text readable" },
+    { name: "text", form: "flag", means: "decode certificates, JSON and other text" },
     logOption,
   ],
   errors: [
@@ -45,7 +44,7 @@ export const logDiff = command({
     if (to > checkpoint.size || from > to)
       throw new EngineError(
         "LOG_RANGE",
-        `sizes ${from} and ${to}: want the smaller one first, and none above ${checkpoint.size}`,
+        `sizes ${from} and ${to}: the smaller must come first, and neither may exceed ${checkpoint.size}`,
       );
     const tiles = await ProvenTiles.open(source, checkpoint);
     const [oldRoot, newRoot, path] = await tiles.compute(
@@ -70,6 +69,6 @@ export const logDiff = command({
 function sizeOf(text: string): number {
   const size = parseCount(text);
   if (size === null)
-    throw new EngineError("USAGE", `${JSON.stringify(text)} is no size: want a whole number`);
+    throw new EngineError("USAGE", `invalid size ${JSON.stringify(text)}: expected a whole number`);
   return size;
 }

@@ -52,7 +52,7 @@ async function* readWhole(name: string, bytes: Bytes): AsyncGenerator<Uint8Array
   if (entry.length === 0 && name === "stdin")
     throw new EngineError(
       "USAGE",
-      "stdin is closed or empty; an entry of no bytes is added from an empty file",
+      "stdin is closed or empty; to add an empty entry, use an empty file",
     );
   yield entry;
 }
@@ -117,7 +117,7 @@ async function* readBundle(name: string, bytes: Bytes): AsyncGenerator<Uint8Arra
   if (rest.length > 0)
     throw new EngineError(
       "LOG_ENCODING",
-      `${name}: the entry at byte ${offset} is cut short, ${rest.length} bytes are left`,
+      `${name}: the entry at byte ${offset} is truncated, only ${rest.length} bytes remain`,
     );
 }
 

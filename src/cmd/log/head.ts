@@ -113,7 +113,7 @@ export function mustHaveSize({ size }: Checkpoint, wanted: number | undefined): 
   if (wanted !== undefined && size !== wanted)
     throw new EngineError(
       "LOG_PROOF",
-      `the head of size ${wanted} was asked for, the answer is in that of ${size}`,
+      `requested the head of size ${wanted}, but the response is for size ${size}`,
     );
 }
 
@@ -132,7 +132,7 @@ export function cosignedBy(
 
 export const logCheckpoint = command({
   name: "log checkpoint",
-  summary: "Print the log's signed head after checking its signatures",
+  summary: "Verify and print the log's signed head",
   args: [],
   options: [
     {

@@ -24,12 +24,12 @@ const logInit = command({
       name: "dir",
       form: "string",
       value: "DIR",
-      means: "the primary's folder; else that of the cluster",
+      means: "the primary's directory (default: found through the cluster)",
     },
     {
       name: "wait",
       form: "flag",
-      means: "kept for scripts: a running dist step is waited for in any case",
+      means: "has no effect: init always waits for a running dist step",
     },
     logOption,
   ],
@@ -45,7 +45,7 @@ const logInit = command({
     if (self !== primary)
       throw new EngineError(
         "NOT_ALLOWED",
-        `${self} in ${dir} is not the primary, ${primary} is: only its key signs`,
+        `${self} in ${dir} is not the primary; only ${primary} can sign`,
       );
     const result = await makeFirstHead(node, ctx.timeoutMs);
     const failure = failureOf(result);

@@ -32,7 +32,7 @@ type Wanted = { readonly index: number } | { readonly leaf: Hash };
 
 export const logProof = command({
   name: "log proof",
-  summary: "Prove that an entry is in the log, or that one size of it extends another",
+  summary: "Print an inclusion proof for an entry, or a consistency proof",
   args: [
     {
       name: "entry",
@@ -45,7 +45,7 @@ export const logProof = command({
       name: "size",
       form: "count",
       value: "N",
-      means: "prove it in the published head of this size instead of the newest",
+      means: "use the published head of this size instead of the newest",
     },
     {
       name: "against",
@@ -58,7 +58,7 @@ export const logProof = command({
       short: "o",
       form: "string",
       value: "FILE",
-      means: "write the proof there instead of stdout",
+      means: "write the proof to FILE instead of stdout",
     },
     logOption,
   ],
@@ -78,7 +78,7 @@ export const logProof = command({
   async run(ctx) {
     const { against, size, output } = ctx.options;
     if ((ctx.args.entry === undefined) === (against === undefined))
-      throw new EngineError("USAGE", "log proof: want an entry, or --against N, not both");
+      throw new EngineError("USAGE", "log proof: pass either an entry or --against N");
     const wanted = ctx.args.entry === undefined ? null : await wantedOf(ctx.args.entry);
     const access = await openLogAccess(ctx);
     const { text, fields } =
@@ -106,7 +106,7 @@ async function wantedOf(text: string): Promise<Wanted> {
   if (found === null)
     throw new EngineError(
       "NOT_FOUND",
-      `${JSON.stringify(text)} is no index, no leaf hash of ${2 * HASH_BYTES} hex digits, and no file`,
+      `${JSON.stringify(text)} is not an index, a leaf hash of ${2 * HASH_BYTES} hex digits, or a file`,
     );
   return { leaf: leafHash(await readEntryFile(text)) };
 }
@@ -135,7 +135,7 @@ async function inclusion(
   if ("index" in wanted && proof.index !== wanted.index)
     throw new EngineError(
       "LOG_PROOF",
-      `index ${wanted.index} asked for, the proof is of ${proof.index}`,
+      `requested index ${wanted.index}, but the proof is for ${proof.index}`,
     );
   const checkpoint = openProof(proof, { vkey: access.vkey, leaf });
   mustHaveSize(checkpoint, size);

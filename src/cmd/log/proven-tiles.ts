@@ -144,7 +144,7 @@ export class ProvenTiles {
     if (bytes.length < width * HASH_BYTES || bytes.length % HASH_BYTES !== 0)
       throw new EngineError(
         "LOG_ENCODING",
-        `${path}: ${bytes.length} bytes, want ${width * HASH_BYTES}`,
+        `${path}: ${bytes.length} bytes, expected ${width * HASH_BYTES}`,
       );
     return bytes.subarray(0, width * HASH_BYTES);
   }
@@ -154,7 +154,7 @@ export class ProvenTiles {
     const { path, bytes } = await this.fetch("entries", n, width);
     const count = bundleCount(bytes);
     if (count < width)
-      throw new EngineError("LOG_ENCODING", `${path}: ${count} entries, want ${width}`);
+      throw new EngineError("LOG_ENCODING", `${path}: ${count} entries, expected ${width}`);
     return bytes;
   }
 

@@ -40,9 +40,7 @@ export async function openReceiptCheck(
       return;
     }
     strangers.add(storage);
-    tell(
-      `receipts of ${storage} are not checked: they are signed with a key that the node's folder here does not name`,
-    );
+    tell(`receipts from ${storage} are not verified: their key is not in the local node's config`);
   };
 }
 

@@ -23,21 +23,21 @@ const POLL_MS = 250;
 
 export const logTail = command({
   name: "log tail",
-  summary: "Print entries as they get signed, each one verified",
+  summary: "Print and verify the newest signed entries",
   args: [],
   options: [
     {
       name: "from",
       form: "count",
       value: "N",
-      means: `begin at this index (else the last ${LAST_COUNT} entries)`,
+      means: `start at this index (default: the last ${LAST_COUNT} entries)`,
     },
-    { name: "text", form: "flag", means: "show certificates, JSON and other text readable" },
+    { name: "text", form: "flag", means: "decode certificates, JSON and other text" },
     {
       name: "follow",
       short: "f",
       form: "flag",
-      means: "go on with what is signed from now on, until a signal",
+      means: "keep printing entries as they are signed, until interrupted",
     },
     logOption,
   ],
@@ -127,7 +127,7 @@ async function mustExtend(tiles: ProvenTiles, old: Checkpoint): Promise<void> {
   if (!equalBytes(root, old.root))
     throw new EngineError(
       "LOG_HEAD_FORK",
-      `size ${tiles.head.size} begins with root ${toHex(root)} at ${old.size}, shown before was ${toHex(old.root)}`,
+      `size ${tiles.head.size} has root ${toHex(root)} at size ${old.size}, but the earlier head had ${toHex(old.root)}`,
     );
 }
 

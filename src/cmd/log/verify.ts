@@ -50,22 +50,22 @@ const options = [
     name: "vkey",
     form: "string",
     value: "VKEY",
-    means: "the log's verifier key; else that of the folder or cluster",
+    means: "the log's verifier key (default: from the directory or cluster)",
   },
-  { name: "entry", form: "string", value: "FILE", means: "of a proof: the entry that it proves" },
-  { name: "hash", form: "string", value: "HEX", means: "of a proof: the entry's leaf hash" },
+  { name: "entry", form: "string", value: "FILE", means: "for a proof: the entry that it proves" },
+  { name: "hash", form: "string", value: "HEX", means: "for a proof: the entry's leaf hash" },
   {
     name: "policy",
     form: "string",
     value: "FILE",
-    means: "a tlog-policy: its quorum must have cosigned the head",
+    means: "a tlog-policy file whose quorum must have cosigned the head",
   },
   {
     name: "cosigner",
     form: "string",
     value: "VKEY",
     many: true,
-    means: "must have cosigned the head",
+    means: "a witness key that must have cosigned the head",
   },
   {
     name: "old",
@@ -90,13 +90,13 @@ type VerifyContext = Context<
 export const logVerify = command({
   name: "log verify",
   finishesUnread: true,
-  summary: "Check a proof offline, or derive a whole log anew and find the first difference",
+  summary: "Verify a proof offline, or recompute and verify a whole log",
   args: [
     {
       name: "target",
       optional: true,
       means:
-        "a .tlog-proof, a folder, a node's data folder, or an address; else every node of the cluster",
+        "a .tlog-proof, a log directory, a node's directory, or a URL (default: every node of the cluster)",
     },
   ],
   options,
@@ -126,7 +126,7 @@ export const logVerify = command({
       if (!found.isDirectory()) return verifyProof(ctx, target);
     }
     if (ctx.options.entry !== undefined || ctx.options.hash !== undefined)
-      throw new EngineError("BAD_OPTION", "--entry and --hash go with a .tlog-proof");
+      throw new EngineError("BAD_OPTION", "--entry and --hash apply only to a .tlog-proof");
     await verifyLogs(ctx, target);
   },
 });
@@ -165,7 +165,10 @@ function inFile<T>(file: string, read: () => T): T {
 async function verifyProof(ctx: VerifyContext, file: string): Promise<void> {
   const { options } = ctx;
   if (options.old.length > 0 || options.size !== undefined)
-    throw new EngineError("BAD_OPTION", "--old and --size go with a whole log, not with a proof");
+    throw new EngineError(
+      "BAD_OPTION",
+      "--old and --size apply only to a whole log, not to a proof",
+    );
   const leaf = await leafOf(options);
   const policy = await readPolicy(options.policy);
   const text = await readText(file, PROOF_BYTES_MAX);
@@ -196,16 +199,13 @@ async function verifyProof(ctx: VerifyContext, file: string): Promise<void> {
 
 async function leafOf({ entry, hash }: VerifyContext["options"]): Promise<Hash> {
   if ((entry === undefined) === (hash === undefined))
-    throw new EngineError(
-      "USAGE",
-      "a proof is checked with --entry FILE or --hash HEX, one of them",
-    );
+    throw new EngineError("USAGE", "to verify a proof, pass either --entry FILE or --hash HEX");
   if (entry !== undefined) return leafHash(await readEntryFile(entry));
   const bytes = hash?.length === 2 * HASH_BYTES ? fromHex(hash) : null;
   if (bytes === null)
     throw new EngineError(
       "BAD_OPTION",
-      `--hash is ${JSON.stringify(hash)}, want ${2 * HASH_BYTES} lower-case hex digits`,
+      `--hash is ${JSON.stringify(hash)}, expected ${2 * HASH_BYTES} lower-case hex digits`,
     );
   return bytes;
 }
@@ -226,7 +226,7 @@ async function proofKey(
   if (cluster?.vkey == null)
     throw new EngineError(
       "USAGE",
-      `no key of ${origin} is known here: give it with --vkey, or a --policy that lists the log`,
+      `no key is known for ${origin}: pass --vkey, or a --policy that lists the log`,
     );
   ctx.note(`with the key of ${cluster.name}`);
   return logKey(cluster.vkey);
@@ -240,7 +240,7 @@ function keyOption(name: string, text: string, type: Vkey["type"]): Vkey {
   if (vkey.type !== type)
     throw new EngineError(
       "BAD_OPTION",
-      `${name} ${text}: a key of type ${vkey.type}, want one of type ${type}`,
+      `${name} ${text}: a key of type ${vkey.type}, expected one of type ${type}`,
     );
   return vkey;
 }
@@ -394,10 +394,7 @@ async function urlTarget(ctx: VerifyContext, address: string, given: Vkey | null
   const own = await ownCluster(ctx, address);
   const vkey = given ?? (own?.vkey == null ? null : logKey(own.vkey));
   if (vkey === null)
-    throw new EngineError(
-      "USAGE",
-      `no key of the log at ${address} is known here: give it with --vkey`,
-    );
+    throw new EngineError("USAGE", `no key is known for the log at ${address}: pass --vkey`);
   return addressTarget(ctx, address, vkey, await knownCosigners(own));
 }
 
@@ -420,7 +417,7 @@ function addressTarget(
 
 async function folderTarget(dir: string, given: Vkey | null): Promise<Target> {
   if (given === null)
-    throw new EngineError("USAGE", `no key of the log in ${dir} is known: give it with --vkey`);
+    throw new EngineError("USAGE", `no key is known for the log in ${dir}: pass --vkey`);
   const read = async (path: string): Promise<Uint8Array | null> => {
     try {
       return new Uint8Array(await readFile(join(dir, path)));

@@ -78,16 +78,16 @@ export function burnText(
   const onlyAll =
     smallest.length === 0
       ? "Nothing is signed yet."
-      : `Something signed is lost only with all of: ${smallest.join(", ")}.`;
+      : `Signed entries are lost only if all of these disks are: ${smallest.join(", ")}.`;
   if (burned.length === 0) return onlyAll;
   const promised = storagequorum === null ? "" : `each is on ${storagequorum} storage nodes, `;
   return [
     `If the disks of ${burned.join(", ")} were lost:`,
     `  signed    ${signedLost === null ? `nothing is lost, ${keepers.join(", ")} ${keepers.length === 1 ? "has" : "have"} it all` : `entries ${rangeText(signedLost)} are lost`}`,
-    `  unsigned  ${unsignedLost === null ? "nothing is lost" : `entries ${rangeText(unsignedLost)} are in no order any more${receiptsBroken ? "" : ", and are merged again from the storage nodes"}`}`,
-    `  receipts  ${receiptsBroken ? "those for entries in no order that is left may be broken" : "none is broken"}: ${promised}${storagesLost.length} of them lost`,
+    `  unsigned  ${unsignedLost === null ? "nothing is lost" : `entries ${rangeText(unsignedLost)} lose their place in the order${receiptsBroken ? "" : ", and are merged again from the storage nodes"}`}`,
+    `  receipts  ${receiptsBroken ? "may be broken for entries that no remaining node has ordered" : "none is broken"}: ${promised}${storagesLost.length} of them lost`,
     ...(burned.includes(primary)
-      ? [`  signing   stops: ${primary} is the primary, and the log's key was in its folder`]
+      ? [`  signing   stops: ${primary} is the primary, and the log's key was in its directory`]
       : []),
     onlyAll,
   ].join("\n");

@@ -17,24 +17,24 @@ const dirOption = {
   name: "dir",
   form: "string",
   value: "DIR",
-  means: "the primary's folder; else that of the cluster",
+  means: "the primary's directory (default: found through the cluster)",
 } as const satisfies OptionSpec;
 const logOption = {
   name: "log",
   form: "string",
   value: "NAME",
   default: "main",
-  means: "which log",
+  means: "name of the log",
 } as const satisfies OptionSpec;
 const waitOption = {
   name: "wait",
   form: "flag",
-  means: "wait for another instance of the step instead of exit 5",
+  means: "wait for another instance of the step instead of exiting with status 5",
 } as const satisfies OptionSpec;
 const warmOption = {
   name: "warm",
   form: "flag",
-  means: "stay, and run once for each line `go` on stdin",
+  means: "keep running, and run the step once for each line `go` on stdin",
 } as const satisfies OptionSpec;
 /** In place of the common one: a step after a long pause has more to do than ten seconds' work. */
 const timeoutOption = {
@@ -42,7 +42,7 @@ const timeoutOption = {
   form: "duration",
   value: "TIME",
   default: "10m",
-  means: "cut each step off after this long; the next run goes on from the files",
+  means: "stop each step after this long; the next run resumes from the files",
 } as const satisfies OptionSpec;
 const stepOptions = [dirOption, logOption, waitOption, warmOption, timeoutOption] as const;
 
@@ -63,12 +63,12 @@ async function openPrimary(
   if (ctx.options.log !== merge.logName)
     throw new EngineError(
       "NOT_FOUND",
-      `log ${ctx.options.log}: ${merge.self} has ${merge.logName}`,
+      `unknown log ${ctx.options.log}: ${merge.self} has ${merge.logName}`,
     );
   if (merge.self !== merge.primary)
     throw new EngineError(
       "NOT_ALLOWED",
-      `${merge.self} in ${dir} is not the primary, ${merge.primary} is: the steps run there`,
+      `${merge.self} in ${dir} is not the primary; the merge steps run on ${merge.primary}`,
     );
   return node;
 }
@@ -127,7 +127,7 @@ async function runSteps(
       if (line.trim() !== "go")
         throw new EngineError(
           "USAGE",
-          `stdin says ${JSON.stringify(line.slice(0, 80))}, a warm step knows only \`go\``,
+          `unexpected line ${JSON.stringify(line.slice(0, 80))} on stdin: a warm step accepts only \`go\``,
         );
       await once(); // a failed run is a result; the loop decides what becomes of it
     }
@@ -141,7 +141,7 @@ function known(text: string, among: readonly NodeId[], what: string): NodeId {
   if (found === undefined)
     throw new EngineError(
       "UNKNOWN_NODE",
-      `${text} is no ${what}: there are ${among.join(", ") || "none"}`,
+      `${text} is not a ${what}; choose from: ${among.join(", ") || "none"}`,
     );
   return found;
 }
@@ -157,7 +157,7 @@ const stepErrors = [
 const fetch = command({
   name: "merge fetch",
   finishesUnread: true,
-  summary: "Append what storage nodes list to the queue files, then order and sequence it",
+  summary: "Fetch the lists of new entries from storage nodes, then order them",
   args: [],
   options: [
     ...stepOptions,
@@ -185,7 +185,7 @@ const fetch = command({
 const queue = command({
   name: "merge queue",
   finishesUnread: true,
-  summary: "Dedup, pull, order and commit what the queue files list; move currentsize",
+  summary: "Deduplicate, pull and order the queued entries; advance currentsize",
   args: [],
   options: stepOptions,
   errors: stepErrors,
@@ -196,7 +196,7 @@ const queue = command({
 const backup = command({
   name: "merge backup",
   finishesUnread: true,
-  summary: "Copy order and entries to the secondaries and have them verify; move their positions",
+  summary: "Copy the log to the secondaries and have them verify it",
   args: [],
   options: [
     ...stepOptions,
@@ -224,8 +224,7 @@ const backup = command({
 const dist = command({
   name: "merge dist",
   finishesUnread: true,
-  summary:
-    "Sign the largest size that backupquorum secondaries verified; bring the head to the frontends",
+  summary: "Sign the size that backupquorum secondaries verified, and publish it",
   args: [],
   options: stepOptions,
   errors: [
@@ -242,7 +241,7 @@ const dist = command({
 
 const run = command({
   name: "merge run",
-  summary: "The loop: run the steps side by side, each when a file it reads changed",
+  summary: "Run the merge steps in a loop, each when its input changes",
   args: [],
   options: [
     dirOption,
@@ -250,19 +249,20 @@ const run = command({
     {
       name: "sequential",
       form: "flag",
-      means: "one step after the other, each a process that runs once",
+      means: "run the steps one after another, each as a one-shot process",
     },
     {
       name: "rounds",
       form: "count",
       value: "N",
-      means: "end after N rounds (sequential only); else until a signal or the end of stdin",
+      means:
+        "exit after N rounds (--sequential only); otherwise run until a signal or the end of stdin",
     },
     {
       name: "stdin",
       form: "flag",
       means:
-        "end when stdin ends; a line `ready NODE` there says that a storage node has something new: for a parent process",
+        "for a parent process: exit when stdin closes; a line `ready NODE` reports new entries on a storage node",
     },
   ],
   errors: stepErrors,
@@ -272,10 +272,7 @@ const run = command({
     const { runParallel, runSequential } = await import("../../engine/node/merge/loop.ts");
     const { sequential, rounds } = ctx.options;
     if (rounds !== undefined && !sequential)
-      throw new EngineError(
-        "BAD_OPTION",
-        "--rounds counts rounds of --sequential; side by side the steps have none",
-      );
+      throw new EngineError("BAD_OPTION", "--rounds requires --sequential");
     const { LoopTrouble } = await import("../../engine/node/merge/loop-trouble.ts");
     const troubles = new LoopTrouble();
     const say = (text: string | null): void => {
@@ -336,7 +333,7 @@ function hintsOfStdin(): {
 
 const unlatch = command({
   name: "merge unlatch",
-  summary: "Let queue and dist run again after a person looked at why they stopped",
+  summary: "Resume a merge that halted itself, by clearing its latch",
   args: [],
   options: [dirOption, logOption],
   errors: ["NOT_FOUND", "NEEDS_ANSWER"],
@@ -350,11 +347,11 @@ const unlatch = command({
       using snap = disk.snapshot();
       const latch = readLatch(snap, node.merge);
       if (latch.kind === "missing")
-        throw new EngineError("NOT_FOUND", `${node.merge.folder}/latch: nothing is latched`);
+        throw new EngineError("NOT_FOUND", `${node.merge.folder}/latch: the merge is not halted`);
       const why = latch.kind === "ok" ? `${latch.value.code}: ${latch.value.detail}` : latch.why;
       if (
         !(await ctx.confirm(
-          `The signer stopped at: ${why}\nLet it go on? Run \`cairn log verify\` first.`,
+          `The signer halted with: ${why}\nResume it? Run \`cairn log verify\` first.`,
         ))
       )
         return;
@@ -398,8 +395,7 @@ async function lostEntries({ dir, merge }: NodeConfig): Promise<Lost[]> {
 
 const giveUp = command({
   name: "merge give-up",
-  summary:
-    "Name the entries whose bytes every node has lost, and go on without them: their storage node takes new ones again",
+  summary: "Skip entries that every node has lost, to unblock their storage node",
   args: [],
   options: [dirOption, logOption, timeoutOption],
   errors: ["NOT_FOUND", "NEEDS_ANSWER", ...stepErrors],
@@ -408,16 +404,13 @@ const giveUp = command({
     const node = await openPrimary(ctx);
     let lost = await lostEntries(node);
     if (lost.length === 0)
-      throw new EngineError(
-        "NOT_FOUND",
-        "no entry is lost: every one that was listed could be served",
-      );
+      throw new EngineError("NOT_FOUND", "no entry is lost: every listed entry could be served");
     // the queue handler remembers so many at a time, and meets the next ones when these are gone
     while (lost.length > 0) {
       const named = lost
         .map(({ storage, seq, hash }) => `${storage} seq ${seq}  ${hash}`)
         .join("\n");
-      const question = `${named}\nNobody can serve these, and their receipts will not be kept. Whoever has such an entry can add it again, now or later.`;
+      const question = `${named}\nNo node can serve these entries, so their receipts will not be honoured. Anyone who has such an entry can add it again, now or later.`;
       if (!(await ctx.confirm(question))) return;
       const givenUp = new Set(lost.map(({ hash }) => hash));
       // dist tells the storage nodes
@@ -431,7 +424,7 @@ const giveUp = command({
       if (left.length > 0)
         throw new EngineError(
           "UNAVAILABLE",
-          `${left.length} of ${askedCount} are not given up: ${left[0]?.storage} did not say once more that they are lost`,
+          `${left.length} of ${askedCount} entries were not given up: ${left[0]?.storage} did not confirm that they are lost`,
         );
     }
   },

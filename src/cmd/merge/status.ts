@@ -31,15 +31,14 @@ const PIPE_COLUMNS = 100;
 
 export const mergeStatus = command({
   name: "merge status",
-  summary:
-    "Show how far each node is with the log, the quorum line, and for whom the next head waits",
+  summary: "Show each node's progress in the log and what the next head waits for",
   args: [],
   options: [
     logOption,
     {
       name: "watch",
       form: "flag",
-      means: "draw it again when it changes, until a signal; in a pipe a line per change",
+      means: "redraw on every change until interrupted; in a pipe, print one line per change",
     },
   ],
   errors: ["UNAVAILABLE", "NOT_FOUND"],
@@ -138,7 +137,7 @@ function statusRow(view: MergeView): object {
 
 export const mergeExplain = command({
   name: "merge explain",
-  summary: "Say what backupquorum makes of the positions: both readings, each k, who is waited for",
+  summary: "Explain which size can be signed and which secondaries lag",
   args: [],
   options: [
     logOption,
@@ -147,7 +146,8 @@ export const mergeExplain = command({
       name: "burn",
       form: "string",
       value: "NODE,…",
-      means: "what would be lost with the disks of these nodes; `none`: what it would take",
+      means:
+        "show what would be lost with the disks of these nodes; `none` shows which disks it would take to lose signed entries",
     },
   ],
   errors: ["UNAVAILABLE", "NOT_FOUND", "MERGE_QUORUM_IMPOSSIBLE", "UNKNOWN_NODE", "BAD_OPTION"],
@@ -168,10 +168,7 @@ export const mergeExplain = command({
       );
     if (ctx.options.burn !== undefined) {
       if (ctx.options.k !== undefined)
-        throw new EngineError(
-          "BAD_OPTION",
-          "--burn is about disks, --k about the formula: ask for one of them",
-        );
+        throw new EngineError("BAD_OPTION", "--burn and --k are mutually exclusive");
       const burned = burn(view, merge, burnedNodes(ctx.options.burn, view));
       return ctx.answer(burned, burnText(burned, view.primary ?? "primary"));
     }
@@ -179,7 +176,7 @@ export const mergeExplain = command({
     if (k > merge.standings.length)
       throw new EngineError(
         "MERGE_QUORUM_IMPOSSIBLE",
-        `k ${k}: there are ${merge.standings.length} secondaries`,
+        `k ${k}: there are only ${merge.standings.length} secondaries`,
       );
     const explained = explain(view.primary ?? "primary", merge, k);
     const isShut = merge.latch === null && merge.gate?.open !== true;
@@ -196,7 +193,7 @@ function burnedNodes(words: string, { nodes }: MergeView): string[] {
     if (!nodes.some((node) => node.id === id))
       throw new EngineError(
         "UNKNOWN_NODE",
-        `--burn ${id}: there are ${nodes.map((node) => node.id).join(", ")}`,
+        `--burn ${id}: unknown node; the nodes are ${nodes.map((node) => node.id).join(", ")}`,
       );
   return ids;
 }
@@ -266,7 +263,7 @@ export function explainText(explained: Explained, nowMs: number): string {
     ({ secondary, size, timeMs }) =>
       `position.${secondary} ${size}${size < currentSize ? ageOf(timeMs) : ""}`,
   );
-  const inForce = k === backupquorum ? "in force" : "if it were so";
+  const inForce = k === backupquorum ? "effective" : "hypothetical";
   const readings = formatTable(
     [
       [inForce, reading.formula, `= ${reading.size}`, ` ${verifiedText(reading)}`],
@@ -274,7 +271,7 @@ export function explainText(explained: Explained, nowMs: number): string {
         "other reading",
         reading.otherFormula,
         `= ${reading.otherReading ?? "none"}`,
-        " list without the primary: one copy more than the knob says; not used",
+        " without the primary in the list: one more copy than configured; not used",
       ],
     ],
     { indent: "  " },
@@ -287,7 +284,7 @@ export function explainText(explained: Explained, nowMs: number): string {
     [
       `currentsize ${currentSize} ${primary}`,
       ...positions,
-      `backupquorum = ${k}${k === backupquorum ? "" : ` (in force: ${backupquorum})`}`,
+      `backupquorum = ${k}${k === backupquorum ? "" : ` (effective: ${backupquorum})`}`,
     ].join("     "),
     readings,
     `signed ${signedSize ?? "nothing yet"}. ${waits.join(" ")}`,

@@ -21,21 +21,21 @@ import { machineName } from "./machine-name.ts";
 
 export const nodeAdd = command({
   name: "node add",
-  summary: "Make the folder of a new member, and have the running cluster take it in",
-  args: [{ name: "node", means: "its name, which no member has" }],
+  summary: "Add a member to a running cluster and create its directory",
+  args: [{ name: "node", means: "the new node's name, which must be unused" }],
   options: [
     {
       name: "dir",
       form: "string",
       value: "DIR",
-      means: "its folder; else one beside the folder of a member that is here",
+      means: "its directory (default: next to a local member's directory)",
     },
     {
       name: "host",
       form: "string",
       value: "HOST",
       means:
-        "the machine that it will run on, where each node has one; the folder is to be moved there",
+        "the machine that it will run on, in a multi-machine cluster; move the directory there afterwards",
     },
   ],
   errors: [
@@ -61,14 +61,17 @@ export const nodeAdd = command({
     const members = await membersNow(cluster, ctx.timeoutMs);
     const member = members.find((each) => each["id"] === id);
     if (member !== undefined)
-      throw new EngineError("NODE_EXISTS", `${id} is a member already: number ${member["number"]}`);
+      throw new EngineError(
+        "NODE_EXISTS",
+        `${id} is already a member (number ${member["number"]})`,
+      );
     const sibling = cluster.nodes.find(
       (node) => node.id !== id && node.dir !== null && hasConfig(node.dir),
     )?.dir;
     if (sibling == null)
       throw new EngineError(
         "NOT_FOUND",
-        `${cluster.name}: no member's folder is here to make a config from; name one with --cluster`,
+        `${cluster.name}: no local member directory to copy the config from; pass one with --cluster`,
       );
     const dir =
       ctx.options.dir === undefined
@@ -95,8 +98,9 @@ export const nodeAdd = command({
 function planText({ id, dir, host }: AddPlan, members: readonly Fields[]): string {
   const count = members.length + 1;
   const where = host === null ? "" : `, to run on ${host}`;
-  const even = count % 2 === 0 ? `; with ${count} no more may be away than with ${count - 1}` : "";
-  return `${id} joins ${namesOf(members)}, in ${dir}${where}. Once it has copied the store, ${majorityAmong(count)} of ${count} decide${even}. It serves the log too, and neither orders nor keeps entries for others.`;
+  const even =
+    count % 2 === 0 ? `; ${count} members tolerate no more failures than ${count - 1}` : "";
+  return `${id} joins ${namesOf(members)}, in ${dir}${where}. Once it has copied the store, a majority is ${majorityAmong(count)} of ${count}${even}. It also serves the log, but does not order entries or store them for others.`;
 }
 
 const voterOf = ({

@@ -28,12 +28,11 @@ type Copied = {
 
 export const nodeBackup = command({
   name: "node backup",
-  summary:
-    "Copy a node's folder while it runs, so that a cluster can be started again from the copy when every disk is lost",
+  summary: "Back up a running or stopped node, to restore after all disks are lost",
   args: [
     {
       name: "node",
-      means: "the node, or its folder; the first one signs the log, and nothing else has its key",
+      means: "the node or its directory; back up the first node, which alone has the log's key",
     },
   ],
   options: [
@@ -41,8 +40,7 @@ export const nodeBackup = command({
       name: "to",
       form: "string",
       value: "DIR",
-      means:
-        "the folder to make the copy in: a new or empty one, or one where a backup was cut off",
+      means: "the destination: a new or empty directory, or one with an interrupted backup",
     },
   ],
   errors: [
@@ -65,7 +63,7 @@ export const nodeBackup = command({
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { beginBackup, finishBackup } = await import("../../engine/node/folder/backup.ts");
     if (ctx.options.to === undefined)
-      throw new EngineError("USAGE", "name the folder of the copy with --to");
+      throw new EngineError("USAGE", "--to is required: the directory for the backup");
     const startMs = performance.now();
     const to = namedFolder("--to", ctx.options.to);
     const node = await loadNode(await nodeFolder(ctx.args.node, ctx.cluster));
@@ -78,7 +76,7 @@ export const nodeBackup = command({
       return { mark, copied: await copyAll(node, to, databases, ctx.note) };
     });
     if (!(await isWhole(ctx, to, copied)))
-      return ctx.note(`told to stop: ${to} is no backup, the next run begins it anew`);
+      return ctx.note(`interrupted: ${to} is not a usable backup; the next run starts over`);
     const secrets = await finishBackup(node, to, mark);
     await mark.release();
     const id = node.self.name;
@@ -137,7 +135,7 @@ async function versionNow(
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
     note(
-      `${self.name} runs and cannot say what is decided now (${error.code}): the copy has what it has itself, others may have more`,
+      `${self.name} is running but cannot confirm the latest version (${error.code}): the backup has its local data, and other nodes may have more`,
     );
     return 0;
   }
@@ -154,15 +152,18 @@ async function objection(
   const get = (db: string, key: Uint8Array): Uint8Array | undefined =>
     databases.find((each) => each.db === db)?.snapshot.get(key);
   if (get("local", localKeys.synchronizing()) !== undefined)
-    return new EngineError("NOT_READY", `${dir} is half a store: its copy was not finished`);
+    return new EngineError(
+      "NOT_READY",
+      `${dir} has an incomplete store: its sync has not finished`,
+    );
   const { last } = historyOf({ get: (key) => get("replicated", key) });
   if (isOldCopy({ get }, last))
     return new EngineError(
       "PAXOS_REGRESSED",
-      `${dir} is an old copy of its disk: nobody could recover a backup of it`,
+      `${dir} is an old copy of its disk: a backup of it could not be recovered`,
     );
   return last < wanted
-    ? new EngineError("NOT_READY", `${dir} has version ${last}, and ${wanted} is decided`)
+    ? new EngineError("NOT_READY", `${dir} has version ${last}, but ${wanted} is committed`)
     : null;
 }
 
@@ -183,7 +184,7 @@ async function copyAll(
     for (const { db, snapshot } of databases)
       rows += await copyRows(disk, db, snapshot, (more) => {
         bytes += more;
-        tell(() => `${Math.round(bytes / 2 ** 20)} MiB are copied, now of ${db}`);
+        tell(() => `${Math.round(bytes / 2 ** 20)} MiB copied, now copying ${db}`);
       });
     using snap = disk.snapshot();
     return {
@@ -212,7 +213,7 @@ async function isWhole(
   if (rows !== copied.rows)
     throw new EngineError(
       "STORE_CORRUPT",
-      `${to}: ${rows} rows are found of ${copied.rows} that were copied`,
+      `${to}: found ${rows} of the ${copied.rows} rows that were copied`,
     );
   return true;
 }

@@ -8,16 +8,17 @@ import { formatTable } from "../cli/table.ts";
 
 export const configShow = command({
   name: "config show",
-  summary: "Print a node's settings as they are in force",
+  summary: "Print a node's effective settings",
   args: [],
   options: [
     {
       name: "dir",
       form: "string",
       value: "DIR",
-      means: "the node's folder; else the one that --cluster names, else this one",
+      means:
+        "the node's directory (default: the one named by --cluster, then the current directory)",
     },
-    { name: "origin", form: "flag", means: "say of each setting where it came from" },
+    { name: "origin", form: "flag", means: "show where each setting came from" },
   ],
   errors: ["BAD_CONFIG", "NOT_FOUND", "IDENTITY_MODE", "MERGE_QUORUM_IMPOSSIBLE"],
   examples: ["cairn config show --dir ./cluster/a --origin"],
@@ -50,7 +51,7 @@ async function folderOf(cluster: string | undefined): Promise<string> {
   if (dir === undefined)
     throw new EngineError(
       "NOT_FOUND",
-      "neither --cluster or CAIRN_CLUSTER nor this folder is a node's: name one with --dir",
+      "no node directory in --cluster, CAIRN_CLUSTER or the current directory; pass one with --dir",
     );
   return dir;
 }

@@ -12,7 +12,7 @@ export function machineName(option: string, text: string): string {
   if (host === undefined || /^[0.:]+$/.test(host))
     throw new EngineError(
       "BAD_OPTION",
-      `${option} ${JSON.stringify(name)}: want a name or address without a port`,
+      `${option} ${JSON.stringify(name)}: expected a name or address without a port`,
     );
   return host;
 }

@@ -22,8 +22,7 @@ import { nodeUnit } from "./unit.ts";
 
 const nodeInit = command({
   name: "node init",
-  summary:
-    "Make a node's folder with a new identity, and print its public keys; or the folders of a cluster on several machines",
+  summary: "Create a node's identity and directory, or those of a whole cluster",
   args: [],
   options: [
     {
@@ -31,14 +30,13 @@ const nodeInit = command({
       form: "string",
       value: "DIR",
       default: ".",
-      means: "the node's folder, or the one to make all of them in",
+      means: "the node's directory; with --hosts, the parent of all node directories",
     },
     {
       name: "hosts",
       form: "string",
       value: "HOST,…",
-      means:
-        "make a whole cluster with a node on each of these machines; the first one orders and signs the log",
+      means: "create a cluster with one node per host; the first orders and signs the log",
     },
   ],
   errors: ["NODE_EXISTS", "BAD_OPTION"],
@@ -74,7 +72,7 @@ async function initCluster(
   if (new Set(hosts).size < hosts.length || hosts.length > CLUSTER_NODES_MAX)
     throw new EngineError(
       "BAD_OPTION",
-      `--hosts ${text}: want up to ${CLUSTER_NODES_MAX} different machines`,
+      `--hosts ${text}: expected up to ${CLUSTER_NODES_MAX} different machines`,
     );
   const { nodes, origin, vkey } = await createCluster(dir, {
     nodeCount: hosts.length,
@@ -94,7 +92,7 @@ async function initCluster(
     formatTable([["NODE", "HOST", "FOLDER"], ...rows.map((row) => [row.id, row.host, row.dir])]),
   );
   ctx.note(
-    "move each folder to its machine, `cairn node run --dir FOLDER` there, and once all run `cairn log init --cluster FOLDER` on the first",
+    "move each directory to its machine and run `cairn node run --dir DIR` there; once all are running, run `cairn log init --cluster DIR` on the first",
   );
   ctx.note(
     `keep a copy of ${join(rows[0]?.dir ?? dir, "log.key")} in a safe place: nothing else can sign the log`,
@@ -106,25 +104,25 @@ export const paranoidMaxOption = {
   form: "size",
   value: "SIZE",
   default: "256M",
-  means: "with --paranoid: do not start with a larger store",
+  means: "with --paranoid: refuse to start if the store is larger than this",
 } as const;
 
 const nodeRun = command({
   name: "node run",
   finishesUnread: true,
-  summary: "Run the node of a folder until it is told to stop",
+  summary: "Run a node in the foreground",
   args: [],
   options: [
-    { name: "dir", form: "string", value: "DIR", default: ".", means: "the node's folder" },
+    { name: "dir", form: "string", value: "DIR", default: ".", means: "the node's directory" },
     { name: "no-merge", form: "flag", means: "on the primary: do not run the merge loop" },
     {
       name: "paranoid",
       form: "flag",
       means:
-        "keep the replicated store in memory too, compare every read of it, and stop at the first difference",
+        "mirror the replicated store in memory, compare every read, and stop at the first difference",
     },
     paranoidMaxOption,
-    { name: "stdin", form: "flag", means: "stop when stdin ends: for a parent process" },
+    { name: "stdin", form: "flag", means: "for a parent process: stop when stdin closes" },
   ],
   errors: [
     "NOT_FOUND",
@@ -165,7 +163,7 @@ const nodeRun = command({
 
 const nodeStatus = command({
   name: "node status",
-  summary: "Say of each node whether it is ready, and what it has of the log",
+  summary: "Show whether each node is ready and how much of the log it has",
   args: [],
   options: [],
   errors: ["UNAVAILABLE", "NOT_FOUND"],

@@ -20,11 +20,10 @@ import { nodeFolder, withDatabases } from "../store/open.ts";
 
 export const nodeRecover = command({
   name: "node recover",
-  summary:
-    "After a majority of disks is lost: let one stopped survivor go on alone, without what only the others held",
+  summary: "Restart a cluster from one survivor after most disks are lost",
   details:
-    "Versions leap ahead by ten thousand million, so that no lost one's number is used again, and the history before is gone: who watches must list anew.",
-  args: [{ name: "node", means: "the survivor that has come furthest" }],
+    "The survivor must be stopped. Writes that only the other nodes held are lost.\nVersion numbers jump by 10,000,000,000, so that none is reused. Earlier history is dropped, so watchers must scan again.",
+  args: [{ name: "node", means: "the survivor with the newest data" }],
   options: [],
   errors: [
     "PAXOS_QUORUM",
@@ -48,7 +47,7 @@ export const nodeRecover = command({
     const unseen = await mustBeNewest(cluster, recovery, ctx.timeoutMs);
     if (!(await ctx.confirm(planText(plan, dir, unseen)))) return;
     const version = await recovery.run();
-    const text = `${plan.id} decides alone from version ${version} on. Start it, then let the others begin anew, one after the other:`;
+    const text = `${plan.id} is the only member from version ${version} on. Start it, then replace the others one at a time:`;
     const steps = [startCommand(dir), ...plan.leaving.flatMap((id) => stepsFor(id, cluster, dir))];
     await ctx.answer({ ...plan, version }, [text, ...steps].join("\n  "));
   },
@@ -105,12 +104,12 @@ async function mustBeNewest(
   if (voting.length + 1 >= majority)
     throw new EngineError(
       "PAXOS_QUORUM",
-      `${[...voting, id].join(" and ")} ${voting.length === 0 ? "is" : "are"} ${voting.length + 1} of ${voters.length + 1}: they decide together, start ${id}; if they elect nobody, stop them and try again`,
+      `${[...voting, id].join(" and ")} ${voting.length === 0 ? "is" : "are"} ${voting.length + 1} of ${voters.length + 1}, a majority: start ${id}; if they elect no leader, stop them and try again`,
     );
   if (up.length > 0)
     throw new EngineError(
       "NODE_RUNNING",
-      `${up.join(", ")} ${up.length === 1 ? "runs" : "run"}: stop it, so that what it accepted can be compared`,
+      `${up.join(", ")} ${up.length === 1 ? "is running" : "are running"}: stop it, so that what it accepted can be compared`,
     );
   const reached = accepted.at(-1) ?? last;
   const whole: string[] = [];
@@ -121,23 +120,23 @@ async function mustBeNewest(
     if (contested !== null)
       throw new EngineError(
         "SYNC_BEHIND",
-        `${other} has another version ${contested} than ${id}, decided later: recover that one`,
+        `${other} has a different version ${contested} than ${id}, committed later: recover that node instead`,
       );
     if (theirs > reached)
       throw new EngineError(
         "SYNC_BEHIND",
-        `${other} has version ${theirs}, ${id} only ${reached}: recover that one`,
+        `${other} has version ${theirs}, ${id} only ${reached}: recover that node instead`,
       );
     if (goesOn && !votes)
       throw new EngineError(
         "SYNC_BEHIND",
-        `${other} has accepted version ${reached + 1}, ${id} only ${reached}, and cannot be recovered: to give that up, move ${dir} away`,
+        `${other} has accepted version ${reached + 1}, ${id} only ${reached}, but cannot be recovered: to discard that version, move ${dir} aside`,
       );
   }
   if (whole.length + 1 >= majority)
     throw new EngineError(
       "PAXOS_QUORUM",
-      `the disks of ${whole.join(", ")} and ${id} are there, ${whole.length + 1} of ${voters.length + 1}: start them, they decide together`,
+      `the disks of ${whole.join(", ")} and ${id} are intact, ${whole.length + 1} of ${voters.length + 1}: start them, they form a majority`,
     );
   return others.nodes.flatMap((node) => (node.dir === null ? [node.id] : []));
 }
@@ -257,9 +256,6 @@ function planText(
   unseen: readonly string[],
 ): string {
   const range = accepted.length > 1 ? `${accepted[0]} to ${accepted.at(-1)}` : accepted[0];
-  const kept =
-    range === undefined
-      ? ""
-      : `, and ${range}, which it accepted and nobody can ask about any more,`;
-  return `${leaving.join(", ")} leave the cluster for good, and ${id} in ${dir} goes on alone. Versions up to ${last}${kept} stay. What was acknowledged by the others alone is lost, and so is what an old disk of theirs may still say: never start one again.${unseen.length === 0 ? "" : ` Not looked into, for their folders are not known here: ${unseen.join(", ")}.`}`;
+  const kept = range === undefined ? "" : `, and ${range}, which it accepted but cannot confirm,`;
+  return `${leaving.join(", ")} will be removed permanently, and ${id} in ${dir} continues alone. Versions up to ${last}${kept} are kept. Writes acknowledged only by the others are lost, even if their old disks still exist: never start those again.${unseen.length === 0 ? "" : ` Not checked, because their directories were not found: ${unseen.join(", ")}.`}`;
 }

@@ -14,8 +14,8 @@ import { postCluster } from "../client/operate.ts";
 
 export const nodeRemove = command({
   name: "node remove",
-  summary: "Take a member out of the running cluster for good",
-  args: [{ name: "node", means: "the member; it may run, be stopped or be lost" }],
+  summary: "Permanently remove a member from a running cluster",
+  args: [{ name: "node", means: "the member; it may be running, stopped or lost" }],
   options: [],
   errors: [
     "UNKNOWN_NODE",
@@ -50,7 +50,10 @@ export const nodeRemove = command({
     const members = await membersNow(others, ctx.timeoutMs);
     const isListed = cluster.nodes.some((node) => node.id === id);
     if (!members.some((each) => each["id"] === id) && !roles.has(id) && !isListed)
-      throw new EngineError("UNKNOWN_NODE", `${id} is no member: there are ${namesOf(members)}`);
+      throw new EngineError(
+        "UNKNOWN_NODE",
+        `${id} is not a member; the members are ${namesOf(members)}`,
+      );
     if (!(await ctx.confirm(planText(id, members, roles)))) return;
     await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
 
@@ -65,7 +68,7 @@ export const nodeRemove = command({
     for (const { dir } of others.nodes) if (dir !== null) await putClusterNode(dir, id, null); // the next `cairn up` does not start it
     await ctx.answer(
       { id, version: map["version"] },
-      `${id} is no member any more; stop it where it runs. Its folder is yours to delete`,
+      `${id} is no longer a member; stop it if it is running. You can delete its directory`,
     );
   },
 });
@@ -87,8 +90,8 @@ function planText(id: string, members: readonly Fields[], roles: Roles): string 
   const rest = members.filter((each) => each["id"] !== id);
   const wanted = majorityAmong(rest.length);
   const spare = rest.length - wanted;
-  const away = spare === 0 ? "none may be away" : `${spare} may be away`;
-  return `${id} leaves the cluster for good, and its disk never votes again. ${wanted} of ${namesOf(rest)} ${wanted === 1 ? "decides" : "decide"} from then on: ${away}.${logText(id, rest, roles)}`;
+  const away = spare === 0 ? "none may be down" : `${spare} may be down`;
+  return `${id} will be removed permanently, and its disk can never rejoin. A majority is then ${wanted} of ${namesOf(rest)}: ${away}.${logText(id, rest, roles)}`;
 }
 
 /** What the log loses with it. */
@@ -100,5 +103,5 @@ function logText(id: string, rest: readonly Fields[], roles: Roles): string {
     keeps.length === 0
       ? "is signed without a copy on any other node"
       : `has its copies on ${namesOf(keeps)}`;
-  return ` The log ${left}; entries that ${id} alone has stored, and nobody merged yet, are lost.`;
+  return ` The log ${left}; unmerged entries stored only on ${id} are lost.`;
 }

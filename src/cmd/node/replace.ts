@@ -29,14 +29,14 @@ const AGAIN_MS = 50;
 
 export const nodeReplace = command({
   name: "node replace",
-  summary: "Let a member whose disk is lost begin anew with an empty one",
+  summary: "Rebuild a member whose disk is lost, with an empty store",
   args: [{ name: "node", means: "the member; its process must be stopped" }],
   options: [
     {
       name: "dir",
       form: "string",
       value: "DIR",
-      means: "its folder; else the one it had in the cluster's data folder",
+      means: "its directory (default: its previous one in the cluster's data directory)",
     },
   ],
   errors: [
@@ -66,14 +66,17 @@ export const nodeReplace = command({
     if (dir === undefined || dir === null)
       throw new EngineError(
         "NOT_FOUND",
-        `${cluster.name}: the folder of ${id} is not known here; name it with --dir`,
+        `${cluster.name}: cannot find the directory of ${id}; pass it with --dir`,
       );
     if (known !== undefined) await mustBeStopped(known, ctx.timeoutMs);
     const others = { ...cluster, nodes: cluster.nodes.filter((node) => node.id !== id) };
     const members = await membersNow(others, ctx.timeoutMs);
     const member = members.find((each) => each["id"] === id);
     if (known === undefined && member === undefined)
-      throw new EngineError("UNKNOWN_NODE", `${id} is no member: there are ${namesOf(members)}`);
+      throw new EngineError(
+        "UNKNOWN_NODE",
+        `${id} is not a member; the members are ${namesOf(members)}`,
+      );
     await mustBeMajority(others, members, id, ctx.timeoutMs);
     const siblings = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
     const { isNewIdentity } = await checkReplaceable(dir, id, siblings);
@@ -95,13 +98,13 @@ export const nodeReplace = command({
     await done(deaf.flatMap((node) => node.dir ?? []));
     if (lacksLog)
       ctx.note(
-        `${id} signs the log and has no copy of it: stop ${await keeperOf(others, ctx.timeoutMs)}, and put a copy of its folder \`log\` in the place of ${join(dir, "log")}, before you start ${id}`,
+        `${id} signs the log but has no copy of it: stop ${await keeperOf(others, ctx.timeoutMs)} and replace ${join(dir, "log")} with a copy of its \`log/\` before you start ${id}`,
       );
     for (const { id: other, error } of areKeysKnown
       ? []
       : deaf.filter((each) => mayBeMember(each.id, members)))
       ctx.note(
-        `${other} has not taken the new keys of ${id}: ${error.message}. It takes them from the cluster once it is back; until then it does not talk to ${id}. Where only these two are left, put the [[member]] of ${id} from this one's config.toml into that of ${other}`,
+        `${other} has not received the new keys of ${id}: ${error.message}. It gets them from the cluster when it is back, and cannot talk to ${id} until then. If only these two nodes are left, copy the [[member]] of ${id} from the new config.toml into that of ${other}`,
       );
     const votes =
       member === undefined ? "once it has the store" : `from version ${map["version"]} on`;
@@ -128,7 +131,7 @@ async function mustBeStopped(node: ClientNode, timeoutMs: number): Promise<void>
     throw error;
   });
   if (status !== null && status["id"] === node.id)
-    throw new EngineError("NODE_RUNNING", `${node.id} answers at ${node.admin}: stop it first`);
+    throw new EngineError("NODE_RUNNING", `${node.id} is running at ${node.admin}: stop it first`);
 }
 
 /** A config still names those that left the map when a survivor was recovered. Of a node that is known by its address alone nobody can tell. */
@@ -159,17 +162,17 @@ async function mustBeMajority(
   const silent = rest.filter((each) => !up.includes(each));
   const wanted = majorityAmong(members.length);
   if (rest.length - silent.length >= wanted) return;
-  const text = `${wanted} members must decide this without ${id}, and`;
+  const text = `${wanted} members other than ${id} must agree to this, but`;
   const way = "see `cairn node recover`";
   if (silent.length === 0)
     throw new EngineError(
       "PAXOS_NO_QUORUM",
-      `${text} there is only ${rest.join(", ")}. Start ${id}; where its disk is lost, ${way}`,
+      `${text} there is only ${rest.join(", ")}. Start ${id}; if its disk is lost, ${way}`,
     );
-  const lacking = `${silent.join(", ")} ${silent.length === 1 ? "is" : "are"} not there either: what only their disks hold would be lost with them`;
+  const lacking = `${silent.join(", ")} ${silent.length === 1 ? "is" : "are"} also down, and data held only by these disks could be lost`;
   throw new EngineError(
     "PAXOS_NO_QUORUM",
-    `${text} ${lacking}. Start them; where their disks are lost too, ${way}`,
+    `${text} ${lacking}. Start them; if their disks are lost too, ${way}`,
   );
 }
 
@@ -193,20 +196,20 @@ async function untilStored(
   const lacking = namesOf(
     members.filter((member) => member["id"] !== id && !stored.has(member["id"])),
   );
-  const text = `version ${version} replaces the disk of ${id}, and is not in ${wanted} stores after ${timeoutMs} ms: not in that of ${lacking}`;
+  const text = `version ${version} replaces the disk of ${id}, but has not reached ${wanted} stores after ${timeoutMs} ms: it is missing on ${lacking}`;
   throw new EngineError(
     "TIMEOUT",
-    `${text}. Until it is, no other disk may be lost; see \`cairn paxos status\`, and run this again`,
+    `${text}. Until it has, no other disk may be lost; check \`cairn paxos status\` and run this again`,
   );
 }
 
 function planText(id: string, dir: string, member: Fields | null, isNewIdentity: boolean): string {
   const who = isNewIdentity
-    ? "its identity is lost too: a new one is made, and written into the config.toml of every member that is here or runs"
-    : "its identity stays";
+    ? "its identity is lost too, so a new one is created and written to the config.toml of every local or running member"
+    : "its identity is kept";
   if (member === null)
-    return `${id}, which is no member any more, becomes one again in ${dir} with an empty disk; ${who}.`;
-  return `${id}, member ${member["number"]}, begins anew in ${dir} with an empty disk; ${who}. Its disk of birth ${member["birth"]} never votes again, whatever becomes of it. The others decide this without ${id}.`;
+    return `${id}, which is no longer a member, rejoins in ${dir} with an empty disk; ${who}.`;
+  return `${id}, member ${member["number"]}, starts again in ${dir} with an empty disk; ${who}. The old disk (ID ${member["birth"]}) can never rejoin. The other members commit this change without ${id}.`;
 }
 
 /** Who has most of the log: one that began anew itself has nothing before the signer is back. */

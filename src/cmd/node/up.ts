@@ -30,20 +30,20 @@ export const up = command({
       name: "nodes",
       form: "count",
       value: "N",
-      means: "how many nodes to make (3); a cluster that is there keeps its number",
+      means: "number of nodes to create (default: 3); an existing cluster keeps its size",
     },
     {
       name: "data",
       form: "string",
       value: "DIR",
       means:
-        "the cluster's folder; made where it is missing, resumed where it is not (a fresh one below the state folder)",
+        "the cluster's directory, created or resumed (default: a new one in the state directory)",
     },
     {
       name: "run",
       form: "string",
       value: "CMD",
-      means: "run a shell command beside the cluster, stop when it ends, exit with its status",
+      means: "run a shell command against the cluster, then stop and exit with its status",
     },
     {
       name: "no-merge",
@@ -53,23 +53,24 @@ export const up = command({
     {
       name: "paranoid",
       form: "flag",
-      means: "each node keeps its replicated store in memory too, and compares",
+      means: "make each node mirror its replicated store in memory and compare every read",
     },
     paranoidMaxOption,
-    { name: "restart", form: "flag", means: "start a node again when it dies" },
-    { name: "stdin", form: "flag", means: "stop when stdin ends: for a parent process" },
+    { name: "restart", form: "flag", means: "restart a node if it dies" },
+    { name: "stdin", form: "flag", means: "for a parent process: stop when stdin closes" },
     {
       name: "backupquorum",
       form: "count",
       value: "K",
-      means: "so many secondaries have verified what is signed (1, or 0 without secondaries)",
+      means:
+        "how many secondaries must verify an entry before it is signed (default: 1, or 0 without secondaries)",
     },
     {
       name: "storagequorum",
       form: "count",
       value: "N",
       means:
-        "so many storage nodes have an entry on disk before its receipt (2, or 1 with one node)",
+        "how many storage nodes must store an entry before its receipt (default: 2, or 1 with one node)",
     },
   ],
   errors: [
@@ -92,7 +93,7 @@ export const up = command({
     if (ctx.options.stdin && ctx.options.run !== undefined)
       throw new EngineError(
         "BAD_OPTION",
-        "--stdin and --run exclude each other: the command has our stdin",
+        "--stdin and --run are mutually exclusive: the command inherits stdin",
       );
     const told = Promise.race([aborted(ctx.signal), ...(ctx.options.stdin ? [inputEnd()] : [])]);
     const dir = await dataFolder(ctx.options);
@@ -128,7 +129,7 @@ export const up = command({
       return ctx.exitWith(await runCommand(ctx.options.run, { dir, ready }, ctx.signal));
     await ctx.answer(ready, JSON.stringify(ready));
     ctx.note(
-      `${nodes.length} nodes run in ${dir}, until Ctrl-C; in another shell: cairn node status, cairn kv put motd hello, cairn log add FILE`,
+      `${nodes.length} nodes are running in ${dir} until Ctrl-C; in another shell, try: cairn node status, cairn kv put motd hello, cairn log add FILE`,
     );
     const awake = setInterval(() => {}, AWAKE_MS);
     closers.defer(() => clearInterval(awake));
@@ -189,7 +190,7 @@ async function mustBeNoNode(dir: string): Promise<void> {
       : `its cluster is one level up: --data ${around.dir}`;
   throw new EngineError(
     "NODE_EXISTS",
-    `--data ${dir} is the folder of node ${basename(dir)}; ${wayOut}`,
+    `--data ${dir} is the directory of node ${basename(dir)}; ${wayOut}`,
   );
 }
 
@@ -221,7 +222,7 @@ async function draftOf({
 }: ClusterOptions): Promise<ClusterDraft> {
   const { CLUSTER_NODES_MAX } = await import("../../engine/node/folder/cluster-folder.ts");
   if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX)
-    throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: want 1 to ${CLUSTER_NODES_MAX}`);
+    throw new EngineError("BAD_OPTION", `--nodes ${nodeCount}: expected 1 to ${CLUSTER_NODES_MAX}`);
   if (backupquorum !== undefined && backupquorum > nodeCount - 1)
     throw new EngineError(
       "MERGE_QUORUM_IMPOSSIBLE",
@@ -230,7 +231,7 @@ async function draftOf({
   if (storagequorum !== undefined && (storagequorum < 1 || storagequorum > nodeCount))
     throw new EngineError(
       "BAD_OPTION",
-      `--storagequorum ${storagequorum}: want 1 to ${nodeCount}, the number of storage nodes`,
+      `--storagequorum ${storagequorum}: expected 1 to ${nodeCount}, the number of storage nodes`,
     );
   const knobs = {
     ...(backupquorum === undefined ? {} : { backupquorum }),
@@ -248,10 +249,10 @@ async function mustBeWhole({ nodes }: Cluster): Promise<void> {
   const way =
     lost.length * 2 < nodes.length
       ? `start the others (${start.join(", ")}), then cairn node replace ${lost[0]?.id}`
-      : "with most disks gone, `cairn node recover --help` says how the others go on; start none before";
+      : "most disks are gone: start no node, and see `cairn node recover --help`";
   throw new EngineError(
     "NOT_FOUND",
-    `the folder of ${lost.map(({ id }) => id).join(", ")} is lost; ${way}`,
+    `the directory of ${lost.map(({ id }) => id).join(", ")} is lost; ${way}`,
   );
 }
 

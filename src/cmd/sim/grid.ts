@@ -24,18 +24,22 @@ type CellLine = GridCell & { readonly event: "cell"; readonly reproduce: string 
 
 export const simGrid = command({
   name: "sim grid",
-  summary:
-    "Crash one run of the merge after each effect and each flush, and see it finish what it promised",
-  args: [{ name: "area", means: "whose run: merge" }],
+  summary: "Crash a simulated merge at every effect and flush, and check recovery",
+  args: [{ name: "area", means: "the subsystem to crash: merge" }],
   options: [
     {
       name: "scope",
       form: SCOPES,
-      means: "who crashes: the node where it happens or all of them (else one after the other)",
+      means: "crash only the affected node, or all nodes (default: each in turn)",
     },
     { name: "from", form: "count", value: "A", default: "1", means: "the first boundary" },
-    { name: "to", form: "count", value: "B", means: "the last boundary (the run's last)" },
-    { name: "every", form: "count", value: "N", default: "1", means: "only each Nth boundary" },
+    {
+      name: "to",
+      form: "count",
+      value: "B",
+      means: "the last boundary (default: the last of the run)",
+    },
+    { name: "every", form: "count", value: "N", default: "1", means: "only every Nth boundary" },
   ],
   errors: ["VIOLATION", "NOT_FOUND", "BAD_OPTION"],
   examples: [
@@ -53,7 +57,7 @@ export const simGrid = command({
     if (from < 1 || to < from || to > at.length || every < 1)
       throw new EngineError(
         "BAD_OPTION",
-        `--from ${from} --to ${to} --every ${every}: want boundaries of 1 to ${at.length}, and every 1 or more`,
+        `--from ${from} --to ${to} --every ${every}: expected boundaries from 1 to ${at.length}, and --every of at least 1`,
       );
     const { signal } = ctx;
     const startedMs = performance.now();
@@ -179,7 +183,7 @@ async function runJob(
   if (status !== 0 && status !== 8)
     throw new EngineError(
       "FAILED",
-      `boundaries ${from} to ${to} ended with status ${child.signalCode ?? status}`,
+      `boundaries ${from} to ${to} exited with status ${child.signalCode ?? status}`,
     );
   const lines = text
     .split("\n")

@@ -92,7 +92,7 @@ async function runJob(
   if (status !== 0 && status !== 8)
     throw new EngineError(
       "FAILED",
-      `seeds ${from}..${to - 1} ended with status ${child.signalCode ?? status}`,
+      `seeds ${from}..${to - 1} exited with status ${child.signalCode ?? status}`,
     );
   return JSON.parse(text) as SeedsReport;
 }

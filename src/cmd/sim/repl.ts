@@ -11,13 +11,13 @@ export const repl = replOn(async () => (await import("../../engine/sim/areas.ts"
 export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
   return command({
     name: "repl",
-    summary: "Step a simulated cluster by hand: deliver this message, drop that one, crash here",
+    summary: "Step a simulated cluster by hand, one message or crash at a time",
     args: [
       {
         name: "fixture",
         optional: true,
         means:
-          "a fixture cluster by name (merge-lone, merge-three, merge-wide, paxos-three, sync-behind) or a file; without it, begin with `world`",
+          "a built-in cluster (merge-lone, merge-three, merge-wide, paxos-three, sync-behind) or a fixture file; without one, start with `world`",
       },
     ],
     options: [],
@@ -31,7 +31,7 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
       if (process.stdin.isTTY === true && process.stdout.isTTY === true) {
         const { repl: lineLoop } = await import("../../repl/repl.ts");
         const { historyFile } = await import("../../repl/history.ts");
-        const banner = ["`help` lists the verbs, Tab completes, `exit` or Ctrl-D ends."];
+        const banner = ["`help` lists the verbs, Tab completes, `exit` or Ctrl-D quits."];
         await lineLoop({
           session,
           input: process.stdin,

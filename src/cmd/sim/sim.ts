@@ -15,54 +15,61 @@ export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
   return command({
     name: "sim run",
     finishesUnread: true,
-    summary: "Run stories and compare their answers, or run seeds and look for broken invariants",
+    summary: "Run simulator scenarios, or random seeds that check invariants",
     args: [
       {
         name: "file",
         optional: true,
         many: true,
-        means: "stories (fixtures/scenarios/AREA/STORY.txt)",
+        means: "scenario files (fixtures/scenarios/AREA/NAME.txt)",
       },
     ],
     options: [
-      { name: "rewrite", form: "flag", means: "write the answers of now into the files" },
+      { name: "rewrite", form: "flag", means: "update the expected output in the files" },
       {
         name: "break",
         form: "string",
         value: "WHAT",
         means:
-          "stop a story or one seed at `message KIND b→c`, `mark NAME`, `commit NODE key=KEY`, a story at a condition too",
+          "stop a scenario or one seed at `message KIND b→c`, `mark NAME` or `commit NODE key=KEY`; a scenario can also stop at a condition",
       },
       { name: "seed", form: "count", value: "N", means: "run this one seed" },
       { name: "seeds", form: "string", value: "N|A..B", means: "run the seeds 1 to N, or A to B" },
-      { name: "area", form: "string", value: "AREA", default: "merge", means: "whose seeds" },
+      {
+        name: "area",
+        form: "string",
+        value: "AREA",
+        default: "merge",
+        means: "the subsystem whose seeds to run",
+      },
       {
         name: "shrink",
         form: "flag",
-        means: "leave out what --seed can do without and still break the same invariant",
+        means: "reduce a failing seed to the fewest actions that still break the same invariant",
       },
       {
         name: "deeds",
         form: "string",
         value: "LIST",
-        means: "run --seed with these of its deeds alone, as --shrink tells them",
+        means: "replay only these actions of --seed (the list printed by --shrink)",
       },
       {
         name: "mutants",
         form: "flag",
-        means: "plant each known mistake and hunt it with the area's seeds (source tree only)",
+        means:
+          "enable each known deliberate bug and check that the area's seeds find it (only when run from source)",
       },
       {
         name: "nodes",
         form: "count",
         value: "N",
-        means: "so many nodes in each seed; else it draws 3 or 5",
+        means: "number of nodes in each seed (default: 3 or 5, chosen by the seed)",
       },
       {
         name: "events",
         form: "count",
         value: "N",
-        means: "events of each seed before the faults stop",
+        means: "events per seed before the faults stop",
       },
     ],
     errors: ["DIFFERENCES", "VIOLATION", "PARSE", "NOT_FOUND", "BAD_OPTION"],
@@ -91,7 +98,7 @@ export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
       if ([files.length > 0, seed !== undefined, seeds !== undefined].filter(Boolean).length !== 1)
         throw new EngineError(
           "USAGE",
-          "sim run: want stories, or --seed, or --seeds, and only one of them",
+          "sim run: pass exactly one of scenario files, --seed and --seeds",
         );
       const bounds = { nodeCount: nodes, eventsMax: events };
       if (nodes !== undefined) mustTakeNodes(areaNamed(area, areas), nodes);
@@ -104,7 +111,7 @@ export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
         )
           throw new EngineError(
             "USAGE",
-            "sim run: --shrink and --deeds want one --seed, and stand alone",
+            "sim run: --shrink and --deeds need one --seed, and cannot be combined with other modes",
           );
         if (deeds === undefined)
           await unlessTold(
@@ -117,7 +124,7 @@ export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
         if (rewrite || seeds !== undefined || files.length > 1)
           throw new EngineError(
             "USAGE",
-            "sim run --break: want one story or one --seed, and nothing is rewritten",
+            "sim run --break: needs one scenario or one --seed, and cannot be combined with --rewrite",
           );
         if (file !== undefined) await playToBreak(ctx, { areas, file, what: stop });
         else
@@ -146,11 +153,14 @@ function mustTakeNodes({ name, nodeCounts }: Area, count: number): void {
   if (nodeCounts === undefined)
     throw new EngineError(
       "BAD_OPTION",
-      `--nodes ${count}: seeds of area ${name} draw their nodes and roles`,
+      `--nodes ${count}: seeds of area ${name} choose their own nodes and roles`,
     );
   const { min, max } = nodeCounts;
   if (count < min || count > max)
-    throw new EngineError("BAD_OPTION", `--nodes ${count}: want ${min} to ${max} in area ${name}`);
+    throw new EngineError(
+      "BAD_OPTION",
+      `--nodes ${count}: expected ${min} to ${max} in area ${name}`,
+    );
 }
 
 type Answering = {
@@ -172,7 +182,7 @@ async function hunt(ctx: Answering, area: Area): Promise<void> {
   if (!hasMutants)
     throw new EngineError(
       "USAGE",
-      "sim run --mutants: a release has no planted mistakes; run `npm run sim -- --mutants` in a source tree",
+      "sim run --mutants: a release build has no mutants; run `npm run sim -- --mutants` in a source tree",
     );
   const known = parseMutants(await readFile("fixtures/mutants.txt", "utf8")).filter(({ mutant }) =>
     isHuntedBy(area, mutant),
@@ -183,7 +193,7 @@ async function hunt(ctx: Answering, area: Area): Promise<void> {
     else {
       await ctx.answer(
         { mutant, seed: null, invariant: null },
-        `${mutant}: not seen within ${MUTANT_SEEDS_MAX} seeds`,
+        `${mutant}: not detected within ${MUTANT_SEEDS_MAX} seeds`,
       );
       ctx.exitWith(8);
     }
@@ -192,7 +202,7 @@ async function hunt(ctx: Answering, area: Area): Promise<void> {
 
 const readStory = (file: string): Promise<string> =>
   readFile(file, "utf8").catch((cause: unknown) => {
-    throw new EngineError("NOT_FOUND", `story ${file} cannot be read`, { cause });
+    throw new EngineError("NOT_FOUND", `cannot read scenario ${file}`, { cause });
   });
 
 async function playToBreak(
@@ -202,7 +212,10 @@ async function playToBreak(
   const { runToBreak } = await import("../../engine/sim/story/script.ts");
   const transcript = runToBreak(await readStory(file), areas, what);
   if (transcript === null)
-    throw new EngineError("NOT_FOUND", `${file}: no run of it meets the break ${what}`);
+    throw new EngineError(
+      "NOT_FOUND",
+      `${file}: the scenario never reaches the breakpoint ${what}`,
+    );
   await ctx.answer(
     { event: "break", file, break: what, transcript: transcript.trimEnd().split("\n") },
     transcript,
@@ -220,7 +233,10 @@ async function seedToStop(ctx: Answering, { area, seed, bounds, what }: SeedToSt
   const { seedToBreak } = await import("../../engine/sim/seeds/seeds.ts");
   const stop = seedToBreak(area, seed, what, bounds);
   if (stop === null)
-    throw new EngineError("NOT_FOUND", `${area.name} seed ${seed} does not meet the break ${what}`);
+    throw new EngineError(
+      "NOT_FOUND",
+      `${area.name} seed ${seed} never reaches the breakpoint ${what}`,
+    );
   const { at, nowMs, trace, queue } = stop;
   const head = `${area.name} seed ${seed}: break ${what} at event ${at}, ${nowMs} ms`;
   await ctx.answer(
@@ -285,7 +301,7 @@ async function runStory(
   if (rewrite && !STORY.test(text))
     throw new EngineError(
       "USAGE",
-      `${file} is no story, and is left as it is: one begins with \`world\``,
+      `${file} is not a scenario and was left unchanged: a scenario starts with \`world\``,
     );
   const { transcript, differences } = checkScript(file, text, areas);
   if (rewrite && transcript !== text) await writeNamedFile(file, transcript);

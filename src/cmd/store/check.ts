@@ -39,12 +39,13 @@ type Told = {
 export const storeCheck = command({
   name: "store check",
   finishesUnread: true,
-  summary: "Read every row of every database and compare it with its checksum",
+  summary: "Verify the checksum of every row in every database",
   args: [
     {
       name: "dir",
       optional: true,
-      means: "a node's folder or name, or a cluster's folder; else every node of the cluster",
+      means:
+        "a node's name or directory, or a cluster's directory (default: every node of the cluster)",
     },
   ],
   options: [],
@@ -84,7 +85,7 @@ export async function checkApart(
   if (child.signalCode !== null && !signal.aborted)
     throw new EngineError(
       "STORE_CORRUPT",
-      `${dir}${reads}: a process that reads it ends by ${child.signalCode}, so a page is damaged`,
+      `${dir}${reads}: reading it crashes with ${child.signalCode}, so a page is damaged`,
     );
 }
 
@@ -113,7 +114,7 @@ async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Pr
     const local = databases.find(({ db }) => db === "local");
     if (local?.snapshot.peek(localKeys.synchronizing()) !== undefined)
       await tell({
-        note: `${dir}: the copy of another node's store is not finished here, and \`replicated\` is no whole store before it is`,
+        note: `${dir}: a store sync is unfinished, so \`replicated\` is incomplete`,
       });
     mustBeWhole(dir, databases);
     if (first !== null)
@@ -163,7 +164,7 @@ function checkDatabase(database: OpenDatabase): Checked & { readonly bytes: numb
     if (compareBytes(last, key) >= 0)
       throw new EngineError(
         "STORE_CORRUPT",
-        `${file}: key ${describeKey(db, key)} of ${db} comes behind ${describeKey(db, last)}`,
+        `${file}: key ${describeKey(db, key)} of ${db} is out of order, after ${describeKey(db, last)}`,
       );
     last = key;
     rows++;
@@ -172,7 +173,7 @@ function checkDatabase(database: OpenDatabase): Checked & { readonly bytes: numb
       damage(
         new EngineError(
           "STORE_CORRUPT",
-          `${file}: key ${describeKey(db, key)} of ${db} is there, and is not found where it is looked up`,
+          `${file}: key ${describeKey(db, key)} of ${db} is found by a scan but not by a lookup`,
         ),
       );
   }
@@ -180,7 +181,7 @@ function checkDatabase(database: OpenDatabase): Checked & { readonly bytes: numb
   if (count !== rows && database.isUnchanged())
     throw new EngineError(
       "STORE_CORRUPT",
-      `${file}: ${rows} rows of ${db} can be read, ${count} are there`,
+      `${file}: only ${rows} rows of ${db} are readable, out of ${count}`,
     );
   return { rows, bytes, damaged, errors };
 }

@@ -28,12 +28,12 @@ type Difference = {
   readonly b: SideRow | null;
 };
 
-const sideMeans = "a node's folder, its name in the cluster, or http://HOST:PORT of its admin port";
+const sideMeans = "a node's name, its directory, or http://HOST:PORT of its admin port";
 
 export const storeDiff = command({
   name: "store diff",
   finishesUnread: true,
-  summary: "List the keys in which two stores differ; exit 8 where there are any",
+  summary: "List the keys in which two stores differ; exit 8 if there are any",
   args: [
     { name: "a", means: sideMeans },
     { name: "b", means: "another" },
@@ -44,7 +44,7 @@ export const storeDiff = command({
       form: DATABASES,
       value: "DB",
       default: "replicated",
-      means: "which database; only `replicated` is to be equal on all nodes",
+      means: "the database to compare; only `replicated` should be equal on all nodes",
     },
     prefixOption,
     {
@@ -52,7 +52,7 @@ export const storeDiff = command({
       form: "count",
       value: "N",
       default: LIST_COUNT,
-      means: "list at most so many; all are counted",
+      means: "list at most this many differences; all are counted",
     },
     { name: "values", form: "flag", means: "show both values, as hex" },
     liveOption,
@@ -61,7 +61,7 @@ export const storeDiff = command({
       form: "count",
       value: "V",
       means:
-        "wait until both have version V, and compare at one version from V on; nodes that are named are asked live",
+        "wait until both have version V, then compare at one version no older than V; named nodes are queried live",
     },
   ],
   errors: [
@@ -110,8 +110,7 @@ export const storeDiff = command({
       if (found.count > limit)
         ctx.note(`${found.count - limit} more are not listed: --limit is ${limit}`);
       const where = common === null ? "" : ` at version ${common.version}`;
-      if (found.left > 0)
-        ctx.note(`${found.left} keys were written behind it and are not compared`);
+      if (found.left > 0) ctx.note(`${found.left} keys were written after it and are not compared`);
       if (found.count > 0)
         throw new EngineError(
           "DIFFERENCES",
@@ -132,7 +131,7 @@ function behindText(a: Side, b: Side): string {
     a.folder !== null || b.folder !== null
       ? ""
       : `, and \`--at ${Math.min(a.last, b.last)}\` compares what both have`;
-  return `: they stand at versions ${a.last} and ${b.last}${how}`;
+  return `: they are at versions ${a.last} and ${b.last}${how}`;
 }
 
 type Asked = Pick<AnyContext, "cluster" | "timeoutMs"> & {
@@ -216,7 +215,10 @@ type Common = { readonly version: number; has(key: Uint8Array): boolean };
 async function commonOf(a: Side, b: Side, at: number): Promise<Common> {
   for (const { name, last } of [a, b])
     if ((last ?? 0) < at)
-      throw new EngineError("NOT_READY", `version ${at} is asked for, ${name} ends at ${last}`);
+      throw new EngineError(
+        "NOT_READY",
+        `version ${at} was requested, but ${name} ends at ${last}`,
+      );
   const version = Math.min(a.last ?? 0, b.last ?? 0);
   const sets = await Promise.all(
     [a, b].map((side) => (side.last === version ? NOTHING : side.touchedBehind(version))),

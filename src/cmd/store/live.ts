@@ -33,7 +33,7 @@ const DIGEST_CHARS = 2 * DIGEST_BYTES;
 export const liveOption = {
   name: "live",
   form: "flag",
-  means: "ask nodes that are named over their admin ports, not in their folders",
+  means: "query named nodes over their admin ports instead of reading their directories",
 } as const satisfies OptionSpec;
 
 /** A node that is addressed, or named and to be asked live; null for a folder. */
@@ -54,7 +54,10 @@ export async function namedLive(
 
 export function mustBeReplicated(db: string, given: string): void {
   if (db !== "replicated")
-    throw new EngineError("USAGE", `${given} is asked live: only \`replicated\` can be, not ${db}`);
+    throw new EngineError(
+      "USAGE",
+      `${given} is queried live, which works only for \`replicated\`, not ${db}`,
+    );
 }
 
 export type LiveOptions = SideOptions & {
@@ -159,7 +162,7 @@ async function* rowsOf(node: ClientNode, path: string, timeoutMs: number): Async
 }
 
 const brokenOff = (node: ClientNode): EngineError =>
-  new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: the answer broke off`);
+  new EngineError("UNAVAILABLE", `${node.id} at ${node.admin}: the response was cut off`);
 const noSuch = (node: ClientNode, what: string): EngineError =>
   new EngineError("FRAME_CORRUPT", `${node.id} at ${node.admin}: ${what}`);
 
@@ -191,7 +194,7 @@ function digestsOf(node: ClientNode, { level, nodes, digests }: Fields): DigestS
     all.length !== numbers.length ||
     all.length * DIGEST_CHARS !== String(digests).length
   )
-    throw noSuch(node, "a list that is none of digests");
+    throw noSuch(node, "invalid list of digests");
   return { level: Number(level), nodes: numbers, digests: all };
 }
 
@@ -204,7 +207,7 @@ function rowOf(node: ClientNode, { key, wroteAt, checksum, bytes, value }: Field
     !Number.isSafeInteger(wroteAt) ||
     !Number.isSafeInteger(bytes)
   )
-    throw noSuch(node, "a line that is no row");
+    throw noSuch(node, "invalid row");
   return {
     key: keyBytes,
     wroteAt: Number(wroteAt),
@@ -229,10 +232,10 @@ async function askTouched(
   );
   const bytesOf = (text: unknown): Uint8Array => {
     const key = fromHex(String(text));
-    if (key === null) throw noSuch(node, `${JSON.stringify(text)} is no key`);
+    if (key === null) throw noSuch(node, `invalid key ${JSON.stringify(text)}`);
     return key;
   };
-  if (!Array.isArray(keys) || !Array.isArray(ranges)) throw noSuch(node, "no list of keys");
+  if (!Array.isArray(keys) || !Array.isArray(ranges)) throw noSuch(node, "invalid list of keys");
   return {
     keys: keys.map(bytesOf),
     ranges: ranges.map(

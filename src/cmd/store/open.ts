@@ -42,7 +42,7 @@ export function databaseNamed(text: string): Database {
   if (found === undefined)
     throw new EngineError(
       "USAGE",
-      `there is no database ${JSON.stringify(text)}: want ${DATABASES.join(", ")}`,
+      `unknown database ${JSON.stringify(text)}: expected ${DATABASES.join(", ")}`,
     );
   return found;
 }
@@ -82,7 +82,7 @@ export async function withDatabases<T>(
   if (open.length === 0)
     throw new EngineError(
       "NOT_FOUND",
-      `${dir}: no database ${wanted.join(" or ")} is there; want a node's data folder`,
+      `${dir}: no database ${wanted.join(" or ")}; expected a node's data directory`,
     );
   return await work(open);
 }
@@ -95,7 +95,7 @@ async function acceptsIn(dir: string): Promise<OpenDatabase[]> {
     if (!existsSync(join(dir, "store", "data.mdb"))) return [];
     throw new EngineError(
       "STORE_CORRUPT",
-      `${file}.0 is lost: ${join(dir, "store")} was made with it, and what its node promised lay there`,
+      `${file}.0 is missing: it was created with ${join(dir, "store")} and held the node's Paxos promises`,
     );
   }
   const journal = readJournal(file);
@@ -124,7 +124,7 @@ export function mustBeWhole(dir: string, found: readonly OpenDatabase[]): void {
     if (folder !== "small" && !isThere(databases))
       throw new EngineError(
         "STORE_CORRUPT",
-        `${join(dir, folder, "data.mdb")} is lost: the journal beside it was made with it`,
+        `${join(dir, folder, "data.mdb")} is missing: it was created with the journal next to it`,
       );
 }
 
@@ -163,7 +163,7 @@ function readFailure(file: string, cause: unknown): unknown {
   if (REFUSED.test(cause.message))
     return new EngineError(
       "NOT_ALLOWED",
-      `${file}: ${cause.message}; a reader writes to lock.mdb beside it, or reads a copy of the folder`,
+      `${file}: ${cause.message}; a reader needs write access to lock.mdb next to it, or a copy of the directory`,
       { cause },
     );
   return new EngineError("STORE_CORRUPT", `${file}: ${cause.message}`, { cause });
@@ -185,7 +185,7 @@ export async function nodeFolder(given: string, cluster: string | undefined): Pr
   const here =
     (await stat(given).catch(() => null))?.isDirectory() === true ? resolve(given) : null;
   if (given.includes("/")) {
-    if (here === null) throw new EngineError("NOT_FOUND", `${given}: no such folder`);
+    if (here === null) throw new EngineError("NOT_FOUND", `${given}: no such directory`);
     return here;
   }
   const { nodes, name } = await resolveCluster(cluster).catch((cause: unknown) => {
@@ -197,15 +197,15 @@ export async function nodeFolder(given: string, cluster: string | undefined): Pr
     if (node?.dir == null || resolve(node.dir) === here) return here;
     throw new EngineError(
       "USAGE",
-      `${given} is a folder here, and a node of ${name} in ${node.dir}: write ./${given}, or the path of the node's folder`,
+      `${given} is both a directory here and a node of ${name} in ${node.dir}: write ./${given}, or the path of the node's directory`,
     );
   }
   if (node?.dir == null)
     throw new EngineError(
       "UNKNOWN_NODE",
       node === undefined
-        ? `${given} is no folder here, and no node of ${name}: there are ${nodes.map(({ id }) => id).join(", ")}`
-        : `${given} is a node of ${name}, and its folder is not known here: give its path`,
+        ? `${given} is neither a directory nor a node of ${name}; the nodes are ${nodes.map(({ id }) => id).join(", ")}`
+        : `${given} is a node of ${name}, but its directory was not found: pass its path`,
     );
   return node.dir;
 }
@@ -230,8 +230,9 @@ async function foldersOf(
   const { nodes, name } = await resolveCluster(cluster);
   const dirs = nodes.flatMap(({ dir }) => dir ?? []);
   if (dirs.length === 0)
-    throw new EngineError("NOT_FOUND", `${name}: no node's folder is known here; name one`);
+    throw new EngineError("NOT_FOUND", `${name}: no node directory was found; pass one`);
   const others = nodes.filter(({ dir }) => dir === null).map(({ id }) => id);
-  if (others.length > 0) note(`${others.join(", ")}: not looked at, their folders are not here`);
+  if (others.length > 0)
+    note(`${others.join(", ")}: skipped, their directories are not on this machine`);
   return dirs;
 }

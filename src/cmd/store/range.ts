@@ -11,7 +11,7 @@ export const prefixOption = {
   name: "prefix",
   form: "string",
   value: "KEY",
-  means: "only keys that begin so",
+  means: "only keys with this prefix",
 } as const satisfies OptionSpec;
 
 /** A prefix is a whole readable key, or part of one: then its last piece is cut to what is known. */

@@ -37,7 +37,7 @@ const nodeOption = {
   name: "node",
   form: "string",
   value: "DIR|NODE",
-  means: "a node's folder, or its name in the cluster; else the cluster's first node",
+  means: "a node's name or directory (default: the cluster's first node)",
 } as const satisfies OptionSpec;
 const dbArg = { name: "db", means: DATABASES.join(", ") } as const;
 
@@ -57,7 +57,7 @@ const shortHex = (value: Uint8Array): string =>
 const storeGet = command({
   name: "store get",
   summary: "Print one value of a node's store, as hex",
-  args: [dbArg, { name: "key", means: "as `store ls` writes it, or 0x and hex" }],
+  args: [dbArg, { name: "key", means: "the key as `store ls` prints it, or 0x and hex digits" }],
   options: [nodeOption],
   errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
   examples: [
@@ -89,12 +89,18 @@ const storeGet = command({
 
 const storeList = command({
   name: "store ls",
-  summary: "List keys of a node's store, with who wrote them",
+  summary: "List the keys of a node's store and which module wrote each",
   args: [dbArg],
   options: [
     nodeOption,
     prefixOption,
-    { name: "limit", form: "count", value: "N", default: LIST_COUNT, means: "at most so many" },
+    {
+      name: "limit",
+      form: "count",
+      value: "N",
+      default: LIST_COUNT,
+      means: "list at most this many keys",
+    },
   ],
   errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
   examples: [
@@ -129,14 +135,14 @@ const storeList = command({
               ]),
             ]),
       );
-      if (found.length > limit) ctx.note(`there are more: --limit is ${limit}`);
+      if (found.length > limit) ctx.note(`more keys remain (--limit is ${limit})`);
     });
   },
 });
 
 const storeDump = command({
   name: "store dump",
-  summary: "Print every row of a database: key, and value as hex",
+  summary: "Print every key of a database, with its value as hex",
   args: [dbArg],
   options: [nodeOption, prefixOption],
   errors: ["NOT_FOUND", "UNKNOWN_NODE", "STORE_CORRUPT", "STORE_TRUNCATED"],
@@ -173,13 +179,13 @@ const storeDump = command({
 
 const storeDigest = command({
   name: "store digest",
-  summary: "Print a digest of each database: equal digests are equal stores",
+  summary: "Print a digest of each database, to compare stores",
   args: [
     {
       name: "dir",
       optional: true,
       means:
-        "a node's folder, name or http://HOST:PORT, or a cluster's folder; else every node of the cluster",
+        "a node's name, directory or http://HOST:PORT, or a cluster's directory (default: every node of the cluster)",
     },
   ],
   options: [
@@ -187,7 +193,7 @@ const storeDigest = command({
       name: "db",
       form: DATABASES,
       value: "DB",
-      means: "only this database; of a node that is asked live there is `replicated`",
+      means: "only this database; a live query supports only `replicated`",
     },
     liveOption,
   ],

@@ -10,14 +10,13 @@ import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { streamLines } from "../client/line-stream.ts";
 import { postNode } from "../client/operate.ts";
 
-const nodeArg = { name: "node", means: "the node in question" } as const;
+const nodeArg = { name: "node", means: "the node's name" } as const;
 
 export const syncTrace = command({
   name: "sync trace",
-  summary:
-    "Follow what a running node hears, says and does while it synchronises, until interrupted",
+  summary: "Stream a running node's sync messages and events until interrupted",
   details:
-    "--timeout is how long the node may take to answer. One that answers and has nothing to tell is followed on; one that falls silent later, for 15 s.",
+    "--timeout is how long the node may take to respond at first. An idle node is followed indefinitely; the trace ends if the node sends nothing at all for 15 s.",
   args: [nodeArg],
   options: [
     {
@@ -25,23 +24,23 @@ export const syncTrace = command({
       form: TRACE_WHATS,
       value: "WHAT",
       many: true,
-      means: "only these; may be given several times",
+      means: "only these kinds of event; may be repeated",
     },
     {
       name: "kind",
       form: "string",
       value: "KIND",
-      means: "only messages whose kind begins so: `hold.`, `paxos.lease`",
+      means: "only messages whose kind has this prefix, such as `hold.` or `paxos.lease`",
     },
     { name: "peer", form: "string", value: "NODE", means: "only messages from or to this node" },
-    { name: "all", form: "flag", means: "also what is Paxos's alone" },
-    { name: "limit", form: "count", value: "N", means: "end after so many lines" },
+    { name: "all", form: "flag", means: "include events that concern only Paxos" },
+    { name: "limit", form: "count", value: "N", means: "exit after N lines" },
   ],
   errors: ["UNAVAILABLE", "TIMEOUT", "NOT_READY", "NOT_FOUND", "UNKNOWN_NODE", "LOG_BUSY"],
   examples: ["cairn sync trace c", "cairn sync trace a --what message --kind hold. --json"],
   async run(ctx) {
     const { what, kind, peer, all, limit = Number.POSITIVE_INFINITY } = ctx.options;
-    if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: want at least 1");
+    if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
     const cluster = await resolveCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     if (peer !== undefined) namedNode(cluster, peer);
@@ -57,7 +56,7 @@ export const syncTrace = command({
       signal: ctx.signal,
     })) {
       if (count < 0) {
-        ctx.note(`follows ${node.id} from here on`);
+        ctx.note(`tracing ${node.id}`);
         count = 0;
       }
       if (line["what"] === "alive") continue;
@@ -68,7 +67,7 @@ export const syncTrace = command({
   },
 });
 
-const goneText = ({ id, admin }: ClientNode): string => `${id} at ${admin} is not there any more`;
+const goneText = ({ id, admin }: ClientNode): string => `${id} at ${admin} is no longer reachable`;
 
 const isGiven = (entry: [string, string | undefined]): entry is [string, string] =>
   entry[1] !== undefined;
@@ -112,7 +111,7 @@ const ENDS: Readonly<Record<string, boolean>> = {
 
 export const syncForce = command({
   name: "sync force",
-  summary: "Have a running node replace its store by another one's, and wait until it did",
+  summary: "Force a node to resynchronise its store, and wait for it",
   args: [nodeArg],
   options: [],
   errors: [
@@ -129,7 +128,7 @@ export const syncForce = command({
     const cluster = await resolveCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     const { first, last } = fieldsOf((await askNode(node, "/status", ctx.timeoutMs))["paxos"]);
-    const plan = `${node.id} stops voting and serving, clears its store (versions ${first} to ${last}) and copies another one's; it keeps its identity and promises. It clears nothing before a majority of the others shows that it has version ${last}.`;
+    const plan = `${node.id} will stop voting and serving, clear its store (versions ${first} to ${last}) and copy another node's. It keeps its identity and Paxos promises. Nothing is cleared until a majority without it has version ${last}.`;
     if (!(await ctx.confirm(plan))) return;
     const untilMs = performance.now() + ctx.timeoutMs;
     const refusal = new AbortController();
@@ -155,7 +154,7 @@ export const syncForce = command({
         const now = fieldsOf(paxos);
         return ctx.answer(
           { id: node.id, first: now["first"], last: now["last"], floor: fieldsOf(sync)["floor"] },
-          `${node.id} has a whole new store`,
+          `${node.id} has resynchronised its store`,
         );
       }
     }
@@ -166,7 +165,7 @@ export const syncForce = command({
         : new EngineError("UNAVAILABLE", goneText(node));
     throw new EngineError(
       "TIMEOUT",
-      `${node.id} is not done after ${ctx.timeoutMs} ms, and goes on as long as it can: ${await whatFor(node)}`,
+      `${node.id} has not finished after ${ctx.timeoutMs} ms, and keeps trying: ${await whatFor(node)}`,
     );
   },
 });
@@ -183,7 +182,7 @@ async function whatFor(node: ClientNode): Promise<string> {
     const { explain } = fieldsOf((await askNode(node, "/status", STATUS_MS))["sync"]);
     return Array.isArray(explain) && explain.length > 1
       ? explain.slice(1).join("; ")
-      : "`cairn sync status` says how far it is";
+      : "`cairn sync status` shows its progress";
   } catch (error) {
     if (error instanceof EngineError) return error.message;
     throw error;

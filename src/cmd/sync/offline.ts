@@ -8,10 +8,10 @@ import { nodeFolder } from "../store/open.ts";
 
 export const syncOffline = command({
   name: "sync offline",
-  summary: "Replace the store of a stopped node by a copy of another folder's, verified",
+  summary: "Replace a stopped node's store with a verified copy of another's",
   args: [
-    { name: "from", means: "the folder or node to copy from; its node may run" },
-    { name: "to", means: "the folder or node whose store is replaced; its node must be stopped" },
+    { name: "from", means: "the node or directory to copy from; it may be running" },
+    { name: "to", means: "the node or directory whose store is replaced; it must be stopped" },
   ],
   options: [
     {
@@ -20,9 +20,9 @@ export const syncOffline = command({
       value: "MODE",
       default: "resume",
       means:
-        "full clears and copies all, delta only what differs; resume goes on where a copy was cut off",
+        "full clears and copies everything, delta copies only differences, resume continues an interrupted copy",
     },
-    { name: "dry-run", form: "flag", means: "say what would be done, and do nothing" },
+    { name: "dry-run", form: "flag", means: "print the plan without changing anything" },
   ],
   errors: [
     "NODE_RUNNING",
@@ -51,22 +51,24 @@ export const syncOffline = command({
     await using sync = await openOfflineSync(from, to, ctx.options.mode);
     const { plan } = sync;
     const had = plan.to.isHalf
-      ? "half a copy"
+      ? "an incomplete copy"
       : plan.to.last === 0
         ? "nothing"
         : `versions ${plan.to.first} to ${plan.to.last}`;
     const isDelta = ctx.options.mode === "delta" && !plan.to.isHalf && plan.to.last > 0;
     const how = isDelta
-      ? `would get what it lacks and lose what is not there any more: it has ${had}`
+      ? `would be updated with only the differences: it has ${had}`
       : plan.resumes
-        ? "would go on with the copy that was cut off"
+        ? "would resume its interrupted copy"
         : `would be cleared: it has ${had}`;
-    const text = `the store of ${plan.to.id} in ${toDir} ${how}; in the end it would be that of ${plan.from.id} in ${fromDir}, versions ${plan.from.first} to ${plan.from.last}. Its identity, promises and log stay. Until then it counts for no majority: a write that only ${plan.to.id} and ${plan.from.id} have is on one disk.`;
+    const text = `the store of ${plan.to.id} in ${toDir} ${how}; afterwards it would equal that of ${plan.from.id} in ${fromDir}, versions ${plan.from.first} to ${plan.from.last}. Its identity, promises and log are kept. Until then it does not count towards a majority: a write that only ${plan.to.id} and ${plan.from.id} have is on one disk.`;
     if (ctx.options["dry-run"]) return ctx.answer({ dryRun: true, ...plan }, text);
     if (!(await ctx.confirm(text))) return;
     const done = await sync.run(ctx.note, ctx.signal); // read here and not before: a signal at the question ends the command
     if (done === null)
-      return ctx.note("told to stop: what was copied stays, and the next run goes on from there");
+      return ctx.note(
+        "interrupted: the data copied so far is kept, and the next run resumes from there",
+      );
     await ctx.answer(
       { ...plan, ...done },
       `${plan.to.id} is equal to ${plan.from.id} at ${done.version}: ${done.chunks} chunks, ${done.bytes} bytes, digest ${done.digest}`,

@@ -16,7 +16,7 @@ import { postCluster } from "../client/operate.ts";
 
 const status = command({
   name: "paxos status",
-  summary: "Say who leads, and which versions each member holds",
+  summary: "Show the leader and the versions that each member holds",
   args: [],
   options: [],
   errors: ["UNAVAILABLE", "NOT_FOUND"],
@@ -68,7 +68,7 @@ export function tellVoteless(
   const why = fieldsOf(status?.["paxos"])["voteless"];
   if (typeof why === "string")
     note(
-      `nobody counts the vote of ${id}: ${why}; stop it, then \`cairn node replace ${id}\`, or \`cairn node add\` where it was removed`,
+      `the vote of ${id} is not counted: ${why}; stop it, then run \`cairn node replace ${id}\`, or \`cairn node add\` if it was removed`,
     );
 }
 
@@ -84,7 +84,7 @@ function trimCell(value: Fields): string {
 
 const trim = command({
   name: "paxos trim",
-  summary: "Trim old versions now, as far as nothing needs them, and say what keeps the rest",
+  summary: "Trim old versions now, and show why the rest are kept",
   args: [],
   options: [],
   errors: ["PAXOS_NO_QUORUM", "PAXOS_OUTCOME_UNKNOWN", "NOT_READY", "UNAVAILABLE", "NOT_FOUND"],
@@ -117,7 +117,7 @@ const trim = command({
     const what =
       next > from
         ? `trimmed [${from}, ${next}) in version ${versions.join(", ")}`
-        : `nothing was trimmed: versions from ${from} on stay`;
+        : `nothing was trimmed, the oldest version is still ${from}`;
     await ctx.answer(
       { first: from, next, versions, by: done["by"], waitMs: done["waitMs"], reason },
       `${what}: ${reason}`,
@@ -165,23 +165,23 @@ async function untilApplied(cluster: ClientCluster, withinMs: number): Promise<v
 export function reasonOf({ by, waitMs }: Fields, status: Fields): string {
   switch (by) {
     case "keep":
-      return "the newest versions stay";
+      return "the newest versions are kept";
     case "hold":
-      return holdsOf(status) || "it is held, and nobody says for whom";
+      return holdsOf(status) || "trimming is held for an unknown node";
     case "new-leader":
-      return `a new leader trims nothing for ${Math.ceil(Number(waitMs) / 1_000)} s, holds of the last one may live`;
+      return `a new leader does not trim for ${Math.ceil(Number(waitMs) / 1_000)} s, as the previous leader's holds may still be live`;
     case "apply":
       return "the leader has not applied more";
     case "commit":
-      return "the leader writes the trims so far to its store";
+      return "the leader is writing earlier trims to its store";
     case "count":
-      return "one proposal removes no more";
+      return "one proposal cannot trim more";
     case "trim":
       return "a trim is under way";
     case "proposals":
       return "proposals are under way";
     default:
-      return `member ${by} has not come further`;
+      return `member ${by} has not caught up further`;
   }
 }
 

@@ -21,13 +21,13 @@ import { reasonOf } from "./paxos.ts";
 
 const status = command({
   name: "sync status",
-  summary: "Say which nodes copy another one's store, how far they are, and what is held for them",
+  summary: "Show the progress of store syncs and the versions held for them",
   args: [],
   options: [
     {
       name: "watch",
       form: "flag",
-      means: "draw it again every half second, until a signal; in a pipe where it changed",
+      means: "redraw every half second until interrupted; in a pipe, print only changes",
     },
   ],
   errors: ["UNAVAILABLE", "NOT_FOUND"],
@@ -74,18 +74,21 @@ const statusTable = (answers: readonly NodeAnswer[]): string =>
 
 const explain = command({
   name: "sync explain",
-  summary:
-    "Say why a node copies another one's store, or need not, from whom, and why from nobody else; or what keeps old versions from being trimmed",
-  args: [{ name: "node", optional: true, means: "the node in question" }],
+  summary: "Explain a node's sync and choice of provider, or what blocks trimming",
+  args: [{ name: "node", optional: true, means: "the node's name" }],
   options: [
-    { name: "trim", form: "flag", means: "instead of a node: who holds trimming, and until when" },
+    {
+      name: "trim",
+      form: "flag",
+      means: "instead of a node, show who is holding back trimming and until when",
+    },
   ],
   errors: ["UNAVAILABLE", "NOT_FOUND", "UNKNOWN_NODE", "PAXOS_NO_QUORUM"],
   examples: ["cairn sync explain c", "cairn sync explain --trim"],
   async run(ctx) {
     const cluster = await resolveCluster(ctx.cluster);
     if ((ctx.args.node === undefined) !== ctx.options.trim)
-      throw new EngineError("USAGE", "want a node, or --trim");
+      throw new EngineError("USAGE", "pass either a node or --trim");
     if (ctx.args.node === undefined)
       return explainTrim(ctx, await askNodes(cluster, "/status", ctx.timeoutMs));
     const node = namedNode(cluster, ctx.args.node);
@@ -93,7 +96,7 @@ const explain = command({
     if (answer === undefined || answer.error !== null)
       throw answer?.error ?? new EngineError("UNAVAILABLE", `${node.id} did not answer`);
     const reasons = syncOf(answer)["explain"];
-    const lines = Array.isArray(reasons) ? reasons.map(String) : [`${node.id} does not say why`];
+    const lines = Array.isArray(reasons) ? reasons.map(String) : [`${node.id} gave no reason`];
     await ctx.answer({ id: node.id, explain: lines }, lines.join("\n"));
   },
 });
@@ -110,15 +113,15 @@ async function explainTrim(
   if (leader == null)
     throw new EngineError(
       "PAXOS_NO_QUORUM",
-      `none of ${answers.map(({ node }) => node.id).join(", ")} leads with a majority's leases`,
+      `none of ${answers.map(({ node }) => node.id).join(", ")} is a leader with leases from a majority`,
     );
   const { trim, last } = fieldsOf(leader["paxos"]);
   const { first, next } = fieldsOf(trim);
   const reason = reasonOf(fieldsOf(trim), leader);
   const due =
     Number(next) > Number(first)
-      ? `versions ${first} to ${Number(next) - 1} may go`
-      : "nothing may go";
+      ? `versions ${first} to ${Number(next) - 1} can be trimmed`
+      : "nothing can be trimmed";
   const { holds } = fieldsOf(leader["sync"]);
   const grownBytes = answers.reduce((sum, answer) => sum + grownUnderCopies(answer), 0);
   const cost =
@@ -127,7 +130,7 @@ async function explainTrim(
       : `; files grew by ${mebibytes(grownBytes)} MiB under the snapshots that are copied`;
   await ctx.answer(
     { ...fieldsOf(trim), last, holds, fileGrowthBytes: grownBytes, reason },
-    `${due} of ${first} to ${last}: ${reason}${cost}`,
+    `${due} (stored: ${first} to ${last}): ${reason}${cost}`,
   );
 }
 

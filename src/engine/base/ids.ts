@@ -25,7 +25,7 @@ export function nodeId(text: string): NodeId {
   if (!NODE_ID_PATTERN.test(text) || RESERVED_NODE_IDS.includes(text))
     throw new EngineError(
       "BAD_NODE_NAME",
-      `node name ${JSON.stringify(text)}: want ${NODE_ID_PATTERN}, and none of ${RESERVED_NODE_IDS.join(", ")}`,
+      `node name ${JSON.stringify(text)}: expected ${NODE_ID_PATTERN}, and none of ${RESERVED_NODE_IDS.join(", ")}`,
     );
   return text as NodeId;
 }

@@ -88,7 +88,7 @@ export function answerAdmin(
   if (answer === undefined && reader === undefined)
     throw new EngineError(
       "NOT_FOUND",
-      `${path}: there are ${[...routes.keys(), ...readers.keys(), KV_PATH, ...OPERATE_PATHS].join(", ")}`,
+      `unknown path ${path}; the paths are ${[...routes.keys(), ...readers.keys(), KV_PATH, ...OPERATE_PATHS].join(", ")}`,
     );
   if (request.method !== "GET" && request.method !== "HEAD")
     return methodRefused(request.method, "GET, HEAD");
@@ -107,7 +107,7 @@ function patienceOf(request: Pick<HttpRequest, "header">): number | undefined {
   if (!/^[1-9][0-9]{0,8}$/.test(text))
     throw new EngineError(
       "USAGE",
-      `${PATIENCE_HEADER} is ${JSON.stringify(text)}: want whole milliseconds, of up to nine digits`,
+      `${PATIENCE_HEADER} is ${JSON.stringify(text)}: expected whole milliseconds, up to nine digits`,
     );
   return Number(text);
 }
@@ -158,13 +158,13 @@ function checkCaller(request: Pick<HttpRequest, "header">, { token, hosts }: Adm
     if (given === undefined || !sameToken(given, token))
       throw new EngineError(
         "NOT_ALLOWED",
-        "the admin port wants `Authorization: Bearer` and the node's token",
+        "the admin port requires `Authorization: Bearer` with the node's token",
       );
     return;
   }
   // a browser sends it with whatever a page of another site posts here, and asks nobody before
   if (request.header("origin") !== undefined)
-    throw new EngineError("NOT_ALLOWED", "no web page may ask this port without the node's token");
+    throw new EngineError("NOT_ALLOWED", "requests from web pages require the node's token");
   const host = hostIn(request.header("host") ?? "");
   if (!LOOPBACK_HOSTS.includes(host) && !hosts.includes(host))
     throw new EngineError(

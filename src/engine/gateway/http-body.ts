@@ -108,7 +108,7 @@ export class BodyReader {
   private onLine(text: string): void {
     if (this.phase === "size") this.onSize(text);
     else if (this.phase === "data-end") {
-      if (text !== "") throw malformed("a chunk is longer than it says");
+      if (text !== "") throw malformed("a chunk is longer than its declared size");
       this.phase = "size";
     } else if (text === "") this.phase = "done";
     else {
@@ -130,4 +130,4 @@ export class BodyReader {
 }
 
 const malformed = (what: string): EngineError =>
-  new EngineError("USAGE", `the body's chunks: ${what}`);
+  new EngineError("USAGE", `invalid chunked body: ${what}`);

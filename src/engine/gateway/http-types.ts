@@ -64,7 +64,7 @@ export function errorAnswer(code: ErrorCode, message: string): HttpAnswer {
 export const failureAnswer = (error: unknown): HttpAnswer =>
   error instanceof EngineError
     ? errorAnswer(error.code, error.message)
-    : errorAnswer("FAILED", "the request failed inside the node; its log says why");
+    : errorAnswer("FAILED", "internal error; see the node's log");
 
 /** Shared: nobody changes a query. */
 const NO_QUERY = new URLSearchParams();
@@ -79,6 +79,9 @@ export function splitTarget(target: string): { path: string; query: URLSearchPar
 
 /** A method that the path does not have. */
 export function methodRefused(method: string, allowed: string): HttpAnswer {
-  const answer = errorAnswer("HTTP_METHOD", `${method} is not for this path: want ${allowed}`);
+  const answer = errorAnswer(
+    "HTTP_METHOD",
+    `${method} is not allowed on this path: use ${allowed}`,
+  );
   return { ...answer, headers: { ...answer.headers, allow: allowed } };
 }

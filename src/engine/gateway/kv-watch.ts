@@ -65,7 +65,7 @@ export function changesAfter<Change extends Keyed>(
   if (after + 1 < first)
     throw new EngineError(
       "SYNC_TRIMMED",
-      `changes behind version ${after} are asked for, the first version kept is ${first}`,
+      `changes after version ${after} were requested, but the oldest version kept is ${first}`,
     );
   const rows = replicatedOf(snap);
   const changes: Change[] = [];
@@ -89,10 +89,7 @@ export function changesAfter<Change extends Keyed>(
 export function changesOfVersion(rows: Reads, version: number): Changes<KvLine> {
   const batch = batchOf(rows, version);
   if (batch === undefined)
-    throw new EngineError(
-      "STORE_CORRUPT",
-      `version ${version} is among those held, and is missing`,
-    );
+    throw new EngineError("STORE_CORRUPT", `version ${version} should be stored, but is missing`);
   const changes: KvLine[] = [];
   for (const op of decodeBatch(batch).batch)
     if (op.op !== "delRange" && begins(op.key, KEY_PREFIX))
@@ -253,7 +250,7 @@ async function* linesFrom(
       if (why !== null)
         throw new EngineError(
           "NOT_READY",
-          `changes behind version ${after} do not come to this node: ${why}`,
+          `this node is not receiving changes after version ${after}: ${why}`,
         );
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;

@@ -88,7 +88,7 @@ async function put(request: HttpRequest, key: Uint8Array, ask: AskReplica): Prom
   const ifMatch = matchOf(request.header("if-match"));
   const ifNoneMatch = isNoneMatch(request.header("if-none-match"));
   if (ifMatch !== null && ifNoneMatch)
-    throw new EngineError("USAGE", "If-Match and If-None-Match exclude each other");
+    throw new EngineError("USAGE", "If-Match and If-None-Match are mutually exclusive");
   const value = await request.body(KV_VALUE_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
   const answer = await ask({ kind: "kv.put", key, value, ifMatch, ifNoneMatch });
   if (answer.kind === "kv.conflict") return conflict(request, key, answer);
@@ -124,7 +124,7 @@ async function scan(
 ): Promise<HttpAnswer> {
   const after = keyIn(request.target, "after");
   const limit = countOf(query.get("limit"), "limit") ?? KV_ROWS_MAX;
-  if (limit === 0) throw new EngineError("USAGE", "limit is 0: want at least 1");
+  if (limit === 0) throw new EngineError("USAGE", "limit is 0: expected at least 1");
   const body: Request = {
     kind: "kv.scan",
     prefix: keyIn(request.target, "prefix") ?? NO_KEY,
@@ -150,7 +150,8 @@ async function watch(
   { ask, store }: { readonly ask: AskReplica; readonly store: AppliedStore },
 ): Promise<HttpAnswer> {
   for (const other of ["after", "limit"])
-    if (query.has(other)) throw new EngineError("USAGE", `watch and ${other} exclude each other`);
+    if (query.has(other))
+      throw new EngineError("USAGE", `watch and ${other} are mutually exclusive`);
   const wanted = {
     prefix: keyIn(request.target, "prefix") ?? NO_KEY,
     after: countOf(query.get("watch"), "watch") ?? 0,
@@ -180,7 +181,7 @@ async function mustExist(version: number, ask: AskReplica): Promise<void> {
   if (version > readVersion)
     throw new EngineError(
       "NOT_FOUND",
-      `changes behind version ${version} are asked for, the newest is ${readVersion}`,
+      `changes after version ${version} were requested, but the newest version is ${readVersion}`,
     );
 }
 
@@ -197,7 +198,7 @@ function conflict(
       : `key ${keyText(key)} has version ${version}`;
   const answer = errorAnswer(
     "KV_CONDITION",
-    `${has}, ${wanted === undefined ? "and must not be there" : `wanted is ${wanted.replaceAll('"', "")}`}`,
+    `${has}, ${wanted === undefined ? "expected it not to exist" : `expected ${wanted.replaceAll('"', "")}`}`,
   );
   return { ...answer, headers: { ...answer.headers, ...seenAt(version, readVersion) } };
 }
@@ -232,7 +233,7 @@ function freshnessOf(query: URLSearchParams, request: HttpRequest): Freshness {
   if (consistency !== "linearizable" && consistency !== "local")
     throw new EngineError(
       "USAGE",
-      `consistency=${JSON.stringify(consistency)}: want linearizable or local`,
+      `consistency=${JSON.stringify(consistency)}: expected linearizable or local`,
     );
   const minVersion =
     countOf(request.header("x-cairn-min-version") ?? null, "x-cairn-min-version") ?? 0;
@@ -243,7 +244,7 @@ function countOf(text: string | null, what: string): number | null {
   if (text === null) return null;
   const count = /^[0-9]{1,15}$/.test(text) ? Number(text) : Number.NaN;
   if (!Number.isSafeInteger(count))
-    throw new EngineError("USAGE", `${what} is ${JSON.stringify(text)}: want a whole number`);
+    throw new EngineError("USAGE", `${what} is ${JSON.stringify(text)}: expected a whole number`);
   return count;
 }
 
@@ -257,7 +258,7 @@ function tagsIn(header: string | undefined, name: string): readonly string[] | n
   if (!TAGS.test(header))
     throw new EngineError(
       "USAGE",
-      `${name} is ${JSON.stringify(header)}: want versions in quotes with commas between them, or *`,
+      `${name} is ${JSON.stringify(header)}: expected a comma-separated list of quoted versions, or *`,
     );
   return header.match(new RegExp(TAG, "g")) ?? [];
 }
@@ -270,7 +271,7 @@ function matchOf(header: string | undefined): number | null {
   if (digits === undefined)
     throw new EngineError(
       "USAGE",
-      `If-Match is ${JSON.stringify(header)}: want one version in quotes, or *`,
+      `If-Match is ${JSON.stringify(header)}: expected one version in quotes, or *`,
     );
   return Number(digits);
 }
@@ -278,10 +279,7 @@ function matchOf(header: string | undefined): number | null {
 function isNoneMatch(header: string | undefined): boolean {
   if (header === undefined) return false;
   if (header.trim() === "*") return true;
-  throw new EngineError(
-    "USAGE",
-    `If-None-Match is ${JSON.stringify(header)}: only * is understood`,
-  );
+  throw new EngineError("USAGE", `If-None-Match is ${JSON.stringify(header)}: only * is supported`);
 }
 
 /** The bytes of a raw path: what is behind a percent sign must be two hex digits. */
@@ -289,7 +287,7 @@ function decodedKey(path: string): Uint8Array {
   if (path.includes("%") && /%(?![0-9a-fA-F]{2})/.test(path))
     throw new EngineError(
       "USAGE",
-      `key ${JSON.stringify(path)}: a percent sign wants two hex digits`,
+      `key ${JSON.stringify(path)}: a percent sign must be followed by two hex digits`,
     );
   return checkedKey(percentDecoded(path));
 }

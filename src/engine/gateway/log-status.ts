@@ -59,7 +59,7 @@ export type MergeStatus = {
  * (docs/design/log.md).
  */
 const UNGUARDED =
-  "backupquorum 0 with a local register: nothing keeps an old copy of this folder from signing again";
+  "backupquorum 0 with a local register: nothing keeps an old copy of this directory from signing again";
 
 export function logStatus(snap: Snapshot, config: MergeConfig): LogStatus {
   const edgeSize = readEdge(snap, config.log).size;
@@ -99,7 +99,7 @@ function mergeStatus(snap: Snapshot, config: MergeConfig): MergeStatus {
     const count = readCursor(snap, config.log, storage)?.held.seqs.length ?? 0;
     return count === 0
       ? null
-      : `${storage}: nobody can serve ${count} of the entries it lists, and it will take no new ones: see \`cairn merge give-up\``;
+      : `${storage}: no node can serve ${count} of the entries that it lists, so it will stop accepting new ones: see \`cairn merge give-up\``;
   };
   const { k, size, otherReading, standings, counted, behind, missingCount } = choice;
   const isGuarded =

@@ -59,7 +59,7 @@ export function answerLogRead(
     return proofAnswer(splitTarget(request.target).query, snap, config, published);
   const tile = parseTilePath(path);
   return tile === null
-    ? notThere(`${path} is no path of this log`)
+    ? notThere(`${path} is not a path of this log`)
     : tileAnswer(tile, path, snap, config, published);
 }
 
@@ -109,7 +109,7 @@ function provenBundle(reader: LogReader, n: number, width: number): Uint8Array {
     if (hashes[at] !== order[at])
       throw new EngineError(
         "STORE_CORRUPT",
-        `entry ${n * 256 + Math.floor(at / HASH_BYTES)} does not hash to its place in the order`,
+        `entry ${n * 256 + Math.floor(at / HASH_BYTES)} does not match its hash in the order`,
       );
   return bundle;
 }
@@ -162,13 +162,13 @@ function proofHead(
 function proofIndex(query: URLSearchParams, snap: Snapshot, config: MergeConfig): number {
   const [indexText, hashText] = [query.get("index"), query.get("hash")];
   if ((indexText === null) === (hashText === null))
-    throw new EngineError("USAGE", "a proof is asked for with either index=N or hash=HEX");
+    throw new EngineError("USAGE", "a proof request needs either index=N or hash=HEX");
   if (indexText !== null) return decimal("index", indexText);
   const hash = hashText?.length === 2 * HASH_BYTES ? fromHex(hashText) : null;
   if (hash === null)
     throw new EngineError(
       "USAGE",
-      `hash=${JSON.stringify(hashText)}: want ${2 * HASH_BYTES} lower-case hex digits`,
+      `hash=${JSON.stringify(hashText)}: expected ${2 * HASH_BYTES} lower-case hex digits`,
     );
   const index = findEntries(snap, config, hash).indexes[0] ?? null;
   if (index === null)
@@ -179,7 +179,7 @@ function proofIndex(query: URLSearchParams, snap: Snapshot, config: MergeConfig)
 function decimal(name: string, text: string): number {
   const value = DECIMAL.test(text) ? Number(text) : Number.NaN;
   if (!Number.isSafeInteger(value))
-    throw new EngineError("USAGE", `${name}=${JSON.stringify(text)}: want a decimal number`);
+    throw new EngineError("USAGE", `${name}=${JSON.stringify(text)}: expected a decimal number`);
   return value;
 }
 

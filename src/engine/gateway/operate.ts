@@ -73,7 +73,7 @@ async function change({ ask, checkAdded }: Operator, request: HttpRequest): Prom
   )
     throw new EngineError(
       "USAGE",
-      `want {"what": "add" or "replace", "id", "rank": 0 to ${RANK_MAX}, "birth", "key", "cosignerKey", "receiptKey"}`,
+      `expected {"what": "add" or "replace", "id", "rank": 0 to ${RANK_MAX}, "birth", "key", "cosignerKey", "receiptKey"}`,
     );
   const node = {
     id: nodeId(id),
@@ -95,7 +95,7 @@ async function change({ ask, checkAdded }: Operator, request: HttpRequest): Prom
   if (what !== "add")
     throw new EngineError(
       "USAGE",
-      `${id} is replaced where it is: addresses are told of who is added`,
+      `${id} keeps its addresses when replaced: addresses apply only to a node that is added`,
     );
   const address = { peer: String(peer), log: String(log), admin: String(admin) };
   await checkAdded({ id: node.id, ...publicKeyTexts(node), ...address });
@@ -107,7 +107,7 @@ function diskOf(field: string, value: unknown): Uint8Array {
   if (birth?.length !== BIRTH_BYTES)
     throw new EngineError(
       "USAGE",
-      `"${field}" is ${JSON.stringify(value)}, want a disk's ${2 * BIRTH_BYTES} hex digits`,
+      `"${field}" is ${JSON.stringify(value)}, expected a disk's ${2 * BIRTH_BYTES} hex digits`,
     );
   return birth;
 }
@@ -159,14 +159,14 @@ async function readBody(request: HttpRequest): Promise<Fields> {
   try {
     value = JSON.parse(fromUtf8(body));
   } catch (cause) {
-    throw new EngineError("USAGE", "the body is no JSON", { cause });
+    throw new EngineError("USAGE", "the body is not JSON", { cause });
   }
   if (
     typeof value !== "object" ||
     value === null ||
     Object.values(value).some((field) => typeof field === "object")
   )
-    throw new EngineError("USAGE", "the body is no object of JSON with plain fields");
+    throw new EngineError("USAGE", "the body is not a flat JSON object");
   return value as Fields;
 }
 

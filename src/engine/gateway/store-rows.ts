@@ -92,7 +92,7 @@ export async function laidUpTo(
   if (upTo <= after)
     throw new EngineError(
       "USAGE",
-      `at is ${upTo}: want a version above ${after}, which the snapshot shows`,
+      `at is ${upTo}: expected a version above ${after}, which the snapshot shows`,
     );
   const laid = new LaidSnapshot(earlier);
   const lay = (op: Op): number => {
@@ -120,7 +120,7 @@ async function inTurns<T>(
     for (let step = steps.next(); ; step = steps.next()) {
       if (step.done) return step.value;
       await store.pause(0, signal); // votes go first
-      if (signal.aborted) throw new EngineError("UNAVAILABLE", "the client went away"); // and no pause is one any more
+      if (signal.aborted) throw new EngineError("UNAVAILABLE", "the client disconnected"); // and no pause is one any more
       pinned.stepped();
     }
   } finally {
@@ -171,7 +171,7 @@ function* opsInSteps(
   if (after + 1 < first)
     throw new EngineError(
       "SYNC_TRIMMED",
-      `versions behind ${after} are asked for, the first one kept is ${first}`,
+      `versions after ${after} were requested, but the oldest version kept is ${first}`,
     );
   if (upTo - after > BETWEEN_VERSIONS_MAX)
     throw new EngineError(
@@ -181,7 +181,7 @@ function* opsInSteps(
   if (upTo > last)
     throw new EngineError(
       "NOT_READY",
-      `versions up to ${upTo} are asked for, the newest one here is ${last}`,
+      `versions up to ${upTo} were requested, but the newest here is ${last}`,
     );
   let [bytes, opCount] = [0, 0];
   for (let version = after + 1; version <= upTo; version++) {
@@ -203,7 +203,7 @@ export function keyOf(query: URLSearchParams, name: string): Uint8Array | undefi
   if (key === null || key.length > KEY_BYTES_MAX)
     throw new EngineError(
       "USAGE",
-      `${name} is ${JSON.stringify(text)}: want lower-case hex of at most ${KEY_BYTES_MAX} bytes`,
+      `${name} is ${JSON.stringify(text)}: expected lower-case hex of at most ${KEY_BYTES_MAX} bytes`,
     );
   return key;
 }
@@ -212,6 +212,6 @@ export function numberOf(query: URLSearchParams, name: string): number | null {
   const text = query.get(name);
   if (text === null) return null;
   if (!/^[0-9]{1,15}$/.test(text))
-    throw new EngineError("USAGE", `${name} is ${JSON.stringify(text)}: want a whole number`);
+    throw new EngineError("USAGE", `${name} is ${JSON.stringify(text)}: expected a whole number`);
   return Number(text);
 }

@@ -132,12 +132,13 @@ export class StoreTrees {
       if (last < at)
         throw new EngineError(
           "NOT_READY",
-          `version ${at} is asked for, and ${last} is the newest one applied here`,
+          `version ${at} was requested, but the newest applied here is ${last}`,
         );
       if (of === null && !this.held.has(name)) this.held.set(name, tree);
       yield jsonLine({ first, last });
       const levels = yield* told(digestLevelsOf(pinned.rows, { from, to }, seed), pinned);
-      if (this.trees.has(name)) throw new EngineError("USAGE", `tree ${name} is another one's`);
+      if (this.trees.has(name))
+        throw new EngineError("USAGE", `the tree name ${name} is already in use`);
       const open = Object.assign(tree, { levels });
       this.trees.set(name, open);
       yield jsonLine({ ...shownDigests(levels.top()), rows: levels.root.rowCount });
@@ -149,7 +150,7 @@ export class StoreTrees {
       }
       throw new EngineError(
         "TIMEOUT",
-        `nothing was asked of tree ${name} for ${(IDLE_BEATS_MAX * KEEPALIVE_MS) / 1_000} s`,
+        `tree ${name} was idle for ${(IDLE_BEATS_MAX * KEEPALIVE_MS) / 1_000} s`,
       );
     } finally {
       if (this.trees.get(name) === tree) this.trees.delete(name);
@@ -165,7 +166,7 @@ export class StoreTrees {
     if (earlier.isBrought)
       throw new EngineError(
         "LOG_BUSY",
-        `the snapshot of tree ${of} is brought to a version for another tree`,
+        `the snapshot of tree ${of} is being advanced for another tree`,
       );
     earlier.isBrought = true;
     earlier.userCount++;
@@ -210,7 +211,7 @@ export class StoreTrees {
 const notOpen = (name: string): EngineError =>
   new EngineError(
     "NOT_FOUND",
-    `tree ${name} is not open here: it lives as long as the answer of ${TREE_PATH}`,
+    `tree ${name} is not open here: it exists only while the response of ${TREE_PATH} is open`,
   );
 
 function leave(tree: Held): void {
@@ -301,7 +302,7 @@ function nodesOf(query: URLSearchParams, levels: DigestLevels, countMax: number)
     )
       throw new EngineError(
         "USAGE",
-        `nodes: ${JSON.stringify(part)} is none of ${levels.countOf(level)} of level ${level}, or one too many`,
+        `nodes: ${JSON.stringify(part)} is not one of the ${levels.countOf(level)} nodes of level ${level}, or too many were requested`,
       );
     for (let node = from; node <= to; node++) nodes.push(node);
   }
@@ -319,7 +320,7 @@ function nameOf(query: URLSearchParams, field = "tree"): string {
   if (!/^[0-9a-f]{16,64}$/.test(name))
     throw new EngineError(
       "USAGE",
-      `${field} is ${JSON.stringify(name)}: want 16 to 64 hex digits of the client's choice`,
+      `${field} is ${JSON.stringify(name)}: expected 16 to 64 hex digits of the client's choice`,
     );
   return name;
 }

@@ -27,7 +27,10 @@ export async function answerTrace(request: HttpRequest, tracer: Tracer): Promise
   const what = (query.get("what") ?? "").split(",").filter(Boolean);
   const unknown = what.find((each) => !TRACE_WHATS.some((known) => known === each));
   if (unknown !== undefined)
-    throw new EngineError("USAGE", `what=${unknown}: there are ${TRACE_WHATS.join(", ")}`);
+    throw new EngineError(
+      "USAGE",
+      `unknown what=${unknown}; choose from ${TRACE_WHATS.join(", ")}`,
+    );
   const filter = {
     what,
     kind: query.get("kind"),

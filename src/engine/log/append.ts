@@ -50,7 +50,7 @@ function storedPrefix(snap: Snapshot, key: Uint8Array, length: number): Uint8Arr
   if (stored.length < length)
     throw new EngineError(
       "LOG_RANGE",
-      `a tile of ${stored.length / HASH_BYTES} hashes is to grow behind its first ${length / HASH_BYTES}`,
+      `cannot append to a tile of ${stored.length / HASH_BYTES} hashes at position ${length / HASH_BYTES}`,
     );
   return stored.subarray(0, length);
 }
@@ -113,7 +113,7 @@ function storedEntries(snap: Snapshot, log: LogId, from: number, to: number): Ui
   if (stored.to !== to)
     throw new EngineError(
       "LOG_RANGE",
-      `entries are to be stored behind ${to}, but ${stored.to} is not there`,
+      `cannot store entries after ${to}: entry ${stored.to} is missing`,
     );
   return stored.bundle;
 }
@@ -199,7 +199,7 @@ export function decodeEdge(raw: Uint8Array): Edge {
   if (nodes.length !== edgeBytes(size))
     throw new EngineError(
       "STORE_CORRUPT",
-      `edge of size ${size}: ${nodes.length} bytes of nodes, want ${edgeBytes(size)}`,
+      `edge of size ${size}: ${nodes.length} bytes of nodes, expected ${edgeBytes(size)}`,
     );
   const edge = { size, nodes };
   if (!equalBytes(edgeRoot(edge), raw.subarray(8, 8 + HASH_BYTES)))

@@ -30,19 +30,19 @@ export function parseCheckpoint(body: string): Checkpoint {
   if (lines.length !== 4 || end !== "" || origin === "")
     throw new EngineError(
       "LOG_ENCODING",
-      `checkpoint: ${lines.length - 1} lines ended by a line feed, want origin, size and root`,
+      `checkpoint: ${lines.length - 1} lines ended by a line feed, expected origin, size and root`,
     );
   const size = DECIMAL.test(sizeText) ? Number(sizeText) : Number.NaN;
   if (!Number.isSafeInteger(size))
     throw new EngineError(
       "LOG_ENCODING",
-      `checkpoint: size ${JSON.stringify(sizeText)}, want a decimal number below 2^53`,
+      `checkpoint: size ${JSON.stringify(sizeText)}, expected a decimal number below 2^53`,
     );
   const root = fromBase64(rootText);
   if (root === null || root.length !== HASH_BYTES)
     throw new EngineError(
       "LOG_ENCODING",
-      `checkpoint: root ${JSON.stringify(rootText)}, want base64 of ${HASH_BYTES} bytes`,
+      `checkpoint: root ${JSON.stringify(rootText)}, expected base64 of ${HASH_BYTES} bytes`,
     );
   return { origin, size, root };
 }

@@ -71,7 +71,7 @@ export function addCosignature(note: string, line: string): string {
   if (added === null)
     throw new EngineError(
       "LOG_ENCODING",
-      `cosignature: ${JSON.stringify(line.slice(0, 200))} is no signature line`,
+      `cosignature: ${JSON.stringify(line.slice(0, 200))} is not a signature line`,
     );
   const known = parseNote(note).signatures.some(
     (each) => each.name === added.name && equalBytes(each.keyId, added.keyId),

@@ -47,7 +47,7 @@ function recordEnd(bundle: Uint8Array, at: number): number {
   if (end > bundle.length)
     throw new EngineError(
       "LOG_ENCODING",
-      `bundle of ${bundle.length} bytes: the entry at byte ${at} is cut short`,
+      `bundle of ${bundle.length} bytes: the entry at byte ${at} is truncated`,
     );
   return end;
 }

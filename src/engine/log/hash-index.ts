@@ -39,7 +39,7 @@ export function find(
   if (renewed !== null)
     throw new EngineError(
       "STORE_CORRUPT",
-      `the hash index was damaged and is being built anew: ${renewed} hashes are in it again`,
+      `the hash index was damaged and is being rebuilt: ${renewed} hashes so far`,
     );
   try {
     return engineIndex.find(snap, log, space, hashes, fullHashAt);

@@ -83,12 +83,12 @@ export function parseVkey(text: string): Vkey {
   const key = fromBase64(keyText);
   if (match === null || !KEY_NAME.test(name) || key === null)
     throw malformed(
-      `verifier key ${JSON.stringify(text)}: want NAME+KEYID+BASE64, with 8 hex digits of key id`,
+      `verifier key ${JSON.stringify(text)}: expected NAME+KEYID+BASE64, with 8 hex digits of key id`,
     );
   const type = key[0];
   if ((type !== 1 && type !== 4) || key.length !== 1 + ED25519_PUBLIC_KEY_BYTES)
     throw malformed(
-      `verifier key of ${name}: type ${type} with ${key.length - 1} bytes, want type 1 or 4 with ${ED25519_PUBLIC_KEY_BYTES}`,
+      `verifier key of ${name}: type ${type} with ${key.length - 1} bytes, expected type 1 or 4 with ${ED25519_PUBLIC_KEY_BYTES}`,
     );
   const publicKey = key.slice(1);
   const id = toHex(keyIdOf(name, type, publicKey));
@@ -124,7 +124,9 @@ export function parseNote(text: string): Note {
   if (gap < 0) throw malformed("note: no empty line between text and signatures");
   const lines = text.slice(gap + 2).split("\n");
   if (lines.pop() !== "" || lines.length === 0)
-    throw malformed("note: want one or more signature lines, the last one ended by a line feed");
+    throw malformed(
+      "note: expected one or more signature lines, the last one ended by a line feed",
+    );
   if (lines.length > NOTE_SIGNATURES_MAX)
     throw malformed(`note: ${lines.length} signatures, at most ${NOTE_SIGNATURES_MAX}`);
   return { body: text.slice(0, gap + 1), signatures: lines.map(parseSignatureLine) };
@@ -137,7 +139,7 @@ export function parseSignatureLine(line: string): NoteSignature {
   const bytes = fromBase64(base64);
   if (fields.length !== 2 || !KEY_NAME.test(name) || bytes === null || bytes.length <= KEY_ID_BYTES)
     throw malformed(
-      `note: signature line ${JSON.stringify(line.slice(0, 200))}, want an em dash, a key name and base64 of key id and signature`,
+      `note: signature line ${JSON.stringify(line.slice(0, 200))}, expected an em dash, a key name and base64 of key id and signature`,
     );
   return { name, keyId: bytes.slice(0, KEY_ID_BYTES), signature: bytes.slice(KEY_ID_BYTES) };
 }
@@ -165,7 +167,7 @@ export function verifyNote(text: string, vkey: Vkey): string {
     if (!verifyEd25519(vkey.publicKey, message, signature))
       throw new EngineError(
         "LOG_SIGNATURE",
-        `the signature ${toBase64(signature)} is not of ${vkey.name} over this text`,
+        `the signature ${toBase64(signature)} is not a valid signature by ${vkey.name} of this text`,
       );
   }
   return note.body;

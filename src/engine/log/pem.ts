@@ -44,7 +44,7 @@ function decoded(lines: readonly string[], begun: number): Uint8Array {
   if (der === null || der.length === 0)
     throw new EngineError(
       "LOG_ENCODING",
-      `line ${begun}: the certificate begun here is not base64 of anything`,
+      `line ${begun}: the certificate that starts here is empty or not base64`,
     );
   return der;
 }

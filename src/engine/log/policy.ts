@@ -113,18 +113,18 @@ function readLine(draft: Draft, keyword: string, words: readonly string[]): void
       readQuorum(draft, words);
       break;
     default:
-      throw wrong(`${JSON.stringify(keyword)}, want log, witness, group or quorum`);
+      throw wrong(`${JSON.stringify(keyword)}, expected log, witness, group or quorum`);
   }
 }
 
 function readLog(draft: Draft, [vkeyText, url, ...more]: readonly string[]): void {
-  if (vkeyText === undefined || more.length > 0) throw wrong("want log VKEY [URL]");
+  if (vkeyText === undefined || more.length > 0) throw wrong("expected log VKEY [URL]");
   draft.logs.push({ vkey: takeKey(draft, "log", vkeyText, 1), url: url ?? null });
 }
 
 function readWitness(draft: Draft, [name, vkeyText, url, ...more]: readonly string[]): void {
   if (name === undefined || vkeyText === undefined || more.length > 0)
-    throw wrong("want witness NAME VKEY [URL]");
+    throw wrong("expected witness NAME VKEY [URL]");
   define(draft, {
     kind: "witness",
     name,
@@ -135,7 +135,7 @@ function readWitness(draft: Draft, [name, vkeyText, url, ...more]: readonly stri
 
 function readGroup(draft: Draft, [name, rule, ...names]: readonly string[]): void {
   if (name === undefined || rule === undefined || names.length === 0)
-    throw wrong("want group NAME all|any|K MEMBER…");
+    throw wrong("expected group NAME all|any|K MEMBER…");
   const threshold =
     rule === "all"
       ? names.length
@@ -145,7 +145,7 @@ function readGroup(draft: Draft, [name, rule, ...names]: readonly string[]): voi
           ? Number(rule)
           : 0;
   if (threshold < 1 || threshold > names.length)
-    throw wrong(`threshold ${rule}, want all, any, or 1 to ${names.length}`);
+    throw wrong(`threshold ${rule}, expected all, any, or 1 to ${names.length}`);
   const members = names.map((each) => {
     if (draft.used.has(each))
       throw wrong(`${each} is listed a second time: a witness would count twice`);
@@ -156,7 +156,7 @@ function readGroup(draft: Draft, [name, rule, ...names]: readonly string[]): voi
 }
 
 function readQuorum(draft: Draft, [name, ...more]: readonly string[]): void {
-  if (name === undefined || more.length > 0) throw wrong("want quorum NAME or quorum none");
+  if (name === undefined || more.length > 0) throw wrong("expected quorum NAME or quorum none");
   if (draft.quorum !== undefined) throw wrong("a second quorum line");
   draft.quorum = name === NONE ? null : defined(draft, name);
 }
@@ -205,7 +205,7 @@ export function checkPolicy(note: string, policy: Policy, log?: Vkey): PolicyVer
     );
     throw new EngineError(
       "LOG_SIGNATURE",
-      `checkpoint of ${origin}, signed by ${got}; want one signed by its log, known are ${want}`,
+      `checkpoint of ${origin}, signed by ${got}; expected one signed by its log, known are ${want}`,
     );
   }
   const checkpoint = openCheckpoint(utf8(note), {

@@ -44,7 +44,7 @@ export function parseProof(text: string): LogProof {
   if (gap < 0) throw malformed("no empty line before the checkpoint");
   const [header, ...lines] = text.slice(0, gap).split("\n");
   if (header !== HEADER)
-    throw malformed(`first line ${JSON.stringify(header?.slice(0, 80))}, want ${HEADER}`);
+    throw malformed(`first line ${JSON.stringify(header?.slice(0, 80))}, expected ${HEADER}`);
   const extra = lines[0]?.startsWith("extra ")
     ? fromBase64(lines.shift()?.slice("extra ".length) ?? "")
     : undefined;
@@ -52,7 +52,9 @@ export function parseProof(text: string): LogProof {
   const indexLine = lines.shift() ?? "";
   const digits = /^index (0|[1-9][0-9]*)$/.exec(indexLine)?.[1];
   if (digits === undefined || !Number.isSafeInteger(Number(digits)))
-    throw malformed(`${JSON.stringify(indexLine.slice(0, 80))}, want index and a decimal number`);
+    throw malformed(
+      `${JSON.stringify(indexLine.slice(0, 80))}, expected index and a decimal number`,
+    );
   if (lines.length > PATH_COUNT_MAX)
     throw malformed(`${lines.length} hashes, at most ${PATH_COUNT_MAX}`);
   const path = new Uint8Array(lines.length * HASH_BYTES);
@@ -60,7 +62,7 @@ export function parseProof(text: string): LogProof {
     const hash = fromBase64(line);
     if (hash === null || hash.length !== HASH_BYTES)
       throw malformed(
-        `hash ${i} is ${JSON.stringify(line.slice(0, 80))}, want base64 of ${HASH_BYTES} bytes`,
+        `hash ${i} is ${JSON.stringify(line.slice(0, 80))}, expected base64 of ${HASH_BYTES} bytes`,
       );
     path.set(hash, i * HASH_BYTES);
   }

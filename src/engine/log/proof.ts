@@ -33,7 +33,7 @@ const half = (value: number): number => Math.floor(value / 2);
 export function checkInclusion({ index, size, leaf, root, path }: Inclusion): void {
   const what = `inclusion of index ${index} in size ${size}`;
   if (!isSize(size) || !isSize(index) || index >= size)
-    throw new EngineError("LOG_PROOF", `${what}: want an index below the size`);
+    throw new EngineError("LOG_PROOF", `${what}: expected an index below the size`);
   const hashes = hashesOf(path, what);
   let place = index; // of the node computed so far, and of the last node, on the level reached
   let last = size - 1;
@@ -60,11 +60,14 @@ export function checkInclusion({ index, size, leaf, root, path }: Inclusion): vo
 export function checkConsistency({ oldSize, oldRoot, newSize, newRoot, path }: Consistency): void {
   const what = `consistency of size ${oldSize} with ${newSize}`;
   if (!isSize(oldSize) || !isSize(newSize) || oldSize > newSize)
-    throw new EngineError("LOG_PROOF", `${what}: want an old size that is not above the new one`);
+    throw new EngineError(
+      "LOG_PROOF",
+      `${what}: expected an old size that is not above the new one`,
+    );
   const hashes = hashesOf(path, what);
   if (oldSize === 0 || oldSize === newSize) {
     if (hashes.length > 0)
-      throw new EngineError("LOG_PROOF", `${what}: ${hashes.length} hashes, want none`);
+      throw new EngineError("LOG_PROOF", `${what}: ${hashes.length} hashes, expected none`);
     mustEqual(oldSize === 0 ? EMPTY_ROOT : newRoot, oldRoot, `${what}, old root`);
     return;
   }
@@ -103,7 +106,7 @@ function hashesOf(path: Uint8Array, what: string): Hash[] {
   if (!Number.isInteger(count) || count > PATH_COUNT_MAX)
     throw new EngineError(
       "LOG_PROOF",
-      `${what}: ${path.length} bytes of path, want at most ${PATH_COUNT_MAX} hashes of ${HASH_BYTES}`,
+      `${what}: ${path.length} bytes of path, expected at most ${PATH_COUNT_MAX} hashes of ${HASH_BYTES}`,
     );
   return Array.from({ length: count }, (_, i) =>
     path.subarray(i * HASH_BYTES, (i + 1) * HASH_BYTES),
@@ -114,6 +117,6 @@ function mustEqual(computed: Hash, wanted: Hash, what: string): void {
   if (!equalBytes(computed, wanted))
     throw new EngineError(
       "LOG_PROOF",
-      `${what}: the path leads to root ${toHex(computed)}, want ${toHex(wanted)}`,
+      `${what}: the path leads to root ${toHex(computed)}, expected ${toHex(wanted)}`,
     );
 }

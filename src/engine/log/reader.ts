@@ -182,7 +182,7 @@ export class LogReader {
     if (offsets.length !== BUNDLE_COUNT + 1)
       throw new EngineError(
         "STORE_CORRUPT",
-        `bundle ${n}: ${offsets.length - 1} entries, want ${BUNDLE_COUNT}`,
+        `bundle ${n}: ${offsets.length - 1} entries, expected ${BUNDLE_COUNT}`,
       );
     if (to - from === BUNDLE_COUNT) return { found: bundle, offsets };
     return withOffsets(

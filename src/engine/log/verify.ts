@@ -80,7 +80,7 @@ export async function verifyLog(source: LogSource, options: VerifyOptions): Prom
   if (note === null)
     throw new EngineError(
       "NOT_FOUND",
-      `checkpoint: there is none here; want the log ${options.vkey.name}`,
+      `checkpoint: there is none here; expected the log ${options.vkey.name}`,
     );
   const log = { origin: options.vkey.name, publicKey: options.vkey.publicKey };
   const head = openCheckpoint(note, log);
@@ -287,7 +287,7 @@ async function readTile(walk: Walk, level: number, n: number, width: number): Pr
   if (bytes.length !== fullWidth * HASH_BYTES)
     throw new EngineError(
       "LOG_ENCODING",
-      `${path}: ${bytes.length} bytes, want ${fullWidth * HASH_BYTES}`,
+      `${path}: ${bytes.length} bytes, expected ${fullWidth * HASH_BYTES}`,
     );
   walk.tiles++;
   return bytes.subarray(0, width * HASH_BYTES);
@@ -302,7 +302,7 @@ async function readBundle(walk: Walk, n: number, width: number): Promise<Uint8Ar
     );
   const count = countEntries(path, bytes);
   if (count !== fullWidth)
-    throw new EngineError("LOG_ENCODING", `${path}: ${count} entries, want ${fullWidth}`);
+    throw new EngineError("LOG_ENCODING", `${path}: ${count} entries, expected ${fullWidth}`);
   return width === fullWidth
     ? bytes
     : sliceBundle(bytes, bundleOffsets(bytes), { from: 0, to: width });
@@ -314,7 +314,7 @@ function countEntries(path: string, bundle: Uint8Array): number {
   } catch (cause) {
     throw new EngineError(
       "LOG_ENCODING",
-      `${path}: ${cause instanceof Error ? cause.message : "no bundle"}`,
+      `${path}: ${cause instanceof Error ? cause.message : "not a bundle"}`,
       { cause },
     );
   }

@@ -185,7 +185,7 @@ function read<T>(
   if (raw === null) return { kind: "missing", why: `${name} is missing` };
   const fields = parseLine(raw);
   if (fields === null || fields["format"] !== 1)
-    return { kind: "torn", why: `${name} is not one whole line of format 1` };
+    return { kind: "torn", why: `${name} is not one complete line of format 1` };
   if (fields["log"] !== undefined && fields["log"] !== config.origin)
     return {
       kind: "foreign",
@@ -193,7 +193,7 @@ function read<T>(
     };
   const value = parse(fields);
   return value === null
-    ? { kind: "torn", why: `${name} has a field that is missing or not of its form` }
+    ? { kind: "torn", why: `${name} has a missing or invalid field` }
     : { kind: "ok", value };
 }
 

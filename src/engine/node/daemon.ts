@@ -215,7 +215,7 @@ class NodeDaemon implements Daemon {
     const timer = setInterval(
       () =>
         this.options.note(
-          `after a failed write or a damaged row every row is read first, ${rows} so far`,
+          `checking every row after a failed write or a damaged row: ${rows} so far`,
         ),
       PROGRESS_EVERY_MS,
     );
@@ -225,7 +225,7 @@ class NodeDaemon implements Daemon {
       });
       if (checked !== null)
         this.options.note(
-          `after a failed write or a damaged row ${checked} rows were read, every checksum is right`,
+          `checked ${checked} rows after a failed write or a damaged row: every checksum is right`,
         );
     } finally {
       clearInterval(timer);
@@ -342,7 +342,7 @@ class NodeDaemon implements Daemon {
     const ask = async (body: DaemonRequest): Promise<DaemonAnswer> => {
       // nobody fetches from it what it gives a receipt for
       if (body.kind === "add" && this.replica?.isMember() === false)
-        throw new EngineError("NOT_READY", `${node.self.name} is no member of the cluster`);
+        throw new EngineError("NOT_READY", `${node.self.name} is not a member of the cluster`);
       return core.request(CLIENT, body);
     };
     return this.serve(
@@ -386,7 +386,7 @@ class NodeDaemon implements Daemon {
       this.isSpaceLow = low;
       if (low)
         this.options.note(
-          `${disk.freeBytes()} bytes are free on the disk of ${this.node.dir}: new entries are refused, what was accepted is merged`,
+          `only ${disk.freeBytes()} bytes are free on the disk of ${this.node.dir}: new entries are rejected; accepted ones are still merged`,
         );
       core.request(CLIENT, { kind: "space", low }).catch(() => {}); // the node is ending: it needs no space
     };
@@ -431,7 +431,7 @@ class NodeDaemon implements Daemon {
     const full = await write();
     this.closers.push(() => removeRunning(dir));
     if (full === null) return begin();
-    this.options.note(`${full.message}; it is written once there is some`);
+    this.options.note(`${full.message}; it will be written once there is space`);
     let timer: Timer | undefined;
     const later = (): void => {
       if (this.closing === null) timer = setTimeout(() => void again(), SPACE_EVERY_MS);

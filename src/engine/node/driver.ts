@@ -204,10 +204,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
       if (untilMs > nowMs) continue;
       this.waiters.delete(id);
       reject(
-        this.unanswered(
-          body,
-          new EngineError("TIMEOUT", "nothing was answered: whether it was done is not known"),
-        ),
+        this.unanswered(body, new EngineError("TIMEOUT", "no answer came; the outcome is unknown")),
       );
     }
     if (this.waiters.size > 0) return;
@@ -497,10 +494,7 @@ function later(fire: () => void, afterMs: number): () => void {
 
 function endingError(ending: Ending<unknown>): EngineError {
   if (ending.kind === "halt")
-    return new EngineError(
-      "NOT_READY",
-      `this node stopped itself: ${ending.code}: ${ending.detail}`,
-    );
+    return new EngineError("NOT_READY", `this node has halted: ${ending.code}: ${ending.detail}`);
   return new EngineError("NOT_READY", "this node is stopping");
 }
 

@@ -101,7 +101,7 @@ export function metricsOf({
     {
       name: "cairn_log_size_entries",
       type: "gauge",
-      help: "Entries of the log, by how far this node is with them.",
+      help: "Entries of the log on this node, by stage.",
       samples: sizes,
     },
     {
@@ -114,7 +114,7 @@ export function metricsOf({
     {
       name: "cairn_marks_total",
       type: "counter",
-      help: "How often a guard took a named branch.",
+      help: "How often each named trace event (mark) occurred.",
       samples: [...marks].map(([mark, value]) => ({ labels: { mark }, value })),
     },
   ];
@@ -126,10 +126,14 @@ function paxosMetrics(replica: Replica): readonly Metric[] {
     gauge("cairn_paxos_leading", "1 while this node leads and may decide.", facts.isSettledLeader),
     gauge(
       "cairn_paxos_voteless",
-      "1 while nobody counts the vote of this node's disk: `cairn node replace`.",
+      "1 while this node's disk has no vote; see `cairn node replace`.",
       replica.voteless() !== null,
     ),
-    gauge("cairn_paxos_epoch", "Elections this node knows of; even when settled.", facts.epoch),
+    gauge(
+      "cairn_paxos_epoch",
+      "The newest election epoch that this node knows; an even number once settled.",
+      facts.epoch,
+    ),
     {
       name: "cairn_paxos_version",
       type: "gauge",

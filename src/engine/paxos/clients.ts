@@ -194,9 +194,13 @@ function giveUpRead(turn: Turn, read: Read): void {
     respond(
       turn,
       read,
-      refused("TIMEOUT", `${config.self} has version ${last}, version ${wanted} was asked for`, {
-        retry: true,
-      }),
+      refused(
+        "TIMEOUT",
+        `${config.self} has version ${last}, but version ${wanted} was requested`,
+        {
+          retry: true,
+        },
+      ),
       0,
     );
   else giveUp(turn, read, "PAXOS_NO_QUORUM");

@@ -34,7 +34,7 @@ function newer(name: string, format: number, row: Uint8Array | undefined): strin
   const found = row?.[0] ?? 0;
   return found <= format
     ? null
-    : `rows of the service ${name} are of format ${found}, this build reads up to ${format}`;
+    : `rows of the service ${name} have format ${found}, this build reads up to ${format}`;
 }
 
 const keys = new Map<string, Uint8Array>();

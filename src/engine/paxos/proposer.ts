@@ -341,7 +341,7 @@ function refusalOf(
   const absent = next.members.filter((member) => !isThere(member)).map(({ id }) => id);
   const wanted = majorityOf(next);
   if (next.members.length - absent.length >= wanted) return null;
-  const text = `${wanted} of ${next.members.length} members would have to decide from then on, and ${absent.join(", ")} would not be there`;
+  const text = `a majority would then be ${wanted} of ${next.members.length} members, and ${absent.join(", ")} would be unavailable`;
   return refused("PAXOS_NO_QUORUM", text, { retry: true });
 }
 

@@ -37,7 +37,7 @@ export function objection(
   if (from !== row.primary) return `${from} asks, the primary is ${row.primary}`;
   if (row.head === null) {
     if (expect !== null) return `expects size ${expect.size}, there is no head`;
-    return next.size === 0 ? null : `first head of size ${next.size}, want 0`;
+    return next.size === 0 ? null : `first head of size ${next.size}, expected 0`;
   }
   if (expect === null) return `expects no head, there is one of size ${row.head.size}`;
   if (expect.size !== row.head.size || !equalBytes(expect.root, row.head.root))

@@ -143,7 +143,7 @@ function renew(body: Renew, map: ClusterMap, view: View, version: number): Effec
       ops: [],
       outcome: refused(
         "NODE_CHANGED",
-        `${id} was to give up disk ${was.toHex()}, and has disk ${is.toHex()} now`,
+        `expected ${id} to have disk ${was.toHex()}, but it now has disk ${is.toHex()}`,
       ),
     };
   return changeWithKeys(was === null ? "add" : "replace", body, map, view, version);
@@ -187,7 +187,7 @@ function clashOf(body: Invite | Renew, map: ClusterMap, view: View): Answer | nu
     if (how !== null)
       return refused(
         "NODE_EXISTS",
-        `${other} is invited already, ${how}: to give that up, \`cairn node remove ${other}\``,
+        `${other} is already invited, ${how}: to cancel that, run \`cairn node remove ${other}\``,
       );
   }
   const owner = map.members.find(
@@ -254,7 +254,7 @@ function change(body: Change, map: ClusterMap, view: View, version: number): Eff
   if (found === null || !equalBytes(invitationRow.decode(found.value).birth, birth))
     return {
       ops: [],
-      outcome: refused("NOT_ALLOWED", `${id} was not added with a disk of birth ${birth.toHex()}`),
+      outcome: refused("NOT_ALLOWED", `${id} was not added with disk ID ${birth.toHex()}`),
     };
   return { ops: [putMap(next), { op: "del", key }], outcome: said(next) };
 }
@@ -270,9 +270,9 @@ function changed(
     case "add":
     case "join": {
       if (known !== null)
-        return refused("NODE_EXISTS", `${id} is a member: number ${known.number}`);
+        return refused("NODE_EXISTS", `${id} is already a member (number ${known.number})`);
       if (map.members.length === MEMBERS_MAX)
-        return refused("USAGE", `there are ${MEMBERS_MAX} members, at most that many vote`);
+        return refused("USAGE", `the cluster already has the maximum of ${MEMBERS_MAX} members`);
       const number = map.lastNumber + 1;
       return {
         version,
@@ -282,19 +282,19 @@ function changed(
     }
     case "remove":
       if (known === null)
-        return refused("UNKNOWN_NODE", `${id} is no member: there are ${names(map)}`);
+        return refused("UNKNOWN_NODE", `${id} is not a member; the members are ${names(map)}`);
       if (others.length === 0) return refused("USAGE", `${id} is the last member`);
       return { ...map, version, members: others };
     case "replace":
       if (known === null)
-        return refused("UNKNOWN_NODE", `${id} is no member: there are ${names(map)}`);
+        return refused("UNKNOWN_NODE", `${id} is not a member; the members are ${names(map)}`);
       return {
         ...map,
         version,
         members: map.members.map((member) => (member.id === id ? { ...member, birth } : member)),
       };
     default:
-      return refused("USAGE", `${what} is no change of members: add, remove, replace`);
+      return refused("USAGE", `unknown membership change ${what}: expected add, remove or replace`);
   }
 }
 

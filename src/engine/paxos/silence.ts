@@ -35,6 +35,6 @@ export function silenceText(state: PaxosState, upMs: number): string {
   if (state.refusedUpTo !== null)
     return `its store is full: ${state.unapplied.length} versions wait for room`;
   return state.leader === null || state.leading !== null
-    ? "no leader is known, though every member is heard"
-    : `${state.leader}, who leads, has not decided it yet`;
+    ? "no leader is known, though every member is responding"
+    : `the leader, ${state.leader}, has not committed it yet`;
 }

@@ -71,15 +71,15 @@ export function isStranger(
 export function voteless(state: PaxosState, isInvited: () => boolean): string | null {
   const { isRegressed, map, config, leader } = state;
   if (isRegressed)
-    return "its disk shows less than it once acknowledged, as an old copy does (PAXOS_REGRESSED)";
+    return "its disk is missing data that it acknowledged, so it is an old copy (PAXOS_REGRESSED)";
   const self = memberOf(map, config.self);
   // before the first version the map is the config's, which has no place for who was added since
   if (self === null)
-    return map.version === 0 || isInvited() ? null : "it is no member of the cluster any more";
+    return map.version === 0 || isInvited() ? null : "it is no longer a member of the cluster";
   if (leader === null) return null;
   return equalBytes(self.birth, config.birth)
     ? null
-    : `its disk of birth ${config.birth.toHex()} is not the one of birth ${self.birth.toHex()} that the members know`;
+    : `its disk (ID ${config.birth.toHex()}) is not the one that the members know (ID ${self.birth.toHex()})`;
 }
 
 export function see(state: PaxosState, ballot: Ballot): void {

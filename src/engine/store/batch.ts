@@ -304,7 +304,7 @@ class Cursor {
         ? ((this.bytes[at] as number) << 8) | (this.bytes[at + 1] as number)
         : readU32be(this.bytes, at);
     if (length < min || length > max)
-      throw wrong(`${what}: ${length} bytes, want ${min} to ${max}`);
+      throw wrong(`${what}: ${length} bytes, expected ${min} to ${max}`);
     return length;
   }
 }

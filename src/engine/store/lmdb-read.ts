@@ -270,10 +270,7 @@ export class LmdbSnapshot extends StoredSnapshot {
     let last: Uint8Array = new Uint8Array(0);
     for (const key of this.transaction.keys(this)) {
       if (compareBytes(last, key) >= 0 || this.find(key) === undefined)
-        throw new EngineError(
-          "STORE_CORRUPT",
-          `${this.name}: key ${keyText(key)} is not where it should be`,
-        );
+        throw new EngineError("STORE_CORRUPT", `${this.name}: key ${keyText(key)} is out of place`);
       last = key;
       yield key;
     }

@@ -111,7 +111,7 @@ function loadMirror(store: Store, bytesMax: number): Mirror {
   if (liveBytes > bytesMax)
     throw new EngineError(
       "BAD_CONFIG",
-      `${store.name}: ${liveBytes} live bytes, and at most ${bytesMax} are mirrored in memory: raise --paranoid-max, or leave --paranoid out`,
+      `${store.name} has ${liveBytes} live bytes, but at most ${bytesMax} can be mirrored in memory: raise --paranoid-max, or omit --paranoid`,
     );
   using snapshot = store.snapshot();
   let root: Tree = emptyTree;

@@ -101,7 +101,7 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     if (next !== null && compareBytes(next, from) <= 0)
       throw new EngineError(
         "STORE_CORRUPT",
-        `${this.name}: key ${keyText(next)} stands behind a larger one`,
+        `${this.name}: key ${keyText(next)} is out of order, after a larger one`,
       );
     return next;
   }

@@ -134,8 +134,8 @@ export function explain(state: SyncState, own: History, upMs: number): readonly 
 function rateLines({ rate, transfers }: SyncState): string[] {
   if (rate.bytesPerS === null || transfers.size === 0) return [];
   const isFloor = rate.bytesPerS <= rate.floorBytesPerS;
-  const text = `sends at most ${Math.round(rate.bytesPerS)} bytes a second, since commits took long`;
-  return [isFloor ? `${text}: no less, or a copy might never end` : text];
+  const text = `sends at most ${Math.round(rate.bytesPerS)} bytes per second, because commits were slow`;
+  return [isFloor ? `${text}: this is the minimum, so that the copy ends` : text];
 }
 
 /** What a copy costs in each mode, as far as that is known: differences are, once they are looked for. */
@@ -151,12 +151,12 @@ function costLines({ requester: { progress, walk, isDelta } }: SyncState): strin
 function whyOf({ requester, config }: SyncState, own: History): string {
   const { flag, floor, isForced, replies } = requester;
   if (flag?.isForced === true || isForced)
-    return `${config.self} syncs because an operator wants it; it had ${Math.max(floor, own.last)}`;
+    return `${config.self} is syncing because an operator forced it; it had ${Math.max(floor, own.last)}`;
   if (flag !== null)
-    return `${config.self} syncs: its store is not whole, and it must come back to ${floor} at least`;
+    return `${config.self} is syncing: its store is incomplete, and it must reach at least version ${floor}`;
   const ahead = [...replies].filter(([, reply]) => !reply.synchronizing && reply.last > own.last);
   if (!isInfeasible(own, replies.values()))
-    return `${config.self} need not sync: it has ${own.first} to ${own.last}, and can take up what follows`;
+    return `${config.self} need not sync: it has ${own.first} to ${own.last}, and can catch up from there`;
   return `${config.self} must sync: it ends at ${own.last}, and ${ahead.map(([peer, { first }]) => `${peer} begins at ${first}`).join(", ")}`;
 }
 
@@ -164,9 +164,9 @@ function waitOf({ requester }: SyncState): string {
   const { phase, provider, awaited, start, durable } = requester;
   if (awaited !== 0) return "it waits for its own disk";
   if (phase === "probing")
-    return "it waits for members to say where they stand, or for one that can provide";
+    return "it waits for members to report their versions, or for one that can provide";
   if (phase === "clearing" && start === null)
-    return `it waits for ${provider}'s snapshot, and so for a hold of the leader's`;
+    return `it waits for ${provider}'s snapshot, which waits for a hold from the leader`;
   return `it waits for ${provider}: ${durable === null ? "" : `${durable.number} ${durable.isDelta ? "steps" : "chunks"} of ${durable.version} are here, `}${phase}`;
 }
 

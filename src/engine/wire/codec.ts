@@ -165,7 +165,8 @@ export const flag: Field<boolean> = {
   write: (to, value) => to.u8(value ? 1 : 0),
   read: (from, what) => {
     const value = from.u8(what);
-    if (value > 1) throw new EngineError("FRAME_CORRUPT", `${what}: flag is ${value}, want 0 or 1`);
+    if (value > 1)
+      throw new EngineError("FRAME_CORRUPT", `${what}: flag is ${value}, expected 0 or 1`);
     return value === 1;
   },
 };
@@ -222,7 +223,7 @@ export const hashes = (countMax: number): Field<Uint8Array> => {
       if (raw.length % 32 !== 0)
         throw new EngineError(
           "FRAME_CORRUPT",
-          `${what}: ${raw.length} bytes are no list of hashes`,
+          `${what}: ${raw.length} bytes are not a list of hashes`,
         );
       return raw;
     },

@@ -192,7 +192,7 @@ function takeProof(
   const proof = nacl.secretbox.open(message, NONCE, sha256(keys.cluster, secrets.ab, secrets.aB));
   if (proof === null)
     throw failed(
-      `the client's proof does not open: it expected another key than ${publicKeyText(me)}`,
+      `cannot decrypt the client's proof: it expected a key other than ${publicKeyText(me)}`,
     );
   const peerKey = proof.subarray(SIGNATURE_BYTES);
   const signed = concatBytes(keys.cluster, me, sha256(secrets.ab));
@@ -265,7 +265,7 @@ function hello(cluster: Uint8Array, ephemeral: Uint8Array): Uint8Array {
 function checkedHello(cluster: Uint8Array, message: Uint8Array): Uint8Array {
   const publicKey = message.slice(32);
   if (!nacl.verify(clusterMac(cluster, publicKey), message.subarray(0, 32)))
-    throw failed("the hello is not of this cluster");
+    throw failed("the hello is from another cluster");
   return publicKey;
 }
 

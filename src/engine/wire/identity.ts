@@ -49,7 +49,7 @@ export function parsePublicKey(text: string): Uint8Array {
   if (publicKey === null || publicKey.length !== PUBLIC_KEY_BYTES)
     throw new EngineError(
       "BAD_CONFIG",
-      `public key ${JSON.stringify(text)}: want ${PREFIX} and base64 of ${PUBLIC_KEY_BYTES} bytes`,
+      `public key ${JSON.stringify(text)}: expected ${PREFIX} and base64 of ${PUBLIC_KEY_BYTES} bytes`,
     );
   return publicKey;
 }

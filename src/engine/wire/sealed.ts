@@ -147,7 +147,9 @@ export class Opener {
     const length = sealed.length - TAG_BYTES;
     if (this.isBroken || length < 0)
       throw this.corrupt(
-        length < 0 ? `${sealed.length} bytes are no sealed frame` : "the stream is broken",
+        length < 0
+          ? `${sealed.length} bytes are too few for an encrypted frame`
+          : "the stream is broken",
       );
     setFrameLength(this.header, sealed.length);
     const decipher = this.prepare();
@@ -159,7 +161,7 @@ export class Opener {
     try {
       decipher.final();
     } catch (cause) {
-      throw this.corrupt("changed, repeated, left out or out of order", cause);
+      throw this.corrupt("modified, replayed, dropped or reordered", cause);
     }
     return plainPiece(plain, 0, plain.length);
   }

@@ -29,7 +29,7 @@ export function mendOps(snap: Snapshot, log: LogId): Op[] {
   if (!equalBytes(edgeRoot(mended), root))
     throw new EngineError(
       "STORE_CORRUPT",
-      `what is left of the tree of size ${size} has root ${toHex(edgeRoot(mended))}, proven was ${toHex(root)}`,
+      `the rest of the tree of size ${size} has root ${toHex(edgeRoot(mended))}, but ${toHex(root)} was verified`,
     );
   if (edge !== undefined && tiles.length === 0 && sizes.orderSize <= size) return [];
   const kept = { ...sizes, orderSize: size, storedSize: Math.min(sizes.storedSize, size) };

@@ -89,9 +89,13 @@ function onRequest(state: ReceiverState, event: Waiting, snap: Snapshot): Receiv
     return [
       answer(
         event.id,
-        refused("LOG_BUSY", `${state.config.self}: ${WAITING_COUNT_MAX} requests wait`, {
-          retry: true,
-        }),
+        refused(
+          "LOG_BUSY",
+          `${state.config.self}: too many requests are waiting (limit ${WAITING_COUNT_MAX})`,
+          {
+            retry: true,
+          },
+        ),
       ),
     ];
   state.waiting.push(event);
@@ -103,7 +107,7 @@ function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<
   const { config } = state;
   const request = event.body;
   if (!("log" in request))
-    return refused("NOT_ALLOWED", `${config.self}: ${request.kind} speaks of no log`);
+    return refused("NOT_ALLOWED", `${config.self}: ${request.kind} is not a log request`);
   if (!equalBytes(request.log, config.log))
     return refused(
       "LOG_UNKNOWN",
@@ -190,9 +194,7 @@ function mended(state: ReceiverState, { message }: EngineError, snap: Snapshot):
         ];
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
-    return refuse(
-      `${message}; it cannot be made anew from the rest of this copy: ${cause.message}`,
-    );
+    return refuse(`${message}; it cannot be rebuilt from the rest of this copy: ${cause.message}`);
   }
 }
 
@@ -254,7 +256,10 @@ function onOrder(
   const { config } = state;
   if (config.self === config.primary)
     return [
-      answer(id, refused("NOT_ALLOWED", `${config.self} is the primary: its order is its own`)),
+      answer(
+        id,
+        refused("NOT_ALLOWED", `${config.self} is the primary and accepts no order from others`),
+      ),
     ];
   const sizes = sizesOf(state, snap);
   if (first.start > sizes.orderSize) return [gap(id, state, sizes.orderSize, first.start)];
@@ -321,7 +326,10 @@ function onEntries(
   const { config } = state;
   if (config.self === config.primary)
     return [
-      answer(id, refused("NOT_ALLOWED", `${config.self} is the primary: its entries are its own`)),
+      answer(
+        id,
+        refused("NOT_ALLOWED", `${config.self} is the primary and accepts no copied entries`),
+      ),
     ];
   const sizes = sizesOf(state, snap);
   if (first.start > sizes.storedSize) return [gap(id, state, sizes.storedSize, first.start)];
@@ -388,7 +396,7 @@ function entriesBehind(
 function unreadable(group: readonly Chunk[], size: number, cause: EngineError): ReceiverEffect[] {
   const no = refused(
     "LOG_ORDER_GAP",
-    `entries from ${size} on are needed once more: ${cause.message}`,
+    `entries from ${size} on must be sent again: ${cause.message}`,
     { size, retry: true },
   );
   return [

@@ -161,7 +161,7 @@ function onAt(
     const sizes = `order ${at.orderSize}, stored ${at.storedSize}, verified ${at.verifiedSize}`;
     return fail(sender, {
       code: "FRAME_CORRUPT",
-      detail: `${sender.peer} says ${sizes}, which cannot be`,
+      detail: `${sender.peer} reports impossible sizes: ${sizes}`,
     });
   }
   sender.at = at;
@@ -247,7 +247,7 @@ export const scope = (config: MergeConfig) => ({ log: config.log, epoch: config.
 function wrongKind(sender: Sender, body: Answer): SendEffect[] {
   return fail(sender, {
     code: "FRAME_CORRUPT",
-    detail: `${sender.peer} answers ${body.kind} to another question`,
+    detail: `${sender.peer} sent an unexpected reply, ${body.kind}`,
   });
 }
 
@@ -284,13 +284,13 @@ export function compare(
   if (size > mySize)
     return {
       code: "MERGE_BEHIND_SECONDARY",
-      detail: `${peer} has verified ${size}, this folder's order ends at ${mySize}`,
+      detail: `${peer} has verified ${size}, this directory's order ends at ${mySize}`,
     };
   if (size === 0) return null;
   const mine = reader.rootAt(size);
   if (equalBytes(mine, root)) return null;
   return {
     code: "LOG_ORDER_FORK",
-    detail: `size ${size}: this folder's root is ${toHex(mine)}, ${peer}'s is ${toHex(root)}`,
+    detail: `size ${size}: this directory's root is ${toHex(mine)}, ${peer}'s is ${toHex(root)}`,
   };
 }

@@ -186,7 +186,7 @@ function inspect(
   if (at.publishedSize > sender.size)
     return {
       code: "LOG_HEAD_ROLLBACK",
-      detail: `${sender.peer} serves ${at.publishedSize}, the head in force is ${sender.size}`,
+      detail: `${sender.peer} serves ${at.publishedSize}, but the current head is ${sender.size}`,
     };
   if (at.publishedSize === 0 || at.headSize !== at.publishedSize) return null;
   const mine = new LogReader(snap, state.config.log).rootAt(at.publishedSize);

@@ -84,7 +84,7 @@ export function onGate(
       if (body.epoch !== state.config.epoch || body.primary !== state.config.self) {
         return finish(state, {
           code: "MERGE_FENCED",
-          detail: `the register is at epoch ${body.epoch} of ${body.primary}; this folder signs for epoch ${state.config.epoch} of ${state.config.self}`,
+          detail: `the register is at epoch ${body.epoch} of ${body.primary}; this directory signs for epoch ${state.config.epoch} of ${state.config.self}`,
         });
       }
       state.head = body.head;
@@ -142,7 +142,7 @@ export function closeGate(state: DistState, snap: Snapshot, timeMs: number): Dis
     );
     return finish(state, {
       code: "MERGE_GATE",
-      detail: `${needed} secondaries must answer after a start, ${answered.length} did; silent: ${silent.join(", ")}`,
+      detail: `${needed} secondaries must answer after the primary starts, and ${answered.length} did; no answer from ${silent.join(", ")}`,
     });
   }
   const opened: DistEffect[] =

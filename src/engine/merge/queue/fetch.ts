@@ -415,7 +415,7 @@ function listAgain(
   if (state.isRelisted)
     return nonsense(
       state,
-      `${storage} counts anew for the second time in this run, now from disk ${born}`,
+      `${storage} restarted its numbering twice in this run, now from disk ${born}`,
     );
   const isOther = born !== state.born;
   const had = isOther

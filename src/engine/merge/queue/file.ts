@@ -102,7 +102,7 @@ export function readQueueStart(
   if (log !== config.origin || fields["storage"] !== storage)
     return {
       kind: "foreign",
-      why: `${name} is of log ${JSON.stringify(log)} and storage ${JSON.stringify(fields["storage"])}, want ${config.origin} and ${storage}`,
+      why: `${name} is of log ${JSON.stringify(log)} and storage ${JSON.stringify(fields["storage"])}, expected ${config.origin} and ${storage}`,
     };
   if (typeof born !== "string" || !isCount(generation) || !isCount(firstSeq))
     return { kind: "torn", why: `${name} has a header without born, generation or firstSeq` };

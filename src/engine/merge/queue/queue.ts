@@ -56,7 +56,7 @@ export function stepQueue(
     const batch = renewOps(snap, state.config.log, "i");
     return [
       { kind: "write", ticket: ++state.lastTicket, db: "log", batch },
-      { kind: "halt", code: cause.code, detail: `${cause.message}; the next run builds it anew` },
+      { kind: "halt", code: cause.code, detail: `${cause.message}; the next run rebuilds it` },
     ];
   }
 }
@@ -111,7 +111,7 @@ function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
   const tail = unverifiedCutOps(snap, state.config.log);
   if (tail.length > 0) {
     state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
-    const why = `this log is a copy of a secondary's: what it had beyond ${state.size} was not verified there, and goes`;
+    const why = `this log was copied from a secondary: the entries beyond ${state.size} were not verified there, and are dropped`;
     return [
       markOf("queue.tail-cut", why),
       { kind: "write", ticket: state.lastTicket, db: "log", batch: tail, files: [] },

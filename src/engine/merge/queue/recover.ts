@@ -124,7 +124,7 @@ function goodLines(
     );
   }
   return count > TORN_COUNT_MAX
-    ? foreign(`the last ${TORN_COUNT_MAX} lines of logorder are no lines of this log`)
+    ? foreign(`the last ${TORN_COUNT_MAX} lines of logorder do not belong to this log`)
     : 0;
 }
 

@@ -114,13 +114,13 @@ function textOf(line: Uint8Array): string {
   try {
     return fromUtf8(line);
   } catch {
-    return "bytes that are no UTF-8";
+    return "bytes that are not UTF-8";
   }
 }
 
 function mustBe(what: string, told: unknown, wanted: unknown): void {
   if (told !== wanted)
-    throw malformed(`${what} is ${JSON.stringify(told)}, want ${JSON.stringify(wanted)}`);
+    throw malformed(`${what} is ${JSON.stringify(told)}, expected ${JSON.stringify(wanted)}`);
 }
 
 const malformed = (what: string): EngineError =>

@@ -40,7 +40,7 @@ export const PUT_WAIT_MS = 2_000;
 /** A line has all hashes of its batch, whichever were added. New entries lie side by side: theirs have some 5 MiB at most. */
 const BATCH_LINES_BYTES_MAX = 8 * 1_024 * 1_024;
 const TOO_MANY_BATCHES =
-  "receipts=batch: the entries were added before, in too many batches for one answer; ask entry by entry, or for fewer";
+  "receipts=batch: these entries were added earlier in too many batches for one response; request receipts per entry, or send fewer entries";
 
 const putTimer = (requestId: number): string => `put.${requestId}`;
 

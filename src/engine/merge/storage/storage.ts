@@ -115,7 +115,7 @@ export function stepStorage(
         db: "log",
         batch: renewOps(snap, state.config.log, "j"),
       },
-      { kind: "halt", code: cause.code, detail: `${detail}; the next run builds it anew` },
+      { kind: "halt", code: cause.code, detail: `${detail}; the next run rebuilds it` },
     ];
   }
 }
@@ -194,7 +194,7 @@ function onRequest(state: StorageState, ask: Ask, snap: Snapshot): StorageEffect
   if (body.kind === "storage.settle") return onSettle(state, id, body);
   if (body.kind === "storage.list") return [answer(id, readList(state, body, snap))];
   if (body.kind === "storage.get" && state.isRenewing)
-    return [answer(id, busy(state, "the hash index is being built anew"))];
+    return [answer(id, busy(state, "the hash index is being rebuilt"))];
   if (body.kind === "storage.get") return [answer(id, readEntries(state, body, snap))];
   return [answer(id, refused("USAGE", `the storage role does not answer ${body.kind}`))];
 }
@@ -208,7 +208,7 @@ function refusal(
 ): AnswerOf<"refused"> | null {
   const { config } = state;
   if (!("log" in body))
-    return refused("NOT_ALLOWED", `${config.self}: ${body.kind} speaks of no log`);
+    return refused("NOT_ALLOWED", `${config.self}: ${body.kind} is not a log request`);
   if (!equalBytes(body.log, config.log))
     return refused(
       "LOG_UNKNOWN",
@@ -219,7 +219,7 @@ function refusal(
   if (body.kind === "storage.put")
     return config.storages.includes(from)
       ? null
-      : refused("NOT_ALLOWED", `${from} is no storage node`);
+      : refused("NOT_ALLOWED", `${from} is not a storage node`);
   const promised = rows.fence(snap, config.log) ?? { epoch: config.epoch, primary: config.primary };
   if (body.epoch === promised.epoch && from === promised.primary) return null;
   return refused(
@@ -247,10 +247,14 @@ function onAdd(
   if (no !== null) return refuse(no);
   const offsets = offsetsOf(bundle);
   if (offsets === null)
-    return [answer(id, refused("LOG_ENCODING", `an add of ${bundle.length} bytes is no bundle`))];
+    return [
+      answer(id, refused("LOG_ENCODING", `an add of ${bundle.length} bytes is not a valid bundle`)),
+    ];
   const count = offsets.length - 1;
   if (count === 0 || count > ADD_COUNT_MAX)
-    return [answer(id, refused("USAGE", `an add of ${count} entries: want 1 to ${ADD_COUNT_MAX}`))];
+    return [
+      answer(id, refused("USAGE", `an add of ${count} entries: expected 1 to ${ADD_COUNT_MAX}`)),
+    ];
   const hashes = leafHashesAt(bundle, offsets);
   const late = backlog(state, timeMs);
   if (late !== null && (state.isRenewing || !isPromised(state, hashes, snap))) return refuse(late);
@@ -272,7 +276,7 @@ function admission(state: StorageState, bundle: Uint8Array): AnswerOf<"refused">
   if (state.phase === "draining" || state.phase === "closed")
     return refused("NOT_READY", `${self} is stopping`, { retry: true });
   if (state.phase === "full")
-    return refused("STORE_FULL", `${self}: the disk is too full to promise anything more`, {
+    return refused("STORE_FULL", `${self}: the disk is too full to accept more entries`, {
       retry: true,
     });
   if (bundle.length > ADD_BYTES_MAX)
@@ -296,7 +300,7 @@ function backlog(state: StorageState, timeMs: number): AnswerOf<"refused"> | nul
   const { promiseMs } = state.config;
   const waitedMs = state.oldestMs === null ? 0 : timeMs - state.oldestMs;
   return waitedMs * 2 > promiseMs
-    ? busy(state, `the oldest entry waits for ${waitedMs} ms of the ${promiseMs} promised`)
+    ? busy(state, `the oldest entry has waited ${waitedMs} ms of the ${promiseMs} promised`)
     : null;
 }
 
@@ -339,7 +343,9 @@ function onPut(
     ];
   const offsets = offsetsOf(bundle);
   if (offsets === null)
-    return [answer(id, refused("LOG_ENCODING", `a put of ${bundle.length} bytes is no bundle`))];
+    return [
+      answer(id, refused("LOG_ENCODING", `a put of ${bundle.length} bytes is not a valid bundle`)),
+    ];
   wait(state, { kind: "put", id, from, bundle, offsets, hashes: leafHashesAt(bundle, offsets) });
   return [];
 }

@@ -151,7 +151,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   checkMembers(file, members);
   const self =
     members.find((member) => member.name === name) ??
-    node.refuse("name", `is ${name}, which is none of the members`);
+    node.refuse("name", `is ${name}, which is not a member`);
   const withRole = (role: Role): readonly NodeId[] =>
     members.filter((member) => member.roles.includes(role)).map((member) => member.name);
   const [primary] = withRole("primary");
@@ -243,7 +243,7 @@ function readListen(section: TomlSection): Pick<NodeConfig, "listen" | "adminTok
   if (!isLoopback(listen.admin.host) && adminToken === null)
     section.refuse(
       "admin",
-      `is ${endpointText(listen.admin)}, which others reach: set listen.adminToken, or listen on 127.0.0.1`,
+      `is ${endpointText(listen.admin)}, which other machines can reach: set listen.adminToken, or listen on 127.0.0.1`,
     );
   section.end();
   return { listen, adminToken };
@@ -300,7 +300,7 @@ function checkMembers(file: TomlFile, members: readonly Member[]): void {
     .filter((member) => member.roles.includes("primary"))
     .map((member) => member.name);
   if (primaries.length > 1)
-    file.refuse(0, `one member is the primary, not ${primaries.join(" and ")}`);
+    file.refuse(0, `only one member may be the primary, not ${primaries.join(" and ")}`);
 }
 
 type Knobs = Pick<
@@ -354,7 +354,7 @@ function readKnobs(
   if (roundMs * 4 > merge.promiseMs)
     section.refuse(
       "promiseMs",
-      `is ${merge.promiseMs}: want at least 4 × (intervalMs + cosignWaitMs) = ${roundMs * 4}`,
+      `is ${merge.promiseMs}: expected at least 4 × (intervalMs + cosignWaitMs) = ${roundMs * 4}`,
     );
   if (merge.storageKeepMs < merge.promiseMs)
     section.refuse(
@@ -391,7 +391,7 @@ async function readText(path: string): Promise<string> {
   } catch (cause) {
     throw new EngineError(
       "NOT_FOUND",
-      `${path}: no node's folder: ${cause instanceof Error ? cause.message : String(cause)}`,
+      `${path}: not a node's directory: ${cause instanceof Error ? cause.message : String(cause)}`,
       { cause },
     );
   }

@@ -33,9 +33,9 @@ export function readSeedFile(path: string): Uint8Array {
   try {
     const stat = fstatSync(file);
     const mode = stat.mode & 0o777;
-    if (!stat.isFile()) throw new EngineError("IDENTITY_CORRUPT", `${path} is no plain file`);
+    if (!stat.isFile()) throw new EngineError("IDENTITY_CORRUPT", `${path} is not a regular file`);
     if ((mode & OTHERS_MODE) !== 0)
-      throw new EngineError("IDENTITY_MODE", `${path} has mode ${octal(mode)}, want 0600`);
+      throw new EngineError("IDENTITY_MODE", `${path} has mode ${octal(mode)}, expected 0600`);
     const raw = new Uint8Array(FILE_BYTES + 1);
     const length = readSync(file, raw, 0, raw.length, 0);
     return seedOf(path, raw.subarray(0, length));
@@ -63,7 +63,7 @@ export function createSeedFile(path: string): Uint8Array {
     if (codeOf(cause) === "EEXIST")
       throw new EngineError(
         "NODE_EXISTS",
-        `${path} is there already; an identity is never overwritten`,
+        `${path} already exists; an identity is never overwritten`,
         { cause },
       );
     throw new EngineError("FAILED", `${path} cannot be created: ${codeOf(cause)}`, { cause });
@@ -83,7 +83,7 @@ function seedOf(path: string, raw: Uint8Array): Uint8Array {
   const damaged = (cause?: unknown) =>
     new EngineError(
       "IDENTITY_CORRUPT",
-      `${path}: want a seed of 64 hex digits and, on a second line, the public key it makes`,
+      `${path}: expected a seed of 64 hex digits and, on a second line, the public key it makes`,
       { cause },
     );
   let text: string;
@@ -105,9 +105,13 @@ function openFile(path: string): number {
     if (code === "ENOENT")
       throw new EngineError("NOT_FOUND", `there is no identity file ${path}`, { cause });
     if (code === "ELOOP")
-      throw new EngineError("IDENTITY_CORRUPT", `${path} is a symbolic link, want a plain file`, {
-        cause,
-      });
+      throw new EngineError(
+        "IDENTITY_CORRUPT",
+        `${path} is a symbolic link, expected a regular file`,
+        {
+          cause,
+        },
+      );
     throw new EngineError("FAILED", `${path} cannot be opened: ${code}`, { cause });
   }
 }

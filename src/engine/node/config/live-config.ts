@@ -58,7 +58,7 @@ export class LiveConfig {
         );
       const owner = members.find(({ name, key }) => name !== id && publicKeyText(key) === keys.key);
       if (owner !== undefined)
-        throw new EngineError("NOT_ALLOWED", `the key told for ${id} is that of ${owner.name}`);
+        throw new EngineError("NOT_ALLOWED", `the key given for ${id} belongs to ${owner.name}`);
       return withKeys(text, id, keys, join(dir, CONFIG_FILE));
     });
   }

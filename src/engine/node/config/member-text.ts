@@ -72,7 +72,7 @@ export function withKeys(
   path: string,
 ): string {
   const section = sectionOf(text, name);
-  if (section === null) throw new EngineError("UNKNOWN_NODE", `${name} is no member in ${path}`);
+  if (section === null) throw new EngineError("UNKNOWN_NODE", `${name} is not a member in ${path}`);
   const lines = section.lines.map((line) => {
     const key = keyIn(line) ?? "";
     // the value alone: behind it may be somebody's comment

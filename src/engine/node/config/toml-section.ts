@@ -109,7 +109,7 @@ export class TomlSection {
   take<T>(key: string, form: Form<T>): T {
     const value = this.maybe(key, form);
     return (
-      value ?? this.file.refuse(this.header, `${this.label(key)} is missing: want ${form.what}`)
+      value ?? this.file.refuse(this.header, `${this.label(key)} is missing: expected ${form.what}`)
     );
   }
 
@@ -130,7 +130,7 @@ export class TomlSection {
     if (value === null)
       this.file.refuse(
         line,
-        `${this.label(key)} is ${form.isSecret === true ? '"…"' : JSON.stringify(raw)}: want ${form.what}`,
+        `${this.label(key)} is ${form.isSecret === true ? '"…"' : JSON.stringify(raw)}: expected ${form.what}`,
       );
     this.file.settings.push({
       key: this.label(key),
@@ -146,7 +146,7 @@ export class TomlSection {
     this.left.delete(key);
     const header = this.file.headerLine(key, 0);
     if (typeof raw !== "object" || raw === null || Array.isArray(raw))
-      this.file.refuse(header, `${this.label(key)} is no table`);
+      this.file.refuse(header, `${this.label(key)} is not a table`);
     return new TomlSection(this.file, key, header, raw);
   }
 
@@ -155,11 +155,11 @@ export class TomlSection {
     const raw = this.left.get(key) ?? [];
     this.left.delete(key);
     if (!Array.isArray(raw))
-      this.file.refuse(this.file.headerLine(key, 0), `${this.label(key)} is no list of tables`);
+      this.file.refuse(this.file.headerLine(key, 0), `${this.label(key)} is not a list of tables`);
     return raw.map((each: unknown, at) => {
       const header = this.file.headerLine(key, at);
       if (typeof each !== "object" || each === null)
-        this.file.refuse(header, `${this.label(key)} is no list of tables`);
+        this.file.refuse(header, `${this.label(key)} is not a list of tables`);
       return new TomlSection(this.file, `${key}[${at}]`, header, each);
     });
   }

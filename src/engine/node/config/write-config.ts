@@ -35,7 +35,7 @@ export const writeConfig = (dir: string, draft: ConfigDraft): Promise<void> =>
 function configText(draft: ConfigDraft): string {
   const sections = [
     [
-      "# Settings of one node. `cairn config show --origin` prints every setting in force, and where it comes from.",
+      "# Settings of one node. `cairn config show --origin` prints every effective setting and where it comes from.",
     ],
     [
       "[cluster]",

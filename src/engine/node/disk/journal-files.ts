@@ -70,7 +70,7 @@ export function recovered(path: string): Recovered {
   if (isLeft)
     throw new EngineError(
       "STORE_TRUNCATED",
-      `${path}.${older.number}: ${older.bytes.length} bytes, and ${path}.${newer.number} was left for it`,
+      `${path}.${older.number} has only ${older.bytes.length} bytes, although writing had moved to it from ${path}.${newer.number}`,
     );
   return {
     current: newer.number,

@@ -313,7 +313,7 @@ class Journal {
     } catch (cause) {
       throw new EngineError(
         "STORE_SYNC_FAILED",
-        `${path}: a record that found no room cannot be taken back`,
+        `${path}: could not undo a record that did not fit on the disk`,
         { cause },
       );
     }

@@ -142,7 +142,7 @@ function readPage(
     if (snap.get(db, key) === undefined)
       throw new EngineError(
         "STORE_CORRUPT",
-        `${db}: key ${keyText(key)} is there, and is not found where it is looked up`,
+        `${db}: key ${keyText(key)} is found by a scan but not by a lookup`,
       );
     last = key;
     count++;

@@ -57,20 +57,20 @@ export async function planAdded(
     )
       throw new EngineError(
         "NODE_EXISTS",
-        `${dir} is the folder of node ${found.self.name} already: move it away, or name another one with --dir`,
+        `${dir} already belongs to node ${found.self.name}: move it aside, or choose another with --dir`,
       );
     const madeFor = found.self.peer.host;
     if (host !== undefined && host !== madeFor)
       throw new EngineError(
         "BAD_OPTION",
-        `--host ${host}: ${dir} was made for ${madeFor}, and never used: delete it, or leave out --host`,
+        `--host ${host}: ${dir} was created for ${madeFor} and never used: delete it, or omit --host`,
       );
     return { id, dir, sibling, host: host ?? (isLoopback(madeFor) ? null : madeFor) };
   }
   if (existsSync(join(dir, "store")) && (await wasUsed(dir)))
     throw new EngineError(
       "NODE_EXISTS",
-      `${dir} has a node's store already: name another folder with --dir`,
+      `${dir} already contains a node's store: choose another directory with --dir`,
     );
   const isHere = isLoopback(self.peer.host);
   if (host === undefined && !isHere)
@@ -81,7 +81,7 @@ export async function planAdded(
   if (host !== undefined && isHere && !isLoopback(host))
     throw new EngineError(
       "BAD_OPTION",
-      `--host ${host}: ${self.name} is on ${self.peer.host}, which nobody reaches from there`,
+      `--host ${host}: ${self.name} is on ${self.peer.host}, which cannot be reached from there`,
     );
   const taken = members.find(
     ({ name, peer }) =>
@@ -113,7 +113,7 @@ export async function makeAdded(
   if (now.host !== host)
     throw new EngineError(
       "NODE_EXISTS",
-      `${dir} was made for ${now.host} meanwhile, not for this machine: name another folder with --dir`,
+      `${dir} has since been created for ${now.host}, not for this machine: choose another directory with --dir`,
     );
   const birth = await createStore(dir);
   const keys = publicKeysOf(keptSeed(join(dir, IDENTITY_FILE)));

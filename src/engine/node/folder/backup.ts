@@ -34,14 +34,14 @@ export async function beginBackup(to: string, wantBytes: number): Promise<Lock> 
   if (found.length > 0 && !existsSync(mark))
     throw new EngineError(
       "NODE_EXISTS",
-      `${to} is not empty: it has ${found[0]}; a backup wants a folder of its own`,
+      `${to} is not empty: it contains ${found[0]}; a backup needs its own directory`,
     );
   const lock = await lockFile(mark, {
     busy: () => new EngineError("NODE_EXISTS", `${to}: another backup is being written there`),
   });
   try {
     if (existsSync(join(to, CONFIG_FILE)))
-      throw new EngineError("NODE_EXISTS", `${to} has a whole backup already`); // finished since we looked, or all but the mark
+      throw new EngineError("NODE_EXISTS", `${to} already contains a complete backup`); // finished since we looked, or all but the mark
     for (const name of found) if (name !== MARK_FILE) await rm(join(to, name), { recursive: true });
     const [freeBytes, needed] = [roomBytesOf(to), wantBytes + SPARE_BYTES];
     if (freeBytes < needed)

@@ -85,7 +85,7 @@ export async function readCluster(dir: string): Promise<Cluster | null> {
   if (text === null) return null;
   const cluster = parseCluster(dir, text);
   if (cluster === null)
-    throw new EngineError("BAD_CONFIG", `${path} is no cluster file of format 1`);
+    throw new EngineError("BAD_CONFIG", `${path} is not a cluster file of format 1`);
   return cluster;
 }
 
@@ -108,7 +108,7 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
   if (found !== undefined)
     throw new EngineError(
       "NODE_EXISTS",
-      `${found} is a node's folder already, and ${join(dir, CLUSTER_FILE)} is not there; \`${startCommand(found)}\` runs it`,
+      `${found} is already a node's directory, but ${join(dir, CLUSTER_FILE)} is missing; \`${startCommand(found)}\` runs it`,
     );
   await mkdir(dir, { recursive: true });
   await replaceFile(mark, "", 0o600);
@@ -210,7 +210,7 @@ function portRange(): PortRange {
   if (first >= 1 && first <= last && last <= 65_535) return { first, last };
   throw new EngineError(
     "USAGE",
-    `CAIRN_PORTS is ${JSON.stringify(text)}, want FIRST-LAST from 1 to 65535, as in 20000-20099`,
+    `CAIRN_PORTS is ${JSON.stringify(text)}, expected FIRST-LAST from 1 to 65535, as in 20000-20099`,
   );
 }
 
@@ -234,7 +234,7 @@ export async function freePorts(count: number, taken: readonly number[] = []): P
   }
   throw new EngineError(
     "UNAVAILABLE",
-    `no ${count} free ports side by side on ${LOOPBACK_HOST} from ${range.first} to ${range.last}; CAIRN_PORTS names another range`,
+    `no ${count} consecutive free ports on ${LOOPBACK_HOST} from ${range.first} to ${range.last}; set CAIRN_PORTS to another range`,
   );
 }
 

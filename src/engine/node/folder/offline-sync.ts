@@ -94,11 +94,14 @@ export async function openOfflineSync(
   const closers = new AsyncDisposableStack();
   try {
     if (!equalBytes(from.clusterId, to.clusterId))
-      throw new EngineError("NOT_ALLOWED", `${from.dir} and ${to.dir} are of two clusters`);
+      throw new EngineError(
+        "NOT_ALLOWED",
+        `${from.dir} and ${to.dir} belong to different clusters`,
+      );
     if (from.self.name === to.self.name)
       throw new EngineError(
         "BAD_OPTION",
-        `${from.dir} and ${to.dir} are both of node ${to.self.name}`,
+        `${from.dir} and ${to.dir} both belong to node ${to.self.name}`,
       );
     const lock = await lockFile(join(to.dir, "lock.node"), { busy: "NODE_RUNNING" });
     closers.defer(() => lock.release());
@@ -134,7 +137,7 @@ class Source {
     if (isFlagged(now))
       throw new EngineError(
         "NOT_READY",
-        `${node.dir} is half a store itself: its own copy was not finished`,
+        `${node.dir} has an incomplete store itself: its own sync has not finished`,
       );
     const views = disk.views();
     const view = views.open();

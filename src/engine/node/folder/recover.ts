@@ -94,7 +94,10 @@ function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDispos
   using snap = disk.snapshot();
   const id = node.self.name;
   if (isFlagged(snap))
-    throw new EngineError("NOT_READY", `${node.dir} is half a store: its copy was not finished`);
+    throw new EngineError(
+      "NOT_READY",
+      `${node.dir} has an incomplete store: its sync has not finished`,
+    );
   const { last } = historyIn(snap);
   if (isOldCopy(snap, last))
     throw new EngineError("PAXOS_REGRESSED", `${node.dir} is an old copy of its disk`);
@@ -103,7 +106,7 @@ function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDispos
   if (self === null)
     throw new EngineError(
       "UNKNOWN_NODE",
-      `${id} is no member any more: ${stored.members.map((each) => each.id).join(", ")} are`,
+      `${id} is no longer a member; the members are ${stored.members.map((each) => each.id).join(", ")}`,
     );
   const entries = acceptedAbove(snap, last);
   const birth = birthOf(disk, node.dir);

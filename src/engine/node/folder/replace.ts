@@ -62,21 +62,21 @@ export async function checkReplaceable(
   if (existsSync(join(dir, "store", "data.mdb")) && (!isBegun || (await wasUsed(dir))))
     throw new EngineError(
       "NODE_EXISTS",
-      `${join(dir, "store")} is there: move it away, if it is an old copy or damaged`,
+      `${join(dir, "store")} exists: move it aside if it is an old copy or damaged`,
     );
   const log = join(dir, "log", "data.mdb"); // it stays, and would keep the node from starting
   if (existsSync(log)) checkDataFile(log);
   if (!hasConfig(dir) && siblings.length === 0)
     throw new EngineError(
       "NOT_FOUND",
-      `${join(dir, CONFIG_FILE)} is lost, and no other member's folder is here to make it from`,
+      `${join(dir, CONFIG_FILE)} is missing, and there is no other member's directory here to recreate it from`,
     );
   const [sibling] = siblings;
   const { merge } = await loadNode(sibling ?? dir);
   if (merge.primary === id && !existsSync(join(dir, LOG_KEY_FILE)))
     throw new EngineError(
       "NOT_FOUND",
-      `${id} signs the log, and ${join(dir, LOG_KEY_FILE)} is lost: bring it back first, nothing else can sign`,
+      `${id} signs the log, but ${join(dir, LOG_KEY_FILE)} is missing: restore it first, as no other key can sign`,
     );
   return { isNewIdentity: !existsSync(join(dir, IDENTITY_FILE)) };
 }
@@ -144,7 +144,7 @@ async function configFrom(sibling: string, id: NodeId): Promise<string> {
   if (!members.some(({ name }) => name === id))
     throw new EngineError(
       "UNKNOWN_NODE",
-      `${id} is no member in ${join(sibling, CONFIG_FILE)}: ${members.map(({ name }) => name).join(", ")}`,
+      `${id} is not a member in ${join(sibling, CONFIG_FILE)}: ${members.map(({ name }) => name).join(", ")}`,
     );
   return textFor(await readFile(join(sibling, CONFIG_FILE), "utf8"), id);
 }

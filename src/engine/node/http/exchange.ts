@@ -128,7 +128,7 @@ export class Exchange implements HttpRequest {
 
   tooSlow(): void {
     const detail = (bytes: number): string =>
-      `${bytes} bytes of the body came within ${this.host.limits.bodyMs} ms`;
+      `only ${bytes} bytes of the body arrived within ${this.host.limits.bodyMs} ms`;
     this.stopReading(({ body, reject }) =>
       reject(new EngineError("HTTP_TOO_SLOW", detail(body.bytesSoFar))),
     );
@@ -155,4 +155,4 @@ export class Exchange implements HttpRequest {
   }
 }
 
-const goneError = (): EngineError => new EngineError("UNAVAILABLE", "the client went away");
+const goneError = (): EngineError => new EngineError("UNAVAILABLE", "the client disconnected");

@@ -137,7 +137,7 @@ class HttpService implements HttpServer, ConnectionHost {
     if (this.bodyBytes + bytes > this.limits.bodyBytesMax)
       throw new EngineError(
         "LOG_BUSY",
-        `bodies of ${this.bodyBytes} bytes are being handled, at most ${this.limits.bodyBytesMax}`,
+        `request bodies already take ${this.bodyBytes} bytes of memory (limit ${this.limits.bodyBytesMax})`,
       );
     this.bodyBytes += bytes;
   }
@@ -169,7 +169,7 @@ class HttpService implements HttpServer, ConnectionHost {
     if (this.unreadBytes > 0 && this.unreadBytes + bytes > unreadBytesMax)
       throw new EngineError(
         "LOG_BUSY",
-        `answers of ${this.unreadBytes} bytes wait for their clients, this one has ${bytes}, and ${unreadBytesMax} may wait`,
+        `${this.unreadBytes} bytes of responses are waiting for slow clients, and this one adds ${bytes} (limit ${unreadBytesMax})`,
       );
   }
 

@@ -228,11 +228,11 @@ export class Channel {
     if (this.handshake === null)
       return new EngineError(
         "UNAVAILABLE",
-        `${this.name}: the connection broke off${this.decoder.isInside ? " inside a frame" : ""}`,
+        `${this.name}: the connection was lost${this.decoder.isInside ? " inside a frame" : ""}`,
       );
     return new EngineError(
       "HANDSHAKE_FAILED",
-      `${this.name}: broke off in phase ${this.handshake.phase}: another cluster, another key, or not allowed`,
+      `${this.name}: disconnected in handshake phase ${this.handshake.phase}: wrong cluster, wrong key, or not allowed`,
     );
   }
 
@@ -369,7 +369,7 @@ export class Channel {
         this.fail(
           new EngineError(
             "TIMEOUT",
-            `${this.name}: took nothing of ${this.queuedBytes()} waiting bytes for ${this.limits.stallMs} ms`,
+            `${this.name}: read none of ${this.queuedBytes()} queued bytes for ${this.limits.stallMs} ms`,
           ),
         ),
       this.limits.stallMs,

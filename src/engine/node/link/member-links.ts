@@ -42,7 +42,7 @@ export class MemberLinks {
       if (member === undefined)
         throw new EngineError(
           "UNKNOWN_NODE",
-          `${to} is none of ${node.members.map(({ name }) => name).join(", ")}`,
+          `unknown node ${to}; the nodes are ${node.members.map(({ name }) => name).join(", ")}`,
         );
       return openLink({
         to,

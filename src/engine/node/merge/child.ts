@@ -75,9 +75,7 @@ async function runOnce(dir: string, note: (text: string) => void, stop: Stop): P
   stop.started(child);
   await Promise.race([stop.promise, child.exited]);
   if (!stop.isSet())
-    return note(
-      `the merge loop ended with ${child.exitCode ?? child.signalCode}; it is started again`,
-    );
+    return note(`the merge loop exited with ${child.exitCode ?? child.signalCode}; restarting it`);
   await child.stdin.end();
   const killer = setTimeout(() => child.kill("SIGKILL"), CLOSE_MS);
   await child.exited;

@@ -56,7 +56,7 @@ export function answerLog(port: LogPort): HttpHandler {
     if (!port.node.self.roles.includes("frontend"))
       throw new EngineError(
         "NOT_FOUND",
-        `${port.node.self.name} is no frontend; ask ${port.node.merge.frontends.join(", ")}`,
+        `${port.node.self.name} is not a frontend; ask ${port.node.merge.frontends.join(", ")}`,
       );
     using snap = port.disk.snapshot();
     return answerLogRead(request, rest, snap, port.node.merge);
@@ -76,7 +76,7 @@ async function add(
     request.header("sec-fetch-site") !== undefined &&
     request.header("sec-fetch-site") !== "same-origin"
   )
-    throw new EngineError("NOT_ALLOWED", "entries are not taken from pages of other sites");
+    throw new EngineError("NOT_ALLOWED", "entries are not accepted from web pages of other sites");
   if (!port.node.self.roles.includes("storage"))
     throw new EngineError(
       "NOT_FOUND",
@@ -93,7 +93,7 @@ async function add(
   if (wait.until === "signed" && bundleCount(bundle) > PROVED_COUNT_MAX)
     throw new EngineError(
       "USAGE",
-      `wait=signed is for at most ${PROVED_COUNT_MAX} entries a request`,
+      `wait=signed allows at most ${PROVED_COUNT_MAX} entries per request`,
     );
   const answer = await port.ask({ kind: "add", bundle, receipts });
   if (answer.kind === "refused") throw refusalError(answer);
@@ -108,11 +108,11 @@ async function add(
 function readForm(query: URLSearchParams, path: "add" | "add-many", wait: Wait): ReceiptForm {
   const form = query.get("receipts") ?? "entry";
   if (form !== "entry" && form !== "batch")
-    throw new EngineError("USAGE", `receipts=${JSON.stringify(form)}: want entry or batch`);
+    throw new EngineError("USAGE", `receipts=${JSON.stringify(form)}: expected entry or batch`);
   if (form === "batch" && (path === "add" || wait.until !== "kept"))
     throw new EngineError(
       "USAGE",
-      "receipts=batch is for add-many without wait: what is waited for is told entry by entry",
+      "receipts=batch applies only to add-many without wait: waiting reports each entry separately",
     );
   return form;
 }
@@ -121,11 +121,14 @@ function readWait(query: URLSearchParams): Wait {
   const wait = query.get("wait");
   if (wait === null) return { until: "kept", timeoutMs: 0 };
   if (wait !== "sequenced" && wait !== "signed")
-    throw new EngineError("USAGE", `wait=${JSON.stringify(wait)}: want sequenced or signed`);
+    throw new EngineError("USAGE", `wait=${JSON.stringify(wait)}: expected sequenced or signed`);
   const text = query.get("timeoutMs") ?? "10000";
   const timeoutMs = /^[1-9][0-9]{0,5}$/.test(text) ? Number(text) : Number.NaN;
   if (!(timeoutMs <= WAIT_MS_MAX))
-    throw new EngineError("USAGE", `timeoutMs=${JSON.stringify(text)}: want 1 to ${WAIT_MS_MAX}`);
+    throw new EngineError(
+      "USAGE",
+      `timeoutMs=${JSON.stringify(text)}: expected 1 to ${WAIT_MS_MAX}`,
+    );
   return { until: wait, timeoutMs };
 }
 

@@ -22,7 +22,7 @@ export class LoopTrouble {
       this.byStep.delete(step);
       return known === undefined || known.text === null
         ? null
-        : `merge ${step}: goes on after ${Math.round((nowMs - known.sinceMs) / 1_000)} s`;
+        : `merge ${step}: recovered after ${Math.round((nowMs - known.sinceMs) / 1_000)} s`;
     }
     const trouble = known ?? { sinceMs: nowMs, text: null };
     this.byStep.set(step, trouble);
@@ -35,6 +35,6 @@ export class LoopTrouble {
   /** A run has lasted for `LONG_RUN_MS` and goes on. */
   lasts(step: string, nowMs: number): string {
     this.byStep.set(step, { sinceMs: nowMs - LONG_RUN_MS, text: "" });
-    return `merge ${step}: its run has lasted for ${LONG_RUN_MS / 1_000} s`;
+    return `merge ${step}: has been running for ${LONG_RUN_MS / 1_000} s`;
   }
 }

@@ -63,7 +63,7 @@ export function watchDecidedMembers(
     if (!hooks.isWhole()) return;
     const { isMember, taken, removed } = read(disk, (snap) => decidedIn(snap, node));
     if (wasMember && !isMember)
-      hooks.note(`${node.self.name} is no member of the cluster any more: stop it`);
+      hooks.note(`${node.self.name} is no longer a member of the cluster: stop it`);
     wasMember = isMember;
     const failures: unknown[] = [];
     /** One that fails keeps nobody else waiting, and is tried again: it may wait for a removal, whose address it has. */
@@ -79,8 +79,8 @@ export function watchDecidedMembers(
     passed.add(member.key);
     hooks.note(
       isNew
-        ? `${member.id} was added to the cluster: it is in config.toml now`
-        : `${member.id} has a new identity, as the cluster decided: its keys are in config.toml now`,
+        ? `${member.id} was added to the cluster and to config.toml`
+        : `${member.id} has a new identity: its keys were updated in config.toml`,
     );
   };
   const letGo = async (id: NodeId): Promise<void> => {
@@ -90,7 +90,7 @@ export function watchDecidedMembers(
     await putClusterNode(node.dir, id, null); // whoever removed it may not have known this folder, or was cut off
     await hooks.take((text) => withoutMember(text, id)); // last: from then on nobody looks for it
     farewells.delete(id);
-    hooks.note(`${id} was removed from the cluster: it is in config.toml no more`);
+    hooks.note(`${id} was removed from the cluster and from config.toml`);
   };
   let isLooking = false;
   let trouble = ""; // told once, not every second
@@ -105,7 +105,7 @@ export function watchDecidedMembers(
       const detail =
         error instanceof Error && "code" in error ? error.message : describeFailure(error).detail;
       if (detail !== trouble)
-        hooks.note(`what the cluster decided about its members was not taken: ${detail}`);
+        hooks.note(`could not apply the cluster's membership change: ${detail}`);
       trouble = detail;
     }
     isLooking = false;

@@ -31,7 +31,7 @@ export function missingOf(
         "store",
         "space",
         0,
-        "the disk is full (STORE_FULL): this node promises and stores nothing until there is room",
+        "the disk is full (STORE_FULL): this node neither votes nor stores until there is space",
       ),
     ];
   if (sync.synchronizing) return [syncStep(sync)];
@@ -42,7 +42,7 @@ export function missingOf(
         "store",
         "sync",
         SYNC_PERCENT.probing,
-        `probing: ${mustSync} has trimmed what this node needs next, and a store to copy is looked for`,
+        `probing: ${mustSync} has trimmed the versions that this node needs; looking for a store to copy`,
       ),
     ];
   }
@@ -53,7 +53,7 @@ export function missingOf(
         "store",
         "replace",
         0,
-        `this node has no vote: ${voteless}; \`cairn node replace\` takes in another one, \`cairn node add\` where it was removed`,
+        `this node has no vote: ${voteless}; run \`cairn node replace\`, or \`cairn node add\` if it was removed`,
       ),
     ];
   const silent = replica.silent();

@@ -201,7 +201,10 @@ class AppliedReplica implements AppliedStore, PinnedStore {
   pin(): Pinned {
     this.mustBeWhole();
     if (this.pinned >= PINNED_MAX)
-      throw new EngineError("LOG_BUSY", `${PINNED_MAX} others compare this node's store`);
+      throw new EngineError(
+        "LOG_BUSY",
+        `too many store comparisons are running on this node (limit ${PINNED_MAX})`,
+      );
     const views = this.disk.views();
     const view = views.open();
     const [sinceMs, fileBytes] = [performance.now(), views.fileBytes()];
@@ -217,7 +220,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
       if (ageMs > SYNC_TIMING.snapshotAgeMaxMs || hasGrown(fileBytes, grownBytes))
         throw new EngineError(
           "TIMEOUT",
-          `what is compared is ${Math.round(ageMs / 1_000)} s old, and the store has grown by ${grownBytes} bytes meanwhile`,
+          `the compared snapshot is ${Math.round(ageMs / 1_000)} s old, and the store has since grown by ${grownBytes} bytes`,
         );
       views.read(view);
     };
@@ -231,7 +234,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
   private mustBeWhole(): void {
     this.mustBeOpen();
     if (mustAbstain(this.core.sync))
-      throw new EngineError("NOT_READY", "this node's store is being replaced by another one's");
+      throw new EngineError("NOT_READY", "this node is copying another node's store");
   }
 
   async pause(ms: number, signal: AbortSignal): Promise<void> {

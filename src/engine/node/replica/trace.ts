@@ -53,7 +53,10 @@ export class ReplicaTrace implements Tracer {
 
   async *follow(filter: TraceFilter, signal: AbortSignal): AsyncGenerator<object> {
     if (this.followers.size >= FOLLOWERS_MAX)
-      throw new EngineError("LOG_BUSY", `${FOLLOWERS_MAX} others follow this node`);
+      throw new EngineError(
+        "LOG_BUSY",
+        `too many traces are running on this node (limit ${FOLLOWERS_MAX})`,
+      );
     const own: Follower = { filter, lines: [], missed: 0, wake: () => {} };
     this.followers.add(own);
     try {

@@ -18,10 +18,10 @@ const TWIN_MS = 1_000;
 export async function mustBeOnlyOne(node: NodeConfig): Promise<void> {
   const { self, dir } = node;
   if (self.peer.port === 0 || !(await isAnswered(node))) return;
-  const twin = `${self.name} answers at ${endpointText(self.peer)} already, under the identity in ${dir}`;
+  const twin = `${self.name} is already running at ${endpointText(self.peer)}, with the identity in ${dir}`;
   throw new EngineError(
     "NODE_RUNNING",
-    `${twin}: where that is another folder, one of them is a copy, and only one may ever run`,
+    `${twin}: if that is another directory, one of them is a copy, and only one may ever run`,
   );
 }
 

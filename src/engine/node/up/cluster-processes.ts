@@ -160,7 +160,7 @@ export class ClusterProcesses {
     if (this.isStopping) return;
     let waitMs = performance.now() - startedMs > HEALTHY_MS ? RESTART_FIRST_MS : delayMs;
     const next = this.options.restart
-      ? `it is started again in ${waitMs} ms`
+      ? `restarting it in ${waitMs} ms`
       : `start it again with: ${startCommand(node.dir)}`;
     this.options.note(`node ${node.id} ended with ${child.exitCode ?? child.signalCode}; ${next}`);
     while (this.options.restart && !this.isStopping) {
@@ -379,7 +379,7 @@ function startFailure(node: ClusterNode, said: string, child: Child): EngineErro
   const how = `node ${node.id} did not start (${child.exitCode ?? child.signalCode})`;
   if (isErrorCode(code)) return new EngineError(code, `${how}: ${match?.[2]}`);
   const why = isFault(child.signalCode)
-    ? `a damaged page of its store ends a node so; try cairn store check ${node.dir}`
+    ? `a damaged page in its store can cause this; try cairn store check ${node.dir}`
     : `${errorTable.FAILED.means}; see ${node.dir}`;
   return new EngineError("FAILED", `${how}: ${why}`);
 }

@@ -49,9 +49,10 @@ const makeWorld =
     const cosign = words.oneOf("cosign", ["prefer", "require"], "prefer");
     const isBare = words.oneOf("init", ["yes", "no"], "yes") === "no";
     words.oneOf("register", ["local"], "local");
-    if (primary === undefined || others.length > 0) throw words.refuse("primary: want one node");
+    if (primary === undefined || others.length > 0)
+      throw words.refuse("primary: expected one node");
     for (const id of [...storages, primary, ...secondaries, ...frontends]) nodeId(id); // words let `register` pass: here it names no node
-    if (storages.length === 0) throw words.refuse("storage: want one node or more");
+    if (storages.length === 0) throw words.refuse("storage: expected one node or more");
     if (size > SIZE_MAX) throw words.refuse(`size is ${size}, at most ${SIZE_MAX}`);
     if (backupquorum > secondaries.length)
       throw new EngineError(
@@ -67,7 +68,7 @@ const makeWorld =
       storagequorum,
       cosign,
     });
-    if (isBare && size > 0) throw words.refuse("size= wants a first head");
+    if (isBare && size > 0) throw words.refuse("size= needs a first head");
     if (isBare) story.beginBare();
     else story.begin(size);
     return { world: story.world, story };
@@ -76,18 +77,18 @@ const makeWorld =
 const conditions: readonly Condition<MergeScene>[] = [
   {
     name: "signed",
-    summary: "signed(100): a head of that size or a larger one is final",
+    summary: "signed(100): a head of at least that size is final",
     holds: ({ story }, size) => (story.signedSize ?? -1) >= Number(size),
   },
   {
     name: "ordered",
-    summary: "ordered(100): so many entries are sequenced",
+    summary: "ordered(100): at least that many entries are sequenced",
     holds: ({ story }, size) =>
       readEdge(story.snapOf(story.primary), story.config(story.primary).log).size >= Number(size),
   },
   {
     name: "position",
-    summary: "position(s1,100): the position of a secondary has got there",
+    summary: "position(s1,100): a secondary's position has reached that size",
     holds({ story }, argument) {
       const [secondary = "", size = "0"] = argument.split(",");
       const found = readPosition(
@@ -100,7 +101,7 @@ const conditions: readonly Condition<MergeScene>[] = [
   },
   {
     name: "published",
-    summary: "published(f,100): a frontend serves a head of that size or a larger one",
+    summary: "published(f,100): a frontend serves a head of at least that size",
     holds({ story }, argument) {
       const [frontend = "", size = "0"] = argument.split(",");
       return (
@@ -111,7 +112,7 @@ const conditions: readonly Condition<MergeScene>[] = [
   },
   {
     name: "ended",
-    summary: "ended(dist): no such step is running: fetch.a, queue, backup.s1, dist",
+    summary: "ended(dist): that step is not running: fetch.a, queue, backup.s1, dist",
     holds: ({ story }, step) => story.world.running(story.primary, step) === null,
   },
 ];
@@ -154,5 +155,5 @@ export const mergeArea: Area = defineArea({
 
 /** No seeds of its own: the log is part of every merge. */
 export const logArea: Area = defineArea(
-  spec("log", "the log on one node that is everything", logRoles, "world log size=300"),
+  spec("log", "the log on a single node that has every role", logRoles, "world log size=300"),
 );

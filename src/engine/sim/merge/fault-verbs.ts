@@ -27,14 +27,14 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     name: "knob",
     forms: ["[NODE…] [quorum=N] [storagequorum=N] [cosign=prefer|require] [promise=MS] [epoch=N]"],
     example: "knob quorum=2",
-    summary: "turn settings of some nodes, or of all; they start anew with them",
+    summary: "change settings on some or all nodes, which then restart",
     run: (scene, words) => knob(scene, words),
   },
   {
     name: "liar",
     forms: ["NODE on", "NODE off"],
     example: "liar s1 on",
-    summary: "a secondary that answers another root than it computed, or the truth again",
+    summary: "make a secondary report wrong roots, or stop it from lying",
     run({ story }, words) {
       const id = member(story.shape.secondaries, words.text("node"), "secondary");
       const isOn = words.either("on", "off");
@@ -48,7 +48,7 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     name: "latch",
     forms: ["[WHY]"],
     example: 'latch "disk replaced, to be looked at"',
-    summary: "what stopped the signer; with words, stop it by hand",
+    summary: "show why the signer halted; with a reason, halt it by hand",
     run({ story }, words) {
       const why = words.rest().join(" ");
       const config = story.config(story.primary);
@@ -72,7 +72,7 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     name: "unlatch",
     forms: [""],
     example: "unlatch",
-    summary: "let queue and dist run again, as `merge unlatch --yes` does",
+    summary: "clear the halt so that queue and dist run again, like `merge unlatch --yes`",
     run({ story }, words) {
       words.done();
       const { folder } = story.config(story.primary);
@@ -92,7 +92,7 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     name: "space",
     forms: ["NODE low", "NODE enough"],
     example: "space a low",
-    summary: "the node tells its storage role how much of the disk is free",
+    summary: "tell a node's storage role that disk space is low, or sufficient again",
     run({ story }, words) {
       const node = member(story.shape.storages, words.text("node"), "storage node");
       const low = words.either("low", "enough");
@@ -109,7 +109,7 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     forms: ["NODE entry=INDEX [bit=N]", "NODE tile=L/N [bit=N]", "NODE seq=FIRST [bit=N]"],
     example: "flip f entry=7",
     summary:
-      "flip one bit of the row that holds an entry, a tile, or what a storage node took from a sequence number on: its checksum tells",
+      "flip one bit in the row of an entry, a tile, or a storage node's entries from a sequence number on; the checksum detects it",
     run: (scene, words) =>
       damage(scene, words, (disk, key, bit) => flipBit(disk, "log", key, bit), "flipped"),
   },
@@ -117,7 +117,7 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     name: "forge",
     forms: ["NODE entry=INDEX [bit=N]", "NODE tile=L/N [bit=N]", "NODE seq=FIRST [bit=N]"],
     example: "forge p entry=7",
-    summary: "the same, with a checksum that fits: only hashing tells",
+    summary: "like flip, but with a matching checksum, so only hashing detects it",
     run: (scene, words) => damage(scene, words, forged, "forged"),
   },
   {
@@ -129,7 +129,8 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
       "NODE PATH remove",
     ],
     example: "file p merge/queue.a cut=10",
-    summary: "damage a file by hand: cut its end, change a text in it, write one line, remove it",
+    summary:
+      "damage a file: truncate it, replace text in it, overwrite it with one line, or remove it",
     run: (scene, words) => file(scene, words),
   },
   {
@@ -137,7 +138,7 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
     forms: ["NODE restore=NAME", "NODE wipe"],
     example: "folder s1 wipe",
     summary:
-      "the same; whoever watches the invariants remembers what that disk has sworn to, and forgets what it must not lose",
+      "restore or wipe a node's directory; the invariant checks remember what that disk attested, and stop expecting its data",
     run({ story }, words) {
       const node = words.optional("node");
       const isWipe = words.flag("wipe");
@@ -220,7 +221,7 @@ function entryKey(disk: DiskImage, log: LogId, index: number): Uint8Array {
 
 function tileKey(log: LogId, text: string, words: Words): Uint8Array {
   const [, level, n] = /^(\d{1,2})\/(\d{1,9})$/.exec(text) ?? [];
-  if (level === undefined) throw words.refuse(`tile is ${text}, want L/N`);
+  if (level === undefined) throw words.refuse(`tile is ${text}, expected L/N`);
   return level === "0"
     ? logKeys.order(log, Number(n))
     : logKeys.tile(log, Number(level), Number(n));
@@ -269,7 +270,7 @@ function file({ story }: MergeScene, words: Words): string[] {
     return [`${node}: ${path} written`];
   }
   if (find === null || put === null)
-    throw words.refuse("want cut=, find= with put=, text= or remove");
+    throw words.refuse("expected cut=, find= with put=, text= or remove");
   const content = fromUtf8(before);
   if (!content.includes(find))
     throw new EngineError("NOT_FOUND", `${path} does not contain ${find}`);

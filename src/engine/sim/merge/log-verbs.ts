@@ -30,7 +30,7 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     name: "log checkpoint",
     forms: ["[NODE]"],
     example: "log checkpoint f",
-    summary: "the signed note of a node's head",
+    summary: "print the signed checkpoint of a node's head",
     isReading: true,
     run({ story }, words) {
       const { head } = headOf(story, words.optional("node"), null);
@@ -42,7 +42,7 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     forms: ["INDEX [size=N] [node=NODE]", "against=OLD [size=N] [node=NODE]"],
     example: "log proof 3 size=90",
     summary:
-      "that an entry lies in a published head, or that the head extends an older size; made from the tiles, checked offline",
+      "prove that an entry is in a published head, or that the head extends an older size; built from the tiles and checked offline",
     isReading: true,
     run({ story }, words) {
       const node = words.key("node");
@@ -61,7 +61,7 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     forms: ["[NODE…]"],
     example: "log verify p s1 f",
     summary:
-      "derive everything anew from a node's disk: entries, tiles, root, signature, each published head; all nodes that keep the log where none is named",
+      "recompute everything from a node's disk: entries, tiles, root, signature and each published head (default: all nodes that keep the log)",
     isReading: true,
     run({ story }, words) {
       const { primary, secondaries, frontends } = story.shape;
@@ -74,7 +74,7 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     name: "log find",
     forms: ["TEXT [node=NODE]", "HASH [node=NODE]"],
     example: "log find hello",
-    summary: "where an entry stands, by its text or its leaf hash",
+    summary: "find an entry by its text or leaf hash",
     isReading: true,
     run({ story }, words) {
       const node = words.key("node");
@@ -246,5 +246,5 @@ const manyHashes = (path: Uint8Array): string =>
 
 function mustBe(mine: Hash, wanted: Hash, what: string): void {
   if (!equalBytes(mine, wanted))
-    throw new EngineError("LOG_ROOT_MISMATCH", `${what} ${toHex(mine)}, want ${toHex(wanted)}`);
+    throw new EngineError("LOG_ROOT_MISMATCH", `${what} ${toHex(mine)}, expected ${toHex(wanted)}`);
 }

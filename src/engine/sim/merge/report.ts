@@ -210,8 +210,8 @@ export function explainLines(story: StoryCluster, k: number): string[] {
     [`currentsize ${currentSize} ${primary}`, ...positions, `backupquorum = ${k}`].join("     "),
     ...(choice.currentWhy === null ? [] : [choice.currentWhy]),
     ...worthless,
-    `  in force        ${inForce.padEnd(width)}     ${k > standings.length ? "impossible" : `${choice.counted.length} secondaries verified it`}`,
-    `  other reading   ${other.padEnd(width)}     list without the primary: one copy more than the knob says; not used`,
+    `  effective       ${inForce.padEnd(width)}     ${k > standings.length ? "impossible" : `${choice.counted.length} secondaries verified it`}`,
+    `  other reading   ${other.padEnd(width)}     without the primary in the list: one more copy than configured; not used`,
     `signed ${story.signedSize ?? "nothing"}.${toSign}`,
   ].map(shortened);
 }

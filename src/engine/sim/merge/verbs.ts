@@ -32,7 +32,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     forms: ["NODE TEXT…", "NODE count=N [from=N] [bytes=N]", "NODE pem=LINE|LINE|…"],
     example: "add a count=60",
     summary:
-      "a client adds entries at a storage node: texts, generated ones (from= adds older ones again), or the certificates of a PEM text",
+      "add entries at a storage node: given texts, generated ones (from= repeats earlier ones), or the certificates in a PEM text",
     run: ({ story }, words) => add(story, words),
   },
   {
@@ -40,14 +40,15 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     forms: ["[adds=a:60,b:40] [repeat=N] [steps=fetch,queue,backup:s1,dist]"],
     example: "round adds=a:60,b:40 repeat=10 steps=fetch,queue,backup:s1",
     summary:
-      "adds, each but the first beginning with so many entries of the one before, then steps in order (all of them where none are named)",
+      "add entries, then run steps in order (default: all); with repeat=N, each add starts with N entries of the previous one",
     run: ({ story }, words) => round(story, words),
   },
   {
     name: "merge fetch",
     forms: ["[storage=NODE] [start]"],
     example: "merge fetch storage=a",
-    summary: "every fetcher side by side, then the queue handler; with storage=, only that fetcher",
+    summary:
+      "run all fetchers in parallel, then the queue handler; with storage=, only that fetcher",
     run({ story }, words) {
       const storage = words.key("storage");
       const only =
@@ -68,7 +69,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     name: "merge queue",
     forms: ["[start]"],
     example: "merge queue",
-    summary: "the queue handler: dedup, pull, order, commit",
+    summary: "run the queue handler: deduplicate, pull, order, commit",
     run: ({ story }, words) => steps(story, words, [[{ step: "queue" }]]),
   },
   {
@@ -76,7 +77,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     forms: ["[NODE] [chunks=N] [start]"],
     example: "merge backup s1",
     summary:
-      "copy to every secondary side by side, or to one; with chunks=, the step is killed after so many chunks of entries are stored",
+      "copy to all secondaries in parallel, or to one; with chunks=N, kill the step after N chunks of entries are stored",
     run: ({ story }, words) => backup(story, words),
   },
   {
@@ -84,7 +85,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     forms: ["[start]"],
     example: "merge dist",
     summary:
-      "sign what the quorum verified, and publish; `start` only starts a step: `run`, `step` and `deliver` take it further",
+      "sign what the quorum verified, and publish it; with `start`, only start the step and advance it with `run`, `step` or `deliver`",
     run: ({ story }, words) => steps(story, words, [[{ step: "dist" }]]),
   },
   {
@@ -92,7 +93,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     forms: ["[start]"],
     example: "log init",
     summary:
-      "make the first head, of size 0: once in the life of a log, a world has it unless it was made with init=no",
+      "sign the first head, of size 0; a world already has it unless it was created with init=no",
     run: ({ story }, words) => steps(story, words, [[{ step: "init" }]]),
   },
   {
@@ -100,7 +101,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     forms: ["[rounds=N] [mode=sequence|parallel]"],
     example: "merge run rounds=3 mode=parallel",
     summary:
-      "rounds of all steps: one after the other, or each started every 50 ms where it is not running; answers what changed",
+      "run rounds of all steps and print what changed: in sequence, or in parallel with each idle step started every 50 ms",
     run: ({ story }, words) => runRounds(story, words),
   },
   {
@@ -108,7 +109,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     forms: [""],
     example: "merge status",
     summary:
-      "sizes on every disk: order, currentsize, positions, signed and served heads, entries that storage nodes hold",
+      "show the sizes on every disk: order, currentsize, positions, signed and served heads, entries on storage nodes",
     isReading: true,
     run: ({ story }) => statusLines(story),
   },
@@ -116,7 +117,7 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     name: "merge explain",
     forms: ["[k=N]"],
     example: "merge explain k=2",
-    summary: "which size is signed now and why; with k=, which one another backupquorum would sign",
+    summary: "explain which size can be signed; with k=, for another backupquorum",
     isReading: true,
     run({ story }, words) {
       const k = words.count("k", story.config(story.primary).backupquorum);
@@ -127,12 +128,12 @@ export const mergeVerbs: readonly Verb<MergeScene>[] = [
     name: "trace",
     forms: ["on", "off"],
     example: "trace on",
-    summary: "answer with every message, timer and flush, or with deeds and marks only",
+    summary: "print every message, timer and flush, or only actions and marks",
     run({ story }, words) {
       const isOn = words.either("on", "off");
       words.done();
       story.tracing = isOn;
-      return [story.tracing ? "every message is shown" : "deeds and marks are shown"];
+      return [story.tracing ? "every message is shown" : "actions and marks are shown"];
     },
   },
 ];
@@ -188,7 +189,7 @@ function round(story: StoryCluster, words: Words): string[] {
   const names = words.key("steps");
   const batches = adds.map((text) => {
     const [, node = "", count = ""] = /^([a-z0-9-]+):(\d{1,6})$/.exec(text) ?? [];
-    if (node === "") throw words.refuse(`adds=${text}: want NODE:COUNT`);
+    if (node === "") throw words.refuse(`adds=${text}: expected NODE:COUNT`);
     return { storage: member(story.shape.storages, node, "storage node"), count: Number(count) };
   });
   const groups =
@@ -223,7 +224,9 @@ function stepsNamed(story: StoryCluster, text: string, words: Words): readonly S
       (secondary) => ({ step: "backup", secondary }),
     );
   if ((name === "queue" || name === "dist") && target === undefined) return [{ step: name }];
-  throw words.refuse(`${text} is none of fetch, fetch:NODE, queue, backup, backup:NODE, dist`);
+  throw words.refuse(
+    `unknown step ${text}: expected fetch, fetch:NODE, queue, backup, backup:NODE or dist`,
+  );
 }
 
 function steps(
@@ -292,7 +295,7 @@ function runRounds(story: StoryCluster, words: Words): string[] {
   const mode = words.oneOf("mode", ["sequence", "parallel"], "sequence");
   words.done();
   if (rounds < 1 || rounds > ROUNDS_MAX)
-    throw words.refuse(`rounds is ${rounds}, want 1 to ${ROUNDS_MAX}`);
+    throw words.refuse(`rounds is ${rounds}, expected 1 to ${ROUNDS_MAX}`);
   const lines: string[] = [];
   for (let number = 1; number <= rounds; number++) {
     const changed =
@@ -341,7 +344,7 @@ export function member(nodes: readonly NodeId[], name: string, what: string): No
   if (found === undefined)
     throw new EngineError(
       "UNKNOWN_NODE",
-      `${name} is no ${what}: there are ${nodes.join(", ") || "none"}`,
+      `${name} is not a ${what}; choose from: ${nodes.join(", ") || "none"}`,
     );
   return found;
 }

@@ -23,7 +23,7 @@ export function parseMutants(text: string): readonly KeptMutant[] {
     if (mutant === undefined || seed === undefined || invariant === undefined)
       throw new EngineError(
         "PARSE",
-        `mutants, line ${at + 1}: want NAME SEED INVARIANT, got ${line}`,
+        `mutants, line ${at + 1}: expected NAME SEED INVARIANT, got ${line}`,
       );
     return [{ mutant, seed: Number(seed), invariant }];
   });

@@ -40,7 +40,7 @@ export function parseSeeds(text: string): SeedRange {
   if (first === undefined || range.to <= range.from || range.to - range.from > SEEDS_COUNT_MAX)
     throw new EngineError(
       "BAD_OPTION",
-      `--seeds ${text}: want a count, or A..B with A not above B, at most ${SEEDS_COUNT_MAX} seeds`,
+      `--seeds ${text}: expected a count, or A..B with A not above B, at most ${SEEDS_COUNT_MAX} seeds`,
     );
   return range;
 }
@@ -145,7 +145,7 @@ const stopOf = (world: WorldFace): SeedStop => ({
 function noCondition(text: string): never {
   throw new EngineError(
     "BAD_OPTION",
-    `--break ${text}: in a seed want message KIND, mark NAME or commit NODE; conditions are for stories`,
+    `--break ${text}: a seed supports only message KIND, mark NAME or commit NODE; conditions need a scenario`,
   );
 }
 

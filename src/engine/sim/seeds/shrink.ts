@@ -126,7 +126,7 @@ export function parseDeeds(text: string): readonly number[] {
     if (first === undefined || Number(last) < Number(first) || Number(last) >= DEEDS_MAX)
       throw new EngineError(
         "BAD_OPTION",
-        `--deeds ${text}: want numbers and ranges below ${DEEDS_MAX}, like 3,17..20, or none`,
+        `--deeds ${text}: expected numbers and ranges below ${DEEDS_MAX}, like 3,17..20, or none`,
       );
     for (let number = Number(first); number <= Number(last); number++) deeds.add(number);
   }

@@ -166,7 +166,7 @@ function conditionOf<S extends Scene>(
   if (found === undefined)
     throw new EngineError(
       "PARSE",
-      `condition ${text}: there are ${conditions.map((each) => each.name).join(", ") || "none"}`,
+      `unknown condition ${text}; choose from: ${conditions.map((each) => each.name).join(", ") || "none"}`,
     );
   return () => found.holds(scene, argument);
 }
@@ -176,7 +176,7 @@ export function areaNamed(name: string, known: readonly Area[]): Area {
   if (found === undefined)
     throw new EngineError(
       "NOT_FOUND",
-      `no area ${name}: there are ${known.map((area) => area.name).join(", ") || "none"}`,
+      `unknown area ${name}; choose from: ${known.map((area) => area.name).join(", ") || "none"}`,
     );
   return found;
 }

@@ -91,7 +91,7 @@ function onCommit(world: WorldFace, words: Words): Break {
   const wanted = words.key("db");
   const key = words.key("key");
   const dbs = DB_NAMES.filter((db) => wanted === null || db === wanted);
-  if (dbs.length === 0) throw words.refuse(`db=${wanted}: want one of ${DB_NAMES.join(", ")}`);
+  if (dbs.length === 0) throw words.refuse(`db=${wanted}: expected one of ${DB_NAMES.join(", ")}`);
   const text = `commit ${node}${wanted === null ? "" : ` db=${wanted}`}${key === null ? "" : ` key=${key}`}`;
   world.diskOf(node); // refuses a node that is not there
   return { text, watch: () => told(text, changed(world, node, dbs, key)) };

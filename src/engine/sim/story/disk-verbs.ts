@@ -19,14 +19,14 @@ export const diskVerbs: readonly Verb<Scene>[] = [
     forms: ["NODE full|store-full|free", "NODE pause|resume", "NODE fail|refuse [next=COUNT]"],
     example: "disk a fail",
     summary:
-      "no space until freed; nothing gets durable until resumed; the next flushes fail, or the next writes are refused for space",
+      "inject a disk fault: full until freed, paused until resumed, failing the next flushes, or refusing the next writes for lack of space",
     run: ({ world }, words) => disk(world, words),
   },
   {
     name: "flip",
     forms: ["NODE db=NAME key=HEX [bit=N]", "NODE file=PATH [bit=N]"],
     example: "flip s1 file=merge/queue.a bit=90",
-    summary: "flip one bit of a stored value or of a file, behind the node's back",
+    summary: "flip one bit of a stored value or a file, without telling the node",
     run: ({ world }, words) => flip(world, words),
   },
   {
@@ -34,7 +34,7 @@ export const diskVerbs: readonly Verb<Scene>[] = [
     forms: ["NODE save=NAME", "NODE restore=NAME", "NODE wipe"],
     example: "folder a save=old",
     summary:
-      "keep a copy of a node's folder; put it back, or an empty one: the node goes down for it and comes up again",
+      "save a node's directory, restore a saved one, or wipe it; restore and wipe restart the node",
     run: ({ world }, words) => folder(world, words),
   },
   {
@@ -47,7 +47,7 @@ export const diskVerbs: readonly Verb<Scene>[] = [
       const isBack = words.flag("back");
       const ms = words.duration();
       words.done();
-      if (ms === null) throw words.refuse("how far is missing: 5s");
+      if (ms === null) throw words.refuse("a duration is missing, such as 5s");
       return [`${node}: its clock is ${world.skewClock(node, isBack ? -ms : ms)}ms off`];
     },
   },
@@ -55,7 +55,7 @@ export const diskVerbs: readonly Verb<Scene>[] = [
     name: "ls",
     forms: ["NODE FOLDER"],
     example: "ls a merge",
-    summary: "files of a node's folder, with their sizes",
+    summary: "list the files in a node's directory, with their sizes",
     isReading: true,
     run({ world }, words) {
       const node = words.node("node");
@@ -72,7 +72,7 @@ export const diskVerbs: readonly Verb<Scene>[] = [
     name: "cat",
     forms: ["NODE FILE"],
     example: "cat a merge/currentsize",
-    summary: "the text of a file, at most 20 lines",
+    summary: "print a file, at most 20 lines",
     isReading: true,
     run({ world }, words) {
       const node = words.node("node");
@@ -117,7 +117,9 @@ function disk(world: WorldFace, words: Words): string[] {
         runNow(world);
       });
     default:
-      throw words.refuse(`${what} is none of full, store-full, free, pause, resume, fail, refuse`);
+      throw words.refuse(
+        `unknown fault ${what}: expected full, store-full, free, pause, resume, fail or refuse`,
+      );
   }
 }
 
@@ -133,7 +135,7 @@ function flip(world: WorldFace, words: Words): string[] {
   const key = hex === null ? null : fromHex(hex);
   const name: Db | undefined = DB_NAMES.find((each) => each === db);
   if (key === null || name === undefined)
-    throw words.refuse(`want file=PATH, or db= (${DB_NAMES.join(", ")}) and key=HEX`);
+    throw words.refuse(`expected file=PATH, or db= (${DB_NAMES.join(", ")}) and key=HEX`);
   world.changeDisk(node, (image) => flipBit(image, name, key, bit));
   return [`${node}: bit ${bit} of a value in ${name} flipped`];
 }
@@ -148,7 +150,7 @@ function folder(world: WorldFace, words: Words): string[] {
     world.saveFolder(node, save);
     return [`${node}: its folder is kept as ${save}`];
   }
-  if (restore === null && !isWipe) throw words.refuse("want save=NAME, restore=NAME or wipe");
+  if (restore === null && !isWipe) throw words.refuse("expected save=NAME, restore=NAME or wipe");
   world.savedFolder(node, restore); // refused before the node goes down for it
   return traced(world, () => replaceFolder(world, node, restore));
 }

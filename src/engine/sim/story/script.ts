@@ -26,33 +26,34 @@ const storyVerbs: readonly VerbInfo[] = [
     name: "world",
     forms: ["AREA key=value…", "off"],
     example: "world merge storage=a primary=p",
-    summary: "make the world, as the first verb; off forgets it, for another one",
+    summary: "create the world (must be the first verb); `world off` discards it",
   },
   {
     name: "break",
     forms: BREAK_FORMS,
     example: "break message backup.verify p→s1",
     summary:
-      "`run` stops when a condition turns true, before a message arrives, at a mark, after a commit (of a key, or KEY*); off forgets all. Only `run` stops: a client starts before, as `kv put k v start`",
+      "make `run` stop when a condition becomes true, before a message arrives, at a mark, or after a commit (of KEY or KEY*); off clears all breakpoints. Only `run` stops, so start clients first, as in `kv put k v start`",
   },
   {
     name: "story",
     forms: [""],
     example: "story",
-    summary: "the verbs so far that changed something, to be kept and played again",
+    summary: "print the verbs so far that changed something, as a scenario to replay",
     isReading: true,
   },
   {
     name: "undo",
     forms: ["[COUNT]"],
     example: "undo",
-    summary: "take the last verb back, or so many: the rest is played again from the start",
+    summary: "undo the last verb, or the last N, by replaying the rest from the start",
   },
   {
     name: "help",
     forms: ["[VERB]", "states", "conditions"],
     example: "help run",
-    summary: "the verbs, one verb, the phases of every core, or what `until=` knows",
+    summary:
+      "list the verbs, or describe one verb, each core's phases, or the conditions for `until=`",
     isReading: true,
   },
 ];
@@ -165,7 +166,7 @@ export class Story {
     if (this.scene !== null)
       throw new EngineError(
         "PARSE",
-        "world: there is one already; `world off` forgets it, `undo` takes verbs back",
+        "world: one already exists; `world off` discards it, `undo` undoes verbs",
       );
     const found = this.areas.find(({ name }) => name === area?.value);
     if (found === undefined) throw new EngineError("PARSE", this.noSuchArea(area?.value ?? ""));
@@ -179,7 +180,7 @@ export class Story {
   private noSuchArea(asked: string): string {
     const home = this.areas.find(({ transitions }) => Object.hasOwn(transitions ?? {}, asked));
     const where = home === undefined ? "" : `; ${asked} runs in \`world ${home.name}\``;
-    return `world ${asked}: want one of ${this.areas.map(({ name }) => name).join(", ")}${where}; \`help world\` shows their keys`;
+    return `world ${asked}: expected one of ${this.areas.map(({ name }) => name).join(", ")}${where}; \`help world\` shows their keys`;
   }
 
   /** Two words name an area's verb before one does; an area may add forms to a verb of the world. */
@@ -209,8 +210,8 @@ export class Story {
       (verb) => verb.name === name || verb.name === `${name} ${second}`,
     );
     if (known.length > 0)
-      return `${known[0]?.name}: want ${known.flatMap((verb) => verb.forms.map((form) => `\`${`${verb.name} ${form}`.trim()}\``)).join(" or ")}`;
-    return `${name} is no verb: \`help\` lists them`;
+      return `${known[0]?.name}: expected ${known.flatMap((verb) => verb.forms.map((form) => `\`${`${verb.name} ${form}`.trim()}\``)).join(" or ")}`;
+    return `unknown verb ${name}: \`help\` lists the verbs`;
   }
 
   private setBreak({ breaks, open, world }: StoryScene, call: Call): readonly string[] {
@@ -237,7 +238,7 @@ export class Story {
     if (count < 1 || count >= this.done.length)
       throw new EngineError(
         "PARSE",
-        `undo ${count}: ${this.done.length - 1} verbs can be taken back`,
+        `undo ${count}: only ${this.done.length - 1} verbs can be undone`,
       );
     const kept = this.done.slice(0, -count);
     const undone = this.done.slice(-count);
@@ -263,7 +264,7 @@ export class Story {
       return [...this.verbs().map(line), ...(this.area === null ? this.areas.map(areaLine) : [])];
     const found = this.verbs().filter(({ name }) => name === topic);
     if (found.length === 0)
-      throw new EngineError("NOT_FOUND", `no verb ${topic}: \`help\` lists them`);
+      throw new EngineError("NOT_FOUND", `unknown verb ${topic}: \`help\` lists the verbs`);
     const areas = topic === "world" ? this.areas : [];
     return [
       ...found.flatMap((verb) => [

@@ -31,7 +31,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "status",
     forms: [""],
     example: "status",
-    summary: "what the cluster looks like now",
+    summary: "show the current state of the cluster",
     isReading: true,
     run: ({ open }) => open.status(),
   },
@@ -40,7 +40,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     forms: [""],
     example: "queue",
     summary:
-      "the time, messages in flight and held, armed timers, and what will be held, lost or crash",
+      "show the time, messages in flight or held, armed timers, and pending holds, drops and crashes",
     isReading: true,
     run: ({ world }) => queueLines(world),
   },
@@ -48,7 +48,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "step",
     forms: ["[COUNT]"],
     example: "step 3",
-    summary: "let the next thing happen, or so many",
+    summary: "run the next event, or the next COUNT",
     run({ world }, words) {
       const count = Number(words.next(/^\d{1,6}$/) ?? "1");
       words.done();
@@ -62,14 +62,14 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     forms: ["[50ms] [until=COND] [show=all|marks|none|WHAT,…]"],
     example: "run 50ms until=signed(100)",
     summary:
-      "let time pass: so long, until a condition holds, or until only periodic timers are left; show=sync,sync.chunk,commits: marks, messages, commits",
+      "advance time: for a duration, until a condition holds, or until only periodic timers remain; show=sync,sync.chunk,commits selects marks, messages and commits to print",
     run: (scene, words) => run(scene, words),
   },
   {
     name: "deliver",
     forms: ["KIND b→a"],
     example: "deliver copy.where p→s1",
-    summary: "the oldest such message in flight or held arrives now",
+    summary: "deliver the oldest matching message, in flight or held, now",
     run({ world }, words) {
       const frame = oneFrame(world, words);
       return traced(world, () => {
@@ -84,7 +84,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     forms: ["KIND b→a [next=COUNT]"],
     example: "drop backup.verified s1→p",
     summary:
-      "the oldest such message in flight or held is lost; with next=, so many that will be sent",
+      "drop the oldest matching message, in flight or held; with next=N, the next N that are sent",
     run({ world }, words) {
       if (words.has("next")) {
         const count = words.count("next", 1);
@@ -103,7 +103,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     forms: ["KIND b→a"],
     example: "dup storage.list p→a",
     summary:
-      "a copy of the oldest such message in flight, or else of the last one delivered, arrives now",
+      "deliver a duplicate of the oldest matching message in flight, or else of the last one delivered",
     run({ world }, words) {
       const match = words.frames(world.nodeIds());
       words.done();
@@ -126,14 +126,14 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     forms: ["KIND b→a 50ms", "b→a 50ms"],
     example: "delay a→b 50ms",
     summary:
-      "the oldest such message arrives so much later; with a route alone, everything on that link from now on",
+      "delay the oldest matching message; with only a route, every later message on that link",
     run: ({ world }, words) => delay(world, words),
   },
   {
     name: "hold",
     forms: ["[KIND] [b→a]"],
     example: "hold backup.verified s1→p",
-    summary: "such messages are kept back from now on, until they are released",
+    summary: "hold back matching messages until they are released",
     run({ world }, words) {
       const match = words.frames(world.nodeIds());
       words.done();
@@ -147,7 +147,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "release",
     forms: ["[KIND] [b→a]"],
     example: "release backup.verified s1→p",
-    summary: "what was held goes on its way, and is held no longer",
+    summary: "send the matching held messages and stop holding them",
     run({ world }, words) {
       const match = words.frames(world.nodeIds());
       words.done();
@@ -167,7 +167,8 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "heal",
     forms: ["[b→a]"],
     example: "heal",
-    summary: "mend one direction of a link, or every cut, delay and loss, also those to come",
+    summary:
+      "repair one direction of a link, or remove every cut, delay and drop, including pending ones",
     run({ world }, words) {
       const route = words.route(world.nodeIds());
       words.done();
@@ -185,14 +186,14 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     ],
     example: "crash p at=commit:log when=after",
     summary:
-      "power cut, or the end of one process: at once, or when it gets to a point: send, answer, commit, append, replace, mark, …; off forgets such points",
+      "cut a node's power or kill one process, now or at a point (send, answer, commit, append, replace, mark, …); off clears such points",
     run: ({ world }, words) => crash(world, words),
   },
   {
     name: "start",
     forms: ["NODE"],
     example: "start a",
-    summary: "start what a node runs, on the disk it left",
+    summary: "start a node from the state on its disk",
     run({ world }, words) {
       const node = words.node("node");
       words.done();
@@ -206,7 +207,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "pause",
     forms: ["NODE"],
     example: "pause b",
-    summary: "stop a node in its tracks, as SIGSTOP does",
+    summary: "freeze a node, as SIGSTOP does",
     run({ world }, words) {
       const node = words.node("node");
       words.done();
@@ -218,7 +219,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "resume",
     forms: ["NODE"],
     example: "resume b",
-    summary: "let a paused node go on",
+    summary: "resume a paused node",
     run({ world }, words) {
       const node = words.node("node");
       words.done();
@@ -230,7 +231,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     name: "diff",
     forms: ["NODE NODE [db=NAME]"],
     example: "diff p s1 db=log",
-    summary: "keys whose values differ on two nodes' disks",
+    summary: "list the keys whose values differ between two nodes' disks",
     isReading: true,
     run: ({ world }, words) => diff(world, words),
   },
@@ -247,7 +248,7 @@ function run({ world, open, breaks }: StoryScene, words: Words): readonly string
   words.done();
   const isMet = until === null ? () => false : open.condition(until);
   if (forMs === null && until === null && breaks.length === 0 && open.isRestless)
-    throw words.refuse("these nodes never rest: say how long, as in `run 5s`, or until=");
+    throw words.refuse("the cluster never goes idle: give a duration, as in `run 5s`, or until=");
   const watched = breaks.map(({ watch }) => watch());
   let met: readonly string[] = [];
   const stops = (): boolean => {
@@ -343,7 +344,7 @@ function delay(world: WorldFace, words: Words): string[] {
   const route = words.route(world.nodeIds());
   const match = route === null ? words.frames(world.nodeIds()) : null;
   const ms = words.duration();
-  if (ms === null) throw words.refuse("how long is missing: 50ms");
+  if (ms === null) throw words.refuse("a duration is missing, such as 50ms");
   words.done();
   if (route !== null) {
     world.network.setLink(route.from, route.to, {
@@ -378,7 +379,8 @@ function partition(world: WorldFace, words: Words): string[] {
     .rest()
     .map((group) => group.split(",").map((name) => knownNode(world, name)));
   words.done();
-  if (groups.length < 2) throw words.refuse("want two groups or more, `a,b c`, or a route, `b→a`");
+  if (groups.length < 2)
+    throw words.refuse("expected two groups or more, `a,b c`, or a route, `b→a`");
   for (const group of groups)
     for (const other of groups)
       if (group !== other)
@@ -442,7 +444,7 @@ export const BOUNDARY_KINDS: readonly BoundaryKind[] = [
 function boundaryKind(words: Words, text: string): BoundaryKind {
   const kind = BOUNDARY_KINDS.find((each) => each === text);
   if (kind === undefined)
-    throw words.refuse(`at=${text}: want one of ${BOUNDARY_KINDS.join(", ")}`);
+    throw words.refuse(`at=${text}: expected one of ${BOUNDARY_KINDS.join(", ")}`);
   return kind;
 }
 
@@ -454,7 +456,7 @@ function diff(world: WorldFace, words: Words): string[] {
   const wanted = words.key("db");
   words.done();
   const dbs: readonly Db[] = DB_NAMES.filter((db) => wanted === null || db === wanted);
-  if (dbs.length === 0) throw words.refuse(`db=${wanted}: want one of ${DB_NAMES.join(", ")}`);
+  if (dbs.length === 0) throw words.refuse(`db=${wanted}: expected one of ${DB_NAMES.join(", ")}`);
   return dbs.flatMap((db) => {
     const found = diffDisks(world.diskOf(left), world.diskOf(right), db, DIFFERENCES_SHOWN_MAX + 1);
     if (found.length === 0) return [`${db}: equal`];

@@ -65,7 +65,7 @@ export class Words {
   /** Whether the next bare word is the first of two; refused where it is neither. */
   either(yes: string, no: string): boolean {
     const isYes = this.flag(yes);
-    if (!isYes && !this.flag(no)) throw this.refuse(`want ${yes} or ${no}`);
+    if (!isYes && !this.flag(no)) throw this.refuse(`expected ${yes} or ${no}`);
     return isYes;
   }
 
@@ -100,7 +100,7 @@ export class Words {
     const value = absent === undefined ? this.text(name) : this.key(name);
     if (value === null) return absent as number;
     if (!/^(0|[1-9]\d*)$/.test(value) || !Number.isSafeInteger(Number(value)))
-      throw this.refuse(`${name} is ${value}, want a count`);
+      throw this.refuse(`${name} is ${value}, expected a count`);
     if (Number(value) > max) throw this.refuse(`${name} is ${value}, at most ${max}`);
     return Number(value);
   }
@@ -109,7 +109,7 @@ export class Words {
   oneOf<const T extends readonly string[]>(name: string, words: T, absent: T[number]): T[number] {
     const value = this.key(name) ?? absent;
     const found = words.find((word) => word === value);
-    if (found === undefined) throw this.refuse(`${name} is ${value}, want ${words.join(", ")}`);
+    if (found === undefined) throw this.refuse(`${name} is ${value}, expected ${words.join(", ")}`);
     return found;
   }
 
@@ -133,7 +133,7 @@ export class Words {
   frames(nodes: readonly NodeId[]): FrameMatch {
     const kind = this.next(/^(?!.*(→|->)).+$/) ?? "*";
     if (kind !== "*" && !messageKinds().includes(kind))
-      throw this.refuse(`no message is called ${kind}: there are ${kindsLike(kind).join(", ")}`);
+      throw this.refuse(`unknown message ${kind}; choose from: ${kindsLike(kind).join(", ")}`);
     const [, from = "*", to = "*"] = ARROW.exec(this.next(ARROW) ?? "") ?? [];
     for (const name of [from, to]) if (name !== "*" && name !== REGISTER) nodeAmong(nodes, name);
     return { kind, from, to };
@@ -142,8 +142,8 @@ export class Words {
   /** Refuses words that nobody read. */
   done(): void {
     const [key] = this.keyed.keys();
-    if (key !== undefined) throw this.refuse(`${key}= is not one of its words`);
-    if (this.bare[0] !== undefined) throw this.refuse(`${this.bare[0]} is one word too many`);
+    if (key !== undefined) throw this.refuse(`unknown argument ${key}=`);
+    if (this.bare[0] !== undefined) throw this.refuse(`unexpected argument "${this.bare[0]}"`);
   }
 
   refuse(what: string): EngineError {
@@ -169,7 +169,10 @@ function kindsLike(kind: string): readonly string[] {
 export function nodeAmong(nodes: readonly NodeId[], name: string): NodeId {
   const found = nodes.find((id) => id === name);
   if (found === undefined)
-    throw new EngineError("UNKNOWN_NODE", `node ${name}: there are ${nodes.join(", ")}`);
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `unknown node ${name}; the nodes are ${nodes.join(", ")}`,
+    );
   return found;
 }
 

@@ -34,9 +34,9 @@ function makeWorld(words: Words): PaxosScene {
   const trimWaitMs = words.count("trim-wait", 60_000);
   const collectMs = words.count("collect-wait", PAXOS_TIMING.collectMs);
   if (nodeCount < 1 || nodeCount > NODES_MAX)
-    throw words.refuse(`nodes is ${nodeCount}, want 1 to ${NODES_MAX}`);
-  if (last < 1 || last > LAST_MAX) throw words.refuse(`last is ${last}, want 1 to ${LAST_MAX}`);
-  if (keepCount < 1) throw words.refuse("keep is 0, want 1 or more");
+    throw words.refuse(`nodes is ${nodeCount}, expected 1 to ${NODES_MAX}`);
+  if (last < 1 || last > LAST_MAX) throw words.refuse(`last is ${last}, expected 1 to ${LAST_MAX}`);
+  if (keepCount < 1) throw words.refuse("keep is 0, expected 1 or more");
   const spareCount = words.count("spares", 0);
   if (nodeCount + spareCount > NODES_MAX)
     throw words.refuse(`${nodeCount + spareCount} nodes, at most ${NODES_MAX}`);
@@ -61,7 +61,8 @@ function laggardsOf(words: Words): Laggards | null {
   const text = words.key("laggard");
   if (text === null) return null;
   const [, names = "", at = "0"] = /^([a-z](?:,[a-z])*)\((\d{1,6})\)$/.exec(text) ?? [];
-  if (names === "") throw words.refuse(`laggard=${text}: want nodes and a version, as in c(12)`);
+  if (names === "")
+    throw words.refuse(`laggard=${text}: expected nodes and a version, as in c(12)`);
   return { ids: names.split(",") as NodeId[], at: Number(at) };
 }
 
@@ -98,7 +99,7 @@ const conditions: readonly Condition<PaxosScene>[] = [
   },
   {
     name: "APPLIED",
-    summary: "APPLIED(b,12): the node's store has that version, or a later one",
+    summary: "APPLIED(b,12): the node's store has at least that version",
     holds({ story }, argument) {
       const [node = "", version = "0"] = argument.split(",");
       return (story.stateOf(node as NodeId)?.applied ?? 0) >= Number(version);
@@ -134,7 +135,7 @@ const conditions: readonly Condition<PaxosScene>[] = [
   },
   {
     name: "ANSWERED",
-    summary: "ANSWERED: no client waits",
+    summary: "ANSWERED: no client is waiting",
     holds: ({ story }) => story.clients.openCount === 0,
   },
 ];
@@ -156,7 +157,7 @@ function runSeed(seed: number, how: SeedOptions = {}): SeedReport {
 
 export const syncArea: Area = defineArea<PaxosScene>({
   name: "sync",
-  summary: "replicas that decide by Paxos: elections, leases, versions, trim",
+  summary: "Paxos replicas: elections, leases, versions, trimming",
   example: "world sync nodes=3 seed=7",
   forms: [
     "[nodes=3] [spares=0] [seed=1] [last=1] [keep=500] [laggard=c,d(1)] [trim-wait=60000] [collect-wait=1000] [profile=none|seed|default] [chunk-keys=2000] [mode=full|delta]",

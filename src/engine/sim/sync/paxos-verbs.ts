@@ -30,7 +30,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["KEY VALUE [at=NODE] [if=VERSION|*|absent] [start]"],
     example: "kv put k v",
     summary:
-      "a client writes a key, at the leader or another node; with `start` it does not wait: `answers` shows what it was told",
+      "write a key, at the leader or another node; with `start`, do not wait, and read the result with `answers`",
     run({ story }, words) {
       const [key, value] = [words.text("key"), words.text("value")];
       const at = nodeOf(story, words);
@@ -49,7 +49,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "kv get",
     forms: ["KEY [at=NODE] [local] [min=VERSION] [start]"],
     example: "kv get k at=b",
-    summary: "a client reads a key: linearizable, or `local` from the node's own state",
+    summary: "read a key: linearizable, or with `local` from the node's own state",
     run({ story }, words) {
       const key = words.text("key");
       const at = nodeOf(story, words);
@@ -73,7 +73,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "kv delete",
     forms: ["KEY [at=NODE] [if=VERSION|*] [start]"],
     example: "kv delete k",
-    summary: "a client deletes a key",
+    summary: "delete a key",
     run({ story }, words) {
       const key = words.text("key");
       const at = nodeOf(story, words);
@@ -92,7 +92,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "kv scan",
     forms: ["[PREFIX] [at=NODE] [after=KEY] [limit=N]"],
     example: "kv scan k limit=10",
-    summary: "a client lists the keys with a prefix, from one version",
+    summary: "list the keys with a prefix, as of one version",
     run({ story }, words) {
       const at = nodeOf(story, words);
       const after = words.key("after");
@@ -120,15 +120,14 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["[at=NODE]", "expect=SIZE|none next=SIZE [at=NODE]"],
     example: "register expect=none next=0",
     summary:
-      "the signer's register in the service `log`: what it holds, or a swap of its head by the node that is asked",
+      "show the signer's register in the service `log`, or swap its head on behalf of the node at=",
     run: ({ story }, words) => register(story, words),
   },
   {
     name: "trim",
     forms: ["[at=NODE]"],
     example: "trim",
-    summary:
-      "a person wants old versions trimmed now, as far as nothing needs them; `at` must lead",
+    summary: "trim old versions now, as far as possible; the node at= must be the leader",
     run({ story }, words) {
       const { id, said } = nodeOf(story, words);
       return ask(
@@ -145,7 +144,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["NODE"],
     example: "history a",
     summary:
-      "which versions a node's store keeps, and of each service which changes are still told, with the versions they are about",
+      "show the versions that a node's store keeps, and each service's remaining change history",
     isReading: true,
     run({ story }, words) {
       const node = words.node("node");
@@ -157,7 +156,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "members",
     forms: ["[at=NODE]"],
     example: "members",
-    summary: "who votes, as the cluster map says",
+    summary: "list the voting members in the cluster map",
     run({ story }, words) {
       const { id, said } = nodeOf(story, words);
       return ask(
@@ -174,7 +173,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["add|join|remove|replace NODE [rank=N] [at=NODE] [start]"],
     example: "member replace c",
     summary:
-      "change the members: a node that is added joins by itself once it has the store; a member that is replaced votes with the disk it has now",
+      "change the members; an added node joins once it has the store, and a replaced member votes with its current disk",
     run({ story }, words) {
       const what = words.text("change");
       const { id, said } = nodeOf(story, words);
@@ -201,7 +200,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "boot",
     forms: ["NODE"],
     example: "boot b",
-    summary: "a node that has started asks for its boot number",
+    summary: "request a boot number for a node that has started",
     run({ story }, words) {
       const node = words.node("node");
       return ask(
@@ -217,8 +216,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "lose-disk",
     forms: ["NODE"],
     example: "lose-disk c",
-    summary:
-      "a node's disk is gone, and an empty one with another birth is in its place; the node is down",
+    summary: "replace a node's disk by an empty one with a new disk ID, and leave the node down",
     run({ story }, words) {
       const node = words.node("node");
       words.done();
@@ -235,7 +233,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["NODE restore=NAME", "NODE wipe"],
     example: "folder c wipe",
     summary:
-      "put an older copy of a node's folder in its place, or an empty one with another birth: the node goes down for it and comes up again",
+      "restore an older copy of a node's directory, or wipe it and give it a new disk ID; the node restarts",
     run({ story }, words) {
       const name = words.key("restore");
       const node = words.node("node");
@@ -257,14 +255,14 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "write",
     forms: ["COUNT [at=NODE] [burst]"],
     example: "write 20",
-    summary: "so many generated writes: one after the other, or all at once",
+    summary: "make COUNT generated writes, one after another or all at once",
     run: ({ story }, words) => writeMany(story, words),
   },
   {
     name: "answers",
     forms: [""],
     example: "answers",
-    summary: "what clients were told that did not wait; those who still wait stay on the list",
+    summary: "print the results of requests made with `start`; pending ones stay on the list",
     run({ story }, words) {
       words.done();
       const lines = story.asked.map(({ text, call }) => answerText(text, call));
@@ -277,7 +275,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "paxos status",
     forms: ["[NODE]"],
     example: "paxos status",
-    summary: "phase, epoch, promise, versions and leases of every member",
+    summary: "show each member's phase, epoch, promise, versions and leases",
     isReading: true,
     run({ story }, words) {
       const only = words.optionalNode("node");
@@ -302,12 +300,12 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
     name: "trace",
     forms: ["on", "off"],
     example: "trace on",
-    summary: "answer with every message, timer and flush, or with deeds and marks only",
+    summary: "print every message, timer and flush, or only actions and marks",
     run({ story }, words) {
       const isOn = words.either("on", "off");
       words.done();
       story.tracing = isOn;
-      return [story.tracing ? "every message is shown" : "deeds and marks are shown"];
+      return [story.tracing ? "every message is shown" : "actions and marks are shown"];
     },
   },
 ];
@@ -323,7 +321,7 @@ function nodeOf(story: PaxosStory, words: Words): { readonly id: NodeId; readonl
 }
 
 const unknown = (story: PaxosStory, id: string): EngineError =>
-  new EngineError("UNKNOWN_NODE", `node ${id}: there are ${story.nodeIds.join(", ")}`);
+  new EngineError("UNKNOWN_NODE", `unknown node ${id}; the nodes are ${story.nodeIds.join(", ")}`);
 
 /** A version, any version, or none at all. */
 function conditionOf(
@@ -332,7 +330,7 @@ function conditionOf(
 ): { ifMatch: number | null; ifNoneMatch: boolean } {
   if (text === null || text === "absent") return { ifMatch: null, ifNoneMatch: text !== null };
   if (text !== "*" && !/^[1-9]\d{0,14}$/.test(text))
-    throw words.refuse(`if=${text}: want a version, * or absent`);
+    throw words.refuse(`if=${text}: expected a version, * or absent`);
   return { ifMatch: text === "*" ? 0 : Number(text), ifNoneMatch: false };
 }
 
@@ -360,7 +358,7 @@ function writeMany(story: PaxosStory, words: Words): string[] {
   const isBurst = words.flag("burst");
   words.done();
   if (count < 1 || count > WRITES_MAX)
-    throw words.refuse(`count is ${count}, want 1 to ${WRITES_MAX}`);
+    throw words.refuse(`count is ${count}, expected 1 to ${WRITES_MAX}`);
   return story.told(() => {
     const calls: PaxosCall[] = [];
     for (let i = 0; i < count; i++) {

@@ -95,7 +95,7 @@ export class PaxosStory extends PaxosCluster {
     if (first <= at + 1)
       throw new EngineError(
         "FAILED",
-        `laggards at ${at}, and ${leader} has versions from ${first} on: want a larger last, or a smaller keep`,
+        `laggards at ${at}, and ${leader} has versions from ${first} on: expected a larger last, or a smaller keep`,
       );
   }
 

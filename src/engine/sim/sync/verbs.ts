@@ -35,7 +35,7 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     name: "sync status",
     forms: [""],
     example: "sync status",
-    summary: "transfers and holds of every node, and what keeps trimming back",
+    summary: "show each node's transfers and holds, and what blocks trimming",
     isReading: true,
     run: ({ story }) => story.nodeIds.flatMap((id) => statusLines(story, id)),
   },
@@ -43,7 +43,8 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     name: "sync explain",
     forms: ["NODE"],
     example: "sync explain c",
-    summary: "why the node syncs or does not, what it waits for, and why it asks whom it asks",
+    summary:
+      "explain why a node is or is not syncing, what it waits for, and its choice of provider",
     isReading: true,
     run({ story }, words) {
       const id = words.node("node");
@@ -55,12 +56,15 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["NODE"],
     example: "sync disk c",
     summary:
-      "what a node's disk says of its sync, also of one that is down: flag, floor, cursor, and what Paxos accepted",
+      "show the sync state on a node's disk, even if it is down: flag, floor, cursor and accepted versions",
     isReading: true,
     run({ story }, words) {
       const id = words.node("node");
       if (!story.nodeIds.includes(id))
-        throw new EngineError("UNKNOWN_NODE", `node ${id}: there are ${story.nodeIds.join(", ")}`);
+        throw new EngineError(
+          "UNKNOWN_NODE",
+          `unknown node ${id}; the nodes are ${story.nodeIds.join(", ")}`,
+        );
       return [diskLine(id, story.snapOf(id))];
     },
   },
@@ -69,7 +73,7 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["NODE"],
     example: "sync force c",
     summary:
-      "an operator wants the node's store replaced: it is cleared only when enough others have all it had",
+      "force a node to resynchronise its store; it is cleared only once enough others have all that it had",
     run({ story }, words) {
       const id = words.node("node");
       words.done();
@@ -86,7 +90,7 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
     forms: ["NODE KEY"],
     example: "sync spoil c k3",
     summary:
-      "another value for a key of the service kv, behind the node's back and with a right checksum: only comparing stores tells",
+      "silently change the value of a kv key, with a valid checksum, so that only comparing stores detects it",
     run({ story }, words) {
       const [id, key] = [words.node("node"), words.text("key")];
       words.done();

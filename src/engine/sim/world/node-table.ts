@@ -38,7 +38,7 @@ export class NodeTable<In, Ans, Send, Reply> {
     if (node === undefined)
       throw new EngineError(
         "UNKNOWN_NODE",
-        `node ${id}: there are ${[...this.nodes.keys()].sort().join(", ")}`,
+        `unknown node ${id}; the nodes are ${[...this.nodes.keys()].sort().join(", ")}`,
       );
     return node;
   }
