@@ -3,10 +3,10 @@
  * big-endian integers. Each function documents whether it returns a view or a copy.
  */
 const encoder = new TextEncoder();
-/** Every byte counts: without `ignoreBOM` a byte order mark at the beginning would be left out. */
+/** Without `ignoreBOM`, a leading byte order mark would be dropped. */
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-/** Up to here a loop costs less than a call into the runtime. */
+/** Up to this length, a loop is faster than a call into the runtime. */
 const SHORT_BYTES_MAX = 40;
 
 /** UTF-8 bytes of a text. */
@@ -34,7 +34,7 @@ export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   return a.length - b.length;
 }
 
-/** The same of `[from, to)` of each: two that lie in larger arrays need no views. */
+/** Like `compareBytes`, on `[from, to)` of each array, without creating views. */
 export function comparePieces(
   a: Uint8Array,
   aFrom: number,
@@ -57,7 +57,7 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
   return true;
 }
 
-/** `target.set(bytes, at)`, where there is room for them. */
+/** `target.set(bytes, at)`. The caller ensures that there is room. */
 export function putBytes(target: Uint8Array, at: number, bytes: Uint8Array): void {
   if (bytes.length > SHORT_BYTES_MAX) target.set(bytes, at);
   else for (let i = 0; i < bytes.length; i++) target[at + i] = bytes[i] as number;
@@ -66,7 +66,7 @@ export function putBytes(target: Uint8Array, at: number, bytes: Uint8Array): voi
 /** One new array holding the parts in order. */
 export const concatBytes = (...parts: readonly Uint8Array[]): Uint8Array => joinBytes(parts);
 
-/** The same of a list. */
+/** Like `concatBytes`, for a list of parts. */
 export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   let total = 0;
   for (const part of parts) total += part.length;
@@ -79,15 +79,17 @@ export function joinBytes(parts: readonly Uint8Array[]): Uint8Array {
   return joined;
 }
 
-/** Below it the collector is as good. */
+/** Smaller arrays are left to the garbage collector. */
 const LET_GO_BYTES_MIN = 64 * 1_024;
 
 /**
- * Frees the memory of a large array that nobody reads any more: left to the collector, megabytes that pass through pile up to
- * a hundred, and a collection for their sake holds everything up. The array is empty afterwards, and so is every view of it.
+ * Frees a large array that is no longer read. Left to the garbage collector, megabyte buffers pile
+ * up to a hundred megabytes and then cause a long pause. Afterwards the array and every view of it
+ * are empty.
  */
 export function letGo(bytes: Uint8Array): void {
-  if (bytes.byteOffset + bytes.length < LET_GO_BYTES_MIN) return; // before its buffer is asked for (see `viewOf`)
+  // Checked before touching `.buffer` (see `viewOf`).
+  if (bytes.byteOffset + bytes.length < LET_GO_BYTES_MIN) return;
   const { buffer } = bytes;
   if (buffer instanceof ArrayBuffer) buffer.transfer(0);
 }
@@ -112,27 +114,28 @@ export function fromBase64(text: string): Uint8Array | null {
 }
 
 /**
- * For large arrays only: a short one lives inside its object, and the first `.buffer`, `subarray` or view of it moves it out,
- * which costs some 300 ns. Short numbers are read and written byte by byte below; short pieces are copied (`piece`).
+ * For large arrays only. A short array is stored inline in its object, and the first `.buffer`,
+ * `subarray` or view moves it out, which costs about 300 ns. The functions below therefore read and
+ * write numbers byte by byte, and `piece` copies short slices.
  */
 export const viewOf = (bytes: Uint8Array): DataView =>
   new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 
-/** So long is a short array at most. */
+/** The longest slice that is copied instead of viewed. */
 const PIECE_COPY_BYTES_MAX = 1_000;
 
-/** Bytes `[from, to)`, not to be changed: a copy where that is cheaper than a view. */
+/** Bytes `[from, to)`, read-only: a copy if that is cheaper than a view. */
 export const piece = (bytes: Uint8Array, from: number, to: number): Uint8Array =>
   to - from <= PIECE_COPY_BYTES_MAX ? bytes.slice(from, to) : bytes.subarray(from, to);
 
-/** The same as a plain array, whatever came: a `Buffer`'s `slice` is no copy. */
+/** Like `piece`, but always a plain Uint8Array: a `Buffer`'s `slice` is a view, not a copy. */
 export function plainPiece(bytes: Uint8Array, from: number, to: number): Uint8Array {
   if (to - from > PIECE_COPY_BYTES_MAX)
     return new Uint8Array(bytes.buffer, bytes.byteOffset + from, to - from);
   return copyOf(to - from === bytes.length ? bytes : bytes.subarray(from, to));
 }
 
-/** A plain copy, of a `Buffer` too. */
+/** Copies into a plain Uint8Array, even from a `Buffer`. */
 export function copyOf(bytes: Uint8Array): Uint8Array {
   const copy = new Uint8Array(bytes.length);
   copy.set(bytes);
@@ -140,7 +143,7 @@ export function copyOf(bytes: Uint8Array): Uint8Array {
 }
 
 const WORD = 0x1_0000_0000;
-/** The upper half of a safe integer is below this. */
+/** The upper 32 bits of a safe integer are below this. */
 const UPPER_MAX = 0x20_0000;
 
 export function writeU16be(target: Uint8Array, at: number, value: number): void {
@@ -162,7 +165,7 @@ export const readU32be = (bytes: Uint8Array, at: number): number =>
     (bytes[at + 3] as number)) >>>
   0;
 
-/** 8 bytes of a safe integer. */
+/** Writes a safe integer as 8 big-endian bytes. */
 export function writeU64be(target: Uint8Array, at: number, value: number): void {
   writeU32be(target, at, value < WORD ? 0 : Math.floor(value / WORD));
   writeU32be(target, at + 4, value >>> 0);
@@ -175,9 +178,10 @@ export function u64be(value: number): Uint8Array {
   return bytes;
 }
 
-/** The safe integer of 8 big-endian bytes at an offset, or null above 2^53 − 1. The caller knows that they are there. */
+/** Reads 8 big-endian bytes at an offset; null above 2^53 − 1. The caller checks the bounds. */
 export function readU64be(bytes: Uint8Array, offset = 0): number | null {
   const upper = readU32be(bytes, offset);
-  if (upper === 0) return readU32be(bytes, offset + 4); // a product is kept as a float, and code that was compiled for integers is thrown away
+  // Avoids the multiplication: its result is a float, which deoptimises integer code.
+  if (upper === 0) return readU32be(bytes, offset + 4);
   return upper < UPPER_MAX ? upper * WORD + readU32be(bytes, offset + 4) : null;
 }

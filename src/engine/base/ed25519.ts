@@ -16,7 +16,10 @@ export const ED25519_SIGNATURE_BYTES = 64;
 const PRIVATE_DER = Uint8Array.fromHex("302e020100300506032b657004220420");
 const PUBLIC_DER = Uint8Array.fromHex("302a300506032b6570032100");
 
-/** Keys kept: a cluster has a log key, and a cosigner and a receipt key a node. One more pushes out the oldest. */
+/**
+ * Size of each key cache. A cluster has one log key, plus a cosigner key and a receipt key per
+ * node. When the cache is full, the oldest key is evicted.
+ */
 const KEYS_KEPT_MAX = 64;
 const privateKeys = new Map<string, KeyObject>();
 const publicKeys = new Map<string, KeyObject>();
@@ -30,7 +33,7 @@ export function signEd25519(seed: Uint8Array, message: Uint8Array): Uint8Array {
   return new Uint8Array(sign(null, message, privateKeyOf(seed)));
 }
 
-/** Whether this is the key's signature of the message; false also for keys and signatures that are none. */
+/** Whether this is the key's signature of the message. False for a malformed key or signature. */
 export function verifyEd25519(
   publicKey: Uint8Array,
   message: Uint8Array,
@@ -39,7 +42,7 @@ export function verifyEd25519(
   try {
     return verify(null, message, publicKeyObject(publicKey), signature);
   } catch {
-    return false; // no 32 bytes, or no point of the curve
+    return false; // not 32 bytes, or not a point on the curve
   }
 }
 

@@ -6,7 +6,7 @@
 import type { Effect } from "./effects.ts";
 import type { ErrorCode } from "./errors.ts";
 
-/** The part of a turn that takes effects; a turn that sends takes these too. */
+/** The part of a turn that collects effects. A turn that can also send satisfies this type. */
 type Listing<Reply> = {
   readonly out: { readonly push: (effect: Effect<never, Reply>) => unknown };
 };

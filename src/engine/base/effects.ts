@@ -33,12 +33,16 @@
 import type { ErrorCode } from "./errors.ts";
 import type { NodeId } from "./ids.ts";
 
-/** Named databases; `replicated` and `local` share one environment. `accepts` is one of its own, small and quick to commit. */
+/**
+ * Named databases. `replicated` and `local` share one environment. `accepts` is separate, small and
+ * fast to commit.
+ */
 export type Db = "replicated" | "local" | "log" | "small" | "accepts";
 
 /**
- * Operations are absolute and applied in list order. `delRange` is `[key, end)`. A put's `wroteAt` is the version kept
- * with the value, where that is not the commit's own: a row copied from another node stays what it was there.
+ * Operations are absolute and applied in list order. `delRange` covers `[key, end)`. A put's
+ * `wroteAt` overrides the version stored with the value, which is otherwise the commit's: a row
+ * copied from another node keeps its original version.
  */
 export type Op =
   | {
@@ -53,8 +57,8 @@ export type Op =
 export type Batch = readonly Op[];
 
 /**
- * Encoded batches of rows in stored form, as they came from another node's store (`store/row-block.ts`): checked already, each
- * behind the last key of the one before it. Nobody changes their bytes any more.
+ * Encoded batches of rows in stored form, as received from another node (`store/row-block.ts`).
+ * They are already validated and in ascending key order, and their bytes are never modified.
  */
 export type CopiedRows = readonly Uint8Array[];
 
@@ -75,12 +79,18 @@ export type FileChange =
 /** A value and the version kept with it. */
 export type Row = { readonly value: Uint8Array; readonly wroteAt: number };
 
-/** Read access for one step: the databases as of one commit, and the files. Returned bytes are copies, but for `peek`. */
+/**
+ * Read access for one step: the databases as of one commit, and the files. Returned bytes are
+ * copies, except from `peek`.
+ */
 export interface Snapshot {
   get(db: Db, key: Uint8Array): Uint8Array | undefined;
-  /** As `get`, but lent: not to be changed, and gone with the next read of anything. For values that are looked through once. */
+  /**
+   * Like `get`, but the bytes are borrowed: read-only, and invalid after the next read of any kind.
+   * For values that are scanned once.
+   */
   peek(db: Db, key: Uint8Array): Uint8Array | undefined;
-  /** `get` and `wroteAt` in one look. */
+  /** `get` and `wroteAt` in one lookup. */
   row(db: Db, key: Uint8Array): Row | undefined;
   /** The version kept with the value of this key, or undefined where there is no such key. */
   wroteAt(db: Db, key: Uint8Array): number | undefined;
@@ -99,23 +109,29 @@ export interface Snapshot {
   fileList(folder: string): readonly string[];
 }
 
-/** Two clocks ride on every event. */
+/** The two clocks that every event carries. */
 export type Clocks = {
   /** Wall clock: cores put it into records and never compare it for safety. */
   readonly timeMs: number;
-  /** Milliseconds since some moment of this process, read when the event is stepped; never falls. Leases are counted in it. */
+  /**
+   * Monotonic milliseconds of this process, read when the event is stepped. Leases are measured
+   * with it.
+   */
   readonly upMs: number;
 };
 
-/** Clocks of two machines may differ by this share of a lease: who counts on one ends it that much earlier. */
+/**
+ * The share of a lease by which two machines' clocks may drift. The side that relies on a lease
+ * ends it that much earlier.
+ */
 export const CLOCK_MARGIN = 0.1;
 
 export type Happening<Request, Answer> =
   /** First event of every process: the snapshot is what the disk held. */
   | { readonly kind: "start" }
   /**
-   * `more`: what would be done after every event may be put off until the next one, which follows at once. `patienceMs`: how
-   * long whoever asks waits for an answer, where that was said.
+   * `more`: another request follows at once, so work that normally runs after every event may be
+   * deferred. `patienceMs`: the client's timeout, if it gave one.
    */
   | {
       readonly kind: "request";
@@ -141,7 +157,10 @@ export type Event<Request, Answer> = Happening<Request, Answer> & Clocks;
 export type Effect<Send, Reply> =
   /** To a peer. `requestId` comes back with the answer; the core owns the counter. */
   | { readonly kind: "send"; readonly to: NodeId; readonly requestId: number; readonly body: Send }
-  /** `copied`: rows put before those of the batch. `local`: rows of that database in the same commit, beside a batch of `replicated`. */
+  /**
+   * `copied`: rows to put before the batch. `local`: changes to the `local` database, in the same
+   * commit as a batch for `replicated`.
+   */
   | {
       readonly kind: "write";
       readonly ticket: number;
@@ -158,13 +177,13 @@ export type Effect<Send, Reply> =
       readonly jitterMs?: number;
     }
   | { readonly kind: "disarm"; readonly timer: string }
-  /** To the request `id`: a peer's, an HTTP client's or the command's. */
+  /** The reply to request `id`, from a peer, an HTTP client or the command. */
   | { readonly kind: "answer"; readonly id: number; readonly body: Reply }
-  /** A process that runs once has done its work: it ends with this result. */
+  /** A one-shot process has finished and exits with this result. */
   | { readonly kind: "done"; readonly body: Reply }
   /** The process stops: nothing after this is performed. */
   | { readonly kind: "halt"; readonly code: ErrorCode; readonly detail: string }
-  /** A guard took a named branch: seen by tests, the trace and the REPL. `text` is one line for people. */
+  /** A named trace event, visible to tests, the trace and the REPL. `text` is a readable line. */
   | { readonly kind: "mark"; readonly name: string; readonly text?: string };
 
 /** A core bound to its state. A driver sees only this. */

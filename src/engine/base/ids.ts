@@ -18,7 +18,7 @@ export type LogId = Uint8Array;
 export const HASH_BYTES = 32;
 export const NODE_ID_PATTERN = /^[a-z0-9-]{1,32}$/;
 
-/** Names a node may not take: they name folders or peers of their own. */
+/** Reserved names, which directories or built-in peers use. */
 export const RESERVED_NODE_IDS = ["objects", "register", "client"];
 
 export function nodeId(text: string): NodeId {

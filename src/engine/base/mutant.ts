@@ -5,12 +5,12 @@
  */
 declare const CAIRN_MUTANTS: boolean;
 
-/** Whether this build can plant mistakes at all. */
+/** Whether this build supports mutants. */
 export const hasMutants: boolean = typeof CAIRN_MUTANTS === "undefined" || CAIRN_MUTANTS;
 
 let active: string | null = null;
 
-/** Turns one planted mistake on, or all off with null. Source tree only. */
+/** Enables one mutant, or none with null. Works only when run from source. */
 export function setMutant(name: string | null): void {
   active = name;
 }

@@ -29,9 +29,12 @@ import {
 } from "./state.ts";
 import { firstIn } from "./trim.ts";
 
-/** Accepted bytes that are not applied: after a restart one LAST carries them all, in its frame. */
+/** Limit on accepted but unapplied bytes: after a restart they must all fit in one LAST frame. */
 const ACCEPTED_BYTES_MAX = 12 * 1_024 * 1_024;
-/** Of that, left to the first versions of leaders to come, which hold one row: without its own a leader reads nothing. */
+/**
+ * Room reserved for future leaders' first versions, which hold one row each. A leader cannot serve
+ * reads until its own first version is chosen.
+ */
 const OWN_COUNT = 32;
 const OWN_BYTES = 64 * 1_024;
 
@@ -50,7 +53,8 @@ export function onCollect(turn: Turn, id: number, from: NodeId, body: RequestOf<
     );
   if (compareBallots(body.ballot, state.promised) < 0)
     return refuse(turn, id, "promised", `${ballotText(state.promised)} is promised`);
-  // a leader takes all that it finds, beside what it has not applied: behind its crash that may be more than one LAST carries
+  // A leader adopts everything it finds, on top of what it has not applied. After it crashes, that
+  // may be more than one LAST can carry.
   if (state.accepted.has(Math.max(body.last, state.last) + ACCEPTED_COUNT_MAX + 1))
     return refuse(
       turn,
@@ -67,7 +71,10 @@ export function onCollect(turn: Turn, id: number, from: NodeId, body: RequestOf<
   answer(turn, id, lastOf(turn, body.ballot, body.last));
 }
 
-/** What this member accepted, and how far it is: the asker takes up newer commits before it chooses. */
+/**
+ * What this member accepted, and its newest version. The collector learns newer commits before it
+ * selects values.
+ */
 function lastOf({ state, snap }: Turn, ballot: Ballot, askersLast: number): AnswerOf<"paxos.last"> {
   const accepted = [...state.accepted.values()]
     .filter(({ version }) => version > askersLast)
@@ -122,13 +129,19 @@ export function onBegin(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
   accept(turn, entry, id);
 }
 
-/** A leader says it again until it is accepted; a disk that stalls would have to write each of them, and its vote behind all. */
+/**
+ * Whether this entry is already being written. The leader resends until it is accepted, and a
+ * stalled disk would otherwise queue a write for every resend, ahead of its vote.
+ */
 function isUnderWay({ accepted }: PaxosState, { version, ballot }: Entry): boolean {
   const known = accepted.get(version);
   return known !== undefined && !known.stored && sameBallot(known.ballot, ballot);
 }
 
-/** A version that is known to be chosen: the answer was lost, or a deposed leader still proposes another one. */
+/**
+ * Handles a BEGIN for a version that is already chosen: our reply was lost, or a deposed leader is
+ * still proposing another value.
+ */
 function again(turn: Turn, id: number, from: NodeId, { version, ballot, hash }: Entry) {
   const { state, snap } = turn;
   const own = heldHash(state, snap, version);
@@ -140,17 +153,20 @@ function again(turn: Turn, id: number, from: NodeId, { version, ballot, hash }: 
       "stale",
       `version ${version} of ${from} is another than the one chosen here`,
     );
-  if (compareBallots(ballot, state.promised) > 0) state.promised = ballot; // an ACCEPT is a promise of its ballot, and is remembered as one
+  // An ACCEPT implies a promise of its ballot, so record it as one.
+  if (compareBallots(ballot, state.promised) > 0) state.promised = ballot;
   const waiting = unappliedAt(state, version);
   const vote = compareBallots(ballot, state.storedPromise) > 0 ? [putVote(state)] : [];
   const rows = [...vote, ...(waiting === undefined ? [] : [putAccepted({ ...waiting, ballot })])];
-  if (rows.length > 0) writeVote(turn, { kind: "vote", ballot }, rows); // chosen, and in the store only with the next apply
+  // The version is chosen, but reaches the store only with the next apply.
+  if (rows.length > 0) writeVote(turn, { kind: "vote", ballot }, rows);
   answer(turn, id, { kind: "paxos.accept", ...scopeOf(state), ballot, version });
 }
 
 /**
- * v + 1 under a ballot only where v is known to be chosen, or was accepted under that ballot. A leader that was deposed
- * and does not know it may follow another v; only one that calls its v chosen shows that there are two histories.
+ * Version v + 1 is accepted only if v is known to be chosen or was accepted under the same ballot.
+ * A deposed leader may unknowingly build on another v. That proves a fork only if it claims that
+ * its v is chosen.
  */
 function fits(turn: Turn, id: number, from: NodeId, entry: Entry, reached: number): boolean {
   const { state } = turn;
@@ -184,11 +200,15 @@ function hasRoom(turn: Turn, id: number, from: NodeId, entry: Entry): boolean {
   if (count < ACCEPTED_COUNT_MAX - countLeft && bytes <= ACCEPTED_BYTES_MAX - bytesLeft)
     return true;
   refuse(turn, id, "busy", `${count} versions above ${applied} are accepted and not applied`);
-  turn.state.fetchNext = from; // asked behind the next commit of the store, it sends this again at once, not with a renewal
+  // Fetching after the next store commit makes the leader resend at once, not at the next renewal.
+  turn.state.fetchNext = from;
   return false;
 }
 
-/** On disk first, then the answer to what the leader asked; null where this member is the leader. */
+/**
+ * Writes the entry, then answers the leader's request. `asked` is null if this member is the
+ * leader.
+ */
 export function accept(turn: Turn, entry: Entry, asked: number | null): void {
   const { state, out } = turn;
   const { version, ballot } = entry;
@@ -205,12 +225,13 @@ export function accept(turn: Turn, entry: Entry, asked: number | null): void {
   if (compareBallots(entry.ballot, state.promised) > 0) state.promised = entry.ballot;
   if (reply !== null && mutant("paxos.answer-before-durable")) out.push(reply);
   if (known?.stored && sameBallot(known.ballot, entry.ballot)) {
-    if (reply !== null) out.push(reply); // the answer was lost
+    if (reply !== null) out.push(reply); // our earlier reply was lost
     return;
   }
   state.accepted.set(entry.version, entry);
   if (mutant("paxos.trim-uncommitted-first")) state.first = firstIn(entry.ops) ?? state.first;
-  // one that is refused for space leaves those behind it: each brings the promise along until that is known to be on disk
+  // Later writes may succeed after one is rejected for space, so each includes the promise until
+  // that is known to be on disk.
   const rows =
     compareBallots(entry.ballot, state.storedPromise) > 0
       ? [putVote(state), putAccepted(entry)]
@@ -219,7 +240,7 @@ export function accept(turn: Turn, entry: Entry, asked: number | null): void {
   if (reply !== null) out.push(reply);
 }
 
-/** Whether this entry is still the one that was written. */
+/** Marks the entry as stored and returns it, unless it has been replaced since the write. */
 export function onAcceptStored({ state }: Turn, version: number, ballot: Ballot): Entry | null {
   const entry = state.accepted.get(version);
   if (entry === undefined || !sameBallot(entry.ballot, ballot)) return null;

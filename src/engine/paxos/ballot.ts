@@ -9,14 +9,14 @@ export type Ballot = { readonly round: number; readonly member: number };
 
 export const NO_BALLOT: Ballot = { round: 0, member: 0 };
 
-/** Below zero where `a` is the older one. */
+/** Negative if `a` is older. */
 export const compareBallots = (a: Ballot, b: Ballot): number =>
   a.round - b.round || a.member - b.member;
 
 export const sameBallot = (a: Ballot, b: Ballot): boolean =>
   a.round === b.round && a.member === b.member;
 
-/** The next ballot of a member above everything that it has seen. */
+/** A member's next ballot, above every ballot that it has seen. */
 export function nextBallot(member: Member, seen: Ballot): Ballot {
   return {
     round: seen.round + 1,

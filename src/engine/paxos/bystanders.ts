@@ -15,18 +15,27 @@ import {
   type Turn,
 } from "./state.ts";
 
-/** Bystanders learn what was chosen every so often. */
+/** Interval at which bystanders are told what is chosen. */
 export const BYSTANDER_MS = 25;
-/** Members count the same versions, so mostly they write their stores when the leader does: another one is no faster for so long. */
+/**
+ * The wait while the leader commits its store. Followers count the same versions and usually commit
+ * at the same time, so asking another would not be faster.
+ */
 const APPLYING_MS = 150;
-/** Below so many versions a renewal nothing is to be saved: the more disks have one, and the sooner, the better. */
+/**
+ * With fewer versions per renewal than this, there are no bystanders: there is little to save, and
+ * more copies sooner are better.
+ */
 const BUSY_COUNT = 8;
 
-/** After so long in flight a version goes to everybody. */
+/** How long a version may be in flight before it is sent to all followers. */
 export const askAllAfterMs = ({ applying }: PaxosState): number =>
   applying === "asked" ? APPLYING_MS : BYSTANDER_MS;
 
-/** At each renewal: those stay asked whose ACCEPT was waited for most often since the last. */
+/**
+ * Runs at each renewal. The followers whose ACCEPT was needed most often since the last one stay
+ * active.
+ */
 export function pickBystanders({ state, upMs }: Turn, leading: Leading): void {
   const { helped, callers, bystanders } = leading;
   bystanders.clear();
@@ -40,7 +49,10 @@ export function pickBystanders({ state, upMs }: Turn, leading: Leading): void {
   helped.clear();
 }
 
-/** A member asks for clients of its own: they wait until it has learned what is chosen. */
+/**
+ * A follower sent a request for its clients. They wait until it learns what is chosen, so it stops
+ * being a bystander.
+ */
 export function involve({ upMs }: Turn, leading: Leading, member: NodeId): void {
   leading.callers.set(member, upMs);
   if (!leading.bystanders.delete(member)) return;
@@ -48,7 +60,10 @@ export function involve({ upMs }: Turn, leading: Leading, member: NodeId): void 
   leading.telling = "now";
 }
 
-/** Somebody who was asked does not answer, or who counts is about to change. Whose answers were waited for until now says nothing any more. */
+/**
+ * Makes all followers active, because one is not answering or the membership is about to change.
+ * The counts of useful ACCEPTs no longer apply.
+ */
 export function involveAll(leading: Leading): void {
   if (leading.bystanders.size > 0) leading.told = Math.min(leading.told, leading.bystandersTold);
   leading.bystanders.clear();

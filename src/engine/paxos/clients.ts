@@ -43,23 +43,29 @@ import {
 } from "./state.ts";
 import { type View, viewAt } from "./view.ts";
 
-/** Requests and bytes that wait for a proposal: above it new ones are refused. */
+/** Limits on requests and bytes waiting for a proposal. Beyond them, new requests are rejected. */
 const QUEUE_COUNT_MAX = 16_384;
 const QUEUE_BYTES_MAX = 64 * 1_024 * 1_024;
-/** Commands at the leader at once: a link carries 64 requests, and no more than two frames' bytes of them. */
+/**
+ * Limits on commands forwarded to the leader at once. A link carries 64 requests and at most two
+ * frames' worth of bytes.
+ */
 const FORWARDS_MAX = 48;
 const FORWARD_BYTES_MAX = 8 * 1_024 * 1_024;
-/** Of each sender's run. */
+/** Forwarded request numbers kept per follower process, to detect duplicates. */
 const CALLS_REMEMBERED = 32_768;
-/** Of each sender: what comes from an earlier one was under way when that ended. */
+/** Process lifetimes tracked per follower: a request sent before a restart can arrive after it. */
 const RUNS_REMEMBERED = 4;
 const SWEEP_MS = 250;
 export const SWEEP_TIMER = "sweep";
-/** Of values that one step reads: hundreds of clients may want a megabyte each, and votes come in between. */
+/**
+ * Value bytes read in one step. Hundreds of clients may each want a megabyte, and votes must get
+ * through in between.
+ */
 const READ_BYTES_MAX = 4 * 1_024 * 1_024;
 export const READ_TIMER = "read";
 
-/** A client of this node asks. */
+/** Handles a request from a client of this node. */
 export function onClient(
   turn: Turn,
   id: number,
@@ -100,7 +106,10 @@ export function onClient(
   sweepLater(turn);
 }
 
-/** A member sends a client's command on: taken once by the leader it was meant for, refused by anyone else, who surely did nothing. */
+/**
+ * Handles a command forwarded by a follower. The leader that it was addressed to takes it once.
+ * Anyone else refuses, which guarantees that nothing was done.
+ */
 export function onCall(
   turn: Turn,
   id: number,
@@ -111,7 +120,8 @@ export function onCall(
   const { leading } = state;
   if (!isNew(state, peer, run, number)) {
     mark(turn, "paxos.repeated-call", `call ${number} of ${peer} was taken before`);
-    return answer(turn, id, { kind: "paxos.noted" }); // a refusal would be taken for one of the first
+    // A refusal would be mistaken for the reply to the original.
+    return answer(turn, id, { kind: "paxos.noted" });
   }
   if (leading === null || !sameBallot(leading.ballot, ballot))
     return refuse(turn, id, "not-leader", `a call of ${peer} came to a member that does not lead`);
@@ -124,11 +134,14 @@ export function onCall(
   admit(turn, { ...call, from: from as NodeId, body: asked });
 }
 
-/** Numbers far below the newest ones are as good as seen: what comes so late is a repeat. */
+/**
+ * Whether a forwarded call is new. A number older than all remembered ones counts as a duplicate.
+ */
 function isNew({ calls }: PaxosState, peer: NodeId, run: number, number: number): boolean {
   const runs = calls.get(peer) ?? [];
   calls.set(peer, runs);
-  let known = runs.find((each) => each.run === run); // which one is later, the wall clock cannot say
+  // The wall clock cannot tell which run is later.
+  let known = runs.find((each) => each.run === run);
   if (known === undefined) {
     known = { run, numbers: new Set() };
     runs.push(known);
@@ -152,7 +165,7 @@ function admit(turn: Turn, command: Command) {
   sweepLater(turn);
 }
 
-/** What is left of the queue after a proposal, or after it was sent on. */
+/** Replaces the queue with what remains after proposing or forwarding. */
 export function setQueue(state: PaxosState, queue: Command[]): void {
   state.queue = queue;
   state.queueBytes = queue.reduce((sum, { body }) => sum + bytesOf(body), 0);
@@ -169,7 +182,10 @@ function decoded<T>(decode: () => T): T | null {
 
 // ------------------------------------------------------------------ answers
 
-/** `version`: what the outcome was computed on. A member that sent the call on answers when it has come so far. */
+/**
+ * `version` is the version that the outcome was computed on. A follower that forwarded the call
+ * answers its client once it has reached that version.
+ */
 export function respond(turn: Turn, call: Call, body: Answer, version: number) {
   if (!call.isForwarded) return answer(turn, call.id, body);
   tellNow(turn.state);
@@ -181,12 +197,17 @@ export function respond(turn: Turn, call: Call, body: Answer, version: number) {
   });
 }
 
-/** A client of a member waits until that has come so far. */
+/**
+ * Sends COMMIT in this step, because a follower's client waits until that follower has the version.
+ */
 function tellNow({ leading }: PaxosState): void {
   if (leading !== null) leading.telling = "now";
 }
 
-/** A read that waited in vain, for a leader or for the version that its client wants. `onVersion` may be the leader's, and nobody's wish. */
+/**
+ * Fails a read that timed out waiting for a leader or for its client's minimum version. `onVersion`
+ * may be the leader's version, so it does not show what the client asked for.
+ */
 function giveUpRead(turn: Turn, read: Read): void {
   const { last, config, leader } = turn.state;
   const wanted = read.ask !== null && "minVersion" in read.ask ? read.ask.minVersion : 0;
@@ -216,7 +237,10 @@ function giveUp(turn: Turn, call: Call, code: "PAXOS_NO_QUORUM" | "PAXOS_OUTCOME
   );
 }
 
-/** The outcomes that hang on a version, now that it is chosen: with another batch than ours, none of them happened. */
+/**
+ * Answers the requests waiting on a version that is now chosen. If another batch was chosen, none
+ * of them happened.
+ */
 export function settleOutcomes(turn: Turn, entry: Entry): void {
   const { outcomes } = turn.state;
   const waiting = outcomes.get(entry.version);
@@ -229,8 +253,9 @@ export function settleOutcomes(turn: Turn, entry: Entry): void {
 }
 
 /**
- * The outcomes of a proposal wait for it. What this version was to become under an older ballot may lie with a member that this
- * leader's COLLECT did not hear, and be found by the next one: until some value is chosen nobody knows (seed 1148).
+ * Makes a proposal's outcomes wait for its version. Requests proposed for the same version under an
+ * older ballot get an unknown outcome: that value may be on a member that this leader's COLLECT
+ * missed, and the next leader may still find it.
  */
 export function awaitVersion(turn: Turn, entry: Entry, list: readonly Outcome[]): void {
   const { outcomes } = turn.state;
@@ -242,14 +267,20 @@ export function awaitVersion(turn: Turn, entry: Entry, list: readonly Outcome[])
   if (list.length > 0) outcomes.set(entry.version, { hash: entry.hash, list });
 }
 
-/** A leader that was deposed forgets what it only evaluated: the versions that it was true of may never be. */
+/**
+ * A deposed leader fails the outcomes that it evaluated without proposing: the versions that they
+ * depend on may never be chosen.
+ */
 export function dropHeldBack(turn: Turn): void {
   const { state } = turn;
   for (const read of state.reads) if (read.outcome !== null) giveUp(turn, read, "PAXOS_NO_QUORUM");
   state.reads = state.reads.filter(({ outcome }) => outcome === null);
 }
 
-/** Outcomes that changed nothing: as true as a read of that version, and no sooner. */
+/**
+ * Queues outcomes that changed nothing. They are answered only when a read of that version could
+ * be.
+ */
 export function holdBack({ state }: Turn, outcomes: readonly Outcome[], onVersion: number): void {
   for (const { id, isForwarded, deadlineMs, body } of outcomes)
     state.reads.push({ id, isForwarded, deadlineMs, ask: null, outcome: body, onVersion });
@@ -265,10 +296,11 @@ export function mayRead(state: PaxosState, upMs: number): boolean {
   );
 }
 
-/** Answers what may be answered, and asks the leader once for everything that waits. */
+/** Answers the reads that are ready, and sends one version request to the leader for all others. */
 export function pumpReads(turn: Turn): void {
   const { state, upMs } = turn;
-  const mayNow = !state.isReadingLater; // once for both kinds, or the first could keep the other waiting for ever
+  // Read once for both lists, or the first could starve the second.
+  const mayNow = !state.isReadingLater;
   if (mayNow && state.reads.length > 0 && state.leading !== null && mayRead(state, upMs))
     state.reads = readAll(turn, state.reads);
   if (state.reads.length > 0 && state.phase === "following" && state.leader !== null)
@@ -276,7 +308,10 @@ export function pumpReads(turn: Turn): void {
   if (mayNow && state.due.length > 0) state.due = readAll(turn, state.due);
 }
 
-/** Answers those that this node has come so far for, from one view; returns the others, and those that are too much for one step. */
+/**
+ * Answers, from one view, the reads whose version this node has reached. Returns the others, and
+ * those beyond the byte limit of one step.
+ */
 function readAll(turn: Turn, reads: readonly Read[]): Read[] {
   const { state } = turn;
   const later: Read[] = [];
@@ -292,7 +327,10 @@ function readAll(turn: Turn, reads: readonly Read[]): Read[] {
   return later;
 }
 
-/** The word under way may be older than what a client has seen since it was asked for: a later read waits for the next. */
+/**
+ * A read must not join a version request that is already in flight. The leader may have answered
+ * before a write that this client has since seen, which would break linearizability.
+ */
 function askVersion(turn: Turn, leader: NodeId): void {
   const { state } = turn;
   if (state.asked === null) {
@@ -302,7 +340,7 @@ function askVersion(turn: Turn, leader: NodeId): void {
     state.asked = { ...state.asked, reads: [...state.asked.reads, ...state.reads.splice(0)] };
 }
 
-/** Returns the bytes of the value that it read. */
+/** Answers one read and returns the size of its value in bytes. */
 function readNow(turn: Turn, read: Read, view: View): number {
   const { state, services } = turn;
   if (read.outcome !== null) {
@@ -317,7 +355,10 @@ function readNow(turn: Turn, read: Read, view: View): number {
   return body.kind === "kv.value" ? (body.value?.length ?? 0) : 0;
 }
 
-/** A member asks for the version that its reads must see: it is a read itself, answered like one. */
+/**
+ * A follower asks which version its reads must see. The leader answers under the same conditions as
+ * a read.
+ */
 export function onVersionReq(turn: Turn, id: number, from: NodeId) {
   const { state, upMs } = turn;
   if (state.leading === null)
@@ -341,9 +382,9 @@ export function onVersion({ state }: Turn, requestId: number, version: number): 
   state.asked = null;
 }
 
-// ------------------------------------------------------------------ calls sent on
+// ------------------------------------------------------------------ forwarding
 
-/** What waits goes to the leader that this member follows, as much at once as leaves room on the link: a catch-up may be asked for behind it. */
+/** Forwards waiting commands to the leader, but leaves room on the link for a catch-up request. */
 export function forward(turn: Turn, leader: NodeId): void {
   const { state } = turn;
   let [count, bytes] = [0, 0];
@@ -376,7 +417,7 @@ export function onResult(
 ) {
   const { state } = turn;
   const command = state.forwards.get(requestId)?.command;
-  if (command === undefined) return; // its client was told that the outcome is unknown
+  if (command === undefined) return; // its client was already told that the outcome is unknown
   state.forwards.delete(requestId);
   const outcome = decoded(() => answers.decode(body));
   if (outcome === null) return giveUp(turn, command, "PAXOS_OUTCOME_UNKNOWN");
@@ -390,7 +431,10 @@ export function onResult(
   });
 }
 
-/** Whoever was asked does not lead and did nothing: the next leader is asked, once there is one. It may be this member by now. */
+/**
+ * The receiver was not the leader and did nothing, so the request waits for the next leader, which
+ * may be this member.
+ */
 export function onCallRefused(turn: Turn, from: NodeId, requestId: number): void {
   const { state } = turn;
   const command = state.forwards.get(requestId)?.command;
@@ -403,7 +447,7 @@ export function onCallRefused(turn: Turn, from: NodeId, requestId: number): void
   if (state.leader === from) state.leader = null; // until its next lease
 }
 
-/** The link to a peer is gone: of commands on it nobody can tell; reads are asked again. */
+/** The link to a peer is lost. Forwarded commands have an unknown outcome; reads are retried. */
 export function onLinkLost(turn: Turn, peer: NodeId): void {
   const { state } = turn;
   for (const [requestId, { command, to }] of state.forwards) {
@@ -416,7 +460,7 @@ export function onLinkLost(turn: Turn, peer: NodeId): void {
   state.leader = null;
 }
 
-/** Who was asked does not lead any more: whoever does now is asked. */
+/** Requeues the reads of a version request whose receiver no longer leads. */
 export function unask(state: PaxosState): void {
   if (state.asked !== null) state.reads.unshift(...state.asked.reads);
   state.asked = null;
@@ -424,14 +468,14 @@ export function unask(state: PaxosState): void {
 
 // ------------------------------------------------------------------ deadlines
 
-/** Deadlines are looked at while anything waits. */
+/** Arms the deadline timer, which runs while any request waits. */
 export function sweepLater(turn: Turn): void {
   if (turn.state.isSweeping) return;
   turn.state.isSweeping = true;
   arm(turn, SWEEP_TIMER, SWEEP_MS);
 }
 
-/** Whoever waited too long is told what is known. */
+/** Fails the requests that are past their deadline, with what is known about each. */
 export function sweep(turn: Turn): void {
   const { state, upMs } = turn;
   state.isSweeping = false;
@@ -457,7 +501,7 @@ export function sweep(turn: Turn): void {
     else state.outcomes.set(version, { hash, list: kept });
   }
   state.reads = sweepReads(turn, state.reads, isLate);
-  // what came back from the leader and is not visible here may be a write
+  // A result from the leader that is not yet visible here may be a committed write.
   for (const read of state.due.filter(isLate))
     read.outcome === null ? giveUpRead(turn, read) : giveUp(turn, read, "PAXOS_OUTCOME_UNKNOWN");
   state.due = state.due.filter((read) => !isLate(read));

@@ -13,7 +13,10 @@ import { fixed, list, nullable, struct, text, u32, u53 } from "../wire/codec.ts"
 import { memberAddress, memberKeys } from "../wire/paxos-messages.ts";
 import { record } from "../wire/record.ts";
 
-/** `number` is never given to another member; the lowest `rank` that can leads; `birth` names the disk it votes with. */
+/**
+ * `number` is never reused. The eligible member with the lowest `rank` leads. `birth` is the ID of
+ * the disk that it votes with.
+ */
 export type Member = {
   readonly id: NodeId;
   readonly number: number;
@@ -21,7 +24,10 @@ export type Member = {
   readonly birth: Uint8Array;
 };
 
-/** `version` is the one that decided it; 0 is the config's. `lastNumber` is the highest number ever given to a member. */
+/**
+ * `version` is the version that set this map, or 0 for the config's map. `lastNumber` is the
+ * highest member number ever assigned.
+ */
 export type ClusterMap = {
   readonly version: number;
   readonly lastNumber: number;
@@ -38,10 +44,13 @@ const row = record("cluster map", {
 
 export const memberKeysRow = record("member keys", memberKeys);
 
-/** Where others reach a node that was added; null: it was removed. Members that no such row is about are where the config says. */
+/**
+ * The addresses of an added node, or null if it was removed. Members without such a row use the
+ * addresses in the config.
+ */
 export const memberAddressRow = record("member address", { address: nullable(memberAddress) });
 
-/** Of a node that becomes a member once it has the store. */
+/** An invitation for a node that becomes a member once it has the store. */
 export const invitationRow = record("cluster invitation", { rank: u32, birth: fixed(8) });
 
 export const putMap = (map: ClusterMap): Op => ({
@@ -77,10 +86,10 @@ export function memberOf({ members }: ClusterMap, id: string): Member | null {
   return null;
 }
 
-/** Most of all voting members, not of those that happen to be up. */
+/** A majority of all voting members, including those that are down. */
 export const majorityOf = (map: ClusterMap): number => majorityAmong(map.members.length);
 
-/** Whether what this disk says counts: it is the one that the map names. */
+/** Whether this disk's vote counts, which it does if the map names it. */
 export function birthCounts(map: ClusterMap, number: number, birth: Uint8Array): boolean {
   for (const member of map.members)
     if (member.number === number)

@@ -31,10 +31,16 @@ import {
   writeVote,
 } from "./state.ts";
 
-/** A member that wins and cannot collect so often in a row is not heard by the others: it ranks itself last for a while. */
+/**
+ * After this many won elections in a row without a finished collect, the others evidently cannot
+ * hear this member, and it ranks itself last for a while.
+ */
 const FAILED_COLLECTS_MAX = 2;
 
-/** A ballot above everything seen; the own promise is on disk before COLLECT leaves. */
+/**
+ * Starts a collect with a ballot above all seen. The member's own promise is durable before COLLECT
+ * is sent.
+ */
 export function startCollect(turn: Turn) {
   const { state } = turn;
   const self = selfOf(state);
@@ -75,9 +81,9 @@ export function onLast(turn: Turn, from: NodeId, body: AnswerOf<"paxos.last">) {
   );
   if (!accepted.every((entry) => entry !== null))
     return mark(turn, "paxos.bad-batch", `an accepted entry of ${from} does not decode`);
-  // its `last` may be known there and not be on its disk yet
+  // The peer's `last` may be only in its memory, not yet on its disk.
   const stored = Math.max(0, ...accepted.map(({ version }) => version));
-  // entries up to this member's own last are not reported: what it remembers of those says nothing
+  // Entries up to this member's own `last` are not reported, so their absence proves nothing.
   if (showsLess(state.memory, member.number, body.birth, Math.max(stored, body.last, state.last)))
     return mark(turn, "paxos.shows-less", `${from} reports up to ${stored} only`);
   remember(state.memory, member.number, body.birth, body.ballot, stored);
@@ -132,8 +138,9 @@ export function choose(turn: Turn, collecting: Collecting) {
 }
 
 /**
- * How many of these versions are known to be chosen: a change of members is proposed when everything below it is. With two of them
- * found, a majority from before the first may have nobody in common with one from behind the second: the first must be in force.
+ * How many of the found versions are known to be chosen. A membership change is proposed only when
+ * everything below it is chosen. If two changes are found, the first must take effect now, because
+ * a majority from before the first need not overlap one from after the second.
  */
 function settledBy(found: readonly Entry[]): number {
   const changes = found.flatMap(({ ops }, at) => (mapIn(ops) === null ? [] : [at]));
@@ -146,9 +153,9 @@ function fetchFromNumber(turn: Turn, number: number): void {
 }
 
 /**
- * A majority of the members known to be chosen: one change at a time leaves it in common with a majority behind the change.
- * Whose disk counts is as the newest map says, values found by this COLLECT included: an older one may name a disk that
- * is gone, and that forgot what it promised.
+ * Whether a majority of the chosen map has promised. With one change at a time, it overlaps any
+ * majority after the change. Disk IDs are checked against the newest map, including values found by
+ * this COLLECT: an older map may name a lost disk, whose promises are forgotten.
  */
 function hasMajority(state: PaxosState, { lasts }: Collecting, found: ClusterMap): boolean {
   const newest = mutant("paxos.birth-from-committed-only") ? state.map : found;
@@ -167,7 +174,7 @@ function hasMajority(state: PaxosState, { lasts }: Collecting, found: ClusterMap
   return count >= majorityOf(state.map);
 }
 
-/** Values that are to be proposed again, without a gap above `last`. */
+/** The values to propose again, consecutive from `last` + 1. */
 function select({ state }: Turn, { lasts }: Collecting): Entry[] {
   const reported = [
     ...state.accepted.values(),
@@ -189,7 +196,7 @@ function select({ state }: Turn, { lasts }: Collecting): Entry[] {
   return found;
 }
 
-/** Not enough of the others answered: the election is lost after all. */
+/** Too few members answered the COLLECT, so the election is lost after all. */
 export function onCollectTimer(turn: Turn): void {
   const { state } = turn;
   if (state.collecting === null) return;

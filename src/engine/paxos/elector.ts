@@ -36,15 +36,21 @@ import {
   writeVote,
 } from "./state.ts";
 
-/** Rank of a member that cannot make itself heard. */
+/** The rank of a member that has demoted itself. */
 const LAST_RANK = 2 ** 32 - 1;
-/** A candidate that was acked and did not lead is not acked again for a while: what we send may not reach it. */
+/**
+ * A candidate that we acked but that did not lead is not acked again for this long: our messages
+ * may not reach it.
+ */
 const SHUNNED_MS = 5_000;
-/** An ack waits for its winner through this many election times. */
+/** After an ack, wait this many election timeouts for the winner. */
 const ACK_WAIT = 4;
-/** With a majority's acks the others have this part of an election's time left. */
+/** Once a majority has acked, the rest get the election timeout divided by this. */
 const LAST_CALL = 5;
-/** Who was acked so often in vain lacks a link to somebody who is needed; a member that ranks behind it may have all. */
+/**
+ * After this many acks without a majority, a candidate demotes itself. It lacks a link to a needed
+ * member, and a lower-priority candidate may have them all.
+ */
 const VAIN_ACKS_MAX = 6;
 
 const rankOf = (state: PaxosState, upMs: number): number =>
@@ -57,7 +63,7 @@ export function onElectTimer(turn: Turn) {
   if (state.electing !== null && state.electing.acks.size >= majorityOf(state.map))
     return win(turn);
   const { acked, epoch } = state;
-  // once for each ack: who only a sync can help never stands, and stays in that epoch
+  // Shun once per ack: a member that needs a sync never stands, so it stays in that epoch.
   if (
     state.phase === "looking" &&
     acked?.epoch === epoch &&
@@ -69,7 +75,7 @@ export function onElectTimer(turn: Turn) {
     mark(turn, "paxos.leader-silent", `no lease from ${state.lease?.leader ?? "anyone"} any more`);
     fall(turn);
   }
-  if (!canVote(state)) probe(turn); // a disk that is no member's learns from whoever answers
+  if (!canVote(state)) probe(turn); // A disk without a vote learns from any member that answers.
   if (
     abstains(turn, true) !== null ||
     state.mustSync !== null ||
@@ -80,7 +86,7 @@ export function onElectTimer(turn: Turn) {
   stand(turn, nextOdd(state.epoch));
 }
 
-/** Who was added votes once it has the store: that the invitation lies in its own one says so. */
+/** An added node asks to join once it has the store, which finding its invitation there proves. */
 export function join(turn: Turn, leader: NodeId): void {
   const { state, snap } = turn;
   const { self: id, birth } = state.config;
@@ -91,7 +97,7 @@ export function join(turn: Turn, leader: NodeId): void {
   send(turn, leader, { kind: "cluster.change", what: "join", id, rank: invitation.rank, birth });
 }
 
-/** Stands for an epoch: on disk, then told to everybody. */
+/** Stands for election in an epoch: writes the epoch to disk, then tells all members. */
 function stand(turn: Turn, epoch: number): void {
   const { state, upMs } = turn;
   const self = selfOf(state);
@@ -157,7 +163,10 @@ export function onElect(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
   arm(turn, ELECT_TIMER, ACK_WAIT * state.config.timing.electMs, state.config.timing.electMs);
 }
 
-/** One ack an epoch, to the better rank; a candidacy is given up for it, an ack is not taken back. */
+/**
+ * Whether to ack this candidate. There is one ack per epoch, for a better rank. A member gives up
+ * its own candidacy for it, but never withdraws an ack.
+ */
 function yields(turn: Turn, from: NodeId, body: RequestOf<"paxos.elect">): boolean {
   const { state, upMs } = turn;
   const { acked, config, shunned } = state;
@@ -226,13 +235,17 @@ export function onVictory(turn: Turn, id: number, from: NodeId, body: RequestOf<
   arm(turn, ELECT_TIMER, 2 * state.config.timing.collectMs, state.config.timing.electMs);
 }
 
-/** What a refusal tells: a newer epoch or promise to begin above, a leader to wait for, versions to take up. */
+/**
+ * A refusal may reveal a newer epoch or promise to start above, a leader to wait for, or versions
+ * to learn.
+ */
 export function onElectRefused(turn: Turn, from: NodeId, body: AnswerOf<"paxos.refused">): void {
   const { state } = turn;
-  if (body.why === "rank" && state.shunned?.candidate === from) state.shunned = null; // what we send reaches it: with no third vote both would refuse the other
+  // Our messages do reach it. Without a third voter, each would keep refusing the other.
+  if (body.why === "rank" && state.shunned?.candidate === from) state.shunned = null;
   see(state, body.promised);
   if (state.electing !== null && body.epoch > state.epoch) {
-    // the next try begins above it; raised on disk then
+    // The next attempt starts above this epoch, and writes it to disk then.
     state.epoch = body.epoch;
     fall(turn);
   }

@@ -9,7 +9,7 @@ import { EngineError } from "../base/errors.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import type { Service } from "./services.ts";
 
-/** Of what the store holds. Throws STORE_FORMAT. */
+/** Checks the formats recorded in the store. Throws STORE_FORMAT. */
 export function checkFormats(services: readonly Service[], snap: Snapshot): void {
   for (const { name, format } of services) {
     const why = newer(name, format, snap.get("replicated", formatKey(name)));
@@ -17,7 +17,10 @@ export function checkFormats(services: readonly Service[], snap: Snapshot): void
   }
 }
 
-/** Of a version that was chosen: why it cannot be applied, or null. Hot path: most keys differ in length or first bytes. */
+/**
+ * Why a chosen version cannot be applied, or null. Hot path: most keys differ in length or in their
+ * first bytes.
+ */
 export function newerFormat(services: readonly Service[], ops: Batch): string | null {
   for (const op of ops) {
     if (op.op !== "put" || op.value.length !== 1) continue;

@@ -19,26 +19,43 @@ import { type Entry, moveAhead, type PaxosState, type Turn, writeApply } from ".
 import { firstIn, hasErasedEnough } from "./trim.ts";
 import { waitingLayer } from "./view.ts";
 
-/** `lagCount` of a real node: a second of one client's puts. The rest of what members accept is for versions in flight, and for leaders to come. */
+/**
+ * `lagCount` of a real node: about a second of one client's puts. The rest of the accept limit is
+ * for versions in flight and for future leaders.
+ */
 export const LAG_COUNT = ACCEPTED_COUNT_MAX - 128;
-/** Applying may lag by so many bytes, or by `lagCount` versions: reads lay what waits over the snapshot. */
+/**
+ * Applying may lag by this many bytes, or by `lagCount` versions. Reads overlay the backlog on the
+ * snapshot.
+ */
 const LAG_BYTES_MAX = 8 * 1_024 * 1_024;
 /**
- * A commit of the store flushes pages all over its file, and every vote on that disk waits behind it: it waits for so much of the
- * lag that there may be, for so many bytes, or for so long; and many times longer where versions still come, since most of those rows are written again.
+ * Chosen versions are applied to LMDB in batches, because each commit delays journal fsyncs on the
+ * same disk. A batch is applied when the backlog nears `lagCount`, reaches 4 MiB, or is 20 ms old.
+ * While writes keep arriving, the 20 ms stretch to at most 2 s, since most of those rows will be
+ * rewritten.
  */
 const APPLY_SHARE = 0.66;
-/** Of a long lag all but so many versions, which come while the commit is under way. */
+/**
+ * With a large `lagCount`, apply when only this many versions of room remain, for those that arrive
+ * during the commit.
+ */
 const APPLY_ROOM_COUNT = 128;
 const APPLY_BYTES = 4 * 1_024 * 1_024;
 const APPLY_MS = 20;
 const APPLY_WAITS_MAX = 100;
-/** As often where somebody follows the store's changes. */
+/** Replaces APPLY_WAITS_MAX while a client is watching the store. */
 const FOLLOWED_WAITS_MAX = 2;
-/** Versions still come while one came within so much for each that waits: the more there are, the more a commit too early costs. */
+/**
+ * Writes count as still arriving for this long per unapplied version, up to the maximum. The larger
+ * the backlog, the more an early commit costs.
+ */
 const COMES_MS = 5;
 const COMES_MS_MAX = 50;
-/** Versions are laid over the snapshot when somebody reads, behind a vote, or so many at a time. */
+/**
+ * Chosen versions are merged into the overlay on a read, after a vote, or when this many are
+ * waiting.
+ */
 const UNLAID_COUNT_MAX = 32;
 export const APPLY_TIMER = "apply";
 
@@ -46,13 +63,16 @@ export const APPLY_TIMER = "apply";
 export const hasLagRoom = ({ config, unapplied, unappliedBytes }: PaxosState): boolean =>
   unapplied.length < config.lagCount && unappliedBytes < LAG_BYTES_MAX;
 
-/** The same for what clients ask for. A full store leaves some: each leader to come has a version of its own. */
+/**
+ * With a full store, clients may use only this share of the lag, because each future leader needs a
+ * version of its own.
+ */
 const FULL_SHARE = 3 / 4;
 export const hasLagRoomForClients = (state: PaxosState): boolean =>
   hasLagRoom(state) &&
   !(state.refusedUpTo !== null && state.unapplied.length >= state.config.lagCount * FULL_SHARE);
 
-/** Takes a version as chosen; false where it does not fit, and the node is stopping. */
+/** Records a version as chosen. Returns false if it does not fit and the node is halting. */
 export function learn(turn: Turn, entry: Entry): boolean {
   const { state } = turn;
   if (entry.version !== state.last + 1 || !follows(entry, state.lastHash)) {
@@ -86,7 +106,7 @@ export function learn(turn: Turn, entry: Entry): boolean {
 const enoughOf = (lagCount: number): number =>
   Math.max(lagCount * APPLY_SHARE, lagCount - APPLY_ROOM_COUNT);
 
-/** Puts what waits into the store, in one commit, once there is enough of it or it has waited long enough. */
+/** Applies the backlog to the store in one commit, once it is large or old enough. */
 export function apply(turn: Turn): void {
   const { state } = turn;
   if (state.applying === "asked" || state.isFull || state.unapplied.length === 0) return;
@@ -106,7 +126,7 @@ export function apply(turn: Turn): void {
   state.erasedCount = 0;
   if (state.leaving.rows.size + state.leaving.ranges.length === 0)
     state.leaving = waitingLayer(state);
-  else layOver(state.leaving, waitingLayer(state)); // the last commit found no room
+  else layOver(state.leaving, waitingLayer(state)); // the last commit failed for lack of space
   state.waiting = emptyLayer();
   const batch: Op[] = opsOf(state.leaving);
   for (const { version, batch: encoded } of state.unapplied)
@@ -121,7 +141,10 @@ export function apply(turn: Turn): void {
   writeApply(turn, state.last, batch);
 }
 
-/** Somebody looks at what is in the store: who asks again in a moment shall find there what is chosen by now. */
+/**
+ * Applies the backlog now, so that a peer that probes again shortly finds in the store what is
+ * chosen by now.
+ */
 export function applySoon(state: PaxosState): void {
   if (state.applying === "waits") state.applying = "due";
 }

@@ -8,7 +8,7 @@ import { compareBytes, equalBytes, toHex } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
 import { numberedDeletes } from "../store/versions.ts";
 
-/** As the store will be asked for it. */
+/** A row change, as the operation that the store will receive. */
 type LaidRow =
   | {
       readonly op: "put";
@@ -19,12 +19,12 @@ type LaidRow =
   | { readonly op: "del"; readonly key: Uint8Array };
 type KeyRange = { readonly from: Uint8Array; readonly end: Uint8Array };
 
-/** Rows by key in hex; `ranges` are erased below them, in the store and in older layers. */
+/** Rows by hex key. `ranges` are erased underneath them, in the store and in older layers. */
 export type Layer = { readonly rows: Map<string, LaidRow>; readonly ranges: KeyRange[] };
 
 export const emptyLayer = (): Layer => ({ rows: new Map(), ranges: [] });
 
-/** A batch over what is there. */
+/** Adds a batch on top of a layer. */
 export function lay(layer: Layer, version: number, batch: Batch): void {
   for (const op of batch) {
     if (op.op === "delRange") erase(layer, op.key, op.end);
@@ -36,22 +36,25 @@ export function lay(layer: Layer, version: number, batch: Batch): void {
   }
 }
 
-/** A newer layer over what is there. */
+/** Adds a newer layer on top of a layer. */
 export function layOver(layer: Layer, newer: Layer): void {
   for (const { from, end } of newer.ranges) erase(layer, from, end);
   for (const [name, row] of newer.rows) layer.rows.set(name, row);
 }
 
-/** One trim goes on where the last one ended: their ranges stay a few. */
+/**
+ * Erases a range. Each trim starts where the last ended, so adjacent ranges are joined to keep the
+ * list short.
+ */
 function erase({ rows, ranges }: Layer, from: Uint8Array, end: Uint8Array): void {
-  const [fromName, endName] = [toHex(from), toHex(end)]; // in the same order as the bytes
+  const [fromName, endName] = [toHex(from), toHex(end)]; // hex sorts like the bytes
   for (const name of rows.keys()) if (name >= fromName && name < endName) rows.delete(name);
   const before = ranges.findIndex((range) => equalBytes(range.end, from));
   const [joined] = before < 0 ? [] : ranges.splice(before, 1);
   ranges.push({ from: joined?.from ?? from, end });
 }
 
-/** The row as this layer has it; undefined where it says nothing of it. */
+/** The row in this layer, or undefined if the layer does not affect the key. */
 export function laidAt(
   { rows, ranges }: Layer,
   key: Uint8Array,
@@ -66,7 +69,7 @@ export function laidAt(
 
 const ERASED: LaidRow = { op: "del", key: new Uint8Array(0) };
 
-/** What puts a layer into the store. */
+/** The operations that write a layer to the store. */
 export function opsOf({ rows, ranges }: Layer): Op[] {
   const ops: Op[] = ranges.flatMap(
     ({ from, end }) => numberedDeletes(from, end) ?? [{ op: "delRange", key: from, end }],

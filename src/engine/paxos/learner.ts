@@ -17,15 +17,18 @@ import { decodedEntry, heldHash } from "./records.ts";
 import { moveAhead, refuse, scopeOf, send, type Turn, unappliedAt } from "./state.ts";
 
 export const FETCH_TIMER = "fetch";
-/** After it somebody is asked anew: a trim may pass whoever waits long. A late answer is as good. */
+/**
+ * After this long a fetch may be sent again, since a trim may overtake a node that waits. A late
+ * reply is still used.
+ */
 const FETCH_MS = 250;
 
-/** Versions up to `reached` are chosen, as far as they are those of this ballot. */
+/** Learns versions up to `reached`, as far as they were accepted under this ballot. */
 export function commitUpTo(turn: Turn, from: NodeId, ballot: Ballot, reached: number): void {
   const { state } = turn;
   while (state.last < reached && hasLagRoom(state)) {
     const next = state.accepted.get(state.last + 1);
-    // an entry of an older ballot may be another value than the one that was chosen
+    // An entry of an older ballot may differ from the value that was chosen.
     if (
       next === undefined ||
       !(sameBallot(next.ballot, ballot) || mutant("paxos.commit-other-ballot"))
@@ -33,7 +36,7 @@ export function commitUpTo(turn: Turn, from: NodeId, ballot: Ballot, reached: nu
       break;
     if (!learn(turn, next)) return;
   }
-  if (state.last < reached && hasLagRoom(state)) fetchFrom(turn, from); // else the next one that says so goes on
+  if (state.last < reached && hasLagRoom(state)) fetchFrom(turn, from); // without room, the next message that carries `reached` resumes
 }
 
 export function fetchFrom(turn: Turn, peer: NodeId): void {
@@ -55,19 +58,22 @@ export function fetchFrom(turn: Turn, peer: NodeId): void {
   moveAhead(turn, from);
 }
 
-/** There is room again: goes on where catching up had to wait for the disk. */
+/** Resumes a catch-up that was waiting for a store commit. */
 export function fetchOn(turn: Turn): void {
   const { fetchNext, leading } = turn.state;
   turn.state.fetchNext = null;
   if (fetchNext !== null && leading === null) fetchFrom(turn, fetchNext);
 }
 
-/** No answer came: whoever shows a newer version is asked next. */
+/** The fetch timed out. The next peer that shows a newer version is asked. */
 export function onFetchTimer({ state }: Turn): void {
   state.fetching = null;
 }
 
-/** Versions from one on, as many as fit; true where the asker then has all. Also what a node that is being synchronised replays from. */
+/**
+ * Sends as many versions from `from` on as fit. Returns true if the peer then has all of them. A
+ * syncing node also replays from these.
+ */
 export function onRecentReq(
   turn: Turn,
   id: number,
@@ -100,10 +106,10 @@ export function onRecent(
   const { state } = turn;
   if (state.fetching?.requestId === requestId) state.fetching = null;
   else mark(turn, "paxos.late-recent");
-  if (state.leading !== null) return; // a leader knows what is chosen by itself
+  if (state.leading !== null) return; // a leader determines what is chosen itself
   for (const [at, batch] of body.batches.entries()) {
-    if (body.from + at !== state.last + 1) continue; // learned in another way meanwhile
-    // all of it, whatever waits already: one answer is bounded, and goes to the store in one commit
+    if (body.from + at !== state.last + 1) continue; // already learned another way
+    // Learn all of it regardless of the backlog: one reply is bounded and is applied in one commit.
     if (!learnFetched(turn, body.from + at, batch)) return;
   }
   if (state.last < body.last && body.batches.length > 0) fetchFrom(turn, from);
@@ -129,7 +135,10 @@ export function onRecentRefused(
   lookBehind(turn, from, body.first);
 }
 
-/** A peer shows its first version: beyond what this node could take up, only a sync helps. */
+/**
+ * Checks a peer's first version. If this node cannot catch up to it, a sync is needed and this
+ * returns true.
+ */
 export function lookBehind(turn: Turn, peer: NodeId, first: number): boolean {
   const { state } = turn;
   if (state.last + 1 >= first) return false;
@@ -143,7 +152,10 @@ export function lookBehind(turn: Turn, peer: NodeId, first: number): boolean {
   return true;
 }
 
-/** Two nodes speak of one version: with two hashes, agreement is broken, and this one stops. */
+/**
+ * Compares a peer's hash of a version with ours. A mismatch means that agreement is broken, and
+ * this node halts.
+ */
 export function compareHistory(turn: Turn, peer: NodeId, version: number, hash: Hash): boolean {
   const { state, snap } = turn;
   if (version > state.last || version < state.first) return true;

@@ -33,10 +33,13 @@ import {
   writeVote,
 } from "./state.ts";
 
-/** A leader without a majority's leases for so many of them stands down: somebody else may be able to lead. */
+/**
+ * A leader steps down after this many lease periods without a majority's leases, so that another
+ * can lead.
+ */
 const LEASES_MISSED_MAX = 2;
 
-/** A disk that takes so long over one write is as good as none. */
+/** A disk that takes this long for one write counts as hung. */
 const HUNG_MS = 10_000;
 
 /** Gives every member, this one included, a new lease. */
@@ -60,7 +63,8 @@ export function renew(turn: Turn) {
     upMs - oldest.sinceMs > HUNG_MS &&
     canOthersLead(state, leading, upMs)
   ) {
-    demote(turn, `its disk has not stored anything for ${HUNG_MS / 1_000} s`); // a lease needs no disk, and would keep the others from leading
+    // Leases need no disk, so renewing them would keep the others from leading.
+    demote(turn, `its disk has not stored anything for ${HUNG_MS / 1_000} s`);
     return fall(turn);
   }
   beginAgain(turn, leading);
@@ -74,7 +78,7 @@ export function renew(turn: Turn) {
   arm(turn, RENEW_TIMER, renewMs);
 }
 
-/** A majority without this member is heard. */
+/** Whether a majority without this member is responding. */
 function canOthersLead(state: PaxosState, leading: Leading, upMs: number): boolean {
   return (
     othersOf(state).filter((member) => leaseHolds(leading, member, upMs)).length >=
@@ -117,7 +121,8 @@ export function onLease(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
     return refuse(turn, id, "leased", `a lease of ${state.lease.leader} runs`);
   if (!compareHistory(turn, from, body.reached, body.hash)) return;
   follow(turn, from, body);
-  // trimming goes by it: what is merely known to be chosen may be gone with this process
+  // Report `applied`, which trimming relies on: versions that are only in memory die with this
+  // process.
   answer(turn, id, {
     kind: "paxos.lease-ack",
     ...scopeOf(state),
@@ -138,7 +143,8 @@ function follow(
   if (!sameBallot(state.leaderBallot, ballot)) unask(state);
   if (state.phase === "looking")
     mark(turn, "paxos.follows", `follows ${from} under ballot ${ballotText(ballot)}`);
-  state.lease = { ballot, leader: from, untilMs: upMs + leaseMs }; // without a vote too: the leader may know already that this disk has one
+  // Even if we have no vote: the leader may already know that this disk has one.
+  state.lease = { ballot, leader: from, untilMs: upMs + leaseMs };
   state.leader = from;
   state.leaderBallot = ballot;
   state.shunned = null;
@@ -193,7 +199,7 @@ export function onLeaseAck(
   );
 }
 
-/** COMMIT: only from the ballot that this member goes by. */
+/** Handles COMMIT, unless its ballot is below this member's promise. */
 export function onCommit(
   turn: Turn,
   id: number,
@@ -211,7 +217,7 @@ export function onCommit(
   commitUpTo(turn, from, ballot, reached);
 }
 
-/** A peer is seen to be further: its versions are taken up, unless this member leads. */
+/** Fetches versions from a peer that is further ahead, unless this member leads. */
 export function takeUp(turn: Turn, peer: NodeId, first: number, last: number): void {
   const { state } = turn;
   if (state.leading === null && !lookBehind(turn, peer, first) && last > state.last)

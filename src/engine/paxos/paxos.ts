@@ -109,7 +109,7 @@ export function stepPaxos(
   return turn.out;
 }
 
-/** Clients' requests that come together become one proposal, or are read from one state. */
+/** Client requests that arrive together share one proposal, or are read from one state. */
 const isAmongMany = (event: Event<Request, Answer>, services: readonly Service[]): boolean =>
   event.kind === "request" && event.more === true && serviceOf(services, event.body) !== null;
 
@@ -140,7 +140,7 @@ function take(turn: Turn, event: Event<Request, Answer>) {
 
 type RequestEvent = Extract<Event<Request, Answer>, { kind: "request" }>;
 
-/** Everything that may have become possible by what just happened. */
+/** Advances all work that the last event may have unblocked. */
 function goOn(turn: Turn): void {
   const { state } = turn;
   if (state.phase === "syncing") return;
@@ -156,7 +156,7 @@ function goOn(turn: Turn): void {
   apply(turn);
 }
 
-/** An epoch that was being elected in may have had this member's ack: it is not used again. */
+/** This member may have acked in an unfinished election epoch, so that epoch is not reused. */
 function onStart(turn: Turn) {
   const { state, snap, timeMs, upMs } = turn;
   state.run = timeMs;
@@ -170,12 +170,16 @@ function onStart(turn: Turn) {
     "paxos.starts",
     `versions ${state.first} to ${state.last}, ${state.accepted.size} accepted above`,
   );
-  announce(turn, true); // ahead of all else that is asked: answers to what a peer asked before it are an earlier run's
+  // Sent before any other request, so that peers can discard replies from our previous process.
+  announce(turn, true);
   probe(turn);
   lookLater(turn);
 }
 
-/** Nobody comes so far by elections. Taken up, such a number would be the last one for everybody: none could be elected above it. */
+/**
+ * Elections never advance an epoch or round by this much. Adopting such a number could leave no
+ * room for a later election.
+ */
 const LEAP_MAX = 2 ** 32;
 
 function leaps({ state }: Turn, body: Request | Answer): boolean {
@@ -237,7 +241,10 @@ function onRequest(turn: Turn, { id, from, body, patienceMs }: RequestEvent) {
   }
 }
 
-/** Answered in every state, with what the disk has: a forced sync clears another store because this one has its versions. */
+/**
+ * Answered in every phase, with what is on disk: a forced sync clears another store on the strength
+ * of this one having its versions.
+ */
 function probeReply({ state, snap }: Turn): AnswerOf<"paxos.probe-reply"> {
   const { promised, phase, leader, leading } = state;
   const { first, last } = historyIn(snap);
@@ -278,7 +285,7 @@ function onMessage(turn: Turn, from: NodeId, requestId: number, body: Answer) {
       if (body.leader === from) join(turn, from);
       return;
     case "cluster.is":
-      return; // it joined, as the next versions will say
+      return; // the join succeeded; the next versions will show it
     case "paxos.own":
       return onOwn(turn, from, body);
     case "paxos.ack":
@@ -304,7 +311,7 @@ function onMessage(turn: Turn, from: NodeId, requestId: number, body: Answer) {
   }
 }
 
-/** One answer to everything that was refused: each part takes what concerns it. */
+/** All refusals share one message type. Each part handles what concerns it. */
 function onRefused(
   turn: Turn,
   from: NodeId,
@@ -351,12 +358,13 @@ function onStored(turn: Turn, ticket: number): void {
   } else if (state.isInDoubt) readAgain(turn);
   else if (purpose.kind === "accept") {
     onAcceptStored(turn, purpose.version, purpose.ballot);
-    waitingLayer(state); // here no client waits for this member
+    // A good moment to merge the overlay: no client is waiting for this member.
+    waitingLayer(state);
   } else onPromiseStored(turn, purpose.ballot);
   if (state.isInDoubt) readAgain(turn);
 }
 
-/** What was asked for did not fit on the disk, and is asked for again after a while. */
+/** A write did not fit on the disk. It is retried after a delay. */
 function onFull(turn: Turn, ticket: number): void {
   const { state } = turn;
   const purpose = state.writing.get(ticket)?.purpose;
@@ -371,8 +379,9 @@ function onFull(turn: Turn, ticket: number): void {
 }
 
 /**
- * Chosen versions wait in memory, and no vote is in doubt. Where votes still fit this member would win again and again, so it
- * ranks itself last; it leads on until another one has stored what found no room here.
+ * The store is full: chosen versions wait in memory, and no vote is in doubt. If its votes still
+ * fit, this member would keep winning elections, so it ranks itself last. It keeps leading until
+ * another member has stored what did not fit here.
  */
 function onStoreFull(turn: Turn, upTo: number): void {
   const { state, upMs } = turn;
@@ -387,24 +396,29 @@ function onStoreFull(turn: Turn, upTo: number): void {
   const hasRoom = (member: Member): boolean =>
     leaseHolds(leading, member, upMs) && (reached.get(member.number) ?? 0) >= refusedUpTo;
   if (!othersOf(state).some((member) => hasRoom(member) && votes(member))) return;
-  state.refusedUpTo = state.last + 1; // elected nevertheless, it waits for more
+  // If re-elected anyway, wait for further versions before stepping down again.
+  state.refusedUpTo = state.last + 1;
   fall(turn);
 }
 
-/** A promise or an entry did not fit. What was asked for behind it may have: nothing is said before all is known. */
+/**
+ * A promise or an entry did not fit. Later writes may have succeeded, so the member does not vote
+ * until all have finished and the disk is reread.
+ */
 function onVotesFull(turn: Turn): void {
   const { state } = turn;
   state.isInDoubt = true;
   state.fetchNext = null;
-  state.fetching = null; // its request and its timer may have been listed behind a write of the synchronisation, refused as well
-  state.isSweeping = false; // and the timer of all deadlines behind this one
+  // Its request and timer may have followed a sync write that was also rejected.
+  state.fetching = null;
+  state.isSweeping = false; // and the deadline timer may have followed this write
   sweepLater(turn);
   mark(turn, "paxos.full", "disk full: votes nothing until it has been read again");
   demote(turn, "its disk is full");
   fall(turn);
 }
 
-/** The disk is the truth about what was promised and accepted. */
+/** Reloads promises and accepted entries from disk, which is authoritative. */
 function readAgain(turn: Turn): void {
   const { state, snap } = turn;
   if (!state.isInDoubt || state.writing.size > 0) return;
@@ -422,14 +436,17 @@ function onLost(turn: Turn, peer: NodeId): void {
   if (state.fetching?.peer === peer) state.fetching = null;
 }
 
-// ------------------------------------------------------------------ facts for and from the synchronisation
+// ------------------------------------------------------------------ interface to store sync
 
 export type ReplicaFacts = {
   readonly phase: PaxosState["phase"];
   readonly leader: NodeId | null;
-  /** Elections it knows of, in vain ones too: that of a follower may be above its leader's. */
+  /** The election epoch, counting failed elections too: a follower's may be above its leader's. */
   readonly epoch: number;
-  /** Of the ballot under which it leads or follows: the same at all who do. */
+  /**
+   * The round of the ballot under which it leads or follows. The leader and its followers agree on
+   * it.
+   */
   readonly round: number;
   readonly first: number;
   readonly last: number;
@@ -438,11 +455,11 @@ export type ReplicaFacts = {
   readonly isSettledLeader: boolean;
   /** A trim is proposed: a hold granted now would not stop it. */
   readonly isTrimming: boolean;
-  /** Set where only a sync can help, and from whom that was learned. */
+  /** If only a sync can help, the peer that showed it. */
   readonly mustSync: NodeId | null;
-  /** This disk is an old copy: `cairn node replace` takes in another one. */
+  /** This disk is an old copy and needs `cairn node replace`. */
   readonly isRegressed: boolean;
-  /** A write found no space: nothing is promised or accepted, or nothing applied, until one does. */
+  /** A write found no space. Voting or applying is suspended until one succeeds. */
   readonly isFull: boolean;
 };
 
@@ -469,7 +486,7 @@ export function setHeld(state: PaxosState, lowest: number | null): void {
   state.held = lowest;
 }
 
-/** Whether somebody waits for what is applied, as those who watch keys do. */
+/** Records whether anyone, such as a KV watcher, is waiting for versions to be applied. */
 export function setFollowed(state: PaxosState, isFollowed: boolean): void {
   state.isFollowed = isFollowed;
 }
@@ -488,7 +505,7 @@ export function beginSync(
   return turn.out;
 }
 
-/** The flag is off: everything is read anew, and a leader is looked for. */
+/** The sync flag is cleared: reloads all state and looks for a leader. */
 export function endSync(
   state: PaxosState,
   services: readonly Service[],
@@ -500,7 +517,8 @@ export function endSync(
   checkFormats(services, snap);
   load(state, snap);
   state.epoch = Math.max(epoch, state.epoch);
-  // a vote that was under way when the sync began may be still, on a disk that stalls: nothing is voted before it can be read
+  // On a stalled disk, a vote from before the sync may still be in flight. Do not vote until it can
+  // be read back.
   if (compareBallots(promised, state.promised) > 0) state.promised = promised;
   if (state.writing.size > 0) state.isInDoubt = true;
   see(state, promised);

@@ -32,7 +32,7 @@ import {
 /** The newest version that this disk holds, accepted or chosen. */
 export const topOf = ({ last, accepted }: PaxosState): number => Math.max(last, ...accepted.keys());
 
-/** `isAnew`: this process began. */
+/** Tells all peers that this member is back. `isAnew`: the process has just started. */
 export function announce(turn: Turn, isAnew: boolean): void {
   for (const { id } of othersOf(turn.state)) announceTo(turn, id, isAnew);
 }
@@ -43,7 +43,10 @@ function announceTo(turn: Turn, to: NodeId, isAnew: boolean): void {
   send(turn, to, { kind: "paxos.return", ...scopeOf(state), isAnew });
 }
 
-/** A member that was away when this process began, or whose answer was lost, is asked when it shows itself: before anybody may be elected with it. */
+/**
+ * Asks a peer what it remembers of this disk, if it was down when this process started or its reply
+ * was lost. This happens as soon as the peer shows up, before it can help elect anyone.
+ */
 export function askAnew(turn: Turn, from: NodeId): void {
   const { state, upMs } = turn;
   if (upMs - (state.remindedMs.get(from) ?? Number.NEGATIVE_INFINITY) < state.config.timing.renewMs)
@@ -71,14 +74,17 @@ export function onReturn(
     ...scopeOf(state),
     known: { round, member: by },
     version,
-    // who led may hold more than one answer carries; an old copy lacks the newest
+    // A former leader may hold more than one reply can carry. An old copy lacks the newest.
     entries: own
       .slice(-ACCEPTED_COUNT_MAX)
       .map((entry) => ({ version: entry.version, ballot: entry.ballot, batch: entry.batch })),
   });
 }
 
-/** Neither promises nor accepts of it count that were not counted yet. */
+/**
+ * Discards promises and accepts from the peer's previous process that have not yet decided
+ * anything.
+ */
 function endEarlierRun(
   { askedBefore, lastRequestId, collecting, leading }: PaxosState,
   from: NodeId,
@@ -89,14 +95,17 @@ function endEarlierRun(
   for (const births of leading?.accepts.values() ?? []) births.delete(number);
 }
 
-/** Whether an answer is to something that its sender's earlier run was asked. */
+/** Whether this replies to a request sent to the peer's previous process. */
 export const isOfEarlierRun = (
   { askedBefore }: PaxosState,
   from: NodeId,
   requestId: number,
 ): boolean => requestId <= (askedBefore.get(from) ?? -1);
 
-/** Entries begun under this member's own ballots: as good as its own vote, which only its disk could know. */
+/**
+ * Handles what a peer remembers of this disk, and re-accepts entries begun under this member's own
+ * ballots. They imply its own vote, which only its disk recorded.
+ */
 export function onOwn(
   turn: Turn,
   from: NodeId,
@@ -110,7 +119,7 @@ export function onOwn(
       `what ${from} remembers may be on its way to this disk: it is asked again`,
     );
   state.remindedMs.set(from, Number.POSITIVE_INFINITY);
-  // held against what is here now: what this run acked meanwhile is remembered too
+  // Compare with the current state: the peer also remembers what this process has acked since.
   if (compareBallots(state.promised, remembered) < 0 || topOf(state) < newest)
     regress(turn, from, `${newest} under ${ballotText(remembered)}`);
   const self = selfOf(state);
@@ -137,7 +146,7 @@ export function onOwn(
   }
 }
 
-/** A peer remembers more than this disk shows: it is an old copy, for ever. */
+/** A peer remembers more than this disk has, so it is permanently marked as an old copy. */
 function regress(turn: Turn, from: NodeId, what: string): void {
   const { state } = turn;
   if (state.isRegressed) return;
@@ -148,11 +157,14 @@ function regress(turn: Turn, from: NodeId, what: string): void {
   );
   state.isRegressed = true;
   state.isToldRegressed = true;
-  fall(turn); // ahead of the write: its timer must not be lost with that
+  fall(turn); // Before the write, so that its timer is not lost if the write is rejected.
   keepRegressed(turn);
 }
 
-/** Again behind each refusal for space: a start that has caught up meanwhile would vote. */
+/**
+ * Writes the old-copy marker, again after each rejection for space. Without it, a node that had
+ * caught up would vote after a restart.
+ */
 export function keepRegressed(turn: Turn): void {
   const { state, snap } = turn;
   if (!state.isToldRegressed || snap.get("accepts", acceptsKeys.regressed()) !== undefined) return;

@@ -53,24 +53,37 @@ import { dueTrim, trimFacts } from "./trim.ts";
 import { viewAt } from "./view.ts";
 
 const IN_FLIGHT_MAX = 4;
-/** What a new leader found may be thousands: they leave so far ahead of the chosen one, or members would refuse them. */
+/**
+ * A new leader may find thousands of versions. At most this many beyond the newest chosen one are
+ * sent, or followers would refuse them.
+ */
 const AHEAD_COUNT_MAX = WRITING_MAX / 2;
 /**
- * While a version is in flight, what comes waits so long for its end, and goes as one with what came meanwhile: a version costs
- * every member a flush and some fifty times the CPU of one more operation in it. A link slower than this still fills the window.
+ * While a version is in flight, new writes wait up to this long for it to finish and are then
+ * proposed together. A version costs every member an fsync and about fifty times the CPU of one
+ * more operation in it. On a link slower than this, the window still fills.
  */
 const GATHER_MS = 2;
-/** So much does not wait. */
+/** A queue of this many bytes is proposed without waiting. */
 const GATHER_BYTES = 64 * 1_024;
 export const GATHER_TIMER = "gather";
-/** COMMIT waits so long for a BEGIN that says the same: a client that writes one value after the other sends the next by then. Under load, as long as for bystanders. */
+/**
+ * A COMMIT waits this long for a BEGIN to piggyback on: a client that writes sequentially sends its
+ * next value by then. Under load the wait is BYSTANDER_MS.
+ */
 const TELL_MS = 5;
 export const TELL_TIMER = "tell";
 export const BYSTANDER_TIMER = "bystanders";
-/** Versions whose time in flight is remembered, each in its place: to move all of them up for each new one cost a put 1 µs. */
+/**
+ * Number of recent versions whose time in flight is kept. It is a ring buffer, because shifting the
+ * array cost each put 1 µs.
+ */
 const TOOK_COUNT = 256;
 
-/** Takes over: what was found is proposed again under this ballot, then a version of its own that settles it. */
+/**
+ * Starts leading: proposes the found values again under this ballot, then a version of its own. The
+ * leader is settled once that is chosen.
+ */
 export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void {
   const { state, upMs } = turn;
   const leading: Leading = {
@@ -115,7 +128,7 @@ export function lead(turn: Turn, ballot: Ballot, found: readonly Entry[]): void 
   propose(turn, leading, genesis, []);
 }
 
-/** One more version: to those whose votes are waited for, and to the own disk. */
+/** Proposes the next version, to the active followers and to the local disk. */
 function propose(
   turn: Turn,
   leading: Leading,
@@ -151,8 +164,9 @@ function begin(turn: Turn, leading: Leading, entry: Entry): void {
 }
 
 /**
- * Ahead of what this step writes: behind the write of a version before it, it would leave after the versions of later steps,
- * and be missing where they come (1 % of versions at 64 clients waited for a renewal).
+ * Sends BEGIN ahead of this step's writes. If it waited for the previous version's write, later
+ * steps' versions would overtake it and find a gap (with 64 clients, 1% of versions then waited for
+ * a renewal).
  */
 function sendBegins(turn: Turn, leading: Leading, entry: Entry): void {
   const { out, state, upMs } = turn;
@@ -184,14 +198,20 @@ function sendBegin(turn: Turn, to: NodeId, { ballot, version, batch }: Entry): v
   });
 }
 
-/** What was not accepted by somebody since the last renewal is sent once more: the message or its answer was lost. */
+/**
+ * Resends versions that a follower has not accepted for a renewal period: the message or its reply
+ * was lost.
+ */
 export function beginAgain(turn: Turn, leading: Leading): void {
   const { state } = turn;
   leading.away.clear();
   beginFor(turn, leading, othersOf(state), state.config.timing.renewMs);
 }
 
-/** What is in flight for so long goes to those of these members that did not accept it. */
+/**
+ * Sends the versions that have been in flight for `sinceMs` to those of `members` that have not
+ * accepted them.
+ */
 function beginFor(turn: Turn, leading: Leading, members: readonly Member[], sinceMs: number): void {
   const { state, upMs } = turn;
   for (
@@ -206,7 +226,7 @@ function beginFor(turn: Turn, leading: Leading, members: readonly Member[], sinc
   }
 }
 
-/** A member that was behind took up what is chosen: what is in flight fits now. */
+/** A lagging follower has caught up, so it can now accept the versions in flight. */
 export function beginBehind(turn: Turn, to: NodeId): void {
   const { state } = turn;
   const { leading } = state;
@@ -221,7 +241,10 @@ function passBy(turn: Turn, leading: Leading): void {
   leading.isPassingBy = true;
 }
 
-/** Bystanders learn what is chosen. Where something was not chosen meanwhile, everybody is asked, from here on too. */
+/**
+ * Tells bystanders what is chosen. If a version is still not chosen by now, all followers are
+ * asked, and stay active.
+ */
 export function onBystanderTimer(turn: Turn): void {
   const { state, upMs } = turn;
   const { leading } = state;
@@ -248,7 +271,10 @@ function sendCommit(turn: Turn, { ballot }: Leading, to: NodeId): void {
   send(turn, to, { kind: "paxos.commit", ...scopeOf(state), ballot, reached: state.last });
 }
 
-/** Proposes as much as the window, the lag and the leases allow; where nothing waits, a trim that is due. */
+/**
+ * Proposes as much as the window, the apply lag and the leases allow, then a trim if one is due and
+ * there is room.
+ */
 export function pump(turn: Turn): void {
   const { state } = turn;
   const { leading } = state;
@@ -267,7 +293,10 @@ export function pump(turn: Turn): void {
 const hasTrimRoom = ({ last }: PaxosState, leading: Leading): boolean =>
   leading.newest - last < IN_FLIGHT_MAX && leading.maps.length === 0;
 
-/** A person wants a trim now: what may go goes by a proposal, whose outcome is the answer; what may not is told with its reason. */
+/**
+ * Handles an operator's trim request. If anything can be trimmed, the proposal's outcome is the
+ * reply. Otherwise the reply gives the reason.
+ */
 export function onTrim(turn: Turn, id: number) {
   const { state, upMs } = turn;
   const { leading, config } = state;
@@ -292,11 +321,14 @@ export function onTrim(turn: Turn, id: number) {
     deadlineMs: upMs + config.timing.requestMs,
     body: { kind: "paxos.trimmed", ...facts, version: leading.newest + 1 },
   };
-  sweepLater(turn); // ahead of the write, which may hang
+  sweepLater(turn); // before the write, which may hang
   proposeTrim(turn, leading, ops, [outcome]);
 }
 
-/** One proposal of what waits; false where it must wait for what is in flight. */
+/**
+ * Makes one proposal from the queue. Returns false if the rest must wait for the versions in
+ * flight.
+ */
 function proposeQueue(turn: Turn, leading: Leading): boolean {
   const { state, services } = turn;
   const isDrained = leading.newest === state.last;
@@ -311,7 +343,7 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
   );
   const isLarge = encodedBatchBytes(operations, state.lastHash) > 2 * PROPOSAL_BYTES_MAX;
   if (isLarge && !isDrained) {
-    leading.histories.clear(); // what was evaluated is not proposed
+    leading.histories.clear(); // this evaluation is discarded
     return false;
   }
   setQueue(state, left);
@@ -325,8 +357,9 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
 }
 
 /**
- * A change behind which the members that are there would be no majority ends the cluster: nothing could be decided, not even the
- * way back. Who joins is there, for it asked for that; a disk that takes a lost one's place is not.
+ * Refuses a membership change after which the available members would not be a majority: the
+ * cluster could decide nothing, not even to undo it. A joining node counts as available, since it
+ * asked to join. A replacement disk does not.
  */
 function refusalOf(
   { state, upMs }: Turn,
@@ -345,7 +378,9 @@ function refusalOf(
   return refused("PAXOS_NO_QUORUM", text, { retry: true });
 }
 
-/** A change of members travels alone, and not before a version of this leader's own is chosen. */
+/**
+ * A membership change is proposed alone, and only after this leader's own first version is chosen.
+ */
 function isNextAlone({ state, services }: Turn): boolean {
   const [next] = state.queue;
   return next !== undefined && serviceOf(services, next.body)?.isAlone(next.body) === true;
@@ -371,7 +406,10 @@ const trimEnd = (ops: readonly Op[]): string => {
   return first?.op === "delRange" ? String(Number(`0x${first.end.slice(-8).toHex()}`)) : "?";
 };
 
-/** Clients' proposals wait for leases: in a minority they are refused surely, and not left in doubt. */
+/**
+ * Client proposals need valid leases, so that in a minority they fail definitely instead of being
+ * left in doubt.
+ */
 function mayPropose(turn: Turn, leading: Leading): boolean {
   const { state, upMs } = turn;
   if (
@@ -380,7 +418,8 @@ function mayPropose(turn: Turn, leading: Leading): boolean {
     !leasesHold(state, upMs)
   )
     return false;
-  return leading.maps.length === 0 && !mustGather(turn, leading); // a change of members travels alone
+  // A membership change is in flight alone.
+  return leading.maps.length === 0 && !mustGather(turn, leading);
 }
 
 function mustGather(turn: Turn, leading: Leading): boolean {
@@ -413,8 +452,9 @@ export function onAccept(turn: Turn, from: NodeId, body: AnswerOf<"paxos.accept"
 }
 
 /**
- * Versions that a majority has, in order. The own disk counts like any other, once it has the entry. They were proposed because
- * there was room for them, or because this leader is not settled without.
+ * Marks the versions that a majority has as chosen, in order. The leader's disk counts like any
+ * other, once the entry is durable. The apply lag is not checked: there was room when they were
+ * proposed, or the leader needs them to become settled.
  */
 export function choose(turn: Turn, leading: Leading): void {
   const { state } = turn;
@@ -427,7 +467,8 @@ export function choose(turn: Turn, leading: Leading): void {
     const { version } = next;
     note(turn, leading, version);
     if (!learn(turn, next)) return;
-    // whoever is to elect the next leader must know who votes, also where this one is gone at once or was removed
+    // Announce a membership change at once: whoever elects the next leader must know the voters,
+    // even if this leader dies now or was just removed.
     if (mapIn(next.ops) !== null)
       for (const { id } of othersOf(state)) sendCommit(turn, leading, id);
     leading.accepts.delete(version);
@@ -472,7 +513,10 @@ export function commitP99Us(leading: Leading, upMs: number): number {
   return Math.min(0xffff_ffff, Math.round((took[Math.floor(took.length * 0.99)] ?? 0) * 1_000));
 }
 
-/** Members learn of it with the next BEGIN or LEASE: where somebody waits for it there, at once, and otherwise soon. */
+/**
+ * Tells followers what is chosen, unless a BEGIN or LEASE already has: at once if a follower's
+ * client is waiting, otherwise after a short timer.
+ */
 export function tell(turn: Turn): void {
   const { state } = turn;
   const { leading } = state;
@@ -497,7 +541,7 @@ export function onTellTimer({ state }: Turn): void {
   if (state.leading?.telling === "soon") state.leading.telling = "now";
 }
 
-/** A member promised a newer ballot: this leader is none any more. */
+/** Handles a refusal. If the member promised a newer ballot, this leader is deposed. */
 export function onBeginRefused(turn: Turn, from: NodeId, body: AnswerOf<"paxos.refused">): void {
   const { state } = turn;
   see(state, body.promised);

@@ -19,9 +19,12 @@ import { emptyLayer } from "./layer.ts";
 import { loadMemory } from "./remembered.ts";
 import { type Entry, type PaxosState, unappliedAt } from "./state.ts";
 
-/** Versions whose chain a start checks: a torn or swapped store shows itself near its end. */
+/**
+ * Number of newest versions whose hash chain is checked at start. A torn or swapped store shows
+ * near its end.
+ */
 const CHECKED_COUNT = 1_000;
-/** Of large ones no more than this: it is one step. */
+/** Byte limit for that check, which runs in one step. */
 const CHECKED_BYTES = 8 * 1_024 * 1_024;
 
 const voteFields = { epoch: u53, round: u53, member: u32 };
@@ -44,7 +47,10 @@ export const putAccepted = ({ version, ballot, batch }: StoredAccepted): Op => (
   value: acceptedRow.encode({ round: ballot.round, member: ballot.member, batch }),
 });
 
-/** Throws FRAME_CORRUPT where the batch does not decode; whoever encoded it says what is in it. The bytes are kept: the caller's must not change. */
+/**
+ * Throws FRAME_CORRUPT if the batch does not decode. A caller that just encoded it passes the
+ * contents. The bytes are kept, so the caller must not modify them.
+ */
 export function entryOf(
   version: number,
   ballot: Ballot,
@@ -54,10 +60,11 @@ export function entryOf(
   return { version, ballot, batch, hash: hashOf(batch), prev, ops, layer: null, stored: false };
 }
 
-/** Of a peer: null where its batch does not decode. */
+/** An entry from a peer, or null if its batch does not decode. */
 export function decodedEntry(version: number, ballot: Ballot, batch: Uint8Array): Entry | null {
   try {
-    return entryOf(version, ballot, batch.slice()); // the frame's bytes are not ours to keep
+    // Copied, because the frame's buffer is not ours.
+    return entryOf(version, ballot, batch.slice());
   } catch (cause) {
     if (cause instanceof EngineError) return null;
     throw cause;
@@ -68,7 +75,7 @@ export function decodedEntry(version: number, ballot: Ballot, batch: Uint8Array)
 export const follows = (entry: Pick<Entry, "prev" | "version">, hash: Hash): boolean =>
   entry.prev === null ? entry.version === 1 : entry.version > 1 && equalBytes(entry.prev, hash);
 
-/** The hash of a version held, applied or not: null where it is not, or was trimmed. */
+/** The hash of a chosen version, applied or not. Null if it is not chosen or was trimmed. */
 export function heldHash(state: PaxosState, snap: Snapshot, version: number): Hash | null {
   if (version === state.last) return state.lastHash;
   const waiting = unappliedAt(state, version);
@@ -110,11 +117,15 @@ export function* storedAccepted(snap: Snapshot): Generator<StoredAccepted> {
     yield readAccepted(key, value);
 }
 
-/** Reads everything that is on disk into the state; whatever else it knew is as before. Throws STORE_CORRUPT. */
+/**
+ * Loads everything on disk into the state, leaving the other fields unchanged. Throws
+ * STORE_CORRUPT.
+ */
 export function load(state: PaxosState, snap: Snapshot): void {
   Object.assign(state, historyIn(snap));
   state.applied = state.last;
-  // a store that is being replaced is a mixture: it is read again, and checked, when the flag has fallen
+  // A store that is being synced is inconsistent. It is reloaded and checked once the flag is
+  // cleared.
   const isMixed = snap.get("local", localKeys.synchronizing()) !== undefined;
   state.lastHash =
     state.last === 0 || isMixed ? ZERO_HASH : checkedChain(snap, state.first, state.last);
@@ -137,7 +148,10 @@ export function load(state: PaxosState, snap: Snapshot): void {
   loadVotes(state, snap);
 }
 
-/** Whether a peer remembered more than this disk shows, or its own votes do. */
+/**
+ * Whether this disk is an old copy: a peer remembered more than it has, or its own votes show that
+ * more was applied.
+ */
 export function isOldCopy(snap: Pick<Snapshot, "get">, last: number): boolean {
   const had = snap.get("accepts", acceptsKeys.applied());
   return (
@@ -151,7 +165,10 @@ function storedMap(state: PaxosState, snap: Snapshot): ClusterMap {
   return raw === undefined ? configMap(state.config.members) : decodeMap(raw);
 }
 
-/** What was promised and accepted. An accept is a promise of its ballot, whatever the promise's own row says. */
+/**
+ * Loads the promise and accepted entries. An accept implies a promise of its ballot, whatever the
+ * promise row says.
+ */
 export function loadVotes(state: PaxosState, snap: Snapshot): void {
   Object.assign(state, storedVote(snap));
   state.storedPromise = state.promised;
@@ -165,7 +182,7 @@ export function loadVotes(state: PaxosState, snap: Snapshot): void {
   if (compareBallots(state.seen, state.promised) < 0) state.seen = state.promised;
 }
 
-/** The hash of `last`, after its chain was followed back. */
+/** Verifies the hash chain backwards from `last`, and returns the hash of `last`. */
 function checkedChain(snap: Snapshot, first: number, last: number): Hash {
   const rows = replicatedOf(snap);
   const newest = batchOf(rows, last);

@@ -20,7 +20,7 @@ export type RegisterRow = {
   readonly epoch: number;
   readonly primary: string;
   readonly head: Infer<typeof headFields> | null;
-  /** 1 once it lives in Paxos. */
+  /** 1 once the register has moved into Paxos. */
   readonly moved: number;
 };
 

@@ -14,10 +14,10 @@ const fields = { birth: fixed(8), round: u53, member: u32, version: u53 };
 const row = record("paxos peer", fields);
 export type Remembered = Infer<typeof fields>;
 
-/** By member number, and the numbers whose row on disk is older. */
+/** The rows by member number, and the numbers whose row on disk is out of date. */
 export type Memory = { readonly rows: Map<number, Remembered>; readonly unwritten: Set<number> };
 
-/** What this run remembers is newer than its rows, some of which may be unwritten still. */
+/** Rows already in memory are kept: they are newer than the disk and may be unwritten. */
 export function loadMemory({ rows }: Memory, numbers: readonly number[], snap: Snapshot): void {
   for (const number of numbers) {
     const raw = rows.has(number) ? undefined : snap.get("accepts", acceptsKeys.peer(number));
@@ -25,7 +25,7 @@ export function loadMemory({ rows }: Memory, numbers: readonly number[], snap: S
   }
 }
 
-/** Another disk of the same member begins anew. */
+/** Records what a member acked. A different disk of the same member starts from zero. */
 export function remember(
   memory: Memory,
   number: number,
@@ -58,7 +58,7 @@ export const showsLess = (
   version: number,
 ): boolean => version < knownOf(memory, number, birth).version;
 
-/** Adds the rows that the next write takes along. */
+/** Appends the unwritten rows to the operations of the next write. */
 export function takeUnwritten({ rows, unwritten }: Memory, ops: Op[]): void {
   if (unwritten.size === 0) return;
   for (const number of unwritten) {

@@ -120,7 +120,7 @@ function boot(id: string, view: View, version: number): Effected {
   };
 }
 
-/** The second step of a removal: the name may have been invited anew since the first. */
+/** The second step of a removal. It does nothing if the name was invited again since the first. */
 function forget(id: string, map: ClusterMap, view: View): Effected {
   const isBack = memberOf(map, id) !== null || view.get(replicatedKeys.invitation(id)) !== null;
   return { ops: isBack ? [] : [putAddress(id, null)], outcome: said(map) };
@@ -134,7 +134,10 @@ function invite(body: Invite, map: ClusterMap, view: View, version: number): Eff
   };
 }
 
-/** Of two that would take the place of one disk, the second is refused. The same one may come again, for its answer may have been lost. */
+/**
+ * If two disks try to replace the same one, the second is refused. A repeat of the same request is
+ * allowed, since its reply may have been lost.
+ */
 function renew(body: Renew, map: ClusterMap, view: View, version: number): Effected {
   const { id, was, birth } = body;
   const is = memberOf(map, id)?.birth;
@@ -149,7 +152,10 @@ function renew(body: Renew, map: ClusterMap, view: View, version: number): Effec
   return changeWithKeys(was === null ? "add" : "replace", body, map, view, version);
 }
 
-/** Both or neither: keys of a change that was refused would stand in the place of those that count. */
+/**
+ * Writes the change and the keys together or not at all: the keys of a refused change would
+ * overwrite the valid ones.
+ */
 function changeWithKeys(
   what: "add" | "replace",
   body: Invite | Renew,
@@ -171,9 +177,11 @@ function changeWithKeys(
 }
 
 /**
- * With those that are invited already, of whom a config knows seconds later. So it is with one that has just joined.
- * Gap: the addresses of members are for the config to compare, since one may have been moved since its row was written. For some
- * three seconds that of a node which joined at once is compared by nobody.
+ * Checks for a clash with nodes that are invited or have just joined, which configs learn of only
+ * seconds later.
+ *
+ * Gap: members' addresses are compared by the config, since a member may have moved since its row
+ * was written. For about three seconds, nothing checks the address of a node that joined at once.
  */
 function clashOf(body: Invite | Renew, map: ClusterMap, view: View): Answer | null {
   const from = replicatedKeys.invitation("");
@@ -198,18 +206,22 @@ function clashOf(body: Invite | Renew, map: ClusterMap, view: View): Answer | nu
     : refused("NODE_EXISTS", `${owner.id} is a member, with the key of ${body.id}`);
 }
 
-/** Keys count as long as the disk that they came with does. */
+/** A member's keys are valid only with the disk that they were registered with. */
 function hasKey({ id, birth }: Disk, key: Uint8Array, view: View): boolean {
   const found = view.get(replicatedKeys.memberKeys(id));
   const keys = found === null ? null : memberKeysRow.decode(found.value);
   return keys !== null && equalBytes(keys.birth, birth) && equalBytes(keys.key, key);
 }
 
-/** An invitation may be repeated, for its answer may have been lost, but not altered: members that took it would not look again. */
+/**
+ * An invitation may be repeated, since its reply may have been lost, but not changed: members that
+ * have read it would not read it again.
+ */
 function differenceOf(body: Invite | Renew, invited: Uint8Array, view: View): string | null {
   const { id, birth } = body;
   const address = addressOf(id, view);
-  // invited by `node replace`, which must be able to give it yet another disk: the primary cannot be removed
+  // Invited by `node replace`, which must be able to give it yet another disk, because the primary
+  // cannot be removed.
   if (body.kind === "cluster.renew" && address === null) return null;
   if (!equalBytes(invited, birth)) return `with disk ${invited.toHex()}, not ${birth.toHex()}`;
   if (body.kind === "cluster.invite" && addressText(address) !== addressText(body.address))
@@ -239,7 +251,7 @@ const addressText = (address: Address | null): string =>
 function change(body: Change, map: ClusterMap, view: View, version: number): Effected {
   const { what, id, rank, birth } = body;
   const key = replicatedKeys.invitation(id);
-  // who was added and has not joined yet is uninvited
+  // Removing a node that has not joined yet cancels its invitation.
   if (what === "remove" && memberOf(map, id) === null && view.get(key) !== null)
     return { ops: [{ op: "del", key }], outcome: said(map) };
   const next = changed(body, map, version);

@@ -12,7 +12,7 @@ import { behind, type Effected, type Service } from "./services.ts";
 import type { Command } from "./state.ts";
 import type { Found, View } from "./view.ts";
 
-/** Rows of one scan, in bytes: an answer is one frame. */
+/** Byte limit of one scan: the reply must fit in one frame. */
 const SCAN_BYTES_MAX = 4 * 1_024 * 1_024;
 const nameOf = behind("kv/key/");
 type Ask = RequestOf<"kv.put" | "kv.delete" | "kv.read" | "kv.scan">;
@@ -93,7 +93,10 @@ function scan(
   return { kind: "kv.rows", rows, readVersion, more: false };
 }
 
-/** The first key behind every key with this prefix: the prefix begins with letters, so it never overflows. */
+/**
+ * The first key after all keys with this prefix. The prefix starts with letters, so it never
+ * overflows.
+ */
 function endOf(prefix: Uint8Array): Uint8Array {
   let length = prefix.length;
   while (prefix[length - 1] === 0xff) length--;

@@ -10,7 +10,7 @@ import { objection, type RegisterRow, registerRecord, registerSays } from "./reg
 import { behind, type Service } from "./services.ts";
 import type { View } from "./view.ts";
 
-/** Where no row is yet, who may make the first one: the log's primary in its epoch. */
+/** Who may create the register's first row: the log's primary, in its epoch. */
 export type RegisterOwner = {
   readonly log: Uint8Array;
   readonly epoch: number;

@@ -16,7 +16,10 @@ import { putNumber } from "./records.ts";
 import type { Command, Outcome } from "./state.ts";
 import type { View } from "./view.ts";
 
-/** What one command does, to rows that it named before and to no others, and what its client is told. */
+/**
+ * A command's operations, which touch only the rows that `keysOf` named, and the reply to its
+ * client.
+ */
 export type Effected = { readonly ops: readonly Op[]; readonly outcome: Answer };
 
 export type Service = {
@@ -26,19 +29,19 @@ export type Service = {
   readonly handles: (body: Request) => boolean;
   /** The rows that a command may write; none where it only reads. */
   keysOf(body: Request): readonly Uint8Array[];
-  /** Whether a command travels alone, with nothing else in flight. */
+  /** Whether a command must be proposed alone, with nothing else in flight. */
   isAlone(body: Request): boolean;
-  /** What a command does to the state before `version`; no row of its own was written since. */
+  /** Evaluates a command on the state before `version`. None of its rows has been written since. */
   evaluate(command: Command, view: View, version: number): Effected;
   read(body: Request, view: View, readVersion: number): Answer;
-  /** How a change is told in the history: the key as its users know it. */
+  /** The name of a key in the history: the key as users see it. */
   nameOf(key: Uint8Array): Uint8Array;
 };
 
 /** Limits of one proposal. A command larger than the byte limit is proposed alone. */
 export const PROPOSAL_OPS_MAX = 1_024;
 export const PROPOSAL_BYTES_MAX = 1_024 * 1_024;
-/** Each service that is touched writes three rows of its own at most. */
+/** Each service that a proposal touches adds at most three bookkeeping rows. */
 const SERVICE_ROWS = 3;
 
 export type Evaluated = {
@@ -53,8 +56,9 @@ export function serviceOf(services: readonly Service[], body: Request): Service 
 }
 
 /**
- * One proposal's worth of the queue, in arrival order; at most one write a row: the second waits, and so what follows it on that row.
- * `histories`: the newest history row that this leader proposed of each service. Neither its number nor the format is looked up again.
+ * Evaluates one proposal's worth of the queue, in arrival order. Each row is written at most once:
+ * a second write to it waits, as do later ones. `histories` caches the newest history row that this
+ * leader proposed for each service, which saves looking up its number and the format.
  */
 export function evaluate(
   services: readonly Service[],
@@ -70,7 +74,7 @@ export function evaluate(
   const touched: Touched[] = [];
   const opsMax = PROPOSAL_OPS_MAX - services.length * SERVICE_ROWS;
   let bytes = 0;
-  let isEnded = false; // by a command that travels alone
+  let isEnded = false; // by a command that must be proposed alone
   for (const command of commands) {
     const service = serviceOf(services, command.body);
     invariant(service !== null, "a command is one of a service");
@@ -125,7 +129,7 @@ function claim(rows: Set<string>, keys: readonly Uint8Array[]): boolean {
   return wasClaimed;
 }
 
-/** About what a command adds to a batch. */
+/** Roughly how many bytes a command adds to a batch. */
 export function bytesOf(body: Request): number {
   let bytes = 64;
   for (const name in body) {
@@ -163,7 +167,10 @@ function ownRows(
   return own;
 }
 
-/** `format u8 | version u64 | (deleted u8 | key length u16 | key)…`: what changed, not how. */
+/**
+ * `format u8 | version u64 | (deleted u8 | key length u16 | key)…`: the changed keys, without
+ * values.
+ */
 function encodeHistory(service: Service, ops: readonly Op[], version: number): Uint8Array {
   const to = new Writer();
   to.u8(1);
@@ -181,7 +188,10 @@ function encodeHistory(service: Service, ops: readonly Op[], version: number): U
 /** The version that a history row is about. */
 export const historyVersion = (row: Uint8Array): number => readU64be(row, 1) ?? 0;
 
-/** Number of the first history row, `from` up to `to`, about this version or a later one: versions rise with the rows. `to` where there is none. */
+/**
+ * Binary search for the first history row in `[from, to)` whose version is at least `version`.
+ * Returns `to` if there is none.
+ */
 export function firstRowSince(
   version: number,
   versionOf: (n: number) => number,
@@ -197,7 +207,7 @@ export function firstRowSince(
   return low;
 }
 
-/** The names of what a history row says was changed, in the order of the batch. */
+/** The keys that a history row lists as changed, in batch order. */
 export function historyNames(row: Uint8Array): Uint8Array[] {
   const names: Uint8Array[] = [];
   for (let at = 9; at + 3 <= row.length; ) {
@@ -208,7 +218,7 @@ export function historyNames(row: Uint8Array): Uint8Array[] {
   return names;
 }
 
-/** What a key is called behind its service's prefix. */
+/** Returns a function that strips a service's prefix from a key. */
 export const behind = (prefix: string): ((key: Uint8Array) => Uint8Array) => {
   const length = utf8(prefix).length;
   return (key) => piece(key, length, key.length);

@@ -6,13 +6,21 @@ import type { NodeId } from "../base/ids.ts";
 import type { Member } from "./cluster-map.ts";
 import { leaseHolds, othersOf, type PaxosState } from "./state.ts";
 
-/** A member is silent after so many leases: one may pass in an election that all take part in. */
+/**
+ * A member counts as silent after this many lease periods. One may pass during a normal election.
+ */
 const SILENT_LEASES = 2;
 
-/** For who was asked on behalf of somebody that waited in vain: a member that is well answers in a few milliseconds. */
+/**
+ * The shorter threshold used when a client's request has timed out: a healthy member answers in a
+ * few milliseconds.
+ */
 const ASKED_MS = 100;
 
-/** Members of whom this leader has no lease, or who, where this one does not lead, do not answer for so long. */
+/**
+ * On a leader, the members without a valid lease. Elsewhere, those that have not answered for
+ * `afterMs`.
+ */
 export function silentMembers(
   state: PaxosState,
   upMs: number,
@@ -28,7 +36,7 @@ export function silentMembers(
     .map(({ id }) => id);
 }
 
-/** For whoever asked in vain. */
+/** The reason given to a client whose request timed out. */
 export function silenceText(state: PaxosState, upMs: number): string {
   const silent = silentMembers(state, upMs, ASKED_MS);
   if (silent.length > 0) return `no answer from ${silent.join(", ")}`;

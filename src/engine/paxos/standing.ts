@@ -26,19 +26,23 @@ export const ELECT_TIMER = "elect";
 export const RENEW_TIMER = "renew";
 export const COLLECT_TIMER = "collect";
 
-/** For one lease and its margin after a start nobody is acked or promised: the lease given before it is not on disk. */
+/**
+ * After a start, a member neither acks nor promises for one lease plus the margin: a lease that it
+ * granted earlier is not on disk.
+ */
 export function quietMs({ config }: PaxosState): number {
   return mutant("paxos.vote-before-lease-out") ? 0 : config.timing.leaseMs * (1 + CLOCK_MARGIN);
 }
 
 /**
- * Votes whose flushes are waited for. Each is a request without an answer, and at 64 of them a leader's connection is not read: its
- * leases and commits would not be heard. Behind a disk that stalls while others stand again and again, no vote would be in time.
+ * Limit on writes in flight. Each vote is an unanswered request, and at 64 the leader's connection
+ * is no longer read, so its leases and commits would be missed. And on a stalled disk, repeated
+ * elections would queue so many votes that none would be in time.
  */
 export const WRITING_MAX = 32;
 export const isBehindDisk = ({ writing }: PaxosState): boolean => writing.size >= WRITING_MAX;
 
-/** Why this member acks, promises and collects nothing now, itself included; or null. */
+/** Why this member cannot ack, promise or collect now, even for itself; or null. */
 export function abstains({ state, upMs }: Turn, isOwn = false): Refusal | null {
   if (state.phase === "syncing") return "synchronizing";
   if (state.isInDoubt || isBehindDisk(state)) return "busy";
@@ -48,7 +52,10 @@ export function abstains({ state, upMs }: Turn, isOwn = false): Refusal | null {
   return leaseRuns(state, upMs) ? "leased" : null;
 }
 
-/** A sender that is no member, or whose disk is another one than the newest map known to either side may name. */
+/**
+ * Whether the sender is not a member, or has a disk that the newest map known to either side cannot
+ * name.
+ */
 export function isStranger(
   state: PaxosState,
   from: string,
@@ -56,7 +63,7 @@ export function isStranger(
 ): boolean {
   const member = memberOf(newestMap(state), from);
   if (member === null) return true;
-  // of a sender that is further than this member, the map here may be the older one
+  // If the sender is further ahead, our map may be the outdated one.
   return (
     sender.last <= state.last &&
     !equalBytes(member.birth, sender.birth) &&
@@ -65,15 +72,16 @@ export function isStranger(
 }
 
 /**
- * Why nobody counts this disk's vote, for people: what only they can mend. Where no leader is known, the map here may be the
- * older one, but for a disk that has no place in it: who joins again does so with another one, or is invited.
+ * Why this disk has no vote, if an operator must fix it. Without a known leader our map may be
+ * outdated, so a different disk ID is not reported. A missing member still is: a node that rejoins
+ * has another disk or an invitation.
  */
 export function voteless(state: PaxosState, isInvited: () => boolean): string | null {
   const { isRegressed, map, config, leader } = state;
   if (isRegressed)
     return "its disk is missing data that it acknowledged, so it is an old copy (PAXOS_REGRESSED)";
   const self = memberOf(map, config.self);
-  // before the first version the map is the config's, which has no place for who was added since
+  // Before the first version the map is the config's, which lacks nodes added since.
   if (self === null)
     return map.version === 0 || isInvited() ? null : "it is no longer a member of the cluster";
   if (leader === null) return null;
@@ -86,7 +94,7 @@ export function see(state: PaxosState, ballot: Ballot): void {
   if (compareBallots(ballot, state.seen) > 0) state.seen = ballot;
 }
 
-/** For so long a member ranks itself last: others can do what it cannot. */
+/** How long a member ranks itself last, so that others get to lead. */
 const DEMOTED_MS = 60_000;
 
 export function demote(turn: Turn, why: string): void {
@@ -96,7 +104,10 @@ export function demote(turn: Turn, why: string): void {
   state.demotedUntilMs = upMs + DEMOTED_MS;
 }
 
-/** Gives up electing, collecting, leading or following. Promises, accepted entries and the lease given stay. */
+/**
+ * Stops electing, collecting, leading or following. Promises, accepted entries and the granted
+ * lease remain.
+ */
 export function fall(turn: Turn): void {
   const { state } = turn;
   if (state.phase === "looking" || state.phase === "syncing") return;
@@ -111,13 +122,19 @@ export function fall(turn: Turn): void {
   lookLater(turn);
 }
 
-/** Asks everybody where they are: answers bring newer versions, or say that only a sync can. */
+/**
+ * Asks all members for their versions. The replies lead to a catch-up, or show that a sync is
+ * needed.
+ */
 export function probe(turn: Turn): void {
   for (const { id } of othersOf(turn.state))
     send(turn, id, { kind: "paxos.probe", ...scopeOf(turn.state) });
 }
 
-/** The next election, unless a leader is heard of before: not sooner than the lease that was given is over. */
+/**
+ * Schedules the next election, which hearing from a leader cancels. It is never before the granted
+ * lease expires.
+ */
 export function lookLater(turn: Turn): void {
   const { state, upMs } = turn;
   const { electMs } = state.config.timing;

@@ -25,13 +25,13 @@ import { type Memory, takeUnwritten } from "./remembered.ts";
 import type { Service } from "./services.ts";
 
 export type PaxosTiming = {
-  /** Counted by the leader from its send, less the margin; by a member from receipt. */
+  /** The leader counts from sending, minus the margin; a follower counts from receipt. */
   readonly leaseMs: number;
   readonly renewMs: number;
-  /** Until an election without an outcome is tried again. */
+  /** Timeout after which an undecided election is retried. */
   readonly electMs: number;
   readonly collectMs: number;
-  /** Until a client is told that it is not known what became of its request. */
+  /** Timeout of a client request. */
   readonly requestMs: number;
   /**
    * A new leader does not trim for this long, by which time its predecessor's holds have expired.
@@ -49,21 +49,27 @@ export const PAXOS_TIMING: PaxosTiming = {
 };
 
 export type PaxosConfig = {
-  /** First 8 bytes of what names the cluster. */
+  /** The first 8 bytes of the cluster ID. */
   readonly cluster: Uint8Array;
   readonly self: NodeId;
-  /** Random, made with the data folder; another one is another disk. */
+  /** The disk ID: random, created with the data directory. */
   readonly birth: Uint8Array;
   /** The cluster map of version 0. */
   readonly members: readonly Member[];
   readonly timing: PaxosTiming;
-  /** Trim leaves so many versions at least (`paxos_min`). */
+  /** A trim keeps at least this many versions (`paxos_min`). */
   readonly keepCount: number;
-  /** Chosen versions that may wait to be applied. A node that is killed loses them: trimming leaves them for its return. */
+  /**
+   * How many chosen versions may wait to be applied. A killed node loses them, so trimming keeps
+   * them for its return.
+   */
   readonly lagCount: number;
 };
 
-/** A chosen version that waits to be applied. There are thousands, and the collector looks at all that they keep. */
+/**
+ * A chosen version that waits to be applied. It has few fields, because there are thousands and the
+ * garbage collector scans them all.
+ */
 export type Chosen = Pick<Entry, "version" | "ballot" | "batch">;
 
 /** A version above `last`, accepted or about to be learned. */
@@ -74,13 +80,13 @@ export type Entry = {
   readonly hash: Hash;
   readonly prev: Hash | null;
   readonly ops: Batch;
-  /** What it makes of rows; made when first looked up. */
+  /** Its row changes as an overlay, built on first lookup. */
   layer: Layer | null;
   /** Whether it is on this disk. */
   stored: boolean;
 };
 
-/** Who waits for an outcome: a client of this node, or a member that sent the request on. */
+/** A request that waits for an outcome: from a client of this node, or forwarded by a follower. */
 export type Call = {
   readonly id: number;
   readonly isForwarded: boolean;
@@ -88,7 +94,7 @@ export type Call = {
 };
 export type Command = Call & { readonly from: NodeId; readonly body: Request };
 export type Outcome = Call & { readonly body: Answer };
-/** A read, or an outcome that changed nothing: it may leave only where a read might. */
+/** A read, or an outcome that changed nothing, which may be sent only when a read could be. */
 export type Read = Call & {
   readonly ask: Request | null;
   readonly outcome: Answer | null;
@@ -97,7 +103,7 @@ export type Read = Call & {
 
 export type Collecting = {
   readonly ballot: Ballot;
-  /** The newest map known when it was asked under: a newer one found means to ask again. */
+  /** The map version when the COLLECT was sent. Finding a newer one restarts the collect. */
   readonly mapVersion: number;
   ownStored: boolean;
   readonly lasts: Map<
@@ -108,7 +114,7 @@ export type Collecting = {
 
 export type Leading = {
   readonly ballot: Ballot;
-  /** Its text, which each version carries. */
+  /** The ballot as text, which each version records. */
   readonly name: Uint8Array;
   readonly sinceMs: number;
   /** The first version that is this leader's own: it is settled once that is chosen. */
@@ -117,46 +123,56 @@ export type Leading = {
   newest: number;
   /** Cluster maps that are proposed and not chosen, by version. */
   readonly maps: { readonly version: number; readonly map: ClusterMap }[];
-  /** Births that accepted each version in flight, by member number. */
+  /** For each version in flight, the disk IDs that accepted it, by member number. */
   readonly accepts: Map<number, Map<number, Uint8Array>>;
   readonly sentAtMs: Map<number, number>;
   /** Until when each member's lease may be counted on. */
   readonly heldUntilMs: Map<number, number>;
-  /** When each LEASE under way was sent, by request. */
+  /** When each outstanding LEASE was sent, by request ID. */
   readonly leases: Map<number, number>;
   /** Newest version each member said it has applied. An ACCEPT says nothing of the versions below. */
   readonly reached: Map<number, number>;
-  /** What was chosen when each member last answered or caught up: so far it may have come in memory. */
+  /**
+   * The newest chosen version when each member last answered or caught up: the most that it can
+   * have in memory.
+   */
   readonly heardAtVersion: Map<number, number>;
   lastHeldMs: number;
-  /** Members that a version does not go to at once (`bystanders.ts`). */
+  /** Followers that a proposal is not sent to at once (`bystanders.ts`). */
   readonly bystanders: Set<NodeId>;
-  /** Members that said since the last renewal that they vote on nothing for now: a BEGIN would be refused once more. */
+  /** Members that refused to vote since the last renewal. Another BEGIN would be refused too. */
   readonly away: Set<NodeId>;
   /** How many versions waited for each member's ACCEPT since the last renewal. */
   readonly helped: Map<NodeId, number>;
-  /** When each member last asked something for its clients. */
+  /** When each follower last sent a request for its clients. */
   readonly callers: Map<NodeId, number>;
-  /** The version that every member was told to be chosen, and the one that bystanders were. */
+  /** The newest version announced as chosen to the active followers, and to the bystanders. */
   told: number;
   bystandersTold: number;
   /** The newest version that did not go to bystanders. */
   passedBy: number;
-  /** The timer after which they learn, or are asked, runs. */
+  /** Whether the bystander timer is armed. */
   isPassingBy: boolean;
-  /** Whether a COMMIT is to go: by its timer, or in this step, since a member has clients that wait for what is chosen. */
+  /**
+   * When to send COMMIT: on its timer, or in this step because a follower's clients are waiting.
+   */
   telling: "never" | "soon" | "now";
-  /** What waits is looked at again by a timer. */
+  /** Whether the timer for batching queued writes is armed. */
   isGathering: boolean;
   trimVersion: number;
-  /** How long versions took lately: when chosen, and for how long they were in flight. */
+  /** Recent versions: when each was chosen, and how long it was in flight. */
   readonly took: { readonly atMs: number; readonly tookMs: number }[];
-  /** The newest history row that this leader proposed, by service: what it proposed is chosen, or it leads no more. */
+  /**
+   * The newest history row that this leader proposed, by service. It stays valid: the proposal is
+   * chosen, or the leader steps down.
+   */
   readonly histories: Map<string, number>;
 };
 
 export type Phase = "looking" | "electing" | "collecting" | "leading" | "following" | "syncing";
-/** Who may follow whom; every phase may fall back to looking, and a sync may begin in any. */
+/**
+ * The allowed phase transitions. Every phase may fall back to looking, and a sync may start in any.
+ */
 export const paxosTransitions: Record<Phase, readonly Phase[]> = {
   looking: ["electing", "following", "syncing"],
   electing: ["collecting", "looking", "following", "syncing"],
@@ -184,23 +200,32 @@ export type PaxosState = {
   epoch: number;
   /** On disk before any answer under it leaves. Invariant: never falls. */
   promised: Ballot;
-  /** What the promise's own row is known to say. Invariant: no accepted row on disk is of a higher ballot than that row. */
+  /**
+   * The ballot known to be in the promise row on disk. Invariant: no accepted row on disk has a
+   * higher ballot than that row.
+   */
   storedPromise: Ballot;
-  /** The highest ballot seen anywhere: the next own one is above it. */
+  /** The highest ballot seen anywhere. This member's next ballot is above it. */
   seen: Ballot;
   /** Versions above `last` that this member accepted, each on disk before its ACCEPT leaves. */
   readonly accepted: Map<number, Entry>;
-  /** Chosen versions that are not applied, without a gap, the first behind `applied`. */
+  /** Chosen but unapplied versions, consecutive from `applied` + 1. */
   readonly unapplied: Chosen[];
   unappliedBytes: number;
   /** Versions that trims erased since the store's last commit began: the next one deletes their rows. */
   erasedCount: number;
-  /** What these make of rows, laid over the snapshot by reads: those of the commit under way, and those that came since. */
+  /**
+   * Overlays of the unapplied versions, used by reads: `leaving` is being committed, and `waiting`
+   * came since.
+   */
   leaving: Layer;
   waiting: Layer;
-  /** The newest of them, which are not in `waiting` yet (`waitingLayer`). */
+  /** The newest unapplied versions, not yet merged into `waiting` (see `waitingLayer`). */
   readonly unlaid: Entry[];
-  /** Accepted rows up to here are gone from the disk: the next write of the acceptor takes along those that are applied. */
+  /**
+   * Accepted rows up to this version are deleted from disk. The acceptor's next write deletes those
+   * applied since.
+   */
   dropped: number;
   /** Versions held: chosen ones are `[first, last]`, of which those up to `applied` are in the store. */
   first: number;
@@ -208,87 +233,106 @@ export type PaxosState = {
   /** SHA-256 of the batch of `last`: zeros where there is none. */
   lastHash: Hash;
   applied: number;
-  /** Applying waits for more to come, is due, or is on its way to disk. */
+  /** Whether applying is idle, waiting for more versions, due, or being written. */
   applying: "idle" | "waits" | "due" | "asked";
-  /** How often its timer fired for what waits, and until when more is expected. */
+  /**
+   * How often the apply timer has fired for this backlog, and until when more versions are
+   * expected.
+   */
   applyWaits: number;
   comesUntilMs: number;
-  /** Somebody waits for changes of the store itself: they are not to be late. */
+  /** A client is watching the store, so applying must not be delayed long. */
   isFollowed: boolean;
   /** A write found no space: applying is tried again after a while. */
   isFull: boolean;
-  /** Versions up to here did not fit into the store, and none did since. */
+  /** Versions up to this one did not fit in the store, and no apply has succeeded since. */
   refusedUpTo: number | null;
   map: ClusterMap;
-  /** Nobody is acked or promised before this: a lease given before the start may still run. */
+  /** No ack or promise before this time: a lease granted before the restart may still be valid. */
   quietUntilMs: number;
-  /** The lease given to a leader: nobody else is acked or promised until it is over. */
+  /** The lease granted to a leader. Nobody else gets an ack or promise until it expires. */
   lease: { readonly ballot: Ballot; readonly leader: NodeId; readonly untilMs: number } | null;
   /** Who leads, as far as this member knows. */
   leader: NodeId | null;
   /** The ballot that `leader` leads under. */
   leaderBallot: Ballot;
-  /** Names this run of the process to a leader: the wall clock at its start. */
+  /** Identifies this process to a leader: the wall clock at its start. */
   run: number;
   /** The one candidate acked in an epoch. */
   acked: { readonly epoch: number; readonly candidate: NodeId } | null;
   electing: { readonly epoch: number; readonly acks: Map<number, Uint8Array> } | null;
   collecting: Collecting | null;
   leading: Leading | null;
-  /** Elections won in a row whose COLLECT did not end. */
+  /** Elections won in a row whose COLLECT did not finish. */
   failedCollects: number;
   /** This member ranks itself last until then. */
   demotedUntilMs: number;
-  /** Acks of others since a leader was there: none of them made a majority. */
+  /** Acks received since there last was a leader, none of which led to a majority. */
   vainAcks: number;
-  /** A candidate that was acked and never led: its answers do not reach it. */
+  /** A candidate that we acked but that never led: our replies probably do not reach it. */
   shunned: { readonly candidate: NodeId; readonly epoch: number; readonly untilMs: number } | null;
   /** The catch-up under way. */
   fetching: { readonly peer: NodeId; readonly requestId: number } | null;
-  /** Is asked for more as soon as what was learned is in the store. */
+  /** The peer to fetch from once the backlog is in the store. */
   fetchNext: NodeId | null;
-  /** A peer whose first version is beyond what this node could take up. */
+  /** A peer whose first version is too new for this node to catch up. */
   mustSync: NodeId | null;
   /** The lowest version that a hold protects from trimming. */
   held: number | null;
-  /** What other members acked to this one, or asked it for. */
+  /** What other members have acked to this one or requested from it. */
   readonly memory: Memory;
-  /** When each member was asked what it remembers of this disk; Infinity: it told this run. */
+  /**
+   * When each member was asked what it remembers of this disk. Infinity once it has answered this
+   * process.
+   */
   readonly remindedMs: Map<NodeId, number>;
-  /** Newest request to each peer when its process began: answers up to there are of its earlier run. */
+  /**
+   * For each peer, our newest request ID when it restarted. Replies up to that ID are from its
+   * previous process.
+   */
   readonly askedBefore: Map<NodeId, number>;
   /** This disk is an old copy: it votes no more. On disk. */
   isRegressed: boolean;
-  /** It was a peer that said so: nothing on this disk shows it but the row `paxos/regressed`, which may have found no room yet. */
+  /**
+   * A peer reported that this disk is an old copy. Only the row `paxos/regressed` records that, and
+   * it may not have been written yet for lack of space.
+   */
   isToldRegressed: boolean;
-  /** A write was refused for lack of space, or may be under way since before a sync: nothing is voted until the disk has been read again. */
+  /**
+   * A write was rejected for lack of space, or may be in flight from before a sync. The member does
+   * not vote until it has reread the disk.
+   */
   isInDoubt: boolean;
-  /** By ticket, the oldest first. */
+  /** Writes in flight by ticket, oldest first. */
   readonly writing: Map<number, { readonly purpose: Purpose; readonly sinceMs: number }>;
   lastTicket: number;
   lastRequestId: number;
-  /** Commands not proposed and not sent on. */
+  /** Commands that are neither proposed nor forwarded yet. */
   queue: Command[];
   queueBytes: number;
   /**
-   * Since when something was asked of whom, and nothing came from there; long since where its link was lost over it, and a leader's. What errors
-   * and `/health` name the silent by: members that are asked nothing, as followers by each other, are not silent.
+   * For each peer, since when a request has gone unanswered; -Infinity if its link was lost
+   * meanwhile, or it is the leader and its link was lost. Errors and `/health` use this to name
+   * silent members. A peer that was asked nothing, such as a fellow follower, is not silent.
    */
   readonly unansweredMs: Map<NodeId, number>;
-  /** Calls taken in this run, by sender: a repeated one is not done twice, whoever leads by then. */
+  /**
+   * Forwarded calls that this process has taken, by sender, so that a duplicate is never executed,
+   * whoever leads by then.
+   */
   readonly calls: Map<NodeId, { readonly run: number; readonly numbers: Set<number> }[]>;
-  /** Commands that a leader was asked for, by request. */
+  /** Commands forwarded to a leader, by request ID. */
   readonly forwards: Map<number, { readonly command: Command; readonly to: NodeId }>;
   /** Outcomes by the version they were computed on, and the hash that it must have. */
   readonly outcomes: Map<number, { readonly hash: Hash; readonly list: readonly Outcome[] }>;
-  /** Reads that wait for a leader's word that was not asked for yet. */
+  /** Reads that need the leader's version, which has not been requested yet. */
   reads: Read[];
-  /** Those that the word under way is for: a later read must not join them. */
+  /** The version request in flight and its reads. A later read must not join them. */
   asked: { readonly requestId: number; readonly reads: readonly Read[] } | null;
-  /** Reads that wait until this node has come to a version. */
+  /** Reads that wait until this node has reached a version. */
   due: Read[];
   isSweeping: boolean;
-  /** A step has read as much as one may: reads go on by a timer. */
+  /** This step reached its read limit; a timer resumes the reads. */
   isReadingLater: boolean;
 };
 
@@ -370,7 +414,7 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
   };
 }
 
-// ------------------------------------------------------------------ questions
+// ------------------------------------------------------------------ queries
 
 /** A chosen version that is not applied. */
 export const unappliedAt = ({ unapplied }: PaxosState, version: number): Chosen | undefined =>
@@ -401,15 +445,21 @@ export const leaseRuns = ({ lease }: PaxosState, upMs: number): boolean =>
 export const newestMap = ({ leading, map }: PaxosState): ClusterMap =>
   leading?.maps.at(-1)?.map ?? map;
 
-/** The map that says who a peer is: the newest, or the chosen one for a member that is being removed, whose vote that may take. */
+/**
+ * The map in which to look up a peer: the newest, or the chosen one for a member that is being
+ * removed, whose vote the removal may need.
+ */
 export const mapOf = (state: PaxosState, peer: NodeId): ClusterMap =>
   memberOf(newestMap(state), peer) === null ? state.map : newestMap(state);
 
-/** The map in force for a version: those of versions below it. */
+/** The map that decides a version: the newest one from a lower version. */
 export const mapFor = ({ leading, map }: PaxosState, version: number): ClusterMap =>
   leading?.maps.findLast((each) => each.version < version)?.map ?? map;
 
-/** No leader before this one was ever settled: a majority had neither chosen nor accepted anything. So nobody ever granted a hold. */
+/**
+ * Whether this is the cluster's first settled leader: a majority had neither chosen nor accepted
+ * anything, so no hold was ever granted.
+ */
 export const isFirstReign = ({ ownVersion }: Leading): boolean => ownVersion === 1;
 
 export const isSettled = ({ leading, last }: PaxosState): boolean =>
@@ -433,7 +483,10 @@ export function leasesHold({ leading, map, config }: PaxosState, upMs: number): 
 
 // ------------------------------------------------------------------ effects
 
-/** What every message of Paxos says. BEGIN and ACCEPT name the fields themselves: each put would pay for the spread. */
+/**
+ * The fields of every Paxos message. BEGIN and ACCEPT list them explicitly, to save each put the
+ * cost of a spread.
+ */
 export const scopeOf = ({
   config,
   epoch,
@@ -454,7 +507,7 @@ export function send({ state, out, upMs }: Turn, to: NodeId, body: Request): num
   return requestId;
 }
 
-/** Why a member does not do what it was asked, and what the asker may not know. */
+/** The reasons for which a member refuses a request. */
 export type Refusal =
   | "stranger"
   | "synchronizing"
@@ -486,8 +539,9 @@ export function refuse(turn: Turn, id: number, why: Refusal, text: string): void
 }
 
 /**
- * One commit of what this member's vote rests on, with what it remembers of others. What is listed behind it waits for it.
- * Entries that are applied go with it: until then they lie there and say nothing that the versions do not.
+ * Commits this member's vote state, along with what it remembers of its peers. Effects listed after
+ * it wait for it. It also deletes the accepted rows of applied versions, which are redundant by
+ * then.
  */
 export function writeVote({ state, out, upMs }: Turn, purpose: Purpose, rows: Batch): void {
   const batch: Op[] = [];
@@ -507,7 +561,10 @@ export function writeVote({ state, out, upMs }: Turn, purpose: Purpose, rows: Ba
   out.push({ kind: "write", ticket: ticketOf(state, purpose, upMs), db: "accepts", batch });
 }
 
-/** What was listed from this place on rests on no write of this step, and waits for none: one may stall, or be refused. */
+/**
+ * Moves the effects from index `from` on ahead of this step's writes. They depend on none of them,
+ * and a write may stall or be rejected.
+ */
 export function moveAhead({ out }: Turn, from: number): void {
   if (from === out.length) return;
   const write = out.findIndex(({ kind }) => kind === "write");

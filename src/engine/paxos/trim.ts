@@ -15,15 +15,19 @@ import { firstRowSince, historyVersion, type Service } from "./services.ts";
 import { isFirstReign, isSettled, leasesHold, type PaxosState, type Turn } from "./state.ts";
 import { type View, viewAt } from "./view.ts";
 
-/** More than this above the kept ones before a trim is worth a proposal: half of what is kept. */
+/** A trim is worth a proposal only once this many versions beyond `keepCount` exist. */
 const slackOf = (keepCount: number): number => Math.ceil(keepCount / 2);
 export const TRIM_COUNT_MAX = 500;
-/** A member that lags by more, beside what may wait to be applied, is not waited for: it will be synchronised. */
+/**
+ * Trimming does not wait for a member that lags by more than this plus `lagCount`: it will have to
+ * sync.
+ */
 const CATCH_UP_COUNT_MAX = 1_000;
 
 /**
- * With one more trim the next commit would erase more rows than it deletes one by one, so the store is written first. Behind a hold
- * trims follow each other at once: one commit would erase all that was held, as a range, and stop the node for as long as that takes.
+ * Whether one more trim would make the next commit erase more rows than it can delete one by one;
+ * the store must then be committed first. After a hold ends, trims follow each other at once, and
+ * one commit would otherwise erase the whole backlog as a range and block the node meanwhile.
  */
 export const hasErasedEnough = ({ erasedCount }: PaxosState): boolean =>
   erasedCount + TRIM_COUNT_MAX > NUMBERED_MAX;
@@ -40,7 +44,7 @@ export function firstIn(ops: Batch): number | null {
 export const trimInFlight = ({ leading, last }: PaxosState): boolean =>
   leading !== null && leading.trimVersion > last;
 
-/** What keeps trimming back, and from which version on: shown by `status` and `explain`. */
+/** The version up to which trimming may go, and what limits it. Shown by `status` and `explain`. */
 function trimLimit(
   state: PaxosState,
   upMs: number,
@@ -56,7 +60,7 @@ function trimLimit(
   for (const { id, number } of state.map.members) {
     const reached = leading?.reached.get(number);
     if (reached === undefined) {
-      // it may have left with the leader before, or been that one
+      // The member may have gone down along with the previous leader, or been that leader.
       if (
         id !== config.self &&
         leading !== null &&
@@ -67,7 +71,7 @@ function trimLimit(
       continue;
     }
     const isJoined = (leading?.heldUntilMs.get(number) ?? 0) > upMs;
-    // what it had not applied went with its process: it needs no sync for that alone
+    // Its unapplied versions died with its process. That alone should not force a sync.
     const hasJustLeft =
       reached + 1 >= first && (leading?.heardAtVersion.get(number) ?? 0) >= last - config.keepCount;
     if ((isJoined || hasJustLeft) && last - reached <= config.lagCount + CATCH_UP_COUNT_MAX)
@@ -83,13 +87,16 @@ function lower(best: { limit: number; by: string }, limit: number, by: string): 
   best.by = by;
 }
 
-/** For how long a new leader still trims nothing, whatever there is: a predecessor's holds may live. */
+/** How much longer a new leader must not trim, because its predecessor's holds may be live. */
 export const trimWaitMs = ({ leading, config }: PaxosState, upMs: number): number =>
   leading === null || isFirstReign(leading) || mutant("sync.new-leader-trims")
     ? 0
     : Math.max(0, Math.ceil(leading.sinceMs + config.timing.trimWaitMs - upMs));
 
-/** What a person asks of trimming: how far it could go at this leader now, and what holds it back; null where this node does not lead. */
+/**
+ * For operators: how far this leader could trim now, and what limits it. `trimFacts` returns null
+ * if this node does not lead.
+ */
 export type TrimFacts = {
   readonly first: number;
   readonly next: number;
@@ -107,12 +114,15 @@ export function trimFacts(state: PaxosState, upMs: number): TrimFacts | null {
   return { first, next: Math.max(first, limit), by, waitMs: 0 };
 }
 
-/** The operations of a trim that is due, or null. `isAsked`: a person wants it now, however little there is to remove. */
+/**
+ * The operations of a trim that is due, or null. `isAsked`: an operator requested it, however
+ * little there is to remove.
+ */
 export function dueTrim(turn: Turn, isAsked = false): Op[] | null {
   const { state, upMs, services } = turn;
   const { first, last, config } = state;
   if (!isAsked && last - first < config.keepCount + slackOf(config.keepCount)) return null;
-  if (state.applied < first) return null; // so it is at most steps of a busy leader
+  if (state.applied < first) return null; // the usual case on a busy leader
   const limit = trimFacts(state, upMs)?.next ?? first;
   if (limit === first) return null;
   // committed state only: what is merely proposed may never be chosen
@@ -134,7 +144,7 @@ function trimHistory({ name }: Service, view: View, limit: number): Op[] {
   const first = raw === null ? 1 : (readU64be(raw.value) ?? 1);
   const versionOf = (n: number): number => {
     const row = view.get(replicatedKeys.history(name, n));
-    return row === null ? limit : historyVersion(row.value); // behind the newest
+    return row === null ? limit : historyVersion(row.value); // past the newest row
   };
   const next = firstRowSince(limit, versionOf, first, first + TRIM_COUNT_MAX);
   if (next === first) return [];

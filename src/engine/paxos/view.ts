@@ -16,7 +16,7 @@ type FoundRow = Found & { readonly key: Uint8Array };
 
 export type View = {
   get(key: Uint8Array): Found | null;
-  /** Rows of `[from, to)` in key order, each read when it is taken: whoever has enough leaves the others unread. */
+  /** Rows of `[from, to)` in key order, read lazily. */
   range(from: Uint8Array, to: Uint8Array): Iterable<FoundRow>;
 };
 
@@ -31,7 +31,7 @@ export function viewAt(turn: Turn, version: number): View {
   return { get, range: (from, to) => rangeOf(turn, layersOf(turn, version), get, from, to) };
 }
 
-/** A row of the snapshot with these layers over it, newest first. */
+/** Looks up a row in the snapshot under these layers, which are newest first. */
 export function foundIn(snap: Snapshot, layers: readonly Layer[], key: Uint8Array): Found | null {
   const name = layers.length > 0 ? toHex(key) : "";
   for (const layer of layers) {
@@ -55,7 +55,7 @@ function layersOf({ state }: Turn, version: number): Layer[] {
   return layers.reverse();
 }
 
-/** What the versions since the last commit make of rows. */
+/** The overlay of the versions chosen since the last commit began. */
 export function waitingLayer({ waiting, unlaid }: PaxosState): Layer {
   for (const { version, ops, layer } of unlaid) {
     if (layer === null) lay(waiting, version, ops);
@@ -86,7 +86,7 @@ function* rangeOf(
   }
 }
 
-/** Names of the rows of `[from, to)` that the layers speak of: hex is in the same order as the bytes. */
+/** The hex keys in `[from, to)` that the layers touch. Hex sorts like the bytes. */
 function laidIn(layers: readonly Layer[], from: Uint8Array, to: Uint8Array): string[] {
   const [fromName, toName] = [toHex(from), toHex(to)];
   const names = new Set<string>();
@@ -95,7 +95,7 @@ function laidIn(layers: readonly Layer[], from: Uint8Array, to: Uint8Array): str
   return [...names].sort();
 }
 
-/** Keys of both, in order and each once. */
+/** Merges the keys of both sources, in order and without duplicates. */
 function* keysOf(
   stored: Iterable<readonly [key: Uint8Array, value: Uint8Array]>,
   laid: readonly string[],

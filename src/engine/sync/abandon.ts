@@ -8,10 +8,10 @@ import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import { syncRows } from "./records.ts";
 import { enterRequester, scopeOf, send, type Turn, timingOf, write } from "./state.ts";
 
-/** No fault of the provider's: it would do as well as any other, or will in a moment. */
+/** Reasons that are not the provider's fault: it is as good as any other, or will be shortly. */
 const BLAMELESS: readonly string[] = ["disk-full", "unconfirmed", "busy"];
 
-/** The transfer ends here: what is durable stays, flag and cursor too, and somebody is asked again. */
+/** Ends the transfer. Durable state stays, including the flag and cursor, and the node retries. */
 export function abandon(turn: Turn, reason: string, avoidMs = 0): void {
   const { state, upMs } = turn;
   const { requester } = state;
@@ -36,7 +36,7 @@ export function abandon(turn: Turn, reason: string, avoidMs = 0): void {
   if (!withdraw(turn)) backOff(turn);
 }
 
-/** A store that is whole, of a node that was not too far behind, is worth more than a wish: it goes back into service. */
+/** Gives up a forced sync if the store is still intact, and returns the node to service. */
 export function withdraw(turn: Turn): boolean {
   const { requester } = turn.state;
   if (
@@ -51,7 +51,10 @@ export function withdraw(turn: Turn): boolean {
   return true;
 }
 
-/** All that belongs to one transfer. What its provider still waits for is answered: a link carries so many requests at once. */
+/**
+ * Drops the transfer's state. The provider's open requests are answered, because a link carries
+ * only a limited number.
+ */
 export function forget(turn: Turn): void {
   const { requester } = turn.state;
   const { transfer, start, waiting } = requester;
@@ -83,7 +86,7 @@ export function closeScan(turn: Turn): void {
   requester.scan = null;
 }
 
-/** Doubles until something gets durable. */
+/** Schedules a retry. The delay doubles until some progress is durable. */
 export function backOff(turn: Turn): void {
   const { requester } = turn.state;
   requester.backoffMs = Math.min(

@@ -11,28 +11,35 @@ import type { History } from "../store/versions.ts";
 import { type ResumePoint, resumePoint } from "./records.ts";
 import type { Reply, SyncState } from "./state.ts";
 
-/** `why` is null where the member could provide; `behind` says what puts it behind the first, where anything but its rank does. */
+/**
+ * `why` is the reason why the member cannot provide, or null. `behind` is why it ranks below the
+ * best candidate, unless only its rank does.
+ */
 export type Candidate = {
   readonly peer: NodeId;
   readonly why: string | null;
   readonly behind: string | null;
 };
 
-/** What the provider must hold: what this node was at before, or ever served. */
+/** The version that a provider must have: the newest that this node had before, or ever served. */
 export function neededFloor({ requester }: SyncState, own: History): number {
   return requester.flag === null ? Math.max(requester.floor, own.last) : requester.floor;
 }
 
 /**
- * The same of whoever is asked: answers are as old as the round, and under writes a wish would find everybody behind. What this store
- * got since it was made is replayed before the flag falls.
+ * The floor that a request asks for. A forced sync uses the version at the time of the request,
+ * since under writes every probe reply would look behind. Versions received since then are replayed
+ * before the flag is cleared.
  */
 export const askedFloor = (state: SyncState, own: History): number =>
   state.requester.isForced && state.requester.flag === null
     ? Math.max(state.requester.floor, state.requester.wishedLast)
     : neededFloor(state, own);
 
-/** Infeasible is exactly `last + 1 < first` of those that are ahead: nobody who is could hand over the next version. */
+/**
+ * Whether catching up through Paxos is impossible: `last + 1 < first` for every member that is
+ * ahead.
+ */
 export function isInfeasible(own: History, replies: Iterable<Reply>): boolean {
   let isBehind = false;
   for (const reply of replies) {
@@ -43,20 +50,23 @@ export function isInfeasible(own: History, replies: Iterable<Reply>): boolean {
   return isBehind;
 }
 
-/** Answers this much apart came equally soon. */
+/** Reply times are compared in steps of this size. */
 const PROBE_STEP_MS = 5;
-/** Transfers in a row that end at one provider before anybody else is better, also one where the copy starts over. */
+/**
+ * After this many failed transfers in a row from one provider, any other is preferred, even one
+ * where the copy must start over.
+ */
 const PATIENT_TRIES = 3;
 
-/** Where the copy that was cut off goes on; null: there is none. */
+/** Where an interrupted copy resumes, or null if there is none. */
 export const resumeOf = ({ config, requester: { cursor } }: SyncState): ResumePoint | null =>
   cursor === null || cursor.isDelta || !config.isResuming ? null : resumePoint(cursor);
 
-/** It holds all that follows the copy's beginning, but has not applied as much as the copy has. */
+/** Whether a member has all versions since the copy's start, but has applied less than the copy. */
 export const isBehindCopy = ({ first, last }: History, { oldest, version }: ResumePoint): boolean =>
   first <= oldest + 1 && last < version;
 
-/** What each place of a candidate's order is, for those who come later by it. */
+/** For each sort criterion, the explanation for a candidate that loses on it. */
 const BEHIND = [
   "",
   "follows nobody",
@@ -67,7 +77,7 @@ const BEHIND = [
   null,
 ] as const;
 
-/** Every other member, the best provider first, those that cannot be last. */
+/** All other members: the best provider first, and those that cannot provide last. */
 export function candidates(state: SyncState, own: History, upMs: number): readonly Candidate[] {
   const { config, requester } = state;
   const point = resumeOf(state);
@@ -122,7 +132,7 @@ function objection(
   if (reply === undefined) return "says nothing";
   if (!equalBytes(reply.cluster, state.config.cluster)) return "is of another cluster";
   if (reply.synchronizing) return "is synchronizing itself";
-  // this store's vote may be the very one that a leader lacks, unless it is flagged, empty or has none
+  // A leader may be missing only this store's vote, unless it is flagged, empty or has no vote.
   const { flag, isVoteless } = state.requester;
   if (reply.leader === "" && flag === null && own.last > 0 && !isVoteless) return "follows nobody";
   const floor = askedFloor(state, own);

@@ -20,7 +20,7 @@ import { type CursorRow, runningDigest, syncRows } from "./records.ts";
 import { begin, chunkAck, isOurs } from "./requester.ts";
 import { MIB, scopeOf, type Turn, type WaitingChunk, write } from "./state.ts";
 
-/** Chunks that share one commit: an fsync of more holds up everybody else's. */
+/** Byte limit for the chunks of one commit. A larger fsync would delay all other writers. */
 const GROUP_BYTES_MAX = 3 * MIB;
 
 export function onChunk(turn: Turn, id: number, from: NodeId, body: RequestOf<"sync.chunk">): void {
@@ -61,11 +61,11 @@ function countIn({ batch, lo, hi }: RequestOf<"sync.chunk">): number | null {
     return countRows(batch, lo, hi);
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
-    return null; // `take` says what is wrong with it, when its turn comes
+    return null; // `take` reports the error when the chunk's turn comes
   }
 }
 
-/** The chunks that follow each other, up to one commit's worth. */
+/** Stores the next consecutive chunks, up to one commit's worth. */
 export function copyNext(turn: Turn): void {
   const { requester } = turn.state;
   if (requester.awaited !== 0) return;
@@ -92,7 +92,10 @@ export function copyNext(turn: Turn): void {
   for (const ack of acks) answer(turn, ack.id, chunkAck(turn, ack.row));
 }
 
-/** The cursor behind a chunk; null where it is wrong: then the transfer is over. */
+/**
+ * Validates a chunk and returns the cursor after it. Null if it is invalid, which ends the
+ * transfer.
+ */
 function take(turn: Turn, row: CursorRow, chunk: WaitingChunk): CursorRow | null {
   const { body } = chunk;
   const digest = chunk.digest ?? runningDigest(row.digest, body.batch);
@@ -117,7 +120,7 @@ function take(turn: Turn, row: CursorRow, chunk: WaitingChunk): CursorRow | null
   return { ...row, number: body.number, digest, cursor: body.hi };
 }
 
-/** A commit of chunks, or of where the copy begins, is durable. */
+/** A commit of chunks, or of the copy's starting point, is durable. */
 export function onCopied(turn: Turn): void {
   const { requester } = turn.state;
   requester.durable = requester.cursor;
@@ -131,7 +134,7 @@ export function onCopied(turn: Turn): void {
     afterCopy(turn);
     return;
   }
-  begin(turn); // a newer snapshot that was told while this was on its way to disk
+  begin(turn); // a newer snapshot may have been announced during this write
   if (requester.walk !== null) walkOn(turn);
   else copyNext(turn);
 }

@@ -31,7 +31,7 @@ import {
   wantedRuns,
 } from "./walk.ts";
 
-/** Rows that one question wants; the provider's answer is one chunk. */
+/** Rows per request. The provider replies with one chunk. */
 const WANT_ITEMS_MAX = 2_000;
 
 type Question =
@@ -43,14 +43,14 @@ type Question =
   | Wanted;
 type Wanted = { readonly kind: "sync.range-want"; readonly runs: ReturnType<typeof wantedRuns> };
 
-/** Whatever comes next, unless a commit or an answer is waited for. */
+/** Advances the walk, unless it is waiting for a commit or a reply. */
 export function walkOn(turn: Turn): void {
   const { requester } = turn.state;
   const { walk, question, awaited, phase } = requester;
   if (walk === null || question !== null || awaited !== 0 || phase !== "copying") return;
   if (walk.root === null) ask(turn, { kind: "sync.range-req", level: 0, ends: [] });
   else if (walk.own === null)
-    return; // its scan goes on
+    return; // the local scan is still running
   else if (walk.batch !== null) workOn(turn, walk, walk.batch);
   else compareNext(turn, walk);
 }
@@ -67,7 +67,7 @@ function compareNext(turn: Turn, walk: Walk): void {
   ask(turn, { kind: "sync.range-req", level: first.level, ends: nodes.map(({ end }) => end) });
 }
 
-/** Own rows are read in steps; then what is missing is asked for, and what is too much goes. */
+/** Reads the local rows in steps, then requests the missing ones and deletes the extra ones. */
 function workOn(turn: Turn, walk: Walk, batch: RunBatch): void {
   if (batch.readCount < batch.runs.length) {
     const isRead = readOwnRows(turn, () =>
@@ -107,7 +107,7 @@ export function onRangeRows(
   apply(turn, batch);
 }
 
-/** The walk, where this answers what it asked last. */
+/** Returns the walk if this reply answers its current request. */
 function answered(
   turn: Turn,
   requestId: number,
@@ -131,7 +131,7 @@ function answered(
   return walk;
 }
 
-/** What came, where it makes sense; else null, and the transfer is over. */
+/** Runs `take` on a reply. Returns null if the reply is invalid, which ends the transfer. */
 function believed<T>(turn: Turn, take: () => T): T | null {
   try {
     return take();
@@ -143,7 +143,10 @@ function believed<T>(turn: Turn, take: () => T): T | null {
   }
 }
 
-/** Rows of a batch, and what must go up to the last of them, in one commit with the cursor; where much must go, the first of both. */
+/**
+ * Commits a batch's fetched rows and the deletions up to the last of them, with the cursor. If
+ * there are many deletions, only the first part is committed.
+ */
 function apply(turn: Turn, batch: RunBatch): void {
   const { requester } = turn.state;
   const { walk, cursor } = requester;
@@ -167,7 +170,10 @@ function store(turn: Turn, row: CursorRow, batch: readonly Op[]): void {
   write(turn, "copy", { db: "replicated", batch, local: [syncRows.putCursor(row)] });
 }
 
-/** Every node was compared: what is behind the provider's last key is nothing of it, and goes a step's rows at a time. */
+/**
+ * All nodes are compared. Local rows after the provider's last key are deleted, one step's worth at
+ * a time.
+ */
 function finish(turn: Turn, walk: Walk, root: NonNullable<Walk["root"]>): void {
   const { requester } = turn.state;
   if (requester.cursor === null) return;
@@ -207,7 +213,7 @@ export function onWalkTimer(turn: Turn): void {
   } else arm(turn, "x.walk", 0);
 }
 
-// ------------------------------------------------------------------ questions
+// ------------------------------------------------------------------ requests
 
 function ask(turn: Turn, body: Question): void {
   const { provider, transfer, walk } = turn.state.requester;
@@ -220,7 +226,10 @@ function ask(turn: Turn, body: Question): void {
   arm(turn, "x.ask", timingOf(turn).stallMs);
 }
 
-/** No answer for a while: the same question again. An answer to either counts: over a slow line the first may be on its way. */
+/**
+ * Resends the request after a timeout. A reply to either counts: on a slow link the first may still
+ * be coming.
+ */
 export function askAgain(turn: Turn): void {
   const { requester } = turn.state;
   const { question, provider } = requester;
@@ -230,7 +239,7 @@ export function askAgain(turn: Turn): void {
   arm(turn, "x.ask", timingOf(turn).stallMs);
 }
 
-/** Rows that are as they must be, whether they came or were here. */
+/** Counts rows as done, whether they were fetched or already equal. */
 function settle(turn: Turn, rowCount: number): void {
   const { progress } = turn.state.requester;
   if (progress !== null)

@@ -33,7 +33,8 @@ export function afterCopy(turn: Turn): void {
   if (cursor === null) return;
   if (start !== null) answer(turn, start.id, chunkAck(turn, cursor));
   state.requester.start = null;
-  // a snapshot may be older than what this node had when its flag was set: then what follows is replayed like anything else
+  // The snapshot may be older than what this node had when its flag was set. The later versions are
+  // then replayed as usual.
   const isWhole = cursor.version >= state.requester.floor || mutant("sync.floor-ignored");
   if (root !== null && isWhole) {
     state.requester.verify = { version: cursor.version, root };
@@ -45,14 +46,18 @@ export function afterCopy(turn: Turn): void {
   replayNext(turn);
 }
 
-/** What to ask for next: versions up to the provider's, its root, or the own one. */
+/**
+ * Takes the next step: requests more versions, requests the provider's root, or computes the local
+ * one.
+ */
 function replayNext(turn: Turn): void {
   const { requester } = turn.state;
   const { cursor, provider, transfer, verify } = requester;
   if (cursor === null || provider === null || transfer === null) return;
   if (verify !== null && verify.version === cursor.position) startScan(turn);
   else if (verify !== null || requester.newest !== cursor.position) askRecent(turn);
-  // the floor rose since it granted, and it does not have that much: another one goes on from here
+  // The floor has risen since the grant, above what this provider has. Another one continues from
+  // here.
   else if (cursor.position < requester.floor && !mutant("sync.floor-ignored"))
     abandon(turn, "behind", wrongMs(turn));
   else
@@ -75,7 +80,7 @@ function askRecent(turn: Turn): void {
   );
 }
 
-/** A question or its answer was lost: asked again, and a late answer changes nothing. */
+/** Retries after a lost request or reply. A late reply changes nothing. */
 export function replayAgain(turn: Turn): void {
   const { requester } = turn.state;
   if (requester.phase === "replaying" && requester.awaited === 0) replayNext(turn);
@@ -104,7 +109,7 @@ export function onRecent(turn: Turn, body: AnswerOf<"sync.recent">): void {
   let erasedCount = 0;
   try {
     for (const raw of body.batches) {
-      // the trims behind a hold follow each other, and a range is erased in one step
+      // After a hold, trims follow each other closely, and a range is erased in one step.
       if (position === upTo || erasedCount >= NUMBERED_MAX) break;
       const decoded = decodeNext(raw, position + 1, positionHash);
       for (const op of decoded.batch)
@@ -116,7 +121,7 @@ export function onRecent(turn: Turn, body: AnswerOf<"sync.recent">): void {
     }
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
-    // two histories that both count as committed: nobody may go on from here
+    // Two histories both count as committed, so the node must halt.
     if (cause.code === "PAXOS_FORK") halt(turn, cause.code, cause.message);
     else abandon(turn, "digest-mismatch");
     return;
@@ -130,7 +135,7 @@ export function onRecent(turn: Turn, body: AnswerOf<"sync.recent">): void {
     return;
   }
   requester.cursor = { ...cursor, position, positionHash };
-  // more comes while these are written: under writes, one after the other would never catch up
+  // Request more while these are written. Alternating would never catch up under writes.
   if (body.last > position && position !== upTo) {
     askRecent(turn);
     requester.ahead = "asked";
@@ -166,7 +171,7 @@ export function onVerify(turn: Turn, body: AnswerOf<"sync.verify">): void {
   if (requester.awaited === 0) replayNext(turn);
 }
 
-// ------------------------------------------------------------------ the own root
+// ------------------------------------------------------------------ the local root
 
 function startScan(turn: Turn): void {
   const { state, ports } = turn;
@@ -211,8 +216,8 @@ export function onScan(turn: Turn): void {
 }
 
 /**
- * A copy that proved wrong. What differs is fetched, once, from whoever can provide; where that does not help, nothing of
- * the copy is believed, another provider is asked, and somebody should look.
+ * Handles a copy whose root is wrong. The differences are fetched once, from any provider. If that
+ * fails too, the copy is discarded, another provider is asked, and an alarm is marked.
  */
 function amend(turn: Turn, text: string): void {
   const { requester } = turn.state;
@@ -225,7 +230,10 @@ function amend(turn: Turn, text: string): void {
   again(turn, 0);
 }
 
-/** What reading the own rows gives; null where one is damaged: then this store is copied anew, which reads none of them. */
+/**
+ * Runs a read of the local rows. Returns null if one is damaged: the sync then restarts as a full
+ * copy, which reads none of them.
+ */
 export function readOwnRows<T>(turn: Turn, read: () => T): T | null {
   try {
     return read();
@@ -250,10 +258,10 @@ function again(turn: Turn, avoidMs: number): void {
   write(turn, "restart", { db: "local", batch: [syncRows.dropCursor()] });
 }
 
-/** A provider that gave a copy with a wrong root, or one that this node may not take, is passed over for so long. */
+/** How long to avoid a provider whose copy had a wrong root or was too old for this node. */
 const wrongMs = (turn: Turn): number => 2 * timingOf(turn).patienceMs;
 
-/** The flag fell, durably: what is left is ordinary recovery. */
+/** The flag is durably cleared. The rest is ordinary Paxos catch-up. */
 export function onFinished(turn: Turn): void {
   const { state, snap } = turn;
   const { requester } = state;
@@ -276,13 +284,13 @@ export function onFinished(turn: Turn): void {
       { kind: "sync.done", ...scopeOf(turn), transfer, version: last },
       { what: "told" },
     );
-  if (requester.phase !== "verifying") return; // given up meanwhile: it is probing already
+  if (requester.phase !== "verifying") return; // abandoned meanwhile, so already probing
   forget(turn);
   enterRequester(state, "probing");
   probe(turn);
 }
 
-/** The planted mistake: the copy's older half is left as it was at the older snapshot. */
+/** A mutant: the older part of the copy is left as of the older snapshot. */
 function skipToNewest(turn: Turn): void {
   const { requester } = turn.state;
   if (requester.cursor === null) return;

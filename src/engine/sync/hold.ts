@@ -21,7 +21,7 @@ import {
   timingOf,
 } from "./state.ts";
 
-/** HOLD_REQs that wait for one trim: no more than there can be holds. */
+/** Limit on HOLD_REQs waiting for a trim to finish: as many as there can be holds. */
 const WAITING_MAX = HOLDS_MAX;
 const timerOf = (name: string): string => `h.${name}`;
 
@@ -35,7 +35,7 @@ export function heldFrom({ holds, leading }: SyncState, upMs: number): number | 
   return lowest;
 }
 
-/** Who leads, whether a trim ended: something of it may have changed. */
+/** Called when the leader or the trim in flight may have changed. */
 export function onHoldFacts(turn: Turn): void {
   const { state, upMs } = turn;
   const { leader, epoch, isTrimming, isFirstReign } = factsOf(turn);
@@ -81,7 +81,7 @@ export function onHoldReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
     state.holdAsks.push({ id, from, body });
     return;
   }
-  const { first, last } = facts; // a trim that is chosen and not applied yet counts
+  const { first, last } = facts; // these include a trim that is chosen but not applied
   const name = body.hold.toHex();
   const before = state.holds.get(name);
   if (before === undefined && state.holds.size >= HOLDS_MAX) {
@@ -89,7 +89,7 @@ export function onHoldReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
     return;
   }
   const leaseMs = Math.min(body.leaseMs, timingOf(turn).holdLeaseMs);
-  const lowest = Math.max(body.lowest, first); // what was trimmed before is told by the ack
+  const lowest = Math.max(body.lowest, first); // the ack reports what was already trimmed
   if (before === undefined) {
     state.holds.set(name, {
       id: body.hold,
@@ -168,7 +168,7 @@ export function onHoldRelease(
   answer(turn, id, { kind: "sync.noted", ...scopeOf(turn), transfer: body.hold });
 }
 
-/** Nobody renewed it: the failsafe of seed step 7. */
+/** Expires a hold that was not renewed, so that a dead provider cannot block trimming. */
 export function onHoldTimer(turn: Turn, name: string): void {
   const hold = turn.state.holds.get(name);
   if (hold === undefined || mutant("sync.hold-never-ends")) return;
@@ -187,7 +187,7 @@ function objection(turn: Turn, askedIn: number): string | null {
   if (facts.leader !== turn.state.config.self) return "not-leader";
   if (askedIn !== facts.epoch) return "stale-epoch";
   if (!facts.isSettled) return "unsettled";
-  // else its successor may be past its wait, and trim what is promised here
+  // Without leases, a successor may be past its wait and trim what this hold promises.
   if (!facts.hasLeases && !mutant("sync.grant-without-lease")) return "no-leases";
   return facts.isCrowded ? "disk-pressure" : null;
 }

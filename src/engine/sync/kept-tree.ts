@@ -21,11 +21,17 @@ import { keyText } from "../store/value.ts";
 import { digestStep } from "./scan.ts";
 import type { SyncConfig } from "./state.ts";
 
-/** Rows whose whole tree is kept, 5 MiB with short keys; a larger store keeps no more nodes than these have. */
+/**
+ * Up to this many rows, the whole tree is kept (5 MiB with short keys). A larger store keeps no
+ * more nodes than that.
+ */
 const TREE_ROWS_MAX = 262_144;
-/** Members of a node, on average. */
+/** Average number of children per node. */
 const FAN_OUT = 16;
-/** Of those rows, how many may be open besides: what one question about the level above the runs covers. */
+/**
+ * The share of that many rows that may be open as well: what one request about the level above the
+ * runs covers.
+ */
 const OPEN_SHARE = 1 / 4;
 
 export type KeptTree = {
@@ -34,9 +40,9 @@ export type KeptTree = {
   /** The lowest level that is kept; 0: all are. */
   readonly lowest: number;
   readonly openRowsMax: number;
-  /** Nodes of that level, each with the whole tree of its rows. */
+  /** Opened nodes of that level, each with its full subtree. */
   opened: Map<DigestNode, DigestNode>;
-  /** Those that a question waits for, and how far the first of them is read. */
+  /** The nodes that a request is waiting for, and how far the first has been read. */
   wanted: FoundNode[];
   reading: { readonly build: DigestBuild; at: Uint8Array } | null;
 };
@@ -65,7 +71,10 @@ export const keptTreeOf = (
 
 const isKept = ({ lowest }: KeptTree, level: number): boolean => lowest === 0 || level > lowest;
 
-/** How many of these nodes one answer tells of, one at least; what must be opened for them is `wanted` then. */
+/**
+ * How many of these nodes one reply covers, at least one. Sets `wanted` to the nodes that must be
+ * opened for them.
+ */
 export function prepare(tree: KeptTree, level: number, ends: readonly Uint8Array[]): number {
   if (isKept(tree, level)) return ends.length;
   const needed = new Map<DigestNode, FoundNode>();
@@ -81,13 +90,13 @@ export function prepare(tree: KeptTree, level: number, ends: readonly Uint8Array
     count++;
   }
   tree.wanted = [...needed.values()].filter(({ node }) => !tree.opened.has(node));
-  // until room is needed the others stay: the next questions are about what is below them
+  // Other opened nodes stay until room is needed: the next requests are about their descendants.
   if (tree.wanted.length > 0)
     tree.opened = new Map([...tree.opened].filter(([node]) => needed.has(node)));
   return count;
 }
 
-/** One step of opening what is wanted. Throws STORE_CORRUPT. */
+/** One step of opening the wanted nodes. Throws STORE_CORRUPT. */
 export function openOn(tree: KeptTree, view: StoreSnapshot): void {
   const [first] = tree.wanted;
   if (first === undefined) return;
@@ -113,7 +122,7 @@ export function openOn(tree: KeptTree, view: StoreSnapshot): void {
   tree.reading = null;
 }
 
-/** As `findNode`, of one that was prepared: with its children. */
+/** Like `findNode`, for a node that was prepared, so it comes with its children. */
 export function findKept(tree: KeptTree, level: number, end: Uint8Array): FoundNode | null {
   if (isKept(tree, level)) return findNode(tree.root, level, end);
   const over = nodeOver(tree.root, tree.lowest, end);

@@ -6,11 +6,17 @@
  */
 import type { Requester, Turn } from "./state.ts";
 
-/** A store that was cleared has nothing left to lose, and with its rows went the map that says who votes (seed 4355). */
+/**
+ * Whether this store may hold a copy that made a version chosen. A cleared store has nothing left
+ * to lose, and no cluster map that says who votes.
+ */
 export const mayHoldACopy = ({ isForced, flag }: Requester): boolean =>
   isForced && flag?.isCleared !== true;
 
-/** A disk that took a lost one's place and does not vote yet decides nothing, whatever it has. */
+/**
+ * Counts the other voters that have this version. A replacement disk that does not vote yet is not
+ * counted, whatever it holds.
+ */
 export function othersWith({ state, ports }: Turn, version: number): number {
   let count = 0;
   for (const [peer, reply] of state.requester.replies)

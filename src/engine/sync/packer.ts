@@ -12,14 +12,14 @@ import { type OnRow, RowBlock } from "../store/row-block.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 
 export type ChunkLimits = { readonly chunkBytes: number; readonly chunkKeys: number };
-/** `hi` is the first key that is not in it; null where none is left. */
+/** `hi` is the first key after the chunk, or null if there is none. */
 export type Packed = {
   readonly batch: Uint8Array;
   readonly hi: Uint8Array | null;
   readonly keyCount: number;
 };
 
-/** Used again for each chunk: a fresh megabyte costs more than what is done with it. */
+/** Reused for every chunk: allocating a megabyte costs more than filling it. */
 const block = new RowBlock();
 
 export function pack(

@@ -3,21 +3,24 @@
  * reported. These are estimates for display: they are not stored, and no decision depends on them.
  */
 
-/** What a store's own accounting says, without a scan. */
+/** A store's size according to its own counters, without a scan. */
 export type ViewStat = { readonly keyCount: number; readonly liveBytes: number };
 
 export type Progress = {
-  /** Of the provider's snapshot, as it told them. */
+  /** Totals of the provider's snapshot, as it reported them. */
   readonly keys: number;
   readonly bytes: number;
   readonly sinceMs: number;
-  /** Here, an earlier transfer's too. Chunks and pages are counted alike: near enough. */
+  /**
+   * Totals stored here, including by earlier transfers. Chunk bytes and page bytes are mixed, which
+   * is close enough.
+   */
   keysDone: number;
   bytesDone: number;
-  /** Own commits since `sinceMs`, and when the one that runs began. */
+  /** Time spent in local commits since `sinceMs`, and when the current one began. */
   diskMs: number;
   writingSinceMs: number | null;
-  /** Of the last whole window. */
+  /** The rate over the last complete window. */
   bytesPerS: number;
   windowBytes: number;
   windowSinceMs: number;
@@ -30,15 +33,15 @@ export type ProgressStatus = {
   readonly bytesDone: number;
   readonly percent: number;
   readonly bytesPerS: number;
-  /** Null while nothing comes. */
+  /** Null while no data arrives. */
   readonly etaMs: number | null;
-  /** What took more of the time: own commits, or waiting for the provider. */
+  /** Which took more time: local commits, or waiting for the provider. */
   readonly limitedBy: "disk" | "peer";
 };
 
-/** Long enough for a few chunks at the floor of the rate. */
+/** Long enough for a few chunks at the minimum rate. */
 const WINDOW_MS = 1_000;
-/** A copy is whole when it is verified, not when an estimate says so. */
+/** A copy is complete when it is verified, not when an estimate says so. */
 const PERCENT_MAX = 99;
 
 export const newProgress = (
@@ -80,14 +83,14 @@ export function endWrite(progress: Progress, upMs: number): void {
 export function progressStatus(progress: Progress, upMs: number): ProgressStatus {
   const { keys, keysDone, bytes, bytesDone, windowSinceMs, sinceMs, diskMs, writingSinceMs } =
     progress;
-  // in the first window, and where nothing came for longer than one, the last whole window says too much or too little
+  // In the first window, or after a gap longer than one, the last complete window is misleading.
   const isLate = progress.bytesPerS === 0 || upMs - windowSinceMs >= 2 * WINDOW_MS;
   const bytesPerS = Math.round(isLate ? perSecond(progress, upMs) : progress.bytesPerS);
-  // by bytes, since values differ in size; those of pages are a little more than come
+  // By bytes, since values vary in size. The page total is a little more than what is sent.
   const share = keys === 0 ? 0 : keysDone >= keys ? 1 : Math.min(1, bytesDone / bytes);
   const inDiskMs = diskMs + (writingSinceMs === null ? 0 : upMs - writingSinceMs);
   return {
-    // under writes more may come than there was
+    // Under writes, more may arrive than was announced.
     ...{
       keys,
       keysDone,
@@ -96,7 +99,7 @@ export function progressStatus(progress: Progress, upMs: number): ProgressStatus
       percent: Math.min(PERCENT_MAX, Math.floor(share * 100)),
       bytesPerS,
     },
-    // the first chunk of a copy holds the small rows that come first: nothing can be said by them
+    // The first chunk holds the small rows at the start, which predict nothing.
     etaMs:
       progress.bytesPerS === 0 || bytesPerS === 0
         ? null

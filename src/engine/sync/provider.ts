@@ -31,9 +31,12 @@ import {
 } from "./state.ts";
 
 const BUSY_MS = 1_000;
-/** Refusals of a leader that does not trim: it is not settled, or cannot be sure that it still leads. */
+/**
+ * Refusals from a leader that is not trimming either: it is not settled, or cannot be sure that it
+ * still leads.
+ */
 const UNSETTLED: readonly string[] = ["unsettled", "no-leases"];
-/** A file may grow so far under one view: a quarter, and what is nothing for any disk. */
+/** How much the file may grow while one view is open: by a quarter, but at least 16 MiB. */
 const GROWTH_MAX = 0.25;
 const GROWTH_BYTES_MIN = 16 * MIB;
 const ID_BYTES = 8;
@@ -47,7 +50,7 @@ export function onSyncReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
   const { state, snap } = turn;
   const { config } = state;
   for (const old of [...state.transfers.values()])
-    if (old.requester === from) giveUp(turn, old, "expired"); // it asks anew
+    if (old.requester === from) giveUp(turn, old, "expired"); // superseded by this request
   const no = objection(turn, body);
   if (no !== null) {
     mark(turn, "sync.refused", `${from} is refused: ${no}`);
@@ -132,14 +135,18 @@ export function onSyncReq(turn: Turn, id: number, from: NodeId, body: RequestOf<
     timerOf(transfer, "hold"),
     factsOf(turn).leader === null ? timingOf(turn).leaderlessMs : timingOf(turn).holdAnswerMs,
   );
-  arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs); // also where the hold is there, and this node does not catch up
+  // Also fires if the hold exists but this node does not catch up.
+  arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
   askHold(turn, transfer);
 }
 
-/** The requester's disk has versions that a recovery did without: they may be nowhere else, and a copy would erase them. */
+/**
+ * The requester's disk has versions that a recovery gave up. They may exist nowhere else, and a
+ * copy would erase them.
+ */
 export const GIVEN_UP = "given-up";
 
-/** Why not, in one word, or null. */
+/** The reason to refuse a sync request, or null. */
 function objection(turn: Turn, body: RequestOf<"sync.req">): string | null {
   const { state, snap } = turn;
   const { requester, config } = state;
@@ -151,7 +158,7 @@ function objection(turn: Turn, body: RequestOf<"sync.req">): string | null {
   return state.transfers.size >= TRANSFERS_MAX || factsOf(turn).isFull ? "busy" : null;
 }
 
-/** Whether what a copy began with is here, and part of the same history. */
+/** Whether this node has the version that a copy started from, with the same hash. */
 function isHere(turn: Turn, version: number, hash: Uint8Array): boolean {
   const own = hashAt(replicatedOf(turn.snap), version);
   return own !== null && equalBytes(own, hash);
@@ -159,7 +166,10 @@ function isHere(turn: Turn, version: number, hash: Uint8Array): boolean {
 
 // ------------------------------------------------------------------ the hold
 
-/** First, again after a silence, and again in every new epoch: with the same name. */
+/**
+ * Requests the hold: at the start, after a timeout, and in every new epoch, always under the same
+ * name.
+ */
 function askHold(turn: Turn, transfer: Transfer): void {
   const { leader, epoch } = factsOf(turn);
   if (leader === null) {
@@ -209,7 +219,10 @@ function renewHold(turn: Turn, transfer: Transfer, ending: boolean): void {
   arm(turn, timerOf(transfer, "renew"), timingOf(turn).holdRenewMs);
 }
 
-/** Everything in the seed profile, and before the snapshot, since first versions are compared; then what follows the oldest snapshot of this copy. */
+/**
+ * The lowest version to hold. In the `seed` profile, and before the snapshot (while first versions
+ * are compared), that is all of them. Afterwards it is this copy's oldest snapshot.
+ */
 function lowestOf(turn: Turn, { oldest, version, view, phase }: Transfer): number {
   if (turn.state.config.holdsAll || (view === null && phase === "holding"))
     return historyIn(turn.snap).first;
@@ -230,7 +243,7 @@ export function onHoldAck(
     return;
   }
   if (transfer.phase !== "holding") {
-    // a hold that lapsed before this one may have let a trim pass; where there was none yet, it begins here
+    // If the previous hold lapsed, a trim may have passed. If there was none, the hold starts now.
     const isLost = transfer.heldFromMs !== null && !isHeld(turn, transfer);
     if (isLost || ack.first > (transfer.oldest ?? transfer.version) + 1)
       abort(turn, transfer, "hold-lost");
@@ -238,11 +251,12 @@ export function onHoldAck(
     return;
   }
   if (transfer.oldest !== null && ack.first > transfer.oldest + 1) {
-    abort(turn, transfer, "trimmed"); // what the copy must be replayed from went before the hold began
+    // Versions needed for the replay were trimmed before the hold began.
+    abort(turn, transfer, "trimmed");
     return;
   }
   if (!isHeld(turn, transfer)) {
-    // behind a lapse it is another hold: a trim may have passed in between, and only what this one says still counts
+    // After a lapse this is a new hold. A trim may have passed in between, so only this ack counts.
     if (transfer.ack !== null)
       mark(
         turn,
@@ -266,7 +280,8 @@ export function onHoldRefused(
   transfer.holdAsked.delete(requestId);
   transfer.refusedFor = body.reason;
   mark(turn, "hold.was-refused", `no hold: ${body.reason}`);
-  // an unknown hold is asked for again; what passes by itself is too; the rest ends by the lease
+  // Unknown holds and temporary refusals are retried. Any other refusal ends the transfer when the
+  // lease runs out.
   if (
     transfer.phase === "holding" &&
     (body.reason === "disk-pressure" || body.reason === "too-many")
@@ -301,7 +316,10 @@ export function onRenewTimer(turn: Turn, transfer: Transfer): void {
   renewHold(turn, transfer, transfer.phase === "draining");
 }
 
-/** The lease counts from this node's own send: the leader's began later, and may be counted by a faster clock. */
+/**
+ * The lease is counted from this node's send, minus a margin: the leader's count started later, but
+ * its clock may be faster.
+ */
 export const isHeld = (
   { state, upMs }: Pick<Turn, "state" | "upMs">,
   { heldFromMs }: Transfer,
@@ -310,7 +328,7 @@ export const isHeld = (
 
 // ------------------------------------------------------------------ the snapshot
 
-/** Once a second: all transfers of this node share what the cluster's commits can bear. */
+/** Adjusts the rate once a second. All of this node's transfers share it. */
 export function adjustRate({ state, ports, upMs }: Turn): void {
   let isStreaming = false;
   for (const { phase } of state.transfers.values()) isStreaming ||= phase === "streaming";
@@ -322,7 +340,7 @@ export function adjustRate({ state, ports, upMs }: Turn): void {
     );
 }
 
-/** Something of Paxos or of the own history changed. */
+/** The Paxos state or the local history has changed. */
 export function onProviderFacts(turn: Turn): void {
   adjustRate(turn);
   for (const transfer of [...turn.state.transfers.values()]) {
@@ -334,7 +352,10 @@ export function onProviderFacts(turn: Turn): void {
   }
 }
 
-/** Compared only once this node has applied what the leader had: before that the last trim may still be on its way here. */
+/**
+ * Starts streaming. First versions are compared only after this node has applied what the leader
+ * had, since the last trim may not have arrived before that.
+ */
 function startStream(turn: Turn, transfer: Transfer): void {
   const { ack } = transfer;
   if (ack === null) return;
@@ -356,8 +377,9 @@ function startStream(turn: Turn, transfer: Transfer): void {
 }
 
 /**
- * Nobody leads, or who leads cannot settle: then nobody trims either, and the laggard's own vote may be what is missing. Nothing
- * is compared; the own history says when too much of it went, and a hold begins as soon as somebody can grant it.
+ * Streams without a hold, because there is no settled leader. Then nobody trims either, and the
+ * requester's vote may be the missing one. The local history shows if too much gets trimmed, and a
+ * hold starts as soon as a leader can grant it.
  */
 function streamUnheld(turn: Turn, transfer: Transfer): void {
   if (transfer.oldest !== null && historyIn(turn.snap).first > transfer.oldest + 1)
@@ -372,12 +394,16 @@ function stream(turn: Turn, transfer: Transfer, why: string): void {
   arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
 }
 
-/** A snapshot, the first or a newer one, and SYNC_START: the requester answers where it stands. */
+/**
+ * Takes a snapshot, the first or a newer one, and sends SYNC_START. The requester replies with its
+ * position.
+ */
 export function takeView(turn: Turn, transfer: Transfer): void {
   const { views } = turn.ports;
   const isFirst = transfer.version === 0 && transfer.oldest === null;
   if (transfer.view !== null) views.close(transfer.view);
-  // from there the copy will be replayed; a delta copy: until it has left that snapshot, which may have been let go already (seed 400)
+  // The copy will be replayed from the previous snapshot. A delta copy needs it until it has left
+  // that snapshot, which may already be closed.
   if (transfer.version > 0) transfer.oldest ??= transfer.version;
   transfer.view = views.open();
   transfer.viewSinceMs = turn.upMs;
@@ -456,12 +482,12 @@ export function onSilence(turn: Turn, transfer: Transfer, what: "hold" | "expire
   close(turn, transfer, what === "expire" ? "expired" : "drained");
 }
 
-/** The grace of seed step 15: the hold stays while the laggard begins its own recovery. */
+/** Starts the grace period: the hold stays while the requester begins to catch up through Paxos. */
 export function endHold(turn: Turn, transfer: Transfer): void {
   renewHold(turn, transfer, true);
 }
 
-/** Told to the requester too. */
+/** Ends the transfer and tells the requester. */
 export function abort(turn: Turn, transfer: Transfer, reason: string): void {
   mark(turn, "sync.provider-aborts", `transfer to ${transfer.requester} ends: ${reason}`);
   send(
@@ -474,8 +500,9 @@ export function abort(turn: Turn, transfer: Transfer, reason: string): void {
 }
 
 /**
- * The requester wants no more of it. What it copied goes on elsewhere or later, from versions that a busy cluster would trim
- * at once: that hold lapses by itself, or is released when the next transfer has its own.
+ * The requester ended the transfer. Its copy resumes later or elsewhere, from versions that a busy
+ * cluster would trim at once, so the hold is left to expire, or is released when the next transfer
+ * has its own.
  */
 export function giveUp(turn: Turn, transfer: Transfer, reason: string): void {
   const isBegun = transfer.acked > 0 || transfer.oldest !== null;
@@ -523,7 +550,7 @@ export function enter(transfer: Transfer, next: ProviderPhase): void {
   transfer.phase = next;
 }
 
-/** Eight bytes that no other grant has: the nonce is this process's alone. */
+/** A unique 8-byte name, derived from this process's nonce. */
 function nextName({ state }: Turn): Uint8Array {
   return chainHash(state.config.nonce, utf8(String(++state.lastName))).slice(0, ID_BYTES);
 }

@@ -20,14 +20,17 @@ import { MIB, scopeOf, type Transfer, type Turn, timingOf } from "./state.ts";
 export type RangeAsk = RequestOf<"sync.range-req"> | RequestOf<"sync.range-want">;
 type Groups = AnswerOf<"sync.range-digests">["groups"];
 
-/** Digests in one answer; and rows read for it, whose values may be large. */
+/** Limits on the digests in one reply, and on the rows read for it, whose values may be large. */
 const ANSWER_BYTES_MAX = MIB;
 const READ_BYTES_MAX = 8 * MIB;
 const NODE_BYTES = 24;
-/** The tree's scan has checked every row, and a run may have a hundred of a megabyte: only those that are sent are checked again. */
+/**
+ * The tree scan has already checked every row, and a run may hold a hundred 1 MiB rows, so only the
+ * rows that are sent are checked again.
+ */
 const STAMPS = { isUnchecked: true };
 
-/** One step of the whole tree, or of the parts of it that a question waits for. */
+/** One step of digesting the whole tree, or the parts that a request is waiting for. */
 export function onTreeScan(turn: Turn, transfer: Transfer): void {
   const { treeScan, tree, view } = transfer;
   if (tree !== null && view !== null) openOn(tree, turn.ports.views.read(view));
@@ -61,16 +64,16 @@ export function onRangeAsk(turn: Turn, id: number, from: NodeId, body: RangeAsk)
     );
   else if (isViewOld(turn, transfer)) {
     mark(turn, "sync.snapshot-old", `snapshot ${transfer.version} is too old`);
-    // before both sides had digested their stores: the next one would be no younger then
+    // It expired before both sides had digested their stores, and so would the next one.
     if (!transfer.isWalked) abort(turn, transfer, "no-delta");
     else takeView(turn, transfer);
   } else {
-    transfer.question = { id, body }; // of a question asked again, the last one
+    transfer.question = { id, body }; // a resent request replaces the earlier one
     replyRange(turn, transfer);
   }
 }
 
-/** When the tree is there and the rate allows. */
+/** Answers the pending request once the tree is ready and the rate allows. */
 export function replyRange(turn: Turn, transfer: Transfer): void {
   const { tree, view, question } = transfer;
   if (tree === null || view === null || question === null || tree.wanted.length > 0) return;
@@ -131,7 +134,10 @@ const bytesOf = (groups: Groups): number =>
     0,
   );
 
-/** Children of nodes, or digests of the rows of runs: of the first of them, as many as one answer holds. Null: the transfer is over. */
+/**
+ * The children of inner nodes, or the row digests of runs, for as many of `ends` as fit in one
+ * reply. Null if the transfer was aborted.
+ */
 function below(
   turn: Turn,
   transfer: Transfer,
@@ -164,7 +170,7 @@ function below(
   return groups;
 }
 
-/** The digests of a run's rows, and how much was read for them. */
+/** Writes the digests of a run's rows into `items`, and returns the bytes read. */
 function listItems(
   { ports }: Turn,
   { view, id }: Transfer,
@@ -183,7 +189,7 @@ function listItems(
   return bytes;
 }
 
-/** The first of the rows wanted: one chunk's worth. Null: the transfer is over. */
+/** One chunk's worth of the requested rows. Null if the transfer was aborted. */
 function rowsOf(
   turn: Turn,
   transfer: Transfer,

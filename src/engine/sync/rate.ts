@@ -4,19 +4,21 @@
  * recover. It never falls below a floor or below twice the cluster's write rate, so every transfer
  * ends. Times come from the process's own clock. Sends nothing and arms no timer.
  */
-/** Against the p99 of commits with no transfer under way. */
+/** Thresholds for the commit p99, as multiples of its value with no transfer running. */
 const SUFFERS = 2.5;
 const IS_WELL = 1.5;
 const ADJUST_MS = 1_000;
 const GROWTH = 1.1;
 export const RATE_FLOOR = 96 * 1_024 * 1_024;
-/** A copy that is no faster than this is behind for ever. */
+/**
+ * The rate is at least this multiple of the cluster's write rate, or the copy might never catch up.
+ */
 const WRITES_FLOOR = 2;
-/** Above it a limit is none. */
+/** A limit above this is removed. */
 const RATE_MAX = 1_024 * 1_024 * 1_024;
-/** What may be sent at once after a pause, in seconds of the rate. */
+/** The burst allowed after a pause, in seconds at the current rate. */
 const BURST_S = 0.25;
-/** An idle cluster's p99 is a running mean: one slow commit does not make it idle. */
+/** The idle p99 is a moving average, so that one slow commit does not set the baseline. */
 const IDLE_WEIGHT = 0.2;
 
 export type Rate = {
@@ -26,9 +28,9 @@ export type Rate = {
   floorBytesPerS: number;
   /** What the cluster had written at the last adjustment. */
   writtenBytes: number;
-  /** Microseconds, while nothing was sent. */
+  /** The commit p99 in microseconds while no transfer was running. */
   idleP99Us: number | null;
-  /** May be sent now; below zero: owed. */
+  /** Bytes that may be sent now; negative after an overdraft. */
   allowance: number;
   filledMs: number;
   adjustedMs: number;
@@ -41,7 +43,10 @@ export const newRate = (): Rate => ({
   ...{ idleP99Us: null, allowance: 0, filledMs: 0, adjustedMs: 0, sentBytes: 0 },
 });
 
-/** What the cluster shows: `p99Us` of the last second's commits, as the leader's LEASE told it, null where it told none. */
+/**
+ * The cluster's load. `p99Us` covers the last second's commits, as reported in the leader's LEASE,
+ * or is null if unknown.
+ */
 export type Load = {
   readonly p99Us: number | null;
   readonly writtenBytes: number;
@@ -70,7 +75,7 @@ export function adjust(rate: Rate, { p99Us, writtenBytes, isStreaming }: Load, u
       rate.idleP99Us === null ? p99Us : rate.idleP99Us * (1 - IDLE_WEIGHT) + p99Us * IDLE_WEIGHT;
     return;
   }
-  if (rate.idleP99Us === null) return; // nothing to compare with: the node began with a transfer
+  if (rate.idleP99Us === null) return; // no baseline: a transfer has run since the node started
   if (p99Us > SUFFERS * rate.idleP99Us)
     limit(rate, Math.max(rate.floorBytesPerS, (rate.bytesPerS ?? sentPerS) / 2), upMs);
   else if (p99Us < IS_WELL * rate.idleP99Us && rate.bytesPerS !== null)

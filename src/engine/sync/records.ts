@@ -16,41 +16,58 @@ import { record } from "../wire/record.ts";
 const flagFields = {
   provider: text(32),
   transfer: fixed(8),
-  /** An operator's wish, not distance: this store may be one of the copies that made a version chosen. */
+  /**
+   * The sync was forced, not caused by lag, so this store may be one of the copies that made a
+   * version chosen.
+   */
   isForced: flag,
-  /** Written by the commit that cleared, or before the first difference is taken: before it the store is whole. */
+  /**
+   * Set by the commit that clears the store, or before the first difference is applied. Until then
+   * the store is intact.
+   */
   isCleared: flag,
 };
 const flagRecord = record("synchronizing", flagFields);
-/** There is such a row: keys may be missing or mixed. The node does not vote, lead, serve or provide. */
+/**
+ * The sync flag. While this row exists, keys may be missing or inconsistent, and the node does not
+ * vote, lead, serve or provide.
+ */
 export type FlagRow = Infer<typeof flagFields>;
 
 const cursorFields = {
   transfer: fixed(8),
-  /** The first snapshot of this copy, and the hash of its batch: replay starts behind it. */
+  /** The first snapshot of this copy and the hash of its batch. Replay starts after it. */
   oldest: u53,
   oldestHash: fixed(32),
   /** The newest snapshot. */
   version: u53,
-  /** Rows of keys below `cursor` are here; null: all of them. */
+  /** Rows with keys below `cursor` are stored; null means all rows. */
   cursor: nullable(bytes(1_024)),
-  /** Chunks of this transfer that are here, and the digest that runs over them. */
+  /** How many chunks of this transfer are stored, and their running digest. */
   number: u53,
   digest: fixed(32),
   /** Versions up to `position` were replayed over the copy. Invariant: oldest ≤ position. */
   position: u53,
   positionHash: fixed(32),
-  /** Nothing was cleared: rows from `cursor` on are what they were. Of no use to a copy that goes on: it walks again. */
+  /**
+   * Nothing was cleared, so rows from `cursor` on are unchanged. A delta copy cannot resume from
+   * the cursor: it walks again.
+   */
   isDelta: flag,
 };
 const cursorRecord = record("sync cursor", cursorFields);
-/** How far the copy is durable; written in the commit that stored what it covers. */
+/** How far the copy is durable. Written in the same commit as the rows that it covers. */
 export type CursorRow = Infer<typeof cursorFields>;
 
-/** What another provider must have for a copy to go on: every version behind `oldest`, and `version` itself. */
+/**
+ * What another provider needs to resume a copy: every version after `oldest`, and `version` itself.
+ */
 export type ResumePoint = Pick<CursorRow, "oldest" | "oldestHash" | "version" | "cursor">;
 
-/** Behind its first snapshot or, once every row is here, behind what was replayed over it. */
+/**
+ * A copy resumes after its first snapshot or, once all rows are stored, after the last replayed
+ * version.
+ */
 export const resumePoint = ({
   cursor,
   oldest,
@@ -94,14 +111,15 @@ export const syncRows = {
 export const isFlagged = (snap: Snapshot): boolean => syncRows.flag(snap) !== null;
 
 /**
- * What runs over the chunks of a copy, so that none is left out, taken twice or mixed up: SHA-256 of the digest before and of the
- * chunk's XXH3. SHA-256 of the chunk itself was the dearest step on both sides. It finds mistakes; against malice stand the
- * link's seal and the root.
+ * The running digest over a copy's chunks, which detects missing, duplicate or reordered ones:
+ * SHA-256 of the previous digest and the chunk's XXH3. SHA-256 of the chunk itself would be the
+ * most expensive step on both sides. It detects mistakes only; link encryption and the root protect
+ * against tampering.
  */
 export const runningDigest = (before: Hash, batch: Uint8Array): Hash =>
   chainHash(before, utf8(Bun.hash.xxHash3(batch).toString(16)));
 
-/** A digest over parts, as one. */
+/** SHA-256 of the concatenated parts. */
 export function chainHash(...parts: readonly Uint8Array[]): Hash {
   const hasher = new Bun.CryptoHasher("sha256");
   for (const part of parts) hasher.update(part);

@@ -40,24 +40,36 @@ import {
 } from "./state.ts";
 import { newWalk } from "./walk.ts";
 
-/** Rounds of probing until a wish is refused, because too few others have what this store had when it was made. */
+/**
+ * Probe rounds before a forced sync is refused because too few others have what this store had when
+ * it was requested.
+ */
 const WISH_TRIES = 6;
-/** The same once the flag is durable: a write that was under way may still reach the others, and then this node must vote again. */
+/**
+ * The same limit once the flag is durable. A write that was in flight may still reach the others;
+ * if not, this node must vote again.
+ */
 const CONFIRM_TRIES = 8;
-/** Under writes others are a moment behind, and no more: where all answered, the next round begins when that has passed, each time a longer one. */
+/**
+ * Under writes, the others lag only briefly. If all answered, the next round starts after this
+ * delay, which grows each round.
+ */
 const MOMENT_MS = 20;
 const MOMENT_GROWTH = 4;
-/** Without everybody's answer a first round took as long as so many of them. */
+/** A first round that not everyone answered took as long as this many short rounds. */
 const MOMENTS = 4;
 export const NO_DIGEST = new Uint8Array(32);
 const FIRST_KEY = new Uint8Array(0);
-/** One commit, and no row is read for it: a store whose rows are damaged can be cleared too. */
+/**
+ * Clears the store in one commit without reading any row, so that a damaged store can be cleared
+ * too.
+ */
 const CLEAR: Batch = [
   { op: "delRange", key: FIRST_KEY, end: LAST_KEY },
   { op: "del", key: LAST_KEY },
 ];
 
-/** The disk first: a flag found there leads to a sync, never to an election. */
+/** Reads the disk first: a flag found there leads to a sync, never to an election. */
 export function startRequester(turn: Turn): void {
   const { requester } = turn.state;
   reload(turn);
@@ -67,7 +79,7 @@ export function startRequester(turn: Turn): void {
   if (!withdraw(turn)) probe(turn);
 }
 
-/** The disk has the last word after a start, and after a write that was refused. */
+/** Reloads the state from disk, which is authoritative after a start or a rejected write. */
 export function reload({ state: { requester }, snap }: Turn): void {
   requester.flag = syncRows.flag(snap);
   requester.floor = syncRows.floor(snap);
@@ -94,7 +106,7 @@ export function onProbeReply(turn: Turn, from: NodeId, reply: AnswerOf<"paxos.pr
   else if (haveAllReplied(state)) decide(turn);
 }
 
-/** All answered, or their time is over. */
+/** Decides what to do once all members have answered the probe, or it has timed out. */
 export function decide(turn: Turn): void {
   const { state, snap, upMs } = turn;
   const { requester } = state;
@@ -102,11 +114,13 @@ export function decide(turn: Turn): void {
   disarm(turn, "x.probe");
   if (withdraw(turn)) return;
   if (requester.awaited !== 0) {
-    arm(turn, "x.retry", timingOf(turn).backoffMs); // what is on its way to disk decides where a copy goes on
+    // The write in flight determines where a copy resumes.
+    arm(turn, "x.retry", timingOf(turn).backoffMs);
     return;
   }
   const own = historyIn(snap);
-  // under writes others are a moment behind; once the flag is durable nothing comes any more, and they are asked for all of it
+  // Under writes the others lag slightly, so only `wishedLast` is required here. Once the flag is
+  // durable nothing more arrives, and they must have everything.
   if (
     requester.isForced &&
     requester.flag === null &&
@@ -130,7 +144,7 @@ export function decide(turn: Turn): void {
     !isInfeasible(own, requester.replies.values())
   ) {
     if (factsOf(turn).mustSync) {
-      backOff(turn); // Paxos met somebody else: either it hears better, or that one answers here
+      backOff(turn); // Paxos heard from a peer that we did not. Retry until the two agree.
       return;
     }
     enterRequester(state, "joined");
@@ -179,7 +193,10 @@ export function decide(turn: Turn): void {
   ask(turn, best.peer);
 }
 
-/** What this disk has, were it only accepted: that too may have been acknowledged, and be nowhere else behind a recovery. */
+/**
+ * The newest version on this disk, even if only accepted: it may have been acknowledged, and exist
+ * nowhere else after a recovery.
+ */
 function newestOwn({ state, snap }: Turn, last: number): number {
   if (state.requester.flag?.isCleared === true) return last;
   const [[key] = []] = snap.range(
@@ -214,14 +231,20 @@ function ask(turn: Turn, peer: NodeId): void {
   arm(turn, "x.patience", timingOf(turn).patienceMs);
 }
 
-/** A store that is there, and not what an interrupted copy left, is worth comparing. */
+/**
+ * Whether to ask for differences only. That needs an existing store, not the remains of an
+ * interrupted full copy.
+ */
 function wantsDelta({ state: { config, requester } }: Turn, last: number): boolean {
   if (requester.avoidsDelta || (requester.cursor !== null && !requester.cursor.isDelta))
     return false;
   return requester.isRepairing || (config.mode === "delta" && last > 0);
 }
 
-/** From here on this node abstains. Flag, floor and all that Paxos promised are durable before one key is cleared. */
+/**
+ * From here on this node abstains. The flag, the floor and all Paxos promises are durable before
+ * any key is cleared.
+ */
 export function onGrant(
   turn: Turn,
   from: NodeId,
@@ -265,14 +288,18 @@ export function onGrant(
       batch: [{ op: "delRange", key: utf8("paxos/"), end: utf8("paxos0") }],
     });
   arm(turn, "x.patience", timingOf(turn).patienceMs);
-  arm(turn, "x.keep", timingOf(turn).keepaliveMs); // also while the own disk takes its time
+  // Keepalives continue while the local disk is slow.
+  arm(turn, "x.keep", timingOf(turn).keepaliveMs);
   write(turn, "flag", {
     db: "local",
     batch: [syncRows.putFlag(requester.flag), syncRows.putFloor(requester.floor), ...keeps],
   });
 }
 
-/** The flag is durable: clear, at once where distance forced it, else when a majority without this node has all it had. */
+/**
+ * The flag is durable. If lag caused the sync, clear at once. Otherwise wait until a majority
+ * without this node has everything that it had.
+ */
 export function onFlagged(turn: Turn): void {
   const { requester } = turn.state;
   if (requester.phase !== "clearing") return;
@@ -280,7 +307,8 @@ export function onFlagged(turn: Turn): void {
   const { flag } = requester;
   const { last } = historyIn(turn.snap);
   if (flag !== null && !flag.isCleared && last > requester.floor) {
-    // versions were on their way to disk when the flag was asked for; from here on none is: this store may be one of those that chose them
+    // More versions were being written when the flag was requested; none can follow now. This store
+    // may be one of the copies that chose them.
     requester.floor = last;
     requester.isForced = true;
     requester.flag = { ...flag, isForced: true };
@@ -304,12 +332,16 @@ export function onFlagged(turn: Turn): void {
     return;
   }
   requester.wishTries = 0;
-  // what others said before this flag was durable does not count: of two stores to be replaced, each could take the other for one that stays
+  // Replies from before the flag was durable do not count: two nodes that are both being forced
+  // could each count on the other.
   for (const [id, { what }] of turn.state.asked) if (what === "probe") turn.state.asked.delete(id);
   probe(turn);
 }
 
-/** The others had it all when the flag was asked for: those that went since may stay away for ever, and this store is whole. */
+/**
+ * Probes again, or gives up. The others had everything when the flag was requested, but those that
+ * have gone since may never return, and this store is still intact.
+ */
 export function confirmLater(turn: Turn): void {
   if (countRound(turn.state) < CONFIRM_TRIES) probe(turn);
   else abandon(turn, "unconfirmed");
@@ -320,14 +352,20 @@ const momentMs = (tries: number): number => MOMENT_MS * MOMENT_GROWTH ** tries;
 const haveAllReplied = ({ config, requester }: SyncState): boolean =>
   requester.replies.size === config.members.length - 1;
 
-/** One more round that showed too little. Without an answer of everybody there are no early ones: they count as over. */
+/**
+ * Counts a probe round that confirmed too little. If not everyone answered the first, the short
+ * rounds count as used.
+ */
 function countRound(state: SyncState): number {
   const { requester } = state;
   requester.wishTries += requester.wishTries === 0 && !haveAllReplied(state) ? MOMENTS : 1;
   return requester.wishTries;
 }
 
-/** This node may hold one of the copies that made a version chosen: it goes only when enough others show that they have it. */
+/**
+ * This node may hold one of the copies that made a version chosen, so it is cleared only once
+ * enough others show that they have it.
+ */
 function confirm(turn: Turn): void {
   const { state } = turn;
   const { requester } = state;
@@ -347,7 +385,7 @@ function confirm(turn: Turn): void {
   makeRoom(turn);
 }
 
-/** Room for rows: an empty store, or what is here already. */
+/** Prepares for rows: clears the store, or keeps it for a delta copy. */
 function makeRoom(turn: Turn): void {
   const { requester } = turn.state;
   requester.isCleared = requester.isDelta;
@@ -376,15 +414,17 @@ function clear(turn: Turn): void {
 export function onCleared(turn: Turn): void {
   const { requester } = turn.state;
   if (requester.flag === null) return;
-  requester.flag = { ...requester.flag, isCleared: true }; // also where the transfer was given up meanwhile
+  // Even if the transfer was abandoned meanwhile.
+  requester.flag = { ...requester.flag, isCleared: true };
   requester.isCleared = true;
   mark(turn, "sync.cleared", `flag and floor ${requester.floor} durable, then every key cleared`);
   begin(turn);
 }
 
 /**
- * SYNC_START: what the snapshot is. A second one while copying is a newer snapshot, taken where this copy stands. One may
- * overtake its own grant: they come by two links.
+ * Handles SYNC_START, which describes the snapshot. A second one during the copy announces a newer
+ * snapshot that continues from the cursor. It may overtake its grant, as they travel on different
+ * links.
  */
 export function onStart(turn: Turn, id: number, from: NodeId, body: RequestOf<"sync.start">): void {
   const { requester } = turn.state;
@@ -405,7 +445,10 @@ export function onStart(turn: Turn, id: number, from: NodeId, body: RequestOf<"s
   }
 }
 
-/** With the clear and SYNC_START both here: where the copy stands becomes durable, then the provider may send. */
+/**
+ * Once the store is cleared and SYNC_START has arrived, makes the cursor durable and lets the
+ * provider send.
+ */
 export function begin(turn: Turn): void {
   const { state } = turn;
   const { requester } = state;
@@ -418,7 +461,7 @@ export function begin(turn: Turn): void {
     requester.waiting.has((cursor?.number ?? 0) + 1)
   )
     return;
-  // behind a chunk that was lost: they come again, of this snapshot
+  // These chunks follow a lost one. They will be resent from the new snapshot.
   for (const { id } of requester.waiting.values())
     if (requester.durable !== null) answer(turn, id, chunkAck(turn, requester.durable));
   requester.waiting.clear();
@@ -457,7 +500,10 @@ export function begin(turn: Turn): void {
   answer(turn, start.id, chunkAck(turn, requester.cursor));
 }
 
-/** A walk of the snapshot, from its first key: what an earlier one made equal is passed. From here on the store is not whole. */
+/**
+ * Starts a walk of the snapshot from its first key, skipping whatever an earlier walk made equal.
+ * From here on the store is not intact.
+ */
 function beginWalk(
   turn: Turn,
   transfer: Uint8Array,
@@ -467,7 +513,7 @@ function beginWalk(
   const { requester } = state;
   requester.start = null;
   if (requester.walk?.version === body.version && requester.cursor !== null) {
-    answer(turn, id, chunkAck(turn, requester.cursor)); // told twice
+    answer(turn, id, chunkAck(turn, requester.cursor)); // a duplicate
     return;
   }
   closeWalk(turn);
@@ -500,7 +546,7 @@ const freshCursor = (transfer: Uint8Array, version: number, hash: Uint8Array): C
   isDelta: false,
 });
 
-/** What is durable, and room for more. */
+/** An ack with the durable position and the remaining window. */
 export function chunkAck(turn: Turn, row: CursorRow): AnswerOf<"sync.chunk-ack"> {
   const { config, requester } = turn.state;
   let bytes = config.limits.windowBytes;
@@ -519,7 +565,7 @@ export function chunkAck(turn: Turn, row: CursorRow): AnswerOf<"sync.chunk-ack">
   };
 }
 
-/** Whether this is of the transfer that runs; its provider is alive then. */
+/** Whether a message belongs to the current transfer. If so, the provider's timeout restarts. */
 export function isOurs(turn: Turn, from: NodeId, transfer: Uint8Array): boolean {
   const { requester } = turn.state;
   if (
@@ -533,8 +579,8 @@ export function isOurs(turn: Turn, from: NodeId, transfer: Uint8Array): boolean 
 }
 
 /**
- * A sign of life from whoever provides. It counts only where nothing else is due: a provider that answers, and whose own messages
- * never come, would be waited for endlessly.
+ * Handles the provider's reply to a keepalive. It counts only if the provider owes us nothing: one
+ * that replies but whose own messages never arrive would be waited for forever.
  */
 export function onAlive(turn: Turn, from: NodeId, transfer: Uint8Array): void {
   const { phase, awaited, isCleared, walk } = turn.state.requester;
@@ -556,7 +602,7 @@ export function onKeep(turn: Turn): void {
   arm(turn, "x.keep", timingOf(turn).keepaliveMs);
 }
 
-/** The flag that was set for a wish is gone, and the store is what it was. */
+/** The flag of a forced sync has been withdrawn, and the store is unchanged. */
 export function onWithdrawn(turn: Turn): void {
   const { state, snap } = turn;
   const { requester } = state;
@@ -568,6 +614,6 @@ export function onWithdrawn(turn: Turn): void {
   if (requester.phase === "probing") probe(turn);
 }
 
-/** No vote, no lead, no read, no provider: while keys may be missing or mixed, and while it is not known. */
+/** The node does not vote, lead, read or provide while keys may be missing or inconsistent. */
 export const abstains = ({ flag }: Requester): boolean =>
   flag !== null && !mutant("sync.serve-flagged");

@@ -9,10 +9,16 @@ import { mustBeAll } from "../store/steps.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { SCAN_LIMITS, type Scan, type SyncConfig, type Turn } from "./state.ts";
 
-/** So that no stranger can choose keys that end no run. */
+/**
+ * The tree's hash seed comes from the cluster ID, so that outsiders cannot choose keys that never
+ * end a run.
+ */
 export const seedOf = ({ cluster }: SyncConfig): number => readU32be(cluster, 0);
 
-/** `lowest`: of a delta copy, whose nodes are asked for; else the root is enough, and no store is too large for it. */
+/**
+ * `lowest` is the lowest level to keep, for a delta copy. By default only the top is kept, which
+ * works for a store of any size.
+ */
 export const newScan = (
   config: SyncConfig,
   view: number,
@@ -26,14 +32,17 @@ export const newScan = (
   rowCount: 0,
 });
 
-/** Small enough to stay in a processor's cache from the page to the digest. */
+/** Small enough to stay in the CPU cache between reading a page and digesting it. */
 const block = new RowBlock();
 
-/** The first key behind one step's rows; null where they are the last. Throws STORE_CORRUPT. */
+/** The first key after one step's rows, or null if they are the last. Throws STORE_CORRUPT. */
 export const keyAfterStep = (view: StoreSnapshot, from: Uint8Array): Uint8Array | null =>
   view.fill(block, from, SCAN_LIMITS, () => {});
 
-/** Digests one step's rows, none from `to` on; the first key that was not, or null. Throws STORE_CORRUPT. */
+/**
+ * Digests one step's rows below `to`. Returns the first key not digested, or null. Throws
+ * STORE_CORRUPT.
+ */
 export const digestStep = (
   view: StoreSnapshot,
   { build, at }: Pick<Scan, "build" | "at">,

@@ -31,26 +31,31 @@ export type Limits = {
 };
 
 export type SyncTiming = {
-  /** Until a round of probing is over, whoever has not answered. */
+  /** Timeout of one probe round. */
   readonly probeMs: number;
-  /** The requester's, with a provider that says nothing; it asks for a sign of life three times as often. */
+  /** How long a requester waits for a silent provider. It sends keepalives three times as often. */
   readonly patienceMs: number;
   readonly keepaliveMs: number;
-  /** Before somebody is asked again: doubles up to the maximum. */
+  /** Delay before a retry. It doubles up to the maximum. */
   readonly backoffMs: number;
   readonly backoffMaxMs: number;
-  /** The provider's, with a requester that says nothing. */
+  /** How long a provider waits for a silent requester. */
   readonly expireMs: number;
-  /** Unacknowledged chunks are sent again after so long. */
+  /** Unacknowledged chunks are resent after this long. */
   readonly stallMs: number;
   readonly holdAnswerMs: number;
-  /** The same where nobody leads: longer than elections, since the laggard may be who they lack. */
+  /**
+   * Replaces `holdAnswerMs` when there is no leader. It outlasts an election, since the requester
+   * may be the missing voter.
+   */
   readonly leaderlessMs: number;
   readonly holdRetryMs: number;
   readonly holdRenewMs: number;
   /** Counted by the provider from its send, by the leader from receipt. */
   readonly holdLeaseMs: number;
-  /** A new leader trims nothing for so long. Invariant: longer than a lease and its grace. */
+  /**
+   * A new leader does not trim for this long. Invariant: longer than a hold's lease and its grace.
+   */
   readonly holdWaitMs: number;
   readonly holdAgeMaxMs: number;
   readonly drainMs: number;
@@ -84,17 +89,20 @@ export type SyncConfig = {
   readonly birth: Uint8Array;
   /** Voting members, this node among them, by rank. */
   readonly members: readonly NodeId[];
-  /** Random per process: transfers and holds are named after it, so that no two grants share a name. */
+  /** Random per process. Transfer and hold names derive from it, so no two grants share a name. */
   readonly nonce: Uint8Array;
   readonly limits: Limits;
   readonly timing: SyncTiming;
-  /** Go on from the durable cursor after a crash or with another provider. Off in the seed profile. */
+  /**
+   * Resume from the durable cursor after a crash or with another provider. Off in the `seed`
+   * profile.
+   */
   readonly isResuming: boolean;
-  /** Hold everything from the first version on, not from the snapshot on: the seed profile. */
+  /** Hold all versions, not only those from the snapshot on. On in the `seed` profile. */
   readonly holdsAll: boolean;
-  /** What a node asks for that has a store: all of another's, or what differs. */
+  /** What a node with an existing store requests: a full copy, or only the differences. */
   readonly mode: "full" | "delta";
-  /** In place of `TREE_ROWS_MAX`: so that a small store is provided as a large one is. */
+  /** Overrides `TREE_ROWS_MAX`, so that a small store is provided like a large one. */
   readonly treeRowsMax?: number | undefined;
 };
 
@@ -105,10 +113,13 @@ export const DEFAULT_LIMITS: Limits = {
   windowChunks: 32,
   windowBytes: 8 * MIB,
 };
-/** The letter of the seed: one chunk, then its ack. */
+/** Limits of the `seed` profile, the basic protocol: one chunk, then its ack. */
 export const SEED_LIMITS: Limits = { ...DEFAULT_LIMITS, windowChunks: 1 };
 
-/** Rows read in one step while a store is digested: about as long as a chunk takes, for votes wait meanwhile. */
+/**
+ * Rows read in one step while digesting a store. It takes about as long as a chunk, because votes
+ * wait meanwhile.
+ */
 export const SCAN_LIMITS = { bytes: MIB, keys: 1_024 };
 
 export const TRANSFERS_MAX = 2;
@@ -116,25 +127,31 @@ export const HOLDS_MAX = 8;
 
 /** Paxos as this node sees it now. */
 export type PaxosFacts = {
-  /** Names the reign of the leader that this node follows, or of this node: another leader's is another number. */
+  /**
+   * Identifies the term of the current leader, which may be this node. Each leader has a different
+   * number.
+   */
   readonly epoch: number;
   readonly leader: NodeId | null;
-  /** Somebody showed a first version beyond what this node could take up, and nobody a better one since. */
+  /**
+   * A peer's first version was too new for this node to catch up, and no peer has shown a usable
+   * one since.
+   */
   readonly mustSync: boolean;
   /** Versions known to be chosen, applied here or not. */
   readonly first: number;
   readonly last: number;
-  /** Of the leader: its own first version and every value it found are chosen. */
+  /** On the leader: its own first version and every value that it found are chosen. */
   readonly isSettled: boolean;
-  /** Of the leader: nobody before it can have granted a hold. */
+  /** On the leader: no earlier leader can have granted a hold. */
   readonly isFirstReign: boolean;
-  /** Of the leader: a majority's leases hold at this moment. */
+  /** On the leader: a majority's leases are valid now. */
   readonly hasLeases: boolean;
-  /** Of the leader: a trim is proposed and not yet applied here. */
+  /** On the leader: a trim is proposed and not yet applied here. */
   readonly isTrimming: boolean;
   /** Whether the disk is too full to keep versions for others. */
   readonly isCrowded: boolean;
-  /** The own store takes nothing more: what a leader has never comes here. */
+  /** The local store is full, so it cannot catch up with the leader. */
   readonly isFull: boolean;
 };
 
@@ -143,9 +160,9 @@ export interface Views {
   open(): number;
   read(view: number): StoreSnapshot;
   close(view: number): void;
-  /** Of the store now. */
+  /** The store's current size. */
   stat(): ViewStat;
-  /** Of the file that it lies in: asked for at each chunk. */
+  /** The size of the store's file. Called for every chunk. */
   fileBytes(): number;
 }
 
@@ -153,27 +170,27 @@ export type SyncPorts = {
   facts(upMs: number): PaxosFacts;
   /** Commit p99 of the last second in microseconds, as the leader tells it; null where it is not known. */
   commitP99Us(upMs: number): number | null;
-  /** Whether the disk with this birth is the one that its member votes with. */
+  /** Whether the disk with this ID is the one that its member votes with. */
   votes(peer: NodeId, birth: Uint8Array): boolean;
-  /** Of all who vote. */
+  /** The size of a majority of the voting members. */
   majority(): number;
-  /** What the cluster's versions wrote to this node's store since some moment of this process. */
+  /** A running count of the bytes that committed versions wrote to this node's store. */
   writtenBytes(): number;
   readonly views: Views;
 };
 
-/** What this node's own side says to the core. */
+/** Calls to the core from its own node. */
 export type SyncCall =
   /** Something that `facts` or the history shows has changed. */
   | { readonly kind: "sync.facts" }
   /** An operator wants this store replaced. */
   | { readonly kind: "sync.force" }
-  /** A peer asked Paxos for recent versions: a drained transfer of it still matters. */
+  /** A peer asked Paxos for recent versions, so its draining transfer is still needed. */
   | { readonly kind: "sync.recent-asked"; readonly peer: NodeId };
 export type SyncEvent = Event<Request | SyncCall, Answer>;
 export type SyncEffect = Effect<Request, Answer>;
 
-/** Rows of a view read in key order, so many a step. */
+/** A scan of a view's rows in key order, a limited number per step. */
 export type Scan = {
   readonly view: number;
   readonly version: number;
@@ -182,90 +199,101 @@ export type Scan = {
   rowCount: number;
 };
 
-/** With how long it took, from the start of its round. */
+/** A probe reply and how long it took from the start of its round. */
 export type Reply = AnswerOf<"paxos.probe-reply"> & { readonly tookMs: number };
 
-/** Looked at when it came, while an earlier one was on its way to disk. */
+/** A chunk that was pre-checked on arrival, while an earlier one was being written. */
 export type WaitingChunk = {
   readonly id: number;
   readonly body: RequestOf<"sync.chunk">;
-  /** Null where they are not what a chunk holds. */
+  /** Null if its rows are invalid. */
   readonly rowCount: number | null;
-  /** Over all chunks up to this one, as they came; null where the one before it is not here. */
+  /** The running digest up to this chunk, or null if the previous chunk has not arrived. */
   readonly digest: Hash | null;
 };
 
 export type Requester = {
   phase: RequesterPhase;
-  /** As on disk, or on its way there: from then on this node abstains. */
+  /** The flag on disk or being written. While it is set, this node abstains. */
   flag: FlagRow | null;
   floor: number;
-  /** As on disk. */
+  /** The cursor on disk. */
   durable: CursorRow | null;
-  /** With what is on its way. Invariant: never behind `durable`. */
+  /** The cursor including the write in flight. Invariant: never behind `durable`. */
   cursor: CursorRow | null;
-  /** Last word of each member in this round of probing. */
+  /** Each member's latest reply in this probe round. */
   replies: Map<NodeId, Reply>;
   /** When this round began. */
   probedMs: number;
-  /** Where this store ended when an operator wanted it replaced, and for how many rounds of probing too few others had that. */
+  /**
+   * This store's last version when the sync was forced, and the number of probe rounds in which too
+   * few others had it.
+   */
   wishedLast: number;
   wishTries: number;
-  /** Until when a member that was busy, silent or wrong is passed over. */
+  /** Until when to avoid a member that was busy, silent or wrong. */
   avoided: Map<NodeId, number>;
-  /** Transfers that each provider let end since something of it got durable. */
+  /** Failed transfers per provider since it last delivered durable progress. */
   failures: Map<NodeId, number>;
   backoffMs: number;
-  /** Since when only members answer that have come less far than what was copied; null: others do, or nobody. */
+  /**
+   * Since when only members that are behind the partial copy have answered. Null if others have, or
+   * none.
+   */
   aheadSinceMs: number | null;
   /** An operator wants this store replaced. */
   isForced: boolean;
-  /** By its own map this disk has no vote: no leader waits for it. */
+  /** This disk has no vote according to its own map, so no leader is waiting for it. */
   isVoteless: boolean;
   provider: NodeId | null;
-  /** The SYNC_REQ whose answer counts: one that was given up may still be granted, by the same provider too. */
+  /**
+   * The ID of the current SYNC_REQ. An abandoned one may still be granted, even by the same
+   * provider.
+   */
   grantRequest: number;
   transfer: Uint8Array | null;
-  /** The grant goes on from the cursor. */
+  /** The grant resumes from the cursor. */
   resumes: boolean;
   isCleared: boolean;
   /** Asked for differences only. */
   isDelta: boolean;
-  /** Roots were unequal: what differs is fetched, once. */
+  /** The roots differed, so the differences are being fetched, once. */
   isRepairing: boolean;
-  /** Until a sync ended well: differences were refused, or did not help. */
+  /** A delta copy was refused or did not help. Stays set until a sync succeeds. */
   avoidsDelta: boolean;
-  /** Of a delta copy. */
+  /** The walk of a delta copy. */
   walk: Walk | null;
-  /** Of its questions the one on its way. */
+  /** The walk's request in flight. */
   question: {
     readonly requestId: number;
     readonly body: RequestOf<"sync.range-req"> | RequestOf<"sync.range-want">;
   } | null;
-  /** SYNC_START that waits for the clear: its request, to be answered by CHUNK_ACK 0. */
+  /** A SYNC_START that waits for the store to be cleared. It is answered by CHUNK_ACK 0. */
   start: { readonly id: number; readonly body: RequestOf<"sync.start"> } | null;
   /** Chunks not stored yet, by number. Bounded by the window. */
   waiting: Map<number, WaitingChunk>;
-  /** Chunks on their way to disk, to be acknowledged then. */
+  /** Request IDs of the chunks being written, to acknowledge afterwards. */
   acking: readonly number[];
-  /** The write whose `stored` goes on; 0: none is on its way. One at a time. */
+  /** The ticket of the one write in flight, or 0. */
   awaited: number;
-  /** Root that came with the last chunk, where all were of one snapshot. */
+  /** The root sent with the last chunk, if all chunks came from one snapshot. */
   root: Uint8Array | null;
-  /** What the provider said of itself at a version. */
+  /** The provider's root at a version. */
   verify: { readonly version: number; readonly root: Uint8Array } | null;
-  /** Newest version that the provider spoke of. */
+  /** The newest version that the provider has reported. */
   newest: number;
-  /** What it wrote last found no room. */
+  /** The last write failed for lack of space. */
   isFull: boolean;
-  /** Versions behind those on their way to disk: on their way here, or here. Null: none were asked for yet. */
+  /** The versions after those being written: requested, received, or null if not yet requested. */
   ahead: "asked" | AnswerOf<"sync.recent"> | null;
   scan: Scan | null;
-  /** Of the copy under way. */
+  /** Progress of the current copy. */
   progress: Progress | null;
 };
 
-/** Why a provider does not send now, when it last looked: the requester's room, or the rate; or it sends as fast as it reads. */
+/**
+ * What last limited the provider: the requester's window, the rate limit, or its own read speed.
+ */
 export type SendLimit = "window" | "rate" | "disk";
 
 export type Transfer = {
@@ -275,48 +303,56 @@ export type Transfer = {
   readonly floor: number;
   hold: Uint8Array;
   readonly limits: Limits;
-  /** Version that replay starts behind, where an earlier copy goes on. */
+  /** When resuming an earlier copy, the version after which replay starts. */
   oldest: number | null;
   phase: ProviderPhase;
   /** Epoch that the hold was last asked in. */
   epoch: number;
-  /** Send times of what the leader was asked, by request. */
+  /** Send times of the requests to the leader, by request ID. */
   holdAsked: Map<number, number>;
-  /** Send time of the newest request that the leader said yes to: the lease counts from there. */
+  /** Send time of the newest request that the leader granted. The lease counts from there. */
   heldFromMs: number | null;
-  /** Why the leader that was asked last would not hold. */
+  /** Why the leader last refused a hold. */
   refusedFor: string | null;
-  /** What the leader said when the hold began that lives, or that lived last. */
+  /** The leader's version range when the current or most recent hold began. */
   ack: { readonly first: number; readonly last: number } | null;
   view: number | null;
   viewSinceMs: number;
-  /** Of the store when it was taken. */
+  /** The size of the store's file when the view was taken. */
   viewFileBytes: number;
-  /** Since then, when it was last looked at. */
+  /** The file's growth since then, as last measured. */
   grownBytes: number;
   version: number;
   /** The requester walks this node's digest tree of the snapshot. */
   readonly isDelta: boolean;
   treeScan: Scan | null;
   tree: KeptTree | null;
-  /** Something below its root was asked for. */
+  /** The requester has asked for something below the root. */
   isWalked: boolean;
-  /** What the requester asked and was not answered yet. */
+  /** The requester's unanswered request. */
   question: {
     readonly id: number;
     readonly body: RequestOf<"sync.range-req"> | RequestOf<"sync.range-want">;
   } | null;
-  /** Digest of what was packed, while that is everything. */
+  /** The digest tree of the rows packed so far, as long as they are the whole copy. */
   build: DigestBuild | null;
-  /** What is sent again until the requester says where it stands. */
+  /** The SYNC_START to resend until the requester reports its position. */
   start: RequestOf<"sync.start"> | null;
-  /** First key that was not packed; null: all were. Not known before the requester said where it stands. */
+  /**
+   * The first key not yet packed, or null if all are. Unknown until the requester reports its
+   * position.
+   */
   at: Uint8Array | null;
   isReady: boolean;
   digest: Hash;
-  /** The same up to the last one acknowledged: a newer snapshot goes on from there. */
+  /**
+   * The running digest up to the last acknowledged chunk. A newer snapshot continues from there.
+   */
   ackedDigest: Hash;
-  /** Chunks `(acked, sent]` are on their way. One that must be sent again is packed again, from the same snapshot. */
+  /**
+   * Chunks `(acked, sent]` are in flight. A chunk that must be resent is packed again from the same
+   * snapshot.
+   */
   sent: number;
   acked: number;
   flying: Map<number, FlyingChunk>;
@@ -324,11 +360,11 @@ export type Transfer = {
   creditBytes: number;
   sentBytes: number;
   limitedBy: SendLimit;
-  /** When the requester said something of it last while it finishes. */
+  /** When the requester was last heard from while draining. */
   heardMs: number;
-  /** Next version that it asked for. */
+  /** The next version that the requester asked for. */
   replayedTo: number;
-  /** How often it got further, and how often it had when the hold began. */
+  /** How often the requester has made progress, and that count when the hold began. */
   steps: number;
   heldSteps: number;
   scan: Scan | null;
@@ -336,7 +372,7 @@ export type Transfer = {
   asks: number[];
 };
 
-/** A chunk but for its rows. */
+/** A chunk without its rows. */
 export type FlyingChunk = Pick<
   RequestOf<"sync.chunk">,
   "number" | "lo" | "hi" | "digest" | "last" | "root"
@@ -376,19 +412,21 @@ export type WritePurpose =
 export type SyncState = {
   readonly config: SyncConfig;
   readonly requester: Requester;
-  /** Of all transfers together. */
+  /** Shared by all transfers. */
   readonly rate: Rate;
   /** Live transfers by name, oldest first. */
   readonly transfers: Map<string, Transfer>;
-  /** Of each requester that gave up a copy: the hold that still lives for it. */
+  /** For each requester that abandoned a copy, the hold that is still kept for it. */
   readonly left: Map<NodeId, Uint8Array>;
   /** Live holds by name. */
   readonly holds: Map<string, Hold>;
   /** HOLD_REQs that wait for a trim to end. */
   holdAsks: { readonly id: number; readonly from: NodeId; readonly body: RequestOf<"hold.req"> }[];
-  /** Epoch in which this node leads, and until when it grants trims to nobody, itself included; null: it does not lead. */
+  /**
+   * The epoch in which this node leads, and until when it must not trim. Null if it does not lead.
+   */
   leading: { readonly epoch: number; readonly waitUntilMs: number } | null;
-  /** Version at which a sync ended, until assembly took it. */
+  /** The version at which a sync ended, until assembly has taken it. */
   synced: number | null;
   readonly asked: Map<number, Asked>;
   readonly writing: Map<number, WritePurpose>;
@@ -464,21 +502,21 @@ export const timingOf = ({ state }: Turn): SyncTiming => state.config.timing;
 
 export const factsOf = ({ ports, upMs }: Turn): PaxosFacts => ports.facts(upMs);
 
-/** Questions whose answers still mean something: far more than all transfers have under way. */
+/** Limit on remembered unanswered requests: far more than all transfers have in flight. */
 const ASKED_MAX = 4_096;
 
 export function send({ state, out }: Turn, to: NodeId, body: Request, asked: Asked): number {
   const requestId = ++state.lastRequestId;
   state.asked.set(requestId, asked);
   if (state.asked.size > ASKED_MAX)
-    for (const oldest of state.asked.keys().take(1)) state.asked.delete(oldest); // nobody answers it any more
+    for (const oldest of state.asked.keys().take(1)) state.asked.delete(oldest); // it will never be answered
   out.push({ kind: "send", to, requestId, body });
   return requestId;
 }
 
 type Write = Omit<Extract<SyncEffect, { kind: "write" }>, "kind" | "ticket">;
 
-/** A write of the requester; what is listed behind it waits for it. */
+/** Adds a requester's write. Effects listed after it wait for it. */
 export function write({ state, out, upMs }: Turn, purpose: WritePurpose, what: Write): void {
   const ticket = ++state.lastTicket;
   state.writing.set(ticket, purpose);
@@ -487,7 +525,7 @@ export function write({ state, out, upMs }: Turn, purpose: WritePurpose, what: W
   out.push({ kind: "write", ticket, ...what });
 }
 
-/** What every message says of its sender. */
+/** The sender's fields in every message. */
 export function scopeOf(turn: Turn): {
   readonly cluster: Uint8Array;
   readonly epoch: number;

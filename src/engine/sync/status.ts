@@ -18,14 +18,14 @@ export type SyncStatus = {
   readonly isFull: boolean;
   readonly floor: number;
   readonly provider: string | null;
-  /** Of the copy under way, as far as it is durable; `progress` is null while nothing comes. */
+  /** The durable state of the current copy. `progress` is null while no data arrives. */
   readonly copy: {
     readonly mode: "full" | "delta";
     readonly version: number;
     readonly chunks: number;
     readonly complete: boolean;
     readonly replayedTo: number;
-    /** Newest version that the provider spoke of, as far as it said; 0 before. */
+    /** The newest version that the provider has reported, or 0. */
     readonly newest: number;
     readonly progress: ProgressStatus | null;
   } | null;
@@ -36,10 +36,10 @@ export type SyncStatus = {
     readonly chunksSent: number;
     readonly chunksAcknowledged: number;
     readonly bytesSent: number;
-    /** While it streams. */
+    /** Null unless streaming. */
     readonly limitedBy: SendLimit | null;
     readonly snapshotAgeMs: number | null;
-    /** How much the store's file grew under the snapshot, whose pages no commit may use again. */
+    /** How much the store's file has grown while the snapshot pins its pages. */
     readonly fileGrowthBytes: number | null;
   }[];
   readonly holds: readonly {
@@ -48,7 +48,7 @@ export type SyncStatus = {
     readonly lowest: number;
     readonly leftMs: number;
   }[];
-  /** What sending is held to, and whether it is the floor; null: no limit. */
+  /** The send rate limit and whether it is at the floor; null if unlimited. */
   readonly rate: { readonly bytesPerS: number; readonly isFloor: boolean } | null;
   /** The lowest version that trimming must leave: 0 while a new leader waits, null where nothing is held. */
   readonly heldFrom: number | null;
@@ -118,7 +118,7 @@ export function statusOf(state: SyncState, upMs: number): SyncStatus {
   };
 }
 
-/** Lines that say why, the reason first. `own` is what the store holds. */
+/** The lines of `sync explain`, with the main reason first. `own` is the store's version range. */
 export function explain(state: SyncState, own: History, upMs: number): readonly string[] {
   const lines = [whyOf(state, own), ...rateLines(state)];
   if (state.requester.phase === "joined") return lines;
@@ -130,7 +130,7 @@ export function explain(state: SyncState, own: History, upMs: number): readonly 
   ];
 }
 
-/** Only commits that suffer limit it; at the floor a transfer goes on whatever they do. */
+/** The rate is limited only if commits slow down. At the floor, a transfer continues regardless. */
 function rateLines({ rate, transfers }: SyncState): string[] {
   if (rate.bytesPerS === null || transfers.size === 0) return [];
   const isFloor = rate.bytesPerS <= rate.floorBytesPerS;
@@ -138,7 +138,10 @@ function rateLines({ rate, transfers }: SyncState): string[] {
   return [isFloor ? `${text}: this is the minimum, so that the copy ends` : text];
 }
 
-/** What a copy costs in each mode, as far as that is known: differences are, once they are looked for. */
+/**
+ * The cost of the copy in each mode, as far as it is known. Differences are known only once the
+ * walk has begun.
+ */
 function costLines({ requester: { progress, walk, isDelta } }: SyncState): string[] {
   if (progress === null) return [];
   const full = `about ${progress.keys} keys, ${progress.bytes} bytes`;

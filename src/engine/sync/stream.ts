@@ -42,7 +42,7 @@ export function onChunkAck(
   }
   arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
   if (isStart && !transfer.isReady) {
-    // the requester's word: its cursor is durable, and nobody else knows it
+    // Trust the requester's cursor: it is durable, and only the requester knows it.
     transfer.isReady = true;
     if (transfer.isDelta && ack.cursor !== null) transfer.oldest = null;
     transfer.start = null;
@@ -65,7 +65,7 @@ export function onChunkAck(
   transfer.acked = Math.max(transfer.acked, ack.number);
   transfer.creditChunks = ack.chunks;
   transfer.creditBytes = ack.bytes;
-  // an ack of chunks before a newer snapshot says nothing of its start
+  // An ack for chunks of the previous snapshot does not acknowledge the new SYNC_START.
   if (transfer.flying.size === 0 && transfer.start === null)
     disarm(turn, timerOf(transfer, "stall"));
   else arm(turn, timerOf(transfer, "stall"), timingOf(turn).stallMs);
@@ -87,7 +87,8 @@ export function pump(turn: Turn, transfer: Transfer): void {
   transfer.limitedBy = isFull ? "window" : "disk";
   if (isFull) return;
   if (isViewOld(turn, transfer)) {
-    if (transfer.flying.size === 0) renewView(turn, transfer); // else first what is on its way
+    // Otherwise wait for the chunks in flight.
+    if (transfer.flying.size === 0) renewView(turn, transfer);
     return;
   }
   adjustRate(turn);
@@ -161,15 +162,20 @@ function sendChunk(
   arm(turn, timerOf(transfer, "stall"), timingOf(turn).stallMs);
 }
 
-/** Nothing acknowledged for a while: the same bytes again, from the same snapshot. The expiration timer runs on. */
+/**
+ * No ack arrived in time: resends the same bytes from the same snapshot. The expiry timer keeps
+ * running.
+ */
 export function onStall(turn: Turn, transfer: Transfer): void {
   if (!transfer.isDelta && isViewOld(turn, transfer)) {
-    renewView(turn, transfer); // whatever is on its way: the requester says how much of it came
+    // Regardless of chunks in flight: the requester reports how many arrived.
+    renewView(turn, transfer);
     return;
   }
   if (transfer.start !== null) {
     if (transfer.isDelta && turn.upMs - transfer.viewSinceMs > timingOf(turn).expireMs) {
-      abort(turn, transfer, "expired"); // it asks about the snapshot before: this one's start does not reach it
+      // It still asks about the previous snapshot: this SYNC_START does not reach it.
+      abort(turn, transfer, "expired");
       return;
     }
     mark(turn, "sync.start-again", `${transfer.requester} has not said where it stands`);
@@ -211,7 +217,7 @@ function drain(turn: Turn, transfer: Transfer): void {
   arm(turn, timerOf(transfer, "drain"), timingOf(turn).drainMs);
 }
 
-/** What the laggard asks while it finishes. */
+/** Handles the requester's requests while it finishes. */
 export function onDrainAsk(
   turn: Turn,
   from: NodeId,
@@ -229,10 +235,10 @@ export function onDrainAsk(
   }
   if (transfer.phase === "draining") transfer.heardMs = turn.upMs;
   if (transfer.isDelta && transfer.view !== null && isViewOld(turn, transfer))
-    dropView(turn, transfer); // it may ask nothing more
+    dropView(turn, transfer); // it may have no more range requests
   stayAlive(turn, transfer);
   if (body.kind === "sync.done" && transfer.phase === "streaming" && transfer.isDelta)
-    drain(turn, transfer); // it asked for the last chunk itself
+    drain(turn, transfer); // a delta requester fetched the last rows itself
   const noted = { kind: "sync.noted", ...scopeOf(turn), transfer: transfer.id } as const;
   if (body.kind === "sync.recent-req" && body.from > transfer.replayedTo) {
     transfer.replayedTo = body.from;
@@ -243,7 +249,10 @@ export function onDrainAsk(
   else answer(turn, id, noted);
 }
 
-/** A requester that finishes has all the time it needs: it reads a whole store. Once it is done it recovers by Paxos, for so long at most. */
+/**
+ * Extends the transfer's timeout. A finishing requester gets all the time it needs, since it reads
+ * a whole store. Its Paxos catch-up afterwards is limited to `drainMaxMs`.
+ */
 export function stayAlive(turn: Turn, transfer: Transfer): void {
   if (transfer.phase === "streaming")
     arm(turn, timerOf(transfer, "expire"), timingOf(turn).expireMs);
@@ -254,7 +263,7 @@ export function stayAlive(turn: Turn, transfer: Transfer): void {
     arm(turn, timerOf(transfer, "drain"), timingOf(turn).drainMs);
 }
 
-/** Versions from one on: at most 1 MiB of them, or one. */
+/** The versions from `from` on: at most 1 MiB of them, but at least one. */
 function recent(turn: Turn, transfer: Transfer, from: number): AnswerOf<"sync.recent"> {
   const rows = replicatedOf(turn.snap);
   const { last } = historyOf(rows);
@@ -267,13 +276,17 @@ function recent(turn: Turn, transfer: Transfer, from: number): AnswerOf<"sync.re
   return { kind: "sync.recent", ...scopeOf(turn), transfer: transfer.id, from, last, batches };
 }
 
-/** The root of the newest state here, read in steps; questions that come meanwhile wait for the same one. */
+/**
+ * Computes the root of the newest local state, in steps. Requests that arrive meanwhile share the
+ * result.
+ */
 function verify(turn: Turn, transfer: Transfer, id: number): void {
   transfer.asks.push(id);
   if (transfer.scan !== null) return;
   const { views } = turn.ports;
   const view = views.open();
-  transfer.scan = newScan(turn.state.config, view, historyOf(views.read(view)).last); // it may be newer than what this step reads
+  // The view may be newer than this step's snapshot.
+  transfer.scan = newScan(turn.state.config, view, historyOf(views.read(view)).last);
   arm(turn, timerOf(transfer, "scan"), 0);
 }
 

@@ -73,7 +73,7 @@ const CALL_KINDS: readonly string[] = [
   "sync.force",
   "sync.recent-asked",
 ] satisfies SyncCall["kind"][];
-/** Whoever provides cannot tell what differs: the whole store is asked for instead. */
+/** The provider cannot serve a delta copy, so a full copy is requested instead. */
 const NO_DIFFERENCES: readonly string[] = ["mode", "no-delta"];
 /** Whether a daemon's request is for this core. */
 export const isSyncRequest = ({ kind }: { readonly kind: string }): boolean =>
@@ -90,7 +90,7 @@ export function stepSync(
   return loopBack(turn);
 }
 
-/** What this node sends to itself arrives at once, under a request's own number, negative. */
+/** Delivers this node's messages to itself at once, using the negated request ID. */
 function loopBack(turn: Turn): SyncEffect[] {
   const { self } = turn.state.config;
   const done: SyncEffect[] = [];
@@ -221,7 +221,7 @@ function onAborted(turn: Turn, id: number, from: NodeId, name: Uint8Array, reaso
   answer(turn, id, { kind: "sync.noted", ...scopeOf(turn), transfer: name });
 }
 
-/** Our provider says that it is over, or that it will not begin. */
+/** Our provider has ended or refused the transfer. */
 function endedBy(turn: Turn, reason: string, avoidMs: number): void {
   if (NO_DIFFERENCES.includes(reason)) turn.state.requester.avoidsDelta = true;
   abandon(turn, reason, avoidMs);
@@ -283,7 +283,7 @@ function onAnswer(turn: Turn, from: NodeId, requestId: number, body: Answer): vo
   }
 }
 
-/** Answers to a provider: of the leader, or of the requester. */
+/** Handles replies to a provider, from the leader or the requester. */
 function onTransferAnswer(
   turn: Turn,
   about: Extract<Asked, { transfer: string }>,
@@ -419,14 +419,18 @@ function onStored(turn: Turn, ticket: number): void {
   }
 }
 
-/** Nothing of it is there. What the disk holds is where to go on from, once there is space. */
+/**
+ * A write was rejected and left nothing. Once there is space, the sync continues from what is on
+ * disk.
+ */
 function onFull(turn: Turn, ticket: number): void {
   const { requester, writing } = turn.state;
   writing.delete(ticket);
   if (requester.awaited === ticket) requester.awaited = 0;
   requester.isFull = true;
   reload(turn);
-  if (requester.flag === null) turn.state.synced = historyIn(turn.snap).last; // it was never set: back into service
+  // The flag was never set: back into service.
+  if (requester.flag === null) turn.state.synced = historyIn(turn.snap).last;
   mark(turn, "sync.disk-full", "no space for what the sync writes");
   if (requester.phase === "probing") {
     arm(turn, "x.retry", timingOf(turn).backoffMs);
@@ -436,22 +440,23 @@ function onFull(turn: Turn, ticket: number): void {
 }
 
 function onLost(turn: Turn, peer: NodeId): void {
-  // a requester that is gone is forgotten by the timer: it may come back and go on; a leader is asked again by one
+  // A lost requester is dropped by its timer, since it may return and resume. A lost leader is
+  // asked again on a timer.
   if (turn.state.requester.provider === peer) abandon(turn, "link lost");
 }
 
-// ------------------------------------------------------------------ what Paxos is told
+// ------------------------------------------------------------------ interface to Paxos
 
 /** Whether this node must not vote, lead, serve reads or provide. */
 export const mustAbstain = ({ requester }: SyncState): boolean => abstains(requester);
 
-/** The version at which a sync ended, once. */
+/** Returns the version at which a sync ended, only once. */
 export function takeSynced(state: SyncState): number | null {
   const { synced } = state;
   state.synced = null;
   return synced;
 }
 
-/** A provider's stream begins when its store has what the leader had. */
+/** Whether a provider is waiting for its store to reach the leader's version before it streams. */
 export const waitsForStore = ({ transfers }: SyncState): boolean =>
   transfers.size > 0 && transfers.values().some(({ phase }) => phase === "holding");

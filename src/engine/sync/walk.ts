@@ -24,7 +24,10 @@ import { encodeStored } from "../store/value.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { ITEM_BYTES, RANGE_NODES_MAX } from "../wire/sync-messages.ts";
 
-/** Rows that go in one commit: a store removes them one by one, and the event loop waits meanwhile. Invariant: no fewer than a step reads. */
+/**
+ * Rows deleted in one commit. The store removes them one by one, blocking the event loop.
+ * Invariant: at least as many as one step reads.
+ */
 export const ERASE_ROWS_MAX = 4_096;
 
 /** A node of the provider's tree: keys `(after, end]`. */
@@ -35,7 +38,10 @@ export type FarNode = {
   readonly digest: Uint8Array;
 };
 
-/** `missing`: digests of rows that were not found here, with their places; all of them before the own rows are read. */
+/**
+ * `missing` maps the digests of rows not found locally to their positions. It starts with all rows,
+ * before the local ones are read.
+ */
 type FarRun = {
   readonly after: Uint8Array | null;
   readonly end: Uint8Array;
@@ -43,20 +49,20 @@ type FarRun = {
   readonly missing: Map<string, number>;
 };
 
-/** Own rows `[from, to]` with none in between that stays: `rowCount` at most, and all read in one step. */
+/** Local rows `[from, to]` that are all to be deleted: at most `rowCount`, all read in one step. */
 type Span = { readonly from: Uint8Array; to: Uint8Array; rowCount: number };
 
-/** Runs that are made equal together. */
+/** Runs that are repaired together. */
 export type RunBatch = {
   readonly runs: readonly FarRun[];
-  /** Runs whose own rows were read; in the next one, the first own key that was not. */
+  /** How many runs have had their local rows read, and the first unread key in the next. */
   readCount: number;
   readAt: Uint8Array | null;
-  /** Own rows that the provider has not, in key order. */
+  /** Local rows that the provider lacks, in key order. */
   stale: Span[];
   /** Rows to fetch, in key order. */
   wanted: { readonly run: FarRun; readonly item: number }[];
-  /** Rows that came, and wait for what must go before them. */
+  /** Fetched rows that wait for the deletions before them. */
   taken: readonly Op[];
 };
 
@@ -64,23 +70,25 @@ export type Walk = {
   /** The provider's snapshot. */
   readonly version: number;
   readonly salt: Uint8Array;
-  /** The own store as the walk found it: behind the cursor it is still so. */
+  /** The local store at the start of the walk. Past the cursor it is still unchanged. */
   readonly view: number;
   readonly build: DigestBuild;
   at: Uint8Array;
   rowCount: number;
-  /** Null until every own row is digested. */
+  /** The local root; null until every local row is digested. */
   own: DigestNode | null;
-  /** The provider's; null until it said so. */
+  /** The provider's root; null until it is received. */
   root: FarNode | null;
   /** Not compared yet, the next one last. */
   readonly stack: FarNode[];
-  /** What the question on its way is about. */
+  /** The nodes in the current request. */
   asked: readonly FarNode[];
   batch: RunBatch | null;
-  /** Behind the provider's last key: the first own row that is left; null before any of them went. */
+  /**
+   * The first remaining local row after the provider's last key; null until some have been deleted.
+   */
   restAt: Uint8Array | null;
-  /** Of what differed, for people. */
+  /** Counts of the differences, for display. */
   runCount: number;
   takenCount: number;
   erasedCount: number;
@@ -113,7 +121,10 @@ export const newWalk = (about: {
   },
 });
 
-/** The nodes to ask about next: the first that differ, all of one level. None: everything was compared. `onEqual` is told of what is passed. */
+/**
+ * The nodes to request next: the first that differ, all on one level. Empty once everything is
+ * compared. `onEqual` is called for each node that is skipped.
+ */
 export function nextNodes(
   walk: Walk,
   own: DigestNode,
@@ -134,7 +145,10 @@ export function nextNodes(
   return nodes;
 }
 
-/** Equal rows between equal bounds; an own row before them and behind `after` would be one that the provider has not. */
+/**
+ * The local node with equal rows and bounds, or null. A local row between `after` and those rows
+ * would be one that the provider lacks.
+ */
 function equalNode(own: DigestNode, far: FarNode): DigestNode | null {
   const found = findNode(own, far.level, far.end);
   if (found === null || !equalBytes(found.node.digest, far.digest)) return null;
@@ -143,7 +157,7 @@ function equalNode(own: DigestNode, far: FarNode): DigestNode | null {
   return isBare ? node : null;
 }
 
-/** What RANGE_DIGESTS says of the nodes asked about. Throws FRAME_CORRUPT where it cannot be so. */
+/** Applies a RANGE_DIGESTS reply to the walk. Throws FRAME_CORRUPT if it is inconsistent. */
 export function takeDigests(walk: Walk, { level, groups }: AnswerOf<"sync.range-digests">): void {
   const { asked } = walk;
   if (groups.length === 0 || groups.length > Math.max(1, asked.length))
@@ -207,7 +221,10 @@ const newBatch = (runs: readonly FarRun[]): RunBatch => ({
   taken: [],
 });
 
-/** Holds own rows against the lists, until either limit is reached; true when all were. */
+/**
+ * Compares local rows with the provider's lists until a limit is reached. Returns true when all are
+ * done.
+ */
 export function readOwn(
   walk: Walk,
   batch: RunBatch,
@@ -265,7 +282,10 @@ export function wantedRuns(
   return runs;
 }
 
-/** The rows of RANGE_ROWS, each of them the one that was listed; they are wanted no more. Throws FRAME_CORRUPT. */
+/**
+ * Checks the rows of RANGE_ROWS against their listed digests and removes them from `wanted`. Throws
+ * FRAME_CORRUPT.
+ */
 export function takeRows(walk: Walk, batch: RunBatch, raw: Uint8Array): readonly Op[] {
   const { batch: ops, prev } = decodeBatch(raw);
   if (prev !== null || ops.length === 0 || ops.length > batch.wanted.length)
@@ -290,7 +310,7 @@ export function takeRows(walk: Walk, batch: RunBatch, raw: Uint8Array): readonly
   return ops;
 }
 
-/** How far one commit gets on the way to a key: to that very one, unless too many rows go before it. */
+/** The key that one commit reaches: `goal`, unless too many rows must be deleted before it. */
 export function reachOf({ stale }: RunBatch, goal: Uint8Array): Uint8Array {
   let rowCount = 0;
   let reached = goal;
@@ -303,7 +323,7 @@ export function reachOf({ stale }: RunBatch, goal: Uint8Array): Uint8Array {
   return goal;
 }
 
-/** Deletions up to a key: what is behind it stays for later. */
+/** The deletions up to a key. Later ones stay in the batch. */
 export function erasures(batch: RunBatch, upTo: Uint8Array): Op[] {
   const ops: Op[] = [];
   const later: Span[] = [];
@@ -327,7 +347,7 @@ const erase = (from: Uint8Array, to: Uint8Array): Op[] =>
     key: to,
   });
 
-/** Everything from a key on. */
+/** Deletes everything from a key on. */
 export function eraseFrom(from: Uint8Array | null): readonly Op[] {
   return from === null
     ? []
