@@ -56,7 +56,10 @@ describe("verbs", () => {
     ["file p merge/none cut=1", "error[NOT_FOUND]: p has no merge/none"],
     ["file p merge/sth", "error[PARSE]: file: expected cut=, find= with put=, text= or remove"],
     ["log proof 0 size=9", "error[NOT_FOUND]: f published no head of size 9"],
-    ["log checkpoint q", "error[UNKNOWN_NODE]: q is not a node; choose from: a, b, p, s1, s2, s3, f"],
+    [
+      "log checkpoint q",
+      "error[UNKNOWN_NODE]: q is not a node; choose from: a, b, p, s1, s2, s3, f",
+    ],
     ["unlatch", "error[NOT_FOUND]: merge/latch: nothing is latched"],
   ])("%s is refused by name", (line, answer) => {
     expect(last(line)).toEqual([answer]);

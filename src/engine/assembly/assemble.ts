@@ -42,7 +42,7 @@ import { stepSync } from "../sync/sync.ts";
 import { type Answer, type Request, refused } from "../wire/messages.ts";
 import { EVERY_PART, numbered, partFor, unnumbered } from "./parts.ts";
 
-/** What a daemon is asked: by peers, and by its own node's HTTP side. */
+/** Requests to a daemon, from peers and from its own node's HTTP server. */
 export type DaemonRequest = Request | AddRequest | SpaceRequest;
 export type DaemonAnswer = Answer | AddAnswer;
 export type DaemonCore = Core<DaemonRequest, Answer, Request, DaemonAnswer>;
@@ -119,10 +119,15 @@ function stepFind(
   ];
 }
 
-/** What a warm process need not read again: no more than its own last run could tell. By storage node. */
+/**
+ * By storage node, where a warm fetcher's last run left its queue file, so that it need not reread
+ * it.
+ */
 export type WarmEnds = Map<NodeId, QueueEnd | null>;
 
-/** A row that fails its checksum is a refusal, not the end of the node: another node's copy may be whole. */
+/**
+ * A row that fails its checksum fails the request, not the node: another node's copy may be intact.
+ */
 function found(config: MergeConfig, hashes: Uint8Array, snap: Snapshot): Answer {
   try {
     return findEntries(snap, config, hashes);
@@ -167,9 +172,11 @@ export function assembleStep(
   }
 }
 
-/** A replica, and what assembly carries between it and the store's synchronisation: facts out, and three words in. */
+/**
+ * A replica and its interface to store sync: `facts` out, and `hold`, `beginSync` and `endSync` in.
+ */
 export type ReplicaCore = Core<Request, Answer, Request, Answer> & {
-  /** For status and checkers: nobody else changes it. */
+  /** Read-only, for status and checkers. */
   readonly state: PaxosState;
   /** Whether a request is the replica's. */
   handles(body: Request): boolean;
@@ -178,9 +185,9 @@ export type ReplicaCore = Core<Request, Answer, Request, Answer> & {
   facts(upMs: number): ReplicaFacts;
   /** The lowest version that a live hold keeps, or null. */
   hold(lowest: number | null): void;
-  /** The flag is being set, or was found set: abstain from here on. */
+  /** The sync flag is being set, or was found set: abstain from now on. */
   beginSync(clocks: Clocks, snap: Snapshot): readonly Effect<Request, Answer>[];
-  /** The flag is off and the store is whole. */
+  /** The sync flag is cleared and the store is complete. */
   endSync(clocks: Clocks, snap: Snapshot): readonly Effect<Request, Answer>[];
 };
 
@@ -210,7 +217,7 @@ export function assembleRegister(config: MergeConfig): RegisterCore {
   return { name: "register", step: (event, snap) => stepRegister(state, event, snap) };
 }
 
-/** Store synchronisation: what it reads of Paxos comes through the ports, what Paxos reads of it is in the state. */
+/** The store sync core. It reads Paxos through the ports, and Paxos reads it through its state. */
 export function assembleSync(state: SyncState, ports: SyncPorts): SyncCore {
   return { name: "sync", step: (event, snap) => stepSync(state, event, snap, ports) };
 }

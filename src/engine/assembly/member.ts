@@ -35,7 +35,7 @@ import { numbered, partFor, unnumbered } from "./parts.ts";
 export type MemberRequest = Request | SyncCall;
 type MemberEvent = Event<MemberRequest, Answer>;
 type MemberEffect = Effect<Request, Answer>;
-/** `state` is Paxos's, as a replica's is. */
+/** `state` is the Paxos state, as in a replica. */
 export type MemberCore = Core<MemberRequest, Answer, Request, Answer> & {
   readonly state: PaxosState;
   readonly sync: SyncState;
@@ -60,10 +60,10 @@ const PAXOS = 0;
 const SYNC = 1;
 type Effects = readonly [paxos: MemberEffect[], sync: MemberEffect[]];
 const PARTS = 2;
-/** A call of one part to the other: nobody waits for its answer. */
+/** The request ID of a call from one part to the other, whose reply is discarded. */
 const NOBODY = 0;
 
-/** Requests of clients that become one proposal, or are read from one state, where they come together (duty 11). */
+/** Client requests that share a proposal, or a read view, if they arrive together (duty 11). */
 export const joinsOthers = ({ kind }: MemberRequest): boolean => kind.startsWith("kv.");
 
 const partOf = (body: MemberRequest): number => (isSyncRequest(body) ? SYNC : PAXOS);
@@ -106,11 +106,11 @@ class Member {
   readonly sync: SyncState;
   private readonly options: MemberOptions;
   private readonly ports: SyncPorts;
-  /** By versions, while this node provides. */
+  /** Bytes that versions wrote to the store while this node was providing. */
   private writtenBytes = 0;
-  /** Told by the leader's last LEASE. */
+  /** The commit p99 from the leader's last LEASE. */
   private toldP99Us: number | null = null;
-  /** What the synchronisation was told last. */
+  /** The facts last passed to store sync. */
   private told: Told = {
     leader: null,
     epoch: 0,
@@ -148,10 +148,11 @@ class Member {
     const own = unnumbered(event, PARTS);
     if (part !== SYNC) this.stepPart(PAXOS, own, snap, out);
     if (part !== PAXOS) this.stepPart(SYNC, own, snap, out);
-    // a peer that recovers by Paxos keeps the transfer alive that brought it so far
+    // A peer that is catching up through Paxos keeps its draining transfer alive.
     if (event.kind === "request" && event.body.kind === "paxos.recent-req")
       this.tell({ kind: "sync.recent-asked", peer: event.from }, event, snap, out);
-    if (event.kind !== "request" || event.more !== true) this.carry(event, snap, out); // else with the request that follows
+    // Otherwise done with the next request.
+    if (event.kind !== "request" || event.more !== true) this.carry(event, snap, out);
     return inOrder(out);
   }
 
@@ -183,7 +184,8 @@ class Member {
       this.replica.facts(upMs);
     const isJoined = phase === "following" || phase === "leading";
     return {
-      epoch: round, // that of an election that failed may be above the leader's: its ballot is what names a reign
+      // The ballot identifies a leader's term. A failed election's epoch may be above the leader's.
+      epoch: round,
       leader: isJoined ? leader : null,
       first,
       last,
@@ -208,7 +210,10 @@ class Member {
     return leading === null ? this.toldP99Us : commitP99Us(leading, upMs);
   }
 
-  /** Until neither has news for the other. Abstaining comes first: what follows in this step is a flagged node's. */
+  /**
+   * Passes changes between Paxos and store sync. Abstaining comes first, so that the rest of this
+   * step already acts as a flagged node.
+   */
   private carry(event: MemberEvent, snap: Snapshot, out: Effects): void {
     const { replica, sync } = this;
     if (mustAbstain(sync) && replica.state.phase !== "syncing")
@@ -228,8 +233,8 @@ class Member {
 }
 
 /**
- * Duty 4 drops what a step listed behind a write that found no space: a part that writes nothing goes first, so that its
- * timers and messages never depend on the other one's disk.
+ * Duty 4 drops the effects listed after a write that finds no space. The part that writes nothing
+ * therefore goes first, so that its timers and messages never depend on the other's write.
  */
 function inOrder({ [PAXOS]: paxos, [SYNC]: sync }: Effects): readonly MemberEffect[] {
   if (sync.length === 0) return paxos;

@@ -5,10 +5,10 @@
  */
 import type { Effect, Event } from "../base/effects.ts";
 
-/** In place of a part's number. */
+/** The part number of an event that goes to every part. */
 export const EVERY_PART = -1;
 
-/** The part that an event is for. `ofRequest` says so of a request. */
+/** The part that an event is for. `ofRequest` decides for requests. */
 export function partFor<Request, Answer>(
   event: Event<Request, Answer>,
   count: number,
@@ -30,7 +30,7 @@ export function partFor<Request, Answer>(
   }
 }
 
-/** An event as its part knows it. */
+/** An event with the part number removed. */
 export function unnumbered<Request, Answer>(
   event: Event<Request, Answer>,
   count: number,
@@ -56,7 +56,7 @@ export function unnumbered<Request, Answer>(
   }
 }
 
-/** An effect of a part, with its number. */
+/** A part's effect, tagged with its number. */
 export function numbered<Send, Reply>(
   effect: Effect<Send, Reply>,
   part: number,
@@ -70,7 +70,7 @@ export function numbered<Send, Reply>(
           ticket: effect.ticket * count + part,
           db: "accepts",
           batch: effect.batch,
-        }; // nothing lies beside these
+        }; // a journal write has no other fields
       return { ...effect, ticket: effect.ticket * count + part };
     case "send":
       return {

@@ -14,18 +14,24 @@ export type MergeConfig = {
   readonly folder: string;
   readonly self: NodeId;
   readonly epoch: number;
-  /** Names this run of the node's daemon, as no other run is named; null where no daemon runs. The signer's gate stays open for one run, and a storage role's disk is named after the run that first wrote to it. */
+  /**
+   * A unique name for this run of the node's daemon, or null if none is running. The signer's gate
+   * stays open for one run, and a storage role names its disk after the run that first wrote to it.
+   */
   readonly boot: string | null;
   readonly primary: NodeId;
-  /** Where the newest signed head is kept: in a record of the primary's own folder, or decided by a majority. */
+  /**
+   * Where the newest signed head is kept: in the primary's own directory, or in the replicated
+   * store.
+   */
   readonly register: "local" | "replicated";
   /** Sorted by name, as are the next two. */
   readonly secondaries: readonly NodeId[];
   readonly storages: readonly NodeId[];
   readonly frontends: readonly NodeId[];
-  /** k: so many secondaries have verified what is signed. */
+  /** k: how many secondaries must verify a size before it is signed. */
   readonly backupquorum: number;
-  /** So many storage nodes have an entry on disk before its receipt leaves. */
+  /** How many storage nodes must have an entry on disk before its receipt is sent. */
   readonly storagequorum: number;
   readonly promiseMs: number;
   readonly intervalMs: number;
@@ -51,31 +57,34 @@ export type Head = {
   readonly timeMs: number;
 };
 
-/** The one line of JSON that a step prints: counts in entries, `waits` names what holds it back. */
+/** The line of JSON that a step prints. Counts are in entries. */
 export type StepResult = {
   readonly step: "fetch" | "queue" | "backup" | "dist" | "init";
   readonly log: string;
-  /** The storage node or secondary it worked with, where it is for one. */
+  /** The storage node or secondary that the step worked with, if it has one. */
   readonly target?: string;
   /** Whether a file that another step reads has changed. */
   readonly changed: boolean;
   /** Numbers worth showing, by name: `fetched`, `sequenced`, `repeats`, `size`, `position`, `signed`, … */
   readonly counts: Readonly<Record<string, number>>;
-  /** Lines for people: what waits and for whom; warnings. */
+  /** Readable lines: what is waiting and for whom, and warnings. */
   readonly notes: readonly string[];
   /** Set where the step failed: the process ends with this code's exit status. */
   readonly error?: { readonly code: string; readonly detail: string };
 };
 
-/** Requests to the storage role from its own node's HTTP side, beside those of the wire. */
+/** A request to the storage role from its own node's HTTP server, not from the wire. */
 export type AddRequest = {
   readonly kind: "add";
   /** C2SP bundle of the entries as submitted. */
   readonly bundle: Uint8Array;
-  /** Default: a line an entry. */
+  /** Defaults to one line per entry. */
   readonly receipts?: ReceiptForm;
 };
-/** One line an entry that stands for itself; or one a signed batch, with the hashes that each entry's path follows from. */
+/**
+ * One self-contained line per entry, or one line per signed batch with the hashes from which each
+ * entry's path can be derived.
+ */
 export type ReceiptForm = "entry" | "batch";
 /** One receipt batch signs up to 256 entries; `lines` is the receipts in the form asked for, each with LF, in the order submitted. */
 export type AddAnswer = {
@@ -84,5 +93,5 @@ export type AddAnswer = {
   readonly hashes: Uint8Array;
 };
 
-/** The node says how its disk is: below 5 % or 1 GiB free the storage role accepts nothing more. */
+/** Reports the free disk space. Below 5% or 1 GiB, the storage role accepts no more entries. */
 export type SpaceRequest = { readonly kind: "space"; readonly low: boolean };

@@ -11,13 +11,16 @@ import { logKeys } from "../store/keys.ts";
 import { hashes, list, struct, text, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 
-/** Entries that their storage node listed and nobody can serve: asked for again in every run, never forgotten. */
+/**
+ * Limit on held entries: those that a storage node listed but no node can serve. Every run requests
+ * them again.
+ */
 export const HELD_COUNT_MAX = 1_024;
 const STORAGE_COUNT_MAX = 64;
 
 export type Held = { readonly seqs: readonly number[]; readonly hashes: Uint8Array };
 export type Cursor = {
-  /** Disk of the storage node whose entries `seq` and `held` number. */
+  /** The storage node's disk that `seq` and `held` refer to. */
   readonly born: string;
   readonly generation: number;
   /** Lines before this byte of that generation are done: sequenced, repeats, or held. */
@@ -51,7 +54,9 @@ export function readCursor(snap: Snapshot, log: LogId, storage: string): Cursor 
   return { ...rest, held: { seqs: heldSeqs, hashes: heldHashes } };
 }
 
-/** The cursor where it is one in the file that begins so; else that file is read from its first line on. */
+/**
+ * The cursor if it belongs to this file. Otherwise null, and the file is read from its first line.
+ */
 export const cursorIn = (
   cursor: Cursor | null,
   file: { readonly born: string; readonly generation: number },
@@ -61,8 +66,9 @@ export const cursorIn = (
     : null;
 
 /**
- * The sequence number that a queue file of this disk has to begin with, or below. One that begins behind it was for a log that
- * is gone, in whose place an older one or another node's was put: what it had passed may be in no order now.
+ * The highest sequence number at which a queue file of this disk may start. A file that starts
+ * later was written for a log that has since been replaced by an older one or another node's, so
+ * the entries that it skips may not be in the order.
  */
 export const coveredBelow = (cursor: Cursor | null, born: string): number =>
   cursor?.born === born ? cursor.seq : 0;
@@ -84,7 +90,9 @@ export function readCovered(snap: Snapshot, log: LogId, size: number): readonly 
   return found === null ? [] : coveredRecord.decode(found.value).storages;
 }
 
-/** Removes the rows that no signed size can need any more: those before the one that `signedSize` uses. */
+/**
+ * Deletes the rows before the one that `signedSize` uses, which no signed size can need any more.
+ */
 export function dropCovered(snap: Snapshot, log: LogId, signedSize: number): Op[] {
   const found = coveredRow(snap, log, signedSize);
   return found === null || found.size === 0

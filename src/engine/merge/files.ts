@@ -13,9 +13,9 @@ import type { MergeConfig } from "./config.ts";
 /** The longest of these files is `sth` with its note: at most 64 KiB of note, escaped. Longer files are not ours. */
 const FILE_BYTES_MAX = 256 * 1_024;
 
-/** What was found in place of a value; `why` is one line for people. */
+/** Why there is no value. `why` is a readable line. */
 type Absent<Kind extends string> = { readonly kind: Kind; readonly why: string };
-/** The value, or: no such file, not a whole line of ours, a line of another log. */
+/** The value, or why there is none: no such file, an incomplete line, or a line of another log. */
 export type FileRead<T> =
   | { readonly kind: "ok"; readonly value: T }
   | Absent<"missing">
@@ -158,7 +158,10 @@ export function readSth(snap: Snapshot, config: MergeConfig): FileRead<Sth> {
   });
 }
 
-/** While there is a latch, readable or not, `queue` and `dist` do nothing: a torn one is told as such, not as absent. */
+/**
+ * While a latch file exists, readable or not, `queue` and `dist` do nothing. A torn one is reported
+ * as torn, not as absent.
+ */
 export function readLatch(snap: Snapshot, config: MergeConfig): FileRead<Latch> {
   return read(snap, config, "latch", ({ code, detail, timeMs }) => {
     if (typeof code !== "string" || typeof detail !== "string" || !isCount(timeMs)) return null;
@@ -174,7 +177,10 @@ const replace = (config: MergeConfig, name: string, fields: Fields): FileChange 
   bytes: utf8(`${JSON.stringify(fields)}\n`),
 });
 
-/** The line must be byte for byte what `JSON.stringify` makes of it: so nothing hides in repeated keys, blanks or escapes. */
+/**
+ * The line must be exactly what `JSON.stringify` produces, so nothing can hide in duplicate keys,
+ * spaces or escapes.
+ */
 function read<T>(
   snap: Snapshot,
   config: MergeConfig,
@@ -204,7 +210,7 @@ export function parseLine(raw: Uint8Array): Fields | null {
     const value: unknown = JSON.parse(text);
     return isFields(value) && `${JSON.stringify(value)}\n` === text ? value : null;
   } catch {
-    return null; // neither UTF-8 nor JSON: not a line of ours, which is what null says
+    return null; // not UTF-8 or not JSON, so not a line of ours
   }
 }
 
@@ -220,7 +226,7 @@ function hashOf(value: unknown): Hash | null {
   return typeof value === "string" && value.length === 64 ? fromHex(value) : null;
 }
 
-/** Undefined where it is no entry at all: null means an empty log. */
+/** Undefined if the value is invalid. In the file, null means an empty log. */
 function parseLast(value: unknown): LastEntry | undefined {
   if (!isFields(value) || !isCount(value["index"])) return undefined;
   const hash = hashOf(value["hash"]);

@@ -9,7 +9,7 @@ import type { AnswerOf } from "../wire/messages.ts";
 import type { MergeConfig } from "./config.ts";
 import { readEdge, rows } from "./records.ts";
 
-/** One index or null each, in asked order, with the sizes they are to be held against. */
+/** The index of each hash or null, in request order, with the sizes to compare them with. */
 export function findEntries(
   snap: Snapshot,
   config: MergeConfig,

@@ -31,7 +31,10 @@ export function tableFind(table: HashTable, from: Uint8Array, at: number): numbe
   return (table.slots[slotOf(table, from, at)] as number) - 1;
 }
 
-/** Number of the hash at `from[at …]`, which is new where it equals the count before. */
+/**
+ * Adds the hash at `from[at …]` and returns its number, which equals the previous count if it is
+ * new.
+ */
 export function tableAdd(table: HashTable, from: Uint8Array, at: number): number {
   if (table.count * 2 >= table.slots.length) grow(table);
   const slot = slotOf(table, from, at);
@@ -49,7 +52,7 @@ function slotOf(table: HashTable, from: Uint8Array, at: number): number {
     ((from[at + 4] as number) << 16) |
     ((from[at + 5] as number) << 8) |
     (from[at + 6] as number) |
-    1; // odd: it comes to every slot
+    1; // odd, so that it visits every slot
   let slot =
     (((from[at] as number) << 24) |
       ((from[at + 1] as number) << 16) |
@@ -77,7 +80,7 @@ function grow(table: HashTable): void {
   for (let i = 0; i < table.count; i++) table.slots[slotOf(table, larger, i * 32)] = i + 1;
 }
 
-/** Makes room in an array of hashes: a copy of the chosen ones, in order. */
+/** A copy of the chosen hashes, in order. */
 export function pickHashes(hashes: Uint8Array, chosen: readonly number[]): Uint8Array {
   const words = wordsOf(hashes);
   const picked = new Int32Array(chosen.length * 8);

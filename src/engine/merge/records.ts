@@ -53,7 +53,10 @@ const stageRecord = record("stage", {
   timeMs: u53,
   counted: list(text(32), 64),
 });
-/** The signer's candidate: all that `sth` will say, so that a run after a crash writes the same bytes. */
+/**
+ * The signer's candidate head. It has every field of `sth`, so that a run after a crash writes the
+ * same bytes.
+ */
 export type Stage = {
   readonly epoch: number;
   readonly size: number;
@@ -73,7 +76,7 @@ const NO_COPY: CopySizes = {
   verifiedRoot: EMPTY_ROOT,
 };
 
-/** Reads and puts of these rows, by name, so that nobody else spells a key or a codec. */
+/** Named accessors for these rows, so that no other file spells a key or a codec. */
 export const rows = {
   copy: (snap: Snapshot, log: LogId): CopySizes => {
     const raw = snap.get("log", logKeys.copy(log));
@@ -113,7 +116,7 @@ export const rows = {
   },
   putGate: (log: LogId, gate: Gate) =>
     ({ op: "put", key: logKeys.gate(log), value: gateRecord.encode(gate) }) as const,
-  /** Wherever it lives: in the replicated store, or before that as a local record. */
+  /** Reads the register from the replicated store, or else from the local record. */
   register: (snap: Snapshot, log: LogId): RegisterRow | null => {
     const raw =
       snap.get("replicated", replicatedKeys.register(log)) ??
@@ -136,7 +139,10 @@ export function readEdge(snap: Snapshot, log: LogId): Edge {
 export const putEdge = (log: LogId, edge: Edge) =>
   ({ op: "put", key: logKeys.edge(log), value: encodeEdge(edge) }) as const;
 
-/** Drops what a copy has of order and entries beyond what was verified here. Empty where there is nothing, so on a primary's own log. */
+/**
+ * Drops a copy's order and entries beyond what it has verified. Empty if there are none, as on a
+ * primary's own log.
+ */
 export function unverifiedCutOps(snap: Snapshot, log: LogId): Op[] {
   const sizes = rows.copy(snap, log);
   const { size } = readEdge(snap, log);

@@ -14,7 +14,7 @@ for (let i = 0; i < 256; i++) {
   hexOf[i] = (text.charCodeAt(0) << 8) | text.charCodeAt(1);
 }
 
-/** Writes `length` bytes of `from` as hex; returns the offset behind. */
+/** Writes `length` bytes of `from` as hex, and returns the offset after them. */
 export function putHex(
   to: Uint8Array,
   at: number,

@@ -43,11 +43,14 @@ export const BATCH_HEADER_BYTES = 10; // magic, format, flags, op count
 const OP_BYTES_MIN = 3;
 const CRC_BYTES = 4;
 
-/** Our own cores keep the limits of the store: what they hand over is checked once, here. */
+/**
+ * Checks the store's size limits, which our own cores must keep. This is the only place that checks
+ * them.
+ */
 export function checkBatch(batch: Batch): void {
   for (const op of batch) {
     const keyBytes = op.key.length;
-    // a text with numbers is made where it is needed: made for each row, they were a hundredth of a put
+    // Messages with numbers are built only on failure: building one per row cost 1% of a put.
     if (op.op === "delRange")
       invariant(
         keyBytes <= KEY_BYTES_MAX && op.end.length <= KEY_BYTES_MAX,
@@ -60,7 +63,7 @@ export function checkBatch(batch: Batch): void {
   }
 }
 
-/** Bytes that `encodeBatch` makes of it: lets a proposer stop packing before it encodes. */
+/** The encoded size of a batch, so that a proposer can stop packing before it encodes. */
 export function encodedBatchBytes(batch: Batch, prev: Hash | null): number {
   let total = BATCH_HEADER_BYTES + (prev === null ? 0 : HASH_BYTES) + CRC_BYTES;
   for (const op of batch) total += encodedOpBytes(op);
@@ -102,7 +105,10 @@ export function encodeBatch(batch: Batch, prev: Hash | null): Uint8Array {
   return bytes;
 }
 
-/** Operations that lie behind the room for a header, `[BATCH_HEADER_BYTES, end)`, as a batch that follows none: a copy. */
+/**
+ * Adds the header (without `prev`) and CRC to the operations in `[BATCH_HEADER_BYTES, end)`, and
+ * returns a copy.
+ */
 export function closeBatch(bytes: Uint8Array, end: number, count: number): Uint8Array {
   writeU32be(bytes, 0, MAGIC);
   bytes[4] = FORMAT;
@@ -121,13 +127,14 @@ export function decodeBatch(bytes: Uint8Array): EncodedBatch {
   return { batch, prev };
 }
 
-/** What is put by copied rows, as operations. */
+/** Copied rows as put operations. */
 export const copiedOps = (copied: CopiedRows): Batch =>
   copied.flatMap((bytes) => decodeBatch(bytes).batch);
 
 /**
- * The rows of an encoded batch that holds nothing but rows in stored form (operation 5), one after the other where they lie:
- * no object is made for any of them. Throws FRAME_CORRUPT. The CRC is compared unless that was done; a row's checksum is not.
+ * Iterates in place over an encoded batch that holds only rows in stored form (operation 5),
+ * without an object per row. Throws FRAME_CORRUPT. The CRC is checked unless `isProved`; the rows'
+ * checksums are not.
  */
 export class CopiedRowCursor {
   readonly bytes: Uint8Array;
@@ -166,7 +173,7 @@ export class CopiedRowCursor {
   }
 }
 
-/** What leads the operations, checked. */
+/** Parses and checks the header. */
 function openBatch(
   bytes: Uint8Array,
   isProved = false,
@@ -238,7 +245,7 @@ function readOp(from: Cursor): Op {
 const readValue = (from: Cursor): Uint8Array =>
   from.take(from.length(4, 0, VALUE_BYTES_MAX, "value"), "value");
 
-/** Proved, as a store proves what it reads. */
+/** Reads a row in stored form and verifies its checksum. */
 function readStored(from: Cursor, key: Uint8Array): Op {
   const stored = from.view(from.storedLength(), "stored value");
   const value = stored.subarray(STORED_HEADER_BYTES);
@@ -248,7 +255,9 @@ function readStored(from: Cursor, key: Uint8Array): Op {
   return { op: "put", key, value, wroteAt };
 }
 
-/** Reads numbers in place: a view of a few bytes costs more than all else that is done with them. */
+/**
+ * Reads numbers in place: creating a view of a few bytes would cost more than the rest of the work.
+ */
 class Cursor {
   private readonly bytes: Uint8Array;
   private at: number;
@@ -268,7 +277,7 @@ class Cursor {
     this.at += length;
     return this.at - length;
   }
-  /** To be read only: a view where they are many. */
+  /** Read-only bytes: a view if they are many, otherwise a copy. */
   take(length: number, what: string): Uint8Array {
     const at = this.skip(length, what);
     return piece(this.bytes, at, at + length);

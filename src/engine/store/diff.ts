@@ -10,15 +10,21 @@ import { type Bounds, finish, scanInSteps } from "./steps.ts";
 import { KEY_BYTES_MAX, type StoreSnapshot } from "./types.ts";
 import { CHECKSUM_AT, WROTE_AT } from "./value.ts";
 
-/** Rows are hashed many at a time: a call for each part would cost more than the hash. */
+/** Rows are hashed in blocks: a call per field would cost more than the hashing. */
 const DIGEST_BLOCK_BYTES = 65_536;
 const NUMBER_BYTES = 8;
 const DIGEST_ROW_BYTES_MAX = 2 + KEY_BYTES_MAX + 2 * NUMBER_BYTES;
 
-/** Fills a block with a store's rows from a key on, or with the first ones. The first key that is not in it; null: none is left. */
+/**
+ * Fills a block with a store's rows from a key on, or from the start. Returns the first key after
+ * the block, or null at the end.
+ */
 export type FillBlock = (block: RowBlock, from: Uint8Array | undefined) => Uint8Array | null;
 
-/** The parts in which two stores differ, in key order; every other row is equal, and told by `passed`. */
+/**
+ * The key ranges in which two stores differ, in order. All other rows are equal, and are counted
+ * through `passed`.
+ */
 export function* unequalParts(
   a: FillBlock,
   b: FillBlock,

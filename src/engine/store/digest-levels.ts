@@ -12,20 +12,23 @@ import type { StoreSnapshot } from "./types.ts";
 
 /** Nodes of one level, by their numbers, ascending. Level 0 are the runs of rows. */
 export type NodeSet = { readonly level: number; readonly nodes: readonly number[] };
-/** The same with the digest of each, in hex. */
+/** A node set with each node's digest in hex. */
 export type DigestSet = NodeSet & { readonly digests: readonly string[] };
 
 export type DigestSource = {
-  /** Of an empty tree: no node. */
+  /** An empty tree has no nodes. */
   root(): Promise<DigestSet>;
   /** The children of all these nodes, in order. */
   below(nodes: NodeSet): Promise<DigestSet>;
 };
 
-/** Where more nodes than this differ no digest is asked for any more: their rows are, and the walk's memory is bounded. */
+/**
+ * If more nodes than this differ, the walk stops descending and their rows are fetched, which
+ * bounds its memory.
+ */
 const NODES_MAX = 16_384;
 
-/** What is to be compared row by row: nothing where the trees are equal. */
+/** The nodes to compare row by row; none if the trees are equal. */
 export async function differingNodes(
   a: DigestSource,
   b: DigestSource,
@@ -107,7 +110,10 @@ export class DigestLevels {
     return found;
   }
 
-  /** The keys of these nodes as ranges `[from, to)`, neighbours as one; without a bound where the tree has none. */
+  /**
+   * The key ranges `[from, to)` of these nodes, with adjacent ones joined. A bound is undefined at
+   * either end of the tree.
+   */
   *ranges({ level, nodes }: NodeSet): Generator<{
     readonly from: Uint8Array | undefined;
     readonly to: Uint8Array | undefined;

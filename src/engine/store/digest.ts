@@ -16,9 +16,12 @@ import { lowHash, STORED_HEADER_BYTES } from "./value.ts";
 
 export const DIGEST_BYTES = 16;
 const LEVEL_BITS = 4;
-/** Of 32 hash bits: 16^8 keys stand below a node of this level. */
+/** The highest level, given 32 hash bits. A node of this level covers about 16^8 keys. */
 const LEVEL_MAX = 8;
-/** What a run hashes of each stored value: checksum and version, which lie side by side behind the format byte. */
+/**
+ * The "stamp" that a run hashes for each value: its checksum and version, which follow the format
+ * byte.
+ */
 const STAMP_AT = 1;
 const STAMP_BYTES = STORED_HEADER_BYTES - STAMP_AT;
 const RUN_BYTES = 4_096;
@@ -28,7 +31,10 @@ export type DigestNode = {
   readonly level: number;
   /** Its last key; null in the empty tree. */
   readonly end: Uint8Array | null;
-  /** Level at which its last key ends a run. Above `level`: nothing that comes behind belongs to this node. */
+  /**
+   * The level at which its last key ends a run. If that is above `level`, the node is complete: no
+   * later key belongs to it.
+   */
   readonly endLevel: number;
   readonly rowCount: number;
   readonly digest: Uint8Array;
@@ -37,10 +43,10 @@ export type DigestNode = {
   dirty: boolean;
 };
 
-/** With the last key before it. */
+/** A node and the last key before it. */
 export type FoundNode = { readonly node: DigestNode; readonly after: Uint8Array | null };
 
-/** As the lowest level of a build: no more than the root and its children. */
+/** As a build's lowest level, this keeps only the root and its children. */
 export const TOP_ONLY = LEVEL_MAX + 1;
 
 /** A tree that is being built from rows in key order. Plain data: a scan may be cut into steps. */
@@ -53,11 +59,11 @@ export type DigestBuild = {
   used: number;
   rowCount: number;
   lastKey: Uint8Array | null;
-  /** By level: finished nodes that their parent still waits for. */
+  /** By level: finished nodes whose parent is not complete yet. */
   groups: DigestNode[][];
 };
 
-/** `seed` (u32, from the cluster's id) keeps strangers from choosing keys that end no run. */
+/** `seed` (u32, from the cluster ID) keeps outsiders from choosing keys that never end a run. */
 export const newDigestBuild = (seed: number, lowest = 0): DigestBuild => ({
   ...{
     seed,
@@ -93,7 +99,10 @@ export function digestRow(
   if (level > 0) closeRun(build, level);
 }
 
-/** The root: of `levelMin` at least, as the last node of a larger tree is. The build is of no further use. */
+/**
+ * Returns the root, raised to at least `levelMin`, like the last node of a larger tree. The build
+ * cannot be used again.
+ */
 export function finishDigest(build: DigestBuild, levelMin = 0): DigestNode {
   if (build.rowCount > 0) closeRun(build, 0);
   for (let level = 0; level < build.groups.length; level++) {
@@ -141,7 +150,7 @@ export function nodeOver(root: DigestNode, level: number, key: Uint8Array): Foun
   return { node, after };
 }
 
-/** The rows of a run; each value is lent until the next one. */
+/** The rows of a run. Each value is borrowed until the next. */
 export const rowsBetween = (
   snapshot: StoreSnapshot,
   after: Uint8Array | null,
@@ -167,7 +176,10 @@ export function itemDigest(
   return full.slice(0, length);
 }
 
-/** The tree beside one store: told of every commit, it answers for the newest state at the cost of what changed. */
+/**
+ * A digest tree maintained alongside a store. It is told of every commit, and computes the newest
+ * tree at a cost proportional to the changes.
+ */
 export class DigestTree {
   private readonly seed: number;
   private root: DigestNode;
@@ -176,7 +188,7 @@ export class DigestTree {
     this.root = { ...finishDigest(newDigestBuild(seed)), dirty: true };
   }
 
-  /** A batch that was committed. */
+  /** Marks the keys of a committed batch. */
   touch(batch: Batch): void {
     for (const op of batch) {
       if (op.op === "put") markKey(this.root, op.key);
@@ -265,9 +277,12 @@ function grown(run: Uint8Array, length: number): Uint8Array {
   return larger;
 }
 
-// ------------------------------------------------------------------ keeping up
+// ------------------------------------------------------------------ incremental updates
 
-/** Children cover the key space without holes: each from behind the one before it to its own end, the last one all the rest. */
+/**
+ * Children cover the key space without gaps: each from after its predecessor to its own end, and
+ * the last one to infinity.
+ */
 function markKey(root: DigestNode, key: Uint8Array): void {
   let node: DigestNode | undefined = root;
   while (node !== undefined) {
@@ -300,8 +315,9 @@ function childAt(children: readonly DigestNode[], key: Uint8Array): number {
 }
 
 /**
- * Feeds an old tree into a build: whole nodes where they are clean, complete and begin where the build stands, else their
- * children, and at the bottom the rows of the snapshot. A run whose last key was deleted so flows into the one behind it.
+ * Feeds an old tree into a build. A node is reused whole if it is clean, complete and starts where
+ * the build stands. Otherwise its children are fed, and at the bottom the snapshot's rows. A run
+ * whose last key was deleted thus merges into the next.
  */
 function rebuild(
   build: DigestBuild,
@@ -327,7 +343,7 @@ function rebuild(
   }
 }
 
-/** Whether nothing below `level` is open: a node of that level may follow. */
+/** Whether nothing below `level` is open, so that a node of that level may follow. */
 function standsAt(build: DigestBuild, level: number): boolean {
   if (build.rowCount > 0) return false;
   for (let below = 0; below < level; below++)

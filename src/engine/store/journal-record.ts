@@ -54,7 +54,10 @@ export function encodeRecord(
 
 type Head = { readonly sequence: number; readonly isWhole: boolean; readonly body: Uint8Array };
 
-/** The record at `at`, or null where there is none that was written whole, or it has another number than the one wanted. Its batches are views. */
+/**
+ * The record at `at`, or null if there is no complete one or its sequence number is not `wanted`.
+ * Its batches are views.
+ */
 export function decodeRecord(bytes: Uint8Array, at: number, wanted?: number): JournalRecord | null {
   const head =
     wanted === undefined
@@ -70,7 +73,10 @@ export function decodeRecord(bytes: Uint8Array, at: number, wanted?: number): Jo
   };
 }
 
-/** Its number must be in `[from, to)`. That is looked at before its checksum: what a client wrote may look like a long record at each place. */
+/**
+ * The sequence number must be in `[from, to)`. It is checked before the CRC, because client data
+ * could look like a long record at every offset.
+ */
 function headAt(bytes: Uint8Array, at: number, from: number, to: number): Head | null {
   if (at + HEADER_BYTES > bytes.length) return null;
   const head = viewOf(bytes.subarray(at, at + HEADER_BYTES));
@@ -84,10 +90,13 @@ function headAt(bytes: Uint8Array, at: number, from: number, to: number): Head |
   return { sequence, isWhole: head.getUint32(4) === WHOLE, body: record.subarray(HEADER_BYTES) };
 }
 
-/** Few enough that a guessed number is not among them, many enough that one of so many records behind a damaged one is whole. */
+/**
+ * How many later sequence numbers to look for: too few for a client to guess one, but enough that
+ * some record after a damaged one is intact.
+ */
 const LATER_COUNT = 1_024;
 
-/** Whether anywhere behind `from` lies a record with this number or one of the next. */
+/** Whether a record with this sequence number, or one of the next, exists anywhere after `from`. */
 export function holdsRecordFrom(bytes: Uint8Array, from: number, sequence: number): boolean {
   for (let at = aligned(from); at + HEADER_BYTES <= bytes.length; at += ALIGN_BYTES) {
     if (bytes[at] !== MAGIC >>> 24) continue;

@@ -10,14 +10,14 @@ import type { Tree } from "./tree.ts";
 
 export class JournalRows {
   private root: Tree;
-  /** No range is among them; those of one key are in order. */
+  /** Operations not yet in the tree. They include no ranges, and those on one key are in order. */
   private unread: Op[] = [];
 
   constructor(root: Tree) {
     this.root = root;
   }
 
-  /** Its bytes are kept: nobody changes them. */
+  /** The batch's bytes are kept, so the caller must not modify them. */
   add(batch: Batch): void {
     for (const op of batch) {
       if (op.op === "delRange") this.erase(op);
@@ -25,7 +25,7 @@ export class JournalRows {
     }
   }
 
-  /** What `tree` would have to work through. */
+  /** The number of operations that `tree` would have to apply. */
   get unreadCount(): number {
     return this.unread.length;
   }
@@ -40,11 +40,12 @@ export class JournalRows {
     const left = this.unread.filter(
       ({ key }) => compareBytes(key, range.end) >= 0 || compareBytes(key, range.key) < 0,
     );
-    this.unread = [...new Map(left.map((op) => [toHex(op.key), op])).values()]; // of a row that each batch writes, the newest
+    // Keep only the newest operation on each key.
+    this.unread = [...new Map(left.map((op) => [toHex(op.key), op])).values()];
   }
 }
 
-/** With bytes of its own, and the version that writes it where it names none. */
+/** A deep copy of an operation, with `version` as its `wroteAt` if it has none. */
 export function ownOp(op: Op, version: number): Op {
   const key = copyOf(op.key);
   if (op.op !== "put")

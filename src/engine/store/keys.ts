@@ -26,7 +26,7 @@ export const logKeys = {
   tile: (log: LogId, level: number, n: number) => key(log, "t", Uint8Array.of(level), u64be(n)),
   /** A full bundle of 256 entries. */
   bundle: (log: LogId, n: number) => key(log, "b", u64be(n)),
-  /** Single entries behind the last full bundle: at most 255. */
+  /** Single entries after the last full bundle: at most 255. */
   tail: (log: LogId, index: number) => key(log, "a", u64be(index)),
   /** Size, root and right-edge hashes: all that appending needs. */
   edge: (log: LogId) => key(log, "e"),
@@ -57,7 +57,7 @@ export const logKeys = {
   index: (log: LogId, space: "i" | "j", rest: Uint8Array) => key(log, space, rest),
 } as const;
 
-/** Hot path: a fixed key is made once, and a prefix too. Nobody changes a key. */
+/** Hot path: fixed keys and prefixes are encoded once. Keys must not be modified. */
 function fixed(text: string): () => Uint8Array {
   const bytes = utf8(text);
   return () => bytes;
@@ -78,7 +78,7 @@ function numbered(prefix: string): (n: number) => Uint8Array {
   };
 }
 
-/** The same for each service: there are a few. */
+/** Caches one key per service; there are only a few. */
 function ofService<Key>(make: (service: string) => Key): (service: string) => Key {
   const made = new Map<string, Key>();
   return (service) => {
@@ -88,14 +88,14 @@ function ofService<Key>(make: (service: string) => Key): (service: string) => Ke
 }
 const historyOf = ofService((service) => numbered(`${service}/hist/`));
 
-/** `local` database: what is this node's own. */
+/** The `local` database: this node's own state. */
 export const localKeys = {
-  /** The register's record before Paxos exists. */
+  /** The register's local record, used without Paxos. */
   register: under("merge/register/"),
   birth: fixed("node/birth"),
   /** Set while the store is being replaced: the node does not vote, lead, serve or provide. */
   synchronizing: fixed("sync/synchronizing"),
-  /** Below this version the node never serves again; stays when the flag falls. */
+  /** The node never again serves a version below this. It stays when the sync flag is cleared. */
   syncFloor: fixed("sync/floor"),
   /** How far the copy is durable. */
   syncCursor: fixed("sync/cursor"),
@@ -107,15 +107,15 @@ export const acceptsKeys = {
   vote: fixed("paxos/vote"),
   /** What this member accepted and does not know to be applied. */
   accepted: numbered("paxos/accepted/"),
-  /** So far the store had come: with less it is an old one. */
+  /** The version that the store had reached. A store with less is an old copy. */
   applied: fixed("paxos/applied"),
-  /** What a member is remembered to have acked to this one, by its number. */
+  /** What a member has acked to this one, by member number. */
   peer: numbered("paxos/peer/"),
   /** Set once a peer remembered more than this disk shows: it is an old copy. */
   regressed: fixed("paxos/regressed"),
 } as const;
 
-/** No node's name comes behind it. */
+/** Sorts after every node name. */
 export const BEHIND_NAMES = "~";
 
 /**
@@ -127,24 +127,33 @@ export const replicatedKeys = {
   version: numbered("paxos/"),
   first: fixed("paxos/first"),
   last: fixed("paxos/last"),
-  /** Under which ballot the newest version was first proposed: two proposals of one version are never the same bytes. */
+  /**
+   * The ballot under which the newest version was first proposed, so that two proposals of one
+   * version always differ.
+   */
   proposer: fixed("paxos/proposer"),
-  /** Version numbers that a recovered store passed over, since lost disks may have used them: pairs of u64, `[from, to)`. */
+  /**
+   * Version numbers that a recovery skipped, since lost disks may have used them: pairs of u64,
+   * `[from, to)`.
+   */
   passedOver: fixed("paxos/passed-over"),
-  /** Members with their births, as of the last change. */
+  /** The members and their disk IDs, as of the last change. */
   clusterMap: fixed("cluster/map"),
-  /** A member's public keys, since it was given a new identity. */
+  /** The public keys of a member that was given a new identity. */
   memberKeys: (id: string) => utf8(`cluster/keys/${id}`),
-  /** Where a node is reached that was added to those of the config, or that it left. */
+  /** The addresses of a node that was added later, or a marker that it was removed. */
   memberAddress: (id: string) => utf8(`cluster/address/${id}`),
   /** Who may become a member, with which disk. */
   invitation: (id: string) => utf8(`cluster/invited/${id}`),
-  /** Runs of a node's process. */
+  /** How many times a node's process has started. */
   boot: (node: string) => utf8(`cluster/boot/${node}`),
-  /** A key of the service `kv`: apart from the service's own rows, whatever the user calls it. */
+  /** A user key of the `kv` service. The prefix keeps it apart from the service's own rows. */
   kv: under("kv/key/"),
   register: under("log/register/"),
-  /** A service's own counter: +1 with each batch that touches it, its oldest kept history row, and its format. */
+  /**
+   * A service's bookkeeping: its oldest history row, its counter (+1 per batch that touches it),
+   * and its format.
+   */
   serviceFirst: ofService((service) => utf8(`${service}/first`)),
   serviceLast: ofService((service) => utf8(`${service}/last`)),
   serviceFormat: ofService((service) => utf8(`${service}/format`)),
@@ -174,10 +183,10 @@ const logTags: Readonly<Record<string, readonly [owner: string, what: string]>> 
   j: ["merge", "storage hash index"],
 };
 
-/** No key comes behind it. */
+/** The largest possible key. */
 export const LAST_KEY = new Uint8Array(KEY_BYTES_MAX).fill(0xff);
 
-/** The first key behind this one that a store may hold; null where there is none. */
+/** The smallest valid key after this one, or null if there is none. */
 export function keyBehind(key: Uint8Array): Uint8Array | null {
   if (key.length < KEY_BYTES_MAX) return concatBytes(key, Uint8Array.of(0));
   let end = key.length;

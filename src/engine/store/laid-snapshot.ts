@@ -21,9 +21,9 @@ import {
 import type { RangeOptions, StoreSnapshot } from "./types.ts";
 import { encodeStored } from "./value.ts";
 
-/** In the place of a row that was removed: no stored value is empty. */
+/** Marks a removed row. No stored value is empty. */
 const REMOVED = new Uint8Array(0);
-/** Whoever reads this snapshot checks what it is given. */
+/** The reader of this snapshot checks the rows itself. */
 const UNCHECKED = { isUnchecked: true } as const;
 
 export class LaidSnapshot extends StoredSnapshot {
@@ -41,7 +41,10 @@ export class LaidSnapshot extends StoredSnapshot {
     return treeBytes(this.laid);
   }
 
-  /** Its key is kept as given. Tells how many rows it removed or replaced. */
+  /**
+   * Overlays one operation, keeping its key without a copy. Returns how many rows it removed or
+   * replaced.
+   */
   lay(op: Op): number {
     const gone = this.keysIn(
       op.key,
@@ -58,7 +61,7 @@ export class LaidSnapshot extends StoredSnapshot {
     return this.count;
   }
 
-  /** In no order, and without a look at a value: one trim removes hundreds of rows of a megabyte. */
+  /** Unordered, and without reading values: one trim can remove hundreds of 1 MiB rows. */
   private keysIn(from: Uint8Array, to: Uint8Array | undefined): Uint8Array[] {
     const keys = Array.from(this.below.keys(from, to)).filter(
       (key) => treeGet(this.laid, key) === undefined,
@@ -75,7 +78,10 @@ export class LaidSnapshot extends StoredSnapshot {
     return row === undefined ? undefined : encodeStored(key, row.value, row.wroteAt);
   }
 
-  /** A walk below for each gap between two laid keys: a row that was read ahead would be lent, and gone at its turn. */
+  /**
+   * Starts a new scan of the underlying snapshot for each gap between overlaid keys: a row read
+   * ahead would be borrowed, and invalid by its turn.
+   */
   protected override *rows(
     from?: Uint8Array,
     to?: Uint8Array,

@@ -5,7 +5,7 @@
 import { dlopen, type FFIFunction, FFIType, type Library } from "bun:ffi";
 import { EngineError } from "../base/errors.ts";
 
-/** Null where no library is found that has them all. */
+/** Null if no library has all of the functions. */
 export function fromLibc<const Functions extends Record<string, FFIFunction>>(
   functions: Functions,
 ): Library<Functions>["symbols"] | null {
@@ -18,7 +18,7 @@ export function fromLibc<const Functions extends Record<string, FFIFunction>>(
     try {
       return dlopen(library, functions).symbols;
     } catch {
-      // the next one
+      // try the next library
     }
   }
   return null;
@@ -28,7 +28,9 @@ const LOCKS = { shared: 1, exclusive: 2, none: 8 };
 const LOCK_NB = 4;
 let flockCall: ((fd: number, operation: number) => number) | undefined;
 
-/** flock(2). False where another process, or another open of the file in this one, is in the way. */
+/**
+ * flock(2). False if another process, or another descriptor of this one, holds a conflicting lock.
+ */
 export function flock(fd: number, lock: keyof typeof LOCKS, waits = false): boolean {
   flockCall ??= fromLibc({
     flock: { args: [FFIType.i32, FFIType.i32], returns: FFIType.i32 },

@@ -43,7 +43,10 @@ type Meta = {
   readonly roots: readonly bigint[];
 };
 
-/** A writer of another process may commit during a check: a refusal counts only where none did, or after so many. */
+/**
+ * Another process may commit during a check, so a failure counts only if none did, or after this
+ * many tries.
+ */
 const CHECKS_MAX = 16;
 
 /** Throws STORE_TRUNCATED where the file ends before a page in use, STORE_CORRUPT where it is no LMDB file. */
@@ -66,7 +69,7 @@ export function checkDataFile(path: string): void {
   }
 }
 
-/** The size is read after the meta page: whoever names a page there has written it before. */
+/** The size is read after the meta page: any page that it names was written before it. */
 function checkPages(fd: number, path: string, { lastPage, pageBytes, roots }: Meta): void {
   const fileBytes = fstatSync(fd).size;
   const wantBytes = (lastPage + 1) * pageBytes;
@@ -180,9 +183,10 @@ type FailedCommit = {
 };
 
 /**
- * Whether a failed commit met a full disk. LMDB reports a short write as EIO, and a full disk begins with one: then a
- * second file is written at the data file's end, as long as the commit was. Where that fits, the EIO was the disk's own; so it
- * was where the data file had room already, unless files may not grow so long.
+ * Whether a failed commit hit a full disk. LMDB reports a short write as EIO, and a full disk
+ * starts with one. So on EIO, a probe file as long as the commit is written at the data file's end
+ * offset. If that fits, the EIO was a real disk error. It was also if the data file had reserved
+ * room, unless the file size limit was hit.
  */
 export function commitMetFullDisk(
   dataPath: string,
@@ -208,7 +212,7 @@ export function commitMetFullDisk(
   }
 }
 
-/** All of them, or the reason why not: behind a short write the next one says it. */
+/** Writes them all or throws: after a short write, the next write reports the reason. */
 function writeZeros(fd: number, start: number, length: number): void {
   const block = new Uint8Array(PROBE_BYTES);
   for (let at = 0; at < length; ) at += writeSync(fd, block, 0, block.length, start + at);

@@ -17,17 +17,20 @@ import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { flock } from "./libc.ts";
 
-/** A signal may end a wait for a lock. */
+/** Retries, since a signal can interrupt the wait for a lock. */
 const WAITS_MAX = 1_000;
 
-/** Folders whose environment is open in this process: LMDB does not open it again, and a wait for our own commit would never end. */
+/**
+ * Directories whose environment is open in this process. LMDB does not open one twice, and waiting
+ * for our own commit would deadlock.
+ */
 const openCounts = new Map<string, number>();
 
 export class OpenLock {
   private readonly dataPath: string;
   private readonly folder: number;
   private readonly name: string;
-  /** Null while there is no data file, to which nobody commits. */
+  /** Null while there is no data file, and so no commit. */
   private gate: number | null = null;
 
   constructor(dataPath: string) {
@@ -38,7 +41,10 @@ export class OpenLock {
     openCounts.set(this.name, (openCounts.get(this.name) ?? 0) + 1);
   }
 
-  /** Holds up this process for one commit of each other one, as LMDB's own lock does. Throws what `open` throws. */
+  /**
+   * Blocks this process for one commit of each other process, like LMDB's own lock. Throws what
+   * `open` throws.
+   */
   opening<T>(open: () => T): T {
     try {
       if (existsSync(this.dataPath)) this.gate = openSync(this.dataPath, "r+");
@@ -53,7 +59,10 @@ export class OpenLock {
     }
   }
 
-  /** Begins at once where nobody opens; else behind pauses, and without those it holds up this process meanwhile. */
+  /**
+   * Commits at once unless another process is opening. Then it retries after each `pause`, or
+   * blocks if there is none.
+   */
   async committing<T>(commit: () => Promise<T>, pause?: () => Promise<void>): Promise<T> {
     while (!this.takeShared(pause === undefined)) await pause?.();
     try {
@@ -63,7 +72,7 @@ export class OpenLock {
     }
   }
 
-  /** Behind the environment's own end. */
+  /** Call after closing the environment. */
   close(): void {
     const count = (openCounts.get(this.name) ?? 1) - 1;
     if (count === 0) openCounts.delete(this.name);

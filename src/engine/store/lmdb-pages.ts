@@ -12,10 +12,12 @@ import type { RowBlock } from "./row-block.ts";
 import { VALUE_BYTES_MAX } from "./types.ts";
 import { STORED_HEADER_BYTES } from "./value.ts";
 
-/** Leaves read at a time where they follow each other, as those of a copy do. */
+/** How many adjacent leaves are read at once. The leaves of a copied store are adjacent. */
 const RUN_PAGES = 16;
 const NODE_HEADER_BYTES = 8;
-/** What the table of databases keeps of each (MDB_db): its depth (u16), its rows (u64) and its first page (u64) are at these places. */
+/**
+ * Offsets in a database's record (MDB_db): its depth (u16), row count (u64) and root page (u64).
+ */
 const DEPTH_AT = 6;
 const ROWS_AT = 32;
 const ROOT_AT = 40;
@@ -26,7 +28,7 @@ export class PageReader {
   private readonly pageBytes: number;
   private readonly file: number;
   private readonly run: Buffer;
-  /** The branch page under way on each level. */
+  /** The current branch page on each level. */
   private readonly branches: Buffer[] = [];
   private large: Buffer = Buffer.alloc(0);
 
@@ -41,7 +43,10 @@ export class PageReader {
     closeSync(this.file);
   }
 
-  /** Rows from a key on, until one finds no room. `database` is its record in the table of databases. Throws STORE_CORRUPT, naming the page. */
+  /**
+   * Adds rows from a key on until the block is full. `database` is its record in the table of
+   * databases. Throws STORE_CORRUPT, naming the page.
+   */
   addRows(block: RowBlock, database: Uint8Array, from: Uint8Array): void {
     const depth = u16(database, DEPTH_AT);
     const root = u48(database, ROOT_AT);
@@ -50,7 +55,7 @@ export class PageReader {
     else if (depth > 1) this.addBelow(block, root, depth - 1, from);
   }
 
-  /** Of a branch page that stands so many levels above the leaves. */
+  /** Adds the rows under a branch page that is `height` levels above the leaves. */
   private addBelow(block: RowBlock, page: number, height: number, from: Uint8Array): void {
     this.branches[height] ??= Buffer.alloc(this.pageBytes);
     const bytes = this.branches[height];
@@ -126,7 +131,9 @@ export class PageReader {
       throw this.damaged(page);
   }
 
-  /** How many nodes a page has, where it is one of this kind and holds them with their keys. */
+  /**
+   * A page's node count, after checking that it is of this kind and that its nodes and keys fit.
+   */
   private nodesOf(bytes: Buffer, base: number, page: number, kind: number): number {
     const count = u16(bytes, base + 20) >> 1;
     if ((u16(bytes, base + 18) & kind) === 0 || PAGE_HEADER_BYTES + 2 * count > this.pageBytes)
@@ -148,7 +155,7 @@ export const rowCountIn = (database: Uint8Array): number => u48(database, ROWS_A
 
 const u16 = (bytes: Uint8Array, at: number): number =>
   (bytes[at] as number) | ((bytes[at + 1] as number) << 8);
-/** Of the 64 bits of a page's number a branch page keeps 48: behind them stands the length of the node's key. */
+/** A branch node stores only 48 bits of a page number. The key length follows. */
 const u48 = (bytes: Uint8Array, at: number): number =>
   u16(bytes, at) + u16(bytes, at + 2) * 0x1_0000 + u16(bytes, at + 4) * 0x1_0000_0000;
 const nodeAt = (bytes: Uint8Array, base: number, i: number): number =>

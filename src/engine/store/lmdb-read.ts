@@ -56,7 +56,7 @@ type Range = {
 /** LMDB refuses empty keys, so this is the least. */
 const LEAST_KEY = Uint8Array.of(0);
 
-/** A plain view of LMDB's reused buffer, kept while the buffer stays the same. */
+/** A plain view of LMDB's reused buffer, cached while the buffer stays the same. */
 function plainView(): (buffer: Uint8Array, length: number) => Uint8Array {
   let of: ArrayBufferLike | null = null;
   let view: Uint8Array = new Uint8Array(0);
@@ -74,12 +74,12 @@ const keyView = plainView();
 const peek = (buffer: Uint8Array, length: number): Uint8Array =>
   valueView(buffer, length).subarray(0, length);
 
-/** A row for LMDB's writer, which takes it from the buffer where it lies, with many others: it reads the four fields at the top. */
+/** A row that LMDB's writer reads in place from a shared buffer, through the first four fields. */
 export class LentRow {
   readonly buffer: ArrayBufferLike;
   start = 0;
   end = 0;
-  /** Of the buffer; LMDB's own code looks it up. */
+  /** The buffer's address, which lmdb fills in. */
   address = 0;
   private readonly bytes: Uint8Array;
   private keyAt = 0;
@@ -123,7 +123,10 @@ export const rawBytes = {
 
 type Named = { readonly name: string; readonly db: Native };
 
-/** A row's checksum says that a value is damaged; where it is a page of the tree, LMDB itself stumbles. */
+/**
+ * A damaged value fails its checksum, but a damaged tree page makes LMDB itself fail. This maps
+ * that to STORE_CORRUPT.
+ */
 export function pageFailure(name: string, cause: unknown): unknown {
   return cause instanceof Error && cause.message.startsWith("MDB_")
     ? new EngineError("STORE_CORRUPT", `${name}: ${cause.message}`, { cause })
@@ -182,7 +185,10 @@ export class ReadTransaction {
       (key) => key,
     );
   }
-  /** LMDB's cursor must be gone before its transaction: who ends that ends this too. */
+  /**
+   * An LMDB cursor must be closed before its transaction, so ending the transaction ends this walk
+   * too.
+   */
   private *walk<Found, Told>(
     name: string,
     range: Iterable<Found>,
@@ -201,7 +207,10 @@ export class ReadTransaction {
       if (this.iterators.delete(iterator)) iterator.return?.();
     }
   }
-  /** What the table of databases says of one: where its pages begin. A view that the next read overwrites. */
+  /**
+   * A database's record in the table of databases, which locates its root page. A view that the
+   * next read overwrites.
+   */
   databaseRecord(name: string): Uint8Array {
     const record = this.read(this.root, utf8(`${name}\0`));
     if (record === undefined)
@@ -234,7 +243,7 @@ export type Place = {
   readonly pages: () => PageReader;
 };
 
-/** One database as of a read transaction. `onClose` is told once. */
+/** One database as of a read transaction. `onClose` is called once. */
 export class LmdbSnapshot extends StoredSnapshot {
   readonly db: Native;
   private readonly place: Place;
@@ -265,7 +274,7 @@ export class LmdbSnapshot extends StoredSnapshot {
   override *keys(from?: Uint8Array, to?: Uint8Array): Generator<Uint8Array> {
     yield* this.transaction.keys(this, from, to);
   }
-  /** A damaged page above a row may lead past it, or a lookup elsewhere. */
+  /** A damaged branch page may make a scan skip a row, or send a lookup to the wrong leaf. */
   override *checkedKeys(): Generator<Uint8Array> {
     let last: Uint8Array = new Uint8Array(0);
     for (const key of this.transaction.keys(this)) {

@@ -14,9 +14,9 @@ import { roomBytesOf } from "./lmdb-file.ts";
 
 export class FileSpace {
   private readonly path: string;
-  /** Kept open: a process without a free descriptor goes on storing. */
+  /** Kept open, so that a process that runs out of descriptors can still commit. */
   private readonly fd: number;
-  /** As far as the file was given room; 0 where that is not known. */
+  /** The offset up to which space is reserved, or 0 if unknown. */
   private givenTo = 0;
 
   constructor(path: string) {
@@ -29,31 +29,35 @@ export class FileSpace {
     if (from + bytes <= this.givenTo) return true;
     const mayHave = this.behind(from);
     for (const askBytes of [bytes + AHEAD_BYTES, bytes]) {
-      if (mayHave < askBytes || !give(this.fd, from, askBytes)) continue; // asked for too much, ext4 gives what is left and says no
+      // If asked for too much, ext4 allocates what is left and then fails.
+      if (mayHave < askBytes || !give(this.fd, from, askBytes)) continue;
       this.givenTo = from + askBytes;
       return true;
     }
-    return mayHave >= bytes && !give(this.fd, 0, 1); // the file has its first page: that is refused only where the call is unknown
+    return mayHave >= bytes && !give(this.fd, 0, 1); // the first page is allocated, so this fails only if fallocate is unsupported
   }
 
-  /** What the file has behind its end, and the disk for everybody. */
+  /** The space reserved beyond the file's end, plus the disk's free space. */
   behind(end: number): number {
     return (
       Math.max(0, statSync(this.path).blocks * BLOCK_BYTES - end) + roomBytesOf(dirname(this.path))
     );
   }
 
-  /** What is reserved is every writer's of the file: another process may use it up before this one's turn, and little is left behind it. */
+  /**
+   * Whether the disk is nearly full. All writers of the file share the reservation, so another
+   * process may use it up first.
+   */
   get isTight(): boolean {
     return roomBytesOf(dirname(this.path)) < TIGHT_BYTES;
   }
 
-  /** The file has room of its own: a write that fails has not met a full disk. */
+  /** Whether the file has reserved space, in which case a failed write did not hit a full disk. */
   get hasRoom(): boolean {
     return this.givenTo > 0;
   }
 
-  /** The file was cut, and what it had been given behind its end with it. */
+  /** The file was truncated, which also released its reservation. */
   wasCut(): void {
     this.givenTo = 0;
   }
@@ -63,11 +67,11 @@ export class FileSpace {
   }
 }
 
-/** Asked for beyond what is wanted, where there is so much: most commits ask for nothing then. */
+/** Reserved in advance if available, so that most commits need no call. */
 const AHEAD_BYTES = 4 * 1_024 * 1_024;
-/** More than some processes write in a transaction each. */
+/** More than several processes write in one transaction each. */
 const TIGHT_BYTES = 256 * 1_024 * 1_024;
-/** Of `stat`, on every file system. */
+/** The unit of `stat`'s block count, on every file system. */
 const BLOCK_BYTES = 512;
 const KEEP_SIZE = 1;
 type Fallocate = (fd: number, mode: number, from: number, bytes: number) => number;

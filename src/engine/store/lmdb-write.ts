@@ -18,14 +18,16 @@ export type EncodedOps = {
   readonly hasPut: boolean;
   /** Bytes of the longest value, in stored form. */
   longest(): number;
-  /** The first key of copied rows, which are in key order; null where there are others. */
+  /** The first key of copied rows, which are in key order. Null for other operations. */
   readonly copiedFrom: Uint8Array | null;
   /** Inside a transaction, or inside a list of operations that becomes one. A range must be inside a transaction. */
   apply(db: Native, append: boolean, onErased: () => void): void;
 };
 export type Part = { readonly db: Native; readonly encoded: EncodedOps };
 
-/** An operation in the buffer: its key, and behind that what is stored under it, or the key that ends a range. */
+/**
+ * An operation in the buffer: its key, followed by its stored value or the end key of its range.
+ */
 type Encoded = {
   readonly op: Op["op"];
   readonly keyAt: number;
@@ -34,10 +36,13 @@ type Encoded = {
 };
 
 const APPEND = { append: true };
-/** Keys removed at a time by a range deletion: bounds the list of them and the pages that are mapped to make it, not the range. */
+/**
+ * Keys listed at a time for a range deletion. It bounds the list and the pages mapped for it, not
+ * the range.
+ */
 const RANGE_KEYS_MAX = 512;
 
-/** What is asked of one database, in order. */
+/** The encoded operations for one database, in order. */
 export function partsOf(
   db: Native,
   wroteAt: number,
@@ -51,7 +56,7 @@ export function partsOf(
   return parts;
 }
 
-/** In a buffer of its own: the caller may change what it passed. */
+/** Copies into a private buffer, so the caller may modify what it passed. */
 function encodeOps(batch: Batch, wroteAt: number): EncodedOps {
   let bytes = 0;
   for (const op of batch)
@@ -97,7 +102,7 @@ function encodeOps(batch: Batch, wroteAt: number): EncodedOps {
   return { count: ops.length, bytes, hasRange, hasPut, longest, copiedFrom: null, apply };
 }
 
-/** Rows of a copy, where they lie. */
+/** Copied rows, left in place. */
 function encodeCopied(copied: CopiedRows): EncodedOps {
   const cursors = (): CopiedRowCursor[] => copied.map((chunk) => new CopiedRowCursor(chunk, true));
   let [count, bytes] = [0, 0];
@@ -126,8 +131,9 @@ function encodeCopied(copied: CopiedRows): EncodedOps {
 }
 
 /**
- * Whether a copy goes on behind the last row that there is. Then LMDB need not look for each row's place, and fills its
- * pages: rows of a kilobyte take a third less of the file. Before the transaction, by the only writer of the database.
+ * Whether copied rows come after the last existing row. LMDB can then append without searching and
+ * fills its pages, so 1 KiB rows take a third less space. Called before the transaction, by the
+ * database's only writer.
  */
 export function goesBehind(db: Native, { copiedFrom: first }: EncodedOps): boolean {
   if (first === null) return false;

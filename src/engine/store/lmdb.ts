@@ -34,11 +34,19 @@ import type { Store, StoreSnapshot, StoreStat } from "./types.ts";
 export type EnvironmentOptions = {
   /** Make the environment where there is none; otherwise that is NOT_FOUND. */
   readonly create?: boolean;
-  /** Address space to begin with. LMDB grows it by itself where a commit needs more, at the price of a second mapping. */
+  /**
+   * Initial address space. LMDB grows it when a commit needs more, at the cost of a second mapping.
+   */
   readonly mapBytes?: number;
-  /** Told of each row that a range erases, for which LMDB maps pages while no timer can run. What it throws undoes the commit. */
+  /**
+   * Called for each row that a range erases, since LMDB maps pages meanwhile and no timer can run.
+   * A throw aborts the commit.
+   */
   readonly onErased?: () => void;
-  /** A moment, for a commit that must wait while another process opens the environment; without it the whole process waits. */
+  /**
+   * A short sleep, for a commit that must wait while another process opens the environment. Without
+   * it the whole process blocks.
+   */
   readonly pause?: () => Promise<void>;
 };
 
@@ -70,7 +78,7 @@ export type Environment<Name extends string> = {
   stat(): EnvironmentStat;
   /** Frees the reader slots of processes that died: until then their snapshots pin freed pages. Called each minute. */
   clearDeadReaders(): number;
-  /** Waits for what was asked to be committed; ends every snapshot still open. */
+  /** Waits for pending commits, and ends every open snapshot. */
   close(): Promise<void>;
 };
 
@@ -79,23 +87,23 @@ const MAP_BYTES = 64 * 1_024 ** 3;
 /** Snapshots open at once over all processes that share the environment. */
 const READERS_MAX = 512;
 const DATABASES_MAX = 16;
-/** One transaction takes at most so much of what waits: bounds how long the first of it waits for the last. */
+/** Byte limit of one transaction, which bounds how long its first batch waits for its last. */
 const GROUP_BYTES_MAX = 32 * 1_024 * 1_024;
-/** Reserved behind what a transaction may add. It stays the file's own, so that deleting goes on when the disk is full. */
+/** Reserved beyond what a transaction may add, so that deletes still work when the disk is full. */
 const SPARE_BYTES = 4 * 1_024 * 1_024;
-/** What must be left of it on a full disk for a transaction that only deletes, */
+/** On a full disk, the spare that must remain for a transaction that only deletes. */
 const SPARE_DELETING_BYTES = 1_024 * 1_024;
-/** for one that puts rows where the file's free pages add up to enough room, */
+/** The same for one that puts rows, if the file's free pages add up to enough room. */
 const SPARE_REUSING_BYTES = 2 * 1_024 * 1_024;
-/** and for one whose rows surely fit into free pages (`fitsWithin`). */
+/** The same for one whose rows certainly fit in free pages (`fitsWithin`). */
 const SPARE_WITHIN_BYTES = 256 * 1_024;
-/** A longer value has pages of its own, which lie side by side. */
+/** A longer value gets its own contiguous pages. */
 const SHARING_BYTES_MAX = 2_000;
-/** Of each page that is given back LMDB writes eight bytes. */
+/** LMDB writes eight bytes to its free list for each freed page. */
 const LISTED_SHARE = 8 / 4_096;
-/** Each operation may rewrite a leaf and what leads to it. */
+/** Each operation may rewrite a leaf and a branch page. */
 const OP_PAGES_BYTES = 2 * 4_096;
-/** LMDB's own of each row: a header and its place in the page. */
+/** LMDB's overhead per row: a header and a slot in the page. */
 const NODE_BYTES = 10;
 
 export async function openEnvironment<Name extends string>(
@@ -106,7 +114,7 @@ export async function openEnvironment<Name extends string>(
   return openEnvironmentSync(dir, names, options);
 }
 
-/** The same for a caller that found the environment missing in the middle of a read. */
+/** The synchronous form, for a caller that needs the environment in the middle of a read. */
 export function openEnvironmentSync<Name extends string>(
   dir: string,
   names: readonly Name[],
@@ -114,7 +122,7 @@ export function openEnvironmentSync<Name extends string>(
 ): Environment<Name> {
   const dataPath = join(dir, "data.mdb");
   const create = options.create === true;
-  // a power cut while it was made may leave its name and none of its bytes
+  // A power cut during creation may leave an empty file.
   const isNew = !existsSync(dataPath) || (create && fileBytesOf(dataPath) === 0);
   if (!isNew) checkDataFile(dataPath);
   else if (!create) throw new EngineError("NOT_FOUND", `${dir}: there is no store`);
@@ -181,7 +189,7 @@ class LmdbEnvironment<Name extends string> {
   private readonly places = new Map<Name, Place>();
   private readonly queue: Pending[] = [];
   private readonly reading = new Set<ReadTransaction>();
-  /** Opened by the first walk through a store. */
+  /** Opened by the first full scan of a store. */
   private pageReader: PageReader | null = null;
   private running: Promise<void> | null = null;
   private broken: EngineError | null = null;
@@ -211,7 +219,7 @@ class LmdbEnvironment<Name extends string> {
         db: root.openDB({ name, ...rawBytes }),
         pages,
       });
-    this.space = new FileSpace(dataPath); // last: nobody closes it where the opening fails
+    this.space = new FileSpace(dataPath); // last, because nothing would close it if opening failed
   }
 
   face(): Environment<Name> {
@@ -344,7 +352,7 @@ class LmdbEnvironment<Name extends string> {
     });
   }
 
-  /** Never rejects: each batch's promise is told. */
+  /** Never rejects: each batch's own promise is settled instead. */
   private async drain(): Promise<void> {
     await null; // batches asked for in the same turn go together
     while (this.queue.length > 0) {
@@ -368,7 +376,7 @@ class LmdbEnvironment<Name extends string> {
     return this.queue.splice(0, count);
   }
 
-  /** A full disk is met here, before LMDB meets it (lmdb-space.ts). */
+  /** Detects a full disk before LMDB runs into it (lmdb-space.ts). */
   private noRoom(group: readonly Pending[]): EngineError | null {
     let [rowBytes, pageBytes] = [0, 0];
     for (const { parts } of group)
@@ -376,7 +384,8 @@ class LmdbEnvironment<Name extends string> {
         rowBytes += encoded.bytes + encoded.count * NODE_BYTES;
         pageBytes += encoded.count * OP_PAGES_BYTES;
       }
-    // rows share their pages: those that there are are rewritten once, and new ones are at least half full
+    // Rows share pages: existing pages are rewritten at most once, and new ones are at least half
+    // full.
     if (pageBytes > SPARE_BYTES) pageBytes = Math.min(pageBytes, this.pages().liveBytes + rowBytes);
     if (group[0]?.hasRange === true) pageBytes += Math.ceil(this.pages().liveBytes * LISTED_SHARE);
     const addBytes = rowBytes + pageBytes;
@@ -397,7 +406,10 @@ class LmdbEnvironment<Name extends string> {
     );
   }
 
-  /** Free pages are used again: no snapshot keeps them, there are plenty, and no value wants several side by side. */
+  /**
+   * Whether free pages will be reused: no snapshot pins them, there are plenty, and no value needs
+   * contiguous ones.
+   */
   private fitsWithin(group: readonly Pending[], addBytes: number, freeBytes: number): boolean {
     const isLong = ({ encoded }: Part): boolean => encoded.longest() > SHARING_BYTES_MAX;
     return (
@@ -415,9 +427,9 @@ class LmdbEnvironment<Name extends string> {
         for (const { db, encoded } of parts)
           encoded.apply(db, appending.has(encoded), this.onErased);
     };
-    // under LMDB's lock, where nobody else uses up the room that is found
+    // Runs under LMDB's write lock, so that no other process uses up the room that was found.
     const applyWhereRoom = (): void => {
-      this.space.wasCut(); // maybe, by another process
+      this.space.wasCut(); // another process may have truncated it
       const refused = this.noRoom(group);
       if (refused !== null) throw refused;
       apply();
@@ -426,11 +438,12 @@ class LmdbEnvironment<Name extends string> {
       const isTight = this.space.isTight;
       const refused = isTight ? null : this.noRoom(group);
       if (refused !== null) return refused;
-      // only the first: what it writes itself is not there yet for the others
+      // Only the first batch can append: the others cannot see its rows yet.
       for (const { db, encoded } of group[0]?.parts ?? [])
         if (this.goesBehind(db, encoded)) appending.add(encoded);
       if (isTight) await this.root.childTransaction(applyWhereRoom);
-      // a range reads what it deletes; a copy has thousands of rows, and each would get a promise of its own otherwise
+      // A range must read what it deletes, and outside a transaction each of a copy's thousands of
+      // rows would get its own promise.
       else if (group[0]?.hasRange === true || appending.size > 0)
         await this.root.childTransaction(apply);
       else await this.root.batch(apply);
@@ -470,8 +483,9 @@ class LmdbEnvironment<Name extends string> {
   }
 
   /**
-   * A failed write of the meta page closes the environment for good: then a read transaction fails too. Otherwise what
-   * the commit left behind the last page in use is cut off, under LMDB's write lock, so that the space is free again.
+   * Whether the environment survived. A failed write of the meta page closes it for good, and then
+   * a transaction fails too. Otherwise what the commit left after the last used page is truncated,
+   * under LMDB's write lock, to free the space.
    */
   private stillUsable(): boolean {
     try {

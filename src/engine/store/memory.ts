@@ -46,13 +46,13 @@ export function applyBatch(tree: Tree, batch: Batch, wroteAt: number): Tree {
   return next;
 }
 
-/** Accounting of a root. It stands for a file that is never larger than what lives in it. */
+/** Statistics of a root, as if it were a file with no free space. */
 export function treeStat(tree: Tree): Pick<StoreStat, "keyCount" | "liveBytes" | "fileBytes"> {
   const liveBytes = treeBytes(tree);
   return { keyCount: treeCount(tree), liveBytes, fileBytes: liveBytes };
 }
 
-/** Read access to a root. `onClose` is told once. */
+/** Read access to a root. `onClose` is called once. */
 export function treeSnapshot(tree: Tree, name: string, onClose?: () => void): StoreSnapshot {
   return new TreeSnapshot(tree, name, onClose);
 }
@@ -80,11 +80,14 @@ class TreeSnapshot extends StoredSnapshot {
 }
 
 export interface MemoryStore extends Store {
-  /** The state after the last commit: keep it to come back to it. */
+  /** The state after the last commit. It can be kept and reopened later. */
   root(): Tree;
 }
 
-/** `beforeCommit` may throw in place of the disk: the commit is then rejected and left nothing. */
+/**
+ * `beforeCommit` may throw to simulate a disk error. The commit is then rejected and leaves
+ * nothing.
+ */
 export type MemoryOptions = {
   readonly name?: string;
   readonly root?: Tree;
@@ -122,6 +125,6 @@ export function openMemoryStore(options: MemoryOptions = {}): MemoryStore {
   };
 }
 
-/** The tree keeps keys for ever: the caller's buffer may be reused. */
+/** Copies the key, because the tree keeps it and the caller may reuse its buffer. */
 const ownKey = (op: Batch[number]): Batch[number] =>
   op.op === "put" ? { ...op, key: op.key.slice() } : op;

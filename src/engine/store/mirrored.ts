@@ -24,17 +24,17 @@ const DIGEST_SEED = 0;
 
 type Row = readonly [key: Uint8Array, stored: Uint8Array];
 type Mirror = {
-  /** After the last commit whose promise was kept. */
+  /** The state after the last resolved commit. */
   root: Tree;
-  /** Asked for and not yet durable, oldest first. Each may be on disk a moment before its promise is kept. */
+  /** Unresolved commits, oldest first. Each may be on disk shortly before it resolves. */
   readonly pending: { readonly batch: Batch; readonly wroteAt: number }[];
   readonly digests: DigestTree;
   commitCount: number;
 };
 
 /**
- * Loads the twins from what is there. Only the databases named, of which this process is the only writer, each of at most
- * `bytesMax` live bytes: a twin takes about twice as much memory.
+ * Loads in-memory copies of the named databases. This process must be their only writer, and each
+ * may have at most `bytesMax` live bytes. A copy takes about twice that much memory.
  */
 export function mirrorEnvironment<Name extends string>(
   real: Environment<Name>,
@@ -119,7 +119,7 @@ function loadMirror(store: Store, bytesMax: number): Mirror {
   return { root, pending: [], digests: new DigestTree(DIGEST_SEED), commitCount: 0 };
 }
 
-/** A commit is durable: the twin takes it, and both are asked for what it touched. */
+/** A commit is durable: applies it to the mirror, then reads its keys back from both. */
 function settle(store: Store, mirror: Mirror, ask: Mirror["pending"][number]): void {
   mirror.root = applyBatch(mirror.root, ask.batch, ask.wroteAt);
   mirror.pending.splice(mirror.pending.indexOf(ask), 1);
@@ -157,7 +157,10 @@ function candidates(mirror: Mirror): Tree[] {
   return roots;
 }
 
-/** Reads of the disk, each compared with the twin; of several states that the twin may be in, those that fit remain. */
+/**
+ * Compares each read from disk with the mirror. If the mirror could be in several states, those
+ * that match are kept.
+ */
 class MirroredSnapshot implements StoreSnapshot {
   readonly name: string;
   private readonly real: StoreSnapshot;
@@ -213,7 +216,7 @@ class MirroredSnapshot implements StoreSnapshot {
     return this.real.keys(from, to);
   }
 
-  /** Of the real one: the twin has no pages. */
+  /** Reads only the disk: the mirror has no pages. */
   checkedKeys(): Iterable<Uint8Array> {
     return this.real.checkedKeys();
   }
@@ -284,7 +287,7 @@ function payloadIn(twin: Tree, key: Uint8Array): Uint8Array | undefined {
   return stored === undefined ? undefined : payloadOf(stored);
 }
 
-/** Key and stored value as one string of bytes; both sides have the same length of key where they are equal. */
+/** A key and its stored value as one byte string, prefixed by the key's length. */
 function flat([key, stored]: Row): Uint8Array {
   const joined = new Uint8Array(2 + key.length + stored.length);
   joined[0] = key.length >> 8;

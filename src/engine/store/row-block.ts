@@ -7,13 +7,13 @@ import { compareBytes, equalBytes, readU32be, writeU32be } from "../base/bytes.t
 import { BATCH_HEADER_BYTES, closeBatch, PUT_STORED } from "./batch.ts";
 import { checkStored, isStored, STORED_HEADER_BYTES } from "./value.ts";
 
-/** At most so many bytes of rows and so many rows, or one larger row; none from the key `to` on. */
+/** At most this many bytes and rows, or one larger row, all with keys below `to`. */
 export type BlockLimits = {
   readonly bytes: number;
   readonly keys: number;
   readonly to?: Uint8Array | undefined;
 };
-/** A row as it lies in the block: only the key is the hearer's own. */
+/** Called for each row in the block. Only the key is a copy that the callee may keep. */
 export type OnRow = (key: Uint8Array, bytes: Uint8Array, storedAt: number) => void;
 
 /** Tag, length of the key. */
@@ -26,10 +26,10 @@ export class RowBlock {
   bytes = new Uint8Array(FIRST_BYTES);
   private used = BATCH_HEADER_BYTES;
   private limits: BlockLimits = { bytes: 0, keys: 0 };
-  /** Where the row begins that is being added, and the one before it. */
+  /** Offsets of the row being added and of the previous one. */
   private rowAt = 0;
   private lastAt = 0;
-  /** Key of the row that found no room: nothing is added behind it. */
+  /** The key of the first row that did not fit. Nothing is added after it. */
   refused: Uint8Array | null = null;
 
   clear(limits: BlockLimits): void {
@@ -52,7 +52,10 @@ export class RowBlock {
     this.used = rowAt + ROW_KEY_AT + length;
   }
 
-  /** Room for its value, of so many bytes in stored form: where in `bytes` the caller puts it. Null where there is none. */
+  /**
+   * Reserves `length` bytes for the stored value, and returns the offset in `bytes` where the
+   * caller writes it. Null if it does not fit.
+   */
   addValue(length: number): number | null {
     const end = this.used + LENGTH_BYTES + length;
     const { bytes, keys, to } = this.limits;
@@ -74,7 +77,7 @@ export class RowBlock {
     return end - length;
   }
 
-  /** Until one finds no room. */
+  /** Adds rows until one does not fit. */
   addRows(rows: Iterable<readonly [Uint8Array, Uint8Array]>): void {
     for (const [key, stored] of rows) {
       this.addKey(key, 0, key.length);
@@ -97,13 +100,13 @@ export class RowBlock {
         end - storedAt < STORED_HEADER_BYTES ||
         !isStored(key, bytes.subarray(storedAt + STORED_HEADER_BYTES, end), bytes, storedAt)
       )
-        checkStored(store, key, bytes.subarray(storedAt, end)); // says what is wrong
+        checkStored(store, key, bytes.subarray(storedAt, end)); // throws with the details
       onRow(key, bytes, storedAt);
       at = end;
     }
   }
 
-  /** The planted mistake of a packer that loses a row. */
+  /** A mutant: a packer that loses a row. */
   forgetLast(): void {
     this.used = this.lastAt;
     this.count--;

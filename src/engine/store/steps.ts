@@ -9,13 +9,13 @@ import { EngineError } from "../base/errors.ts";
 import { type OnRow, RowBlock } from "./row-block.ts";
 import type { StoreSnapshot } from "./types.ts";
 
-/** Values in stored form, which may be lent until the next one. */
+/** Rows in stored form. A value may be borrowed until the next row. */
 export type StoredRows = Iterable<readonly [key: Uint8Array, stored: Uint8Array]>;
 
 const STEP_ROWS = 512;
 const STEP_BYTES = 1_024 * 1_024;
 
-/** Hands each row to `take`; tells after every step how many there were so far, and in the end how many there are. */
+/** Passes each row to `take`. Yields the count so far after every step, and returns the total. */
 export function* inSteps(
   rows: StoredRows,
   take: (key: Uint8Array, stored: Uint8Array) => void,
@@ -39,12 +39,12 @@ export type Bounds = {
 
 const SCAN_LIMITS = { bytes: STEP_BYTES, keys: STEP_ROWS };
 const FIRST_KEY = new Uint8Array(0);
-/** Small enough to stay in a processor's cache from the page to who takes the rows. */
+/** Small enough to stay in the CPU cache between reading a page and processing its rows. */
 const block = new RowBlock();
 
 /**
- * The same for all rows of `[from, to)` where nobody needs their values as objects: twice as quick. Throws STORE_CORRUPT, also
- * where a walk through the whole store finds fewer rows than the store counts.
+ * Like `inSteps` for all rows of `[from, to)`, but without an object per value, which is twice as
+ * fast. Throws STORE_CORRUPT, also if a full scan finds fewer rows than the store counts.
  */
 export function* scanInSteps(
   snapshot: StoreSnapshot,
@@ -61,7 +61,9 @@ export function* scanInSteps(
   return count;
 }
 
-/** So many rows of `[from, to)` as make a step. The first key that is not in the block; null: none is left. */
+/**
+ * Reads one step's rows of `[from, to)`. Returns the first key after the block, or null at the end.
+ */
 export function scanStep(
   snapshot: StoreSnapshot,
   into: RowBlock,
@@ -76,7 +78,10 @@ export function scanStep(
   return next === null || (to !== undefined && compareBytes(next, to) >= 0) ? null : next;
 }
 
-/** A damaged page may lose rows without a word: what lacks them is neither a copy nor to be copied. Throws STORE_CORRUPT. */
+/**
+ * Throws STORE_CORRUPT unless a scan found every row. A damaged page can lose rows silently, and
+ * such a store must not be copied or count as a copy.
+ */
 export function mustBeAll(snapshot: StoreSnapshot, rowCount: number): void {
   const wanted = snapshot.rowCount();
   if (rowCount !== wanted)

@@ -15,7 +15,7 @@ export abstract class StoredSnapshot implements StoreSnapshot {
   private readonly onClose: (() => void) | undefined;
   private closed = false;
 
-  /** `onClose` is told once. */
+  /** `onClose` is called once. */
   constructor(name: string, onClose: (() => void) | undefined) {
     this.name = name;
     this.onClose = onClose;

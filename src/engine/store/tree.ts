@@ -12,9 +12,9 @@ export type TreeNode = {
   readonly value: Uint8Array;
   readonly left: Tree;
   readonly right: Tree;
-  /** Of this subtree. */
+  /** Rows in this subtree. */
   readonly count: number;
-  /** Keys and values of this subtree. */
+  /** Bytes of the keys and values in this subtree. */
   readonly bytes: number;
 };
 export type Tree = TreeNode | null;
@@ -92,7 +92,7 @@ export function* treeIterate(
   }
 }
 
-/** Stacks the path to the first row at or behind `bound` (strictly below it when `reverse`). */
+/** Stacks the path to the first row at or after `bound` (strictly before it when `reverse`). */
 function descend(
   stack: TreeNode[],
   tree: Tree,
@@ -149,7 +149,7 @@ function balance(key: Uint8Array, value: Uint8Array, left: Tree, right: Tree): T
   return node(key, value, left, right);
 }
 
-/** One tree of two of any weight with a row between them. */
+/** Joins two trees of any weight, with a row between them. */
 function link(key: Uint8Array, value: Uint8Array, left: Tree, right: Tree): TreeNode {
   if (left === null || right === null)
     return right === null ? putLast(left, key, value) : putFirst(right, key, value);
@@ -172,7 +172,7 @@ function putLast(tree: Tree, key: Uint8Array, value: Uint8Array): TreeNode {
     : balance(tree.key, tree.value, tree.left, putLast(tree.right, key, value));
 }
 
-/** One tree of two of any weight, every key of `left` being below every key of `right`. */
+/** Joins two trees of any weight. Every key of `left` must be below every key of `right`. */
 function join(left: Tree, right: Tree): Tree {
   if (left === null) return right;
   if (right === null) return left;

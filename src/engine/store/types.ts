@@ -24,21 +24,27 @@ export type StoreStat = {
 export type RangeOptions = {
   readonly reverse?: boolean;
   readonly limit?: number;
-  /** Of `iterate`: hears of each row whose checksum is wrong, and the walk goes on behind it; without, it ends there. */
+  /**
+   * For `iterate`: called for each row with a wrong checksum, after which the scan continues.
+   * Without it, the scan throws there.
+   */
   readonly onDamaged?: (error: EngineError) => void;
-  /** Of rows in stored form, for who has read this snapshot before and wants stamps alone: no value is looked into. */
+  /**
+   * For rows in stored form: skips the checksum, for a caller that has already read this snapshot
+   * and needs only the stamps.
+   */
   readonly isUnchecked?: boolean;
 };
 
 /** The state after one commit, whatever follows. Close exactly once (`using`). Reads check the value's checksum. */
 export interface StoreSnapshot extends Disposable {
-  /** For messages: the store's. */
+  /** The store's name, for messages. */
   readonly name: string;
   /** A copy of the value, or undefined. Throws STORE_CORRUPT, naming key and store, on a checksum mismatch. */
   get(key: Uint8Array): Uint8Array | undefined;
-  /** The same, but lent: not to be changed, and gone with the next read of any store. */
+  /** Like `get`, but borrowed: read-only, and invalid after the next read of any store. */
   peek(key: Uint8Array): Uint8Array | undefined;
-  /** `get` and `wroteAt` in one look. */
+  /** `get` and `wroteAt` in one lookup. */
   row(key: Uint8Array): Row | undefined;
   /** The version passed to the commit that wrote this key, or undefined where there is no key. */
   wroteAt(key: Uint8Array): number | undefined;
@@ -54,19 +60,28 @@ export interface StoreSnapshot extends Disposable {
     to?: Uint8Array,
     options?: RangeOptions,
   ): Iterable<readonly [Uint8Array, Uint8Array]>;
-  /** The same, but each value is lent: not to be changed, and gone with the next row or any other read. */
+  /**
+   * Like `stored`, but each value is borrowed: read-only, and invalid after the next row or any
+   * other read.
+   */
   peekStored(
     from?: Uint8Array,
     to?: Uint8Array,
     options?: RangeOptions,
   ): Iterable<readonly [Uint8Array, Uint8Array]>;
-  /** The keys of `[from, to)`, as copies: what it costs does not depend on their values. */
+  /** The keys of `[from, to)`, as copies. The cost does not depend on their values. */
   keys(from?: Uint8Array, to?: Uint8Array): Iterable<Uint8Array>;
-  /** How many rows there are, as the store itself keeps count of them: a walk that finds fewer met a damaged page. */
+  /** The store's own row count. A scan that finds fewer has hit a damaged page. */
   rowCount(): number;
-  /** Rows from a key on, as many as the block takes: the quickest way through a store. The first key that is not in it; null: none is left. */
+  /**
+   * Fills a block with rows from a key on: the fastest way to scan. Returns the first key after the
+   * block, or null at the end.
+   */
   fill(block: RowBlock, from: Uint8Array, limits: BlockLimits, onRow: OnRow): Uint8Array | null;
-  /** Every key, found where it stands and by a lookup; its value is not looked at. Throws STORE_CORRUPT where the two disagree: a page is damaged. */
+  /**
+   * Every key, checked both by position and by lookup, without reading its value. Throws
+   * STORE_CORRUPT if the two disagree, which means that a page is damaged.
+   */
   checkedKeys(): Iterable<Uint8Array>;
 }
 

@@ -17,10 +17,13 @@ export const CHECKSUM_AT = 1;
 export const WROTE_AT = 9;
 const WORD = 0x1_0000_0000;
 
-/** The hash computed last: its lower half, then its upper one. Arithmetic on a bigint costs as much as its hash. */
+/**
+ * The last computed hash, as its lower and upper 32 bits. Bigint arithmetic would cost as much as
+ * the hash.
+ */
 const sum = new Uint32Array(2);
 const wide = new BigUint64Array(sum.buffer);
-/** The runtime takes a seed of 32 bits as a number too, which no bigint has to be made for. */
+/** The runtime also accepts a 32-bit seed as a number, which saves creating a bigint. */
 const xxh3 = Bun.hash.xxHash3 as unknown as (bytes: Uint8Array, seed: number) => bigint;
 
 /** The lower half of a key's XXH3-64. */
@@ -29,7 +32,10 @@ export function lowHash(key: Uint8Array, seed: number): number {
   return sum[0] as number;
 }
 
-/** Into `sum`. Only 32 bits of a seed count: the runtime's XXH3 ignores the upper half, and a later one may not. */
+/**
+ * Computes the checksum into `sum`. The seed is kept to 32 bits: this runtime's XXH3 ignores the
+ * upper half, and a later one may not.
+ */
 function computeSum(key: Uint8Array, payload: Uint8Array, upper: number, lower: number): void {
   const version = (upper ^ lower) >>> 0;
   const seed = mutant("store.checksum-without-key") ? version : lowHash(key, version);
@@ -63,7 +69,7 @@ export function encodeStored(key: Uint8Array, value: Uint8Array, wroteAt: number
 export const openStored = (store: string, key: Uint8Array, stored: Uint8Array): Uint8Array =>
   checked(store, key, stored, payloadOf);
 
-/** The same as a view. */
+/** Like `openStored`, but returns a view. */
 export const viewStored = (store: string, key: Uint8Array, stored: Uint8Array): Uint8Array =>
   checked(store, key, stored, payloadView);
 
@@ -95,7 +101,7 @@ function isSumRight(key: Uint8Array, payload: Uint8Array, bytes: Uint8Array, at:
   );
 }
 
-/** Whether the bytes at `at` lead what is stored under this key with this payload, which follows them. */
+/** Whether the header at `at` is valid for this key and payload. */
 export const isStored = (
   key: Uint8Array,
   payload: Uint8Array,
@@ -103,19 +109,22 @@ export const isStored = (
   at: number,
 ): boolean => bytes[at] === FORMAT && isSumRight(key, payload, bytes, at);
 
-/** The same, where the payload is not wanted. */
+/** Checks a stored value without returning its payload. */
 export function checkStored(store: string, key: Uint8Array, stored: Uint8Array): void {
   viewStored(store, key, stored);
 }
 
-/** The three below read bytes that were accepted before. */
+/** These accessors assume that the bytes were already checked. */
 export const payloadOf = (stored: Uint8Array): Uint8Array => stored.slice(STORED_HEADER_BYTES);
 const payloadView = (stored: Uint8Array): Uint8Array => stored.subarray(STORED_HEADER_BYTES);
 export const wroteAtOf = (stored: Uint8Array, at = 0): number =>
   readU32be(stored, at + WROTE_AT) * WORD + readU32be(stored, at + WROTE_AT + 4);
 export const checksumOf = (stored: Uint8Array): Uint8Array => piece(stored, CHECKSUM_AT, WROTE_AT);
 
-/** A key for people, as `store get` takes it: printable ASCII as it is, hex from the last slash before anything else. */
+/**
+ * A readable key, as `store get` accepts it: printable ASCII as it is, and otherwise hex from the
+ * slash before the first other byte.
+ */
 export function keyText(key: Uint8Array): string {
   const odd = key.findIndex((byte) => byte < 0x21 || byte > 0x7e);
   if (odd < 0) return String.fromCharCode(...key);

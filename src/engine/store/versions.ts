@@ -16,7 +16,7 @@ export type History = { readonly first: number; readonly last: number };
 
 /** The chain's hash before the first version. */
 export const ZERO_HASH: Hash = new Uint8Array(32);
-/** In one answer, or a single larger version. */
+/** Byte limit of one reply, unless it holds a single larger version. */
 const RECENT_BYTES_MAX = 1_024 * 1_024;
 
 export const replicatedOf = (snap: Snapshot): Reads => ({
@@ -48,7 +48,10 @@ export function hashAt(rows: Reads, version: number): Hash | null {
   return batch === undefined ? null : hashOf(batch);
 }
 
-/** Encoded batches of versions from one on, up to `last` or the first that is missing: so many, at most 1 MiB of them, or one. */
+/**
+ * The encoded batches from `from` up to `last` or the first missing one: at most `countMax` and 1
+ * MiB, but at least one.
+ */
 export function recentBatches(
   batchAt: (version: number) => Uint8Array | undefined,
   from: number,
@@ -68,8 +71,9 @@ export function recentBatches(
 }
 
 /**
- * What applying a version writes, less the new `last`: its operations and its own row, each kept with that version, as on every
- * other node. Operations are absolute, so doing it twice or over a newer copy is harmless.
+ * What applying a version writes, except for the new `last`: its operations and its own row, each
+ * stamped with that version. Operations are absolute, so applying twice or over a newer copy is
+ * harmless.
  */
 export function versionOps(version: number, encoded: Uint8Array, batch: Batch): Op[] {
   const ops: Op[] = batch.map((op) =>
@@ -79,13 +83,14 @@ export function versionOps(version: number, encoded: Uint8Array, batch: Batch): 
   return ops;
 }
 
-/** Rows of numbered keys that one trim, or some that follow each other, may erase one by one. */
+/** The most numbered rows that one trim, or several in a row, may delete one by one. */
 export const NUMBERED_MAX = 4_096;
 const NUMBER_BYTES = 8;
 
 /**
- * A range of numbered keys (`<prefix><u64>`: versions, history rows) as single deletions, null where it is none or too long. The
- * store does those beside everything else; a range makes it read first, and holds up the whole process meanwhile.
+ * A range of numbered keys (`<prefix><u64>`: versions, history rows) as single deletions, or null
+ * if it is not such a range or is too long. The store does single deletions in the background; a
+ * range must be read first, which blocks the process.
  */
 export function numberedDeletes(from: Uint8Array, end: Uint8Array): Op[] | null {
   const span = numberedSpan(from, end);
@@ -99,7 +104,7 @@ export function numberedDeletes(from: Uint8Array, end: Uint8Array): Op[] | null 
   return ops;
 }
 
-/** The numbers of such a range; null where it is none. */
+/** The numbers in such a range, or null if it is not one. */
 export function numberedSpan(
   from: Uint8Array,
   end: Uint8Array,

@@ -19,14 +19,17 @@ import { invariant } from "../base/invariant.ts";
 /** A byte order mark is text like any other: dropping it would give one value two encodings. */
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
-/** From so many bytes on a piece of its own costs less than a copy. */
+/** From this length on, a separate piece is cheaper than a copy. */
 const LENT_BYTES_MIN = 16_384;
 
-/** Most of what is written is shorter. */
+/** Most messages fit in this. */
 const SCRATCH_BYTES = 4_096;
-/** Beyond what is needed, where a writer grows: for the fields behind a megabyte. */
+/** Extra room when a writer grows, for the fields that follow a large one. */
 const SLACK_BYTES = 256;
-/** Where writers begin, one after the other: in memory that the processor has at hand. Null while one has it. */
+/**
+ * The buffer that each writer starts with, reused so that it stays in the CPU cache. Null while a
+ * writer has it.
+ */
 let scratch: Uint8Array | null = null;
 
 function takeScratch(): Uint8Array {
@@ -35,7 +38,9 @@ function takeScratch(): Uint8Array {
   return taken;
 }
 
-/** Grows by doubling. With `lent`, long bytes are not copied at all: what was written is then in several pieces. */
+/**
+ * Grows by doubling. With `lent`, long fields are not copied, and the output is in several pieces.
+ */
 export class Writer {
   private parts = takeScratch();
   private used = 0;
@@ -108,7 +113,7 @@ export class Reader {
     this.at = at + length;
     return at;
   }
-  /** The next `length` bytes, to be read only: a view where they are many. */
+  /** The next `length` bytes, read-only: a view if they are many, otherwise a copy. */
   take(length: number, what: string): Uint8Array {
     const at = this.skip(length, what);
     return piece(this.bytes, at, at + length);
@@ -254,7 +259,7 @@ export const nullable = <T>(item: Field<T>): Field<T | null> => ({
   read: (from, what) => (flag.read(from, what) ? item.read(from, what) : null),
 });
 
-/** `readInto`: fields are added to a value that has some already. */
+/** `readInto` adds the fields to an existing object. */
 type Struct<T> = Field<T> & {
   readInto<Given extends object>(value: Given, from: Reader, what: string): Given & T;
 };
@@ -289,7 +294,7 @@ export const struct = <Fields extends Record<string, AnyField>>(
   };
 };
 
-/** A field's mistake with the way to it: put together where there is one, not for each field that is read. */
+/** Prefixes a field's error with its path, which is built only on failure. */
 const within = (what: string, cause: unknown): unknown =>
   cause instanceof EngineError
     ? new EngineError(cause.code, `${what}.${cause.message}`, { cause: cause.cause })
@@ -321,7 +326,10 @@ export function messages<
     encode(message: Message): Uint8Array {
       return write(message, new Writer()).done();
     },
-    /** The same bytes in pieces, behind a request's id where one is given. Long fields are lent, not copied: nobody changes them until the pieces were used. */
+    /**
+     * Encodes into pieces, after the request ID if one is given. Long fields are borrowed, not
+     * copied, and must not be modified until the pieces have been used.
+     */
     encodePieces(message: Message, requestId?: number): Uint8Array[] {
       const pieces: Uint8Array[] = [];
       const to = new Writer(pieces);

@@ -7,13 +7,19 @@
 import { piece, readU32be, writeU32be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 
-/** Everything behind the length: the largest message is a bundle a little above 1 MiB, a stored value is up to 4 MiB. */
+/**
+ * Limit on a frame's body. It has room for a bundle of a little over 1 MiB, or a stored value of up
+ * to 4 MiB.
+ */
 export const FRAME_BYTES_MAX = 16 * 1_024 * 1_024;
 export const FRAME_HEADER_BYTES = 4;
-/** A frame in pieces is gathered in a buffer of four times what has arrived, or of its whole length where that is less. */
+/** A partial frame's buffer is four times the bytes received so far, up to its full length. */
 const GROWTH = 4;
 const GATHER_BYTES_MIN = 1_024;
-/** A buffer up to this size is used for the next frame too: a chunk of a store's copy fits, and a connection keeps no more. */
+/**
+ * A buffer up to this size is reused for the next frame. A sync chunk fits, and a connection keeps
+ * no more.
+ */
 const KEPT_BYTES_MAX = 2 * 1_024 * 1_024;
 
 /** Writes the length that leads a frame: `length` counts what follows it. */
@@ -27,7 +33,7 @@ export class FrameDecoder {
   private at = 0;
   private readonly header = new Uint8Array(FRAME_HEADER_BYTES);
   private headerUsed = 0;
-  /** The frame under assembly: what came so far, and how long it will be once its header is complete. */
+  /** The frame being assembled: its bytes so far, and its length once the header is complete. */
   private body: Uint8Array = new Uint8Array(0);
   private bodyUsed = 0;
   private wanted: number | null = null;
@@ -41,7 +47,10 @@ export class FrameDecoder {
     if (chunk.length > 0) this.chunks.push(chunk);
   }
 
-  /** The next whole frame, without its length, or null: a view that holds until the next call. Throws FRAME_CORRUPT, and is then finished. */
+  /**
+   * The next complete frame without its length, as a view that is valid until the next call; or
+   * null. Throws FRAME_CORRUPT, after which the decoder is unusable.
+   */
   next(): Uint8Array | null {
     for (let chunk = this.chunks[0]; chunk !== undefined; chunk = this.chunks[0]) {
       const frame =

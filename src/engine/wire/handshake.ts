@@ -54,7 +54,7 @@ export function handshakeKeys(seed: Uint8Array, cluster: Uint8Array): HandshakeK
   return { identity: keyPairOf(seed), exchangeSecret: exchangeSecretOf(seed), cluster };
 }
 
-/** The fruit of a handshake: who the other side is, and one 32-byte key for each direction. */
+/** The result of a handshake: the peer's identity, and one 32-byte key for each direction. */
 export type Session = {
   readonly peerKey: Uint8Array;
   readonly sendKey: Uint8Array;
@@ -75,7 +75,7 @@ export type Handshake =
       readonly peerKey: Uint8Array;
       readonly secrets: Secrets;
       readonly serverHello: Uint8Array;
-      /** Message 3 as the client signed and named itself, which message 4 signs. */
+      /** The plaintext of message 3, the client's signature and key, which message 4 signs. */
       readonly proof: Uint8Array;
     }
   | {
@@ -111,7 +111,10 @@ export function startServer(keys: HandshakeKeys, ephemeral: Uint8Array): Handsha
   return { phase: "awaiting-client-hello", keys, ephemeral };
 }
 
-/** Length of the one message that each phase takes: a socket never has to believe a length. */
+/**
+ * The fixed length of the message that each phase expects, so that a socket never trusts a peer's
+ * length.
+ */
 export function wantedBytes(state: Handshake): number {
   switch (state.phase) {
     case "awaiting-server-hello":
@@ -237,7 +240,10 @@ function takeAccept(state: In<"awaiting-accept">, message: Uint8Array): Handshak
   };
 }
 
-/** A direction's key is bound to its receiver, so what one side sends never opens as what it receives. */
+/**
+ * Each direction's key is bound to its receiver, so a side can never decrypt its own frames as
+ * incoming ones.
+ */
 function sessionOf(
   master: Uint8Array,
   peerKey: Uint8Array,
@@ -247,7 +253,7 @@ function sessionOf(
   const shared = sha256(master);
   if (!equalBytes(peerKey, me))
     return { peerKey, sendKey: sha256(shared, peerKey), receiveKey: sha256(shared, me) };
-  // a node's link to itself: its role tells the receiver, for both have one key
+  // On a node's link to itself both ends have the same key, so the role identifies the receiver.
   const toServer = sha256(shared, me, utf8("server"));
   const toClient = sha256(shared, me, utf8("client"));
   return role === "client"

@@ -17,7 +17,7 @@ export const SIGNATURE_BYTES = 64;
 /** `secretKey` is the seed followed by the public key, as tweetnacl keeps it. */
 export type KeyPair = { readonly publicKey: Uint8Array; readonly secretKey: Uint8Array };
 
-/** Duties with a key of their own, so that a signature made for one is worth nothing to another. */
+/** Purposes with their own keys, so that a signature made for one is useless for another. */
 export type KeyPurpose = "cosigner" | "receipt";
 
 export function keyPairOf(seed: Uint8Array): KeyPair {
@@ -25,7 +25,10 @@ export function keyPairOf(seed: Uint8Array): KeyPair {
   return nacl.sign.keyPair.fromSeed(seed);
 }
 
-/** The seed of a key for one duty: HMAC-SHA256 keyed by the identity's seed, which it does not give away. */
+/**
+ * The seed of the key for one purpose: HMAC-SHA256 keyed by the identity's seed, which it does not
+ * reveal.
+ */
 export function derivedSeed(identitySeed: Uint8Array, purpose: KeyPurpose): Uint8Array {
   invariant(
     identitySeed.length === SEED_BYTES,

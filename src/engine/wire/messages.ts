@@ -39,7 +39,10 @@ const logId = fixed(8);
 const name = text(32);
 const bundle = bytes(BUNDLE_BYTES_MAX + 65_537);
 const scope = { log: logId, epoch: u53 };
-/** Names the disk that a storage node's sequence numbers count on: they mean nothing on another one. */
+/**
+ * Names the disk that a storage node's sequence numbers belong to. They mean nothing on another
+ * disk.
+ */
 const born = text(64);
 const pair = struct({ number: u32, k: u32, secondaries: list(name, 64) });
 const sizeAndRoot = { size: u53, root: hash };
@@ -99,7 +102,10 @@ export const answers = messages({
       oldestPendingSeq: u53,
     },
   ],
-  /** The first `served` of the hashes asked for, less the absent ones, in asked order; the rest is asked again. */
+  /**
+   * The first `served` of the requested hashes, minus the absent ones, in request order. The caller
+   * requests the rest again.
+   */
   "storage.entries": [103, { bundle, served: u32, absent: list(u32, GET_COUNT_MAX) }],
   "storage.settled": [104, { settledSeq: u53 }],
   "storage.noted": [105, {}],
@@ -198,7 +204,7 @@ export function refused(
   };
 }
 
-/** What a refusal is to whoever asked and cannot go on. */
+/** A refusal as an error, for a caller that cannot continue. */
 export const refusalError = ({
   code,
   text,

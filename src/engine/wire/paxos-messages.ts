@@ -9,7 +9,10 @@ import { bytes, fixed, flag, list, nullable, struct, text, u32, u53 } from "./co
 
 /** An encoded batch: store/batch.ts has the same cap. */
 const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
-/** Accepted entries that one LAST reports: an acceptor takes no more above what it knows to be chosen. */
+/**
+ * Limit on the accepted entries in one LAST. An acceptor takes no more than this above what it
+ * knows to be chosen.
+ */
 export const ACCEPTED_COUNT_MAX = 2_560;
 /** Versions in one RECENT: at most 1 MiB of them, or one. */
 export const RECENT_COUNT_MAX = 1_024;
@@ -19,10 +22,10 @@ const ENDPOINT_BYTES_MAX = 262;
 export const KV_KEY_BYTES_MAX = 1_000;
 export const KV_VALUE_BYTES_MAX = 1_024 * 1_024;
 export const KV_ROWS_MAX = 1_024;
-/** A forwarded command or its answer: the largest value and what surrounds it. */
+/** Limit on a forwarded command or its reply. */
 const CALL_BYTES_MAX = 9 * 1_024 * 1_024;
 
-/** Every Paxos message says which cluster it is of, the sender's epoch, and the birth of the sender's disk (3.7). */
+/** Every Paxos message carries its cluster, the sender's epoch, and the ID of the sender's disk. */
 const scope = { cluster: fixed(8), epoch: u53, birth: fixed(8) };
 const hash = fixed(32);
 const name = text(32);
@@ -33,7 +36,7 @@ const member = struct({ id: name, number: u32, rank: u32, birth: fixed(8) });
 /** `HOST:PORT` each, as `config.toml` has them. */
 const endpoint = text(ENDPOINT_BYTES_MAX);
 export const memberAddress = struct({ peer: endpoint, log: endpoint, admin: endpoint });
-/** Of a member's links, cosignatures and receipts, and the disk that it got them with. */
+/** A member's keys for links, cosignatures and receipts, and the disk that they belong to. */
 export const memberKeys = {
   birth: fixed(8),
   key: fixed(32),
@@ -44,7 +47,10 @@ const kvKey = bytes(KV_KEY_BYTES_MAX);
 const kvValue = bytes(KV_VALUE_BYTES_MAX);
 /** `ifMatch`: the version that the key must have, 0 for any there is. `ifNoneMatch`: there must be no such key. */
 const conditions = { ifMatch: nullable(u53), ifNoneMatch: flag };
-/** `local`: this node's own state, which may be old; `minVersion`: wait until it has come so far. */
+/**
+ * `local`: read this node's own state, which may be stale. `minVersion`: wait until it has reached
+ * that version.
+ */
 const freshness = { local: flag, minVersion: u53 };
 
 export const paxosRequests = {
@@ -59,7 +65,10 @@ export const paxosRequests = {
     { ...scope, ballot, leaseMs: u32, reached: u53, hash, first: u53, commitP99Us: u32 },
   ],
   "paxos.recent-req": [47, { ...scope, from: u53 }],
-  /** For the leadership of one ballot only, and done at most once there: `run` and `number` tell a repeated one. */
+  /**
+   * A forwarded command, valid only for the leader of one ballot and executed at most once. `run`
+   * and `number` identify duplicates.
+   */
   "paxos.call": [
     48,
     { ...scope, ballot, run: u53, number: u53, from: name, body: bytes(CALL_BYTES_MAX) },
@@ -72,17 +81,23 @@ export const paxosRequests = {
   /** `what`: add, remove, replace (another disk), or join, which a node that was added asks for itself; `rank` is that of a new member. */
   "cluster.change": [54, { what: name, id: name, rank: u32, birth: fixed(8) }],
   "cluster.read": [55, {}],
-  /** A run of a node's process begins: its number is raised. */
+  /** A node's process has started: increments its boot number. */
   "cluster.boot": [56, { id: name }],
-  /** A node that the configs know begins anew, with this disk and these keys. `was`: the disk that it has in the map; null where it is no member, and is invited. */
+  /**
+   * Gives a node that the configs know a new disk and keys. `was` is its disk in the map, or null
+   * if it is not a member and is to be invited.
+   */
   "cluster.renew": [59, { id: name, rank: u32, was: nullable(fixed(8)), ...memberKeys }],
-  /** It left for good: nobody links to it any more. */
+  /** A node has left permanently, and nobody should link to it. */
   "cluster.forget": [80, { id: name }],
-  /** A node is added that nobody knows yet: its address, its keys and its invitation are decided together. */
+  /** Adds a new node: its address, keys and invitation are committed together. */
   "cluster.invite": [81, { id: name, rank: u32, address: memberAddress, ...memberKeys }],
-  /** What is known of the asker's disk? `isAnew`: its process begins. */
+  /**
+   * Asks what the receiver remembers of the sender's disk. `isAnew`: the sender's process has just
+   * started.
+   */
   "paxos.return": [57, { ...scope, isAnew: flag }],
-  /** A person wants what may be trimmed to be trimmed now. */
+  /** An operator's request to trim now. */
   "paxos.trim": [58, {}],
 } as const;
 
@@ -102,14 +117,17 @@ export const paxosAnswers = {
     },
   ],
   "paxos.ack": [141, { ...scope }],
-  /** To what asks for nothing back. */
+  /** The reply to requests that need no result. */
   "paxos.noted": [142, {}],
   "paxos.last": [
     143,
     { ...scope, ballot, first: u53, last: u53, hash, accepted: list(entry, ACCEPTED_COUNT_MAX) },
   ],
   "paxos.accept": [144, { ...scope, ballot, version: u53 }],
-  /** Why not, in one word, and what the asker may not know: the promise, the range that is held, who leads. */
+  /**
+   * The reason for a refusal, and state that the sender may not know: the promise, the stored
+   * range, and the leader.
+   */
   "paxos.refused": [
     145,
     { ...scope, why: name, promised: ballot, first: u53, last: u53, leader: name },
@@ -133,11 +151,17 @@ export const paxosAnswers = {
   ],
   "cluster.is": [154, { version: u53, members: list(member, MEMBERS_COUNT_MAX) }],
   "cluster.booted": [155, { boot: u53, version: u53 }],
-  /** What the asker is remembered to have acked, and accepted entries that were begun under its own ballots. */
+  /**
+   * What the requester is remembered to have acked, and the accepted entries that were begun under
+   * its own ballots.
+   */
   "paxos.own": [
     156,
     { ...scope, known: ballot, version: u53, entries: list(entry, ACCEPTED_COUNT_MAX) },
   ],
-  /** Versions `[first, next)` went with this version; with version 0 none did. `by` says what keeps `next` back, `waitMs` for how long at least. */
+  /**
+   * Versions `[first, next)` were trimmed by `version`, or none if that is 0. `by` names what
+   * limits `next`, and `waitMs` the minimum wait.
+   */
   "paxos.trimmed": [157, { first: u53, next: u53, version: u53, by: name, waitMs: u32 }],
 } as const;

@@ -21,10 +21,13 @@ import { FRAME_BYTES_MAX, FRAME_HEADER_BYTES, setFrameLength } from "./frame.ts"
 export const TAG_BYTES = 16;
 const KEY_BYTES = 32;
 const NONCE_BYTES = 12;
-/** Up to here a copy costs less than one more call of the cipher. */
+/** Up to this length, joining the parts is cheaper than another cipher call. */
 const JOINED_BYTES_MAX = 4_096;
 
-/** Far below where GCM weakens (2^32 frames, 2^36 bytes of one): small enough that a key seen in memory opens little. */
+/**
+ * Far below GCM's limits (2^32 frames, 2^36 bytes in one), and small enough that a key leaked from
+ * memory decrypts little.
+ */
 export type RekeyLimits = { readonly framesPerKey: number; readonly bytesPerKey: number };
 export const REKEY_LIMITS: RekeyLimits = {
   framesPerKey: 65_536,
@@ -59,7 +62,7 @@ class KeySchedule {
     return { key: this.key, nonce: this.nonce };
   }
 
-  /** A frame had so many plain bytes. */
+  /** Counts a frame's plaintext bytes. */
   count(length: number): void {
     this.byteCount += length;
   }
@@ -89,7 +92,7 @@ export class Sealer {
     this.schedule = new KeySchedule(key, limits);
   }
 
-  /** Makes the next frame's cipher, half of what a small frame costs, while nobody waits for it. */
+  /** Creates the next frame's cipher in advance, which is half the cost of a small frame. */
   prepare(): CipherGCM {
     if (this.cipher === null) {
       const { key, nonce } = this.schedule.advance();
@@ -103,7 +106,10 @@ export class Sealer {
     return joinBytes(this.sealPieces(parts));
   }
 
-  /** The same frame in pieces, to be sent one behind the other: a megabyte is not copied only to lie beside its length. */
+  /**
+   * Like `seal`, but returns pieces to send in order, so that a megabyte is not copied just to
+   * prepend its length.
+   */
   sealPieces(parts: readonly Uint8Array[]): Uint8Array[] {
     let length = 0;
     for (const part of parts) length += part.length;
@@ -133,7 +139,7 @@ export class Opener {
     this.schedule = new KeySchedule(key, limits);
   }
 
-  /** As a sealer's. */
+  /** Creates the next frame's decipher in advance. */
   prepare(): DecipherGCM {
     if (this.decipher === null) {
       const { key, nonce } = this.schedule.advance();

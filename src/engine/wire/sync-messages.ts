@@ -15,24 +15,24 @@ export const SYNC_RECENT_COUNT_MAX = 1_024;
 /** Top-level digests in one VERIFY: the root's children, or none where there are more. */
 export const TOP_DIGESTS_MAX = 256;
 const DIGEST_BYTES = 16;
-/** Nodes of a digest tree that one question of a delta copy is about. */
+/** Limit on the digest tree nodes in one request of a delta copy. */
 export const RANGE_NODES_MAX = 256;
 /** Children of a node, or rows of a run: 16 on average. A tree with more below one node is copied whole. */
 export const RANGE_BELOW_MAX = 4_096;
-/** Of one row, salted with the transfer. */
+/** Length of one row's digest, which is salted with the transfer ID. */
 export const ITEM_BYTES = 8;
 /** SYNC_REQ's `mode`. */
 export const MODE_FULL = 0;
 export const MODE_DELTA = 1;
 
-/** As in `paxos-messages.ts`: which cluster, the sender's epoch, the birth of the sender's disk. */
+/** As in `paxos-messages.ts`: the cluster, the sender's epoch, and the ID of the sender's disk. */
 const scope = { cluster: fixed(8), epoch: u53, birth: fixed(8) };
 /** Random per grant: a message of another transfer is dropped with a mark. */
 const transfer = fixed(8);
 const hash = fixed(32);
 const reason = text(32);
 const key = bytes(KEY_BYTES_MAX);
-/** Of one chunk, and of all chunks on their way. */
+/** Limits on one chunk, and on all chunks in flight. */
 const limits = struct({ chunkBytes: u32, chunkKeys: u32, windowChunks: u32, windowBytes: u32 });
 
 export const syncRequests = {
@@ -81,7 +81,10 @@ export const syncRequests = {
   "sync.done": [68, { ...scope, transfer, version: u53 }],
   "sync.keepalive": [69, { ...scope, transfer }],
   "sync.abort": [70, { ...scope, transfer, reason }],
-  /** What lies below nodes of one level of the tree at `version`, each named by its last key; none named: the root itself. */
+  /**
+   * Requests the children of nodes on one level of the tree at `version`, each named by its last
+   * key. With no nodes named, it requests the root.
+   */
   "sync.range-req": [
     71,
     { ...scope, transfer, version: u53, level: u8, ends: list(key, RANGE_NODES_MAX) },
@@ -131,7 +134,10 @@ export const syncAnswers = {
   ],
   "sync.noted": [167, { ...scope, transfer }],
   "sync.no-transfer": [168, { ...scope, transfer }],
-  /** For the first nodes of those asked about: their children, which are of `level`; or the digests of a run's rows, 8 bytes each. */
+  /**
+   * For the first of the requested nodes: their children, which are on `level`, or the 8-byte
+   * digests of a run's rows.
+   */
   "sync.range-digests": [
     169,
     {
@@ -148,6 +154,6 @@ export const syncAnswers = {
       ),
     },
   ],
-  /** The first rows of those wanted, in their order. */
+  /** The first of the requested rows, in order. */
   "sync.range-rows": [170, { ...scope, transfer, version: u53, batch: bytes(BATCH_BYTES_MAX) }],
 } as const;

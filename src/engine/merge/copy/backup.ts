@@ -39,7 +39,7 @@ export type BackupState = {
   lastTicket: number;
   /** The write in flight and whether it is the run's last. */
   recording: { readonly ticket: number; readonly last: boolean } | null;
-  /** Whether this run moved the position, either way. */
+  /** Whether this run moved the position, up or down. */
   changed: boolean;
   notes: string[];
 };
@@ -127,7 +127,10 @@ function onStart(state: BackupState, snap: Snapshot): BackupEffect[] {
   return ask(state.sender, context(state, snap));
 }
 
-/** What the file is worth: 0 where it cannot be read, is above the order, or names a root that is not ours. */
+/**
+ * The position according to the file, or 0 if it is unreadable, is beyond the order, or has a root
+ * that is not ours.
+ */
 function knownPosition(state: BackupState, reader: LogReader, snap: Snapshot): number {
   const found = readPosition(snap, state.config, state.secondary);
   if (found.kind !== "ok") {
@@ -150,7 +153,7 @@ function context(state: BackupState, snap: Snapshot): SendContext {
     nextRequestId: () => ++state.lastRequestId,
     last: (sender) => verifyRequest(config, sender, state.root as Uint8Array),
     inspect: (sender, at) => inspect(state, sender, at, snap),
-    enough: () => false, // the verify also brings the pair in force
+    enough: () => false, // always verify: the request also delivers the current quorum pair
   };
 }
 
@@ -171,7 +174,10 @@ function verifyRequest(
   };
 }
 
-/** A secondary ahead of us, or with another root, ends the step: our folder is old, or somebody forked. */
+/**
+ * A secondary that is ahead of us or has another root ends the step: our directory is old, or the
+ * log has forked.
+ */
 function inspect(
   state: BackupState,
   sender: Sender,
@@ -187,7 +193,7 @@ function inspect(
   );
 }
 
-/** Runs one move of the copy, then writes down what it proved. */
+/** Advances the copy by one event, then records what was verified. */
 function copying(
   state: BackupState,
   snap: Snapshot,
@@ -209,7 +215,10 @@ function copying(
   return effects;
 }
 
-/** The secondary's own word on what it verified: a wiped disk lowers the position at once, a lost answer raises it. */
+/**
+ * Adopts the secondary's reported verified size. A wiped disk lowers the position at once, and a
+ * size whose reply was lost raises it.
+ */
 function onWhere(
   state: BackupState,
   sender: Sender,

@@ -15,7 +15,10 @@ import { TILE_WIDTH, tilesOf } from "../../log/tile.ts";
 import { logKeys } from "../../store/keys.ts";
 import { putEdge, readEdge, rows } from "../records.ts";
 
-/** Back to what was proven, with every row whole that the next entry is put behind. Throws where too little is left for that. */
+/**
+ * Rolls the copy back to its verified size and repairs the rows that the next entry extends. Throws
+ * if too little is intact.
+ */
 export function mendOps(snap: Snapshot, log: LogId): Op[] {
   const sizes = rows.copy(snap, log);
   const edge = unlessDamaged(() => readEdge(snap, log));
@@ -41,7 +44,10 @@ export function mendOps(snap: Snapshot, log: LogId): Op[] {
   ];
 }
 
-/** The partial tiles that do not read, from the leaves up. The reader knows them from then on. */
+/**
+ * Rebuilds the unreadable partial tiles, from the leaves up. The reader uses the rebuilt ones from
+ * then on.
+ */
 function tileOps(snap: Snapshot, log: LogId, reader: LogReader, size: number): Op[] {
   const ops: Op[] = [];
   for (const { level, fullCount: n, width } of tilesOf(size)) {

@@ -37,9 +37,12 @@ import {
 } from "./state.ts";
 import { onHead, onPublish, onVerify, prove } from "./verifier.ts";
 
-/** Four chunks in flight from one sender, and its questions; past it the sender is told to come back. */
+/**
+ * Limit on waiting requests, well above one sender's four chunks and its queries. Beyond it the
+ * sender must retry.
+ */
 export const WAITING_COUNT_MAX = 256;
-/** Neighbouring chunks that share one commit: bounded by what four chunks of 1 MiB make. */
+/** Byte limit for consecutive chunks that share one commit, which four 1 MiB chunks fit. */
 const GROUP_BYTES_MAX = 8 * 1_024 * 1_024;
 
 export const RECEIVER_KINDS = [
@@ -102,7 +105,9 @@ function onRequest(state: ReceiverState, event: Waiting, snap: Snapshot): Receiv
   return pump(state, snap);
 }
 
-/** MERGE_FENCED to an epoch below the one promised, to an equal one of another primary, and to a stranger's higher one. */
+/**
+ * Refuses with MERGE_FENCED unless the request has the promised epoch and comes from its primary.
+ */
 function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<"refused"> | null {
   const { config } = state;
   const request = event.body;
@@ -131,7 +136,7 @@ function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<
   );
 }
 
-/** The disk was too full: whoever waited for this commit is told, nothing of it is there. */
+/** The disk was full and the commit left nothing. Its requests are refused. */
 function onFull(state: ReceiverState, ticket: number, snap: Snapshot): ReceiverEffect[] {
   if (ticket !== state.writing) return [];
   state.writing = null;
@@ -143,7 +148,10 @@ function onFull(state: ReceiverState, ticket: number, snap: Snapshot): ReceiverE
   ];
 }
 
-/** All that were taken together: one left without an answer would be waited for until its link is given up. */
+/**
+ * Refuses every request of the current group. One left unanswered would be awaited until its link
+ * times out.
+ */
 function refuseTaken(state: ReceiverState, no: AnswerOf<"refused">): ReceiverEffect[] {
   if (state.proving !== null) enter(state, "following");
   state.proving = null;
@@ -161,7 +169,8 @@ export function pump(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
       if (state.proving !== null) effects.push(...prove(state, state.proving, snap));
       else if (next !== undefined) effects.push(...take(state, next, snap));
     } catch (cause) {
-      // a peer's bad bytes, or a row of ours that fails its checksum: the peer is told, nothing was written
+      // Bad bytes from a peer, or a local row that fails its checksum. Nothing was written, and the
+      // peer is told.
       if (!(cause instanceof EngineError)) throw cause;
       const isCopying =
         state.proving !== null ||
@@ -177,7 +186,10 @@ export function pump(state: ReceiverState, snap: Snapshot): ReceiverEffect[] {
   return effects;
 }
 
-/** What can be had again is written anew, and the next run copies on; else only another copy of the folder helps. */
+/**
+ * Repairs what can be rebuilt, so that the next run continues the copy. Otherwise only another copy
+ * of the directory helps.
+ */
 function mended(state: ReceiverState, { message }: EngineError, snap: Snapshot): ReceiverEffect[] {
   const { config } = state;
   const refuse = (text: string) =>
@@ -293,7 +305,7 @@ function onOrder(
   const cut = differs === null ? [] : cutOps(state, snap, at, sizes);
   const next: CopySizes = { ...sizes, orderSize: end, storedSize: Math.min(sizes.storedSize, at) };
   const fresh = hashes.subarray((at - first.start) * 32);
-  // orderOps keeps the tile's prefix below `at` and writes the rest anew, so the cut need not be visible to it
+  // orderOps keeps the tile's prefix below `at` and rewrites the rest, so it need not see the cut.
   const batch = [...cut, ...orderOps(snap, config.log, at, fresh), rows.putCopy(config.log, next)];
   const mark: ReceiverEffect[] =
     differs === null
@@ -342,7 +354,7 @@ function onEntries(
   const answers = group.map((each) =>
     answer(each.id, { kind: "copy.stored", from: each.start, to: each.start + each.count }),
   );
-  // what comes again behind the last full bundle is stored again: that is how `unreadable` is mended
+  // Entries resent after the last full bundle are stored again, which repairs `unreadable` ones.
   const start = Math.max(first.start, sizes.storedSize - (sizes.storedSize % BUNDLE_COUNT));
   if (end <= start) return answers; // all stored already
   if (end > sizes.orderSize) return group.map((each) => gap(each.id, state, sizes.orderSize, end));
@@ -372,7 +384,10 @@ function onEntries(
   ];
 }
 
-/** The error where a bundle fills, and the entries it begins with are damaged or gone. */
+/**
+ * The operations to store entries, or the error if a bundle fills and its earlier entries are
+ * damaged or missing.
+ */
 function entriesBehind(
   snap: Snapshot,
   log: LogId,
@@ -392,7 +407,10 @@ function entriesBehind(
   }
 }
 
-/** The sender is told to begin with that bundle: its order is here, so its bytes can be checked once more. */
+/**
+ * Tells the sender to resend from the start of that bundle. Its order is here, so the bytes can be
+ * checked again.
+ */
 function unreadable(group: readonly Chunk[], size: number, cause: EngineError): ReceiverEffect[] {
   const no = refused(
     "LOG_ORDER_GAP",
@@ -431,7 +449,7 @@ function wholeChunk(body: RequestOf<"copy.entries">): Omit<Chunk, "id"> | null {
   }
 }
 
-/** The first chunk and those right behind it that continue it: they share one commit. */
+/** The first chunk and the waiting chunks that continue it, which share one commit. */
 function neighbours(
   state: ReceiverState,
   first: Chunk,

@@ -16,7 +16,10 @@ import type { MergeConfig } from "../config.ts";
 /** Four chunks hide a round trip and a commit at the peer; more only fill its memory. */
 export const CHUNKS_IN_FLIGHT_MAX = 4;
 const CHUNK_BYTES_MAX = 1_024 * 1_024 - 65_537;
-/** No progress for so long, and the peer is asked anew; three times, and it counts as silent. */
+/**
+ * After this long without progress, the peer is asked for its position again. After three tries it
+ * counts as silent.
+ */
 export const SILENCE_MS = 10_000;
 const ASK_COUNT_MAX = 3;
 
@@ -42,14 +45,14 @@ export type Sender = {
   orderAcked: number;
   entriesSent: number;
   entriesAcked: number;
-  /** Where the entries begin that it wants: below what it stored where it cannot read some of them any more. */
+  /** Where the peer wants entries from. Below its stored size if some of them are unreadable. */
   entriesWanted: number;
   inFlight: Map<number, InFlight>;
-  /** Asked again so often without progress in between. */
+  /** How often the peer was asked without progress in between. */
   askedCount: number;
-  /** The peer's last word on where it stands. */
+  /** The peer's last reported position. */
   at: AnswerOf<"copy.at"> | null;
-  /** Answer to the last message (verified, published), once there. */
+  /** The reply to the final message (verified or published), once it arrives. */
   result: Answer | null;
   failure: Failure | null;
 };
@@ -58,11 +61,11 @@ export type Failure = { readonly code: string; readonly detail: string };
 
 export type SendContext = {
   readonly config: MergeConfig;
-  /** Owner of the process's request numbers. */
+  /** Allocates the process's next request ID. */
   nextRequestId(): number;
   /** The message that ends a copy: a verify or a publish. */
   last(sender: Sender): Request;
-  /** Looks at where the peer stands before anything is sent; a failure ends the copy. */
+  /** Checks the peer's position before anything is sent. A failure ends the copy. */
   inspect(sender: Sender, at: AnswerOf<"copy.at">): Failure | null;
   /** Whether the peer has all of it already. */
   enough(sender: Sender, at: AnswerOf<"copy.at">): boolean;
@@ -90,7 +93,7 @@ export const isOver = (sender: Sender): boolean =>
   sender.phase === "done" || sender.phase === "refused";
 export const timerOf = (sender: Sender): string => `peer.${sender.peer}`;
 
-/** Asks where the peer stands: the start of a copy, and its resumption. */
+/** Asks for the peer's position, to start or resume a copy. */
 export function ask(sender: Sender, ctx: SendContext): SendEffect[] {
   if (sender.askedCount >= ASK_COUNT_MAX)
     return fail(sender, {
@@ -106,7 +109,7 @@ export function ask(sender: Sender, ctx: SendContext): SendEffect[] {
   ];
 }
 
-/** An answer of the peer; late and repeated ones are marked and change nothing. */
+/** Handles a reply from the peer. Late and duplicate ones are marked and ignored. */
 export function onAnswer(
   sender: Sender,
   requestId: number,
@@ -171,7 +174,8 @@ function onAt(
     enter(sender, "done");
     return [{ kind: "disarm", timer: timerOf(sender) }];
   }
-  // what it ordered beyond its verified size may not be ours: that is sent again, and the peer compares
+  // The peer's order beyond its verified size may differ from ours, so it is resent for the peer to
+  // compare.
   sender.orderSent = Math.min(at.verifiedSize, sender.size);
   sender.orderAcked = sender.orderSent;
   sender.entriesSent = Math.min(at.storedSize, sender.entriesWanted, sender.size);
@@ -185,7 +189,10 @@ function progress(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[
   return [watch(sender), ...pump(sender, ctx, snap)];
 }
 
-/** Fills the window: order first, then the entries behind it, and the last message when all is acknowledged. */
+/**
+ * Fills the window: the order first, then its entries, and the final message once all is
+ * acknowledged.
+ */
 function pump(sender: Sender, ctx: SendContext, snap: Snapshot): SendEffect[] {
   const effects: SendEffect[] = [];
   const reader = new LogReader(snap, ctx.config.log);
@@ -271,8 +278,8 @@ function enter(sender: Sender, next: SenderPhase): void {
 }
 
 /**
- * What a copy's own proven size says of us: null where its root is ours; else the failure. A peer that verified more
- * than we have means that this folder is old; another root means a fork.
+ * Compares a copy's verified size and root with ours; null if they agree. A peer that has verified
+ * more than we have means that this directory is old. A different root means a fork.
  */
 export function compare(
   peer: NodeId,

@@ -33,11 +33,13 @@ export type ReceiverPhase = "following" | "verifying" | "forked";
 export type ReceiverState = {
   readonly config: MergeConfig;
   phase: ReceiverPhase;
-  /** In the order they came. Owner: `pump`. */
+  /** In arrival order. Owner: `pump`. */
   waiting: Waiting[];
   /** Ticket of the commit in flight, or null. */
   writing: number | null;
-  /** Requests that were taken together, and wait for that commit or for the end of a proof. */
+  /**
+   * The requests of the current group, which wait for that commit or for a verification to finish.
+   */
   taken: number[];
   lastTicket: number;
   /** The range being re-read and folded, chunk by chunk, for a verify or a publish. */
@@ -79,7 +81,7 @@ export function sizesOf(state: ReceiverState, snap: Snapshot): CopySizes {
 
 export const answer = (id: number, body: Answer): ReceiverEffect => ({ kind: "answer", id, body });
 
-/** The write that the taken requests wait for: their answers are listed behind it. */
+/** The write that the current requests wait for. Their replies are listed after it. */
 export function commit(state: ReceiverState, batch: readonly Op[]): ReceiverEffect {
   const ticket = ++state.lastTicket;
   state.writing = ticket;

@@ -31,7 +31,9 @@ import {
   type Waiting,
 } from "./state.ts";
 
-/** Entries folded in one commit: enough to make its fsync cheap, few enough to answer others in between. */
+/**
+ * Entries folded per commit: enough to amortise the fsync, few enough to serve others in between.
+ */
 const PROVE_COUNT_MAX = 8_192;
 const PROVE_BYTES_MAX = 8 * 1_024 * 1_024;
 
@@ -49,7 +51,7 @@ export function onVerify(
   return begin(state, { id: from.id, size: request.size, root: request.root, asked: from });
 }
 
-/** The root is ours too: written down, then said. */
+/** The roots match. The size is recorded, and then reported. */
 function verified(
   state: ReceiverState,
   from: Waiting,
@@ -168,10 +170,10 @@ function serve(
 function begin(state: ReceiverState, proving: Proving): ReceiverEffect[] {
   enter(state, "verifying");
   state.proving = proving;
-  return []; // the pump goes on with it
+  return []; // `pump` continues it
 }
 
-/** One chunk further, or the comparison at the end. */
+/** Verifies one more chunk, or compares the roots at the end. */
 export function prove(state: ReceiverState, proving: Proving, snap: Snapshot): ReceiverEffect[] {
   const { log, self, primary } = state.config;
   const reader = new LogReader(snap, log);
@@ -218,7 +220,7 @@ export function prove(state: ReceiverState, proving: Proving, snap: Snapshot): R
   return [commit(state, [...tiles.ops, ...index, putEdge(log, tiles.edge)])];
 }
 
-/** It was right when it came: what is not verified goes, and the next run copies it once more. */
+/** The entry was valid on arrival. Drops the unverified part, which the next run copies again. */
 const copyAgain = (
   state: ReceiverState,
   proving: Proving,
@@ -263,7 +265,7 @@ function finish(state: ReceiverState, effects: ReceiverEffect[]): ReceiverEffect
 
 // ------------------------------------------------------------------ heads
 
-/** Throws LOG_SIGNATURE or LOG_ENCODING: the pump answers with it. */
+/** Throws LOG_SIGNATURE or LOG_ENCODING, which `pump` turns into the reply. */
 function openHead(state: ReceiverState, note: Uint8Array, epoch: number, timeMs: number): Head {
   const checkpoint: Checkpoint = openCheckpoint(note, {
     origin: state.config.origin,
@@ -272,7 +274,10 @@ function openHead(state: ReceiverState, note: Uint8Array, epoch: number, timeMs:
   return { epoch, size: checkpoint.size, root: checkpoint.root, note: note.slice(), timeMs };
 }
 
-/** A head below the last one, or of the same size with another root, or with a root that is not our own. */
+/**
+ * Refuses a head that is smaller than the last one, has its size with another root, or has a root
+ * that is not ours.
+ */
 function objection(
   state: ReceiverState,
   head: Head,

@@ -16,26 +16,29 @@ import { readEdge } from "../records.ts";
 
 export type Standing = {
   readonly secondary: NodeId;
-  /** What counts: 0 where the file is missing, torn, foreign, or its root is not ours. */
+  /** The size that counts: 0 if the file is missing, torn or foreign, or its root is not ours. */
   readonly size: number;
   readonly timeMs: number | null;
-  /** Why a file that is there counts for nothing. */
+  /** Why an existing file is ignored. */
   readonly why: string | null;
 };
 
 export type Choice = {
-  /** 0 where the file cannot be read, or says more than the order. */
+  /** 0 if the file is unreadable or ahead of the order. */
   readonly currentSize: number;
   readonly currentWhy: string | null;
   readonly standings: readonly Standing[];
   readonly k: number;
-  /** The size in force. */
+  /** The size that may be signed. */
   readonly size: number;
-  /** `desc(positions)[k]` without the primary: the other reading of the seed, shown and not used. Null where k ≥ S. */
+  /**
+   * `desc(positions)[k]`, the formula without the primary. It is shown but not used. Null if k is
+   * at least the number of secondaries.
+   */
   readonly otherReading: number | null;
   /** Secondaries whose verified size is at least `size`. */
   readonly counted: readonly NodeId[];
-  /** To sign `currentSize`, so many more of these must verify it. */
+  /** How many more of `behind` must verify `currentSize` before it can be signed. */
   readonly missingCount: number;
   readonly behind: readonly NodeId[];
 };
@@ -81,7 +84,7 @@ export function choose(
   };
 }
 
-/** A file that says more than the order, or was written for another one, counts for nothing. */
+/** A file that is ahead of the order, or was written for another order, counts as 0. */
 function readCurrent(
   snap: Snapshot,
   config: MergeConfig,
@@ -149,7 +152,7 @@ export function gateCount(
   return k === 0 ? majority : Math.max(secondaryCount - k + 1, majority);
 }
 
-/** One line for people: the formula with its numbers. */
+/** The formula with its numbers, as one readable line. */
 export function formula(choice: Choice): string {
   return `desc([${desc([choice.currentSize, ...choice.standings.map((each) => each.size)]).join(", ")}])[${choice.k}] = ${choice.size}`;
 }

@@ -26,11 +26,20 @@ import { readSth, sthFile } from "../files.ts";
 import { rows } from "../records.ts";
 import { type DistEffect, type DistState, enter, finish } from "./state.ts";
 
-/** A frontend that is slow or silent holds back the next head no longer than this; the rest stays owed to it. */
+/**
+ * A slow or silent frontend delays the next head by at most this long. A later run sends it the
+ * rest.
+ */
 const PUBLISH_WAIT_MS = 1_000;
-/** An answer and a commit take a few milliseconds: who has not even said where it stands by then is slow. */
+/**
+ * A reply and a commit take a few milliseconds, so a frontend that has not reported its position by
+ * then is slow.
+ */
 const SILENT_WAIT_MS = 150;
-/** With nothing to sign, a frontend that lags is given more time, and a silent one that of a new link on a busy machine. */
+/**
+ * With nothing to sign, a lagging frontend gets more time, and a silent one gets enough for a new
+ * link on a busy machine.
+ */
 const CATCH_UP_MS = 10_000;
 const SILENT_CATCH_UP_MS = 1_000;
 
@@ -59,7 +68,7 @@ export function release(state: DistState, head: Head, snap: Snapshot): DistEffec
   return [...effects, { kind: "arm", timer: "cosign", afterMs: state.config.cosignWaitMs }];
 }
 
-/** `sth` says what the register says; the stage has done its work. */
+/** Writes `sth` to match the register, and deletes the stage. */
 function recordSth(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
   const { config, stage } = state;
   const old = readSth(snap, config);
@@ -77,7 +86,7 @@ function recordSth(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
         [sthFile(config, { epoch, size, root, counted, timeMs, note: fromUtf8(note) })],
       ),
     );
-  // behind the file: whoever finds only one of them done still knows who was counted
+  // After the file, so that a crash in between does not lose which secondaries were counted.
   if (stage !== null) effects.push(write(state, [rows.delStage(config.log)], []));
   return effects;
 }
@@ -123,7 +132,7 @@ function takeLine(state: DistState, secondary: NodeId, body: AnswerOf<"backup.co
   else state.notes.push(`${secondary}: its cosignature does not verify`);
 }
 
-/** Enough lines, or the time is over. */
+/** Enough cosignatures have arrived, or the wait has timed out. */
 export function onCosignEnd(state: DistState, snap: Snapshot): DistEffect[] {
   const { config, head } = state;
   if (head === null || isPublishing(state)) return [];
@@ -176,7 +185,10 @@ function context(state: DistState, snap: Snapshot): SendContext {
   };
 }
 
-/** A frontend ahead of the head in force, or with another root below it, is a fork: told, never overwritten. */
+/**
+ * A frontend that is ahead of the current head, or has another root below it, is a fork. It is
+ * reported, never overwritten.
+ */
 function inspect(
   state: DistState,
   sender: Sender,
@@ -227,19 +239,21 @@ export function onFrontendSilence(
 
 function onSettled(state: DistState, requestId: number, body: Answer): DistEffect[] {
   if (!state.settleAsked.delete(requestId)) return [{ kind: "mark", name: "copy.late-answer" }];
-  if (body.kind !== "refused" || !body.retry) state.settleOwed--; // one whose disk is full has not written it down
+  // A node with a full disk has not recorded it.
+  if (body.kind !== "refused" || !body.retry) state.settleOwed--;
   return end(state);
 }
 
-/** The note that goes out is known from the moment that cosignatures are no longer waited for. */
+/** The note to publish is fixed once cosignatures are no longer awaited. */
 export const isPublishing = (state: DistState): boolean => state.note !== null;
 
 const everyoneIsDone = (state: DistState): boolean =>
   state.senders.every(isOver) && state.settleAsked.size === 0;
 
-/** Once everybody who answered is done, silent frontends and storage nodes hold the next head back no longer than this. */
+/** Ends the run if all peers are done. If only silent ones remain, they get a short timeout. */
 function end(state: DistState): DistEffect[] {
-  if (state.phase !== "releasing" || !isPublishing(state)) return []; // a peer that goes before is one of an earlier run
+  // A peer lost before publishing concerns an earlier run.
+  if (state.phase !== "releasing" || !isPublishing(state)) return [];
   if (everyoneIsDone(state)) return finish(state, refusal(state));
   const silent = state.senders.every((sender) => isOver(sender) || sender.at === null);
   if (silent === state.hurried) return [];
@@ -254,7 +268,7 @@ function end(state: DistState): DistEffect[] {
   ];
 }
 
-/** The time for publishing is over: what is missing stays owed. */
+/** Publishing has timed out. A later run sends what is missing. */
 export function onPublishEnd(state: DistState): DistEffect[] {
   for (const sender of state.senders)
     if (!isOver(sender))
@@ -266,7 +280,7 @@ export function onPublishEnd(state: DistState): DistEffect[] {
   return finish(state, refusal(state));
 }
 
-/** A frontend that cannot be reached is a note; one that refuses the head itself is a failure of the run. */
+/** An unreachable frontend is only a note. One that rejects the head itself fails the run. */
 function refusal(state: DistState): Failure | null {
   let worst: Failure | null = null;
   for (const { failure, peer } of state.senders) {
@@ -285,9 +299,9 @@ function refusal(state: DistState): Failure | null {
 // ------------------------------------------------------------------ storage nodes
 
 /**
- * Entries below these numbers are in a signed prefix: storage nodes may drop their bytes after `storageKeepMs`. Told in
- * every run: a word lost with an earlier run would leave its entries unsettled, and once they are too old the storage
- * node takes no new ones, so that no new head would ever bring it again.
+ * Tells storage nodes which entries are signed, so that they may drop the bytes after
+ * `storageKeepMs`. It is sent in every run: after a lost message the entries would stay unsettled,
+ * the storage node would stop taking new ones, and no new head would ever resend it.
  */
 function settle(state: DistState, head: Head, snap: Snapshot): DistEffect[] {
   const covered = readCovered(snap, state.config.log, head.size);

@@ -21,9 +21,9 @@ import { sameHead } from "./register.ts";
 import { release } from "./release.ts";
 import { type DistEffect, type DistState, enter, finish, latch } from "./state.ts";
 
-/** The gate waits so long for answers; whoever is silent then counts as not having answered. */
+/** How long the gate waits for replies. */
 const GATE_MS = 2_000;
-/** An outcome of the register not known for so long is asked for. */
+/** If a swap's outcome is unknown after this long, the register is read. */
 const SWAP_MS = 10_000;
 const READ_BYTES_MAX = 8 * 1_024 * 1_024;
 const READ_COUNT_MAX = 65_536;
@@ -68,7 +68,7 @@ function askRegister(state: DistState, body: Request): DistEffect {
   return { kind: "send", to: REGISTER, requestId: state.registerAsked, body };
 }
 
-/** An answer in the gate, or word that a peer is gone; the last one opens or shuts it. */
+/** Handles a reply, or a lost peer, at the gate. The last one opens or shuts it. */
 export function onGate(
   state: DistState,
   requestId: number,
@@ -100,7 +100,7 @@ export function onGate(
   return complete ? closeGate(state, snap, timeMs) : [];
 }
 
-/** Everybody answered, or the time is over. */
+/** All peers have answered, or the gate has timed out. */
 export function closeGate(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
   const { config, head } = state;
   const edgeSize = readEdge(snap, config.log).size;
@@ -159,7 +159,7 @@ export function closeGate(state: DistState, snap: Snapshot, timeMs: number): Dis
   return [...opened, ...choosing(state, snap, timeMs)];
 }
 
-/** Why the register's head forbids to sign from this folder, or null. */
+/** Why the register's head forbids signing from this directory, or null. */
 function headObjection(
   state: DistState,
   head: Head | null,
@@ -336,7 +336,7 @@ export function onStaged(state: DistState): DistEffect[] {
   return [...early, ...swap(state)];
 }
 
-/** What must never happen: frontends see a signature that the register has not sworn to. Only a planted mistake calls it. */
+/** A mutant: publishes a signature that the register has not accepted, which must never happen. */
 const publishUnsworn = (state: DistState, checkpoint: Uint8Array): DistEffect[] =>
   state.config.frontends.map((to) => ({
     kind: "send",
@@ -358,7 +358,7 @@ function swap(state: DistState): DistEffect[] {
   ];
 }
 
-/** The register's word on the swap, or on where it stands after an outcome that is not known. */
+/** Handles the register's reply to the swap, or to the read after an unknown outcome. */
 export function onSwap(
   state: DistState,
   requestId: number,
@@ -392,7 +392,7 @@ export function onSwap(
   }
 }
 
-/** The outcome is not known: read before anything else. */
+/** The swap's outcome is unknown, so the register is read before anything else. */
 export function onUnknown(state: DistState): DistEffect[] {
   if (mutant("merge.unknown-swap-forgotten")) {
     return [

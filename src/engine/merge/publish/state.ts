@@ -45,28 +45,30 @@ export type DistState = {
   registerAnswered: boolean;
   /** The request to the register that is still awaited: older answers are late. */
   registerAsked: number;
-  /** Gate questions by request id, and what came back. */
+  /** The gate's requests by ID, and their replies. */
   gateAsked: Map<number, NodeId>;
   gateAnswers: Map<NodeId, AnswerOf<"copy.at"> | "lost">;
   gateNeeded: boolean;
-  /** Nothing below it is signed: the longest size met at the gate. */
+  /** The largest verified size seen at the gate. Nothing smaller is signed. */
   floor: number;
   stage: Stage | null;
-  /** The stage is an earlier run's: this one finishes it and looks for no new size, which another run has to. */
+  /**
+   * The stage is from an earlier run. This run finishes it and leaves any newer size to the next.
+   */
   resumed: boolean;
   candidate: Head | null;
-  /** Cosignature questions by request id; lines by secondary. */
+  /** Cosignature requests by ID, and the lines received by secondary. */
   cosignAsked: Map<number, NodeId>;
   cosignLines: Map<NodeId, string>;
   /** The note that frontends get: the register's, with cosignatures. */
   note: Uint8Array | null;
   senders: Sender[];
-  /** Storage nodes that were told what is settled and have not answered, by request id. */
+  /** Unanswered settle requests to storage nodes, by request ID. */
   settleAsked: Map<number, NodeId>;
-  /** Storage nodes that have not answered to that, or could not do it now: another run tells them again. */
+  /** How many storage nodes have not confirmed the settle. A later run tells them again. */
   settleOwed: number;
   signedNow: boolean;
-  /** Only silent peers are missing: timer `silent` runs. */
+  /** Only silent peers remain, and the timer `silent` is armed. */
   hurried: boolean;
   lastRequestId: number;
   lastTicket: number;
@@ -134,7 +136,10 @@ export function finish(state: DistState, failure: Failure | null = state.failure
   return [{ kind: "done", body }];
 }
 
-/** Any doubt about a signature stops the signer until a person looked: the latch is a file that outlives the run. */
+/**
+ * Any doubt about a signature halts the signer until an operator clears it. The latch is a file, so
+ * it outlives the run.
+ */
 export function latch(state: DistState, failure: Failure, timeMs: number): DistEffect[] {
   enter(state, "latched");
   const ticket = ++state.lastTicket;

@@ -29,7 +29,10 @@ import { readQueueLines } from "./file.ts";
 import { ORDER_LINE_BYTES, orderFile, orderLines } from "./order-file.ts";
 import type { Batch, HeldLine, Lane, QueueEffect, QueueState, Slice } from "./state.ts";
 
-/** The write of a batch whose entries are all here or given up; none where nothing came of it and no cursor moves. */
+/**
+ * The write for a batch whose entries have all arrived or been left out. Empty if it adds nothing
+ * and moves no cursor.
+ */
 export function commitBatch(
   state: QueueState,
   batch: Batch,
@@ -44,7 +47,8 @@ export function commitBatch(
   const effects: QueueEffect[] = [];
   const cursorOps = moveCursors(state, batch, isWhole, snap, effects);
   const { ops, files, size } = appendOps(state, snap, hashes, joinEntries(batch, got), timeMs);
-  // also where all were repeats: their storage node has to hear that they are signed, or it takes no more
+  // Even if all were duplicates: their storage node must learn that they are signed, or it stops
+  // taking entries.
   if (got.length + cursorOps.length > 0)
     ops.push(putCovered(state.config.log, size, coveredBy(state)), ...signedBefore(state, snap));
   if (mutant("merge.cursor-before-entries"))
@@ -111,7 +115,7 @@ function appendOps(
   };
 }
 
-/** The entries in order as one bundle; neighbours in one chunk are copied at once. */
+/** The entries in order as one bundle. Adjacent entries of a chunk are copied together. */
 function joinEntries(batch: Batch, got: readonly number[]): Uint8Array {
   let total = 0;
   for (const candidate of got)
@@ -143,7 +147,10 @@ function tableOf(hashes: Uint8Array): HashTable {
   return table;
 }
 
-/** Moves each lane's cursor over its lines of this batch, as far as they are sequenced, repeats, or held: all, where every entry came. */
+/**
+ * Advances each lane's cursor over its lines in this batch that are sequenced, duplicate or held.
+ * If every entry arrived, that is all of them.
+ */
 function moveCursors(
   state: QueueState,
   batch: Batch,
@@ -205,7 +212,9 @@ function moveCursors(
 /** Held entries while a cursor moves. */
 type Holding = { readonly seqs: number[]; readonly hashes: Uint8Array[] };
 
-/** What an earlier run held, less what this batch got or found, and what was given up. */
+/**
+ * The entries that earlier runs held, minus those that this batch got or found, and those given up.
+ */
 function stillHeld(
   state: QueueState,
   batch: Batch,
@@ -228,7 +237,7 @@ function stillHeld(
   return holding;
 }
 
-/** A person gave it up, and its storage node said once more that it does not have it. */
+/** Whether an operator gave the entry up and its storage node confirmed again that it lacks it. */
 function isGivenUp(
   state: QueueState,
   batch: Batch,
@@ -245,8 +254,8 @@ function isGivenUp(
 }
 
 /**
- * The same where the cursor goes on; none where it moves on to another disk: held numbers are of the one that was lost.
- * Whoever else has such an entry has listed it too.
+ * Like `stillHeld`, but empty if the cursor moves to another disk: the held numbers belong to the
+ * lost one. Any other node that has such an entry has listed it too.
  */
 function heldOfDisk(
   state: QueueState,
@@ -268,7 +277,9 @@ function hold(holding: Holding, seq: number, hashes: Uint8Array, i: number): voi
   holding.hashes.push(hashes.slice(i * 32, i * 32 + 32));
 }
 
-/** Number of lines the cursor may pass; entries that this node listed and does not have are held on the way. */
+/**
+ * How many lines the cursor may pass. Entries that this node listed but lacks are added to `held`.
+ */
 function firstOpen(batch: Batch, slice: Slice, lane: number, held: Holding): number {
   for (let i = 0; i < slice.seqs.length; i++) {
     const candidate = slice.candidates[i] as number;
@@ -282,7 +293,10 @@ function firstOpen(batch: Batch, slice: Slice, lane: number, held: Holding): num
   return slice.seqs.length;
 }
 
-/** By storage node: everything it listed below is in the order after this batch. */
+/**
+ * For each storage node, the sequence number below which everything is in the order after this
+ * batch.
+ */
 function coveredBy(state: QueueState): Covered[] {
   const coveredSeq = ({ seq, held }: Cursor): number =>
     held.seqs.reduce((low, each) => Math.min(low, each), seq);
@@ -291,7 +305,7 @@ function coveredBy(state: QueueState): Covered[] {
   );
 }
 
-/** Rows of sizes below the signed one are of no more use. */
+/** Deletes the coverage rows for sizes below the signed one. */
 function signedBefore(state: QueueState, snap: Snapshot): Op[] {
   const sth = readSth(snap, state.config);
   return sth.kind === "ok" ? dropCovered(snap, state.config.log, sth.value.size) : [];

@@ -27,9 +27,12 @@ import {
   readQueueStart,
 } from "./file.ts";
 
-/** How long an answer may take: a node that needs more is passed over until the next run, and nothing is lost. */
+/** Timeout for a reply. A slower node is skipped until the next run, and nothing is lost. */
 export const ASK_WAIT_MS = 10_000;
-/** A cursor that stands still for so long may stand before a line that was damaged since: then all is looked at again. */
+/**
+ * A cursor that has not moved for this long may be stuck at a line that was damaged since, so the
+ * file is rescanned.
+ */
 export const RECHECK_MS = 2_000;
 /** Lists kept ahead of the write in flight: 32,768 lines, one fdatasync. */
 const AHEAD_COUNT_MAX = 4;
@@ -44,12 +47,15 @@ export const fetchTransitions: Record<FetchPhase, readonly FetchPhase[]> = {
   failed: [],
 };
 
-/** The end of a queue file as a run of this process left it: all lines before it were good, and durable. */
+/**
+ * The end of a queue file as a run of this process left it. All lines before it were valid and
+ * durable.
+ */
 export type QueueEnd = {
   readonly generation: number;
   readonly offset: number;
   readonly nextSeq: number;
-  /** Where the queue handler's cursor stood, and since when. */
+  /** Where the queue handler's cursor was, and since when. */
   readonly cursorOffset: number;
   readonly cursorMs: number;
 };
@@ -57,15 +63,18 @@ export type QueueEnd = {
 export type FetchState = {
   readonly config: MergeConfig;
   readonly storage: NodeId;
-  /** What the last run of this process knew, or null; then what this one knows. */
+  /** What the previous run of this process knew, or null. This run updates it. */
   known: QueueEnd | null;
   phase: FetchPhase;
-  /** Disk of the storage node that the file is about; null where the first answer is to say which. */
+  /** The storage node's disk that the file describes. Null until the first reply names it. */
   born: string | null;
-  /** A node that answers from one more disk in the same run is not believed. */
+  /** The node restarted its numbering in this run. A second restart is rejected. */
   isRelisted: boolean;
   generation: number;
-  /** Whole lines end here; what lies behind is torn and cut by the next append. Moves when a write is asked for. */
+  /**
+   * The end of the complete lines. Anything after it is torn, and the next append drops it.
+   * Advances when a write is requested.
+   */
   endOffset: number;
   /** The next sequence number to ask for. */
   nextSeq: number;
@@ -73,7 +82,7 @@ export type FetchState = {
   goalSeq: number | null;
   /** Request in flight, or null. */
   asked: number | null;
-  /** Answered and not yet being written. */
+  /** Lists received and not yet being written. */
   readonly ahead: QueueItems[];
   /** A new file, or the move of a bad one, to be done before the next lines. */
   readonly changes: FileChange[];
@@ -81,7 +90,7 @@ export type FetchState = {
   lastRequestId: number;
   lastTicket: number;
   fetchedCount: number;
-  /** Why nothing more is asked: the node was silent, or answered nonsense. */
+  /** Why no more requests are sent: the node was silent, or its reply was invalid. */
   failure: { readonly code: string; readonly detail: string } | null;
   readonly notes: string[];
 };
@@ -176,7 +185,8 @@ function resume(state: FetchState, snap: Snapshot, timeMs: number): FetchEffect[
     return begin(state, { born, generation: generation + 1, firstSeq }, "fetch.new-queue");
   const passed = cursorIn(cursor, header);
   const size = snap.fileSize(queueFile(config, storage)) ?? 0;
-  // a tail that was read before it was durable, and lost with the power: what the cursor covers is in the order
+  // The tail was read before it was durable, then lost in a power cut. What the cursor covers is in
+  // the order.
   if (passed !== null && passed.offset > size)
     return begin(
       state,
@@ -210,7 +220,10 @@ function resume(state: FetchState, snap: Snapshot, timeMs: number): FetchEffect[
     : [];
 }
 
-/** Passes over what a run of this process has looked at or written, while the queue handler gets on with it. */
+/**
+ * Skips the lines that an earlier run of this process checked or wrote, as long as the queue
+ * handler is making progress.
+ */
 function goOn(state: FetchState, size: number, timeMs: number): void {
   const { known, generation, endOffset } = state;
   const isMoving = known?.generation !== generation || known.cursorOffset !== endOffset;
@@ -231,7 +244,10 @@ function goOn(state: FetchState, size: number, timeMs: number): void {
   state.nextSeq = known.nextSeq;
 }
 
-/** What the next run of this process may pass over: told where this one ended well, since all it wrote is durable. */
+/**
+ * What the next run of this process may skip. Known only if this run succeeded, since all that it
+ * wrote is then durable.
+ */
 export function queueEnd({
   phase,
   known,
@@ -259,14 +275,17 @@ function scan(state: FetchState, snap: Snapshot, size: number): boolean {
   }
 }
 
-/** How a queue file begins, or is to; `born` is null where nobody has said yet. */
+/** A queue file's header fields. `born` is null until the node has reported it. */
 type Beginning = {
   readonly born: string | null;
   readonly generation: number;
   readonly firstSeq: number;
 };
 
-/** A new generation, listed from `firstSeq` on. The old file is replaced: the queue handler has passed it, or it never was. */
+/**
+ * Starts a new generation, listed from `firstSeq`. It replaces the old file, which the queue
+ * handler has finished or which never existed.
+ */
 function begin(
   state: FetchState,
   { born, generation, firstSeq }: Beginning,
@@ -291,7 +310,7 @@ function putHeader(state: FetchState, born: string): void {
   state.endOffset = header.length;
 }
 
-/** The bad file is kept for whoever wants to look; listing its range again is harmless. */
+/** Keeps the bad file for inspection. Listing its range again is harmless. */
 function putAside(
   state: FetchState,
   { born, generation, firstSeq }: Beginning,
@@ -306,7 +325,10 @@ function putAside(
 
 // ── asking ahead and appending ───────────────────────────────────────────────────────────────────────────────────────
 
-/** Writes what has come and asks for more while there is room; ends when both are over. The ask goes first: it waits for no write. */
+/**
+ * Writes the lists received and requests more while there is room; ends when neither is left. The
+ * request is listed first, so that it waits for no write.
+ */
 function advance(state: FetchState): FetchEffect[] {
   const writes =
     state.writing === null && (state.ahead.length > 0 || state.changes.length > 0)
@@ -404,8 +426,9 @@ function nonsense(state: FetchState, detail: string): FetchEffect[] {
 }
 
 /**
- * The node counts anew: its disk is another one, or an older copy of its own. So do we: numbers that both used name
- * different entries. What was listed before is in the order, or listed by the other nodes that keep it.
+ * The node restarted its numbering, because its disk is new or an older copy. The same numbers now
+ * name different entries, so listing restarts too. Entries listed before are in the order, or are
+ * listed by the other nodes that store them.
  */
 function listAgain(
   state: FetchState,

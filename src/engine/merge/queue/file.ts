@@ -23,9 +23,9 @@ import {
 
 /** Above this the file is replaced by the next generation, once the queue handler's cursor has passed its end. */
 export const QUEUE_BYTES_MAX = 16 * 1_024 * 1_024;
-/** A header is shorter: an origin is at most some hundred bytes. */
+/** Upper bound on a header's length: an origin has at most a few hundred bytes. */
 const HEADER_BYTES_MAX = 4_096;
-/** No line is longer: 32 bytes of name, 64 of hash, three numbers. */
+/** Upper bound on a line's length: 32 bytes of name, 64 of hash, three numbers. */
 const LINE_BYTES_MAX = 256;
 const LF = 0x0a;
 const COMMA = 0x2c;
@@ -38,7 +38,7 @@ const endText = utf8(`"}\n`);
 const CRC_DIGITS = 8;
 /** `,"crc":"1a2b3c4d"}` and LF. */
 const CRC_TAIL_BYTES = crcText.length + CRC_DIGITS + endText.length;
-/** No line is shorter: it holds a hash. */
+/** Lower bound on a line's length: it holds a hash. */
 const LINE_BYTES_MIN = 64 + CRC_TAIL_BYTES;
 
 /** `born`: the disk of the storage node that the sequence numbers of this file are from. */
@@ -63,7 +63,7 @@ export type QueueLines = {
   readonly seqs: Float64Array;
   readonly hashes: Uint8Array;
   readonly bytes: Uint32Array;
-  /** Offset behind the last good line. */
+  /** The offset after the last good line. */
   readonly end: number;
   /** Offset of the first bad line: the file is to be replaced. Torn bytes at the file's end are not bad. */
   readonly badAt: number | null;
@@ -160,7 +160,7 @@ function putLine(
 
 const hexDigit = (value: number): number => (value < 10 ? 0x30 + value : 0x57 + value);
 
-/** No more lines than this are in so many bytes. */
+/** Upper bound on the number of lines in this many bytes. */
 export const lineCountMax = (bytes: number): number => Math.ceil(bytes / LINE_BYTES_MIN);
 
 /** Up to `countMax` lines from `offset` on, not beyond `limit`; stops before the first bad line. */

@@ -18,15 +18,18 @@ import {
 import { equalAt, pickHashes, tableHashes } from "../hash-table.ts";
 import type { Batch, Lane, QueueEffect, QueueState } from "./state.ts";
 
-/** As long as any peer has for an answer; after it the storage node is left out of this run. */
+/** The usual timeout for a peer's reply. After it, the storage node is left out of this run. */
 export const PULL_WAIT_MS = 10_000;
 const IN_FLIGHT_MAX = 4;
-/** Neighbours asked of one storage node before the next one's turn: it finds entries side by side that it listed side by side. */
+/**
+ * Consecutive entries requested from one storage node before the next one's turn. A node stores
+ * adjacent what it listed adjacent.
+ */
 const RUN_COUNT = 512;
 
 const pullTimer = (lane: Lane): string => `pull.${lane.storage}`;
 
-/** Spreads the batch over its listers, in runs, each to the one with least to do. */
+/** Distributes the batch in runs among the nodes that listed it, each run to the least loaded. */
 export function startPull(state: QueueState, batch: Batch): QueueEffect[] {
   let lane = -1;
   for (let candidate = 0; candidate < batch.table.count; candidate++) {
@@ -37,7 +40,10 @@ export function startPull(state: QueueState, batch: Batch): QueueEffect[] {
   return state.lanes.flatMap((_, lane) => sendGets(state, batch, lane));
 }
 
-/** Puts the candidate on a lister's list and returns its lane, or gives it up for this batch: -1. */
+/**
+ * Assigns the candidate to a node that listed it and returns that lane. Returns -1 if there is
+ * none, which leaves it out of this batch.
+ */
 function assign(state: QueueState, batch: Batch, candidate: number): number {
   const left = (batch.listers[candidate] as number) & ~(batch.absent[candidate] as number);
   let best = -1;
@@ -81,7 +87,7 @@ function sendGets(state: QueueState, batch: Batch, at: number): QueueEffect[] {
   return effects;
 }
 
-/** So many of them as one answer may hold. */
+/** How many of the wanted entries fit in one reply. */
 function chunkCount(batch: Batch, wanted: readonly number[]): number {
   let count = 0;
   for (let bytes = 0; count < wanted.length && count < GET_COUNT_MAX; count++) {
@@ -131,7 +137,8 @@ function takeEntries(
   answer: AnswerOf<"storage.entries">,
 ): QueueEffect[] {
   const came = openBundle(answer, get.candidates.length);
-  // the batch was cut by the lengths listed: without them it could grow to 64 KiB an entry
+  // The batch was sized by the listed lengths. Without this check it could grow to 64 KiB per
+  // entry.
   const isLonger = answer.bundle.length > listedBytes(batch, get.candidates, answer.served);
   if (came === null || isLonger) {
     (state.lanes[get.lane] as Lane).wanted.push(...get.candidates);
@@ -166,7 +173,7 @@ function takeEntries(
   return passOn(state, batch, get.lane, lost);
 }
 
-/** What the first of these have in a bundle, as they were listed. */
+/** The bundle size of the first `count` candidates, by their listed lengths. */
 function listedBytes(batch: Batch, candidates: readonly number[], count: number): number {
   let bytes = 0;
   for (let i = 0; i < count; i++)
@@ -174,7 +181,7 @@ function listedBytes(batch: Batch, candidates: readonly number[], count: number)
   return bytes;
 }
 
-/** This node does not have them, or has other bytes: another lister is asked. */
+/** This node lacks the entries or sent wrong bytes, so another node that listed them is asked. */
 function passOn(
   state: QueueState,
   batch: Batch,
@@ -214,7 +221,10 @@ function openBundle(
   }
 }
 
-/** Nothing more is asked of this storage node in this run; what it had to give is asked of the other listers. */
+/**
+ * Stops using this storage node for this run, and reassigns its entries to the other nodes that
+ * listed them.
+ */
 export function leaveOut(state: QueueState, at: number, why: string): QueueEffect[] {
   const lane = state.lanes[at] as Lane;
   if (lane.gone !== null) return [];

@@ -51,7 +51,8 @@ export function stepQueue(
   try {
     return take(state, event, snap);
   } catch (cause) {
-    // a commit on its way may write to the index too: then a later run meets the damage, and ends with this
+    // A commit in flight may also write to the index. In that case, rethrow: a later run finds the
+    // damage again.
     if (!(cause instanceof DamagedIndex) || state.writing !== null) throw cause;
     const batch = renewOps(snap, state.config.log, "i");
     return [
@@ -97,7 +98,7 @@ function onStart(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
       }),
     ];
   state.size = readEdge(snap, state.config.log).size;
-  // the first head is of size 0: entries ordered before it would look like a register that was lost
+  // The first head has size 0. Entries ordered before it would look like a lost register.
   if (state.size === 0 && readSth(snap, state.config).kind === "missing") {
     state.notes.push("the log has no first head yet: `cairn log init` makes it");
     return [markOf("queue.uninitialised", "waits for the first head"), end(state, null)];
@@ -105,9 +106,10 @@ function onStart(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect
   return recover(state, snap, timeMs);
 }
 
-/** Files first: nothing is read before they say what LMDB says. */
+/** Repairs the files first: nothing is read until they match LMDB. */
 function recover(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect[] {
-  // where this folder `log` was a secondary's: what is beyond is the old primary's order, and listed again in another one
+  // If `log/` came from a secondary, its unverified tail is the old primary's order. Those entries
+  // are listed and ordered again.
   const tail = unverifiedCutOps(snap, state.config.log);
   if (tail.length > 0) {
     state.writing = { ticket: ++state.lastTicket, table: null, size: state.size };
@@ -176,13 +178,16 @@ function onStored(
   return advance(state, snap, timeMs);
 }
 
-/** The batch is over: its files are written with it. */
+/** The batch is finished. Its files were written with it. */
 function goOn(state: QueueState): void {
   enter(state, "handing");
   enter(state, "reading");
 }
 
-/** Reads, pulls and commits as far as nothing has to be waited for. Writes come last: no request of the next batch waits for one. */
+/**
+ * Reads, pulls and commits until it must wait. Writes are listed last, so that no request of the
+ * next batch waits for one.
+ */
 function advance(state: QueueState, snap: Snapshot, timeMs: number): QueueEffect[] {
   const effects: QueueEffect[] = [];
   const writes: QueueEffect[] = [];

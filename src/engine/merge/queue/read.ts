@@ -35,7 +35,7 @@ export const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 const BATCH_LINES_MAX = 65_536;
 /** Lines taken from one storage node before the next one's turn. */
 const SLICE_COUNT = 2_048;
-/** Bits of a lister set. */
+/** Lanes are bits in a 32-bit integer. */
 const LANE_COUNT_MAX = 31;
 
 /** The queue files as they are now, each from its cursor. */
@@ -139,7 +139,8 @@ function readSlice(
   effects: QueueEffect[],
 ): boolean {
   const lane = state.lanes[at] as Lane;
-  // behind more lost entries than a cursor holds, a node that answers has others: they are repeats for the next run
+  // A lane blocked by too many lost entries is still read if its node answers. Those lines become
+  // duplicates for the next run.
   if (lane.offset >= lane.limit || (lane.blocked && lane.gone !== null)) return false;
   const lines = fitting(
     state,
@@ -164,7 +165,7 @@ function readSlice(
     effects.push(markOf("queue.bad-line", `queue.${lane.storage} at byte ${lines.badAt}`));
   }
   if (lines.end === lane.offset) {
-    lane.limit = lane.offset; // a torn tail: the fetcher's to cut
+    lane.limit = lane.offset; // a torn tail, which the fetcher drops
     return false;
   }
   const repeats = state.repeatCount;
@@ -186,7 +187,10 @@ function readSlice(
   return lines.count > 0;
 }
 
-/** Lines whose entries fit the bytes left, never less than one for an empty batch; null where there are lines and none fits. */
+/**
+ * The lines whose entries fit in the remaining bytes, at least one for an empty batch. Null if
+ * there are lines and none fits.
+ */
 function fitting(
   state: QueueState,
   lane: Lane,
@@ -288,7 +292,10 @@ function addCandidate(
   return candidate;
 }
 
-/** Whether it is in the batch being written, or next in the order behind the lane's last repeat. */
+/**
+ * Whether the entry is in the batch being written, or follows the lane's last duplicate in the
+ * order.
+ */
 function isSequenced(
   state: QueueState,
   lane: Lane,
@@ -315,7 +322,9 @@ function findOrdered(
   return find(snap, state.config.log, "i", hashes, (index) => reader.orderHashes(index, index + 1));
 }
 
-/** Held entries of earlier runs come first: somebody may have them again, or have listed them since. */
+/**
+ * Entries held by earlier runs come first: a node may have them again, or have listed them since.
+ */
 function askHeld(state: QueueState, batch: Batch, snap: Snapshot, reader: LogReader): void {
   state.heldAsked = true;
   for (let lane = 0; lane < state.lanes.length; lane++) {

@@ -22,11 +22,16 @@ import type { QueueFailure } from "./state.ts";
 
 /** Lines appended by one write while `logorder` is completed. */
 const REBUILD_COUNT = 8_192;
-/** An append of one batch may be torn anywhere, so that all its lines may be no lines; the one before them is looked at too. */
+/**
+ * One batch's append may be torn anywhere, so all of its lines may be invalid. The line before them
+ * is checked too.
+ */
 const TORN_COUNT_MAX = BATCH_COUNT_MAX + 1;
 
 export type Recovery =
-  /** `files` is the next write; it is asked again when that is stored, until there is nothing to do. */
+  /**
+   * `files` is the next write. Recovery runs again once it is stored, until nothing is left to do.
+   */
   | { readonly kind: "ok"; readonly files: readonly FileChange[]; readonly why: string }
   | ({ readonly kind: "failed" } & QueueFailure);
 
@@ -65,7 +70,7 @@ export function recoverFiles(snap: Snapshot, config: MergeConfig, timeMs: number
   return { kind: "ok", files: [currentSizeFile(config, current)], why };
 }
 
-/** What `currentsize` has to say about the order in this snapshot. */
+/** What `currentsize` should contain for the order in this snapshot. */
 export function currentSizeAt(snap: Snapshot, config: MergeConfig, timeMs: number): CurrentSize {
   const edge = readEdge(snap, config.log);
   const hash = edge.size === 0 ? null : new LogReader(snap, config.log).hashAt(edge.size - 1);
@@ -105,7 +110,10 @@ function wrongCurrentSize(
   return null;
 }
 
-/** Number of lines at the start of `logorder` that are good as far as its last one tells; broken ones behind are torn. */
+/**
+ * The number of good lines at the start of `logorder`, judged by the last readable one. Broken
+ * lines after it count as torn.
+ */
 function goodLines(
   snap: Snapshot,
   config: MergeConfig,

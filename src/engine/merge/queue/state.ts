@@ -28,21 +28,24 @@ export type Lane = {
   readonly storage: NodeId;
   /** As committed. Invariant: every line before it is sequenced, a repeat, or held. Null before the first commit. */
   cursor: Cursor | null;
-  /** Where reading goes on: at or behind the cursor. */
+  /** The read position, at or after the cursor. */
   readonly born: string;
   readonly generation: number;
   offset: number;
   seq: number;
-  /** Bytes the file had at the start of the run, or where a bad line begins: nothing behind is read. */
+  /** Reading stops here: at the file's size at the start of the run, or at a bad line. */
   limit: number;
-  /** Index in the order behind the last repeat, or -1: repeats come in runs. */
+  /** The index in the order after the last duplicate, or -1. Duplicates come in runs. */
   nextIndex: number;
   /** Requests in flight, and candidates not asked for yet. */
   askedCount: number;
   readonly wanted: number[];
-  /** Why it is not asked any more in this run. */
+  /** Why the node is no longer asked in this run. */
   gone: string | null;
-  /** Its cursor stays for this run: an entry could not be asked for, or is one more than a cursor holds. */
+  /**
+   * The cursor cannot advance in this run: an entry could not be requested, or the held list is
+   * full.
+   */
   blocked: boolean;
 };
 
@@ -62,12 +65,15 @@ export type HeldLine = { readonly lane: number; readonly seq: number; readonly c
 /** Entries to be sequenced, in the order they will have. Per candidate: one slot in each of the arrays. */
 export type Batch = {
   readonly table: HashTable;
-  /** The longest that a lister says it is. */
+  /** The largest length that any node listed for it. */
   readonly bytes: number[];
-  /** Bit i: lane i listed it; lane i does not have it. */
+  /** Bit i of `listers`: lane i listed it. Bit i of `absent`: lane i does not have it. */
   readonly listers: number[];
   readonly absent: number[];
-  /** Where its bytes are: number of the chunk, or -1 before it came; offsets of its record there. */
+  /**
+   * Where its bytes are: the chunk number (-1 until it arrives) and the offsets of its record
+   * there.
+   */
   readonly chunk: number[];
   readonly from: number[];
   readonly to: number[];
@@ -95,9 +101,12 @@ export type QueueState = {
   } | null;
   /** By request id. */
   readonly gets: Map<number, { readonly lane: number; readonly candidates: readonly number[] }>;
-  /** Hashes in hex that a person gave up: held no longer, where their storage node says once more that it does not have them. */
+  /**
+   * Hex hashes that an operator gave up. They stop being held once their storage node confirms
+   * again that it lacks them.
+   */
   readonly givenUp: ReadonlySet<string>;
-  /** Held entries of earlier runs are asked for once a run. */
+  /** Entries held by earlier runs are requested once per run. */
   heldAsked: boolean;
   lastRequestId: number;
   lastTicket: number;

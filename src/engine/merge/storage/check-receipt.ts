@@ -47,7 +47,10 @@ export const receiptVkey = ({ origin, storage, publicKey }: ReceiptSigner): Vkey
   publicKey,
 });
 
-/** The same for a line that was parsed. `open` verifies a note and gives its text: up to 256 receipts share one. */
+/**
+ * Like `checkReceipt`, for a parsed line. `open` verifies a note and returns its text; up to 256
+ * receipts share one.
+ */
 export function checkReceiptFields(
   fields: Readonly<Record<string, unknown>>,
   { leaf, bytes }: Receipted,
@@ -61,7 +64,8 @@ export function checkReceiptFields(
   mustBe("storage", named.storage, storage);
   const body = open(note);
   const root = fromBase64(/\nroot (.*)\n$/.exec(body)?.[1] ?? "") ?? new Uint8Array(0);
-  // The signed text is rebuilt, not parsed: what the line says beside it counts only when it gives the same bytes.
+  // The signed text is rebuilt, not parsed, so the line's fields count only if they yield the same
+  // bytes.
   mustBe(
     "note",
     body,

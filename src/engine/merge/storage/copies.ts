@@ -35,16 +35,25 @@ import {
   type StorageState,
 } from "./state.ts";
 
-/** A storage node commits in milliseconds: one that needs more is replaced, which leaves time for two more within an answer. */
+/**
+ * A storage node commits in milliseconds. A slower one is replaced, which leaves time to try two
+ * more before the client's timeout.
+ */
 export const PUT_WAIT_MS = 2_000;
-/** A line has all hashes of its batch, whichever were added. New entries lie side by side: theirs have some 5 MiB at most. */
+/**
+ * A line lists all hashes of its batch, not only those added. New entries are adjacent, so their
+ * lines take about 5 MiB at most.
+ */
 const BATCH_LINES_BYTES_MAX = 8 * 1_024 * 1_024;
 const TOO_MANY_BATCHES =
   "receipts=batch: these entries were added earlier in too many batches for one response; request receipts per entry, or send fewer entries";
 
 const putTimer = (requestId: number): string => `put.${requestId}`;
 
-/** The group is on our disk: asks others to keep what its adds wait for, answers what waits for nobody. */
+/**
+ * The group is on our disk. Asks other nodes to store the lots that its adds need, and answers the
+ * adds that need none.
+ */
 export function copyGroup(state: StorageState, group: Group, snap: Snapshot): StorageEffect[] {
   const wanting: Lot[] = [];
   const ready: OpenAdd[] = [];
@@ -57,7 +66,8 @@ export function copyGroup(state: StorageState, group: Group, snap: Snapshot): St
     if (add.missingCount === 0 || mutant("merge.receipt-before-quorum")) ready.push(add);
     else state.adds.set(add.id, add);
   }
-  // what another node put here is its to copy: in doubt for us until somebody adds it here
+  // A node that put entries here copies them itself. For us they are in doubt until a client adds
+  // them here.
   for (const lot of group.lots)
     if (!isKept(state.config, lot) && !state.lots.has(lot.firstSeq)) doubt(state, lot);
   return [...answerAdds(state, ready, group.lots, snap), ...askOthers(state, wanting)];
@@ -98,7 +108,7 @@ function lotsOf(
   return lots;
 }
 
-/** The one of these lots, in ascending order, that a sequence number is in; null where it is in none. */
+/** The lot that contains a sequence number, or null. `lots` is in ascending order. */
 function lotAt(lots: readonly Lot[], seq: number): Lot | null {
   let low = 0;
   for (let high = lots.length; high - low > 1; ) {
@@ -113,7 +123,7 @@ function lotAt(lots: readonly Lot[], seq: number): Lot | null {
 /** An older lot that is being copied, or is in doubt and may have to be. */
 function oldLotAt(state: StorageState, seq: number, snap: Snapshot): Lot | null {
   const inDoubt = seq >= state.doubt.from && seq < state.doubt.to;
-  const [oldest] = state.lots.keys(); // lots are opened in ascending order, but for those in doubt
+  const [oldest] = state.lots.keys(); // lots are opened in ascending order, except those in doubt
   if (!inDoubt && (oldest === undefined || seq < oldest)) return null;
   const found = receiptsAt(snap, state.config.log, seq);
   if (found === null) return null;
@@ -153,13 +163,16 @@ function askOthers(state: StorageState, lots: readonly Lot[]): StorageEffect[] {
   return effects;
 }
 
-/** Other nodes that keep the lot or may still answer that they do. */
+/** How many other nodes have stored the lot or may still confirm it. */
 function askedFor(lot: Lot): number {
   const before = lot.holders.filter((holder) => !lot.asked.includes(holder)).length;
   return before + lot.asked.length - lot.silent.length;
 }
 
-/** The other storage nodes, from the next one by name on; those that failed last come last, or each add would wait for a dead one first. */
+/**
+ * The other storage nodes, starting with the next by name. Those that failed recently come last, or
+ * every add would first wait for a dead one.
+ */
 function others({ config: { storages, self }, failing }: StorageState): readonly NodeId[] {
   const ring = [
     ...storages.filter((name) => name > self),
@@ -296,7 +309,10 @@ function onSilent(
   return askOthers(state, again);
 }
 
-/** Too few storage nodes: whoever waits for this lot is refused. Its entries stay, in doubt until they are settled. */
+/**
+ * Too few storage nodes are left, so the adds that wait for this lot are refused. Its entries stay,
+ * in doubt until they are settled.
+ */
 function giveUp(state: StorageState, lot: Lot): StorageEffect[] {
   close(state, lot);
   doubt(state, lot);
@@ -314,7 +330,10 @@ function giveUp(state: StorageState, lot: Lot): StorageEffect[] {
   return effects;
 }
 
-/** One range for all: what is in it without need costs a copy more when it is added again, and nothing else. */
+/**
+ * Extends the single range of entries in doubt. Including too many costs only an extra copy if they
+ * are added again.
+ */
 function doubt(state: StorageState, { firstSeq, count }: Lot): void {
   const { from, to } = state.doubt;
   state.doubt =
@@ -328,7 +347,7 @@ function close(state: StorageState, lot: Lot): void {
   state.lotBytes -= lot.bundle.length;
 }
 
-/** Where receipt batches are found: lots at hand, in ascending order, then the stored rows, which are the same. */
+/** Where to find receipt batches: the lots in memory, in ascending order, then the stored rows. */
 type Batches = {
   readonly config: MergeConfig;
   readonly lots: readonly Lot[];

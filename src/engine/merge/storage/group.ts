@@ -31,17 +31,23 @@ import {
   type Waiting,
 } from "./state.ts";
 
-/** One write takes no more new requests above these: what waits behind it is answered a few milliseconds later. */
+/** Limits on the requests in one write. The rest are answered a few milliseconds later. */
 const GROUP_BYTES_MAX = 8 * 1_024 * 1_024;
 const GROUP_COUNT_MAX = 16_384;
-/** While so much waits for other storage nodes, adds wait too; puts never do, or two full nodes would wait for each other. */
+/**
+ * While this many bytes wait for other storage nodes, adds wait too. Puts never do, or two full
+ * nodes would deadlock.
+ */
 const LOT_BYTES_MAX = 32 * 1_024 * 1_024;
 
-/** While so many entries of adds do: a receipt has some 500 bytes, and those that wait for one node are written at once. */
+/**
+ * The same limit in entries: a receipt takes about 500 bytes, and all that wait for one node are
+ * written at once.
+ */
 const OPEN_COUNT_MAX = 65_536;
 
 type Entries = Exclude<Waiting, { kind: "settle" }>;
-/** New entries of one origin: of clients, or of the storage node that has them on disk already. */
+/** New entries from one source: clients, or a storage node that already has them on disk. */
 type Source = { readonly holder: NodeId | null; readonly requests: Entries[] };
 
 /** Forms and starts the next write, if none is in flight and something waits. */
@@ -89,7 +95,7 @@ export function pump(state: StorageState, snap: Snapshot, timeMs: number): Stora
   ];
 }
 
-/** A write of nobody's entries: those who wait are answered when the index is whole. */
+/** A write that rebuilds part of the index. Waiting requests are answered once it is complete. */
 function renew(state: StorageState, batch: Op[]): StorageEffect[] {
   const { storedSeq: endSeq, settledSeq, forgottenSeq } = state;
   state.writing = {
@@ -109,7 +115,7 @@ function renew(state: StorageState, batch: Op[]): StorageEffect[] {
   return [mark, { kind: "write", ticket: state.lastTicket, db: "log", batch }];
 }
 
-/** An entry that cannot be served does not count as kept: whoever brings it again heals that. */
+/** An entry that cannot be served does not count as stored, so adding it again repairs it. */
 const unreadable = (seq: number): StorageEffect =>
   markOf(
     "storage.unreadable",
@@ -123,7 +129,7 @@ function confirmedBelow(state: StorageState): number {
   return Math.max(seq, state.settledSeq);
 }
 
-/** Requests for this write, out of `waiting`, in the order they came. */
+/** Takes the requests for this write from `waiting`, in arrival order. */
 function take(state: StorageState): Waiting[] {
   const taken: Waiting[] = [];
   const left: Waiting[] = [];
@@ -151,7 +157,10 @@ function take(state: StorageState): Waiting[] {
   return taken;
 }
 
-/** Bytes below may go: signed for `storageKeepMs`, and no lot is cut. */
+/**
+ * The sequence number below which bytes may be dropped: signed for `storageKeepMs`, and at a lot
+ * boundary.
+ */
 function forgettable(state: StorageState, snap: Snapshot, timeMs: number): number {
   let seq = state.forgottenSeq;
   while (
@@ -172,7 +181,7 @@ type Draft = {
   readonly lostSeqs: Set<number>;
 };
 
-/** Gives each new entry its sequence number, each known one the number it has. */
+/** Assigns sequence numbers to new entries, and looks up those of known ones. */
 function number(state: StorageState, snap: Snapshot, draft: Draft): Group {
   const sources = bySource(draft.taken);
   const requests = sources.flatMap((source) => source.requests);
@@ -207,7 +216,10 @@ function number(state: StorageState, snap: Snapshot, draft: Draft): Group {
   };
 }
 
-/** Clients' entries first, then those of each storage node by name: so that a lot has one origin and lots stay large. */
+/**
+ * Groups requests by source, clients first and then storage nodes by name, so that each lot has one
+ * source and lots stay large.
+ */
 function bySource(taken: readonly Waiting[]): Source[] {
   const sources = new Map<string, Source>();
   for (const each of taken) {
@@ -270,7 +282,8 @@ function cutLots(
     for (const { bundle, offsets } of requests) {
       const slotOf = slots[request++] as Int32Array;
       for (let i = 0; i < slotOf.length; i++) {
-        if (seqs[slotOf[i] as number] !== next) continue; // known, or a repeat of one that has its number
+        // Known, or a duplicate of one already numbered.
+        if (seqs[slotOf[i] as number] !== next) continue;
         const from = offsets[i] as number;
         const to = offsets[i + 1] as number;
         if (open.lengths.length === RECEIPT_COUNT_MAX || open.bytes + to - from > BUNDLE_BYTES_MAX)

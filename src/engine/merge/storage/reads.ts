@@ -29,7 +29,10 @@ import {
 } from "./receipt.ts";
 import type { StorageState } from "./state.ts";
 
-/** Items are the entries `[nextSeq − n, nextSeq)`; both `lastSeq` and `oldestPendingSeq` say where the next one would be. */
+/**
+ * The items are the entries `[nextSeq − n, nextSeq)`. `lastSeq` and `oldestPendingSeq` are
+ * exclusive ends too.
+ */
 export function readList(
   state: StorageState,
   ask: RequestOf<"storage.list">,
@@ -68,7 +71,7 @@ export function readList(
   };
 }
 
-/** Entries of the first hashes asked for, until 1 MiB: what is not served is asked again. */
+/** The entries for the first requested hashes, up to 1 MiB. The caller requests the rest again. */
 export function readEntries(
   state: StorageState,
   ask: RequestOf<"storage.get">,
@@ -121,7 +124,9 @@ const NO_LOT: OpenLot = {
   offsets: new Uint32Array(1),
 };
 
-/** Finds entries by hash, expecting each one right behind the last. Lives as long as its snapshot. */
+/**
+ * Finds entries by hash, expecting each to follow the previous one. Valid as long as its snapshot.
+ */
 class LotWalk {
   private readonly state: StorageState;
   private readonly snap: Snapshot;
@@ -134,7 +139,10 @@ class LotWalk {
     this.snap = snap;
   }
 
-  /** Sequence number of the entry, which is in `lot`; -1 where it is unknown, forgotten, or its row does not read. */
+  /**
+   * The entry's sequence number, with `lot` set to its lot. -1 if it is unknown, dropped or
+   * unreadable.
+   */
   find(hashes: Uint8Array, at: number): number {
     const next = this.nextSeq;
     if (this.open(next) && equalAt(this.lot.hashes, (next - this.lot.firstSeq) * 32, hashes, at))
@@ -148,7 +156,7 @@ class LotWalk {
     return seq;
   }
 
-  /** Makes `lot` the one with this sequence number; false where there is none that reads. */
+  /** Sets `lot` to the one with this sequence number. False if there is no readable one. */
   private open(seq: number): boolean {
     if (seq < this.state.forgottenSeq || seq >= this.state.storedSeq) return false;
     if (seq >= this.lot.firstSeq && seq < this.lot.firstSeq + this.lot.offsets.length - 1)
@@ -161,7 +169,7 @@ class LotWalk {
   }
 }
 
-/** The lot with that sequence number, or null where a row of it is gone or does not read. */
+/** The lot with that sequence number, or null if one of its rows is missing or unreadable. */
 function openLot(
   snap: Snapshot,
   log: LogId,
@@ -192,8 +200,8 @@ function openLot(
 }
 
 /**
- * Takes back the receipts of what could not be served: a person may give these entries up, and then they count as settled and
- * are in no log. Whoever brings one again gets a new receipt, as before.
+ * Revokes the receipts of entries that could not be served. An operator may give them up, after
+ * which they count as settled but are in no log. Adding one again gets a new receipt.
  */
 export function takeBackLost({ config, lost }: StorageState): Op[] {
   const promised = [...lost.values()].filter(({ row }) => !isTakenBack(row));
@@ -202,9 +210,10 @@ export function takeBackLost({ config, lost }: StorageState): Op[] {
 }
 
 /**
- * Sequence numbers of entries that need not be stored once more: signed ones, whose bytes nobody asks for here, and those
- * that could be served. Each row is looked at once; `lostSeqs` takes the first number of each that is no good. Rows of another
- * node came with its folder `log`, and nobody would take their receipts for this one's.
+ * The sequence numbers of entries that need not be stored again: signed ones, whose bytes nobody
+ * requests here, and those that can be served. Each row is checked once, and `lostSeqs` collects
+ * the first number of each bad one. Rows that came with another node's `log/` do not count, since
+ * their receipts are not this node's.
  */
 export function findKept(
   state: StorageState,

@@ -18,7 +18,10 @@ import { record } from "../../wire/record.ts";
 import type { MergeConfig } from "../config.ts";
 import { digitCount, putDigits, putHex } from "../text-bytes.ts";
 
-/** Entries behind one signature: a path of 8 hashes. More would make each receipt longer, fewer each entry dearer. */
+/**
+ * Entries per signature, which gives a path of 8 hashes. More would lengthen each receipt, and
+ * fewer would cost more per entry.
+ */
 export const RECEIPT_COUNT_MAX = 256;
 
 const rowFields = {
@@ -32,7 +35,10 @@ const receiptRecord = record("receipt batch", rowFields);
 /** `lengths`: bytes of each entry, uint16 big-endian. Invariant: as many lengths as hashes. */
 export type ReceiptRow = Infer<typeof rowFields>;
 
-/** Name of the key that signs receipts: under the origin, so that no other note can be taken for one. */
+/**
+ * The name of the receipt key. It is below the origin, so that no other note can be mistaken for a
+ * receipt.
+ */
 export const receiptKeyName = (origin: string, storage: string): string =>
   `${origin}/receipt/${storage}`;
 
@@ -40,7 +46,10 @@ export const receiptCount = (row: ReceiptRow): number => row.hashes.length / 32;
 export const entryLength = (row: ReceiptRow, i: number): number =>
   ((row.lengths[2 * i] as number) << 8) | (row.lengths[2 * i + 1] as number);
 
-/** The text that the note signs. Its first line is no origin of a log, so it can never be read as a checkpoint. */
+/**
+ * The text that the note signs. Its first line is not a log's origin, so it can never be read as a
+ * checkpoint.
+ */
 export function receiptBody(
   config: Pick<MergeConfig, "origin" | "self">,
   batch: { timeMs: number; promiseMs: number; size: number; root: Uint8Array },
@@ -94,7 +103,10 @@ export const putReceipts = (log: LogId, firstSeq: number, row: ReceiptRow): Op =
   value: receiptRecord.encode(row),
 });
 
-/** Hashes and numbers stay, the promise goes: whoever brings one of these entries again gets a new one. */
+/**
+ * Revokes a batch's promise but keeps its hashes and numbers. Adding one of its entries again gets
+ * a new receipt.
+ */
 export const takeBackReceipts = (log: LogId, { firstSeq, row }: ReceiptBatch): Op =>
   putReceipts(log, firstSeq, { ...row, note: new Uint8Array(0) });
 export const isTakenBack = ({ note }: ReceiptRow): boolean => note.length === 0;
@@ -149,7 +161,10 @@ export function receiptHashes(snap: Snapshot, log: LogId, from: number, to: numb
   return hashes;
 }
 
-/** Sequence number of each of the hashes in the storage role's index, -1 where there is none; one that `isGood` denies is passed over. */
+/**
+ * The sequence number of each hash in the storage role's index, or -1. Entries that `isGood`
+ * rejects are skipped.
+ */
 export function findSeqs(
   snap: Snapshot,
   log: LogId,
@@ -171,7 +186,7 @@ function keySeq(key: Uint8Array): number {
   return seq;
 }
 
-/** A batch made ready to give lines: its constant pieces and its tree. */
+/** A batch prepared for printing receipts: the constant parts of a line, and its tree. */
 export type ReceiptPrinter = {
   readonly row: ReceiptRow;
   readonly head: Uint8Array;
@@ -204,7 +219,7 @@ const QUOTE = 0x22;
 const NUMBER_BYTES_MAX = 16;
 const PATH_STEP_BYTES = 67; // quotes, 64 digits, a comma
 
-/** No line of this printer is longer. */
+/** Upper bound on the length of this printer's lines. */
 export const lineBytesMax = (printer: ReceiptPrinter): number =>
   printer.head.length +
   64 +
@@ -216,8 +231,9 @@ export const lineBytesMax = (printer: ReceiptPrinter): number =>
   printer.tail.length;
 
 /**
- * Writes the line of entry i; returns the offset behind it. `before` is the entry whose line ends at `start`, or -1: the
- * upper part of its path and the note behind it are mostly the same, and copied at once.
+ * Writes the line of entry i and returns the offset after it. `before` is the entry whose line ends
+ * at `start`, or -1. The upper part of its path and the note are mostly the same, and are copied in
+ * one go.
  */
 export function putReceiptLine(
   to: Uint8Array,
@@ -253,8 +269,9 @@ function stepCount(levels: readonly Uint8Array[], leaf: number, fromLevel: numbe
 }
 
 /**
- * The same promise for the entries at these indexes of a batch, once for all of them: the note signs size and root of
- * `leafHashes`, 64 digits each in one text, so each entry's own receipt follows. Seventy bytes an entry in place of a thousand.
+ * One receipt line for the entries at these indexes of a batch. The note signs the size and root of
+ * `leafHashes` (64 hex digits each, concatenated), from which each entry's own receipt can be
+ * derived. That takes 70 bytes per entry instead of 1,000.
  */
 export function batchReceiptLine(
   config: Pick<MergeConfig, "origin" | "self">,

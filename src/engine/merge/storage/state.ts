@@ -13,7 +13,10 @@ import { record } from "../../wire/record.ts";
 import type { AddAnswer, AddRequest, MergeConfig, ReceiptForm, SpaceRequest } from "../config.ts";
 import type { ReceiptBatch, ReceiptRow } from "./receipt.ts";
 
-/** From the node itself: take no more entries, finish what was begun. Answered when the role is closed. */
+/**
+ * A request from the node itself to take no more entries and finish pending ones. It is answered
+ * once the role has closed.
+ */
 export type DrainRequest = { readonly kind: "drain" };
 export type StorageRequest = Request | AddRequest | SpaceRequest | DrainRequest;
 export type StorageReply = Answer | AddAnswer;
@@ -48,7 +51,7 @@ export type Waiting =
     }
   | { readonly kind: "settle"; readonly id: number; readonly seq: number };
 
-/** Bytes that a waiting request keeps: an entry of none still has its hash. */
+/** The memory that a waiting request holds. Even an empty entry has a hash. */
 export const heldBytes = ({
   bundle,
   hashes,
@@ -79,7 +82,7 @@ export type Lot = {
   readonly holders: NodeId[];
   /** Other storage nodes that were asked, in order. Invariant: none is asked twice. */
   readonly asked: NodeId[];
-  /** Who did not keep it, and why: for the refusal. */
+  /** The nodes that did not store it and why, for the error message. */
   readonly silent: string[];
   /** Requests in `adds` that wait for it. */
   readonly waiters: number[];
@@ -101,7 +104,10 @@ export type OpenAdd = {
 export type StorageState = {
   readonly config: MergeConfig;
   phase: StoragePhase;
-  /** Names this disk: its first write was made in that run of the daemon. A disk that took its place has another name. */
+  /**
+   * This disk's name: that of the daemon run that first wrote to it. A replacement disk has another
+   * name.
+   */
   born: string;
   /** All entries below are durable here. Invariant: forgottenSeq ≤ settledSeq ≤ storedSeq. */
   storedSeq: number;
@@ -109,16 +115,16 @@ export type StorageState = {
   settledSeq: number;
   /** Bytes of entries below are gone; their receipts stay. */
   forgottenSeq: number;
-  /** Entries of `[from, to)` may be on too few nodes: whoever adds one again has it copied again. */
+  /** Entries in `[from, to)` may be on too few nodes. Adding one again makes it be copied again. */
   doubt: { from: number; to: number };
-  /** When the oldest entry that is not settled came, or null. */
+  /** When the oldest unsettled entry arrived, or null. */
   oldestMs: number | null;
-  /** What the node said last about its disk. */
+  /** Whether the node last reported low disk space. */
   spaceLow: boolean;
   readonly waiting: Waiting[];
   waitingBytes: number;
   writing: Group | null;
-  /** Its hash index is being built anew: nothing is looked up, and what needs a write waits. */
+  /** The hash index is being rebuilt. Nothing is looked up, and requests that need a write wait. */
   isRenewing: boolean;
   /** By first sequence number: stored here, copies on their way. */
   readonly lots: Map<number, Lot>;
@@ -130,11 +136,17 @@ export type StorageState = {
     number,
     { readonly to: NodeId; readonly lots: readonly number[]; readonly count: number }
   >;
-  /** Storage nodes that did not keep what they were asked to, and have neither kept nor put anything here since: asked last. */
+  /**
+   * Storage nodes that failed a put and have neither confirmed nor sent one since. They are asked
+   * last.
+   */
   readonly failing: Set<NodeId>;
   /** Sizes the primary settled, and when: bytes go `storageKeepMs` later. */
   readonly settled: { readonly seq: number; readonly timeMs: number }[];
-  /** By first sequence number: asked for, and not there or not readable. The next write takes their receipts back. */
+  /**
+   * Batches that were requested but missing or unreadable, by first sequence number. The next write
+   * revokes their receipts.
+   */
   readonly lost: Map<number, ReceiptBatch>;
   readonly draining: number[];
   lastRequestId: number;

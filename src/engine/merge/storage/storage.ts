@@ -42,15 +42,21 @@ import {
 /** One `add`: the body that HTTP takes, and as many entries as one answer of receipts may hold (about 64 MiB of text). */
 export const ADD_BYTES_MAX = 8 * 1_024 * 1_024;
 export const ADD_COUNT_MAX = 65_536;
-/** Bytes that wait for the next write; above it adds are refused. Puts have as much again, so that peers' adds go on. */
+/**
+ * Limit on bytes waiting for the next write, above which adds are refused. Puts get twice as much,
+ * so that peers' adds continue.
+ */
 const WAITING_BYTES_MAX = 32 * 1_024 * 1_024;
 /** Entries that wait to be signed: at 100,000 a second the merge is then most of a minute behind. */
 const PENDING_COUNT_MAX = 4_194_304;
 const KEEP_TIMER = "keep";
 const SPACE_TIMER = "space";
-/** After a write that found no space the next add tries again: others may have made room, and nobody else would say so. */
+/**
+ * After a write fails for lack of space, adds are retried this much later: space may have been
+ * freed without notice.
+ */
 const SPACE_WAIT_MS = 1_000;
-/** Settled sizes are remembered in so many steps of `storageKeepMs`. */
+/** Settled sizes are tracked in this many steps of `storageKeepMs`. */
 const KEEP_STEPS = 16;
 
 export const initialStorage = (config: MergeConfig): StorageState => ({
@@ -104,8 +110,9 @@ export function stepStorage(
   } catch (cause) {
     if (!(cause instanceof EngineError)) throw cause;
     const detail = `storage role of ${state.config.self}: ${cause.message}`;
-    enter(state, "failed"); // a row of ours does not read: what was promised can no longer be known
-    // a commit on its way may write to the index too: then a later run meets the damage, and ends with this
+    enter(state, "failed"); // a local row is unreadable, so we no longer know what was promised
+    // A commit in flight may also write to the index. In that case, just halt: a later run finds
+    // the damage again.
     if (!(cause instanceof DamagedIndex) || state.writing !== null)
       return [{ kind: "halt", code: cause.code, detail }];
     return [
@@ -145,7 +152,9 @@ function take(
   }
 }
 
-/** What the counters do not vouch for is copied again before anyone gets a receipt for it. */
+/**
+ * Entries that the counters do not confirm are copied again before any receipt is issued for them.
+ */
 function onStart(state: StorageState, snap: Snapshot, timeMs: number): StorageEffect[] {
   const { born, nextSeq, settledSeq, forgottenSeq, confirmedSeq } = readCounters(
     snap,
@@ -158,7 +167,8 @@ function onStart(state: StorageState, snap: Snapshot, timeMs: number): StorageEf
     forgottenSeq,
     doubt: { from: confirmedSeq, to: nextSeq },
   });
-  state.isRenewing = renewedCount(snap, { log: state.config.log, space: "j" }) !== null; // a run that meets damage ends: it begins with a start
+  // A run that finds damage halts, so a rebuild always begins at a start.
+  state.isRenewing = renewedCount(snap, { log: state.config.log, space: "j" }) !== null;
   state.oldestMs = oldestMs(state, snap);
   if (settledSeq > forgottenSeq) state.settled.push({ seq: settledSeq, timeMs });
   return armKeep(state);
@@ -270,7 +280,7 @@ function wait(state: StorageState, entries: Parameters<typeof heldBytes>[0]): vo
 const busy = ({ config }: StorageState, why: string): AnswerOf<"refused"> =>
   refused("LOG_BUSY", `${config.self}: ${why}`, { retry: true });
 
-/** Why no add is taken now, or null. What was promised goes on being merged. */
+/** Why no add is accepted now, or null. Entries already promised are still merged. */
 function admission(state: StorageState, bundle: Uint8Array): AnswerOf<"refused"> | null {
   const { self } = state.config;
   if (state.phase === "draining" || state.phase === "closed")
@@ -305,8 +315,9 @@ function backlog(state: StorageState, timeMs: number): AnswerOf<"refused"> | nul
 }
 
 /**
- * Whether all of these were taken before. They are taken also while nothing new is: the oldest entry may wait because its
- * bytes are lost, and then whoever brings it again is the only one who can end that.
+ * Whether all of these entries were accepted before. Such adds are accepted even when new entries
+ * are not: the oldest entry may be waiting because its bytes are lost, and only adding it again can
+ * end that.
  */
 const isPromised = ({ config }: StorageState, hashes: Uint8Array, snap: Snapshot): boolean =>
   findSeqs(snap, config.log, hashes, () => true).every((seq) => seq >= 0);
@@ -326,7 +337,7 @@ function onPut(
   from: NodeId,
   { bundle }: RequestOf<"storage.put">,
 ): StorageEffect[] {
-  state.failing.delete(from); // it runs again
+  state.failing.delete(from); // the peer is up again
   const { self } = state.config;
   if (state.phase === "full")
     return [answer(id, refused("STORE_FULL", `${self}: disk full`, { retry: true }))];
@@ -381,7 +392,7 @@ function onTimer(state: StorageState, timer: string): StorageEffect[] {
   return onPutTimer(state, timer);
 }
 
-/** The node has looked at its disk. */
+/** The node has reported its free disk space. */
 function onSpace(state: StorageState, low: boolean): StorageEffect[] {
   state.spaceLow = low;
   return setFull(state, low);
@@ -405,7 +416,7 @@ function onDrain(state: StorageState, id: number): StorageEffect[] {
   return [];
 }
 
-/** Nothing is left that somebody waits for: the store may be closed. */
+/** Closes a draining role once nothing is pending, so that the store can be closed. */
 function drained(state: StorageState): StorageEffect[] {
   if (
     state.phase === "draining" &&
@@ -454,7 +465,10 @@ function ready(state: StorageState): StorageEffect {
   };
 }
 
-/** Bytes below may go `storageKeepMs` from now. Settled sizes of one step of that time share an item. */
+/**
+ * Records that bytes below `seq` may be dropped `storageKeepMs` from now. Sizes settled within one
+ * step share a record.
+ */
 function settle(state: StorageState, seq: number, snap: Snapshot, timeMs: number): StorageEffect[] {
   const stepMs = Math.ceil(state.config.storageKeepMs / KEEP_STEPS);
   const last = state.settled[state.settled.length - 1];
@@ -468,19 +482,22 @@ function settle(state: StorageState, seq: number, snap: Snapshot, timeMs: number
   return state.settled.length === 1 ? armKeep(state) : [];
 }
 
-/** When the oldest entry that is not settled came, or null. */
+/** When the oldest unsettled entry arrived, or null. */
 function oldestMs(state: StorageState, snap: Snapshot): number | null {
   return state.settledSeq < state.storedSeq
     ? (receiptsAt(snap, state.config.log, state.settledSeq)?.row.timeMs ?? null)
     : null;
 }
 
-/** Nothing of the batch is there: everyone who waited for it is told, and no more is promised until there is space. */
+/**
+ * The write was rejected and left nothing. Its requests are refused, and nothing more is accepted
+ * until there is space.
+ */
 function onFull(state: StorageState, ticket: number, timeMs: number): StorageEffect[] {
   const group = state.writing;
   if (group === null || group.ticket !== ticket) return [];
   state.writing = null;
-  // what it was to forget is due again with the next try: nothing else would make the room
+  // Its deletions are due again at the next attempt: nothing else would free the space.
   if (group.forgottenSeq > state.forgottenSeq)
     state.settled.unshift({
       seq: group.forgottenSeq,
