@@ -77,6 +77,17 @@ describe("each rule finds a planted mistake", () => {
       ],
     ],
     [
+      "a cycle through a type import",
+      [
+        main("../engine/log/a.ts"),
+        file("src/engine/log/a.ts", 'import "./b.ts";\n'),
+        file("src/engine/log/b.ts", 'import type { A } from "./a.ts";\n'),
+      ],
+      [
+        "src/engine/log/b.ts:4: import cycle: src/engine/log/a.ts → src/engine/log/b.ts → src/engine/log/a.ts",
+      ],
+    ],
+    [
       "a file that only a test reaches",
       [
         main(),

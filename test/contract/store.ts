@@ -9,15 +9,11 @@ import type { Batch, CopiedRows, Op } from "../../src/engine/base/effects.ts";
 import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { copiedOps } from "../../src/engine/store/batch.ts";
 import { digestSnapshot } from "../../src/engine/store/diff.ts";
+import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from "../../src/engine/store/limits.ts";
 import { openMemoryStore } from "../../src/engine/store/memory.ts";
 import { RowBlock } from "../../src/engine/store/row-block.ts";
 import { finish, scanInSteps } from "../../src/engine/store/steps.ts";
-import {
-  KEY_BYTES_MAX,
-  type Store,
-  type StoreSnapshot,
-  VALUE_BYTES_MAX,
-} from "../../src/engine/store/types.ts";
+import type { Store, StoreSnapshot } from "../../src/engine/store/types.ts";
 import { encodeStored } from "../../src/engine/store/value.ts";
 
 export type StoreBench = { open(): Promise<Store> } & AsyncDisposable;

@@ -12,7 +12,7 @@ import { bundleOf } from "../../src/engine/log/entry.ts";
 import { EMPTY_EDGE, foldEdge, leafHashes } from "../../src/engine/log/merkle.ts";
 import { LogReader } from "../../src/engine/log/reader.ts";
 import { keyOwner, logKeys } from "../../src/engine/store/keys.ts";
-import { VALUE_BYTES_MAX } from "../../src/engine/store/types.ts";
+import { VALUE_BYTES_MAX } from "../../src/engine/store/limits.ts";
 import { codeOf } from "../thrown.ts";
 import { cutTo, entriesOf, growOps, growTo, LOG, storedEdge } from "./grow.ts";
 import { MapSnapshot } from "./map-snapshot.ts";

@@ -15,9 +15,9 @@ import {
   pageBehind,
   watchLines,
 } from "../../src/engine/gateway/kv-watch.ts";
+import type { Command } from "../../src/engine/paxos/command.ts";
 import { kvService } from "../../src/engine/paxos/service-kv.ts";
 import { evaluate } from "../../src/engine/paxos/services.ts";
-import type { Command } from "../../src/engine/paxos/state.ts";
 import type { View } from "../../src/engine/paxos/view.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";

@@ -15,9 +15,9 @@ import {
   memberOf,
   putMap,
 } from "../../src/engine/paxos/cluster-map.ts";
+import type { Command } from "../../src/engine/paxos/command.ts";
 import { kvService } from "../../src/engine/paxos/service-kv.ts";
 import { evaluate, PROPOSAL_OPS_MAX } from "../../src/engine/paxos/services.ts";
-import type { Command } from "../../src/engine/paxos/state.ts";
 import type { Found, View } from "../../src/engine/paxos/view.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import type { Request, RequestOf } from "../../src/engine/wire/messages.ts";

@@ -8,7 +8,7 @@ import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Batch, Op, Snapshot } from "../../src/engine/base/effects.ts";
 import { emptyLayer, type Layer, lay } from "../../src/engine/paxos/layer.ts";
 import { kvService } from "../../src/engine/paxos/service-kv.ts";
-import { initialPaxos, type Turn } from "../../src/engine/paxos/state.ts";
+import { initialPaxos } from "../../src/engine/paxos/state.ts";
 import { type View, viewAt } from "../../src/engine/paxos/view.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
@@ -43,17 +43,7 @@ function viewOver(
   read?: Read,
 ): View {
   const state = { ...initialPaxos(config), ...layers };
-  return viewAt(
-    {
-      state,
-      services: [],
-      snap: snapshotOf(tree, read),
-      timeMs: 0,
-      upMs: 0,
-      out: [],
-    } satisfies Turn,
-    0,
-  );
+  return viewAt({ state, snap: snapshotOf(tree, read) }, 0);
 }
 
 const keyOf = (number: number): Uint8Array => replicatedKeys.kv(Uint8Array.of(number));

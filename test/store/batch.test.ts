@@ -13,7 +13,7 @@ import {
   encodeBatch,
   encodedBatchBytes,
 } from "../../src/engine/store/batch.ts";
-import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from "../../src/engine/store/types.ts";
+import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from "../../src/engine/store/limits.ts";
 import { payloadOf, wroteAtOf } from "../../src/engine/store/value.ts";
 import { del, delRange, put } from "../contract/store.ts";
 

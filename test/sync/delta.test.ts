@@ -14,7 +14,7 @@ import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { treeCount, treeGet } from "../../src/engine/store/tree.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
-import { SCAN_LIMITS } from "../../src/engine/sync/state.ts";
+import { SCAN_LIMITS } from "../../src/engine/sync/scan-step.ts";
 import { ERASE_ROWS_MAX, newWalk, type RunBatch, readOwn } from "../../src/engine/sync/walk.ts";
 import { type Options, SyncCluster } from "./sync-cluster.ts";
 

@@ -11,8 +11,6 @@ type Import = {
   readonly from: Source;
   readonly line: number;
   readonly wanted: string;
-  /** `import type` is gone at run time: it counts for layers, not for cycles. */
-  readonly typeOnly: boolean;
   /** Path in the tree, or null for a package. */
   readonly to: string | null;
 };
@@ -78,12 +76,10 @@ function importsOf(from: Source): Import[] {
   return [...found].map((match) => {
     const wanted = match[1] ?? "";
     const at = match.index + match[0].lastIndexOf(wanted);
-    const typeOnly = /^\s*(?:import|export)\s+type\b/.test(match[0]);
     return {
       from,
       line: lineAt(text, at),
       wanted,
-      typeOnly,
       to: wanted.startsWith(".") ? join(dirname(from.path), wanted) : null,
     };
   });
@@ -152,7 +148,7 @@ function packageRule(
 
 function cycles(imports: readonly Import[]): Finding[] {
   const edges = Map.groupBy(
-    imports.filter(({ to, typeOnly }) => to !== null && !typeOnly),
+    imports.filter(({ to }) => to !== null),
     ({ from }) => from.path,
   );
   const done = new Set<string>();

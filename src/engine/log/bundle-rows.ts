@@ -8,7 +8,7 @@ import { concatBytes, readU64be } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
 import type { LogId } from "../base/ids.ts";
 import { logKeys } from "../store/keys.ts";
-import { VALUE_BYTES_MAX } from "../store/types.ts";
+import { VALUE_BYTES_MAX } from "../store/limits.ts";
 import { bundleOf, entryAt } from "./entry.ts";
 
 const partKey = (log: LogId, n: number, part: number): Uint8Array =>

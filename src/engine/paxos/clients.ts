@@ -25,15 +25,13 @@ import {
 } from "../wire/messages.ts";
 import { sameBallot } from "./ballot.ts";
 import { involve } from "./bystanders.ts";
+import type { Call, Command, Outcome } from "./command.ts";
 import { bytesOf, serviceOf } from "./services.ts";
 import { silenceText } from "./silence.ts";
 import {
-  type Call,
-  type Command,
   type Entry,
   isSettled,
   leasesHold,
-  type Outcome,
   type PaxosState,
   type Read,
   refuse,

@@ -25,6 +25,7 @@ import {
   memberOf,
   putMap,
 } from "./cluster-map.ts";
+import type { Outcome } from "./command.ts";
 import { hasLagRoomForClients, learn } from "./history.ts";
 import { entryOf } from "./records.ts";
 import { remember } from "./remembered.ts";
@@ -41,7 +42,6 @@ import {
   mapOf,
   moveAhead,
   newestMap,
-  type Outcome,
   othersOf,
   type PaxosState,
   scopeOf,

@@ -4,7 +4,7 @@
  * encoded batch into an entry, so every entry in the state has been hashed, and decoded unless this
  * node just encoded it.
  */
-import { equalBytes, readU64be, u64be } from "../base/bytes.ts";
+import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Op, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { Hash } from "../base/ids.ts";
@@ -82,12 +82,6 @@ export function heldHash(state: PaxosState, snap: Snapshot, version: number): Ha
   if (waiting !== undefined) return hashOf(waiting.batch);
   return version > state.last ? null : hashAt(replicatedOf(snap), version);
 }
-
-export const putNumber = (key: Uint8Array, value: number): Op => ({
-  op: "put",
-  key,
-  value: u64be(value),
-});
 
 export function storedVote(snap: Snapshot): { readonly epoch: number; readonly promised: Ballot } {
   const raw = snap.get("accepts", acceptsKeys.vote());

@@ -11,6 +11,7 @@ import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { BEHIND_NAMES, replicatedKeys } from "../store/keys.ts";
+import { putNumber } from "../store/versions.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../wire/messages.ts";
 import {
   type ClusterMap,
@@ -21,9 +22,8 @@ import {
   memberOf,
   putMap,
 } from "./cluster-map.ts";
-import { putNumber } from "./records.ts";
+import type { Command } from "./command.ts";
 import { behind, type Effected, type Service } from "./services.ts";
-import type { Command } from "./state.ts";
 import type { View } from "./view.ts";
 
 const MEMBERS_MAX = 16;

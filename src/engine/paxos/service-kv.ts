@@ -8,8 +8,8 @@ import { invariant } from "../base/invariant.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import type { Answer, Request, RequestOf } from "../wire/messages.ts";
 import { KV_ROWS_MAX } from "../wire/paxos-messages.ts";
+import type { Command } from "./command.ts";
 import { behind, type Effected, type Service } from "./services.ts";
-import type { Command } from "./state.ts";
 import type { Found, View } from "./view.ts";
 
 /** Byte limit of one scan: the reply must fit in one frame. */

@@ -10,10 +10,10 @@ import { invariant } from "../base/invariant.ts";
 import { mutant } from "../base/mutant.ts";
 import { encodedOpBytes } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
+import { putNumber } from "../store/versions.ts";
 import { Writer } from "../wire/codec.ts";
 import type { Answer, Request } from "../wire/messages.ts";
-import { putNumber } from "./records.ts";
-import type { Command, Outcome } from "./state.ts";
+import type { Command, Outcome } from "./command.ts";
 import type { View } from "./view.ts";
 
 /**

@@ -20,6 +20,7 @@ import {
   majorityOf,
   memberOf,
 } from "./cluster-map.ts";
+import type { Call, Command, Outcome } from "./command.ts";
 import { emptyLayer, type Layer } from "./layer.ts";
 import { type Memory, takeUnwritten } from "./remembered.ts";
 import type { Service } from "./services.ts";
@@ -86,14 +87,6 @@ export type Entry = {
   stored: boolean;
 };
 
-/** A request that waits for an outcome: from a client of this node, or forwarded by a follower. */
-export type Call = {
-  readonly id: number;
-  readonly isForwarded: boolean;
-  readonly deadlineMs: number;
-};
-export type Command = Call & { readonly from: NodeId; readonly body: Request };
-export type Outcome = Call & { readonly body: Answer };
 /** A read, or an outcome that changed nothing, which may be sent only when a read could be. */
 export type Read = Call & {
   readonly ask: Request | null;

@@ -4,9 +4,8 @@
  * evaluates writes, with its own proposals. Valid until another version is proposed or learned.
  */
 import { toHex } from "../base/bytes.ts";
-import type { Snapshot } from "../base/effects.ts";
+import type { Batch, Snapshot } from "../base/effects.ts";
 import { emptyLayer, type Layer, laidAt, lay, layOver } from "./layer.ts";
-import type { Entry, PaxosState, Turn } from "./state.ts";
 
 export type Found = {
   readonly value: Uint8Array /** The version that wrote it. */;
@@ -20,8 +19,19 @@ export type View = {
   range(from: Uint8Array, to: Uint8Array): Iterable<FoundRow>;
 };
 
+/** What a view needs of a version, and of the replica's state. `state.ts` describes the fields. */
+type Entry = { readonly version: number; readonly ops: Batch; layer: Layer | null };
+type Unapplied = {
+  readonly last: number;
+  readonly accepted: ReadonlyMap<number, Entry>;
+  readonly leaving: Layer;
+  readonly waiting: Layer;
+  readonly unlaid: Entry[];
+};
+type Source = { readonly state: Unapplied; readonly snap: Snapshot };
+
 /** The state as of `version`: at most what this leader proposed, at least what is chosen. */
-export function viewAt(turn: Turn, version: number): View {
+export function viewAt(turn: Source, version: number): View {
   let laidOver: readonly Layer[] | null = null; // most writes look nothing up
   const { snap } = turn;
   const get = (key: Uint8Array): Found | null => {
@@ -44,7 +54,7 @@ export function foundIn(snap: Snapshot, layers: readonly Layer[], key: Uint8Arra
 }
 
 /** Everything above the applied state, newest first. */
-function layersOf({ state }: Turn, version: number): Layer[] {
+function layersOf({ state }: Source, version: number): Layer[] {
   const layers = [state.leaving, waitingLayer(state)].filter(
     ({ rows, ranges }) => rows.size + ranges.length > 0,
   );
@@ -56,7 +66,7 @@ function layersOf({ state }: Turn, version: number): Layer[] {
 }
 
 /** The overlay of the versions chosen since the last commit began. */
-export function waitingLayer({ waiting, unlaid }: PaxosState): Layer {
+export function waitingLayer({ waiting, unlaid }: Unapplied): Layer {
   for (const { version, ops, layer } of unlaid) {
     if (layer === null) lay(waiting, version, ops);
     else layOver(waiting, layer);
@@ -74,7 +84,7 @@ function layerOf(entry: Entry): Layer {
 }
 
 function* rangeOf(
-  { snap }: Turn,
+  { snap }: Source,
   layers: readonly Layer[],
   get: View["get"],
   from: Uint8Array,

@@ -21,7 +21,7 @@ import type { Batch, CopiedRows, Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { HASH_BYTES, type Hash } from "../base/ids.ts";
 import { invariant, unreachable } from "../base/invariant.ts";
-import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from "./types.ts";
+import { KEY_BYTES_MAX, VALUE_BYTES_MAX } from "./limits.ts";
 import { isStored, STORED_HEADER_BYTES, wroteAtOf } from "./value.ts";
 
 /** The size limit of one proposal: a batch travels in one frame of at most 16 MiB. */

@@ -5,9 +5,10 @@
  */
 import { compareBytes } from "../base/bytes.ts";
 import type { Hash } from "../base/ids.ts";
+import { KEY_BYTES_MAX } from "./limits.ts";
 import { RowBlock } from "./row-block.ts";
 import { type Bounds, finish, scanInSteps } from "./steps.ts";
-import { KEY_BYTES_MAX, type StoreSnapshot } from "./types.ts";
+import type { StoreSnapshot } from "./types.ts";
 import { CHECKSUM_AT, WROTE_AT } from "./value.ts";
 
 /** Rows are hashed in blocks: a call per field would cost more than the hashing. */

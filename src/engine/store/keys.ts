@@ -5,7 +5,7 @@
  */
 import { concatBytes, u64be, utf8, writeU64be } from "../base/bytes.ts";
 import type { LogId } from "../base/ids.ts";
-import { KEY_BYTES_MAX } from "./types.ts";
+import { KEY_BYTES_MAX } from "./limits.ts";
 
 const tagBytes = new Map<string, Uint8Array>();
 

@@ -7,9 +7,9 @@
  */
 import { closeSync, openSync, readSync } from "node:fs";
 import { EngineError } from "../base/errors.ts";
+import { VALUE_BYTES_MAX } from "./limits.ts";
 import { BRANCH, DEPTH_MAX, LEAF, NODE_BIG, PAGE_HEADER_BYTES } from "./lmdb-file.ts";
 import type { RowBlock } from "./row-block.ts";
-import { VALUE_BYTES_MAX } from "./types.ts";
 import { STORED_HEADER_BYTES } from "./value.ts";
 
 /** How many adjacent leaves are read at once. The leaves of a copied store are adjacent. */

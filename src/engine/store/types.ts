@@ -7,11 +7,6 @@ import type { Batch, CopiedRows, Row } from "../base/effects.ts";
 import type { EngineError } from "../base/errors.ts";
 import type { BlockLimits, OnRow, RowBlock } from "./row-block.ts";
 
-/** Keys are 1 to 1,024 bytes in unsigned byte order. LMDB itself would take 1,978. */
-export const KEY_BYTES_MAX = 1_024;
-/** Values are up to 4 MiB, so that one fits a frame with its envelope. */
-export const VALUE_BYTES_MAX = 4 * 1_024 * 1_024;
-
 export type StoreStat = {
   readonly keyCount: number;
   /** Bytes of the file on disk (0 for the memory twin). */

@@ -147,3 +147,9 @@ export function storedNumber(raw: Uint8Array | undefined): number | null {
     );
   return value;
 }
+
+export const putNumber = (key: Uint8Array, value: number): Op => ({
+  op: "put",
+  key,
+  value: u64be(value),
+});

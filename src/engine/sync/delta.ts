@@ -16,8 +16,9 @@ import { abandon, closeWalk } from "./abandon.ts";
 import { readOwnRows } from "./finish.ts";
 import { count } from "./progress.ts";
 import { type CursorRow, syncRows } from "./records.ts";
-import { keyAfterStep, scanOn } from "./scan.ts";
-import { SCAN_LIMITS, scopeOf, send, type Turn, timingOf, write } from "./state.ts";
+import { scanOn } from "./scan.ts";
+import { keyAfterStep, SCAN_LIMITS } from "./scan-step.ts";
+import { scopeOf, send, type Turn, timingOf, write } from "./state.ts";
 import {
   eraseFrom,
   erasures,

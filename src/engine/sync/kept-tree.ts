@@ -18,8 +18,7 @@ import {
 import { keyBehind } from "../store/keys.ts";
 import type { StoreSnapshot } from "../store/types.ts";
 import { keyText } from "../store/value.ts";
-import { digestStep } from "./scan.ts";
-import type { SyncConfig } from "./state.ts";
+import { digestStep } from "./scan-step.ts";
 
 /**
  * Up to this many rows, the whole tree is kept (5 MiB with short keys). A larger store keeps no
@@ -33,6 +32,8 @@ const FAN_OUT = 16;
  * runs covers.
  */
 const OPEN_SHARE = 1 / 4;
+
+type TreeLimits = { readonly treeRowsMax?: number | undefined };
 
 export type KeptTree = {
   readonly root: DigestNode;
@@ -48,7 +49,7 @@ export type KeptTree = {
 };
 
 export function lowestLevelFor(
-  { treeRowsMax = TREE_ROWS_MAX }: SyncConfig,
+  { treeRowsMax = TREE_ROWS_MAX }: TreeLimits,
   rowCount: number,
 ): number {
   let level = 0;
@@ -57,7 +58,7 @@ export function lowestLevelFor(
 }
 
 export const keptTreeOf = (
-  { treeRowsMax = TREE_ROWS_MAX }: SyncConfig,
+  { treeRowsMax = TREE_ROWS_MAX }: TreeLimits,
   build: DigestBuild,
 ): KeptTree => ({
   ...{

@@ -116,12 +116,6 @@ export const DEFAULT_LIMITS: Limits = {
 /** Limits of the `seed` profile, the basic protocol: one chunk, then its ack. */
 export const SEED_LIMITS: Limits = { ...DEFAULT_LIMITS, windowChunks: 1 };
 
-/**
- * Rows read in one step while digesting a store. It takes about as long as a chunk, because votes
- * wait meanwhile.
- */
-export const SCAN_LIMITS = { bytes: MIB, keys: 1_024 };
-
 export const TRANSFERS_MAX = 2;
 export const HOLDS_MAX = 8;
 
