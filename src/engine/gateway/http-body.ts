@@ -7,7 +7,7 @@
 import { concatBytes, plainPiece } from "../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../base/errors.ts";
 
-/** A line that announces a chunk, or one trailer. */
+/** Maximum length of a chunk-size line or of one trailer line. */
 const LINE_BYTES_MAX = 1_024;
 const TRAILERS_BYTES_MAX = 8 * 1_024;
 const CHUNK_LINE = /^([0-9A-Fa-f]{1,8})[ \t]*(?:;[\t -~]*)?$/;
@@ -20,16 +20,19 @@ export type BodyLimit = { readonly bytesMax: number; readonly tooLarge: ErrorCod
 export class BodyReader {
   private readonly isChunked: boolean;
   private readonly limit: BodyLimit;
-  /** The body's first `takenBytes`, and room for more: the first piece as it came, until there is a second one. */
+  /**
+   * The first `takenBytes` of the body, plus spare capacity. The first piece is kept as it arrived,
+   * uncopied, until a second one comes.
+   */
   private data: Uint8Array = NOTHING;
   private takenBytes = 0;
-  /** Of the body, or of the chunk under way. */
+  /** Bytes still expected of the body, or of the current chunk. */
   private leftBytes: number;
   private phase: "data" | "size" | "data-end" | "trailers" | "done";
   private line: Uint8Array = NOTHING;
   private trailerBytes = 0;
 
-  /** `bodyBytes`: null where it comes in chunks. */
+  /** `bodyBytes` is null for a chunked body. */
   constructor(bodyBytes: number | null, limit: BodyLimit) {
     this.isChunked = bodyBytes === null;
     this.limit = limit;
@@ -41,17 +44,20 @@ export class BodyReader {
     return this.phase === "done";
   }
 
-  /** Of the body itself. */
+  /** Body bytes received so far, without chunk framing. */
   get bytesSoFar(): number {
     return this.takenBytes;
   }
 
-  /** With the room that was made for more. */
+  /** Allocated bytes, including spare capacity. */
   get heldBytes(): number {
     return this.data.length;
   }
 
-  /** Takes what is the body's from `from` on, and returns where that ends. A long body in one piece is kept, not copied. Throws where they make no body. */
+  /**
+   * Consumes body bytes starting at `from` and returns the offset after them. A long body that
+   * arrives in one piece is kept, not copied. Throws if the body is malformed.
+   */
   push(bytes: Uint8Array, from = 0): number {
     let at = from;
     while (at < bytes.length && this.phase !== "done")
@@ -59,7 +65,7 @@ export class BodyReader {
     return at;
   }
 
-  /** Once it is done. Not a copy where the body came in one piece. */
+  /** The complete body. Not a copy if it arrived in one piece. */
   whole(): Uint8Array {
     return this.data.length === this.takenBytes
       ? this.data
@@ -77,7 +83,9 @@ export class BodyReader {
     return end;
   }
 
-  /** Room doubles: what is copied stays in proportion to the body, however many pieces it has. */
+  /**
+   * Capacity doubles, so copying stays linear in the size of the body however many pieces it has.
+   */
   private append(piece: Uint8Array): void {
     const wantedBytes = this.takenBytes + piece.length;
     if (wantedBytes > this.data.length) {

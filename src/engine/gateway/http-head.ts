@@ -5,7 +5,7 @@
  * Transfer-Encoding, and the only coding is `chunked`. The target is passed on unchanged.
  */
 
-/** Request line and headers, with the empty line. */
+/** Limit for the request line and headers, including the empty line. */
 export const HEAD_BYTES_MAX = 16 * 1_024;
 const HEADERS_MAX = 100;
 
@@ -15,35 +15,38 @@ export type HttpHead = {
   readonly fields: HttpFields;
 };
 
-/** What the lines behind the request line say. */
+/** The parsed header lines. */
 export type HttpFields = {
-  /** Those lines, each with the CRLF before it. */
+  /** The raw header lines, each preceded by its CRLF. */
   readonly text: string;
-  /** Of the client's HTTP/1: 0 knows no chunks. */
+  /** The client's HTTP/1 minor version. HTTP/1.0 has no chunked encoding. */
   readonly minor: 0 | 1;
-  /** By lower-case name; one that stands several times is joined by commas. */
+  /** By lower-case name. Repeated headers are joined with commas. */
   readonly headers: ReadonlyMap<string, string>;
-  /** What follows the head, in bytes; null where it comes in chunks. */
+  /** Length of the body; null if it is chunked. */
   readonly bodyBytes: number | null;
   readonly wantsContinue: boolean;
-  /** The client sends nothing behind this request. */
+  /** This is the last request on the connection. */
   readonly isLast: boolean;
 };
 
 const REQUEST_LINE = /^[!#$%&'*+.^_`|~0-9A-Za-z-]+ [!-~]+ HTTP\/\d\.\d$/;
 const NAME = /^[!#$%&'*+.^_`|~0-9A-Za-z-]+$/;
-/** Control characters: a lone CR or LF is among them, since lines were split at CRLF. */
+/** Control characters. Lines were split at CRLF, so this also catches a lone CR or LF. */
 const FORBIDDEN = /[^\t -~\x80-\xff]/;
 const LENGTH = /^[0-9]+$/;
 /** A server must also accept an absolute URL (RFC 9112 section 3.2.2), which may have no path. */
 const ORIGIN = /^https?:\/\/[^/?]*\/?/i;
 const CLOSE = /(?:^|,)[ \t]*close[ \t]*(?:,|$)/i;
-/** A second one would be another request to whoever takes the other. */
+/**
+ * Headers that must not repeat: a proxy that picked the other value would see a different request.
+ */
 const ONCE = new Set(["host", "content-length"]);
 
 /**
- * `text`: everything before the empty line, a byte a character. Where it is no request that can be answered: the status that says so.
- * `before`: the fields of the connection's last request. A client that sends the same ones again has them read once.
+ * Parses `text`, everything before the empty line, one character per byte. Returns an HTTP status
+ * if the request is invalid. `before` holds the fields of the connection's previous request, so
+ * that identical headers are parsed only once.
  */
 export function parseHead(text: string, before: HttpFields | null = null): HttpHead | number {
   const end = text.indexOf("\r\n");
@@ -71,11 +74,15 @@ function parseFields(text: string, minor: 0 | 1): HttpFields | number {
   const expected = headers.get("expect")?.toLowerCase();
   if (expected !== undefined && expected !== "100-continue") return 417;
   const isLast = minor === 0 || CLOSE.test(headers.get("connection") ?? "");
-  const wantsContinue = expected !== undefined && minor === 1; // an older client takes "100 Continue" for the answer
+  // An HTTP/1.0 client would take "100 Continue" for the response.
+  const wantsContinue = expected !== undefined && minor === 1;
   return { text, minor, headers, bodyBytes, wantsContinue, isLast };
 }
 
-/** The first line is empty: what stood before it is the request line. Null where another one is no header. */
+/**
+ * Skips the first line, which is empty because the request line was cut off. Returns null if any
+ * other line is not a valid header.
+ */
 function parseHeaders(lines: readonly string[]): Map<string, string> | null {
   const headers = new Map<string, string>();
   for (let at = 1; at < lines.length; at++) {
@@ -92,8 +99,9 @@ function parseHeaders(lines: readonly string[]): Map<string, string> | null {
 }
 
 /**
- * What stands behind `from`, without the blanks and tabs around it. No other white space is taken off: a proxy would see another
- * value. By hand: a pattern for the end begins anew at each blank inside, and a line of 16 KB of them took a second.
+ * The text from `from` on, without surrounding spaces and tabs. Other white space is kept, or a
+ * proxy would see a different value. Written by hand because a regular expression for the end
+ * restarts at every inner space: a line of 16 KB of spaces took a second.
  */
 function trimmed(line: string, from: number): string {
   let [start, end] = [from, line.length];
@@ -104,7 +112,7 @@ function trimmed(line: string, from: number): string {
 
 const isBlank = (line: string, at: number): boolean => line[at] === " " || line[at] === "\t";
 
-/** NaN where nobody can tell where the body ends. */
+/** NaN if the length of the body is invalid or ambiguous. */
 function bodyBytesOf(headers: ReadonlyMap<string, string>, isOld: boolean): number | null {
   const length = headers.get("content-length");
   const coding = headers.get("transfer-encoding");

@@ -12,9 +12,12 @@ export type HttpRequest = {
   readonly target: string;
   /** Value of a header by lower-case name. */
   header(name: string): string | undefined;
-  /** The whole body; refused with the code when longer than `bytesMax`, before reading where the length is announced. */
+  /**
+   * Reads the whole body. Rejects with `tooLarge` if it exceeds `bytesMax`; if the length is
+   * announced, it does so before reading.
+   */
   body(bytesMax: number, tooLarge: ErrorCode): Promise<Uint8Array>;
-  /** Aborted when the client went away or its time is over. */
+  /** Aborted when the client disconnects or times out. */
   readonly signal: AbortSignal;
 };
 
@@ -23,15 +26,16 @@ export type HttpAnswer = {
   readonly headers: Readonly<Record<string, string>>;
   readonly body: Uint8Array;
   /**
-   * Takes the place of `body`: pieces until it ends or `signal` is aborted. The next one is asked for when the client took the
-   * last. It gives a piece more often than a slow client is cut off, and tells by its last one why it ends.
+   * Replaces `body`: yields pieces until it ends or `signal` is aborted. The next piece is
+   * requested once the client has read the previous one. It must yield more often than the
+   * slow-client timeout, and its last piece says why it ends.
    */
   readonly stream?: AsyncIterable<Uint8Array>;
 };
 
 export type HttpHandler = (request: HttpRequest) => Promise<HttpAnswer> | HttpAnswer;
 
-/** Seconds after which a refused client may try again: one merge round and a margin. */
+/** Seconds after which a refused client may retry: one merge round plus a margin. */
 const RETRY_AFTER_S = 1;
 
 export const NO_STORE = { "cache-control": "no-store" } as const;
@@ -60,13 +64,16 @@ export function errorAnswer(code: ErrorCode, message: string): HttpAnswer {
   return jsonAnswer(http, { error: { code, message, hint, retryable } }, { ...NO_STORE, ...retry });
 }
 
-/** The answer to anything a handler threw. What is not of the table tells a stranger nothing. */
+/**
+ * The response for anything a handler throws. Errors that are not in the error table reveal no
+ * details.
+ */
 export const failureAnswer = (error: unknown): HttpAnswer =>
   error instanceof EngineError
     ? errorAnswer(error.code, error.message)
     : errorAnswer("FAILED", "internal error; see the node's log");
 
-/** Shared: nobody changes a query. */
+/** Shared, since no caller modifies a query. */
 const NO_QUERY = new URLSearchParams();
 
 /** Path and query of a raw target, split at the first question mark and not decoded. */
@@ -77,7 +84,7 @@ export function splitTarget(target: string): { path: string; query: URLSearchPar
     : { path: target.slice(0, at), query: new URLSearchParams(target.slice(at + 1)) };
 }
 
-/** A method that the path does not have. */
+/** The response to a method that the path does not support. */
 export function methodRefused(method: string, allowed: string): HttpAnswer {
   const answer = errorAnswer(
     "HTTP_METHOD",

@@ -16,7 +16,7 @@ export function kvLine({ key, version, value }: KvLine): string {
   return `${JSON.stringify({ ...textOrBase64("key", key), version, ...what })}\n`;
 }
 
-/** A field as text where it is that, else `<name>Base64`. */
+/** The field as text if it is valid UTF-8, otherwise as `<name>Base64`. */
 function textOrBase64(name: "key" | "value", bytes: Uint8Array): Record<string, string> {
   const text = textOf(bytes);
   return text === null ? { [`${name}Base64`]: bytes.toBase64() } : { [name]: text };
@@ -27,7 +27,7 @@ export const keyText = (key: Uint8Array): string =>
 
 export const jsonLine = (value: object): Uint8Array => utf8(`${JSON.stringify(value)}\n`);
 
-/** The last line of an answer that began well. */
+/** The last line of a streamed response that failed after it started. */
 export function errorLine({ code, message }: EngineError): Uint8Array {
   const { hint, retryable } = errorTable[code];
   return jsonLine({ error: { code, message, hint, retryable } });
@@ -37,6 +37,6 @@ function textOf(bytes: Uint8Array): string | null {
   try {
     return fromUtf8(bytes);
   } catch {
-    return null; // bytes that are no text are told as base64
+    return null; // not UTF-8: the caller uses base64
   }
 }

@@ -21,41 +21,49 @@ import { errorLine, type KvLine, kvLine } from "./kv-line.ts";
 export type AppliedStore = {
   /** Throws NOT_READY while the store is being replaced, or the node is stopping. */
   read<T>(work: (snap: Snapshot) => T): T;
-  /** Resolves when a version behind this one is applied, when the time is over, or when it is aborted. */
+  /** Resolves when a version after `behind` is applied, on timeout, or on abort. */
   moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void>;
-  /** Why what is decided has not come into this store for longer than an election takes; else null. */
+  /**
+   * If this store has not received decided versions for longer than an election takes, the reason;
+   * otherwise null.
+   */
   stuck(): string | null;
 };
 
 export type Watch = {
-  readonly prefix: Uint8Array /** Changes behind this version are told. */;
+  readonly prefix: Uint8Array /** Changes after this version are reported. */;
   readonly after: number;
 };
 type Reach = {
-  /** Everything up to here was told. */ readonly upTo: number;
+  /** All changes up to this version were reported. */ readonly upTo: number;
   readonly more: boolean;
 };
 type Keyed = Pick<KvLine, "key">;
-/** What one version did to keys. */
+/** The key changes of one version. */
 type Changes<Change> = { readonly changes: readonly Change[]; readonly batchBytes: number };
 
-/** A page ends behind the version that reaches either. */
+/** A page ends after the version that reaches either limit. */
 const PAGE_BYTES = 256 * 1_024;
 const PAGE_VERSIONS = 1_024;
-/** A line that says how far everything was told, where nothing happens: shorter than any deadline of a connection. */
+/** Interval of progress lines while nothing changes. Shorter than any connection timeout. */
 const KEEPALIVE_MS = 5_000;
 
-/** A batch from this size on is encoded for all watchers, a line is sent as a piece of its own. */
+/**
+ * A batch of at least this size is encoded once for all watchers, and a line of this size is sent
+ * as a separate piece.
+ */
 const LARGE_BYTES = 16 * 1_024;
-/** Of such batches' lines: who is further behind the others has them encoded again. */
+/**
+ * Cache limit for the lines of large batches. A watcher that lags further has them encoded again.
+ */
 const SHARED_BYTES_MAX = 32 * 1_024 * 1_024;
-/** About what a line's objects take beside its bytes: more than a short line itself. */
+/** Approximate memory overhead of a line's objects, which exceeds the size of a short line. */
 const LINE_COST_BYTES = 160;
 
 const KV = "kv";
 const KEY_PREFIX = replicatedKeys.kv(new Uint8Array(0));
 
-/** Throws SYNC_TRIMMED where versions behind `after` are gone. */
+/** Throws SYNC_TRIMMED if versions after `after` have been trimmed. */
 export function changesAfter<Change extends Keyed>(
   snap: Snapshot,
   { prefix, after }: Watch,
@@ -101,7 +109,7 @@ export function changesOfVersion(rows: Reads, version: number): Changes<KvLine> 
   return { changes, batchBytes: batch.length };
 }
 
-/** Number of the first history row about a version behind this one. */
+/** Number of the first history row whose version is greater than `after`. */
 function firstBehind(snap: Snapshot, after: number, newest: number): number {
   const oldest = storedNumber(snap.get("replicated", replicatedKeys.serviceFirst(KV))) ?? 1;
   return firstRowSince(after + 1, (n) => historyVersion(historyRow(snap, n)), oldest, newest + 1);
@@ -119,16 +127,16 @@ const begins = (key: Uint8Array, head: Uint8Array): boolean =>
 
 /** A page as its watchers read it. */
 export type Told = Watch & Reach & { readonly pieces: readonly Uint8Array[] };
-/** A change as it is told; as bytes where it is large. */
+/** An encoded change; bytes if it is large. */
 type Line = Keyed & { readonly text: string | Uint8Array };
-/** What the watchers of one store have in common. */
+/** State shared by the watchers of one store. */
 type Shared = {
-  /** Pages that were made last: many watchers wait for the same one. */
+  /** The most recent pages. Many watchers wait for the same one. */
   pages: readonly Told[];
-  /** Large versions, whatever prefix was asked for; the one that was wanted last is the last. */
+  /** Lines of large versions, for all prefixes, least recently used first. */
   readonly versions: Map<number, Changes<Line>>;
   versionsBytes: number;
-  /** All of this goes with the last one. */
+  /** The shared state is dropped when the last watcher leaves. */
   watcherCount: number;
 };
 const sharedBy = new WeakMap<AppliedStore, Shared>();
@@ -145,7 +153,7 @@ function sharedOf(store: AppliedStore): Shared {
   return shared;
 }
 
-/** `first` is the first version kept. Throws as `changesAfter` does. */
+/** `first` is the oldest version kept. Throws like `changesAfter`. */
 export function pageBehind(store: AppliedStore, watch: Watch, first = 0): Told {
   const shared = sharedOf(store);
   const found = shared.pages.find(
@@ -157,11 +165,12 @@ export function pageBehind(store: AppliedStore, watch: Watch, first = 0): Told {
     changesAfter(snap, watch, (rows, version) => linesOf(rows, version, watch.prefix, shared)),
   );
   const told = { ...watch, upTo, more, pieces: piecesOf(changes, upTo) };
-  if (upTo > watch.after) shared.pages = [told, ...shared.pages.slice(0, LATELY_MAX - 1)]; // else the next look may find more
+  // An empty page is not cached: the next read may find more.
+  if (upTo > watch.after) shared.pages = [told, ...shared.pages.slice(0, LATELY_MAX - 1)];
   return told;
 }
 
-/** At least those of this prefix. */
+/** The lines of a version; includes at least those that match the prefix. */
 function linesOf(rows: Reads, version: number, prefix: Uint8Array, shared: Shared): Changes<Line> {
   const known = shared.versions.get(version);
   if (known !== undefined) return share(shared, version, known);
@@ -190,7 +199,7 @@ function share(shared: Shared, version: number, lines: Changes<Line>): Changes<L
 const bytesOf = ({ changes }: Changes<Line>): number =>
   changes.reduce((sum, { key, text }) => sum + LINE_COST_BYTES + key.length + text.length, 0);
 
-/** Small lines are joined, a large one is not copied. */
+/** Joins small lines. Large lines are not copied. */
 function piecesOf(lines: readonly Line[], upTo: number): Uint8Array[] {
   const pieces: Uint8Array[] = [];
   let small = "";
@@ -205,11 +214,14 @@ function piecesOf(lines: readonly Line[], upTo: number): Uint8Array[] {
   return [...pieces, utf8(small + progress(upTo))];
 }
 
-/** A watcher's own: a piece that was sent is not kept, though it may wait for days. */
+/** One watcher's position. Pieces are released once sent, since a watcher may wait for days. */
 type Place = Reach & { readonly unsent: Uint8Array[] };
 const placeAt = ({ upTo, more, pieces }: Told): Place => ({ upTo, more, unsent: [...pieces] });
 
-/** The first page was read before the answer began: what refuses it is the answer's status. Later it is the last line. */
+/**
+ * The first page is read before the response starts, so an error there becomes the HTTP status. A
+ * later error becomes the last line.
+ */
 export const watchLines = (
   store: AppliedStore,
   first: Told,
@@ -217,7 +229,10 @@ export const watchLines = (
 ): AsyncGenerator<Uint8Array> =>
   counted(store, linesFrom(store, first.prefix, placeAt(first), signal));
 
-/** From its first line on: an answer that never begins has no end either. */
+/**
+ * Counts the watcher from its first line on, because a generator that never starts never runs its
+ * `finally`.
+ */
 async function* counted(
   store: AppliedStore,
   lines: AsyncGenerator<Uint8Array>,
@@ -246,7 +261,7 @@ async function* linesFrom(
     try {
       place = placeAt(pageBehind(store, { prefix, after }));
       const why = place.upTo > after ? null : store.stuck();
-      // a line that says how far everything was told would keep the client from asking another node
+      // a progress line would keep the client from trying another node
       if (why !== null)
         throw new EngineError(
           "NOT_READY",

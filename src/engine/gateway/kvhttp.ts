@@ -116,7 +116,10 @@ async function remove(request: HttpRequest, key: Uint8Array, ask: AskReplica): P
   };
 }
 
-/** Rows in key order from one state, one JSON object a line; `x-cairn-more` says that there are more behind the last. */
+/**
+ * Returns rows in key order from one state, as JSON lines. `x-cairn-more` says that more rows
+ * follow.
+ */
 async function scan(
   query: URLSearchParams,
   request: HttpRequest,
@@ -143,7 +146,10 @@ async function scan(
   return { status: 200, headers, body: utf8(lines.join("")) };
 }
 
-/** Every change of such keys behind a version, and lines that say how far everything was told, until the client leaves. */
+/**
+ * Streams every change to matching keys after a version, plus progress lines, until the client
+ * disconnects.
+ */
 async function watch(
   query: URLSearchParams,
   request: HttpRequest,
@@ -172,7 +178,10 @@ async function watch(
   };
 }
 
-/** A version that is not applied here may still be decided. One that nobody has is a mistake: what is written until then would not be told. */
+/**
+ * A version that is not applied here may still be decided. One that does not exist yet is an error,
+ * because writes up to it would never be reported.
+ */
 async function mustExist(version: number, ask: AskReplica): Promise<void> {
   const { readVersion } = mustBe(
     await ask({ kind: "kv.read", key: utf8("-"), local: false, minVersion: 0 }),
@@ -185,7 +194,7 @@ async function mustExist(version: number, ask: AskReplica): Promise<void> {
     );
 }
 
-/** 412, with the version that the key had at `readVersion`; 0 where there was no such key. */
+/** A 412 response with the key's version at `readVersion`; 0 if the key did not exist. */
 function conflict(
   request: HttpRequest,
   key: Uint8Array,
@@ -203,7 +212,7 @@ function conflict(
   return { ...answer, headers: { ...answer.headers, ...seenAt(version, readVersion) } };
 }
 
-/** The answer, where it is of this kind; what refuses is thrown. */
+/** Returns the answer if it has this kind. Throws if it is a refusal. */
 export function mustBe<Kind extends Answer["kind"]>(
   answer: Answer,
   kind: Kind,
@@ -213,14 +222,18 @@ export function mustBe<Kind extends Answer["kind"]>(
   throw new EngineError("FAILED", `the replica answered ${answer.kind} instead of ${kind}`);
 }
 
-/** What every answer about one key says: its version, and that of the store where it was looked up, or written. */
+/**
+ * Headers of every response about one key: the key's version, and the store version at which it was
+ * read or written.
+ */
 const seenAt = (version: number, readVersion = version): Record<string, string> => ({
-  "cache-control": NO_STORE["cache-control"], // a spread would cost every read more than the rest of it
+  // A spread here would cost more than the rest of the function, on every read.
+  "cache-control": NO_STORE["cache-control"],
   "x-cairn-version": String(version),
   "x-cairn-read-version": String(readVersion),
 });
 
-/** The same of an answer with a body, which a later condition may name. */
+/** The same for a response with a body, plus an ETag for later conditional requests. */
 function tagged(type: string, version: number, readVersion: number): Record<string, string> {
   const headers = seenAt(version, readVersion);
   headers["etag"] = `"${version}"`;
@@ -263,7 +276,7 @@ function tagsIn(header: string | undefined, name: string): readonly string[] | n
   return header.match(new RegExp(TAG, "g")) ?? [];
 }
 
-/** A write's condition: `"12"`, or `*` for any version, which is 0. */
+/** Parses a write's `If-Match`: `"12"`, or `*` for any version, which is returned as 0. */
 function matchOf(header: string | undefined): number | null {
   if (header === undefined) return null;
   if (header.trim() === "*") return 0;
@@ -282,7 +295,7 @@ function isNoneMatch(header: string | undefined): boolean {
   throw new EngineError("USAGE", `If-None-Match is ${JSON.stringify(header)}: only * is supported`);
 }
 
-/** The bytes of a raw path: what is behind a percent sign must be two hex digits. */
+/** Decodes a raw path to bytes. Every percent sign must be followed by two hex digits. */
 function decodedKey(path: string): Uint8Array {
   if (path.includes("%") && /%(?![0-9a-fA-F]{2})/.test(path))
     throw new EngineError(
@@ -292,17 +305,21 @@ function decodedKey(path: string): Uint8Array {
   return checkedKey(percentDecoded(path));
 }
 
-/** A key in the query, as its bytes: URLSearchParams makes text of them, and one character of all that is none. */
+/**
+ * A key from the query, as bytes. URLSearchParams would decode it as text and replace invalid
+ * UTF-8.
+ */
 function keyIn(target: string, name: "prefix" | "after"): Uint8Array | null {
-  const query = target.slice(target.indexOf("?") + 1); // a further question mark is part of a value
+  const query = target.slice(target.indexOf("?") + 1); // a second question mark is part of a value
   const [, raw] = new RegExp(`(?:^|&)${name}=([^&]*)`).exec(query) ?? [];
   return raw === undefined ? null : checkedKey(percentDecoded(raw.replaceAll("+", " ")));
 }
 
-/** A percent sign without two hex digits stands for itself. */
+/** A percent sign without two hex digits is taken literally. */
 function percentDecoded(text: string): Uint8Array {
-  if (!text.includes("%")) return utf8(text); // each request has a key, and few of them an escape
-  const parts = text.split(/%([0-9a-fA-F]{2})/); // every other one is the digits of an escape
+  // Fast path: every request has a key, and few have escapes.
+  if (!text.includes("%")) return utf8(text);
+  const parts = text.split(/%([0-9a-fA-F]{2})/); // odd parts are the digits of an escape
   return concatBytes(
     ...parts.map((part, at) => (at % 2 === 1 ? Uint8Array.fromHex(part) : utf8(part))),
   );

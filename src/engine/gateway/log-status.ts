@@ -20,7 +20,9 @@ export type LogStatus = {
   readonly primary: string;
   readonly backupquorum: number;
   readonly storagequorum: number;
-  /** Entries whose order this node has, whose bytes it has, whose root it has proven. */
+  /**
+   * Number of entries for which this node has the order, has the bytes, and has verified the root.
+   */
   readonly orderSize: number;
   readonly storedSize: number;
   readonly verifiedSize: number;
@@ -33,24 +35,33 @@ export type LogStatus = {
 export type MergeStatus = {
   readonly currentSize: number | null;
   readonly signedSize: number | null;
-  /** 0 where the file is missing or unreadable, as `dist` counts it. */
+  /** 0 if the file is missing or unreadable, which is how `dist` counts it. */
   readonly positions: Readonly<Record<string, number>>;
   readonly latch: { readonly code: string; readonly detail: string } | null;
-  /** backupquorum: index into the descending list of the formula. */
+  /** backupquorum: the index into the formula's descending list. */
   readonly k: number;
-  /** The size that could be signed now, and how it is found. */
+  /** The size that could be signed now, and the formula that gives it. */
   readonly size: number;
   readonly formula: string;
-  /** The seed's formula over the positions alone; shown, never used. Null where k is not below their number. */
+  /**
+   * The same formula over the secondaries' positions alone. Displayed, never used. Null unless k is
+   * less than their number.
+   */
   readonly otherReading: number | null;
   readonly standings: readonly Standing[];
-  /** Secondaries that verified `size`; those below currentsize, of which `missingCount` more must reach it. */
+  /**
+   * Secondaries that verified `size`, and those below currentsize; `missingCount` more of the
+   * latter must reach it.
+   */
   readonly counted: readonly string[];
   readonly behind: readonly string[];
   readonly missingCount: number;
-  /** Null before the first dist; open for the run of the daemon that found enough secondaries, from `floor` on. */
+  /**
+   * Null before the first dist. Open, from `floor` on, for the daemon run that found enough
+   * secondaries.
+   */
   readonly gate: { readonly open: boolean; readonly floor: number } | null;
-  /** Files that count for nothing, and what nothing guards. */
+  /** Notes about files that are ignored and about missing safeguards. */
   readonly notes: readonly string[];
 };
 
@@ -64,7 +75,8 @@ const UNGUARDED =
 export function logStatus(snap: Snapshot, config: MergeConfig): LogStatus {
   const edgeSize = readEdge(snap, config.log).size;
   const isPrimary = config.self === config.primary;
-  // On the primary the queue handler owns order and bytes; a copy has rows of its own.
+  // On the primary, the queue handler owns the order and the bytes. A copy keeps its sizes in its
+  // own rows.
   const sizes = isPrimary
     ? { orderSize: edgeSize, storedSize: edgeSize, verifiedSize: edgeSize }
     : rows.copy(snap, config.log);

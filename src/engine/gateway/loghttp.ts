@@ -30,14 +30,17 @@ import {
 
 const TEXT = "text/plain; charset=utf-8";
 const IMMUTABLE = { "cache-control": "public, max-age=31536000, immutable" } as const;
-/** Long enough for a burst of readers to share one answer, short against the time a new head takes. */
+/**
+ * Long enough for a burst of readers to share one response, and short compared with the time to
+ * sign a new head.
+ */
 const FRESH = { "cache-control": "max-age=2" } as const;
 const DECIMAL = /^(?:0|[1-9][0-9]{0,15})$/;
 
 export const logVkey = (config: Pick<MergeConfig, "origin" | "logPublicKey">): string =>
   vkeyOf(config.origin, 1, config.logPublicKey);
 
-/** `path` is what follows the log's own address: `checkpoint`, `tile/0/000`, `` for the log itself. */
+/** `path` is relative to the log's URL: `checkpoint`, `tile/0/000`, or empty for the log itself. */
 export function answerLogRead(
   request: Pick<HttpRequest, "method" | "target">,
   path: string,
@@ -100,7 +103,10 @@ function tileAnswer(
   };
 }
 
-/** A bundle whose entries hash to the order: a flipped bit is an error, never an answer. */
+/**
+ * Reads a bundle and checks its entries against the order, so that corruption is an error and is
+ * never served.
+ */
 function provenBundle(reader: LogReader, n: number, width: number): Uint8Array {
   const bundle = reader.entryBundle(n, width);
   const order = reader.orderHashes(n * 256, n * 256 + width);
@@ -183,5 +189,5 @@ function decimal(name: string, text: string): number {
   return value;
 }
 
-/** A cache must never remember that something is not there yet. */
+/** Not cacheable: the resource may exist later. */
 const notThere = (detail: string): HttpAnswer => errorAnswer("NOT_FOUND", detail);

@@ -20,18 +20,24 @@ import { type AskReplica, mustBe } from "./kvhttp.ts";
 
 export type Operator = {
   readonly ask: AskReplica;
-  /** Its store is to be replaced by another one's. */
+  /** Forces a full sync, which replaces this node's store with a copy of another's. */
   force(): Promise<Answer>;
-  /** Reads the members' keys from the config again, with those of one member put into it first; returns whose are others now. */
+  /**
+   * Reloads the members' keys from the config, after writing `told` into it. Returns the members
+   * whose keys changed.
+   */
   takeKeys(told: MemberKeys | null, isDecided: boolean): Promise<readonly string[]>;
-  /** Throws where this node's config has no place for a new member. */
+  /** Throws if this node's config cannot accept the new member. */
   checkAdded(member: NewMember): Promise<void>;
-  /** Throws where this node cannot be without a member; says whether its config knows one of this name. `voters` are the members of now. */
+  /**
+   * Throws if this node cannot do without the member. Returns whether the config lists it. `voters`
+   * are the current members.
+   */
   checkRemoved(id: string, voters: readonly string[]): Promise<boolean>;
 };
 /** A member's public keys, as `config.toml` has them. */
 export type MemberKeys = PublicKeys<string> & { readonly id: string };
-/** With its addresses, `HOST:PORT` each. */
+/** A member's keys and addresses (`HOST:PORT` each). */
 export type NewMember = MemberKeys & {
   readonly peer: string;
   readonly log: string;
@@ -51,7 +57,7 @@ const operations: Readonly<Record<string, Operation>> = {
   "/members/keys": tell,
 };
 
-/** Members with their disks, by the newest map: a linearizable read. */
+/** The members and their disks, from the newest cluster map (a linearizable read). */
 export async function answerMembers(ask: AskReplica): Promise<HttpAnswer> {
   return jsonAnswer(200, shownMap(mustBe(await ask({ kind: "cluster.read" }), "cluster.is")));
 }
@@ -59,8 +65,8 @@ export async function answerMembers(ask: AskReplica): Promise<HttpAnswer> {
 const BODY_BYTES_MAX = 4_096;
 
 /**
- * `{"what", "id", "rank", "birth"}` and the node's keys, decided together by a proposal of their own. With them the addresses of a node
- * that nobody knows yet, or in `"was"` the disk that is replaced.
+ * Takes `{"what", "id", "rank", "birth"}` and the node's keys, which are decided together in their
+ * own proposal. A new node also gives its addresses; a replacement names the old disk in `"was"`.
  */
 async function change({ ask, checkAdded }: Operator, request: HttpRequest): Promise<object> {
   const { what, id, rank = 0, birth, was, peer, log, admin, ...keys } = await readBody(request);
@@ -112,7 +118,10 @@ function diskOf(field: string, value: unknown): Uint8Array {
   return birth;
 }
 
-/** `{"id"}`: it votes no more, then nobody links to it any more. What was cut off between the two is finished by the next one. */
+/**
+ * Takes `{"id"}`. First the member stops voting, then the others stop connecting to it. If
+ * interrupted in between, a repeated request finishes the job.
+ */
 async function remove({ ask, checkRemoved }: Operator, request: HttpRequest): Promise<object> {
   const id = nodeId(String((await readBody(request))["id"]));
   const { members } = mustBe(await ask({ kind: "cluster.read" }), "cluster.is");
@@ -133,12 +142,13 @@ async function remove({ ask, checkRemoved }: Operator, request: HttpRequest): Pr
 }
 
 const BIRTH_BYTES = 8;
-/** The next one is that of a member that ranks itself last. */
+/** The next higher rank is reserved for a member that ranks itself last. */
 const RANK_MAX = 2 ** 32 - 2;
 
 /**
- * `{"id", "key", "cosignerKey", "receiptKey"}` of a member that was lost with its identity, or `{}`: what the config says.
- * With `"isDecided": true` they are those of a replacement, and give way to what the cluster decided last.
+ * Takes `{"id", "key", "cosignerKey", "receiptKey"}` for a member that lost its identity, or `{}`
+ * to reload the config. With `"isDecided": true` the keys belong to a replacement, and the
+ * cluster's latest decision overrides them.
  */
 async function tell({ takeKeys }: Operator, request: HttpRequest): Promise<object> {
   const { id, isDecided, ...keys } = await readBody(request);

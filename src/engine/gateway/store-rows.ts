@@ -21,28 +21,37 @@ export const TOUCHED_PATH = "/store/touched";
 
 export type Pinned = {
   readonly rows: StoreSnapshot;
-  /** Between the steps of a long walk: what was read so far need not stay in memory. Throws TIMEOUT where it keeps too many old pages. */
+  /**
+   * Call between the steps of a long scan, so that what was read can leave memory. Throws TIMEOUT
+   * if the snapshot pins too many old pages.
+   */
   stepped(): void;
   close(): void;
 };
 export type PinnedStore = {
-  /** Until `close`: versions that are applied here are kept by it. Throws NOT_READY, LOG_BUSY where too many are open. */
+  /**
+   * Pins the versions applied so far until `close`. Throws NOT_READY, or LOG_BUSY if too many
+   * snapshots are open.
+   */
   pin(): Pinned;
-  /** Resolves when a version behind this one is applied, when the time is over, or when it is aborted. */
+  /** Resolves when a version after `behind` is applied, on timeout, or on abort. */
   moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void>;
-  /** Resolves when the time is over, or when it is aborted: nothing that is applied is waited for, or hurried by it. */
+  /** Resolves on timeout or abort. It neither waits for nor hurries the applying of versions. */
   pause(ms: number, signal: AbortSignal): Promise<void>;
 };
 
-/** Versions between two nodes that are compared. */
+/** Maximum version gap between two nodes that are compared. */
 const BETWEEN_VERSIONS_MAX = 10_000;
 const TOUCHED_KEYS_MAX = 100_000;
-/** In memory for one comparison. A store is written when 4 MiB wait, and each value lies in its version's row too. */
+/**
+ * Memory limit for one comparison. The store is written once 4 MiB are pending, and each value is
+ * also in its version's row.
+ */
 const LAID_BYTES_MAX = 32 * 1_024 * 1_024;
 const STEP_BYTES = 1_024 * 1_024;
 const STEP_OPS = 512;
 
-/** The rows, then how many there were: without that line the answer is not whole. */
+/** Yields the rows, then a line with their count. A response without that line is incomplete. */
 export async function* rowLines(
   rows: StoredRows,
   hasValues: boolean,
@@ -82,7 +91,10 @@ export async function answerTouched(request: HttpRequest, store: PinnedStore): P
   });
 }
 
-/** An earlier snapshot of this store as of a later version. Throws as `opsInSteps` does, and USAGE where nothing or too much lies between. */
+/**
+ * Brings an earlier snapshot of this store forward to a later version. Throws like `opsInSteps`,
+ * and USAGE if the gap is empty or too large.
+ */
 export async function laidUpTo(
   store: PinnedStore,
   earlier: StoreSnapshot,
@@ -109,7 +121,7 @@ export async function laidUpTo(
   return laid;
 }
 
-/** Steps over the store as it is now, with a pause behind each. */
+/** Runs the steps on a snapshot of the current store, pausing after each. */
 async function inTurns<T>(
   store: PinnedStore,
   signal: AbortSignal,
@@ -121,7 +133,7 @@ async function inTurns<T>(
     for (let step = steps.next(); ; step = steps.next()) {
       if (step.done) return step.value;
       await store.pause(0, signal); // votes go first
-      if (signal.aborted) throw new EngineError("UNAVAILABLE", "the client disconnected"); // and no pause is one any more
+      if (signal.aborted) throw new EngineError("UNAVAILABLE", "the client disconnected"); // after an abort, `pause` no longer yields
       pinned.stepped();
     }
   } finally {
@@ -137,7 +149,7 @@ export type Touched = {
 export const touched = (rows: StoreSnapshot, after: number, upTo: number): Touched =>
   finish(touchedInSteps(rows, after, upTo));
 
-/** Each key once, however often it was written. */
+/** Lists each key once, however often it was written. */
 function* touchedInSteps(
   rows: StoreSnapshot,
   after: number,
@@ -159,8 +171,9 @@ function* touchedInSteps(
 }
 
 /**
- * What applying the versions `(after, upTo]` writes, in order; `take` tells for how many operations of a step each one counts.
- * Throws SYNC_TRIMMED where they are gone, NOT_READY where they are not there yet.
+ * Passes to `take`, in order, the operations of the versions `(after, upTo]`; `take` returns how
+ * much each counts towards a step. Throws SYNC_TRIMMED if the versions are trimmed, NOT_READY if
+ * they are not applied yet.
  */
 function* opsInSteps(
   rows: StoreSnapshot,

@@ -40,23 +40,29 @@ export const DIGESTS_PATH = "/store/digests";
 export const ROWS_PATH = "/store/rows";
 export const DIGEST_PATH = "/store/digest";
 
-/** Of one question: the answer is their children, about 16 each. */
+/** Maximum tree nodes per request. The response lists their children, about 16 each. */
 export const ASKED_NODES_MAX = 1_024;
-/** A node that has not come to a version by then is told to be behind. */
+/** A node that has not reached the requested version within this time is reported as behind. */
 const WAIT_MS_MAX = 30_000;
-/** Steps of a scan between two lines that say how far it is. */
+/** Scan steps between two progress lines. */
 const TOLD_STEPS = 64;
-/** A sign of life while nothing is asked; and after how many of them nobody will ask any more. */
+/**
+ * Keepalive interval while no requests arrive, and the number of keepalives after which the tree is
+ * abandoned.
+ */
 const KEEPALIVE_MS = 5_000;
 const IDLE_BEATS_MAX = 24;
-/** Nothing is sent, and others have their turn. */
+/** Yielded to let other work run without sending anything. */
 const NOTHING = new Uint8Array(0);
 
 type Held = {
   readonly pinned: Pinned;
-  /** Answers that read the snapshot: the last one closes it. */
+  /** Responses that are reading the snapshot. The last one closes it. */
   userCount: number;
-  /** Versions are laid over it for another tree. The node counts snapshots, so one for each is what bounds such trees. */
+  /**
+   * Another tree overlays versions on this snapshot. The node limits snapshots, so allowing one
+   * overlay per snapshot limits such trees too.
+   */
   isBrought: boolean;
 };
 type OpenTree = Held & {
@@ -75,7 +81,7 @@ type Wanted = Pick<OpenTree, "from" | "to"> & {
 export class StoreTrees {
   private readonly store: PinnedStore;
   private readonly trees = new Map<string, OpenTree>();
-  /** The snapshots that they pinned themselves, from before the rows are read. */
+  /** The snapshots that trees pinned themselves, registered before their rows are read. */
   private readonly held = new Map<string, Held>();
 
   constructor(store: PinnedStore) {
@@ -98,7 +104,7 @@ export class StoreTrees {
     return lines(this.keepTree(wanted, signal));
   }
 
-  /** The children of nodes of a level. */
+  /** Returns the children of tree nodes on one level. */
   answerDigests({ target }: HttpRequest): HttpAnswer {
     const { query } = splitTarget(target);
     const tree = this.named(nameOf(query));
@@ -108,7 +114,7 @@ export class StoreTrees {
     );
   }
 
-  /** The rows below nodes of a level; with `values=1` what was written too. */
+  /** Returns the rows under tree nodes of one level; with `values=1`, also their values. */
   answerRows({ target }: HttpRequest): HttpAnswer {
     const { query } = splitTarget(target);
     const name = nameOf(query);
@@ -120,7 +126,10 @@ export class StoreTrees {
     return lines(digestLines(this.store));
   }
 
-  /** The versions held; how far the scan is; the root; then signs of life, until the client leaves. */
+  /**
+   * Streams the stored version range, scan progress, the root, then keepalives until the client
+   * disconnects.
+   */
   private async *keepTree(
     { name, of, seed, from, to, at }: Wanted,
     signal: AbortSignal,
@@ -159,7 +168,10 @@ export class StoreTrees {
     }
   }
 
-  /** A new snapshot would be at whatever version the store was written last. */
+  /**
+   * Brings an open snapshot forward to `at`. A new snapshot would be at whichever version was
+   * written last.
+   */
   private async brought(of: string, at: number, signal: AbortSignal): Promise<Pinned> {
     const earlier = this.held.get(of);
     if (earlier === undefined) throw notOpen(of);
@@ -239,7 +251,7 @@ async function* digestLines(store: PinnedStore): AsyncGenerator<Uint8Array> {
   }
 }
 
-/** A scan's steps, one a turn of the event loop; now and then how far it is. */
+/** Runs a scan, one step per turn of the event loop, with occasional progress lines. */
 async function* told<T>(
   steps: Generator<number, T>,
   { stepped }: Pinned,

@@ -10,16 +10,16 @@ export const TRACE_PATH = "/sync/trace";
 export const TRACE_WHATS = ["message", "state", "commit", "timer", "mark"] as const;
 
 export type TraceFilter = {
-  /** Only these; empty: any. */
+  /** Only these types of line; all if empty. */
   readonly what: readonly string[];
-  /** Only messages whose kind begins so. */
+  /** Only messages whose kind has this prefix. */
   readonly kind: string | null;
   readonly peer: string | null;
-  /** Also what is Paxos's alone. */
+  /** Include events that concern only Paxos. */
   readonly isAll: boolean;
 };
 
-/** Its first line says that from here on everything is told. */
+/** The first line confirms that tracing has started. */
 export type Tracer = { follow(filter: TraceFilter, signal: AbortSignal): AsyncGenerator<object> };
 
 export async function answerTrace(request: HttpRequest, tracer: Tracer): Promise<HttpAnswer> {

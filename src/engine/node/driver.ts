@@ -11,14 +11,18 @@ import { BrokenInvariant, unreachable } from "../base/invariant.ts";
 import type { Disk, DiskWrite } from "./disk/disk.ts";
 import { asPiece, atTurnsEnd } from "./os/turn.ts";
 
-/** Requests that wait for an answer. Above it new ones are refused with LOG_BUSY: memory stays bounded under any load. */
+/**
+ * Maximum requests awaiting an answer. Further ones are refused with LOG_BUSY, which bounds memory
+ * under any load.
+ */
 const REQUESTS_OPEN_MAX = 16_384;
 /**
- * A core may leave a request unanswered: it came too late, or its answer was to follow a write that found no space. It is
- * rejected after this time, on top of the asker's patience: whoever asks for the root of a very large store asks again.
+ * A core may leave a request unanswered, because it came too late or its answer depended on a write
+ * that found no space. It is rejected after this time plus the caller's own timeout. A caller that
+ * wants the root of a very large store asks again.
  */
 const REQUEST_MS = 90_000;
-/** Deadlines are checked so many times within that. */
+/** Deadlines are checked this many times within that period. */
 const EXPIRY_CHECKS = 9;
 /** The longest wait that one system timer can hold. */
 const TIMER_MS_MAX = 2 ** 31 - 1;
@@ -37,7 +41,7 @@ export type Ending<Reply> =
   | { readonly kind: "halt"; readonly code: ErrorCode; readonly detail: string }
   | { readonly kind: "closed" };
 
-/** Opens a transport; answers and losses come back through the two functions. */
+/** Opens a transport. Answers and lost connections are reported through the two callbacks. */
 export type Connect<Answer, Send> = (on: {
   message(from: NodeId, requestId: number, body: Answer): void;
   lost(peer: NodeId): void;
@@ -48,27 +52,33 @@ export type DriverOptions<Request, Answer, Send, Reply> = {
   readonly disk: Pick<Disk, "snapshot" | "write">;
   readonly connect: Connect<Answer, Send>;
   readonly mark?: (name: string, text: string | undefined) => void;
-  /** Requests that wait for the end of the event loop's turn, unless they come alone: those of one turn are stepped together (duty 11). */
+  /**
+   * Selects requests that wait for the end of the event loop's turn, unless they arrive alone, so
+   * that those of one turn are stepped together (duty 11).
+   */
   readonly joins?: (body: Request) => boolean;
-  /** What a request that was taken is rejected with, in place of TIMEOUT or NOT_READY. */
+  /** The error for an accepted request that gets no answer, instead of TIMEOUT or NOT_READY. */
   readonly unanswered?: (body: Request, cause: EngineError) => EngineError;
-  /** Longest wait for an answer, beside the asker's patience; 90 s. */
+  /** Longest wait for an answer, on top of the caller's timeout. Default: 90 s. */
   readonly requestMs?: number;
 };
 
 export type Driver<Request, Reply> = {
   /** Delivers the first event. */
   start(): void;
-  /** Resolves with the core's answer; rejects with LOG_BUSY at the bound, with TIMEOUT where none comes, with NOT_READY or the halt's code at the end. */
+  /**
+   * Resolves with the core's answer. Rejects with LOG_BUSY at the request limit, TIMEOUT if no
+   * answer comes, and NOT_READY or the halt's code once the driver has ended.
+   */
   request(from: NodeId, body: Request, patienceMs?: number): Promise<Reply>;
-  /** Ends it as if its core had asked. */
+  /** Halts the driver as if its core had asked to. */
   halt(code: ErrorCode, detail: string): void;
   /** Stops at once; resolves when the writes in flight have ended. Requests still open are rejected. */
   close(): Promise<void>;
   readonly ended: Promise<Ending<Reply>>;
 };
 
-/** An event before its turn, which fills in the rest. */
+/** A queued event. The remaining fields are filled in when it is delivered. */
 type Waiting<Request, Answer> = Happening<Request, Answer> &
   Pick<Clocks, "timeMs"> & { upMs: number; more?: boolean };
 type Waiter<Request, Reply> = {
@@ -88,7 +98,7 @@ type Segment<Send, Reply> = {
 /** An effect that waits for a write. An `arm` keeps its place among all arms and disarms of its timer. */
 type Late<Send, Reply> = { readonly effect: Effect<Send, Reply>; readonly order: number };
 
-/** A driver whose core has not heard `start` yet. */
+/** Creates a driver whose core has not yet received `start`. */
 export function openDriver<Request, Answer, Send, Reply>(
   options: DriverOptions<Request, Answer, Send, Reply>,
 ): Driver<Request, Reply> {
@@ -105,33 +115,36 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private readonly unanswered: (body: Request, cause: EngineError) => EngineError;
   private readonly requestMs: number;
   private readonly end: (ending: Ending<Reply>) => void;
-  /** Events that wait for their turn; with a token where a timer may be disarmed before its turn comes. */
+  /** Queued events. Timer events carry a token, since the timer may be disarmed before delivery. */
   private queue: { event: Waiting<Request, Answer>; token?: number }[] = [];
   private stepping = false;
-  /** The end of this turn of the event loop is waited for. */
+  /** A callback is scheduled for the end of this turn of the event loop. */
   private gathering = false;
-  /** Requests that could join others, in this turn; whether there was but one in the last turn that had some. */
+  /**
+   * The number of joinable requests in this turn, and whether the last turn that had any had only
+   * one.
+   */
   private joinCount = 0;
   private wasAlone = false;
   private ending: Ending<Reply> | null = null;
   private readonly waiters = new Map<number, Waiter<Request, Reply>>();
-  /** Runs while somebody waits. */
+  /** Runs while any request is waiting. */
   private expiryTimer: NodeJS.Timeout | undefined;
   private lastRequestId = 0;
   private readonly timers = new Map<string, Armed>();
   /** Order of the last arm or disarm listed for each timer: a late arm that is not the last is dropped. */
   private readonly timerOrders = new Map<string, number>();
   private lastOrder = 0;
-  /** Ends when every write asked for so far has ended, those of `accepts` aside. */
+  /** Resolves when all writes requested so far have finished, except those to `accepts`. */
   private writes: Promise<void> = Promise.resolve();
-  /** The same of those of `accepts`. */
+  /** The same for writes to `accepts`. */
   private accepts: Promise<void> = Promise.resolve();
   private inFlightCount = 0;
   private inFlightAccepts = 0;
   /** Writes not yet handed to the disk. */
   private unhandedCount = 0;
   private unhandedAccepts = 0;
-  /** The one database that all writes in flight are plain commits of, or null. */
+  /** If all writes in flight are plain commits to one database, that database; otherwise null. */
   private lane: Db | null = null;
 
   constructor(options: DriverOptions<Request, Answer, Send, Reply>) {
@@ -197,7 +210,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     await Promise.all([this.writes, this.accepts]);
   }
 
-  /** Rejects requests whose deadline has passed, so that their places come free. */
+  /** Rejects requests whose deadline has passed, which frees their slots. */
   private expire(): void {
     const nowMs = performance.now();
     for (const [id, { body, untilMs, reject }] of this.waiters) {
@@ -212,7 +225,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.expiryTimer = undefined;
   }
 
-  /** One client alone does not wait for the turn's end. */
+  /** A lone client does not wait for the end of the turn. */
   private join(event: Waiting<Request, Answer>): void {
     if (this.joinCount++ === 0 && this.wasAlone && this.waiters.size === 1) this.push(event);
     else this.queue.push({ event });
@@ -256,7 +269,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
           if (token !== undefined && !this.fired(event, token)) continue;
           if (event.kind === "request" && next?.kind === "request")
             event.more = this.joins(event.body) && this.joins(next.body); // duty 11
-          event.upMs = performance.now(); // now, not when it came: a lease may have run out while it waited
+          event.upMs = performance.now(); // the time of delivery, not of arrival: a lease may have expired in between
           this.take(this.core.step(event, snap));
         }
       }
@@ -271,7 +284,8 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   private fired(event: Waiting<Request, Answer>, token: number): boolean {
     if (event.kind !== "timer" || this.timers.get(event.timer)?.token !== token) return false;
     this.timers.delete(event.timer);
-    if (this.timerOrders.get(event.timer) === token) this.timerOrders.delete(event.timer); // names of timers may be used once
+    // Many timer names are used only once.
+    if (this.timerOrders.get(event.timer) === token) this.timerOrders.delete(event.timer);
     return true;
   }
 
@@ -356,7 +370,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
           this.unhandedCount--;
           return hand();
         });
-    done.catch(() => {}); // heard below, once the writes before it have ended
+    done.catch(() => {}); // handled below, once the earlier writes have finished
     this.writes = this.writes
       .then(() => done)
       .finally(() => this.inFlightCount--)
@@ -367,7 +381,10 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     segment.ended = this.writes;
   }
 
-  /** Those of `accepts` go together too, and wait for another write only where their own step lists it before them. */
+  /**
+   * Writes to `accepts` are grouped too. They wait for another write only if their own step lists
+   * it first.
+   */
   private accept(
     { ticket, db, batch }: Extract<Effect<Send, Reply>, { kind: "write" }>,
     segment: Segment<Send, Reply>,
@@ -379,7 +396,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
         ? this.disk.write({ db, batch })
         : this.handLater({ db, batch }, behind);
     const isFirst = this.inFlightAccepts++ === 0;
-    if (!isFirst) done.catch(() => {}); // heard once the writes before it have ended
+    if (!isFirst) done.catch(() => {}); // handled once the earlier writes have finished
     this.accepts = (isFirst ? done : this.accepts.then(() => done)).then(
       () => {
         this.inFlightAccepts--;
@@ -403,9 +420,10 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
 
   private stored(ticket: number, segment: Segment<Send, Reply>): void {
     if (this.ending !== null) return;
-    // What was listed after the write goes first. Whoever is answered goes on within this turn of the event loop: the core
-    // hears `stored` behind it, when its answers have left.
-    this.stepping = true; // a loss told by a send waits until all of them are performed
+    // The effects listed after the write run first. Callers that get an answer continue within this
+    // turn of the event loop; the core receives `stored` afterwards, once its answers have been
+    // sent.
+    this.stepping = true; // a lost connection reported by a send waits until all effects are performed
     if (!segment.step.refused)
       for (const { effect, order } of segment.after)
         if (this.ending === null) this.perform(effect, order);
@@ -414,10 +432,14 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.queue.push({ event });
     if (segment.after.length === 0) this.goOn();
     else if (!segment.accepts) this.gather();
-    else void AT_ONCE.then(this.goOn); // a vote is on its link by then: one more turn would cost as much as the step
+    // A vote is on its link by then; another turn would cost as much as the step.
+    else void AT_ONCE.then(this.goOn);
   }
 
-  /** Duty 4: only a lack of space is survived, and then nothing that waited for this step's writes ever happens. */
+  /**
+   * Duty 4: only a full disk is survivable, and then no effect that waited for this step's writes
+   * is performed.
+   */
   private unstored(ticket: number, segment: Segment<Send, Reply>, error: unknown): void {
     if (error instanceof EngineError && error.code === "STORE_FULL") {
       segment.step.refused = true;
@@ -451,7 +473,7 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     this.timers.delete(timer);
   }
 
-  /** Duty 8: the first answer counts, and there may be nobody left to hear it. */
+  /** Duty 8: only the first answer counts, and the caller may be gone. */
   private answer(id: number, body: Reply): void {
     const waiter = this.waiters.get(id);
     this.waiters.delete(id);
@@ -478,7 +500,10 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
   }
 }
 
-/** Work cut in pieces goes on so: behind what came meanwhile and a vote that is being written, without the millisecond of the shortest timeout. */
+/**
+ * Schedules the next piece of a long task: after pending events and any vote being written, but
+ * without the one-millisecond minimum of a timeout.
+ */
 function soon(fire: () => void): () => void {
   let isWanted = true;
   asPiece(() => isWanted && fire());
@@ -498,7 +523,9 @@ function endingError(ending: Ending<unknown>): EngineError {
   return new EngineError("NOT_READY", "this node is stopping");
 }
 
-/** The code and detail of anything thrown: an error of the table as it is, everything else as FAILED. */
+/**
+ * The code and detail of anything thrown. An EngineError keeps its code; everything else is FAILED.
+ */
 export function describeFailure(error: unknown): { code: ErrorCode; detail: string } {
   if (error instanceof EngineError) return { code: error.code, detail: error.message };
   return {

@@ -15,11 +15,11 @@ import { rewriteFile } from "../os/replace-file.ts";
 import { CONFIG_FILE, loadNode, type Member, type NodeConfig } from "./config.ts";
 import { ADDED_ROLES, withKeys, withMember, withoutMember } from "./member-text.ts";
 
-/** From the text of `config.toml` to the one that it is to have. */
+/** Transforms the text of `config.toml`. */
 export type EditConfig = (text: string) => string;
 
 export class LiveConfig {
-  /** Its `members` and `merge` are those of now. */
+  /** Its `members` and `merge` always reflect the current config. */
   readonly node: NodeConfig;
   private readonly now: { members: readonly Member[]; merge: NodeConfig["merge"] };
   private allowedKeys: ReadonlyMap<string, NodeId>;
@@ -45,7 +45,10 @@ export class LiveConfig {
     return this.allowedKeys;
   }
 
-  /** Reads the file again, with the keys put into it that were told; returns whose are others now. Throws BAD_CONFIG as a start would. */
+  /**
+   * Reloads the file, after writing the given keys into it. Returns the members whose keys changed.
+   * Throws BAD_CONFIG, as a start would.
+   */
   takeKeys(told: MemberKeys | null): Promise<readonly NodeId[]> {
     if (told === null) return this.take((text) => text);
     const { id, ...keys } = told;
@@ -63,21 +66,27 @@ export class LiveConfig {
     });
   }
 
-  /** Changes the file, and goes by it; returns the members that are new, gone, or have other keys. */
+  /**
+   * Edits the file and applies it. Returns the members that were added or removed, or whose keys
+   * changed.
+   */
   take(edit: EditConfig): Promise<readonly NodeId[]> {
-    const taken = this.taking.then(() => this.takeNext(edit)); // one after the other: each changes what the one before wrote
+    // Serialised: each edit builds on the previous one.
+    const taken = this.taking.then(() => this.takeNext(edit));
     this.taking = taken.catch(() => {});
     return taken;
   }
 
-  /** Throws what a start with this member would. */
+  /** Throws whatever a start with this member would throw. */
   async checkAdded({ id: name, ...texts }: NewMember): Promise<void> {
     await this.check((text) => withMember(text, { name, roles: ADDED_ROLES, ...texts }));
   }
 
   /**
-   * Throws what a start without this member would; says whether there is one. Who is no voter any more is on its way out of the config
-   * too: a role that only the two of them have would be left to nobody. Or it waits to be replaced, after `node recover`: then that comes first.
+   * Throws whatever a start without this member would throw, and returns whether the member exists.
+   * A node that no longer votes is also on its way out of the config, so a role that only those two
+   * have would be left empty. Or that node awaits replacement after `node recover`, which must then
+   * come first.
    */
   async checkRemoved(id: string, voters: readonly string[]): Promise<boolean> {
     const { members, self } = this.node;

@@ -10,7 +10,7 @@ import { type Endpoint, endpointText } from "../os/endpoint.ts";
 import { type Member, type Role, SERVICE_PORTS, type ServicePort } from "./config.ts";
 import { headerIn, keyIn } from "./toml-section.ts";
 
-/** A section's values as they stand in the file. */
+/** A section's values as written in the file. */
 export type MemberText = {
   readonly name: string;
   readonly roles: readonly Role[];
@@ -25,8 +25,8 @@ export type MemberText = {
 };
 
 /**
- * Of a node that was added: it serves the log, and has no other part in it. Who orders, copies and stores entries is counted by
- * quorums, which a person sets.
+ * An added node serves the log and has no other role in it. The ordering, backup and storage roles
+ * count towards quorums, which the operator sets.
  */
 export const ADDED_ROLES: readonly Role[] = ["frontend"];
 
@@ -40,7 +40,9 @@ export const textOf = ({ name, roles, voter, ...member }: Member): MemberText =>
   ...(voter === null ? {} : { number: voter.number, birth: toHex(voter.birth) }),
 });
 
-/** A JSON string is a TOML basic string, as long as no control character is in it: none of ours has one. */
+/**
+ * A JSON string without control characters is a valid TOML basic string, and our values have none.
+ */
 const valueText = (value: string | number | readonly string[]): string =>
   Array.isArray(value) ? `[${value.map(valueText).join(", ")}]` : JSON.stringify(value);
 
@@ -52,7 +54,7 @@ export const memberLines = (member: MemberText): string[] => [
   ...Object.entries(member).map(([key, value]) => pair(key, value)),
 ];
 
-/** The member's section as given, in the place of the one that is there, or behind all others. */
+/** Replaces the member's section, or appends it if there is none. */
 export function withMember(text: string, member: MemberText): string {
   const section = sectionOf(text, member.name);
   if (section === null) return `${text.trimEnd()}\n\n${memberLines(member).join("\n")}\n`;
@@ -64,7 +66,7 @@ export function withoutMember(text: string, name: string): string {
   return section === null ? text : `${spliced(text, section, []).trimEnd()}\n`;
 }
 
-/** The member's keys as text of its section. Throws UNKNOWN_NODE, naming the file. */
+/** Writes the member's keys into its section. Throws UNKNOWN_NODE, naming the file. */
 export function withKeys(
   text: string,
   name: string,
@@ -75,7 +77,7 @@ export function withKeys(
   if (section === null) throw new EngineError("UNKNOWN_NODE", `${name} is not a member in ${path}`);
   const lines = section.lines.map((line) => {
     const key = keyIn(line) ?? "";
-    // the value alone: behind it may be somebody's comment
+    // replace only the value: a comment may follow it
     return Object.hasOwn(keys, key)
       ? line.replace(/(?<==\s*)(?:"[^"]*"|'[^']*')/, JSON.stringify(keys[key]))
       : line;
@@ -83,7 +85,10 @@ export function withKeys(
   return spliced(text, section, lines);
 }
 
-/** Another member's file as that of this one, which is in it: it listens as the file says that it is reached. */
+/**
+ * Turns another member's config into the config of `name`, which must be listed in it. The node
+ * listens on the addresses given in its member section.
+ */
 export function textFor(text: string, name: string): string {
   const own = sectionOf(text, name);
   const address = (port: string): string => own?.lines.find((line) => keyIn(line) === port) ?? "";
@@ -118,7 +123,10 @@ const spliced = (text: string, { from, lines }: Section, next: readonly string[]
     .toSpliced(from, lines.length, ...next)
     .join("\n");
 
-/** The member's `[[member]]` up to its last value: what people wrote behind it may be about the next section. */
+/**
+ * The member's `[[member]]` section up to its last value. Comments after that may belong to the
+ * next section.
+ */
 function sectionOf(text: string, name: string): Section | null {
   const all = text.split("\n");
   for (const [from, header] of all.entries()) {

@@ -26,7 +26,7 @@ export async function writeRunning(dir: string, running: Running): Promise<void>
 export const removeRunning = (dir: string): Promise<void> =>
   rm(join(dir, RUNNING_FILE), { force: true });
 
-/** What runs in this folder, or null where nothing does or it cannot be known. */
+/** The daemon that runs in this directory; null if none does or it cannot be determined. */
 export async function readRunning(dir: string): Promise<Running | null> {
   const text = await readFile(join(dir, RUNNING_FILE), "utf8").catch(() => null);
   const found = text === null ? null : parseRunning(text);
@@ -50,6 +50,6 @@ function parseRunning(text: string): (Running & { started: string | null }) | nu
       return null;
     return { pid, boot, ports: { peer, admin, log }, started };
   } catch {
-    return null; // torn or foreign: nothing is known
+    return null; // torn or unrecognised file
   }
 }

@@ -8,14 +8,17 @@ import { EngineError } from "../../base/errors.ts";
 /** Bounds the search for a bad line, which is quadratic. */
 const LINES_TRIED_MAX = 2_000;
 
-/** One setting as it is in force. `origin` is `config.toml:12`, or says in words why the value is what it is. */
+/**
+ * One effective setting. `origin` is a location such as `config.toml:12`, or explains where the
+ * value comes from.
+ */
 export type Setting = { readonly key: string; readonly value: string; readonly origin: string };
 
-/** A form that a value must have: the parsed value, or null where it has not. */
+/** The required form of a value. `parse` returns null if the value does not match. */
 export type Form<T> = {
   readonly what: string;
   parse(value: unknown): T | null;
-  /** What is in its place is not repeated by an error: those are read by others than the file. */
+  /** Errors do not quote the value, since they reach people who cannot read the file. */
   readonly isSecret?: boolean;
 };
 
@@ -56,7 +59,7 @@ export const headerIn = (line: string): string | null =>
 export const keyIn = (line: string): string | null =>
   /^\s*["']?([^\s"'=[#]+)["']?\s*=/.exec(line)?.[1] ?? null;
 
-/** A whole file; `settings` grows in the order the keys are taken. */
+/** A whole file. `settings` lists keys in the order in which they are read. */
 export class TomlFile {
   readonly settings: Setting[] = [];
   /** Name for messages: the path. */
@@ -74,14 +77,17 @@ export class TomlFile {
     throw new EngineError("BAD_CONFIG", `${this.file}${line > 0 ? `:${line}` : ""}: ${detail}`);
   }
 
-  /** Line of the `count`-th header `[name]` or `[[name]]`, counted from 0; 0 where there is none. */
+  /** Line number of the `count`-th (from 0) header `[name]` or `[[name]]`; 0 if there is none. */
   headerLine(name: string, count: number): number {
     let seen = -1;
     const at = this.lines.findIndex((line) => headerIn(line) === name && ++seen === count);
     return at + 1;
   }
 
-  /** Line of `key = …` within the section whose header stands on `header`; the header's own where it cannot be found. */
+  /**
+   * Line number of `key = …` in the section whose header is on line `header`; `header` if the key
+   * is not found.
+   */
   keyLine(header: number, key: string): number {
     for (let at = header; at < this.lines.length; at++) {
       const line = this.lines[at] as string;
@@ -105,7 +111,7 @@ export class TomlSection {
     this.left = new Map(Object.entries(values));
   }
 
-  /** The value of a key that must be there. */
+  /** The value of a required key. */
   take<T>(key: string, form: Form<T>): T {
     const value = this.maybe(key, form);
     return (
@@ -140,7 +146,7 @@ export class TomlSection {
     return value;
   }
 
-  /** A table below this one; empty where it is not in the file. */
+  /** A subtable; empty if it is not in the file. */
   table(key: string): TomlSection {
     const raw = this.left.get(key) ?? {};
     this.left.delete(key);
@@ -150,7 +156,7 @@ export class TomlSection {
     return new TomlSection(this.file, key, header, raw);
   }
 
-  /** The tables of `[[key]]`, in the order they stand. */
+  /** The tables of `[[key]]`, in file order. */
   tables(key: string): readonly TomlSection[] {
     const raw = this.left.get(key) ?? [];
     this.left.delete(key);
@@ -164,12 +170,12 @@ export class TomlSection {
     });
   }
 
-  /** Refuses a value for a reason that its form alone does not show. */
+  /** Rejects a value for a reason other than its form. */
   refuse(key: string, detail: string): never {
     return this.file.refuse(this.file.keyLine(this.header, key), `${this.label(key)} ${detail}`);
   }
 
-  /** Everything was taken, or BAD_CONFIG. */
+  /** Throws BAD_CONFIG if any key was not read. */
   end(): void {
     for (const key of this.left.keys())
       this.file.refuse(this.file.keyLine(this.header, key), `${this.label(key)} is unknown`);
@@ -184,7 +190,7 @@ function parseToml(file: string, text: string): object {
   try {
     return Bun.TOML.parse(text);
   } catch (cause) {
-    // what it quotes stands in the line, and may be a token without its quotes
+    // drop the quoted text: it comes from the line and may be a secret token that lacks its quotes
     const reason =
       cause instanceof Error
         ? cause.message.replace(/^TOML Parse error: /, "").replace(/: ".*"$/s, "")
@@ -193,7 +199,7 @@ function parseToml(file: string, text: string): object {
   }
 }
 
-/** The parser does not say where it stopped: behind the longest run of whole lines that it takes. */
+/** The parser does not report a position, so take the line after the longest prefix that parses. */
 function badLine(text: string): number {
   const lines = text.split("\n");
   for (let count = Math.min(lines.length, LINES_TRIED_MAX); count > 0; count--) {
@@ -201,7 +207,7 @@ function badLine(text: string): number {
       Bun.TOML.parse(lines.slice(0, count).join("\n"));
       return count + 1;
     } catch {
-      // one line less
+      // try one line fewer
     }
   }
   return 1;

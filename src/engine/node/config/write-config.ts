@@ -28,7 +28,7 @@ export type ConfigDraft = {
   readonly knobs: Readonly<Record<string, number | string>>;
 };
 
-/** Mode 0600: the file may come to hold a token. */
+/** Mode 0600, because the file may later hold a token. */
 export const writeConfig = (dir: string, draft: ConfigDraft): Promise<void> =>
   replaceFile(join(dir, CONFIG_FILE), configText(draft), 0o600);
 

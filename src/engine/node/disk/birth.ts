@@ -9,7 +9,7 @@ import type { Disk } from "./disk.ts";
 
 export const BIRTH_BYTES = 8;
 
-/** The store's birth; a store without one is given one. */
+/** Returns the store's birth id, creating one if there is none. */
 export async function keptBirth(disk: Disk): Promise<Uint8Array> {
   const known = storedBirth(disk);
   if (known !== null) return known;
@@ -18,7 +18,7 @@ export async function keptBirth(disk: Disk): Promise<Uint8Array> {
   return birth;
 }
 
-/** Throws STORE_CORRUPT where there is none: every store was made with one. */
+/** Throws STORE_CORRUPT if there is none, since every store is created with one. */
 export function birthOf(disk: Disk, dir: string): Uint8Array {
   const birth = storedBirth(disk);
   if (birth === null) throw new EngineError("STORE_CORRUPT", `${dir}: its store has no node/birth`);

@@ -12,18 +12,24 @@ import { flush, writeThrough } from "./flush.ts";
 
 /** A multiple of every disk's sector. */
 export const PAGE_BYTES = 4_096;
-/** Memory for so much stays with a file; a longer write has its own, until the next one. */
+/**
+ * Each file keeps a buffer of this size. A longer write gets its own buffer, held until the next
+ * write.
+ */
 const KEPT_BYTES = 256 * 1_024;
 /** ext4 and XFS, as statfs(2) names them. */
 const DIRECT_TYPES = [0xef53, 0x5846_5342];
 
-/** The last write of a file: `pages` begins with its bytes `[from, to)`; `to` is -1 where they are not known. Invariant: `from` is a page's first byte. */
+/**
+ * A file's last write: `pages` starts with the file's bytes `[from, to)`; `to` is -1 if they are
+ * unknown. Invariant: `from` is page-aligned.
+ */
 type Staged = { readonly kept: Uint8Array; pages: Uint8Array; from: number; to: number };
 
 /** By descriptor. */
 const staged = new Map<number, Staged>();
 
-/** Of a file that exists, for `writeAt` and `makeDurable` in turn. */
+/** Opens an existing file for alternating calls of `writeAt` and `makeDurable`. */
 export function openDirect(path: string): number {
   if (process.platform !== "linux" || !DIRECT_TYPES.includes(statfsSync(path).type))
     return openSync(path, "r+");
@@ -34,7 +40,7 @@ export function openDirect(path: string): number {
     return fd;
   } catch (error) {
     if (error instanceof Error && "code" in error && error.code === "EINVAL")
-      return openSync(path, "r+"); // not as it is mounted
+      return openSync(path, "r+"); // the mount does not support O_DIRECT
     throw error;
   }
 }
@@ -44,7 +50,10 @@ export function closeDirect(fd: number): void {
   closeSync(fd);
 }
 
-/** Into memory, ours or the kernel's; `makeDurable` comes before the next one. Throws STORE_TRUNCATED where the file was cut meanwhile. */
+/**
+ * Writes to our buffer or to the page cache. Call `makeDurable` before the next write. Throws
+ * STORE_TRUNCATED if the file has been truncated.
+ */
 export function writeAt(fd: number, bytes: Uint8Array, at: number): void {
   const last = staged.get(fd);
   if (last !== undefined) stage(fd, last, bytes, at);
@@ -53,7 +62,7 @@ export function writeAt(fd: number, bytes: Uint8Array, at: number): void {
       done += writeSync(fd, bytes, done, bytes.length - done, at + done);
 }
 
-/** What `writeAt` was given is on the disk when it resolves; rejects with the system's error. */
+/** Resolves when the last `writeAt` is on disk. Rejects with the system error. */
 export function makeDurable(fd: number): Promise<void> {
   const last = staged.get(fd);
   return last === undefined
@@ -71,7 +80,7 @@ function stage(fd: number, last: Staged, bytes: Uint8Array, at: number): void {
   const length = wholePages(before + bytes.length);
   const pages = length <= KEPT_BYTES ? last.kept : alignedPages(length);
   if (at < last.from || at > last.to) {
-    last.to = -1; // a read that fails may have changed the pages
+    last.to = -1; // a failed read may have changed the pages
     if (before > 0 && readSync(fd, pages, 0, PAGE_BYTES, from) < PAGE_BYTES)
       throw new EngineError(
         "STORE_TRUNCATED",

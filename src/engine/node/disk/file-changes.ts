@@ -12,16 +12,16 @@ import { EngineError } from "../../base/errors.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
 import { isNoSpace } from "../../store/lmdb-file.ts";
 
-/** What of the node's folder is not a plain file of a core. */
+/** Names in the node's directory that a core may not use as plain files. */
 const RESERVED = new Set(["store", "log", "small", "accepts.0", "accepts.1", "identity"]);
 const FILE_MODE = 0o644;
 
-/** The system calls that may fail; a test stands in for them. */
+/** The system calls that can fail. Tests replace them. */
 export type FileCalls = {
   open(path: string, flags: string, mode: number): Promise<FileHandle>;
   write(file: FileHandle, bytes: Uint8Array, at: number): Promise<void>;
   truncate(file: FileHandle, length: number): Promise<void>;
-  /** Data and what is needed to read it back. */
+  /** Syncs the data and the metadata needed to read it back. */
   datasync(file: FileHandle): Promise<void>;
   sync(file: FileHandle): Promise<void>;
   rename(from: string, to: string): Promise<void>;
@@ -52,7 +52,9 @@ export function insidePath(dir: string, file: string): string {
   return join(dir, file);
 }
 
-/** Throws STORE_FULL where only space was missing (nothing of this change is left), the system's own error otherwise. */
+/**
+ * Throws STORE_FULL if the disk is full (the change is then undone), otherwise the system error.
+ */
 export async function changeFile(dir: string, change: FileChange, calls: FileCalls): Promise<void> {
   try {
     switch (change.change) {
@@ -91,11 +93,12 @@ async function append(
     if (size < at)
       throw new EngineError("STORE_TRUNCATED", `${path}: ${size} bytes, an append starts at ${at}`);
     if (size > at) await calls.truncate(file, at);
-    // its name first: whoever made it may have got no further, and where it has bytes nobody asks again
+    // sync the directory entry first: the file's creator may have crashed before doing so, and this
+    // is skipped once the file has data
     if (size === 0) await syncFolders(dir, [name], calls);
     try {
       await calls.write(file, bytes, at);
-      await calls.datasync(file); // some file systems look for room only here
+      await calls.datasync(file); // some file systems only allocate space here
     } catch (error) {
       if (isNoSpace(error)) await calls.truncate(file, at);
       throw error;
@@ -138,7 +141,7 @@ async function replace(
   await syncFolders(dir, [name], calls);
 }
 
-/** The folder of a file, durable up to the node's own. */
+/** Creates a file's directory and syncs each directory up to the node's. */
 async function makeFolder(dir: string, path: string, calls: FileCalls): Promise<void> {
   const made = await mkdir(dirname(path), { recursive: true });
   if (made === undefined) return;
@@ -164,7 +167,7 @@ export function fileSize(dir: string, file: string): number | null {
   return statSync(insidePath(dir, file), { throwIfNoEntry: false })?.size ?? null;
 }
 
-/** Bytes `[from, to)`, cut at the file's end; null where there is no such file. */
+/** Reads bytes `[from, to)`, clipped to the end of the file. Null if the file does not exist. */
 export function fileRead(dir: string, file: string, from: number, to: number): Uint8Array | null {
   const path = insidePath(dir, file);
   let fd: number;
@@ -179,7 +182,8 @@ export function fileRead(dir: string, file: string, from: number, to: number): U
     let done = 0;
     while (done < bytes.length) {
       const count = readSync(fd, bytes, done, bytes.length - done, from + done);
-      if (count === 0) return bytes.slice(0, done); // cut by another process since its size was read
+      // Another process truncated it after we read its size.
+      if (count === 0) return bytes.slice(0, done);
       done += count;
     }
     return bytes;
@@ -188,7 +192,7 @@ export function fileRead(dir: string, file: string, from: number, to: number): U
   }
 }
 
-/** Names of the plain files in a folder, sorted; `""` is the node's own. */
+/** Sorted names of the plain files in a directory; `""` is the node's directory. */
 export function fileList(dir: string, folder: string): readonly string[] {
   try {
     const entries = readdirSync(folder === "" ? dir : insidePath(dir, folder), {

@@ -12,27 +12,30 @@ import { fromLibc } from "../../store/libc.ts";
 import { Poller } from "../os/poll.ts";
 import { pollInTurns, type Wait, waitInTurns } from "../os/turn.ts";
 
-/** The first `length` of these bytes, for the file's offset `at`. */
+/** The first `length` bytes of `bytes`, to be written at file offset `at`. */
 type Pages = { readonly bytes: Uint8Array; readonly length: number; readonly at: number };
-/** Null: what was written before. */
+/** With null, flushes what was written earlier. */
 type Flush = (fd: number, pages: Pages | null) => Promise<void>;
 /** Keeps the pages alive while the disk reads them. */
 type Waiter = { readonly pages: Pages | null; resolve(): void; reject(error: Error): void };
 
-/** The C library has no names for these calls. */
+/** System call numbers; the C library has no wrappers for these. */
 const CALLS: Partial<
   Record<string, { readonly setup: number; readonly submit: number; readonly events: number }>
 > = {
   x64: { setup: 206, submit: 209, events: 208 },
   arm64: { setup: 0, submit: 2, events: 4 },
 };
-/** Flushes at once; a process has one journal that is written all the time. */
+/** Maximum concurrent flushes. A process has only one busy journal. */
 const SLOTS = 8;
-/** struct iocb and struct io_event of linux/aio_abi.h, and struct epoll_event where it is largest. */
+/**
+ * Sizes of struct iocb and struct io_event (linux/aio_abi.h), and the largest size of struct
+ * epoll_event.
+ */
 const REQUEST_BYTES = 64;
 const EVENT_BYTES = 32;
 const WATCH_BYTES = 16;
-/** Within its `data`, be the struct packed or not. */
+/** An offset inside the `data` field, whether or not the struct is packed. */
 const WATCH_TAG_AT = 8;
 const PWRITE = 1;
 const FDSYNC = 3;
@@ -40,27 +43,39 @@ const TELLS_BY_FD = 1;
 const CLOEXEC = 0o2_000_000;
 const EPOLL_ADD = 1;
 const EPOLLIN = 1;
-/** Told once for each end of a flush: nobody has to read the counter, a call that a vote would wait for. */
+/**
+ * Edge-triggered: one event per completed flush. This saves reading the counter, a system call that
+ * would delay a vote.
+ */
 const EPOLLET = 2 ** 31;
 const WORD = 2 ** 32;
-/** A signal may interrupt the call that fetches what ended. */
+/** A signal may interrupt the call that fetches completions. */
 const FETCHES_MAX = 3;
 
 let flushing: Flush | null = null;
 let pollMs = 0;
 
-/** From now on this process does not sleep while its flushes follow each other within so long (`node/os/poll.ts`); 0: it always does. */
+/**
+ * Makes this process poll instead of sleeping while flushes are at most `withinUs` apart
+ * (`node/os/poll.ts`). 0 disables polling.
+ */
 export function pollBetweenFlushes(withinUs: number): void {
   pollMs = withinUs / 1_000;
 }
 
-/** Durable when it resolves, as after fdatasync(2); rejects with the system's error, its name as `code`. */
+/**
+ * Like fdatasync(2): the data is durable when it resolves. Rejects with the system error, whose
+ * name is in `code`.
+ */
 export function flush(fd: number): Promise<void> {
   flushing ??= byKernel() ?? byThread;
   return flushing(fd, null);
 }
 
-/** The same for pages of a file that was opened with O_DIRECT and O_DSYNC. Nobody changes them until it has ended; a part of them is EIO. */
+/**
+ * Durably writes pages to a file opened with O_DIRECT and O_DSYNC. The pages must not change until
+ * it finishes. A short write is EIO.
+ */
 export function writeThrough(fd: number, pages: Pages): Promise<void> {
   flushing ??= byKernel() ?? byThread;
   return flushing(fd, pages);
@@ -129,7 +144,7 @@ function byKernel(): Flush | null {
     for (let at = 0; at < count * EVENT_BYTES; at += EVENT_BYTES)
       end(events.getUint32(at, true), events.getInt32(at + 16, true));
     if (count >= 0) return;
-    flushing = byThread; // whose end a later event would tell is not known
+    flushing = byThread; // later events could no longer be matched to their flushes
     for (const slot of waiters.keys()) end(slot, -constants.errno.EIO);
   };
   const hasCome = (withinMs = 0): boolean => {
@@ -165,7 +180,7 @@ function byKernel(): Flush | null {
   };
 }
 
-/** The fields of a request that differ from one to the next. */
+/** Fills in the fields that differ between requests. */
 function describe(requests: DataView, at: number, fd: number, pages: Pages | null): void {
   requests.setUint16(at + 16, pages === null ? FDSYNC : PWRITE, true);
   requests.setInt32(at + 20, fd, true);
@@ -180,8 +195,8 @@ function setU64(view: DataView, at: number, value: number): void {
 }
 
 /**
- * What the runtime waits on, which can itself be waited for (epoll(7)). Not the watchers of earlier loads of this module:
- * the kernel refuses a chain of more than five.
+ * The runtime's epoll descriptors, which can themselves be watched (epoll(7)). Excludes watchers
+ * from earlier loads of this module, because the kernel refuses chains longer than five.
  */
 function loopFds(): number[] {
   const isLoop = (fd: string): boolean =>
@@ -194,7 +209,10 @@ function loopFds(): number[] {
     .map(Number);
 }
 
-/** Null where the system does not tell, or the descriptor is closed by now, as the one is that listed them. */
+/**
+ * Null if the system does not provide it or the descriptor is already closed, like the one used to
+ * list them.
+ */
 function told<T>(read: () => T): T | null {
   try {
     return read();

@@ -9,11 +9,11 @@ import { decodeRecord, holdsRecordFrom, type JournalRecord } from "../../store/j
 import { applyBatch } from "../../store/memory.ts";
 import { emptyTree, type Tree, treeBytes } from "../../store/tree.ts";
 
-/** From here on the rows may go to the other file, unless they themselves are so long. */
+/** The journal may switch files once it is this long and at least twice the size of its rows. */
 export const SEGMENT_BYTES = 4 * 1_024 * 1_024;
 export const isLongEnough = (end: number, rows: () => Tree): boolean =>
   end >= SEGMENT_BYTES && end >= 2 * treeBytes(rows());
-/** A file grows by so much at a time: only such a flush has metadata to write. */
+/** Files grow in steps of this size, so only those flushes write metadata. */
 export const GROW_BYTES = 1_024 * 1_024;
 
 export const journalExists = (path: string): boolean =>
@@ -57,7 +57,7 @@ export function recovered(path: string): Recovered {
     isLeft = !next.isWhole && next.batches.length === 0;
   }
   mustHaveGrown(`${path}.${newer.number}`, newer.bytes.length, ends);
-  // a torn record is the last one there is: nothing was written behind it
+  // only the last record can be torn, since nothing is written after it
   if (holdsRecordFrom(newer.bytes, end, sequence + 1))
     throw new EngineError(
       "STORE_CORRUPT",
@@ -82,8 +82,9 @@ export function recovered(path: string): Recovered {
 }
 
 /**
- * A file grows by whole pieces, durably, before anything is written to the new one: beyond them lies nothing but the record
- * that the journal was made with. With more there, it was cut off, and acknowledged records with it.
+ * A file grows durably in whole steps before anything is written to the new part. The only record
+ * beyond the last whole step can be the one that created the journal. If there are more, the file
+ * was truncated and acknowledged records are lost.
  */
 function mustHaveGrown(path: string, bytes: number, ends: readonly number[]): void {
   const grown = bytes - (bytes % GROW_BYTES);
@@ -96,10 +97,11 @@ function mustHaveGrown(path: string, bytes: number, ends: readonly number[]): vo
 }
 
 /**
- * The newer file is long enough to be left, and the other one begins with no whole record: a crash tore it as the files took
- * turns, or it was the newest and is lost, with all that was acknowledged on it. Where the files took turns before, the other
- * one is long and never gets shorter. Gap: where the process was killed in their first turn, before the last record of `leave`,
- * nothing tells a lost file from one that was not begun.
+ * Called when the newer file is long enough for a switch and the other does not start with a
+ * complete record. Either a crash tore that record during the switch, or the other file was the
+ * newest and is lost with everything acknowledged in it. If the files have switched before, the
+ * other file is long and never shrinks. Gap: if the process was killed during the first switch,
+ * before the final record of `leave`, a lost file looks the same as one never started.
  */
 function mustBeLeftWhole(path: string, bytes: number, first: JournalRecord): void {
   if (first.batches.length > 0 && bytes < SEGMENT_BYTES)
@@ -114,7 +116,7 @@ function beginning(bytes: Uint8Array): JournalRecord | null {
   return first?.isWhole === true ? first : null;
 }
 
-/** Rows outlive the bytes that they were read from. */
+/** Copies the keys, because rows outlive the buffer that they were read from. */
 const copied = (batch: Batch): Batch =>
   batch.map((op): Op => (op.op === "put" ? { ...op, key: op.key.slice() } : op));
 

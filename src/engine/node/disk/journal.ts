@@ -36,31 +36,37 @@ import {
   SEGMENT_BYTES,
 } from "./journal-files.ts";
 
-/** In a node's folder: the journal of the database `accepts`, whose files are `accepts.0` and `accepts.1`. */
+/**
+ * The journal of the `accepts` database in a node's directory. Its files are `accepts.0` and
+ * `accepts.1`.
+ */
 export const JOURNAL_FILE = "accepts";
 
-/** A read fails where a record is written meanwhile; so many failures in a row are damage. */
+/** A read can fail because of a concurrent write. This many failures in a row mean corruption. */
 const READS_MAX = 5;
 const PAGE = new Uint8Array(PAGE_BYTES);
-/** Where a record would begin. */
+/** Zeros that overwrite the start of a record. */
 const NO_RECORD = new Uint8Array(8);
-/** What one flush takes of what waits. */
+/** Maximum bytes of queued batches per flush. */
 const GROUP_BYTES_MAX = 4 * 1_024 * 1_024;
-/** The files take turns when so few new rows are to be carried over, as behind an erasure: two thousand hold up the node for 30 ms. */
+/**
+ * The files switch when at most this many new rows must be carried over, as just after an erasure.
+ * Carrying two thousand stalls the node for 30 ms.
+ */
 const CARRIED_COUNT = 256;
-/** From here on no erasure is waited for. */
+/** At this length the files switch without waiting for an erasure. */
 const OVERDUE_BYTES = 2 * SEGMENT_BYTES;
-/** Rows of a whole record are cut into batches of so much. */
+/** The rows of a full record are split into batches of this size. */
 const PART_BYTES = 2 * 1_024 * 1_024;
 
-/** The system calls that may fail; a test stands in for them. */
+/** The system calls that can fail. Tests replace them. */
 export type JournalCalls = {
-  /** For records. */
+  /** Opens a file for writing records. */
   open(path: string): number;
-  /** Into memory: durable with the next flush. */
+  /** Writes to memory; durable after the next flush. */
   write(fd: number, bytes: Uint8Array, at: number): void;
   datasync(fd: number): Promise<void>;
-  /** That of the opening. */
+  /** The synchronous flush used while opening. */
   datasyncNow(fd: number): void;
 };
 
@@ -71,7 +77,7 @@ export const journalCalls: JournalCalls = {
   datasyncNow: fdatasyncSync,
 };
 
-/** An empty one, durable when it returns. `path` is that of the files without their number. */
+/** Durably creates an empty journal. `path` is the files' path without the number. */
 export async function makeJournal(path: string, calls: JournalCalls = journalCalls): Promise<void> {
   const fd = openSync(`${path}.tmp`, "w");
   try {
@@ -84,7 +90,7 @@ export async function makeJournal(path: string, calls: JournalCalls = journalCal
   syncFolder(dirname(path));
 }
 
-/** Of 2^52, and as many are left for what follows. */
+/** One of 2^52 values, which leaves as many again for later records. */
 const randomSequence = (): number =>
   Number((crypto.getRandomValues(new BigUint64Array(1))[0] as bigint) >> 12n) + 1;
 
@@ -93,26 +99,34 @@ export async function removeJournal(path: string): Promise<void> {
   syncFolder(dirname(path));
 }
 
-/** Throws STORE_CORRUPT where a record is damaged, or no file begins with a whole one, STORE_TRUNCATED where the newer file was cut off. */
+/**
+ * Throws STORE_CORRUPT if a record is damaged or no file starts with a complete one, and
+ * STORE_TRUNCATED if the newer file was truncated.
+ */
 export function openJournal(path: string, calls: JournalCalls = journalCalls): Store {
   const found = recovered(path);
   keepLast(`${path}.${found.current}`, found, calls);
   return new Journal(path, calls, found).face();
 }
 
-/** For who reads beside the process whose journal it is: nothing is written, and the last record may be on no disk yet. */
+/**
+ * Reads a journal that another process owns. Writes nothing; the last record may not be durable
+ * yet.
+ */
 export function readJournal(path: string): Pick<Store, "snapshot" | "stat"> {
   for (let left = READS_MAX; ; left--)
     try {
       return new Journal(path, journalCalls, recovered(path)).face();
     } catch (error) {
-      if (left === 1) throw error; // else a record may have been written while this read
+      // Otherwise retry: a record may have been written during the read.
+      if (left === 1) throw error;
     }
 }
 
 /**
- * The last record counts as kept from now on, but may be in this machine's memory alone: its process was killed before the
- * flush, or the flush failed, behind which Linux takes the pages for written. So it is written once more, in its place.
+ * Rewrites the last record in place. From now on it counts as durable, but it may exist only in the
+ * page cache: its process was killed before the flush, or the flush failed, after which Linux marks
+ * the pages as clean.
  */
 function keepLast(path: string, { last, end }: Recovered, calls: JournalCalls): void {
   const fd = openSync(path, "r+");
@@ -142,7 +156,7 @@ type Pending = {
 };
 type Segment = {
   readonly path: string;
-  fd: number | null /** As far as it is allocated, known once something was written. */;
+  fd: number | null /** Allocated size; known after the first write. */;
   size: number;
 };
 
@@ -211,9 +225,9 @@ class Journal {
     });
   }
 
-  /** Never rejects: each batch's promise is told. */
+  /** Never rejects: errors go to each batch's promise. */
   private async drain(): Promise<void> {
-    await null; // batches asked for in the same turn go together
+    await null; // group the batches submitted in the same turn
     while (this.queue.length > 0) {
       const group = this.nextGroup();
       const failure = this.broken ?? (await this.write(group));
@@ -231,7 +245,10 @@ class Journal {
     return this.queue.splice(0, count);
   }
 
-  /** One record and one flush. Null once it is durable: only then are its rows seen. */
+  /**
+   * Writes and flushes one record. Returns null once it is durable; only then do its rows become
+   * visible.
+   */
   private async write(group: readonly Pending[]): Promise<EngineError | null> {
     const parts = group.map(({ encoded }) => encoded);
     const sequence = this.sequence + 1;
@@ -257,12 +274,15 @@ class Journal {
     return null;
   }
 
-  /** An empty record ends the file that is left, before anything is acknowledged on the other one: lost, that would not be missed. */
+  /**
+   * Ends the old file with an empty record before anything is acknowledged in the new one.
+   * Otherwise the loss of the new file would go unnoticed.
+   */
   private async leave(sequence: number): Promise<void> {
     try {
       await this.store(this.segments[this.current], encodeRecord(sequence, false, []), this.end);
     } catch (error) {
-      if (!isNoSpace(error)) throw error; // what was asked for is stored
+      if (!isNoSpace(error)) throw error; // the requested write itself is stored
     }
   }
 
@@ -278,13 +298,18 @@ class Journal {
     }
   }
 
-  /** Durable before a record lies there: else a power cut may leave it, and a file too short for it. What a killed process let grow may be in memory alone. */
+  /**
+   * The growth is made durable before a record is written there, or a power cut could leave the
+   * record in a file that is too short for it. Growth by a killed process may exist only in the
+   * page cache.
+   */
   private async grow(segment: Segment, wanted: number): Promise<void> {
     const fd = openSync(segment.path, "r+");
     try {
       const before = fstatSync(fd).size;
       const size = Math.ceil(Math.max(wanted, before) / GROW_BYTES) * GROW_BYTES;
-      // zeros, since space alone would be metadata again when used; page by page, since what is cached in one piece is written back in one
+      // write zeros, since merely allocated space needs a metadata update on first use; write page
+      // by page, since what is cached as one unit is written back as one
       for (let from = before; from < size; from += PAGE_BYTES - (from % PAGE_BYTES))
         this.calls.write(fd, PAGE.subarray(from % PAGE_BYTES), from);
       await this.calls.datasync(fd);
@@ -295,9 +320,9 @@ class Journal {
   }
 
   /**
-   * Thin volumes find no room only at the flush. The record lies in memory then, or on the disk, as whole as any other: the next
-   * process would read what was refused. Gap: where this flush finds no room either, a power cut may bring the record back, as a
-   * vote that was never told.
+   * Erases a refused record. Thin volumes report a full disk only at the flush, when the record is
+   * already complete in memory or on disk, and the next process would read it. Gap: if this flush
+   * also finds no space, a power cut may bring the record back, as a vote that was never sent.
    */
   private async takeBack(path: string, at: number): Promise<void> {
     try {
@@ -319,7 +344,7 @@ class Journal {
     }
   }
 
-  /** What does not fit was taken back, and the next record goes over it. */
+  /** A record that did not fit has been erased, and the next one overwrites it. */
   private failed(error: unknown): EngineError {
     const what = error instanceof Error ? error.message : String(error);
     if (isNoSpace(error))
@@ -342,7 +367,7 @@ class Journal {
 
 function openSegment(path: string, calls: JournalCalls): number {
   if (!existsSync(path)) closeSync(openSync(path, "wx"));
-  syncFolder(dirname(path)); // also where it was there: who made it may have been killed before this
+  syncFolder(dirname(path)); // even if it existed: its creator may have been killed before syncing
   return calls.open(path);
 }
 

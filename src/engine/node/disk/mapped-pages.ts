@@ -15,26 +15,38 @@ export type Mapping = { readonly path: string; readonly start: number; readonly 
 const MAPS = "/proc/self/maps";
 const MADV_DONTNEED = 4;
 const PAGE_BYTES = 4_096;
-/** LMDB maps anew only when a file outgrows its mapping: beyond this share of it nothing is let go any more. */
+/**
+ * LMDB remaps only when a file outgrows its mapping. Once the file exceeds this share of the
+ * mapping, no more pages are released.
+ */
 const REGROWN_SHARE = 0.5;
 
-/** How much of its mappings a process keeps: what is read again and again stays, a walk through the store does not pile up. */
+/**
+ * How much of its mappings a process keeps resident. Hot pages stay, but a scan of the store does
+ * not accumulate.
+ */
 const KEPT_BYTES = 8 * 1_024 * 1_024;
-/** So much where nothing but single rows were asked for since the last look: to map them again and again was a twelfth of a read. */
+/**
+ * The limit if only single rows were read since the last check. Remapping them repeatedly cost a
+ * twelfth of each read.
+ */
 const ASKED_KEPT_BYTES = 64 * 1_024 * 1_024;
-/** It is looked after so long … */
+/** Resident memory is checked after this time … */
 const LOOK_MS = 10;
-/** … sooner beside a commit of rows all over its file, whose thread may map 20 MiB in that time … */
+/** … sooner during a commit of scattered rows, whose thread can map 20 MiB in that time … */
 const SCATTERED_LOOK_MS = 1;
-/** … and within one long step after so many reads: a read needs a few pages, and the system maps sixteen around each. */
+/**
+ * … and after this many reads within one long step. A read needs a few pages, and the system maps
+ * sixteen around each.
+ */
 const READS_MAX = 32;
-/** What an erased row counts as: most share their pages with the one before. */
+/** How many reads an erased row counts as. Most share their pages with the previous row. */
 const ERASED_READS = 1 / 4;
 
-/** The mappings of one disk, and how much was read of them since somebody looked. */
+/** The mappings of one disk, and the number of reads since the last check. */
 export class MappedPages {
   private readonly mappings: Mapping[] = [];
-  /** Of all files, the program's own among them, when the mappings were last let go. */
+  /** Resident bytes of all mapped files, including the program itself, after the last release. */
   private lowBytes = 0;
   private readCount = 0;
   private keptBytes = KEPT_BYTES;
@@ -42,7 +54,7 @@ export class MappedPages {
   private scatteredCount = 0;
   private timer: NodeJS.Timeout | null = null;
 
-  /** Runs `open`, and keeps watch over the mappings of the file that it makes. */
+  /** Runs `open` and tracks the mappings of `file` that it creates. */
   opening<T>(file: string, open: () => T): T {
     const others = mappingsOf(file).map(({ start }) => start);
     const opened = open();
@@ -50,18 +62,18 @@ export class MappedPages {
     return opened;
   }
 
-  /** So many more values are about to be read. */
+  /** Notes that `count` more values are about to be read. */
   reading(count: number): void {
     this.keptBytes = KEPT_BYTES;
     this.count(count);
   }
 
-  /** A row is about to be read for a client, who may ask for it again. */
+  /** Notes that a row is about to be read for a client, who may ask for it again. */
   asked(): void {
     this.count(1);
   }
 
-  /** A range has erased a row: all of its rows are one long step. */
+  /** Notes that a range deletion erased a row. The whole range is one long step. */
   erased(): void {
     this.count(ERASED_READS);
   }
@@ -72,7 +84,9 @@ export class MappedPages {
     else this.lookSoon();
   }
 
-  /** A commit reads pages too, on a thread of its own: what it changes, and what it frees. */
+  /**
+   * A commit also reads pages, on its own thread: those that it changes and those that it frees.
+   */
   async whileWriting<T>(write: () => Promise<T>, isScattered = false): Promise<T> {
     this.writingCount++;
     if (isScattered) this.scatteredCount++;
@@ -87,7 +101,7 @@ export class MappedPages {
     }
   }
 
-  /** Before the environments are closed: their addresses may then be anybody's. */
+  /** Call before closing the environments, after which their addresses may be reused. */
   close(): void {
     this.stopTimer();
     this.mappings.length = 0;
@@ -119,7 +133,10 @@ export class MappedPages {
   }
 }
 
-/** Of this process, from the third number of statm (proc(5)), in pages; 0 where there is no such file. */
+/**
+ * This process's resident file-backed memory, from the third field of statm (proc(5)), which counts
+ * pages. 0 if there is no such file.
+ */
 function residentFileBytes(): number {
   if (process.platform !== "linux") return 0;
   statm ??= { file: openSync("/proc/self/statm", "r"), text: Buffer.alloc(128) };
@@ -143,19 +160,19 @@ export function mappingsOf(file: string): Mapping[] {
     });
 }
 
-/** Makes the pages of the mapping that were read so far no longer resident in this process. */
+/** Drops the mapping's resident pages from this process. */
 export function releasePages({ path, start, bytes }: Mapping): void {
   const fileBytes = statSync(path, { throwIfNoEntry: false })?.size ?? Number.POSITIVE_INFINITY;
   if (fileBytes > bytes * REGROWN_SHARE) return;
   const length = Math.ceil(fileBytes / PAGE_BYTES) * PAGE_BYTES;
   madvise ??= openMadvise();
-  madvise(start, length, MADV_DONTNEED); // advice: where it is not taken, memory stays as it was
+  madvise(start, length, MADV_DONTNEED); // only advice: if it fails, nothing changes
 }
 
 type Madvise = (start: number, length: number, advice: number) => number;
 let madvise: Madvise | null = null;
 
-/** Without it nothing is let go. */
+/** Without madvise, nothing is released. */
 function openMadvise(): Madvise {
   return (
     fromLibc({ madvise: { args: [FFIType.u64, FFIType.u64, FFIType.i32], returns: FFIType.i32 } })

@@ -18,28 +18,34 @@ import type { Disk } from "./disk.ts";
 
 const MARK_FILE = "recheck";
 const DATABASES: readonly Db[] = ["replicated", "local", "accepts", "log", "small"];
-/** In one turn of the event loop, whichever comes first: `/health` is asked meanwhile. */
+/** Limits for one turn of the event loop, so that `/health` is still answered. */
 const PAGE: PageLimits = { count: 4_096, bytes: 16 * 1_024 * 1_024 };
-/** Beside everything else: some thousand rows a second, and no more than a fiftieth of the time where the disk is slow. */
+/**
+ * The background scrub reads a few thousand rows per second, and uses at most a fiftieth of the
+ * time on a slow disk.
+ */
 const SCRUBBED: readonly Db[] = ["replicated", "local"];
 const SCRUB_PAGE: PageLimits = { count: 128, bytes: 128 * 1_024 };
 const SCRUB_PAUSE_MS = 100;
 const SCRUB_SHARE = 50;
-/** Between the end of one reading and the next. */
+/** Pause between the end of one scrub pass and the next. */
 const SCRUB_REST_MS = 600_000;
-/** Behind every key: none is longer than 1,024 bytes. */
+/** Sorts after every key, since keys are at most 1,024 bytes. */
 const END = new Uint8Array(1_025).fill(0xff);
 
 type PageLimits = { readonly count: number; readonly bytes: number };
 
-/** Best effort: the disk that failed may fail again, and the halt is all that is left then. */
+/** Best effort: the disk that failed may fail again, and then halting is all we can do. */
 export function markForRecheck(dir: string, detail: string): void {
   try {
     writeFileSync(join(dir, MARK_FILE), `${detail}\n`);
   } catch {}
 }
 
-/** Rows read, told in between as well; null where no write had failed. Throws STORE_CORRUPT. */
+/**
+ * Returns the number of rows read, also reported along the way; null if no write had failed. Throws
+ * STORE_CORRUPT.
+ */
 export async function recheck(
   dir: string,
   disk: Pick<Disk, "snapshot">,
@@ -59,8 +65,8 @@ export async function recheck(
 }
 
 /**
- * Until it is aborted; tells the rows of each whole reading. Throws STORE_CORRUPT, and leaves the mark: nobody is to be served
- * from there before all was read.
+ * Runs until aborted, and reports the row count of each complete pass. Throws STORE_CORRUPT and
+ * leaves the marker file, so that nothing is served until everything has been read again.
  */
 export async function scrub(
   dir: string,
@@ -88,8 +94,9 @@ export async function scrub(
 }
 
 /**
- * Before a store is cleared to copy another one: a damaged row does no harm there, but at a damaged page LMDB ends the process,
- * or takes all memory. Throws STORE_CORRUPT, and NOT_READY where the node is stopping, since the disk is closed then.
+ * Checks a store before it is cleared for a copy. A damaged row is harmless there, but on a damaged
+ * page LMDB ends the process or exhausts memory. Throws STORE_CORRUPT, or NOT_READY if the node is
+ * stopping, since the disk is then closed.
  */
 export async function mustBeClearable(
   disk: Pick<Disk, "views">,
@@ -118,7 +125,10 @@ export async function mustBeClearable(
   }
 }
 
-/** What a copy brought so far is not served, and read whole at the copy's end: a damaged row there is copied again, and must not keep the node down. */
+/**
+ * A partial copy is not served, and is read in full when the copy ends. A damaged row in it is
+ * copied again, so it must not keep the node down.
+ */
 function isOwn(disk: Pick<Disk, "snapshot">, db: Db): boolean {
   if (db !== "replicated") return true;
   using snap = disk.snapshot();
@@ -138,7 +148,7 @@ function readPage(
   let bytes = 0;
   let last = from;
   for (const [key, value] of snap.range(db, from, END, { limit: limits.count })) {
-    // a damaged page above the row may lead a lookup elsewhere
+    // a damaged branch page can send a lookup elsewhere
     if (snap.get(db, key) === undefined)
       throw new EngineError(
         "STORE_CORRUPT",

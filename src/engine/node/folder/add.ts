@@ -33,13 +33,13 @@ import { servicePortsBeside, withServicePorts } from "./service-ports.ts";
 export type AddPlan = {
   readonly id: NodeId;
   readonly dir: string;
-  /** Folder of a member: what it says of the cluster is copied. */
+  /** The directory of an existing member, from which the cluster's settings are copied. */
   readonly sibling: string;
-  /** The machine that the node is to run on; null: this one, beside the others. */
+  /** The machine that the node will run on; null for this machine, next to the other nodes. */
   readonly host: string | null;
 };
 
-/** Throws where there is a node in the folder already, or the others would not reach this one. */
+/** Throws if the directory already holds a node, or if the other nodes could not reach this one. */
 export async function planAdded(
   id: NodeId,
   dir: string,
@@ -98,18 +98,25 @@ export async function planAdded(
 export type Added = {
   readonly member: NewMember;
   readonly birth: Uint8Array;
-  /** The cluster has invited it: `cairn up` of the data folder that the sibling lies in runs this node too, from its next start on. */
+  /**
+   * Call once the cluster has invited the node. From its next start, `cairn up` on the sibling's
+   * data directory runs this node too.
+   */
   done(): Promise<void>;
 };
 
-/** Makes what is missing of the folder; `voters` are the members of now. Throws NODE_RUNNING, and what the plan or a start would. */
+/**
+ * Creates whatever the directory lacks. `voters` are the current members. Throws NODE_RUNNING, and
+ * whatever planning or starting would throw.
+ */
 export async function makeAdded(
   { id, dir, sibling, host }: AddPlan,
   voters: readonly Voter[],
 ): Promise<Added> {
   await mkdir(dir, { recursive: true, mode: 0o700 });
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
-  const now = await planAdded(id, dir, sibling, host ?? undefined); // another run may have made the folder since the plan
+  // Another run may have created the directory since the plan.
+  const now = await planAdded(id, dir, sibling, host ?? undefined);
   if (now.host !== host)
     throw new EngineError(
       "NODE_EXISTS",
@@ -137,7 +144,8 @@ export async function makeAdded(
       ]),
       id,
     );
-    const served = await withServicePorts(dir, text); // whoever starts it later should not be the first to hear of a mistake
+    // Validate now, so that a mistake does not surface only at the first start.
+    const served = await withServicePorts(dir, text);
     await replaceFile(join(dir, CONFIG_FILE), served ?? text, 0o600);
   }
   const { self } = await loadNode(dir);
@@ -151,7 +159,10 @@ export async function makeAdded(
 const withMembers = (text: string, members: readonly Member[]): string =>
   members.reduce((before, member) => withMember(before, textOf(member)), text);
 
-/** With the numbers and disks that the cluster map has: those of the config may have left long ago. */
+/**
+ * The members with the numbers and disks of the cluster map. Those in the config may be long
+ * outdated.
+ */
 const membersNow = ({ members }: NodeConfig, voters: readonly Voter[]): Member[] =>
   members.map((member) => {
     const voter = voters.find(({ id }) => id === member.name);

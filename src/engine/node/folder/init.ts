@@ -21,12 +21,12 @@ export type NodeKeys = PublicKeys<string> & { readonly birth: string };
 export async function initNode(dir: string): Promise<NodeKeys> {
   await mkdir(dir, { recursive: true, mode: 0o700 });
   const path = join(dir, IDENTITY_FILE);
-  if (existsSync(path)) createSeedFile(path); // which refuses
-  const birth = await createStore(dir); // the identity comes last: a folder that has one is whole
+  if (existsSync(path)) createSeedFile(path); // throws NODE_EXISTS
+  const birth = await createStore(dir); // the identity is written last, so a directory that has one is complete
   return { ...publicKeyTexts(publicKeysOf(createSeedFile(path))), birth: toHex(birth) };
 }
 
-/** The folder's store, with its birth; the one that is there stays as it is. */
+/** Creates the directory's store and returns its birth id. An existing store is left unchanged. */
 export async function createStore(dir: string): Promise<Uint8Array> {
   const disk = await openDisk(dir, { create: true });
   try {

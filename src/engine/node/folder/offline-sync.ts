@@ -50,10 +50,10 @@ export type OfflinePlan = {
     readonly id: NodeId;
     readonly first: number;
     readonly last: number;
-    readonly floor: number /** An earlier copy was cut off. */;
+    readonly floor: number /** An earlier copy was interrupted. */;
     readonly isHalf: boolean;
   };
-  /** Nothing is cleared: the copy goes on where an earlier one ended. */
+  /** Nothing is cleared: the copy continues where an earlier one stopped. */
   readonly resumes: boolean;
 };
 export type OfflineResult = {
@@ -63,13 +63,13 @@ export type OfflineResult = {
   readonly digest: string;
 };
 
-/** A core that says nothing for so long is not going to. */
+/** A core that is silent for this long is considered stuck. */
 const SILENCE_MS = 60_000;
-/** Nobody is far away. */
+/** Short timings, since both sides are in this process. */
 const TIMING = { ...SYNC_TIMING, probeMs: 20, backoffMs: 20, backoffMaxMs: 100 };
 const NONCE_BYTES = 8;
 const EPOCH = 2;
-/** What ends a copy that can not be finished here. */
+/** Marks which mean that the copy cannot be finished here. */
 const FATAL: readonly string[] = [
   "sync.no-provider",
   "sync.force-refused",
@@ -81,11 +81,17 @@ type Pipe = Driver<Request | SyncCall, Answer>;
 
 export type OfflineSync = AsyncDisposable & {
   readonly plan: OfflinePlan;
-  /** Null where it was told to stop. Throws STORE_CORRUPT where the copy is not equal in the end. `mark` tells what the cores do. */
+  /**
+   * Returns null if aborted. Throws STORE_CORRUPT if the finished copy differs. `mark` reports what
+   * the cores do.
+   */
   run(mark: (text: string) => void, signal: AbortSignal): Promise<OfflineResult | null>;
 };
 
-/** Opens both folders, TO under its node's lock. Throws NODE_RUNNING, NOT_ALLOWED, SYNC_BEHIND, NOT_READY. */
+/**
+ * Opens both directories, TO under its node's lock. Throws NODE_RUNNING, NOT_ALLOWED, SYNC_BEHIND
+ * or NOT_READY.
+ */
 export async function openOfflineSync(
   from: NodeConfig,
   to: NodeConfig,
@@ -122,7 +128,7 @@ export async function openOfflineSync(
   }
 }
 
-/** FROM as of one moment: what its node writes meanwhile is not part of the copy, and nothing is ever written to it. */
+/** A read-only snapshot of FROM. What its node writes meanwhile is not copied. */
 class Source {
   readonly node: NodeConfig;
   readonly disk: Disk;
@@ -188,7 +194,8 @@ class OfflineCopy {
   private planned(): OfflinePlan {
     const { source, target, mode } = this;
     using snap = target.disk.snapshot();
-    snap.get("accepts", acceptsKeys.vote()); // a copy mends the store alone: a disk that forgot its votes is replaced
+    // A copy repairs only the store; a disk that lost its votes must be replaced.
+    snap.get("accepts", acceptsKeys.vote());
     const own = historyIn(snap);
     const floor = syncRows.floor(snap);
     const isHalf = isFlagged(snap);
@@ -213,7 +220,8 @@ class OfflineCopy {
 
   async run(mark: (text: string) => void, signal: AbortSignal): Promise<OfflineResult | null> {
     mark("reading every row of the source");
-    const wanted = digestSnapshot(this.source.rows).toHex(); // before anything is cleared: a damaged source is none
+    // Check the source for damage before anything is cleared.
+    const wanted = digestSnapshot(this.source.rows).toHex();
     await mustBeClearable(this.target.disk);
     await this.forgetWish();
     if (signal.aborted) return null;
@@ -239,8 +247,8 @@ class OfflineCopy {
         );
       provider.start();
       requester.start();
-      // where the distance does not force it, the wish does
-      requester.request(CLIENT, { kind: "sync.force" }).catch(() => {}); // told by how the driver ended
+      // force a full sync in case the version gap alone does not
+      requester.request(CLIENT, { kind: "sync.force" }).catch(() => {}); // a failure is reported when the driver ends
       await promise;
     } finally {
       watch.end();
@@ -250,7 +258,10 @@ class OfflineCopy {
     return signal.aborted ? null : this.compared(wanted);
   }
 
-  /** An earlier run was ended before it cleared anything: its flag says that the store is to go back into service. */
+  /**
+   * An earlier run stopped before clearing anything. Drops its flag, which would put the store back
+   * into service.
+   */
   private async forgetWish(): Promise<void> {
     const { disk } = this.target;
     using snap = disk.snapshot();
@@ -259,7 +270,7 @@ class OfflineCopy {
       await disk.write({ db: "local", batch: [syncRows.dropFlag(), syncRows.dropCursor()] });
   }
 
-  /** Every row, read once more: what the cores proved is not taken on trust. */
+  /** Reads every row again, independently of the cores' own verification. */
   private compared(wanted: string): OfflineResult {
     const { source, target, chunks, bytes } = this;
     const views = target.disk.views();
@@ -329,7 +340,8 @@ class OfflineCopy {
     provider: () => Pipe,
   ): Pipe {
     const { node, disk } = this.target;
-    // the others who vote are not asked: what they have is not known here, FROM has all that this store ever served
+    // the other voters are not asked: their state is unknown here, and FROM has everything this
+    // store ever served
     const state = initialSync(
       this.config(node, disk, [node.self.name, this.source.node.self.name]),
     );
@@ -415,7 +427,7 @@ const FACTS = {
   isFirstReign: false,
 } as const;
 
-/** A question through the pipe; one that finds nobody is as good as lost. */
+/** Sends a request through the pipe. Without a receiver it counts as lost. */
 function carry(
   to: Pipe | undefined,
   from: NodeId,

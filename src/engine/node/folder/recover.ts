@@ -48,8 +48,9 @@ import { type Disk, openDisk } from "../disk/disk.ts";
 import { lockFile } from "../os/lock.ts";
 
 /**
- * The lost disks may have been ahead by fewer versions than this, surely. Clients know some of those by number: given to another
- * value, a watch would pass over it in silence, and `If-Match` would take it for the one that was read.
+ * A safe upper bound on how far the lost disks were ahead. Clients may know some of those version
+ * numbers. If one were reused, a watch would silently skip it, and `If-Match` would mistake it for
+ * the version that was read.
  */
 const LOST_VERSIONS_MAX = 10_000_000_000;
 
@@ -57,25 +58,28 @@ export type RecoveryPlan = {
   readonly id: NodeId;
   /** The newest version that is known to be chosen. */
   readonly last: number;
-  /** Versions above it that this disk accepted, and that become chosen. */
+  /** Later versions that this disk accepted, which become chosen. */
   readonly accepted: readonly number[];
-  /** Members that leave the map, as it is behind what was accepted. */
+  /** Members that leave the map, as it stands after the accepted versions. */
   readonly leaving: readonly NodeId[];
 };
 
 export type Recovery = AsyncDisposable & {
   readonly plan: RecoveryPlan;
-  /** The other members as of `last`: with enough of their disks nothing is lost. */
+  /** The other members as of `last`. If enough of their disks survive, nothing is lost. */
   readonly voters: readonly Member[];
-  /** What the plan's `accepted` names. */
+  /** The entries that the plan's `accepted` lists. */
   readonly entries: readonly Pick<Entry, "version" | "ballot" | "hash">[];
-  /** Of the last of them, or of `last`. */
+  /** Hash of the last of those entries, or of version `last`. */
   readonly hash: Hash;
-  /** Returns the version from which on this member decides alone. */
+  /** Returns the first version that this member decides alone. */
   run(): Promise<number>;
 };
 
-/** Opens the folder under its node's lock. Throws NODE_RUNNING, NOT_READY, PAXOS_REGRESSED, UNKNOWN_NODE. */
+/**
+ * Opens the directory under its node's lock. Throws NODE_RUNNING, NOT_READY, PAXOS_REGRESSED or
+ * UNKNOWN_NODE.
+ */
 export async function openRecovery(node: NodeConfig): Promise<Recovery> {
   const closers = new AsyncDisposableStack();
   try {
@@ -130,7 +134,10 @@ function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDispos
   };
 }
 
-/** As they follow the newest version, without a gap: others can not have been chosen. */
+/**
+ * The accepted entries that follow the newest version without a gap. No others can have been
+ * chosen.
+ */
 function acceptedAbove(snap: Snapshot, last: number): Entry[] {
   const known = new Map(
     [...storedAccepted(snap)].map(({ version, ballot, batch }) => [
@@ -156,7 +163,10 @@ function mapOf(node: NodeConfig, rows: Reads): ClusterMap {
   return raw === undefined ? configMap(votersOf(node)) : decodeMap(raw);
 }
 
-/** The map names this disk, also where nothing was decided yet, another disk had its place, or its removal was accepted. */
+/**
+ * Makes the map name this disk, even if nothing was decided yet, another disk had its place, or its
+ * removal was accepted.
+ */
 function settledMap(map: ClusterMap, self: Member, version: number): Op[] {
   const known = memberOf(map, self.id);
   if (map.version > 0 && known !== null && equalBytes(known.birth, self.birth)) return [];
@@ -196,7 +206,7 @@ function removal(view: View, from: NodeId, id: NodeId, version: number): readonl
   return operations;
 }
 
-/** Versions over a snapshot, before any of them is written. */
+/** Versions overlaid on a snapshot before any of them is written. */
 class Draft {
   readonly layer = emptyLayer();
   readonly view: View = { get: (key) => foundIn(this.snap, [this.layer], key), range: () => [] };
@@ -209,7 +219,7 @@ class Draft {
     this.proposer = proposer;
   }
 
-  /** Of the newest version. */
+  /** Hash of the newest version. */
   get hash(): Hash {
     return hashAt(this.rows, historyOf(this.rows).last) ?? ZERO_HASH;
   }
@@ -218,7 +228,10 @@ class Draft {
     lay(this.layer, version, [...versionOps(version, batch, ops), lastOp(version)]);
   }
 
-  /** One version from a number on, as a leader would have proposed it; none where it would change nothing. */
+  /**
+   * Adds one version, numbered at least `from`, as a leader would have proposed it. Adds none if it
+   * would change nothing.
+   */
   decide(from: number, changesOf: (version: number) => readonly Op[]): void {
     const history = historyOf(this.rows);
     const version = Math.max(history.last + 1, from);
@@ -234,7 +247,10 @@ class Draft {
   }
 }
 
-/** Versions that are held follow each other, so those below go; and the lost disks are known by the numbers between. */
+/**
+ * Skips version numbers. Stored versions must be contiguous, so the earlier ones are trimmed. The
+ * skipped range is recorded, to recognise the lost disks.
+ */
 function passOver(rows: Reads, { first, last }: History, version: number): Op[] {
   const before = rows.get(replicatedKeys.passedOver()) ?? new Uint8Array(0);
   const numbers = concatBytes(before, u64be(last + 1), u64be(version));

@@ -37,22 +37,26 @@ const MARK_FILE = "replacing";
 export type Replacement = {
   readonly birth: Uint8Array;
   readonly keys: Pick<NodeKeys, "key" | "cosignerKey" | "receiptKey">;
-  /** This run made these keys. */
+  /** This run generated the keys. */
   readonly isNewIdentity: boolean;
-  /** They are those of before. Of a run that follows one that was cut off nobody can tell: that one may have made them. */
+  /**
+   * The keys are known to be the old ones. This is unknown after an interrupted run, which may have
+   * generated them.
+   */
   readonly areKeysKnown: boolean;
-  /** It signs the log, and will not before it has its entries again. */
+  /** The node is the log's primary and will not sign until it has its entries back. */
   readonly lacksLog: boolean;
   /**
-   * The member is in the cluster map with the new disk: from here on the folder is a node's like any other. `untold`: folders of
-   * members that could not be told its keys, and get them written. One that runs writes its config itself.
+   * Call once the cluster map has the member's new disk; the directory is then an ordinary node
+   * directory. `untold` lists the directories of members that could not be sent the keys, so the
+   * keys are written there. A running member updates its own config.
    */
   done(untold: readonly string[]): Promise<void>;
 };
 
 export const hasConfig = (dir: string): boolean => existsSync(join(dir, CONFIG_FILE));
 
-/** What `replaceNode` would find; throws what it would refuse. */
+/** A dry run of `replaceNode`: throws whatever it would refuse. */
 export async function checkReplaceable(
   dir: string,
   id: NodeId,
@@ -64,7 +68,8 @@ export async function checkReplaceable(
       "NODE_EXISTS",
       `${join(dir, "store")} exists: move it aside if it is an old copy or damaged`,
     );
-  const log = join(dir, "log", "data.mdb"); // it stays, and would keep the node from starting
+  // It is kept, and if damaged would keep the node from starting.
+  const log = join(dir, "log", "data.mdb");
   if (existsSync(log)) checkDataFile(log);
   if (!hasConfig(dir) && siblings.length === 0)
     throw new EngineError(
@@ -81,7 +86,10 @@ export async function checkReplaceable(
   return { isNewIdentity: !existsSync(join(dir, IDENTITY_FILE)) };
 }
 
-/** The mark of a run whose last answer was lost stays, and its node may have been started since: then the store is one like any other. */
+/**
+ * The marker file remains if a run's last response was lost, and the node may have been started
+ * since. Its store is then an ordinary one.
+ */
 export async function wasUsed(dir: string): Promise<boolean> {
   const environment = await openEnvironment(join(dir, "store"), ["replicated"]);
   try {
@@ -92,7 +100,7 @@ export async function wasUsed(dir: string): Promise<boolean> {
   }
 }
 
-/** Whether the folder has entries of the log. */
+/** Whether the directory holds any log entries. */
 async function hasLog({ dir, merge }: NodeConfig): Promise<boolean> {
   const disk = await openDisk(dir, { create: false });
   try {
@@ -114,7 +122,7 @@ export async function replaceNode(
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
   const areKeysKnown = !isNewIdentity && !existsSync(join(dir, MARK_FILE));
   await replaceFile(join(dir, MARK_FILE), `${id}\n`, 0o600);
-  // what the lost disk promised is not this one's
+  // the lost disk's promises do not apply to the new one
   if (!existsSync(join(dir, "store", "data.mdb"))) await removeJournal(join(dir, JOURNAL_FILE));
   const birth = await createStore(dir);
   const path = join(dir, IDENTITY_FILE);
@@ -128,17 +136,22 @@ export async function replaceNode(
   const text = await readFile(join(dir, CONFIG_FILE), "utf8");
   const served = await withServicePorts(dir, text);
   if (served !== null && served !== text) await rewriteFile(join(dir, CONFIG_FILE), served);
-  const node = await loadNode(dir); // whoever starts it later should not be the first to hear of a mistake
+  // Validate now, so that a mistake does not surface only at the first start.
+  const node = await loadNode(dir);
   const lacksLog = node.merge.primary === id && !(await hasLog(node));
   const done = async (untold: readonly string[]): Promise<void> => {
-    // one that cannot be written undoes nothing: its node takes them from the cluster, or says why not
+    // a failed write is harmless: that node takes the keys from the cluster, or reports why it
+    // cannot
     await Promise.allSettled(untold.map((each) => putKeys(join(each, CONFIG_FILE), id, keys)));
     await rm(join(dir, MARK_FILE), { force: true });
   };
   return { birth, keys, isNewIdentity, areKeysKnown, lacksLog, done };
 }
 
-/** Another member's file, where this one listens as that file says it is reached. */
+/**
+ * Derives this node's config from another member's. The node listens on the addresses listed for it
+ * there.
+ */
 async function configFrom(sibling: string, id: NodeId): Promise<string> {
   const { members } = await loadNode(sibling);
   if (!members.some(({ name }) => name === id))
@@ -149,7 +162,10 @@ async function configFrom(sibling: string, id: NodeId): Promise<string> {
   return textFor(await readFile(join(sibling, CONFIG_FILE), "utf8"), id);
 }
 
-/** The member's keys into its section, and nothing else of a file that people write in. Throws UNKNOWN_NODE. */
+/**
+ * Writes the member's keys into its section and leaves the rest of the hand-edited file alone.
+ * Throws UNKNOWN_NODE.
+ */
 export async function putKeys(
   path: string,
   id: NodeId,

@@ -24,9 +24,9 @@ export type ConnectionHost = ExchangeHost & {
   answer(request: HttpRequest): Promise<HttpAnswer>;
   began(): void;
   ended(): void;
-  /** So many bytes more, or fewer, wait for clients to take them. */
+  /** Adjusts the count of bytes that clients have yet to read. */
   unread(bytes: number): void;
-  /** For so many bytes of a stream, at the cost of streams that nobody reads. */
+  /** Makes room for this many bytes of a stream by closing streams that are not being read. */
   makeRoom(bytes: number): void;
 };
 
@@ -35,11 +35,14 @@ export type ClientSocket = Pick<
   "write" | "end" | "shutdown" | "terminate" | "pause" | "resume"
 >;
 
-/** A client that still sends has this long to read why it is refused; cut off at once it might see a reset instead. */
+/**
+ * Time for a client that is still sending to read why it was refused. Closed at once, it might see
+ * a reset instead.
+ */
 const LINGER_MS = 200;
-/** Sent ahead of its turn: above it the socket is not read. */
+/** Limit for pipelined bytes. Above it, the socket is not read. */
 const AHEAD_BYTES_MAX = 64 * 1_024;
-/** Up to here an answer's body is copied behind its head, and leaves with it. */
+/** A response body up to this size is copied after the head and sent in the same write. */
 const JOINED_BYTES_MAX = 64 * 1_024;
 const HEAD_END = Buffer.from("\r\n\r\n");
 const NOTHING = Buffer.alloc(0);
@@ -48,24 +51,27 @@ const NO_FIELD = /[^\t -~]/;
 const LAST_CHUNK = Buffer.from("0\r\n\r\n");
 
 export class HttpConnection {
-  /** When it is cut off, on the monotonic clock: whoever owns it looks. */
+  /** When the connection times out, on the monotonic clock. The owner checks it. */
   private deadlineMs = 0;
-  /** When its client took something last, or was given a piece of a stream. */
+  /** When the client last read something or was given a piece of a stream. */
   tookMs = 0;
   private readonly socket: ClientSocket;
   private readonly host: ConnectionHost;
   private phase: "open" | "lingers" | "over" = "open";
   private inbox: Buffer = NOTHING;
-  /** So much of the inbox is the head of the request under way: no view is made of a body that came with it. */
+  /**
+   * How much of the inbox is the current request's head. This avoids creating a view of a body that
+   * arrived with it.
+   */
   private headBytes = 0;
   private isPaused = false;
   /** The request that is being answered. */
   private exchange: Exchange | null = null;
-  /** Its answer is written as far as it is known, and the rest is the client's matter. */
+  /** The whole response has been written or queued; the client has only to read it. */
   private isAnswered = false;
   /** The client closed its side (FIN) and may still read. */
   isHalfClosed = false;
-  /** Of the last request. */
+  /** Header fields of the previous request. */
   private fields: HttpFields | null = null;
   private outbox: Uint8Array[] = [];
   private whenTaken: (() => void) | null = null;
@@ -76,7 +82,7 @@ export class HttpConnection {
     this.expect(host.limits.headersMs);
   }
 
-  // ---------------------------------------------------------------- what the socket tells
+  // ---------------------------------------------------------------- socket events
 
   take(bytes: Buffer): void {
     if (this.phase !== "open") return;
@@ -91,7 +97,7 @@ export class HttpConnection {
     }
   }
 
-  /** The client took something of what waits for it. */
+  /** The client has read some of the pending output. */
   drain(): void {
     while (this.outbox.length > 0) {
       const [first] = this.outbox as [Uint8Array];
@@ -107,13 +113,16 @@ export class HttpConnection {
     if (this.isAnswered) this.finish();
   }
 
-  /** The client closed its side: a request that came whole is still answered. A stream is not: only a side that is open tells when its client leaves. */
+  /**
+   * The client closed its side. A complete request is still answered. A stream is not, because only
+   * an open side shows when the client leaves.
+   */
   peerEnded(): void {
     this.isHalfClosed = true;
     if (this.exchange === null || this.exchange.isReading || this.exchange.isStream) this.hangUp();
   }
 
-  /** The socket is gone, or nobody waits for it any more. */
+  /** The socket is closed or abandoned. */
   over(): void {
     this.phase = "over";
     for (const { length } of this.outbox) this.host.unread(-length);
@@ -124,7 +133,7 @@ export class HttpConnection {
     this.leave();
   }
 
-  /** Cuts off who took too long. */
+  /** Closes the connection if its deadline has passed. */
   look(nowMs: number): void {
     if (nowMs < this.deadlineMs) return;
     if (this.exchange?.isReading === true) this.exchange.tooSlow();
@@ -136,7 +145,7 @@ export class HttpConnection {
     this.over();
   }
 
-  /** The server closes: an answer without an end comes to one. */
+  /** The server is closing: ends any endless stream. */
   stop(): void {
     this.exchange?.stopStream();
   }
@@ -149,8 +158,9 @@ export class HttpConnection {
 
   private next(): void {
     let from = 0;
-    while (this.inbox[from] === 0x0d && this.inbox[from + 1] === 0x0a) from += 2; // an old client's empty line
-    if (from > 0) this.inbox = this.inbox.subarray(from); // and nobody fills the memory with them
+    // Skip empty lines, which old clients send.
+    while (this.inbox[from] === 0x0d && this.inbox[from + 1] === 0x0a) from += 2;
+    if (from > 0) this.inbox = this.inbox.subarray(from); // and drop them, so that they cannot fill memory
     const end = this.inbox.indexOf(HEAD_END);
     const isLong = (end < 0 ? this.inbox.length : end) > HEAD_BYTES_MAX;
     const head = isLong
@@ -168,13 +178,13 @@ export class HttpConnection {
     void this.serve(head);
   }
 
-  /** A head that is not whole: null, or the status of one that will not become one. */
+  /** For an incomplete head: null, or an error status if it cannot become valid. */
   private begun(): 400 | null {
     const lf = this.inbox.indexOf(0x0a);
     return lf >= 0 && this.inbox[lf - 1] !== 0x0d ? 400 : null;
   }
 
-  /** What is no request has no answer but its status, and nothing behind it can be trusted. */
+  /** Answers an invalid request with a bare status. Nothing after it can be trusted. */
   private refuse(status: number): void {
     this.write(
       Buffer.from(
@@ -213,7 +223,10 @@ export class HttpConnection {
     if (bodyBytes > JOINED_BYTES_MAX) this.write(body);
   }
 
-  /** One piece after the other, each taken in time. A stream that fails is cut off: its client must not take that for the end. */
+  /**
+   * Sends the pieces in turn; the client must read each in time. If the stream fails, the
+   * connection is reset so that the client does not see a normal end.
+   */
   private async stream(
     exchange: Exchange,
     answer: HttpAnswer,
@@ -230,10 +243,11 @@ export class HttpConnection {
         this.expect(this.host.limits.answerMs);
         if (bytes.length > 0) this.writePiece(bytes, isChunked);
         if (this.outbox.length > 0) await this.taken();
-        await new Promise<void>(atTurnsEnd); // others too, where there is always a next piece
+        // Let others run even if the next piece is always ready.
+        await new Promise<void>(atTurnsEnd);
       }
     } catch (error) {
-      if (error instanceof BrokenInvariant) throw error; // nobody waits for it: the process ends
+      if (error instanceof BrokenInvariant) throw error; // unhandled on purpose: the process ends
       process.stderr.write(
         `a stream failed: ${error instanceof Error ? error.stack : String(error)}\n`,
       );
@@ -243,7 +257,7 @@ export class HttpConnection {
     this.answered();
   }
 
-  /** A large piece may be that of other streams too, and is not copied. */
+  /** A large piece may be shared with other streams, and is not copied. */
   private writePiece(bytes: Uint8Array, isChunked: boolean): void {
     this.host.makeRoom(bytes.length);
     this.tookMs = performance.now();
@@ -254,7 +268,7 @@ export class HttpConnection {
       this.write(part);
   }
 
-  /** Something of a stream waits for its client. */
+  /** Part of a stream is waiting for the client to read it. */
   get isUnreadStream(): boolean {
     return this.exchange?.isStream === true && this.outbox.length > 0;
   }
@@ -264,7 +278,7 @@ export class HttpConnection {
     if (this.outbox.length === 0) this.finish();
   }
 
-  /** The answer is out: on to the next request, where there may be one. */
+  /** The response is sent. Moves on to the next request, if the connection allows one. */
   private finish(): void {
     const { exchange } = this;
     if (exchange === null) return;
@@ -294,7 +308,7 @@ export class HttpConnection {
     this.host.ended();
   }
 
-  /** Says no more, and reads nothing of what still comes. */
+  /** Stops sending and discards any further input. */
   private linger(): void {
     this.phase = "lingers";
     this.inbox = NOTHING;
@@ -318,25 +332,25 @@ export class HttpConnection {
     this.host.unread(bytes.length - taken);
   }
 
-  /** How much was taken: the socket says -1 where it is gone. */
+  /** Returns how many bytes the socket took. The socket itself returns -1 if it is closed. */
   private offer(bytes: Uint8Array): number {
     return Math.max(0, this.socket.write(bytes));
   }
 
-  /** Until the client took what waits, or went away. */
+  /** Resolves when the client has read the pending output or disconnected. */
   private taken(): Promise<void> {
     return new Promise((resolve) => {
       this.whenTaken = resolve;
     });
   }
 
-  /** What was sent behind a head before its handler asked for the body. */
+  /** Passes on what arrived after the head before the handler asked for the body. */
   takeInbox(body: BodyReader): void {
     this.dropInbox(body.push(this.inbox, this.headBytes));
     this.read();
   }
 
-  /** Mostly nothing is left, and no view is made of that. */
+  /** Usually nothing is left, and then no view is created. */
   private dropInbox(bytes: number): void {
     this.inbox = bytes < this.inbox.length ? this.inbox.subarray(bytes) : NOTHING;
     this.headBytes = 0;
@@ -345,7 +359,7 @@ export class HttpConnection {
 
 // ------------------------------------------------------------------ text
 
-/** `framing`: how the client knows where the body ends, by its length or by its chunks. */
+/** `framing` tells the client where the body ends: a length, or chunked encoding. */
 export function headText(
   { status, headers }: HttpAnswer,
   framing: number | "chunked" | null,
@@ -365,7 +379,7 @@ export function headText(
   return `${text}\r\nx-content-type-options: nosniff\r\ndate: ${dateText()}\r\n\r\n`;
 }
 
-/** The runtime copies the text: a character at a time it was a tenth of a read. */
+/** Lets the runtime copy the text. Copying character by character cost a tenth of a read. */
 function headWith(head: string, body: Uint8Array): Uint8Array {
   const bytes = Buffer.allocUnsafe(head.length + body.length);
   bytes.write(head, "latin1");

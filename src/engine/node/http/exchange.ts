@@ -9,17 +9,23 @@ import type { HttpHead } from "../../gateway/http-head.ts";
 import type { HttpRequest } from "../../gateway/http-types.ts";
 
 export type ConnectionLimits = {
-  /** From the connection, or from the end of the last answer, to the end of the next request's headers. */
+  /**
+   * From connecting, or from the end of the last response, to the end of the next request's
+   * headers.
+   */
   readonly headersMs: number;
   /** For a whole body, from the first read. */
   readonly bodyMs: number;
-  /** From the end of the request to the last byte of the answer taken by the client, beside what the handler itself waits. */
+  /**
+   * From the end of the request until the client has read the last byte of the response, in
+   * addition to the handler's own waiting.
+   */
   readonly answerMs: number;
 };
 
 export type ExchangeHost = {
   readonly limits: ConnectionLimits;
-  /** Takes room for a body from the budget of all; throws where there is none. */
+  /** Reserves memory for a body from the shared budget. Throws if it is exhausted. */
   reserve(bytes: number): void;
   release(bytes: number): void;
 };
@@ -27,9 +33,12 @@ export type ExchangeHost = {
 /** What a request needs of the connection that it came on. */
 type Carrier = {
   write(bytes: Uint8Array): void;
-  /** A new deadline. */
+  /** Sets a new deadline. */
   expect(withinMs: number): void;
-  /** What was sent behind the head is offered; what is not taken is another request's. */
+  /**
+   * Offers the bytes received after the head. What the body does not take belongs to the next
+   * request.
+   */
   takeInbox(body: BodyReader): void;
 };
 
@@ -71,7 +80,7 @@ export class Exchange implements HttpRequest {
     return this.head.fields.headers.get(name);
   }
 
-  /** Made for whoever asks: most handlers do not. */
+  /** Created on demand, since most handlers do not use it. */
   get signal(): AbortSignal {
     this.gone ??= new AbortController();
     if (this.isOver) this.gone.abort();
@@ -82,7 +91,7 @@ export class Exchange implements HttpRequest {
     return this.reading !== null;
   }
 
-  /** Whether something of the body is, or may be, on the connection. */
+  /** Whether part of the body is, or may be, still unread on the connection. */
   get isUnread(): boolean {
     return !this.isRead;
   }
@@ -105,7 +114,7 @@ export class Exchange implements HttpRequest {
     return body.whole();
   }
 
-  /** Of bytes that came for the body: how many are its. */
+  /** Consumes incoming bytes and returns how many belong to the body. */
   take(bytes: Uint8Array): number {
     const { reading } = this;
     if (reading === null) return 0;
@@ -120,7 +129,10 @@ export class Exchange implements HttpRequest {
     }
   }
 
-  /** For what came, not for what was announced: who sends nothing keeps nobody else out. */
+  /**
+   * Reserves what has arrived, not what was announced, so a client that sends nothing blocks no
+   * one.
+   */
   private reserveFor({ heldBytes }: BodyReader): void {
     this.host.reserve(heldBytes - this.reservedBytes);
     this.reservedBytes = heldBytes;
@@ -138,7 +150,7 @@ export class Exchange implements HttpRequest {
     if (this.isStream) this.gone?.abort();
   }
 
-  /** The answer is out, or its client went away. */
+  /** The response is sent, or the client has disconnected. */
   end(): void {
     this.isOver = true;
     if (this.isReading) this.stopReading(({ reject }) => reject(goneError()));

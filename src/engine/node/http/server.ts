@@ -20,9 +20,11 @@ import type { ConnectionLimits } from "./exchange.ts";
 export type HttpLimits = ConnectionLimits & {
   readonly connectionsMax: number;
   readonly connectionsPerClientMax: number;
-  /** All bodies being read or handled at once. */
+  /** Limit for all bodies being read or handled at once. */
   readonly bodyBytesMax: number;
-  /** All that waits for clients to take it: above it there are only small answers. */
+  /**
+   * Limit for all output that clients have yet to read. Above it, only small responses are sent.
+   */
   readonly unreadBytesMax: number;
 };
 
@@ -36,18 +38,21 @@ export const HTTP_LIMITS: HttpLimits = {
   unreadBytesMax: 64 * 1_024 * 1_024,
 };
 
-/** Such an answer is given whatever waits. */
+/** A response up to this size is sent however much output is pending. */
 const SMALL_BYTES = 64 * 1_024;
 
-/** So much more may wait where an answer says what was done: entries are kept, and a refusal would not be true. */
+/**
+ * Factor on the output limit for responses to writes: the entries are already stored, so a refusal
+ * would be false.
+ */
 const DONE_SHARE = 4;
 
-/** Deadlines are looked at so many times within the shortest of them. */
+/** Deadlines are checked this many times within the shortest timeout. */
 const LOOKS = 10;
 
 export type HttpServer = {
   readonly port: number;
-  /** Takes no new connection, lets open requests end for `graceMs`, then cuts them. */
+  /** Stops accepting connections, gives open requests `graceMs` to finish, then closes them. */
   close(graceMs: number): Promise<void>;
 };
 
@@ -59,7 +64,7 @@ export async function listenHttp(
   return new HttpService(at, handle, limits);
 }
 
-/** A connection that was let in, and whose it is; null where it was not. */
+/** An admitted connection and its client; null if it was refused. */
 type Admitted = {
   readonly connection: HttpConnection;
   readonly client: string;
@@ -116,7 +121,7 @@ class HttpService implements HttpServer, ConnectionHost {
         this.mustHaveRoom(answer.body.length, request.method === "GET" ? 1 : DONE_SHARE);
       return answer;
     } catch (error) {
-      if (error instanceof BrokenInvariant) throw error; // nobody waits for it: the process ends
+      if (error instanceof BrokenInvariant) throw error; // unhandled on purpose: the process ends
       if (!(error instanceof EngineError))
         process.stderr.write(
           `${request.method} failed: ${error instanceof Error ? error.stack : String(error)}\n`,
@@ -150,7 +155,10 @@ class HttpService implements HttpServer, ConnectionHost {
     this.unreadBytes += bytes;
   }
 
-  /** The stream whose client took nothing for the longest time is cut off, and may be asked for again: it has no end to wait for. */
+  /**
+   * Closes the streams whose clients have been idle longest. A stream has no end to wait for, and
+   * its client can request it again.
+   */
   makeRoom(bytes: number): void {
     if (bytes <= SMALL_BYTES) return;
     while (this.unreadBytes + bytes > this.limits.unreadBytesMax) {
@@ -163,7 +171,7 @@ class HttpService implements HttpServer, ConnectionHost {
     }
   }
 
-  /** One answer alone may be larger. */
+  /** A single response may exceed the limit if nothing else is pending. */
   private mustHaveRoom(bytes: number, share: number): void {
     const unreadBytesMax = this.limits.unreadBytesMax * share;
     if (this.unreadBytes > 0 && this.unreadBytes + bytes > unreadBytesMax)
@@ -188,7 +196,7 @@ class HttpService implements HttpServer, ConnectionHost {
           end: ({ data }) => this.peerEnded(data),
           close: (socket) => this.forget(socket),
           error: (_, error) => {
-            throw error; // of ours: those of a connection close it
+            throw error; // our own bug: a connection error closes the socket instead
           },
         },
       });
@@ -216,7 +224,10 @@ class HttpService implements HttpServer, ConnectionHost {
     this.connections.add(connection);
   }
 
-  /** Who closed its side may wait for its answer, or have given up: it makes way for somebody who is surely there. */
+  /**
+   * A half-closed client may be waiting for its response or may have given up, so it makes way for
+   * a client that is certainly there.
+   */
   private cutHalfClosed(): void {
     for (const connection of this.connections)
       if (connection.isHalfClosed) {

@@ -18,34 +18,34 @@ import {
 } from "../../wire/handshake.ts";
 import { Opener, Sealer } from "../../wire/sealed.ts";
 
-/** Pieces up to here are copied into one write; a longer one is a write of its own. */
+/** Pieces up to this size are joined into one write. A longer piece is written separately. */
 const JOINED_BYTES_MAX = 64 * 1_024;
-/** How long a socket may take to send its goodbye before it is cut. */
+/** How long a socket may take to send its goodbye before it is closed. */
 const LINGER_MS = 1_000;
-/** A probe of a silent peer, so that a connection to a machine without power ends. */
+/** TCP keepalive time, so that a connection to a machine that lost power ends. */
 const KEEPALIVE_MS = 15_000;
 
-/** What a write returns may be less than it was given; `drain` tells when there is room again. */
+/** A write may take fewer bytes than it was given; `drain` signals when there is room again. */
 export type ChannelSocket = Pick<
   Bun.Socket<unknown>,
   "write" | "shutdown" | "end" | "pause" | "resume" | "setNoDelay" | "setKeepAlive"
 >;
 
-/** What the runtime tells a socket's channel, beside `open`. Null: a connection that was not taken. */
+/** Socket handlers other than `open`. The socket's data is null for a refused connection. */
 export const channelHandlers = {
   binaryType: "uint8array", // a piece of a `Buffer` is always a view (see `viewOf`)
   data: ({ data }, bytes: Uint8Array) => data?.take(bytes),
   drain: ({ data }) => data?.drain(),
   close: ({ data }, cause) => data?.gone(cause),
   error: (_, error) => {
-    throw error; // of ours: those of a connection close it
+    throw error; // our own bug: a connection error closes the socket instead
   },
 } satisfies Bun.SocketHandler<Channel | null, "uint8array">;
 
 export type ChannelLimits = {
-  /** From the socket's birth until both sides are proven. */
+  /** From the creation of the socket until both sides are authenticated. */
   readonly handshakeMs: number;
-  /** Output waits, and the peer takes none of it for so long: it is gone. */
+  /** A peer that reads none of the pending output for this long is considered gone. */
   readonly stallMs: number;
   readonly frameBytesMax: number;
 };
@@ -60,9 +60,12 @@ export type ChannelHooks = {
   /** The handshake is done. */
   opened(session: Session): void;
   frame(payload: Uint8Array): void;
-  /** Waiting output became less. */
+  /** The pending output has shrunk. */
   drained(): void;
-  /** Once, after which no hook is called; null where the other side said goodbye. Not called after `close`. */
+  /**
+   * Called once, as the last hook; `reason` is null if the peer said goodbye. Not called after
+   * `close`.
+   */
   closed(reason: EngineError | null): void;
 };
 
@@ -79,7 +82,7 @@ export class Channel {
   private sealer: Sealer | null = null;
   private opener: Opener | null = null;
   private readonly decoder: FrameDecoder;
-  /** Plain payloads from before the handshake's end. */
+  /** Plaintext payloads queued before the handshake finished. */
   private early: (readonly Uint8Array[])[] = [];
   private outbox: Uint8Array[] = [];
   private waitingBytes = 0;
@@ -87,7 +90,9 @@ export class Channel {
   private isBlocked = false;
   private isReading = true;
   private isPumping = false;
-  /** `leaves`: what waits is still sent, behind it the socket is closed; nothing is told any more. */
+  /**
+   * `leaves`: pending output is still sent, then the socket is closed; no more hooks are called.
+   */
   private phase: "open" | "leaves" | "over" = "open";
   private deadline: NodeJS.Timeout;
   private stall: NodeJS.Timeout | undefined;
@@ -118,7 +123,7 @@ export class Channel {
     this.put(options.first.send);
   }
 
-  /** Its socket is there. */
+  /** Call when the socket has connected. */
   connected(socket: ChannelSocket): void {
     this.socket = socket;
     if (this.phase === "over") {
@@ -130,7 +135,7 @@ export class Channel {
     this.flush();
   }
 
-  /** Whether the other side has shown yet that it knows the cluster. */
+  /** True until the peer has shown that it knows the cluster id. */
   get isStranger(): boolean {
     return this.handshake?.phase === "awaiting-client-hello";
   }
@@ -145,7 +150,10 @@ export class Channel {
     return this.waitingBytes;
   }
 
-  /** Queues one frame made of the parts. False: before the handshake's end the parts themselves are kept. */
+  /**
+   * Queues one frame made of `parts`. Returns false if it keeps the parts themselves, as it does
+   * before the handshake finishes.
+   */
   send(parts: readonly Uint8Array[]): boolean {
     if (this.isOver) return true;
     if (this.sealer === null) {
@@ -163,7 +171,7 @@ export class Channel {
     this.waitingBytes += piece.length;
   }
 
-  /** Off: no more frames are handed out, and the socket is not read. */
+  /** While off, no frames are delivered and the socket is not read. */
   setReading(on: boolean): void {
     if (this.isOver || this.isReading === on) return;
     this.isReading = on;
@@ -174,23 +182,23 @@ export class Channel {
     }
   }
 
-  /** Says goodbye behind what is queued, and hangs up. No hook is called any more. */
+  /** Sends a goodbye after the queued output and closes the socket. No more hooks are called. */
   close(): void {
     if (this.isOver) return;
     if (this.sealer === null) {
       this.finish();
       return;
     }
-    this.isFlushPlanned = true; // below, with what is queued
+    this.isFlushPlanned = true; // flushed below, together with the queue
     this.send([]);
     this.phase = "leaves";
     this.stopTimers();
     this.deadline = setTimeout(() => this.finish(), LINGER_MS);
-    this.socket?.resume(); // what still comes is read and dropped, so that the other side's end is seen
+    this.socket?.resume(); // keep reading and discarding, to see the peer close
     this.flush();
   }
 
-  /** Hangs up at once. */
+  /** Closes the channel at once. */
   fail(reason: EngineError | null): void {
     if (this.isOver) return;
     this.finish();
@@ -211,7 +219,7 @@ export class Channel {
     clearTimeout(this.stall);
   }
 
-  /** The socket is closed, by whomever. */
+  /** The socket was closed, by either side. */
   gone(cause?: Error): void {
     this.socket = null;
     if (this.phase === "leaves") this.finish();
@@ -223,7 +231,7 @@ export class Channel {
       );
   }
 
-  /** A handshake that the other side breaks off says nothing of its reason: neither side tells a stranger. */
+  /** An aborted handshake carries no reason, because neither side tells an unauthenticated peer. */
   private cutOff(): EngineError {
     if (this.handshake === null)
       return new EngineError(
@@ -245,7 +253,10 @@ export class Channel {
     this.pump();
   }
 
-  /** Takes what the phase's one message still lacks; returns what is left of the chunk. */
+  /**
+   * Consumes the bytes that the current handshake message still needs, and returns the rest of the
+   * chunk.
+   */
   private shake(state: Handshake, chunk: Uint8Array): Uint8Array {
     const lacking = wantedBytes(state) - this.message.length;
     this.message = concatBytes(this.message, chunk.subarray(0, lacking));
@@ -275,7 +286,7 @@ export class Channel {
     this.hooks.opened(session);
   }
 
-  /** Hands out frames until there is none, or nobody wants one. */
+  /** Delivers frames until none is left or reading is paused. */
   private pump(): void {
     if (this.isPumping) return;
     this.isPumping = true;
@@ -293,7 +304,7 @@ export class Channel {
     return frame === null || this.opener === null ? null : this.opener.open(frame);
   };
 
-  /** What the other side got wrong ends the channel; anything else is ours, and goes up. */
+  /** A protocol error by the peer ends the channel. Any other error is our bug and is rethrown. */
   attempt<T>(work: () => T): T | null {
     try {
       return work();
@@ -304,7 +315,10 @@ export class Channel {
     }
   }
 
-  /** The first piece of a turn leaves at once, since a put waits for it, and what comes behind it in one. */
+  /**
+   * The first piece of a turn is sent at once, since a put waits for it. Later pieces are sent
+   * together.
+   */
   private planFlush(): void {
     if (this.isFlushPlanned || this.isBlocked) return;
     this.isFlushPlanned = true;
@@ -315,7 +329,7 @@ export class Channel {
   private readonly flushRest = (): void => {
     this.isFlushPlanned = false;
     if (this.outbox.length > 0) this.flush();
-    this.sealer?.prepare(); // the other side is at work now
+    this.sealer?.prepare(); // use the time while the peer is busy
     this.opener?.prepare();
   };
 
@@ -337,10 +351,11 @@ export class Channel {
       return;
     }
     if (this.isBlocked) this.watchStall();
-    else if (!this.isReading) this.hooks.drained(); // no `drain` comes where all was taken at once
+    // There is no `drain` event if everything was written at once.
+    else if (!this.isReading) this.hooks.drained();
   }
 
-  /** The small pieces in front as one, or the next large one. */
+  /** Returns the leading small pieces joined into one, or the next large piece. */
   private takePiece(): Uint8Array {
     let count = 0;
     let bytes = 0;

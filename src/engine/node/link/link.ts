@@ -26,9 +26,12 @@ export type LinkIdentity = {
 };
 
 export type LinkLimits = ChannelLimits & {
-  /** From `send` to its answer; the link is lost with the first that takes longer. */
+  /** Timeout from `send` to its answer. The first request to exceed it drops the link. */
   readonly answerMs: number;
-  /** Waiting requests of a link: beyond it the peer is too slow to be worth asking, and the link is lost. */
+  /**
+   * Limit for a link's queued requests. Beyond it the peer is too slow to be useful, and the link
+   * is dropped.
+   */
   readonly queueBytesMax: number;
 };
 
@@ -73,13 +76,13 @@ export function readPayload<Body>(
 
 export type Link = {
   /**
-   * Best effort. `requestId` comes back with the answer; sending one again while it is unanswered renews its deadline.
-   * True: what is in `body` was copied or dropped, and its bytes are the caller's again.
+   * Best effort. `requestId` comes back with the answer; resending an unanswered one renews its
+   * deadline. Returns true if `body` was copied or dropped, so that the caller may reuse its bytes.
    */
   send(requestId: number, body: Request): boolean;
-  /** Bytes that wait to leave. */
+  /** Bytes waiting to be sent. */
   queuedBytes(): number;
-  /** Hangs up; neither callback is called any more. */
+  /** Closes the link. Neither callback is called afterwards. */
   close(): void;
 };
 
@@ -91,32 +94,39 @@ export type LinkOptions = {
   /** The Ed25519 key that `to` must prove. */
   readonly peerKey: Uint8Array;
   onAnswer(requestId: number, body: Answer): void;
-  /** Once, never from within `send`. Requests not yet answered may or may not have been carried out. */
+  /**
+   * Called once, never from within `send`. Unanswered requests may or may not have been carried
+   * out.
+   */
   onLost(reason: EngineError): void;
   readonly limits?: Partial<LinkLimits>;
 };
 
-/** Requests without a deadline that are remembered: above it the oldest is forgotten, and its late answer dropped. */
+/**
+ * Maximum tracked requests without a deadline. Beyond it the oldest is forgotten, and its late
+ * answer dropped.
+ */
 const PATIENT_MAX = 256;
 /**
- * Before some of these are answered a whole store is read, which takes as long as the store is large. Whoever synchronises has
- * timers of its own for all of them, and a KEEPALIVE that has a deadline like anything else.
+ * Requests without a deadline. Some are answered only after a whole store is read, which takes time
+ * in proportion to its size. The sync requester has its own timers for all of them, and its
+ * KEEPALIVE has the normal deadline.
  */
 const mayTakeLong = ({ kind }: Request): boolean =>
   kind.startsWith("sync.") && kind !== "sync.keepalive";
 
-/** Connects at once; what is sent before the handshake's end waits for it. */
+/** Connects at once. Anything sent before the handshake finishes is queued. */
 export function openLink(options: LinkOptions): Link {
   return new OpenLink(options);
 }
 
-/** Whatever goes wrong is told later, never from within. */
+/** Errors are always reported asynchronously. */
 async function dial(channel: Channel, { host, port }: LinkOptions): Promise<void> {
   const socket: Bun.SocketHandler<Channel | null> = {
     ...channelHandlers,
     open: (opened) => channel.connected(opened),
   };
-  await null; // an option that is refused is thrown at once: whoever opens the link must have it by then
+  await null; // an invalid option throws synchronously, and the caller must have the link by then
   try {
     await Bun.connect<Channel | null>({ hostname: host, port, data: channel, socket });
   } catch (cause) {
@@ -136,7 +146,7 @@ class OpenLink implements Link {
   private readonly channel: Channel;
   /** Deadlines by request id, on the monotonic clock, in the order sent: the first is the next to pass. */
   private readonly unanswered = new Map<number, number>();
-  /** Requests without one, in the order sent. */
+  /** Requests without a deadline, in the order sent. */
   private readonly patient = new Set<number>();
   private timer: NodeJS.Timeout | undefined;
 
@@ -171,7 +181,7 @@ class OpenLink implements Link {
       queueMicrotask(() => this.channel.fail(new EngineError("UNAVAILABLE", detail)));
       return true;
     }
-    const isCopied = this.channel.send(pieces); // first: the peer is at work while its deadline is noted
+    const isCopied = this.channel.send(pieces); // send first, so that the peer works while we record the deadline
     if (mayTakeLong(body)) this.wait(requestId);
     else {
       this.unanswered.delete(requestId); // sent again: it moves to the end
@@ -194,13 +204,14 @@ class OpenLink implements Link {
 
   private wait(requestId: number): void {
     const [oldest] = this.patient;
-    if (this.patient.size >= PATIENT_MAX && oldest !== undefined) this.patient.delete(oldest); // asked again meanwhile, or given up
+    // It has been resent or abandoned by now.
+    if (this.patient.size >= PATIENT_MAX && oldest !== undefined) this.patient.delete(oldest);
     this.patient.add(requestId);
   }
 
   private take(payload: Uint8Array): void {
     const answer = this.channel.attempt(() => readPayload(payload, answers));
-    // an answer to nothing open: the second one of a request that was sent twice
+    // no open request: this is the second answer to a request that was sent twice
     if (
       answer === null ||
       !(this.unanswered.delete(answer.requestId) || this.patient.delete(answer.requestId))
@@ -209,7 +220,7 @@ class OpenLink implements Link {
     this.options.onAnswer(answer.requestId, answer.body);
   }
 
-  /** One timer, for the oldest; answers do not touch it, it looks when it fires. */
+  /** One timer, for the oldest request. Answers do not reset it; it checks when it fires. */
   private watch(): void {
     if (this.timer !== undefined) return;
     const first = this.unanswered.entries().next().value;

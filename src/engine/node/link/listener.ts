@@ -15,15 +15,24 @@ import { CHANNEL_LIMITS, Channel, type ChannelLimits, channelHandlers } from "./
 import { freshEphemeral, identityKeys, type LinkIdentity, readPayload } from "./link.ts";
 
 export type ListenLimits = ChannelLimits & {
-  /** Unproven connections; a further one takes the place of the oldest that has not shown it knows the cluster. */
+  /**
+   * Maximum unauthenticated connections. A further one evicts the oldest that has not shown that it
+   * knows the cluster id.
+   */
   readonly halfOpenCountMax: number;
-  /** Proven connections of one peer; a further one replaces the oldest, which a peer that lost its power left behind. */
+  /**
+   * Maximum authenticated connections per peer. A further one replaces the oldest, probably left by
+   * a peer that lost power.
+   */
   readonly peerCountMax: number;
-  /** Connections of all kinds; a further one is refused. */
+  /** Maximum connections of all kinds. A further one is refused. */
   readonly connectionCountMax: number;
-  /** Requests that one connection may have in work; at the bound its socket is not read. */
+  /** Maximum requests in progress per connection. At the limit its socket is not read. */
   readonly inFlightCountMax: number;
-  /** Bytes of requests in work and of answers not yet taken, of one connection; at the bound its socket is not read. */
+  /**
+   * Maximum bytes of requests in progress and unread answers per connection. At the limit its
+   * socket is not read.
+   */
   readonly heldBytesMax: number;
 };
 
@@ -38,14 +47,17 @@ const LISTEN_LIMITS: ListenLimits = {
 
 export type ListenOptions = {
   readonly host: string;
-  /** 0: any that is free. */
+  /** 0 picks a free port. */
   readonly port: number;
   readonly identity: LinkIdentity;
-  /** Who may ask, by public key in hex. Asked at each handshake and each request: a key taken out is cut off at once. */
+  /**
+   * The allowed peers, by public key in hex. Checked at each handshake and each request, so a
+   * removed key is disconnected at once.
+   */
   allow(): ReadonlyMap<string, NodeId>;
-  /** An EngineError becomes a `refused`; any other error is ours and stops the node. */
+  /** An EngineError becomes a `refused` answer. Any other error is a bug and stops the node. */
   onRequest(from: NodeId, body: Request): Promise<Answer>;
-  /** Why a connection was not taken, or ended without a goodbye. For logs. */
+  /** Reports, for logging, why a connection was refused or ended without a goodbye. */
   onRefused?(reason: EngineError): void;
   readonly limits?: Partial<ListenLimits>;
 };
@@ -54,7 +66,10 @@ export type ListenStats = {
   readonly openCount: number;
   readonly halfOpenCount: number;
   readonly inFlightCount: number;
-  /** Since the start: unproven connections that made room, and ends without a goodbye by reason. */
+  /**
+   * Totals since the start: evicted unauthenticated connections, and ends without a goodbye by
+   * reason.
+   */
   readonly evictedCount: number;
   readonly endedCount: Readonly<Partial<Record<ErrorCode, number>>>;
 };
@@ -107,7 +122,7 @@ class Connections {
   private readonly open = new Set<Connection>();
   private evictedCount = 0;
   private readonly endedCount: Partial<Record<ErrorCode, number>> = {};
-  /** Whatever became of their channels. */
+  /** Open sockets, whatever the state of their channels. */
   private socketCount = 0;
   private whenEmpty: (() => void) | null = null;
 
@@ -169,7 +184,7 @@ class Connections {
     };
   }
 
-  /** Resolves when the last one has hung up. */
+  /** Resolves when the last socket has closed. */
   close(): Promise<void> {
     const empty = new Promise<void>((resolve) => {
       this.whenEmpty = resolve;
@@ -191,7 +206,10 @@ class Connections {
     this.options.onRefused?.(reason);
   }
 
-  /** Strangers first: to be more than one a flood needs the cluster id. */
+  /**
+   * Evicts peers that have not shown the cluster id first, so a flood needs that id to displace
+   * anyone else.
+   */
   private evict(): void {
     let victim: Connection | undefined;
     for (const each of this.halfOpen) {
@@ -259,7 +277,7 @@ class Connections {
     this.regulate(connection);
   }
 
-  /** Reads on only while the peer's requests and the answers it has not taken are within bounds. */
+  /** Keeps reading only while the peer's requests and unread answers are within the limits. */
   private regulate({ channel, inFlightCount, heldBytes }: Connection): void {
     channel.setReading(
       inFlightCount < this.limits.inFlightCountMax &&

@@ -26,9 +26,9 @@ export class MemberLinks {
   private readonly runs = new Set<Hooks>();
   private readonly self: NodeId;
   private lastWireId = 0;
-  /** Peers that did not prove who they are, or took us for nobody: no matter of waiting. */
+  /** Peers that failed to authenticate or did not recognise us. Waiting will not fix this. */
   private readonly refusals = new Map<NodeId, EngineError>();
-  /** Who asked what is on its way, and under which id of its own; by id on the wire. */
+  /** For each request in flight, by wire id: the run that sent it and that run's own request id. */
   private readonly asked = new Map<
     number,
     { readonly run: Hooks; readonly to: NodeId; readonly requestId: number }
@@ -67,7 +67,7 @@ export class MemberLinks {
     });
   }
 
-  /** Why the last try to reach it failed, where trying again is of no use. */
+  /** Why the last attempt to reach the peer failed, if retrying is useless. */
   refusalOf(peer: NodeId): EngineError | undefined {
     return this.refusals.get(peer);
   }
@@ -81,7 +81,7 @@ export class MemberLinks {
     };
   };
 
-  /** Members with other keys than before. */
+  /** Drops the links to members whose keys have changed. */
   cut(members: readonly NodeId[]): void {
     for (const member of members) {
       this.peers.cut(member);
@@ -99,7 +99,8 @@ export class MemberLinks {
     if (!this.runs.has(run)) return;
     this.asked.set(++this.lastWireId, { run, to, requestId });
     const isCopied = this.peers.send(to === REGISTER ? this.self : to, this.lastWireId, body);
-    if (isCopied && body.kind === "sync.chunk") letGo(body.batch); // nobody else has it: its sender packs it again where it must
+    // Nothing else references it: the sender packs it again if needed.
+    if (isCopied && body.kind === "sync.chunk") letGo(body.batch);
   }
 
   private answered(wireId: number, body: Answer): void {
@@ -109,7 +110,7 @@ export class MemberLinks {
     asked.run.message(asked.to, asked.requestId, body);
   }
 
-  /** What was asked of it is not answered any more. */
+  /** Open requests to this peer will not be answered. */
   private lost(peer: NodeId): void {
     const lost = peer === this.self ? [peer, REGISTER] : [peer];
     for (const [wireId, asked] of this.asked)
@@ -117,7 +118,7 @@ export class MemberLinks {
     for (const run of [...this.runs]) for (const each of lost) run.lost(each);
   }
 
-  /** What a run asked and nobody answered is dropped with it. */
+  /** Drops a run together with its unanswered requests. */
   private forget(run: Hooks): void {
     this.runs.delete(run);
     for (const [wireId, asked] of this.asked) if (asked.run === run) this.asked.delete(wireId);

@@ -8,16 +8,22 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 
 const BACKOFF_FIRST_MS = 50;
-/** A peer that comes back is found again within this; one that stays away costs a connection attempt in as long. */
+/**
+ * A returning peer is found within this time. An absent peer costs one connection attempt per
+ * period.
+ */
 const BACKOFF_MAX_MS = 2_000;
-/** Sends held for one peer while its link is waited for. More are dropped: the core asks again after its own time. */
+/**
+ * Maximum sends held for a peer while waiting for its link. More are dropped, and the core retries
+ * on its own timer.
+ */
 const HELD_MAX = 64;
 
 export type PeerLink = { send(requestId: number, body: Request): boolean; close(): void };
-/** `send` as a link's: true where the bytes of `body` are the caller's again. */
+/** As with a link, `send` returns true if the caller may reuse the bytes of `body`. */
 export type PeerTransport = {
   send(to: NodeId, requestId: number, body: Request): boolean;
-  /** It has another identity now, and the open link is the old one's: the next send dials anew. */
+  /** Closes the link to a peer whose identity has changed. The next send reconnects. */
   cut(to: NodeId): void;
   close(): void;
 };
@@ -30,7 +36,7 @@ export type OpenPeer = (
 type Peer = {
   link: PeerLink | null;
   failures: number;
-  /** Set while the next link is waited for. */
+  /** Set while waiting to reconnect. */
   retry: ReturnType<typeof setTimeout> | null;
   held: { requestId: number; body: Request }[];
 };
@@ -39,7 +45,7 @@ type PeersOptions = {
   readonly open: OpenPeer;
   readonly message: (from: NodeId, requestId: number, body: Answer) => void;
   readonly lost: (peer: NodeId) => void;
-  /** For people: why a link was lost. */
+  /** Reports why a link was lost, for logging. */
   readonly note?: (peer: NodeId, reason: EngineError) => void;
 };
 

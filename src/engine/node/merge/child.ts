@@ -11,11 +11,14 @@ const RESTART_FIRST_MS = 200;
 const RESTART_MAX_MS = 10_000;
 /** A loop that ran this long was healthy: the next restart is quick again. */
 const HEALTHY_MS = 30_000;
-/** Steps in progress end within this, or their process is killed: they go on from their files. */
+/**
+ * Running steps must end within this time, or their process is killed. They resume from their
+ * files.
+ */
 const CLOSE_MS = 5_000;
 
 export type MergeChild = {
-  /** This storage node has something new: a hint, dropped where no loop runs. */
+  /** Hints that this storage node has new entries. Dropped if no loop is running. */
   ready(storage: NodeId): void;
   close(): Promise<void>;
 };

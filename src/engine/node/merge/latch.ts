@@ -10,7 +10,7 @@ import { latchFile } from "../../merge/files.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
-/** Best effort: true where `queue` and `dist` are stopped until a person looked. */
+/** Best effort. Returns true if `queue` and `dist` are now stopped until an operator intervenes. */
 export async function latchAfterSyncFailure(node: NodeConfig, detail: string): Promise<boolean> {
   if (node.merge.self !== node.merge.primary) return false;
   const latch = latchFile(node.merge, { code: "STORE_SYNC_FAILED", detail, timeMs: Date.now() });
@@ -21,6 +21,6 @@ export async function latchAfterSyncFailure(node: NodeConfig, detail: string): P
     await replaceFile(path, latch.bytes, 0o644);
     return true;
   } catch {
-    return false; // the disk that failed fails again: the halt itself is all that is left to do
+    return false; // the disk failed again: all that is left is to halt
   }
 }

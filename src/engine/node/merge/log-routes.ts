@@ -29,12 +29,15 @@ import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 
-/** Body of one `add-many`. */
+/** Maximum body size of one `add-many`. */
 const BUNDLE_BODY_BYTES_MAX = 8 * 1_024 * 1_024;
 const WAIT_MS_MAX = 30_000;
-/** Entries of one request that waits for proofs: each makes some 3 KB of answer. */
+/** Maximum entries in a request that waits for proofs. Each adds about 3 KB to the response. */
 const PROVED_COUNT_MAX = 4_096;
-/** A proof takes a quarter of a millisecond, and to find an entry up to 30 µs: after so many, others have their turn. */
+/**
+ * Yield to other work after this many. A proof takes a quarter of a millisecond, and finding an
+ * entry up to 30 µs.
+ */
 const PROOFS_AT_ONCE = 32;
 const FOUND_AT_ONCE = 1_024;
 const RETRY_AFTER_S = 1;
@@ -71,7 +74,8 @@ async function add(
   path: "add" | "add-many",
 ): Promise<HttpAnswer> {
   if (request.method !== "POST") return methodRefused(request.method, "POST");
-  // A page in a browser may post to a loopback port without being asked; no client of ours sends this header.
+  // A web page can post to a loopback port without the user's consent. None of our clients sends
+  // this header.
   if (
     request.header("sec-fetch-site") !== undefined &&
     request.header("sec-fetch-site") !== "same-origin"
@@ -132,7 +136,10 @@ function readWait(query: URLSearchParams): Wait {
   return { until: wait, timeoutMs };
 }
 
-/** What was kept is never an error: where this node's copy is damaged, whoever reads it is told, and who added gets the receipts. */
+/**
+ * Stored entries never produce an error. If this node's copy is corrupt, readers are told, but the
+ * submitter still gets the receipts.
+ */
 async function waited(
   port: LogPort,
   request: HttpRequest,
@@ -153,7 +160,10 @@ async function waited(
   };
 }
 
-/** Looks into this node's own copy once an interval: what is sequenced elsewhere arrives here with the next step. Null where it did not in time. */
+/**
+ * Polls this node's own copy once per interval; entries sequenced elsewhere arrive with the next
+ * step. Returns null on timeout.
+ */
 async function soughtLines(
   port: LogPort,
   request: HttpRequest,
@@ -175,7 +185,7 @@ async function soughtLines(
   return null;
 }
 
-/** How far this node's copy has come; one row to read. */
+/** The size of this node's copy. Reads one row. */
 function knownSize(disk: Disk, merge: MergeConfig, until: Wait["until"]): number {
   if (until === "signed") return publishedHead(disk, merge)?.size ?? 0;
   using snap = disk.snapshot();
@@ -187,10 +197,10 @@ function publishedHead(disk: Disk, merge: MergeConfig): Head | null {
   return rows.published(snap, merge.log);
 }
 
-/** `head`: what the entries are to be proved in, null where nobody asked for proofs. */
+/** `head` is the head to prove the entries against; null if no proofs were requested. */
 type Found = { readonly indexes: readonly number[]; readonly head: Head | null };
 
-/** Where the entries stand; null while one of them is not there. */
+/** The entries' indexes; null while any of them is missing. */
 async function findAll(
   disk: Disk,
   merge: MergeConfig,
@@ -215,7 +225,7 @@ async function findAll(
   return { indexes, head };
 }
 
-/** A line for each receipt, with its index, and its proof where there is a head. */
+/** One line per receipt, with its index and, if there is a head, its proof. */
 async function foundLines(
   disk: Disk,
   merge: MergeConfig,

@@ -5,9 +5,9 @@
  */
 import type { StepResult } from "../../merge/config.ts";
 
-/** A peer that starts, or starts again, is back within this. */
+/** A peer that is starting or restarting is back within this time. */
 const LASTS_MS = 3_000;
-/** Longer than any run but one that catches up after hours. */
+/** Longer than any run, except one that catches up on hours of backlog. */
 export const LONG_RUN_MS = 30_000;
 
 type Trouble = { readonly sinceMs: number; text: string | null };
@@ -15,7 +15,7 @@ type Trouble = { readonly sinceMs: number; text: string | null };
 export class LoopTrouble {
   private readonly byStep = new Map<string, Trouble>();
 
-  /** A line for people about a run that ended, or null. */
+  /** A log line about a run that ended, or null. */
   ended(step: string, result: StepResult, nowMs: number): string | null {
     const known = this.byStep.get(step);
     if (result.error === undefined) {
@@ -32,7 +32,7 @@ export class LoopTrouble {
     return `merge ${step}: ${text}`;
   }
 
-  /** A run has lasted for `LONG_RUN_MS` and goes on. */
+  /** The log line for a run that is still going after `LONG_RUN_MS`. */
   lasts(step: string, nowMs: number): string {
     this.byStep.set(step, { sinceMs: nowMs - LONG_RUN_MS, text: "" });
     return `merge ${step}: has been running for ${LONG_RUN_MS / 1_000} s`;

@@ -12,16 +12,22 @@ import { LONG_RUN_MS } from "./loop-trouble.ts";
 
 export type LoopStep = { readonly key: string; readonly words: readonly string[] };
 
-/** A step that failed is tried again after this long, doubling up to the second. */
+/** Delay before a failed step is retried. It doubles up to `RETRY_MS_MAX`. */
 const RETRY_MS = 200;
 const RETRY_MS_MAX = 2_000;
-/** A storage node that had nothing new is asked again after the interval, then twice that, up to this: it hints when it has. */
+/**
+ * An idle storage node is polled after the interval, then twice that, up to this limit. It sends a
+ * hint when it has new entries.
+ */
 const IDLE_MS_MAX = 1_000;
-/** At the end a run in progress may finish within this; one that waits for a dead peer would take many seconds. */
+/**
+ * At shutdown, a run in progress gets this long to finish. One that waits for a dead peer would
+ * take many seconds.
+ */
 const FINISH_MS = 300;
-/** Frontends that are owed a head are looked after so often. */
+/** How often to retry frontends that lack the newest head. */
 const OWED_MS = 1_000;
-/** Secondaries are asked what they have also where nothing is new: one may have lost its log since. */
+/** Secondaries are polled even when nothing is new, since one may have lost its log. */
 const ASKED_AGAIN_MS = 10_000;
 
 export const fetchStep = (storage: NodeId): LoopStep => ({
@@ -38,18 +44,18 @@ export const distStep: LoopStep = { key: "dist", words: ["dist"] };
 export type LoopOptions = {
   readonly dir: string;
   readonly config: MergeConfig;
-  /** Called with every line of result. */
+  /** Called with every result line. */
   readonly onResult: (step: LoopStep, result: StepResult) => void;
-  /** A step process that ended by itself, with what it said last. */
+  /** Called when a step process exits unexpectedly, with its last message. */
   readonly onTrouble: (step: LoopStep, text: string) => void;
-  /** A run that has lasted for `LONG_RUN_MS`. */
+  /** Called when a run has lasted for `LONG_RUN_MS`. */
   readonly onLong: (step: LoopStep) => void;
   readonly signal: AbortSignal;
-  /** Storage nodes that have something new, as they say so: losing a hint costs a wait. */
+  /** Subscribes to hints that a storage node has new entries. A lost hint only causes a delay. */
   readonly onHint?: (ready: (storage: string) => void) => void;
 };
 
-/** One step as a process that is kept warm; started anew when it died. */
+/** A step process that is kept running between runs, and restarted if it dies. */
 class Worker {
   private readonly step: LoopStep;
   private readonly options: LoopOptions;
@@ -61,7 +67,7 @@ class Worker {
     this.options = options;
   }
 
-  /** One run; null where the process died instead of answering. */
+  /** Runs the step once. Null if the process died instead of answering. */
   run(): Promise<StepResult | null> {
     const child = this.child ?? this.spawn();
     const { promise, resolve } = Promise.withResolvers<StepResult | null>();
@@ -82,7 +88,8 @@ class Worker {
       "--wait",
       "--json",
     );
-    const env = this.step === queueStep ? nodeEnvironment() : stepEnvironment(); // a batch of the order is the largest thing there is
+    // The queue step holds the largest batches.
+    const env = this.step === queueStep ? nodeEnvironment() : stepEnvironment();
     const child = Bun.spawn(command, { stdin: "pipe", stdout: "pipe", stderr: "pipe", env });
     this.child = child;
     const said = lastLine(child.stderr);
@@ -97,7 +104,8 @@ class Worker {
     for await (const line of lines(child.stdout)) {
       const result = parseResult(line);
       if (result === null) continue;
-      const isCut = this.options.signal.aborted && result.error?.code === "NOT_READY"; // we told it to stop: no news
+      // We told it to stop: nothing to report.
+      const isCut = this.options.signal.aborted && result.error?.code === "NOT_READY";
       if (!isCut) this.options.onResult(this.step, result);
       this.settle(result);
     }
@@ -117,7 +125,10 @@ class Worker {
     this.resolve = null;
   }
 
-  /** The process ends at the end of its stdin, after the run in progress; one that takes long is told to stop where it is. */
+  /**
+   * The process exits at the end of its stdin, after the current run. If that takes too long, it is
+   * interrupted.
+   */
   async close(): Promise<void> {
     const { child } = this;
     if (child === null) return;
@@ -128,7 +139,9 @@ class Worker {
   }
 }
 
-/** Runs the steps side by side, each when a file that it reads changed, until the signal. */
+/**
+ * Runs the steps in parallel, each when a file that it reads has changed, until the signal aborts.
+ */
 export async function runParallel(options: LoopOptions): Promise<void> {
   const { config, signal } = options;
   const backups = config.secondaries.map(backupStep);
@@ -146,13 +159,13 @@ export async function runParallel(options: LoopOptions): Promise<void> {
     wanted.get(key)?.();
   };
   const idle = new Map<string, number>();
-  /** Who reads what a step writes. */
+  /** The steps that read what a step writes. */
   const readersOf = (step: LoopStep): readonly LoopStep[] => {
     if (fetchers.includes(step)) return [queueStep];
     if (step === queueStep) return config.backupquorum === 0 ? [...backups, distStep] : backups;
     return step === distStep ? [] : [distStep];
   };
-  /** How long until this step runs again without being asked; null: it does not. */
+  /** The delay until this step runs again unprompted; null for never. */
   const after = (step: LoopStep, result: StepResult): number | null => {
     if (fetchers.includes(step)) {
       const idleMs = result.changed
@@ -162,10 +175,11 @@ export async function runParallel(options: LoopOptions): Promise<void> {
       return idleMs;
     }
     if (step === queueStep) {
-      if (!result.changed && (result.counts["repeats"] ?? 0) > 0) want(distStep.key); // no new head, but who listed them has to hear of the old one
+      // No new head, but the node that listed the repeats must get the old one.
+      if (!result.changed && (result.counts["repeats"] ?? 0) > 0) want(distStep.key);
       return result.notes.length > 0 ? OWED_MS : null;
     }
-    if (step === distStep && (result.counts["resumed"] ?? 0) > 0) want(distStep.key); // for what was verified beyond: nothing else may ask
+    if (step === distStep && (result.counts["resumed"] ?? 0) > 0) want(distStep.key); // sign what was verified beyond the resumed head: nothing else may trigger that
     if (step === distStep)
       return (result.counts["published"] ?? 0) < config.frontends.length ||
         (result.counts["owed"] ?? 0) > 0
@@ -181,7 +195,8 @@ export async function runParallel(options: LoopOptions): Promise<void> {
     want(step.key); // the first run finishes what an earlier one left
     for (let withinMs: number | null = null; ; ) {
       await wantedOf(step.key, { wants, wanted, signal, withinMs });
-      if (isFetcher) await pause(ranMs + config.intervalMs - performance.now(), signal); // what comes close together is listed together
+      // Batch entries that arrive close together.
+      if (isFetcher) await pause(ranMs + config.intervalMs - performance.now(), signal);
       if (signal.aborted) break;
       wants.delete(step.key);
       ranMs = performance.now();
@@ -190,7 +205,7 @@ export async function runParallel(options: LoopOptions): Promise<void> {
       clearTimeout(long);
       withinMs = result === null ? null : after(step, result);
       const failed = result === null || result.error !== undefined;
-      // one that failed or died may have written before that, and finds nothing new when it runs again
+      // a step that failed or died may have written first, and will find nothing new when it reruns
       if (failed || result.changed) for (const reader of readersOf(step)) want(reader.key);
       if (failed) {
         await pause(retryMs, signal);
@@ -214,7 +229,7 @@ type Wish = {
   readonly wants: ReadonlySet<string>;
   readonly wanted: Map<string, () => void>;
   readonly signal: AbortSignal;
-  /** Runs again after this also where nobody asks; null: never. */
+  /** Run again after this time even if not triggered; null for never. */
   readonly withinMs: number | null;
 };
 
@@ -289,7 +304,7 @@ function parseResult(line: string): StepResult | null {
       ? (value as StepResult)
       : null;
   } catch {
-    return null; // not a line of result: the process's own trouble, told on its stderr
+    return null; // not a result line: the process reports its own trouble on stderr
   }
 }
 

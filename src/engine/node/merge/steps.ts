@@ -19,24 +19,33 @@ import { lockFile } from "../os/lock.ts";
 import { pause } from "../os/pause.ts";
 import { latchAfterSyncFailure } from "./latch.ts";
 
-/** A step moves what is there at its start; at 10,000 entries a second this is six million of them. */
+/**
+ * A step handles what is pending when it starts. At 10,000 entries per second, this allows six
+ * million.
+ */
 export const STEP_TOTAL_MS = 600_000;
-/** A new leader takes a second. */
+/** Electing a new leader takes about a second. */
 const TRY_AGAIN_MS = 500;
-/** A try waits two seconds for the register: with less left, another one would only end in a timeout that names nobody. */
+/**
+ * An attempt waits two seconds for the register. With less time left, another attempt would only
+ * end in an uninformative timeout.
+ */
 const TRY_MS = 3_000;
 
 export type StepOptions = {
   /** Wait for another instance of the step to end, instead of MERGE_STEP_BUSY. */
   readonly wait?: boolean;
   readonly totalMs?: number;
-  /** Ends the run where it is, with NOT_READY: the next one goes on from the files. */
+  /** Interrupts the run with NOT_READY. The next run resumes from the files. */
   readonly signal?: AbortSignal;
   readonly mark?: (name: string, text: string | undefined) => void;
 };
 
 export type StepHost = {
-  /** Never rejects: what went wrong is in the result's `error`. After STORE_SYNC_FAILED every run ends with it. */
+  /**
+   * Never rejects: errors are in the result's `error`. After STORE_SYNC_FAILED, every run fails
+   * with that code.
+   */
   run(step: StepName, options?: StepOptions): Promise<StepResult>;
   close(): Promise<void>;
 };
@@ -46,7 +55,7 @@ export async function openSteps(node: NodeConfig): Promise<StepHost> {
   return new Steps(node, disk);
 }
 
-/** One run, and everything closed behind it. */
+/** Runs a step once and closes everything. */
 export async function runStep(
   node: NodeConfig,
   step: StepName,
@@ -61,8 +70,9 @@ export async function runStep(
 }
 
 /**
- * Makes the log's first head: tried until it is there, fails for good, or the time is over. Nodes that run may have no leader
- * yet, and the daemon's own `dist` holds the lock while it looks for that head.
+ * Creates the log's first head, retrying until it succeeds, fails permanently or times out. Running
+ * nodes may have no leader yet, and the daemon's own `dist` holds the lock while it looks for that
+ * head.
  */
 export async function makeFirstHead(
   node: NodeConfig,
@@ -88,9 +98,9 @@ class Steps implements StepHost {
   private readonly disk: Disk;
   private readonly links: MemberLinks;
   private readonly ends: WarmEnds = new Map();
-  /** Why a peer was lost last, for the message of a step that waited in vain. */
+  /** Why a peer was last lost, for the message of a step that timed out. */
   private lastLoss = "";
-  /** The first failed fsync: whatever the disk says afterwards proves nothing. */
+  /** The first failed fsync. Nothing that the disk reports afterwards can be trusted. */
   private dead: { readonly code: string; readonly detail: string } | null = null;
 
   constructor(node: NodeConfig, disk: Disk) {
@@ -164,7 +174,7 @@ class Steps implements StepHost {
     const ending: Ending<StepResult> = await driver.ended;
     signal?.removeEventListener("abort", stop);
     clearTimeout(timer);
-    await driver.close(); // writes in flight end before the lock is given up
+    await driver.close(); // finish writes in flight before releasing the lock
     if (ending.kind === "done") return this.withRefusal(ending.body);
     return this.failed(
       step,

@@ -23,7 +23,7 @@ export function parseEndpoint(text: string): Endpoint | null {
 export const endpointText = ({ host, port }: Endpoint): string =>
   `${host.includes(":") ? `[${host}]` : host}:${port}`;
 
-/** Why nobody can listen there: the runtime's own text does not say. */
+/** Explains why listening failed, which the runtime's own message does not. */
 export function listenError(endpoint: Endpoint, cause: unknown): EngineError {
   const code = cause instanceof Error && "code" in cause ? cause.code : undefined;
   const why =
@@ -39,7 +39,7 @@ export function listenError(endpoint: Endpoint, cause: unknown): EngineError {
   });
 }
 
-/** What the runtime says of a request that failed, without its advice to whoever wrote the program. */
+/** The runtime's message for a failed request, without its advice to programmers. */
 export const fetchReason = (cause: unknown): string =>
   (cause instanceof Error ? cause.message : String(cause)).replace(
     /\. (?:Is the computer able to access the url\?|For more information, pass `verbose: true`.*)$/s,

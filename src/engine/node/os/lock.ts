@@ -12,24 +12,27 @@ import { isNoSpace } from "../../store/lmdb-file.ts";
 
 export type Lock = {
   readonly path: string;
-  /** Lets the next one in. Harmless when repeated. */
+  /** Releases the lock. Safe to call twice. */
   release(): Promise<void>;
 } & AsyncDisposable;
 
 export type LockOptions = {
   /** Wait for the owner instead of refusing. */
   readonly wait?: boolean;
-  /** The longest wait, after which it is refused as well. */
+  /** The longest wait, after which the lock is refused. */
   readonly waitMs?: number;
   /** Ends the wait. */
   readonly signal?: AbortSignal | undefined;
-  /** What a refusal says: a code, to which path and owner are added, or the whole error. */
+  /**
+   * The error on refusal: a code, to which the path and owner are added, or a function that builds
+   * it.
+   */
   readonly busy: ErrorCode | (() => EngineError);
 };
 
-/** A step of a loop ends within this; a person who waits longer asks again. */
+/** A loop's step ends within this time. Someone who needs to wait longer can retry. */
 const WAIT_MS = 10 * 60_000;
-/** Short enough that a waiter is not noticed, long enough to cost nothing. */
+/** Short enough to add no noticeable delay, long enough to cost nothing. */
 const RETRY_MS = 25;
 /** A process id and its line end. */
 const OWNER_BYTES_MAX = 32;
@@ -62,7 +65,10 @@ function held(path: string, file: FileHandle): Lock {
   return { path, release, [Symbol.asyncDispose]: release };
 }
 
-/** For whoever is refused. A full disk has no room for it, and the lock is held all the same: what runs there may free some. */
+/**
+ * Records our pid for refusal messages. On a full disk this fails but the lock is still held, since
+ * its holder may free space.
+ */
 async function nameOwner(file: FileHandle): Promise<void> {
   try {
     await file.truncate(0);

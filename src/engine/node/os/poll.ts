@@ -6,16 +6,19 @@
  * only processes that sleep. The caller supplies the clock and the system calls.
  */
 
-/** `[node] pollUs` where the config has none. */
+/** Default for `[node] pollUs`. */
 export const POLL_US = 1_000;
-/** As much later may a timer be. */
+/** Upper limit, because polling can delay a timer by this much. */
 export const POLL_US_MAX = 2_000;
-/** Who keeps the processor for longer has more to do than its part of a put. */
+/** A process that keeps the CPU for longer than this is doing more than its part of a put. */
 const KEPT_MS = 1;
-/** A collection or a compilation is over by then. */
+/** A garbage collection or a compilation is over within this time. */
 const PAUSE_MS = 4;
 const PAUSE_MS_MAX = 1_024;
-/** So many flushes gain what one slice of another program costs: behind fewer, the pause doubles. */
+/**
+ * This many polled flushes gain what one time slice of another program costs. After fewer, the
+ * pause doubles.
+ */
 const WORTH_COUNT = 32;
 
 export type PollCalls = {
@@ -38,7 +41,10 @@ export class Poller {
     this.calls = calls;
   }
 
-  /** A flush was asked for. True where the one before was within the window: then it polls for as long from now on. */
+  /**
+   * Notes that a flush was requested. If the previous one was within the window, returns true and
+   * polls for one window from now.
+   */
   asked(windowMs: number): boolean {
     const nowMs = this.calls.nowMs();
     const isClose = nowMs - this.askedMs < windowMs;
@@ -49,7 +55,9 @@ export class Poller {
     return true;
   }
 
-  /** Until something has come; false where the window ended first, or the processor is wanted. */
+  /**
+   * Polls until an event arrives. False if the window ended first or another process wants the CPU.
+   */
   readonly poll = (): boolean => {
     const { calls } = this;
     for (let nowMs = calls.nowMs(); nowMs < this.untilMs; ) {

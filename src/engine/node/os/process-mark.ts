@@ -9,7 +9,8 @@ export function processMark(pid: number): string | null {
   try {
     const bootId = readFileSync("/proc/sys/kernel/random/boot_id", "utf8").trim();
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
-    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" "); // the name before it may hold blanks
+    // The command name before it may contain spaces.
+    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
     return `${bootId}:${fields[19]}`; // starttime is field 22, and this list begins with field 3
   } catch {
     return null;

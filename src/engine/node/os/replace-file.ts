@@ -9,8 +9,8 @@ import { EngineError } from "../../base/errors.ts";
 import { isNoSpace } from "../../store/lmdb-file.ts";
 
 /**
- * Owner and readers become those of `old`, where it is given. Throws STORE_FULL or STORE_SYNC_FAILED, naming the file; what else
- * may be wrong, such as a folder that is lost, as it comes.
+ * If `old` is given, its owner and permissions are kept. Throws STORE_FULL or STORE_SYNC_FAILED,
+ * naming the file. Other errors, such as a missing directory, pass through.
  */
 export async function replaceFile(
   path: string,
@@ -29,7 +29,10 @@ export async function replaceFile(
   }
 }
 
-/** A file that people have a hand in: who may read it stays as it is, also where another user writes than the one it belongs to. */
+/**
+ * Replaces a hand-edited file and keeps its owner and permissions, even when another user writes
+ * it.
+ */
 export const rewriteFile = async (path: string, text: string): Promise<void> =>
   replaceFile(path, text, 0o600, await stat(path));
 
@@ -57,7 +60,7 @@ async function replaced(
   }
 }
 
-/** Where this user may not give it to that owner or group, it stays his own, and nobody else's to read. */
+/** If this user may not set that owner or group, the file stays the user's own and private. */
 async function takeAfter(file: FileHandle, { uid, gid, mode }: Stats): Promise<void> {
   try {
     await file.chown(uid, gid);

@@ -4,30 +4,34 @@
  */
 import { join } from "node:path";
 
-/** A compiled program's own modules lie in a file system inside it. */
+/** A compiled program's modules are in a virtual file system inside the binary. */
 const isCompiled = (): boolean =>
   Bun.main.startsWith("/$bunfs/") || Bun.main.startsWith("B:/~BUN/");
 
-/** Words of the command that runs `cairn` with these arguments. */
+/** The command line that runs `cairn` with these arguments. */
 export function selfCommand(...args: readonly string[]): string[] {
   if (isCompiled()) return [process.execPath, ...args];
   return [process.execPath, join(import.meta.dir, "../../../cmd/main.ts"), ...args];
 }
 
 /**
- * The runtime decides by the size of the machine's memory how much garbage it lets lie; each of our processes is told
- * that there is this much. A hint, not a limit: with it memory hardly follows the length of a run.
+ * The runtime decides how much garbage to tolerate from the machine's memory size, so each of our
+ * processes is told that there is this much. It is a hint, not a limit; with it, memory barely
+ * grows with the length of a run.
  */
 const HEAP_HINT_BYTES = 160 * 1_024 * 1_024;
 /**
- * For a node's daemon: it collects half as often, which was a fifth of the CPU of a leader with 64 clients, and keeps some 20 MiB more.
+ * The hint for a daemon. It collects half as often and uses about 20 MiB more. Collection was a
+ * fifth of the CPU time of a leader with 64 clients.
  */
 const DAEMON_HEAP_HINT_BYTES = 400 * 1_024 * 1_024;
 
 /**
- * For a daemon alone, whose clients wait whenever it does: its code is compiled early, its heap lies in large pages, and no thread
- * of the runtime takes pages away or makes them ready. It keeps some 20 MiB more, and one client's puts are a tenth faster.
- * It runs for long, so it has the compiler's last tier too, sparingly: two seconds of CPU under its first load, then 7 % off a put.
+ * Settings for the daemon only, since its clients wait whenever it does. Code is compiled early,
+ * the heap uses large pages, and no runtime thread releases or prepares pages. This costs about 20
+ * MiB and makes a single client's puts a tenth faster. A daemon runs for a long time, so it also
+ * uses the compiler's top tier, sparingly: two seconds of CPU under its first load, then 7 % less
+ * per put.
  */
 const DAEMON_SETTINGS = {
   BUN_JSC_thresholdForJITAfterWarmUp: "50",
@@ -39,27 +43,37 @@ const DAEMON_SETTINGS = {
   BUN_JSC_useLoopUnrolling: "0",
   BUN_JSC_useWarmUpMarkedBlocks: "0",
   MIMALLOC_ALLOW_LARGE_OS_PAGES: "1",
-  MIMALLOC_ALLOW_THP: "1", // asks for them, where the system gives them only to who does
+  MIMALLOC_ALLOW_THP: "1", // request them on systems that grant them only on request
   MIMALLOC_PURGE_HOLES: "0",
 };
 
-/** Our environment, less what would change how the child's runtime itself behaves, but for that hint. */
+/**
+ * Our environment without the variables that would change the child's runtime, plus the heap hint.
+ */
 export function selfEnvironment(
   heapHintBytes = HEAP_HINT_BYTES,
 ): Record<string, string | undefined> {
   const { BUN_OPTIONS: _options, BUN_BE_BUN: _bun, ...rest } = process.env;
   for (const name in DAEMON_SETTINGS) delete rest[name];
-  return { ...rest, BUN_JSC_forceRAMSize: String(heapHintBytes) }; // not the parent's, which may be of another kind
+  // Not inherited: the parent may be another kind of process.
+  return { ...rest, BUN_JSC_forceRAMSize: String(heapHintBytes) };
 }
 
-/** How long freed memory waits to be given back to the system: the next megabyte takes its place instead of being faulted in anew. */
+/**
+ * How long freed memory is kept before it is returned to the system, so that new allocations reuse
+ * it without page faults.
+ */
 const FREED_KEPT_MS = 3_000;
-/** A thread of the allocator looks for pages to give back inside what is in use: it spent 4 % of all CPU on doing so all the time. */
+/**
+ * How often an allocator thread looks for free pages inside used regions. Doing so continuously
+ * took 4 % of all CPU time.
+ */
 const HOLES_EVERY_MS = 1_000;
 
 /**
- * For the steps beside a daemon: up to a dozen processes, each of which compiles its own copy of the same code. The last tier of
- * the compiler would gain them some hundredths, and costs more than that for the first million entries.
+ * The environment for a daemon's step processes. There are up to a dozen, and each compiles its own
+ * copy of the same code. The compiler's top tier would gain a few percent, and costs more than that
+ * over the first million entries.
  */
 export function nodeEnvironment(
   freedKeptMs = FREED_KEPT_MS,
@@ -77,16 +91,25 @@ export const daemonEnvironment = (): Record<string, string | undefined> => ({
   ...DAEMON_SETTINGS,
 });
 
-/** The same for a process that needs little memory, and the same memory in each of its runs: it keeps it. */
+/**
+ * The same for a process that needs little memory and reuses it in every run. Freed memory is never
+ * returned.
+ */
 export const stepEnvironment = (): Record<string, string | undefined> => nodeEnvironment(-1);
 
-/** The runtime reads its settings when it begins: a node that was started without them begins again, as the same process. */
+/**
+ * The runtime reads its settings at startup, so a node that was started without them re-executes
+ * itself.
+ */
 export function restartAsDaemon(words: readonly string[]): void {
   if (process.env["BUN_JSC_forceRAMSize"] === String(DAEMON_HEAP_HINT_BYTES)) return;
   process.execve?.(process.execPath, selfCommand(...words), daemonEnvironment());
 }
 
-/** A line for a child of ours. One that is ending may have closed its end already: whoever waits for the child hears of that. */
+/**
+ * Writes a line to a child's stdin. An exiting child may have closed it already; whoever awaits the
+ * child handles that.
+ */
 export async function tellChild(
   { stdin }: { readonly stdin: Bun.FileSink },
   line: string,

@@ -15,7 +15,7 @@ export class Silence {
     this.timer = setTimeout(over, withinMs);
   }
 
-  /** `withinMs`: until the next word, where that is another time than until this one. */
+  /** Restarts the timer. `withinMs` changes the timeout from now on. */
   heard(withinMs = this.waitedMs): void {
     if (this.isOver) return;
     clearTimeout(this.timer);
@@ -23,12 +23,15 @@ export class Silence {
     this.timer = setTimeout(this.over, withinMs);
   }
 
-  /** Nobody listens until the next `heard`: that is no silence of the other side. */
+  /**
+   * Suspends the timer until the next `heard`. Time in which we are not listening does not count as
+   * silence.
+   */
   pause(): void {
     clearTimeout(this.timer);
   }
 
-  /** What comes late arms nothing any more: the process may be about to end. */
+  /** Stops for good. Late calls arm no timer, since the process may be about to exit. */
   end(): void {
     this.isOver = true;
     clearTimeout(this.timer);

@@ -4,6 +4,6 @@
  */
 export const startCommand = (dir: string): string => `cairn node run --dir ${shellWord(dir)}`;
 
-/** One word of a shell (POSIX 2.2.2): as it is where nothing in it means anything to one. */
+/** Quotes text as one shell word (POSIX 2.2.2), unless it has no special characters. */
 export const shellWord = (text: string): string =>
   /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;

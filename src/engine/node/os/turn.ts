@@ -5,17 +5,20 @@
  * takes a tenth of the time of a chunk that would delay it.
  */
 
-/** Waits for so long at most; false where there is nothing to wait for any more. */
+/** Waits for at most `forMs`. Returns false when there is nothing left to wait for. */
 export type Wait = (forMs: number) => boolean;
 
-/** So much later may a timer be meanwhile; a piece stands back for as long, and for the rest of the wait in which that ends. */
+/**
+ * A timer can be delayed by this much meanwhile. A piece of work is deferred for as long, plus the
+ * rest of the wait in which that time ends.
+ */
 const WAIT_MS = 1;
 
 const due: (() => void)[] = [];
 const pieces: (() => void)[] = [];
-/** When the pieces stand back no longer; null until they have begun to. */
+/** When the pieces stop being deferred; null until deferral starts. */
 let piecesDueMs: number | null = null;
-/** They stood back in vain for what is waited for: the disk is busy, and they go on beside it. */
+/** The pieces were deferred in vain: the disk is busy, so they run alongside it. */
 let isSlow = false;
 let waiting: Wait | null = null;
 let polling: (() => boolean) | null = null;
@@ -26,7 +29,7 @@ export function atTurnsEnd(work: () => void): void {
   planEnd();
 }
 
-/** At the end of this turn, or of a later one while somebody waits for the kernel. */
+/** Runs `work` at the end of this turn, or of a later one while we are waiting for the kernel. */
 export function asPiece(work: () => void): void {
   pieces.push(work);
   planEnd();
@@ -39,7 +42,10 @@ export function waitInTurns(wait: Wait): void {
   planEnd();
 }
 
-/** Each turn with nothing more to do ends in this, which returns when something has come, until it says false. No piece stands back for it. */
+/**
+ * Ends each idle turn with `poll`, which returns when an event arrives, until it returns false. No
+ * piece is deferred for it.
+ */
 export function pollInTurns(poll: () => boolean): void {
   polling = poll;
   planEnd();
@@ -56,7 +62,8 @@ function endTurn(): void {
   const works = due.splice(0);
   if (pieces.length > 0) takePieces(works);
   for (const work of works) work();
-  const hasMore = works.length + due.length > 0; // what waited for these works goes on behind this function
+  // Whatever awaited this work continues after this function.
+  const hasMore = works.length + due.length > 0;
   if (!hasMore && polling?.() === false) polling = null;
   if (waiting?.(hasMore || polling !== null ? 0 : WAIT_MS) === false) waiting = null;
   if (waiting !== null || polling !== null) planEnd();

@@ -26,13 +26,16 @@ import { describeFailure } from "../driver.ts";
 import { putClusterNode } from "../folder/cluster-folder.ts";
 import { endpointText } from "../os/endpoint.ts";
 
-/** How often they are looked at: until then a new member, or one with a new identity, is a stranger. */
+/**
+ * How often the decided members are checked. Until then, a new member or one with a new identity is
+ * not recognised.
+ */
 const LOOK_EVERY_MS = 1_000;
-/** So many looks later a removed member is linked to no more: it needs somebody to hear from that it was removed. */
+/** A removed member stays connected for this many checks, so that it can learn of its removal. */
 const FAREWELL_LOOKS = 5;
 
 export type DecidedHooks = {
-  /** Half a store says nothing. */
+  /** False during a sync, when the store is incomplete and cannot be trusted. */
   isWhole(): boolean;
   take(edit: EditConfig): Promise<unknown>;
   note(text: string): void;
@@ -40,8 +43,9 @@ export type DecidedHooks = {
 
 export type DecidedMembers = {
   /**
-   * Other keys of this member were told. An operator's stand until the cluster decides anew; those of a decision are compared
-   * with the store again, since a later one may have overtaken it.
+   * Notes that new keys were given for this member. An operator's keys hold until the cluster
+   * decides again. Keys from a decision are compared with the store again, since a later decision
+   * may have replaced them.
    */
   told(id: string, isDecided: boolean): void;
   close(): void;
@@ -54,9 +58,9 @@ export function watchDecidedMembers(
   node: Watched,
   hooks: DecidedHooks,
 ): DecidedMembers {
-  /** Keys that were taken, or that an operator knew better than. */
+  /** Keys that were already applied, or that an operator overrode. */
   const passed = new Set<string>();
-  /** How often each member was seen to be removed. */
+  /** How many checks have seen each member as removed. */
   const farewells = new Map<NodeId, number>();
   let wasMember = false;
   const look = async (): Promise<void> => {
@@ -66,7 +70,10 @@ export function watchDecidedMembers(
       hooks.note(`${node.self.name} is no longer a member of the cluster: stop it`);
     wasMember = isMember;
     const failures: unknown[] = [];
-    /** One that fails keeps nobody else waiting, and is tried again: it may wait for a removal, whose address it has. */
+    /**
+     * A failure does not hold up the other members, and is retried: it may be waiting for the
+     * removal of a member with the same address.
+     */
     const attempt = (work: Promise<void>): Promise<void> =>
       work.catch((error: unknown) => void failures.push(error));
     for (const each of taken) await attempt(take(each));
@@ -87,13 +94,14 @@ export function watchDecidedMembers(
     const looks = (farewells.get(id) ?? 0) + 1;
     farewells.set(id, looks);
     if (looks < FAREWELL_LOOKS) return;
-    await putClusterNode(node.dir, id, null); // whoever removed it may not have known this folder, or was cut off
-    await hooks.take((text) => withoutMember(text, id)); // last: from then on nobody looks for it
+    // The remover may not have known this directory, or was interrupted.
+    await putClusterNode(node.dir, id, null);
+    await hooks.take((text) => withoutMember(text, id)); // last, because this ends the retries
     farewells.delete(id);
     hooks.note(`${id} was removed from the cluster and from config.toml`);
   };
   let isLooking = false;
-  let trouble = ""; // told once, not every second
+  let trouble = ""; // reported once, not every second
   const timer = setInterval(async () => {
     if (isLooking) return;
     isLooking = true;
@@ -101,7 +109,7 @@ export function watchDecidedMembers(
       await look();
       trouble = "";
     } catch (error) {
-      // of a file that cannot be written the system says enough
+      // for a file that cannot be written, the system's message is enough
       const detail =
         error instanceof Error && "code" in error ? error.message : describeFailure(error).detail;
       if (detail !== trouble)
@@ -134,7 +142,7 @@ type Decided = {
   readonly removed: readonly NodeId[];
 };
 
-/** What differs from the config. Throws STORE_CORRUPT. */
+/** How the decided members differ from the config. Throws STORE_CORRUPT. */
 function decidedIn(snap: Snapshot, node: Watched): Decided {
   const raw = snap.get("replicated", replicatedKeys.clusterMap());
   if (raw === undefined) return { isMember: false, taken: [], removed: [] };
@@ -150,7 +158,7 @@ function decidedIn(snap: Snapshot, node: Watched): Decided {
   };
 }
 
-/** What is to be taken of a member: all that there is, or of one that was never added its keys. */
+/** The config change for a member: its whole section, or only its keys if it was never added. */
 function takenOf(
   snap: Snapshot,
   { members, dir }: Watched,
@@ -165,11 +173,13 @@ function takenOf(
     snap.get("replicated", replicatedKeys.invitation(id)) !== undefined;
   if (row === undefined || !isWanted) return null;
   const keys = memberKeysRow.decode(row);
-  if (voter !== null && !equalBytes(keys.birth, voter.birth)) return null; // another disk has its place since, or is about to
+  // Another disk has replaced it, or is about to.
+  if (voter !== null && !equalBytes(keys.birth, voter.birth)) return null;
   const known = members.find(({ name }) => name === id);
   if (known !== undefined && sameKeys(keys, known)) return null;
   const texts = publicKeyTexts(keys);
-  // one that has another disk now keeps what people gave it; one that was removed, and added again, begins anew
+  // a member with a new disk keeps its hand-written settings; one that was removed and added again
+  // starts afresh
   const isReplaced =
     address === null || (known?.voter === null && endpointText(known.peer) === address.peer);
   const edit: EditConfig = (text) =>
@@ -179,7 +189,7 @@ function takenOf(
   return { member: { id, ...texts }, isNew: known === undefined, edit };
 }
 
-/** Null: it was removed. Undefined: it is where the config says. */
+/** Null if the member was removed. Undefined if its address is the one in the config. */
 function addressOf(snap: Snapshot, id: NodeId): Address | null | undefined {
   const row = snap.get("replicated", replicatedKeys.memberAddress(id));
   return row === undefined ? undefined : memberAddressRow.decode(row).address;
@@ -187,7 +197,7 @@ function addressOf(snap: Snapshot, id: NodeId): Address | null | undefined {
 
 type Address = Pick<NewMember, "peer" | "log" | "admin">;
 
-/** Who was ever added or removed. */
+/** Every member that was ever added or removed. */
 function addressed(snap: Snapshot): NodeId[] {
   const from = replicatedKeys.memberAddress("");
   const rows = snap.range("replicated", from, replicatedKeys.memberAddress(BEHIND_NAMES));

@@ -7,7 +7,7 @@ import type { Missing } from "../../gateway/admin.ts";
 import type { SyncStatus } from "../../sync/status.ts";
 import type { Replica } from "./replica.ts";
 
-/** How far a sync is, by its phase; while it copies, by the rows that came. */
+/** Sync progress by phase. While copying, it is interpolated from the rows received. */
 const SYNC_PERCENT: Readonly<Record<SyncStatus["phase"], number>> = {
   probing: 0,
   requested: 5,
@@ -19,7 +19,7 @@ const SYNC_PERCENT: Readonly<Record<SyncStatus["phase"], number>> = {
 };
 const QUORUM_PERCENT = 75;
 
-/** The step that comes next; none where the replica serves. */
+/** The next step towards readiness; none if the replica is serving. */
 export function missingOf(
   replica: Pick<Replica, "sync" | "facts" | "hasQuorum" | "silent" | "refusalOf" | "voteless">,
 ): Missing[] {
@@ -36,7 +36,8 @@ export function missingOf(
     ];
   if (sync.synchronizing) return [syncStep(sync)];
   if (replica.hasQuorum()) {
-    if (mustSync === null) return []; // without a vote of its own it serves all the same: /status and /metrics tell
+    // It serves even without a vote of its own; /status and /metrics report that.
+    if (mustSync === null) return [];
     return [
       step(
         "store",

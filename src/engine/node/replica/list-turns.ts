@@ -11,19 +11,19 @@ import { atTurnsEnd } from "../os/turn.ts";
 const AT_ONCE = 2;
 
 export function listsInTurn(ask: AskReplica): AskReplica {
-  // those that want this node's own state do not stand behind others that wait for a leader
+  // local scans do not queue behind scans that wait for a leader
   const [led, local] = [new Slots(AT_ONCE), new Slots(AT_ONCE)];
   return (body, patienceMs) => {
     if (body.kind !== "kv.scan") return ask(body, patienceMs);
     const untilMs =
-      performance.now() + Math.min(patienceMs ?? PAXOS_TIMING.requestMs, PAXOS_TIMING.requestMs); // its turn may come late
+      performance.now() + Math.min(patienceMs ?? PAXOS_TIMING.requestMs, PAXOS_TIMING.requestMs); // time in the queue counts against the timeout
     return (body.local ? local : led).run(() =>
       ask(body, Math.max(1, Math.ceil(untilMs - performance.now()))),
     );
   };
 }
 
-/** So much work at once; the rest waits in the order it came. */
+/** Limits concurrency. Further work waits in arrival order. */
 class Slots {
   private free: number;
   private readonly waiting: (() => void)[] = [];

@@ -15,16 +15,19 @@ import type { Answer, Request } from "../../wire/messages.ts";
 type Line = Readonly<Record<string, unknown>> & { readonly what: string };
 
 const FOLLOWERS_MAX = 16;
-/** Lines that wait for one follower. */
+/** Maximum lines queued for one follower. */
 const QUEUE_MAX = 4_096;
 const KEEPALIVE_MS = 5_000;
-/** Questions whose asker is remembered for the answer. */
+/** Maximum requests whose sender is remembered for the answer. */
 const ASKED_MAX = 4_096;
-/** Bytes shown of a field: names of transfers and births. */
+/** How many bytes of a field are shown. Enough for transfer ids and birth ids. */
 const SHOWN_BYTES = 8;
-/** The same in every message of one node, or nothing to look at. */
+/** Fields that are the same in all of a node's messages, or of no interest. */
 const HIDDEN = ["kind", "cluster", "birth"];
-/** Of the member's two parts, by the first word of a timer and the rest of a ticket. */
+/**
+ * Which of the member's two parts is sync. It appears as a timer's prefix and as a ticket's
+ * remainder modulo 2.
+ */
 const SYNC_PART = 1;
 
 type Follower = {
@@ -36,11 +39,11 @@ type Follower = {
 
 export class ReplicaTrace implements Tracer {
   private readonly followers = new Set<Follower>();
-  /** Who asked, by the question's number: an answer does not say. */
+  /** The sender of each request, by id, since an answer does not name it. */
   private readonly askers = new Map<number, string>();
   private isClosed = false;
 
-  /** The core, with every step seen. */
+  /** Wraps the core so that every step is traced. */
   watch(core: MemberCore): MemberCore {
     return {
       ...core,
@@ -63,7 +66,8 @@ export class ReplicaTrace implements Tracer {
       yield { what: "alive" };
       while (!signal.aborted && !this.isClosed) {
         if (own.lines.length === 0) await pause(own, signal);
-        if (own.lines.length === 0) yield { what: "alive" }; // shorter than any deadline of the connection
+        // Sent more often than any connection timeout.
+        if (own.lines.length === 0) yield { what: "alive" };
         yield* own.lines.splice(0);
         if (own.missed > 0) yield { what: "missed", count: own.missed };
         own.missed = 0;
@@ -136,7 +140,7 @@ async function pause(own: Follower, signal: AbortSignal): Promise<void> {
   own.wake = () => {};
 }
 
-/** Without a wish for everything: what synchronisation hears, says and does. */
+/** Unless everything is requested, only what sync receives, sends and does. */
 function wanted({ what, kind, part, peer, isSync }: Line, filter: TraceFilter): boolean {
   if (filter.what.length > 0 && !filter.what.includes(what)) return false;
   if (filter.peer !== null && peer !== filter.peer) return false;
@@ -224,13 +228,13 @@ function effectLine(effect: Effect<Request, Answer>): Line | null {
         to: `halted: ${effect.code}: ${effect.detail}`,
       };
     default:
-      return null; // timers are told when they fire
+      return null; // timers are reported when they fire
   }
 }
 
 const isSyncTimer = (timer: string): boolean => timer.startsWith(`${SYNC_PART}.`);
 
-/** Numbers and words as they are, bytes by their beginning, lists by their length. */
+/** Shows numbers and strings as they are, the start of byte fields, and the length of lists. */
 function bodyFields(body: MemberRequest | Answer): { readonly kind: string } {
   const fields: Record<string, unknown> = {};
   for (const [name, value] of Object.entries(body as Readonly<Record<string, unknown>>))

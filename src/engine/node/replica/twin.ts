@@ -11,7 +11,7 @@ import { identityOf } from "../link/member-links.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { probeOf } from "./replica.ts";
 
-/** A twin that runs answers sooner; one that does not keeps nobody from starting. */
+/** A running twin answers within this time. An absent one must not delay the start for longer. */
 const TWIN_MS = 1_000;
 
 /** Throws NODE_RUNNING. */

@@ -19,26 +19,35 @@ import { daemonEnvironment, selfCommand } from "../os/self.ts";
 import { Silence } from "../os/silence.ts";
 import { startCommand } from "../os/start-command.ts";
 
-/** A node opens its store and ports in well under a second, and says so where it must read a large store first. */
+/**
+ * A node opens its store and ports in well under a second, and reports it if it must first read a
+ * large store.
+ */
 const READY_MS = 60_000;
-/** The first head is made and reaches the frontends at once; on an overloaded machine some tries meet nodes that are late. */
+/**
+ * The first head normally reaches the frontends at once. On an overloaded machine, some attempts
+ * find nodes that are late.
+ */
 const HEAD_MS = 30_000;
 const ASK_EVERY_MS = 50;
 const TRY_AGAIN_MS = 500;
-/** A node ends its requests, its merge steps and its writes within this, or is killed: its files are made for that. */
+/**
+ * A node must finish its requests, merge steps and writes within this time, or it is killed. Its
+ * files are crash-safe.
+ */
 const STOP_MS = 10_000;
 const RESTART_FIRST_MS = 200;
 const RESTART_MAX_MS = 10_000;
 /** A node that ran this long was healthy: its next restart is quick again. */
 const HEALTHY_MS = 30_000;
-/** Of a node's stderr, so much of the last line is kept for the message about its end. */
+/** How much of a node's last stderr line is kept for the message about its exit. */
 const LAST_LINE_CHARS_MAX = 2_000;
 
 export type ClusterOptions = {
   readonly merge: boolean;
   readonly paranoidBytesMax?: number | undefined;
   readonly restart: boolean;
-  /** One line for people. */
+  /** Prints one log line. */
   readonly note: (text: string) => void;
 };
 
@@ -47,12 +56,13 @@ type Child = Bun.Subprocess<"pipe", "pipe", "pipe">;
 export class ClusterProcesses {
   private readonly cluster: Cluster;
   private readonly options: ClusterOptions;
-  /** Every process, from its spawn to its end. */
+  /** Whether the start succeeded. */
   private wasReady = false;
+  /** Every process, from its spawn to its exit. */
   private readonly children = new Set<Child>();
-  /** Those that said that they are ready. */
+  /** Nodes that have reported ready. */
   private readonly running = new Map<NodeId, ReadyLine>();
-  /** Why those ended that said that they are ready and ended all the same: what is wrong with a store may show a moment later. */
+  /** Why nodes exited after reporting ready. A problem with a store may show a moment later. */
   private readonly ends = new Map<NodeId, EngineError>();
   private readonly watchers: Promise<void>[] = [];
   private readonly stopped = Promise.withResolvers<void>();
@@ -77,12 +87,15 @@ export class ClusterProcesses {
     }
   }
 
-  /** Stops every node of the cluster, also one that is not ready yet; and where all were ready, one that somebody started again by hand. */
+  /**
+   * Stops every node, including those not yet ready. If the cluster had started, also stops nodes
+   * that were restarted by hand.
+   */
   async stop(): Promise<void> {
     this.stopping.abort();
     this.stopped.resolve();
     await Promise.all([...this.children].map(endChild));
-    await this.starting.catch(() => {}); // whoever started knows why
+    await this.starting.catch(() => {}); // the caller of `start` gets the error
     await Promise.all(this.watchers);
     await Promise.all(this.wasReady ? this.cluster.nodes.map(endByHand) : []);
   }
@@ -100,7 +113,9 @@ export class ClusterProcesses {
     await this.initialise();
   }
 
-  /** Until `/health` says 200: the node runs, and knows a leader with a majority behind it. */
+  /**
+   * Waits until `/health` returns 200: the node is running and knows a leader that has a majority.
+   */
   private async awaitReady(node: ClusterNode): Promise<void> {
     const { adminToken } = await loadNode(node.dir);
     for (const deadline = readyDeadline(); ; ) {
@@ -118,7 +133,7 @@ export class ClusterProcesses {
     }
   }
 
-  /** `delayMs`: until it is started again, where it ends soon. */
+  /** `delayMs` is the restart delay if the node exits soon. */
   private async startNode(node: ClusterNode, delayMs = RESTART_FIRST_MS): Promise<void> {
     await Promise.race([awaitEnd(node), this.stopped.promise]);
     if (this.isStopping) throw stoppingError();
@@ -175,7 +190,7 @@ export class ClusterProcesses {
     }
   }
 
-  /** Makes the log's first head where there is none, and waits until each frontend serves one. */
+  /** Creates the log's first head if there is none, and waits until every frontend serves one. */
   private async initialise(): Promise<void> {
     if (await this.allServeHead(0)) return;
     const [primary] = this.cluster.nodes;
@@ -249,8 +264,9 @@ async function missingOf({ admin }: ClusterNode, token: string | null): Promise<
 }
 
 /**
- * Until when a node is waited for, by what its `/health` says now: a minute, and anew with all that it has not said before of its
- * copy of another one's store. A large one takes minutes, and to end the cluster would end the copy.
+ * The deadline for a node, given what its `/health` says now: one minute, renewed whenever its sync
+ * reports new progress. Copying a large store takes minutes, and stopping the cluster would abort
+ * the copy.
  */
 export function readyDeadline(): (missing: string) => number {
   let untilMs = performance.now() + READY_MS;
@@ -265,10 +281,11 @@ export function readyDeadline(): (missing: string) => number {
   };
 }
 
-/** What a node that copies a store says of it; null where it waits for something else, or nobody answered. */
+/** A node's sync progress text; null if it is waiting for something else or did not answer. */
 function copyIn(text: string): string | null {
   try {
-    return (JSON.parse(text) as Health).missing.find(({ step }) => step === "sync")?.detail ?? null; // made by this very program
+    // Produced by this program.
+    return (JSON.parse(text) as Health).missing.find(({ step }) => step === "sync")?.detail ?? null;
   } catch {
     return null;
   }
@@ -277,7 +294,10 @@ function copyIn(text: string): string | null {
 const stoppingError = (): EngineError =>
   new EngineError("NOT_READY", "the cluster is being stopped");
 
-/** The nodes of an `up` that was killed end by themselves, a moment after it. Throws NODE_RUNNING where one stays. */
+/**
+ * Waits for the node's lock: the nodes of a killed `up` exit a moment after it. Throws NODE_RUNNING
+ * if one keeps running.
+ */
 async function awaitEnd({ dir }: ClusterNode): Promise<void> {
   const lock = await lockFile(join(dir, "lock.node"), {
     wait: true,
@@ -287,13 +307,16 @@ async function awaitEnd({ dir }: ClusterNode): Promise<void> {
   await lock.release();
 }
 
-/** Ends a node that is no child of ours. Throws NODE_RUNNING where it stays, as one of another user does. */
+/**
+ * Stops a node that is not our child. Throws NODE_RUNNING if it keeps running, as another user's
+ * node does.
+ */
 async function endByHand(node: ClusterNode): Promise<void> {
   const running = await readRunning(node.dir);
   if (running === null) return;
   try {
     process.kill(running.pid, "SIGTERM");
-  } catch {} // it ended meanwhile, or is not ours to end: its lock tells
+  } catch {} // it has exited, or we may not signal it: its lock will show which
   await awaitEnd(node);
 }
 
@@ -306,8 +329,8 @@ async function endChild(child: Child): Promise<void> {
 }
 
 /**
- * `ready` is the node's ready line; null where it ended, or said nothing for too long. `said` is the last error line of its
- * stderr, whose lines are passed on. The rest of its stdout is read and dropped.
+ * `ready` is the node's ready line; null if it exited or was silent for too long. `said` is the
+ * last error line on its stderr, whose lines are forwarded. The rest of its stdout is discarded.
  */
 export function listenTo(
   child: Pick<Child, "stdout" | "stderr">,
@@ -364,7 +387,7 @@ function parseReady(line: string): ReadyLine | null {
       value.event === "ready" &&
       "pid" in value &&
       "log" in value;
-    return isReady ? (value as ReadyLine) : null; // made by this very program
+    return isReady ? (value as ReadyLine) : null; // produced by this program
   } catch {
     return null; // an error line: stderr says more
   }
@@ -372,7 +395,7 @@ function parseReady(line: string): ReadyLine | null {
 
 const isFault = (signal: unknown): boolean => signal === "SIGSEGV" || signal === "SIGBUS";
 
-/** The node's own error as ours, so that a code like NODE_RUNNING keeps its exit status. */
+/** Rethrows the node's error as ours, so that a code such as NODE_RUNNING keeps its exit status. */
 function startFailure(node: ClusterNode, said: string, child: Child): EngineError {
   const match = /^error\[([A-Z_]+)\]: (.*)$/.exec(said);
   const code = match?.[1] ?? "";

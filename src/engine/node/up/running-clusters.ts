@@ -9,7 +9,10 @@ import { isAbsolute, join } from "node:path";
 import { processMark } from "../os/process-mark.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
-/** `$XDG_STATE_HOME/cairn`, else `~/.local/state/cairn`. A relative value is to be ignored, says the XDG specification. */
+/**
+ * `$XDG_STATE_HOME/cairn`, or else `~/.local/state/cairn`. The XDG specification says to ignore a
+ * relative value.
+ */
 export function stateFolder(): string {
   const configured = process.env["XDG_STATE_HOME"];
   return join(
@@ -23,8 +26,9 @@ export function stateFolder(): string {
 const runningFolder = (): string => join(stateFolder(), "running");
 
 /**
- * Says that this process runs the cluster of a data folder; the returned function takes it back. One that lives for a single
- * command counts as older than all others: who names no cluster rarely means it.
+ * Registers this process as running the cluster in `dir`, and returns a function that unregisters
+ * it. A cluster that lives for one command counts as the oldest, since a user who names no cluster
+ * rarely means that one.
  */
 export async function registerCluster(
   dir: string,
@@ -43,7 +47,7 @@ export async function registerCluster(
   return () => rm(path, { force: true });
 }
 
-/** Data folder of the newest running `up`, or null. */
+/** Data directory of the newest running `up`, or null. */
 export async function newestCluster(): Promise<string | null> {
   const names = await readdir(runningFolder()).catch(() => []);
   let newest: { dir: string; timeMs: number } | null = null;
@@ -78,7 +82,7 @@ async function readEntry(path: string): Promise<{ dir: string; timeMs: number } 
 function isAlive(pid: number, started: unknown): boolean {
   if (typeof started === "string") return processMark(pid) === started;
   try {
-    process.kill(pid, 0); // no /proc here: the pid is all there is to go by
+    process.kill(pid, 0); // without /proc, only the pid can be checked
     return true;
   } catch {
     return false;
