@@ -10,13 +10,15 @@ import { registry } from "./registry.ts";
 const LAST_MOMENT_MS = 1_000;
 const { env } = process;
 const words = process.argv.slice(2);
-if (words[0] === "node" && words[1] === "run") restartAsDaemon(words); // before anything is open, or any signal caught
+// Before anything is opened or any signal is handled.
+if (words[0] === "node" && words[1] === "run") restartAsDaemon(words);
 giveBackPipes();
-// what is said to this machine's own nodes is for no proxy; both spellings, since the runtime looks at one of them
+// never use a proxy for local nodes; set both spellings, since the runtime reads only one
 env["no_proxy"] = env["NO_PROXY"] = [env["no_proxy"] ?? env["NO_PROXY"], "localhost,127.0.0.1,::1"]
   .filter(Boolean)
   .join(",");
 endOnStrayErrors(words);
 await runWords(words, registry);
-// all is said and done: what still keeps the process (a connection to a machine that is off) may do so for a moment
+// the command is done: anything that still keeps the process alive, such as a connection to a dead
+// machine, gets a moment
 setTimeout(() => process.exit(), LAST_MOMENT_MS).unref();

@@ -9,7 +9,7 @@ import type { Session } from "./session.ts";
 
 export type Answered = Stanza & {
   readonly text: string;
-  /** A verb could not be read, and the story does not say that it cannot. */
+  /** A verb could not be parsed, and the story does not expect that error. */
   readonly isMisread: boolean;
 };
 

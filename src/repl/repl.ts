@@ -15,7 +15,7 @@ export type ReplOptions = {
   readonly input: NodeJS.ReadStream;
   readonly output: NodeJS.WriteStream;
   readonly greeting: readonly string[];
-  /** Where lines are remembered; null for nowhere. */
+  /** The history file; null to keep no history. */
   readonly historyFile: string | null;
 };
 
@@ -52,9 +52,9 @@ class LineLoop {
   private readonly lines: Interface;
   private readonly session: Session;
   private readonly output: NodeJS.WriteStream;
-  /** Lines of a call that goes on. */
+  /** The lines so far of an unfinished call. */
   private begun = "";
-  /** Between `----` and an empty line: text that was answered once. */
+  /** True between `----` and an empty line, where pasted text is an earlier answer. */
   private isSkipping = false;
 
   constructor(lines: Interface, session: Session, output: NodeJS.WriteStream) {
@@ -79,7 +79,7 @@ class LineLoop {
     this.lines.prompt();
   }
 
-  /** Ctrl-C: whatever was typed is gone. */
+  /** Ctrl-C: discards what was typed. */
   private clear(): void {
     this.begun = "";
     this.isSkipping = false;
@@ -99,7 +99,7 @@ class LineLoop {
     this.prompt();
   }
 
-  /** The whole call that ends with this line; null while it goes on, and for lines that call nothing. */
+  /** The complete call that this line ends; null if it continues or the line is not a call. */
   private callOf(line: string): string | null {
     const typed = line.trim();
     if (typed === ANSWER_MARK) this.isSkipping = true;

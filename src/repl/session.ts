@@ -8,15 +8,18 @@ import { type Call, parseCalls } from "../engine/sim/story/grammar.ts";
 import { Story } from "../engine/sim/story/script.ts";
 
 export type Session = {
-  /** Shown before the prompt's mark: what is talked to. */
+  /** The name shown in the prompt. */
   readonly name: string;
-  /** One answer for all, as lines that are never empty. */
+  /** One answer for all the calls, as non-empty lines. */
   answer(calls: readonly Call[]): readonly string[];
-  /** What the last of these words may become. */
+  /** Completions for the last word. */
   completions(words: readonly string[]): readonly string[];
 };
 
-/** A simulated world; `worldLine` makes it before the first verb, and what that answers is given back as the greeting. */
+/**
+ * A session on a simulated world. `worldLine` creates the world before the first verb, and its
+ * answer is the greeting.
+ */
 export function simulatedSession(
   areas: readonly Area[],
   worldLine: string | null,

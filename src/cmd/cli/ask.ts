@@ -5,7 +5,10 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 
-/** The exit status that the answer stands for: 0 to go on, 1 for no, 130 for Ctrl-C, which a terminal that asks sends as a key. */
+/**
+ * Returns an exit status: 0 to continue, 1 for no, and 130 for Ctrl-C, which the prompt receives as
+ * a key.
+ */
 export async function confirmPlan(plan: string, yes: boolean): Promise<number> {
   if (plan !== "") process.stderr.write(`${plan}\n`);
   if (yes) return 0;

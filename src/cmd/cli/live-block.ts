@@ -30,10 +30,10 @@ export class LiveBlock {
   }
 
   get columns(): number {
-    return this.stream.columns || COLUMNS; // 0 where the terminal does not know
+    return this.stream.columns || COLUMNS; // 0 if the terminal does not report it
   }
 
-  /** Takes the place of the block drawn last. */
+  /** Replaces the block that was drawn last. */
   show(lines: readonly string[]): void {
     if (!this.isTerminal) return;
     const back = this.back();
@@ -41,13 +41,13 @@ export class LiveBlock {
     this.stream.write(`${back}${HIDE_CURSOR}${this.lines.map((line) => `${line}\n`).join("")}`);
   }
 
-  /** Ordinary lines above the block. */
+  /** Prints ordinary lines above the block. */
   say(text: string): void {
     const back = this.back();
     this.stream.write(`${back}${text}\n${this.lines.map((line) => `${line}\n`).join("")}`);
   }
 
-  /** The block stays as it was drawn last, and what follows goes below it. */
+  /** Leaves the block as last drawn. Further output goes below it. */
   end(): void {
     if (this.isTerminal && this.lines.length > 0) this.stream.write(SHOW_CURSOR);
     this.lines = [];
@@ -61,16 +61,16 @@ export class LiveBlock {
 export type Look = {
   /** What a terminal shows. */
   readonly lines: readonly string[];
-  /** An answer of its own elsewhere, where `state` is not that of the last look. */
+  /** Without a terminal, printed as a separate result whenever `state` changes. */
   readonly row: object;
   readonly text: string;
   readonly state: string;
 };
 
-/** Of one look: a node that hangs is shown as one, and the others go on. */
+/** Timeout of one poll. A hung node is shown as such, and the others keep updating. */
 export const LOOK_MS = 1_000;
 
-/** `--watch`: looks again and again until the signal, for so many columns. */
+/** `--watch`: polls until the signal aborts. `look` gets the terminal width. */
 export async function watchAnswer(
   { answer, json, signal }: Pick<Context, "answer" | "json" | "signal">,
   everyMs: number,

@@ -6,7 +6,10 @@ import { mkdir, stat } from "node:fs/promises";
 import { resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 
-/** What an option names. Throws BAD_OPTION where that is nothing: it would be the folder that the shell is in. */
+/**
+ * Resolves a directory option. Throws BAD_OPTION if it is empty, which would mean the current
+ * directory.
+ */
 export function namedFolder(option: string, dir: string): string {
   if (dir === "")
     throw new EngineError(

@@ -4,7 +4,10 @@
  * disk is an error. Never calls process.exit: the caller sets process.exitCode and lets the streams
  * drain.
  */
-/** Thrown by `write` when nobody reads any more: main ends quietly with what status there is. */
+/**
+ * Thrown by `write` when the reader has gone. The program then exits quietly with its current
+ * status.
+ */
 export class PipeClosed extends Error {
   override readonly name = "PipeClosed";
 }
@@ -15,7 +18,8 @@ export type Out = { write(text: string | Uint8Array): Promise<void>; readonly is
 const QUIET_CODES: readonly unknown[] = ["EPIPE", "ECONNRESET", "EBADF"];
 
 export function openOut(stream: NodeJS.WriteStream): Out {
-  stream.on("error", () => {}); // each write's callback brings it too; without a listener it would kill the process
+  // Each write's callback gets the error too; without a listener it would kill the process.
+  stream.on("error", () => {});
   return {
     isTerminal: stream.isTTY === true,
     write: (text) =>

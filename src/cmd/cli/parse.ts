@@ -50,7 +50,7 @@ export function parseWords(words: readonly string[], specs: readonly CommandSpec
   return { kind: "run", spec, options, args: bindArgs(spec, positionals) };
 }
 
-/** Common options may stand before the command: `cairn --json merge status`. */
+/** Common options may come before the command: `cairn --json merge status`. */
 function leadingOptions(words: readonly string[]): readonly string[] {
   let count = 0;
   for (let word = words[0]; word?.startsWith("-") && word !== "--"; word = words[count]) {
@@ -66,7 +66,7 @@ function leadingOptions(words: readonly string[]): readonly string[] {
   return words.slice(0, count);
 }
 
-/** The longest name that the words begin with. */
+/** Finds the command with the longest name that the words start with. */
 function findCommand(words: readonly string[], specs: readonly CommandSpec[]): CommandSpec {
   const [first, second] = words;
   if (first === undefined) throw new EngineError("USAGE", "no command given");
@@ -207,7 +207,7 @@ function checkForm(option: OptionSpec, rawName: string, value: string): string |
   return read;
 }
 
-/** Of every timer there is here: 2^31 - 1. */
+/** The longest delay that a timer supports: 2^31 - 1. */
 const TIMER_MS_MAX = 2_147_483_647;
 
 function readForm(form: OptionSpec["form"], value: string): string | number | null {
@@ -263,7 +263,7 @@ function unknownOption(
   );
 }
 
-/** Arity is cac's: it is given the command's shape and the words as they are, and matches them up. */
+/** cac checks the arity: it gets the command's signature and the words, and matches them up. */
 function bindArgs(spec: CommandSpec, positionals: readonly string[]): ArgValues {
   const cli = cac("cairn");
   const mapped = spec.name.replaceAll(" ", "-"); // cac never matches a name of two words

@@ -11,7 +11,10 @@ const F_GETFL = 3;
 const F_SETFL = 4;
 const O_NONBLOCK = 0o4000;
 
-/** When the process ends. On Linux alone: elsewhere numbers differ, and how a third argument is passed. */
+/**
+ * Makes stdout and stderr pipes blocking again at exit. Linux only: other systems have different
+ * constants and pass the third argument differently.
+ */
 export function giveBackPipes(): void {
   if (process.platform !== "linux") return;
   process.on("exit", () => {

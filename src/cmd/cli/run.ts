@@ -12,7 +12,7 @@ import { type Call, parseWords } from "./parse.ts";
 import type { AnyContext, CommandSpec } from "./spec.ts";
 import { versionLine } from "./version.ts";
 
-/** What is said last waits so long for a reader that stands still: an end that is told to nobody is an end all the same. */
+/** How long the final output waits for a stalled reader before the process exits anyway. */
 const LAST_WORDS_MS = 5_000;
 const SIGNAL_STATUS = { SIGINT: 130, SIGTERM: 143 } as const;
 
@@ -30,8 +30,9 @@ export async function runWords(
 }
 
 /**
- * For a process that is this program: an error that nobody waits for ends it like any other. Where `main.ts` waits for its
- * command, the runtime prints such an error and goes on, with whatever it broke: a node that answers nobody, and is not restarted.
+ * Makes an unhandled error end the process like any other error. While `main.ts` awaits its
+ * command, the runtime would print it and carry on in a broken state, such as a node that answers
+ * no one and is not restarted.
  */
 export function endOnStrayErrors(words: readonly string[]): void {
   const end = async (error: unknown): Promise<never> => {
@@ -67,7 +68,8 @@ async function runCommand(
   let lastNote = Promise.resolve();
   const stop = watchSignals();
   const json = options["json"] === true;
-  const cluster = options["cluster"] ?? (process.env["CAIRN_CLUSTER"] || undefined); // an empty variable is none
+  // An empty variable counts as unset.
+  const cluster = options["cluster"] ?? (process.env["CAIRN_CLUSTER"] || undefined);
   const ctx: AnyContext = {
     options,
     args,
@@ -84,7 +86,8 @@ async function runCommand(
     },
     answerBytes: (value) => stdout.write(value),
     note: (text) => {
-      lastNote = stderr.write(withLf(text)).catch(() => {}); // nobody reads the notes: no reason to stop the work
+      // A closed stderr is no reason to stop the work.
+      lastNote = stderr.write(withLf(text)).catch(() => {});
     },
     confirm: async (plan) => {
       status = await confirmPlan(plan, options["yes"] === true); // `cairn node replace c && …` must not go on after a no
@@ -133,7 +136,7 @@ async function heard(said: Promise<void>): Promise<void> {
   const late = Promise.withResolvers<void>();
   const timer = setTimeout(late.resolve, LAST_WORDS_MS);
   await Promise.race([said, late.promise]);
-  clearTimeout(timer); // it would keep the process
+  clearTimeout(timer); // it would keep the process alive
 }
 
 async function report(
@@ -171,7 +174,7 @@ function describe(error: unknown): {
   };
 }
 
-/** Where the words cannot be parsed, whether JSON is wanted must still be known. */
+/** Detects --json even if the words cannot be parsed. */
 function wantsJson(words: readonly string[]): boolean {
   const end = words.indexOf("--");
   return words.slice(0, end === -1 ? words.length : end).includes("--json");

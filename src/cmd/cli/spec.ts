@@ -11,7 +11,10 @@ export type OptionSpec = {
   readonly name: string;
   /** One letter, where there is one: `o` for `-o`. */
   readonly short?: string;
-  /** What a value looks like; a list is the words it may be. Durations arrive in milliseconds, sizes in bytes. */
+  /**
+   * The value's type, or a list of the allowed words. Durations are parsed to milliseconds, sizes
+   * to bytes.
+   */
   readonly form: OptionForm;
   /** The value's name in help: `DIR`. */
   readonly value?: string;
@@ -52,22 +55,31 @@ type ArgValue<A extends ArgSpec> = A extends { many: true }
 export type Context<O extends readonly OptionSpec[] = [], A extends readonly ArgSpec[] = []> = {
   readonly options: { readonly [Each in O[number] as Each["name"]]: OptionValue<Each> };
   readonly args: { readonly [Each in A[number] as Each["name"]]: ArgValue<Each> };
-  /** The common options. `cluster` is CAIRN_CLUSTER where --cluster was not given. */
+  /** The common options. `cluster` falls back to CAIRN_CLUSTER. */
   readonly json: boolean;
   readonly cluster: string | undefined;
   readonly timeoutMs: number;
   readonly yes: boolean;
-  /** Aborted by SIGINT or SIGTERM. Reading it promises to end soon after; a command that never reads it is ended at once. */
+  /**
+   * Aborted by SIGINT or SIGTERM. A command that reads it must end soon after an abort; one that
+   * never reads it is ended at once.
+   */
   readonly signal: AbortSignal;
-  /** The answer, on stdout: with --json one object a line (one for each row of a list), else the text. */
+  /**
+   * Prints the result to stdout: with --json one object per line (one per row of a list), otherwise
+   * the text.
+   */
   answer(value: object, text: string): Promise<void>;
-  /** An answer that is bytes: exactly these, on stdout. */
+  /** Prints exactly these bytes to stdout. */
   answerBytes(value: Uint8Array): Promise<void>;
-  /** Anything that is not the answer, on stderr. */
+  /** Prints anything other than the result to stderr. */
   note(text: string): void;
-  /** Shows the plan and asks; --yes answers. Throws NEEDS_ANSWER where nobody can be asked. False: the person said no, and the exit status says so. */
+  /**
+   * Shows the plan and asks for confirmation, unless --yes was given. Throws NEEDS_ANSWER if it
+   * cannot prompt. Returns false, and sets the exit status, if the user declines.
+   */
   confirm(plan: string): Promise<boolean>;
-  /** Exit status of a command that ended as it should and has more to say than 0 or an error. */
+  /** Sets the exit status of a command that ends normally but has more to report than 0. */
   exitWith(status: number): void;
 };
 
@@ -85,15 +97,18 @@ type Common = {
   /** Words as typed: `merge fetch`. */
   readonly name: string;
   readonly summary: string;
-  /** Sentences that its own help has below the summary. */
+  /** Extra text for the command's own help, below the summary. */
   readonly details?: string;
-  /** It serves others, or its exit status says what was found or done: it goes on where nobody reads the text any more. */
+  /**
+   * Keeps running if stdout is closed, because it is a server or its exit status carries the
+   * outcome.
+   */
   readonly finishesUnread?: boolean;
-  /** Codes it may end with beside USAGE and FAILED. */
+  /** Error codes that it may end with, besides USAGE and FAILED. */
   readonly errors: readonly string[];
   /** Complete command lines; the first is shown in the README. */
   readonly examples: readonly string[];
-  /** Left out of help and completion: it serves a program, not a person. */
+  /** Hidden from help and completion, because it is meant for programs. */
   readonly hidden?: true;
 };
 export type CommandSpec = Common & {
@@ -105,7 +120,8 @@ export type CommandSpec = Common & {
 export function command<const O extends readonly OptionSpec[], const A extends readonly ArgSpec[]>(
   spec: Common & { readonly options: O; readonly args: A; run(ctx: Context<O, A>): Promise<void> },
 ): CommandSpec {
-  // The one parse of untyped words into the declared types: parse.ts made every value after these very declarations.
+  // The only cast from untyped values to the declared types. parse.ts built every value from these
+  // same declarations.
   return { ...spec, run: (ctx) => spec.run(ctx as Context<O, A>) };
 }
 
@@ -129,6 +145,6 @@ export const commonOptions: readonly OptionSpec[] = [
   { name: "help", short: "h", form: "flag", means: "show this help" },
 ];
 
-/** Those of one command: it may have one of its own in place of a common one. */
+/** The common options of one command, without those that it overrides. */
 export const commonOptionsOf = ({ options }: Pick<CommandSpec, "options">): readonly OptionSpec[] =>
   commonOptions.filter(({ name }) => !options.some((own) => own.name === name));

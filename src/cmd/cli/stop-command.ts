@@ -5,17 +5,17 @@
  */
 import { readFileSync } from "node:fs";
 
-/** A command that does not end on SIGTERM is killed after this. */
+/** A command that does not exit on SIGTERM is killed after this time. */
 const STOP_MS = 5_000;
 const LOOK_EVERY_MS = 25;
 
-/** Resolves when none of them runs any more, as far as the system tells. */
+/** Resolves when the command and its descendants have exited, as far as the system shows. */
 export async function stopCommand(child: Bun.Subprocess): Promise<void> {
   const told = withChildren(child.pid).map((pid) => ({ pid, start: startOf(pid) }));
   const left = (): number[] =>
     told.flatMap(({ pid, start }) => (start !== null && startOf(pid) === start ? [pid] : []));
   for (const { pid } of told) signal(pid, "SIGTERM");
-  const killer = setTimeout(() => child.kill("SIGKILL"), STOP_MS); // also where the system tells nothing
+  const killer = setTimeout(() => child.kill("SIGKILL"), STOP_MS); // also works without /proc
   for (
     const untilMs = performance.now() + STOP_MS;
     left().length > 0 && performance.now() < untilMs;
@@ -26,21 +26,25 @@ export async function stopCommand(child: Bun.Subprocess): Promise<void> {
   clearTimeout(killer);
 }
 
-/** A process and all that it started, itself first. */
+/** A process followed by all its descendants. */
 function withChildren(pid: number): number[] {
   try {
     const children = readFileSync(`/proc/${pid}/task/${pid}/children`, "utf8").match(/\d+/g) ?? [];
     return [pid, ...children.flatMap((child) => withChildren(Number(child)))];
   } catch {
-    return [pid]; // it ended, or this system does not tell
+    return [pid]; // it has exited, or there is no /proc
   }
 }
 
-/** When a process began, which tells it from a later one of the same number; null where it ended, be it that nobody has asked how yet. */
+/**
+ * A process's start time, which distinguishes it from a later one with the same pid. Null if it has
+ * exited or is a zombie.
+ */
 function startOf(pid: number): string | null {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");
-    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" "); // the name before it may hold blanks
+    // The command name before it may contain spaces.
+    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
     return fields[0] === "Z" ? null : (fields[19] ?? null);
   } catch {
     return null;

@@ -4,21 +4,24 @@
  * anything itself.
  */
 
-/** Null, once it is aborted. */
+/** Resolves to null on abort. */
 export const aborted = (signal: AbortSignal): Promise<null> =>
   new Promise((end) => {
     if (signal.aborted) end(null);
     signal.addEventListener("abort", () => end(null), { once: true });
   });
 
-/** Null, when whoever started us is gone or wants us to stop. `process.stdin.pause()` lets the process end before that. */
+/**
+ * Resolves to null when stdin ends, which means that our parent is gone or wants us to stop.
+ * `process.stdin.pause()` lets the process exit earlier.
+ */
 export const inputEnd = (): Promise<null> =>
   new Promise((end) => {
     const over = (): void => end(null);
     process.stdin.once("end", over).once("close", over).once("error", over).resume();
   });
 
-/** What the work has to say, or null where the signal comes first: then nobody waits for it any more. */
+/** The work's result, or null if the signal aborts first. The work is then abandoned. */
 export async function untilTold<T>(work: Promise<T>, signal: AbortSignal): Promise<T | null> {
   const told = Promise.withResolvers<null>();
   const end = (): void => told.resolve(null);
@@ -27,11 +30,14 @@ export async function untilTold<T>(work: Promise<T>, signal: AbortSignal): Promi
   try {
     return await Promise.race([work, told.promise]);
   } finally {
-    signal.removeEventListener("abort", end); // a watch comes by here many times
+    signal.removeEventListener("abort", end); // a watch calls this many times
   }
 }
 
-/** Work that leaves nothing behind: what breaks off since it was told to stop is no error, and the signal is the exit status. Null then. */
+/**
+ * For work without side effects: a failure after an abort is not an error, and the signal sets the
+ * exit status. Returns null in that case.
+ */
 export async function unlessTold<T>(work: Promise<T>, signal: AbortSignal): Promise<T | null> {
   try {
     return await work;

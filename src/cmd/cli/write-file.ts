@@ -11,7 +11,8 @@ import { replaceFile } from "../../engine/node/os/replace-file.ts";
 export async function writeNamedFile(path: string, text: string): Promise<void> {
   try {
     const found = await stat(path).catch(() => null);
-    const leadsNowhere = found === null && (await lstat(path).catch(() => null)) !== null; // a link: the file is made where it points
+    // A dangling link: create the file at its target.
+    const leadsNowhere = found === null && (await lstat(path).catch(() => null)) !== null;
     if (leadsNowhere || found?.isFile() === false) await writeFile(path, text);
     else
       await replaceFile(

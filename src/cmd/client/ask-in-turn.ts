@@ -8,23 +8,23 @@ import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
 import { fetchReason } from "../../engine/node/os/endpoint.ts";
 import { askNode, type ClientCluster, type ClientNode } from "./cluster.ts";
 
-/** Between two rounds over all nodes: a new leader takes a second. */
+/** Pause between rounds over all nodes. Electing a new leader takes about a second. */
 const AGAIN_MS = 200;
 /** A running node answers in a few milliseconds, on a busy machine too. */
 const SIGN_MS = 1_000;
-/** With less left, another round would only end in a timeout. */
+/** With less time left, another round would only time out. */
 const ROUND_MS_MIN = 500;
-/** What a connection says that was never made: nobody heard the request. */
+/** Error codes of a connection that was never made, so the request was not received. */
 const UNHEARD = ["ConnectionRefused", "ECONNREFUSED", "FailedToOpenSocket"];
 
 export type InTurn<T> = {
   readonly timeoutMs: number;
-  /** Codes with which a node says that it did nothing, and another one may. */
+  /** Codes which mean that the node did nothing, so another may be tried. */
   readonly tryNext: readonly ErrorCode[];
   ask(node: ClientNode, leftMs: number): Promise<T>;
 };
 
-/** The answer of the first node that gives one. Throws what the last one said when the time is over. */
+/** Returns the first answer from any node. When time runs out, throws the last round's error. */
 export async function askInTurn<T>(
   { nodes, name }: ClientCluster,
   { timeoutMs, tryNext, ask }: InTurn<T>,
@@ -52,7 +52,7 @@ export async function askInTurn<T>(
   }
 }
 
-/** Null where the node says anything, be it that it is not ready. */
+/** Null if the node responds at all, even to say that it is not ready. */
 async function givesSign(node: ClientNode, withinMs: number): Promise<EngineError | null> {
   try {
     await askNode(node, "/health", withinMs);
@@ -63,7 +63,10 @@ async function givesSign(node: ClientNode, withinMs: number): Promise<EngineErro
   }
 }
 
-/** A node that says who is silent knows more than one that was not reached; else all of them are named. */
+/**
+ * Prefers the error of a node that responded, which says more than a failed connection. Otherwise
+ * lists all the errors.
+ */
 export function told(failed: readonly EngineError[], name: string): EngineError {
   const knows = failed.findLast(({ code }) => code !== "UNAVAILABLE" && code !== "TIMEOUT");
   const last = failed.at(-1);
@@ -74,10 +77,13 @@ export function told(failed: readonly EngineError[], name: string): EngineError 
   });
 }
 
-/** For whatever has an effect: on a connection that was used before, `fetch` sends a request that broke off again by itself. */
+/**
+ * For requests with side effects. On a reused connection, `fetch` silently resends an interrupted
+ * request.
+ */
 export const SENT_ONCE = { keepalive: false } as const;
 
-/** A request that nobody heard was not done; of another one nobody can tell. */
+/** A request that was never received had no effect. For any other, the outcome is unknown. */
 export function brokenOff(at: string, method: string, cause: unknown): EngineError {
   if (method === "GET" && cause instanceof EngineError) return cause;
   const error = cause instanceof Error ? cause : new Error(String(cause));

@@ -10,9 +10,9 @@ import { PATIENCE_HEADER, PATIENCE_MS_MAX } from "../../engine/gateway/admin.ts"
 import { endpointText, fetchReason } from "../../engine/node/os/endpoint.ts";
 import { boundedBody, type Fields, fieldsOf, parseObject, toldError } from "./http-answer.ts";
 
-/** A node as a client reaches it; what was not told is null. */
+/** A node as a client sees it. Unknown fields are null. */
 export type ClientNode = {
-  /** Its name, or its address where only that is known. */
+  /** Its name, or its address if the name is unknown. */
   readonly id: string;
   /** `http://host:port` */
   readonly admin: string;
@@ -22,7 +22,7 @@ export type ClientNode = {
   readonly token: string | null;
 };
 export type ClientCluster = {
-  /** What was addressed, for messages. */
+  /** How the cluster was specified, for messages. */
   readonly name: string;
   readonly vkey: string | null;
   readonly nodes: readonly ClientNode[];
@@ -36,7 +36,7 @@ export type NodeAnswer = { readonly node: ClientNode } & (
 /** A status answer is a few kilobytes; this leaves room for a large cluster. */
 const ANSWER_BYTES_MAX = 1_024 * 1_024;
 
-/** Throws NOT_FOUND where nothing is addressed and nothing runs. */
+/** Throws NOT_FOUND if no cluster is given and none is running. */
 export async function resolveCluster(given: string | undefined): Promise<ClientCluster> {
   if (given === "")
     throw new EngineError(
@@ -55,7 +55,10 @@ export async function resolveCluster(given: string | undefined): Promise<ClientC
   return fromPath(dir);
 }
 
-/** Folder of the cluster's primary, which must be on this machine: the steps of the merge work on its files. */
+/**
+ * The directory of the cluster's primary. It must be on this machine, since merge steps work on its
+ * files.
+ */
 export async function primaryDir(given: string | undefined): Promise<string> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const cluster = await resolveCluster(given);
@@ -82,12 +85,18 @@ export function namedNode({ nodes }: ClientCluster, name: string): ClientNode {
   return found;
 }
 
-/** A node looks at its deadlines four times a second; this leaves it time to say who is silent. */
+/**
+ * A node checks its deadlines four times per second. This margin lets it report who is not
+ * answering.
+ */
 const MARGIN_MS = 400;
 /** A node that runs answers within milliseconds. */
 const LATE_MS = 2_000;
 
-/** The answers of all nodes to one question, in the order of the nodes; a silent node is an answer with an error. `note` hears whom it waits for. */
+/**
+ * Asks every node and returns the answers in node order; a silent node yields an error. `note` is
+ * told which nodes are late.
+ */
 export async function askNodes(
   cluster: ClientCluster,
   path: string,
@@ -115,7 +124,7 @@ export async function askNodes(
   }
 }
 
-/** Where every answer is an error, the list of them was no answer. Throws what a node said, or UNAVAILABLE where none said anything. */
+/** Throws if every answer is an error: a node's own error, or UNAVAILABLE if none responded. */
 export function mustHaveAnswered(answers: readonly NodeAnswer[]): void {
   const errors = answers.flatMap(({ error }) => error ?? []);
   if (errors.length < answers.length) return;
@@ -127,11 +136,14 @@ export function mustHaveAnswered(answers: readonly NodeAnswer[]): void {
 
 export type LogAddresses = {
   readonly addresses: readonly string[];
-  /** One for each node whose log is not known. */
+  /** One error for each node whose log address is unknown. */
   readonly unknown: readonly EngineError[];
 };
 
-/** Addresses of the log on the cluster's nodes: those that are known, and for nodes given by URL those that they tell. Throws where there is none. */
+/**
+ * The log addresses of the cluster's nodes. Nodes given by URL are asked for theirs. Throws if
+ * there are none.
+ */
 export async function logAddresses(
   cluster: ClientCluster,
   timeoutMs: number,
@@ -161,15 +173,20 @@ function logOf(addresses: unknown): string | null {
   return typeof log === "string" ? log : null;
 }
 
-/** Nodes that hang are asked one after the other, and all of them within the time. */
+/**
+ * Splits a timeout between nodes that are asked in turn, so that all are tried even if some hang.
+ */
 export const shareMs = (timeoutMs: number, asked: readonly unknown[]): number =>
   Math.ceil(timeoutMs / Math.max(1, asked.length));
 
-/** The header that an admin port of a node with a token asks for. */
+/** The authorization header for a node that has an admin token. */
 export const tokenOf = ({ token }: ClientNode): Record<string, string> =>
   token === null ? {} : { authorization: `Bearer ${token}` };
 
-/** With a request that a node's replica answers: so much sooner than the client gives up that the answer arrives. */
+/**
+ * Headers for a request to a node's replica. Its deadline is early enough for the response to
+ * arrive before the client gives up.
+ */
 export const patienceFor = (node: ClientNode, leftMs: number): Record<string, string> => ({
   ...tokenOf(node),
   [PATIENCE_HEADER]: String(
@@ -177,7 +194,10 @@ export const patienceFor = (node: ClientNode, leftMs: number): Record<string, st
   ),
 });
 
-/** One node's answer, also where it is 503 and says what is missing. Throws UNAVAILABLE, TIMEOUT, or the node's own error. */
+/**
+ * One node's response, including a 503 that says what is missing. Throws UNAVAILABLE, TIMEOUT or
+ * the node's own error.
+ */
 export async function askNode(
   node: ClientNode,
   path: string,
@@ -196,7 +216,8 @@ export async function askNode(
     if (told !== null) throw told;
     return fields;
   } catch (cause) {
-    if (cause instanceof EngineError && cause.code !== "FRAME_CORRUPT") throw cause; // too long an answer is no node's
+    // An oversized response is not from a node.
+    if (cause instanceof EngineError && cause.code !== "FRAME_CORRUPT") throw cause;
     if (cause instanceof Error && cause.name === "TimeoutError")
       throw new EngineError(
         "TIMEOUT",
@@ -226,7 +247,7 @@ function fromUrls(text: string): ClientCluster {
   return { name: nodes.map(({ admin }) => admin).join(","), vkey: null, nodes }; // a URL may hold a token
 }
 
-/** Null where there is none. It is no part of the error. */
+/** The token in a URL, or null. Errors never quote it. */
 function tokenInUrl({ password, origin }: URL): string | null {
   try {
     return password === "" ? null : decodeURIComponent(password);
@@ -261,7 +282,10 @@ async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
   return { name: dir, vkey: cluster.vkey, nodes: await Promise.all(nodes) };
 }
 
-/** What a node's own config has, where this user may read it. The node says what is wrong with a config. */
+/**
+ * The token in a node's config, if this user can read it. Config errors are left for the node to
+ * report.
+ */
 async function tokenIn(dir: string): Promise<string | null> {
   const { CONFIG_FILE } = await import("../../engine/node/config/config.ts");
   try {
@@ -274,7 +298,10 @@ async function tokenIn(dir: string): Promise<string | null> {
   }
 }
 
-/** A node's folder knows all members; its own token is used for all, as a cluster that needs one shares it. */
+/**
+ * A node's directory lists all members. Its token is used for all of them, since a cluster shares
+ * one token.
+ */
 async function fromNodeFolder(dir: string): Promise<ClientCluster> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const { logVkey } = await import("../../engine/gateway/loghttp.ts");

@@ -11,7 +11,7 @@ export type Fields = Readonly<Record<string, unknown>>;
 export const fieldsOf = (value: unknown): Fields =>
   typeof value === "object" && value !== null ? (value as Fields) : {};
 
-/** Throws FRAME_CORRUPT where the answer is longer. */
+/** Throws FRAME_CORRUPT if the response exceeds `bytesMax`. */
 export async function boundedBody(
   answer: Response,
   from: string,
@@ -28,7 +28,7 @@ export async function boundedBody(
   return concatBytes(...parts);
 }
 
-/** Null where the body is no JSON object: it comes from something else than a node of ours. */
+/** Null if the body is not a JSON object, which means that it is not from one of our nodes. */
 export function parseObject(body: Uint8Array): Fields | null {
   try {
     const value: unknown = JSON.parse(new TextDecoder().decode(body));
@@ -40,7 +40,7 @@ export function parseObject(body: Uint8Array): Fields | null {
   }
 }
 
-/** The error that a body tells: `{"error": {"code", "message"}}`; null where it tells none. */
+/** The error in a body of the form `{"error": {"code", "message"}}`, or null. */
 export function toldError(body: Fields | null, prefix = ""): EngineError | null {
   const { code, message } = fieldsOf(body?.["error"]);
   return code === undefined || message === undefined

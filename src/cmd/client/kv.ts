@@ -12,13 +12,13 @@ import { boundedBody, parseObject, toldError } from "./http-answer.ts";
 export type KvReply = {
   readonly status: number;
   readonly body: Uint8Array;
-  /** Of a list: there are rows behind the last. */
+  /** For a scan: more rows follow. */
   readonly hasMore: boolean;
   header(name: string): number | null;
 };
 export type KvAsk = {
   readonly method: "GET" | "PUT" | "DELETE";
-  /** Behind `/kv/`, encoded. */
+  /** The encoded path after `/kv/`. */
   readonly path: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: Uint8Array<ArrayBuffer>;
@@ -29,7 +29,7 @@ const ANSWER_BYTES_MAX = 32 * 1_024 * 1_024;
 /** Another node may do what this one could not. */
 const TRY_NEXT: readonly ErrorCode[] = ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE", "LOG_BUSY"];
 
-/** A key as a path or a query says it. */
+/** Percent-encodes a key for a path or query. */
 export const encodeKey = (key: Uint8Array): string => key.toHex().replace(/../g, "%$&");
 
 const NAMED_ESCAPES: Readonly<Record<string, string>> = {
@@ -43,7 +43,10 @@ const ESCAPED_CHARS = new Map(
   Object.entries(NAMED_ESCAPES).map(([char, escaped]) => [escaped, char]),
 );
 
-/** A key or value in a row for people: others wrote it, so nothing in it may end the row, steer the terminal or pass for bytes that are no text. */
+/**
+ * Escapes a key or value for a text row. The data is untrusted, so it must not end the row, control
+ * the terminal or imitate the base64 form.
+ */
 export const cellOf = (text: unknown, base64: unknown): string =>
   text === undefined
     ? `base64:${base64}`
@@ -52,7 +55,7 @@ export const cellOf = (text: unknown, base64: unknown): string =>
         (char) => NAMED_ESCAPES[char] ?? `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`,
       );
 
-/** The bytes that `cellOf` told so. Throws USAGE where it tells nothing so. */
+/** The inverse of `cellOf`. Throws USAGE if the cell is malformed. */
 export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
   const [, base64] = /^base64:(.*)$/s.exec(cell) ?? [];
   if (base64 !== undefined) {
@@ -81,10 +84,13 @@ export function keyOfCell(cell: string): Uint8Array<ArrayBuffer> {
 export const CELLS_TOLD =
   "Keys and values are escaped as in JSON (\\n, \\t, \\\\, \\u001b). Bytes that are not text are printed as base64:….";
 
-/** What is no UTF-8 comes as this character: two keys would become one, and a value another one, with nobody told. */
+/**
+ * Invalid UTF-8 on the command line arrives as this character, which would silently merge keys or
+ * change values.
+ */
 const NO_TEXT = "\ufffd";
 
-/** The bytes of a word of the command line. Throws USAGE where they are not known any more. */
+/** The bytes of a command-line word. Throws USAGE if invalid UTF-8 has lost them. */
 export function bytesOf(what: string, text: string): Uint8Array<ArrayBuffer> {
   mustBeText(what, text);
   return new TextEncoder().encode(text);

@@ -11,24 +11,27 @@ import { Silence } from "../../engine/node/os/silence.ts";
 import { type ClientNode, tokenOf } from "./cluster.ts";
 import { boundedBody, type Fields, parseObject, toldError } from "./http-answer.ts";
 
-/** An error and its message. */
+/** Maximum size of an error response. */
 const ERROR_BYTES_MAX = 64 * 1_024;
 /** A value of 1 MiB as escaped text, and its key. */
 const LINE_BYTES_MAX = 8 * 1_024 * 1_024;
-/** Three of the node's signs of life. */
+/** Three of the node's keepalive intervals. */
 const SILENCE_MS = 15_000;
 const LF = 0x0a;
 
 export type LinesOf = {
   readonly path: string;
-  /** Until the answer begins. */
+  /** Timeout until the response starts. */
   readonly timeoutMs: number;
-  /** Between two pieces of it. */
+  /** Timeout between two pieces of the response. */
   readonly silenceMs?: number | undefined;
   readonly signal: AbortSignal;
 };
 
-/** Throws UNAVAILABLE, TIMEOUT where nothing more came, or the node's own error, of its status or of its last line. */
+/**
+ * Throws UNAVAILABLE, TIMEOUT if the stream stalls, or the node's own error from its status or last
+ * line.
+ */
 export async function* streamLines(
   node: ClientNode,
   { path, timeoutMs, silenceMs = SILENCE_MS, signal }: LinesOf,

@@ -23,7 +23,10 @@ import { boundedBody, parseObject, toldError } from "./http-answer.ts";
 /** The largest answer: a bundle of 256 entries of 65,535 bytes. */
 const READ_BYTES_MAX = 17 * 1_024 * 1_024;
 const INFO_BYTES_MAX = 1_024 * 1_024;
-/** One path that a frontend is too far behind for, or that its disk lost, another one may have. */
+/**
+ * Errors after which another frontend may still have a path that this one lags behind on or has
+ * lost.
+ */
 const TRY_NEXT: readonly string[] = [
   "UNAVAILABLE",
   "TIMEOUT",
@@ -34,9 +37,12 @@ const TRY_NEXT: readonly string[] = [
   "STORE_CORRUPT",
   "FAILED",
 ];
-/** Nodes that are well tell where their log is within this. */
+/** Healthy nodes report their log address within this time. */
 const SOON_MS = 1_000;
-/** Of several refusals, what says more about the thing asked for than about the node. */
+/**
+ * Errors that describe the node rather than the thing requested. Other errors are reported in
+ * preference.
+ */
 const SAYS_LITTLE: readonly string[] = ["UNAVAILABLE", "TIMEOUT", "NOT_READY", "LOG_UNINITIALISED"];
 
 export const logOption = {
@@ -67,7 +73,10 @@ type Addressed = {
   readonly options: { readonly log: string };
 };
 
-/** The log of the addressed cluster. Its key comes from the cluster's files where they are here, else it is what a node tells. */
+/**
+ * Opens the given cluster's log. Its key comes from the cluster's files if they are local,
+ * otherwise from a node.
+ */
 export async function openLogAccess(
   { cluster: given, timeoutMs, options }: Addressed,
   addressesOf = soonKnown,
@@ -79,7 +88,7 @@ export async function openLogAccess(
   return { cluster, ...found, vkey, timeoutMs };
 }
 
-/** Who may ask any node does not wait for one that hangs, where another tells its address at once. */
+/** When any node will do, avoids waiting for a hung node if another reports its address at once. */
 async function soonKnown(cluster: ClientCluster, timeoutMs: number): Promise<LogAddresses> {
   const soonMs = Math.ceil(Math.min(SOON_MS, timeoutMs / 2));
   return await logAddresses(cluster, soonMs).catch(() =>
@@ -87,7 +96,7 @@ async function soonKnown(cluster: ClientCluster, timeoutMs: number): Promise<Log
   );
 }
 
-/** Who answered before is the one to ask next: the others may hang. */
+/** Puts the address that last answered first, since the others may hang. */
 export const askedFirst = (address: string, addresses: readonly string[]): readonly string[] => [
   address,
   ...addresses.filter((each) => each !== address),
@@ -109,7 +118,10 @@ async function toldVkey(address: string, timeoutMs: number): Promise<string> {
   return info["vkey"];
 }
 
-/** Keys of the cluster's members, from a node's folder where one is here: nobody is asked for a key that is to prove him right. */
+/**
+ * The members' keys, from a local node directory if there is one. A node is never asked for the key
+ * that would verify it.
+ */
 export async function knownKeys(cluster: ClientCluster | null): Promise<MergeConfig | null> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   for (const { dir } of cluster?.nodes ?? [])
@@ -117,7 +129,7 @@ export async function knownKeys(cluster: ClientCluster | null): Promise<MergeCon
   return null;
 }
 
-/** Those that its secondaries cosign with. */
+/** The keys with which the secondaries cosign. */
 export async function knownCosigners(cluster: ClientCluster | null): Promise<readonly Vkey[]> {
   const keys = await knownKeys(cluster);
   return keys === null ? [] : cosignersOf(keys);
@@ -135,7 +147,10 @@ export const cosignersOf = ({
       : [{ name: cosignerName(origin, name), type: 4, publicKey }];
   });
 
-/** The answer of the first address that has one, each with its share of the time. Throws what says most about why there is none. */
+/**
+ * The first successful answer, giving each address a share of the time. Otherwise throws the most
+ * informative error.
+ */
 export async function firstAnswer<T>(
   addresses: readonly string[],
   timeoutMs: number,
@@ -168,7 +183,10 @@ export function worstOf(failures: readonly EngineError[]): EngineError {
       });
 }
 
-/** The log as files: each path from the first frontend that has it; the one that answered last is asked first. */
+/**
+ * The log as files. Each path comes from the first frontend that has it, starting with the one that
+ * last answered.
+ */
 export function clusterSource(
   { addresses, timeoutMs }: Pick<LogAccess, "addresses" | "timeoutMs">,
   signal?: AbortSignal,
@@ -192,13 +210,13 @@ export function clusterSource(
           failures.push(error);
         }
       }
-      if (isMissing && failures.length === 0) return null; // who did not answer may have it
+      if (isMissing && failures.length === 0) return null; // a frontend that did not answer may have it
       throw worstOf(failures);
     },
   };
 }
 
-/** One address of a log, this project's or another's: null where it says 404. */
+/** A log at one URL, Cairn's or any other. A 404 reads as null. */
 export function urlSource(address: string, timeoutMs: number, signal?: AbortSignal): LogSource {
   const base = address.endsWith("/") ? address.slice(0, -1) : address;
   return {
@@ -213,7 +231,10 @@ export function urlSource(address: string, timeoutMs: number, signal?: AbortSign
   };
 }
 
-/** A GET, or a POST where there is a body. Throws UNAVAILABLE, TIMEOUT, NOT_FOUND, or the code that the node told. */
+/**
+ * A GET, or a POST if there is a body. Throws UNAVAILABLE, TIMEOUT, NOT_FOUND or the node's own
+ * error.
+ */
 export async function askLog(
   url: string,
   { timeoutMs, body, bytesMax = READ_BYTES_MAX, signal }: Asked,
@@ -238,7 +259,7 @@ export async function askLog(
   }
 }
 
-/** Of another server than ours only the status is known. */
+/** For other servers, only the HTTP status is known. */
 function statusError(url: string, status: number): EngineError {
   if (status === 404 || status === 410)
     return new EngineError("NOT_FOUND", `${url}: HTTP ${status}`);

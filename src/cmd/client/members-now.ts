@@ -14,7 +14,10 @@ const NO_MAJORITY: readonly ErrorCode[] = [
   "TIMEOUT",
 ];
 
-/** The newest map, by a majority's word: without one, nothing can be decided and nothing should be made. */
+/**
+ * The newest cluster map, confirmed by a majority. Without one nothing can be decided, so nothing
+ * should be created.
+ */
 export async function membersNow(
   { nodes, name }: ClientCluster,
   timeoutMs: number,
@@ -40,9 +43,11 @@ export async function membersNow(
 }
 
 /**
- * A plan may wait at its question for any time, and holds for the disk that it named alone. Throws NODE_CHANGED.
- * It spares the folder; whether a replacement is still the planned one is decided with it (`cluster.renew`).
- * Gap: a removal carries no such condition, and one invitation is not told from another of the same name: neither is in the map.
+ * Throws NODE_CHANGED if the member's disk has changed since the plan, which may wait at its prompt
+ * indefinitely and applies only to the disk that it named. This check protects the directory; the
+ * cluster checks a replacement again when it decides it (`cluster.renew`). Gap: a removal has no
+ * such condition, and two invitations with the same name cannot be told apart, since neither is in
+ * the map.
  */
 export async function mustBeAsPlanned(
   cluster: ClientCluster,
@@ -66,6 +71,6 @@ const memberText = (birth: unknown): string =>
 export const namesOf = (members: readonly Fields[]): string =>
   members.map(({ id }) => id).join(", ");
 
-/** A number that no member's rank has: who comes last leads last. */
+/** An unused rank after all others, so the newest member is the last to lead. */
 export const nextRank = (members: readonly Fields[]): number =>
   Math.max(0, ...members.map(({ rank }) => Number(rank))) + 1;

@@ -11,10 +11,10 @@ import { boundedBody, type Fields, parseObject, toldError } from "./http-answer.
 /** An answer says what was done, in a few fields. */
 const ANSWER_BYTES_MAX = 64 * 1_024;
 
-/** Another node may do what this one surely did not. */
+/** Errors after which the node certainly did nothing, so another may be tried. */
 const TRY_NEXT: readonly ErrorCode[] = ["PAXOS_NO_QUORUM", "NOT_READY", "UNAVAILABLE"];
 
-/** Throws the node's error; PAXOS_OUTCOME_UNKNOWN where it may have been done. */
+/** Throws the node's error, or PAXOS_OUTCOME_UNKNOWN if the operation may have happened. */
 export async function postNode(
   node: ClientNode,
   path: string,
@@ -45,7 +45,7 @@ export async function postNode(
   return said;
 }
 
-/** The first node that does it. */
+/** Posts to each node in turn until one carries it out. */
 export const postCluster = (
   cluster: ClientCluster,
   path: string,

@@ -46,7 +46,10 @@ async function ask({ cluster, timeoutMs }: Asked, what: Ask): Promise<KvReply> {
   return askKv(await resolveCluster(cluster), what, timeoutMs);
 }
 
-/** Three keys have no address: without a key it is that of all keys, and a URL drops `.` and `..`, escaped ones too. */
+/**
+ * Three keys have no URL: the empty key addresses all keys, and URLs drop `.` and `..` even when
+ * escaped.
+ */
 function pathOf(key: string): string {
   if (key === "") throw new EngineError("USAGE", "the key is empty");
   if (key === "." || key === "..")
@@ -82,7 +85,7 @@ function valueField(
   try {
     return { value: fromUtf8(value) };
   } catch {
-    return { valueBase64: value.toBase64() }; // bytes that are no text
+    return { valueBase64: value.toBase64() }; // not UTF-8
   }
 }
 
@@ -174,7 +177,10 @@ type Swap = {
   put(headers: Record<string, string>, asked: Asked): Promise<KvReply>;
 };
 
-/** The value is compared here, its version at the leader: somebody who wrote in between may have written the same value again. */
+/**
+ * Compares the value here and its version at the leader. Retries on a conflict, since the other
+ * writer may have written the same value.
+ */
 async function swap(
   { cluster, timeoutMs }: Asked,
   { key, path, expect, put }: Swap,
@@ -260,7 +266,7 @@ type Row = {
   readonly valueBase64?: string;
 };
 
-/** Keys that a node is asked for at a time. */
+/** Keys per request. */
 const PAGE_COUNT = 1_024;
 
 const WATCH_TOLD =
@@ -309,7 +315,8 @@ const scan = command({
         mustTell = false;
         const readVersion = header("x-cairn-read-version");
         await ctx.answer({ readVersion }, String(readVersion));
-        headers = { "x-cairn-min-version": String(readVersion) }; // with --local the next page may be of another node, which is behind
+        // With --local, the next page may come from a node that lags.
+        headers = { "x-cairn-min-version": String(readVersion) };
       }
       const page = parseRows(body);
       const text = page.map(

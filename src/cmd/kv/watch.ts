@@ -18,7 +18,7 @@ const TRY_NEXT: readonly string[] = [
   "LOG_BUSY",
   "PAXOS_NO_QUORUM",
 ];
-/** Before a node is asked that was asked before. */
+/** Pause before reconnecting. */
 const AGAIN_MS = 200;
 
 export const kvWatch = command({
@@ -60,22 +60,24 @@ async function newestVersion(cluster: ClientCluster, timeoutMs: number): Promise
 type Watch = {
   readonly prefix: Uint8Array;
   readonly from: number;
-  /** Without a line of any node. */
+  /** How long to keep trying while no node sends a line. */
   readonly timeoutMs: number;
-  /** After which a node that told lines is taken for hung; else what `streamLines` has. */
+  /**
+   * After this much silence, a streaming node counts as hung. Defaults to that of `streamLines`.
+   */
   readonly silenceMs?: number;
   readonly signal: AbortSignal;
   note(text: string): void;
 };
 
-/** The lines of one node until it fails, then those of the next, without what was told before. */
+/** Streams from one node until it fails, then from the next, without repeating changes. */
 export async function* changes(
   { nodes, name }: ClientCluster,
   { prefix, from, timeoutMs, silenceMs, signal, note }: Watch,
 ): AsyncGenerator<Fields> {
   const told = new Told(from);
   let last = new EngineError("UNAVAILABLE", `${name}: the cluster has no nodes`);
-  /** Since when no node has told anything, as far as we know: what it takes to notice a silence is not counted. */
+  /** When the nodes started failing. The time taken to notice a silence is not counted. */
   let failingMs: number | null = performance.now();
   for (let at = 0; !signal.aborted; at = (at + 1) % nodes.length) {
     const node = nodes[at];
@@ -105,12 +107,15 @@ export async function* changes(
   }
 }
 
-/** What was told: everything up to a version, and so many changes of one behind it. Every node tells them in one order. */
+/**
+ * What has been reported: everything up to one version, plus `count` changes of a later one. All
+ * nodes send changes in the same order.
+ */
 class Told {
   upTo: number;
   private version: number;
   private count = 0;
-  /** Of that version, in this connection. */
+  /** Changes of that version seen on this connection. */
   private seen = 0;
 
   constructor(from: number) {

@@ -33,19 +33,19 @@ import { openReceiptCheck, type ReceiptCheck } from "./receipts.ts";
 /** One signature covers 256 entries, one commit many batches: large enough for both, small against the node's 8 MiB. */
 const BATCH_COUNT_MAX = 4_096;
 const BATCH_BYTES_MAX = 1_024 * 1_024;
-/** Batches under way at once: one is hashed and written while another is signed. */
+/** Batches in flight at once, so that one is hashed and written while another is signed. */
 const LANES = 4;
 /** A receipt is about a kilobyte, its proof two or three. */
 const ANSWER_BYTES_MAX = 64 * 1_024 * 1_024;
 const RETRY_MS = 100;
-/** Of the time that one node gets, what it may itself wait before it says 202. */
+/** The share of one node's time that it may spend waiting before it returns 202. */
 const WAIT_SHARE = 0.8;
 const WAIT_MS_MAX = 30_000;
 const ATTEMPT_MS_MIN = 250;
 const PROGRESS_MS = 2_000;
 
 type Until = "kept" | "sequenced" | "signed";
-/** `offsets`: of each entry's length, and the end. */
+/** `offsets` holds the start of each record, then the end of the bundle. */
 type Batch = {
   readonly bundle: Uint8Array;
   readonly offsets: Uint32Array;
@@ -58,7 +58,7 @@ type Line = {
   readonly hash: string;
   readonly proof: string | null;
 };
-/** `lines` is empty where nothing is known to be kept. */
+/** `lines` is empty if nothing is known to be stored. */
 type Sent = { readonly lines: readonly Line[]; readonly failure: EngineError | null };
 
 export const logAdd = command({
@@ -127,7 +127,7 @@ export const logAdd = command({
     const show = async ({ lines }: Sent): Promise<void> => {
       const nowMs = performance.now();
       if (receipts > 0 && nowMs - notedMs >= PROGRESS_MS) {
-        notedMs = nowMs; // more came since: behind the last ones the command ends
+        notedMs = nowMs; // only when more has arrived: after the last batch the command ends
         ctx.note(
           `${countedEntries(receipts)} kept, ${Math.round((receipts * 1_000) / (nowMs - startedMs))}/s`,
         );
@@ -136,7 +136,7 @@ export const logAdd = command({
         if (proofDir !== undefined)
           await Promise.all(lines.map((line) => writeProof(proofDir, line)));
       } finally {
-        // kept is kept, whatever became of the proofs
+        // print the receipts even if writing the proofs failed
         await ctx.answer(
           lines.map(({ value }) => value),
           lines.map(({ text }) => text).join("\n"),
@@ -154,7 +154,7 @@ export const logAdd = command({
   },
 });
 
-/** No fsync: a proof that a power cut takes can be asked for again. */
+/** No fsync: a proof lost in a power cut can be requested again. */
 async function writeProof(dir: string, { hash, proof }: Line): Promise<void> {
   const file = join(dir, `${hash}.tlog-proof`);
   if (proof === null) return;
@@ -177,7 +177,7 @@ function formOf({
   return lines ? "lines" : pem ? "pem" : bundle ? "bundle" : "whole";
 }
 
-/** Null where nothing comes and nothing is left to be sent. */
+/** Yields null when the input is idle and nothing is left to send. */
 async function* batches(entries: AsyncIterable<Uint8Array | null>): AsyncGenerator<Batch | null> {
   let open: Uint8Array[] = [];
   let bytes = 0;
@@ -205,7 +205,7 @@ function batchOf(entries: readonly Uint8Array[]): Batch {
   return { bundle, offsets, count: entries.length, hashes: leafHashesAt(bundle, offsets) };
 }
 
-/** Shows what is kept, in order, also behind a failure; returns the first one. */
+/** Shows stored entries in order, even after a failure. Returns the first failure. */
 async function sendAll(
   all: AsyncIterable<Batch | null>,
   sender: Sender,
@@ -244,7 +244,7 @@ async function sendAll(
 class Sender {
   private readonly access: LogAccess;
   private readonly until: Until;
-  /** Storage nodes, the one to ask first in front. */
+  /** Storage nodes, in the order in which to try them. */
   private addresses: readonly string[];
   private readonly checker: LineChecker;
 
@@ -255,7 +255,7 @@ class Sender {
     this.checker = new LineChecker(access.vkey, checkReceipt);
   }
 
-  /** Never rejects with an error of the world. */
+  /** Operational errors are returned in `failure`, never thrown. */
   async send(batch: Batch): Promise<Sent> {
     const untilMs = performance.now() + this.access.timeoutMs;
     let kept: readonly Line[] = [];
@@ -275,11 +275,11 @@ class Sender {
           this.prefer(address);
           if (isDone) return { lines, failure: null };
           kept = lines;
-          break; // it has them, and goes on waiting at the same node
+          break; // this node has the entries, so keep waiting at it
         } catch (error) {
           if (!(error instanceof EngineError)) throw error;
           if (error.code === "NOT_FOUND")
-            this.addresses = this.addresses.filter((each) => each !== address); // no storage node
+            this.addresses = this.addresses.filter((each) => each !== address); // not a storage node
           else if (!errorTable[error.code].retryable) return { lines: kept, failure: error };
           failures.push(error);
         }
@@ -325,11 +325,14 @@ class Sender {
   }
 }
 
-/** Whether the answer speaks of what was sent: one receipt an entry, of its hash and signed for it; its proof leads to a head that the log signed. */
+/**
+ * Checks a response against what was sent: each entry has one signed receipt for its hash, and its
+ * proof leads to a head that the log signed.
+ */
 class LineChecker {
   private readonly vkey: Vkey;
   private readonly checkReceipt: ReceiptCheck;
-  /** Entries of one batch are mostly proved in one head: its signature is verified once. */
+  /** The entries of a batch usually share one head, whose signature is verified once. */
   private opened: { readonly note: string; readonly checkpoint: Checkpoint } | null = null;
 
   constructor(vkey: Vkey, checkReceipt: ReceiptCheck) {
@@ -408,7 +411,7 @@ function parseLine(address: string, text: string): Readonly<Record<string, unkno
     if (typeof value === "object" && value !== null)
       return value as Readonly<Record<string, unknown>>;
   } catch {
-    // said below, with the line
+    // reported below, with the line
   }
   throw new EngineError(
     "FRAME_CORRUPT",

@@ -13,16 +13,19 @@ import { fileError } from "../cli/write-file.ts";
 
 export type EntryForm = "whole" | "lines" | "pem" | "bundle";
 
-/** A CA bundle is some hundred kilobytes; it is read at once, so that nothing of a damaged one is added. */
+/**
+ * A CA bundle is a few hundred kilobytes. It is read whole, so that nothing is added from a damaged
+ * one.
+ */
 const PEM_BYTES_MAX = 64 * 1_024 * 1_024;
 const LF = 0x0a;
 const CR = 0x0d;
-/** A pipe that gives nothing for so long is quiet. */
+/** A pipe that yields nothing for this long counts as idle. */
 const QUIET_MS = 100;
-/** One that is written to all the time never is: what came waits no longer than this for more. */
+/** A busy pipe is never idle, so input waits at most this long for more. */
 const COLLECT_MS = 1_000;
 
-/** Null where lines come slowly: whoever collects entries goes on with what is there. */
+/** Yields null when lines arrive slowly, so that the caller sends what it has. */
 export async function* readEntries(
   files: readonly string[],
   form: EntryForm,
@@ -48,7 +51,7 @@ async function* readWhole(name: string, bytes: Bytes): AsyncGenerator<Uint8Array
   const entry = await upTo(bytes, ENTRY_BYTES_MAX, () =>
     tooLarge(name, `more than ${ENTRY_BYTES_MAX} bytes`),
   );
-  // A closed stdin reads as an empty one: that is rather a mistake than an entry.
+  // A closed stdin reads as empty, which is more likely a mistake than an entry.
   if (entry.length === 0 && name === "stdin")
     throw new EngineError(
       "USAGE",
@@ -121,7 +124,7 @@ async function* readBundle(name: string, bytes: Bytes): AsyncGenerator<Uint8Arra
     );
 }
 
-/** Beyond the end where the record's length itself is not there yet. */
+/** The end of the record at `at`; infinite if its length has not arrived yet. */
 function recordEnd(bytes: Uint8Array, at: number): number {
   const [high, low] = [bytes[at], bytes[at + 1]];
   return high === undefined || low === undefined
@@ -139,7 +142,7 @@ const tooLarge = (where: string, size: string): EngineError =>
 
 // ------------------------------------------------------------------ bytes
 
-/** One file whole: never more than its bound in memory. */
+/** Reads a whole file, holding at most `bytesMax` in memory. */
 export const readFileUpTo = (file: string, bytesMax: number): Promise<Uint8Array> =>
   upTo(
     bytesOf(file),
@@ -147,7 +150,7 @@ export const readFileUpTo = (file: string, bytesMax: number): Promise<Uint8Array
     () => new EngineError("LOG_ENCODING", `${file}: more than ${bytesMax} bytes`),
   );
 
-/** The leaf that a file is: LOG_ENTRY_TOO_LARGE where it cannot be one. */
+/** Reads a file as one entry. Throws LOG_ENTRY_TOO_LARGE if it is too big. */
 export const readEntryFile = (file: string): Promise<Uint8Array> =>
   upTo(bytesOf(file), ENTRY_BYTES_MAX, () => tooLarge(file, `more than ${ENTRY_BYTES_MAX} bytes`));
 
@@ -166,7 +169,10 @@ async function upTo(
   return concatBytes(...parts);
 }
 
-/** The parts, and null again and again: while none comes, and now and then where they never end. */
+/**
+ * Yields the parts, plus null repeatedly while none arrives and periodically while they keep
+ * coming.
+ */
 async function* orQuiet(bytes: Bytes): AsyncGenerator<Uint8Array | null> {
   const parts = bytes[Symbol.asyncIterator]();
   let nullMs = performance.now();

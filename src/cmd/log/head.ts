@@ -24,10 +24,16 @@ import {
 type FoundHead = VerifiedHead & { readonly address: string };
 export type VerifiedHead = { readonly checkpoint: Checkpoint; readonly note: Uint8Array };
 
-/** How much later than the first head others may come: a frontend that lags behind answers as fast as one that does not. */
+/**
+ * How long to wait for other heads after the first. A lagging frontend answers as fast as a current
+ * one.
+ */
 const LATER_MS = 500;
 
-/** The log as files, its head the newest that any frontend has; who gave it is asked first for the rest. */
+/**
+ * The log as files, with the newest head of any frontend. That frontend is asked first for the
+ * rest.
+ */
 export function newestSource(access: LogAccess, signal?: AbortSignal): LogSource {
   const { addresses } = access;
   let files = clusterSource(access, signal);
@@ -45,7 +51,9 @@ export function newestSource(access: LogAccess, signal?: AbortSignal): LogSource
   };
 }
 
-/** All are asked at once, so one that hangs is not waited for; one that gives a head which does not verify is passed over. */
+/**
+ * Asks all frontends at once, so a hung one causes no delay. Heads that do not verify are ignored.
+ */
 async function newestHead(
   { addresses, timeoutMs, vkey }: LogAccess,
   signal?: AbortSignal,
@@ -94,7 +102,7 @@ export async function readHead(
   if (size === undefined || size === head.checkpoint.size) return head;
   if (size > head.checkpoint.size)
     throw new EngineError("LOG_RANGE", `size ${size}: the newest head has ${head.checkpoint.size}`);
-  // A proof in an older head carries that head: the one way to ask for it.
+  // The only way to get an older head is through a proof, which includes it.
   const proof = size === 0 ? null : await source.read(`proof?index=0&size=${size}`);
   if (proof === null)
     throw new EngineError(
@@ -108,7 +116,10 @@ export async function readHead(
   return older;
 }
 
-/** Any head that the log ever signed verifies: one that was asked for by its size must have it. */
+/**
+ * Every head that the log ever signed verifies, so a head requested by size must be checked for
+ * that size.
+ */
 export function mustHaveSize({ size }: Checkpoint, wanted: number | undefined): void {
   if (wanted !== undefined && size !== wanted)
     throw new EngineError(
@@ -117,7 +128,9 @@ export function mustHaveSize({ size }: Checkpoint, wanted: number | undefined): 
     );
 }
 
-/** Those of the known cosigners that signed this head; a cosignature that does not verify is LOG_SIGNATURE. */
+/**
+ * The known cosigners that signed this head. Throws LOG_SIGNATURE if a cosignature does not verify.
+ */
 export function cosignedBy(
   note: Uint8Array,
   known: readonly Vkey[],

@@ -96,7 +96,7 @@ export const logProof = command({
   },
 });
 
-/** Digits are an index and 64 hex digits a hash; a file of such a name is written ./NAME. */
+/** Digits are an index, and 64 hex digits a hash. Write a file with such a name as ./NAME. */
 async function wantedOf(text: string): Promise<Wanted> {
   const index = parseCount(text);
   if (index !== null) return { index };
@@ -142,7 +142,10 @@ async function inclusion(
   return { text, fields: { index: proof.index, size: checkpoint.size, leafHash: toHex(leaf) } };
 }
 
-/** By way of the tiles of the newest head: a second way to the same root. Whoever answered is asked first: the others may hang. */
+/**
+ * Gets the leaf hash from the tiles of the newest head, independently of the proof. The node that
+ * answered is asked first, since the others may hang.
+ */
 async function leafOf(
   { addresses, timeoutMs, vkey }: LogAccess,
   index: number,

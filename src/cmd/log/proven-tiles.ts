@@ -15,7 +15,7 @@ import { LogReader } from "../../engine/log/reader.ts";
 import { TILE_WIDTH, type TileLevel, tilePath, tilesOf, tileWidth } from "../../engine/log/tile.ts";
 import type { LogSource } from "../../engine/log/verify.ts";
 
-/** Full tiles kept: a proof touches two on each level. 8 KiB each. */
+/** Full tiles cached, 8 KiB each. A proof touches two per level. */
 const TILES_KEPT_MAX = 64;
 /** The reader puts a log's id before its keys; there is only one log here. */
 const ONLY_LOG: LogId = new Uint8Array(8);
@@ -30,7 +30,7 @@ export type ProvenEntry = {
 export class ProvenTiles {
   readonly head: Checkpoint;
   private readonly source: LogSource;
-  /** By path. Partial tiles stay, full ones make room for newer ones. */
+  /** By path. Partial tiles are kept; full ones are evicted. */
   private readonly partial = new Map<string, Uint8Array>();
   private readonly full = new Map<string, Uint8Array>();
 
@@ -39,7 +39,10 @@ export class ProvenTiles {
     this.head = head;
   }
 
-  /** Reads the right edge of a head whose signature was verified. Throws LOG_ROOT_MISMATCH where it gives another root. */
+  /**
+   * Reads the right edge of a head whose signature was verified. Throws LOG_ROOT_MISMATCH if it
+   * gives a different root.
+   */
   static async open(source: LogSource, head: Checkpoint): Promise<ProvenTiles> {
     const tiles = new ProvenTiles(source, head);
     const edges: Uint8Array[] = [];
@@ -58,7 +61,7 @@ export class ProvenTiles {
     return tiles;
   }
 
-  /** Entries `[from, to)` of one bundle, each hashed into its place. */
+  /** Entries `[from, to)` of one bundle, each checked against its leaf hash. */
   async entries(from: number, to: number): Promise<readonly ProvenEntry[]> {
     const n = Math.floor(from / BUNDLE_COUNT);
     const [bundle, hashes] = await Promise.all([this.fetchBundle(n), this.tile(0, n)]);
@@ -83,7 +86,10 @@ export class ProvenTiles {
     return hashAt(await this.tile(0, Math.floor(index / TILE_WIDTH)), index % TILE_WIDTH);
   }
 
-  /** Runs a computation over the tree; a tile that it misses is fetched and proven, then it runs again. */
+  /**
+   * Runs a computation over the tree. If it needs a missing tile, the tile is fetched and verified
+   * and the computation restarts.
+   */
   async compute<T>(work: (reader: LogReader) => T): Promise<T> {
     for (;;) {
       try {
@@ -95,7 +101,7 @@ export class ProvenTiles {
     }
   }
 
-  /** The tiles at hand as the rows that a LogReader reads. */
+  /** Presents the cached tiles as rows for a LogReader. */
   private rows(): Snapshot {
     const get = (_db: Db, key: Uint8Array): Uint8Array | undefined => {
       const [level, n] =
@@ -158,7 +164,10 @@ export class ProvenTiles {
     return bytes;
   }
 
-  /** A partial piece, or the full one that took its place when the log grew: it begins with the same bytes. */
+  /**
+   * Fetches a partial tile or bundle, or the full one that replaced it as the log grew, which has
+   * the same prefix.
+   */
   private async fetch(
     level: TileLevel,
     n: number,
@@ -176,7 +185,7 @@ export class ProvenTiles {
   }
 }
 
-/** Never leaves this file: what a computation over the tree stopped at. */
+/** The tile that a computation needs next. Never escapes this file. */
 class MissingTile extends Error {
   readonly level: number;
   readonly n: number;

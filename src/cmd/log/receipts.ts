@@ -25,7 +25,7 @@ export async function openReceiptCheck(
   tell: (text: string) => void,
 ): Promise<ReceiptCheck> {
   const keys = await knownKeys(cluster).catch((error: unknown) => {
-    if (error instanceof EngineError) return null; // another user's folder: no key is known
+    if (error instanceof EngineError) return null; // another user's directory: no key is known
     throw error;
   });
   const strangers = new Set<unknown>();
@@ -44,7 +44,7 @@ export async function openReceiptCheck(
   };
 }
 
-/** Null where none of its signatures claims to be of the key that is known. */
+/** Null if none of its signatures claims to be by the known key. */
 function openNote(
   { origin, receiptKeys }: Pick<MergeConfig, "origin" | "receiptKeys">,
   storage: string,

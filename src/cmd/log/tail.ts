@@ -17,7 +17,7 @@ import { logOption, openLogAccess } from "../client/log.ts";
 import { newestSource, readHead } from "./head.ts";
 import { type ProvenEntry, ProvenTiles } from "./proven-tiles.ts";
 
-/** Without --from: as many as `tail` shows. */
+/** The default number of entries, as with `tail`. */
 const LAST_COUNT = 10;
 const POLL_MS = 250;
 
@@ -64,7 +64,10 @@ type TailContext = Pick<Context, "cluster" | "timeoutMs" | "answer"> & {
   };
 };
 
-/** Without a signal only what is signed now. The signal also breaks off a read: a node that hangs would keep the command. */
+/**
+ * Without a signal, prints only what is signed now. The signal also aborts reads, so a hung node
+ * cannot block the exit.
+ */
 async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
   const { from, text } = ctx.options;
   const isOver = (): boolean => signal?.aborted === true;
@@ -100,7 +103,10 @@ async function tail(ctx: TailContext, signal?: AbortSignal): Promise<void> {
   }
 }
 
-/** Null where nobody gives an answer now: a frontend that is away for a moment is no end, and the next look goes on from here. */
+/**
+ * Null if no frontend answers right now. A brief outage is not fatal; the next poll continues from
+ * here.
+ */
 async function unlessAway<T>(work: Promise<T>): Promise<T | null> {
   try {
     return await work;
@@ -111,7 +117,7 @@ async function unlessAway<T>(work: Promise<T>): Promise<T | null> {
   }
 }
 
-/** A frontend that lags behind the one asked before is no rollback. */
+/** A frontend that lags behind the previous one is not a rollback. */
 async function newerHead(head: Checkpoint, source: LogSource, vkey: Vkey): Promise<Checkpoint> {
   const { checkpoint: found } = await readHead(source, vkey);
   if (found.size === head.size && !equalBytes(found.root, head.root))
@@ -131,7 +137,7 @@ async function mustExtend(tiles: ProvenTiles, old: Checkpoint): Promise<void> {
     );
 }
 
-// ------------------------------------------------------------------ showing
+// ------------------------------------------------------------------ formatting
 
 type Readable =
   | {
@@ -169,7 +175,7 @@ export function readable(entry: Uint8Array): Readable {
     try {
       return { kind: "json", text, value: JSON.parse(text) };
     } catch {
-      // a text that begins like JSON
+      // text that only starts like JSON
     }
   }
   return { kind: "text", text };
@@ -198,7 +204,7 @@ function certificateOf(entry: Uint8Array): Readable | null {
   }
 }
 
-/** Names come from strangers: no line of theirs may look like one of ours. */
+/** Names are untrusted, so they must not be able to fake a line of output. */
 const oneLine = (name: string | undefined): string =>
   (name ?? "")
     .split("\n")
@@ -221,11 +227,11 @@ function readableLine(content: Readable, entry: Uint8Array): string {
   switch (content.kind) {
     case "certificate":
       return `certificate ${content.subject}\n    issuer ${content.issuer}\n    valid ${content.validFrom} to ${content.validTo}, serial ${content.serial}`;
-    case "json": // as it was written: a number may have more digits than we can hold
+    case "json": // printed as written: a number may have more digits than we can represent
     case "text":
       return content.text
         .trimEnd()
-        .replaceAll(/\r(?!\n)/g, "\\r") // on a terminal it would write over the line
+        .replaceAll(/\r(?!\n)/g, "\\r") // on a terminal it would overwrite the line
         .replaceAll("\n", "\n    ");
     default:
       return `${entry.length} bytes  ${toHex(entry.subarray(0, 32))}${entry.length > 32 ? "…" : ""}`;

@@ -139,7 +139,10 @@ async function readPolicy(file: string | undefined): Promise<Policy | undefined>
   return inFile(file, () => parsePolicy(text));
 }
 
-/** Line ends as they were before an editor, a mail or a checkout changed them: a signature holds for these alone. */
+/**
+ * Restores the line endings that an editor, mail or checkout may have changed, since signatures
+ * cover LF only.
+ */
 async function readText(file: string, bytesMax: number): Promise<string> {
   const bytes = await readFileUpTo(file, bytesMax);
   try {
@@ -149,7 +152,7 @@ async function readText(file: string, bytesMax: number): Promise<string> {
   }
 }
 
-/** An error about what a file says names the file. */
+/** Adds the file's name to errors about its content. */
 function inFile<T>(file: string, read: () => T): T {
   try {
     return read();
@@ -210,7 +213,10 @@ async function leafOf({ entry, hash }: VerifyContext["options"]): Promise<Hash> 
   return bytes;
 }
 
-/** --vkey, else the policy's log of that origin, with the key of several that signed, else the cluster's. */
+/**
+ * The key is --vkey; or else the policy's log with that origin (of several, the one that signed);
+ * or else the cluster's.
+ */
 async function proofKey(
   ctx: VerifyContext,
   note: string,
@@ -257,7 +263,10 @@ function parsedKey(name: string, text: string): Vkey {
 
 // ------------------------------------------------------------------ whole logs
 
-/** `cosigners` are known, not required; `close` ends what the source reads from. */
+/**
+ * `cosigners` are reported if present, but not required. `close` releases what the source reads
+ * from.
+ */
 type Target = {
   readonly name: string;
   readonly source: LogSource;
@@ -266,7 +275,7 @@ type Target = {
   close(): Promise<void>;
 };
 
-/** Each copy is verified even where one before it failed; what is wrong with each is said. */
+/** Verifies every copy even if an earlier one fails, and reports each failure. */
 async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promise<void> {
   const { options } = ctx;
   const policy = await readPolicy(options.policy);
@@ -360,7 +369,8 @@ async function targetsOf(
   if (target === undefined) {
     const { addresses, unknown, vkey, cluster } = await openLogAccess(ctx, logAddresses);
     const cosigners = await knownCosigners(cluster);
-    const unread = unknown.map((error) => () => Promise.reject(error)); // a copy that nobody can read is none that verifies
+    // An unreadable copy counts as a failure.
+    const unread = unknown.map((error) => () => Promise.reject(error));
     const timeoutMs = shareMs(ctx.timeoutMs, addresses);
     return [
       ...addresses.map(
@@ -389,7 +399,7 @@ const isFile = (path: string): Promise<boolean> =>
     .catch(() => false);
 const nothing = async (): Promise<void> => {};
 
-/** An address of the cluster is verified with the cluster's own keys, any other one with what is given. */
+/** An address of our cluster is verified with the cluster's keys; any other needs a given key. */
 async function urlTarget(ctx: VerifyContext, address: string, given: Vkey | null): Promise<Target> {
   const own = await ownCluster(ctx, address);
   const vkey = given ?? (own?.vkey == null ? null : logKey(own.vkey));
@@ -398,7 +408,7 @@ async function urlTarget(ctx: VerifyContext, address: string, given: Vkey | null
   return addressTarget(ctx, address, vkey, await knownCosigners(own));
 }
 
-/** The addressed cluster, when its log is at this address. */
+/** The selected cluster, if it serves its log at this address. */
 async function ownCluster(ctx: VerifyContext, address: string): Promise<ClientCluster | null> {
   const cluster = await resolveCluster(ctx.cluster).catch(() => null);
   const found =
@@ -434,7 +444,7 @@ async function folderTarget(dir: string, given: Vkey | null): Promise<Target> {
   return { name: dir, source: { read }, vkey: given, cosigners: [], close: nothing };
 }
 
-/** A node's own rows, whether it runs or not: as of one snapshot. */
+/** Reads one snapshot of a node's own rows, whether or not it is running. */
 async function nodeTarget(dir: string, given: Vkey | null): Promise<Target> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const { openDisk } = await import("../../engine/node/disk/disk.ts");

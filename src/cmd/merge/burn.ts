@@ -11,21 +11,24 @@ type Range = { readonly from: number; readonly to: number };
 
 export type Burn = {
   readonly burned: readonly string[];
-  /** Who has every signed entry, of those that are left. */
+  /** The remaining nodes that have every signed entry. */
   readonly keepers: readonly string[];
-  /** Null where nothing is. */
+  /** Null if nothing is lost. */
   readonly signedLost: Range | null;
-  /** Sequenced, not signed, and in no order that is left: listed again under the old receipts where a storage node has them. */
+  /**
+   * Entries that are sequenced but not signed, and in no remaining order. A storage node that has
+   * them lists them again under the old receipts.
+   */
   readonly unsignedLost: Range | null;
-  /** Whether receipts for what is not in an order that is left may be broken. */
+  /** Whether receipts may be broken for entries that are in no remaining order. */
   readonly receiptsBroken: boolean;
   readonly storagesLost: readonly string[];
   readonly storagequorum: number | null;
-  /** Only with all of these is something signed lost; empty where nothing is signed. */
+  /** Signed entries are lost only if all of these nodes are. Empty if nothing is signed. */
   readonly smallest: readonly string[];
 };
 
-/** How much of the log each node has, bytes and all. */
+/** How much of the log each node has, including the entries' bytes. */
 export function copySizes(
   { nodes, primary }: MergeView,
   merge: PrimaryView,

@@ -36,7 +36,9 @@ const warmOption = {
   form: "flag",
   means: "keep running, and run the step once for each line `go` on stdin",
 } as const satisfies OptionSpec;
-/** In place of the common one: a step after a long pause has more to do than ten seconds' work. */
+/**
+ * Overrides the common option, because a step may need more than ten seconds after a long pause.
+ */
 const timeoutOption = {
   name: "timeout",
   form: "duration",
@@ -73,7 +75,7 @@ async function openPrimary(
   return node;
 }
 
-/** `fetched 60` …: the counts that are not 0, then what it waits for. */
+/** Formats a result: its counts (`fetched 60` …), then its notes. */
 export function resultText(result: StepResult): string {
   const name = result.target === undefined ? result.step : `${result.step} ${result.target}`;
   const counts = Object.entries(result.counts).map(([what, count]) => `${what} ${count}`);
@@ -83,7 +85,7 @@ export function resultText(result: StepResult): string {
   ].join("\n");
 }
 
-/** The error that a step's result ends its command with, or null. */
+/** The error with which a step's result ends its command, or null. */
 export function failureOf(result: StepResult): EngineError | null {
   if (result.error === undefined) return null;
   const { code, detail } = result.error;
@@ -93,7 +95,7 @@ export function failureOf(result: StepResult): EngineError | null {
   );
 }
 
-/** One step, or one for each target side by side, then what follows them. */
+/** Runs the plan's groups in order, and the steps of each group in parallel. */
 async function runSteps(
   ctx: StepContext,
   plan: (config: MergeConfig) => readonly (readonly StepName[])[],
@@ -123,13 +125,13 @@ async function runSteps(
     const lines = createInterface({ input: process.stdin });
     signal.addEventListener("abort", () => lines.close(), { once: true });
     for await (const line of lines) {
-      if (signal.aborted) break; // a run that was cut short is the last one
+      if (signal.aborted) break; // an interrupted run is the last one
       if (line.trim() !== "go")
         throw new EngineError(
           "USAGE",
           `unexpected line ${JSON.stringify(line.slice(0, 80))} on stdin: a warm step accepts only \`go\``,
         );
-      await once(); // a failed run is a result; the loop decides what becomes of it
+      await once(); // a failed run is reported as a result; the loop decides what to do
     }
   } finally {
     await host.close();
@@ -313,7 +315,10 @@ const run = command({
   },
 });
 
-/** Lines `ready NODE` until the end of stdin, which ends the loop; other lines say nothing to us. An open stdin keeps the process: `close` lets it go. */
+/**
+ * Reads `ready NODE` lines, ignoring others. The end of stdin ends the loop. An open stdin keeps
+ * the process alive until `close`.
+ */
 function hintsOfStdin(): {
   readonly ended: AbortSignal;
   onHint(ready: (storage: string) => void): void;
@@ -370,7 +375,7 @@ const unlatch = command({
 
 type Lost = { readonly storage: string; readonly seq: number; readonly hash: string };
 
-/** What storage nodes listed and nobody could serve when the queue handler ran last. */
+/** Entries that storage nodes listed but no node could serve when the queue handler last ran. */
 async function lostEntries({ dir, merge }: NodeConfig): Promise<Lost[]> {
   const { openDisk } = await import("../../engine/node/disk/disk.ts");
   const { readCursor } = await import("../../engine/merge/cursor.ts");
@@ -405,7 +410,8 @@ const giveUp = command({
     let lost = await lostEntries(node);
     if (lost.length === 0)
       throw new EngineError("NOT_FOUND", "no entry is lost: every listed entry could be served");
-    // the queue handler remembers so many at a time, and meets the next ones when these are gone
+    // the queue handler tracks a limited number at a time, and finds the next ones once these are
+    // gone
     while (lost.length > 0) {
       const named = lost
         .map(({ storage, seq, hash }) => `${storage} seq ${seq}  ${hash}`)

@@ -28,8 +28,9 @@ const BAR_COLUMNS_MIN = 8;
 const BAR_COLUMNS_MAX = 60;
 
 /**
- * `columns` cells for `[0, max]`: filled up to `value`, and only then to the last cell when nothing is missing; the mark
- * stands in the cell that ends at it, and an entry less never looks like all of them.
+ * A bar of `columns` cells for `[0, max]`, filled up to `value`. The last cell is filled only if
+ * nothing is missing, so one entry short never looks complete. The mark is drawn in the cell that
+ * ends at it.
  */
 export function bar({
   value,
@@ -49,7 +50,7 @@ export function bar({
   return cells.join("");
 }
 
-/** Rounded down, but something is never nothing. */
+/** Rounds down, but a non-zero value gets at least one cell. */
 function cellsOf(value: number, max: number, columns: number): number {
   if (value <= 0 || max <= 0) return 0;
   if (value >= max) return columns;

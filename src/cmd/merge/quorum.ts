@@ -17,14 +17,20 @@ export type Reading = {
   readonly formula: string;
   /** Secondaries that verified this size. */
   readonly counted: readonly string[];
-  /** `desc([…positions])[k]`: the list without the primary, one copy more than the knob says. Never used. */
+  /**
+   * `desc([…positions])[k]`: the list without the primary, which would require one more copy than
+   * configured. Displayed, never used.
+   */
   readonly otherReading: number | null;
   readonly otherFormula: string;
 };
 
 export type Wait = {
   readonly size: number;
-  /** Nearest first: so many of these must verify so many entries more. */
+  /**
+   * `missingCount` of the secondaries in `behind`, listed nearest first, must verify `toGo` more
+   * entries.
+   */
   readonly missingCount: number;
   readonly behind: readonly { readonly secondary: string; readonly toGo: number }[];
 };
@@ -48,7 +54,10 @@ export function readingOf({ currentSize, positions }: Sizes, k: number): Reading
   };
 }
 
-/** What must happen before `wanted` entries can be signed; null where nothing must, or nothing can. */
+/**
+ * What must happen before `wanted` entries can be signed; null if nothing is needed or it is
+ * impossible.
+ */
 export function waitFor({ currentSize, positions }: Sizes, k: number, wanted: number): Wait | null {
   if (k > positions.length || wanted > currentSize) return null;
   const behind = positions

@@ -24,9 +24,9 @@ import {
 import { askMerge, type MergeView, type PrimaryView, viewOf } from "./view.ts";
 
 const WATCH_EVERY_MS = 200;
-/** A position that is behind and did not move for so long: its secondary is slow or gone. */
+/** A lagging position that has not moved for this long means that its secondary is slow or gone. */
 const OLD_MS = 5_000;
-/** Where no terminal tells its width: the same bytes everywhere. */
+/** The width without a terminal, so that the output is the same everywhere. */
 const PIPE_COLUMNS = 100;
 
 export const mergeStatus = command({
@@ -55,7 +55,8 @@ export const mergeStatus = command({
     }
     const paint = process.env["NO_COLOR"] ? plain : colours;
     await watchAnswer(ctx, WATCH_EVERY_MS, async (columns) => {
-      const view = viewOf(await askNodes(cluster, "/status", Math.min(ctx.timeoutMs, LOOK_MS))); // also where nobody answers: they may come back
+      // Even if no node answers: they may come back.
+      const view = viewOf(await askNodes(cluster, "/status", Math.min(ctx.timeoutMs, LOOK_MS)));
       const row = statusRow(view);
       return {
         lines: [headLine(view), ...drawMerge(view, { columns, paint })],
@@ -79,7 +80,10 @@ function gateText(merge: PrimaryView, view: MergeView): string {
   return gate.floor === 0 ? "gate open" : `gate open from ${gate.floor}`;
 }
 
-/** After its start a primary signs nothing before so many secondaries showed that its folder is no old copy. */
+/**
+ * After starting, a primary signs nothing until enough secondaries have shown that its directory is
+ * not an old copy.
+ */
 function shutText({ standings, k }: PrimaryView, { primary, nodes }: MergeView): string {
   const own = nodes.find(({ id }) => id === primary)?.verifiedSize ?? null;
   const ahead = nodes.find(({ verifiedSize }) => own !== null && (verifiedSize ?? 0) > own);
@@ -202,12 +206,12 @@ type Explained = {
   readonly primary: string;
   readonly currentSize: number;
   readonly signedSize: number | null;
-  /** What is explained, and what is in force. */
+  /** The quorum being explained, and the configured one. */
   readonly k: number;
   readonly backupquorum: number;
   readonly standings: PrimaryView["standings"];
   readonly reading: Reading;
-  /** Before one more size can be signed, and before everything can. */
+  /** What is needed to sign the next size, and to sign everything. */
   readonly next: Wait | null;
   readonly all: Wait | null;
   readonly each: readonly {

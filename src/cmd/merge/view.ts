@@ -13,7 +13,7 @@ export type NodeView = {
   readonly error: { readonly code: string; readonly message: string } | null;
   /** The head it serves. */
   readonly publishedSize: number | null;
-  /** What it says it verified; the primary believes its position file instead. */
+  /** The size that it reports as verified. The primary relies on its position file instead. */
   readonly verifiedSize: number | null;
 };
 
@@ -39,7 +39,7 @@ export type MergeView = {
   readonly origin: string | null;
   readonly epoch: number | null;
   readonly primary: string | null;
-  /** So many storage nodes have an entry on disk before its receipt leaves. */
+  /** The number of storage nodes that have an entry on disk before its receipt is sent. */
   readonly storagequorum: number | null;
   /** Null while the primary does not answer. */
   readonly merge: PrimaryView | null;
@@ -70,7 +70,7 @@ export function viewOf(answers: readonly NodeAnswer[]): MergeView {
   };
 }
 
-/** Of a silent node the others know the roles. */
+/** Takes roles from all answers, so that a silent node's roles are known too. */
 function rolesOf(answers: readonly NodeAnswer[]): ReadonlyMap<string, readonly string[]> {
   const members = answers.flatMap(({ value }) => list(value?.["members"]).map(fields));
   return new Map(members.map((member) => [text(member["id"]) ?? "", texts(member["roles"])]));
@@ -99,7 +99,7 @@ export function primaryView(value: unknown): PrimaryView | null {
   const latchCode = text(latch["code"]);
   const gate = fields(merge["gate"]);
   return {
-    currentSize: count(merge["currentSize"]) ?? 0, // as dist reads a file that is missing
+    currentSize: count(merge["currentSize"]) ?? 0, // dist also reads a missing file as 0
     signedSize: count(merge["signedSize"]),
     k,
     standings: list(merge["standings"]).flatMap(standingView),

@@ -22,12 +22,14 @@ import {
   withDatabases,
 } from "./open.ts";
 
-/** Damaged rows that are named; all are counted. */
+/** At most this many damaged rows are listed. All are counted. */
 const DAMAGED_NAMED = 20;
-/** Set for the process that reads one folder. */
+/** Set in the child process that reads one directory. */
 const JOB = "CAIRN_CHECK_JOB";
 
-/** What that process tells, a line each: which database it reads now, an answer, a note, or why it ended. */
+/**
+ * One output line of that process: the database that it is reading, a result, a note, or an error.
+ */
 type Told = {
   readonly reads?: string;
   readonly note?: string;
@@ -59,7 +61,9 @@ export const storeCheck = command({
   },
 });
 
-/** Answers for each database. Returns early where it is told to stop. */
+/**
+ * Checks one directory in a child process and prints a result per database. Returns early on abort.
+ */
 export async function checkApart(
   ctx: Pick<Context, "answer" | "note" | "signal">,
   dir: string,
@@ -129,7 +133,7 @@ async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Pr
 
 type Checked = {
   readonly rows: number;
-  readonly damaged: number /** The first of them. */;
+  readonly damaged: number /** The first few errors. */;
   readonly errors: readonly EngineError[];
 };
 
@@ -143,8 +147,9 @@ function damageText(dir: string, db: string, { rows, damaged, errors }: Checked)
 }
 
 /**
- * Rows can also be lost whole: keys must ascend, and be as many as the database says. Each row's checksum is looked at by the
- * read. And each is looked up by its key: a damaged page above it may lead elsewhere.
+ * Reading checks each row's checksum. Whole rows can also be lost, so keys must ascend and match
+ * the database's count. Each row is also looked up by key, since a damaged branch page can send a
+ * lookup elsewhere.
  */
 function checkDatabase(database: OpenDatabase): Checked & { readonly bytes: number } {
   const { db, file, snapshot } = database;

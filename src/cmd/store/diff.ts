@@ -124,7 +124,7 @@ export const storeDiff = command({
   },
 });
 
-/** Of two stores that clients write to, one is always further. */
+/** While clients are writing, one store is always ahead. */
 function behindText(a: Side, b: Side): string {
   if (a.last === null || b.last === null || a.last === b.last) return "";
   const how =
@@ -141,7 +141,7 @@ type Asked = Pick<AnyContext, "cluster" | "timeoutMs"> & {
   readonly seed: number;
   readonly isLive: boolean;
   readonly at: number;
-  /** Both sides are wanted at one version. */
+  /** Compare both sides at the same version. */
   readonly isAtOne: boolean;
 };
 
@@ -186,7 +186,10 @@ async function withSide(
 // ------------------------------------------------------------------ one version for both
 
 type Note = AnyContext["note"];
-/** The node does not come to that version, has trimmed those between, or has no room for them: what it showed before still holds. */
+/**
+ * Errors which mean that the node does not reach that version, has trimmed the versions between, or
+ * has no room for them. Its earlier snapshot is still valid.
+ */
 const NOT_BROUGHT: readonly string[] = [
   "NOT_READY",
   "TIMEOUT",
@@ -195,12 +198,12 @@ const NOT_BROUGHT: readonly string[] = [
   "LOG_BUSY",
 ];
 
-/** In the place of a side that is behind this version, where it can come to it. */
+/** Brings a side that is behind forward to this version, if possible. */
 async function brought(side: Side, version: number, note: Note): Promise<Side> {
   if (side.broughtTo === null || (side.last ?? 0) >= version) return side;
   try {
     const later = await side.broughtTo(version);
-    side.close(); // or its node would go on reading every row for it
+    side.close(); // or its node would keep reading every row for it
     return later;
   } catch (error) {
     if (!(error instanceof EngineError) || !NOT_BROUGHT.includes(error.code)) throw error;
@@ -211,7 +214,7 @@ async function brought(side: Side, version: number, note: Note): Promise<Side> {
 
 type Common = { readonly version: number; has(key: Uint8Array): boolean };
 
-/** The newest version that both sides show, and which keys the further one changed behind it. */
+/** The newest version that both sides have, and the keys that the side ahead changed after it. */
 async function commonOf(a: Side, b: Side, at: number): Promise<Common> {
   for (const { name, last } of [a, b])
     if ((last ?? 0) < at)
@@ -235,11 +238,14 @@ const NOTHING: Touched = { keys: [], ranges: [] };
 // ------------------------------------------------------------------ rows side by side
 
 type Tell = ReturnType<typeof longWork>;
-/** Between two looks at how far a comparison is. */
+/** Interval between progress checks. */
 const LOOK_MS = 500;
 const TOLD_ROWS = 4_096;
 
-/** `rows` that were compared, and those of each side; `left`: keys that newer versions touched, of which nothing is said. */
+/**
+ * `rows` counts the rows compared, `a` and `b` those of each side. `left` counts keys skipped
+ * because newer versions touched them.
+ */
 type Seen = { left: number; rows: number; a: number; b: number };
 
 /** An ordered walk over the rows of both sides that can differ, in constant memory. */
@@ -305,7 +311,10 @@ async function* sideBySide(
   }
 }
 
-/** Both trees top down. Their sides read every row for that, each where it lies. */
+/**
+ * Compares both digest trees from the top down. Each side reads all its rows locally to build its
+ * tree.
+ */
 async function unequalNodes(
   a: Side,
   b: Side,
@@ -334,7 +343,10 @@ async function next(rows: RowIterator): Promise<SideRow | null> {
   return done === true ? null : value;
 }
 
-/** Equal version and checksum are equal bytes; where the bytes are here they are compared too, so that a crafted checksum hides nothing. */
+/**
+ * Equal versions and checksums imply equal bytes. If the bytes are local they are compared instead,
+ * so a crafted checksum hides nothing.
+ */
 function isSame(a: SideRow, b: SideRow): boolean {
   if (a.stored !== null && b.stored !== null) return equalBytes(a.stored, b.stored);
   return (
@@ -342,7 +354,7 @@ function isSame(a: SideRow, b: SideRow): boolean {
   );
 }
 
-// ------------------------------------------------------------------ what is shown
+// ------------------------------------------------------------------ output
 
 function differenceRow(db: string, { kind, key, a, b }: Difference, hasValues: boolean): object {
   const side = (row: SideRow | null): object | null =>
@@ -358,7 +370,7 @@ function differenceRow(db: string, { kind, key, a, b }: Difference, hasValues: b
 
 type Shown = { readonly a: Side; readonly b: Side; readonly hasValues: boolean };
 
-/** By the names that were given: a node may be called a, and be the second. */
+/** Uses the names that the user gave, since the second node may be called a. */
 function differenceText(
   db: string,
   { kind, key, ...rows }: Difference,

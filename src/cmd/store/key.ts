@@ -21,7 +21,7 @@ export function describeKey(db: string, key: Uint8Array): string {
   return (db === "log" ? describeLogKey(key) : describeText(key)) ?? hexText(key);
 }
 
-/** Throws USAGE, saying which forms there are. */
+/** Throws USAGE, listing the accepted forms. */
 export function parseKey(db: string, text: string): Uint8Array {
   const key = parseHex(text) ?? (db === "log" ? parseLogKey(text) : parseText(text));
   if (key === null || key.length === 0)
@@ -41,7 +41,7 @@ function parseHex(text: string): Uint8Array | null {
 
 // ------------------------------------------------------------------ text
 
-/** Text up to the last slash before what is not printable, the rest as hex. */
+/** Prints the key as text up to the last slash before an unprintable byte, and the rest as hex. */
 function describeText(key: Uint8Array): string | null {
   const text = String.fromCharCode(...key);
   if (PRINTABLE.test(text)) return parseHexTail(text) === null ? text : null;
@@ -92,7 +92,7 @@ function describeRest(name: string, rest: Uint8Array): string {
   return numbers === null ? hexText(rest) : numbers.join("/");
 }
 
-/** A number; a tile's level and number; a bundle's number and the part of it that the row is. */
+/** The numbers in a key: one number, a tile's level and number, or a bundle's number and part. */
 function numbersOf(name: string, rest: Uint8Array): number[] | null {
   if (name === TILE)
     return rest.length === 1 + NUMBER_BYTES ? whole([rest[0], readU64be(rest, 1)]) : null;
@@ -133,7 +133,7 @@ function parseRest(name: string, text: string): Uint8Array | null {
 
 // ------------------------------------------------------------------ prefixes
 
-/** All keys that begin with these bytes, as `[from, to)`; no end where every byte is 0xff. */
+/** The range `[from, to)` of keys with this prefix. It has no end if every byte is 0xff. */
 export function prefixRange(prefix: Uint8Array): {
   readonly from?: Uint8Array;
   readonly to?: Uint8Array;

@@ -22,9 +22,12 @@ import type { Fields } from "../client/http-answer.ts";
 import { streamLines } from "../client/line-stream.ts";
 import type { Side, SideOptions, SideRow } from "./side.ts";
 
-/** Left of the time when the node itself has waited in vain until it comes to a version. */
+/**
+ * The part of the timeout reserved for the response, after the node has waited in vain for a
+ * version.
+ */
 const ANSWER_MS = 1_000;
-/** A node tells up to 100,000 touched keys, each of up to about 1,000 bytes, in hex. */
+/** A node reports up to 100,000 touched keys of about 1,000 bytes each, in hex. */
 const TOUCHED_BYTES_MAX = 256 * 1_024 * 1_024;
 /** An interrupt ends the whole command. */
 const NEVER = new AbortController().signal;
@@ -36,7 +39,7 @@ export const liveOption = {
   means: "query named nodes over their admin ports instead of reading their directories",
 } as const satisfies OptionSpec;
 
-/** A node that is addressed, or named and to be asked live; null for a folder. */
+/** The node to query live, given by URL or by name; null if a directory should be read. */
 export async function namedLive(
   given: string,
   { isLive, cluster }: { readonly isLive: boolean; readonly cluster: string | undefined },
@@ -61,11 +64,14 @@ export function mustBeReplicated(db: string, given: string): void {
 }
 
 export type LiveOptions = SideOptions & {
-  /** The node must have come so far. */ readonly at: number;
+  /** The node must have reached this version. */ readonly at: number;
   readonly timeoutMs: number;
 };
 
-/** Its version is known with the first line; the tree comes when every row was read. `of`: the tree whose snapshot is brought to `at`. */
+/**
+ * The side's version is known from the first line; its tree arrives once every row has been read.
+ * `of` names the tree whose snapshot is brought forward to `at`.
+ */
 export async function liveSide(node: ClientNode, options: LiveOptions, of?: string): Promise<Side> {
   const { bounds, hasValues, seed, at, timeoutMs } = options;
   const tree = crypto.getRandomValues(new Uint8Array(8)).toHex();
@@ -88,7 +94,7 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
   });
   const last = await lastOf(node, lines);
   const root = Promise.withResolvers<DigestSet>();
-  root.promise.catch(() => {}); // whoever waits for it hears it; the other side may have failed before
+  root.promise.catch(() => {}); // not unhandled: the other side may fail before anyone awaits this
   let readCount = 0;
   const follow = async (): Promise<void> => {
     for await (const line of lines) {
@@ -97,7 +103,7 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
     }
     throw brokenOff(node);
   };
-  follow().catch(root.reject); // once the root is there, a question tells what became of the tree
+  follow().catch(root.reject); // once the root has arrived, later requests report a lost tree
   async function below({ level, nodes }: NodeSet): Promise<DigestSet> {
     const found: { nodes: number[]; digests: string[] } = { nodes: [], digests: [] };
     for (let from = 0; from < nodes.length; from += ASKED_NODES_MAX) {
@@ -139,7 +145,7 @@ export async function liveSide(node: ClientNode, options: LiveOptions, of?: stri
   };
 }
 
-/** One digest of all rows, as `digestSnapshot` makes it, and the version that they show. */
+/** One digest of all rows, as `digestSnapshot` computes it, and their version. */
 export async function liveDigest(
   node: ClientNode,
   timeoutMs: number,

@@ -29,11 +29,11 @@ export type OpenDatabase = {
   readonly db: Database;
   readonly file: string;
   readonly snapshot: StoreSnapshot;
-  /** As the file's own table says, now. */
+  /** The current count, from the file's metadata. */
   keyCount(): number;
-  /** What its rows take, now. */
+  /** The current size of its rows. */
   liveBytes(): number;
-  /** Nobody wrote since before the snapshot: the count is the snapshot's. */
+  /** True if nothing was written since the snapshot, so that the count applies to it. */
   isUnchanged(): boolean;
 };
 
@@ -47,7 +47,10 @@ export function databaseNamed(text: string): Database {
   return found;
 }
 
-/** Runs `work` on the databases that are there, of those wanted; one environment's are as of one commit. */
+/**
+ * Runs `work` on those of the wanted databases that exist. Databases of one environment share a
+ * snapshot.
+ */
 export async function withDatabases<T>(
   dir: string,
   wanted: readonly Database[],
@@ -115,11 +118,14 @@ const countsOf = (store: Pick<Store, "stat">): Pick<OpenDatabase, "keyCount" | "
   liveBytes: () => store.stat().liveBytes,
 });
 
-/** Of all databases of a folder: `store` and `log` are made together with the journal, and by nothing else, so one that is not there beside it is lost. */
+/**
+ * `store` and `log` are only ever created together with the journal, so if the journal exists and
+ * one of them does not, it was lost.
+ */
 export function mustBeWhole(dir: string, found: readonly OpenDatabase[]): void {
   const isThere = (names: readonly Database[]): boolean =>
     found.some(({ db }) => names.includes(db));
-  if (!isThere(["accepts"])) return; // a copy of a part
+  if (!isThere(["accepts"])) return; // a partial copy
   for (const { folder, databases } of ENVIRONMENTS)
     if (folder !== "small" && !isThere(databases))
       throw new EngineError(
@@ -128,7 +134,7 @@ export function mustBeWhole(dir: string, found: readonly OpenDatabase[]): void {
       );
 }
 
-/** Rows of `[from, to)` in stored form or not; what LMDB itself stumbles over is STORE_CORRUPT too, naming the file. */
+/** The rows of `[from, to)`. LMDB's own errors also become STORE_CORRUPT, naming the file. */
 export function* rowsOf(
   { file, snapshot }: OpenDatabase,
   bounds: Bounds = {},
@@ -154,7 +160,7 @@ export function readOr<T>(file: string, read: () => T): T {
   }
 }
 
-/** As LMDB tells that the system refused: the store is as good as it was. */
+/** LMDB's messages for a permission error, which do not mean that the store is damaged. */
 const REFUSED = /permission denied|operation not permitted|read-only file system/i;
 
 function readFailure(file: string, cause: unknown): unknown {
@@ -180,7 +186,10 @@ export const withDatabase = <T>(
     return work(database);
   });
 
-/** The folder at a path, or that of the cluster's node of this name. Throws USAGE where a word may mean either: the wrong store would be cleared. */
+/**
+ * Resolves a path or a node's name to a directory. Throws USAGE if the word could be either, since
+ * the wrong store might be cleared.
+ */
 export async function nodeFolder(given: string, cluster: string | undefined): Promise<string> {
   const here =
     (await stat(given).catch(() => null))?.isDirectory() === true ? resolve(given) : null;
@@ -210,7 +219,10 @@ export async function nodeFolder(given: string, cluster: string | undefined): Pr
   return node.dir;
 }
 
-/** Those that a path names (all nodes of a cluster's data folder), or all of the addressed cluster. */
+/**
+ * The node directories at a path (all of them for a cluster's data directory), or all those of the
+ * selected cluster.
+ */
 export async function nodeFolders(
   given: string | undefined,
   { cluster, note }: Pick<AnyContext, "cluster" | "note">,

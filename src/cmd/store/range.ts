@@ -5,7 +5,7 @@
 import type { OptionSpec } from "../cli/spec.ts";
 import { parseKey, prefixRange } from "./key.ts";
 
-/** Rows of a list for people; a program asks for what it wants. */
+/** The default limit of a listing. Programs pass their own. */
 export const LIST_COUNT = "100";
 export const prefixOption = {
   name: "prefix",
@@ -14,7 +14,7 @@ export const prefixOption = {
   means: "only keys with this prefix",
 } as const satisfies OptionSpec;
 
-/** A prefix is a whole readable key, or part of one: then its last piece is cut to what is known. */
+/** The key range for a prefix, which is a readable key or the start of one. */
 export function rangeOf(db: string, prefix: string | undefined): ReturnType<typeof prefixRange> {
   if (prefix === undefined) return {};
   const id = /^((?:[0-9a-f]{2}){1,8})\/?$/.exec(prefix)?.[1];

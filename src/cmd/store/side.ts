@@ -23,7 +23,7 @@ export type SideRow = {
   /** Covers the value, seeded by key and version. */
   readonly checksum: Uint8Array;
   readonly valueBytes: number;
-  /** The value in its stored form, where it is here. */
+  /** The value in its stored form, if it is available locally. */
   readonly stored: Uint8Array | null;
   /** Null where it was not asked for. */
   readonly value: Uint8Array | null;
@@ -31,33 +31,36 @@ export type SideRow = {
 
 export type Side = DigestSource & {
   readonly name: string;
-  /** Where its rows are in this process's reach. */
+  /** Set if this process can read the rows directly. */
   readonly folder: FolderRows | null;
   /** The newest version that the rows show; null in a database without versions. */
   readonly last: number | null;
-  /** How many rows were read for the tree so far; all of them, once the root is told. */
+  /** Rows read for the tree so far; the total, once the root is known. */
   readCount(): number;
-  /** Those below some nodes of the tree, in key order. */
+  /** The rows under these tree nodes, in key order. */
   rows(nodes: NodeSet): AsyncIterable<SideRow>;
   /** Keys that versions `(after, last]` touched. */
   touchedBehind(after: number): Promise<Touched>;
-  /** The same store at a later version, once it has that one: another side, to be closed too. Null for a folder, which comes to none. */
+  /**
+   * The same store at a later version, once it has reached it: a new side, which must be closed
+   * too. Null for a directory, which does not advance.
+   */
   readonly broughtTo: ((version: number) => Promise<Side>) | null;
   close(): void;
 };
 
-/** Of one moment. */
+/** The rows of one snapshot. */
 export type FolderRows = {
   readonly fill: FillBlock;
   between(bounds: Bounds): Iterable<SideRow>;
-  /** So many rows were found. Throws STORE_CORRUPT where a damaged page lost some. */
+  /** Reports how many rows were found. Throws STORE_CORRUPT if a damaged page lost some. */
   found(rowCount: number): void;
 };
 
 export type SideOptions = {
   readonly bounds: Bounds;
   readonly hasValues: boolean;
-  /** Of both trees: one that nobody could choose keys against. */
+  /** Shared by both trees, and random so that no one can craft colliding keys. */
   readonly seed: number;
 };
 

@@ -26,11 +26,11 @@ import {
 } from "./open.ts";
 import { LIST_COUNT, prefixOption, rangeOf } from "./range.ts";
 
-/** Rows printed at a time: as few writes as memory allows. */
+/** Rows printed per write: few writes, with bounded memory. */
 const PAGE_COUNT = 1_000;
-/** Of their values: hex and the text around it take several times as much. */
+/** Limit on those rows' values. Hex and the surrounding text take several times as much. */
 const PAGE_BYTES = 1_024 * 1_024;
-/** Of a value in a list. */
+/** Bytes of each value shown in a listing. */
 const VALUE_SHOWN_BYTES = 24;
 
 const nodeOption = {
@@ -236,7 +236,10 @@ const storeDigest = command({
   },
 });
 
-/** Those to be asked over their admin ports: one that is named, or all where it is wished or no folder is known. */
+/**
+ * The nodes to query over their admin ports: the named one, or all of them with --live or if no
+ * directory is known.
+ */
 async function liveNodes(
   given: string | undefined,
   how: { readonly isLive: boolean; readonly cluster: string | undefined },

@@ -102,7 +102,7 @@ const pairs = (fields: Fields): string =>
 
 // ------------------------------------------------------------------ force
 
-/** Marks with which a sync that was wished for ends, and whether as wished. */
+/** The marks that end a forced sync, and whether each means success. */
 const ENDS: Readonly<Record<string, boolean>> = {
   "sync.flag-off": true,
   "sync.force-refused": false,
@@ -140,7 +140,8 @@ export const syncForce = command({
       signal: over,
     })) {
       if (!isAsked) {
-        isAsked = true; // from here on everything is told; answered once the node has read all that it is to clear
+        // Tracing has started; the node responds once it has read everything that it will clear.
+        isAsked = true;
         postNode(node, "/sync/force", {}, Math.max(1, untilMs - performance.now())).catch(
           (cause: unknown) => refusal.abort(diedOr(cause)),
         );
@@ -170,13 +171,13 @@ export const syncForce = command({
   },
 });
 
-/** A node that died over the question forces nothing any more. */
+/** If the node died during the request, it is no longer forcing anything. */
 const diedOr = (cause: unknown): unknown =>
   cause instanceof EngineError && cause.code === "PAXOS_OUTCOME_UNKNOWN"
     ? new EngineError("UNAVAILABLE", cause.message, { cause })
     : cause;
 
-/** What a node waits for that is not done; a node that says nothing any more says that. */
+/** What an unfinished node is waiting for, or the error if it no longer answers. */
 async function whatFor(node: ClientNode): Promise<string> {
   try {
     const { explain } = fieldsOf((await askNode(node, "/status", STATUS_MS))["sync"]);

@@ -64,7 +64,8 @@ export const syncOffline = command({
     const text = `the store of ${plan.to.id} in ${toDir} ${how}; afterwards it would equal that of ${plan.from.id} in ${fromDir}, versions ${plan.from.first} to ${plan.from.last}. Its identity, promises and log are kept. Until then it does not count towards a majority: a write that only ${plan.to.id} and ${plan.from.id} have is on one disk.`;
     if (ctx.options["dry-run"]) return ctx.answer({ dryRun: true, ...plan }, text);
     if (!(await ctx.confirm(text))) return;
-    const done = await sync.run(ctx.note, ctx.signal); // read here and not before: a signal at the question ends the command
+    // Read the signal only now, so that a signal at the prompt ends the command.
+    const done = await sync.run(ctx.note, ctx.signal);
     if (done === null)
       return ctx.note(
         "interrupted: the data copied so far is kept, and the next run resumes from there",

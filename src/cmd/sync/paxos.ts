@@ -59,7 +59,7 @@ const status = command({
   },
 });
 
-/** It is ready all the same: until another member is gone, nothing is missing. */
+/** Such a node still reports ready, since nothing is missing until another member fails. */
 export function tellVoteless(
   { note }: Pick<Context, "note">,
   id: string,
@@ -74,7 +74,7 @@ export function tellVoteless(
 
 const COLUMNS = ["phase", "leader", "round", "first", "last", "applied"] as const;
 
-/** As the leader sees it; nobody else decides it. */
+/** Only the leader decides trimming, so only it reports this. */
 function trimCell(value: Fields): string {
   const trim = fieldsOf(value["paxos"])["trim"];
   return trim === null || trim === undefined
@@ -101,7 +101,7 @@ const trim = command({
     );
     const from = Number(done["first"]);
     let versions = done["version"] === 0 ? [] : [done["version"]];
-    // one proposal removes so many at most; what is in flight ends by itself
+    // one proposal trims a limited number of versions, and those in flight finish by themselves
     while (GOES_ON.includes(String(done["by"])) && performance.now() < untilMs) {
       if (done["version"] === 0) await Bun.sleep(AGAIN_MS);
       done = await postCluster(
@@ -125,16 +125,19 @@ const trim = command({
   },
 });
 
-/** What does not hold trimming back, but only this proposal. */
+/** Reasons that limit only this proposal, not trimming as a whole. */
 const GOES_ON: readonly string[] = ["count", "trim", "proposals", "commit"];
 const AGAIN_MS = 50;
-/** It is done by then: a node that hangs keeps nobody. */
+/**
+ * Timeout for fetching the reason. The trim is done by then, so a hung node must not delay the
+ * result.
+ */
 const REASON_MS = 1_000;
 
-/** What was just written is in every store by then, and the leader has heard so. */
+/** Within this time, a recent write is in every store and the leader knows it. */
 const APPLIED_MS = 2_500;
 
-/** The leader's status, empty where nobody leads, and who answered. */
+/** The leader's status (empty if there is no leader), and the nodes that answered. */
 async function askLeader(
   cluster: ClientCluster,
   timeoutMs: number,
@@ -148,7 +151,9 @@ async function askLeader(
   };
 }
 
-/** While the store of a node that runs holds trimming back: that of one that is gone comes no further. */
+/**
+ * Waits while a running node's store holds trimming back. A stopped node's store will not advance.
+ */
 async function untilApplied(cluster: ClientCluster, withinMs: number): Promise<void> {
   for (
     const untilMs = performance.now() + withinMs;

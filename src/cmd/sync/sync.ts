@@ -101,7 +101,7 @@ const explain = command({
   },
 });
 
-/** The leader alone decides it. */
+/** Only the leader decides trimming. */
 async function explainTrim(
   ctx: Pick<Context, "answer">,
   answers: readonly NodeAnswer[],
@@ -168,7 +168,10 @@ function rowOf(answer: NodeAnswer): string[] {
   ];
 }
 
-/** What a node does for others, a line each: below the table, since most have none. */
+/**
+ * The transfers and holds that a node provides, one per line. Shown below the table, since most
+ * nodes have none.
+ */
 function servedLines(answer: NodeAnswer): string[] {
   const { provides, holds } = answer.error === null ? syncOf(answer) : {};
   const listOf = (value: unknown): Fields[] => (Array.isArray(value) ? value.map(fieldsOf) : []);
@@ -202,7 +205,7 @@ function servedLines(answer: NodeAnswer): string[] {
   ];
 }
 
-/** How much, how fast, what holds it up, and how long still: estimates. */
+/** Estimates of the progress, rate, bottleneck and time left. */
 function progressCells({
   percent,
   bytesDone,

@@ -20,8 +20,8 @@ import { hashCount, TILE_LEVELS, TILE_WIDTH } from "./tile.ts";
 const TILE_BYTES = TILE_WIDTH * HASH_BYTES;
 
 /**
- * Appends hashes to the tiles of one level, behind the first `count` that it has. The first tile keeps its stored prefix
- * and loses what lies behind it: an order whose end was replaced may be longer there.
+ * Appends hashes to the tiles of one level, after its first `count` hashes. The first tile keeps
+ * its stored prefix and loses the rest, since an order whose end was replaced may be longer there.
  */
 function appendHashes(
   snap: Snapshot,
@@ -55,12 +55,15 @@ function storedPrefix(snap: Snapshot, key: Uint8Array, length: number): Uint8Arr
   return stored.subarray(0, length);
 }
 
-/** The order from `start` on: what was stored at or behind `start` in its tile is replaced. */
+/** Writes the order from `start` on, replacing whatever its tile held at or after `start`. */
 export function orderOps(snap: Snapshot, log: LogId, start: number, hashes: Uint8Array): Op[] {
   return appendHashes(snap, (n) => logKeys.order(log, n), start, hashes);
 }
 
-/** Upper tiles and edge after these leaves: each level from 1 up gets the roots of the tiles that filled below it. */
+/**
+ * The upper tiles and the edge after appending these leaves. Each level from 1 up gets the roots of
+ * the tiles that filled up below it.
+ */
 export function tileOps(
   snap: Snapshot,
   log: LogId,
@@ -78,7 +81,10 @@ export function tileOps(
   return { ops, edge: grown };
 }
 
-/** The entries from `start` on, which is where the stored ones end: full bundles, and single rows behind the last one. */
+/**
+ * Writes entries from `start`, where the stored ones end: full bundles, then one row per entry
+ * after the last full bundle.
+ */
 export function entryOps(
   snap: Snapshot,
   log: LogId,
@@ -119,8 +125,9 @@ function storedEntries(snap: Snapshot, log: LogId, from: number, to: number): Ui
 }
 
 /**
- * Drops order, entries and upper tiles of `[from, to)`, the end of the log. A tile keeps its prefix; a bundle that is
- * cut inside becomes single rows again. What is left is what a log that never had that end would hold.
+ * Drops the order, entries and upper tiles of `[from, to)`, the end of the log. A tile keeps its
+ * prefix, and a bundle that is cut in the middle becomes single rows again. The result equals a log
+ * that never had that end.
  */
 export function orderCutOps(snap: Snapshot, log: LogId, from: number, to: number): Op[] {
   invariant(from <= to, `a cut of [${from}, ${to})`);
@@ -132,7 +139,7 @@ export function orderCutOps(snap: Snapshot, log: LogId, from: number, to: number
   ];
 }
 
-/** Keeps the first `from` of the `to` hashes that a level has. */
+/** Keeps the first `from` of a level's `to` hashes. */
 function cutHashes(
   snap: Snapshot,
   keyOf: (n: number) => Uint8Array,
@@ -172,7 +179,7 @@ function cutEntries(snap: Snapshot, log: LogId, from: number, to: number): Op[] 
   const ops: Op[] =
     n < end ? [dropBundles(log, n, end), dropTail(log, from, to)] : [dropTail(log, from, to)];
   const inside = from % BUNDLE_COUNT;
-  // a cut is how a copy gets rid of a damaged one, and what is missing it asks for again
+  // a copy gets rid of a damaged bundle by cutting it, and requests what is missing again
   const cut = inside === 0 ? undefined : unlessDamaged(() => readBundle(snap, log, n));
   if (cut !== undefined)
     ops.push(
@@ -185,12 +192,14 @@ function cutEntries(snap: Snapshot, log: LogId, from: number, to: number): Op[] 
   return ops;
 }
 
-/** The `edge` row: size, root, nodes. The root is there to be compared: it follows from the nodes. */
+/**
+ * Encodes the `edge` row: size, root, nodes. The root follows from the nodes and serves as a check.
+ */
 export function encodeEdge(edge: Edge): Uint8Array {
   return concatBytes(u64be(edge.size), edgeRoot(edge), edge.nodes);
 }
 
-/** Throws STORE_CORRUPT where size, root and nodes do not belong together. */
+/** Throws STORE_CORRUPT if size, root and nodes are inconsistent. */
 export function decodeEdge(raw: Uint8Array): Edge {
   const size = raw.length >= 8 + HASH_BYTES ? readU64be(raw) : null;
   if (size === null)

@@ -14,7 +14,9 @@ import { bundleOf, entryAt } from "./entry.ts";
 const partKey = (log: LogId, n: number, part: number): Uint8Array =>
   part === 0 ? logKeys.bundle(log, n) : concatBytes(logKeys.bundle(log, n), Uint8Array.of(part));
 
-/** Full bundle n, or undefined. Lent: gone with the next read, and not to be changed. */
+/**
+ * Full bundle n, or undefined. The bytes are borrowed: valid until the next read, and read-only.
+ */
 export function peekBundle(snap: Snapshot, log: LogId, n: number): Uint8Array | undefined {
   const first = snap.peek("log", logKeys.bundle(log, n));
   return first === undefined || first.length < VALUE_BYTES_MAX
@@ -22,7 +24,7 @@ export function peekBundle(snap: Snapshot, log: LogId, n: number): Uint8Array | 
     : joinParts(snap, log, n, first.slice());
 }
 
-/** A copy of it. */
+/** A copy of full bundle n. */
 export const readBundle = (snap: Snapshot, log: LogId, n: number): Uint8Array | undefined =>
   peekBundle(snap, log, n)?.slice();
 
@@ -60,7 +62,7 @@ export const dropTail = (log: LogId, from: number, to: number): Op => ({
   end: logKeys.tail(log, to),
 });
 
-/** Single entries `[from, to)` as a bundle, up to the first that is not there. */
+/** Single entries `[from, to)` as a bundle, stopping at the first missing one. */
 export function readTail(snap: Snapshot, log: LogId, from: number, to: number): Uint8Array {
   const entries: Uint8Array[] = [];
   for (const [key, entry] of snap.range("log", logKeys.tail(log, from), logKeys.tail(log, to))) {

@@ -23,7 +23,7 @@ export function checkpointBody({ origin, size, root }: Checkpoint): string {
   return `${origin}\n${size}\n${toBase64(root)}\n`;
 }
 
-/** The inverse of `checkpointBody`: exactly what it makes, anything else is LOG_ENCODING. */
+/** The inverse of `checkpointBody`. Throws LOG_ENCODING for any text that it would not produce. */
 export function parseCheckpoint(body: string): Checkpoint {
   const lines = body.split("\n");
   const [origin = "", sizeText = "", rootText = "", end] = lines;
@@ -47,12 +47,15 @@ export function parseCheckpoint(body: string): Checkpoint {
   return { origin, size, root };
 }
 
-/** Bytes of the note that the log's key signs under its origin. */
+/** The checkpoint as a note, signed with the log's key under its origin. */
 export function signCheckpoint(checkpoint: Checkpoint, seed: Uint8Array): Uint8Array {
   return utf8(signNote(checkpointBody(checkpoint), { name: checkpoint.origin, type: 1, seed }));
 }
 
-/** What the log signed; throws LOG_SIGNATURE, or LOG_ENCODING where the bytes are no checkpoint. */
+/**
+ * Verifies and parses a checkpoint note. Throws LOG_SIGNATURE, or LOG_ENCODING if it is not a
+ * checkpoint.
+ */
 export function openCheckpoint(
   note: Uint8Array,
   log: { readonly origin: string; readonly publicKey: Uint8Array },

@@ -27,13 +27,16 @@ import {
 
 const TIME_BYTES = 8;
 
-/** Name a secondary cosigns under. */
+/** The name under which a secondary cosigns. */
 export const cosignerName = (origin: string, secondary: string): string => `${origin}/${secondary}`;
 
 const message = (body: string, timeSeconds: number): Uint8Array =>
   utf8(`cosignature/v1\ntime ${timeSeconds}\n${body}`);
 
-/** The line to append to the checkpoint `note`; throws LOG_ENCODING where that is none, for nothing else is ever cosigned. */
+/**
+ * The line to append to the checkpoint `note`. Throws LOG_ENCODING if it is not a checkpoint, since
+ * nothing else is ever cosigned.
+ */
 export function cosign(options: {
   readonly name: string;
   readonly seed: Uint8Array;
@@ -51,7 +54,9 @@ export function cosign(options: {
   return signatureLine({ name, keyId: keyIdOf(name, 4, publicKeyOf(seed)), signature });
 }
 
-/** Whether the line is the cosignature of this key over the checkpoint `note`. The line may be a stranger's. */
+/**
+ * Whether the line is this key's cosignature of the checkpoint `note`. The line is untrusted input.
+ */
 export function checkCosignature(options: {
   readonly note: string;
   readonly line: string;
@@ -65,7 +70,9 @@ export function checkCosignature(options: {
   return signedTime(parseNote(note).body, line, publicKey) !== null;
 }
 
-/** The note with one line more; a key that signed it already is not listed twice. Throws LOG_ENCODING. */
+/**
+ * Appends a signature line to the note, unless that key has already signed it. Throws LOG_ENCODING.
+ */
 export function addCosignature(note: string, line: string): string {
   const added = parseLine(line);
   if (added === null)
@@ -79,7 +86,10 @@ export function addCosignature(note: string, line: string): string {
   return known ? note : note + line;
 }
 
-/** When this cosigner signed the note, Unix seconds, the latest where it did so more than once; null where it did not. Throws LOG_SIGNATURE. */
+/**
+ * When this cosigner last signed the note, in Unix seconds; null if it did not. Throws
+ * LOG_SIGNATURE.
+ */
 export function cosignedAt(note: string, cosigner: Vkey): number | null {
   invariant(cosigner.type === 4, `a key of type ${cosigner.type} is no cosigner's`);
   const parsed = parseNote(note);
@@ -96,7 +106,7 @@ export function cosignedAt(note: string, cosigner: Vkey): number | null {
   return latest;
 }
 
-/** The time in a signature that verifies, or null. */
+/** The signature's timestamp if it verifies, otherwise null. */
 function signedTime(
   body: string,
   { signature }: NoteSignature,

@@ -7,13 +7,13 @@
 import { concatBytes } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 
-/** What two bytes of length can say. */
+/** The largest value of a two-byte length. */
 export const ENTRY_BYTES_MAX = 65_535;
 /** Entries of a full bundle: as many as a tile has hashes. */
 export const BUNDLE_COUNT = 256;
 /** Bytes of the length before each entry. */
 export const LENGTH_BYTES = 2;
-/** Room made for offsets at once: an empty first entry says nothing of the others. */
+/** Cap on the initial offsets array, since an empty first entry says nothing about the others. */
 const GUESS_COUNT_MAX = 16_384;
 
 /** The bundle of these entries; throws LOG_ENTRY_TOO_LARGE. */
@@ -38,7 +38,7 @@ export function bundleOf(entries: readonly Uint8Array[]): Uint8Array {
   return bundle;
 }
 
-/** Where the record at `at` ends; throws LOG_ENCODING where it is cut short. */
+/** The end offset of the record at `at`. Throws LOG_ENCODING if it is truncated. */
 function recordEnd(bundle: Uint8Array, at: number): number {
   const end =
     at + LENGTH_BYTES > bundle.length
@@ -52,16 +52,19 @@ function recordEnd(bundle: Uint8Array, at: number): number {
   return end;
 }
 
-/** Number of entries; throws LOG_ENCODING where the bytes are no bundle. */
+/** The number of entries. Throws LOG_ENCODING if the bytes are not a bundle. */
 export function bundleCount(bundle: Uint8Array): number {
   let count = 0;
   for (let at = 0; at < bundle.length; at = recordEnd(bundle, at)) count++;
   return count;
 }
 
-/** Where each record (length and bytes) begins, and at last the bundle's length: count + 1 numbers. Throws LOG_ENCODING. */
+/**
+ * The start of each record (length and bytes), followed by the bundle's length: count + 1 numbers.
+ * Throws LOG_ENCODING.
+ */
 export function bundleOffsets(bundle: Uint8Array): Uint32Array {
-  // most bundles hold entries of one length: room for as many as there would be of the first one's
+  // most bundles hold entries of equal length, so estimate the count from the first
   const guess = bundle.length === 0 ? 0 : Math.ceil(bundle.length / recordEnd(bundle, 0));
   let offsets = new Uint32Array(1 + Math.min(guess, GUESS_COUNT_MAX));
   let count = 0;
@@ -93,7 +96,7 @@ export function sliceBundle(
   return bundle.subarray(offsets[range.from], offsets[range.to]);
 }
 
-/** One bundle with the entries of all parts in order; one part is returned as it is. */
+/** Concatenates bundles. A single part is returned uncopied. */
 export function joinBundles(parts: readonly Uint8Array[]): Uint8Array {
   const [only] = parts;
   return parts.length === 1 && only !== undefined ? only : concatBytes(...parts);

@@ -7,33 +7,42 @@
  */
 import type { Op, Snapshot } from "../base/effects.ts";
 
-/** Four more than the specification's sketch: a false alarm costs a seek, and half a mebibyte per million records is less dear. */
+/**
+ * A false positive costs a seek, so we spend 16 bits rather than 12: only half a mebibyte more per
+ * million records.
+ */
 const BITS_PER_RECORD = 16;
 const BLOCK_BYTES = 64;
 const BLOCK_BITS = BLOCK_BYTES * 8;
-/** Bits set a record. */
+/** Bits set per record. */
 const PROBE_COUNT = 8;
-/** Blocks in one row: four pages of the store, less its own few bytes. */
+/** Blocks per row: four store pages, minus the store's own overhead. */
 const ROW_BLOCKS = 252;
-/** Filters of thirty million records; beyond it the least recently used run is read again when asked. */
+/**
+ * Enough for the filters of thirty million records. Beyond that, the least recently used filter is
+ * evicted and reread on demand.
+ */
 const FILTER_CACHE_BYTES_MAX = 64 * 1_024 * 1_024;
 
-/** Number of 64-byte blocks for so many records. */
+/** The number of 64-byte blocks for this many records. */
 export const filterBlocks = (recordCount: number): number =>
   Math.max(1, Math.ceil((recordCount * BITS_PER_RECORD) / BLOCK_BITS));
 const rowBytes = (blockCount: number, row: number): number =>
   Math.min(ROW_BLOCKS, blockCount - row * ROW_BLOCKS) * BLOCK_BYTES;
 
-/** What the filters look at in a hash. */
+/** The parts of a hash that the filters use. */
 export type Probe = {
-  /** Its leading 32 bits: they choose the block. */
+  /** The leading 32 bits, which select the block. */
   lead: number;
-  /** Where the probes within the block begin and how far apart they are, from the 48 bits behind. */
+  /** First bit position and stride within the block, from the next 48 bits. */
   start: number;
   step: number;
 };
 
-/** The probe of the hash or record at an offset. Whole words: a remainder of a larger number is one of floats, and dear. */
+/**
+ * Fills `probe` from the hash or record at `at`. Uses 32-bit words, because a remainder of a larger
+ * number is a slow floating-point operation.
+ */
 export function setProbe(probe: Probe, view: DataView, at: number): void {
   const low = view.getUint32(at + 6);
   probe.lead = view.getUint32(at);
@@ -58,13 +67,16 @@ function hasBits(row: Uint8Array, offset: number, { start, step }: Probe): boole
   return true;
 }
 
-/** Adds records to the filter of a run that is being written; rows written before are read back and go on. */
+/**
+ * Adds records to the filter of a run that is being written. Rows written earlier are read back and
+ * extended.
+ */
 export class FilterWriter {
   private readonly rows = new Map<number, Uint8Array>();
   private readonly snap: Snapshot;
   private readonly keyOf: (row: number) => Uint8Array;
   private readonly blockCount: number;
-  /** The row of the last record: neighbours are mostly in one. */
+  /** The row of the last record. Consecutive records usually share one. */
   private lastRow = -1;
   private last: Uint8Array = new Uint8Array(0);
 
@@ -95,7 +107,7 @@ export class FilterWriter {
   }
 }
 
-/** The filter of a finished run, its rows read when first asked for. */
+/** The filter of a finished run. Its rows are read on demand. */
 class Filter {
   private readonly rows: (Uint8Array | undefined)[] = [];
   readonly blockCount: number;
@@ -114,14 +126,17 @@ class Filter {
   }
 
   private read(snap: Snapshot, key: Uint8Array, n: number): Uint8Array {
-    const row = snap.get("log", key) ?? new Uint8Array(rowBytes(this.blockCount, n)); // no record fell into it
+    // No record mapped to this row.
+    const row = snap.get("log", key) ?? new Uint8Array(rowBytes(this.blockCount, n));
     this.rows[n] = row;
     this.bytes += row.length;
     return row;
   }
 }
 
-/** Filters by the name of their run, the least recently used first. A name stands for one content: see `Run.stamp`. */
+/**
+ * Filters by run name, least recently used first. A name identifies the content: see `Run.stamp`.
+ */
 export class FilterCache {
   private readonly filters = new Map<string, Filter>();
   private readonly bytesMax: number;
@@ -148,7 +163,7 @@ export class FilterCache {
     return total;
   }
 
-  /** Lets go of the oldest until what is kept fits. */
+  /** Evicts the least recently used filters until the cache fits. */
   shrink(): void {
     let total = this.bytes;
     for (const [name, filter] of this.filters) {

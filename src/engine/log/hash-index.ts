@@ -10,13 +10,13 @@ import type { FullHashAt, IndexSpace } from "./hash-record.ts";
 import { emptyOps, putRenewed, renewedCount } from "./hash-renewal.ts";
 import { runsIndex } from "./hash-runs.ts";
 
-/** Hashes inserted again in one commit: others are answered in between. */
+/** Hashes reinserted per commit, so that other requests are answered in between. */
 const RENEWED_COUNT_MAX = 8_192;
 
-/** One cache of filters for the process: what it holds follows from what is stored, whoever's store it is. */
+/** One filter cache per process. Its keys identify the content, so stores can share it. */
 const engineIndex = runsIndex();
 
-/** A row of the index itself does not read: who writes to it begins it anew. */
+/** A row of the index itself is unreadable. The index's writer then rebuilds it. */
 export class DamagedIndex extends EngineError {
   constructor(cause: unknown) {
     super(
@@ -27,7 +27,10 @@ export class DamagedIndex extends EngineError {
   }
 }
 
-/** For each hash the smallest index where `fullHashAt` confirms it, or −1. What an earlier end of the log left behind is passed over. */
+/**
+ * For each hash, the smallest index that `fullHashAt` confirms, or −1. Stale records from a
+ * truncated end of the log are skipped.
+ */
 export function find(
   snap: Snapshot,
   log: LogId,
@@ -44,14 +47,17 @@ export function find(
   try {
     return engineIndex.find(snap, log, space, hashes, fullHashAt);
   } catch (cause) {
-    // what it is compared with may be what does not read
+    // the unreadable row may belong to the data compared, not to the index
     if (unlessDamaged(() => engineIndex.find(snap, log, space, hashes, () => null)) !== undefined)
       throw cause;
     throw new DamagedIndex(cause);
   }
 }
 
-/** Operations that make these hashes found at `firstIndex` and on. At most one call a batch, log and space. */
+/**
+ * Operations that index these hashes from `firstIndex` on. At most one call per batch, log and
+ * space.
+ */
 export function insertOps(
   snap: Snapshot,
   log: LogId,
@@ -68,12 +74,14 @@ export function insertOps(
   }
 }
 
-/** Operations with which an index begins anew: nothing is found before `renewalOps` came to its end. */
+/** Operations that start rebuilding an index. Lookups fail until `renewalOps` has finished. */
 export function renewOps(snap: Snapshot, log: LogId, space: IndexSpace): Op[] {
   return emptyOps(snap, { log, space });
 }
 
-/** The next part of an index that is being built anew from the hashes `[0, size)`; null where it is whole. */
+/**
+ * The next part of rebuilding an index from the hashes `[0, size)`; null if the index is complete.
+ */
 export function renewalOps(
   snap: Snapshot,
   log: LogId,

@@ -21,18 +21,21 @@ const runFields = {
   level: u8,
   recordCount: u53,
   filterBlockCount: u32,
-  /** Sum of the records' leading 48 bits, modulo 2^48: with id and counts it names what the filter was made of. */
+  /**
+   * Sum of the records' leading 48 bits, modulo 2^48. With the id and counts, it identifies the
+   * filter's content.
+   */
   stamp: u53,
 };
 const run = struct(runFields);
 export type Run = Infer<typeof runFields>;
 
 const mergeFields = {
-  /** The runs merged; they answer until the merge is done. */
+  /** The runs being merged. They serve lookups until the merge is done. */
   sources: list(u53, RUN_COUNT_MAX),
-  /** What is written so far; no question is asked of it before it is complete. */
+  /** The output so far. It serves no lookups until it is complete. */
   output: run,
-  /** The last record written: all of the sources up to it are in the output. Zeroes before the first. */
+  /** The last record written: all source records up to it are in the output. All zeros at first. */
   position: fixed(RECORD_BYTES),
 };
 const merge = struct(mergeFields);
@@ -41,7 +44,7 @@ export type Merge = Infer<typeof mergeFields>;
 const leavingFields = {
   id: u53,
   recordCount: u53,
-  /** Blocks whose first four bytes are below it are gone. */
+  /** Blocks whose first four bytes are below this value have been removed. */
   from: u53,
 };
 export type Leaving = Infer<typeof leavingFields>;
@@ -66,13 +69,13 @@ const rest = (at: IndexAt, tag: number, ...parts: readonly Uint8Array[]): Uint8A
   logKeys.index(at.log, at.space, concatBytes(Uint8Array.of(tag), ...parts));
 
 export const manifestKey = (at: IndexAt): Uint8Array => rest(at, 0);
-/** Records too few for a run of their own. */
+/** Holds records that are still too few for their own run. */
 export const youngKey = (at: IndexAt): Uint8Array => rest(at, 1);
-/** Set while the index is being built anew: how many hashes are in it again. */
+/** Set while the index is being rebuilt: the number of hashes reinserted so far. */
 export const renewalKey = (at: IndexAt): Uint8Array => rest(at, 4);
-/** Behind every row of an index. */
+/** Sorts after every row of an index. */
 export const indexEnd = (at: IndexAt): Uint8Array => rest(at, 0xff);
-/** A block is found by its first record; `from` may be any prefix of one. */
+/** A block is keyed by its first record. `from` may be any prefix of a record. */
 export const blockKey = (at: IndexAt, id: number, from: Uint8Array): Uint8Array =>
   rest(at, 2, u64be(id), from);
 export const filterKey = (at: IndexAt, id: number, row: number): Uint8Array =>

@@ -10,23 +10,23 @@ import { FilterWriter, type Probe, setProbe } from "./hash-filter.ts";
 import { blockKey, filterKey, type IndexAt, type Merge, type Run } from "./hash-manifest.ts";
 import { compareRecords, copyRecord, prefixHigh, RECORD_BYTES, wordsOf } from "./hash-record.ts";
 
-/** 4,000 bytes: a value of one page of the store, with room for the store's own few bytes. */
+/** 4,000 bytes: one store page, leaving room for the store's own overhead. */
 const BLOCK_RECORDS = 250;
 const STAMP_LIMIT = 2 ** 48;
 
-/** What a slice has of one source: its records from about the position on, as far as they were read. */
+/** The records that a slice has read from one source, starting near the merge position. */
 type Source = {
   readonly view: DataView;
   readonly words: Uint32Array;
-  /** First 6 bytes of each record: nearly always all that is compared. */
+  /** The first 6 bytes of each record, which almost always decide a comparison. */
   readonly highs: Float64Array;
   /** Number of the next record. */
   next: number;
-  /** Whether the run goes on behind what was read. */
+  /** Whether the run continues after what was read. */
   readonly more: boolean;
 };
 
-/** Writes records behind those a run has, in blocks, and its filter; gives the run as it is then. */
+/** Appends records to a run's blocks and filter, and returns the updated run. */
 export function appendRecords(
   snap: Snapshot,
   at: IndexAt,
@@ -59,7 +59,10 @@ export function appendRecords(
   };
 }
 
-/** Moves up to `recordsMax` records further. `done` when the output holds all that the sources do. */
+/**
+ * Advances a merge by up to `recordsMax` records. `done` is true once the output has all source
+ * records.
+ */
 export function mergeSlice(
   snap: Snapshot,
   at: IndexAt,
@@ -86,7 +89,9 @@ export function mergeSlice(
   };
 }
 
-/** Reads `blockCount` blocks of a run from the one that may hold the position on. */
+/**
+ * Reads `blockCount` blocks of a run, starting with the one that may contain the merge position.
+ */
 function openSource(
   snap: Snapshot,
   at: IndexAt,
@@ -129,8 +134,8 @@ export function behind(key: Uint8Array): Uint8Array {
 }
 
 /**
- * Takes the smallest record of all sources until `records` is full or a source was not read far enough to know it. A record
- * that several sources have is taken once. Gives the number of records.
+ * Repeatedly takes the smallest record of all sources, until `records` is full or a source must be
+ * read further. Duplicates are taken once. Returns the number of records.
  */
 function fill(records: Uint8Array, sources: readonly Source[]): number {
   const [view, words] = [viewOf(records), wordsOf(records)];
@@ -148,7 +153,7 @@ function fill(records: Uint8Array, sources: readonly Source[]): number {
   return count;
 }
 
-/** Passes over the records up to this one. */
+/** Skips records up to and including `position`. */
 function skip(source: Source, position: DataView): void {
   while (
     source.next < source.highs.length &&

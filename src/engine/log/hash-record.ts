@@ -11,12 +11,18 @@ import { invariant } from "../base/invariant.ts";
 
 /** `i`: leaf hash → index in the log; `j`: leaf hash → sequence number of a storage node. */
 export type IndexSpace = "i" | "j";
-/** The hash that stands at an index; null or LOG_RANGE where none does any more. */
+/** The hash at an index. Returns null or throws LOG_RANGE if there is none any more. */
 export type FullHashAt = (index: number) => Hash | null;
 
-/** From hashes to indexes. What `fullHashAt` denies is passed over: other hashes that begin alike, and an end that was cut. */
+/**
+ * Maps hashes to indexes. Candidates that `fullHashAt` does not confirm are skipped: other hashes
+ * with the same prefix, and records from a truncated end.
+ */
 export interface HashIndex {
-  /** For each hash the index where `fullHashAt` has it, or −1. A log has no hash twice: where there were two, it is one of them. */
+  /**
+   * For each hash, the index at which `fullHashAt` has it, or −1. A log has no duplicates; if it
+   * did, either index could be returned.
+   */
   find(
     snap: Snapshot,
     log: LogId,
@@ -24,7 +30,7 @@ export interface HashIndex {
     hashes: Uint8Array,
     fullHashAt: FullHashAt,
   ): Float64Array;
-  /** Operations that make the hashes found at `firstIndex` and on. One call a batch. */
+  /** Operations that index the hashes from `firstIndex` on. One call per batch. */
   insertOps(
     snap: Snapshot,
     log: LogId,
@@ -39,14 +45,14 @@ const RECORD_WORDS = RECORD_BYTES / 4;
 export const PREFIX_BYTES = 10;
 const INDEX_LIMIT = 2 ** 48;
 
-/** The first 6 bytes of a hash or record as a number, and the 4 behind them. */
+/** The first 6 bytes of a hash or record as a number, and the next 4. */
 export const prefixHigh = (view: DataView, at: number): number =>
   view.getUint32(at) * 0x1_0000 + view.getUint16(at + 4);
 export const prefixLow = (view: DataView, at: number): number => view.getUint32(at + 6);
 const recordIndex = (view: DataView, at: number): number =>
   view.getUint16(at + 10) * 0x1_0000_0000 + view.getUint32(at + 12);
 
-/** Records of hashes that stand at `firstIndex` and on, unsorted. */
+/** Unsorted records for hashes at indexes from `firstIndex` on. */
 export function recordsOf(hashes: Uint8Array, firstIndex: number): Uint8Array {
   const count = hashes.length / HASH_BYTES;
   invariant(
@@ -65,14 +71,14 @@ export function recordsOf(hashes: Uint8Array, firstIndex: number): Uint8Array {
   return records;
 }
 
-/** The leading 32 bits are sorted by, in digits of 11, 11 and 10 bits. */
+/** The radix sort covers the leading 32 bits, in digits of 11, 11 and 10 bits. */
 const DIGIT_BITS = 11;
 const DIGIT_MASK = (1 << DIGIT_BITS) - 1;
 const digitStarts = new Uint32Array(1 << DIGIT_BITS);
 
 /**
- * Numbers of the items `[0, count)` in ascending order of the 4 bytes at `i · stride`, a digit at a time from the lowest up;
- * items that agree in them stay in the order given.
+ * The item numbers `[0, count)`, sorted by the 4 bytes at `i · stride`. A stable radix sort, least
+ * significant digit first.
  */
 export function sortedByHash(view: DataView, count: number, stride: number): Uint32Array {
   const keys = new Uint32Array(count);
@@ -107,7 +113,7 @@ function sortByDigit(keys: Uint32Array, from: Uint32Array, to: Uint32Array, shif
   }
 }
 
-/** The records in order, without repeats. */
+/** The records, sorted and without duplicates. */
 export function sortRecords(records: Uint8Array): Uint8Array {
   const count = records.length / RECORD_BYTES;
   const order = sortedByHash(viewOf(records), count, RECORD_BYTES);
@@ -117,7 +123,10 @@ export function sortRecords(records: Uint8Array): Uint8Array {
   return withoutRepeats(settle(new Uint8Array(sorted.buffer)));
 }
 
-/** The bytes of records or hashes as words, for copying and comparing: a view where they lie on a word boundary. */
+/**
+ * Records or hashes as 32-bit words, for copying and comparing. A view if they are word-aligned,
+ * otherwise a copy.
+ */
 export function wordsOf(records: Uint8Array): Uint32Array {
   const aligned = records.byteOffset % 4 === 0 ? records : records.slice();
   return new Uint32Array(aligned.buffer, aligned.byteOffset, aligned.length / 4);
@@ -133,7 +142,10 @@ export function copyRecord(
     to[toRecord * RECORD_WORDS + word] = from[fromRecord * RECORD_WORDS + word] as number;
 }
 
-/** Moves each record down until it is in place: next to no work, for only records with the same high bits can be out of it. */
+/**
+ * Finishes with an insertion sort. It is cheap, because only records with equal high bits can be
+ * out of order.
+ */
 function settle(records: Uint8Array): Uint8Array {
   const view = viewOf(records);
   for (let i = RECORD_BYTES; i < records.length; i += RECORD_BYTES) {
@@ -189,7 +201,7 @@ function lowerBound(records: DataView, hash: DataView, hashAt: number): number {
   return from * RECORD_BYTES;
 }
 
-/** Hashes that are looked for, and where they were found so far: −1 until then. */
+/** The hashes being looked up, and their indexes once found; −1 until then. */
 export type Search = {
   readonly hashes: Uint8Array;
   readonly view: DataView;
@@ -216,7 +228,7 @@ export function confirm({ hashes, fullHashAt, found }: Search, i: number, index:
   return true;
 }
 
-/** The index may speak of an end of the log that was cut since. */
+/** The index may refer to an end of the log that has since been truncated. */
 function fullHash(fullHashAt: FullHashAt, index: number): Hash | null {
   try {
     return fullHashAt(index);
@@ -226,7 +238,7 @@ function fullHash(fullHashAt: FullHashAt, index: number): Hash | null {
   }
 }
 
-/** Looks for hash i in a sorted part of an index: each record with its first bytes is a candidate. */
+/** Looks up hash i in sorted records. Every record with its prefix is a candidate. */
 export function searchRecords(search: Search, i: number, records: DataView): void {
   const hashAt = i * HASH_BYTES;
   for (

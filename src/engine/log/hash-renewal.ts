@@ -17,19 +17,22 @@ import {
   youngKey,
 } from "./hash-manifest.ts";
 
-/** So many hashes are in the index again; null where it is whole. */
+/** The number of hashes reinserted so far; null if the index is complete. */
 export function renewedCount(snap: Snapshot, at: IndexAt): number | null {
   const raw = snap.get("log", renewalKey(at));
   return raw === undefined ? null : readU64be(raw);
 }
 
-/** Null: it is whole. */
+/** Null marks the index as complete. */
 export const putRenewed = (at: IndexAt, count: number | null): Op =>
   count === null
     ? { op: "del", key: renewalKey(at) }
     : { op: "put", key: renewalKey(at), value: u64be(count) };
 
-/** Empties the index. Its runs leave bit by bit, as after a merge; where nobody knows them any more, all rows go at once. */
+/**
+ * Empties the index. Its runs are removed gradually, as after a merge. If the manifest is
+ * unreadable, all rows are removed at once.
+ */
 export function emptyOps(snap: Snapshot, at: IndexAt): Op[] {
   const before = unlessDamaged(() => readManifest(snap, at));
   if (before === undefined)

@@ -36,11 +36,14 @@ import {
   sortRecords,
 } from "./hash-record.ts";
 
-/** Fewer records are kept in one row, of 16 KiB at most, rewritten with each insert. */
+/** Fewer records than this are kept in one row of at most 16 KiB, which each insert rewrites. */
 export const RUN_RECORDS_MIN = 1_024;
 /** Runs of one level that are merged into one. */
 const MERGE_WIDTH = 4;
-/** Records that each merge moves for every record of a new run: a merge is done when half as many as it moves have come in. */
+/**
+ * Records that each merge moves per newly inserted record. A merge thus finishes once half its size
+ * has been inserted.
+ */
 const MERGE_PACE = 2;
 
 const NO_BYTES = new Uint8Array(0);
@@ -69,7 +72,7 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
       const { runs } = readManifest(snap, at);
       if (runs.length === 0) return search.found;
       const ordered = inOrder(search);
-      // small runs first: what was listed by two storage nodes was ordered a moment ago
+      // small runs first: an entry listed by two storage nodes was usually ordered just now
       for (const run of [...runs].sort((a, b) => a.level - b.level || b.id - a.id))
         searchRun(snap, at, cache, run, ordered);
       cache.shrink();
@@ -98,7 +101,10 @@ export function runsIndex(cache: FilterCache = new FilterCache()): HashIndex {
 
 // ------------------------------------------------------------------ finding
 
-/** A search with its hashes in ascending order: `items[n]` is the number of the n-th, `probes` what the filters look at. */
+/**
+ * A search with its hashes sorted. `items[n]` is the position of the n-th smallest hash; `probes`
+ * holds their filter inputs.
+ */
 type Ordered = {
   readonly search: Search;
   readonly items: Uint32Array;
@@ -128,7 +134,10 @@ function inOrder(search: Search): Ordered {
   return { search, items, probes };
 }
 
-/** Asks the filter for every hash not found yet, and the blocks only for those that pass; hashes come in order, so neighbours share a block. */
+/**
+ * Checks the filter for every hash not yet found, and reads blocks only for those that pass. Hashes
+ * are sorted, so neighbours share a block.
+ */
 function searchRun(
   snap: Snapshot,
   at: IndexAt,
@@ -152,12 +161,15 @@ function searchRun(
   }
 }
 
-/** Whether all records with these leading bits are in this block, whatever they are followed by. */
+/** Whether this block must contain every record with these leading bits. */
 function spans(block: DataView, high: number): boolean {
   return prefixHigh(block, 0) < high && high < prefixHigh(block, block.byteLength - RECORD_BYTES);
 }
 
-/** Reads the block that hash i would be in, and those before it as long as they begin with that very hash. Gives the first read. */
+/**
+ * Reads the block that would hold hash i, and earlier blocks while they start with its prefix.
+ * Returns the first block read.
+ */
 function lookUp(snap: Snapshot, at: IndexAt, run: Run, search: Search, i: number): DataView | null {
   const last = new Uint8Array(RECORD_BYTES).fill(0xff);
   last.set(search.hashes.subarray(i * HASH_BYTES, i * HASH_BYTES + PREFIX_BYTES));
@@ -199,7 +211,10 @@ function addRun(
   };
 }
 
-/** Starts the merges that are due, moves each on by so many records, and removes a part of what finished ones left. */
+/**
+ * Starts the merges that are due, advances each by `recordsMax` records, and removes part of the
+ * runs that finished merges replaced.
+ */
 function runMerges(
   snap: Snapshot,
   at: IndexAt,
@@ -224,7 +239,7 @@ function runMerges(
   return { ops, manifest };
 }
 
-/** One merge a level at a time: of the oldest four runs that are in none. */
+/** One merge per level at a time, of the level's four oldest runs. */
 function startMerges(manifest: Manifest): Manifest {
   const merges = [...manifest.merges];
   let { nextId } = manifest;
@@ -249,7 +264,7 @@ function startMerges(manifest: Manifest): Manifest {
   return { ...manifest, nextId, merges };
 }
 
-/** The output takes the place of its sources, which are then removed bit by bit. */
+/** The output replaces its sources, which are then removed gradually. */
 function finish(at: IndexAt, cache: FilterCache, manifest: Manifest, merge: Merge): Manifest {
   const over = (run: Run): boolean => merge.sources.includes(run.id);
   const sources = manifest.runs.filter(over);
@@ -265,7 +280,10 @@ function finish(at: IndexAt, cache: FilterCache, manifest: Manifest, merge: Merg
   };
 }
 
-/** Removes about `recordsMax` records of each run that is leaving: hashes are even, so a share of the records is that share of the keys. */
+/**
+ * Removes about `recordsMax` records of each obsolete run. Hashes are uniform, so a share of the
+ * records is the same share of the key range.
+ */
 function remove(
   at: IndexAt,
   leaving: readonly Leaving[],

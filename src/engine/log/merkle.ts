@@ -15,16 +15,23 @@ export const EMPTY_EDGE: Edge = { size: 0, nodes: new Uint8Array(0) };
 export const EMPTY_ROOT: Hash = sha256(new Uint8Array(0));
 
 const HASH_WORDS = HASH_BYTES / 4;
-/** Folds of up to so many leaves share one buffer: a small one of its own would be moved for each view of it. */
+/**
+ * Folds of up to this many leaves share one buffer. A small separate buffer would be moved whenever
+ * a view of it is made.
+ */
 const SHARED_LEAVES_MAX = 1_024;
-/** Views of the leaf buffer are kept for lengths up to this one; a longer entry costs more to hash than a view to make. */
+/**
+ * Views of the leaf buffer are cached up to this length. For longer entries, hashing costs more
+ * than making a view.
+ */
 const LEAF_VIEW_BYTES_MAX = 4_096;
-/** An entry up to this length is copied byte by byte: that is less than a call costs. */
+/** Entries up to this length are copied byte by byte, which is cheaper than a call. */
 const LOOP_BYTES_MAX = 32;
 
 /**
- * 00 ‖ entry of up to 65,535 bytes, and the views of it that were used before. Behind it a part of the bundle at hand: moving
- * bytes within one array needs no view of each entry, and such a view costs a fifth of a short entry's hash.
+ * The leaf buffer holds 00 ‖ entry (up to 65,535 bytes); views of it are cached. It is followed by
+ * a staging area for part of the current bundle. Moving bytes within one array needs no view per
+ * entry, and such a view costs a fifth of a short entry's hash.
  */
 const LEAF_BYTES_MAX = 1 + 65_535;
 const STAGE_BYTES = 262_144;
@@ -66,11 +73,14 @@ function copyHash(from: Uint8Array, fromAt: number, to: Uint8Array, toAt: number
   for (let i = 0; i < HASH_BYTES; i++) to[toAt + i] = from[fromAt + i] as number;
 }
 
-/** Leaf hashes of a bundle's entries, one after the other. Throws LOG_ENCODING where the bytes are no bundle. */
+/**
+ * The concatenated leaf hashes of a bundle's entries. Throws LOG_ENCODING if the bytes are not a
+ * bundle.
+ */
 export const leafHashes = (bundle: Uint8Array): Uint8Array =>
   leafHashesAt(bundle, bundleOffsets(bundle));
 
-/** The same where the offsets are known: `bundleOffsets` of this very bundle. */
+/** The same, given the `bundleOffsets` of this bundle. */
 export function leafHashesAt(bundle: Uint8Array, offsets: Uint32Array): Uint8Array {
   const count = offsets.length - 1;
   const hashes = new Int32Array(count * HASH_WORDS);
@@ -87,7 +97,9 @@ export function leafHashesAt(bundle: Uint8Array, offsets: Uint32Array): Uint8Arr
   return new Uint8Array(hashes.buffer);
 }
 
-/** The first record behind `from` that does not fit the stage beside it; the longest record fits it alone. */
+/**
+ * The first record after `from` that no longer fits in the staging area. Any single record fits.
+ */
 function stagedEnd(offsets: Uint32Array, from: number): number {
   const count = offsets.length - 1;
   const limit = (offsets[from] as number) + STAGE_BYTES;
@@ -97,7 +109,7 @@ function stagedEnd(offsets: Uint32Array, from: number): number {
   return to;
 }
 
-/** Hashes entry i, which lies `shift` behind its place in the bundle. */
+/** Hashes entry i, which is staged at its bundle offset plus `shift`. */
 function hashStaged(offsets: Uint32Array, i: number, shift: number, hashes: Int32Array): void {
   const from = shift + (offsets[i] as number) + LENGTH_BYTES;
   const to = shift + (offsets[i + 1] as number);
@@ -133,8 +145,9 @@ function hashPair(work: Int32Array, left: number, parent: number): void {
 }
 
 /**
- * The edge after appending leaf hashes. `eachLevel` is told, from level 0 up, the nodes that these leaves completed
- * there: indexes `[⌊old / 2^level⌋, ⌊new / 2^level⌋)` of that level, as a view that is valid during the call.
+ * The edge after appending leaf hashes. `eachLevel` is called, from level 0 up, with the nodes that
+ * these leaves completed there: indexes `[⌊old / 2^level⌋, ⌊new / 2^level⌋)` of that level, as a
+ * view that is valid during the call.
  */
 export function foldEdge(
   edge: Edge,
@@ -190,7 +203,7 @@ export function edgeRoot(edge: Edge): Hash {
   return output.slice();
 }
 
-/** The root of a tree of these leaf hashes, or of the subtree above equally high nodes. */
+/** The root over these leaf hashes, or over nodes of equal height. */
 export function rootOf(hashes: Uint8Array): Hash {
   return edgeRoot(foldEdge(EMPTY_EDGE, hashes));
 }

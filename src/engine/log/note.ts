@@ -16,7 +16,7 @@ import {
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 
-/** C2SP asks for room for 16 signatures of up to 5 KB each; a longer text is not read at all. */
+/** C2SP requires support for 16 signatures of up to 5 KB each. Longer notes are rejected unread. */
 export const NOTE_BYTES_MAX = 128 * 1_024;
 export const NOTE_SIGNATURES_MAX = 64;
 export const KEY_ID_BYTES = 4;
@@ -39,7 +39,10 @@ export type NoteSignature = {
 /** `body` is the signed text with its last LF, without the empty line. */
 export type Note = { readonly body: string; readonly signatures: readonly NoteSignature[] };
 
-/** Not empty, no white space of any script, no plus sign (both divide the fields around a name), nothing that a note may not contain. */
+/**
+ * A key name is not empty and has no Unicode white space or plus sign (both are field separators),
+ * nor anything that a note may not contain.
+ */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: a note has no control characters but LF
 const KEY_NAME = /^[^\p{White_Space}+\p{Cs}\u0000-\u001f]+$/u;
 // biome-ignore lint/suspicious/noControlCharactersInRegex: as above
@@ -49,7 +52,10 @@ const DASH = "\u2014 ";
 const malformed = (what: string, cause?: unknown): EngineError =>
   new EngineError("LOG_ENCODING", what, { cause });
 
-/** Text of a note's bytes. A byte order mark stays what it is, a character: two spellings never read as one text. */
+/**
+ * Decodes a note. A byte order mark is kept as a character, so that different bytes never give the
+ * same text.
+ */
 export function noteText(bytes: Uint8Array): string {
   if (bytes.length > NOTE_BYTES_MAX)
     throw malformed(`note of ${bytes.length} bytes, at most ${NOTE_BYTES_MAX}`);
@@ -103,7 +109,7 @@ export function signatureLine({ name, keyId, signature }: NoteSignature): string
   return `${DASH}${name} ${toBase64(concatBytes(keyId, signature))}\n`;
 }
 
-/** The note of one signature. `body` is our own text: whole lines, not empty. */
+/** Makes a note with one signature. `body` is trusted: complete lines, not empty. */
 export function signNote(body: string, signer: NoteSigner): string {
   invariant(
     body.endsWith("\n") && body.isWellFormed() && !CONTROL.test(body),
@@ -114,7 +120,7 @@ export function signNote(body: string, signer: NoteSigner): string {
   return `${body}\n${signatureLine({ name: signer.name, keyId, signature: signEd25519(signer.seed, utf8(body)) })}`;
 }
 
-/** Takes a note apart without verifying anything; throws LOG_ENCODING. */
+/** Parses a note without verifying it. Throws LOG_ENCODING. */
 export function parseNote(text: string): Note {
   if (text.length > NOTE_BYTES_MAX)
     throw malformed(`note of ${text.length} characters, at most ${NOTE_BYTES_MAX}`);
@@ -144,13 +150,16 @@ export function parseSignatureLine(line: string): NoteSignature {
   return { name, keyId: bytes.slice(0, KEY_ID_BYTES), signature: bytes.slice(KEY_ID_BYTES) };
 }
 
-/** The signatures that claim to be of this key. */
+/** The signatures that claim to be by this key. */
 export function signaturesOf(note: Note, vkey: Vkey): readonly NoteSignature[] {
   const keyId = keyIdOf(vkey.name, vkey.type, vkey.publicKey);
   return note.signatures.filter((each) => each.name === vkey.name && equalBytes(each.keyId, keyId));
 }
 
-/** The body, when the key signed it; throws LOG_SIGNATURE, or LOG_ENCODING where the text is no note. */
+/**
+ * Returns the body if the key signed it. Throws LOG_SIGNATURE, or LOG_ENCODING if the text is not a
+ * note.
+ */
 export function verifyNote(text: string, vkey: Vkey): string {
   invariant(vkey.type === 1, `a key of type ${vkey.type} does not sign the text itself`);
   const note = parseNote(text);

@@ -10,7 +10,7 @@ import { EngineError } from "../base/errors.ts";
 const BEGIN = "-----BEGIN CERTIFICATE-----";
 const END = "-----END CERTIFICATE-----";
 
-/** In the order of the text, one at a time; throws LOG_ENCODING with the line of what is wrong. */
+/** Yields the certificates in order. Throws LOG_ENCODING with the line number. */
 export function* certificatesOf(pem: string): Generator<Uint8Array> {
   let begun = 0; // line of the open block, counted from 1; 0 outside
   let base64: string[] = [];

@@ -11,7 +11,7 @@ import { type Checkpoint, openCheckpoint, parseCheckpoint } from "./checkpoint.t
 import { cosignedAt } from "./cosignature.ts";
 import { parseNote, parseVkey, signaturesOf, type Vkey } from "./note.ts";
 
-/** C2SP asks for room for 32 logs, witnesses and groups each. */
+/** C2SP requires support for 32 each of logs, witnesses and groups. */
 const LINES_MAX = 1_024;
 const LINE_LENGTH_MAX = 4_096;
 const NAMES_MAX = 256;
@@ -31,7 +31,7 @@ export type PolicyMember =
       readonly threshold: number;
       readonly members: readonly PolicyMember[];
     };
-/** `quorum` null: no cosignature is asked for. */
+/** If `quorum` is null, no cosignature is required. */
 export type Policy = {
   readonly logs: readonly PolicyLog[];
   readonly witnesses: readonly Vkey[];
@@ -161,7 +161,7 @@ function readQuorum(draft: Draft, [name, ...more]: readonly string[]): void {
   draft.quorum = name === NONE ? null : defined(draft, name);
 }
 
-/** A key of the type its line asks for, met for the first time on lines of this kind. */
+/** Parses a key, which must have the given type and be new among lines of this kind. */
 function takeKey(draft: Draft, kind: "log" | "witness", text: string, type: 1 | 4): Vkey {
   const vkey = parseVkey(text);
   if (vkey.type !== type)
@@ -190,8 +190,8 @@ const wrong = (what: string): EngineError => new EngineError("LOG_ENCODING", wha
 // ------------------------------------------------------------------ checking
 
 /**
- * The checkpoint, when one of the policy's logs signed it and the quorum cosigned it; `log` stands in for a policy that
- * names none. Throws LOG_SIGNATURE, naming who is missing, or LOG_ENCODING.
+ * Returns the checkpoint if one of the policy's logs signed it and the quorum cosigned it. `log` is
+ * used if the policy names none. Throws LOG_SIGNATURE, naming who is missing, or LOG_ENCODING.
  */
 export function checkPolicy(note: string, policy: Policy, log?: Vkey): PolicyVerdict {
   const parsed = parseNote(note);
@@ -233,7 +233,7 @@ function witnessed(member: PolicyMember, times: ReadonlyMap<Vkey, number>): bool
   return member.members.filter((each) => witnessed(each, times)).length >= member.threshold;
 }
 
-/** What a member that did not witness is short of, in words. */
+/** Describes what an unsatisfied member lacks. */
 function shortfall(member: PolicyMember, times: ReadonlyMap<Vkey, number>): string {
   if (member.kind === "witness") return `no cosignature of ${member.name}`;
   const missing = member.members.filter((each) => !witnessed(each, times));

@@ -69,7 +69,10 @@ export function parseProof(text: string): LogProof {
   return { index: Number(digits), path, checkpoint: text.slice(gap + 2), extra: extra ?? null };
 }
 
-/** The checkpoint that the proof leads to, signed by the log, when the leaf lies in it; throws LOG_SIGNATURE, LOG_ENCODING or LOG_PROOF. */
+/**
+ * Returns the proof's checkpoint if the log signed it and it includes the leaf. Throws
+ * LOG_SIGNATURE, LOG_ENCODING or LOG_PROOF.
+ */
 export function openProof(
   proof: LogProof,
   { vkey, leaf }: { readonly vkey: Vkey; readonly leaf: Hash },

@@ -9,7 +9,10 @@ import { EngineError } from "../base/errors.ts";
 import { HASH_BYTES, type Hash, type TreeSize } from "../base/ids.ts";
 import { EMPTY_ROOT, nodeHash } from "./merkle.ts";
 
-/** A tree of at most 2^53 leaves has no longer path; a consistency proof has one hash more at most. */
+/**
+ * A path in a tree of up to 2^53 leaves has at most 53 hashes, and a consistency proof at most one
+ * more.
+ */
 export const PATH_COUNT_MAX = 54;
 
 export type Inclusion = {
@@ -35,7 +38,7 @@ export function checkInclusion({ index, size, leaf, root, path }: Inclusion): vo
   if (!isSize(size) || !isSize(index) || index >= size)
     throw new EngineError("LOG_PROOF", `${what}: expected an index below the size`);
   const hashes = hashesOf(path, what);
-  let place = index; // of the node computed so far, and of the last node, on the level reached
+  let place = index; // positions of the current node and of the last node on the current level
   let last = size - 1;
   let node = leaf;
   for (const sibling of hashes) {
@@ -56,7 +59,7 @@ export function checkInclusion({ index, size, leaf, root, path }: Inclusion): vo
   mustEqual(node, root, what);
 }
 
-/** Throws LOG_PROOF unless the new tree begins with the whole of the old one. */
+/** Throws LOG_PROOF unless the old tree is a prefix of the new one. */
 export function checkConsistency({ oldSize, oldRoot, newSize, newRoot, path }: Consistency): void {
   const what = `consistency of size ${oldSize} with ${newSize}`;
   if (!isSize(oldSize) || !isSize(newSize) || oldSize > newSize)

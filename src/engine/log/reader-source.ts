@@ -8,7 +8,10 @@ import type { LogReader } from "./reader.ts";
 import { parseTilePath } from "./tile.ts";
 import type { LogSource } from "./verify.ts";
 
-/** `checkpoint` is the note to serve; null where a path is none of the log's, or lies beyond what is stored. */
+/**
+ * `checkpoint` is the note to serve. Reads return null for paths that are not the log's or lie
+ * beyond what is stored.
+ */
 export function readerSource(reader: LogReader, checkpoint: Uint8Array): LogSource {
   return { read: async (path) => (path === "checkpoint" ? checkpoint : pieceAt(reader, path)) };
 }

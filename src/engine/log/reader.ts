@@ -15,7 +15,7 @@ import { BUNDLE_COUNT, bundleOffsets, sliceBundle } from "./entry.ts";
 import { type Edge, edgeRoot, leafHashes, leafHashesAt, rootOf } from "./merkle.ts";
 import { TILE_LEVELS, TILE_WIDTH } from "./tile.ts";
 
-/** Tiles kept by one reader: both ends of a proof on every level there can be. 8 KiB each. */
+/** Tiles cached per reader, 8 KiB each: enough for both ends of a proof on every possible level. */
 const TILES_KEPT_MAX = 16;
 /** Tile number and level in one safe integer: a tile number stays below 2^45. */
 const LEVEL_STRIDE = 2 ** 45;
@@ -30,7 +30,7 @@ export class LogReader {
     this.log = log;
   }
 
-  /** The stored hashes of a tile, empty where there is none: a view that others share. */
+  /** The stored hashes of a tile, as a shared view; empty if there is none. */
   private stored(level: number, n: number): Uint8Array {
     const slot = level * LEVEL_STRIDE + n;
     const kept = this.tiles.get(slot);
@@ -47,7 +47,10 @@ export class LogReader {
     return value;
   }
 
-  /** From here on this reader takes these hashes for a tile: to see which root they lead to before they are stored. */
+  /**
+   * Makes this reader use these hashes for a tile, to compute the resulting root before storing
+   * them.
+   */
   suppose(level: number, n: number, hashes: Uint8Array): void {
     this.tiles.set(level * LEVEL_STRIDE + n, hashes);
   }
@@ -78,7 +81,10 @@ export class LogReader {
     return hashes;
   }
 
-  /** The same for an index that is built anew: from the entries where the order is damaged. Who searches is told the truth by the order alone. */
+  /**
+   * The same for rebuilding an index: hashes the entries if the order is damaged. Lookups are still
+   * confirmed against the order alone.
+   */
   indexHashes(from: number, to: number): Uint8Array {
     return (
       unlessDamaged(() => this.orderHashes(from, to)) ??
@@ -99,7 +105,10 @@ export class LogReader {
     return this.cut(level, n, 0, width).slice();
   }
 
-  /** Entries from `from` on as one bundle: up to `to`, at most `bytesMax` bytes but never less than one entry. Throws LOG_RANGE at a first entry that is not there. */
+  /**
+   * Entries from `from` as one bundle: up to `to` and at most `bytesMax` bytes, but at least one
+   * entry. Throws LOG_RANGE if the first entry is missing.
+   */
   entries(from: number, to: number, bytesMax: number): { bundle: Uint8Array; to: number } {
     let bundle = new Uint8Array(0);
     let used = 0;
@@ -117,7 +126,7 @@ export class LogReader {
     return { bundle: used === bundle.length ? bundle : bundle.subarray(0, used), to: end };
   }
 
-  /** What the same entries hash to, as they are stored: nothing is copied but what is hashed. */
+  /** The leaf hashes of the same entries, computed in place without assembling a bundle. */
   entryHashes(from: number, to: number, bytesMax: number): { hashes: Uint8Array; to: number } {
     const hashes = new Uint8Array(Math.max(0, to - from) * HASH_BYTES);
     let used = 0;
@@ -130,8 +139,10 @@ export class LogReader {
   }
 
   /**
-   * Stored neighbours from `from` on, a run a bundle, within those limits; gives where it stopped. `left`: so many runs of this
-   * length are still to come, this one included. A run is lent: `take` neither keeps it nor reads anything. Offsets where the run is a whole bundle.
+   * Calls `take` with runs of consecutive stored entries from `from`, one run per bundle, within
+   * the limits. Returns where it stopped. `left` is how many runs of this length remain, including
+   * this one. A run is borrowed: `take` must not keep it or read the store. `offsets` is given if
+   * the run is a whole bundle.
    */
   private eachRun(
     from: number,
@@ -161,7 +172,7 @@ export class LogReader {
     return at;
   }
 
-  /** The entries of one full or partial bundle. Throws LOG_RANGE where fewer are stored. */
+  /** The entries of one full or partial bundle. Throws LOG_RANGE if fewer are stored. */
   entryBundle(n: number, width: number): Uint8Array {
     const end = n * BUNDLE_COUNT + width;
     const { bundle, to } = this.entries(n * BUNDLE_COUNT, end, Number.POSITIVE_INFINITY);
@@ -173,7 +184,10 @@ export class LogReader {
     return bundle;
   }
 
-  /** What is stored of entries `[from, to)` of one bundle, up to the first that is not there: lent. */
+  /**
+   * The stored entries `[from, to)` of one bundle, up to the first missing one. The bytes are
+   * borrowed.
+   */
   private records(from: number, to: number): { found: Uint8Array; offsets: Uint32Array } {
     const n = Math.floor(from / BUNDLE_COUNT);
     const bundle = peekBundle(this.snap, this.log, n);
@@ -201,7 +215,10 @@ export class LogReader {
     return span === 1 ? nodes.slice() : rootOf(nodes);
   }
 
-  /** Edge of the tree over leaves `[from, to)`, where `from` is a multiple of a power of two not below their number. */
+  /**
+   * The edge of the tree over leaves `[from, to)`. `from` must be a multiple of a power of two that
+   * is at least `to - from`.
+   */
   private edgeOver(from: number, to: number): Edge {
     const nodes: Uint8Array[] = [];
     for (let at = from; at < to; ) {
@@ -245,7 +262,10 @@ export class LogReader {
     return concatBytes(...path.reverse());
   }
 
-  /** RFC 6962 section 2.1.2: proof that the tree of `newSize` extends that of `oldSize`. Empty where either is the whole of it. */
+  /**
+   * RFC 6962 section 2.1.2: proof that the tree of `newSize` extends that of `oldSize`. Empty if
+   * `oldSize` is 0 or equals `newSize`.
+   */
   consistency(oldSize: number, newSize: number): Uint8Array {
     this.mustHold(newSize);
     if (!(oldSize >= 0 && oldSize <= newSize))
@@ -264,7 +284,7 @@ export class LogReader {
         from = middle;
       }
     }
-    if (from > 0) proof.push(this.rootOver(from, to)); // else the verifier has it: it is the old root
+    if (from > 0) proof.push(this.rootOver(from, to)); // otherwise it is the old root, which the verifier has
     return concatBytes(...proof.reverse());
   }
 
@@ -274,7 +294,7 @@ export class LogReader {
   }
 }
 
-/** The first `used` bytes of a buffer in one of about `hint` bytes, never less than `least`. */
+/** Copies the first `used` bytes into a new buffer of `hint` bytes, but at least `least`. */
 function grown(
   bundle: Uint8Array,
   used: number,

@@ -15,7 +15,9 @@ const TILE_LEVEL_MAX = 63;
 export type TileLevel = number | "entries";
 /** Width 256 is a full tile. */
 export type TileAddress = { readonly level: TileLevel; readonly n: number; readonly width: number };
-/** One level of a tree: full tiles `[0, fullCount)`, and behind them a partial one where `width` is not 0. */
+/**
+ * One level of a tree: full tiles `[0, fullCount)`, followed by a partial one unless `width` is 0.
+ */
 type TileRow = { readonly level: number; readonly fullCount: number; readonly width: number };
 
 /** Path below the log's address: `tile/0/x001/x234/067`, `tile/entries/000.p/17`. */
@@ -34,7 +36,7 @@ export function tilePath(level: TileLevel, n: number, width: number = TILE_WIDTH
 const PATH =
   /^tile\/(entries|0|[1-9][0-9]?)\/((?:x[0-9]{3}\/)*[0-9]{3})(?:\.p\/([1-9][0-9]{0,2}))?$/;
 
-/** The tile that a path names, or null where it is not the one path of a tile. */
+/** The tile that a path names; null unless it is a tile's canonical path. */
 export function parseTilePath(text: string): TileAddress | null {
   const match = PATH.exec(text);
   if (match === null) return null;

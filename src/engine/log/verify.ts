@@ -24,20 +24,23 @@ import { noteText, type Vkey } from "./note.ts";
 import { checkPolicy, type Policy } from "./policy.ts";
 import { TILE_LEVELS, TILE_WIDTH, type TileLevel, tilePath } from "./tile.ts";
 
-/** A published log: bytes below its address (`checkpoint`, `tile/0/000`), null where there is nothing. Called for several paths at once. */
+/**
+ * A published log. `read` returns the bytes at a relative path (`checkpoint`, `tile/0/000`), or
+ * null if there are none. It is called concurrently.
+ */
 export type LogSource = { read(path: string): Promise<Uint8Array | null> };
 
 export type VerifyOptions = {
   /** The log's key; its name is the origin. */
   readonly vkey: Vkey;
-  /** The note to verify up to, in place of the source's own `checkpoint`: an older head of the same log. */
+  /** An older head of the same log to verify up to, instead of the source's `checkpoint`. */
   readonly checkpoint?: Uint8Array;
   /** Notes seen before: the log must extend each of them. */
   readonly old?: readonly Uint8Array[];
   /** Each of these must have cosigned the checkpoint. */
   readonly cosigners?: readonly Vkey[];
   readonly policy?: Policy;
-  /** Told after each bundle: entries that are verified, of how many. */
+  /** Called after each bundle with the number of entries verified and the total. */
   readonly onProgress?: (done: number, size: number) => void;
 };
 
@@ -46,19 +49,21 @@ export type VerifyReport = {
   readonly cosigned: readonly { readonly name: string; readonly timeSeconds: number }[];
   readonly bundles: number;
   readonly tiles: number;
-  /** Read in all, without the checkpoint. */
+  /** Total bytes read, excluding the checkpoint. */
   readonly bytes: number;
 };
 
 /** Bundles read ahead of the one being hashed: enough to hide a round trip of 100 ms at 80 thousand entries a second. */
 const AHEAD_COUNT_MAX = 32;
-/** And fewer where bundles are large, so that memory stays below this and one bundle. */
+/** Fewer are read ahead if bundles are large, so that memory stays below this plus one bundle. */
 const AHEAD_BYTES_MAX = 32 * 1_024 * 1_024;
 const BUNDLE_BYTES_MAX = BUNDLE_COUNT * (LENGTH_BYTES + ENTRY_BYTES_MAX);
 
-/** What lies below one level-0 tile. */
+/** A level-0 tile and its entries. */
 type Leaves = { readonly bundle: Uint8Array; readonly tile: Uint8Array };
-/** One level above the leaves: hashes derived from full tiles below, of the tile that is being filled. */
+/**
+ * One level above the leaves: the tile being filled, with hashes derived from the full tiles below.
+ */
 type Upper = { n: number; count: number; readonly derived: Uint8Array };
 type Walk = {
   readonly source: LogSource;
@@ -74,7 +79,9 @@ type Walk = {
   bytes: number;
 };
 
-/** Throws an error of exit status 7 at the first difference; NOT_FOUND where there is no checkpoint at all. */
+/**
+ * Throws an error with exit status 7 at the first mismatch, or NOT_FOUND if there is no checkpoint.
+ */
 export async function verifyLog(source: LogSource, options: VerifyOptions): Promise<VerifyReport> {
   const note = options.checkpoint ?? (await source.read("checkpoint"));
   if (note === null)
@@ -108,7 +115,10 @@ export async function verifyLog(source: LogSource, options: VerifyOptions): Prom
 
 // ------------------------------------------------------------------ heads
 
-/** Who cosigned the note, of those that are asked for. Throws LOG_SIGNATURE where one of the cosigners did not, or the policy's quorum. */
+/**
+ * Which of the requested cosigners signed the note. Throws LOG_SIGNATURE if one of `cosigners` or
+ * the policy's quorum did not.
+ */
 export function checkCosigners(
   note: string,
   { vkey, cosigners = [], policy }: Pick<VerifyOptions, "vkey" | "cosigners" | "policy">,
@@ -127,7 +137,7 @@ export function checkCosigners(
   return cosigned;
 }
 
-/** What two heads alone can tell; the fold tells the rest. */
+/** Checks what two heads alone can show. The fold checks the rest. */
 function compareHeads(old: Checkpoint, head: Checkpoint): void {
   if (old.size > head.size)
     throw new EngineError(
@@ -153,7 +163,7 @@ async function walkLeaves(walk: Walk, onProgress: VerifyOptions["onProgress"]): 
   const bundles = Math.ceil(size / TILE_WIDTH);
   const inFlight: Promise<Leaves>[] = [];
   let asked = 0;
-  let bytesMax = 1; // of the bundles seen so far
+  let bytesMax = 1; // largest bundle seen so far
   for (let n = 0; n < bundles; n++) {
     const ahead = Math.min(AHEAD_COUNT_MAX, 2 + n, 1 + Math.floor(AHEAD_BYTES_MAX / bytesMax));
     for (; asked < bundles && asked < n + ahead; asked++)
@@ -166,7 +176,9 @@ async function walkLeaves(walk: Walk, onProgress: VerifyOptions["onProgress"]): 
   return bundles;
 }
 
-/** A read that is still under way when the walk ends early must not count as an error that nobody handles. */
+/**
+ * Keeps a read that is still pending when the walk ends early from becoming an unhandled rejection.
+ */
 function silenced<T>(promise: Promise<T>): Promise<T> {
   promise.catch(() => undefined);
   return promise;
@@ -320,7 +332,10 @@ function countEntries(path: string, bundle: Uint8Array): number {
   }
 }
 
-/** A partial piece, or the full one that took its place when the log grew: its prefix is the same. */
+/**
+ * Reads a partial tile or bundle, or the full one that replaced it as the log grew, which has the
+ * same prefix.
+ */
 async function readPiece(
   walk: Walk,
   level: TileLevel,
