@@ -19,7 +19,7 @@ export class MergeAdds {
     this.open.push(call);
   }
 
-  /** What was asked so far is not looked at any more. */
+  /** Stops tracking the requests made so far. */
   forget(): void {
     this.open.length = 0;
   }
@@ -40,7 +40,7 @@ export class MergeAdds {
   }
 }
 
-/** The receipts that came, or null. */
+/** The receipts in the answer, or null. */
 export function receiptOf({ body }: ClientCall<MergeReply>): AddAnswer | null {
   return body !== null && "kind" in body && body.kind === "added" ? (body as AddAnswer) : null;
 }

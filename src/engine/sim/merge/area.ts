@@ -22,7 +22,7 @@ import { runMergeSeed } from "./seed.ts";
 import { StoryCluster } from "./story.ts";
 import { type MergeScene, mergeVerbs } from "./verbs.ts";
 
-/** A bigger world is made by a story's own rounds, or is a campaign. */
+/** Larger logs are built by a story's own rounds, or by a campaign. */
 const SIZE_MAX = 100_000;
 
 type Roles = {
@@ -51,7 +51,8 @@ const makeWorld =
     words.oneOf("register", ["local"], "local");
     if (primary === undefined || others.length > 0)
       throw words.refuse("primary: expected one node");
-    for (const id of [...storages, primary, ...secondaries, ...frontends]) nodeId(id); // words let `register` pass: here it names no node
+    // `Words` accepts `register`, which is not a valid node name here.
+    for (const id of [...storages, primary, ...secondaries, ...frontends]) nodeId(id);
     if (storages.length === 0) throw words.refuse("storage: expected one node or more");
     if (size > SIZE_MAX) throw words.refuse(`size is ${size}, at most ${SIZE_MAX}`);
     if (backupquorum > secondaries.length)
@@ -153,7 +154,7 @@ export const mergeArea: Area = defineArea({
   runSeed: runMergeSeed,
 });
 
-/** No seeds of its own: the log is part of every merge. */
+/** It has no seed runs of its own, since the merge's cover the log. */
 export const logArea: Area = defineArea(
   spec("log", "the log on a single node that has every role", logRoles, "world log size=300"),
 );

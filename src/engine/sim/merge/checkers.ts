@@ -18,7 +18,7 @@ import { openStored } from "../../store/value.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import type { MergeCluster } from "./world.ts";
 
-/** A prefix of the log as somebody swore to it. */
+/** The root of a prefix of the log, and who attested it. */
 type Sworn = { readonly root: string; readonly by: string };
 
 export class MergeCheckers {
@@ -27,27 +27,33 @@ export class MergeCheckers {
   /** The primary first. */
   private readonly order: readonly NodeId[];
   private readonly seen = new Map<NodeId, DiskImage>();
-  /** Leaf hashes of each stored row of pending entries that was looked at. */
+  /** Cache of leaf hashes for each stored row of pending entries. */
   private readonly held = new WeakMap<Uint8Array, ReadonlySet<string>>();
-  /** I2: root by size, over all nodes, files and notes, for ever. */
+  /** I2: the one root for each size, across all nodes, files and notes, for the whole run. */
   private readonly roots = new Map<number, Sworn>();
   /** Heads that became final in a register, by size. */
   private readonly final = new Map<number, string>();
   private finalMax = -1;
-  /** Sizes that must not shrink, by node and name; forgotten with the disk. */
+  /** Sizes that must not shrink, by node and name. Reset when the disk is replaced. */
   private readonly floors = new Map<string, number>();
-  /** Prefixes that a secondary's disk held before that disk was lost: they counted when they were signed. */
+  /**
+   * The size that a secondary had verified before its disk was lost. It was valid when the head was
+   * signed.
+   */
   private readonly heldBefore = new Map<NodeId, number>();
-  /** Entries that a storage node's disk held before it was lost: whoever counted on them did so rightly. */
+  /**
+   * Entries that a storage node held before its disk was lost. Receipts that relied on them were
+   * valid.
+   */
   private readonly keptBefore = new Map<NodeId, ReadonlySet<string>>();
-  /** Hashes in the primary's order so far, and how far they were looked at. */
+  /** Hashes in the primary's order so far. `orderedSize` is how far it has been checked. */
   private ordered = new Set<string>();
-  /** Hashes that were in the order of any folder of the primary. */
+  /** Hashes that were ever in the primary's order, including in directories that were replaced. */
   private readonly everOrdered = new Set<string>();
   private orderedSize = 0;
-  /** Hashes whose receipt a client holds, and counts on. */
+  /** Hashes for which a client holds a receipt. */
   readonly receipts = new Set<string>();
-  /** Set by whoever damages a disk on purpose: then a latch is no surprise. */
+  /** Set when a disk is damaged on purpose, so that a latch is expected. */
   doubtful = false;
 
   constructor(cluster: MergeCluster) {
@@ -57,9 +63,9 @@ export class MergeCheckers {
     this.log = cluster.config(cluster.shape.primary).log;
   }
 
-  /** What is wrong, or null. */
+  /** The violated invariant, or null. */
   check(): string | null {
-    // the register first: what others show is held against what became final there
+    // the register first: the other nodes are checked against the heads that became final there
     for (const id of this.order) {
       const { disk } = this.cluster.world.node(id);
       const before = this.seen.get(id);
@@ -75,7 +81,10 @@ export class MergeCheckers {
     return null;
   }
 
-  /** A disk was wiped, or an older copy put in its place: what it held is remembered, its floors are not. */
+  /**
+   * Notes that a disk was wiped or restored from an older copy. Remembers what it held and resets
+   * its floors.
+   */
   diskReplaced(id: NodeId): void {
     const before = this.seen.get(id);
     if (before !== undefined)
@@ -104,7 +113,10 @@ export class MergeCheckers {
     this.orderedSize = 0;
   }
 
-  /** Receipts of entries that were on this disk alone: with storagequorum 1 nobody promised that they outlive it. Later ones count. */
+  /**
+   * Forgets receipts for entries that were only on this disk, since storagequorum 1 does not
+   * promise that they survive it. Later receipts still count.
+   */
   private excuse(id: NodeId): void {
     const { shape, world } = this.cluster;
     const others = shape.storages.filter((each) => each !== id);
@@ -128,7 +140,7 @@ export class MergeCheckers {
     return null;
   }
 
-  /** A receipt whose entry is not in the order, or null: asked when everything was healed. */
+  /** A receipt whose entry is not in the order, or null. Checked after all faults are healed. */
   receiptMissing(): string | null {
     for (const hash of this.receipts) if (!this.ordered.has(hash)) return hash;
     return null;
@@ -196,7 +208,10 @@ export class MergeCheckers {
     return null;
   }
 
-  /** I2. What was only verified may belong to a branch that never got signed: it is held against final roots only. */
+  /**
+   * I2. A root that was only verified may belong to a branch that was never signed, so only signed
+   * roots are recorded and compared.
+   */
   private oneRoot(size: number, root: Hash, by: string, signed: boolean): string | null {
     if (size === 0) return null;
     const text = toHex(root);
@@ -262,7 +277,7 @@ export class MergeCheckers {
     return null;
   }
 
-  /** From the stored entries alone. */
+  /** Whether the node can recompute the head from its stored entries alone. */
   private canProduce(id: NodeId, head: Head): boolean {
     if (head.size === 0 || (this.heldBefore.get(id) ?? 0) >= head.size) return true;
     const snap = new DiskSnapshot(this.cluster.world.node(id).disk, id);

@@ -19,7 +19,10 @@ import { statusLine, told } from "./report.ts";
 import type { Knobs } from "./story.ts";
 import { type MergeScene, member } from "./verbs.ts";
 
-/** Behind format bytes and lengths, which would tell by themselves, and within the digits that stories show. */
+/**
+ * The default bit to flip: past the format and length bytes, where damage would be obvious, and
+ * within the digits that stories print.
+ */
 const BIT = 24;
 
 export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
@@ -149,7 +152,7 @@ export const mergeFaultVerbs: readonly Verb<MergeScene>[] = [
       story.world.savedFolder(id, name);
       story.checkers.doubtful ||= !isWipe || id === story.primary;
       story.checkers.diskReplaced(id);
-      return null; // the world's verb of that name does it
+      return null; // the general `folder` verb does the rest
     },
   },
 ];
@@ -166,7 +169,7 @@ function knob({ story }: MergeScene, words: Words): string[] {
   const ids: readonly NodeId[] = named.length === 0 ? story.nodesByRole : named;
   return told(story, () => {
     const { trace } = story.world;
-    trace.recording = false; // that they start anew is said below
+    trace.recording = false; // the restart is reported below
     story.turn(ids, knobs);
     runNow(story.world);
     trace.recording = true;
@@ -179,7 +182,7 @@ function knob({ story }: MergeScene, words: Words): string[] {
 
 type Damage = (disk: DiskImage, key: Uint8Array, bit: number) => DiskImage;
 
-/** Null where none of its rows is named: then it is the world's verb. */
+/** Returns null if no log row is named, so that the general verb handles the call. */
 function damage(
   { story }: MergeScene,
   words: Words,

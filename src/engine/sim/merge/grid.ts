@@ -15,7 +15,7 @@ export type GridCell = {
   /** Number of the boundary, from 1. */
   readonly boundary: number;
   readonly scope: GridScope;
-  /** What happened there, without the crash: `p queue commit log`. */
+  /** What happens at that boundary, for example `p queue commit log`. */
   readonly at: string;
   readonly outcome: "ok" | "not reached";
   readonly violation: { readonly invariant: string; readonly at: number } | null;
@@ -34,7 +34,7 @@ const SEED = 9_001;
 /** Three batches of different sizes, so that first, middle and last ones all occur, across a tile boundary. */
 const BATCHES = [7, 300, 40];
 
-/** The run that the grid crashes: adds, then a round, thrice. */
+/** The run that the grid crashes: three times, adds followed by a round. */
 function play(run: MergeRun): void {
   const { cluster } = run;
   let next = 0;

@@ -16,17 +16,20 @@ import type { StoryCluster } from "./story.ts";
 import type { MergeProcess } from "./world.ts";
 
 const MARKED = /^(.*?)\s+\[([\w.-]+)\]$/;
-/** Deeds that no step reports: they ended it. */
+/** Trace lines that no step reports itself, because the event ended it. */
 const ENDINGS = /: crash (before|after) |^\S+: its folder is /;
 
-/** From this age on a position's age is shown. */
+/** A position's age is shown once it is this old. */
 const OLD_MS = 10_000;
 
-/** The first eight digits of every hash. */
+/** Shortens every hash to its first eight digits. */
 export const shortened = (text: string): string =>
   text.replaceAll(/\b([0-9a-f]{8})[0-9a-f]{56}\b/g, "$1…");
 
-/** What was said while `act` ran, then its own lines: with `trace on` everything, else marks and endings. */
+/**
+ * The trace of `act`, then the lines that it returns. With `trace on` the whole trace, otherwise
+ * only marks and endings.
+ */
 export function told(story: StoryCluster, act: () => readonly string[]): string[] {
   const { trace } = story.world;
   const before = trace.position;
@@ -40,7 +43,10 @@ export function told(story: StoryCluster, act: () => readonly string[]): string[
   ).map(shortened);
 }
 
-/** A line of the answer that says what a mark says takes the mark along; lines that come again are counted. */
+/**
+ * Merges a marked trace line into an answer line that repeats it, and collapses duplicate lines
+ * with a count.
+ */
 function merged(said: readonly string[], lines: readonly string[]): string[] {
   const left = [...said];
   const own = lines.map((line) => {
@@ -51,7 +57,7 @@ function merged(said: readonly string[], lines: readonly string[]): string[] {
   return [...counted(left), ...own];
 }
 
-/** Whether the line of an answer contains the whole text of a marked line, or says its error. */
+/** Whether an answer line contains the text or the error of a marked trace line. */
 function repeats(said: string, line: string): boolean {
   const text = MARKED.exec(said)?.[1];
   if (text === undefined) return false;
@@ -73,13 +79,13 @@ function manyTimes(line: string, count: number): string {
     : withMark(`${text} (${count} times)`, mark);
 }
 
-// ------------------------------------------------------------------ what a step came to
+// ------------------------------------------------------------------ results of steps
 
-/** Lines about a process that has ended, or has not. */
+/** Lines about a step's process, whether or not it has ended. */
 export function stepLines(process: MergeProcess, said: readonly string[]): string[] {
   const label = labelOf(process);
   if (process.end === null) return [`${label}: still at work`];
-  if (process.end.kind !== "done") return []; // told by its ending
+  if (process.end.kind !== "done") return []; // the trace reports how it ended
   const result = process.end.body as StepResult;
   const marked = said.filter((line) => MARKED.test(line));
   const notes = result.notes.filter(
@@ -119,7 +125,7 @@ function outcome(primary: NodeId, { step, target, counts, changed, error }: Step
   }
 }
 
-// ------------------------------------------------------------------ where everything stands
+// ------------------------------------------------------------------ status
 
 /** `a b p s1 f up, signed 90, epoch 1` */
 export function statusLine(story: StoryCluster): string {
@@ -179,7 +185,10 @@ export function statusLines(story: StoryCluster): string[] {
   return lines.map(shortened);
 }
 
-/** `merge explain`: the formula in force with its numbers, the reading that is not used, and who is waited for. */
+/**
+ * `merge explain`: the effective formula with its numbers, the unused alternative, and who is being
+ * waited for.
+ */
 export function explainLines(story: StoryCluster, k: number): string[] {
   const { primary } = story.shape;
   const choice = choose(story.snapOf(primary), story.config(primary), k);
@@ -216,7 +225,7 @@ export function explainLines(story: StoryCluster, k: number): string[] {
   ].map(shortened);
 }
 
-/** A position that was written long ago says so. */
+/** Shows the age of a position that was written long ago. */
 const ageText = (nowMs: number, timeMs: number | null): string =>
   timeMs === null || nowMs - timeMs < OLD_MS
     ? ""

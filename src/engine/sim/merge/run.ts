@@ -13,7 +13,7 @@ import { MergeAdds } from "./adds.ts";
 import { MergeCheckers } from "./checkers.ts";
 import { MergeCluster, type MergeWorldOptions, resultOf } from "./world.ts";
 
-/** Rounds within which a healed cluster has signed and published all it promised. */
+/** A healed cluster must sign and publish everything it promised within this many rounds. */
 const HEALED_ROUNDS_MAX = 12;
 
 export class MergeRun {
@@ -22,7 +22,7 @@ export class MergeRun {
   private readonly adds: MergeAdds;
   private restored = false;
 
-  /** A cluster that is up, with its first head made. */
+  /** Starts a cluster and makes its first head. */
   constructor(options: MergeWorldOptions) {
     this.cluster = new MergeCluster(options);
     this.checkers = new MergeCheckers(this.cluster);
@@ -38,7 +38,7 @@ export class MergeRun {
     );
   }
 
-  /** The disk of a node that is not the primary is gone. */
+  /** Wipes the disk of a node other than the primary. */
   wipe(id: NodeId): void {
     const { world } = this.cluster;
     world.crashNode(id);
@@ -47,7 +47,7 @@ export class MergeRun {
     world.startNode(id);
   }
 
-  /** A saved copy of a folder is put in its place. */
+  /** Restores a saved copy of a node's directory. */
   restore(id: NodeId, name: string): void {
     const { world } = this.cluster;
     this.restored = true;
@@ -58,7 +58,7 @@ export class MergeRun {
     world.startNode(id);
   }
 
-  /** Ends every fault, starts every node anew, and runs rounds until nothing is owed. */
+  /** Ends every fault, restarts every node, and runs rounds until nothing is outstanding. */
   heal(): void {
     const { world, nodeIds } = this.cluster;
     healLinks(world);
@@ -81,12 +81,13 @@ export class MergeRun {
       if (this.unfinished() === null) return;
     }
     const missing = this.unfinished();
-    // an old folder is rightly kept from signing: the seed only asks that nothing wrong was signed
+    // a restored directory is rightly kept from signing; the seed only requires that nothing wrong
+    // was signed
     if (missing !== null && !(this.restored && shut) && world.violations.length === 0)
       world.violations.push({ invariant: `I9 ${missing}`, at: world.eventCount });
   }
 
-  /** What a healed cluster still owes, or null. */
+  /** What a healed cluster has yet to do, or null. */
   private unfinished(): string | null {
     const { shape, world } = this.cluster;
     const { log } = this.cluster.config(shape.primary);

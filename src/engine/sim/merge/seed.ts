@@ -15,7 +15,7 @@ import type { Tape } from "../world/tape.ts";
 import { MergeRun } from "./run.ts";
 import type { MergeCluster, MergeShape } from "./world.ts";
 
-/** Events of a safety phase where nobody says: enough for a dozen rounds with faults. */
+/** Default length of the safety phase: enough events for a dozen rounds with faults. */
 export const SEED_EVENTS = 3_000;
 const FAULTS = [
   "crash",
@@ -29,7 +29,7 @@ const FAULTS = [
   "late-swap",
   "replay",
 ] as const;
-/** What may reach a node again, or late, from a process that is gone: it was on its way in a socket. */
+/** Messages that may arrive again or late from a dead process, having been in a socket buffer. */
 const REPLAYED = [
   "dist.publish",
   "backup.verify",
@@ -40,9 +40,12 @@ const REPLAYED = [
   "register.swap",
 ];
 const SWAPS = { kind: "register.swap", from: "*", to: "*" };
-/** Between two deeds time moves no further: a timer of an hour is for other seeds than those of a merge round. */
+/**
+ * Time advances at most this much between two actions, so that hour-long timers do not dominate a
+ * merge seed.
+ */
 const DRIFT_MS_MAX = 15_000;
-/** Distinct entries that clients of one seed submit: few, so that repeats meet. */
+/** Distinct entries per seed. Few enough that duplicates occur. */
 const ENTRY_COUNT = 400;
 
 export function runMergeSeed(seed: number, how: SeedOptions = {}): SeedReport {
@@ -67,7 +70,7 @@ function drawShape(dice: Prng): MergeShape {
     primary: name("p"),
     secondaries,
     frontends: frontends.toSorted(),
-    // mostly above 0: only then does a register that is a local record guard anything
+    // usually above 0, since a local register protects nothing otherwise
     backupquorum:
       secondaryCount > 0 && nextChance(dice, 0.75)
         ? 1 + nextBelow(dice, secondaryCount)
@@ -84,13 +87,18 @@ class SeedRun {
   private readonly dice: Prng;
   private readonly merge: MergeRun;
   private readonly cluster: MergeCluster;
-  /** Faults this seed may use; drawn once, so that some seeds are about one thing. */
+  /** The faults that this seed may use. Drawn once, so that some seeds focus on one kind. */
   private readonly allowed: ReadonlySet<(typeof FAULTS)[number]>;
   private restored = false;
   private wiped = false;
-  /** A storage node whose disk is lost, and the event from which on it may be; null where none is. */
+  /**
+   * The storage node that will lose its disk, and the earliest event for that; null if none does.
+   */
   private loss: { readonly id: NodeId; readonly at: number } | null;
-  /** A secondary that is not backed up in the first half: so that a restored primary meets one that knows nothing. */
+  /**
+   * A secondary that is not backed up in the first half, so that a restored primary can meet one
+   * that knows nothing.
+   */
   private readonly cold: NodeId | null;
 
   constructor(seed: number, { eventsMax = SEED_EVENTS, onWorld, tape }: SeedOptions) {
@@ -126,8 +134,9 @@ class SeedRun {
   }
 
   /**
-   * A storage node other than the primary loses its disk, in a seed where no folder is restored: what else was on one disk
-   * only is then rightly gone with it. Dice of its own: the other seeds stay what they were.
+   * Picks a storage node other than the primary to lose its disk. Not in seeds that restore a
+   * directory, where data on only one disk could legitimately be lost. Uses its own generator, so
+   * that other seeds are unaffected.
    */
   private drawLoss(): SeedRun["loss"] {
     const dice = prng(this.seed ^ 0xd15c);
@@ -256,8 +265,9 @@ class SeedRun {
   }
 
   /**
-   * One secondary loses its disk, once a seed; never one that is a storage node too: those have a draw of their own. Never
-   * beside a restored primary: with both gone no copy of a signed entry may be left, and no rule can help.
+   * Wipes one secondary, at most once per seed. Storage nodes are excluded, since they have their
+   * own draw. Never combined with a restored primary: then no copy of a signed entry might remain,
+   * and no protocol could help.
    */
   private wipe(): void {
     const { shape } = this.cluster;

@@ -19,7 +19,7 @@ import { MergeAdds } from "./adds.ts";
 import { MergeCheckers } from "./checkers.ts";
 import { MergeCluster, type MergeIn, type MergeReply, type MergeShape } from "./world.ts";
 
-/** Settings that a story may turn; the node starts anew for it, as after an edit of its config.toml. */
+/** Settings that a story may change. The node restarts, as after an edit of its config.toml. */
 export type Knobs = {
   -readonly [Name in
     | "backupquorum"
@@ -31,25 +31,27 @@ export type Knobs = {
 type OpenShape = { -readonly [Name in keyof MergeShape]: MergeShape[Name] };
 type DaemonCore = Core<MergeIn, Answer, Request, MergeReply>;
 
-/** A client waits so long for a receipt: longer than a storage node looks for others to keep the entry. */
+/**
+ * How long a client waits for a receipt: longer than a storage node tries to replicate the entry.
+ */
 const ADD_WAIT_MS = 10_000;
-/** Entries of one request while a world of a given size is made. */
+/** Entries per request while building a world of a given size. */
 const GROW_COUNT = 4_096;
-/** The storage role's reminder to forget bytes comes back for ever. */
+/** The storage role's cleanup timer repeats forever. */
 const PERIODIC_TIMER = /\.keep$/;
 
 export class StoryCluster extends MergeCluster {
   readonly checkers: MergeCheckers;
-  /** Secondaries whose word on a root is made up. */
+  /** Secondaries that report false roots. */
   readonly liars = new Set<NodeId>();
-  /** Whether verbs answer with every message, timer and flush, or with deeds and marks only. */
+  /** Whether verbs print every message, timer and flush, or only actions and marks. */
   tracing = false;
   /** Number of the next generated entry. */
   nextEntry = 0;
   private readonly open: OpenShape;
   private readonly knobs = new Map<NodeId, Knobs>();
   private readonly adds: MergeAdds;
-  /** What was found wrong and said already. */
+  /** Violations that were already reported. */
   private readonly said = new Set<string>();
 
   constructor(seed: number, shape: MergeShape) {
@@ -96,7 +98,7 @@ export class StoryCluster extends MergeCluster {
     );
   }
 
-  /** Everything up, and nothing else: `log init` has not been run. */
+  /** Starts all nodes, without running `log init`. */
   beginBare(): void {
     const { world } = this;
     world.trace.recording = false;
@@ -106,7 +108,10 @@ export class StoryCluster extends MergeCluster {
     world.trace.recording = true;
   }
 
-  /** Everything up, the first head made, and `size` entries signed and published; nothing of it is told, and the watch begins behind it. */
+  /**
+   * Starts all nodes, makes the first head, and signs and publishes `size` entries. None of this is
+   * traced, and invariant checks start afterwards.
+   */
   begin(size: number): void {
     const { world } = this;
     world.trace.recording = false;
@@ -128,13 +133,13 @@ export class StoryCluster extends MergeCluster {
     world.trace.recording = true;
   }
 
-  /** The next `count` generated entries, or those from number `from` on; `bytes` long where that is given. */
+  /** Generates `count` entries, starting at number `from`, padded to `bytes`. */
   generate(count: number, from = this.nextEntry, bytes = 0): Uint8Array[] {
     this.nextEntry = Math.max(this.nextEntry, from + count);
     return Array.from({ length: count }, (_, i) => utf8(`entry ${from + i}`.padEnd(bytes, ".")));
   }
 
-  /** A client's add, until it is answered or the client gave up waiting. */
+  /** Adds entries and runs until the client gets an answer or gives up. */
   add(storage: NodeId, entries: readonly Uint8Array[]): ClientCall<MergeReply> {
     const call = this.world.request(storage, { kind: "add", bundle: bundleOf(entries) });
     this.adds.follow(call);
@@ -142,7 +147,7 @@ export class StoryCluster extends MergeCluster {
     return call;
   }
 
-  /** Turns knobs of some nodes; those that are up start anew. */
+  /** Changes settings of some nodes and restarts those that are up. */
   turn(ids: readonly NodeId[], knobs: Knobs): void {
     for (const id of ids) this.knobs.set(id, { ...this.knobs.get(id), ...knobs });
     if (ids.includes(this.primary)) {
@@ -154,7 +159,7 @@ export class StoryCluster extends MergeCluster {
     this.startNodes(up);
   }
 
-  /** What was found wrong, once; a row that was damaged on purpose is for the cores to find. */
+  /** Reports each violation once. Rows damaged on purpose are left for the cores to find. */
   private check(): string | null {
     try {
       const wrong = this.adds.check() ?? this.checkers.check();
@@ -168,7 +173,7 @@ export class StoryCluster extends MergeCluster {
     }
   }
 
-  /** Puts a liar's mouth before a secondary's daemon: silent until the node is among the liars. */
+  /** Wraps a secondary's daemon so that it lies while the node is in `liars`. */
   private letLie(id: NodeId): void {
     const node = this.world.node(id);
     const services = new Map(
@@ -193,7 +198,7 @@ export class StoryCluster extends MergeCluster {
   }
 }
 
-/** Another root where one is sworn to. */
+/** Falsifies the root in a `backup.verified` answer. */
 function untrue(body: MergeReply): MergeReply {
   if (!("kind" in body) || body.kind !== "backup.verified") return body;
   return { ...body, root: body.root.map((byte) => byte ^ 0xff) };

@@ -22,7 +22,7 @@ import { type MergeProcess, type MergeReply, resultOf } from "./world.ts";
 
 export type MergeScene = Scene & { readonly story: StoryCluster };
 
-/** Rounds of one verb: a story that needs more says so in more lines. */
+/** Maximum rounds per verb. A story that needs more repeats the verb. */
 const ROUNDS_MAX = 100;
 const ENTRIES_MAX = 100_000;
 
@@ -264,7 +264,7 @@ function backup(story: StoryCluster, words: Words): string[] {
   return told(story, () => backupSome(story, targets[0] as NodeId, chunks));
 }
 
-/** A copy that is cut short: the step is killed when so many chunks of entries were acknowledged. */
+/** An interrupted copy: kills the step once this many chunks of entries are acknowledged. */
 function backupSome(story: StoryCluster, secondary: NodeId, chunks: number): string[] {
   const { world } = story;
   const process = story.startStep({ step: "backup", secondary });
@@ -307,7 +307,10 @@ function runRounds(story: StoryCluster, words: Words): string[] {
   return lines.length === 0 ? ["nothing changed"] : lines;
 }
 
-/** Each step that is not running starts; time passes; those that ended meanwhile, and those still at work, are told. */
+/**
+ * Starts each step that is not running, lets one interval pass, and reports the steps that ended or
+ * are still running.
+ */
 function sideBySide(story: StoryCluster): string[] {
   const { world, primary } = story;
   return told(story, () => {
@@ -338,7 +341,7 @@ const changes = (processes: readonly MergeProcess[]): string[] =>
     )
     .flatMap((process) => stepLines(process, []));
 
-/** The one of these nodes with that name. */
+/** The node with this name among `nodes`. */
 export function member(nodes: readonly NodeId[], name: string, what: string): NodeId {
   const found = nodes.find((id) => id === name);
   if (found === undefined)

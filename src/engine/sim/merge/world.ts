@@ -66,9 +66,9 @@ export class MergeCluster {
   readonly nodeIds: readonly NodeId[];
   readonly world: MergeWorld;
   private readonly seed: number;
-  /** Starts of each node's daemon: they name its runs. */
+  /** How often each node's daemon has started, which names its runs. */
   private readonly boots = new Map<NodeId, number>();
-  /** What every node's config says alike; deriving keys is dear. */
+  /** The config shared by all nodes. Cached, since deriving keys is slow. */
   private readonly common: Omit<
     MergeConfig,
     "self" | "boot" | "logSeed" | "cosignerSeed" | "receiptSeed"
@@ -95,7 +95,7 @@ export class MergeCluster {
     }
   }
 
-  /** What config.toml would say to this node; keys follow from seed and name. */
+  /** This node's equivalent of config.toml. Keys are derived from the seed and the name. */
   config(self: NodeId): MergeConfig {
     const isPrimary = self === this.shape.primary;
     return {

@@ -27,11 +27,11 @@ import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import { DAEMON } from "../world/process.ts";
 import type { PaxosCluster } from "./world.ts";
 
-/** A version as it was chosen, for ever. */
+/** A chosen version, which must never change. */
 type Chosen = {
   readonly hash: Uint8Array;
   readonly ops: Batch;
-  readonly by: NodeId /** Of the leader that learned it first. */;
+  readonly by: NodeId /** The ballot of the leader that learned it first. */;
   readonly ballot: Ballot;
 };
 /** What was last seen of a node. */
@@ -47,7 +47,7 @@ type Seen = {
   isFlagged: boolean;
   leading: PaxosState["leading"];
   process: number;
-  /** Of its daemon, as of this event; null where it is down. */
+  /** Its daemon's state as of this event; null if it is down. */
   state: PaxosState | null;
   /** Accepted entries on disk, by version. */
   accepted: Map<number, Ballot>;
@@ -71,15 +71,17 @@ const NOTHING: Seen = {
 export class PaxosCheckers {
   /** By version; index 0 is unused. */
   readonly chosen: (Chosen | undefined)[] = [];
-  /** The newest version that a client was told of. */
+  /** The newest version acknowledged to a client. */
   acknowledged = 0;
   /** The maps of members that were chosen, oldest first. */
   private readonly maps: ClusterMap[] = [];
-  /** Who looks at each new version: client histories. */
+  /** Called for each new version, to check client histories. */
   onChosen: ((version: number, ops: Batch) => string | null) | null = null;
   private readonly cluster: PaxosCluster;
   private readonly seen = new Map<NodeId, Seen>();
-  /** Node and hash of a batch: held by a disk that was lost before a client was told. */
+  /**
+   * Batches, by node and hash, that were on a disk that was lost before the client was answered.
+   */
   private readonly heldBefore = new Set<string>();
   private readonly leaders = new Map<number, NodeId>();
   /** Values of every key after each version that touched it, oldest first. */
@@ -87,7 +89,9 @@ export class PaxosCheckers {
     string,
     { readonly version: number; readonly value: Uint8Array | null }[]
   >();
-  /** Votes by their stored form, which never changes: a disk of hundreds is looked through at each new one. */
+  /**
+   * Decoded votes by their immutable stored form, since each new vote rescans hundreds on the disk.
+   */
   private readonly decodedVotes = new WeakMap<Uint8Array, StoredAccepted>();
 
   constructor(cluster: PaxosCluster) {
@@ -95,7 +99,7 @@ export class PaxosCheckers {
     for (const id of cluster.nodeIds) this.seen.set(id, { ...NOTHING, accepted: new Map() });
   }
 
-  /** What is wrong, or null. */
+  /** The violated invariant, or null. */
   check(): string | null {
     for (const id of this.cluster.nodeIds) {
       const wrong = this.checkNode(id, this.seen.get(id) as Seen);
@@ -104,7 +108,10 @@ export class PaxosCheckers {
     return this.rivals();
   }
 
-  /** I13: where a leader may still read on its leases, nobody leads under a newer ballot: it could have answered a write since. */
+  /**
+   * I13: while a leader may still read on its leases, no node leads under a newer ballot, since
+   * that one could have acknowledged a write.
+   */
   private rivals(): string | null {
     let newest: { readonly id: NodeId; readonly ballot: Ballot } | null = null;
     const others: NodeId[] = [];
@@ -139,12 +146,12 @@ export class PaxosCheckers {
     return this.maps.at(-1) ?? null;
   }
 
-  /** The same unless it is the first, which changes nobody. */
+  /** The newest map, unless it is the first, which changes no member. */
   get change(): ClusterMap | null {
     return this.maps.length > 1 ? this.map : null;
   }
 
-  /** Who decided a version: a change is in force from the next one on. */
+  /** The map that decided a version. A change takes effect from the next version on. */
   private mapFor(version: number): ClusterMap {
     return this.maps.findLast((map) => map.version < version) ?? configMap(this.cluster.members);
   }
@@ -167,7 +174,7 @@ export class PaxosCheckers {
     return { version: 0, value: null };
   }
 
-  /** I2: what a client was told is on the disks of a majority. */
+  /** I2: a version acknowledged to a client is on the disks of a majority. */
   told(version: number): string | null {
     if (version <= this.acknowledged) return null;
     this.acknowledged = version;
@@ -189,7 +196,7 @@ export class PaxosCheckers {
 
   private holds(id: NodeId, version: number): boolean {
     const snap = this.cluster.snapOf(id);
-    // a flag alone takes nothing away: the store is whole until it is cleared
+    // the flag alone removes nothing: the store is complete until it is cleared
     if (historyIn(snap).last >= version && syncRows.flag(snap)?.isCleared !== true) return true;
     const wanted = this.chosen[version]?.hash;
     const row = snap.get("accepts", acceptsKeys.accepted(version));
@@ -233,7 +240,10 @@ export class PaxosCheckers {
     );
   }
 
-  /** Its store is being replaced: what it had binds it no more, what it promised does. Compared as a whole when the flag falls. */
+  /**
+   * While a store is being replaced, only the node's promises are checked. The store is compared in
+   * full once the flag is cleared.
+   */
   private checkFlagged(id: NodeId, seen: Seen): string | null {
     const { disk } = this.cluster.world.node(id);
     Object.assign(seen, { last: 0, lastHash: null });
@@ -317,7 +327,7 @@ export class PaxosCheckers {
     this.leaders.set(state.epoch, id);
     for (let version = state.last + 1; version <= this.acknowledged; version++) {
       const [entry, known] = [state.accepted.get(version), this.chosen[version]];
-      // a collector that slept through a newer leader only thinks that it leads
+      // a collector that missed a newer leader only thinks that it leads
       if (known !== undefined && compareBallots(known.ballot, leading.ballot) >= 0) continue;
       if (entry === undefined || known === undefined || !equalBytes(entry.hash, known.hash))
         return `I2 ${id} leads under ${ballotText(leading.ballot)} without version ${version}, which was acknowledged`;
@@ -340,7 +350,7 @@ export class PaxosCheckers {
     )) {
       const { version, ballot } = this.decodedVotes.get(stored) ?? this.readOnce(id, key, stored);
       accepted.set(version, ballot);
-      // what is accepted goes when it is applied, the promise stays
+      // an accepted entry is removed once applied; the promise stays
       if (compareBallots(ballot, promised) > 0)
         return `I4 ${id} has version ${version} of ${ballotText(ballot)} on disk, and the promise of ${ballotText(promised)}`;
       const before = seen.accepted.get(version);
@@ -403,7 +413,10 @@ export class PaxosCheckers {
     return null;
   }
 
-  /** A disk is about to be lost, or replaced by an older copy: what it once said binds it no more, what it held was held. */
+  /**
+   * Call before a disk is lost or restored from an older copy. Its past state no longer binds it,
+   * but what it held still counts as having been held.
+   */
   diskReplaced(id: NodeId): void {
     const snap = this.cluster.snapOf(id);
     for (const { batch } of storedAccepted(snap))

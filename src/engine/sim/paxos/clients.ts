@@ -15,10 +15,16 @@ import type { PaxosCheckers } from "./checkers.ts";
 import type { PaxosCall, PaxosCluster } from "./world.ts";
 
 type Ask = RequestOf<"kv.put" | "kv.delete" | "kv.read">;
-/** One request under way; `floor` is the newest version that any operation had named when it began. */
+/**
+ * A request in flight. `floor` is the newest version that any operation had returned when it
+ * started.
+ */
 type Open = { readonly call: PaxosCall; readonly body: Ask; readonly floor: number };
 
-/** Clients that ask one node at one moment: mostly one, or a few whose requests are taken together (duty 11). */
+/**
+ * Maximum clients that ask one node at the same moment, so that their requests are stepped together
+ * (duty 11). Usually there is one.
+ */
 const TOGETHER_MAX = 6;
 export const drawTogether = (dice: Prng): number =>
   nextChance(dice, 0.3) ? 2 + nextBelow(dice, TOGETHER_MAX - 1) : 1;
@@ -27,12 +33,14 @@ export class PaxosClients {
   readonly checkers: PaxosCheckers;
   private readonly cluster: PaxosCluster;
   private readonly open: Open[] = [];
-  /** Newest version that an operation which ended has named. */
+  /** The newest version returned by a completed operation. */
   private ended = 0;
   private lastValue = 0;
-  /** Values of writes that were surely not done. */
+  /** Values of writes that were definitely refused. */
   private readonly refused = new Set<string>();
-  /** How often each value was asked to be written: people try again, and then nobody can tell which write a value is of. */
+  /**
+   * How often each value was submitted. After a retry, a value cannot be attributed to one write.
+   */
   private readonly askedCounts = new Map<string, number>();
   /** How requests ended, by kind or code. */
   readonly endings = new Map<string, number>();
@@ -63,13 +71,14 @@ export class PaxosClients {
     this.refused.delete(value);
   }
 
-  /** Looks at what was answered since the last event. */
+  /** Checks the requests answered since the last event. */
   check(): string | null {
     for (let at = 0; at < this.open.length; ) {
       const each = this.open[at] as Open;
       const { state, body } = each.call;
       const isAhead = body?.kind === "kv.written" && body.version > this.checkers.newest;
-      // A leader that crashed right after it answered: its write is judged when another node is seen to have that version.
+      // If a leader crashed right after answering, its write is checked once another node has that
+      // version.
       if (isAhead) this.ended = Math.max(this.ended, body.version);
       if (state === "waiting" || isAhead) {
         at++;

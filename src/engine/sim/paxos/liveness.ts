@@ -11,7 +11,10 @@ import type { PaxosCall, PaxosCluster } from "./world.ts";
 const PROGRESS_MS = 10_000;
 const AGAIN_MS = 100;
 
-/** What is wrong, or null: also where another invariant broke meanwhile. */
+/**
+ * Describes a write that makes no progress. Null if all succeed, or if another invariant broke
+ * meanwhile.
+ */
 export function stuckWrite(
   { world }: Pick<PaxosCluster, "world">,
   clients: PaxosClients,

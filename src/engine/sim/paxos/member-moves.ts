@@ -11,16 +11,16 @@ import type { PaxosCheckers } from "./checkers.ts";
 import type { PaxosCluster } from "./world.ts";
 
 const SHARE = 0.12;
-/** Of what a seed does. */
+/** Percentage of a seed's actions that change membership. */
 const MOVES_PERCENT = 3;
-/** With fewer, one fault more and nothing is decided. */
+/** With fewer members, one more fault would stop all decisions. */
 const MEMBERS_MIN = 2;
 const AGAIN_MS = 500;
 /** Longer than a client's call waits. */
 const SETTLE_MS = 5_000;
 
 export class MemberMoves {
-  /** Whether this seed has any. */
+  /** Whether this seed changes membership at all. */
   readonly areDrawn: boolean;
   private readonly dice: Prng;
   private readonly cluster: PaxosCluster;
@@ -42,11 +42,11 @@ export class MemberMoves {
     return this.members.some((member) => member.id === id);
   }
 
-  /** Whoever left is taken in again; false where that is not done within `withinMs`. */
+  /** Adds back every member that left. False if that takes longer than `withinMs`. */
   bringBack(withinMs: number): boolean {
     const { cluster } = this;
     const { world } = cluster;
-    this.settle(); // else somebody may still be removed
+    this.settle(); // otherwise a removal may still be in flight
     const missing = (): NodeId[] => cluster.nodeIds.filter((id) => !this.isMember(id));
     for (
       const endMs = world.nowMs + withinMs;
@@ -62,8 +62,9 @@ export class MemberMoves {
   }
 
   /**
-   * Every node runs until what is under way is decided, and heard of: a change is chosen by those who voted before it, and while
-   * a new member does not know of it, one death among two may leave nobody who can be elected.
+   * Runs all nodes until pending changes are decided and known. A change is chosen by the previous
+   * voters, and until a new member learns of it, the death of one of two may leave no one who can
+   * be elected.
    */
   settle(): void {
     const { world } = this.cluster;
@@ -71,7 +72,7 @@ export class MemberMoves {
     runFor(world, SETTLE_MS, () => world.violations.length > 0);
   }
 
-  /** Now and then. */
+  /** Occasionally adds or removes a member. */
   maybe(): void {
     if (!this.areDrawn || nextBelow(this.dice, 100) >= MOVES_PERCENT) return;
     const { cluster, dice } = this;
@@ -84,7 +85,10 @@ export class MemberMoves {
       this.ask(at, joins ? "add" : "remove", id);
   }
 
-  /** Those who stay must be able to decide: a laggard is copied to by a leader, whom only a majority elects. */
+  /**
+   * The remaining members must be able to decide, since a laggard needs a leader to sync, and a
+   * leader needs a majority.
+   */
   private mayLeave(id: NodeId): boolean {
     const others = this.members.filter((member) => member.id !== id);
     return (

@@ -32,7 +32,7 @@ import { stuckWrite } from "./liveness.ts";
 import { MemberMoves } from "./member-moves.ts";
 import { lagCountOf, PaxosCluster } from "./world.ts";
 
-/** Events of a safety phase where nobody says: a few dozen seconds of virtual time with a dozen faults. */
+/** Default length of the safety phase: a few dozen seconds of virtual time with a dozen faults. */
 export const SEED_EVENTS = 6_000;
 /** Versions that a trim leaves. */
 const KEEP_COUNT = 12;
@@ -78,11 +78,14 @@ class SeedRun {
   private readonly cluster: PaxosCluster;
   private readonly clients: PaxosClients;
   private readonly moves: MemberMoves;
-  /** Faults this seed may use; drawn once, so that some seeds are about one thing. */
+  /** The faults that this seed may use. Drawn once, so that some seeds focus on one kind. */
   private readonly allowed: ReadonlySet<(typeof FAULTS)[number]>;
-  /** A node whose disk was lost, until its new one was taken in. */
+  /** A node that lost its disk, until the cluster has accepted the new one. */
   private lost: NodeId | null = null;
-  /** Mostly no faults at all for a while: leases and pipelines need quiet to fill. */
+  /**
+   * Percentage of actions that are faults. It is low, since leases and pipelines need quiet periods
+   * to fill.
+   */
   private readonly faultShare: number;
 
   constructor(seed: number, { eventsMax = SEED_EVENTS, nodeCount, onWorld, tape }: SeedOptions) {
@@ -243,7 +246,7 @@ class SeedRun {
     this.cluster.world.startNode(id);
   }
 
-  /** The new disk is to vote: asked of any node, until the map says so. */
+  /** Asks a random node to replace the member's disk, until the map shows the new one. */
   private takeIn(id: NodeId): void {
     const member = this.clients.checkers.map?.members.find((each) => each.id === id);
     const birth = this.cluster.birthOf(id);
@@ -255,7 +258,10 @@ class SeedRun {
     }
   }
 
-  /** The leader is cut off while it may still read on its leases; those who gave them are stopped, or start anew. */
+  /**
+   * Cuts off the leader while it may still read on its leases. The nodes that granted them fall
+   * silent or restart.
+   */
   private coup(leader: NodeId): void {
     const { world, nodeIds } = this.cluster;
     const isQuiet = nextChance(this.dice, 0.5);
@@ -287,7 +293,10 @@ class SeedRun {
     }
   }
 
-  /** All start anew, and the first two, who may be of one rank, do not hear each other: both may win, and collect at once. */
+  /**
+   * Restarts all nodes and cuts the link between the first two, which may share a rank. Both can
+   * then win and collect at once.
+   */
   private duel(): void {
     const { world, nodeIds } = this.cluster;
     const [one, two, ...others] = nodeIds as [NodeId, NodeId, ...NodeId[]];
@@ -307,11 +316,12 @@ class SeedRun {
 
   // ── liveness phase ───────────────────────────────────────────────────────────────────────────────────────────────
 
-  /** A majority comes back, on whole links; the others stay as dead as they are. */
+  /** Brings a majority back on healthy links. The other nodes stay down. */
   private heal(): void {
     const { world, nodeIds } = this.cluster;
     healLinks(world);
-    if (this.moves.areDrawn) this.moves.settle(); // a change that is under way would change who is to be there in the end
+    // A pending change would alter who must be present at the end.
+    if (this.moves.areDrawn) this.moves.settle();
     const live = this.drawMajority();
     if (live.length * 2 <= this.moves.members.length) return;
     for (const id of nodeIds) {
@@ -332,7 +342,7 @@ class SeedRun {
   private drawMajority(): NodeId[] {
     const nodeIds = this.cluster.nodeIds.filter((id) => this.moves.isMember(id));
     const least = majorityAmong(nodeIds.length);
-    // whoever is behind what others trimmed needs the store's synchronisation, which is not what this phase is about
+    // a node behind the others' trim point needs store sync, which this phase does not test
     const first = Math.max(...nodeIds.map((id) => this.firstLeftBy(id)));
     const left = nodeIds.filter(
       (id) => historyIn(this.cluster.snapOf(id)).last + 1 >= first && !this.isForeign(id),
@@ -344,7 +354,10 @@ class SeedRun {
     );
   }
 
-  /** Trims that a node applied, knows of or accepted: a proposed one waits for nobody who is down, and is chosen before he is back (seed 4546). */
+  /**
+   * The first version left by any trim that this node applied, knows of or accepted. A proposed
+   * trim does not wait for a node that is down, and may be chosen before it returns.
+   */
   private firstLeftBy(id: NodeId): number {
     const snap = this.cluster.snapOf(id);
     const state = this.cluster.stateOf(id);
@@ -358,7 +371,7 @@ class SeedRun {
       state?.last ?? 0,
       ...accepted.map(({ version }) => version),
     );
-    const next = newest + 1 - KEEP_COUNT; // a trim waits for nobody who has not joined yet (seed 369)
+    const next = newest + 1 - KEEP_COUNT; // a trim does not wait for a node that has not joined yet
     return Math.max(
       next,
       historyIn(snap).first,

@@ -51,17 +51,17 @@ export type SyncProfile = Pick<
 export type PaxosWorldOptions = {
   readonly seed: number;
   readonly nodeCount: number;
-  /** Nodes beside the members: none of them votes before it is added. */
+  /** Extra nodes that are not members. They do not vote until they are added. */
   readonly spareCount?: number;
   readonly recording: boolean;
-  /** Trim keeps so many versions. */
+  /** How many versions a trim keeps. */
   readonly keepCount: number;
-  /** So many chosen versions may wait to be applied; as many as on a real node by default. */
+  /** How many chosen versions may wait to be applied. Defaults to the value of a real node. */
   readonly lagCount?: number;
   readonly timing?: Partial<PaxosTiming>;
-  /** Store synchronisation beside Paxos; without it a node that falls too far behind stays there. */
+  /** Enables store sync. Without it, a node that falls too far behind never catches up. */
   readonly sync?: SyncProfile;
-  /** The first two members have one rank: the number tells them apart. */
+  /** Gives the first two members the same rank, so that their numbers break the tie. */
   readonly sharesRank?: boolean;
   readonly link?: Partial<LinkFaults>;
   readonly flushMs?: readonly [number, number];
@@ -75,7 +75,7 @@ const wire: WireCodec<Request, Answer, Request, Answer> = {
   decodeAnswer: (raw) => answers.decode(raw),
 };
 
-/** What a settled cluster goes on doing for ever. */
+/** Timers that repeat forever in a settled cluster. */
 const PERIODIC: readonly string[] = [RENEW_TIMER, SWEEP_TIMER];
 const NAMES = "abcdefghi";
 export const NODES_MAX = NAMES.length;
@@ -95,7 +95,7 @@ export class PaxosCluster {
   private bootCount = 0;
   /** Cores of the daemons that run, or ran last. */
   private readonly cores = new Map<NodeId, ReplicaCore | MemberCore>();
-  /** Of the process that each node runs last. */
+  /** The open snapshots of each node's latest process. */
   private readonly views = new Map<NodeId, ReadonlyMap<number, Tree>>();
 
   constructor(options: PaxosWorldOptions) {
@@ -131,12 +131,15 @@ export class PaxosCluster {
     return this.births.get(id) ?? new Uint8Array(8);
   }
 
-  /** Of the next disk that the node gets. */
+  /** The birth id of the node's next disk. */
   freshBirth(id: NodeId): Uint8Array {
     return digest(`${this.options.seed}/${id}/${this.world.eventCount}`).slice(0, 8);
   }
 
-  /** The node's disk is gone, and that of this birth in its place: the earlier one, or an empty one. Returns the birth of the one that was there. */
+  /**
+   * Replaces the node's disk by the one with birth id `next` (an earlier disk, or else an empty
+   * one). Returns the birth id of the old disk.
+   */
   loseDisk(id: NodeId, next: Uint8Array | null = null): Uint8Array {
     if (this.isUp(id)) this.world.crashNode(id, "none");
     const was = this.birthOf(id);
@@ -180,7 +183,7 @@ export class PaxosCluster {
     };
   }
 
-  /** One that nobody closes keeps what commits free for ever. */
+  /** Open snapshots. One that is never closed would pin freed pages forever. */
   openViewCount(id: NodeId): number {
     return this.views.get(id)?.size ?? 0;
   }
@@ -215,7 +218,7 @@ export class PaxosCluster {
     };
   }
 
-  /** The synchronisation's part of it; null too where there is none. */
+  /** The node's sync state; null if it is down or has no sync. */
   syncOf(id: NodeId): SyncState | null {
     const core = this.isUp(id) ? this.cores.get(id) : undefined;
     return core !== undefined && "sync" in core ? core.sync : null;
@@ -234,7 +237,10 @@ export class PaxosCluster {
     return new DiskSnapshot(this.world.node(id).disk, id);
   }
 
-  /** Up or not, its disk could vote, and learn by Paxos alone what it lacks. */
+  /**
+   * Whether the node's disk could vote and catch up through Paxos alone, whether or not the node is
+   * up.
+   */
   isWhole(id: NodeId): boolean {
     const snap = this.snapOf(id);
     const first = Math.max(...this.nodeIds.map((other) => this.stateOf(other)?.first ?? 1));
@@ -242,8 +248,9 @@ export class PaxosCluster {
   }
 
   /**
-   * Another store has the version that changed the members last. Before that a replacement is not over, and `cairn node replace` has
-   * not ended: a disk that is lost then is the second one (story `replaced-and-nobody-knows`).
+   * Whether another store has the latest membership change. Until then a replacement is unfinished
+   * and `cairn node replace` has not returned, so losing a disk would be a second loss (see the
+   * story `replaced-and-nobody-knows`).
    */
   isKnownWithout(id: NodeId, change: ClusterMap | null): boolean {
     if (change === null) return true;
@@ -275,13 +282,13 @@ export class PaxosCluster {
     return best?.id ?? null;
   }
 
-  /** `from`: who asks, where that matters; a client of the node where nobody is named. */
+  /** `from` is the sender, if it matters. It defaults to a client of the node. */
   request(id: NodeId, body: Request, from: NodeId = CLIENT): PaxosCall {
     return this.world.request(id, body, DAEMON, from);
   }
 }
 
-/** Fields that say the same in every message of a world. */
+/** Fields that are the same in every message of a world. */
 const OMITTED = ["cluster", "birth", "hash"];
 
 /** A message in one line: ballots as `5.2`, accepted entries by version and ballot, calls by what they carry. */
@@ -302,10 +309,10 @@ function describe(body: unknown): string {
   return describeBody(shown);
 }
 
-/** Where a chunk begins and ends, and how far a copy is. */
+/** Fields that hold a chunk's bounds or a copy's cursor. */
 const isBound = (name: string, value: unknown): value is Uint8Array =>
   value instanceof Uint8Array && ["lo", "hi", "cursor"].includes(name);
-/** A key of the store for people: numbers behind the last slash in hex. */
+/** A readable store key. Numbers after the last slash are in hex. */
 export function keyName(key: Uint8Array): string {
   const slash = key.lastIndexOf(0x2f) + 1;
   return key.length === 0 ? "first" : `${keyText(key.slice(0, slash))}${keyText(key.slice(slash))}`;
@@ -320,6 +327,9 @@ function digest(text: string): Uint8Array {
   return out;
 }
 
-/** In each fourth seed more versions wait for the store than a trim leaves, and than a new leader sends ahead: as on a real node. */
+/**
+ * In every fourth seed, as on a real node, more versions may await the store than a trim keeps or a
+ * new leader sends ahead.
+ */
 export const lagCountOf = (seed: number, usual: number): number =>
   seed % 4 === 3 ? 8 * usual : usual;

@@ -32,7 +32,7 @@ export function parseMutants(text: string): readonly KeptMutant[] {
 export const printMutant = ({ mutant, seed, invariant }: KeptMutant): string =>
   `${mutant} ${seed} ${invariant}`;
 
-/** One seed with a mistake planted. */
+/** Runs one seed with a mutant enabled. */
 export function runWithMutant(area: Area, mutant: string, seed: number): SeedReport {
   if (area.runSeed === undefined)
     throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
@@ -44,7 +44,7 @@ export function runWithMutant(area: Area, mutant: string, seed: number): SeedRep
   }
 }
 
-/** The first seed that sees the mistake, or null; `between` is awaited after each seed. */
+/** The first seed that catches the mutant, or null. `between` is awaited after each seed. */
 export async function huntMutant(
   area: Area,
   mutant: string,
@@ -58,7 +58,7 @@ export async function huntMutant(
   return null;
 }
 
-/** Whether the seeds of an area hunt this mistake. */
+/** Whether an area's seeds are meant to catch this mutant. */
 export const isHuntedBy = (area: Area, mutant: string): boolean =>
   (area.mutants ?? [area.name]).some((word) => mutant.startsWith(`${word}.`));
 

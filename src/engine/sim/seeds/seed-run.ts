@@ -11,7 +11,7 @@ import { PERFECT_LINK } from "../world/network.ts";
 import { doDeeds, type Tape } from "../world/tape.ts";
 import type { World } from "../world/world.ts";
 
-/** Up to so many events, none due at `endMs` or later; a broken invariant ends it. */
+/** Runs up to `count` events that are due before `endMs`. Stops at a broken invariant. */
 function drift<In, Ans, Send, Reply>(
   world: World<In, Ans, Send, Reply>,
   count: number,
@@ -20,13 +20,13 @@ function drift<In, Ans, Send, Reply>(
   for (let i = 0; i < count && world.violations.length === 0 && world.step(endMs); i++);
 }
 
-/** What a seed does before it heals: a deed, up to `driftMax` events of time, the next deed. */
+/** The safety phase, before a seed heals: actions, each followed by up to `driftMax` events. */
 export type Safety = {
   readonly dice: Prng;
   readonly eventsMax: number;
   readonly tape: Tape | undefined;
   readonly driftMax: number;
-  /** No further than this. */
+  /** Maximum time that passes between two actions. */
   readonly driftMs?: number;
   act(): void;
 };
@@ -50,7 +50,10 @@ export function safetyPhase<In, Ans, Send, Reply>(
   doDeeds(deeds, tape);
 }
 
-/** The newest message of a drawn kind is delivered once more: it was on its way in a socket, from a process that may be gone. */
+/**
+ * Redelivers the newest message of a random kind, as if it had been in a socket buffer of a process
+ * that may be gone.
+ */
 export function replayOne<In, Ans, Send, Reply>(
   { network, courier }: World<In, Ans, Send, Reply>,
   dice: Prng,
@@ -60,7 +63,7 @@ export function replayOne<In, Ans, Send, Reply>(
   if (frame !== undefined) courier.launch(courier.copyOf(frame), nextBelow(dice, withinMs));
 }
 
-/** Ends one standing fault of a node that is up; where it has none, those of the links. */
+/** Ends one fault of a running node; if it has none, heals the links. */
 export function endOneFault<In, Ans, Send, Reply>(
   world: World<In, Ans, Send, Reply>,
   id: NodeId,
@@ -77,7 +80,7 @@ export function healLinks<In, Ans, Send, Reply>({ network }: World<In, Ans, Send
   network.heal();
 }
 
-/** A node and its disk work again; whether it runs is another matter. */
+/** Clears the faults of a node and its disk. Does not start the node. */
 export function healNode<In, Ans, Send, Reply>(
   world: World<In, Ans, Send, Reply>,
   id: NodeId,

@@ -27,10 +27,10 @@ export type SeedsReport = {
   readonly marks: Readonly<Record<string, number>>;
 };
 
-/** A campaign of more seeds than this is several campaigns. */
+/** More seeds than this must be split into several campaigns. */
 const SEEDS_COUNT_MAX = 1_000_000;
 
-/** `20` is the seeds 1 to 20, `100..200` those from 100 up to and with 200. */
+/** `20` means seeds 1 to 20; `100..200` means 100 to 200 inclusive. */
 export function parseSeeds(text: string): SeedRange {
   const [, first, last] = /^(\d{1,9})(?:\.\.(\d{1,9}))?$/.exec(text) ?? [];
   const range =
@@ -47,7 +47,10 @@ export function parseSeeds(text: string): SeedRange {
 
 const HASH_DIGITS = 16;
 
-/** One hash of many seeds, the same in whatever order and in however many processes they ran. */
+/**
+ * Combines the hashes of many seeds, independently of their order and of how many processes ran
+ * them.
+ */
 export function joinHashes(hashes: readonly string[]): string {
   const all = hashes.reduce((joined, hash) => joined ^ BigInt(`0x${hash}`), 0n);
   return all.toString(16).padStart(HASH_DIGITS, "0");
@@ -83,7 +86,7 @@ export async function runSeeds(
   };
 }
 
-/** Where a seed's run met a break: what was said up to there, and what is under way. */
+/** Where a seed hit a breakpoint: the trace so far, and what is in flight. */
 export type SeedStop = {
   readonly at: number;
   readonly nowMs: number;
@@ -92,7 +95,10 @@ export type SeedStop = {
 };
 const STOP_LINES_MAX = 60;
 
-/** One seed up to its first event that meets the break, said as the verb `break` wants it; null where none does. */
+/**
+ * Runs a seed until it first hits the breakpoint, given in the syntax of the verb `break`. Null if
+ * it never does.
+ */
 export function seedToBreak(
   area: Area,
   seed: number,
@@ -110,7 +116,7 @@ export function seedToBreak(
     world.check = () => {
       if (stop !== null || !isHit()) return check?.() ?? null;
       stop = stopOf(world);
-      return `break ${what}`; // whatever is told ends the run
+      return `break ${what}`; // any reported violation ends the run
     };
   };
   area.runSeed(seed, { ...how, onWorld });

@@ -9,23 +9,25 @@ import { Tape } from "../world/tape.ts";
 import { firstWord } from "./mutants.ts";
 import { seedToViolation } from "./seeds.ts";
 
-/** Runs of the seed; each is a fraction of a second. */
+/** Maximum reruns of the seed. Each takes a fraction of a second. */
 const TRIES_MAX = 400;
 
 export type Shrunk = {
   readonly seed: number;
   readonly invariant: string;
-  /** Deeds of the whole run, and those that are left. */
+  /** The number of actions in the full run, and those that remain. */
   readonly deedCount: number;
   readonly deeds: readonly number[];
-  /** At which event it broke, before and now. */
+  /** The event at which the invariant broke, in the full and in the shrunk run. */
   readonly at: { readonly whole: number; readonly shrunk: number };
   readonly tries: number;
 };
 
 type Wanted = SeedBounds & { readonly seed: number };
 
-/** Null where the seed breaks nothing. `between` is told of each try, and may end it by throwing. */
+/**
+ * Null if the seed breaks nothing. `between` is called after each attempt and may throw to stop.
+ */
 export async function shrinkSeed(
   area: Area,
   wanted: Wanted,
@@ -43,7 +45,7 @@ export async function shrinkSeed(
   for (let parts = 2; best.deeds.length > 0 && tries < TRIES_MAX; ) {
     const size = Math.ceil(best.deeds.length / parts);
     let smaller: typeof best | null = null;
-    // the last deeds first: what came long before the break matters least often, but what came after it never
+    // try removing the last actions first: those after the violation never matter
     for (
       let from = best.deeds.length - size;
       smaller === null && from > -size && tries < TRIES_MAX;
@@ -73,12 +75,12 @@ export async function shrinkSeed(
   };
 }
 
-/** A seed with these deeds alone. */
+/** Runs a seed with only these actions. */
 export function runDeeds(area: Area, wanted: Wanted, deeds: readonly number[]): SeedReport {
   return runOn(area, wanted, tapeOf(area, wanted).rewind(deeds));
 }
 
-/** What was said up to the break, and what was under way then. */
+/** The trace up to the violation, and what was in flight then. */
 export function deedsToStop(
   area: Area,
   wanted: Wanted,

@@ -16,7 +16,10 @@ export type Scene = { readonly world: WorldFace };
 export type VerbInfo = {
   /** One word, or two: `merge queue`. */
   readonly name: string;
-  /** Every form without the name: `[50ms] [until=COND]`. Keys that may be given are read from here. */
+  /**
+   * Each form without the verb's name: `[50ms] [until=COND]`. The allowed keys are parsed from
+   * these.
+   */
   readonly forms: readonly string[];
   readonly example: string;
   readonly summary: string;
@@ -25,7 +28,10 @@ export type VerbInfo = {
 };
 
 export type Verb<S extends Scene> = VerbInfo & {
-  /** Lines of the answer; null where the words are not one of its forms, and another verb of that name is to be tried. */
+  /**
+   * Returns the answer's lines, or null if the words do not match its forms and another verb of
+   * that name should be tried.
+   */
   run(scene: S, words: Words): readonly string[] | null;
 };
 
@@ -44,17 +50,17 @@ export type SeedReport = {
   readonly marks: ReadonlyMap<string, number>;
 };
 
-/** What a person may bound of a seed; the rest is drawn. */
+/** The parameters of a seed that the user may fix. The rest are random. */
 export type SeedBounds = {
-  /** Before the faults stop. */
+  /** Events before the faults stop. */
   readonly eventsMax?: number | undefined;
   readonly nodeCount?: number | undefined;
 };
 
 export type SeedOptions = SeedBounds & {
-  /** Shown each world that the seed makes, before anything happens there. */
+  /** Called with each world that the seed creates, before anything happens in it. */
   readonly onWorld?: ((world: WorldFace) => void) | undefined;
-  /** Records the deeds, or plays some of them. */
+  /** Records the actions, or replays a subset. */
   readonly tape?: Tape | undefined;
 };
 
@@ -72,18 +78,24 @@ export type AreaSpec<S extends Scene> = {
   status(scene: S): readonly string[];
   /** Phases of its cores and what may follow each, for `help states`. */
   readonly transitions?: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>>;
-  /** Examples of verbs of the world, by their name, where the general ones speak of messages that this area does not have. */
+  /**
+   * Replacement examples for general verbs, by name, if the defaults use messages that this area
+   * lacks.
+   */
   readonly examples?: Readonly<Record<string, string>>;
-  /** Its nodes always have something in flight: a run must be told where to end. */
+  /** Its nodes always have something in flight, so a run needs an explicit end. */
   readonly isRestless?: boolean;
-  /** Whose planted mistakes its seeds hunt: the words before the dot. Its own name where nothing is said. */
+  /**
+   * The prefixes (before the dot) of the mutants that its seeds must catch. Defaults to its own
+   * name.
+   */
   readonly mutants?: readonly string[];
   runSeed?(seed: number, how?: SeedOptions): SeedReport;
-  /** Seeds of other numbers of nodes than those they draw. */
+  /** The node counts that its seeds support, if the count can be overridden. */
   readonly nodeCounts?: { readonly min: number; readonly max: number };
 };
 
-/** A world that was made, with its area's verbs bound to it. */
+/** A created world, with its area's verbs bound to it. */
 export type OpenScene = Scene & {
   readonly isRestless: boolean;
   status(): readonly string[];
@@ -181,7 +193,7 @@ export function areaNamed(name: string, known: readonly Area[]): Area {
   return found;
 }
 
-/** What the world says while something is done to it. */
+/** The trace lines produced while `act` runs. */
 export function traced(world: WorldFace, act: () => void): string[] {
   const before = world.trace.position;
   act();

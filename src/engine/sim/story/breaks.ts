@@ -15,7 +15,10 @@ import type { Words } from "./words.ts";
 
 export type Break = {
   readonly text: string;
-  /** Begins to watch as things stand now: says what met it, asked after every event. */
+  /**
+   * Starts watching from the current state. The returned function is called after every event and
+   * describes a hit, if any.
+   */
   watch(): () => string | null;
 };
 
@@ -45,7 +48,7 @@ const told =
   () =>
     isMet() ? text : null;
 
-/** From false to true. */
+/** Detects a change from false to true. */
 function turned(holds: () => boolean): () => boolean {
   let before = holds();
   return () => {
@@ -93,11 +96,11 @@ function onCommit(world: WorldFace, words: Words): Break {
   const dbs = DB_NAMES.filter((db) => wanted === null || db === wanted);
   if (dbs.length === 0) throw words.refuse(`db=${wanted}: expected one of ${DB_NAMES.join(", ")}`);
   const text = `commit ${node}${wanted === null ? "" : ` db=${wanted}`}${key === null ? "" : ` key=${key}`}`;
-  world.diskOf(node); // refuses a node that is not there
+  world.diskOf(node); // throws for an unknown node
   return { text, watch: () => told(text, changed(world, node, dbs, key)) };
 }
 
-/** Whether one of the databases is another one than before; with a key, or all keys that begin with `KEY*`, whether that is. */
+/** Detects a change to one of the databases; with a key or `KEY*`, only to that key or prefix. */
 function changed(
   world: WorldFace,
   node: NodeId,

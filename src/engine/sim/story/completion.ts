@@ -9,12 +9,12 @@ import { messageKinds } from "./words.ts";
 export type Offered = {
   readonly verbs: readonly VerbInfo[];
   readonly areas: readonly Area[];
-  /** That of the world there is. */
+  /** The area of the current world. */
   readonly area: Area | null;
   readonly nodes: readonly string[];
 };
 
-/** What the last of these words may become. */
+/** Completions for the last word. */
 export function completionsOf(offered: Offered, words: readonly string[]): string[] {
   const typed = words.at(-1) ?? "";
   return [...new Set(candidates(offered, words, typed))]
@@ -75,7 +75,7 @@ function valuesOf(verb: string, area: Area | null): string[] {
   return verb === "run" ? conditionTexts(area).map((text) => `until=${text}`) : [];
 }
 
-/** `LEADING(`, to be gone on with, or `ANSWERED`. */
+/** Condition names: `LEADING(` if it takes an argument, otherwise like `ANSWERED`. */
 const conditionTexts = (area: Area | null): string[] =>
   (area?.conditions ?? []).map(({ name, summary }) =>
     summary.startsWith(`${name}(`) ? `${name}(` : name,

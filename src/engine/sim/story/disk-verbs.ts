@@ -151,7 +151,7 @@ function folder(world: WorldFace, words: Words): string[] {
     return [`${node}: its folder is kept as ${save}`];
   }
   if (restore === null && !isWipe) throw words.refuse("expected save=NAME, restore=NAME or wipe");
-  world.savedFolder(node, restore); // refused before the node goes down for it
+  world.savedFolder(node, restore); // fail before the node is stopped
   return traced(world, () => replaceFolder(world, node, restore));
 }
 

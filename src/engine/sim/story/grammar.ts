@@ -18,15 +18,18 @@ export type Stanza = {
   /** Number of its first line in the file, from 1. */
   readonly lineNumber: number;
   readonly lines: readonly StoryLine[];
-  /** Expected, or given: no line is empty. */
+  /** The expected or actual answer. No line is empty. */
   readonly answer: readonly string[];
 };
 
 export const ANSWER_MARK = "----";
-/** An empty line would end the answer: this stands for it. */
+/** Stands for an empty line, which would end the answer. */
 const EMPTY_ANSWER = ".";
 const KEY = /^[A-Za-z][\w.-]*$/;
-/** More than a world remembers to say. A pipe that never sends an empty line would fill the memory. */
+/**
+ * More than a world's trace can hold. Without a limit, a pipe that never sends an empty line would
+ * fill memory.
+ */
 const STANZA_LINES_MAX = 200_000;
 
 export function parseStory(text: string): Stanza[] {
@@ -40,12 +43,15 @@ export function parseStory(text: string): Stanza[] {
   return last === null ? stanzas : [...stanzas, last];
 }
 
-/** Takes a story line by line, and gives each stanza when its last line is known: a pipe need not end first. */
+/**
+ * Reads a story line by line and returns each stanza as soon as it is complete, so a pipe need not
+ * end first.
+ */
 export class StanzaReader {
   private lineNumber = 0;
   private firstLine = 0;
   private lines: StoryLine[] = [];
-  /** Lines of a call that goes on, as they came. */
+  /** The raw lines so far of an unfinished call. */
   private begun: string[] = [];
   private begunLine = 0;
   private answer: string[] | null = null;
@@ -107,12 +113,12 @@ export function printStanza({ lines, answer }: Stanza): string {
 export const answerLine = (text: string): string =>
   text.trim() === "" ? EMPTY_ANSWER : text.replaceAll(/\s*\n\s*/g, " ");
 
-/** Whether a line waits for its next verb or word: it ends with `;` or `\`. */
+/** Whether a line continues on the next: it ends with `;` or `\`. */
 export const goesOn = (line: string): boolean => /[;\\]\s*$/.test(line);
 
 export const isComment = (line: string): boolean => line.trimStart().startsWith("#");
 
-/** One line, or all lines of a call that goes on, with the comments between them. */
+/** Parses one line, or all lines of a continued call including the comments between them. */
 export function parseLine(text: string, lineNumber = 1): StoryLine {
   if (isComment(text)) return { kind: "comment", text };
   const code = text.split("\n").filter((line) => !isComment(line));
@@ -159,7 +165,7 @@ function printWord({ key, value }: Word): string {
 const endsWord = (line: string, at: number): boolean =>
   at >= line.length || /\s/.test(line[at] as string);
 
-/** A word runs to a blank, or to a `;` before one; what is quoted in it hides both, and `=`. */
+/** A word ends at a space, or at a `;` before a space. Quoting hides both, and `=`. */
 function readWord(line: string, start: number, lineNumber: number): { word: Word; end: number } {
   let key: string | null = null;
   let value = "";

@@ -63,7 +63,7 @@ export class Story {
   private readonly areas: readonly Area[];
   private area: Area | null = null;
   private scene: StoryScene | null = null;
-  /** What `undo` plays again. */
+  /** The calls that `undo` replays. */
   private done: Call[] = [];
 
   constructor(areas: readonly Area[]) {
@@ -92,7 +92,7 @@ export class Story {
     return [...general, ...(this.area?.verbs ?? [])];
   }
 
-  /** What the last of these words may become. */
+  /** Completions for the last word. */
   completions(words: readonly string[]): string[] {
     return completionsOf(
       {
@@ -114,12 +114,16 @@ export class Story {
       return answer;
     } catch (error) {
       if (!(error instanceof EngineError || error instanceof BrokenInvariant)) throw error;
-      if (this.happenedCount !== before) this.done.push(call); // refused on the way: what was done until then is there
+      // It failed partway, and its effects so far remain.
+      if (this.happenedCount !== before) this.done.push(call);
       return [errorLine(error instanceof EngineError ? error.code : "VIOLATION", error.message)];
     }
   }
 
-  /** Only grows while there is a world: whether a verb that was refused did something before. */
+  /**
+   * Grows with everything that happens in the world. Shows whether a failed verb had already done
+   * something.
+   */
   private get happenedCount(): number {
     const world = this.scene?.world;
     return world === undefined ? 0 : world.eventCount + world.trace.position;
@@ -149,7 +153,7 @@ export class Story {
     return this.runInWorld(this.scene, call);
   }
 
-  /** A world in which there is such a verb. */
+  /** An example `world` line for an area that has this verb. */
   private exampleFor(name: string): string {
     const knows = ({ verbs }: Area): boolean =>
       verbs.some((verb) => verb.name.split(" ", 1)[0] === name);
@@ -176,14 +180,17 @@ export class Story {
     return open.status();
   }
 
-  /** Who asks for a core by its name is told the area that it runs in. */
+  /** If the name is that of a core, the message names the area that runs it. */
   private noSuchArea(asked: string): string {
     const home = this.areas.find(({ transitions }) => Object.hasOwn(transitions ?? {}, asked));
     const where = home === undefined ? "" : `; ${asked} runs in \`world ${home.name}\``;
     return `world ${asked}: expected one of ${this.areas.map(({ name }) => name).join(", ")}${where}; \`help world\` shows their keys`;
   }
 
-  /** Two words name an area's verb before one does; an area may add forms to a verb of the world. */
+  /**
+   * Two-word area verbs take precedence over one-word verbs. An area may add forms to a general
+   * verb.
+   */
   private runInWorld(scene: StoryScene, call: Call): readonly string[] {
     const [first, second, ...rest] = call;
     const name = first?.value ?? "";
@@ -225,12 +232,12 @@ export class Story {
     }
     const added = breakOf(world, words, (text) => open.condition(text));
     words.done();
-    added.watch(); // refuses a condition that nobody can answer, as each run would
+    added.watch(); // reject an invalid condition now rather than at every run
     breaks.push(added);
     return [`break ${added.text}`];
   }
 
-  /** A run is a function of its verbs, so the past is played again without the last ones. */
+  /** A run is determined by its verbs, so undo replays all but the last ones. */
   private undo(call: Call): readonly string[] {
     const words = new Words("undo", call);
     const count = Number(words.next(/^\d{1,9}$/) ?? "1");
@@ -281,13 +288,13 @@ export class Story {
   }
 }
 
-/** Before there is a world: which verbs each would bring. */
+/** A help line, shown before there is a world, with the verbs that an area adds. */
 function areaLine({ name, summary, verbs }: Area): string {
   const nouns = new Set(verbs.map((verb) => verb.name.split(" ")[0]));
   return `${`world ${name}`.padEnd(16)} ${summary}; with ${[...nouns].join(", ")}`;
 }
 
-/** The story with what is answered now: what `--rewrite` writes, and what a pipe prints. */
+/** The story with its actual answers: what `--rewrite` writes and a pipe prints. */
 export function runScript(text: string, areas: readonly Area[]): string {
   const story = new Story(areas);
   return printStory(
@@ -297,13 +304,16 @@ export function runScript(text: string, areas: readonly Area[]): string {
 
 export type ScriptResult = {
   readonly transcript: string;
-  /** Lines for people: where, what was expected (-) and what was answered (+). Empty when all is as written. */
+  /**
+   * The location, expected lines (-) and actual lines (+) of each mismatch. Empty if everything
+   * matches.
+   */
   readonly differences: readonly string[];
 };
 
 /**
- * A story up to the first place where a run meets the break, and what is under way there; null where none does. `what` is
- * said as the verb `break` wants it.
+ * Plays a story until a run first hits the breakpoint, and shows what is in flight there; null if
+ * none does. `what` uses the syntax of the verb `break`.
  */
 export function runToBreak(text: string, areas: readonly Area[], what: string): string | null {
   const story = new Story(areas);
@@ -329,7 +339,7 @@ const callsOf = (stanzas: readonly Stanza[]): readonly Call[] =>
     lines.flatMap((line) => (line.kind === "verbs" ? line.calls : [])),
   );
 
-/** A break that cannot be read would never be met. */
+/** Rejects an invalid breakpoint, which would never be hit. */
 function mustBeSet(what: string, [said = ""]: readonly string[]): void {
   const [, detail] = /^error\[\w+\]: (?:break: )?(.*)$/.exec(said) ?? [];
   if (detail !== undefined)

@@ -74,7 +74,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
       const frame = oneFrame(world, words);
       return traced(world, () => {
         world.courier.pluck(frame);
-        world.courier.launch(frame, 0); // a paused node takes it when it goes on
+        world.courier.launch(frame, 0); // a paused node receives it when it resumes
         runNow(world);
       });
     },
@@ -252,7 +252,7 @@ function run({ world, open, breaks }: StoryScene, words: Words): readonly string
   const watched = breaks.map(({ watch }) => watch());
   let met: readonly string[] = [];
   const stops = (): boolean => {
-    met = watched.flatMap((seen) => seen() ?? []); // each is asked: two may be met by one event
+    met = watched.flatMap((seen) => seen() ?? []); // check all: one event may hit two
     return met.length > 0 || isMet();
   };
   const [beforeMs, before] = [world.nowMs, world.trace.position];
@@ -285,8 +285,9 @@ const MESSAGE = /^\S+ → \S+ +(\S+)/;
 const COMMIT = /^\S+: \w+ committed, /;
 
 /**
- * `show=` beside `all`: nothing, every mark, or a list: areas of marks (without what comes late in ordinary traffic), marks
- * and kinds of messages by their name, and `commits`. But for `none`, what went down is told always.
+ * The filter for `show=` other than `all`: `none`, `marks`, or a list. A list may hold areas of
+ * marks (without the routine ones for late messages), names of marks, kinds of messages, and
+ * `commits`. Crashes and halts are always shown, except with `none`.
  */
 function isShown(show: string): (line: string) => boolean {
   if (show === "all" || show === "none") return () => false;
@@ -364,7 +365,7 @@ function delay(world: WorldFace, words: Words): string[] {
   return [`${world.courier.lineOf(found.frame)}  (${ms}ms later)`];
 }
 
-/** What waits for a paused node was due before. */
+/** A message that waits for a paused node is already overdue. */
 const msUntil = (world: WorldFace, atMs: number | null): number =>
   Math.max(0, (atMs ?? 0) - world.nowMs);
 

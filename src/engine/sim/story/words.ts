@@ -32,7 +32,7 @@ export class Words {
     }
   }
 
-  /** The next word, or what is said under this name; refused when missing. */
+  /** The value of `name=`, or else the next bare word. Throws if it is missing. */
   text(name: string): string {
     const value = this.optional(name);
     if (value === null) throw this.refuse(`${name} is missing`);
@@ -55,14 +55,14 @@ export class Words {
     return this.keyed.has(name);
   }
 
-  /** Whether the next bare word is this one; then it is read. */
+  /** Whether the next bare word is `word`. If so, it is consumed. */
   flag(word: string): boolean {
     if (this.bare[0] !== word) return false;
     this.bare.shift();
     return true;
   }
 
-  /** Whether the next bare word is the first of two; refused where it is neither. */
+  /** Whether the next bare word is `yes` rather than `no`. Throws if it is neither. */
   either(yes: string, no: string): boolean {
     const isYes = this.flag(yes);
     if (!isYes && !this.flag(no)) throw this.refuse(`expected ${yes} or ${no}`);
@@ -129,7 +129,10 @@ export class Words {
     return value === null ? null : { from: nodeAmong(nodes, from), to: nodeAmong(nodes, to) };
   }
 
-  /** `KIND b→a`, `KIND` or `b→a`, of these nodes; `*` stands for any kind or node. A name that is none would wait for ever. */
+  /**
+   * `KIND b→a`, `KIND` or `b→a`; `*` matches any kind or node. Unknown names are rejected, since
+   * they would never match.
+   */
   frames(nodes: readonly NodeId[]): FrameMatch {
     const kind = this.next(/^(?!.*(→|->)).+$/) ?? "*";
     if (kind !== "*" && !messageKinds().includes(kind))
@@ -139,7 +142,7 @@ export class Words {
     return { kind, from, to };
   }
 
-  /** Refuses words that nobody read. */
+  /** Throws if any word was not consumed. */
   done(): void {
     const [key] = this.keyed.keys();
     if (key !== undefined) throw this.refuse(`unknown argument ${key}=`);
@@ -157,7 +160,7 @@ export class Words {
 
 export const messageKinds = (): readonly string[] => [...requests.kinds, ...answers.kinds];
 
-/** Those of the same area, or the areas. */
+/** The message kinds of the same area, or else the list of areas. */
 function kindsLike(kind: string): readonly string[] {
   const areaOf = (name: string): string => name.split(".")[0] ?? name;
   const near = messageKinds().filter((each) => areaOf(each) === areaOf(kind));

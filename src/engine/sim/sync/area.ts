@@ -20,10 +20,10 @@ import { runSyncSeed } from "./seed.ts";
 import { type Laggards, PaxosStory } from "./story.ts";
 import { syncVerbs } from "./verbs.ts";
 
-/** So few chunks at once that a small store fills the window. */
+/** A window so small that a small store fills it. */
 const STORY_LIMITS: Limits = { ...DEFAULT_LIMITS, windowChunks: 8 };
 
-/** A longer history is made by a story's own writes. */
+/** Longer histories are built by a story's own writes. */
 const LAST_MAX = 10_000;
 
 function makeWorld(words: Words): PaxosScene {
@@ -56,7 +56,10 @@ function makeWorld(words: Words): PaxosScene {
   return { world: story.world, story };
 }
 
-/** `laggard=c(12)`: nodes that ended at that version, before what followed it was trimmed away. */
+/**
+ * `laggard=c(12)`: nodes that stopped at that version, after which the following versions were
+ * trimmed.
+ */
 function laggardsOf(words: Words): Laggards | null {
   const text = words.key("laggard");
   if (text === null) return null;
@@ -140,7 +143,10 @@ const conditions: readonly Condition<PaxosScene>[] = [
   },
 ];
 
-/** One seed is two runs: of Paxos alone, and of members that must be copied to. The first that breaks is told. */
+/**
+ * Each seed is two runs: Paxos alone, then members that need store sync. The first violation is
+ * reported.
+ */
 function runSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const decided = runPaxosSeed(seed, how);
   if (decided.violation !== null) return decided;

@@ -17,7 +17,7 @@ import type { Hold, SyncState } from "../../sync/state.ts";
 import { mustAbstain } from "../../sync/sync.ts";
 import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 
-/** What the checkers look at: a cluster of members, or one whose Paxos is a script. */
+/** What the checkers inspect: a cluster of members, or one with a scripted Paxos. */
 export type SyncClusterView = {
   readonly nodeIds: readonly NodeId[];
   diskOf(id: NodeId): DiskImage;
@@ -31,13 +31,13 @@ export type SyncClusterView = {
   chosenFirst(): number;
   /** `replicated` as it was at a version, where that is known. */
   treeAt(version: number): Tree | undefined;
-  /** A node that is in service shows this store for this version. */
+  /** Records the store that a serving node has at this version. */
   showTree(version: number, tree: Tree): void;
   /** How often a mark was made. */
   markCount(name: string): number;
 };
 
-/** What a disk says, read once for each change of it. */
+/** What a disk holds, read once per change. */
 type OnDisk = {
   readonly disk: DiskImage;
   readonly last: number;
@@ -49,22 +49,25 @@ type OnDisk = {
 };
 
 export class SyncCheckers {
-  /** Set by whoever spoils a copy on purpose: then a failed verification is no surprise. */
+  /** Set when a copy is corrupted on purpose, so that a failed verification is expected. */
   damaged = false;
   private readonly cluster: SyncClusterView;
   private readonly seen = new Map<NodeId, OnDisk>();
-  /** When a node was last seen stopped: its timers are late, and what it keeps for too long harms nobody. */
+  /**
+   * When a node was last seen paused. Its timers are then late, and holding something too long is
+   * harmless.
+   */
   private readonly pausedMs = new Map<NodeId, number>();
   /** When each leader's hold was granted or renewed last. */
   private readonly renewed = new WeakMap<Hold, number>();
-  /** Subtrees that have the same rows: one version has most of them from the one before. */
+  /** Cache of subtrees with equal rows. A version shares most of them with the previous one. */
   private readonly equal = new WeakMap<TreeNode, TreeNode>();
 
   constructor(cluster: SyncClusterView) {
     this.cluster = cluster;
   }
 
-  /** What is wrong, or null. */
+  /** The violated invariant, or null. */
   check(): string | null {
     const { cluster } = this;
     const first = cluster.chosenFirst();
@@ -86,7 +89,10 @@ export class SyncCheckers {
       : null;
   }
 
-  /** A disk was lost, or an older copy put in its place: what it once said binds it no more. */
+  /**
+   * Notes that a disk was lost or restored from an older copy, so its past state no longer binds
+   * it.
+   */
   diskReplaced(id: NodeId): void {
     this.seen.delete(id);
   }
@@ -126,9 +132,10 @@ export class SyncCheckers {
     return isSame;
   }
 
-  /** I9: what was copied is the state of its snapshot; nothing is there that a snapshot did not bring. */
+  /** I9: the copied rows equal the snapshot's, and there are no others. */
   private checkCopy(replicated: Tree, { row, found }: OnDisk): string | null {
-    if (row === null || this.damaged) return null; // between flag and clear, or cleared: nothing of it will be believed
+    // Flagged but not yet copying: none of it will be trusted.
+    if (row === null || this.damaged) return null;
     if (row.oldest !== row.version || row.position !== row.version)
       return this.checkMixture(replicated, row);
     const tree = this.cluster.treeAt(row.version);
@@ -165,7 +172,7 @@ export class SyncCheckers {
     return null;
   }
 
-  /** What a node's memory promises to others, held against disks. */
+  /** Checks what a node's in-memory state promises to others against the disks. */
   private checkPromises(id: NodeId, state: SyncState, first: number): string | null {
     const upMs = this.cluster.upMs(id);
     if (this.cluster.isPaused(id)) this.pausedMs.set(id, upMs);
@@ -174,7 +181,8 @@ export class SyncCheckers {
     if (flag !== null && state.transfers.size > 0) return "I8 flagged, and it provides";
     for (const transfer of state.transfers.values()) {
       const row = this.seen.get(transfer.requester)?.row ?? null;
-      // a newer snapshot may begin the count again: until the requester says where it stands, the number is the older one's
+      // a newer snapshot may restart the count; until the requester reports its position, the
+      // number is the older snapshot's
       if (
         row !== null &&
         transfer.isReady &&
@@ -185,7 +193,7 @@ export class SyncCheckers {
       const last = this.seen.get(id)?.last ?? 0;
       if (last < transfer.floor) return `I12 provides ${last} to a floor of ${transfer.floor}`;
       const { phase, oldest, version, ack } = transfer;
-      // what the requester will ask for next is on its own disk, whatever the provider believes
+      // the requester's own disk determines what it needs next, whatever the provider believes
       const isBegun = row !== null && equalBytes(row.transfer, transfer.id);
       const needs =
         phase === "holding"

@@ -15,9 +15,9 @@ import { runFor } from "../world/steer.ts";
 import type { SyncFaults } from "./faults.ts";
 
 const SHARE = 0.06;
-/** Of what a seed does, until it is done. */
+/** Percentage of a seed's actions that trigger the swap, until it has happened. */
 const PERCENT = 2;
-/** Elections, the copy of a small store, and some versions. */
+/** Time for an election, the copy of a small store and a few versions. */
 const TURN_MS = 4_000;
 const WRITE_MS = 100;
 const OPEN_MAX = 4;
@@ -103,7 +103,7 @@ export class DiskSwap {
     }
   }
 
-  /** Everybody is there, and well. */
+  /** Heals all nodes and links, and lets the cluster settle. */
   private calm(): void {
     this.cluster.world.network.heal();
     this.cluster.reviveNodes();

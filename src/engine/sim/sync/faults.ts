@@ -59,7 +59,7 @@ const REPLAYED_DELTA = [
 /** Chunks kept for an echo. */
 const KEPT_MAX = 16;
 const ECHO_MS = 30;
-/** Between two deeds: about two in a seed. */
+/** Chance of a disk loss between two actions: about two per seed. */
 const LOSS_CHANCE = 0.005;
 const SECOND_LOSS_CHANCE = 0.05;
 const KV_FROM = replicatedKeys.kv(new Uint8Array(0));
@@ -80,18 +80,18 @@ export class SyncFaults {
   private readonly checkers: SyncCheckers;
   private readonly paxos: PaxosCheckers;
   private readonly replayed: readonly string[];
-  /** In few seeds only: where a copy was spoilt, chunks are not compared any more. */
+  /** Only a few seeds corrupt a copy, because chunks are no longer compared afterwards. */
   private readonly maySpoil: boolean;
-  /** Waits for a copy that has something to be spoilt. */
+  /** Waiting for a copy that has a row to corrupt. */
   private spoils = false;
-  /** From now on each new transfer meets chunks of older ones. */
+  /** From now on, each new transfer receives chunks of older ones. */
   private echoes = false;
   private echoed = "";
-  /** In few seeds a disk is lost, by dice of their own: the other seeds are what they were. */
+  /** A few seeds lose disks. They use their own generator, so that other seeds are unaffected. */
   private readonly losses: Prng | null;
-  /** Nodes whose disks were lost, until their new ones vote: the births of the old ones. */
+  /** Nodes that lost their disks, until the new ones vote, with the birth ids of the old disks. */
   private readonly lost = new Map<NodeId, Uint8Array>();
-  /** Nodes that somebody started with the old disk once more: the births of their new ones. */
+  /** Nodes that were started with their old disk again, with the birth ids of their new disks. */
   private readonly misled = new Map<NodeId, Uint8Array>();
   private readonly chunks: { readonly frame: Frame; readonly transfer: string }[] = [];
 
@@ -106,12 +106,12 @@ export class SyncFaults {
     this.losses = nextChance(losses, 0.2) ? losses : null;
   }
 
-  /** What was promised on a disk may be gone in such a seed. */
+  /** In such a seed, promises stored on a disk may be lost. */
   get losesDisks(): boolean {
     return this.losses !== null;
   }
 
-  /** Makes one that is drawn. */
+  /** Injects a random fault. */
   make(): void {
     const { world, nodeIds } = this.cluster;
     const kind = nextOf(this.dice, FAULTS);
@@ -159,7 +159,7 @@ export class SyncFaults {
     }
   }
 
-  /** Between deeds: what waits for a copy to begin, or to be under way. */
+  /** Runs between actions: injects the faults that wait for a copy to start or be in progress. */
   lurk(): void {
     if (this.losses !== null) this.loseDisks(this.losses);
     const id = this.find(
@@ -172,7 +172,7 @@ export class SyncFaults {
     if (this.spoils) this.spoil(id);
   }
 
-  /** A chunk on its way now may come again long after. */
+  /** Keeps a recent chunk so that it can be replayed much later. */
   private keep(id: NodeId): void {
     const { network, courier } = this.cluster.world;
     const frame = network.lastDelivered({ kind: "sync.chunk", from: "*", to: id });
@@ -191,7 +191,7 @@ export class SyncFaults {
         courier.launch(courier.copyOf(frame), nextBelow(this.dice, ECHO_MS));
   }
 
-  /** A row that was copied changes before its checksum is made: nothing but the root tells. */
+  /** Changes a copied row and gives it a valid checksum, so that only the root reveals it. */
   private spoil(id: NodeId): void {
     const { world } = this.cluster;
     if (syncRows.flag(this.cluster.snapOf(id))?.isCleared !== true) return;
@@ -208,8 +208,9 @@ export class SyncFaults {
   }
 
   /**
-   * Of five disks two may be gone at once: each is copied to as a learner, and votes again once the members say so. Then some are
-   * started with the old disk, which still believes that it votes.
+   * Up to two of five disks may be lost at once. Each new disk syncs as a learner and votes once
+   * the members agree. Some nodes are then started with the old disk, which still believes that it
+   * votes.
    */
   private loseDisks(dice: Prng): void {
     const { cluster, lost, misled } = this;
@@ -225,12 +226,15 @@ export class SyncFaults {
     const others = cluster.nodeIds.filter(
       (other) => other !== id && !lost.has(other) && !misled.has(other) && cluster.isWhole(other),
     );
-    // two of three stores are no majority, whoever has the third
+    // the remaining complete stores must be a majority
     if (lost.has(id) || misled.has(id) || others.length * 2 <= cluster.nodeIds.length) return;
     if (cluster.isKnownWithout(id, this.paxos.change)) lost.set(id, this.putDisk(id, null));
   }
 
-  /** In place of what the node has: the disk of this birth, or an empty one. Returns the birth of the one that was there. */
+  /**
+   * Gives the node the disk with this birth id, or an empty one. Returns the birth id of the old
+   * disk.
+   */
   putDisk(id: NodeId, next: Uint8Array | null): Uint8Array {
     this.paxos.diskReplaced(id);
     this.checkers.diskReplaced(id);
@@ -244,7 +248,7 @@ export class SyncFaults {
     this.putDisk(id, fresh);
   }
 
-  /** Before all is to be well again. */
+  /** Gives misled nodes their new disks back before the cluster heals. */
   end(): void {
     for (const [id, fresh] of this.misled) this.comeToSenses(id, fresh);
   }
@@ -262,7 +266,7 @@ export class SyncFaults {
     }
   }
 
-  /** The node that a fault is meant for, where somebody plays that part now. */
+  /** The node that currently plays the role that a fault targets, if any. */
   private inRole(kind: Fault): NodeId | null {
     if (kind === "leader") return this.cluster.leader();
     if (kind === "provider" || kind === "turn" || kind === "mute")

@@ -21,7 +21,7 @@ import { answerText, type PaxosStory } from "./story.ts";
 export type PaxosScene = Scene & { readonly story: PaxosStory };
 
 const WRITES_MAX = 10_000;
-/** What a rank and a limit may be on the wire. */
+/** The largest rank or limit on the wire. */
 const U32_MAX = 0xffff_ffff;
 
 export const paxosVerbs: readonly Verb<PaxosScene>[] = [
@@ -239,7 +239,7 @@ export const paxosVerbs: readonly Verb<PaxosScene>[] = [
       const node = words.node("node");
       if (name === null && !words.flag("wipe")) return null;
       words.done();
-      story.world.savedFolder(node, name); // refused before the node goes down for it
+      story.world.savedFolder(node, name); // fail before the node is stopped
       return story.told(() => {
         story.diskReplaced(node);
         if (story.isUp(node)) story.world.crashNode(node);

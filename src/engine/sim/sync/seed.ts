@@ -34,7 +34,7 @@ const KEYS = Array.from({ length: 24 }, (_, n) => `key-${n}`);
 const OPEN_MAX = 8;
 const WHOLE_MS = 120_000;
 
-/** A twentieth of the real times: the same order of waits in fewer events. */
+/** A twentieth of the real timings: the same order of timeouts in fewer events. */
 const TIMING = Object.fromEntries(
   Object.entries(SYNC_TIMING).map(([name, ms]) => [name, Math.max(20, ms / 20)]),
 ) as unknown as SyncTiming;
@@ -57,7 +57,10 @@ class SyncSeedRun {
   private readonly moves: MemberMoves;
   private readonly swap: DiskSwap;
   private readonly faultShare: number;
-  /** Those that are there in the end. Where no disk is lost a minority stays away: a majority must do. */
+  /**
+   * The nodes that run at the end. If no disk is lost, a minority stays down, since a majority must
+   * suffice.
+   */
   private readonly left: readonly NodeId[];
 
   constructor(
@@ -140,7 +143,10 @@ class SyncSeedRun {
     return seedReport(world, this.seed);
   }
 
-  /** Of two members one whose disk is lost takes the majority along. */
+  /**
+   * Membership changes and disk losses are not combined: with two members, one lost disk loses the
+   * majority.
+   */
   private get isMoving(): boolean {
     return this.moves.areDrawn && !this.faults.losesDisks;
   }
@@ -178,7 +184,7 @@ class SyncSeedRun {
     else endOneFault(world, id);
   }
 
-  /** L1: everything works again, and so does every node, and clients are served at each of them. */
+  /** L1: once the faults end, the remaining nodes recover and each serves clients. */
   private heal(): void {
     const { world, nodeIds } = this.cluster;
     this.faults.end();

@@ -19,16 +19,16 @@ import { foldMarks, isNeverHidden } from "../world/trace.ts";
 import type { SyncCheckers } from "./checkers.ts";
 import { watchSync } from "./watch.ts";
 
-/** A client waits so long: longer than a replica leaves it without an answer. */
+/** How long a client waits: longer than a replica takes to answer. */
 const ANSWER_MS = 10_000;
 const READY_MS = 10_000;
 /** A new leader trims nothing for a minute. */
 const TRIM_WAIT_MS = 61_000;
-/** For what is still on its way when the last store has the last version. */
+/** Time for messages still in flight once every store has the last version. */
 const QUIET_MS = 5;
 const MARKED = / \[[a-z]+\.[a-z-]+\]$/;
 const ENDINGS = /: (starts|no space)/;
-/** Marks of ordinary traffic: told with `trace on` only. */
+/** Marks of routine traffic, shown only with `trace on`. */
 const ORDINARY = /\[(paxos|sync|hold)\.(late-[a-z-]+|unheard)\]$/;
 
 /** Nodes that are down at an early version. */
@@ -37,7 +37,7 @@ export type Asked = { readonly text: string; readonly call: PaxosCall };
 
 export class PaxosStory extends PaxosCluster {
   readonly clients: PaxosClients;
-  /** Whether verbs answer with every message, timer and flush, or with deeds and marks only. */
+  /** Whether verbs print every message, timer and flush, or only actions and marks. */
   tracing = false;
   /** Requests of clients that did not wait. */
   readonly asked: Asked[] = [];
@@ -54,7 +54,10 @@ export class PaxosStory extends PaxosCluster {
       checkers.check() ?? this.clients.check() ?? this.watched?.check() ?? null;
   }
 
-  /** Everything up, a leader settled, `last` versions on every disk but those of laggards; nothing of it is told. */
+  /**
+   * Starts all nodes, settles a leader, and writes `last` versions to every disk except the
+   * laggards'. None of this is traced.
+   */
   begin(last: number, laggards: Laggards | null = null): void {
     const { world } = this;
     world.trace.recording = false;
@@ -76,7 +79,10 @@ export class PaxosStory extends PaxosCluster {
       );
   }
 
-  /** They go down, the others go on, and trim what the laggards would need next. */
+  /**
+   * Stops the laggards, then has the others continue and trim the versions that the laggards need
+   * next.
+   */
   private leaveBehind({ ids, at }: Laggards, last: number): void {
     for (const id of ids) this.world.crashNode(id);
     runFor(this.world, READY_MS, () => this.isReady(at));
@@ -99,7 +105,7 @@ export class PaxosStory extends PaxosCluster {
       );
   }
 
-  /** Of the nodes that are up. */
+  /** Whether a leader is settled and every running node has applied `last`. */
   private isReady(last: number): boolean {
     const leader = this.leader();
     const live = this.members.filter(({ id }) => this.isUp(id));
@@ -110,7 +116,7 @@ export class PaxosStory extends PaxosCluster {
     );
   }
 
-  /** Whoever watches the invariants remembers what that disk has sworn to, and forgets what it must not lose. */
+  /** Tells the checkers, which remember what that disk attested and stop expecting its data. */
   diskReplaced(id: NodeId): void {
     this.clients.checkers.diskReplaced(id);
     this.watched?.diskReplaced(id);

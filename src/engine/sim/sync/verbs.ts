@@ -99,14 +99,18 @@ export const syncVerbs: readonly Verb<PaxosScene>[] = [
   },
 ];
 
-/** A wrong row that nobody's checksum tells: only a comparison with the provider's can. */
+/**
+ * Writes a wrong row with a valid checksum. Only a comparison with the provider's store can detect
+ * it.
+ */
 function spoil(story: PaxosStory, id: NodeId, name: string): string {
   const row: Op = { op: "put", key: replicatedKeys.kv(utf8(name)), value: utf8("of nobody") };
   story.world.changeDisk(id, (disk) => ({
     ...disk,
     dbs: { ...disk.dbs, replicated: applyBatch(disk.dbs.replicated, [row], 1) },
   }));
-  if (story.watched !== null) story.watched.damaged = true; // a failed verification is no surprise from here on
+  // A failed verification is expected from now on.
+  if (story.watched !== null) story.watched.damaged = true;
   return `${id}: ${name} is another value, with a right checksum`;
 }
 

@@ -16,7 +16,7 @@ const before = (a: Entry<unknown>, b: Entry<unknown>): boolean =>
 
 export class Agenda<T extends { readonly kind: string }> {
   nowMs = 0;
-  /** Entries that are no timers: while there are any, the world is not settled. */
+  /** Entries other than timers. The world is not settled while there are any. */
   workCount = 0;
   lastSeq = 0;
   private readonly heap: Entry<T>[] = [];
@@ -38,7 +38,7 @@ export class Agenda<T extends { readonly kind: string }> {
     if (entry.what.kind !== "timer") this.workCount--;
   }
 
-  /** The earliest entry that is not cancelled, left where it is. */
+  /** The earliest entry that is not cancelled, without removing it. */
   peek(): Entry<T> | undefined {
     while (this.heap[0]?.cancelled === true) this.take();
     return this.heap[0];

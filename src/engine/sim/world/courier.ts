@@ -27,18 +27,18 @@ export type CourierHost<In, Ans, Send, Reply> = {
   readonly dice: Prng;
   alive(id: number): Process<In, Ans, Send, Reply> | null;
   running(id: NodeId, name: string): Process<In, Ans, Send, Reply> | null;
-  /** Takes a frame from what waits for a paused node; false where it does not wait there. */
+  /** Removes a frame that waits for a paused node. False if it is not waiting. */
   unpark(frame: Frame): boolean;
 };
 
 export type CourierOptions<In, Ans, Send, Reply> = {
   readonly wire: WireCodec<In, Ans, Send, Reply>;
-  /** Until a sender learns that a link is cut. */
+  /** Delay until a sender learns that a link is cut. */
   readonly lostAfterMs: number;
   readonly describe: (body: unknown) => string;
 };
 
-/** Until a sender learns that nobody listens at the other end, or that its link was dropped. */
+/** Delay until a sender learns that no one is listening, or that its link was dropped. */
 const REFUSED_AFTER_MS = 1;
 
 export class Courier<In, Ans, Send, Reply> {
@@ -99,7 +99,7 @@ export class Courier<In, Ans, Send, Reply> {
     });
   }
 
-  /** Frames on their way, oldest first; then those that are held. */
+  /** Frames in flight, oldest first, then the held ones. */
   frames(): { frame: Frame; atMs: number | null }[] {
     const flying = [...this.flying.values()].flatMap(({ what, atMs }) =>
       what.kind === "frame" ? [{ frame: what.frame, atMs }] : [],
@@ -107,7 +107,7 @@ export class Courier<In, Ans, Send, Reply> {
     return [...flying, ...this.host.network.held.map((frame) => ({ frame, atMs: null }))];
   }
 
-  /** Takes a frame off its way, or out of those that are held or wait for a paused node. */
+  /** Removes a frame that is in flight, held, or waiting for a paused node. */
   pluck(frame: Frame): void {
     const entry = this.flying.get(frame.id);
     if (entry !== undefined && !this.host.unpark(frame)) this.host.agenda.cancel(entry);
@@ -115,17 +115,20 @@ export class Courier<In, Ans, Send, Reply> {
     this.host.network.unhold(frame);
   }
 
-  /** Puts a frame on its way, past every rule and fault. */
+  /** Puts a frame in flight, bypassing all rules and faults. */
   launch(frame: Frame, afterMs: number): void {
     this.flying.set(frame.id, this.host.agenda.push(afterMs, { kind: "frame", frame }));
   }
 
-  /** A copy of a frame, as a faulty link makes them. */
+  /** A duplicate of a frame, as a faulty link would make. */
   copyOf(frame: Frame): Frame {
     return { ...frame, id: ++this.lastFrameId };
   }
 
-  /** Ends the way of a frame; the process it is for, or null where there is nobody: then its sender learns of it. */
+  /**
+   * Ends a frame's flight and returns its target process. If there is none, returns null and
+   * notifies the sender.
+   */
   land(frame: Frame): Process<In, Ans, Send, Reply> | null {
     this.flying.delete(frame.id);
     const target = this.targetOf(frame);
@@ -159,7 +162,7 @@ export class Courier<In, Ans, Send, Reply> {
       : this.host.running(frame.server, DAEMON);
   }
 
-  /** Every process that had a link to this one, which has just ended, is told. */
+  /** Notifies every process that had a link to `server`, which has just ended. */
   loseLinksTo(
     server: Process<In, Ans, Send, Reply>,
     clients: Iterable<Process<In, Ans, Send, Reply>>,
@@ -197,7 +200,8 @@ export class Courier<In, Ans, Send, Reply> {
         this.loseLink(client, frame.server, this.options.lostAfterMs);
         return;
       case "corrupt":
-        // The link is authenticated: a frame that was changed on its way ends it, with everything else that is on it.
+        // Links are authenticated, so a corrupted frame ends the link and loses everything else on
+        // it.
         for (const { frame: other } of this.frames())
           if (other.client === client.id && other.server === frame.server) this.pluck(other);
         this.loseLink(client, frame.server, REFUSED_AFTER_MS);

@@ -28,7 +28,7 @@ export function crashPointText({
   return `${who} will crash ${when} ${kind ?? "anything"}${what === undefined ? "" : `:${what}`}${nth === 1 ? "" : `, number ${nth}`}`;
 }
 
-/** The points that were asked for and not reached yet. */
+/** Requested crash points that have not been reached yet. */
 export class CrashPoints {
   private readonly points: { readonly point: CrashPoint; left: number }[] = [];
 
@@ -48,7 +48,7 @@ export class CrashPoints {
     this.points.push({ point, left: point.nth ?? 1 });
   }
 
-  /** The point that is reached here, once; null for most boundaries. */
+  /** Removes and returns the crash point reached at this boundary, if any. */
   reach(here: Boundary): CrashPoint | null {
     const at = this.points.findIndex((each) => atPoint(each.point, here) && --each.left === 0);
     return at === -1 ? null : (this.points.splice(at, 1)[0]?.point ?? null);

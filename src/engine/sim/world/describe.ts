@@ -5,7 +5,7 @@
  */
 import { toHex } from "../../base/bytes.ts";
 
-/** Fields that say the same in every message of a world. */
+/** Fields that are the same in every message of a world. */
 const OMITTED = new Set(["kind", "log"]);
 const ITEMS_SHOWN_MAX = 4;
 

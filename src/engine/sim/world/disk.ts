@@ -29,7 +29,7 @@ export const emptyDisk: DiskImage = {
   files: emptyTree,
 };
 
-/** One thing that becomes durable at once. */
+/** A unit that becomes durable atomically. */
 export type Flush =
   | { readonly change: "commit"; readonly db: Db; readonly batch: Batch; readonly local?: Batch }
   | FileChange;
@@ -129,7 +129,10 @@ function tempName(file: string): string {
   return `${file.slice(0, slash)}.${file.slice(slash)}.tmp`;
 }
 
-/** Flips one bit of a stored value, behind its checksum's back. Throws NOT_FOUND where there is no such key. */
+/**
+ * Flips one bit of a stored value without updating its checksum. Throws NOT_FOUND if there is no
+ * such key.
+ */
 export function flipBit(disk: DiskImage, db: Db, key: Uint8Array, bit: number): DiskImage {
   const stored = treeGet(disk.dbs[db], key);
   if (stored === undefined) throw new EngineError("NOT_FOUND", `${db} has no key ${keyText(key)}`);
@@ -144,7 +147,7 @@ export function flipFileBit(disk: DiskImage, file: string, bit: number): DiskIma
   return withFile(disk, file, flipped(bytes, bit));
 }
 
-/** The disk with a file written, or removed with null, behind the node's back. */
+/** The disk with a file written, or removed if `bytes` is null, without the node's knowledge. */
 export function setFile(disk: DiskImage, file: string, bytes: Uint8Array | null): DiskImage {
   return bytes === null
     ? { ...disk, files: treeDel(disk.files, utf8(file)) }
@@ -155,7 +158,7 @@ export function setFile(disk: DiskImage, file: string, bytes: Uint8Array | null)
 export const fileOf = (disk: DiskImage, file: string): Uint8Array | undefined =>
   treeGet(disk.files, utf8(file));
 
-/** What lent bytes turn into: no row of ours begins so. */
+/** Borrowed bytes are overwritten with this value. None of our rows starts with it. */
 const SPOILED = 0xdd;
 
 /** Read access to an image for one step; `expire` ends it, and later reads are a broken invariant. */
@@ -179,7 +182,7 @@ export class DiskSnapshot implements Snapshot {
     return stored === undefined ? undefined : checkedValue(this.owner, db, key, stored);
   }
 
-  /** Spoiled by the next read, as on the real disk. */
+  /** The result is overwritten by the next read, as on the real disk. */
   peek(db: Db, key: Uint8Array): Uint8Array | undefined {
     const value = this.get(db, key);
     this.lent = value ?? null;
@@ -275,7 +278,10 @@ function sideOf(
   return [row.value[0], null, row.value[1]];
 }
 
-/** Stored values never change, a damaged one is another array: each is checked once, and remembered with its key. */
+/**
+ * Stored values are immutable (damage creates a new array), so each is checked once and cached with
+ * its key.
+ */
 const checked = new WeakMap<Uint8Array, Uint8Array>();
 
 function checkedValue(owner: string, db: Db, key: Uint8Array, stored: Uint8Array): Uint8Array {
@@ -308,7 +314,7 @@ function flipped(bytes: Uint8Array, bit: number): Uint8Array {
   return copy;
 }
 
-/** The first key behind every key with this prefix; undefined for the empty prefix. */
+/** The first key after all keys with this prefix; undefined for the empty prefix. */
 function prefixEnd(prefix: Uint8Array): Uint8Array | undefined {
   if (prefix.length === 0) return undefined;
   const end = prefix.slice();

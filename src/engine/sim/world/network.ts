@@ -8,7 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, type Prng } from "../../base/prng.ts";
 
 export type LinkFaults = {
-  /** Inclusive range; frames overtake each other where it is wide. */
+  /** Inclusive range. A wide range reorders frames. */
   readonly delayMs: readonly [min: number, max: number];
   /** Probabilities per frame, 0 to 1. */
   readonly loss: number;
@@ -88,7 +88,10 @@ export class Network {
     return this.cuts.size > 0 && this.cuts.has(routeOf(from, to));
   }
 
-  /** Mends one direction, or with no arguments every cut and every link's own faults; then nothing more will be lost by rule. */
+  /**
+   * Repairs one direction of a link. With no arguments, removes every cut, per-link fault and drop
+   * rule.
+   */
   heal(from?: NodeId, to?: NodeId): void {
     if (from !== undefined && to !== undefined) {
       this.cuts.delete(routeOf(from, to));
@@ -100,7 +103,7 @@ export class Network {
     this.drops = [];
   }
 
-  /** What is not as on a whole link, in words. */
+  /** Describes the faults in effect. */
   faultList(): string[] {
     const slow = [...this.links].map(
       ([route, { delayMs }]) =>
@@ -121,7 +124,9 @@ export class Network {
     return this.holds.map(matchText);
   }
 
-  /** Ends the rules that `match` covers and hands back what they kept, oldest first. */
+  /**
+   * Removes the hold rules that `match` covers and returns the matching held frames, oldest first.
+   */
   release(match: FrameMatch): Frame[] {
     this.holds = this.holds.filter(
       (rule) => !(matches(match, rule as Frame) || matchText(rule) === matchText(match)),

@@ -85,7 +85,10 @@ export class NodeTable<In, Ans, Send, Reply> {
     return disk;
   }
 
-  /** Puts a folder in place of the node's: a copy saved earlier, or with null an empty one. The node must be down. */
+  /**
+   * Replaces the node's directory by a saved copy, or by an empty one if `name` is null. The node
+   * must be down.
+   */
   restoreFolder(id: NodeId, name: string | null): void {
     if (this.node(id).running.size > 0)
       throw new EngineError(

@@ -41,7 +41,7 @@ export type PendingWrite<Send, Reply> = {
   waiting: Effect<Send, Reply>[];
 };
 
-/** Who asked request `id`, and so where its one answer goes. */
+/** The sender of a request, to which its one answer goes. */
 export type Caller<Reply> =
   | { readonly kind: "client"; readonly call: ClientCall<Reply> }
   | {
@@ -51,7 +51,10 @@ export type Caller<Reply> =
       readonly requestId: number;
     };
 
-/** A local client's question; changes in place until it is answered, or lost with the process that was asked. */
+/**
+ * A local client's request. It is updated in place when it is answered, or lost with the process
+ * that was asked.
+ */
 export type ClientCall<Reply> = {
   readonly node: NodeId;
   readonly service: string;
@@ -75,9 +78,9 @@ export type Process<In, Ans, Send, Reply> = {
   /** `daemon`, `register`, or a step's name: `fetch:a`. */
   readonly name: string;
   readonly core: Core<In, Ans, Send, Reply>;
-  /** Armed timers by name; the number of the arming tells replaced ones apart. */
+  /** Armed timers by name. `armed` distinguishes a timer from the one that it replaced. */
   readonly timers: Map<string, { readonly armed: number; readonly atMs: number }>;
-  /** In the order they were asked for; the first of each lane is on its way. */
+  /** In request order. The first of each lane is in progress. */
   readonly writes: PendingWrite<Send, Reply>[];
   /** Lanes that have a flush on the agenda. */
   readonly flushing: Set<Lane>;
@@ -91,13 +94,16 @@ export type Process<In, Ans, Send, Reply> = {
 };
 
 export type DiskFaults = {
-  /** Nothing gets durable while set. */
+  /** Nothing becomes durable while this is set. */
   paused: boolean;
-  /** Every write is refused for lack of space while set; with `store` those of `accepts` are not: that journal has its place already. */
+  /**
+   * While set, every write is refused for lack of space. With `store`, writes to `accepts` succeed,
+   * since that journal is preallocated.
+   */
   full: boolean | "store";
-  /** So many next writes are refused for lack of space. */
+  /** This many next writes are refused for lack of space. */
   fullNext: number;
-  /** So many next flushes fail, which is final for their process. */
+  /** This many next flushes fail, which halts their process. */
   failNext: number;
 };
 
@@ -114,9 +120,12 @@ export type SimNode<In, Ans, Send, Reply> = {
   readonly running: Map<string, number>;
   /** Added to virtual time in every event of this node. */
   clockSkewMs: number;
-  /** How fast this node's clock and timers run against virtual time: a real one is off by far less than 10 %. */
+  /**
+   * The speed of this node's clock and timers relative to virtual time. Real clocks are off by far
+   * less than 10 %.
+   */
   clockRate: number;
-  /** Stopped like a process that was sent SIGSTOP: its share of the agenda is parked. */
+  /** Stopped as by SIGSTOP: its agenda items are parked. */
   paused: boolean;
 };
 
@@ -134,8 +143,8 @@ export type BoundaryKind =
   | "rename";
 
 /**
- * A place in the run where something crashes: the nth boundary that all the given fields match. Every effect that is
- * performed is a boundary, every flush of a write one of its own.
+ * A point at which something crashes: the nth boundary that matches all given fields. Every
+ * performed effect is a boundary, and so is each flush of a write.
  */
 export type CrashPoint = {
   readonly node?: NodeId;
@@ -151,7 +160,10 @@ export type CrashPoint = {
   readonly keep?: Keep;
 };
 
-/** What a crash keeps of the one flush that was under way: nothing, a random part, all, or any of them by chance. */
+/**
+ * How much of the flush in progress survives a crash: nothing, a random part, all of it, or one of
+ * these at random.
+ */
 export type Keep = "none" | "torn" | "all" | "random";
 
 export type Boundary = {

@@ -4,14 +4,16 @@
  */
 import type { WorldFace } from "./world-face.ts";
 
-/** A run without a limit ends here: something keeps itself busy for ever. */
+/** An unbounded run stops after this many events, since something is evidently looping. */
 const RUN_EVENTS_MAX = 1_000_000;
 /** Virtual time that a run without a limit may take. */
 const RUN_MS_MAX = 10 * 60_000;
 
 export type RunEnd = "quiet" | "met" | "time" | "bound";
 
-/** A world whose timers always have something in flight never settles: it is left alone after this. */
+/**
+ * A world that always has something in flight never settles, so `settle` gives up after this time.
+ */
 const SETTLE_MS_MAX = 10_000;
 
 /** Until nothing is in flight and every write is stored; timers stay armed, unless they come due on the way. */
@@ -21,7 +23,7 @@ export function settle(world: WorldFace): RunEnd {
   return world.settled ? end : "bound";
 }
 
-/** Everything that is due at this very moment. */
+/** Runs everything that is due right now. */
 export const runNow = (world: WorldFace): RunEnd => runFor(world, 0);
 
 /** Until only periodic timers are left, or the condition holds. */
@@ -36,7 +38,7 @@ export function runUntil(world: WorldFace, met: () => boolean = () => false): Ru
   return isMet ? "met" : end === "quiet" && !world.idle ? "bound" : end;
 }
 
-/** For so much virtual time; the clock stands at its end afterwards. */
+/** Runs for `ms` of virtual time, and leaves the clock at the end of that period. */
 export function runFor(world: WorldFace, ms: number, met: () => boolean = () => false): RunEnd {
   const endMs = world.nowMs + ms;
   let isMet = false;

@@ -60,7 +60,10 @@ export class Stepper<In, Ans, Send, Reply> {
     this.describe = describe;
   }
 
-  /** `start` is the first event of every process, also where something else was on its way to a node that just came up. */
+  /**
+   * `start` is always a process's first event, even if something else was already in flight to a
+   * node that just came up.
+   */
   deliver(process: Process<In, Ans, Send, Reply>, event: Happening<In, Ans>): void {
     if (process.stepCount > 0 && event.kind === "start") return;
     if (process.stepCount === 0 && event.kind !== "start")
@@ -87,7 +90,10 @@ export class Stepper<In, Ans, Send, Reply> {
     if (process.end === null) this.perform(process, effects);
   }
 
-  /** Duties 1 and 2: in the order listed; what may not overtake the write before it waits with that write. */
+  /**
+   * Duties 1 and 2: effects run in the order listed. Those that must not overtake the preceding
+   * write wait for it.
+   */
   private perform(
     process: Process<In, Ans, Send, Reply>,
     effects: readonly Effect<Send, Reply>[],
@@ -181,7 +187,7 @@ export class Stepper<In, Ans, Send, Reply> {
   }
 }
 
-/** Registers who asked, and makes the event of it: `answer` finds the way back. */
+/** Registers the caller, so that `answer` can route the reply, and builds the request event. */
 export function asked<In, Ans, Send, Reply>(
   process: Process<In, Ans, Send, Reply>,
   caller: Caller<Reply>,

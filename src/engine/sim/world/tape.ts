@@ -9,18 +9,18 @@ import type { Prng } from "../../base/prng.ts";
 type Deed = { readonly before: Prng; readonly after: Prng };
 type Run = { readonly deeds: Deed[]; end: Prng };
 
-/** One run's safety phase. */
+/** The safety phase of one run. */
 export type Deeds = {
   readonly dice: Prng;
-  /** Whether there is time for another deed; a broken invariant ends any run. */
+  /** Whether there is time for another action. A broken invariant ends any run. */
   readonly isOpen: () => boolean;
   readonly isBroken: () => boolean;
   act(): void;
-  /** Time goes on. */
+  /** Lets time pass. */
   drift(): void;
 };
 
-/** Deed after deed, as the dice have it, or as the tape does. */
+/** Performs the actions, at random or as recorded on the tape. */
 export function doDeeds(deeds: Deeds, tape: Tape | undefined): void {
   if (tape !== undefined) {
     tape.run(deeds);
@@ -34,7 +34,7 @@ export function doDeeds(deeds: Deeds, tape: Tape | undefined): void {
 
 export class Tape {
   private readonly runs: Run[] = [];
-  /** Null while it records. */
+  /** Null while recording. */
   private kept: ReadonlySet<number> | null = null;
   private runNumber = 0;
   private deedNumber = 0;
@@ -43,7 +43,7 @@ export class Tape {
     return this.runs.reduce((sum, { deeds }) => sum + deeds.length, 0);
   }
 
-  /** From here on it plays: these deeds and no others. */
+  /** Switches to replay, with only these actions. */
   rewind(kept: Iterable<number>): this {
     this.kept = new Set(kept);
     this.runNumber = 0;
@@ -68,7 +68,7 @@ export class Tape {
     run.end = { ...dice };
   }
 
-  /** A run that the recording never came to has no deeds. */
+  /** A run that the recording never reached has no actions. */
   private play(
     { dice, isBroken, act, drift }: Deeds,
     kept: ReadonlySet<number>,

@@ -7,7 +7,10 @@
 const TRACE_LINES_MAX = 100_000;
 const MARK_COLUMN = 34;
 
-/** What people must not miss, whichever lines they asked for: that something went down, and that lines are missing. */
+/**
+ * Lines that are shown regardless of filters: crashes, halts, and the notice that lines were
+ * dropped.
+ */
 export const isNeverHidden = (line: string): boolean =>
   /^[^→]*: (crashed$|killed$|halts, )|^… \d+ older lines are forgotten$/.test(line);
 
@@ -16,10 +19,10 @@ export const withMark = (text: string, mark: string): string =>
   `${text.padEnd(MARK_COLUMN - 1)} [${mark}]`;
 
 const MARKED = /^([^:\s]+: .*?) +\[([\w-]+\.[\w-]+)\]$/;
-/** So many of one node's same mark among the lines of one answer say no more than the first of them. */
+/** A mark that one node repeats this many times in one answer is collapsed. */
 const ALIKE_COUNT = 4;
 
-/** Marks that one node makes again and again: the first, and how many more there were. */
+/** Collapses marks that one node repeats into the first one and a count. */
 export function foldMarks(lines: readonly string[]): string[] {
   const counts = new Map<string, number>();
   const nameOf = (line: string): string | null => {
@@ -73,7 +76,7 @@ export class Trace {
     return this.droppedCount + this.lines.length;
   }
 
-  /** Lines said from a position on, and how many of them are gone. */
+  /** The lines from a position on, preceded by a notice if some were dropped. */
   since(position: number): string[] {
     const goneCount = this.droppedCount - Math.max(0, position);
     return goneCount > 0
@@ -81,7 +84,9 @@ export class Trace {
       : this.lines.slice(-goneCount);
   }
 
-  /** Keeps the wanted lines said from now on until it is disposed of, however many others there are between them. */
+  /**
+   * Collects the wanted lines from now until disposal, however many other lines come between them.
+   */
   follow(isWanted: (line: string) => boolean): Disposable & { readonly lines: readonly string[] } {
     const lines: string[] = [];
     const follower = (line: string): void => {

@@ -22,17 +22,17 @@ export interface WorldFace {
   readonly settled: boolean;
   /** Settled, and no timer armed but periodic ones. */
   readonly idle: boolean;
-  /** Looked at after every event: what is wrong, or null. */
+  /** Called after every event. Returns the violated invariant, or null. */
   check: (() => string | null) | null;
   nodeIds(): readonly NodeId[];
   /** Names of the live processes of a node. Throws UNKNOWN_NODE. */
   runningOn(id: NodeId): readonly string[];
   diskOf(id: NodeId): DiskImage;
-  /** Damages a disk, or mends it, behind the node's back. */
+  /** Damages or repairs a disk without the node's knowledge. */
   changeDisk(id: NodeId, change: (disk: DiskImage) => DiskImage): void;
   /** Faults of a node's disk, to be set; a paused disk is resumed by `resumeDisk`. */
   diskFaults(id: NodeId): DiskFaults;
-  /** Moves a node's wall clock; answers how far it is off. */
+  /** Shifts a node's wall clock and returns its total skew. */
   skewClock(id: NodeId, byMs: number): number;
   step(): boolean;
   nextMs(): number | null;
@@ -44,7 +44,7 @@ export interface WorldFace {
   pauseNode(id: NodeId): void;
   resumeNode(id: NodeId): void;
   crashAt(point: CrashPoint): void;
-  /** What \`crashAt\` asked for and nothing has reached. */
+  /** Points requested with `crashAt` that have not been reached. */
   readonly crashPoints: Pick<CrashPoints, "list" | "clear">;
   pauseDisk(id: NodeId): void;
   resumeDisk(id: NodeId): void;
@@ -52,13 +52,13 @@ export interface WorldFace {
   /** Throws NOT_FOUND where no copy has this name. */
   savedFolder(id: NodeId, name: string | null): DiskImage;
   restoreFolder(id: NodeId, name: string | null): void;
-  /** Frames under way. */
+  /** Frames in flight. */
   readonly courier: {
-    /** On their way, oldest first, then those that are held (without a time). */
+    /** Frames in flight, oldest first, then the held ones (without a time). */
     frames(): { frame: Frame; atMs: number | null }[];
-    /** Takes a frame off its way, or out of those that are held. */
+    /** Removes a frame that is in flight or held. */
     pluck(frame: Frame): void;
-    /** Puts a frame on its way, past every rule and fault. */
+    /** Puts a frame in flight, bypassing all rules and faults. */
     launch(frame: Frame, afterMs: number): void;
     copyOf(frame: Frame): Frame;
     lineOf(frame: Frame): string;

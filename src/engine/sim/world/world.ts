@@ -40,17 +40,20 @@ export type WorldOptions<In, Ans, Send, Reply> = {
   readonly link?: Partial<LinkFaults>;
   /** Inclusive range of the time one flush takes. */
   readonly flushMs?: readonly [min: number, max: number];
-  /** Until a sender learns that a link is cut. */
+  /** Delay until a sender learns that a link is cut. */
   readonly lostAfterMs?: number;
-  /** What crashes keep where nobody says. */
+  /** What crashes keep by default. */
   readonly keep?: Keep;
   /** Trace lines for people: on in stories, off in seed runs. */
   readonly recording?: boolean;
   /** One line of a body, in trace lines. */
   readonly describe?: (body: unknown) => string;
-  /** Timers that come back for ever: a run without a limit does not wait for them. */
+  /** Timers that repeat forever. An unbounded run does not wait for them. */
   readonly periodic?: (timer: string, process: string) => boolean;
-  /** Requests of clients that a core may take together, where they come at one moment (duty 11): as the real driver's. */
+  /**
+   * Client requests that a core may take together if they arrive at the same moment (duty 11), as
+   * in the real driver.
+   */
   joins?(body: In): boolean;
 };
 
@@ -75,13 +78,13 @@ export class World<In, Ans, Send = In, Reply = Ans>
   eventCount = 0;
   /** Effects that were performed: what a crash grid counts through. */
   boundaryCount = 0;
-  /** Told of every boundary, for whoever lists them. */
+  /** Called at every boundary, so that they can be listed. */
   onBoundary: ((boundary: Boundary) => void) | null = null;
-  /** Called after each event: says what is wrong, or throws BrokenInvariant. */
+  /** Called after each event. Returns the violated invariant, or throws BrokenInvariant. */
   check: (() => string | null) | null = null;
 
   private readonly options: Required<Omit<WorldOptions<In, Ans, Send, Reply>, "link">>;
-  /** Frames under way, to be looked at and moved by hand. */
+  /** Frames in flight, which can be inspected and moved by hand. */
   readonly courier: Courier<In, Ans, Send, Reply>;
   readonly writes: Writes<In, Ans, Send, Reply>;
   readonly stepper: Stepper<In, Ans, Send, Reply>;
@@ -117,7 +120,10 @@ export class World<In, Ans, Send = In, Reply = Ans>
       if (!this.node(id).running.has(name)) this.startProcess(id, name, make());
   }
 
-  /** Starts one process: a step that runs once, or a service. A name that is running is refused: it is the step's lock. */
+  /**
+   * Starts a one-shot step or a service. A name that is already running is refused, which models
+   * the step's lock.
+   */
   startProcess(
     id: NodeId,
     name: string,
@@ -201,7 +207,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.kill(process, keep);
   }
 
-  /** Stops a node in its tracks, as SIGSTOP does; peers notice nothing but silence. */
+  /** Freezes a node, as SIGSTOP does. Peers notice only silence. */
   pauseNode(id: NodeId): void {
     this.node(id).paused = true;
   }
@@ -324,7 +330,9 @@ export class World<In, Ans, Send = In, Reply = Ans>
       );
   }
 
-  /** The next entry that somebody waits for; what it passes over is gone, or parked. */
+  /**
+   * The next live entry. Stale entries before it are dropped, and those of paused nodes are parked.
+   */
   private due(): Entry<Item<In, Ans>> | undefined {
     for (let entry = this.agenda.peek(); entry !== undefined; entry = this.agenda.peek()) {
       if (!this.isStale(entry.what) && !this.park(entry.atMs, entry.what)) return entry;
@@ -362,7 +370,10 @@ export class World<In, Ans, Send = In, Reply = Ans>
     }
   }
 
-  /** Duty 11: requests that came at one moment and join are stepped at once, so that nothing falls between them. */
+  /**
+   * Duty 11: joinable requests that arrive at the same moment are stepped together, with nothing in
+   * between.
+   */
   private deliverTogether(process: Process<In, Ans, Send, Reply>, first: Happening<In, Ans>): void {
     let event: Happening<In, Ans> | null = first;
     while (event !== null && process.end === null) {
@@ -375,7 +386,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     }
   }
 
-  /** Takes what is due next, where that is a request to this process at this moment that joins the one before it. */
+  /** Takes the next due item if it is a joinable request to this process at this moment. */
   private takeJoining(process: Process<In, Ans, Send, Reply>): Happening<In, Ans> | null {
     const entry = this.due();
     if (
@@ -440,7 +451,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     const point = this.crashPoints.reach(here);
     if (point === null) return process.end !== null;
     this.trace.say(`${labelOf(process)}: crash ${when} ${kind} ${what}`);
-    // After a flush the next one has not begun: there is nothing under way of which a part could be kept.
+    // Right after a flush the next one has not started, so there is nothing to keep a part of.
     const keep =
       when === "after" && process.writes[0]?.flushes.some((flush) => flush.change === kind)
         ? "none"
@@ -463,7 +474,10 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.end(process, { kind: "halted", code, detail });
   }
 
-  /** What a core threw: a fact about the world halts its process, anything else is a finding about the code. */
+  /**
+   * Handles what a core threw. An EngineError halts its process; anything else is a bug and counts
+   * as a violation.
+   */
   fail(process: Process<In, Ans, Send, Reply>, error: unknown): void {
     if (error instanceof EngineError) {
       this.halt(process, error.code, error.message);

@@ -78,7 +78,10 @@ export class Writes<In, Ans, Send, Reply> {
     }
   }
 
-  /** One flush of a lane's first write; after its last one, what waited for it, then `stored`. */
+  /**
+   * Performs one flush of a lane's first write. After its last flush, runs the waiting effects and
+   * then delivers `stored`.
+   */
   flush(process: Process<In, Ans, Send, Reply>, lane: Lane): void {
     process.flushing.delete(lane);
     const { faults } = this.host.node(process.node);
@@ -97,7 +100,7 @@ export class Writes<In, Ans, Send, Reply> {
     if (process.end === null) this.schedule(process);
   }
 
-  /** A crash: of the flushes that were under way, so much is kept. */
+  /** On a crash, keeps as much of the flushes in progress as `keep` says. */
   abandon(process: Process<In, Ans, Send, Reply>, keep: Keep): void {
     for (const lane of LANES) {
       const write = underWay(process, lane);
@@ -106,7 +109,7 @@ export class Writes<In, Ans, Send, Reply> {
     }
   }
 
-  /** Whether the process lived through it. */
+  /** Returns whether the process survived. */
   private makeDurable(process: Process<In, Ans, Send, Reply>, flush: Flush): boolean {
     const { host } = this;
     const node = host.node(process.node);
