@@ -10,13 +10,13 @@ export type Beside<T> = {
   readonly command: string;
   readonly env: Readonly<Record<string, string>>;
   readonly signal: AbortSignal;
-  /** What the last line must have, for the error. */
+  /** Describes the expected last line, for the error message. */
   readonly wants: string;
-  /** Null where the line's object is not what is wanted. */
+  /** Null if the line's object is not as expected. */
   read(value: unknown): T | null;
 };
 
-/** Throws BAD_OPTION where it failed or said something else. */
+/** Throws BAD_OPTION if the command fails or prints something unexpected. */
 export async function runBeside<T>({ command, env, signal, wants, read }: Beside<T>): Promise<T> {
   signal.throwIfAborted();
   const child = Bun.spawn(["/bin/sh", "-c", command], {
@@ -25,7 +25,8 @@ export async function runBeside<T>({ command, env, signal, wants, read }: Beside
     stderr: "inherit",
     env: { ...process.env, ...env },
   });
-  const stop = (): void => void stopCommand(child); // the end of its output says that all of them are gone
+  // The end of its output shows that all its processes have exited.
+  const stop = (): void => void stopCommand(child);
   signal.addEventListener("abort", stop, { once: true });
   const [stdout, status] = await Promise.all([child.stdout.text(), child.exited]);
   signal.removeEventListener("abort", stop);
@@ -43,6 +44,6 @@ function parsed(line: string): unknown {
   try {
     return JSON.parse(line);
   } catch {
-    return null; // the caller says what was wanted
+    return null; // the caller reports what was expected
   }
 }

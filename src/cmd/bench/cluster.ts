@@ -17,7 +17,7 @@ export type BenchNode = {
   readonly admin: string;
   readonly log: string;
 };
-/** How far the log is, in entries; of several copies, the one furthest behind. */
+/** The log's progress in entries. For several copies, that of the slowest. */
 export type Reached = {
   readonly sequenced: number;
   readonly verified: number;
@@ -26,7 +26,7 @@ export type Reached = {
 };
 
 const NODES = 3;
-/** `up` ends its nodes within its own time, or is killed with them. */
+/** `up` must stop its nodes within this time, or it is killed. */
 const STOP_MS = 20_000;
 const ASK_MS = 10_000;
 
@@ -51,7 +51,7 @@ export class BenchCluster implements AsyncDisposable {
     this.vkey = log.vkey;
   }
 
-  /** A cluster with nothing in its log or its store; `words` are further options of `up`. */
+  /** Starts a cluster with an empty log and store. `words` are extra options for `up`. */
   static async start(...words: readonly string[]): Promise<BenchCluster> {
     const folder = await mkdtemp(join(tmpdir(), "cairn-bench-"));
     const up = [
@@ -94,12 +94,12 @@ export class BenchCluster implements AsyncDisposable {
     };
   }
 
-  /** What stopped the signer, where something did: a line for people. */
+  /** Why the signer halted, if it did, as a readable line. */
   latched(): string {
     return readOr(join(this.nodes[0]?.dir ?? "", "merge", "latch"), "not latched").trim();
   }
 
-  /** Ends the processes; the folders stay until the cluster is disposed of. */
+  /** Stops the processes. The directories remain until the cluster is disposed of. */
   async stop(): Promise<void> {
     if (this.isStopped) return;
     this.isStopped = true;
@@ -125,7 +125,7 @@ function parseReady(line: string): Ready | null {
       "event" in value &&
       value.event === "ready"
       ? (value as unknown as Ready)
-      : null; // of this very program
+      : null; // produced by this program
   } catch {
     return null; // its error is on stderr
   }
@@ -154,7 +154,7 @@ function sizeOf(line: string): number {
   return typeof size === "number" ? size : 0;
 }
 
-/** The second line of a checkpoint. */
+/** The size in the node's checkpoint, which is its second line. */
 async function publishedSize({ log }: BenchNode): Promise<number> {
   const answer = await fetch(`${log}/checkpoint`, { signal: AbortSignal.timeout(ASK_MS) });
   const size = Number((await answer.text()).split("\n")[1]);

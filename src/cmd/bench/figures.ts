@@ -5,7 +5,7 @@
 
 export const hundredths = (value: number): number => Math.round(value * 100) / 100;
 
-/** Zero of no values; of an even number the mean of the two in the middle. */
+/** 0 for no values. For an even count, the mean of the middle two. */
 export function median(values: readonly number[]): number {
   const sorted = values.toSorted((a, b) => a - b);
   return ((sorted[(sorted.length - 1) >> 1] ?? 0) + (sorted[sorted.length >> 1] ?? 0)) / 2;
@@ -13,7 +13,7 @@ export function median(values: readonly number[]): number {
 
 export type Waits = { readonly p50Ms: number; readonly p99Ms: number };
 
-/** Of milliseconds, to the thousandth: the least value that so large a share of all does not exceed. */
+/** Nearest-rank percentiles of durations in milliseconds, rounded to three decimals. */
 export function waitsOf(valuesMs: readonly number[]): Waits {
   const sorted = valuesMs.toSorted((a, b) => a - b);
   const at = (share: number): number =>

@@ -8,7 +8,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import type { BenchCluster, BenchNode } from "./cluster.ts";
 import { type Waits, waitsOf } from "./figures.ts";
 
-/** What a number of clients got done. */
+/** The throughput and latency that some clients achieved. */
 export type Rate = Waits & { readonly perSecond: number };
 export const MEASURED = ["put1", "put64", "read1", "read64"] as const;
 export type Measured = (typeof MEASURED)[number];
@@ -23,10 +23,13 @@ type Load = {
 
 const KEYS = 10_000;
 const CLIENTS = 64;
-/** The warm-up, of the time that is measured. A node compiles for some eight seconds of load: a shorter run measures that too. */
+/**
+ * The warm-up, as a share of the measured time. A node compiles during its first eight or so
+ * seconds of load, so a shorter run measures that too.
+ */
 const WARM_UP_SHARE = 0.5;
 const REQUEST_MS = 10_000;
-/** While nobody leads, a write is tried for so long, and again after a pause. */
+/** While there is no leader, each write attempt gets this long and is retried after a pause. */
 const TRY_MS = 500;
 const PAUSE_MS = 5;
 const BACK_MS = 30_000;
@@ -59,7 +62,7 @@ async function fill(load: Load, put: Operation): Promise<void> {
   await Promise.all(Array.from({ length: CLIENTS }, client));
 }
 
-/** What began after the warm-up and ended within the time counts. */
+/** Counts operations that started after the warm-up and ended within the measured time. */
 async function measure(load: Load, clients: number, operation: Operation): Promise<Rate> {
   const fromMs = performance.now() + load.seconds * 1_000 * WARM_UP_SHARE;
   const toMs = fromMs + load.seconds * 1_000;
@@ -97,7 +100,7 @@ async function ask(
   }
 }
 
-// ------------------------------------------------------------------ the leader, and its end
+// ------------------------------------------------------------------ finding and killing the leader
 
 /** The node that leads, once every node is ready and follows it. */
 export async function leaderOf(
@@ -137,10 +140,10 @@ async function statusOf({ admin }: BenchNode): Promise<{
   try {
     const { id, pid, ready, paxos } = (await (
       await fetch(`${admin}/status`, { signal: AbortSignal.timeout(TRY_MS) })
-    ).json()) as Status; // our own daemon's
+    ).json()) as Status; // produced by our own daemon
     return ready ? { id, pid, leader: paxos?.leader ?? null } : null;
   } catch {
-    return null; // it starts, or died
+    return null; // it is starting, or has died
   }
 }
 

@@ -24,7 +24,10 @@ export type KvOptions = Readonly<Record<"seconds" | "bytes" | "rounds" | "kills"
   readonly via: string;
   readonly beside: string | undefined;
 };
-/** `peer` says what was measured and through which client; `killedMs` the times of the kills. */
+/**
+ * `peer` describes what was measured and with which client. `killedMs` holds the recovery time of
+ * each kill.
+ */
 type Side = KvNumbers & { readonly peer: string; readonly killedMs: readonly number[] };
 type KvContext = Pick<Context, "signal" | "note" | "answer"> & { readonly options: KvOptions };
 
@@ -37,7 +40,8 @@ export async function benchKv(ctx: KvContext): Promise<void> {
   const ours: Side[] = [];
   const theirs: Side[] = [];
   for (let round = 1; round <= rounds; round++) {
-    const kills = round === rounds ? settings.kills : 0; // they change who leads: after all that is measured
+    // Kills change the leader, so they come after all measurements.
+    const kills = round === rounds ? settings.kills : 0;
     const tell = async (who: string, side: Side): Promise<void> =>
       ctx.answer(
         { event: "round", round, who, settings: { ...settings, rounds }, ...side },
@@ -83,7 +87,9 @@ async function ownSide(ctx: KvContext, kills: number): Promise<Side> {
 
 // ------------------------------------------------------------------ the other program
 
-/** One run of it: with $BENCH_NODES it loads those, else the store that it brings. */
+/**
+ * Runs the other program once. It loads the nodes in $BENCH_NODES if set, otherwise its own store.
+ */
 async function runProgram(
   { options, signal }: KvContext,
   command: string,
@@ -114,7 +120,7 @@ function readSide(value: unknown): Side | null {
   return isWhole ? (side as Side) : null;
 }
 
-// ------------------------------------------------------------------ what it comes to
+// ------------------------------------------------------------------ totals
 
 type Spread = { readonly median: number; readonly least: number; readonly most: number };
 type Killed = Waits & { readonly times: number };

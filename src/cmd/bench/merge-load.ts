@@ -9,16 +9,16 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { LENGTH_BYTES } from "../../engine/log/entry.ts";
 import type { BenchNode } from "./cluster.ts";
 
-/** Where the number of an entry stands in it. */
+/** Size of the entry's number, with which it starts. */
 const NUMBER_BYTES = 8;
 /** Bytes and entries of one `add-many`. */
 const ADD_BYTES_MAX = 1_024 * 1_024;
 const ADD_COUNT_MAX = 2_048;
 const CONNECTIONS_PER_NODE = 2;
-/** Submitted and not yet published by everybody: some seconds of work. */
+/** Maximum entries submitted but not yet published by all frontends: a few seconds of work. */
 export const WINDOW_COUNT = 131_072;
 const BUSY_MS = 50;
-/** A storage node that stays busy for longer is not going to be measured. */
+/** A storage node that stays busy for longer fails the benchmark. */
 const REQUEST_MS = 60_000;
 const SINGLE_EVERY_MS = 100;
 
@@ -67,7 +67,10 @@ export async function submitAll(load: Load): Promise<void> {
   );
 }
 
-/** Milliseconds from submit to receipt, and from submit to a proof in a signed head, of single entries, ten of each a second. */
+/**
+ * Times single entries, in milliseconds: from submission to receipt, and from submission to a proof
+ * in a signed head. Ten of each per second.
+ */
 export async function timeSingles(
   load: Omit<Load, "to" | "published">,
   count: number,
@@ -129,7 +132,7 @@ async function post(
   }
 }
 
-/** Entries that the lines of `receipts=batch` speak of. */
+/** The number of entries covered by the lines of a `receipts=batch` response. */
 function batchReceiptCount(bytes: Uint8Array): number {
   let count = 0;
   for (const line of new TextDecoder().decode(bytes).trimEnd().split("\n")) {

@@ -23,20 +23,26 @@ export type MergeSettings = {
   readonly bytes: number;
   readonly k: number;
   readonly storagequorum: number;
-  /** Entries published before the clock starts: links are open then and code is compiled, as in a cluster that has run for a minute. */
+  /**
+   * Entries published before the clock starts, so that links are open and code is compiled, as in a
+   * cluster that has run for a minute.
+   */
   readonly warmUp: number;
   /** Entries submitted one at a time, to see how long one takes. */
   readonly singles: number;
 };
 export type MergeBench = MergeSettings & {
   readonly signal: AbortSignal;
-  /** One line for people. */
+  /** Prints one progress line. */
   readonly note: (text: string) => void;
-  /** Between the cluster's end and the fsck of its disks. */
+  /** Called after the cluster stops and before its disks are verified. */
   readonly beforeCheck?: (nodes: readonly BenchNode[]) => Promise<void>;
 };
 
-/** A tenth of the way: what the cluster had taken so far; memory is the largest process's peak within that tenth. */
+/**
+ * Progress at each tenth of the entries: totals so far, and the largest process's peak memory
+ * within that tenth.
+ */
 type Tenth = {
   readonly entries: number;
   readonly seconds: number;
@@ -44,15 +50,17 @@ type Tenth = {
   readonly peakMemoryBytes: number;
 };
 
-/** The keys that both sides of a comparison have come first. */
+/** Keys that both sides of a comparison share come first. */
 export type MergeNumbers = {
   readonly entries: number;
   readonly bytes: number;
   readonly seconds: number;
   readonly signedSeconds: number;
-  /** First submit until every frontend serves a head over all of them. */
+  /**
+   * Measured from the first submission until every frontend serves a head that covers all entries.
+   */
   readonly entriesPerSecond: number;
-  /** Of all the cluster's processes together; the client is beside it. */
+  /** For all the cluster's processes together, excluding the client. */
   readonly cpuMicrosPerEntry: number;
   /** Of the largest process. */
   readonly peakMemoryBytes: number;
@@ -75,7 +83,7 @@ export type MergeRound =
   | { readonly verified: false; readonly fsck: Readonly<Record<string, string>> };
 
 const POLL_MS = 25;
-/** No entry moved for so long: the cluster hangs, and the round is over. */
+/** If no entry moves for this long, the cluster is stuck and the round fails. */
 const STUCK_SECONDS = 60;
 
 export async function runMergeRound(bench: MergeBench): Promise<MergeRound> {
@@ -175,7 +183,7 @@ async function measure(
   };
 }
 
-/** Submits the work and looks until every frontend serves all of it. */
+/** Submits the work and polls until every frontend serves all of it. */
 async function race(
   bench: MergeBench,
   cluster: BenchCluster,
@@ -252,7 +260,7 @@ const mebibytes = (bytes: number): number => Math.round(bytes / 2 ** 20);
 
 // ------------------------------------------------------------------ the fsck
 
-/** By what was checked: `ok`, or the error that the fsck ended with. */
+/** The result for each copy checked: `ok`, or the verification error. */
 async function checkAll(bench: MergeBench, cluster: BenchCluster): Promise<Record<string, string>> {
   const vkey = parseVkey(cluster.vkey);
   const last = cluster.nodes[cluster.nodes.length - 1] as BenchNode;

@@ -22,17 +22,17 @@ type SyncContext = Pick<Context, "signal" | "note" | "answer"> & { readonly opti
 
 export type SyncRound = {
   readonly seconds: number;
-  /** Of keys and values that clients wrote, not of what else the store holds. */
+  /** Counts only the keys and values that clients wrote. */
   readonly payloadMiBPerSecond: number;
   readonly provider: string;
-  /** Resident memory of the provider at its largest, above what it was before. */
+  /** The provider's peak resident memory above its starting level. */
   readonly providerGrowthMiB: number;
   readonly idle: Waits;
   readonly during: Waits;
 };
 
 const FILL_CLIENTS = 64;
-/** Small writes beside the copy: enough that commits follow each other, far from what fills the disk. */
+/** Small writes during the copy: enough for back-to-back commits, far from saturating the disk. */
 const WRITERS = 4;
 const WRITER_BYTES = 256;
 const REQUEST_MS = 30_000;
@@ -193,7 +193,7 @@ async function put(url: string, body: Uint8Array<ArrayBuffer>, signal: AbortSign
     );
 }
 
-/** What small writes wait at the leader while something goes on. */
+/** The latency of small writes at the leader while `work` runs. */
 async function whileWriting(
   { admin }: BenchNode,
   signal: AbortSignal,
@@ -220,8 +220,10 @@ async function whileWriting(
 }
 
 /**
- * From the sync's begin until it has, and serves, what the leader had when its flag fell. The wish is answered once the old store was
- * read whole, which a node that is too far behind does not do: that is no part of a copy.
+ * Times a forced sync, from its start until the laggard serves what the leader had when the
+ * laggard's flag was cleared. The clock starts at the response to the request. Before that the old
+ * store is read in full, which a node that is merely too far behind does not do, so it is not part
+ * of a copy.
  */
 async function synced(
   laggard: BenchNode,
@@ -261,7 +263,7 @@ async function statusOf({
   return { paxos: fieldsOf(status["paxos"]), sync: fieldsOf(status["sync"]) };
 }
 
-/** Resident memory of processes, looked at a few times a second: what it was first, and at its largest. */
+/** Samples the resident memory of processes and records the first and the peak value. */
 class MemoryWatch implements Disposable {
   private readonly seen = new Map<
     string,
@@ -297,7 +299,7 @@ function residentBytes(pid: number): number {
       /^VmRSS:\s+(\d+) kB/m.exec(readFileSync(`/proc/${pid}/status`, "utf8")) ?? [];
     return Number(kib) * 1_024;
   } catch {
-    return 0; // it ended, or this system does not tell
+    return 0; // it has exited, or there is no /proc
   }
 }
 

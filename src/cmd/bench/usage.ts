@@ -13,17 +13,17 @@ export type Usage = {
   readonly peakBytes: number;
 };
 type Seen = Usage & {
-  readonly part: string /** Since the peaks were reset. */;
+  readonly part: string /** Peak memory since the peaks were last reset. */;
   readonly lateBytes: number;
 };
 
-/** USER_HZ: Linux tells CPU time to every program in hundredths of a second. */
+/** USER_HZ: Linux reports CPU time to all programs in hundredths of a second. */
 const TICK_MICROS = 10_000;
 const SAMPLE_MS = 250;
-/** What Linux takes for "peak resident memory starts again at what is resident now" (proc(5), clear_refs). */
+/** Resets a process's peak resident memory to its current value (proc(5), clear_refs). */
 const RESET_PEAK = "5\n";
 
-/** Watches a process and all below it. */
+/** Watches a process and all its descendants. */
 export class UsageWatch implements Disposable {
   private readonly root: number;
   private readonly seen = new Map<number, Seen>();
@@ -54,7 +54,7 @@ export class UsageWatch implements Disposable {
     return parts;
   }
 
-  /** The largest process since this was asked last, and which part it plays. */
+  /** The process with the highest peak memory since the last call, and its part. */
   peakSinceLast(): { readonly part: string; readonly bytes: number } {
     this.look();
     let peak = { part: "", bytes: 0 };
@@ -64,7 +64,7 @@ export class UsageWatch implements Disposable {
       try {
         writeFileSync(`/proc/${pid}/clear_refs`, RESET_PEAK);
       } catch {
-        // it ended, or peaks cannot be reset here: they then stay those of the whole run
+        // it has exited, or peaks cannot be reset here and so cover the whole run
       }
     }
     return peak;
@@ -85,7 +85,7 @@ export class UsageWatch implements Disposable {
   }
 }
 
-/** This process alone: the client of a bench. */
+/** The CPU time of this process, the benchmark's client. */
 export function ownCpuMicros(): number {
   const { user, system } = process.cpuUsage();
   return user + system;
@@ -104,7 +104,7 @@ function childrenByParent(): Map<number, number[]> {
   return children;
 }
 
-/** The fields behind the command's name, which may itself hold blanks: state, ppid, … */
+/** The fields after the command name, which may contain spaces: state, ppid, … */
 function statFields(pid: number): string[] | null {
   const stat = readText(pid, "stat");
   return stat === null ? null : stat.slice(stat.lastIndexOf(")") + 2).split(" ");

@@ -10,7 +10,10 @@ import { ENTRY_BYTES_MAX } from "../../engine/log/entry.ts";
 import { leafHash } from "../../engine/log/merkle.ts";
 import { certificatesOf } from "../../engine/log/pem.ts";
 
-/** Where systems keep all of them in one file: Debian, Fedora, openSUSE, Alpine and the BSDs, Homebrew, FreeBSD's package. */
+/**
+ * Where systems keep their CA bundle: Debian, Fedora, openSUSE, Alpine and the BSDs, Homebrew,
+ * FreeBSD's package.
+ */
 const BUNDLES = [
   "/etc/ssl/certs/ca-certificates.crt",
   "/etc/pki/ca-trust/extracted/pem/tls-ca-bundle.pem",
@@ -27,7 +30,7 @@ const COUNT_MIN = 4;
 
 export type DemoEntries = { readonly source: string; readonly entries: readonly Uint8Array[] };
 
-/** `file` in place of the usual ones: it must be readable then. */
+/** If `file` is given, it replaces the system bundles and must be readable. */
 export async function demoEntries(file: string | undefined): Promise<DemoEntries> {
   if (file !== undefined) {
     const text = await readFile(file, "latin1").catch((cause) => {
@@ -46,7 +49,8 @@ export async function demoEntries(file: string | undefined): Promise<DemoEntries
     return { source: file, entries };
   }
   for (const source of BUNDLES) {
-    const entries = await readFile(source, "latin1").then(uniqueEntries, () => []); // not there, or none of ours to read
+    // Missing or unreadable.
+    const entries = await readFile(source, "latin1").then(uniqueEntries, () => []);
     if (entries.length >= COUNT_MIN) return { source, entries };
   }
   return { source: "the fixtures", entries: uniqueEntries(fixture) };

@@ -14,9 +14,11 @@ import type { DemoCluster } from "./cluster.ts";
 
 /** So that the copy takes a moment. */
 const VALUE_BYTES = 16 * 1_024;
-/** Fewer at once than a proposal takes: what counts is how many versions there are. */
+/**
+ * Fewer concurrent writes than fit in one proposal, since the number of versions is what matters.
+ */
 const LANES = 4;
-/** Where the leader changed, nothing is trimmed for a minute. */
+/** After a leader change, nothing is trimmed for a minute. */
 const TRIM_MS = 120_000;
 const BACK_MS = 60_000;
 const ASK_MS = 5_000;
@@ -25,7 +27,7 @@ const PAGE_COUNT = 128;
 
 export type SyncReport = {
   readonly node: string;
-  /** Versions that were trimmed away behind its back, and the bytes copied instead. */
+  /** Versions that were trimmed while it was down. `bytes` were copied instead. */
   readonly missed: number;
   readonly from: string;
   readonly bytes: number;
@@ -66,7 +68,7 @@ export async function showSync(stage: Stage, victim: NodeId): Promise<SyncReport
   return { node: victim, missed: gap.first - gap.last - 1, from, bytes, afterMs, keys };
 }
 
-/** Until the others' first version is beyond what the dead node could take up. */
+/** Writes until the others have trimmed the version that the dead node needs next. */
 async function writePast(stage: Stage, others: ClientCluster, last: number): Promise<Gap> {
   const { signal } = stage;
   const deadline = performance.now() + TRIM_MS;
@@ -113,7 +115,7 @@ async function writePast(stage: Stage, others: ClientCluster, last: number): Pro
   }
 }
 
-/** Until it is ready and has applied what the others have; resolves with what was seen of its copy. */
+/** Waits until the node is ready and has caught up. Returns what was observed of its copy. */
 async function awaitSync(
   stage: Stage,
   node: ClientNode,
@@ -153,7 +155,10 @@ async function awaitSync(
   }
 }
 
-/** Reads every node's own state, page by page; resolves with how many keys there are. Throws DIFFERENCES. */
+/**
+ * Compares every node's local state, page by page, and returns the number of keys. Throws
+ * DIFFERENCES.
+ */
 async function sameKeys({ name, vkey, nodes }: ClientCluster): Promise<number> {
   let keys = 0;
   for (let after: string | null = ""; after !== null; ) {

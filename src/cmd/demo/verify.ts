@@ -38,7 +38,7 @@ export async function keepCheckpoint(
   return { ...openCheckpoint(body, { origin: vkey.name, publicKey: vkey.publicKey }), note: body };
 }
 
-/** The fsck of what each frontend serves; all must serve the same head. */
+/** Verifies the whole log on each frontend. All must serve the same head. */
 export async function verifyFrontends(
   frontends: readonly Frontend[],
   keys: Keys,
@@ -60,7 +60,7 @@ export async function verifyFrontends(
   return reports;
 }
 
-/** Names of those that cosigned the checkpoint; fewer than backupquorum is a failure. */
+/** The names of the checkpoint's cosigners. Throws if there are fewer than backupquorum. */
 export function cosignersOf(note: Uint8Array, { vkey, cosigners, backupquorum }: Keys): string[] {
   const names = cosigners
     .filter((cosigner) => cosignedAt(noteText(note), cosigner) !== null)
@@ -73,7 +73,9 @@ export function cosignersOf(note: Uint8Array, { vkey, cosigners, backupquorum }:
   return names;
 }
 
-/** A proof for each entry, from the frontends in turn, each leading to this very head. */
+/**
+ * Fetches and checks a proof for each entry, from the frontends in turn. Each must lead to `head`.
+ */
 export async function proveEntries(
   entries: readonly Uint8Array[],
   frontends: readonly Frontend[],

@@ -43,7 +43,7 @@ export const configShow = command({
   },
 });
 
-/** A cluster may also be named by what is no node's folder: that says nothing of which node is meant. */
+/** --cluster may name something other than a node's directory, which does not identify a node. */
 async function folderOf(cluster: string | undefined): Promise<string> {
   if (cluster === undefined) return ".";
   const { hasConfig } = await import("../../engine/node/folder/replace.ts");

@@ -5,7 +5,10 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { parseEndpoint } from "../../engine/node/os/endpoint.ts";
 
-/** As it stands in every config. Throws BAD_OPTION, also for the address that means all of a machine: nobody can be reached by it. */
+/**
+ * Normalises a host name for configs. Throws BAD_OPTION, including for a wildcard address, at which
+ * no node can be reached.
+ */
 export function machineName(option: string, text: string): string {
   const name = text.toLowerCase().replace(/\.$/, "");
   const host = parseEndpoint(`${name}:1`)?.host;

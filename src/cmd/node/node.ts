@@ -156,7 +156,8 @@ const nodeRun = command({
       }
       await daemon.ended;
     } finally {
-      process.stdin.pause(); // one that is read keeps the process, also of a node that did not start
+      // Reading stdin keeps the process alive, even if the node failed to start.
+      process.stdin.pause();
     }
   },
 });

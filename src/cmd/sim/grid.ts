@@ -10,7 +10,7 @@ import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
 import type { GridCell, GridScope } from "../../engine/sim/merge/grid.ts";
 import { command } from "../cli/spec.ts";
 
-/** Some five seconds of work: little is lost when a grid is stopped. */
+/** About five seconds of work, so little is lost when a grid is stopped. */
 const CELLS_A_JOB = 48;
 const SCOPES: readonly GridScope[] = ["node", "cluster"];
 
@@ -116,7 +116,7 @@ async function* cellsOf(
     const job = jobs[started.length];
     if (job === undefined || signal.aborted) return;
     const running = runJob(job, signal);
-    running.then(start, () => {}); // its failure is met below, in its turn
+    running.then(start, () => {}); // a failure is handled below, in order
     started.push(running);
   };
   for (let i = 0; i < availableParallelism(); i++) start();
@@ -136,7 +136,7 @@ async function* cellsHere(
       ...cell,
       reproduce: `cairn sim grid merge --scope ${scope} --from ${boundary} --to ${boundary}`,
     };
-    await new Promise((resolve) => setImmediate(resolve)); // lets a signal in
+    await new Promise((resolve) => setImmediate(resolve)); // lets signals be handled
   }
 }
 

@@ -13,16 +13,19 @@ import {
 } from "../../engine/sim/seeds/seeds.ts";
 import type { SeedBounds } from "../../engine/sim/story/area.ts";
 
-/** So few run in the process that was asked. */
+/** Up to this many seeds run in the current process. */
 const SEEDS_ALONE_MAX = 50;
-/** Four minutes of work. A job's first ten seeds take three times as long as later ones, until the runtime has compiled what they run. */
+/**
+ * Four minutes of work. A job's first ten seeds take three times as long as later ones, until the
+ * runtime has compiled the code.
+ */
 const SEEDS_A_JOB_MAX = 500;
 /** A job collects its garbage less often than a node, and may take more memory for it. */
 const HEAP_HINT_BYTES = 1_024 * 1_024 * 1_024;
 
 type Job = { readonly area: string; readonly bounds: SeedBounds; readonly signal: AbortSignal };
 
-/** Set for a job. */
+/** Set in a job's environment. */
 const JOB = "CAIRN_SEEDS_JOB";
 const isJob = process.env[JOB] !== undefined;
 
@@ -30,7 +33,7 @@ const isJob = process.env[JOB] !== undefined;
 export const runsAlone = ({ from, to }: SeedRange): boolean =>
   isJob || to - from <= SEEDS_ALONE_MAX;
 
-/** In a job: whoever began it hears of each seed. */
+/** In a job, reports each finished seed to the parent. */
 export const tellSeed = (): void => void (isJob && process.send?.("seed"));
 
 export async function runJobs(
@@ -54,7 +57,7 @@ export async function runJobs(
         if (untold-- > 0) onProgress(++done);
       };
       reports[at] = await runJob(part, job, tell);
-      while (untold > 0) tell(); // what a job tells at its end may come after it, or not at all
+      while (untold > 0) tell(); // a job's last messages may arrive after its exit, or never
     }
   };
   await Promise.all(Array.from({ length: availableParallelism() }, worker));

@@ -43,7 +43,8 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
       }
       const { answerPipe } = await import("../../repl/pipe.ts");
       for await (const { lines, answer, text, isMisread } of answerPipe(process.stdin, session)) {
-        if (isMisread) ctx.exitWith(errorTable.PARSE.exit); // the story goes on, and whoever runs it is told in the end
+        // The story continues; the exit status reports the error.
+        if (isMisread) ctx.exitWith(errorTable.PARSE.exit);
         await ctx.answer({ lines: lines.map((line) => line.text), answer }, text);
       }
     },

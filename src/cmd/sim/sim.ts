@@ -170,10 +170,10 @@ type Answering = {
   readonly signal: AbortSignal;
 };
 
-/** Lets a signal in between two seeds. */
+/** Lets signals be handled between two seeds. */
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
 
-/** One line for each planted mistake: the first seed that sees it. */
+/** Prints one line per mutant: the first seed that catches it. */
 async function hunt(ctx: Answering, area: Area): Promise<void> {
   const { hasMutants } = await import("../../engine/base/mutant.ts");
   const { huntMutant, isHuntedBy, MUTANT_SEEDS_MAX, parseMutants, printMutant } = await import(
@@ -291,7 +291,7 @@ async function playDeeds(
 /** Comments and empty lines, then the verb that makes the world. */
 const STORY = /^(?:[ \t]*(?:#.*)?\r?\n)*[ \t]*world\b/;
 
-/** Whether all was as written, or is now. */
+/** Whether the story matched its file, or the file was rewritten. */
 async function runStory(
   ctx: Answering,
   { areas, file, rewrite }: { areas: readonly Area[]; file: string; rewrite: boolean },
@@ -314,7 +314,7 @@ async function runStory(
   return isSame || rewrite;
 }
 
-/** Progress is told after so many. */
+/** Seeds between two progress lines. */
 const TOLD_SEEDS = 25;
 
 async function runRange(
