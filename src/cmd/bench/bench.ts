@@ -12,7 +12,7 @@ import { unlessTold } from "../cli/until-told.ts";
 import { hundredths, median } from "./figures.ts";
 import type { MergeNumbers, MergeRound, MergeSettings } from "./merge.ts";
 
-/** What the other program's line must have; further keys are passed on. */
+/** The keys that the other program's line must have. Further keys are passed through. */
 type PeerNumbers = { readonly entries: number; readonly verified: boolean } & Readonly<
   Record<Compared, number>
 >;
@@ -23,7 +23,10 @@ const COMPARED = [
 ] as const satisfies readonly (keyof MergeNumbers)[];
 type Compared = (typeof COMPARED)[number];
 
-/** Some seconds: a dozen processes compile what they run. The other program is given as many before its clock starts. */
+/**
+ * A few seconds of load, in which a dozen processes compile their code. The other program gets the
+ * same warm-up.
+ */
 const WARM_UP_COUNT = 100_000;
 const SINGLES_COUNT = 30;
 
@@ -189,12 +192,14 @@ function readPeer(value: unknown): PeerNumbers | null {
     : null;
 }
 
-// ------------------------------------------------------------------ what it comes to
+// ------------------------------------------------------------------ totals
 
 type Summary = Readonly<Record<Compared, { readonly median: number; readonly best: number }>>;
 type Totals = { readonly cairn: Summary; readonly peer?: Summary; readonly ratios?: Summary };
 
-/** Ratios are of medians and of bests: entries/s above 1 are ours, the others below 1. */
+/**
+ * Ratios of medians and of bests. Cairn is ahead if entries/s is above 1 or the others are below 1.
+ */
 function totals(ours: readonly MergeNumbers[], theirs: readonly PeerNumbers[]): Totals {
   const cairn = summary(ours);
   if (theirs.length === 0) return { cairn };

@@ -16,7 +16,7 @@ import { aborted } from "../cli/until-told.ts";
 import type { ClientCluster } from "../client/cluster.ts";
 
 const NODES = 3;
-/** A start takes a second; this is for machines that are ten times too busy. */
+/** A start takes about a second. This allows for heavily overloaded machines. */
 const START_MS = 60_000;
 
 type Child = Bun.Subprocess<"pipe", "ignore", "inherit" | "ignore">;
@@ -26,7 +26,7 @@ export type DemoCluster = {
   readonly nodes: readonly ReadyLine[];
   /** As client commands address it. */
   readonly client: ClientCluster;
-  /** Keys and knobs that a verifier outside is told once. */
+  /** The keys and settings that an outside verifier is given once. */
   readonly keys: Pick<
     MergeConfig,
     "origin" | "primary" | "secondaries" | "backupquorum" | "receiptKeys"
@@ -38,7 +38,7 @@ export type DemoCluster = {
   revive(id: NodeId): Promise<string>;
 };
 
-/** Everything that is opened goes to `closers`; null where the signal came first. */
+/** Registers everything that it opens with `closers`. Null if the signal aborted first. */
 export async function startDemoCluster(
   closers: AsyncDisposableStack,
   note: (text: string) => void,
@@ -112,7 +112,10 @@ export function keyOf(keys: Readonly<Record<string, Uint8Array>>, id: string): U
   return key;
 }
 
-/** On a machine with too much to do nodes may be slow to answer each other; a start that failed has ended what it began. */
+/**
+ * Retries the start, since nodes on a busy machine may be slow to answer each other. A failed start
+ * cleans up after itself.
+ */
 async function patiently<T>(start: () => Promise<T>, signal: AbortSignal): Promise<T> {
   const deadline = performance.now() + START_MS;
   for (;;) {
@@ -130,7 +133,10 @@ async function patiently<T>(start: () => Promise<T>, signal: AbortSignal): Promi
   }
 }
 
-/** A start that was not waited for still brings nodes up: they are ended too, before their folder goes. */
+/**
+ * An abandoned start may still bring nodes up. They are stopped too, before their directory is
+ * removed.
+ */
 async function stopAll(
   processes: { stop(): Promise<void> },
   starting: Promise<unknown>,
@@ -140,7 +146,7 @@ async function stopAll(
   await processes.stop();
 }
 
-/** The end of its stdin ends a node. */
+/** A node exits when its stdin closes. */
 async function endAll(children: readonly Child[]): Promise<void> {
   for (const child of children) await child.stdin.end();
   await Promise.all(children.map(({ exited }) => exited));

@@ -24,16 +24,19 @@ import { cosignersOf, keepCheckpoint, proveEntries, verifyFrontends } from "./ve
 
 /** Nothing here takes a second on a quiet machine; on a busy one it may take many. */
 const WAIT_MS = 30_000;
-/** A node that takes longer to say how it is counts as silent. */
+/** A node that takes longer to report its status counts as silent. */
 const STATUS_MS = 5_000;
 const ASK_EVERY_MS = 50;
 const DRAW_EVERY_MS = 100;
 const RETRY_MS = 100;
-/** On a terminal the entries come one after the other, so that there is something to see. */
+/** On a terminal, entries are paced so that there is something to watch. */
 const PACE_MS = 40;
-/** A node whose peer just died answers an add only after it has turned to another one: the next entries do not wait for that. */
+/**
+ * A node whose peer just died answers an add only after switching to another peer. Later entries do
+ * not wait for that.
+ */
 const ADDS_IN_FLIGHT = 48;
-/** Every so many entries one goes to a second storage node too: the merge must take it once. */
+/** Every nth entry also goes to a second storage node. The merge must include it only once. */
 const REPEAT_EVERY = 4;
 const PIPE_COLUMNS = 80;
 
@@ -70,7 +73,7 @@ export const demo = command({
     const { signal } = ctx;
     const report = await runDemo(await demoEntries(ctx.options.pem), signal).catch(
       (error: unknown) => {
-        if (signal.aborted) return null; // stopped half-way: whatever that broke is no news
+        if (signal.aborted) return null; // interrupted: the resulting error is not worth reporting
         throw error;
       },
     );
@@ -93,7 +96,9 @@ type Report = {
   readonly event: "demo";
   readonly source: string;
   readonly entries: number;
-  /** Receipts checked; those beyond one an entry are of repeats, which the merge took once. */
+  /**
+   * Receipts checked. Those beyond one per entry are for repeats, which the merge included once.
+   */
   readonly receipts: number;
   readonly killed: {
     readonly node: string;
@@ -244,11 +249,13 @@ async function perform(
   };
 }
 
-/** Whether each frontend serves exactly this size, but the one that is dead. */
+/** Whether every frontend except the dead one serves exactly this size. */
 const serves = ({ nodes }: MergeView, size: number, dead?: string): boolean =>
   nodes.every(({ id, publishedSize }) => id === dead || publishedSize === size);
 
-/** The head was signed on the word of the others: what the formula itself says. */
+/**
+ * Checks, with the quorum formula, that the head was signed on the other secondaries' verification.
+ */
 function heldBy({ merge }: MergeView, victim: NodeId, signedWithout: number): Report["killed"] {
   const position = merge?.standings.find(({ secondary }) => secondary === victim)?.size ?? 0;
   const counted =
@@ -263,7 +270,7 @@ function heldBy({ merge }: MergeView, victim: NodeId, signedWithout: number): Re
   return { node: victim, position, signedWithout, heldBy: counted };
 }
 
-/** The cluster on stage: what is done to it, and what is seen of it. */
+/** Acts on the demo cluster and displays its state. */
 class Show {
   readonly cluster: DemoCluster;
   readonly signal: AbortSignal;
@@ -293,7 +300,7 @@ class Show {
     this.say(`\n${title}`);
   }
 
-  /** What a terminal sees live, a pipe sees at the end of each act. */
+  /** A pipe gets a picture at the end of each act, where a terminal sees it live. */
   picture(view: MergeView): void {
     if (!this.block.isTerminal)
       for (const line of drawMerge(view, { columns: PIPE_COLUMNS })) this.say(`   ${line}`);
@@ -344,7 +351,7 @@ class Show {
     }
   }
 
-  /** Asks all nodes until it is as wanted. */
+  /** Polls all nodes until `isWanted` holds. */
   async until(
     what: string,
     isWanted: (view: MergeView, merge: PrimaryView) => boolean,
@@ -365,7 +372,8 @@ class Show {
   private async draw(signal: AbortSignal): Promise<void> {
     const paint = process.env["NO_COLOR"] ? plain : colours;
     while (!signal.aborted) {
-      const view = await askMerge(this.cluster.client, STATUS_MS).catch(() => null); // a picture less; whoever waits says why
+      // Skip this frame; whoever is waiting reports the error.
+      const view = await askMerge(this.cluster.client, STATUS_MS).catch(() => null);
       if (view !== null && !signal.aborted)
         this.block.show(["", ...drawMerge(view, { columns: this.block.columns, paint })]);
       await pause(DRAW_EVERY_MS, signal);

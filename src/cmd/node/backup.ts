@@ -16,7 +16,7 @@ import { askKv } from "../client/kv.ts";
 import { checkApart } from "../store/check.ts";
 import { mustBeWhole, nodeFolder, type OpenDatabase, withDatabases } from "../store/open.ts";
 
-/** A running node applies what is decided within two seconds; what it writes meanwhile is looked at so often. */
+/** Polling interval. A running node applies decided versions within two seconds. */
 const AGAIN_MS = 20;
 
 type Copied = {
@@ -87,7 +87,10 @@ export const nodeBackup = command({
   },
 });
 
-/** Holds the databases as they were together at one moment, with all that was acknowledged before. */
+/**
+ * Runs `work` on a consistent snapshot of the databases that includes everything acknowledged
+ * before.
+ */
 async function atOneMoment<T>(
   node: NodeConfig,
   ctx: Pick<Context, "timeoutMs" | "note">,
@@ -119,7 +122,10 @@ async function atOneMoment<T>(
   }
 }
 
-/** What is decided now, by a majority's word: a node may learn of it later than the client that wrote it. 0 where nobody can say. */
+/**
+ * The newest decided version, confirmed by a majority, since a node may learn of a write later than
+ * its client. 0 if it cannot be determined.
+ */
 async function versionNow(
   { dir, self }: NodeConfig,
   { timeoutMs, note }: Pick<Context, "timeoutMs" | "note">,
@@ -141,7 +147,7 @@ async function versionNow(
   }
 }
 
-/** Why these are no state to copy, or not yet. */
+/** Why these snapshots cannot be backed up, or not yet. */
 async function objection(
   dir: string,
   databases: readonly OpenDatabase[],
@@ -198,7 +204,7 @@ async function copyAll(
   }
 }
 
-/** Reads the copy as `store check` does. False where it was told to stop. */
+/** Verifies the copy as `store check` does. False if interrupted. */
 async function isWhole(
   { note, signal }: Pick<Context, "note" | "signal">,
   to: string,

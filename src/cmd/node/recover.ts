@@ -53,7 +53,10 @@ export const nodeRecover = command({
   },
 });
 
-/** To be pasted: no `cairn up` runs that would say which cluster is meant. A folder that is not known here is made beside the survivor's. */
+/**
+ * Commands to paste. They name the cluster, since no `cairn up` is running. An unknown directory is
+ * created next to the survivor's.
+ */
 function stepsFor(id: string, { name, nodes }: ClientCluster, survivor: string): string[] {
   const known = nodes.find((node) => node.id === id)?.dir ?? null;
   const dir = known ?? join(dirname(survivor), id);
@@ -64,18 +67,23 @@ function stepsFor(id: string, { name, nodes }: ClientCluster, survivor: string):
 }
 
 /**
- * The cluster that is addressed, or whose data folder this one lies in: it knows the folders of the others, which must be looked
- * into before a majority is given up. Else what the folder itself says.
+ * The cluster given, or the one whose data directory contains `dir`. It knows the other nodes'
+ * directories, which must be inspected before a majority is given up. Falls back to the node's own
+ * config.
  */
 async function clusterOf(dir: string, given: string | undefined): Promise<ClientCluster> {
   for (const each of [given, dirname(dir)]) {
-    const found = await resolveCluster(each).catch(() => null); // a folder says enough of its cluster
+    // The node's own directory is enough.
+    const found = await resolveCluster(each).catch(() => null);
     if (found?.nodes.some((node) => node.dir === dir) === true) return found;
   }
   return resolveCluster(dir);
 }
 
-/** Others are asked, and where they do not run, their folders are looked into; returns those whose folder is not known here. */
+/**
+ * Queries the other nodes, or inspects their directories if they are not running. Returns those
+ * whose directory is unknown.
+ */
 async function mustBeNewest(
   cluster: ClientCluster,
   recovery: Recovery,
@@ -141,7 +149,10 @@ async function mustBeNewest(
   return others.nodes.flatMap((node) => (node.dir === null ? [node.id] : []));
 }
 
-/** Of one database: its newest chosen version or its accepted ones, and the first of the entries that is another one there, and outweighs it. */
+/**
+ * For one database: its newest chosen version or its accepted versions, and the first of the
+ * survivor's entries that a different, higher-priority entry there overrides.
+ */
 type Found = {
   readonly versions: readonly number[];
   readonly contested: number | null;
@@ -150,8 +161,9 @@ type Found = {
 const NOTHING: Found = { versions: [], contested: null };
 
 /**
- * `top`: how far a folder would come if it were recovered. What it accepted behind a gap, as a bystander may have, does not count,
- * nor what it accepted beyond `reached` behind another version than the survivor's.
+ * `top` is the version that a directory would reach if it were recovered. Entries accepted after a
+ * gap, as a bystander may have, do not count. Nor do entries beyond `reached` that follow a version
+ * other than the survivor's.
  */
 async function foundIn(
   dir: string | null,
@@ -210,7 +222,10 @@ async function foundIn(
   };
 }
 
-/** Whether a folder would vote if it were started: it is the disk of this birth, and neither damaged nor an old copy. Half a store is copied first. */
+/**
+ * Whether a directory would vote if it were started: it is the disk with this birth id, and neither
+ * damaged nor an old copy. An incomplete store would be synced first.
+ */
 async function votesIn(dir: string | null, birth: Uint8Array | undefined): Promise<boolean> {
   if (dir === null || birth === undefined) return false;
   const { historyOf } = await import("../../engine/store/versions.ts");
@@ -234,7 +249,7 @@ async function votesIn(dir: string | null, birth: Uint8Array | undefined): Promi
   }
 }
 
-/** What is missing, cut off or damaged is given up; the other database still counts. */
+/** A missing, truncated or damaged database counts as lost. The other database still counts. */
 async function readOrLost(
   dir: string,
   db: "replicated" | "accepts",

@@ -34,7 +34,7 @@ export const nodeRemove = command({
     const cluster = await resolveCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
     const answers = await askNodes(cluster, "/status", ctx.timeoutMs, ctx.note);
-    // known by its address alone, a node says who it is: one does not decide about itself
+    // a node known only by address reports its name; a node must not decide its own removal
     const others = {
       ...cluster,
       nodes: answers.flatMap(({ node, value }) =>
@@ -60,7 +60,7 @@ export const nodeRemove = command({
     const map = await postCluster(others, "/members/remove", { id }, ctx.timeoutMs).catch(
       (error: unknown) => {
         if (isListed && error instanceof EngineError && error.code === "UNKNOWN_NODE")
-          return { version: null }; // an earlier run came so far
+          return { version: null }; // an earlier run already got this far
         throw error;
       },
     );
@@ -75,7 +75,7 @@ export const nodeRemove = command({
 
 type Roles = ReadonlyMap<unknown, readonly unknown[]>;
 
-/** Of all nodes, as the configs have them that can be asked. */
+/** The roles of all nodes, from the configs of those that answered. */
 const rolesOf = (answers: readonly NodeAnswer[]): Roles =>
   new Map(
     answers.flatMap(({ value }) => {
@@ -94,7 +94,7 @@ function planText(id: string, members: readonly Fields[], roles: Roles): string 
   return `${id} will be removed permanently, and its disk can never rejoin. A majority is then ${wanted} of ${namesOf(rest)}: ${away}.${logText(id, rest, roles)}`;
 }
 
-/** What the log loses with it. */
+/** Describes what the log loses with this node. */
 function logText(id: string, rest: readonly Fields[], roles: Roles): string {
   const lost = (role: string): boolean => roles.get(id)?.includes(role) === true;
   if (!lost("storage") && !lost("secondary")) return "";

@@ -23,7 +23,7 @@ import { membersNow, mustBeAsPlanned, namesOf, nextRank } from "../client/member
 import { postCluster, postNode } from "../client/operate.ts";
 import { viewOf } from "../merge/view.ts";
 
-/** A node that hangs keeps the others' answers for so long. */
+/** A hung node delays the others' answers by at most this long. */
 const STATUS_MS = 1_000;
 const AGAIN_MS = 50;
 
@@ -94,7 +94,8 @@ export const nodeReplace = command({
     );
     if (member !== undefined)
       await untilStored(others, members, id, Number(map["version"]), ctx.timeoutMs);
-    const deaf = await tellKeys(others, { id, ...keys, isDecided: true }, ctx.timeoutMs); // behind it they compare with their stores
+    // Afterwards they compare the keys with their stores.
+    const deaf = await tellKeys(others, { id, ...keys, isDecided: true }, ctx.timeoutMs);
     await done(deaf.flatMap((node) => node.dir ?? []));
     if (lacksLog)
       ctx.note(
@@ -134,18 +135,27 @@ async function mustBeStopped(node: ClientNode, timeoutMs: number): Promise<void>
     throw new EngineError("NODE_RUNNING", `${node.id} is running at ${node.admin}: stop it first`);
 }
 
-/** A config still names those that left the map when a survivor was recovered. Of a node that is known by its address alone nobody can tell. */
+/**
+ * A config still lists nodes that left the map when a survivor was recovered. For a node known only
+ * by address, membership is unknown.
+ */
 const mayBeMember = (id: string, members: readonly Fields[]): boolean =>
   id.includes(":") || members.some((member) => member["id"] === id);
 
-/** One that left the map when a survivor was recovered comes back as a new member: its number is never used again. */
+/**
+ * A node that left the map when a survivor was recovered returns as a new member. Its old number is
+ * never reused.
+ */
 function changeOf(members: readonly Fields[], member: Fields | null): Fields {
   return member === null
     ? { what: "add", rank: nextRank(members) }
     : { what: "replace", rank: member["rank"], was: member["birth"] };
 }
 
-/** A read may still be answered under leases that are running out: whoever is to decide must be there. Nodes may be known by address alone. */
+/**
+ * A read can still succeed under expiring leases, so check that enough voters are really up. Nodes
+ * may be known only by address.
+ */
 async function mustBeMajority(
   others: ClientCluster,
   members: readonly Fields[],
@@ -176,7 +186,10 @@ async function mustBeMajority(
   );
 }
 
-/** Chosen is not yet known: with the leader's disk lost before another store has this version, nobody would count the new one's vote. */
+/**
+ * Waits until a majority has stored the version. If the leader's disk were lost before another
+ * store had it, no one would count the new disk's vote.
+ */
 async function untilStored(
   others: ClientCluster,
   members: readonly Fields[],
@@ -212,7 +225,10 @@ function planText(id: string, dir: string, member: Fields | null, isNewIdentity:
   return `${id}, member ${member["number"]}, starts again in ${dir} with an empty disk; ${who}. The old disk (ID ${member["birth"]}) can never rejoin. The other members commit this change without ${id}.`;
 }
 
-/** Who has most of the log: one that began anew itself has nothing before the signer is back. */
+/**
+ * The node with the most of the log. A node that was itself replaced has nothing until the signer
+ * is back.
+ */
 async function keeperOf(others: ClientCluster, timeoutMs: number): Promise<string> {
   const { nodes } = viewOf(await askNodes(others, "/status", timeoutMs));
   const [keeper] = nodes.toSorted(
@@ -221,7 +237,10 @@ async function keeperOf(others: ClientCluster, timeoutMs: number): Promise<strin
   return keeper?.id ?? "another node";
 }
 
-/** Those that run take the keys, into their config too where that is on another machine; returns those that could not be told. */
+/**
+ * Sends the keys to the running nodes, which update their own configs, also on other machines.
+ * Returns those that could not be reached.
+ */
 async function tellKeys(
   { nodes }: ClientCluster,
   keys: object,

@@ -17,7 +17,7 @@ import { aborted, inputEnd } from "../cli/until-told.ts";
 import { paranoidMaxOption } from "./node.ts";
 
 const NODES = 3;
-/** Once all nodes have ended nothing but a timer is waited for: without one the runtime looks for work without a pause. */
+/** A timer that stays armed after all nodes have exited. Without one, the runtime busy-loops. */
 const AWAKE_MS = 60_000;
 
 export const up = command({
@@ -98,7 +98,8 @@ export const up = command({
     const told = Promise.race([aborted(ctx.signal), ...(ctx.options.stdin ? [inputEnd()] : [])]);
     const dir = await dataFolder(ctx.options);
     await using closers = new AsyncDisposableStack();
-    if (ctx.options.stdin) closers.defer(() => void process.stdin.pause()); // one that is read keeps the process
+    // Reading stdin keeps the process alive.
+    if (ctx.options.stdin) closers.defer(() => void process.stdin.pause());
     const lock = await lockFile(join(dir, "lock.up"), { busy: "NODE_RUNNING" });
     closers.defer(() => lock.release());
     const cluster = await openCluster(dir, ctx.options);
@@ -172,16 +173,18 @@ async function dataFolder({
     given === undefined ? join(stateFolder(), "clusters", fresh) : namedFolder("--data", given);
   await mustBeNoNode(dir);
   const { readCluster } = await import("../../engine/node/folder/cluster-folder.ts");
-  if ((await readCluster(dir)) === null) await draftOf(options); // what is refused leaves no folder behind
+  // Validate first, so that a refusal leaves no directory behind.
+  if ((await readCluster(dir)) === null) await draftOf(options);
   await makeFolder("--data", dir);
   return dir;
 }
 
-/** A path with one name too many would make a second cluster inside a node of the first. */
+/** A path that is one level too deep would create a second cluster inside a node of the first. */
 async function mustBeNoNode(dir: string): Promise<void> {
   const { CLUSTER_FILE, readCluster } = await import("../../engine/node/folder/cluster-folder.ts");
   const { IDENTITY_FILE } = await import("../../engine/node/config/config.ts");
-  if (existsSync(join(dirname(dir), IDENTITY_FILE))) return mustBeNoNode(dirname(dir)); // its store, say
+  // For example, its store.
+  if (existsSync(join(dirname(dir), IDENTITY_FILE))) return mustBeNoNode(dirname(dir));
   if (!existsSync(join(dir, IDENTITY_FILE)) || existsSync(join(dir, CLUSTER_FILE))) return;
   const around = await readCluster(dirname(dir));
   const wayOut =
@@ -214,7 +217,7 @@ async function openCluster(dir: string, options: ClusterOptions): Promise<Cluste
   return createCluster(dir, await draftOf(options));
 }
 
-/** A new cluster as it is asked for. Throws BAD_OPTION, MERGE_QUORUM_IMPOSSIBLE. */
+/** A new cluster as requested. Throws BAD_OPTION or MERGE_QUORUM_IMPOSSIBLE. */
 async function draftOf({
   nodes: nodeCount = NODES,
   backupquorum,
@@ -240,7 +243,7 @@ async function draftOf({
   return { nodeCount, knobs };
 }
 
-/** A lost disk is no reason to make another one unasked: the others decide that. */
+/** A lost disk is not recreated automatically. The other members must decide on its replacement. */
 async function mustBeWhole({ nodes }: Cluster): Promise<void> {
   const { hasConfig } = await import("../../engine/node/folder/replace.ts");
   const lost = nodes.filter(({ dir }) => !hasConfig(dir));
@@ -256,7 +259,10 @@ async function mustBeWhole({ nodes }: Cluster): Promise<void> {
   );
 }
 
-/** Quorums of a running log are changed in config.toml, where both can be seen; a command line that disagrees is a mistake. */
+/**
+ * The quorums of an existing log are changed in config.toml, where both are visible. A command line
+ * that disagrees is an error.
+ */
 async function checkQuorums(cluster: Cluster, asked: Quorums): Promise<void> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   for (const { id, dir } of cluster.nodes) {
@@ -279,7 +285,7 @@ async function runCommand(
   signal: AbortSignal,
 ): Promise<number> {
   const [first] = ready.nodes;
-  // not another cluster that is running, or that the environment names
+  // point the command at this cluster, not another that is running or named in the environment
   const env = {
     ...process.env,
     CAIRN_CLUSTER: dir,

@@ -43,20 +43,20 @@ export type Metric = {
   }[];
 };
 
-/** What can be asked of the node's replica. */
+/** The operations of the node's replica. */
 export type AdminReplica = Operator & {
   readonly store: AppliedStore & PinnedStore;
   readonly trees: StoreTrees;
   readonly trace: Tracer;
 };
 
-/** In a request: after so many milliseconds nobody waits for the answer any more. */
+/** Request header: the client gives up after this many milliseconds. */
 export const PATIENCE_HEADER = "x-cairn-timeout-ms";
 export const PATIENCE_MS_MAX = 999_999_999;
 
 export type AdminView = {
   readonly token: string | null;
-  /** Host names under which the admin port may be asked, beside the loopback ones. */
+  /** Host names accepted by the admin port, besides the loopback ones. */
   readonly hosts: readonly string[];
   health(): Health;
   status(): object;
@@ -100,7 +100,7 @@ export function answerAdmin(
 const patiently = (ask: AskReplica, patienceMs: number | undefined): AskReplica =>
   patienceMs === undefined ? ask : (body) => ask(body, patienceMs);
 
-/** How long the caller waits: what is not decided by then is answered by what is known, while there is still somebody to hear it. */
+/** How long the caller waits. An undecided request is answered with what is known before then. */
 function patienceOf(request: Pick<HttpRequest, "header">): number | undefined {
   const text = request.header(PATIENCE_HEADER);
   if (text === undefined) return undefined;
@@ -118,7 +118,7 @@ function openReplica(view: AdminView): AdminReplica {
   return replica;
 }
 
-/** Maps, not objects: a path comes from outside, and every object has a `constructor`. */
+/** Maps, not objects: paths are untrusted, and every object has a `constructor`. */
 const routes = new Map<string, (view: AdminView) => HttpAnswer>([
   ["/health", (view) => healthAnswer(view.health())],
   ["/status", (view) => jsonAnswer(200, view.status())],
@@ -129,7 +129,7 @@ const routes = new Map<string, (view: AdminView) => HttpAnswer>([
   ],
 ]);
 
-/** What is read of the replica itself. */
+/** Read-only routes that need the replica. */
 const readers = new Map<
   string,
   (request: HttpRequest, replica: AdminReplica) => HttpAnswer | Promise<HttpAnswer>
@@ -162,7 +162,7 @@ function checkCaller(request: Pick<HttpRequest, "header">, { token, hosts }: Adm
       );
     return;
   }
-  // a browser sends it with whatever a page of another site posts here, and asks nobody before
+  // browsers send this header with cross-site posts, which need no consent from the user
   if (request.header("origin") !== undefined)
     throw new EngineError("NOT_ALLOWED", "requests from web pages require the node's token");
   const host = hostIn(request.header("host") ?? "");
@@ -173,7 +173,7 @@ function checkCaller(request: Pick<HttpRequest, "header">, { token, hosts }: Adm
     );
 }
 
-/** Nearly every request has the Host header of the one before. */
+/** Cached, since nearly every request has the same Host header as the previous one. */
 let lastHost = { header: "", name: "" };
 function hostIn(header: string): string {
   if (header !== lastHost.header)
@@ -181,7 +181,7 @@ function hostIn(header: string): string {
   return lastHost.name;
 }
 
-/** Compares digests, so that neither the token's length nor its first letters show in the time taken. */
+/** Compares digests, so that timing reveals neither the token's length nor its prefix. */
 function sameToken(given: string, wanted: string): boolean {
   const digest = (text: string): Uint8Array => createHash("sha256").update(text).digest();
   return timingSafeEqual(digest(given), digest(wanted));

@@ -36,15 +36,17 @@ import { openReplica, type Replica } from "./replica/replica.ts";
 import { mustBeOnlyOne } from "./replica/twin.ts";
 import { metricsOf, type NodeView, statusOf } from "./report.ts";
 
-/** How often the disk is asked for its free space. */
+/** How often free disk space is checked. */
 const SPACE_EVERY_MS = 1_000;
-/** How often what dead processes hold of the store is let go. */
+/** How often store snapshots held by dead processes are released. */
 const READERS_EVERY_MS = 60_000;
-/** How often a start that takes long says so: well within what `cairn up` waits for a word. */
+/**
+ * How often a slow start reports progress: well within the time that `cairn up` waits for output.
+ */
 const PROGRESS_EVERY_MS = 10_000;
-/** A member that is killed breaks off a handshake too, but not so often in a row. */
+/** A killed member also aborts a handshake, but not this many times in a row. */
 const REFUSALS_TOLD = 3;
-/** Requests that are open when the node is told to stop have this long to end. */
+/** Requests that are open when the node is told to stop get this long to finish. */
 const GRACE_MS = 2_000;
 
 export type DaemonOptions = {
@@ -57,7 +59,7 @@ export type DaemonOptions = {
   readonly paranoidBytesMax?: number | undefined;
   /** Shown by `/status`. */
   readonly version: string;
-  /** One line for people. */
+  /** Prints one log line. */
   readonly note: (text: string) => void;
 };
 
@@ -78,7 +80,7 @@ export type Daemon = {
   close(): Promise<void>;
 };
 
-/** Throws NODE_RUNNING, and what any of its parts refuses; nothing is left open then. */
+/** Throws NODE_RUNNING or the error of any component, and then leaves nothing open. */
 export async function startDaemon(node: NodeConfig, options: DaemonOptions): Promise<Daemon> {
   const daemon = new NodeDaemon(node, options);
   try {
@@ -96,9 +98,9 @@ class NodeDaemon implements Daemon {
   private readonly node: NodeConfig;
   private readonly options: DaemonOptions;
   private readonly settle: { resolve(): void; reject(error: unknown): void };
-  /** What was opened, to be closed from the last to the first. */
+  /** Everything that was opened, to be closed in reverse order. */
   private readonly closers: (() => Promise<unknown> | unknown)[] = [];
-  /** Of the core of the log; the replica has its own. */
+  /** The links of the log's core. The replica has its own. */
   private links: MemberLinks | null = null;
   private closing: Promise<void> | null = null;
   private missing: Missing[] = [
@@ -108,7 +110,7 @@ class NodeDaemon implements Daemon {
   private replica: Replica | null = null;
   private readonly startedMs = performance.now();
   private readonly boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
-  /** How often in a row a member proved another identity, or refused this one's. */
+  /** Consecutive failed handshakes with each member. */
   private readonly refusals = new Map<NodeId, number>();
   private readonly marks = new Map<string, number>();
   private ports = { peer: 0, admin: 0, log: 0 };
@@ -122,7 +124,7 @@ class NodeDaemon implements Daemon {
   constructor(node: NodeConfig, options: DaemonOptions) {
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     this.ended = promise;
-    this.ended.catch(() => {}); // whoever waits for it hears it; nobody may have begun to
+    this.ended.catch(() => {}); // not unhandled: no one may be awaiting it yet
     this.settle = { resolve, reject };
     this.config = new LiveConfig(node);
     this.node = this.config.node;
@@ -131,7 +133,7 @@ class NodeDaemon implements Daemon {
 
   get ready(): ReadyLine {
     const { self, dir } = this.node;
-    // The addresses that others know, with the ports that were really taken.
+    // The advertised addresses, with the ports that were actually bound.
     const at = (port: "admin" | "peer" | "log"): string =>
       endpointText({ host: self[port].host, port: this.ports[port] });
     return {
@@ -149,7 +151,7 @@ class NodeDaemon implements Daemon {
     const { node, options } = this;
     const lock = await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
     this.closers.push(() => lock.release());
-    await removeRunning(node.dir); // of a run that was killed
+    await removeRunning(node.dir); // left by a run that was killed
     await mustBeOnlyOne(node);
     const admin = await this.listenAdmin();
     await mkdir(join(node.dir, node.merge.folder), { recursive: true });
@@ -183,7 +185,10 @@ class NodeDaemon implements Daemon {
     this.missing = [];
   }
 
-  /** A core halted in its first steps: what was opened since is closed too, and the reason is the start's failure. */
+  /**
+   * A core halted during startup. Closes whatever was opened since, and fails the start with the
+   * core's error.
+   */
   private async endEarly(closing: Promise<void>): Promise<void> {
     await closing;
     await this.closeAll();
@@ -198,7 +203,8 @@ class NodeDaemon implements Daemon {
   private async closeAll(): Promise<void> {
     this.missing = [step("store", "stop", 0, "the node is stopping")];
     const failures: unknown[] = [];
-    // one that fails (a disk that became read-only) must not keep the others open: the process would go on, and answer nobody
+    // one failure (say, a disk that became read-only) must not leave the rest open, or the process
+    // would live on without answering
     for (let closer = this.closers.pop(); closer !== undefined; closer = this.closers.pop()) {
       try {
         await closer();
@@ -209,7 +215,7 @@ class NodeDaemon implements Daemon {
     if (failures.length > 0) throw failures[0];
   }
 
-  /** Of a large store this takes long: whoever waits for this node to be ready hears how far it is. */
+  /** This is slow for a large store, so it reports progress to whoever is waiting for the node. */
   private async recheck(disk: Disk): Promise<void> {
     let rows = 0;
     const timer = setInterval(
@@ -249,7 +255,7 @@ class NodeDaemon implements Daemon {
       ...node.merge,
       boot: this.boot,
       get storages() {
-        return node.merge.storages; // those of now: who was removed keeps nothing for others
+        return node.merge.storages; // the current ones: a removed node stores nothing for others
       },
       get storagequorum() {
         return node.merge.storagequorum;
@@ -289,12 +295,12 @@ class NodeDaemon implements Daemon {
     return replica;
   }
 
-  /** The core's or the disk's end is the node's end: nothing is answered any more, and the process says why. */
+  /** A halted core or disk ends the node: it stops answering, and the process reports why. */
   private halt(error: EngineError): void {
     this.settle.reject(error);
     if (error.code === "STORE_SYNC_FAILED") {
       markForRecheck(this.node.dir, error.message);
-      void latchAfterSyncFailure(this.node, error.message); // the process ends behind it
+      void latchAfterSyncFailure(this.node, error.message); // the process exits afterwards
     }
     void this.close();
   }
@@ -340,7 +346,7 @@ class NodeDaemon implements Daemon {
   ): Promise<HttpServer> {
     const { node } = this;
     const ask = async (body: DaemonRequest): Promise<DaemonAnswer> => {
-      // nobody fetches from it what it gives a receipt for
+      // no one would fetch the entries for which it issues receipts
       if (body.kind === "add" && this.replica?.isMember() === false)
         throw new EngineError("NOT_READY", `${node.self.name} is not a member of the cluster`);
       return core.request(CLIENT, body);
@@ -377,7 +383,10 @@ class NodeDaemon implements Daemon {
     return listener;
   }
 
-  /** Tells the storage role when the disk gets too full to promise anything, and when that is over. */
+  /**
+   * Tells the storage role when the disk becomes too full to accept entries, and when it has room
+   * again.
+   */
   private watchDisk(disk: Disk, core: Driver<DaemonRequest, DaemonAnswer>): void {
     const look = (): void => {
       this.isCrowded = disk.isCrowded();
@@ -388,7 +397,8 @@ class NodeDaemon implements Daemon {
         this.options.note(
           `only ${disk.freeBytes()} bytes are free on the disk of ${this.node.dir}: new entries are rejected; accepted ones are still merged`,
         );
-      core.request(CLIENT, { kind: "space", low }).catch(() => {}); // the node is ending: it needs no space
+      // Fails only if the node is stopping.
+      core.request(CLIENT, { kind: "space", low }).catch(() => {});
     };
     look();
     const timers = [
@@ -400,22 +410,27 @@ class NodeDaemon implements Daemon {
     });
   }
 
-  /** Members are new, gone, or have other keys than before, as `config.toml` says. The merge loop reads it when it begins. */
+  /**
+   * Applies a change of members or keys in `config.toml`. The merge loop reads the config at
+   * startup, so it is restarted.
+   */
   private async relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]> {
     const changed = await taking;
     this.links?.cut(changed);
     this.replica?.cutLinks(changed);
     const { merge } = this;
     if (changed.length > 0 && merge !== null) {
-      this.merge = null; // who comes meanwhile starts no second loop: the one that begins behind this reads his keys too
+      // A concurrent change starts no second loop: the restarted one reads those keys too.
+      this.merge = null;
       void merge.close().then(() => this.closing === null && this.startMerge());
     }
     return changed;
   }
 
   /**
-   * Writes `running.json`, by which other processes find this one; then `begin` starts those that need it. A full disk keeps
-   * no node from serving what it has: the file is then written once there is room.
+   * Writes `running.json`, through which other processes find this one, then calls `begin` to start
+   * those that need it. On a full disk the node still serves, and the file is written once there is
+   * room.
    */
   private async sayRunning(begin: () => void): Promise<void> {
     const { dir } = this.node;
@@ -499,7 +514,7 @@ class NodeDaemon implements Daemon {
   }
 }
 
-/** A peer is only answered with what the wire knows. */
+/** Peers can only be sent answers that exist on the wire. */
 function wireAnswer(answer: DaemonAnswer): Answer {
   if (answer.kind === "added")
     throw new EngineError("NOT_ALLOWED", "entries are added over HTTP, not by a peer");

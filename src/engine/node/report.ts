@@ -11,7 +11,7 @@ import type { NodeConfig } from "./config/config.ts";
 import type { Listener } from "./link/listener.ts";
 import type { Replica } from "./replica/replica.ts";
 
-/** A node as it is now. What is null is not open yet, or not any more. */
+/** A node's current state. Null parts are not open yet, or no longer. */
 export type NodeView = {
   readonly node: NodeConfig;
   readonly version: string;
@@ -22,20 +22,23 @@ export type NodeView = {
   readonly log: LogStatus | null;
   readonly replica: Replica | null;
   readonly listener: Listener | null;
-  /** How often each mark was made. */
+  /** How often each mark occurred. */
   readonly marks: ReadonlyMap<string, number>;
   readonly isSpaceLow: boolean;
 };
 
-/** Of the replica. A store that is being replaced is a mixture of two: it has no versions until it is whole. */
+/**
+ * The replica's facts. A store that is being replaced is a mixture of two, so it reports no
+ * versions until it is complete.
+ */
 function factsOf(replica: Replica): ReplicaFacts {
   const facts = replica.facts();
   return facts.phase === "syncing" ? { ...facts, first: 0, last: 0, applied: 0 } : facts;
 }
 
-/** Of the log, by how far this node is with its entries. */
+/** The stages of the log's entries on this node. */
 const SIZES = ["order", "stored", "verified", "published", "cosigned"] as const;
-/** Of the replica, by how far it is with the versions. */
+/** The stages of the replica's versions. */
 const VERSIONS = ["first", "last", "applied"] as const;
 
 export function statusOf({

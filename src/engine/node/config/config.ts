@@ -32,10 +32,10 @@ export const CONFIG_FILE = "config.toml";
 export const IDENTITY_FILE = "identity";
 export const LOG_KEY_FILE = "log.key";
 
-/** A hundred nodes are far beyond what one primary distributes to; each costs a link and two processes. */
+/** Far more nodes than one primary is meant to serve. Each costs a link and two processes. */
 const MEMBERS_MAX = 64;
 const HOUR_MS = 3_600_000;
-/** On the wire it has 32 bits; nobody replaces that many members. */
+/** It has 32 bits on the wire. No cluster replaces this many members. */
 const MEMBER_NUMBER_MAX = 1_000_000;
 const ADMIN_TOKEN = /^[\x21-\x7e]{16,256}$/;
 
@@ -76,7 +76,7 @@ export type NodeConfig = {
     readonly admin: Endpoint;
     readonly log: Endpoint;
   } & Readonly<Record<ServicePort, Endpoint | null>>;
-  /** Asked of every admin request where it is set; it must be where admin is not on loopback. */
+  /** If set, every admin request must carry it. Required if the admin port is not on loopback. */
   readonly adminToken: string | null;
   /** Ed25519 seed of this node's links. */
   readonly seed: Uint8Array;
@@ -86,9 +86,12 @@ export type NodeConfig = {
    * differences (docs/design/store-sync.md).
    */
   readonly syncMode: "full" | "delta";
-  /** While its votes follow each other within so long, the node does not sleep between them (`node/os/poll.ts`); 0: it always does. */
+  /**
+   * The node polls instead of sleeping while its votes are at most this far apart
+   * (`node/os/poll.ts`). 0 disables polling.
+   */
   readonly pollUs: number;
-  /** Every setting in force, in the order of the file, with its origin. */
+  /** Every effective setting, in file order, with its origin. */
   readonly settings: readonly Setting[];
 };
 
@@ -116,12 +119,12 @@ const keyForm: Form<Uint8Array> = {
     try {
       return typeof value === "string" ? parsePublicKey(value) : null;
     } catch {
-      return null; // the section says it, with file and line
+      return null; // the section reports it, with file and line
     }
   },
 };
 
-/** Reads and checks a node's folder; `text` is what its config would be. */
+/** Reads and validates a node's directory. `text`, if given, is used instead of its config file. */
 export async function loadNode(dir: string, text?: string): Promise<NodeConfig> {
   const path = join(dir, CONFIG_FILE);
   const file = new TomlFile(path, text ?? (await readText(path)));
@@ -199,7 +202,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   };
 }
 
-/** The members as Paxos knows them before its first version: their order of rank is that of their numbers. */
+/** The members as Paxos sees them before its first version. They are ranked by their numbers. */
 export const votersOf = ({ members }: Pick<NodeConfig, "members">): Voter[] =>
   members.flatMap(({ name, voter }) =>
     voter === null ? [] : [{ id: name, ...voter, rank: voter.number }],
@@ -275,7 +278,7 @@ function readVoter(section: TomlSection): Member["voter"] {
   return number === null ? null : { number, birth: section.take("birth", hexForm(BIRTH_BYTES)) };
 }
 
-/** What no two members have alike, as it stands in the file. */
+/** Values that must be unique among members, as written in the file. */
 const memberText = {
   name: (member: Member): string | null => member.name,
   peer: (member: Member): string | null => endpointText(member.peer),

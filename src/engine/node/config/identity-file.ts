@@ -27,7 +27,10 @@ const fileText = (seed: Uint8Array): string =>
   `${toHex(seed)}\n${publicKeyText(keyPairOf(seed).publicKey)}\n`;
 const FILE_BYTES = fileText(new Uint8Array(SEED_BYTES)).length;
 
-/** Throws NOT_FOUND, IDENTITY_MODE where group or others have any right, IDENTITY_CORRUPT where it is not what `createSeedFile` wrote. */
+/**
+ * Throws NOT_FOUND; IDENTITY_MODE if group or others have any access; IDENTITY_CORRUPT if the file
+ * is not what `createSeedFile` writes.
+ */
 export function readSeedFile(path: string): Uint8Array {
   const file = openFile(path);
   try {
@@ -58,7 +61,7 @@ export function createSeedFile(path: string): Uint8Array {
     closeSync(file);
   }
   try {
-    linkSync(draft, path); // which overwrites nothing
+    linkSync(draft, path); // unlike rename, this never overwrites
   } catch (cause) {
     if (codeOf(cause) === "EEXIST")
       throw new EngineError(
@@ -72,7 +75,7 @@ export function createSeedFile(path: string): Uint8Array {
   }
   const folder = openSync(dirname(path), constants.O_RDONLY | constants.O_DIRECTORY);
   try {
-    fsyncSync(folder); // the name is as durable as the bytes
+    fsyncSync(folder); // make the name durable too
   } finally {
     closeSync(folder);
   }

@@ -39,27 +39,30 @@ import { MappedPages } from "./mapped-pages.ts";
 export type DiskWrite = {
   readonly db: Db;
   readonly batch: Batch;
-  /** Put before the batch. */
+  /** Rows to put before the batch. */
   readonly copied?: CopiedRows;
-  /** In the same commit as a batch of `replicated`. */
+  /** Written in the same commit as a batch of `replicated`. */
   readonly local?: Batch;
   readonly files?: readonly FileChange[];
-  /** Kept with each value. */
+  /** The version stored with each value. */
   readonly wroteAt?: number;
 };
 
 export type Disk = {
-  /** The state now. Databases are opened as they are first read; those of one environment are as of one commit. */
+  /**
+   * The current state. Databases are opened on first read; those of one environment share a
+   * snapshot.
+   */
   snapshot(): Snapshot & Disposable;
   /** Resolves when batch and file changes are durable. Throws STORE_FULL or STORE_SYNC_FAILED. */
   write(write: DiskWrite): Promise<void>;
-  /** Snapshots of `replicated` for as long as whoever opened them wants: each pins the pages that commits free meanwhile. */
+  /** Long-lived snapshots of `replicated`. Each pins the pages that later commits free. */
   views(): Views;
   /** By environment; one that was never used is left out. */
   environmentStat(): Readonly<Partial<Record<EnvironmentName, EnvironmentStat>>>;
   /** Bytes that this user may still write to the file system. */
   freeBytes(): number;
-  /** Whether so little is left that nothing new should be promised: below 5 % or below 1 GiB. */
+  /** Whether too little space is left to accept anything new: below 5 % or below 1 GiB. */
   isNearlyFull(): boolean;
   /** The disk is over 90% full, so old versions are no longer kept for other nodes. */
   isCrowded(): boolean;
@@ -69,7 +72,7 @@ export type Disk = {
 };
 
 export type DiskOptions = {
-  /** False: a folder without a store is NOT_FOUND. Otherwise one is made. */
+  /** If false, a directory without a store is NOT_FOUND. Otherwise a store is created. */
   readonly create?: boolean;
   readonly calls?: FileCalls;
   readonly journalCalls?: JournalCalls;
@@ -95,15 +98,18 @@ const DATABASES: Readonly<Record<EnvironmentName, readonly LmdbName[]>> = {
   small: ["small"],
 };
 
-/** Room for what is already promised: merging and trimming write before they free. */
+/** Reserved for work already accepted: merging and trimming write before they free space. */
 const NEARLY_FULL_SHARE = 0.05;
 const NEARLY_FULL_BYTES = 1_024 ** 3;
 const CROWDED_SHARE = 0.1;
-/** A commit asks so often whether another process has opened its environment by now. */
+/** How often a commit checks whether another process has finished opening its environment. */
 const OPENED_MS = 1;
-/** Rows taken to be read of a range that has no limit: most are of a few. */
+/** The assumed row count of a range without a limit. Most ranges are short. */
 const RANGE_READS = 4;
-/** Asked for beyond the bytes of a write that has both parts, so that its files do not fail after its batch is stored. */
+/**
+ * Extra free space required for a write with both a batch and files, so that the files do not fail
+ * after the batch is stored.
+ */
 const SPARE_BYTES = 4 * 1_024 * 1_024;
 
 export async function openDisk(dir: string, options: DiskOptions = {}): Promise<Disk> {
@@ -245,7 +251,8 @@ class RealDisk implements Disk {
       );
     if (hasBatch)
       await this.orDie(() => this.pages.whileWriting(commit, db === "replicated"), true);
-    // With a stored batch a lack of space is final too: "full" would say that nothing of this write is there.
+    // Once the batch is stored, a full disk is fatal too, since STORE_FULL would mean that nothing
+    // of this write was stored.
     for (const change of files)
       await this.orDie(() => changeFile(this.dir, change, this.calls), !hasBatch);
   }
@@ -315,13 +322,13 @@ class RealDisk implements Disk {
   }
 }
 
-/** Opens a read transaction for each environment it is asked about, and none for the others. */
+/** Opens a read transaction only for the environments that are read. */
 class DiskSnapshot implements Snapshot, Disposable {
   private readonly dir: string;
   private readonly open: (name: EnvironmentName) => EnvironmentSnapshot<LmdbName> | null;
   private readonly openAccepts: () => StoreSnapshot;
   private readonly pages: MappedPages;
-  /** Null until one is: most steps read nothing. */
+  /** Null until one is opened, since most steps read nothing. */
   private opened: Map<EnvironmentName, EnvironmentSnapshot<LmdbName> | null> | null = null;
   private accepts: StoreSnapshot | null = null;
   private closed = false;

@@ -20,14 +20,19 @@ import { type Lock, lockFile } from "../os/lock.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
 const MARK_FILE = "unfinished-backup";
-/** One commit each. More rows would have the store reserve much more than they take. */
+/**
+ * The size of one commit. With more rows, the store would reserve much more space than they need.
+ */
 const CHUNK_LIMITS = { bytes: 4 * 1_024 * 1_024, keys: 2_048 };
 /** What the databases reserve ahead of what they write. */
 const SPARE_BYTES = 64 * 1_024 * 1_024;
 const FIRST_KEY = new Uint8Array(0);
 const SECRETS = [IDENTITY_FILE, LOG_KEY_FILE];
 
-/** Takes an empty folder, or one whose backup was cut off, and empties that. Throws NODE_EXISTS, STORE_FULL. */
+/**
+ * Accepts an empty directory, or empties one that holds an interrupted backup. Throws NODE_EXISTS
+ * or STORE_FULL.
+ */
 export async function beginBackup(to: string, wantBytes: number): Promise<Lock> {
   const mark = join(to, MARK_FILE);
   const found = await readdir(to);
@@ -41,7 +46,7 @@ export async function beginBackup(to: string, wantBytes: number): Promise<Lock> 
   });
   try {
     if (existsSync(join(to, CONFIG_FILE)))
-      throw new EngineError("NODE_EXISTS", `${to} already contains a complete backup`); // finished since we looked, or all but the mark
+      throw new EngineError("NODE_EXISTS", `${to} already contains a complete backup`); // it finished since we looked, or only the marker was left to remove
     for (const name of found) if (name !== MARK_FILE) await rm(join(to, name), { recursive: true });
     const [freeBytes, needed] = [roomBytesOf(to), wantBytes + SPARE_BYTES];
     if (freeBytes < needed)
@@ -56,7 +61,10 @@ export async function beginBackup(to: string, wantBytes: number): Promise<Lock> 
   }
 }
 
-/** Every row of a snapshot, durable when it returns how many there are. Throws STORE_CORRUPT where one is damaged or missing. */
+/**
+ * Durably copies every row of a snapshot and returns the count. Throws STORE_CORRUPT if a row is
+ * damaged or missing.
+ */
 export async function copyRows(
   disk: Disk,
   db: Db,
@@ -77,7 +85,10 @@ export async function copyRows(
   return count;
 }
 
-/** What a node has beside its databases; the merge makes its files again from the log, but for what a person has to look at. Returns the names of the secrets. */
+/**
+ * Copies a node's files other than its databases. Of the merge's files only the latch is needed,
+ * since the rest are rebuilt from the log. Returns the names of the secret files.
+ */
 export async function finishBackup(
   { dir, merge }: NodeConfig,
   to: string,

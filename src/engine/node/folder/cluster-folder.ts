@@ -40,11 +40,14 @@ import { startCommand } from "../os/start-command.ts";
 import { createStore } from "./init.ts";
 
 export const CLUSTER_FILE = "cluster.json";
-/** Lies beside it while a cluster is being made. */
+/** A marker file that exists while a cluster is being created. */
 const MARK_FILE = "making";
 /** Every founding node votes, so all must fit in the cluster map. They are named from a. */
 export const CLUSTER_NODES_MAX = MEMBERS_COUNT_MAX;
-/** Above the last that browsers refuse, below those that systems give to outgoing connections, which could take a node's port while it is down. */
+/**
+ * Above the ports that browsers block, and below the ephemeral range, where an outgoing connection
+ * could take the port of a node that is down.
+ */
 const USUAL_PORTS: PortRange = { first: 10_100, last: 32_000 };
 const PORT_TRIES = 100;
 
@@ -66,10 +69,13 @@ export type Cluster = {
 export type ClusterDraft = {
   readonly nodeCount: number;
   readonly knobs: Readonly<Record<string, number | string>>;
-  /** A machine for each node, whose folder is to be copied there; else all run on this one. */
+  /**
+   * One machine per node, to which its directory will be copied. By default all run on this
+   * machine.
+   */
   readonly hosts?: readonly string[];
 };
-/** Of a node that has a machine to itself. */
+/** The ports of a node that has a machine to itself. */
 export const HOST_PORTS = [7_101, 7_102, 7_103];
 /** The service ports of such a node. NBD has no authentication, so it stays on loopback. */
 export const hostServicePorts = (host: string): Record<ServicePort, Endpoint> => ({
@@ -78,7 +84,10 @@ export const hostServicePorts = (host: string): Record<ServicePort, Endpoint> =>
 });
 const TOKEN_BYTES = 16;
 
-/** The cluster of a data folder, or null where there is none. Throws BAD_CONFIG where `cluster.json` is not ours. */
+/**
+ * The cluster in a data directory, or null if there is none. Throws BAD_CONFIG if `cluster.json` is
+ * invalid.
+ */
 export async function readCluster(dir: string): Promise<Cluster | null> {
   const path = join(dir, CLUSTER_FILE);
   const text = await readFile(path, "utf8").catch(() => null);
@@ -89,7 +98,10 @@ export async function readCluster(dir: string): Promise<Cluster | null> {
   return cluster;
 }
 
-/** Makes all that a cluster is; nothing runs yet. Throws NODE_EXISTS where there are nodes that no making broken off left behind. */
+/**
+ * Creates all files of a cluster without starting it. Throws NODE_EXISTS if there are nodes, unless
+ * an interrupted creation left them.
+ */
 export async function createCluster(dir: string, draft: ClusterDraft): Promise<Cluster> {
   const { hosts } = draft;
   const names = Array.from({ length: draft.nodeCount }, (_, at) =>
@@ -147,20 +159,21 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
     log,
   }));
   const cluster = { dir, id, origin, vkey: vkeyOf(origin, 1, logKey), nodes };
-  if (hosts === undefined) await replaceFile(join(dir, CLUSTER_FILE), clusterText(cluster), 0o644); // else `up` would run them all here
+  // Otherwise `up` would run them all here.
+  if (hosts === undefined) await replaceFile(join(dir, CLUSTER_FILE), clusterText(cluster), 0o644);
   await rm(mark);
   return cluster;
 }
 
-/** The data folder that a node's folder belongs to; null where it is none's. */
+/** The data directory that a node's directory belongs to, or null. */
 async function clusterAround(nodeDir: string): Promise<string | null> {
   const cluster = await readCluster(dirname(nodeDir));
   return cluster?.nodes.some(({ dir }) => dir === nodeDir) === true ? cluster.dir : null;
 }
 
 /**
- * In the data folder that a member's folder lies in, where it lies in one: who is added, or moved, takes the place of the one of that
- * name; `null` takes it out. Whoever starts the cluster next goes by it.
+ * Updates the node list of the data directory that contains `memberDir`, if any: `node` replaces
+ * the entry of that name, and null removes it. The next start of the cluster uses the list.
  */
 export async function putClusterNode(
   memberDir: string,
@@ -190,7 +203,7 @@ function memberOf(
   return { name, roles: [role, "storage", "frontend"], ...publicKeysOf(seed) };
 }
 
-/** The seed of the file; a new one where there is no file. */
+/** Reads the seed file, creating it if it does not exist. */
 export function keptSeed(path: string): Uint8Array {
   try {
     return createSeedFile(path);
@@ -200,7 +213,7 @@ export function keptSeed(path: string): Uint8Array {
   }
 }
 
-/** Both ends belong to it. */
+/** Inclusive at both ends. */
 type PortRange = { readonly first: number; readonly last: number };
 
 function portRange(): PortRange {
@@ -215,9 +228,9 @@ function portRange(): PortRange {
 }
 
 /**
- * Ports side by side that were free together a moment ago. Another cluster may take them while this one is down: in blocks, that
- * is ten times rarer than one by one, and with ranges of their own in CAIRN_PORTS it does not happen.
- * `taken`: those of nodes that may be down. Throws USAGE, UNAVAILABLE.
+ * Consecutive ports that were all free a moment ago. Another cluster may take them while this one
+ * is down. Allocating in blocks makes that ten times rarer, and separate CAIRN_PORTS ranges prevent
+ * it. `taken` lists the ports of nodes that may be down. Throws USAGE or UNAVAILABLE.
  */
 export async function freePorts(count: number, taken: readonly number[] = []): Promise<number[]> {
   const range = portRange();
@@ -277,7 +290,7 @@ function parseCluster(dir: string, text: string): Cluster | null {
   }
 }
 
-/** Throws where it is none: `parseCluster` answers null then. */
+/** Throws if the value is invalid; `parseCluster` then returns null. */
 function parseNode(dir: string, value: unknown): ClusterNode {
   const fields = value as Readonly<Record<string, unknown>>;
   const at = (name: string): Endpoint => {

@@ -45,13 +45,16 @@ const KEEP_COUNT = 500;
 /** The first bytes of the cluster's id that every message carries. */
 const CLUSTER_BYTES = 8;
 const NONCE_BYTES = 8;
-/** Followers that are woken at once: votes are heard before the next ones, and get as much of the time. */
+/**
+ * Maximum watchers woken at once. Votes are handled before the next group, and get an equal share
+ * of the time.
+ */
 const WOKEN_MAX = 16;
-/** Snapshots open for comparisons: each keeps the pages that commits free meanwhile. */
+/** Maximum snapshots open for comparisons. Each pins the pages that later commits free. */
 const PINNED_MAX = 4;
 /** Longer than an election. */
 const STUCK_MS = 4_000;
-/** A node that stops waits so long for what is chosen to be in its store. */
+/** A stopping node waits this long for chosen versions to reach its store. */
 const LAST_COMMIT_MS = 2_000;
 
 export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close"> & {
@@ -63,25 +66,30 @@ export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close
   /** How far trimming could go, where this node leads; else null. */
   trim(): TrimFacts | null;
   sync(): SyncStatus;
-  /** Why it synchronises, or need not, a line each. */
+  /** Lines that explain why it is or is not syncing. */
   explainSync(): readonly string[];
   /** This node leads, or follows a leader it heard of within a lease. */
   hasQuorum(): boolean;
-  /** Members of whom nothing is heard. */
+  /** Members from which nothing is heard. */
   silent(): readonly NodeId[];
-  /** Why trying to reach a member is of no use: it proves another identity, or takes this node for a stranger. */
+  /**
+   * Why connecting to a member is futile: it has a different identity, or does not recognise this
+   * node.
+   */
   refusalOf(member: NodeId): EngineError | undefined;
-  /** Whether it has a place in the newest map that it knows. Who was added has none before it has the store. */
+  /**
+   * Whether it is in the newest map that it knows. An added node is not, until it has the store.
+   */
   isMember(): boolean;
-  /** Why this node's disk has no vote; null where it has one, or may have it and knows no better yet. */
+  /** Why this node's disk has no vote; null if it has one, as far as it knows. */
   voteless(): string | null;
-  /** Links to these members are those of lost disks: they are opened anew. */
+  /** Reopens the links to these members, whose old disks are lost. */
   cutLinks(members: readonly NodeId[]): void;
-  /** An operator wants this store replaced by another one's; its rules decide. */
+  /** Requests a forced sync of this store. The sync rules decide whether it happens. */
   force(): Promise<Answer>;
-  /** What is applied here, for those who follow it. */
+  /** The applied state, for watchers. */
   readonly store: AppliedStore & PinnedStore;
-  /** Digests of it, for comparisons from afar. */
+  /** Digests of the store, for remote comparisons. */
   readonly trees: StoreTrees;
   readonly trace: Tracer;
 };
@@ -89,7 +97,7 @@ export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close
 export type ReplicaHooks = {
   readonly mark: (name: string, text?: string) => void;
   readonly linkLost: (peer: NodeId, reason: EngineError) => void;
-  /** As the node saw it last: the core asks at every step, so nobody asks the disk for it. */
+  /** The node's cached value. The core asks at every step, too often to query the disk. */
   readonly isCrowded: () => boolean;
 };
 
@@ -109,7 +117,10 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
   const links = new MemberLinks(node, hooks.linkLost);
   const applied = new AppliedReplica(core, disk);
   const trace = new ReplicaTrace();
-  /** What this node took before it ended, or never answered, may be with the others: nobody is told that it was surely not done. */
+  /**
+   * An unanswered write may have reached other nodes, so it must not be reported as definitely not
+   * done.
+   */
   const unanswered = (body: MemberRequest, cause: EngineError): EngineError =>
     core.mayWrite(body)
       ? new EngineError("PAXOS_OUTCOME_UNKNOWN", cause.message, { cause })
@@ -146,14 +157,15 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     silent: () => silentMembers(core.state, performance.now()),
     refusalOf: (member) => links.refusalOf(member),
     isMember: () => selfOf(core.state) !== null,
-    voteless: () => (isRunning ? voteless(core.state, () => isInvited(disk, paxos)) : null), // behind its end the disk is closed
+    // The disk is closed once the driver has ended.
+    voteless: () => (isRunning ? voteless(core.state, () => isInvited(disk, paxos)) : null),
     cutLinks: (members) => links.cut(members),
     force: () => driver.request(CLIENT, { kind: "sync.force" }),
     store: applied,
     trees: new StoreTrees(applied),
     trace,
     close: async () => {
-      // a bystander has what it learned nowhere else on its disk
+      // a bystander has no other durable copy of what it learned
       if (isRunning)
         await applied.moved(core.state.last - 1, LAST_COMMIT_MS, new AbortController().signal);
       trace.close();
@@ -164,16 +176,18 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
   };
 }
 
-/** Followers of the applied state wake when a step of the core applied something. They read the disk, never the core. */
+/**
+ * Wakes watchers when a step of the core has applied something. They read the disk, never the core.
+ */
 class AppliedReplica implements AppliedStore, PinnedStore {
-  /** The core, with every step seen. */
+  /** The core, wrapped so that every step is observed. */
   readonly watched: MemberCore;
   private readonly core: MemberCore;
   private readonly disk: Disk;
   private readonly waiting = new Set<{ behind: number; resolve(): void }>();
-  /** Some were woken, and the next ones wait for their turn. */
+  /** One group of watchers was woken, and the next is waiting for its turn. */
   private isWaking = false;
-  /** When nothing kept versions from its store last. */
+  /** The last time at which nothing kept new versions from reaching the store. */
   private followedMs = performance.now();
   private pinned = 0;
   private isClosed = false;
@@ -238,7 +252,8 @@ class AppliedReplica implements AppliedStore, PinnedStore {
   }
 
   async pause(ms: number, signal: AbortSignal): Promise<void> {
-    await sleep(ms, undefined, { signal, ref: false }).catch(() => {}); // aborted: it is over
+    // An abort just ends the pause.
+    await sleep(ms, undefined, { signal, ref: false }).catch(() => {});
   }
 
   async moved(behind: number, withinMs: number, signal: AbortSignal): Promise<void> {
@@ -276,7 +291,7 @@ class AppliedReplica implements AppliedStore, PinnedStore {
     if (this.isClosed || !this.isWaking) this.wakeSome();
   }
 
-  /** Who waited longest comes first. */
+  /** Wakes the longest-waiting watchers first. */
   private wakeSome(): void {
     const beganMs = performance.now();
     this.isWaking = false;
@@ -299,20 +314,20 @@ function hindranceOf({ phase, refusedUpTo }: PaxosState): string | null {
   return phase === "following" || phase === "leading" ? null : "it knows no leader";
 }
 
-/** What is wrong with the journal is said before the node says that it is ready. */
+/** Reads the journal, so that damage is reported before the node reports ready. */
 function readAccepts(disk: Disk): void {
   using snap = disk.snapshot();
   snap.get("accepts", acceptsKeys.vote());
 }
 
-/** Whether this disk is about to join: its own store says so. */
+/** Whether this disk has been invited to join, according to its own store. */
 function isInvited(disk: Disk, { self, birth }: PaxosConfig): boolean {
   using snap = disk.snapshot();
   const row = snap.get("replicated", replicatedKeys.invitation(self));
   return row !== undefined && equalBytes(invitationRow.decode(row).birth, birth);
 }
 
-/** What any member answers in every state. */
+/** A request that any member answers in any state. */
 export const probeOf = ({ clusterId }: NodeConfig): Request => ({
   kind: "paxos.probe",
   cluster: clusterId.slice(0, CLUSTER_BYTES),
@@ -332,7 +347,10 @@ function paxosConfig(node: NodeConfig, birth: Uint8Array): PaxosConfig {
   };
 }
 
-/** Its members are those of now: who was added can provide a store, also to one whose own store says nothing of it. */
+/**
+ * The member list is live, so that an added node can provide a store even to one whose own store
+ * does not know it.
+ */
 function syncConfig({ cluster, self, birth }: PaxosConfig, node: NodeConfig): SyncConfig {
   const nonce = crypto.getRandomValues(new Uint8Array(NONCE_BYTES));
   const fixed = {
