@@ -2,6 +2,7 @@
  * The list of all commands, in the order that help shows them. Each command group's file exports
  * its specs; adding a group takes one import and one line here.
  */
+
 import { benchCommands } from "./bench/bench.ts";
 import { completeCommand } from "./cli/complete.ts";
 import { completion } from "./cli/completion.ts";
@@ -24,6 +25,7 @@ import { storeCommands } from "./store/store.ts";
 import { suggest } from "./suggestions.ts";
 import { paxosCommands } from "./sync/paxos.ts";
 import { syncCommands } from "./sync/sync.ts";
+import { volumeCommands } from "./volume/volume.ts";
 
 export const registry: readonly CommandSpec[] = [
   up,
@@ -37,6 +39,7 @@ export const registry: readonly CommandSpec[] = [
   ...syncCommands,
   ...kvCommands,
   ...storeCommands,
+  ...volumeCommands,
   configShow,
   repl,
   simRun,

@@ -51,6 +51,32 @@ const limits = fc.record({ chunkBytes: u32, chunkKeys: u32, windowChunks: u32, w
 const maybeHead = fc.option(head);
 const pairs = list(fc.record({ number: u32, k: u32, secondaries: list(name, 64) }), 8);
 
+const stamp = fc.record({ epoch: u32, seq: u53 });
+const volumeMap = fc.record({
+  id: u53,
+  name,
+  sizeBytes: u53,
+  writeQuorum: u8,
+  answer: text(8),
+  created: u53,
+  version: u53,
+  owner: name,
+  epoch: u32,
+  session: u53,
+  flushed: stamp,
+  history: list(fc.record({ epoch: u32, from: stamp }), 64),
+  mirrors: list(
+    fc.record({
+      node: name,
+      isClean: fc.boolean(),
+      incarnation: u53,
+      prefix: stamp,
+      reason: text(64),
+    }),
+    9,
+  ),
+});
+
 type Rows<Union extends { kind: string }> = {
   [Kind in Union["kind"]]: {
     [Field in keyof Omit<Extract<Union, { kind: Kind }>, "kind">]: fc.Arbitrary<
@@ -60,6 +86,17 @@ type Rows<Union extends { kind: string }> = {
 };
 
 const requestRows: Rows<Request> = {
+  "volume.create": { map: volumeMap },
+  "volume.swap": { map: volumeMap },
+  "volume.delete": { name, id: u53 },
+  "volume.list": { local: fc.boolean(), stored: list(u53, 256) },
+  "volume.link": {},
+  "volume.relay": {
+    volume: u53,
+    client: text(128),
+    isStructured: fc.boolean(),
+    hasContext: fc.boolean(),
+  },
   "storage.put": { ...scope, bundle },
   "storage.list": { ...scope, fromSeq: u53, limit: u32 },
   "storage.get": { ...scope, hashes: hashes(GET_COUNT_MAX) },
@@ -187,6 +224,13 @@ const requestRows: Rows<Request> = {
 
 const register = { head: maybeHead, epoch: u53, primary: name };
 const answerRows: Rows<Answer> = {
+  "volume.map": { map: fc.option(volumeMap) },
+  "volume.maps": {
+    maps: list(volumeMap, 4),
+    deleted: list(u53, 256),
+    isUsed: fc.boolean(),
+    readVersion: u53,
+  },
   "storage.kept": { count: u32 },
   "storage.listed": {
     hashes: hashes(LIST_COUNT_MAX),

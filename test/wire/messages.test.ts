@@ -40,7 +40,11 @@ type Vectors = {
   }[];
   invalid: { comment: string; side: Side; bytes: string; says: string }[];
 };
-const files = [vectors<Vectors>("messages"), vectors<Vectors>("../sync/messages")];
+const files = [
+  vectors<Vectors>("messages"),
+  vectors<Vectors>("../sync/messages"),
+  vectors<Vectors>("../volume/messages"),
+];
 const [valid, invalid] = [
   files.flatMap((each) => each.valid),
   files.flatMap((each) => each.invalid),

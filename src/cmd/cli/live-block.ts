@@ -53,6 +53,12 @@ export class LiveBlock {
     this.lines = [];
   }
 
+  /** Erases the block. */
+  clear(): void {
+    if (this.lines.length > 0) this.stream.write(`${this.back()}${SHOW_CURSOR}`);
+    this.lines = [];
+  }
+
   private back(): string {
     return this.lines.length === 0 ? "" : `\u001b[${this.lines.length}A\r${CLEAR_BELOW}`;
   }

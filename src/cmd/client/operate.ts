@@ -20,6 +20,7 @@ export async function postNode(
   path: string,
   body: object,
   timeoutMs: number,
+  { method = "POST", bytesMax = ANSWER_BYTES_MAX } = {},
 ): Promise<Fields> {
   const headers = { ...patienceFor(node, timeoutMs), "content-type": "application/json" };
   const at = `${node.id} at ${node.admin}`;
@@ -27,14 +28,14 @@ export async function postNode(
   let bytes: Uint8Array;
   try {
     answer = await fetch(`${node.admin}${path}`, {
-      method: "POST",
+      method,
       headers,
-      body: JSON.stringify(body),
+      body: method === "POST" ? JSON.stringify(body) : null,
       signal: AbortSignal.timeout(timeoutMs),
       redirect: "error",
       ...SENT_ONCE,
     });
-    bytes = await boundedBody(answer, at, ANSWER_BYTES_MAX);
+    bytes = await boundedBody(answer, at, bytesMax);
   } catch (cause) {
     throw brokenOff(at, "POST", cause);
   }

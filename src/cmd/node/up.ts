@@ -4,6 +4,7 @@
  * on it again resumes the cluster. With --run, it runs a command instead of waiting, and leaves
  * stdout to that command.
  */
+
 import { existsSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
@@ -14,6 +15,7 @@ import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { command } from "../cli/spec.ts";
 import { stopCommand } from "../cli/stop-command.ts";
 import { aborted, inputEnd } from "../cli/until-told.ts";
+import { createFirstVolumes, parseVolumes } from "../volume/first-volumes.ts";
 import { paranoidMaxOption } from "./node.ts";
 
 const NODES = 3;
@@ -44,6 +46,14 @@ export const up = command({
       form: "string",
       value: "CMD",
       means: "run a shell command against the cluster, then stop and exit with its status",
+    },
+    {
+      name: "volume",
+      form: "string",
+      value: "NAME=SIZE",
+      many: true,
+      means:
+        "create this volume if it is missing (default: vol0=1G in a cluster that never had one)",
     },
     {
       name: "no-merge",
@@ -95,6 +105,7 @@ export const up = command({
         "BAD_OPTION",
         "--stdin and --run are mutually exclusive: the command inherits stdin",
       );
+    const volumes = parseVolumes(ctx.options.volume);
     const told = Promise.race([aborted(ctx.signal), ...(ctx.options.stdin ? [inputEnd()] : [])]);
     const dir = await dataFolder(ctx.options);
     await using closers = new AsyncDisposableStack();
@@ -114,6 +125,7 @@ export const up = command({
     closers.defer(() => processes.stop());
     const nodes = await Promise.race([processes.start(), told]);
     if (nodes === null) return; // told to stop before it was ready
+    if ((await Promise.race([createFirstVolumes(dir, volumes, ctx.note), told])) === null) return;
     closers.defer(
       await registerCluster(dir, { isForCommand: ctx.options.run !== undefined }).catch(
         (cause: unknown) => {
@@ -149,15 +161,15 @@ type ClusterReady = {
 function readyLine(
   { origin, vkey }: Cluster,
   nodes: readonly ReadyLine[],
-): ClusterReady & { nodes: readonly { log: string }[] } {
-  const rows = nodes.map(({ id, pid, dir, admin, peer, log }) => ({
+): ClusterReady & { nodes: readonly { log: string; nbd: string | null }[] } {
+  const rows = nodes.map(({ id, pid, dir, admin, peer, nbd, log }) => ({
     id,
     pid,
     dir,
     admin,
     peer,
     s3: null,
-    nbd: null,
+    nbd,
     log,
   }));
   return { event: "ready", nodes: rows, s3: null, log: { origin, vkey } };
@@ -290,6 +302,7 @@ async function runCommand(
     ...process.env,
     CAIRN_CLUSTER: dir,
     CAIRN_READY: JSON.stringify(ready),
+    NBD_URI: first?.nbd ?? "",
     LOG_URL: first?.log ?? "",
     LOG_VKEY: ready.log.vkey,
   };

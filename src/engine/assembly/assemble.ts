@@ -3,6 +3,7 @@
  * register. Both drivers build their nodes here, so the simulator runs the code that ships. Uses no
  * clock, socket or file.
  */
+
 import type { Clocks, Core, Effect, Event, Snapshot } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -39,6 +40,7 @@ import { serviceOf } from "../paxos/services.ts";
 import { initialPaxos, type PaxosConfig, type PaxosState } from "../paxos/state.ts";
 import type { SyncCall, SyncPorts, SyncState } from "../sync/state.ts";
 import { stepSync } from "../sync/sync.ts";
+import { volumeService } from "../volume/service.ts";
 import { type Answer, type Request, refused } from "../wire/messages.ts";
 import { EVERY_PART, numbered, partFor, unnumbered } from "./parts.ts";
 
@@ -197,7 +199,7 @@ export function assembleReplica(
   registers: readonly RegisterOwner[],
 ): ReplicaCore {
   const state = initialPaxos(config);
-  const services = [clusterService, kvService, logService(registers)];
+  const services = [clusterService, kvService, logService(registers), volumeService];
   return {
     name: "replica",
     state,

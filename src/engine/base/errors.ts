@@ -240,6 +240,13 @@ export const errorTable = {
     "another instance of the same step is running",
     "wait for it, or pass --wait",
   ),
+  VOLUME_EXISTS: row(
+    5,
+    409,
+    false,
+    "a volume of this name exists already",
+    "choose another name, or remove it with `cairn volume delete`",
+  ),
   KV_CONDITION: row(
     5,
     412,
@@ -388,6 +395,20 @@ export const errorTable = {
     "the log has no first head yet",
     "`cairn log init` signs the first head, of size 0",
   ),
+  VOLUME_SUSPENDED: row(
+    6,
+    503,
+    true,
+    "the volume has no owner, or too few clean mirrors to answer a flush",
+    "start the missing nodes; if their disks are lost, see `cairn volume recover --help`",
+  ),
+  VOLUME_SOURCE_MISSING: row(
+    6,
+    503,
+    true,
+    "no mirror answered that a new epoch of the volume could start from",
+    "start a node that holds a mirror; `cairn volume status` lists them",
+  ),
   PAXOS_NO_QUORUM: row(
     6,
     503,
@@ -507,6 +528,13 @@ export const errorTable = {
     false,
     "a hand-over file refers to entries that are not in this node's order",
     "it belongs to another directory or log; move it aside and the step will rebuild it",
+  ),
+  VOLUME_BLOCK_LOST: row(
+    7,
+    500,
+    false,
+    "no clean mirror has a good copy of a block; reading it fails with EIO",
+    "write the whole block again, or restore it from a backup of the volume",
   ),
   PAXOS_FORK: row(
     7,

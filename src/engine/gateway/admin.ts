@@ -4,9 +4,11 @@
  * (DNS rebinding), so the Host header must name this machine. If a token is configured, the request
  * must carry the token instead.
  */
+
 import { createHash, timingSafeEqual } from "node:crypto";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
+import type { VolumeNode } from "../volume/node.ts";
 import {
   type HttpAnswer,
   type HttpRequest,
@@ -15,13 +17,13 @@ import {
   splitTarget,
   textAnswer,
 } from "./http-types.ts";
-
 import type { AppliedStore } from "./kv-watch.ts";
 import { type AskReplica, answerKv, KV_PATH } from "./kvhttp.ts";
 import { answerMembers, answerOperate, OPERATE_PATHS, type Operator } from "./operate.ts";
 import { answerTouched, type PinnedStore, TOUCHED_PATH } from "./store-rows.ts";
 import { DIGEST_PATH, DIGESTS_PATH, ROWS_PATH, type StoreTrees, TREE_PATH } from "./store-trees.ts";
 import { answerTrace, TRACE_PATH, type Tracer } from "./trace.ts";
+import { answerVolumes, VOLUMES_PATH } from "./volumes.ts";
 
 /** One step that a node still waits for; `etaMs` is null until it is known. */
 export type Missing = {
@@ -63,6 +65,8 @@ export type AdminView = {
   metrics(): readonly Metric[];
   /** Null while the node has no replica. */
   replica(): AdminReplica | null;
+  /** Null while the node is starting or stopping. */
+  volumes?(): VolumeNode | null;
 };
 
 const LOOPBACK_HOSTS = ["localhost", "127.0.0.1", "[::1]"];
@@ -79,6 +83,11 @@ export function answerAdmin(
     const { ask, store } = openReplica(view);
     return answerKv(request, patiently(ask, patienceMs), store);
   }
+  if (path === VOLUMES_PATH || path.startsWith(`${VOLUMES_PATH}/`)) {
+    const volumes = view.volumes?.() ?? null;
+    if (volumes === null) throw new EngineError("NOT_READY", "the node's volumes are not open");
+    return answerVolumes(request, volumes, patienceMs);
+  }
   const patient = (): AdminReplica => {
     const replica = openReplica(view);
     return { ...replica, ask: patiently(replica.ask, patienceMs) };
@@ -88,7 +97,7 @@ export function answerAdmin(
   if (answer === undefined && reader === undefined)
     throw new EngineError(
       "NOT_FOUND",
-      `unknown path ${path}; the paths are ${[...routes.keys(), ...readers.keys(), KV_PATH, ...OPERATE_PATHS].join(", ")}`,
+      `unknown path ${path}; the paths are ${[...routes.keys(), ...readers.keys(), KV_PATH, VOLUMES_PATH, ...OPERATE_PATHS].join(", ")}`,
     );
   if (request.method !== "GET" && request.method !== "HEAD")
     return methodRefused(request.method, "GET, HEAD");

@@ -4,6 +4,7 @@
  * so that an operator can see what the node is waiting for. Shutdown closes everything in reverse
  * order. If the core halts, the process exits with that error code.
  */
+
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { assembleDaemon, type DaemonAnswer, type DaemonRequest } from "../assembly/assemble.ts";
@@ -35,6 +36,7 @@ import { missingOf, step } from "./replica/health.ts";
 import { openReplica, type Replica } from "./replica/replica.ts";
 import { mustBeOnlyOne } from "./replica/twin.ts";
 import { metricsOf, type NodeView, statusOf } from "./report.ts";
+import { Volumes } from "./volume/volumes.ts";
 
 /** How often free disk space is checked. */
 const SPACE_EVERY_MS = 1_000;
@@ -71,6 +73,8 @@ export type ReadyLine = {
   readonly admin: string;
   readonly peer: string;
   readonly log: string;
+  /** `nbd://host:port`; null without `listen.nbd`. */
+  readonly nbd: string | null;
 };
 
 export type Daemon = {
@@ -116,6 +120,7 @@ class NodeDaemon implements Daemon {
   private ports = { peer: 0, admin: 0, log: 0 };
   private disk: Disk | null = null;
   private listener: Listener | null = null;
+  private volumes: Volumes | null = null;
   private merge: MergeChild | null = null;
   private decided: DecidedMembers | null = null;
   private isSpaceLow: boolean | null = null;
@@ -144,6 +149,7 @@ class NodeDaemon implements Daemon {
       admin: `http://${at("admin")}`,
       peer: at("peer"),
       log: `http://${at("log")}/log`,
+      nbd: this.volumes?.uri ?? null,
     };
   }
 
@@ -167,6 +173,7 @@ class NodeDaemon implements Daemon {
     pollBetweenFlushes(node.pollUs);
     const replica = this.openReplica(disk);
     const listener = await this.listenPeers(core, replica);
+    this.openVolumes(disk, replica);
     const log = await this.listenLog(disk, core);
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
     this.watchDisk(disk, core);
@@ -280,6 +287,21 @@ class NodeDaemon implements Daemon {
     return core;
   }
 
+  /** After the peer port, so that they can still hear acks while they stop. */
+  private openVolumes(disk: Disk, replica: Replica): void {
+    const volumes = new Volumes({
+      config: this.node,
+      disk,
+      replica,
+      mark: (name, text) => this.mark(name, text),
+      note: this.options.note,
+      halt: (error) => this.halt(error),
+    });
+    this.volumes = volumes;
+    this.closers.push(() => volumes.close());
+    volumes.listen();
+  }
+
   private openReplica(disk: Disk): Replica {
     const hooks = {
       mark: (name: string, text?: string) => this.mark(name, text),
@@ -313,7 +335,8 @@ class NodeDaemon implements Daemon {
       hosts: [listen.admin.host.includes(":") ? `[${listen.admin.host}]` : listen.admin.host],
       health: () => this.health(),
       status: () => statusOf(this.view()),
-      metrics: () => metricsOf(this.view()),
+      metrics: () => [...metricsOf(this.view()), ...(this.volumes?.metrics() ?? [])],
+      volumes: () => (this.closing === null ? (this.volumes?.node ?? null) : null),
       replica: () => {
         const { replica, disk } = this;
         if (replica === null || disk === null || this.closing !== null) return null;
@@ -375,6 +398,7 @@ class NodeDaemon implements Daemon {
         if (body.kind === "storage.ready") this.merge?.ready(from);
         return core.request(from, body).then(wireAnswer);
       },
+      onStream: (from, body, channel) => this.volumes?.accept(from, body, channel) ?? null,
       onRefused: (reason) => this.mark(`link.refused.${reason.code}`, reason.message),
     });
     this.listener = listener;
@@ -418,6 +442,7 @@ class NodeDaemon implements Daemon {
     const changed = await taking;
     this.links?.cut(changed);
     this.replica?.cutLinks(changed);
+    this.volumes?.cutLinks(changed);
     const { merge } = this;
     if (changed.length > 0 && merge !== null) {
       // A concurrent change starts no second loop: the restarted one reads those keys too.
@@ -492,12 +517,12 @@ class NodeDaemon implements Daemon {
 
   private view(): NodeView {
     const { node, options, replica, listener, marks, isSpaceLow } = this;
-    const { admin, peer, log } = this.ready;
+    const { admin, peer, log, nbd } = this.ready;
     return {
       node,
       version: options.version,
       uptimeMs: Math.round(performance.now() - this.startedMs),
-      addresses: { admin, peer, log },
+      addresses: { admin, peer, log, nbd },
       health: this.health(),
       log: this.logStatus(),
       replica,

@@ -17,7 +17,12 @@ export type NodeView = {
   readonly version: string;
   readonly uptimeMs: number;
   /** Where it answers. */
-  readonly addresses: { readonly admin: string; readonly peer: string; readonly log: string };
+  readonly addresses: {
+    readonly admin: string;
+    readonly peer: string;
+    readonly log: string;
+    readonly nbd: string | null;
+  };
   readonly health: Health;
   readonly log: LogStatus | null;
   readonly replica: Replica | null;

@@ -150,6 +150,9 @@ export const replicatedKeys = {
   /** A user key of the `kv` service. The prefix keeps it apart from the service's own rows. */
   kv: under("kv/key/"),
   register: under("log/register/"),
+  volumeMap: (name: string) => utf8(`volume/map/${name}`),
+  /** The tombstone of a deleted volume, by its id. */
+  volumeDeleted: numbered("volume/deleted/"),
   /**
    * A service's bookkeeping: its oldest history row, its counter (+1 per batch that touches it),
    * and its format.

@@ -5,6 +5,7 @@
  * Ranges are `[from, to)`. Limits are checked before allocation: 1 MiB per bundle, 8,192 hashes,
  * 1,024 ranges, 63 hashes per proof.
  */
+
 import { fromUtf8, utf8 } from "../base/bytes.ts";
 import { EngineError, errorCodeOf } from "../base/errors.ts";
 import {
@@ -24,6 +25,7 @@ import {
 } from "./codec.ts";
 import { paxosAnswers, paxosRequests } from "./paxos-messages.ts";
 import { syncAnswers, syncRequests } from "./sync-messages.ts";
+import { volumeAnswers, volumeRequests } from "./volume-messages.ts";
 
 /** A bundle on the wire: never less than one entry, so a little above the 1 MiB of entries that senders aim for. */
 export const BUNDLE_BYTES_MAX = 1_024 * 1_024;
@@ -83,6 +85,7 @@ export const requests = messages({
   ],
   ...paxosRequests,
   ...syncRequests,
+  ...volumeRequests,
 });
 export type Request = MessageOf<typeof requests>;
 export type RequestOf<Kind extends Request["kind"]> = Extract<Request, { kind: Kind }>;
@@ -169,6 +172,7 @@ export const answers = messages({
   ],
   ...paxosAnswers,
   ...syncAnswers,
+  ...volumeAnswers,
 });
 export type Answer = MessageOf<typeof answers>;
 export type AnswerOf<Kind extends Answer["kind"]> = Extract<Answer, { kind: Kind }>;

@@ -74,7 +74,7 @@ export class Channel {
   readonly name: string;
   /** Null until it is connected, and when it is closed. */
   private socket: ChannelSocket | null = null;
-  private readonly limits: ChannelLimits;
+  private limits: ChannelLimits;
   private readonly hooks: ChannelHooks;
   private readonly allows: (publicKey: Uint8Array) => boolean;
   private handshake: Handshake | null;
@@ -164,6 +164,11 @@ export class Channel {
     for (const piece of this.sealer.sealPieces(parts)) this.put(piece);
     this.planFlush();
     return true;
+  }
+
+  /** For a relayed client, which may leave its replies unread for as long as it likes. */
+  allowStall(): void {
+    this.limits = { ...this.limits, stallMs: 2 ** 31 - 1 };
   }
 
   private put(piece: Uint8Array): void {

@@ -16,7 +16,13 @@ import {
   startClient,
 } from "../../wire/handshake.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
-import { CHANNEL_LIMITS, Channel, type ChannelLimits, channelHandlers } from "./channel.ts";
+import {
+  CHANNEL_LIMITS,
+  Channel,
+  type ChannelHooks,
+  type ChannelLimits,
+  channelHandlers,
+} from "./channel.ts";
 
 export type LinkIdentity = {
   readonly node: NodeId;
@@ -121,7 +127,10 @@ export function openLink(options: LinkOptions): Link {
 }
 
 /** Errors are always reported asynchronously. */
-async function dial(channel: Channel, { host, port }: LinkOptions): Promise<void> {
+async function dial(
+  channel: Channel,
+  { host, port }: Pick<LinkOptions, "host" | "port">,
+): Promise<void> {
   const socket: Bun.SocketHandler<Channel | null> = {
     ...channelHandlers,
     open: (opened) => channel.connected(opened),
@@ -138,6 +147,24 @@ async function dial(channel: Channel, { host, port }: LinkOptions): Promise<void
       ),
     );
   }
+}
+
+/** Opens a connection that carries frames of its own after the request `first` (see `onStream`). */
+export function openStream(
+  options: Pick<LinkOptions, "to" | "host" | "port" | "identity" | "peerKey">,
+  first: Request,
+  hooks: Omit<ChannelHooks, "opened">,
+): Channel {
+  const channel = new Channel({
+    name: `${options.to} at ${options.host}:${options.port}`,
+    limits: CHANNEL_LIMITS,
+    first: startClient(identityKeys(options.identity), options.peerKey, freshEphemeral()),
+    allows: () => true,
+    hooks: { opened: () => undefined, ...hooks },
+  });
+  channel.send(requests.encodePieces(first, 0));
+  void dial(channel, options);
+  return channel;
 }
 
 class OpenLink implements Link {

@@ -11,7 +11,13 @@ import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
 import { type HandshakeKeys, type Session, startServer } from "../../wire/handshake.ts";
 import { type Answer, answers, type Request, refused, requests } from "../../wire/messages.ts";
 import { listenError } from "../os/endpoint.ts";
-import { CHANNEL_LIMITS, Channel, type ChannelLimits, channelHandlers } from "./channel.ts";
+import {
+  CHANNEL_LIMITS,
+  Channel,
+  type ChannelHooks,
+  type ChannelLimits,
+  channelHandlers,
+} from "./channel.ts";
 import { freshEphemeral, identityKeys, type LinkIdentity, readPayload } from "./link.ts";
 
 export type ListenLimits = ChannelLimits & {
@@ -45,6 +51,8 @@ const LISTEN_LIMITS: ListenLimits = {
   heldBytesMax: 2 * FRAME_BYTES_MAX,
 };
 
+export type StreamHooks = Omit<ChannelHooks, "opened">;
+
 export type ListenOptions = {
   readonly host: string;
   /** 0 picks a free port. */
@@ -57,6 +65,8 @@ export type ListenOptions = {
   allow(): ReadonlyMap<string, NodeId>;
   /** An EngineError becomes a `refused` answer. Any other error is a bug and stops the node. */
   onRequest(from: NodeId, body: Request): Promise<Answer>;
+  /** Asked first. If it returns hooks, the request is not answered and they get all further frames. */
+  onStream?(from: NodeId, body: Request, channel: Channel): StreamHooks | null;
   /** Reports, for logging, why a connection was refused or ended without a goodbye. */
   onRefused?(reason: EngineError): void;
   readonly limits?: Partial<ListenLimits>;
@@ -109,6 +119,7 @@ type Connection = {
   readonly channel: Channel;
   /** Null until the handshake is done. */
   peer: { readonly node: NodeId; readonly keyHex: string } | null;
+  stream: StreamHooks | null;
   inFlightCount: number;
   heldBytes: number;
 };
@@ -134,6 +145,8 @@ class Connections {
 
   accept(socket: Bun.Socket<Channel | null>): void {
     this.socketCount++;
+    // A stream that its user has closed calls no hook.
+    for (const each of this.open) if (each.channel.isOver) this.forget(each);
     const name = `${socket.remoteAddress}:${socket.remotePort}`;
     if (this.halfOpen.size >= this.limits.halfOpenCountMax) this.evict();
     if (this.halfOpen.size + this.open.size >= this.limits.connectionCountMax) {
@@ -155,14 +168,22 @@ class Connections {
       hooks: {
         opened: (session) => this.opened(connection, session),
         frame: (payload) => this.take(connection, payload),
-        drained: () => this.regulate(connection),
+        drained: () =>
+          connection.stream === null ? this.regulate(connection) : connection.stream.drained(),
         closed: (reason) => {
           this.forget(connection);
           if (reason !== null) this.count(reason);
+          connection.stream?.closed(reason);
         },
       },
     });
-    const connection: Connection = { channel, peer: null, inFlightCount: 0, heldBytes: 0 };
+    const connection: Connection = {
+      channel,
+      peer: null,
+      stream: null,
+      inFlightCount: 0,
+      heldBytes: 0,
+    };
     this.halfOpen.add(connection);
     socket.data = channel;
     channel.connected(socket);
@@ -232,7 +253,9 @@ class Connections {
       return;
     }
     connection.peer = { node, keyHex };
-    const others = [...this.open].filter((each) => each.peer?.keyHex === keyHex);
+    const others = [...this.open].filter(
+      (each) => each.peer?.keyHex === keyHex && each.stream === null,
+    );
     if (others.length >= this.limits.peerCountMax)
       others[0]?.channel.fail(
         new EngineError(
@@ -245,14 +268,20 @@ class Connections {
   }
 
   private take(connection: Connection, payload: Uint8Array): void {
-    const { channel, peer } = connection;
-    const request = channel.attempt(() => readPayload(payload, requests));
-    if (request === null || peer === null) return;
+    const { channel, peer, stream } = connection;
+    if (peer === null) return;
     if (this.options.allow().get(peer.keyHex) !== peer.node) {
       this.cutOff(connection, peer.keyHex);
       return;
     }
-    void this.serve(connection, peer.node, request, payload.length);
+    if (stream !== null) {
+      stream.frame(payload);
+      return;
+    }
+    const request = channel.attempt(() => readPayload(payload, requests));
+    if (request === null) return;
+    connection.stream = this.options.onStream?.(peer.node, request.body, channel) ?? null;
+    if (connection.stream === null) void this.serve(connection, peer.node, request, payload.length);
   }
 
   private async serve(

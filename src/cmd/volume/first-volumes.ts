@@ -1,0 +1,51 @@
+/**
+ * The volumes that `cairn up` creates: those of `--volume NAME=SIZE`, or else `vol0` in a cluster
+ * that has never had a volume.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { checkNameAndSize, type VolumeDraft } from "../../engine/volume/map.ts";
+import { parseSize } from "../cli/units.ts";
+import { resolveCluster } from "../client/cluster.ts";
+import { VolumeClient } from "./client.ts";
+
+const DEFAULT_VOLUME = { name: "vol0", sizeBytes: 1_024 ** 3, ifUnused: true };
+const CREATE_MS = 20_000;
+
+/** Throws BAD_OPTION. */
+export function parseVolumes(texts: readonly string[]): VolumeDraft[] {
+  return texts.map((text) => {
+    const [, name, size = ""] = /^([^=]*)=(.*)$/s.exec(text) ?? [];
+    const sizeBytes = parseSize(size);
+    if (name === undefined || sizeBytes === null)
+      throw new EngineError(
+        "BAD_OPTION",
+        `invalid --volume ${JSON.stringify(text)}: expected NAME=SIZE, as in data=10G`,
+      );
+    checkNameAndSize({ name, sizeBytes });
+    return { name, sizeBytes };
+  });
+}
+
+/** A volume that exists is left as it is. A cluster that cannot create one still runs. */
+export async function createFirstVolumes(
+  dir: string,
+  drafts: readonly VolumeDraft[],
+  note: (text: string) => void,
+): Promise<void> {
+  const client = new VolumeClient(await resolveCluster(dir), CREATE_MS);
+  for (const draft of drafts.length > 0 ? drafts : [DEFAULT_VOLUME]) {
+    try {
+      await client.post("/volumes", draft);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      if (error.code !== "VOLUME_EXISTS")
+        note(`cannot create the volume ${draft.name}: ${error.message}`);
+      else if (
+        (await client.list()).some(
+          ({ name, sizeBytes }) => name === draft.name && sizeBytes !== draft.sizeBytes,
+        )
+      )
+        note(`the volume ${draft.name} exists with another size, and keeps it`);
+    }
+  }
+}

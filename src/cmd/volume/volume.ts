@@ -1,0 +1,270 @@
+/**
+ * `cairn volume`: create, inspect, delete and recover mirrored block volumes (docs/volumes.md).
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { pause } from "../../engine/node/os/pause.ts";
+import { ANSWER_MODES, checkNameAndSize } from "../../engine/volume/map.ts";
+import type { TxnStatus, VolumeStatus } from "../../engine/volume/status.ts";
+import { type CommandSpec, type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { untilTold } from "../cli/until-told.ts";
+import { resolveCluster } from "../client/cluster.ts";
+import { VolumeClient, volumePath } from "./client.ts";
+import { volumeResync } from "./resync.ts";
+import { volumeDiff, volumeVerify } from "./verify.ts";
+import { listText, roundSize, statusText } from "./view.ts";
+
+const FOLLOW_MS = 200;
+const nameArg = { name: "name", means: "the volume" } as const;
+
+const clientOf = async ({
+  cluster,
+  timeoutMs,
+}: Pick<Context, "cluster" | "timeoutMs">): Promise<VolumeClient> =>
+  new VolumeClient(await resolveCluster(cluster), timeoutMs);
+
+/** The keys that `volume list --json` prints. */
+function summaryOf({
+  name,
+  sizeBytes,
+  allocatedBytes,
+  epoch,
+  owner,
+  writeQuorum,
+  state,
+}: VolumeStatus): object {
+  return { name, sizeBytes, allocatedBytes, epoch, owner, writeQuorum, state };
+}
+
+const create = command({
+  name: "volume create",
+  summary: "Create a mirrored block volume",
+  details:
+    "The volume is thin: it takes disk space only as it is written. Every node serves it as nbd://HOST:PORT/NAME.",
+  args: [{ name: "name", means: 'up to 64 lower-case letters, digits, ".", "_" and "-"' }],
+  options: [
+    { name: "size", form: "size", value: "SIZE", means: "its size, a multiple of 4K (required)" },
+    {
+      name: "mirrors",
+      form: "count",
+      value: "N",
+      means: "number of mirrors (default: 3, or every node of a smaller cluster)",
+    },
+    {
+      name: "on",
+      form: "string",
+      value: "NODE,…",
+      means: "the nodes that hold the mirrors; the first is the first owner",
+    },
+    {
+      name: "write-quorum",
+      form: "count",
+      value: "W",
+      means: "mirrors that must sync before a flush is answered (default: half, rounded up)",
+    },
+    {
+      name: "answer",
+      form: ANSWER_MODES,
+      value: "MODE",
+      default: "window",
+      means:
+        "answer a write when the owner has it in memory, when W mirrors have applied it, or when they have synced it",
+    },
+  ],
+  errors: [
+    "VOLUME_EXISTS",
+    "BAD_OPTION",
+    "UNKNOWN_NODE",
+    "NOT_ALLOWED",
+    "PAXOS_NO_QUORUM",
+    "PAXOS_OUTCOME_UNKNOWN",
+  ],
+  examples: [
+    "cairn volume create data --size 10G",
+    "cairn volume create vm1 --size 40G --on b,c,a --answer applied",
+  ],
+  async run(ctx) {
+    const { size: sizeBytes, mirrors, on, answer } = ctx.options;
+    if (sizeBytes === undefined)
+      throw new EngineError("USAGE", "volume create: --size is required, as in --size 1G");
+    const draft = {
+      name: ctx.args.name,
+      sizeBytes,
+      mirrors,
+      on: on?.split(","),
+      writeQuorum: ctx.options["write-quorum"],
+      answer,
+    };
+    checkNameAndSize(draft);
+    const status = await (await clientOf(ctx)).post<VolumeStatus>("/volumes", draft);
+    const nodes = status.mirrors.map(({ id }) => id).join(", ");
+    await ctx.answer(
+      status,
+      `created ${status.name}: ${roundSize(sizeBytes)}, mirrors on ${nodes}, write quorum ${status.writeQuorum}`,
+    );
+    if (answer === "window")
+      ctx.note(
+        "like a disk's write cache, the owner can lose unflushed writes when it dies; for a client that hides reconnects (qemu's reconnect-delay), use --answer applied",
+      );
+  },
+});
+
+const list = command({
+  name: "volume list",
+  summary: "List the volumes",
+  args: [],
+  options: [],
+  errors: ["UNAVAILABLE"],
+  examples: ["cairn volume list"],
+  async run(ctx) {
+    const volumes = await (await clientOf(ctx)).list();
+    await ctx.answer(volumes.map(summaryOf), listText(volumes));
+  },
+});
+
+const status = command({
+  name: "volume status",
+  summary: "Show a volume's owner, mirrors, window and clients",
+  details:
+    "Exits 6 if the volume is suspended. It waits up to 4 s for a takeover before it says so.",
+  finishesUnread: true,
+  args: [nameArg],
+  options: [],
+  errors: ["NOT_FOUND", "UNAVAILABLE"],
+  examples: ["cairn volume status vol0", "cairn volume status vol0 --json"],
+  async run(ctx) {
+    const found = await (await clientOf(ctx)).status(ctx.args.name);
+    await ctx.answer(found, statusText(found));
+    if (found.state === "suspended") ctx.exitWith(6);
+  },
+});
+
+const txnRow = ({
+  id,
+  kind,
+  offset,
+  bytes,
+  ageMs,
+  client,
+  copies,
+  tries,
+  answered,
+}: TxnStatus): unknown[] => [
+  id,
+  kind,
+  offset,
+  bytes,
+  `${ageMs}ms`,
+  client,
+  answered ? "yes" : "no",
+  Object.entries(copies)
+    .map(([node, copy]) => `${node}:${copy}${node in tries ? `(try ${tries[node]})` : ""}`)
+    .join(" "),
+];
+
+const txns = command({
+  name: "volume txns",
+  summary: "List the transactions that some mirror has not applied yet",
+  args: [nameArg],
+  options: [
+    {
+      name: "follow",
+      form: "flag",
+      means: "look five times a second, and print the transactions that are new or have changed",
+    },
+  ],
+  errors: ["NOT_FOUND", "VOLUME_SUSPENDED"],
+  examples: ["cairn volume txns vol0", "cairn volume txns vol0 --follow --json"],
+  async run(ctx) {
+    const client = await clientOf(ctx);
+    const look = async (): Promise<TxnStatus[]> =>
+      (await client.get<{ txns: TxnStatus[] }>(volumePath(ctx.args.name, "txns"))).txns;
+    if (!ctx.options.follow) {
+      const found = await look();
+      const head = ["ID", "KIND", "OFFSET", "BYTES", "AGE", "CLIENT", "ANSWERED", "COPIES"];
+      return ctx.answer(
+        found,
+        found.length === 0 ? "the window is empty" : formatTable([head, ...found.map(txnRow)]),
+      );
+    }
+    const stateOf = (txn: TxnStatus): string => JSON.stringify({ ...txn, ageMs: 0 });
+    for (let seen = new Set<string>(); !ctx.signal.aborted; await pause(FOLLOW_MS, ctx.signal)) {
+      const found = (await untilTold(look(), ctx.signal)) ?? [];
+      const news = found.filter((txn) => !seen.has(stateOf(txn)));
+      seen = new Set(found.map(stateOf));
+      if (news.length > 0) await ctx.answer(news, formatTable(news.map(txnRow)));
+    }
+  },
+});
+
+const remove = command({
+  name: "volume delete",
+  summary: "Delete a volume and all its data",
+  args: [nameArg],
+  options: [],
+  errors: ["NOT_FOUND", "NEEDS_ANSWER", "PAXOS_NO_QUORUM", "PAXOS_OUTCOME_UNKNOWN"],
+  examples: ["cairn volume delete data --yes"],
+  async run(ctx) {
+    const { name } = ctx.args;
+    const client = await clientOf(ctx);
+    const found =
+      (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
+    const plan = [
+      `Delete ${name} (${roundSize(found.sizeBytes)}, ${roundSize(found.allocatedBytes)} used) from ${found.mirrors.map(({ id }) => id).join(", ")}. This cannot be undone.`,
+      ...found.clients.map(({ id }) => `The client ${id} is connected, and will be disconnected.`),
+    ];
+    if (!(await ctx.confirm(plan.join("\n")))) return;
+    await ctx.answer(await client.post<object>(volumePath(name), {}, "DELETE"), `deleted ${name}`);
+  },
+});
+
+const recover = command({
+  name: "volume recover",
+  summary: "Bring back a suspended volume whose clean mirrors are lost",
+  details:
+    "Starts a new epoch from the most recent mirror that answers, even a stale or empty one, and copies it to the others. Writes that only the missing mirrors have are lost, flushed or not. If their nodes can be started, start them instead.",
+  args: [nameArg],
+  options: [
+    {
+      name: "accept-loss",
+      form: "flag",
+      means: "confirm that flushed writes may be lost (required)",
+    },
+  ],
+  errors: ["NOT_FOUND", "NOT_ALLOWED", "NEEDS_ANSWER", "VOLUME_SOURCE_MISSING"],
+  examples: ["cairn volume recover vol0 --accept-loss --yes"],
+  async run(ctx) {
+    const { name } = ctx.args;
+    const client = await clientOf(ctx);
+    const before = await client.status(name);
+    if (before.state !== "suspended")
+      throw new EngineError(
+        "NOT_ALLOWED",
+        `${name} is ${before.state}, not suspended, so there is nothing to recover`,
+      );
+    if (!ctx.options["accept-loss"])
+      throw new EngineError(
+        "USAGE",
+        `${name} is suspended: ${before.reason}. Recovery can lose flushed writes; add --accept-loss to go on`,
+      );
+    const plan = `${name} is suspended: ${before.reason}.\nStart again from the most recent mirror that answers. Writes that it lacks are lost, and the other mirrors are overwritten.`;
+    if (!(await ctx.confirm(plan))) return;
+    const patient = new VolumeClient(client.cluster, Math.max(ctx.timeoutMs, 30_000));
+    const after = await patient.post<VolumeStatus>(volumePath(name, "recover"), {
+      acceptLoss: true,
+    });
+    await ctx.answer(after, statusText(after));
+  },
+});
+
+export const volumeCommands: readonly CommandSpec[] = [
+  create,
+  list,
+  status,
+  volumeResync,
+  volumeVerify,
+  volumeDiff,
+  txns,
+  remove,
+  recover,
+];

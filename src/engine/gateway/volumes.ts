@@ -1,0 +1,197 @@
+/**
+ * The volume routes of the admin port (docs/http-api.md). Any node answers all of them.
+ * Requests and answers are JSON objects; an unknown field or a wrong type is refused.
+ */
+import { fromUtf8 } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import type { VolumeNode } from "../volume/node.ts";
+import {
+  commandOwner,
+  createVolume,
+  deleteVolume,
+  listVolumes,
+  recoverVolume,
+  volumeStatus,
+} from "../volume/operator.ts";
+import { type Task, Tasks } from "../volume/task.ts";
+import {
+  type HttpAnswer,
+  type HttpRequest,
+  jsonAnswer,
+  methodRefused,
+  splitTarget,
+} from "./http-types.ts";
+
+export const VOLUMES_PATH = "/volumes";
+const BODY_BYTES_MAX = 4_096;
+const DEFAULT_MS = 10_000;
+/** Below the time after which the HTTP server gives up on an answer. */
+const TIMEOUT_MS_MAX = 30_000;
+
+type Asked = {
+  readonly node: VolumeNode;
+  readonly name: string;
+  readonly body: Body;
+  readonly timeoutMs: number;
+};
+type Route = (asked: Asked) => Task<object>;
+
+/** By the path after `/volumes`, with `NAME` for the volume, and by method. */
+const routes = new Map<string, Readonly<Record<string, Route>>>([
+  ["", { GET: list, POST: create }],
+  [
+    "/NAME",
+    {
+      GET: ({ node, name, timeoutMs }) => volumeStatus(node, name, timeoutMs),
+      DELETE: ({ node, name, timeoutMs }) => deleteVolume(node, name, timeoutMs),
+    },
+  ],
+  [
+    "/NAME/txns",
+    { GET: ({ node, name, timeoutMs }) => commandOwner(node, name, { kind: "txns" }, timeoutMs) },
+  ],
+  [
+    "/NAME/resync",
+    {
+      POST: ({ node, name, body, timeoutMs }) =>
+        commandOwner(
+          node,
+          name,
+          { kind: "resync", mirror: body.text("mirror") ?? null },
+          timeoutMs,
+        ),
+    },
+  ],
+  ["/NAME/verify", { POST: verify }],
+  ["/NAME/recover", { POST: recover }],
+]);
+
+export async function answerVolumes(
+  request: HttpRequest,
+  node: VolumeNode,
+  patienceMs: number = DEFAULT_MS,
+): Promise<HttpAnswer> {
+  const { path } = splitTarget(request.target);
+  const [name, ...rest] = path.split("/").slice(2);
+  const methods = routes.get(name === undefined ? "" : ["/NAME", ...rest].join("/"));
+  if (methods === undefined)
+    throw new EngineError(
+      "NOT_FOUND",
+      `${path}: the volume routes are ${[...routes.keys()].map((each) => VOLUMES_PATH + each).join(", ")}`,
+    );
+  const route = Object.hasOwn(methods, request.method) ? methods[request.method] : undefined;
+  if (route === undefined) return methodRefused(request.method, Object.keys(methods).join(", "));
+  const body = new Body(
+    request.method === "POST"
+      ? await request.body(BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE")
+      : new Uint8Array(0),
+  );
+  const task = route({
+    node,
+    name: name ?? "",
+    body,
+    timeoutMs: Math.min(patienceMs, TIMEOUT_MS_MAX),
+  });
+  body.mustBeUsed();
+  const { promise, resolve, reject } = Promise.withResolvers<object>();
+  const tasks = new Tasks((step) => {
+    try {
+      step();
+    } catch (error) {
+      reject(error);
+    }
+  });
+  tasks.run(task, resolve);
+  return jsonAnswer(200, await promise);
+}
+
+function* list({ node }: Asked): Task<object> {
+  return { volumes: yield* listVolumes(node) };
+}
+
+function create({ node, body, timeoutMs }: Asked): Task<object> {
+  const draft = {
+    name: body.text("name") ?? "",
+    sizeBytes: body.count("sizeBytes") ?? 0,
+    mirrors: body.count("mirrors"),
+    on: body.texts("on"),
+    writeQuorum: body.count("writeQuorum"),
+    answer: body.text("answer"),
+    ifUnused: body.flag("ifUnused"),
+  };
+  return (function* (): Task<object> {
+    return (yield* createVolume(node, draft, timeoutMs)) ?? {};
+  })();
+}
+
+function verify({ node, name, body, timeoutMs }: Asked): Task<object> {
+  const how = {
+    first: body.count("first") ?? 0,
+    isDeep: body.flag("deep"),
+    repairs: body.flag("repair"),
+  };
+  return commandOwner(
+    node,
+    name,
+    { kind: "compare", mirrors: body.texts("mirrors") ?? null, ...how },
+    timeoutMs,
+  );
+}
+
+function recover({ node, name, body, timeoutMs }: Asked): Task<object> {
+  if (!body.flag("acceptLoss"))
+    throw new EngineError("USAGE", 'recovery can lose flushed writes: send {"acceptLoss": true}');
+  return recoverVolume(node, name, timeoutMs);
+}
+
+/** A request's fields. An empty body has none. */
+class Body {
+  private readonly left: Map<string, unknown>;
+
+  constructor(raw: Uint8Array) {
+    let value: unknown;
+    try {
+      value = raw.length === 0 ? {} : JSON.parse(fromUtf8(raw));
+    } catch (cause) {
+      throw new EngineError("USAGE", "the body is not JSON", { cause });
+    }
+    if (typeof value !== "object" || value === null || Array.isArray(value))
+      throw new EngineError("USAGE", "the body is not a JSON object");
+    this.left = new Map(Object.entries(value));
+  }
+
+  text(name: string): string | undefined {
+    return this.take(name, "a string", (value) => typeof value === "string");
+  }
+
+  texts(name: string): string[] | undefined {
+    return this.take(
+      name,
+      "a list of strings",
+      (value): value is string[] =>
+        Array.isArray(value) && value.every((each) => typeof each === "string"),
+    );
+  }
+
+  count(name: string): number | undefined {
+    return this.take(name, "a whole number", (value): value is number =>
+      Number.isSafeInteger(value),
+    );
+  }
+
+  flag(name: string): boolean {
+    return this.take(name, "true or false", (value) => typeof value === "boolean") === true;
+  }
+
+  mustBeUsed(): void {
+    for (const name of this.left.keys())
+      throw new EngineError("USAGE", `unknown field ${JSON.stringify(name)}`);
+  }
+
+  private take<T>(name: string, what: string, is: (value: unknown) => value is T): T | undefined {
+    const value = this.left.get(name) ?? undefined;
+    this.left.delete(name);
+    if (value === undefined || is(value)) return value;
+    throw new EngineError("USAGE", `"${name}" must be ${what}`);
+  }
+}

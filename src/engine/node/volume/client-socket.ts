@@ -1,0 +1,82 @@
+/**
+ * The socket of one NBD client. It keeps what the kernel does not take at once, and passes input to
+ * whatever serves the client now: the handshake, a session or a relay. Hot path.
+ */
+import type { Transport } from "../../volume/nbd/output.ts";
+
+/** A client that is being closed has this long to read its last replies. */
+const LINGER_MS = 2_000;
+
+export type Served = {
+  push(chunk: Uint8Array): void;
+  /** Some of the output has left. */
+  drained(): void;
+  /** The socket has closed. */
+  close(): void;
+};
+
+export class ClientSocket implements Transport {
+  readonly id: string;
+  served: Served = { push() {}, drained() {}, close() {} };
+  isClosing = false;
+  private readonly socket: Bun.Socket<unknown>;
+  private readonly queue: Uint8Array[] = [];
+  private queuedBytes = 0;
+  private linger: Timer | undefined;
+
+  constructor(socket: Bun.Socket<unknown>) {
+    this.socket = socket;
+    this.id = `${socket.remoteAddress}:${socket.remotePort}`;
+  }
+
+  write(bytes: Uint8Array): void {
+    if (this.isClosing) return;
+    const taken = this.queue.length > 0 ? 0 : Math.max(0, this.socket.write(bytes));
+    if (taken === bytes.length) return;
+    this.queue.push(bytes.subarray(taken));
+    this.queuedBytes += bytes.length - taken;
+  }
+
+  unsentBytes(): number {
+    return this.queuedBytes;
+  }
+
+  setReading(isOn: boolean): void {
+    if (this.isClosing) return;
+    if (isOn) this.socket.resume();
+    else this.socket.pause();
+  }
+
+  close(): void {
+    if (this.isClosing) return;
+    this.isClosing = true;
+    this.linger = setTimeout(() => this.socket.terminate(), LINGER_MS);
+    this.socket.resume(); // unread input would turn the close into a reset, which loses replies
+    if (this.queue.length === 0) this.socket.end();
+  }
+
+  onData(chunk: Uint8Array): void {
+    if (!this.isClosing) this.served.push(chunk);
+  }
+
+  onDrain(): void {
+    for (let bytes = this.queue[0]; bytes !== undefined; bytes = this.queue[0]) {
+      const taken = Math.max(0, this.socket.write(bytes));
+      this.queuedBytes -= taken;
+      if (taken < bytes.length) {
+        this.queue[0] = bytes.subarray(taken);
+        break;
+      }
+      this.queue.shift();
+    }
+    if (!this.isClosing) this.served.drained();
+    else if (this.queue.length === 0) this.socket.end();
+  }
+
+  onClose(): void {
+    this.isClosing = true;
+    clearTimeout(this.linger);
+    this.queue.length = 0;
+    this.served.close();
+  }
+}

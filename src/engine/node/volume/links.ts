@@ -1,0 +1,107 @@
+/**
+ * The volume links of a node: one sealed connection to each peer that it sends to, apart from those
+ * of Paxos, so no vote waits behind block data. Messages go one way. A node of an older release
+ * closes the connection at its first frame, and so counts as unreachable. Hot path.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { type VolumeMessage, volumeMessages } from "../../wire/volume-messages.ts";
+import type { Channel } from "../link/channel.ts";
+import type { StreamHooks } from "../link/listener.ts";
+
+/** After a failure, messages to that peer are dropped for this long. */
+const REDIAL_MS = 100;
+/** A peer that leaves this much unread is cut off. The owner's limits keep a link far below it. */
+const QUEUE_BYTES_MAX = 128 * 1_024 * 1_024;
+const BACKLOG_BYTES = 256 * 1_024;
+
+export type LinkHooks = {
+  /** Null if the node is not a member. */
+  dial(to: NodeId, hooks: StreamHooks): Channel | null;
+  receive(from: NodeId, message: VolumeMessage): void;
+  lost(peer: NodeId): void;
+};
+
+export class VolumeLinks {
+  private readonly self: NodeId;
+  private readonly hooks: LinkHooks;
+  private readonly outgoing = new Map<NodeId, Channel>();
+  private readonly incoming = new Map<NodeId, Channel>();
+  private readonly failedMs = new Map<NodeId, number>();
+  private toSelf: VolumeMessage[] = [];
+  private isClosed = false;
+
+  constructor(self: NodeId, hooks: LinkHooks) {
+    this.self = self;
+    this.hooks = hooks;
+  }
+
+  send(to: NodeId, message: VolumeMessage): void {
+    if (this.isClosed) return;
+    if (to === this.self) {
+      if (this.toSelf.push(message) === 1) setImmediate(this.deliverOwn);
+      return;
+    }
+    const channel = this.outgoing.get(to) ?? this.open(to);
+    if (channel !== null && channel.queuedBytes() > QUEUE_BYTES_MAX) this.cut([to]);
+    else channel?.send(volumeMessages.encodePieces(message));
+  }
+
+  isBacklogged(to: NodeId): boolean {
+    return (this.outgoing.get(to)?.queuedBytes() ?? 0) > BACKLOG_BYTES;
+  }
+
+  /** Takes a link that a peer has opened. It replaces that peer's earlier one. */
+  accept(from: NodeId, channel: Channel): StreamHooks {
+    this.incoming.get(from)?.close();
+    this.incoming.set(from, channel);
+    this.failedMs.delete(from);
+    return {
+      frame: (payload) => {
+        const message = channel.attempt(() => volumeMessages.decode(payload));
+        if (message !== null) this.hooks.receive(from, message);
+      },
+      drained() {},
+      closed: () => {
+        this.incoming.delete(from);
+        this.tellLost(from);
+      },
+    };
+  }
+
+  cut(peers: readonly NodeId[]): void {
+    for (const peer of peers) {
+      this.outgoing.get(peer)?.close();
+      if (this.outgoing.delete(peer)) this.tellLost(peer);
+    }
+  }
+
+  close(): void {
+    this.isClosed = true;
+    this.cut([...this.outgoing.keys()]);
+  }
+
+  private open(to: NodeId): Channel | null {
+    const isRecent =
+      performance.now() - (this.failedMs.get(to) ?? Number.NEGATIVE_INFINITY) < REDIAL_MS;
+    const closed = (): void => {
+      this.outgoing.delete(to);
+      this.failedMs.set(to, performance.now());
+      this.tellLost(to);
+    };
+    const channel = isRecent ? null : this.hooks.dial(to, { frame() {}, drained() {}, closed });
+    if (channel === null) this.tellLost(to);
+    else this.outgoing.set(to, channel);
+    return channel;
+  }
+
+  /** Later, because a channel can fail inside `send`. */
+  private tellLost(peer: NodeId): void {
+    setImmediate(() => this.isClosed || this.hooks.lost(peer));
+  }
+
+  private readonly deliverOwn = (): void => {
+    const messages = this.toSelf;
+    this.toSelf = [];
+    for (const message of messages) this.hooks.receive(this.self, message);
+  };
+}

@@ -1,0 +1,140 @@
+/**
+ * The NBD port of a node. It bounds the connections, and those that have not finished their
+ * handshake in number and in time. NBD has no authentication: see `listen.nbd` in
+ * docs/configuration.md.
+ */
+import { Handshake } from "../../volume/nbd/handshake.ts";
+import { type Task, Tasks, until } from "../../volume/task.ts";
+import { type Endpoint, listenError } from "../os/endpoint.ts";
+import { ClientSocket } from "./client-socket.ts";
+import { type Exports, OPEN_MS, type Opened, type VolumeExport } from "./exports.ts";
+
+const CONNECTIONS_MAX = 256;
+/** A further handshake takes the place of the oldest one. */
+const HANDSHAKES_MAX = 64;
+const HANDSHAKE_MS = 10_000;
+const KEEPALIVE_MS = 15_000;
+/** The answers to options are small, so a client with this much unread is not reading them. */
+const HANDSHAKE_UNSENT_BYTES_MAX = 256 * 1_024;
+
+export class NbdServer {
+  readonly port: number;
+  private readonly exports: Exports;
+  private readonly listener: Bun.TCPSocketListener<ClientSocket | null>;
+  private readonly clients = new Set<ClientSocket>();
+  /** Oldest first, each with its deadline. */
+  private readonly handshakes = new Map<ClientSocket, Timer>();
+
+  /** Throws CANNOT_LISTEN. */
+  constructor(at: Endpoint, exports: Exports) {
+    this.exports = exports;
+    const socket = {
+      binaryType: "uint8array",
+      open: (opened) => this.accept(opened),
+      data: ({ data }, chunk: Uint8Array) => data?.onData(chunk),
+      drain: ({ data }) => data?.onDrain(),
+      close: ({ data }) => this.forget(data),
+      error: (_, error) => {
+        throw error; // ours: a connection's own errors close it
+      },
+    } satisfies Bun.SocketHandler<ClientSocket | null, "uint8array">;
+    try {
+      this.listener = Bun.listen<ClientSocket | null>({ hostname: at.host, port: at.port, socket });
+    } catch (cause) {
+      throw listenError(at, cause);
+    }
+    this.port = this.listener.port;
+  }
+
+  get connectionCount(): number {
+    return this.clients.size;
+  }
+
+  close(): void {
+    this.listener.stop();
+    for (const client of [...this.clients]) {
+      client.served.close();
+      client.close();
+    }
+  }
+
+  private accept(socket: Bun.Socket<ClientSocket | null>): void {
+    socket.data = null;
+    if (this.clients.size >= CONNECTIONS_MAX) {
+      socket.terminate();
+      return;
+    }
+    const [oldest] = this.handshakes.keys();
+    if (oldest !== undefined && this.handshakes.size >= HANDSHAKES_MAX) this.giveUp(oldest);
+    socket.setNoDelay(true);
+    socket.setKeepAlive(true, KEEPALIVE_MS);
+    const client = new ClientSocket(socket);
+    socket.data = client;
+    this.clients.add(client);
+    this.setDeadline(client, HANDSHAKE_MS);
+    this.negotiate(client);
+  }
+
+  private negotiate(client: ClientSocket): void {
+    const { exports } = this;
+    let opened: Opened | null = null;
+    let isExtended = false;
+    /** Runs to its end even if the client leaves, so that a relay is never left open. */
+    const open = (task: Task<Opened | string>): Task<string | null> =>
+      until((done) => {
+        if (!isExtended) this.setDeadline(client, HANDSHAKE_MS + OPEN_MS);
+        isExtended = true;
+        new Tasks().run(task, (result) => {
+          if (typeof result !== "string") opened = result;
+          if (client.isClosing) opened?.cancel();
+          else done(typeof result === "string" ? result : null);
+        });
+      });
+    const handshake: Handshake<VolumeExport> = new Handshake({
+      write: (bytes) =>
+        client.unsentBytes() > HANDSHAKE_UNSENT_BYTES_MAX
+          ? this.giveUp(client)
+          : client.write(bytes),
+      close: () => this.giveUp(client),
+      list: () => exports.list(),
+      find: (name) => exports.find(name),
+      open: (found, terms) => open(exports.open(found, terms, client)),
+      start: (rest) => {
+        this.setDeadline(client, null);
+        if (client.isClosing || opened === null) {
+          opened?.cancel();
+          return;
+        }
+        client.served = opened.serve(client);
+        client.served.push(rest);
+      },
+    });
+    client.served = {
+      push: (chunk) => handshake.push(chunk),
+      drained() {},
+      close: () => handshake.stop(),
+    };
+  }
+
+  private setDeadline(client: ClientSocket, ms: number | null): void {
+    clearTimeout(this.handshakes.get(client));
+    this.handshakes.delete(client);
+    if (ms !== null)
+      this.handshakes.set(
+        client,
+        setTimeout(() => this.giveUp(client), ms),
+      );
+  }
+
+  private giveUp(client: ClientSocket): void {
+    this.setDeadline(client, null);
+    client.close();
+  }
+
+  private forget(client: ClientSocket | null): void {
+    if (client === null) return;
+    this.setDeadline(client, null);
+    this.clients.delete(client);
+    client.onClose();
+  }
+}

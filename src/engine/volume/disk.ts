@@ -1,0 +1,46 @@
+/**
+ * A volume as one client connection sees it: reads, writes, flushes and block status.
+ * The owner provides it for the volume itself, and any node for a read-only view of one mirror.
+ * A callback may be called before the method returns.
+ */
+import type { Extent, Range } from "./runs.ts";
+
+export type IoError = "EIO" | "ENOSPC";
+export type Done = (error: IoError | null) => void;
+
+/** Blocks of one write with data: 256 KiB. Longer requests become several writes. */
+export const WRITE_BLOCKS_MAX = 64;
+
+export type Write = Range & {
+  /** `DATA`, `ZERO` or `HOLE`. */
+  readonly kind: number;
+  /** Laid out as a run's body, without the checksums. It belongs to the volume from now on. */
+  readonly body: Uint8Array;
+  /** Bytes at the start of the first block and at the end of the last that keep their content. */
+  readonly keepHead: number;
+  readonly keepTail: number;
+  readonly done: Done;
+};
+
+/** The connection as the volume sees it. */
+export type Client = {
+  readonly id: string;
+  /** Reply bytes that the client has not read yet. */
+  unreadBytes(): number;
+  /** The write that had to wait was admitted, or has failed. */
+  resume(): void;
+  /** The volume has a new owner, was deleted, or the node is stopping. */
+  close(): void;
+};
+
+export type Disk = {
+  /** At most 256 blocks. */
+  read(range: Range, target: Uint8Array, at: number, done: Done): void;
+  /** Returns false if the write has to wait. The client then sends no other until `resume`. */
+  write(write: Write): boolean;
+  flush(done: Done): void;
+  /** May cover less than the range. Null on an error. */
+  extents(range: Range, done: (extents: readonly Extent[] | null) => void): void;
+  /** The client has gone. Its admitted writes are still carried out. */
+  close(): void;
+};

@@ -1,0 +1,126 @@
+/**
+ * Rules of the volume map, which Paxos stores: what a valid volume is, how many mirrors a new
+ * owner must hear from, and how much of a returning mirror's history still counts.
+ */
+import { EngineError } from "../base/errors.ts";
+import type { NodeId } from "../base/ids.ts";
+import { mutant } from "../base/mutant.ts";
+import { BLOCK_BYTES, HISTORY_MAX, MIRRORS_MAX, type VolumeMap } from "../wire/volume-messages.ts";
+import { compareStamps, earlierStamp, NO_STAMP, type Stamp } from "./stamp.ts";
+
+export type MirrorRow = VolumeMap["mirrors"][number];
+
+export const ANSWER_MODES = ["window", "applied", "durable"] as const;
+/** A name is a folder name and an NBD export name. */
+export const VOLUME_NAME = /^[a-z0-9][a-z0-9._-]{0,63}$/;
+/** 8 TiB: block numbers fit in 31 bits. */
+const SIZE_BYTES_MAX = 2 ** 43;
+const DEFAULT_MIRRORS = 3;
+
+export type VolumeDraft = {
+  readonly name: string;
+  readonly sizeBytes: number;
+  /** How many mirrors, or on which nodes. Three by default, or all nodes of a smaller cluster. */
+  readonly mirrors?: number | undefined;
+  readonly on?: readonly string[] | undefined;
+  readonly writeQuorum?: number | undefined;
+  readonly answer?: string | undefined;
+};
+
+const invalid = (detail: string): EngineError => new EngineError("BAD_OPTION", detail);
+
+/** Throws BAD_OPTION. */
+export function checkNameAndSize({ name, sizeBytes }: VolumeDraft): void {
+  if (!VOLUME_NAME.test(name))
+    throw invalid(
+      `invalid volume name ${JSON.stringify(name)}: use up to 64 lower-case letters, digits, ".", "_" and "-", starting with a letter or digit`,
+    );
+  if (!Number.isSafeInteger(sizeBytes) || sizeBytes < 1 || sizeBytes > SIZE_BYTES_MAX)
+    throw invalid(`invalid volume size ${sizeBytes}: expected ${BLOCK_BYTES} bytes to 8T`);
+  if (sizeBytes % BLOCK_BYTES !== 0)
+    throw invalid(
+      `the size ${sizeBytes} is not a multiple of ${BLOCK_BYTES}; the next one is ${Math.ceil(sizeBytes / BLOCK_BYTES) * BLOCK_BYTES}`,
+    );
+}
+
+/** The first map of a volume. `members` are in order of preference. Throws BAD_OPTION, UNKNOWN_NODE. */
+export function newMap(id: number, draft: VolumeDraft, members: readonly NodeId[]): VolumeMap {
+  checkNameAndSize(draft);
+  const { name, sizeBytes, on, answer = "window" } = draft;
+  const count = on?.length ?? draft.mirrors ?? Math.min(DEFAULT_MIRRORS, members.length);
+  const countMax = Math.min(MIRRORS_MAX, members.length);
+  for (const node of on ?? [])
+    if (!members.some((member) => member === node))
+      throw new EngineError(
+        "UNKNOWN_NODE",
+        `no node ${JSON.stringify(node)}: the members are ${members.toSorted().join(", ")}`,
+      );
+  if (on !== undefined && new Set(on).size < on.length)
+    throw invalid("a node can hold only one mirror of a volume");
+  if (draft.mirrors !== undefined && draft.mirrors !== count)
+    throw invalid(`${draft.mirrors} mirrors were asked for, but ${count} nodes were named`);
+  if (!Number.isInteger(count) || count < 1 || count > countMax)
+    throw invalid(`cannot place ${count} mirrors: this cluster allows 1 to ${countMax}`);
+  const writeQuorum = draft.writeQuorum ?? Math.ceil(count / 2);
+  if (!Number.isInteger(writeQuorum) || writeQuorum < 1 || writeQuorum > count)
+    throw invalid(
+      `invalid write quorum ${writeQuorum}: expected 1 to ${count}, the number of mirrors`,
+    );
+  if (!ANSWER_MODES.some((mode) => mode === answer))
+    throw invalid(
+      `invalid answer mode ${JSON.stringify(answer)}: expected ${ANSWER_MODES.join(", ")}`,
+    );
+  const nodes = on ?? members.slice(0, count).sort();
+  return {
+    id,
+    name,
+    sizeBytes,
+    writeQuorum,
+    answer,
+    created: 0,
+    version: 1,
+    owner: nodes[0] ?? "",
+    epoch: 0,
+    session: 0,
+    flushed: NO_STAMP,
+    history: [],
+    mirrors: nodes.map((node) => ({
+      node,
+      isClean: true,
+      incarnation: 0,
+      prefix: NO_STAMP,
+      reason: "",
+    })),
+  };
+}
+
+export const cleanNodes = ({ mirrors }: VolumeMap): NodeId[] =>
+  mirrors.filter(({ isClean }) => isClean).map(({ node }) => node as NodeId);
+
+/** Any set of this many clean mirrors shares a mirror with every write quorum. */
+export const answersNeeded = (map: VolumeMap): number =>
+  mutant("volume.few-answers") ? 1 : Math.max(1, cleanNodes(map).length - map.writeQuorum + 1);
+
+/** Whether an owner has ever started I/O. Before that, the volume is all zeros and has no files. */
+export const wasActivated = ({ history }: VolumeMap): boolean => history.length > 0;
+
+/** Records that `epoch` starts from `from`. At the limit the oldest entry is replaced by "keep nothing". */
+export function withEpoch(
+  history: VolumeMap["history"],
+  epoch: number,
+  from: Stamp,
+): VolumeMap["history"] {
+  const next = [...history.filter((entry) => compareStamps(entry.from, from) < 0), { epoch, from }];
+  const [, second, ...rest] = next;
+  if (next.length <= HISTORY_MAX || second === undefined) return next;
+  return [{ epoch: second.epoch, from: NO_STAMP }, ...rest];
+}
+
+/** Lowers a mirror's prefix past the transactions that later owners started without. */
+export function validPrefix({ history }: VolumeMap, prefix: Stamp): Stamp {
+  if (mutant("volume.prefix-not-lowered")) return prefix;
+  return history.reduce(
+    (valid, { epoch, from }) => (prefix.epoch < epoch ? earlierStamp(valid, from) : valid),
+    prefix,
+  );
+}

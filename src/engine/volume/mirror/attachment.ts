@@ -1,0 +1,223 @@
+/**
+ * One attachment of a mirror to an owner: applies transactions, acks each with a status, syncs
+ * the journal, and performs the steps of a resync. A new attach replaces this object, so nothing
+ * that was sent under an earlier link takes effect. Hot path.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { mutant } from "../../base/mutant.ts";
+import {
+  EMPTY_BLOCKS_MAX,
+  type Message,
+  NO_BODY,
+  type Run,
+  UNKNOWN,
+} from "../../wire/volume-messages.ts";
+import { failed, type Reply } from "../calls.ts";
+import { rangeText, sumsMatch } from "../runs.ts";
+import { LAST_STAMP, NO_STAMP, type Stamp, stampText } from "../stamp.ts";
+import { sleep, type Task, type Tasks, until } from "../task.ts";
+import { scan } from "./queries.ts";
+import type { BlockStore } from "./store.ts";
+import type { Upkeep } from "./upkeep.ts";
+
+export type AckStatus = "applied" | "already" | "stale" | "badsum" | "nospace";
+type AckEntry = { seq: number; count: number; status: AckStatus };
+export type OpenMirror = {
+  readonly store: BlockStore;
+  readonly upkeep: Upkeep;
+  readonly tasks: Tasks;
+};
+
+const STATUS_TEXT: Readonly<Record<AckStatus, string>> = {
+  applied: "applied",
+  already: "was applied before; nothing written",
+  stale: "lost to newer blocks; nothing written",
+  badsum: "refused: a checksum does not match",
+  nospace: "refused: no space left",
+};
+
+export class Attachment {
+  readonly owner: NodeId;
+  readonly attempt: number;
+  readonly link: number;
+  /** False until the owner has been told the link, and again once another attach replaces it. */
+  isOpen = false;
+  isReplaced = false;
+  /** The newest `sentMs` of the owner. */
+  sentMs: number;
+  /** Every transaction up to this one is durable. */
+  durable: number;
+  private readonly mirror: OpenMirror;
+  /** Transactions that arrived before an earlier one. */
+  private readonly ahead = new Set<number>();
+  private syncTo = 0;
+  private isSyncing = false;
+  private syncedMs: number;
+  private wasReset = false;
+
+  constructor(mirror: OpenMirror, owner: NodeId, { attempt, sentMs }: Message<"volume.attach">) {
+    this.mirror = mirror;
+    this.owner = owner;
+    this.attempt = attempt;
+    this.sentMs = sentMs;
+    this.link = mirror.store.host.random();
+    this.durable = mirror.store.position.applied; // an attach is answered only after a sync
+    this.syncedMs = mirror.store.host.nowMs();
+  }
+
+  receive(message: Message<"volume.write" | "volume.sync" | "volume.ping">): void {
+    const entries: AckEntry[] = [];
+    this.sentMs = Math.max(this.sentMs, message.sentMs);
+    if (message.kind === "volume.write") {
+      const { position } = this.mirror.store;
+      if (!position.isJoined) position.applied = Math.max(position.applied, message.cut);
+      for (const run of message.runs) {
+        const status = this.apply(run);
+        const last = entries[entries.length - 1];
+        if (last?.status === status && last.seq + last.count === run.seq) last.count++;
+        else entries.push({ seq: run.seq, count: 1, status });
+      }
+      this.mirror.store.journal.commit();
+    }
+    if (message.kind !== "volume.ping") this.syncTo = Math.max(this.syncTo, message.syncTo);
+    this.syncIfDue();
+    this.ack(entries);
+  }
+
+  /** Syncs for a waiting client, or because enough time or data has gone by. */
+  syncIfDue(): void {
+    const { store, tasks } = this.mirror;
+    const { journal, host } = store;
+    const { applied } = store.position;
+    if (this.isSyncing) return;
+    const nowMs = host.nowMs();
+    if (journal.synced === journal.end && this.durable === applied) this.syncedMs = nowMs;
+    const isWanted = this.syncTo > this.durable && applied > this.durable;
+    if (
+      !isWanted &&
+      nowMs - this.syncedMs < host.limits.syncMs &&
+      journal.end - journal.synced < host.limits.syncBytes
+    )
+      return;
+    this.isSyncing = true;
+    this.syncedMs = nowMs;
+    tasks.run(
+      until((done) => journal.sync(done)),
+      () => {
+        this.isSyncing = false;
+        this.durable = Math.max(this.durable, applied);
+        if (this.isReplaced) return;
+        this.ack([]);
+        this.syncIfDue();
+      },
+    );
+  }
+
+  ack(entries: readonly AckEntry[]): void {
+    const { store, upkeep } = this.mirror;
+    const { roomBytes, isBehind, allocatedBlocks } = upkeep.pressure();
+    store.host.send(this.owner, {
+      kind: "volume.ack",
+      volume: store.state.volume,
+      link: this.link,
+      sentMs: this.sentMs,
+      applied: store.position.applied,
+      durable: this.durable,
+      roomBytes,
+      isBehind,
+      allocatedBlocks,
+      entries,
+    });
+  }
+
+  /** Writes blocks under their own stamps, for a resync or a repair. */
+  copy({ call, runs }: Message<"volume.copy">): Reply {
+    const { store } = this.mirror;
+    if (!runs.every((run) => this.isValid(run))) return failed(call, "a checksum does not match");
+    const { applied, epoch } = store.position;
+    const isWhole = runs.every((run) => {
+      const copy = mutant("volume.copy-stamp-now") ? { ...run, epoch, seq: applied + 1 } : run;
+      return store.put(copy, "equal", applied) !== "nospace";
+    });
+    store.journal.commit();
+    this.syncIfDue();
+    if (this.mirror.upkeep.pressure().isBehind) this.ack([]);
+    return isWhole ? { kind: "volume.done", call } : failed(call, "no space left");
+  }
+
+  /** Starts a resync. Blocks newer than `base` may be from a history that the volume abandoned. */
+  *reset({ call, base }: Message<"volume.reset">): Task<Reply | null> {
+    if (this.wasReset) return null; // a repeated message
+    this.wasReset = true;
+    const { store } = this.mirror;
+    store.setPosition({ isJoined: false, base, top: base, applied: 0 });
+    this.durable = 0;
+    if (!mutant("volume.demote-skipped") && !(yield* this.demote(base)))
+      return failed(call, "no space left");
+    yield* until((done) => store.journal.sync(done));
+    return { kind: "volume.done", call };
+  }
+
+  *join({ call, start, cut }: Message<"volume.join">): Task<Reply> {
+    const { store } = this.mirror;
+    const applied = Math.max(store.position.applied, cut);
+    store.setPosition({ isJoined: true, base: start, applied });
+    yield* until((done) => store.journal.sync(done));
+    this.durable = Math.max(this.durable, applied);
+    return { kind: "volume.done", call };
+  }
+
+  private *demote(base: Stamp): Task<boolean> {
+    const { store, upkeep } = this.mirror;
+    for (let block = 0; block < store.blockCount; ) {
+      const { ranges, next } = scan(store, block, base, LAST_STAMP);
+      for (const { first, count } of ranges)
+        for (let done = 0; done < count; done += EMPTY_BLOCKS_MAX) {
+          const run = {
+            kind: UNKNOWN,
+            first: first + done,
+            count: Math.min(EMPTY_BLOCKS_MAX, count - done),
+            ...NO_STAMP,
+            body: NO_BODY,
+          };
+          if (store.put(run, "any", store.position.applied) !== "nospace") continue;
+          store.journal.commit();
+          return false;
+        }
+      store.journal.commit();
+      block = next;
+      yield* sleep(store.host, upkeep.pressure().isBehind ? store.host.limits.tickMs : 0, "demote");
+      if (this.isReplaced) return false;
+    }
+    return true;
+  }
+
+  private isValid(run: Run): boolean {
+    const { store } = this.mirror;
+    return run.first + run.count <= store.blockCount && sumsMatch(store.state.volume, run);
+  }
+
+  private apply(run: Run): AckStatus {
+    const status = this.fence(run);
+    const { host } = this.mirror.store;
+    if (status !== "applied" || host.isTracing)
+      host.mark(`volume.${status}`, `${stampText(run)} ${rangeText(run)} ${STATUS_TEXT[status]}`);
+    return status;
+  }
+
+  private fence(run: Run): AckStatus {
+    const { ahead } = this;
+    const { store } = this.mirror;
+    const before = store.position.applied;
+    if (!this.isValid(run)) return "badsum";
+    if (run.seq <= before || (ahead.size > 0 && ahead.has(run.seq))) return "already";
+    let applied = before;
+    if (run.seq === before + 1)
+      for (applied++; ahead.size > 0 && ahead.has(applied + 1); ) applied++;
+    const status = store.put(run, "newer", applied);
+    if (status === "nospace") return status;
+    if (applied === before) ahead.add(run.seq);
+    for (let seq = run.seq + 1; seq <= applied; seq++) ahead.delete(seq);
+    return status;
+  }
+}

@@ -1,0 +1,110 @@
+/**
+ * The checkpoint of a mirror: moves the newest version of each block from the journal to the
+ * extent files while writes go on. No extent byte is overwritten before a durable journal record
+ * holds its new content, so a crash at any point is repaired by replay.
+ */
+import { mutant } from "../../base/mutant.ts";
+import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
+import { sleep, type Task, until } from "../task.ts";
+import { kindAt, PAGE_BLOCKS, type Page } from "./block-table.ts";
+import { writeState } from "./state-file.ts";
+import { type BlockStore, extentOffset } from "./store.ts";
+
+/** Other work gets its turn after this many blocks (1 MiB). */
+const TURN_BLOCKS = 256;
+/** A page counts as this many blocks, for its table entries. */
+const PAGE_COST = 4;
+/** The extents are synced after this many blocks (32 MiB), so the kernel never has to throttle us. */
+const SYNC_BLOCKS = 8_192;
+/** Shorter runs of zeros keep their space. */
+const PUNCH_BLOCKS_MIN = 16;
+
+export class Checkpointer {
+  private readonly store: BlockStore;
+  /** Files with writes of this checkpoint, or of an earlier one that ran out of space. */
+  private readonly unsynced = new Set<string>();
+
+  constructor(store: BlockStore) {
+    this.store = store;
+  }
+
+  /** Returns false if the disk is full. The journal then stays as it is. */
+  *run(): Task<boolean> {
+    const { host, journal, table, folder, state } = this.store;
+    const cut = journal.end;
+    const position = { ...this.store.position };
+    const isEarly = mutant("volume.extent-before-sync");
+    if (!isEarly) yield* until((done) => journal.sync(done));
+    const buffer = new Uint8Array(PAGE_BLOCKS * BLOCK_BYTES);
+    let isWhole = true;
+    let [moved, pausedAt, syncedAt] = [0, 0, 0];
+    for (const [number, page] of [...table.dirty].sort(([a], [b]) => a - b)) {
+      const blocks = this.movePage(number, page, cut, buffer);
+      // On a full disk go on: a later page may free space.
+      if (blocks < 0 || !table.store(number, page, cut)) isWhole = false;
+      else this.unsynced.add(table.fileOf(number));
+      moved += Math.max(0, blocks) + PAGE_COST;
+      if (moved - syncedAt >= SYNC_BLOCKS) {
+        syncedAt = moved;
+        yield* this.syncFiles();
+      } else if (moved - pausedAt >= TURN_BLOCKS) {
+        pausedAt = moved;
+        yield* sleep(host, 0, "checkpoint");
+      }
+    }
+    if (!isWhole) return false;
+    yield* this.syncFiles();
+    // A block that was written again after the cut was skipped: its newer record must be durable.
+    yield* until((done) => journal.sync(done));
+    const extents = [...table.extents.values()];
+    if (!(yield* writeState(host.files, folder, { ...state, replayFrom: cut, position, extents })))
+      return false;
+    journal.release(cut);
+    return true;
+  }
+
+  /** Moves the page's blocks whose records lie before `cut`. Returns how many, or -1 without space. */
+  private movePage(
+    number: number,
+    { words, journalAt }: Page,
+    cut: number,
+    buffer: Uint8Array,
+  ): number {
+    const { host, journal } = this.store;
+    const offsetAt = (index: number): number => journalAt?.[index] ?? 0;
+    const isDue = (index: number): boolean => offsetAt(index) !== 0 && offsetAt(index) < cut;
+    const file = this.store.extentFile(number * PAGE_BLOCKS);
+    let moved = 0;
+    for (let from = 0, to = 1; from < PAGE_BLOCKS; from = to++) {
+      if (!isDue(from)) continue;
+      const isData = kindAt(words, from) === DATA;
+      while (to < PAGE_BLOCKS && isDue(to) && (kindAt(words, to) === DATA) === isData) to++;
+      const [at, bytes] = [extentOffset(number * PAGE_BLOCKS + from), (to - from) * BLOCK_BYTES];
+      if (!isData) {
+        if (to - from >= PUNCH_BLOCKS_MIN) host.files.punch(file, at, bytes);
+        continue;
+      }
+      for (let index = from, next = from + 1; index < to; index = next++) {
+        while (next < to && offsetAt(next) === offsetAt(next - 1) + BLOCK_BYTES) next++;
+        // Whatever a failed read leaves in the buffer fails the block's checksum later.
+        journal.read(
+          offsetAt(index),
+          buffer,
+          (index - from) * BLOCK_BYTES,
+          (next - index) * BLOCK_BYTES,
+        );
+      }
+      this.unsynced.add(file);
+      if (!host.files.write(file, at, buffer.subarray(0, bytes))) return -1;
+      moved += to - from;
+    }
+    return moved;
+  }
+
+  private *syncFiles(): Task {
+    for (const file of [...this.unsynced]) {
+      this.unsynced.delete(file);
+      yield* until((done) => this.store.host.files.sync(file, done));
+    }
+  }
+}

@@ -1,0 +1,349 @@
+/**
+ * One node's mirror of a volume (docs/design/volumes.md). It follows one owner at a time: it
+ * promises the newest epoch durably, and answers a new owner only after the old owner's lease has
+ * run out. A file error closes the store, which the next attach opens and recovers again.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { mutant } from "../../base/mutant.ts";
+import { DATA_BLOCKS_MAX, type Message } from "../../wire/volume-messages.ts";
+import { clipReason, failed, type Reply } from "../calls.ts";
+import type { VolumeHost } from "../host.ts";
+import { blocksIn, type Range } from "../runs.ts";
+import { laterStamp, NO_STAMP } from "../stamp.ts";
+import { sleep, type Task, Tasks, until } from "../task.ts";
+import { Attachment, type OpenMirror } from "./attachment.ts";
+import { entriesOf, extentsOf, runsOf, scan } from "./queries.ts";
+import { prefixOf } from "./state-file.ts";
+import { openStore, type VolumeIdentity } from "./store.ts";
+import { Upkeep } from "./upkeep.ts";
+
+export type Query = Message<"volume.read" | "volume.extents" | "volume.sums" | "volume.scan">;
+export type MirrorMessage =
+  | Query
+  | Message<
+      | "volume.attach"
+      | "volume.write"
+      | "volume.sync"
+      | "volume.ping"
+      | "volume.release"
+      | "volume.copy"
+      | "volume.reset"
+      | "volume.join"
+    >;
+
+/** Blocks of one `volume.sums`. */
+export const SUMS_BLOCKS_MAX = 16_384;
+/** Queries yield after this long, so that a slow disk does not stall Paxos on the same thread. */
+const TURN_MS = 5;
+const QUERIES_MAX = 32_768;
+const REOPEN_MS = 1_000;
+
+export class Mirror {
+  readonly volume: VolumeIdentity;
+  /** Null while it is being opened, and after a failure. */
+  open: OpenMirror | null = null;
+  attachment: Attachment | null = null;
+  /** When the last transaction arrived. */
+  writtenMs = Number.NEGATIVE_INFINITY;
+  private readonly host: VolumeHost;
+  private tasks = new Tasks();
+  private failure: { readonly reason: string; readonly atMs: number } | null = null;
+  /** The lease is not on disk, so a mirror that starts assumes that it has just granted one. */
+  private lease: { holder: NodeId | null; untilMs: number };
+  /** An attach that arrived while the store was being opened. */
+  private early: { from: NodeId; message: Message<"volume.attach"> } | null = null;
+  private readonly queries: { from: NodeId; query: Query }[] = [];
+  private isAnswering = false;
+
+  constructor(host: VolumeHost, volume: VolumeIdentity) {
+    this.host = host;
+    this.volume = volume;
+    this.lease = { holder: null, untilMs: host.nowMs() + host.limits.leaseMs };
+    this.start();
+  }
+
+  receive(from: NodeId, message: MirrorMessage): void {
+    if (this.failure !== null && this.host.nowMs() - this.failure.atMs >= REOPEN_MS) this.start();
+    this.guard(() => this.handle(from, message));
+  }
+
+  /** For an owner on the same node. Returns false unless every block was read and is good. */
+  readDirect(link: number, { first, count }: Range, target: Uint8Array, at: number): boolean {
+    if (this.open === null || this.attachment?.link !== link) return false;
+    try {
+      return this.open.store.read(first, count, target, at) === null;
+    } catch (error) {
+      this.fail(error);
+      return false;
+    }
+  }
+
+  /** For an owner on the same node: whether nothing in the range was ever written. */
+  isUntouched(link: number, { first, count }: Range): boolean {
+    return (
+      this.attachment?.link === link &&
+      this.open?.store.table.nextTouched(first, first + count) === first + count
+    );
+  }
+
+  tick(nowMs: number): void {
+    this.guard(() => {
+      this.open?.upkeep.tick(
+        nowMs,
+        () => this.attachment?.isOpen === true && this.attachment.ack([]),
+      );
+      if (this.attachment?.isOpen === true) this.attachment.syncIfDue();
+    });
+  }
+
+  /** Takes no more transactions, and calls back when all earlier ones are durable. */
+  drain(done: () => void): void {
+    const journal = this.open?.store.journal;
+    this.close();
+    if (journal === undefined) done();
+    else
+      journal.sync(() => {
+        this.guard(() => journal.vouch());
+        done();
+      });
+  }
+
+  close(): void {
+    this.tasks.stop();
+    this.open = null;
+    this.attachment = null;
+    this.isAnswering = false;
+  }
+
+  private start(): void {
+    this.failure = null;
+    this.tasks = new Tasks((step) => this.guard(step));
+    this.tasks.run(this.opening());
+  }
+
+  private *opening(): Task {
+    const { host, tasks, volume } = this;
+    const { store, isDamaged } = yield* openStore(host, volume);
+    const upkeep = new Upkeep(store, tasks);
+    if (isDamaged) {
+      host.mark(
+        "volume.journal-damaged",
+        `${volume.name}: the journal is damaged; this mirror needs a full copy`,
+      );
+      store.setPosition({ incarnation: host.random(), isJoined: false, base: NO_STAMP });
+      yield* upkeep.checkpoint(); // or the next start would find the same damage
+    }
+    if (store.position.epoch === 0 || mutant("volume.no-lease-wait")) this.lease.untilMs = 0;
+    this.open = { store, upkeep, tasks };
+    const { early } = this;
+    this.early = null;
+    if (early !== null) this.attach(early.from, early.message);
+    this.answerQueries();
+  }
+
+  private guard(step: () => void): void {
+    try {
+      step();
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
+  private fail(error: unknown): void {
+    if (!(error instanceof EngineError)) throw error;
+    this.close();
+    this.failure = { reason: clipReason(error.message), atMs: this.host.nowMs() };
+    this.host.mark("volume.mirror-failed", `${this.volume.name}: ${error.message}`);
+    for (const { from, query } of this.queries.splice(0))
+      this.host.send(from, failed(query.call, error.message));
+  }
+
+  private handle(from: NodeId, message: MirrorMessage): void {
+    const { host, attachment } = this;
+    if (message.kind === "volume.attach") {
+      this.attach(from, message);
+      return;
+    }
+    if (isQuery(message) && this.failure === null) {
+      if (this.queries.length >= QUERIES_MAX) {
+        host.send(from, failed(message.call, "too many reads are waiting"));
+        return;
+      }
+      this.queries.push({ from, query: message });
+      this.answerQueries();
+      return;
+    }
+    if (attachment?.link !== message.link) {
+      const reason = this.failure?.reason ?? "not attached";
+      if ("call" in message) {
+        host.send(from, failed(message.call, reason));
+        return;
+      }
+      if (message.kind !== "volume.release") this.refuse(from, message.link, message.epoch, reason);
+      return;
+    }
+    const reply = (body: Reply | null): void => void (body !== null && host.send(from, body));
+    switch (message.kind) {
+      case "volume.write":
+      case "volume.sync":
+      case "volume.ping":
+        this.lease = { holder: from, untilMs: host.nowMs() + host.limits.leaseMs };
+        if (message.kind === "volume.write") this.writtenMs = host.nowMs();
+        attachment.receive(message);
+        return;
+      case "volume.release":
+        this.lease.untilMs = 0;
+        this.detach();
+        return;
+      case "volume.copy":
+        reply(attachment.copy(message));
+        return;
+      case "volume.reset":
+        this.tasks.run(attachment.reset(message), reply);
+        return;
+      case "volume.join":
+        this.tasks.run(attachment.join(message), reply);
+        return;
+      default:
+        return;
+    }
+  }
+
+  private detach(): void {
+    if (this.attachment !== null) this.attachment.isReplaced = true;
+    this.attachment = null;
+  }
+
+  private refuse(to: NodeId, link: number, epoch: number, reason: string): void {
+    const promised = this.open?.store.position.epoch ?? 0;
+    const isOld = epoch < promised || reason === OTHER_SESSION;
+    if (isOld) this.host.mark("volume.old-epoch", `refuses ${to}: epoch ${epoch} is over`);
+    this.host.send(to, {
+      kind: "volume.refused",
+      volume: this.volume.id,
+      link,
+      promised: isOld ? promised : 0,
+      reason: isOld ? `it follows an owner of epoch ${promised}` : reason,
+    });
+  }
+
+  private attach(from: NodeId, message: Message<"volume.attach">): void {
+    const { open, failure } = this;
+    const { epoch, session, attempt } = message;
+    if (failure !== null) {
+      this.refuse(from, attempt, epoch, failure.reason);
+      return;
+    }
+    if (open === null) {
+      if (epoch >= (this.early?.message.epoch ?? 0)) this.early = { from, message };
+      return;
+    }
+    const { position } = open.store;
+    if (epoch < position.epoch || (epoch === position.epoch && session !== position.session)) {
+      this.refuse(from, attempt, epoch, OTHER_SESSION);
+      return;
+    }
+    const current = epoch === position.epoch ? this.attachment : null;
+    if (current !== null && attempt <= current.attempt) {
+      if (attempt < current.attempt) return;
+      current.sentMs = Math.max(current.sentMs, message.sentMs);
+      if (current.isOpen) this.answerAttach(open, current); // the first answer was lost
+      return;
+    }
+    this.detach();
+    if (epoch > position.epoch)
+      open.store.setPosition({ epoch, session, base: prefixOf(position), applied: 0 });
+    this.attachment = new Attachment(open, from, message);
+    this.tasks.run(this.attaching(open, this.attachment));
+  }
+
+  private *attaching(open: OpenMirror, attachment: Attachment): Task {
+    const { host } = this;
+    // The promise must be durable, and so must everything that the answer reports.
+    if (!mutant("volume.attach-without-sync"))
+      yield* until((done) => open.store.journal.sync(done));
+    // A node has one owner at a time, so its own earlier lease cannot be in use.
+    while (
+      this.lease.holder !== attachment.owner &&
+      host.nowMs() < this.lease.untilMs &&
+      !attachment.isReplaced
+    )
+      yield* sleep(host, Math.ceil(this.lease.untilMs - host.nowMs()), "lease");
+    if (attachment.isReplaced) return;
+    attachment.isOpen = true;
+    this.answerAttach(open, attachment);
+  }
+
+  private answerAttach(
+    { store, upkeep }: OpenMirror,
+    { owner, link, attempt, sentMs }: Attachment,
+  ): void {
+    const { position } = store;
+    const prefix = prefixOf(position);
+    this.lease = { holder: owner, untilMs: this.host.nowMs() + this.host.limits.leaseMs };
+    this.host.send(owner, {
+      kind: "volume.attached",
+      volume: this.volume.id,
+      link,
+      attempt,
+      sentMs,
+      incarnation: position.incarnation,
+      isJoined: position.isJoined,
+      prefix,
+      top: laterStamp(position.top, prefix),
+      ...upkeep.pressure(),
+    });
+  }
+
+  private answerQueries(): void {
+    if (this.isAnswering || this.open === null || this.queries.length === 0) return;
+    this.isAnswering = true;
+    this.tasks.run(this.answering(this.open));
+  }
+
+  private *answering(open: OpenMirror): Task {
+    const { host } = this;
+    let untilMs = host.nowMs() + TURN_MS;
+    for (let next = this.queries.shift(); next !== undefined; next = this.queries.shift()) {
+      const { from, query } = next;
+      const isFenced = query.link !== 0 && query.link !== this.attachment?.link;
+      host.send(from, isFenced ? failed(query.call, "not attached") : answer(open, query));
+      if (host.nowMs() < untilMs) continue;
+      yield* sleep(host, 0, "read");
+      untilMs = host.nowMs() + TURN_MS;
+    }
+    this.isAnswering = false;
+  }
+}
+
+const OTHER_SESSION = "it follows another owner";
+
+export const isQuery = (message: MirrorMessage): message is Query =>
+  message.kind === "volume.read" ||
+  message.kind === "volume.extents" ||
+  message.kind === "volume.sums" ||
+  message.kind === "volume.scan";
+
+function answer({ store }: OpenMirror, query: Query): Reply {
+  const { call } = query;
+  if (query.kind === "volume.scan")
+    return { kind: "volume.ranges", call, ...scan(store, query.first, query.after, query.upTo) };
+  const ranges = query.kind === "volume.read" ? query.ranges : [query];
+  const blocksMax = {
+    "volume.read": DATA_BLOCKS_MAX,
+    "volume.sums": SUMS_BLOCKS_MAX,
+    "volume.extents": store.blockCount,
+  }[query.kind];
+  if (
+    blocksIn(ranges) > blocksMax ||
+    ranges.some(({ first, count }) => first + count > store.blockCount)
+  )
+    return failed(call, "the range is too long or ends outside the volume");
+  if (query.kind === "volume.read")
+    return { kind: "volume.data", call, runs: ranges.flatMap((range) => runsOf(store, range)) };
+  if (query.kind === "volume.extents")
+    return { kind: "volume.kinds", call, extents: extentsOf(store, query) };
+  const next = store.table.nextTouched(query.first + query.count, store.blockCount);
+  return { kind: "volume.entries", call, entries: entriesOf(store, query, query.isDeep), next };
+}

@@ -1,0 +1,130 @@
+/**
+ * What a mirror answers about its blocks: their data with stamps, their kinds, their table
+ * entries, and which of them changed. Each answer is bounded, and the caller asks again for more.
+ */
+import { writeU32be } from "../../base/bytes.ts";
+import {
+  BLOCK_BYTES,
+  bodyBytes,
+  DATA,
+  HOLE,
+  ITEMS_MAX,
+  NO_BODY,
+  type Run,
+  SUM_BYTES,
+  UNKNOWN,
+} from "../../wire/volume-messages.ts";
+import { addBlock, addExtent, dataOffset, type Extent, type Range, sliceRun } from "../runs.ts";
+import type { Stamp } from "../stamp.ts";
+import {
+  compareAt,
+  ENTRY_WORDS,
+  kindAt,
+  PAGE_BLOCKS,
+  setUnknown,
+  stampAt,
+  sumAt,
+} from "./block-table.ts";
+import type { BlockStore } from "./store.ts";
+
+/** Table pages that one answer looks at: 256 MiB of the volume. */
+const PAGES_MAX = 256;
+
+const pageEnd = (block: number, end: number): number =>
+  Math.min(end, ((block >>> 8) + 1) * PAGE_BLOCKS);
+
+/** The blocks with their own stamps. A block that fails its checksum is returned as unknown. */
+export function runsOf(store: BlockStore, { first, count }: Range): Run[] {
+  const runs: Run[] = [];
+  for (let block = first; block < first + count; ) {
+    const { words } = store.table.pageOf(block);
+    const index = block & 255;
+    const [kind, stamp] = [kindAt(words, index), stampAt(words, index)];
+    const lengthMax = pageEnd(block, first + count) - block;
+    let length = 1;
+    while (
+      length < lengthMax &&
+      kindAt(words, index + length) === kind &&
+      compareAt(words, index + length, stamp) === 0
+    )
+      length++;
+    const body = kind === DATA ? new Uint8Array(bodyBytes(kind, length)) : NO_BODY;
+    const run = { kind, first: block, count: length, epoch: stamp.epoch, seq: stamp.seq, body };
+    block += length;
+    if (kind !== DATA) {
+      runs.push(run);
+      continue;
+    }
+    for (let step = 0; step < length; step++)
+      writeU32be(body, step * SUM_BYTES, sumAt(words, index + step));
+    const bad = store.read(run.first, length, body, dataOffset(run, 0));
+    if (bad === null) runs.push(run);
+    else
+      for (let each = run.first; each < block; each++) {
+        const one = sliceRun(run, { first: each, count: 1 });
+        runs.push(bad.includes(each) ? { ...one, kind: UNKNOWN, body: NO_BODY } : one);
+      }
+  }
+  return runs;
+}
+
+/** The kinds of the blocks from `first` on. May cover less than was asked for. */
+export function extentsOf({ table }: BlockStore, { first, count }: Range): Extent[] {
+  const extents: { kind: number; count: number }[] = [];
+  const end = first + count;
+  for (
+    let block = first, pages = 0;
+    block < end && pages < PAGES_MAX && extents.length < ITEMS_MAX - PAGE_BLOCKS;
+    pages++
+  ) {
+    const touched = table.nextTouched(block, end);
+    if (touched > block) addExtent(extents, HOLE, touched - block);
+    const { words } = table.pageOf(touched);
+    for (block = touched; block < pageEnd(touched, end); block++)
+      addExtent(extents, kindAt(words, block & 255), 1);
+  }
+  return extents;
+}
+
+/** The table entries of a range. With `isDeep`, blocks whose data fails its checksum are unknown. */
+export function entriesOf(store: BlockStore, { first, count }: Range, isDeep: boolean): Uint8Array {
+  const entries = new Uint32Array(count * ENTRY_WORDS);
+  const buffer = new Uint8Array(isDeep ? PAGE_BLOCKS * BLOCK_BYTES : 0);
+  for (let block = first; block < first + count; block = pageEnd(block, first + count)) {
+    const [index, length] = [block & 255, pageEnd(block, first + count) - block];
+    const { words } = store.table.pageOf(block);
+    entries.set(
+      words.subarray(index * ENTRY_WORDS, (index + length) * ENTRY_WORDS),
+      (block - first) * ENTRY_WORDS,
+    );
+    if (isDeep)
+      for (const bad of store.read(block, length, buffer, 0) ?? [])
+        setUnknown(entries, bad - first);
+  }
+  return new Uint8Array(entries.buffer);
+}
+
+/** Blocks from `first` on that are unknown or have a stamp in `(after, upTo]`, and where to go on. */
+export function scan(
+  { table, blockCount }: BlockStore,
+  first: number,
+  after: Stamp,
+  upTo: Stamp,
+): { ranges: Range[]; next: number } {
+  const ranges: { first: number; count: number }[] = [];
+  let block = table.nextTouched(first, blockCount, after);
+  for (
+    let pages = 0;
+    block < blockCount && pages < PAGES_MAX && ranges.length < ITEMS_MAX - PAGE_BLOCKS;
+    pages++
+  ) {
+    const { words } = table.pageOf(block);
+    for (const end = pageEnd(block, blockCount); block < end; block++) {
+      const index = block & 255;
+      const isNewer = compareAt(words, index, after) > 0 && compareAt(words, index, upTo) <= 0;
+      if (isNewer || kindAt(words, index) === UNKNOWN) addBlock(ranges, block);
+    }
+    block = table.nextTouched(block, blockCount, after);
+  }
+  return { ranges, next: block };
+}

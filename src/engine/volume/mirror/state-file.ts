@@ -1,0 +1,95 @@
+/**
+ * A mirror's state file: which volume the folder holds, and the state at the last checkpoint.
+ * It is kept twice, as `state.0` and `state.1`, each ending in a CRC-32. They are written one
+ * after the other, so a torn write or a flipped bit always leaves one good copy.
+ */
+import { crc32 } from "node:zlib";
+import { concatBytes, readU32be, writeU32be } from "../../base/bytes.ts";
+import { fixed, flag, type Infer, list, struct, u32, u53 } from "../../wire/codec.ts";
+import { record } from "../../wire/record.ts";
+import { stampField } from "../../wire/volume-messages.ts";
+import type { BlockFiles } from "../host.ts";
+import type { Stamp } from "../stamp.ts";
+import { type Task, until } from "../task.ts";
+import { EXTENTS_MAX, PAGES_PER_EXTENT } from "./block-table.ts";
+
+const positionFields = {
+  /** Random. A new or damaged copy gets another one, and no longer counts as the map's mirror. */
+  incarnation: u53,
+  /** The newest epoch that this mirror has promised to follow, and its session. */
+  epoch: u32,
+  session: u53,
+  /** False from the start of a resync to its end: the mirror then lacks blocks after `base`. */
+  isJoined: flag,
+  /** The prefix while no transaction of `epoch` extends it. */
+  base: stampField,
+  /** Every transaction of `epoch` up to this one is applied, or is left to the resync. */
+  applied: u53,
+  /** The newest stamp of any block. */
+  top: stampField,
+  allocatedBlocks: u32,
+};
+export type Position = {
+  -readonly [Key in keyof typeof positionFields]: Infer<typeof positionFields>[Key];
+};
+export const positionRecord = record("mirror position", positionFields);
+
+/** The newest transaction up to which the mirror has all of them. */
+export const prefixOf = ({ isJoined, epoch, applied, base }: Position): Stamp =>
+  isJoined && applied > 0 ? { epoch, seq: applied } : base;
+
+const stateFields = {
+  volume: u53,
+  sizeBytes: u53,
+  /** Seeds the checksums of journal headers, so that client data cannot pass for a record. */
+  salt: u32,
+  segmentBytes: u32,
+  /** The journal offset at which replay starts. It only rises. */
+  replayFrom: u53,
+  position: struct(positionFields),
+  /** For each extent that was written: its newest stamp, and a bit for each stored table page. */
+  extents: list(
+    struct({ number: u32, top: stampField, stored: fixed(PAGES_PER_EXTENT / 8) }),
+    EXTENTS_MAX,
+  ),
+};
+export type MirrorState = Infer<typeof stateFields>;
+const stateRecord = record("mirror state", stateFields);
+
+const CRC_BYTES = 4;
+const LENGTH_BYTES = 4;
+const FILE_BYTES_MAX = 4 * 1_024 * 1_024;
+const copiesIn = (folder: string): string[] => [`${folder}/state.0`, `${folder}/state.1`];
+
+/** Null if neither copy is whole. Throws STORE_CORRUPT for a format that this build cannot read. */
+export function readState(files: BlockFiles, folder: string): MirrorState | null {
+  for (const file of copiesIn(folder)) {
+    const raw = new Uint8Array(Math.min(files.size(file), FILE_BYTES_MAX));
+    if (files.read(file, 0, raw, 0, raw.length) < LENGTH_BYTES) continue;
+    const end = LENGTH_BYTES + readU32be(raw, 0);
+    if (end + CRC_BYTES <= raw.length && crc32(raw.subarray(0, end)) === readU32be(raw, end))
+      return stateRecord.decode(raw.subarray(LENGTH_BYTES, end));
+  }
+  return null;
+}
+
+/** Whether a state was ever written completely: the second copy is started only after that. */
+export const hadState = (files: BlockFiles, folder: string): boolean =>
+  files.size(`${folder}/state.1`) > 0;
+
+/** Returns false if the disk is full. */
+export function* writeState(files: BlockFiles, folder: string, state: MirrorState): Task<boolean> {
+  const raw = concatBytes(
+    new Uint8Array(LENGTH_BYTES),
+    stateRecord.encode(state),
+    new Uint8Array(CRC_BYTES),
+  );
+  const end = raw.length - CRC_BYTES;
+  writeU32be(raw, 0, end - LENGTH_BYTES);
+  writeU32be(raw, end, crc32(raw.subarray(0, end)));
+  for (const file of copiesIn(folder)) {
+    if (!files.write(file, 0, raw)) return false;
+    yield* until((done) => files.sync(file, done));
+  }
+  return true;
+}

@@ -1,0 +1,303 @@
+/**
+ * The NBD handshake, fixed newstyle: options until the client has chosen an export.
+ * An unknown or malformed option gets the protocol's error and the handshake goes on. Only a bad
+ * magic number, unknown client flags or an oversized option close the connection.
+ */
+import {
+  concatBytes,
+  equalBytes,
+  readU32be,
+  u64be,
+  utf8,
+  writeU16be,
+  writeU32be,
+} from "../../base/bytes.ts";
+import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
+import { type Task, Tasks, until } from "../task.ts";
+import { Input } from "./input.ts";
+import {
+  ALLOCATION,
+  EXPORT_FLAG,
+  GREETING,
+  HANDSHAKE,
+  INFO,
+  OPTION,
+  OPTION_MAGIC,
+  OPTION_REPLY,
+  OPTION_REPLY_MAGIC,
+  PAYLOAD_BYTES_MAX,
+  readU16be,
+} from "./protocol.ts";
+
+export type Export = {
+  readonly name: string;
+  readonly description: string;
+  readonly sizeBytes: number;
+  readonly isReadOnly: boolean;
+};
+/** What the client has negotiated. */
+export type Terms = { readonly isStructured: boolean; readonly hasContext: boolean };
+
+export type HandshakeHooks<E extends Export> = {
+  write(bytes: Uint8Array): void;
+  /** Closes the connection after what was written. */
+  close(): void;
+  list(): Task<readonly E[]>;
+  /** The export of this name, or why there is none. The empty name is the default export. */
+  find(name: string): Task<E | string>;
+  /** Gets ready to serve the export. Returns null, or why it cannot. */
+  open(found: E, terms: Terms): Task<string | null>;
+  /** The transmission phase starts. `rest` is what the client has already sent for it. */
+  start(rest: Uint8Array): void;
+};
+
+const OPTION_HEADER_BYTES = 16;
+const OPTION_BYTES_MAX = 64 * 1_024;
+const NAME_BYTES_MAX = 4_096;
+const OPTIONS_MAX = 1_024;
+/** Input that may wait while an option is being answered. */
+const INPUT_BYTES_MAX = 4 * 1_024 * 1_024;
+const PADDING_BYTES = 124;
+
+const names = new TextDecoder();
+
+export class Handshake<E extends Export> {
+  private readonly hooks: HandshakeHooks<E>;
+  private readonly input = new Input();
+  private readonly tasks = new Tasks();
+  private whenMore: (() => void) | null = null;
+  private wantsZeroes = true;
+  private isStructured = false;
+  /** The export name for which `base:allocation` was chosen. */
+  private contextFor: string | null = null;
+
+  constructor(hooks: HandshakeHooks<E>) {
+    this.hooks = hooks;
+    this.tasks.run(this.negotiate(), (isOpen) => {
+      if (isOpen) hooks.start(this.input.next(this.input.bytes) as Uint8Array);
+      else hooks.close();
+    });
+  }
+
+  push(chunk: Uint8Array): void {
+    this.input.push(chunk);
+    if (this.input.bytes > INPUT_BYTES_MAX) {
+      this.stop();
+      this.hooks.close();
+    }
+    const { whenMore } = this;
+    this.whenMore = null;
+    whenMore?.();
+  }
+
+  stop(): void {
+    this.tasks.stop();
+  }
+
+  private *take(length: number): Task<Uint8Array> {
+    while (this.input.bytes < length)
+      yield* until((done) => {
+        this.whenMore = done;
+      });
+    return this.input.next(length) as Uint8Array;
+  }
+
+  /** Returns whether an export was opened. */
+  private *negotiate(): Task<boolean> {
+    const known = HANDSHAKE.fixedNewstyle | HANDSHAKE.noZeroes;
+    this.hooks.write(concatBytes(utf8(GREETING), u16(known)));
+    const flags = readU32be(yield* this.take(4), 0);
+    if ((flags & ~known) !== 0) return false;
+    this.wantsZeroes = (flags & HANDSHAKE.noZeroes) === 0;
+    for (let count = 0; count < OPTIONS_MAX; count++) {
+      const header = yield* this.take(OPTION_HEADER_BYTES);
+      if (!equalBytes(header.subarray(0, 8), utf8(OPTION_MAGIC))) return false;
+      const [option, length] = [readU32be(header, 8), readU32be(header, 12)];
+      if (length > OPTION_BYTES_MAX) {
+        if (option !== OPTION.exportName)
+          this.refuse(
+            option,
+            OPTION_REPLY.tooBig,
+            `the option has more than ${OPTION_BYTES_MAX} bytes`,
+          );
+        return false;
+      }
+      const isOpen = yield* this.answer(option, yield* this.take(length));
+      if (isOpen !== null) return isOpen;
+    }
+    return false;
+  }
+
+  /** Null if the handshake goes on. */
+  private *answer(option: number, data: Uint8Array): Task<boolean | null> {
+    const takesNoData = option === OPTION.list || option === OPTION.structuredReply;
+    if (takesNoData && data.length > 0)
+      return this.refuse(option, OPTION_REPLY.invalid, "this option takes no data");
+    switch (option) {
+      case OPTION.exportName:
+        return yield* this.exportName(names.decode(data));
+      case OPTION.abort:
+        this.reply(option, OPTION_REPLY.ack);
+        return false;
+      case OPTION.list:
+        for (const { name } of yield* this.hooks.list())
+          this.reply(option, OPTION_REPLY.server, u32(utf8(name).length), utf8(name));
+        return this.reply(option, OPTION_REPLY.ack);
+      case OPTION.structuredReply:
+        this.isStructured = true;
+        return this.reply(option, OPTION_REPLY.ack);
+      case OPTION.info:
+      case OPTION.go:
+        return yield* this.info(option, data);
+      case OPTION.listContexts:
+      case OPTION.setContexts:
+        return yield* this.contexts(option, data);
+      default:
+        return this.refuse(option, OPTION_REPLY.unsupported, `option ${option} is not supported`);
+    }
+  }
+
+  /** This old option has no way to report an error, except by closing. */
+  private *exportName(name: string): Task<boolean> {
+    const found = yield* this.hooks.find(name);
+    if (typeof found === "string" || (yield* this.hooks.open(found, this.termsFor(name))) !== null)
+      return false;
+    this.hooks.write(
+      concatBytes(this.sizeAndFlags(found), new Uint8Array(this.wantsZeroes ? PADDING_BYTES : 0)),
+    );
+    return true;
+  }
+
+  private *info(option: number, data: Uint8Array): Task<true | null> {
+    const name = stringAt(data, 0);
+    const count = name !== null && name.end + 2 <= data.length ? readU16be(data, name.end) : -1;
+    if (name === null || name.end + 2 + 2 * count !== data.length)
+      return this.refuse(option, OPTION_REPLY.invalid, "malformed option data");
+    const found = yield* this.find(option, name);
+    if (found === null) return null;
+    const problem =
+      option === OPTION.go ? yield* this.hooks.open(found, this.termsFor(name.text)) : null;
+    if (problem !== null) return this.refuse(option, OPTION_REPLY.unknown, problem);
+    const wanted = Array.from({ length: count }, (_, at) => readU16be(data, name.end + 2 + 2 * at));
+    this.reply(option, OPTION_REPLY.info, u16(INFO.export), this.sizeAndFlags(found));
+    if (wanted.includes(INFO.name))
+      this.reply(option, OPTION_REPLY.info, u16(INFO.name), utf8(found.name));
+    if (wanted.includes(INFO.description))
+      this.reply(option, OPTION_REPLY.info, u16(INFO.description), utf8(found.description));
+    this.reply(
+      option,
+      OPTION_REPLY.info,
+      u16(INFO.blockSize),
+      u32(1),
+      u32(BLOCK_BYTES),
+      u32(PAYLOAD_BYTES_MAX),
+    );
+    this.reply(option, OPTION_REPLY.ack);
+    return option === OPTION.go ? true : null;
+  }
+
+  private *contexts(option: number, data: Uint8Array): Task<null> {
+    const isSet = option === OPTION.setContexts;
+    if (isSet) this.contextFor = null;
+    if (!this.isStructured)
+      return this.refuse(option, OPTION_REPLY.invalid, "negotiate structured replies first");
+    const name = stringAt(data, 0);
+    const queries = name === null ? null : stringsAt(data, name.end);
+    if (name === null || queries === null)
+      return this.refuse(option, OPTION_REPLY.invalid, "malformed option data");
+    if ((yield* this.find(option, name)) === null) return null;
+    const isWanted =
+      queries.includes(ALLOCATION.name) ||
+      (!isSet && (queries.length === 0 || queries.includes("base:")));
+    if (isWanted)
+      this.reply(
+        option,
+        OPTION_REPLY.context,
+        u32(isSet ? ALLOCATION.id : 0),
+        utf8(ALLOCATION.name),
+      );
+    if (isWanted && isSet) this.contextFor = name.text;
+    return this.reply(option, OPTION_REPLY.ack);
+  }
+
+  /** Null after refusing the option. */
+  private *find(option: number, name: { text: string; end: number }): Task<E | null> {
+    if (name.end - 4 > NAME_BYTES_MAX)
+      return this.refuse(
+        option,
+        OPTION_REPLY.tooBig,
+        `the name has more than ${NAME_BYTES_MAX} bytes`,
+      );
+    const found = yield* this.hooks.find(name.text);
+    return typeof found === "string" ? this.refuse(option, OPTION_REPLY.unknown, found) : found;
+  }
+
+  private termsFor(name: string): Terms {
+    return { isStructured: this.isStructured, hasContext: this.contextFor === name };
+  }
+
+  private sizeAndFlags({ sizeBytes, isReadOnly }: Export): Uint8Array {
+    const {
+      hasFlags,
+      readOnly,
+      flush,
+      fua,
+      trim,
+      writeZeroes,
+      dontFragment,
+      multiConn,
+      cache,
+      fastZero,
+    } = EXPORT_FLAG;
+    const writing = isReadOnly ? readOnly : fua | trim | writeZeroes | fastZero;
+    return concatBytes(
+      u64be(sizeBytes),
+      u16(hasFlags | flush | multiConn | cache | writing | (this.isStructured ? dontFragment : 0)),
+    );
+  }
+
+  private reply(option: number, type: number, ...parts: readonly Uint8Array[]): null {
+    const data = concatBytes(...parts);
+    this.hooks.write(
+      concatBytes(u64be(OPTION_REPLY_MAGIC), u32(option), u32(type), u32(data.length), data),
+    );
+    return null;
+  }
+
+  private refuse(option: number, type: number, message: string): null {
+    return this.reply(option, type, utf8(message));
+  }
+}
+
+function u16(value: number): Uint8Array {
+  const bytes = new Uint8Array(2);
+  writeU16be(bytes, 0, value);
+  return bytes;
+}
+
+function u32(value: number): Uint8Array {
+  const bytes = new Uint8Array(4);
+  writeU32be(bytes, 0, value);
+  return bytes;
+}
+
+/** A string with a 32-bit length before it; null if it does not fit in the data. */
+function stringAt(data: Uint8Array, at: number): { text: string; end: number } | null {
+  if (at + 4 > data.length) return null;
+  const end = at + 4 + readU32be(data, at);
+  return end > data.length ? null : { text: names.decode(data.subarray(at + 4, end)), end };
+}
+
+/** A count and that many strings, which must end with the data. */
+function stringsAt(data: Uint8Array, start: number): string[] | null {
+  if (start + 4 > data.length) return null;
+  const strings: string[] = [];
+  let at = start + 4;
+  for (let left = readU32be(data, start); left > 0; left--) {
+    const next = stringAt(data, at);
+    if (next === null) return null;
+    strings.push(next.text);
+    at = next.end;
+  }
+  return at === data.length ? strings : null;
+}

@@ -1,0 +1,49 @@
+/**
+ * Bytes that a client has sent and the server has not parsed yet, as the socket cut them.
+ * The socket is paused while requests wait, so this holds little more than one read. Hot path.
+ */
+export class Input {
+  bytes = 0;
+  private readonly chunks: Uint8Array[] = [];
+  /** The position in the first chunk. */
+  private at = 0;
+
+  /** The caller does not change the chunk afterwards. */
+  push(chunk: Uint8Array): void {
+    if (chunk.length === 0) return;
+    this.chunks.push(chunk);
+    this.bytes += chunk.length;
+  }
+
+  /** Moves up to `length` bytes to `target`, or drops them without one. Returns how many. */
+  take(length: number, target: Uint8Array | null, at: number): number {
+    let taken = 0;
+    for (
+      let chunk = this.chunks[0];
+      chunk !== undefined && taken < length;
+      chunk = this.chunks[0]
+    ) {
+      const count = Math.min(length - taken, chunk.length - this.at);
+      if (target !== null && count > 32)
+        target.set(chunk.subarray(this.at, this.at + count), at + taken);
+      else if (target !== null)
+        for (let index = 0; index < count; index++)
+          target[at + taken + index] = chunk[this.at + index] as number;
+      taken += count;
+      this.at += count;
+      if (this.at < chunk.length) break;
+      this.chunks.shift();
+      this.at = 0;
+    }
+    this.bytes -= taken;
+    return taken;
+  }
+
+  /** Exactly `length` bytes, or null if fewer have arrived. */
+  next(length: number): Uint8Array | null {
+    if (this.bytes < length) return null;
+    const bytes = new Uint8Array(length);
+    this.take(length, bytes, 0);
+    return bytes;
+  }
+}

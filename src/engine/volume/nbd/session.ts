@@ -1,0 +1,384 @@
+/**
+ * The transmission phase of one NBD connection. Long requests are cut into pieces of whole blocks.
+ * The socket is not read while a write waits, too many requests are open, or the client leaves its
+ * replies unread, so a client can slow only itself and holds a bounded amount of memory. Hot path.
+ */
+import { readU32be, writeU32be } from "../../base/bytes.ts";
+import {
+  BLOCK_BYTES,
+  bodyBytes,
+  DATA,
+  DATA_BLOCKS_MAX,
+  EMPTY_BLOCKS_MAX,
+  HOLE,
+  NO_BODY,
+  SUM_BYTES,
+  ZERO,
+} from "../../wire/volume-messages.ts";
+import { type Client, type Disk, type IoError, WRITE_BLOCKS_MAX, type Write } from "../disk.ts";
+import type { VolumeHost } from "../host.ts";
+import type { Extent } from "../runs.ts";
+import type { Export, Terms } from "./handshake.ts";
+import { Input } from "./input.ts";
+import { Output, type Transport } from "./output.ts";
+import {
+  ALLOCATION,
+  CHUNK,
+  CHUNK_BYTES,
+  COMMAND,
+  COMMAND_FLAG,
+  DATA_CHUNK_BYTES,
+  ERRNO,
+  endChunk,
+  PAYLOAD_BYTES_MAX,
+  putChunk,
+  putDataChunk,
+  putSimple,
+  REQUEST_BYTES,
+  REQUEST_MAGIC,
+  SIMPLE_BYTES,
+} from "./protocol.ts";
+import { type NbdRequest, parseRequest, refusalOf } from "./request.ts";
+
+const OPEN_REQUESTS_MAX = 128;
+/** No read starts while this much is unread, or is being read. */
+const UNREAD_BYTES_MAX = 1_024 * 1_024;
+const READING_BYTES_MAX = 2 * 1_024 * 1_024;
+/** Other connections and Paxos get their turn after this much work, counted in bytes. */
+const TURN_BYTES = 2 * 1_024 * 1_024;
+const READ_BLOCKS_MAX = 64;
+
+export type SessionOptions = {
+  readonly host: Pick<VolumeHost, "after">;
+  readonly id: string;
+  readonly transport: Transport;
+  readonly served: Export;
+  readonly terms: Terms;
+  connect(client: Client): Disk;
+};
+
+export class Session implements Client {
+  readonly id: string;
+  private readonly options: SessionOptions;
+  private readonly disk: Disk;
+  private readonly input = new Input();
+  private readonly output: Output;
+  private readonly header = new Uint8Array(REQUEST_BYTES);
+  /** The request whose pieces are being started. */
+  private current: NbdRequest | null = null;
+  /** A write piece whose payload is arriving, at `[at, end)` of its body. */
+  private arriving: { write: Write; at: number; end: number } | null = null;
+  /** A write waits for admission, or a long read for its current piece. */
+  private isWaiting = false;
+  private openCount = 0;
+  private readingBytes = 0;
+  private turnBytes = 0;
+  private phase: "open" | "disconnecting" | "closed" = "open";
+  private isPumping = false;
+  private isPlanned = false;
+  private isReading = true;
+
+  constructor(options: SessionOptions) {
+    this.options = options;
+    this.id = options.id;
+    this.output = new Output(options.transport);
+    this.disk = options.connect(this);
+  }
+
+  push(chunk: Uint8Array): void {
+    if (this.phase !== "open") return;
+    this.input.push(chunk);
+    if (this.turnBytes < TURN_BYTES) this.pump();
+    else this.regulate();
+  }
+
+  /** The client has read some of its replies. */
+  drained(): void {
+    this.plan();
+  }
+
+  unreadBytes(): number {
+    return this.output.waitingBytes;
+  }
+
+  resume(): void {
+    this.isWaiting = false;
+    this.plan();
+  }
+
+  close(): void {
+    if (this.phase === "closed") return;
+    this.phase = "closed";
+    this.output.flush();
+    this.disk.close();
+    this.options.transport.close();
+  }
+
+  private plan(): void {
+    if (this.isPlanned || this.isPumping) return;
+    this.isPlanned = true;
+    this.options.host.after(0, "nbd", () => {
+      this.isPlanned = false;
+      this.pump();
+    });
+  }
+
+  private pump(): void {
+    if (this.isPumping || this.phase === "closed") return;
+    this.isPumping = true;
+    this.turnBytes = 0;
+    while (this.phase === "open" && !this.isWaiting && this.turnBytes < TURN_BYTES && this.step());
+    const wasBlocked = this.output.waitingBytes > UNREAD_BYTES_MAX;
+    this.output.flush();
+    this.isPumping = false;
+    if (this.phase === "disconnecting" && this.openCount === 0) this.close();
+    if (
+      this.turnBytes >= TURN_BYTES ||
+      (wasBlocked && this.output.waitingBytes <= UNREAD_BYTES_MAX)
+    )
+      this.plan();
+    this.regulate();
+  }
+
+  private regulate(): void {
+    const isReading = this.input.bytes < UNREAD_BYTES_MAX / 4;
+    if (isReading === this.isReading || this.phase === "closed") return;
+    this.isReading = isReading;
+    this.options.transport.setReading(isReading);
+  }
+
+  /** Does one piece of work. Returns false if it needs input or room. */
+  private step(): boolean {
+    const request = this.current ?? this.nextRequest();
+    if (request === null) return false;
+    if (request.started < request.length) {
+      if (request.type === COMMAND.write) return this.stepWrite(request);
+      if (request.error === null && request.type === COMMAND.read) return this.stepRead(request);
+      if (
+        request.error === null &&
+        (request.type === COMMAND.trim || request.type === COMMAND.writeZeroes)
+      )
+        return this.stepZero(request);
+    }
+    this.current = null;
+    if (request.error === null && request.type === COMMAND.blockStatus) this.blockStatus(request);
+    else if (request.error === null && needsFlush(request))
+      this.disk.flush((error) => this.finish(request, error));
+    else this.finish(request, null);
+    return true;
+  }
+
+  private nextRequest(): NbdRequest | null {
+    const { input, header, options } = this;
+    if (
+      input.bytes < REQUEST_BYTES ||
+      this.openCount >= OPEN_REQUESTS_MAX ||
+      this.output.waitingBytes > UNREAD_BYTES_MAX
+    )
+      return null;
+    input.take(REQUEST_BYTES, header, 0);
+    const request = parseRequest(header);
+    this.turnBytes += BLOCK_BYTES;
+    if (
+      readU32be(header, 0) !== REQUEST_MAGIC ||
+      (request.type === COMMAND.write && request.length > 2 * PAYLOAD_BYTES_MAX)
+    ) {
+      this.close();
+      return null;
+    }
+    if (request.type === COMMAND.disconnect) {
+      this.phase = "disconnecting";
+      return null;
+    }
+    request.error = refusalOf(request, options.served, options.terms);
+    this.openCount++;
+    this.current = request;
+    return request;
+  }
+
+  /** The payload of a refused write is read and dropped. */
+  private stepWrite(request: NbdRequest): boolean {
+    if (this.arriving === null && request.error !== null) {
+      const dropped = this.input.take(request.length - request.started, null, 0);
+      request.started += dropped;
+      return dropped > 0;
+    }
+    if (this.arriving === null) {
+      const write = this.pieceOf(request, DATA, WRITE_BLOCKS_MAX);
+      this.arriving = {
+        write,
+        at: write.count * SUM_BYTES + write.keepHead,
+        end: write.body.length - write.keepTail,
+      };
+    }
+    const { arriving } = this;
+    arriving.at += this.input.take(arriving.end - arriving.at, arriving.write.body, arriving.at);
+    if (arriving.at < arriving.end) return false;
+    this.arriving = null;
+    this.submit(request, arriving.write);
+    return true;
+  }
+
+  /** Whole blocks become a transaction without data. A partial block is written as zeros. */
+  private stepZero(request: NbdRequest): boolean {
+    const wholeBlocks = Math.floor((request.length - request.started) / BLOCK_BYTES);
+    const isPartial = (request.offset + request.started) % BLOCK_BYTES !== 0 || wholeBlocks === 0;
+    const kind = (request.flags & COMMAND_FLAG.noHole) === 0 ? HOLE : ZERO;
+    this.submit(
+      request,
+      isPartial
+        ? this.pieceOf(request, DATA, 1)
+        : this.pieceOf(request, kind, Math.min(wholeBlocks, EMPTY_BLOCKS_MAX)),
+    );
+    return true;
+  }
+
+  private pieceOf(request: NbdRequest, kind: number, blocksMax: number): Write {
+    const { first, count, head, length } = nextPiece(request, blocksMax);
+    return {
+      kind,
+      first,
+      count,
+      body: kind === DATA ? new Uint8Array(bodyBytes(kind, count)) : NO_BODY,
+      keepHead: head,
+      keepTail: count * BLOCK_BYTES - head - length,
+      done: (error) => this.finish(request, error),
+    };
+  }
+
+  private submit(request: NbdRequest, write: Write): void {
+    request.started += write.count * BLOCK_BYTES - write.keepHead - write.keepTail;
+    request.open++;
+    this.turnBytes += write.kind === DATA ? write.body.length : write.count * 32;
+    if (!this.disk.write(write)) this.isWaiting = true;
+  }
+
+  /** The pieces of a long read are read one after the other, as the client takes them. */
+  private stepRead(request: NbdRequest): boolean {
+    if (this.output.unreadBytes > UNREAD_BYTES_MAX || this.readingBytes > READING_BYTES_MAX)
+      return false;
+    const { isStructured } = this.options.terms;
+    const isWhole =
+      (request.flags & COMMAND_FLAG.dontFragment) !== 0 ||
+      (!isStructured && request.length <= UNREAD_BYTES_MAX);
+    const { first, count, head, length } = nextPiece(
+      request,
+      isWhole ? DATA_BLOCKS_MAX + 1 : READ_BLOCKS_MAX,
+    );
+    const [offset, isFirst] = [request.offset + request.started, request.started === 0];
+    const headerBytes = isStructured ? DATA_CHUNK_BYTES : isFirst ? SIMPLE_BYTES : 0;
+    const buffer = new Uint8Array(headerBytes + count * BLOCK_BYTES);
+    request.started += length;
+    const isLast = request.started === request.length;
+    if (isFirst && isLast) this.current = null;
+    else this.isWaiting = true;
+    this.turnBytes += buffer.length;
+    this.readingBytes += buffer.length;
+    this.readBlocks(first, count, buffer, headerBytes, (error) => {
+      this.readingBytes -= buffer.length;
+      if (!isFirst || !isLast) {
+        this.isWaiting = false;
+        if (isLast || error !== null) this.current = null;
+      }
+      if (error !== null)
+        return isFirst || isStructured ? this.finish(request, error) : this.close();
+      // The header goes right before the first wanted byte.
+      if (isStructured) putDataChunk(buffer, head, request, offset, length, isLast);
+      else if (isFirst) putSimple(buffer, head, request, 0);
+      const end = head + headerBytes + length;
+      const reply = head === 0 && end === buffer.length ? buffer : buffer.subarray(head, end);
+      if (isLast) this.openCount--;
+      if (this.phase === "closed") return;
+      if (isStructured || (isFirst && isLast)) this.output.reply(reply);
+      else this.output.piece(reply, isLast);
+      this.plan();
+    });
+    return true;
+  }
+
+  /** An unaligned read of 1 MiB has one block more than the volume reads at once. */
+  private readBlocks(
+    first: number,
+    count: number,
+    target: Uint8Array,
+    at: number,
+    done: (error: IoError | null) => void,
+  ): void {
+    if (count <= DATA_BLOCKS_MAX) {
+      this.disk.read({ first, count }, target, at, done);
+      return;
+    }
+    this.disk.read({ first, count: 1 }, target, at, (error) =>
+      error === null
+        ? this.disk.read({ first: first + 1, count: count - 1 }, target, at + BLOCK_BYTES, done)
+        : done(error),
+    );
+  }
+
+  private blockStatus(request: NbdRequest): void {
+    const { first, count, head } = nextPiece(request, Number.POSITIVE_INFINITY);
+    this.turnBytes += TURN_BYTES / 8;
+    this.disk.extents({ first, count }, (extents) => {
+      if (extents === null) return this.finish(request, "EIO");
+      const isOne = (request.flags & COMMAND_FLAG.reqOne) !== 0;
+      this.send(statusChunk(request, isOne ? extents.slice(0, 1) : extents, head));
+    });
+  }
+
+  /** One piece of the request has ended. After the last, the request is answered. */
+  private finish(request: NbdRequest, error: IoError | null): void {
+    request.error ??= error;
+    if (--request.open > 0) return;
+    const errno = request.error === null ? 0 : ERRNO[request.error];
+    const hasChunks = request.type === COMMAND.read || request.type === COMMAND.blockStatus;
+    if (hasChunks && this.options.terms.isStructured) {
+      this.send(endChunk(request, errno));
+      return;
+    }
+    const reply = new Uint8Array(SIMPLE_BYTES);
+    putSimple(reply, 0, request, errno);
+    this.send(reply);
+  }
+
+  private send(reply: Uint8Array): void {
+    this.openCount--;
+    if (this.phase === "closed") return;
+    this.output.reply(reply);
+    this.plan();
+  }
+}
+
+/** FUA is a flush after the request's last piece has been admitted. */
+function needsFlush({ type, flags }: NbdRequest): boolean {
+  const isWrite = type === COMMAND.write || type === COMMAND.trim || type === COMMAND.writeZeroes;
+  return type === COMMAND.flush || (isWrite && (flags & COMMAND_FLAG.fua) !== 0);
+}
+
+/** The request's next blocks, with the bytes to skip in the first and the bytes that are wanted. */
+function nextPiece(
+  { offset, length: total, started }: NbdRequest,
+  blocksMax: number,
+): { first: number; count: number; head: number; length: number } {
+  const first = Math.floor((offset + started) / BLOCK_BYTES);
+  const head = offset + started - first * BLOCK_BYTES;
+  const length = Math.min(total - started, blocksMax * BLOCK_BYTES - head);
+  return { first, count: Math.ceil((head + length) / BLOCK_BYTES), head, length };
+}
+
+function statusChunk(request: NbdRequest, extents: readonly Extent[], head: number): Uint8Array {
+  const chunk = new Uint8Array(CHUNK_BYTES + 4 + 8 * extents.length);
+  putChunk(chunk, 0, request, CHUNK.blockStatus, chunk.length - CHUNK_BYTES, true);
+  writeU32be(chunk, CHUNK_BYTES, ALLOCATION.id);
+  let left = request.length;
+  for (const [at, { kind, count }] of extents.entries()) {
+    const length = Math.min(left, count * BLOCK_BYTES - (at === 0 ? head : 0));
+    left -= length;
+    writeU32be(chunk, CHUNK_BYTES + 4 + 8 * at, length);
+    writeU32be(
+      chunk,
+      CHUNK_BYTES + 8 + 8 * at,
+      kind === HOLE ? ALLOCATION.hole | ALLOCATION.zero : kind === ZERO ? ALLOCATION.zero : 0,
+    );
+  }
+  return chunk;
+}

@@ -1,0 +1,87 @@
+/**
+ * Requests that wait to be answered: for the lease, or until a write quorum has applied or synced
+ * a transaction. The lease is checked when answering, so an owner that was paused wakes up mute.
+ * A request that runs out of time fails, but its transaction is still driven to every mirror.
+ */
+import { mutant } from "../../base/mutant.ts";
+import type { Done, IoError } from "../disk.ts";
+import type { Peer } from "./peer.ts";
+import type { OwnerState } from "./state.ts";
+
+export type Need = "lease" | "applied" | "durable";
+type Waiting = { readonly seq: number; readonly sinceMs: number; readonly done: Done };
+
+const NEEDS: readonly Need[] = ["lease", "applied", "durable"];
+const appliedOf = (peer: Peer): number => peer.applied;
+const durableOf = (peer: Peer): number =>
+  mutant("volume.flush-counts-applied") ? peer.applied : peer.durable;
+
+export class Answers {
+  private readonly owner: OwnerState;
+  /** Each in the order of `seq`. */
+  private readonly waiting: Record<Need, Waiting[]> = { lease: [], applied: [], durable: [] };
+
+  constructor(owner: OwnerState) {
+    this.owner = owner;
+  }
+
+  when(need: Need, seq: number, done: Done): void {
+    const { owner } = this;
+    if (need === "durable") owner.syncTo = Math.max(owner.syncTo, seq);
+    if (this.mayAnswer() && seq <= this.reached(need)) this.answer(need, seq, done);
+    else this.waiting[need].push({ seq, sinceMs: owner.host.nowMs(), done });
+  }
+
+  /** Answers what can be answered now. */
+  settle(): void {
+    for (const need of NEEDS) {
+      const queue = this.waiting[need];
+      if (queue.length === 0 || !this.mayAnswer()) continue;
+      const reached = this.reached(need);
+      let count = 0;
+      while (count < queue.length && (queue[count] as Waiting).seq <= reached) count++;
+      for (const { seq, done } of queue.splice(0, count)) this.answer(need, seq, done);
+      if (need === "lease" || queue.length === 0) continue;
+      // The quorum cannot get past a transaction that too many mirrors have no space for.
+      const possible = this.owner.quorumOf((peer) =>
+        peer.isFull ? peer.applied : Number.POSITIVE_INFINITY,
+      );
+      if (possible >= 0) this.fail(need, "ENOSPC", ({ seq }) => seq > possible);
+    }
+  }
+
+  expire(nowMs: number): void {
+    for (const need of NEEDS)
+      this.fail(need, "EIO", ({ sinceMs }) => isOverdue(this.owner, sinceMs, nowMs));
+  }
+
+  private fail(need: Need, error: IoError, isFailed: (waiting: Waiting) => boolean): void {
+    const failed = this.waiting[need].filter(isFailed);
+    if (failed.length === 0) return;
+    this.waiting[need] = this.waiting[need].filter((each) => !isFailed(each));
+    for (const { done } of failed) done(error);
+  }
+
+  private mayAnswer(): boolean {
+    return this.owner.hasLease() || mutant("volume.no-lease-check");
+  }
+
+  private reached(need: Need): number {
+    if (need === "lease") return Number.POSITIVE_INFINITY;
+    return this.owner.quorumOf(need === "applied" ? appliedOf : durableOf);
+  }
+
+  private answer(need: Need, seq: number, done: Done): void {
+    const { owner } = this;
+    if (need === "durable") owner.flushed = Math.max(owner.flushed, seq);
+    if (need === "applied") owner.promisedApplied = Math.max(owner.promisedApplied, seq);
+    done(null);
+  }
+}
+
+/** Once a volume has been suspended for the whole timeout, requests fail without waiting again. */
+export const isOverdue = (
+  { suspendedMs, host }: OwnerState,
+  sinceMs: number,
+  nowMs: number,
+): boolean => nowMs - Math.min(sinceMs, suspendedMs ?? sinceMs) >= host.limits.requestMs;

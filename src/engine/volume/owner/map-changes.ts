@@ -1,0 +1,162 @@
+/**
+ * The owner's changes to the volume map, one at a time: a mirror that lags becomes stale, one that
+ * has been resynced becomes clean, and one on a removed node moves to another node.
+ * A transaction leaves the window without a mirror's ack only once a committed map calls it stale.
+ */
+import type { MirrorRow } from "../map.ts";
+import { NO_STAMP, stampText } from "../stamp.ts";
+import type { Task } from "../task.ts";
+import type { Peer } from "./peer.ts";
+import type { Replicator } from "./replicator.ts";
+import { abandonResync } from "./resync.ts";
+import type { OwnerState } from "./state.ts";
+import { swapMap } from "./swap.ts";
+
+/** A mirror whose link is known to be broken is not waited for as long as a silent one. */
+const DOWN_MS = 50;
+/** Multiples of `lagMs`: silence without work, and a disk that finishes no sync. */
+const IDLE_FACTOR = 4;
+const SYNC_FACTOR = 20;
+
+export class MapChanges {
+  private readonly owner: OwnerState;
+  private readonly replicator: Replicator;
+  private readonly changed: () => void;
+
+  constructor(owner: OwnerState, replicator: Replicator, changed: () => void) {
+    this.owner = owner;
+    this.replicator = replicator;
+    this.changed = changed;
+  }
+
+  /** Starts the next change that is due. */
+  review(): void {
+    const { owner } = this;
+    if (owner.phase !== "active" || owner.isStopping) return;
+    for (const peer of owner.peers) {
+      const trouble = peer.resync === null || peer.isJoining ? null : this.troubleOf(peer);
+      if (trouble !== null) abandonResync(owner, peer, this.replicator, trouble);
+    }
+    const change = owner.proposed === null ? this.next() : null;
+    if (change !== null) owner.tasks.run(change, this.changed);
+  }
+
+  private next(): Task | null {
+    const { owner } = this;
+    const { peers, host, map } = owner;
+    const joining = peers.find(({ resync }) => resync?.phase === "done");
+    if (joining !== undefined) return this.makeClean(joining);
+    if (!peers.some((peer) => peer.counts)) {
+      host.mark(
+        "volume.restart",
+        `${map.name}: every clean mirror lost writes; starting a new epoch`,
+      );
+      owner.node.restart(map.id, 0);
+      return null;
+    }
+    const leaving = this.leaving();
+    if (leaving.length > 0) return this.makeStale(leaving);
+    const members = host.members();
+    const removed = peers.find(({ isClean, node }) => !isClean && !members.includes(node));
+    const spare = members.find((node) => owner.peerOf(node) === undefined);
+    return removed === undefined || spare === undefined ? null : this.move(removed, spare);
+  }
+
+  /** The clean mirrors that can be made stale now without putting a flushed write at risk. */
+  private leaving(): Peer[] {
+    const { owner } = this;
+    const clean = owner.peers.filter((peer) => peer.isClean);
+    const short = clean.filter((peer) => peer.isShort);
+    const troubled =
+      short.length > 0 ? short : clean.filter((peer) => this.troubleOf(peer) !== null);
+    if (troubled.length === 0) return [];
+    const staying = clean.filter((peer) => peer.isReadable && !troubled.includes(peer));
+    // The window has let go of what a short mirror lacks, so waiting for it could last for ever.
+    const needed = short.length > 0 ? 1 : owner.map.writeQuorum;
+    const safe = staying.filter(
+      (peer) => peer.durable >= owner.flushed && peer.applied >= owner.promisedApplied,
+    );
+    return safe.length >= needed ? troubled : [];
+  }
+
+  private troubleOf(peer: Peer): string | null {
+    const { lagMs } = this.owner.host.limits;
+    if (peer.isFull) return "no space left";
+    if (peer.isDown && (peer.lagMs >= DOWN_MS || peer.silentMs >= lagMs))
+      return peer.reason || "it is unreachable";
+    if (peer.silentMs >= IDLE_FACTOR * lagMs) return "it does not answer";
+    if (peer.lagMs >= lagMs) return `it acked no write for ${lagMs} ms`;
+    return peer.syncLagMs >= SYNC_FACTOR * lagMs
+      ? `its disk finished no sync for ${SYNC_FACTOR * lagMs} ms`
+      : null;
+  }
+
+  private *makeStale(peers: readonly Peer[]): Task {
+    const { owner } = this;
+    const reasons = peers.map((peer) =>
+      peer.isShort ? peer.reason : (this.troubleOf(peer) ?? ""),
+    );
+    // From now on they count for nothing: the change may be chosen long before the owner knows it.
+    for (const peer of peers) peer.isLeaving = true;
+    const isDone = yield* this.commit((row) => {
+      const at = peers.findIndex(({ node }) => node === row.node);
+      return at < 0
+        ? row
+        : {
+            ...row,
+            isClean: false,
+            prefix: peers[at]?.prefix ?? row.prefix,
+            reason: reasons[at] ?? "",
+          };
+    });
+    if (!isDone) return;
+    for (const peer of peers) {
+      owner.host.mark(
+        "volume.mirror-stale",
+        `${owner.map.name}: ${peer.node} is stale from ${stampText(peer.prefix)}: ${peer.reason}`,
+      );
+      peer.isFull = false;
+      this.replicator.detach(peer, peer.reason);
+    }
+  }
+
+  private *makeClean(peer: Peer): Task {
+    const { owner } = this;
+    const { changedBytes = 0, sentBytes = 0, ms = 0 } = peer.resync ?? {};
+    const incarnation = peer.report?.incarnation ?? 0;
+    peer.isJoining = true;
+    const isDone = yield* this.commit((row) =>
+      row.node === peer.node ? { ...row, isClean: true, incarnation, reason: "" } : row,
+    );
+    if (!isDone) return;
+    peer.resync = null;
+    peer.lastResync = { changedBytes, sentBytes, ms };
+    peer.failures = 0;
+    peer.dirtyBytes = 0;
+    if (!peer.isShort) peer.prefix = owner.stampOf(peer.applied);
+    owner.host.mark(
+      "volume.resync-done",
+      `${owner.map.name}: ${peer.node} is clean again, ${sentBytes} bytes copied`,
+    );
+  }
+
+  private *move(peer: Peer, to: string): Task {
+    const { owner } = this;
+    const reason = `it replaces the mirror on the removed node ${peer.node}`;
+    this.replicator.detach(peer, reason);
+    const moved = { node: to, isClean: false, incarnation: 0, prefix: NO_STAMP, reason };
+    if (yield* this.commit((row) => (row.node === peer.node ? moved : row)))
+      owner.host.mark(
+        "volume.mirror-moved",
+        `${owner.map.name}: the mirror on ${peer.node} moves to ${to}`,
+      );
+  }
+
+  private commit(change: (row: MirrorRow) => MirrorRow): Task<boolean> {
+    const { owner } = this;
+    return swapMap(owner, {
+      mirrors: owner.map.mirrors.map(change),
+      flushed: owner.stampOf(owner.flushed),
+    });
+  }
+}

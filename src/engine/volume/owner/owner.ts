@@ -1,0 +1,186 @@
+/**
+ * The owner of a volume for one epoch: the one node that orders its writes
+ * (docs/design/volumes.md). This file connects the parts and gives clients their `Disk`.
+ * When the epoch ends, every connection is closed: an answered but unflushed write may be gone,
+ * and a later FLUSH on the same connection must not pretend otherwise.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { mutant } from "../../base/mutant.ts";
+import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
+import type { Client, Disk, Done } from "../disk.ts";
+import { Answers } from "./answers.ts";
+import { MapChanges } from "./map-changes.ts";
+import type { Peer } from "./peer.ts";
+import { Reads } from "./reads.ts";
+import { Replicator } from "./replicator.ts";
+import { startResync } from "./resync.ts";
+import { type OwnerNode, OwnerState } from "./state.ts";
+import { takeOver } from "./takeover.ts";
+import type { Share } from "./window.ts";
+import { Writes } from "./writes.ts";
+
+export type OwnerMessage = Message<"volume.attached" | "volume.refused" | "volume.ack">;
+
+export class Owner {
+  readonly state: OwnerState;
+  readonly reads: Reads;
+  readonly replicator: Replicator;
+  private readonly answers: Answers;
+  private readonly writes: Writes;
+  private readonly changes: MapChanges;
+
+  /** `map` must be the committed map that names this node and its new epoch. */
+  constructor(node: OwnerNode, map: VolumeMap, isForced: boolean) {
+    const state = new OwnerState(node, map, isForced);
+    this.state = state;
+    this.reads = new Reads(state);
+    this.replicator = new Replicator(state);
+    this.answers = new Answers(state);
+    this.writes = new Writes(state, {
+      answers: this.answers,
+      reads: this.reads,
+      replicator: this.replicator,
+    });
+    this.changes = new MapChanges(state, this.replicator, this.changed);
+    for (const peer of state.peers) this.replicator.tick(peer, state.startedMs, 0);
+    state.tasks.run(takeOver(state), (clean) => {
+      if (clean === null) return;
+      state.phase = "active";
+      for (const peer of state.peers) {
+        const isUnchanged = clean.some((each) => each.peer === peer && each.report === peer.report);
+        if (isUnchanged) this.replicator.startAt(peer, 0);
+        else this.replicator.detach(peer, peer.reason);
+        this.replicator.tick(peer, state.host.nowMs(), 0);
+      }
+      state.renewLease();
+    });
+  }
+
+  /** The epoch must be active. */
+  connect(client: Client): Disk {
+    const { state, answers, reads, writes } = this;
+    const share: Share = { client, bytes: 0, isSlowed: false };
+    state.shares.add(share);
+    return {
+      read: (range, target, at, done) =>
+        reads.read(range, target, at, (error) =>
+          error === null ? answers.when("lease", 0, done) : done(error),
+        ),
+      write: (write) => writes.submit(share, write),
+      flush: (done) => this.flush(done),
+      extents: (range, done) =>
+        state.tasks.run(reads.extents(range), (extents) =>
+          answers.when("lease", 0, (error) => done(error === null ? extents : null)),
+        ),
+      close() {
+        state.shares.delete(share);
+        writes.forget(share);
+      },
+    };
+  }
+
+  /** Calls back when a write quorum has made every transaction so far durable. */
+  flush(done: Done): void {
+    const { window } = this.state;
+    const isSkipped = window.count === 0 && mutant("volume.flush-skips-empty-window");
+    this.answers.when(isSkipped ? "lease" : "durable", window.newest, done);
+    this.replicator.plan(true);
+  }
+
+  receive(from: NodeId, message: OwnerMessage): void {
+    const { state, replicator } = this;
+    const peer = state.peerOf(from);
+    if (peer === undefined) return;
+    if (message.kind === "volume.refused") this.onRefused(peer, message);
+    else if (message.kind === "volume.attached") {
+      const isNew = replicator.onAttached(peer, message);
+      if (isNew && state.phase === "active" && !peer.isClean && !peer.isJoining)
+        startResync(state, peer, { reads: this.reads, replicator, changed: this.changed });
+      if (isNew && peer.isShort) this.changes.review();
+    } else if (message.link === peer.link) replicator.onAck(peer, message);
+    else if (message.entries.length > 0) {
+      state.counters.late += message.entries.length;
+      state.host.mark("volume.late-answer", `ignores an ack of an earlier attachment of ${from}`);
+    }
+    this.advance();
+  }
+
+  lost(node: NodeId): void {
+    const peer = this.state.peerOf(node);
+    if (peer === undefined) return;
+    if (peer.link !== 0) this.replicator.detach(peer, "the connection to it broke");
+    peer.isDown = true;
+    peer.reason ||= "it is unreachable";
+    this.advance();
+  }
+
+  /** `elapsedMs` leaves out time in which this node itself stood still. */
+  tick(nowMs: number, elapsedMs: number): void {
+    const { state } = this;
+    for (const peer of state.peers) this.replicator.tick(peer, nowMs, elapsedMs);
+    state.suspendedMs = state.isServing() ? null : (state.suspendedMs ?? nowMs);
+    this.changed();
+    this.answers.expire(nowMs);
+    this.writes.expire(nowMs);
+  }
+
+  /** Closes the client connections. Transactions are still driven to the mirrors. */
+  disconnect(): void {
+    for (const { client } of [...this.state.shares]) client.close();
+  }
+
+  close(): void {
+    const { state } = this;
+    state.phase = "closed";
+    state.renewLease();
+    state.tasks.stop();
+    this.disconnect();
+    for (const peer of state.peers) {
+      // It answers nobody any more, so the next owner need not wait for the lease.
+      if (peer.link !== 0)
+        state.host.send(peer.node, {
+          kind: "volume.release",
+          volume: state.map.id,
+          link: peer.link,
+        });
+      this.replicator.detach(peer, "the epoch is over");
+    }
+    state.window.release(state.window.newest);
+  }
+
+  private readonly changed = (): void => {
+    this.changes.review();
+    this.advance();
+  };
+
+  private onRefused(peer: Peer, { link, promised, reason }: Message<"volume.refused">): void {
+    const { state } = this;
+    if (link !== (peer.link || peer.attempt)) return;
+    const wasAttached = peer.link !== 0;
+    this.replicator.detach(peer, reason);
+    if (!wasAttached) {
+      peer.isDown = true;
+      peer.sentMs = state.host.nowMs();
+    }
+    if (promised === 0) return;
+    // The store was rolled back if the map still names this owner: only `volume recover` goes on.
+    if (state.isForced && state.phase === "attaching") state.node.restart(state.map.id, promised);
+    else state.node.refresh();
+  }
+
+  /** Releases what every mirror has, then answers and admits what that allows. */
+  private advance(): void {
+    const { state } = this;
+    const { window, host } = state;
+    if (state.phase !== "active") return;
+    let upTo = window.newest;
+    for (const peer of state.peers) if (peer.holds) upTo = Math.min(upTo, peer.applied);
+    if (upTo > window.released) {
+      if (host.isTracing)
+        host.mark("volume.released", `releases the window up to ${state.epoch}.${upTo}`);
+      window.release(upTo);
+    }
+    this.answers.settle();
+    this.writes.retry();
+  }
+}

@@ -1,0 +1,227 @@
+/**
+ * Reads at the owner. A block whose newest write is still in the window comes from there; every
+ * clean mirror has all other blocks. A fast local mirror is read directly, and otherwise the clean
+ * mirror with the fewest pending reads is asked. A damaged block is fetched from another mirror and
+ * repaired. A block with no good copy is an error, never zeros or old data. Hot path.
+ */
+import { mutant } from "../../base/mutant.ts";
+import { BLOCK_BYTES, EMPTY_BLOCKS_MAX, type Run, UNKNOWN } from "../../wire/volume-messages.ts";
+import type { Call, Reply } from "../calls.ts";
+import type { Done } from "../disk.ts";
+import {
+  addBlock,
+  addExtent,
+  blocksIn,
+  copyBlocks,
+  type Extent,
+  overlaps,
+  type Range,
+  rangeText,
+  sumsMatch,
+} from "../runs.ts";
+import { sleep, type Task, until } from "../task.ts";
+import { isOverdue } from "./answers.ts";
+import type { Peer } from "./peer.ts";
+import type { OwnerState } from "./state.ts";
+
+/** A mirror that takes longer for a call is given up for that call, and another one is asked. */
+const CALL_MS = 5_000;
+/** The weight of one local read in the running average of their time. */
+const AVERAGE_WEIGHT = 1 / 64;
+/** The part of a read that `fastReadMs` is meant for: 128 KiB. */
+const FAST_BLOCKS = 32;
+
+export class Reads {
+  private readonly owner: OwnerState;
+  private localMs = 0;
+
+  constructor(owner: OwnerState) {
+    this.owner = owner;
+  }
+
+  /** Does not check the lease: whoever answers a client does. */
+  read(range: Range, target: Uint8Array, at: number, done: Done): void {
+    const { window } = this.owner;
+    let missing = [range];
+    if (window.count > 0 && !mutant("volume.read-skips-window")) {
+      const ranges: { first: number; count: number }[] = [];
+      for (let block = range.first; block < range.first + range.count; block++) {
+        const txn = window.newestOf(block);
+        if (txn === undefined) addBlock(ranges, block);
+        else copyBlocks(txn.run, block, 1, target, at + (block - range.first) * BLOCK_BYTES);
+      }
+      missing = ranges;
+    }
+    if (missing.length === 0 || this.readLocally(missing, target, at - range.first * BLOCK_BYTES)) {
+      done(null);
+      return;
+    }
+    this.owner.tasks.run(this.fetchRuns(missing, 0), (runs) => {
+      for (const run of runs ?? [])
+        copyBlocks(run, run.first, run.count, target, at + (run.first - range.first) * BLOCK_BYTES);
+      done(runs === null || runs.some(({ kind }) => kind === UNKNOWN) ? "EIO" : null);
+    });
+  }
+
+  /**
+   * Blocks with their stamps, from clean mirrors that have applied `seq`. Blocks without a good
+   * copy come back as unknown. Null if no mirror answered in time.
+   */
+  *fetchRuns(ranges: readonly Range[], seq: number): Task<Run[] | null> {
+    const { owner } = this;
+    const good: Run[] = [];
+    const damaged: { peer: Peer; link: number; runs: Run[] }[] = [];
+    for (let wanted = ranges; wanted.length > 0; ) {
+      const last = damaged.at(-1);
+      const isLeft = (peer: Peer): boolean => !damaged.some((each) => each.peer === peer);
+      if (last !== undefined && !owner.peers.some((peer) => peer.counts && isLeft(peer))) {
+        for (const run of last.runs)
+          owner.host.mark(
+            "volume.block-lost",
+            `${owner.map.name}: no mirror has a good copy of ${rangeText(run)}`,
+          );
+        this.repair(damaged, good);
+        return [...good, ...last.runs];
+      }
+      const asked = yield* this.ask(
+        (peer) => peer.applied >= seq && isLeft(peer),
+        (link) => ({ kind: "volume.read", volume: owner.map.id, link, ranges: wanted }),
+      );
+      if (asked?.reply.kind !== "volume.data") return null;
+      const bad: Run[] = [];
+      for (const run of asked.reply.runs)
+        if (run.kind !== UNKNOWN && sumsMatch(owner.map.id, run)) good.push(run);
+        else bad.push({ ...run, kind: UNKNOWN, body: run.body.subarray(0, 0) });
+      if (bad.length > 0) damaged.push({ peer: asked.peer, link: asked.peer.link, runs: bad });
+      wanted = bad.map(({ first, count }) => ({ first, count }));
+    }
+    this.repair(damaged, good);
+    return good;
+  }
+
+  /** The kinds of the blocks from the range's start on. Does not check the lease. */
+  *extents(asked: Range): Task<readonly Extent[] | null> {
+    const { window, map } = this.owner;
+    const newer = window.all().flatMap(({ run }) => (overlaps(run, asked) ? [run] : []));
+    const range =
+      newer.length === 0
+        ? asked
+        : { first: asked.first, count: Math.min(asked.count, 4 * EMPTY_BLOCKS_MAX) };
+    const answer = yield* this.ask(
+      () => true,
+      (link) => ({ kind: "volume.extents", volume: map.id, link, ...range }),
+    );
+    if (answer?.reply.kind !== "volume.kinds") return null;
+    if (newer.length === 0) return answer.reply.extents;
+    const kinds = new Uint8Array(range.count);
+    let covered = 0;
+    for (const { kind, count } of answer.reply.extents) {
+      kinds.fill(kind, covered, covered + count);
+      covered += count;
+    }
+    for (const { kind, first, count } of newer)
+      kinds.fill(kind, Math.max(0, first - range.first), first + count - range.first);
+    const extents: { kind: number; count: number }[] = [];
+    for (const kind of kinds.subarray(0, covered)) addExtent(extents, kind, 1);
+    return extents;
+  }
+
+  /** Calls the least busy readable mirror that suits, until one answers. Null at the deadline. */
+  *ask(
+    suits: (peer: Peer) => boolean,
+    call: (link: number) => Call,
+  ): Task<{ peer: Peer; reply: Reply } | null> {
+    const { owner } = this;
+    const { host } = owner;
+    const sinceMs = host.nowMs();
+    const avoided = new Set<Peer>();
+    for (;;) {
+      const peer = this.choose((each) => suits(each) && !avoided.has(each));
+      if (peer === null) {
+        avoided.clear();
+        yield* sleep(host, host.limits.tickMs, "read");
+        if (isOverdue(owner, sinceMs, host.nowMs())) return null;
+        continue;
+      }
+      const { link } = peer;
+      peer.pending++;
+      const reply = yield* until<Reply>((done) =>
+        owner.node.calls.ask(peer.node, call(link), CALL_MS, (said) => {
+          peer.pending--;
+          done(said);
+        }),
+      );
+      peer.reads++;
+      if (reply.kind !== "volume.failed" && peer.link === link) return { peer, reply };
+      avoided.add(peer);
+    }
+  }
+
+  private choose(suits: (peer: Peer) => boolean): Peer | null {
+    const { peers, host } = this.owner;
+    let best: Peer | null = null;
+    for (const peer of peers) {
+      if (!peer.isReadable || !suits(peer)) continue;
+      if (
+        best === null ||
+        peer.pending < best.pending ||
+        (peer.pending === best.pending && peer.node === host.self)
+      )
+        best = peer;
+    }
+    return best;
+  }
+
+  /** `origin` is where block 0 would be in `target`. */
+  private readLocally(ranges: readonly Range[], target: Uint8Array, origin: number): boolean {
+    const { host, node, map } = this.owner;
+    const peer = this.owner.peerOf(host.self);
+    const mirror = node.localMirror(map.name);
+    if (peer?.isReadable !== true || mirror === undefined) return false;
+    if (this.localMs >= host.limits.fastReadMs) {
+      this.localMs *= 1 - AVERAGE_WEIGHT / 4; // so that a disk that is fast again gets another try
+      return false;
+    }
+    const startMs = host.nowMs();
+    for (const range of ranges)
+      if (!mirror.readDirect(peer.link, range, target, origin + range.first * BLOCK_BYTES))
+        return false;
+    const tookMs = (host.nowMs() - startMs) / Math.max(1, blocksIn(ranges) / FAST_BLOCKS);
+    // One long pause, such as a garbage collection, must not look like a slow disk.
+    this.localMs += (Math.min(tookMs, 8 * host.limits.fastReadMs) - this.localMs) * AVERAGE_WEIGHT;
+    peer.reads++;
+    return true;
+  }
+
+  private repair(
+    damaged: readonly { peer: Peer; link: number; runs: readonly Run[] }[],
+    good: readonly Run[],
+  ): void {
+    for (const { peer, link, runs: bad } of damaged) {
+      const runs = good.filter((run) => bad.some((each) => overlaps(each, run)));
+      if (runs.length > 0) this.owner.tasks.run(repairOn(this.owner, peer, link, runs));
+    }
+  }
+}
+
+/** Rewrites blocks on one mirror under their own stamps, so that a newer write still wins. */
+export function* repairOn(
+  owner: OwnerState,
+  peer: Peer,
+  link: number,
+  runs: readonly Run[],
+): Task<boolean> {
+  const { node, map, host, counters } = owner;
+  const reply = yield* node.calls.reply(
+    peer.node,
+    { kind: "volume.copy", volume: map.id, link, runs },
+    CALL_MS,
+  );
+  if (reply.kind !== "volume.done") return false;
+  counters.repaired += blocksIn(runs);
+  host.mark(
+    "volume.repaired",
+    `${map.name}: repaired ${runs.slice(0, 4).map(rangeText).join(" ")}${runs.length > 4 ? " and more" : ""} on ${peer.node}`,
+  );
+  return true;
+}

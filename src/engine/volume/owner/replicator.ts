@@ -1,0 +1,306 @@
+/**
+ * The owner's side of the links to the mirrors: attaches them, sends transactions in batches,
+ * takes their acks and resends what stays unacked, with backoff. A resend is the same bytes, and
+ * the mirror's fence makes it harmless. Hot path.
+ */
+import { mutant } from "../../base/mutant.ts";
+import type { Message, Run } from "../../wire/volume-messages.ts";
+import { compareStamps, stampText } from "../stamp.ts";
+import type { Peer } from "./peer.ts";
+import type { OwnerState } from "./state.ts";
+
+const BATCH_BYTES = 1_024 * 1_024;
+/** So many unsent bytes leave without waiting for more. */
+const PROMPT_BYTES = 256 * 1_024;
+/** An owner that is still attaching tells the mirrors for this long not to replace it. */
+const ATTACH_GRACE_MS = 5_000;
+
+export class Replicator {
+  private readonly owner: OwnerState;
+  private isSoonPlanned = false;
+  private isLaterPlanned = false;
+  /** The newest transaction when the last batch left. */
+  private batched = 0;
+
+  constructor(owner: OwnerState) {
+    this.owner = owner;
+  }
+
+  /** There is something to send. Unless a client waits for it, it waits briefly for more. */
+  plan(isAwaited: boolean): void {
+    const { host, window } = this.owner;
+    if (this.isSoonPlanned) return;
+    if (
+      isAwaited ||
+      window.bytesUpTo(window.newest) - window.bytesUpTo(this.batched) >= PROMPT_BYTES
+    ) {
+      this.isSoonPlanned = true;
+      host.after(0, "send", () => {
+        this.isSoonPlanned = false;
+        this.sendAll();
+      });
+    } else if (!this.isLaterPlanned) {
+      this.isLaterPlanned = true;
+      host.after(host.limits.batchMs, "send", () => {
+        this.isLaterPlanned = false;
+        this.sendAll();
+      });
+    }
+  }
+
+  /** Sends a mirror the transactions and the sync request that it has not had yet. */
+  send(peer: Peer): void {
+    const { window, host, syncTo, phase } = this.owner;
+    if (phase !== "active" || !peer.isStreaming) return;
+    const limitBytes = window.bytesUpTo(peer.applied) + host.limits.inFlightBytes;
+    peer.sent = Math.max(peer.sent, peer.applied, window.released);
+    while (peer.sent < this.batched && window.bytesUpTo(peer.sent) < limitBytes) {
+      const runs: Run[] = [];
+      const endBytes = window.bytesUpTo(peer.sent) + BATCH_BYTES;
+      while (peer.sent < this.batched && window.bytesUpTo(peer.sent) < endBytes)
+        runs.push(window.at(++peer.sent).run);
+      this.write(peer, runs);
+    }
+    if (peer.syncAsked < syncTo && peer.sent >= syncTo) this.sync(peer);
+  }
+
+  /** Sends these transactions again. */
+  resend(peer: Peer, seqs: readonly number[]): void {
+    const { window, counters, host } = this.owner;
+    const txns = seqs.map((seq) => window.at(seq));
+    for (const txn of txns) {
+      txn.resent ??= new Map();
+      txn.resent.set(peer.node, (txn.resent.get(peer.node) ?? 0) + 1);
+    }
+    const runs = txns.map(({ run }) => run);
+    if (runs[0] === undefined) return;
+    counters.resent += runs.length;
+    const more = runs.length > 1 ? ` and ${runs.length - 1} more` : "";
+    host.mark("volume.resend", `resends ${stampText(runs[0])}${more} to ${peer.node}`);
+    this.write(peer, runs);
+  }
+
+  onAck(peer: Peer, ack: Message<"volume.ack">): void {
+    const { owner } = this;
+    owner.counters.acks++;
+    peer.silentMs = 0;
+    this.takePressure(peer, ack);
+    if (peer.isStreaming) this.takeProgress(peer, ack);
+    owner.grantLease(peer, ack.sentMs);
+    this.send(peer);
+  }
+
+  /** Takes the answer to an attach. Returns false if it is not for the current attempt. */
+  onAttached(peer: Peer, report: Message<"volume.attached">): boolean {
+    if (peer.link !== 0 || report.attempt !== peer.attempt) return false;
+    const { owner } = this;
+    peer.link = report.link;
+    peer.report = report;
+    peer.prefix = report.prefix;
+    peer.isDown = false;
+    peer.silentMs = 0;
+    this.takePressure(peer, report);
+    if (owner.phase === "active" && (peer.isClean || peer.isJoining)) this.reattach(peer, report);
+    owner.grantLease(peer, report.sentMs);
+    return true;
+  }
+
+  /** Gives up the link and any resync. Calls that were made under it fail. */
+  detach(peer: Peer, reason: string): void {
+    const wasAttached = peer.link !== 0;
+    peer.link = 0;
+    peer.attempt++;
+    peer.report = null;
+    peer.isBehind = false;
+    peer.sentMs = Number.NEGATIVE_INFINITY;
+    if (!peer.isShort) peer.reason = reason;
+    peer.resync?.tasks.stop();
+    peer.resync = null;
+    if (wasAttached) this.owner.node.calls.abandon(peer.node, reason, this.owner.map.id);
+  }
+
+  /** `elapsedMs` leaves out time in which this node itself stood still. */
+  tick(peer: Peer, nowMs: number, elapsedMs: number): void {
+    const { owner } = this;
+    const { host, window, map, syncTo } = owner;
+    peer.silentMs += elapsedMs;
+    const hasWork = peer.holds && peer.applied < this.batched;
+    if (hasWork) peer.lagMs += elapsedMs;
+    else this.progressed(peer);
+    peer.syncLagMs = peer.holds && peer.durable < peer.applied ? peer.syncLagMs + elapsedMs : 0;
+    if (host.isBacklogged(peer.node)) return;
+    if (peer.isStreaming && hasWork && peer.lagMs >= peer.resendAtMs) {
+      const seqs: number[] = [];
+      const endBytes = window.bytesUpTo(peer.applied) + BATCH_BYTES;
+      for (
+        let seq = Math.max(peer.applied, window.released) + 1;
+        seq <= peer.sent && window.bytesUpTo(seq - 1) < endBytes;
+        seq++
+      )
+        if (!peer.has(seq)) seqs.push(seq);
+      this.resend(peer, seqs);
+      peer.backoffMs = Math.min(2 * peer.backoffMs, host.limits.resendMaxMs);
+      peer.resendAtMs = peer.lagMs + peer.backoffMs * (0.75 + (host.random() % 512) / 1_024);
+    }
+    if (nowMs - peer.sentMs < host.limits.pingMs) return;
+    if (peer.link !== 0) {
+      if (peer.isStreaming && peer.durable < syncTo) this.sync(peer);
+      else
+        host.send(peer.node, {
+          kind: "volume.ping",
+          volume: map.id,
+          link: peer.link,
+          ...this.beat(peer),
+        });
+    } else if (
+      nowMs >= peer.retryMs &&
+      (owner.phase === "active" || peer.isClean || owner.isForced)
+    ) {
+      const { id: volume, name, sizeBytes, session } = map;
+      host.send(peer.node, {
+        kind: "volume.attach",
+        volume,
+        name,
+        sizeBytes,
+        session,
+        attempt: peer.attempt,
+        ...this.beat(peer),
+      });
+    }
+  }
+
+  /** From now on the mirror gets the transactions after `seq`. */
+  startAt(peer: Peer, seq: number): void {
+    peer.cut = seq;
+    peer.sent = seq;
+    peer.applied = seq;
+    peer.durable = seq;
+    peer.durableBytes = this.owner.window.bytesUpTo(seq);
+    peer.acked = [];
+    peer.syncAsked = 0;
+    peer.isFull = false;
+    peer.ahead.clear();
+    this.progressed(peer);
+    this.send(peer);
+  }
+
+  private sendAll(): void {
+    this.batched = this.owner.window.newest;
+    for (const peer of this.owner.peers) this.send(peer);
+  }
+
+  /** A clean mirror is back. Its earlier acks are void: it may have lost power meanwhile. */
+  private reattach(
+    peer: Peer,
+    { prefix, isJoined, incarnation }: Message<"volume.attached">,
+  ): void {
+    const { owner } = this;
+    const { window, map, proposed } = owner;
+    const row = (peer.isJoining && proposed !== null ? proposed : map).mirrors.find(
+      ({ node }) => node === peer.node,
+    );
+    const seq = prefix.epoch === owner.epoch ? prefix.seq : 0;
+    const isSame = row?.incarnation === incarnation && isJoined;
+    if (
+      isSame &&
+      seq >= window.released &&
+      compareStamps(prefix, owner.stampOf(seq)) === 0 &&
+      !peer.isShort
+    ) {
+      peer.reason = "";
+      this.startAt(peer, seq);
+      return;
+    }
+    peer.isShort = true;
+    peer.reason = isSame
+      ? `it came back at ${stampText(prefix)}, without writes that it had acked`
+      : "its copy was replaced or damaged";
+    owner.host.mark("volume.short-prefix", `${map.name}: ${peer.node}: ${peer.reason}`);
+    owner.renewLease();
+  }
+
+  private takeProgress(peer: Peer, { applied, durable, entries }: Message<"volume.ack">): void {
+    const { owner } = this;
+    for (const { seq, count, status } of entries) {
+      if (seq + count <= owner.window.released + 1) owner.counters.late += count;
+      if (status === "stale") owner.counters.stale += count;
+      if (status === "nospace" && mutant("volume.nospace-as-ack"))
+        peer.applied = Math.max(peer.applied, seq + count - 1);
+      if (status === "nospace") peer.isFull ||= seq + count - 1 > Math.max(applied, peer.applied);
+      else if (status === "badsum") peer.resendAtMs = Math.min(peer.resendAtMs, peer.lagMs);
+      else
+        for (let each = Math.max(seq, applied + 1, peer.applied + 1); each < seq + count; each++)
+          peer.ahead.add(each);
+    }
+    if (applied > peer.applied) {
+      peer.applied = applied;
+      peer.acked.push({ seq: applied, bytes: owner.window.bytesUpTo(applied) });
+      if (peer.isClean) peer.prefix = owner.stampOf(applied);
+      if (!entries.some(({ status }) => status === "nospace")) peer.isFull = false;
+      for (const seq of peer.ahead) if (seq <= applied) peer.ahead.delete(seq);
+      this.progressed(peer);
+    }
+    if (durable > peer.durable) {
+      peer.durable = durable;
+      const later = peer.acked.findIndex(({ seq }) => seq > durable);
+      const synced = peer.acked.splice(0, later < 0 ? peer.acked.length : later);
+      peer.durableBytes = synced.at(-1)?.bytes ?? peer.durableBytes;
+      peer.syncLagMs = 0;
+    }
+  }
+
+  private takePressure(peer: Peer, from: Message<"volume.ack" | "volume.attached">): void {
+    peer.roomBytes = from.roomBytes;
+    peer.isBehind = from.isBehind;
+    peer.allocatedBlocks = from.allocatedBlocks;
+  }
+
+  /** As in TCP, progress restarts the resend timer: a long queue is not a loss. */
+  private progressed(peer: Peer): void {
+    peer.lagMs = 0;
+    peer.backoffMs = this.owner.host.limits.resendMs;
+    peer.resendAtMs = peer.backoffMs;
+  }
+
+  private write(peer: Peer, runs: readonly Run[]): void {
+    const { host, map } = this.owner;
+    // A sync that is asked for before its transactions have left would run once for each batch.
+    const syncTo = peer.sent >= this.owner.syncTo ? this.owner.syncTo : peer.syncAsked;
+    const { epoch, sentMs, hasQuorum } = this.beat(peer);
+    peer.syncAsked = syncTo;
+    host.send(peer.node, {
+      kind: "volume.write",
+      volume: map.id,
+      link: peer.link,
+      epoch,
+      sentMs,
+      hasQuorum,
+      syncTo,
+      cut: peer.cut,
+      runs,
+    });
+  }
+
+  private sync(peer: Peer): void {
+    const { host, map, syncTo } = this.owner;
+    peer.syncAsked = syncTo;
+    host.send(peer.node, {
+      kind: "volume.sync",
+      volume: map.id,
+      link: peer.link,
+      ...this.beat(peer),
+      syncTo,
+    });
+  }
+
+  private beat(peer: Peer): { epoch: number; sentMs: number; hasQuorum: boolean } {
+    const { host, epoch, leaseUntilMs, startedMs } = this.owner;
+    const nowMs = host.nowMs();
+    peer.sentMs = nowMs;
+    return {
+      epoch,
+      sentMs: Math.floor(nowMs),
+      hasQuorum: nowMs < leaseUntilMs || nowMs - startedMs < ATTACH_GRACE_MS,
+    };
+  }
+}

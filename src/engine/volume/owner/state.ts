@@ -1,0 +1,166 @@
+/**
+ * The state of one epoch of a volume at its owner, and the quorum rules over it
+ * (docs/design/volumes.md). The other files of this folder act on it.
+ */
+import { CLOCK_MARGIN } from "../../base/effects.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
+import type { Calls } from "../calls.ts";
+import type { VolumeHost } from "../host.ts";
+import { cleanNodes } from "../map.ts";
+import type { Mirror } from "../mirror/mirror.ts";
+import { NO_STAMP, type Stamp } from "../stamp.ts";
+import { Tasks } from "../task.ts";
+import { Peer } from "./peer.ts";
+import { type Share, Window } from "./window.ts";
+
+/** What an owner needs from its node. */
+export type OwnerNode = {
+  readonly host: VolumeHost;
+  readonly calls: Calls;
+  /** The bytes in the windows of all volumes. */
+  readonly windows: { bytes: number };
+  localMirror(name: string): Mirror | undefined;
+  /** Takes a map that Paxos returned; null if the volume is gone. May close the owner. */
+  learn(id: number, map: VolumeMap | null): void;
+  /** Reads the maps again. */
+  refresh(): void;
+  /** Closes the owner and starts another epoch, above `epoch`. */
+  restart(id: number, epoch: number): void;
+};
+
+export class OwnerState {
+  readonly node: OwnerNode;
+  readonly host: VolumeHost;
+  readonly epoch: number;
+  readonly tasks = new Tasks();
+  readonly window: Window;
+  readonly shares = new Set<Share>();
+  readonly counters = {
+    resent: 0,
+    late: 0,
+    stale: 0,
+    repaired: 0,
+    resyncBytes: 0,
+    transactions: 0,
+    acks: 0,
+  };
+  phase: "attaching" | "active" | "closed" = "attaching";
+  /** `volume recover`: start from whichever mirror answers. */
+  readonly isForced: boolean;
+  readonly startedMs: number;
+  /** The committed map, and the one that is in flight. */
+  map: VolumeMap;
+  proposed: VolumeMap | null = null;
+  peers: Peer[] = [];
+  /** The prefix that this epoch started from. */
+  start: Stamp = NO_STAMP;
+  /** The newest transactions that a client was told are durable, or applied, on a write quorum. */
+  flushed = 0;
+  promisedApplied = 0;
+  /** The newest transaction that a client waits to be durable. */
+  syncTo = 0;
+  /** The owner answers clients only before this time. */
+  leaseUntilMs = 0;
+  /** Since when the volume has been suspended. */
+  suspendedMs: number | null = null;
+  isStopping = false;
+
+  constructor(node: OwnerNode, map: VolumeMap, isForced: boolean) {
+    this.node = node;
+    this.host = node.host;
+    this.epoch = map.epoch;
+    this.window = new Window(node.host.limits, node.windows);
+    this.isForced = isForced;
+    this.startedMs = node.host.nowMs();
+    this.map = map;
+    this.adopt(map);
+  }
+
+  /** Goes by a committed map. */
+  adopt(map: VolumeMap): void {
+    this.map = map;
+    this.proposed = null;
+    this.peers = map.mirrors.map(({ node, isClean, prefix, reason }) => {
+      const peer = this.peerOf(node) ?? new Peer(node as NodeId, this.host.random(), prefix);
+      if (peer.isClean !== isClean || !isClean) peer.reason = reason;
+      peer.isClean = isClean;
+      peer.isLeaving = false;
+      peer.isJoining = false;
+      if (!isClean) peer.isShort = false;
+      return peer;
+    });
+    this.renewLease();
+  }
+
+  peerOf(node: string): Peer | undefined {
+    for (const peer of this.peers) if (peer.node === node) return peer;
+    return undefined;
+  }
+
+  /** The id of transaction `seq`. Before the first one, where the epoch started. */
+  stampOf(seq: number): Stamp {
+    return seq === 0 ? this.start : { epoch: this.epoch, seq };
+  }
+
+  /** The highest value that a write quorum of the counting mirrors has reached; -1 if too few count. */
+  quorumOf(measure: (peer: Peer) => number): number {
+    return this.highestOf(this.map.writeQuorum, (peer) => (peer.counts ? measure(peer) : -1));
+  }
+
+  /** The owner's own lease is shorter than the mirror's, in case their clocks run at other rates. */
+  grantLease(peer: Peer, sentMs: number): void {
+    const untilMs = sentMs + this.host.limits.leaseMs * (1 - 2 * CLOCK_MARGIN);
+    if (untilMs <= peer.leaseUntilMs) return;
+    peer.leaseUntilMs = untilMs;
+    this.renewLease();
+  }
+
+  /** While a change is in flight, a next owner may go by either map: both must be satisfied. */
+  renewLease(): void {
+    const untilMs = (map: VolumeMap): number => {
+      const clean = cleanNodes(map);
+      return this.highestOf(Math.min(map.writeQuorum, clean.length), (peer) =>
+        clean.includes(peer.node) && (peer.counts || (peer.isJoining && !peer.isShort))
+          ? peer.leaseUntilMs
+          : 0,
+      );
+    };
+    this.leaseUntilMs =
+      this.phase === "active" ? Math.min(untilMs(this.map), untilMs(this.proposed ?? this.map)) : 0;
+  }
+
+  hasLease(): boolean {
+    return this.host.nowMs() < this.leaseUntilMs;
+  }
+
+  /** Bytes of admitted writes that a write quorum has not synced yet. */
+  notDurableBytes(): number {
+    const { window } = this;
+    return (
+      window.bytesUpTo(window.newest) -
+      Math.max(
+        0,
+        this.quorumOf((peer) => peer.durableBytes),
+      )
+    );
+  }
+
+  /** Whether a flush could be answered now. */
+  isServing(): boolean {
+    return this.hasLease() && this.quorumOf((peer) => (peer.link === 0 ? -1 : 0)) === 0;
+  }
+
+  /** The highest value that `count` peers have reached. */
+  private highestOf(count: number, measure: (peer: Peer) => number): number {
+    let best = -1;
+    for (const peer of this.peers) {
+      const value = measure(peer);
+      if (value <= best) continue;
+      let reached = 0;
+      for (const other of this.peers) if (measure(other) >= value) reached++;
+      if (reached >= count) best = value;
+    }
+    return best;
+  }
+}

@@ -1,0 +1,31 @@
+/**
+ * Commits a change of the volume map. An unknown outcome is retried until Paxos gives a definite
+ * answer: the owner must know which map holds before it goes on.
+ */
+import type { Answer } from "../../wire/messages.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
+import { sleep, type Task, until } from "../task.ts";
+import type { OwnerState } from "./state.ts";
+
+export const SWAP_MS = 1_000;
+
+/** Returns false if another owner changed the map first, or the volume was deleted. */
+export function* swapMap(owner: OwnerState, change: Partial<VolumeMap>): Task<boolean> {
+  const { host } = owner;
+  const map = { ...owner.map, ...change, version: owner.map.version + 1 };
+  owner.proposed = map;
+  owner.renewLease();
+  for (;;) {
+    const answer = yield* until<Answer>((done) =>
+      host.ask({ kind: "volume.swap", map }, SWAP_MS, done),
+    );
+    if (answer.kind === "volume.map") {
+      const isOurs = answer.map?.session === map.session && answer.map.version === map.version;
+      if (isOurs) owner.adopt(map);
+      owner.node.learn(map.id, answer.map?.id === map.id ? answer.map : null);
+      if (!isOurs) owner.node.restart(map.id, 0);
+      return isOurs;
+    }
+    yield* sleep(host, host.limits.tickMs, "map");
+  }
+}

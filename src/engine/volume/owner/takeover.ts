@@ -1,0 +1,127 @@
+/**
+ * How a new owner starts its epoch (docs/design/volumes.md). Enough clean mirrors must answer that
+ * one of them belongs to every write quorum. The one with the longest prefix is the source: it has
+ * every flushed write. One commit then makes all mirrors that differ from it stale.
+ */
+import { mutant } from "../../base/mutant.ts";
+import type { Message } from "../../wire/volume-messages.ts";
+import { answersNeeded, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
+import { compareStamps, earlierStamp, NO_STAMP, stampText } from "../stamp.ts";
+import { sleep, type Task } from "../task.ts";
+import type { Peer } from "./peer.ts";
+import type { OwnerState } from "./state.ts";
+import { swapMap } from "./swap.ts";
+
+type Answered = { readonly peer: Peer; readonly report: Message<"volume.attached"> };
+
+/** With enough answers, the others get this long, which saves them a resync. */
+const STRAGGLER_MS = 750;
+const POLL_MS = 10;
+const JOIN_MS = 5_000;
+
+/** Ends when the epoch is active, with the mirrors that stay clean; with null if another owner came first. */
+export function* takeOver(owner: OwnerState): Task<readonly Answered[] | null> {
+  const { host } = owner;
+  for (let enoughMs: number | null = null; ; ) {
+    yield* sleep(
+      host,
+      enoughMs === null && host.nowMs() - owner.startedMs > STRAGGLER_MS
+        ? host.limits.tickMs
+        : POLL_MS,
+      "takeover",
+    );
+    const answers = answersOf(owner);
+    const source = sourceOf(owner, answers);
+    enoughMs = source === null ? null : (enoughMs ?? host.nowMs());
+    if (source === null || enoughMs === null) continue;
+    const isAwaited = (peer: Peer): boolean =>
+      peer.link === 0 && !peer.isDown && (peer.isClean || owner.isForced);
+    const graceMs = owner.isForced ? host.limits.leaseMs + STRAGGLER_MS : STRAGGLER_MS;
+    if (owner.peers.some(isAwaited) && host.nowMs() - enoughMs < graceMs) continue;
+    if (owner.isForced && !(yield* joined(owner, source))) continue;
+    return yield* activate(owner, answers, source);
+  }
+}
+
+/** Why the epoch cannot start yet. */
+export function missingSource(owner: OwnerState): string {
+  const { map, peers } = owner;
+  const answers = answersOf(owner);
+  const silent = peers.filter(
+    (peer) => peer.isClean && !answers.some((each) => each.peer === peer),
+  );
+  const why = (peer: Peer): string =>
+    `${peer.node} (${peer.link !== 0 ? "its copy was replaced or damaged" : peer.reason || "no answer yet"})`;
+  const lacking = silent.length === 0 ? "" : `; missing: ${silent.map(why).join(", ")}`;
+  if (answers.length < answersNeeded(map))
+    return `${answersNeeded(map)} of the clean mirrors must answer, and ${answers.length} did${lacking}`;
+  return `no mirror that answered has the flushed write ${stampText(map.flushed)}${lacking}`;
+}
+
+/** A copy that is not the one in the map says nothing about what was flushed. */
+function answersOf({ peers, map, isForced }: OwnerState): Answered[] {
+  return peers.flatMap((peer, at) => {
+    const { report } = peer;
+    if (report === null) return [];
+    const isKnown =
+      report.isJoined &&
+      (!wasActivated(map) || report.incarnation === map.mirrors[at]?.incarnation);
+    return isForced || (peer.isClean && isKnown) ? [{ peer, report }] : [];
+  });
+}
+
+function sourceOf({ map, isForced }: OwnerState, answers: readonly Answered[]): Answered | null {
+  const newestFirst = (a: Answered, b: Answered): number =>
+    compareStamps(b.report.prefix, a.report.prefix) || compareStamps(b.report.top, a.report.top);
+  const [source] = mutant("volume.source-first-answer") ? answers : answers.toSorted(newestFirst);
+  if (source === undefined || isForced) return source ?? null;
+  const hasFlushed = compareStamps(source.report.prefix, map.flushed) >= 0;
+  return answers.length >= answersNeeded(map) && hasFlushed ? source : null;
+}
+
+/** A forced source may be in the middle of a resync, or damaged: it is declared whole. */
+function* joined({ node, map }: OwnerState, { peer, report }: Answered): Task<boolean> {
+  const call = {
+    kind: "volume.join",
+    volume: map.id,
+    link: report.link,
+    start: report.prefix,
+    cut: 0,
+  } as const;
+  return (yield* node.calls.reply(peer.node, call, JOIN_MS)).kind === "volume.done";
+}
+
+function* activate(
+  owner: OwnerState,
+  answers: readonly Answered[],
+  source: Answered,
+): Task<readonly Answered[] | null> {
+  const { map, isForced, epoch } = owner;
+  const { prefix: start, top } = source.report;
+  // Blocks after the source's prefix are part of the volume from now on, so the others need them.
+  const isEqual = ({ report }: Answered): boolean =>
+    compareStamps(report.prefix, start) === 0 &&
+    (mutant("volume.top-not-compared") ||
+      (compareStamps(report.top, start) === 0 && compareStamps(top, start) === 0));
+  const clean = answers.filter((each) => each === source || (!isForced && isEqual(each)));
+  const mirrors = map.mirrors.map((row): MirrorRow => {
+    const report = answers.find(({ peer }) => peer.node === row.node)?.report;
+    if (report !== undefined && clean.some((each) => each.report === report))
+      return { ...row, isClean: true, incarnation: report.incarnation, prefix: start, reason: "" };
+    const why =
+      report === undefined
+        ? "it did not answer the new owner"
+        : "it differed from the other mirrors at a takeover";
+    const prefix = earlierStamp(report?.prefix ?? (row.isClean ? start : row.prefix), start);
+    return { ...row, isClean: false, prefix, reason: row.isClean ? why : row.reason };
+  });
+  const history = withEpoch(map.history, epoch, isForced ? NO_STAMP : start);
+  owner.start = start;
+  if (!(yield* swapMap(owner, { mirrors, history, flushed: start }))) return null;
+  const stale = mirrors.filter(({ isClean }) => !isClean).map(({ node }) => node);
+  owner.host.mark(
+    "volume.activated",
+    `${map.name}: owns epoch ${epoch}, starting from ${stampText(start)} on ${source.peer.node}${stale.length === 0 ? "" : `; stale: ${stale.join(" ")}`}`,
+  );
+  return clean;
+}

@@ -1,0 +1,130 @@
+/**
+ * Compares mirrors, one region a call, by the checksums in their block tables or by reading the
+ * data. A block that is being written meanwhile is left out. Repair copies the newest good version
+ * of a block to the mirrors that lack it.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { BLOCK_BYTES, DATA, UNKNOWN } from "../../wire/volume-messages.ts";
+import { reasonOf } from "../calls.ts";
+import { compareAt, kindAt, stampAt, sumAt } from "../mirror/block-table.ts";
+import { SUMS_BLOCKS_MAX } from "../mirror/mirror.ts";
+import { addBlock, blocksIn, type Range, sumsMatch } from "../runs.ts";
+import type { Task } from "../task.ts";
+import type { Peer } from "./peer.ts";
+import { repairOn } from "./reads.ts";
+import { batchesOf } from "./resync.ts";
+import type { OwnerState } from "./state.ts";
+
+/** A deep comparison reads 4 MiB a call on each mirror. */
+const DEEP_BLOCKS = 1_024;
+const CALL_MS = 10_000;
+
+export type Comparison = {
+  readonly first: number;
+  readonly isDeep: boolean;
+  readonly repairs: boolean;
+};
+export type Compared = {
+  /** The first block that is not compared yet. */
+  readonly next: number;
+  readonly differing: readonly Range[];
+  readonly repaired: number;
+  /** Blocks of which none of these mirrors has a good copy. */
+  readonly lost: number;
+};
+
+type Table = { readonly peer: Peer; readonly words: Uint32Array };
+
+/** Throws UNAVAILABLE. */
+export function* compareRegion(
+  owner: OwnerState,
+  peers: readonly Peer[],
+  { first, isDeep, repairs }: Comparison,
+): Task<Compared> {
+  const { map, node, tasks, window } = owner;
+  const count = Math.min(
+    isDeep ? DEEP_BLOCKS : SUMS_BLOCKS_MAX,
+    map.sizeBytes / BLOCK_BYTES - first,
+  );
+  const settled = { epoch: owner.epoch, seq: window.released };
+  const call = { kind: "volume.sums", volume: map.id, link: 0, first, count, isDeep } as const;
+  const replies = yield* tasks.all(peers.map((peer) => node.calls.reply(peer.node, call, CALL_MS)));
+  let next = Number.POSITIVE_INFINITY;
+  const tables = replies.map((reply, at): Table => {
+    const peer = peers[at] as Peer;
+    if (reply.kind !== "volume.entries")
+      throw new EngineError(
+        "UNAVAILABLE",
+        `mirror ${peer.node} of ${map.name}: ${reasonOf(reply)}`,
+      );
+    next = Math.min(next, reply.next);
+    return { peer, words: new Uint32Array(reply.entries.slice().buffer) };
+  });
+  const differing: { first: number; count: number }[] = [];
+  /** By the mirror that has the block, then by the one that lacks it. */
+  const copies = new Map(
+    tables.map((from) => [
+      from,
+      new Map(tables.map((to) => [to, [] as { first: number; count: number }[]])),
+    ]),
+  );
+  let lost = 0;
+  for (let index = 0; index < count; index++) {
+    if (tables.every(({ words }) => isSame(words, (tables[0] as Table).words, index))) continue;
+    if (tables.some(({ words }) => compareAt(words, index, settled) > 0)) continue;
+    addBlock(differing, first + index);
+    const best = newestGood(tables, index);
+    if (best === null) lost++;
+    else
+      for (const to of tables)
+        if (!isSame(to.words, best.words, index))
+          addBlock(copies.get(best)?.get(to) ?? [], first + index);
+  }
+  const repaired = new Set<number>();
+  for (const [from, targets] of repairs ? copies : [])
+    for (const [to, ranges] of targets)
+      for (const batch of batchesOf(ranges))
+        for (const run of yield* copyBetween(owner, from.peer, to.peer, batch))
+          for (let block = run.first; block < run.first + run.count; block++) repaired.add(block);
+  return { next, differing, repaired: Math.min(repaired.size, blocksIn(differing)), lost };
+}
+
+/** By content: a hole and a zeroed block are the same. An unknown block equals nothing. */
+function isSame(a: Uint32Array, b: Uint32Array, index: number): boolean {
+  const [left, right] = [kindAt(a, index), kindAt(b, index)];
+  if (left === UNKNOWN || right === UNKNOWN) return false;
+  return left === DATA || right === DATA
+    ? left === right && sumAt(a, index) === sumAt(b, index)
+    : true;
+}
+
+/** Null if only an older version is left: that must not replace a newer one, even a damaged one. */
+function newestGood(tables: readonly Table[], index: number): Table | null {
+  const isNewest = (table: Table): boolean =>
+    tables.every(({ words }) => compareAt(words, index, stampAt(table.words, index)) <= 0);
+  const good = tables.filter((table) => kindAt(table.words, index) !== UNKNOWN && isNewest(table));
+  const votes = (table: Table): number =>
+    good.filter(({ words }) => isSame(words, table.words, index)).length;
+  return good.toSorted((a, b) => votes(b) - votes(a))[0] ?? null;
+}
+
+/** Returns the ranges that were repaired. */
+function* copyBetween(
+  owner: OwnerState,
+  from: Peer,
+  to: Peer,
+  ranges: readonly Range[],
+): Task<readonly Range[]> {
+  const { map, node } = owner;
+  if (!from.isReadable || !to.isReadable) return [];
+  const reply = yield* node.calls.reply(
+    from.node,
+    { kind: "volume.read", volume: map.id, link: from.link, ranges },
+    CALL_MS,
+  );
+  const runs =
+    reply.kind === "volume.data"
+      ? reply.runs.filter((run) => run.kind !== UNKNOWN && sumsMatch(map.id, run))
+      : [];
+  return runs.length > 0 && (yield* repairOn(owner, to, to.link, runs)) ? runs : [];
+}

@@ -1,0 +1,130 @@
+/**
+ * The owner's window: the transactions that not every mirror has applied yet, oldest first.
+ * Each is charged to exactly one client until it is released. A client may hold a fixed floor plus
+ * as much as is still free, so one greedy client settles at half and a newcomer always finds room.
+ * Hot path.
+ */
+import { mutant } from "../../base/mutant.ts";
+import { BLOCK_BYTES, type Run, SUM_BYTES } from "../../wire/volume-messages.ts";
+import { type Client, WRITE_BLOCKS_MAX } from "../disk.ts";
+import type { VolumeLimits } from "../host.ts";
+
+export type Share = { readonly client: Client; bytes: number; isSlowed: boolean };
+
+export type Txn = {
+  readonly run: Run;
+  readonly share: Share;
+  readonly bytes: number;
+  /** The bytes of all transactions of this epoch up to and including this one. */
+  readonly endBytes: number;
+  readonly admittedMs: number;
+  isAnswered: boolean;
+  /** How often it was sent again, by mirror. */
+  resent: Map<string, number> | null;
+};
+
+/** What a transaction and each of its blocks cost in memory, beside the body. */
+const TXN_BYTES = 256;
+const INDEX_BYTES = 32;
+export const costOf = (count: number, body: Uint8Array): number =>
+  TXN_BYTES + count * INDEX_BYTES + body.length;
+/** One write of the largest size. */
+const FLOOR_BYTES = TXN_BYTES + WRITE_BLOCKS_MAX * (INDEX_BYTES + SUM_BYTES + BLOCK_BYTES);
+/** The rest of the window is kept for the floors. */
+const SHARED_PART = 3 / 4;
+
+export class Window {
+  bytes = 0;
+  /** The window holds the transactions `(released, newest]`. */
+  released = 0;
+  newest = 0;
+  private releasedBytes = 0;
+  private txns: (Txn | undefined)[] = [];
+  /** The index of transaction `released + 1` in `txns`. */
+  private head = 0;
+  /** The newest transaction of each block. */
+  private readonly byBlock = new Map<number, Txn>();
+  private readonly limits: VolumeLimits;
+  /** Shared by the windows of all volumes of this node. */
+  private readonly node: { bytes: number };
+
+  constructor(limits: VolumeLimits, node: { bytes: number }) {
+    this.limits = limits;
+    this.node = node;
+  }
+
+  get count(): number {
+    return this.newest - this.released;
+  }
+
+  fits(share: Share, bytes: number): boolean {
+    const { windowBytes, nodeWindowBytes } = this.limits;
+    const free = Math.min(
+      windowBytes * SHARED_PART - this.bytes,
+      nodeWindowBytes - this.node.bytes,
+    );
+    return (
+      this.bytes + bytes <= windowBytes && share.bytes + bytes <= FLOOR_BYTES + Math.max(0, free)
+    );
+  }
+
+  /** The run's `seq` must be `newest + 1`. */
+  add(run: Run, share: Share, nowMs: number): Txn {
+    const bytes = costOf(run.count, run.body);
+    this.bytes += bytes;
+    this.node.bytes += bytes;
+    share.bytes += bytes;
+    const txn = {
+      run,
+      share,
+      bytes,
+      endBytes: this.releasedBytes + this.bytes,
+      admittedMs: nowMs,
+      isAnswered: false,
+      resent: null,
+    };
+    this.txns.push(txn);
+    this.newest++;
+    for (let block = run.first; block < run.first + run.count; block++)
+      this.byBlock.set(block, txn);
+    return txn;
+  }
+
+  /** `seq` must be in the window. */
+  at(seq: number): Txn {
+    return this.txns[this.head + seq - this.released - 1] as Txn;
+  }
+
+  newestOf(block: number): Txn | undefined {
+    return this.byBlock.get(block);
+  }
+
+  /** The bytes of the transactions up to and including `seq`, counting from the epoch's start. */
+  bytesUpTo(seq: number): number {
+    return seq <= this.released ? this.releasedBytes : this.at(seq).endBytes;
+  }
+
+  all(): Txn[] {
+    return this.txns.slice(this.head) as Txn[];
+  }
+
+  release(upTo: number): void {
+    const isAll = upTo === this.newest;
+    if (isAll) this.byBlock.clear();
+    for (; this.released < upTo; this.released++) {
+      const txn = this.txns[this.head] as Txn;
+      const { run, share, bytes } = txn;
+      this.txns[this.head++] = undefined;
+      this.bytes -= bytes;
+      this.node.bytes -= bytes;
+      this.releasedBytes += bytes;
+      if (!mutant("volume.share-not-credited")) share.bytes -= bytes;
+      if (isAll) continue;
+      for (let block = run.first; block < run.first + run.count; block++)
+        if (this.byBlock.get(block) === txn) this.byBlock.delete(block);
+    }
+    if (this.head < this.txns.length / 2) return;
+    this.txns = this.txns.slice(this.head);
+    this.head = 0;
+  }
+}

@@ -1,0 +1,191 @@
+/**
+ * Admission of writes: a write becomes a transaction once its client's share has room, the mirrors
+ * have space and keep up, and its partial blocks are merged with their current content. Until then
+ * it waits, and its connection is not read. Mirrors only ever see whole blocks. Hot path.
+ */
+import { BLOCK_BYTES, DATA, HOLE } from "../../wire/volume-messages.ts";
+import type { IoError, Write } from "../disk.ts";
+import { dataOffset, fillSums, overlaps, rangeText } from "../runs.ts";
+import { stampText } from "../stamp.ts";
+import { type Answers, isOverdue, type Need } from "./answers.ts";
+import type { Peer } from "./peer.ts";
+import type { Reads } from "./reads.ts";
+import type { Replicator } from "./replicator.ts";
+import type { OwnerState } from "./state.ts";
+import { costOf, type Share } from "./window.ts";
+
+type Waiting = {
+  readonly share: Share;
+  readonly write: Write;
+  readonly sinceMs: number;
+  /** Of its partial blocks. Another write to them sets it back to `unread`. */
+  edges: "unread" | "reading" | "overtaken" | "merged" | "failed";
+};
+type Parts = { readonly answers: Answers; readonly reads: Reads; readonly replicator: Replicator };
+
+const roomOf = (peer: Peer): number => peer.roomBytes;
+
+export class Writes {
+  private readonly owner: OwnerState;
+  private readonly parts: Parts;
+  /** At most one for each client, oldest first. */
+  private waiting: Waiting[] = [];
+  private isRetrying = false;
+
+  constructor(owner: OwnerState, parts: Parts) {
+    this.owner = owner;
+    this.parts = parts;
+  }
+
+  /** Returns false if the write has to wait. */
+  submit(share: Share, write: Write): boolean {
+    const hasEdges = write.keepHead + write.keepTail > 0;
+    const entry: Waiting = {
+      share,
+      write,
+      sinceMs: this.owner.host.nowMs(),
+      edges: hasEdges ? "unread" : "merged",
+    };
+    if (this.attempt(entry)) return true;
+    share.isSlowed = true;
+    this.waiting.push(entry);
+    return false;
+  }
+
+  /** Tries the waiting writes again. */
+  retry(): void {
+    if (this.waiting.length === 0 || this.isRetrying) return;
+    this.isRetrying = true;
+    for (const entry of [...this.waiting])
+      if (this.waiting.includes(entry) && this.attempt(entry)) this.resume(entry);
+    this.isRetrying = false;
+  }
+
+  expire(nowMs: number): void {
+    for (const entry of this.waiting.filter(({ sinceMs }) =>
+      isOverdue(this.owner, sinceMs, nowMs),
+    )) {
+      entry.write.done("EIO");
+      this.resume(entry);
+    }
+  }
+
+  forget(share: Share): void {
+    this.waiting = this.waiting.filter((entry) => entry.share !== share);
+  }
+
+  private resume({ share }: Waiting): void {
+    this.forget(share);
+    share.isSlowed = false;
+    share.client.resume();
+  }
+
+  /** Returns whether the write was admitted or has failed. */
+  private attempt(entry: Waiting): boolean {
+    const { owner } = this;
+    const { write, share } = entry;
+    const { window } = owner;
+    const bytes = costOf(write.count, write.body);
+    const roomBytes = owner.quorumOf(roomOf);
+    if (owner.phase !== "active" || roomBytes < 0 || !window.fits(share, bytes)) return false;
+    for (const peer of owner.peers) if (peer.isBehind && peer.holds) return false;
+    // Until a checkpoint, every byte takes space twice: in the journal and in an extent.
+    if (write.kind === DATA && roomBytes < 2 * (window.bytes + bytes)) {
+      const isStuck = owner.quorumOf((peer) => (peer.isFull ? -1 : 0)) < 0;
+      return (window.count === 0 || isStuck) && fail(write, "ENOSPC");
+    }
+    if (entry.edges === "unread") this.readEdges(entry);
+    if (entry.edges === "failed") return fail(write, "EIO");
+    if (entry.edges !== "merged") return false;
+    this.admit(entry, this.needOf(roomBytes));
+    return true;
+  }
+
+  /** On a nearly full disk a write is answered only when it is applied, so ENOSPC reaches its client. */
+  private needOf(roomBytes: number): Need {
+    const { map, host } = this.owner;
+    if (map.answer === "durable") return "durable";
+    return map.answer === "applied" || roomBytes < 4 * host.limits.windowBytes
+      ? "applied"
+      : "lease";
+  }
+
+  private admit(entry: Waiting, need: Need): void {
+    const { owner } = this;
+    const { window, host, map } = owner;
+    const { answers, replicator } = this.parts;
+    const { kind, first, count, body, done } = entry.write;
+    if (kind === HOLE && this.isUntouched(entry.write)) {
+      answers.when("lease", 0, done);
+      return;
+    }
+    const run = { kind, first, count, epoch: owner.epoch, seq: window.newest + 1, body };
+    if (kind === DATA) fillSums(map.id, run);
+    const txn = window.add(run, entry.share, entry.sinceMs);
+    owner.counters.transactions++;
+    for (const other of this.waiting) {
+      if (
+        other === entry ||
+        other.write.keepHead + other.write.keepTail === 0 ||
+        !overlaps(other.write, run)
+      )
+        continue;
+      if (other.edges === "reading") other.edges = "overtaken";
+      if (other.edges === "merged") other.edges = "unread";
+    }
+    if (host.isTracing)
+      host.mark("volume.admitted", `${stampText(run)} ${rangeText(run)} enters the window`);
+    replicator.plan(need !== "lease");
+    answers.when(need, run.seq, (error) => {
+      txn.isAnswered = true;
+      done(error);
+    });
+  }
+
+  /** Trimming blocks that were never written changes nothing, and mkfs trims the whole volume. */
+  private isUntouched(write: Write): boolean {
+    const { owner } = this;
+    const peer = owner.peerOf(owner.host.self);
+    if (
+      peer?.isReadable !== true ||
+      owner.node.localMirror(owner.map.name)?.isUntouched(peer.link, write) !== true
+    )
+      return false;
+    for (
+      let block = write.first;
+      owner.window.count > 0 && block < write.first + write.count;
+      block++
+    )
+      if (owner.window.newestOf(block) !== undefined) return false;
+    return true;
+  }
+
+  /** Fills the bytes that the write keeps. Usually that is done when this returns. */
+  private readEdges(entry: Waiting): void {
+    const { first, count, body, keepHead, keepTail } = entry.write;
+    const edges = [
+      { index: 0, from: 0, to: keepHead },
+      { index: count - 1, from: BLOCK_BYTES - keepTail, to: BLOCK_BYTES },
+    ].filter(({ from, to }) => from < to);
+    let left = edges.length;
+    let isFailed = false;
+    let hasReturned = false;
+    entry.edges = "reading";
+    for (const { index, from, to } of edges) {
+      const block = new Uint8Array(BLOCK_BYTES);
+      this.parts.reads.read({ first: first + index, count: 1 }, block, 0, (error) => {
+        body.set(block.subarray(from, to), dataOffset(entry.write, index) + from);
+        isFailed ||= error !== null;
+        if (--left > 0) return;
+        entry.edges = entry.edges === "overtaken" ? "unread" : isFailed ? "failed" : "merged";
+        if (hasReturned) this.retry();
+      });
+    }
+    hasReturned = true;
+  }
+}
+
+function fail({ done }: Write, error: IoError): true {
+  done(error);
+  return true;
+}

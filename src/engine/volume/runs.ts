@@ -1,0 +1,88 @@
+/**
+ * Checksums and slices of runs. The owner computes one CRC-32 for each block, seeded with the
+ * volume and the block number, so a correct block in the wrong place fails too. The same four
+ * bytes are checked when a mirror receives the block and whenever anyone reads it.
+ */
+import { crc32 } from "node:zlib";
+import { readU32be, writeU32be } from "../base/bytes.ts";
+import { BLOCK_BYTES, bodyBytes, DATA, type Run, SUM_BYTES } from "../wire/volume-messages.ts";
+
+/** Blocks `[first, first + count)`. */
+export type Range = { readonly first: number; readonly count: number };
+/** So many consecutive blocks of one kind. */
+export type Extent = { readonly kind: number; readonly count: number };
+
+export const blockSum = (volume: number, block: number, bytes: Uint8Array, at: number): number =>
+  crc32(bytes.subarray(at, at + BLOCK_BYTES), (volume ^ block) >>> 0);
+
+/** Where the data of the run's block number `index` starts in its body. */
+export const dataOffset = ({ count }: Range, index: number): number =>
+  count * SUM_BYTES + index * BLOCK_BYTES;
+
+export function fillSums(volume: number, run: Run): void {
+  for (let index = 0; index < run.count; index++) {
+    const sum = blockSum(volume, run.first + index, run.body, dataOffset(run, index));
+    writeU32be(run.body, index * SUM_BYTES, sum);
+  }
+}
+
+export function sumsMatch(volume: number, run: Run): boolean {
+  if (run.kind !== DATA) return true;
+  for (let index = 0; index < run.count; index++) {
+    const sum = blockSum(volume, run.first + index, run.body, dataOffset(run, index));
+    if (sum !== readU32be(run.body, index * SUM_BYTES)) return false;
+  }
+  return true;
+}
+
+/** The part of a run that lies in `range`. */
+export function sliceRun(run: Run, { first, count }: Range): Run {
+  if (count === run.count) return run;
+  const body = new Uint8Array(bodyBytes(run.kind, count));
+  if (run.kind === DATA) {
+    const [from, to] = [first - run.first, first - run.first + count];
+    body.set(run.body.subarray(from * SUM_BYTES, to * SUM_BYTES));
+    body.set(run.body.subarray(dataOffset(run, from), dataOffset(run, to)), count * SUM_BYTES);
+  }
+  return { kind: run.kind, first, count, epoch: run.epoch, seq: run.seq, body };
+}
+
+/** Copies `count` blocks of a run, from block `first` on, to `target` at `at`. */
+export function copyBlocks(
+  run: Run,
+  first: number,
+  count: number,
+  target: Uint8Array,
+  at: number,
+): void {
+  const from = dataOffset(run, first - run.first);
+  if (run.kind === DATA) target.set(run.body.subarray(from, from + count * BLOCK_BYTES), at);
+  else target.fill(0, at, at + count * BLOCK_BYTES);
+}
+
+/** Appends a block to a list of ascending ranges. */
+export function addBlock(ranges: { first: number; count: number }[], block: number): void {
+  const last = ranges[ranges.length - 1];
+  if (last !== undefined && last.first + last.count === block) last.count++;
+  else ranges.push({ first: block, count: 1 });
+}
+
+export function addExtent(
+  extents: { kind: number; count: number }[],
+  kind: number,
+  count: number,
+): void {
+  const last = extents[extents.length - 1];
+  if (last?.kind === kind) last.count += count;
+  else extents.push({ kind, count });
+}
+
+export const blocksIn = (ranges: readonly Range[]): number =>
+  ranges.reduce((sum, { count }) => sum + count, 0);
+
+export const overlaps = (a: Range, b: Range): boolean =>
+  a.first < b.first + b.count && b.first < a.first + a.count;
+
+/** `[4096, 8192)`, in bytes. */
+export const rangeText = ({ first, count }: Range): string =>
+  `[${first * BLOCK_BYTES}, ${(first + count) * BLOCK_BYTES})`;

@@ -1,0 +1,188 @@
+/**
+ * What `cairn volume status` and `cairn volume txns` show, as plain objects (docs/volumes.md).
+ */
+import { BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
+import type { VolumeLimits } from "./host.ts";
+import { cleanNodes } from "./map.ts";
+import type { Peer, ResyncFigures } from "./owner/peer.ts";
+import type { OwnerState } from "./owner/state.ts";
+import { missingSource } from "./owner/takeover.ts";
+import type { Txn } from "./owner/window.ts";
+import { stampText } from "./stamp.ts";
+
+export type MirrorStatus = {
+  readonly id: string;
+  readonly node: string;
+  readonly state: "clean" | "stale" | "resyncing";
+  readonly dirtyBytes: number;
+  readonly prefix: string;
+  readonly pending: number;
+  readonly lagMs: number;
+  readonly reason: string | null;
+  readonly isAttached: boolean;
+  readonly reads: number;
+  /** The resync that is running, or else the last one of this epoch. */
+  readonly resync: ResyncFigures | null;
+};
+
+export type VolumeStatus = {
+  readonly name: string;
+  readonly sizeBytes: number;
+  /** Null while no owner answers. */
+  readonly allocatedBytes: number | null;
+  readonly epoch: number;
+  readonly owner: string;
+  readonly writeQuorum: number;
+  readonly state: "ok" | "degraded" | "suspended";
+  readonly answer: string;
+  /** Why it is suspended. */
+  readonly reason: string | null;
+  readonly window: { bytes: number; bytesMax: number; count: number; notDurableBytes: number };
+  readonly mirrors: readonly MirrorStatus[];
+  readonly clients: readonly { id: string; bytes: number; unreadBytes: number; slowed: boolean }[];
+  readonly counters: Readonly<Record<keyof OwnerState["counters"], number>>;
+};
+
+export type TxnStatus = {
+  readonly id: string;
+  readonly kind: string;
+  readonly offset: number;
+  readonly bytes: number;
+  readonly ageMs: number;
+  readonly client: string;
+  readonly copies: Readonly<Record<string, string>>;
+  readonly tries: Readonly<Record<string, number>>;
+  readonly answered: boolean;
+};
+
+const KIND_NAMES = ["hole", "data", "zero", "unknown"];
+
+/** What the map alone says: of a volume that was never used, or with a reason of one without an owner. */
+export function mapStatus(
+  map: VolumeMap,
+  limits: VolumeLimits,
+  reason: string | null,
+): VolumeStatus {
+  const { name, sizeBytes, epoch, owner, writeQuorum, answer } = map;
+  return {
+    name,
+    sizeBytes,
+    allocatedBytes: epoch === 0 ? 0 : null,
+    epoch,
+    owner,
+    writeQuorum,
+    state: reason === null ? "ok" : "suspended",
+    answer,
+    reason,
+    window: { bytes: 0, bytesMax: limits.windowBytes, count: 0, notDurableBytes: 0 },
+    mirrors: map.mirrors.map((row) => ({
+      id: row.node,
+      node: row.node,
+      state: row.isClean ? "clean" : "stale",
+      dirtyBytes: 0,
+      prefix: stampText(row.prefix),
+      pending: 0,
+      lagMs: 0,
+      reason: row.reason || null,
+      isAttached: false,
+      reads: 0,
+      resync: null,
+    })),
+    clients: [],
+    counters: {
+      resent: 0,
+      late: 0,
+      stale: 0,
+      repaired: 0,
+      resyncBytes: 0,
+      transactions: 0,
+      acks: 0,
+    },
+  };
+}
+
+export function ownerStatus(owner: OwnerState): VolumeStatus {
+  const { map, window, peers, host } = owner;
+  const known = mapStatus(map, host.limits, suspensionOf(owner));
+  const isWhole = peers.every((peer) => peer.isReadable);
+  const allocated = peers.filter((peer) => peer.isReadable).map((peer) => peer.allocatedBlocks);
+  return {
+    ...known,
+    allocatedBytes: allocated.length === 0 ? null : Math.max(...allocated) * BLOCK_BYTES,
+    state: known.state === "ok" && !isWhole ? "degraded" : known.state,
+    window: {
+      ...known.window,
+      bytes: window.bytes,
+      count: window.count,
+      notDurableBytes: owner.notDurableBytes(),
+    },
+    mirrors: peers.map(mirrorStatus),
+    clients: [...owner.shares].map(({ client, bytes, isSlowed }) => ({
+      id: client.id,
+      bytes,
+      unreadBytes: client.unreadBytes(),
+      slowed: isSlowed,
+    })),
+    counters: { ...owner.counters },
+  };
+}
+
+function suspensionOf(owner: OwnerState): string | null {
+  if (owner.phase !== "active") return missingSource(owner);
+  if (owner.isServing()) return null;
+  const { map, peers } = owner;
+  const missing = peers.filter(
+    (peer) => !peer.isReadable || peer.leaseUntilMs <= owner.host.nowMs(),
+  );
+  const why = (peer: Peer): string =>
+    `${peer.node} (${peer.resync !== null ? "resyncing" : peer.reason || "it does not answer"})`;
+  const waits = owner.proposed === null ? "" : "; a change of the map waits for a Paxos quorum";
+  return `writes need ${map.writeQuorum} clean mirrors, and the map has ${cleanNodes(map).length}; missing: ${missing.map(why).join(", ") || "none"}${waits}`;
+}
+
+function mirrorStatus(peer: Peer): MirrorStatus {
+  const { node, resync, isClean } = peer;
+  const running =
+    resync === null
+      ? null
+      : { changedBytes: resync.changedBytes, sentBytes: resync.sentBytes, ms: resync.ms };
+  return {
+    id: node,
+    node,
+    state: isClean ? "clean" : resync === null ? "stale" : "resyncing",
+    dirtyBytes: isClean
+      ? 0
+      : running === null
+        ? peer.dirtyBytes
+        : Math.max(0, running.changedBytes - running.sentBytes),
+    prefix: stampText(peer.prefix),
+    pending: peer.pending + (peer.isStreaming ? Math.max(0, peer.sent - peer.applied) : 0),
+    lagMs: Math.round(peer.lagMs),
+    reason: peer.isReadable ? null : peer.reason || null,
+    isAttached: peer.link !== 0,
+    reads: peer.reads,
+    resync: running ?? peer.lastResync,
+  };
+}
+
+export function txnStatus(
+  owner: OwnerState,
+  { run, share, admittedMs, resent, isAnswered }: Txn,
+): TxnStatus {
+  const copyOn = (peer: Peer): string => {
+    if (!peer.holds) return "excused";
+    if (run.seq <= peer.durable) return "durable";
+    return peer.has(run.seq) ? "applied" : run.seq <= peer.sent ? "sent" : "queued";
+  };
+  return {
+    id: stampText(run),
+    kind: KIND_NAMES[run.kind] ?? "",
+    offset: run.first * BLOCK_BYTES,
+    bytes: run.count * BLOCK_BYTES,
+    ageMs: Math.round(owner.host.nowMs() - admittedMs),
+    client: share.client.id,
+    copies: Object.fromEntries(owner.peers.map((peer) => [peer.node, copyOn(peer)])),
+    tries: Object.fromEntries([...(resent ?? [])].map(([node, count]) => [node, count + 1])),
+    answered: isAnswered,
+  };
+}

@@ -1,0 +1,135 @@
+/**
+ * Decides when this node claims a volume. A clean mirror that stops hearing from the owner first
+ * asks the other clean mirrors. It claims only if enough of them agree for a takeover to succeed,
+ * so one node with a bad link cannot depose a working owner. A volume that was never used has no
+ * owner, and costs nothing, until a client or an operator wakes it.
+ */
+import type { NodeId } from "../base/ids.ts";
+import type { Answer } from "../wire/messages.ts";
+import type { VolumeMap } from "../wire/volume-messages.ts";
+import type { Calls } from "./calls.ts";
+import type { VolumeHost } from "./host.ts";
+import { answersNeeded, cleanNodes } from "./map.ts";
+import { SWAP_MS } from "./owner/swap.ts";
+import { sleep, type Task, Tasks, until } from "./task.ts";
+
+export type WatchNode = {
+  readonly host: VolumeHost;
+  readonly calls: Calls;
+  /** Takes the map that Paxos returned for a claim; `isWon` if it is the one that was proposed. */
+  claimed(id: number, map: VolumeMap | null, how: { isWon: boolean; isForced: boolean }): void;
+  refresh(): void;
+};
+
+/** Candidates go one after the other, in the order of the map. */
+const STAGGER_MS = 200;
+const POLL_MS = 200;
+
+export class Watch {
+  map: VolumeMap;
+  /** `volume recover`: the next claim is forced, with an epoch above this one. */
+  forcedAbove: number | null = null;
+  private readonly node: WatchNode;
+  private readonly tasks = new Tasks();
+  private isAwake = false;
+  private isBusy = false;
+  /** The owner counts as alive until then. */
+  private heard: { from: string; untilMs: number };
+
+  constructor(node: WatchNode, map: VolumeMap) {
+    this.node = node;
+    this.map = map;
+    this.heard = { from: map.owner, untilMs: node.host.nowMs() + node.host.limits.leaseMs };
+  }
+
+  get isActive(): boolean {
+    return this.isAwake || this.map.epoch > 0;
+  }
+
+  /** Takes a newer map. A new owner gets time to make itself heard. */
+  update(map: VolumeMap): void {
+    if (map.version <= this.map.version) return;
+    if (map.epoch > this.map.epoch) this.hear(map.owner);
+    this.map = map;
+  }
+
+  wake(): void {
+    if (!this.isActive) this.hear(this.map.owner);
+    this.isAwake = true;
+  }
+
+  hear(from: string): void {
+    const { host } = this.node;
+    this.heard = { from, untilMs: host.nowMs() + host.limits.leaseMs };
+  }
+
+  /** The connection to this node broke, or it gave up the volume. */
+  lost(peer: NodeId): void {
+    if (this.heard.from === peer) this.heard.untilMs = 0;
+  }
+
+  hearsOwner(): boolean {
+    return this.node.host.nowMs() < this.heard.untilMs;
+  }
+
+  /** Called while this node runs no owner for the volume. */
+  tick(): void {
+    const { self } = this.node.host;
+    if (this.isBusy || !this.isActive) return;
+    const isOurs = this.map.owner === self || this.forcedAbove !== null;
+    if (!isOurs && (this.hearsOwner() || !cleanNodes(this.map).includes(self))) return;
+    this.isBusy = true;
+    this.tasks.run(isOurs ? this.claim(this.map) : this.campaign(), () => {
+      this.isBusy = false;
+    });
+  }
+
+  close(): void {
+    this.tasks.stop();
+  }
+
+  private *campaign(): Task {
+    const { host, calls } = this.node;
+    const { map } = this;
+    const others = cleanNodes(map).filter((node) => node !== host.self);
+    const rank = cleanNodes(map)
+      .filter((node) => node !== map.owner)
+      .indexOf(host.self);
+    yield* sleep(host, rank * STAGGER_MS, "campaign");
+    if (this.hearsOwner()) return;
+    const replies = yield* this.tasks.all(
+      others.map((node) => calls.reply(node, { kind: "volume.poll", volume: map.id }, POLL_MS)),
+    );
+    const deaf =
+      1 + replies.filter((reply) => reply.kind === "volume.polled" && !reply.hearsOwner).length;
+    if (this.hearsOwner()) return;
+    if (deaf >= answersNeeded(map)) return yield* this.claim(map);
+    this.node.refresh(); // the clean mirrors may be others by now
+    yield* sleep(host, host.limits.pingMs, "campaign");
+  }
+
+  private *claim(before: VolumeMap): Task {
+    const { host } = this.node;
+    const { forcedAbove } = this;
+    const epoch = Math.max(before.epoch, forcedAbove ?? 0) + 1;
+    const map = {
+      ...before,
+      version: before.version + 1,
+      owner: host.self,
+      epoch,
+      session: host.random(),
+    };
+    const answer = yield* until<Answer>((done) =>
+      host.ask({ kind: "volume.swap", map }, SWAP_MS, done),
+    );
+    // After an unknown outcome, the next claim finds out: it fails and returns the map.
+    if (answer.kind !== "volume.map") return yield* sleep(host, host.limits.tickMs, "campaign");
+    const isWon = answer.map?.session === map.session;
+    const isForced = forcedAbove !== null && this.forcedAbove !== null;
+    if (isWon) {
+      this.forcedAbove = null;
+      host.mark("volume.claimed", `${map.name}: claims epoch ${epoch}`);
+    }
+    this.node.claimed(map.id, answer.map?.id === map.id ? answer.map : null, { isWon, isForced });
+  }
+}

@@ -1,0 +1,209 @@
+/**
+ * The messages of block volumes (docs/design/volumes.md), tags 200 to 219.
+ * `volumeRequests` and `volumeAnswers` read and change volume maps through Paxos.
+ * `volumeMessages` are one-way messages on the volume links, which have a table of their own.
+ */
+import { EngineError } from "../base/errors.ts";
+import {
+  bytes,
+  type Field,
+  flag,
+  type Infer,
+  list,
+  type MessageOf,
+  messages,
+  nullable,
+  struct,
+  text,
+  u8,
+  u32,
+  u53,
+} from "./codec.ts";
+
+export const BLOCK_BYTES = 4_096;
+export const SUM_BYTES = 4;
+export const VOLUMES_MAX = 256;
+export const MIRRORS_MAX = 9;
+export const HISTORY_MAX = 64;
+/** Runs, ranges or extents in one message. */
+export const ITEMS_MAX = 4_096;
+/** Blocks of one run with data (1 MiB), and of one without (32 MiB). */
+export const DATA_BLOCKS_MAX = 256;
+export const EMPTY_BLOCKS_MAX = 8_192;
+const JSON_BYTES_MAX = 4 * 1_024 * 1_024;
+const ENTRIES_BYTES_MAX = 1_024 * 1_024;
+
+/** What a block holds. `UNKNOWN`: this mirror has no good copy, and never serves it. */
+export const HOLE = 0;
+export const DATA = 1;
+export const ZERO = 2;
+export const UNKNOWN = 3;
+
+/** Consecutive blocks of one kind and one stamp: a transaction, or a copy of its result. */
+export type Run = {
+  readonly kind: number;
+  readonly first: number;
+  readonly count: number;
+  readonly epoch: number;
+  readonly seq: number;
+  /** For `DATA`, one checksum for each block and then the blocks. Otherwise empty. */
+  readonly body: Uint8Array;
+};
+
+export const NO_BODY: Uint8Array = new Uint8Array(0);
+export const bodyBytes = (kind: number, count: number): number =>
+  kind === DATA ? count * (SUM_BYTES + BLOCK_BYTES) : 0;
+
+const run: Field<Run> = {
+  write(to, { kind, first, count, epoch, seq, body }) {
+    to.u8(kind);
+    to.u32(first);
+    to.u32(count);
+    to.u32(epoch);
+    to.u53(seq);
+    to.raw(body);
+  },
+  read(from, what) {
+    const kind = from.u8(what);
+    const first = from.u32(what);
+    const count = from.u32(what);
+    if (kind > UNKNOWN || count > (kind === DATA ? DATA_BLOCKS_MAX : EMPTY_BLOCKS_MAX))
+      throw new EngineError("FRAME_CORRUPT", `${what}: a run of kind ${kind} with ${count} blocks`);
+    const epoch = from.u32(what);
+    const seq = from.u53(what);
+    return { kind, first, count, epoch, seq, body: from.take(bodyBytes(kind, count), what) };
+  },
+};
+
+export const stampField = struct({ epoch: u32, seq: u53 });
+const node = text(32);
+const name = text(64);
+const reason = text(1_024);
+const runs = list(run, ITEMS_MAX);
+const ranges = list(struct({ first: u32, count: u32 }), ITEMS_MAX);
+
+export const volumeMapFields = {
+  /** Random. A volume that is deleted and created again under the same name has another one. */
+  id: u53,
+  name,
+  sizeBytes: u53,
+  writeQuorum: u8,
+  /** When a plain write is answered: `window`, `applied` or `durable`. */
+  answer: text(8),
+  /** The store version that created the volume. */
+  created: u53,
+  /** Rises by one with each change. Every change is a compare-and-swap on it. */
+  version: u53,
+  owner: node,
+  /** 0 until the volume is first used. */
+  epoch: u32,
+  /** Random for each epoch, so that a rolled-back cluster cannot reuse an epoch number. */
+  session: u53,
+  /** The newest flush that was answered before the last change. */
+  flushed: stampField,
+  /** Each entry says that `epoch` started from `from`: older epochs count no further than that. */
+  history: list(struct({ epoch: u32, from: stampField }), HISTORY_MAX),
+  mirrors: list(
+    struct({ node, isClean: flag, incarnation: u53, prefix: stampField, reason }),
+    MIRRORS_MAX,
+  ),
+};
+export type VolumeMap = Infer<typeof volumeMapFields>;
+const map = struct(volumeMapFields);
+const ids = list(u53, ITEMS_MAX);
+
+export const volumeRequests = {
+  "volume.create": [200, { map }],
+  /** Replaces the map whose version is one lower. */
+  "volume.swap": [201, { map }],
+  "volume.delete": [202, { name, id: u53 }],
+  /** `stored`: the volumes that the asking node has folders for. */
+  "volume.list": [203, { local: flag, stored: ids }],
+  /** The first frame of a connection that carries `volumeMessages` from then on. */
+  "volume.link": [204, {}],
+  /** The first frame of a connection that carries the bytes of one NBD client to the owner. */
+  "volume.relay": [205, { volume: u53, client: text(128), isStructured: flag, hasContext: flag }],
+} as const;
+
+export const volumeAnswers = {
+  /** The map after the command, whether or not the command changed it. */
+  "volume.map": [200, { map: nullable(map) }],
+  /** `deleted`: those of `stored` that were deleted. `isUsed`: a volume was created at some time. */
+  "volume.maps": [
+    201,
+    { maps: list(map, VOLUMES_MAX), deleted: ids, isUsed: flag, readVersion: u53 },
+  ],
+} as const;
+
+/** `link` names one attachment. A mirror draws it, and forgets it at a restart or a new attach. */
+const linked = { volume: u53, link: u53 };
+/** The mirror echoes `sentMs`, from which the owner counts its lease. */
+const beat = { epoch: u32, sentMs: u53, hasQuorum: flag };
+const pressure = { roomBytes: u53, isBehind: flag, allocatedBlocks: u32 };
+const call = { call: u53 };
+
+export const volumeMessages = messages({
+  "volume.attach": [1, { volume: u53, name, sizeBytes: u53, session: u53, attempt: u53, ...beat }],
+  "volume.attached": [
+    2,
+    {
+      ...linked,
+      attempt: u53,
+      sentMs: u53,
+      incarnation: u53,
+      isJoined: flag,
+      prefix: stampField,
+      top: stampField,
+      ...pressure,
+    },
+  ],
+  /** `link` is the refused link or attach attempt. `promised` is 0 unless the epoch is too old. */
+  "volume.refused": [3, { ...linked, promised: u32, reason }],
+  /** `cut`: a resyncing mirror is sent no transaction up to this one. */
+  "volume.write": [4, { ...linked, ...beat, syncTo: u53, cut: u53, runs }],
+  "volume.sync": [5, { ...linked, ...beat, syncTo: u53 }],
+  "volume.ping": [6, { ...linked, ...beat }],
+  "volume.ack": [
+    7,
+    {
+      ...linked,
+      sentMs: u53,
+      applied: u53,
+      durable: u53,
+      ...pressure,
+      entries: list(struct({ seq: u53, count: u32, status: text(8) }), ITEMS_MAX),
+    },
+  ],
+  "volume.release": [8, { ...linked }],
+
+  // Calls to a mirror. Those that only read also take link 0, which skips the fence.
+  "volume.read": [20, { ...call, ...linked, ranges }],
+  "volume.extents": [21, { ...call, ...linked, first: u32, count: u32 }],
+  "volume.sums": [22, { ...call, ...linked, first: u32, count: u32, isDeep: flag }],
+  /** Blocks from `first` on that are unknown or have a stamp in `(after, upTo]`. */
+  "volume.scan": [23, { ...call, ...linked, first: u32, after: stampField, upTo: stampField }],
+  "volume.copy": [24, { ...call, ...linked, runs }],
+  /** Starts a resync: forget what is newer than `base`. */
+  "volume.reset": [25, { ...call, ...linked, base: stampField }],
+  /** Ends a resync. `start` is where the epoch started. */
+  "volume.join": [26, { ...call, ...linked, start: stampField, cut: u53 }],
+
+  // Between nodes, whatever their role.
+  "volume.poll": [30, { ...call, volume: u53 }],
+  "volume.command": [31, { ...call, volume: u53, json: text(JSON_BYTES_MAX) }],
+  "volume.wake": [32, { volume: u53 }],
+  "volume.changed": [33, {}],
+
+  // Replies to calls.
+  "volume.done": [40, { ...call }],
+  "volume.failed": [41, { ...call, reason }],
+  "volume.data": [42, { ...call, runs }],
+  "volume.kinds": [43, { ...call, extents: list(struct({ kind: u8, count: u32 }), ITEMS_MAX) }],
+  /** `next`: the first block after these that may ever have been written. */
+  "volume.entries": [44, { ...call, entries: bytes(ENTRIES_BYTES_MAX), next: u32 }],
+  "volume.ranges": [45, { ...call, ranges, next: u32 }],
+  "volume.polled": [46, { ...call, hearsOwner: flag }],
+  "volume.result": [47, { ...call, json: text(JSON_BYTES_MAX) }],
+});
+export type VolumeMessage = MessageOf<typeof volumeMessages>;
+export type Message<Kind extends VolumeMessage["kind"]> = Extract<VolumeMessage, { kind: Kind }>;
