@@ -4,6 +4,7 @@
  * and prints one JSON line with the same keys, since on a busy machine only ratios within one run
  * are meaningful. A round that fails verification reports no figures.
  */
+
 import { availableParallelism } from "node:os";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
@@ -11,6 +12,7 @@ import { formatTable } from "../cli/table.ts";
 import { unlessTold } from "../cli/until-told.ts";
 import { hundredths, median } from "./figures.ts";
 import type { MergeNumbers, MergeRound, MergeSettings } from "./merge.ts";
+import { benchVolume } from "./volume.ts";
 
 /** The keys that the other program's line must have. Further keys are passed through. */
 type PeerNumbers = { readonly entries: number; readonly verified: boolean } & Readonly<
@@ -366,4 +368,4 @@ const sync = command({
   },
 });
 
-export const benchCommands: readonly CommandSpec[] = [merge, kv, sync];
+export const benchCommands: readonly CommandSpec[] = [merge, kv, sync, benchVolume];

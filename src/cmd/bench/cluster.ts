@@ -16,6 +16,7 @@ export type BenchNode = {
   readonly dir: string;
   readonly admin: string;
   readonly log: string;
+  readonly nbd: string;
 };
 /** The log's progress in entries. For several copies, that of the slowest. */
 export type Reached = {

@@ -50,6 +50,8 @@ export async function startDemoCluster(
   const dir = await mkdtemp(join(tmpdir(), "cairn-demo-"));
   closers.defer(() => rm(dir, { recursive: true, force: true }));
   const cluster = await createCluster(dir, { nodeCount: NODES, knobs: {} });
+  const { addServicePorts } = await import("../../engine/node/folder/service-ports.ts");
+  await addServicePorts(cluster, note);
   const start = (): Promise<readonly ReadyLine[]> => {
     const processes = new ClusterProcesses(cluster, { merge: true, restart: false, note });
     const starting = processes.start();

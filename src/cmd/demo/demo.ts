@@ -5,6 +5,7 @@
  * verified from outside. Progress goes to stderr (a live display on a terminal, lines otherwise)
  * and the summary to stdout. Leaves nothing behind.
  */
+
 import { setTimeout } from "node:timers/promises";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
@@ -21,6 +22,7 @@ import { type DemoCluster, keyOf, nodeOf, startDemoCluster } from "./cluster.ts"
 import { type DemoEntries, demoEntries } from "./entries.ts";
 import { type SyncReport, showSync } from "./sync.ts";
 import { cosignersOf, keepCheckpoint, proveEntries, verifyFrontends } from "./verify.ts";
+import { showVolume, type VolumeReport } from "./volume.ts";
 
 /** Nothing here takes a second on a quiet machine; on a busy one it may take many. */
 const WAIT_MS = 30_000;
@@ -42,7 +44,7 @@ const PIPE_COLUMNS = 80;
 
 export const demo = command({
   name: "demo",
-  summary: "Run a three-node demo: log certificates, kill and sync a node, verify",
+  summary: "Run a three-node demo: use each service, kill a node, verify",
   args: [],
   options: [
     {
@@ -112,6 +114,7 @@ type Report = {
     readonly afterMs: number;
   };
   readonly synchronized: SyncReport;
+  readonly volume: VolumeReport;
   readonly verified: {
     readonly frontends: number;
     readonly size: number;
@@ -237,6 +240,7 @@ async function perform(
     consistentSince: [empty.size, early.size],
     cosigned: cosignersOf(head.note, { ...cluster, backupquorum }),
   };
+  const volume = await showVolume(show, victim, 7);
   return {
     event: "demo",
     source,
@@ -245,6 +249,7 @@ async function perform(
     killed,
     revived,
     synchronized,
+    volume,
     verified,
   };
 }
@@ -388,6 +393,7 @@ function reportText({
   killed,
   revived,
   synchronized,
+  volume,
   verified,
   elapsedMs,
 }: Report): string {
@@ -401,6 +407,7 @@ function reportText({
     `          all nodes list the same ${synchronized.keys} keys, versions and values`,
     `verified  ${frontends} frontends, all ${size} entries and ${tiles} tiles; ${inclusionProofs} inclusion proofs;`,
     `          consistent with sizes ${consistentSince.join(" and ")} seen before; cosigned by ${cosigned.join(", ") || "nobody"}`,
+    `mirrored  a volume of ${volume.sizeBytes} bytes; ${volume.node} missed ${volume.changedBytes}, was sent ${volume.sentBytes}, and holds every byte`,
     `all of it in ${(elapsedMs / 1_000).toFixed(1)} s, and nothing is left behind`,
   ].join("\n");
 }

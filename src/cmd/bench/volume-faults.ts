@@ -1,0 +1,130 @@
+/**
+ * The failure figures of `cairn bench volume`: memory beside clients that read no replies, the
+ * longest stall when a mirror dies, the size of its resync, and the time to take over from a dead
+ * owner. It kills nodes of the benchmark's own cluster.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { daemonEnvironment, selfCommand } from "../../engine/node/os/self.ts";
+import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
+import type { VolumeClient } from "../volume/client.ts";
+import { NbdClient } from "../volume/nbd-client.ts";
+import { awaitResync } from "../volume/resync.ts";
+import type { BenchNode } from "./cluster.ts";
+import { randomBytes } from "./volume-load.ts";
+
+export type FaultFigures = {
+  readonly unreadGrowthBytes: number;
+  readonly mirrorStallMs: number;
+  readonly changedBytes: number;
+  readonly resyncBytes: number;
+  readonly takeoverMs: number;
+};
+
+const MIB = 1_024 * 1_024;
+const GREEDY_CLIENTS = 4;
+const UNREAD_REPLIES = 2_000;
+const WATCH_MS = 1_500;
+const DEPTH = 8;
+const WAIT_MS = 60_000;
+
+type Bench = {
+  readonly volumes: VolumeClient;
+  readonly name: string;
+  readonly nodes: readonly BenchNode[];
+  readonly closers: AsyncDisposableStack;
+};
+
+export async function measureFaults(bench: Bench): Promise<FaultFigures> {
+  const { owner: id } = await bench.volumes.status(bench.name);
+  const owner = bench.nodes.find((node) => node.id === id);
+  const [other, victim] = bench.nodes.filter((node) => node.id !== id);
+  if (owner === undefined || other === undefined || victim === undefined)
+    throw new EngineError("FAILED", "the benchmark needs three nodes");
+  const unreadGrowthBytes = await unreadGrowth(owner);
+  const mirror = await mirrorDeath(bench, owner, victim);
+  return { unreadGrowthBytes, ...mirror, takeoverMs: await ownerDeath(owner, other) };
+}
+
+async function unreadGrowth(owner: BenchNode): Promise<number> {
+  const before = await memoryOf(owner);
+  using clients = new DisposableStack();
+  for (let count = 0; count < GREEDY_CLIENTS; count++) {
+    const client = clients.use(await NbdClient.connect(owner.nbd));
+    client.stopReading();
+    for (let at = 0; at < UNREAD_REPLIES; at++)
+      client.read((at * MIB) % client.sizeBytes, MIB).catch(() => {}); // never answered
+  }
+  let peak = before;
+  for (
+    const untilMs = performance.now() + WATCH_MS;
+    performance.now() < untilMs;
+    await Bun.sleep(50)
+  )
+    peak = Math.max(peak, await memoryOf(owner));
+  return peak - before;
+}
+
+async function memoryOf({ admin }: BenchNode): Promise<number> {
+  const metrics = await (
+    await fetch(`${admin}/metrics`, { signal: AbortSignal.timeout(WAIT_MS) })
+  ).text();
+  return Number(/^cairn_memory_bytes (\d+)$/m.exec(metrics)?.[1]);
+}
+
+async function mirrorDeath(
+  { volumes, name, closers }: Bench,
+  owner: BenchNode,
+  victim: BenchNode,
+): Promise<Pick<FaultFigures, "mirrorStallMs" | "changedBytes" | "resyncBytes">> {
+  using client = await NbdClient.connect(owner.nbd);
+  const data = randomBytes(BLOCK_BYTES);
+  const changed = new Set<number>();
+  let [longestMs, isDead, isOver] = [0, false, false];
+  const lane = async (): Promise<void> => {
+    while (!isOver) {
+      const [block, startMs] = [
+        Math.floor((Math.random() * client.sizeBytes) / BLOCK_BYTES),
+        performance.now(),
+      ];
+      await client.write(block * BLOCK_BYTES, data);
+      if (!isDead) continue;
+      changed.add(block);
+      longestMs = Math.max(longestMs, performance.now() - startMs);
+    }
+  };
+  const script = async (): Promise<void> => {
+    await Bun.sleep(WATCH_MS / 3);
+    process.kill(victim.pid, "SIGKILL");
+    isDead = true;
+    await Bun.sleep(2 * WATCH_MS);
+    isOver = true;
+  };
+  await Promise.all([script(), ...Array.from({ length: DEPTH }, lane)]);
+  await client.flush();
+  const child = Bun.spawn(selfCommand("node", "run", "--dir", victim.dir, "--stdin"), {
+    stdin: "pipe",
+    stdout: "ignore",
+    stderr: "ignore",
+    env: daemonEnvironment(),
+  });
+  closers.defer(async () => {
+    await child.stdin.end();
+    await child.exited;
+  });
+  const [mirror] = await awaitResync(volumes, name, victim.id, { timeoutMs: WAIT_MS, note() {} });
+  return {
+    mirrorStallMs: Math.round(longestMs),
+    changedBytes: changed.size * BLOCK_BYTES,
+    resyncBytes: mirror?.resync?.sentBytes ?? 0,
+  };
+}
+
+/** From the kill until a write through another node is flushed. */
+async function ownerDeath(owner: BenchNode, other: BenchNode): Promise<number> {
+  process.kill(owner.pid, "SIGKILL");
+  const startMs = performance.now();
+  using client = await NbdClient.connect(other.nbd);
+  await client.write(0, randomBytes(BLOCK_BYTES));
+  await client.flush();
+  return Math.round(performance.now() - startMs);
+}

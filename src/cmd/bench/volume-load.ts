@@ -1,0 +1,126 @@
+/**
+ * The workloads of `cairn bench volume` against any NBD server, run by fio's nbd engine or, without
+ * fio, by the built-in client.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { NbdClient } from "../volume/nbd-client.ts";
+
+const KIB = 1_024;
+const FILL_BYTES = 1_024 * KIB;
+
+type Workload = {
+  readonly rw: "randwrite" | "randread" | "write" | "read";
+  readonly bytes: number;
+  readonly depth: number;
+};
+
+/** Each result is in requests a second. */
+export const WORKLOADS = {
+  write4kDepth1: { rw: "randwrite", bytes: 4 * KIB, depth: 1 },
+  write4kDepth32: { rw: "randwrite", bytes: 4 * KIB, depth: 32 },
+  write128kDepth8: { rw: "write", bytes: 128 * KIB, depth: 8 },
+  read4kDepth1: { rw: "randread", bytes: 4 * KIB, depth: 1 },
+  read4kDepth32: { rw: "randread", bytes: 4 * KIB, depth: 32 },
+  read128kDepth8: { rw: "read", bytes: 128 * KIB, depth: 8 },
+} as const satisfies Record<string, Workload>;
+export type Rates = Record<keyof typeof WORKLOADS, number>;
+export const ROWS = Object.keys(WORKLOADS) as (keyof Rates)[];
+
+export type Load = {
+  readonly uri: string;
+  readonly sizeBytes: number;
+  readonly seconds: number;
+  readonly client: "fio" | "builtin";
+  readonly signal: AbortSignal;
+};
+
+/** Overwrites the first `sizeBytes` of the export. */
+export async function measureRates(load: Load): Promise<Rates> {
+  using client = await NbdClient.connect(load.uri);
+  if (client.sizeBytes < load.sizeBytes)
+    throw new EngineError(
+      "BAD_OPTION",
+      `${load.uri} has ${client.sizeBytes} bytes, less than --size`,
+    );
+  const fill = randomBytes(FILL_BYTES); // so that no read finds a hole
+  for (let offset = 0; offset < load.sizeBytes; offset += FILL_BYTES)
+    await client.write(offset, fill);
+  const rates: Partial<Rates> = {};
+  for (const row of ROWS) {
+    await client.flush();
+    load.signal.throwIfAborted();
+    const workload = WORKLOADS[row];
+    rates[row] = Math.round(
+      load.client === "fio" ? await byFio(load, workload) : await byClient(client, load, workload),
+    );
+  }
+  return rates as Rates;
+}
+
+export function randomBytes(length: number): Uint8Array {
+  const bytes = new Uint8Array(length);
+  for (let at = 0; at < length; at += 64 * KIB)
+    crypto.getRandomValues(bytes.subarray(at, at + 64 * KIB));
+  return bytes;
+}
+
+async function byFio(
+  { uri, sizeBytes, seconds, signal }: Load,
+  { rw, bytes, depth }: Workload,
+): Promise<number> {
+  const job = {
+    name: "bench",
+    ioengine: "nbd",
+    uri,
+    rw,
+    bs: bytes,
+    iodepth: depth,
+    size: sizeBytes,
+    runtime: seconds,
+    time_based: 1,
+    "output-format": "json",
+  };
+  const words = Object.entries(job).map(([name, value]) => `--${name}=${value}`);
+  const child = Bun.spawn(["fio", ...words], {
+    stdin: "ignore",
+    stdout: "pipe",
+    stderr: "pipe",
+    signal,
+  });
+  const [stdout, stderr, status] = await Promise.all([
+    child.stdout.text(),
+    child.stderr.text(),
+    child.exited,
+  ]);
+  signal.throwIfAborted();
+  if (status !== 0)
+    throw new EngineError(
+      "FAILED",
+      `fio exited with ${status}: ${stderr.trim()}; --client builtin needs no fio`,
+    );
+  const { jobs } = JSON.parse(stdout.slice(stdout.indexOf("{"))) as {
+    jobs: Record<"read" | "write", { iops: number }>[];
+  };
+  return jobs[0]?.[rw.endsWith("read") ? "read" : "write"].iops ?? 0;
+}
+
+async function byClient(
+  client: NbdClient,
+  { sizeBytes, seconds, signal }: Load,
+  { rw, bytes, depth }: Workload,
+): Promise<number> {
+  const data = randomBytes(bytes);
+  const slots = Math.floor(sizeBytes / bytes);
+  const startMs = performance.now();
+  let count = 0;
+  const lane = async (): Promise<void> => {
+    while (performance.now() - startMs < seconds * 1_000 && !signal.aborted) {
+      const offset =
+        bytes * (rw.startsWith("rand") ? Math.floor(Math.random() * slots) : count % slots);
+      count++;
+      await (rw.endsWith("read") ? client.read(offset, bytes) : client.write(offset, data));
+    }
+  };
+  await Promise.all(Array.from({ length: depth }, lane));
+  return count / ((performance.now() - startMs) / 1_000);
+}

@@ -1,0 +1,169 @@
+/**
+ * `cairn bench volume`: request rates of a volume on three mirrors, and what its failures cost
+ * (docs/performance.md). With --uri it measures any other NBD server in the same way, which is how
+ * a --beside command can report a peer.
+ */
+import { availableParallelism } from "node:os";
+import { EngineError } from "../../engine/base/errors.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { unlessTold } from "../cli/until-told.ts";
+import { fieldsOf } from "../client/http-answer.ts";
+import { VolumeClient } from "../volume/client.ts";
+import { compareMirrors } from "../volume/verify.ts";
+import { runBeside } from "./beside.ts";
+import { BenchCluster } from "./cluster.ts";
+import { hundredths, median } from "./figures.ts";
+import { type FaultFigures, measureFaults } from "./volume-faults.ts";
+import { type Load, measureRates, type Rates, ROWS } from "./volume-load.ts";
+
+const MIB = 1_024 * 1_024;
+const NAME = "bench";
+const ASK_MS = 30_000;
+
+export const benchVolume = command({
+  name: "bench volume",
+  summary: "Benchmark a volume on three mirrors: request rates, and the cost of failures",
+  args: [],
+  options: [
+    {
+      name: "size",
+      form: "size",
+      value: "SIZE",
+      default: "512M",
+      means: "the range that is read and written, in whole MiB",
+    },
+    {
+      name: "seconds",
+      form: "count",
+      value: "N",
+      default: "3",
+      means: "how long each workload runs",
+    },
+    {
+      name: "rounds",
+      form: "count",
+      value: "N",
+      default: "1",
+      means: "rounds, each on a fresh cluster",
+    },
+    {
+      name: "client",
+      form: ["fio", "builtin"],
+      value: "NAME",
+      means: "the load generator (default: fio if it is installed)",
+    },
+    {
+      name: "uri",
+      form: "string",
+      value: "URI",
+      means: "measure only the rates of this NBD export instead; overwrites it",
+    },
+    {
+      name: "beside",
+      form: "string",
+      value: "CMD",
+      means:
+        "a program to compare with, in alternating rounds; it reads $BENCH_BYTES, $BENCH_SECONDS and $BENCH_CLIENT",
+    },
+  ],
+  errors: ["BAD_OPTION", "UNAVAILABLE", "TIMEOUT", "DIFFERENCES", "NEEDS_ANSWER"],
+  examples: ["cairn bench volume", "cairn bench volume --size 64M --seconds 1 --json"],
+  async run(ctx) {
+    const { size: sizeBytes, seconds, rounds, uri, beside } = ctx.options;
+    if (sizeBytes < MIB || sizeBytes % MIB !== 0)
+      throw new EngineError("BAD_OPTION", `invalid --size ${sizeBytes}: expected whole MiB`);
+    if (seconds < 1 || rounds < 1)
+      throw new EngineError("BAD_OPTION", "--seconds and --rounds must be at least 1");
+    const client = ctx.options.client ?? (Bun.which("fio") === null ? "builtin" : "fio");
+    const load = { sizeBytes, seconds, client, signal: ctx.signal };
+    if (uri === undefined) {
+      await unlessTold(compare(ctx, load, rounds, beside), ctx.signal);
+      return;
+    }
+    if (!(await ctx.confirm(`Overwrite the first ${sizeBytes} bytes of ${uri}.`))) return;
+    const rates = await measureRates({ ...load, uri });
+    await ctx.answer(rates, ratesText(rates));
+  },
+});
+
+const ratesText = (rates: Rates): string => ROWS.map((row) => `${row} ${rates[row]}/s`).join(", ");
+
+async function compare(
+  ctx: Pick<Context, "answer" | "note">,
+  load: Omit<Load, "uri">,
+  rounds: number,
+  beside: string | undefined,
+): Promise<void> {
+  const { sizeBytes, seconds, client, signal } = load;
+  const settings = { sizeBytes, seconds, client, rounds, cores: availableParallelism() };
+  const ours: (Rates & FaultFigures)[] = [];
+  const theirs: Rates[] = [];
+  for (let round = 1; round <= rounds; round++) {
+    const result = await runRound(load);
+    ours.push(result);
+    await ctx.answer(
+      { event: "round", round, who: "cairn", settings, ...result },
+      `${round} cairn  ${ratesText(result)}`,
+    );
+    if (beside === undefined) continue;
+    const peer = await runBeside({
+      command: beside,
+      env: { BENCH_BYTES: String(sizeBytes), BENCH_SECONDS: String(seconds), BENCH_CLIENT: client },
+      signal,
+      wants: ROWS.join(", "),
+      read: (value) =>
+        ROWS.every((row) => typeof fieldsOf(value)[row] === "number") ? (value as Rates) : null,
+    });
+    theirs.push(peer);
+    await ctx.answer(
+      { event: "round", round, who: "peer", ...peer },
+      `${round} peer   ${ratesText(peer)}`,
+    );
+  }
+  const cairn = medians(ours);
+  const peer = theirs.length === 0 ? null : medians(theirs);
+  const ratios =
+    peer === null
+      ? null
+      : Object.fromEntries(ROWS.map((row) => [row, hundredths(cairn[row] / peer[row])]));
+  const table = formatTable([
+    ["requests a second", "cairn", ...(peer === null ? [] : ["peer", "ratio"])],
+    ...ROWS.map((row) => [row, cairn[row], ...(peer === null ? [] : [peer[row], ratios?.[row]])]),
+  ]);
+  const text = [
+    table,
+    `longest stall when a mirror dies: ${cairn.mirrorStallMs} ms; its resync sent ${hundredths(cairn.resyncBytes / cairn.changedBytes)} times the changed bytes`,
+    `I/O through another node after the owner dies: ${cairn.takeoverMs} ms`,
+    `memory growth beside four clients that read no replies: ${Math.round(cairn.unreadGrowthBytes / MIB)} MiB`,
+  ];
+  await ctx.answer({ event: "total", settings, cairn, peer, ratios }, text.join("\n"));
+}
+
+function medians<T extends Readonly<Record<string, number>>>(rounds: readonly T[]): T {
+  const keys = Object.keys(rounds[0] ?? {});
+  return Object.fromEntries(
+    keys.map((key) => [key, median(rounds.map((round) => round[key] ?? 0))]),
+  ) as T;
+}
+
+/** A round whose mirrors differ afterwards reports no figures. */
+async function runRound(load: Omit<Load, "uri">): Promise<Rates & FaultFigures> {
+  await using closers = new AsyncDisposableStack();
+  const { nodes } = closers.use(await BenchCluster.start("--volume", `${NAME}=${load.sizeBytes}`));
+  const cluster = {
+    name: "the benchmark cluster",
+    vkey: null,
+    nodes: nodes.map((node) => ({ ...node, token: null })),
+  };
+  const volumes = new VolumeClient(cluster, ASK_MS);
+  const rates = await measureRates({ ...load, uri: nodes[0]?.nbd ?? "" });
+  const faults = await measureFaults({ volumes, name: NAME, nodes, closers });
+  const { differ } = await compareMirrors(volumes, NAME, { deep: true }, () => {});
+  if (differ > 0)
+    throw new EngineError(
+      "DIFFERENCES",
+      `${differ} blocks differ between the mirrors after the benchmark`,
+    );
+  return { ...rates, ...faults };
+}

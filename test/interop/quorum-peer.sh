@@ -1,0 +1,33 @@
+#!/usr/bin/env bash
+# The peer of `cairn bench volume --beside`: qemu-storage-daemon's quorum driver over three nbdkit
+# memory servers, on loopback. Prints its rates as one JSON line. Needs the Debian packages
+# qemu-system-common and nbdkit, and four free ports from $PEER_PORT on.
+set -eu
+cairn="$(dirname "$0")/../../dist/cairn"
+port=${PEER_PORT:-10040}
+pids=()
+trap 'kill "${pids[@]}"; wait' EXIT
+
+await_port() {
+  for _ in $(seq 100); do
+    nbdinfo --size "nbd://127.0.0.1:$1" >/dev/null 2>&1 && return
+    sleep 0.1
+  done
+  return 1
+}
+
+children=()
+for n in 0 1 2; do
+  nbdkit --foreground --ipaddr 127.0.0.1 --port $((port + 1 + n)) memory "$BENCH_BYTES" &
+  pids+=($!)
+  await_port $((port + 1 + n))
+  children+=(--blockdev "driver=nbd,node-name=m$n,server.type=inet,server.host=127.0.0.1,server.port=$((port + 1 + n))")
+done
+qemu-storage-daemon "${children[@]}" \
+  --blockdev driver=quorum,node-name=quorum,vote-threshold=2,children.0=m0,children.1=m1,children.2=m2 \
+  --nbd-server "addr.type=inet,addr.host=127.0.0.1,addr.port=$port" \
+  --export type=nbd,id=export,node-name=quorum,name=,writable=on &
+pids=($! "${pids[@]}")
+await_port "$port"
+"$cairn" bench volume --uri "nbd://127.0.0.1:$port" --size "$BENCH_BYTES" --seconds "$BENCH_SECONDS" \
+  --client "$BENCH_CLIENT" --yes --json
