@@ -340,6 +340,7 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
     viewAt(turn, leading.newest),
     leading.newest + 1,
     leading.histories,
+    turn.timeMs,
   );
   const isLarge = encodedBatchBytes(operations, state.lastHash) > 2 * PROPOSAL_BYTES_MAX;
   if (isLarge && !isDrained) {

@@ -14,13 +14,17 @@ import { putNumber } from "../store/versions.ts";
 import { Writer } from "../wire/codec.ts";
 import type { Answer, Request } from "../wire/messages.ts";
 import type { Command, Outcome } from "./command.ts";
-import type { View } from "./view.ts";
+import { emptyLayer, lay } from "./layer.ts";
+import { overlaid, type View } from "./view.ts";
 
 /**
  * A command's operations, which touch only the rows that `keysOf` named, and the reply to its
  * client.
  */
 export type Effected = { readonly ops: readonly Op[]; readonly outcome: Answer };
+
+/** A command's position in its proposal, and the leader's wall clock when it was evaluated. */
+export type Place = { readonly index: number; readonly timeMs: number };
 
 export type Service = {
   readonly name: string;
@@ -32,7 +36,12 @@ export type Service = {
   /** Whether a command must be proposed alone, with nothing else in flight. */
   isAlone(body: Request): boolean;
   /** Evaluates a command on the state before `version`. None of its rows has been written since. */
-  evaluate(command: Command, view: View, version: number): Effected;
+  evaluate(command: Command, view: View, version: number, place: Place): Effected;
+  /**
+   * Its commands see the writes of its earlier commands in the same proposal. They never wait for
+   * a row, and `keysOf` only has to tell writes from reads.
+   */
+  readonly seesBatch?: boolean;
   read(body: Request, view: View, readVersion: number): Answer;
   /** The name of a key in the history: the key as users see it. */
   nameOf(key: Uint8Array): Uint8Array;
@@ -66,6 +75,7 @@ export function evaluate(
   view: View,
   version: number,
   histories: Map<string, number> = new Map(),
+  timeMs = 0,
 ): Evaluated {
   const operations: Op[] = [];
   const outcomes: Outcome[] = [];
@@ -73,6 +83,8 @@ export function evaluate(
   const rows = commands.length > 1 ? new Set<string>() : null;
   const touched: Touched[] = [];
   const opsMax = PROPOSAL_OPS_MAX - services.length * SERVICE_ROWS;
+  const written = emptyLayer();
+  const batchView = overlaid(view, written);
   let bytes = 0;
   let isEnded = false; // by a command that must be proposed alone
   for (const command of commands) {
@@ -80,6 +92,7 @@ export function evaluate(
     invariant(service !== null, "a command is one of a service");
     const waits =
       rows !== null &&
+      service.seesBatch !== true &&
       claim(rows, service.keysOf(command.body)) &&
       !mutant("paxos.two-writes-one-key");
     const isAlone = service.isAlone(command.body);
@@ -94,7 +107,10 @@ export function evaluate(
       left.push(command);
       continue;
     }
-    const { ops, outcome } = service.evaluate(command, view, version);
+    const seen = service.seesBatch ? batchView : view;
+    const place = { index: outcomes.length, timeMs };
+    const { ops, outcome } = service.evaluate(command, seen, version, place);
+    if (service.seesBatch) lay(written, version, ops);
     outcomes.push({
       id: command.id,
       isForwarded: command.isForwarded,

@@ -3,7 +3,7 @@
  * snapshot, overlaid with versions that are chosen but not yet applied and, when the leader
  * evaluates writes, with its own proposals. Valid until another version is proposed or learned.
  */
-import { toHex } from "../base/bytes.ts";
+import { compareBytes, toHex } from "../base/bytes.ts";
 import type { Batch, Snapshot } from "../base/effects.ts";
 import { emptyLayer, type Layer, laidAt, lay, layOver } from "./layer.ts";
 
@@ -38,7 +38,17 @@ export function viewAt(turn: Source, version: number): View {
     laidOver ??= layersOf(turn, version);
     return foundIn(snap, laidOver, key);
   };
-  return { get, range: (from, to) => rangeOf(turn, layersOf(turn, version), get, from, to) };
+  return { get, range: (from, to) => rangeOf(snap, layersOf(turn, version), from, to) };
+}
+
+/** A view with one more layer over it. The layer may grow between reads. */
+export function overlaid(view: View, layer: Layer): View {
+  const get = (key: Uint8Array): Found | null => {
+    const laid = layer.rows.size === 0 ? undefined : laidAt(layer, key, toHex(key));
+    if (laid === undefined) return view.get(key);
+    return laid.op === "del" ? null : { value: laid.value, version: laid.wroteAt };
+  };
+  return { get, range: (from, to) => merged(view.range(from, to), laidIn([layer], from, to), get) };
 }
 
 /** Looks up a row in the snapshot under these layers, which are newest first. */
@@ -83,17 +93,47 @@ function layerOf(entry: Entry): Layer {
   return entry.layer;
 }
 
-function* rangeOf(
-  { snap }: Source,
+function rangeOf(
+  snap: Snapshot,
   layers: readonly Layer[],
-  get: View["get"],
+  from: Uint8Array,
+  to: Uint8Array,
+): Iterable<FoundRow> {
+  const get = (key: Uint8Array): Found | null => foundIn(snap, layers, key);
+  return merged(storedIn(snap, layers, from, to), laidIn(layers, from, to), get);
+}
+
+/** A row of the snapshot. Its version costs a second lookup, which most scans do not need. */
+class StoredRow implements FoundRow {
+  readonly key: Uint8Array;
+  readonly value: Uint8Array;
+  private readonly snap: Snapshot;
+
+  constructor(snap: Snapshot, key: Uint8Array, value: Uint8Array) {
+    this.key = key;
+    this.value = value;
+    this.snap = snap;
+  }
+
+  get version(): number {
+    return this.snap.row("replicated", this.key)?.wroteAt ?? 0;
+  }
+}
+
+/** The rows of the snapshot that no layer erases as part of a range. */
+function* storedIn(
+  snap: Snapshot,
+  layers: readonly Layer[],
   from: Uint8Array,
   to: Uint8Array,
 ): Generator<FoundRow> {
-  for (const key of keysOf(snap.range("replicated", from, to), laidIn(layers, from, to))) {
-    const found = get(key);
-    if (found !== null) yield { key, ...found };
-  }
+  const erased = layers
+    .flatMap(({ ranges }) => ranges)
+    .filter((range) => compareBytes(range.from, to) < 0 && compareBytes(from, range.end) < 0);
+  const isErased = (key: Uint8Array): boolean =>
+    erased.some((range) => compareBytes(range.from, key) <= 0 && compareBytes(key, range.end) < 0);
+  for (const [key, value] of snap.range("replicated", from, to))
+    if (erased.length === 0 || !isErased(key)) yield new StoredRow(snap, key, value);
 }
 
 /** The hex keys in `[from, to)` that the layers touch. Hex sorts like the bytes. */
@@ -105,17 +145,26 @@ function laidIn(layers: readonly Layer[], from: Uint8Array, to: Uint8Array): str
   return [...names].sort();
 }
 
-/** Merges the keys of both sources, in order and without duplicates. */
-function* keysOf(
-  stored: Iterable<readonly [key: Uint8Array, value: Uint8Array]>,
+/** The rows below, with those that are named in `laid` taken from `get`: in order, each once. */
+function* merged(
+  below: Iterable<FoundRow>,
   laid: readonly string[],
-): Generator<Uint8Array> {
-  let at = 0;
-  for (const [key] of stored) {
-    const name = laid.length > 0 ? toHex(key) : "";
-    for (let next = laid[at]; next !== undefined && next <= name; next = laid[++at])
-      if (next !== name) yield Uint8Array.fromHex(next);
-    yield key;
+  get: View["get"],
+): Generator<FoundRow> {
+  function* laidRow(name: string): Generator<FoundRow> {
+    const key = Uint8Array.fromHex(name);
+    const found = get(key);
+    if (found !== null) yield { key, ...found };
   }
-  for (const name of laid.slice(at)) yield Uint8Array.fromHex(name);
+  let at = 0;
+  for (const row of below) {
+    const name = at < laid.length ? toHex(row.key) : "";
+    let isLaid = false;
+    for (let next = laid[at]; next !== undefined && next <= name; next = laid[++at]) {
+      isLaid = next === name;
+      yield* laidRow(next);
+    }
+    if (!isLaid) yield row;
+  }
+  for (const name of laid.slice(at)) yield* laidRow(name);
 }
