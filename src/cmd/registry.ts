@@ -18,6 +18,7 @@ import { mergeExplain, mergeStatus } from "./merge/status.ts";
 import { configShow } from "./node/config.ts";
 import { nodeCommands } from "./node/node.ts";
 import { up } from "./node/up.ts";
+import { s3Commands } from "./s3/s3.ts";
 import { simGrid } from "./sim/grid.ts";
 import { repl } from "./sim/repl.ts";
 import { simRun } from "./sim/sim.ts";
@@ -38,6 +39,7 @@ export const registry: readonly CommandSpec[] = [
   ...paxosCommands,
   ...syncCommands,
   ...kvCommands,
+  ...s3Commands,
   ...storeCommands,
   ...volumeCommands,
   configShow,

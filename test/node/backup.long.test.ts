@@ -90,7 +90,7 @@ test("every disk is lost: a cluster grows from one copy, with all that was ackno
     const said = JSON.parse(stdout) as { logSize: number };
     expect(said).toMatchObject({
       id,
-      secrets: id === "a" ? ["identity", "log.key"] : ["identity"],
+      secrets: ["identity", ...(id === "a" ? ["log.key"] : []), "cluster.secret"],
     });
     if (id === "a") expect(said.logSize).toBeGreaterThanOrEqual(signed);
     const rows = (
@@ -108,7 +108,7 @@ test("every disk is lost: a cluster grows from one copy, with all that was ackno
     ).stdout;
     expect(known.filter((key) => !rows.includes(`kv/key/${key}`))).toEqual([]);
   }
-  for (const secret of ["identity", "log.key"])
+  for (const secret of ["identity", "log.key", "cluster.secret"])
     expect(statSync(join(copyOf("a"), secret)).mode & 0o777).toBe(0o600);
 
   await Promise.all([...puts, adds].map((each) => each.stop()));
@@ -223,6 +223,13 @@ test("what is no backup's folder is left alone, and one that was cut off is begu
   writeFileSync(join(to, "unfinished-backup"), "1\n");
   expect(await bench.run("node", "run", "--dir", to)).toMatchObject({ status: 3 });
   expect(await backup("--to", to)).toMatchObject({ status: 0 });
-  expect(readdirSync(to).sort()).toEqual(["accepts.0", "config.toml", "identity", "log", "store"]);
+  expect(readdirSync(to).sort()).toEqual([
+    "accepts.0",
+    "cluster.secret",
+    "config.toml",
+    "identity",
+    "log",
+    "store",
+  ]);
   expect(await bench.run("store", "diff", node, to)).toMatchObject({ status: 0 });
 });

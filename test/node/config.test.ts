@@ -111,7 +111,7 @@ describe("what is refused", () => {
       "merge.backupqorum is unknown",
       "backupqorum",
     ],
-    ["an unknown section", (text: string) => `${text}\n[s3]\nport = 1\n`, "s3 is unknown", null],
+    ["an unknown section", (text: string) => `${text}\n[ftp]\nport = 1\n`, "ftp is unknown", null],
     [
       "a word for a number",
       add("merge", 'promiseMs = "60s"'),

@@ -11,14 +11,14 @@ export type ReadyNode = {
   dir: string;
   admin: string;
   peer: string;
-  s3: null;
+  s3: string;
   nbd: null;
   log: string;
 };
 export type Ready = {
   event: string;
   nodes: ReadyNode[];
-  s3: null;
+  s3: { accessKey: string; secretKey: string; region: string };
   log: { origin: string; vkey: string };
 };
 

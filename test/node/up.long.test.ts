@@ -15,7 +15,7 @@ test("up: the ready line, a second up, a killed node, a node by hand, the end of
   const { ready } = first;
   expect(Object.keys(ready)).toEqual(["event", "nodes", "s3", "log"]);
   expect(ready.event).toBe("ready");
-  expect(ready.s3).toBeNull();
+  expect(Object.keys(ready.s3)).toEqual(["accessKey", "secretKey", "region"]);
   expect(Object.keys(ready.log)).toEqual(["origin", "vkey"]);
   expect(ready.log.vkey).toStartWith(`${ready.log.origin}+`);
   for (const [at, node] of ready.nodes.entries()) {
@@ -23,9 +23,9 @@ test("up: the ready line, a second up, a killed node, a node by hand, the end of
     expect(node).toMatchObject({
       id: ["a", "b", "c"][at] as string,
       dir: join(bench.data, ["a", "b", "c"][at] as string),
-      s3: null,
       nbd: null,
     });
+    expect(node.s3).toMatch(/^http:\/\/127\.0\.0\.1:\d+$/);
     expect(node.admin).toMatch(/^http:\/\/127\.0\.0\.1:\d+$/);
     expect(node.log).toMatch(/^http:\/\/127\.0\.0\.1:\d+\/log$/);
     expect(await healthOf(node)).toBe(200);

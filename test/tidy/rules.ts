@@ -39,6 +39,7 @@ const FOR_STORE_ON_DISK: readonly string[] = ["node:fs", "bun:ffi"];
 const PACKAGES: Readonly<Record<string, RegExp>> = {
   lmdb: STORE_ON_DISK,
   tweetnacl: /^src\/engine\/(wire|node)\//,
+  "hash-wasm": /^src\/engine\/gateway\/s3\//,
   cac: /^src\/cmd\//,
   "@clack/prompts": /^src\/(cmd|repl)\//,
 };

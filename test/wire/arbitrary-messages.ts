@@ -85,6 +85,9 @@ type Rows<Union extends { kind: string }> = {
   };
 };
 
+const chunkId = root.map((raw) => raw.toHex());
+const tableEffect = { error: text(64), versionId: text(16), isMarker: fc.boolean() };
+
 const requestRows: Rows<Request> = {
   "volume.create": { map: volumeMap },
   "volume.swap": { map: volumeMap },
@@ -97,6 +100,15 @@ const requestRows: Rows<Request> = {
     isStructured: fc.boolean(),
     hasContext: fc.boolean(),
   },
+  "table.command": { body: bytes(1_000) },
+  "table.read": { local: fc.boolean(), minVersion: u53 },
+  "chunk.write": { id: chunkId, index: u32, isLast: fc.boolean(), block: bytes(1_000) },
+  "chunk.abandon": { id: chunkId },
+  "chunk.read": { id: chunkId, index: u32 },
+  "chunk.suspect": { id: chunkId },
+  "chunk.ping": {},
+  "chunk.serves": {},
+  "chunk.secret": { create: fc.boolean() },
   "storage.put": { ...scope, bundle },
   "storage.list": { ...scope, fromSeq: u53, limit: u32 },
   "storage.get": { ...scope, hashes: hashes(GET_COUNT_MAX) },
@@ -231,6 +243,16 @@ const answerRows: Rows<Answer> = {
     isUsed: fc.boolean(),
     readVersion: u53,
   },
+  "table.done": {
+    stamp: u53,
+    timeMs: u53,
+    ...tableEffect,
+    items: list(fc.record(tableEffect), 1_000),
+  },
+  "table.version": { version: u53 },
+  "chunk.ack": {},
+  "chunk.block": { block: fc.option(bytes(1_000)) },
+  "chunk.secret-is": { secret: fc.option(hash) },
   "storage.kept": { count: u32 },
   "storage.listed": {
     hashes: hashes(LIST_COUNT_MAX),

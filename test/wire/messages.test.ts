@@ -44,6 +44,7 @@ const files = [
   vectors<Vectors>("messages"),
   vectors<Vectors>("../sync/messages"),
   vectors<Vectors>("../volume/messages"),
+  vectors<Vectors>("table-messages"),
 ];
 const [valid, invalid] = [
   files.flatMap((each) => each.valid),

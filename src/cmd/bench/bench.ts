@@ -12,6 +12,7 @@ import { formatTable } from "../cli/table.ts";
 import { unlessTold } from "../cli/until-told.ts";
 import { hundredths, median } from "./figures.ts";
 import type { MergeNumbers, MergeRound, MergeSettings } from "./merge.ts";
+import { s3Bench } from "./s3.ts";
 import { benchVolume } from "./volume.ts";
 
 /** The keys that the other program's line must have. Further keys are passed through. */
@@ -368,4 +369,4 @@ const sync = command({
   },
 });
 
-export const benchCommands: readonly CommandSpec[] = [merge, kv, sync, benchVolume];
+export const benchCommands: readonly CommandSpec[] = [merge, kv, sync, benchVolume, s3Bench];

@@ -194,7 +194,7 @@ function checkForm(option: OptionSpec, rawName: string, value: string): string |
       "BAD_OPTION",
       `${rawName} is ${JSON.stringify(value)}, expected ${formOf(option)}`,
     );
-  if (option.form === "duration" && read === 0)
+  if (option.form === "duration" && read === 0 && option.mayBeZero !== true)
     throw new EngineError(
       "BAD_OPTION",
       `${rawName} is ${JSON.stringify(value)}, which would expire at once: expected ${formOf(option)}`,

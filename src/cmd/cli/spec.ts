@@ -22,6 +22,8 @@ export type OptionSpec = {
   readonly default?: string;
   /** May be given several times. */
   readonly many?: true;
+  /** A duration that is not a timeout, for which 0 makes sense. */
+  readonly mayBeZero?: true;
   readonly means: string;
 };
 

@@ -20,6 +20,7 @@ import { askMerge, type MergeView, type PrimaryView } from "../merge/view.ts";
 import { repl } from "../sim/repl.ts";
 import { type DemoCluster, keyOf, nodeOf, startDemoCluster } from "./cluster.ts";
 import { type DemoEntries, demoEntries } from "./entries.ts";
+import { type S3Report, showS3 } from "./s3.ts";
 import { type SyncReport, showSync } from "./sync.ts";
 import { cosignersOf, keepCheckpoint, proveEntries, verifyFrontends } from "./verify.ts";
 import { showVolume, type VolumeReport } from "./volume.ts";
@@ -123,6 +124,7 @@ type Report = {
     readonly consistentSince: readonly number[];
     readonly cosigned: readonly string[];
   };
+  readonly s3: S3Report;
   readonly elapsedMs: number;
 };
 
@@ -251,6 +253,7 @@ async function perform(
     synchronized,
     volume,
     verified,
+    s3: await showS3(show, 8, victim),
   };
 }
 
@@ -395,6 +398,7 @@ function reportText({
   synchronized,
   volume,
   verified,
+  s3,
   elapsedMs,
 }: Report): string {
   const { frontends, size, tiles, inclusionProofs, consistentSince, cosigned } = verified;
@@ -408,6 +412,7 @@ function reportText({
     `verified  ${frontends} frontends, all ${size} entries and ${tiles} tiles; ${inclusionProofs} inclusion proofs;`,
     `          consistent with sizes ${consistentSince.join(" and ")} seen before; cosigned by ${cosigned.join(", ") || "nobody"}`,
     `mirrored  a volume of ${volume.sizeBytes} bytes; ${volume.node} missed ${volume.changedBytes}, was sent ${volume.sentBytes}, and holds every byte`,
+    `stored    an S3 object at ${s3.wroteAt}, read at ${s3.readAt.join(", ")}; a flipped bit was repaired`,
     `all of it in ${(elapsedMs / 1_000).toFixed(1)} s, and nothing is left behind`,
   ].join("\n");
 }

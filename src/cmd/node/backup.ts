@@ -29,6 +29,8 @@ type Copied = {
 export const nodeBackup = command({
   name: "node backup",
   summary: "Back up a running or stopped node, to restore after all disks are lost",
+  details:
+    "The copy has the S3 data that this node holds. With more than three nodes, that is only a part of it: back up every node.",
   args: [
     {
       name: "node",
@@ -77,12 +79,21 @@ export const nodeBackup = command({
     });
     if (!(await isWhole(ctx, to, copied)))
       return ctx.note(`interrupted: ${to} is not a usable backup; the next run starts over`);
+    const { copyChunkFiles } = await import("../../engine/node/s3/chunk-backup.ts");
+    const tell = longWork(ctx.note);
+    const chunkFiles = await copyChunkFiles(node.dir, to, (count) =>
+      tell(() => `${count} S3 chunk files copied`),
+    );
+    if (chunkFiles > 0)
+      ctx.note(
+        `copied ${chunkFiles} S3 chunk files; objects with no copy on ${node.self.name} are not in this backup`,
+      );
     const secrets = await finishBackup(node, to, mark);
     await mark.release();
     const id = node.self.name;
     const ms = Math.round(performance.now() - startMs);
     const { version, logSize, rows, bytes } = copied;
-    const text = `${id} as of version ${version}, with ${logSize} entries of the log, is in ${to}: ${rows} rows, ${bytes} bytes in ${(ms / 1_000).toFixed(1)} s, every checksum right. Keep it as safe as the node: ${secrets.join(" and ")} ${secrets.length === 1 ? "is a secret" : "are secrets"}, with mode 0600`;
+    const text = `${id} as of version ${version}, with ${logSize} entries of the log, is in ${to}: ${rows} rows, ${bytes} bytes in ${(ms / 1_000).toFixed(1)} s, every checksum right. Keep it as safe as the node: ${new Intl.ListFormat("en-GB").format(secrets)} ${secrets.length === 1 ? "is a secret" : "are secrets"}, with mode 0600`;
     await ctx.answer({ id, dir: node.dir, to, ...copied, ms, secrets }, text);
   },
 });

@@ -22,7 +22,7 @@ export const nodeRecover = command({
   name: "node recover",
   summary: "Restart a cluster from one survivor after most disks are lost",
   details:
-    "The survivor must be stopped. Writes that only the other nodes held are lost.\nVersion numbers jump by 10,000,000,000, so that none is reused. Earlier history is dropped, so watchers must scan again.",
+    "The survivor must be stopped. Writes that only the other nodes held are lost.\nVersion numbers jump by 10,000,000,000, so that none is reused. Earlier history is dropped, so watchers must scan again. S3 objects whose data has no copy on this node stay listed but cannot be read.",
   args: [{ name: "node", means: "the survivor with the newest data" }],
   options: [],
   errors: [

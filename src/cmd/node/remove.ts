@@ -15,6 +15,8 @@ import { postCluster } from "../client/operate.ts";
 export const nodeRemove = command({
   name: "node remove",
   summary: "Permanently remove a member from a running cluster",
+  details:
+    "The other nodes then copy its S3 chunks from the remaining copies. Run `cairn s3 scrub` before you remove another node: it waits for that.",
   args: [{ name: "node", means: "the member; it may be running, stopped or lost" }],
   options: [],
   errors: [

@@ -30,6 +30,8 @@ const AGAIN_MS = 50;
 export const nodeReplace = command({
   name: "node replace",
   summary: "Rebuild a member whose disk is lost, with an empty store",
+  details:
+    "The node copies its S3 chunks back from the other nodes after it has started. Run `cairn s3 scrub` before you replace another node: it waits for that.",
   args: [{ name: "node", means: "the member; its process must be stopped" }],
   options: [
     {

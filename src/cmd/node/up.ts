@@ -116,6 +116,7 @@ export const up = command({
     const cluster = await openCluster(dir, ctx.options);
     const { addServicePorts } = await import("../../engine/node/folder/service-ports.ts");
     await addServicePorts(cluster, ctx.note);
+    const s3 = await rootKeyOf(cluster);
     const processes = new ClusterProcesses(cluster, {
       merge: !ctx.options["no-merge"],
       paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
@@ -137,7 +138,7 @@ export const up = command({
         },
       ),
     );
-    const ready = readyLine(cluster, nodes);
+    const ready = readyLine(cluster, nodes, s3);
     if (ctx.options.run !== undefined)
       return ctx.exitWith(await runCommand(ctx.options.run, { dir, ready }, ctx.signal));
     await ctx.answer(ready, JSON.stringify(ready));
@@ -150,29 +151,40 @@ export const up = command({
   },
 });
 
+type S3Access = { readonly accessKey: string; readonly secretKey: string; readonly region: string };
+
+/** A cluster that was made before S3 existed gets its secret here. */
+async function rootKeyOf({ nodes }: Cluster): Promise<S3Access | null> {
+  const { shareSecret } = await import("../../engine/node/config/cluster-secret.ts");
+  const { REGION, rootCredentials } = await import("../../engine/gateway/s3/keys.ts");
+  const secret = shareSecret(nodes.map(({ dir }) => dir));
+  return secret === undefined ? null : { ...rootCredentials(secret), region: REGION };
+}
+
 type ClusterReady = {
   readonly event: "ready";
   readonly nodes: readonly object[];
-  /** Null until the cluster has an S3 gateway. */
-  readonly s3: null;
+  /** The root key of S3. */
+  readonly s3: S3Access | null;
   readonly log: { readonly origin: string; readonly vkey: string };
 };
 
 function readyLine(
   { origin, vkey }: Cluster,
   nodes: readonly ReadyLine[],
-): ClusterReady & { nodes: readonly { log: string; nbd: string | null }[] } {
-  const rows = nodes.map(({ id, pid, dir, admin, peer, nbd, log }) => ({
+  access: S3Access | null,
+): ClusterReady & { nodes: readonly Pick<ReadyLine, "s3" | "nbd" | "log">[] } {
+  const rows = nodes.map(({ id, pid, dir, admin, peer, s3, nbd, log }) => ({
     id,
     pid,
     dir,
     admin,
     peer,
-    s3: null,
+    s3,
     nbd,
     log,
   }));
-  return { event: "ready", nodes: rows, s3: null, log: { origin, vkey } };
+  return { event: "ready", nodes: rows, s3: access, log: { origin, vkey } };
 }
 
 async function dataFolder({
@@ -305,6 +317,9 @@ async function runCommand(
     NBD_URI: first?.nbd ?? "",
     LOG_URL: first?.log ?? "",
     LOG_VKEY: ready.log.vkey,
+    S3_ENDPOINT: first?.s3 ?? "",
+    AWS_ACCESS_KEY_ID: ready.s3?.accessKey ?? "",
+    AWS_SECRET_ACCESS_KEY: ready.s3?.secretKey ?? "",
   };
   const child = Bun.spawn(["/bin/sh", "-c", text], {
     stdin: "inherit",

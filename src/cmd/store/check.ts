@@ -42,6 +42,8 @@ export const storeCheck = command({
   name: "store check",
   finishesUnread: true,
   summary: "Verify the checksum of every row in every database",
+  details:
+    "S3 chunks above 64 KiB are files, which this does not read: `cairn s3 scrub` verifies them.",
   args: [
     {
       name: "dir",

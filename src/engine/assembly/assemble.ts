@@ -40,6 +40,7 @@ import { serviceOf } from "../paxos/services.ts";
 import { initialPaxos, type PaxosConfig, type PaxosState } from "../paxos/state.ts";
 import type { SyncCall, SyncPorts, SyncState } from "../sync/state.ts";
 import { stepSync } from "../sync/sync.ts";
+import { tableService } from "../table/service.ts";
 import { volumeService } from "../volume/service.ts";
 import { type Answer, type Request, refused } from "../wire/messages.ts";
 import { EVERY_PART, numbered, partFor, unnumbered } from "./parts.ts";
@@ -199,7 +200,7 @@ export function assembleReplica(
   registers: readonly RegisterOwner[],
 ): ReplicaCore {
   const state = initialPaxos(config);
-  const services = [clusterService, kvService, logService(registers), volumeService];
+  const services = [clusterService, kvService, logService(registers), volumeService, tableService];
   return {
     name: "replica",
     state,

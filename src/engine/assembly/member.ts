@@ -64,7 +64,8 @@ const PARTS = 2;
 const NOBODY = 0;
 
 /** Client requests that share a proposal, or a read view, if they arrive together (duty 11). */
-export const joinsOthers = ({ kind }: MemberRequest): boolean => kind.startsWith("kv.");
+export const joinsOthers = ({ kind }: MemberRequest): boolean =>
+  kind.startsWith("kv.") || kind.startsWith("table.");
 
 const partOf = (body: MemberRequest): number => (isSyncRequest(body) ? SYNC : PAXOS);
 

@@ -254,6 +254,13 @@ export const errorTable = {
     "the key does not match the request's condition",
     "read the key, then retry with its current version",
   ),
+  S3_CONFLICT: row(
+    5,
+    409,
+    false,
+    "a bucket or object exists already, or a bucket is not empty",
+    "`cairn s3 ls BUCKET --versions` shows what is there",
+  ),
   LOG_ORDER_GAP: row(
     5,
     409,
@@ -542,6 +549,28 @@ export const errorTable = {
     false,
     "two nodes hold different data for the same version",
     "one of them ran from an old copy of a disk. Stop all nodes and keep their directories. Run `cairn node recover` for the node that has the acknowledged writes, then `cairn node replace` for each of the others",
+  ),
+  CHUNK_UNREADABLE: row(
+    7,
+    500,
+    false,
+    "no reachable node has an intact copy of an object's data",
+    "start the nodes that are down, then run `cairn s3 scrub`",
+  ),
+  // 6: unavailable (S3)
+  CHUNK_FULL: row(
+    6,
+    507,
+    true,
+    "too few nodes have disk space for an object's data",
+    "delete objects and run `cairn s3 gc`, or add space; reads and deletes still work",
+  ),
+  TABLE_SESSION_OVER: row(
+    6,
+    503,
+    true,
+    "an upload was fenced before its commit, because its data may already be collected",
+    "nothing was stored; send the request again",
   ),
   // 8: the check found differences or problems
   DIFFERENCES: row(

@@ -11,6 +11,7 @@ import { invariant } from "../base/invariant.ts";
 import type { VolumeNode } from "../volume/node.ts";
 import {
   type HttpAnswer,
+  type HttpHandler,
   type HttpRequest,
   jsonAnswer,
   methodRefused,
@@ -67,6 +68,8 @@ export type AdminView = {
   replica(): AdminReplica | null;
   /** Null while the node is starting or stopping. */
   volumes?(): VolumeNode | null;
+  /** Answers the paths below `/s3/`. */
+  readonly s3?: HttpHandler;
 };
 
 const LOOPBACK_HOSTS = ["localhost", "127.0.0.1", "[::1]"];
@@ -79,6 +82,7 @@ export function answerAdmin(
   checkCaller(request, view);
   const { path } = splitTarget(request.target);
   const patienceMs = patienceOf(request);
+  if (path.startsWith("/s3/") && view.s3 !== undefined) return view.s3(request);
   if (path.startsWith(KV_PATH)) {
     const { ask, store } = openReplica(view);
     return answerKv(request, patiently(ask, patienceMs), store);
@@ -155,9 +159,13 @@ const readers = new Map<
 /** 200 only when ready; else 503 with what is missing, and when to ask again. */
 export function healthAnswer(health: Health): HttpAnswer {
   if (health.ready) return jsonAnswer(200, health);
-  const etaMs = Math.max(0, ...health.missing.map((each) => each.etaMs ?? 0));
-  const seconds = Math.min(Math.max(Math.ceil(etaMs / 1_000), 1), RETRY_AFTER_S_MAX);
+  const seconds = retryAfterSeconds(health);
   return jsonAnswer(503, health, { "cache-control": "no-store", "retry-after": String(seconds) });
+}
+
+export function retryAfterSeconds({ missing }: Health): number {
+  const etaMs = Math.max(0, ...missing.map((each) => each.etaMs ?? 0));
+  return Math.min(Math.max(Math.ceil(etaMs / 1_000), 1), RETRY_AFTER_S_MAX);
 }
 
 function checkCaller(request: Pick<HttpRequest, "header">, { token, hosts }: AdminView): void {

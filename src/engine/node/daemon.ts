@@ -12,6 +12,7 @@ import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
 import { type AdminReplica, answerAdmin, type Health, type Missing } from "../gateway/admin.ts";
+import type { HttpRequest } from "../gateway/http-types.ts";
 import { type LogStatus, logStatus } from "../gateway/log-status.ts";
 import type { MemberKeys, NewMember } from "../gateway/operate.ts";
 import type { MergeConfig } from "../merge/config.ts";
@@ -36,6 +37,7 @@ import { missingOf, step } from "./replica/health.ts";
 import { openReplica, type Replica } from "./replica/replica.ts";
 import { mustBeOnlyOne } from "./replica/twin.ts";
 import { metricsOf, type NodeView, statusOf } from "./report.ts";
+import { S3Host } from "./s3/host.ts";
 import { Volumes } from "./volume/volumes.ts";
 
 /** How often free disk space is checked. */
@@ -75,6 +77,7 @@ export type ReadyLine = {
   readonly log: string;
   /** `nbd://host:port`; null without `listen.nbd`. */
   readonly nbd: string | null;
+  readonly s3: string | null;
 };
 
 export type Daemon = {
@@ -112,6 +115,7 @@ class NodeDaemon implements Daemon {
     step("cluster", "listen", 50, "the peer port is not open yet"),
   ];
   private replica: Replica | null = null;
+  private readonly s3: S3Host;
   private readonly startedMs = performance.now();
   private readonly boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
   /** Consecutive failed handshakes with each member. */
@@ -134,6 +138,12 @@ class NodeDaemon implements Daemon {
     this.config = new LiveConfig(node);
     this.node = this.config.node;
     this.options = options;
+    this.s3 = new S3Host(this.node, {
+      health: () => this.health(),
+      mark: (name, text) => this.mark(name, text),
+      note: options.note,
+      halt: (error) => this.halt(error),
+    });
   }
 
   get ready(): ReadyLine {
@@ -150,6 +160,7 @@ class NodeDaemon implements Daemon {
       peer: at("peer"),
       log: `http://${at("log")}/log`,
       nbd: this.volumes?.uri ?? null,
+      s3: this.s3.url,
     };
   }
 
@@ -160,6 +171,8 @@ class NodeDaemon implements Daemon {
     await removeRunning(node.dir); // left by a run that was killed
     await mustBeOnlyOne(node);
     const admin = await this.listenAdmin();
+    this.closers.push(() => this.s3.close());
+    await this.s3.listen();
     await mkdir(join(node.dir, node.merge.folder), { recursive: true });
     const disk = await openDisk(node.dir, {
       create: false,
@@ -172,10 +185,12 @@ class NodeDaemon implements Daemon {
     const core = this.openCore(disk);
     pollBetweenFlushes(node.pollUs);
     const replica = this.openReplica(disk);
+    this.s3.open(disk, replica);
     const listener = await this.listenPeers(core, replica);
     this.openVolumes(disk, replica);
     const log = await this.listenLog(disk, core);
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
+    this.closers.push(() => this.s3.close()); // its requests end while the replica still runs
     this.watchDisk(disk, core);
     this.scrub(disk);
     const isWhole = (): boolean => !replica.sync().synchronizing;
@@ -335,8 +350,13 @@ class NodeDaemon implements Daemon {
       hosts: [listen.admin.host.includes(":") ? `[${listen.admin.host}]` : listen.admin.host],
       health: () => this.health(),
       status: () => statusOf(this.view()),
-      metrics: () => [...metricsOf(this.view()), ...(this.volumes?.metrics() ?? [])],
+      metrics: () => [
+        ...metricsOf(this.view()),
+        ...(this.volumes?.metrics() ?? []),
+        ...this.s3.metrics(),
+      ],
       volumes: () => (this.closing === null ? (this.volumes?.node ?? null) : null),
+      s3: (request: HttpRequest) => this.s3.answerAdmin(request),
       replica: () => {
         const { replica, disk } = this;
         if (replica === null || disk === null || this.closing !== null) return null;
@@ -395,6 +415,7 @@ class NodeDaemon implements Daemon {
       allow: () => this.config.allowed(),
       onRequest: (from, body) => {
         if (replica.handles(body)) return replica.request(from, body);
+        if (this.s3.handles(body)) return this.s3.request(body);
         if (body.kind === "storage.ready") this.merge?.ready(from);
         return core.request(from, body).then(wireAnswer);
       },
@@ -443,6 +464,7 @@ class NodeDaemon implements Daemon {
     this.links?.cut(changed);
     this.replica?.cutLinks(changed);
     this.volumes?.cutLinks(changed);
+    this.s3.cutLinks(changed);
     const { merge } = this;
     if (changed.length > 0 && merge !== null) {
       // A concurrent change starts no second loop: the restarted one reads those keys too.
@@ -511,7 +533,8 @@ class NodeDaemon implements Daemon {
 
   private health(): Health {
     const { replica } = this;
-    const missing = replica === null ? this.missing : [...this.missing, ...missingOf(replica)];
+    const steps = replica === null ? this.missing : [...this.missing, ...missingOf(replica)];
+    const missing = steps.length > 0 ? steps : this.s3.missing();
     return { ready: missing.length === 0, missing };
   }
 

@@ -25,6 +25,7 @@ import {
 } from "./codec.ts";
 import { paxosAnswers, paxosRequests } from "./paxos-messages.ts";
 import { syncAnswers, syncRequests } from "./sync-messages.ts";
+import { tableAnswers, tableRequests } from "./table-messages.ts";
 import { volumeAnswers, volumeRequests } from "./volume-messages.ts";
 
 /** A bundle on the wire: never less than one entry, so a little above the 1 MiB of entries that senders aim for. */
@@ -86,6 +87,7 @@ export const requests = messages({
   ...paxosRequests,
   ...syncRequests,
   ...volumeRequests,
+  ...tableRequests,
 });
 export type Request = MessageOf<typeof requests>;
 export type RequestOf<Kind extends Request["kind"]> = Extract<Request, { kind: Kind }>;
@@ -173,6 +175,7 @@ export const answers = messages({
   ...paxosAnswers,
   ...syncAnswers,
   ...volumeAnswers,
+  ...tableAnswers,
 });
 export type Answer = MessageOf<typeof answers>;
 export type AnswerOf<Kind extends Answer["kind"]> = Extract<Answer, { kind: Kind }>;

@@ -17,6 +17,7 @@ import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/en
 import { POLL_US, POLL_US_MAX } from "../os/poll.ts";
 import { readSeedFile } from "./identity-file.ts";
 import { readRunning } from "./running.ts";
+import { readS3, type S3Config } from "./s3-config.ts";
 import {
   choiceForm,
   countForm,
@@ -81,6 +82,7 @@ export type NodeConfig = {
   /** Ed25519 seed of this node's links. */
   readonly seed: Uint8Array;
   readonly merge: MergeConfig;
+  readonly s3: S3Config;
   /**
    * What this node requests when it must copy another node's store: everything, or only the
    * differences (docs/design/store-sync.md).
@@ -144,6 +146,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   const listening = readListen(file.root.table("listen"));
   const mergeSection = file.root.table("merge");
   const syncSection = file.root.table("sync");
+  const s3Section = file.root.table("s3");
   const memberSections = file.root.tables("member");
   if (memberSections.length > MEMBERS_MAX)
     memberSections[MEMBERS_MAX]?.refuse(
@@ -161,6 +164,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   if (primary === undefined) return file.refuse(0, "no member has the role primary");
   const knobs = readKnobs(mergeSection, withRole("secondary"), withRole("storage"));
   const syncMode = syncSection.takeOr("mode", choiceForm("full", "delta"), "full");
+  const s3 = readS3(s3Section);
   for (const section of [file.root, cluster, node, mergeSection, syncSection]) section.end();
 
   const seed = readSeedFile(join(dir, IDENTITY_FILE));
@@ -196,6 +200,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     ...listening,
     seed,
     merge,
+    s3,
     syncMode,
     pollUs,
     settings: file.settings,

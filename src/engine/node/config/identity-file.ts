@@ -48,8 +48,10 @@ export function readSeedFile(path: string): Uint8Array {
 }
 
 /** A new random seed in a new file of mode 0600, whole and durable once it has its name. Throws NODE_EXISTS where there is a file. */
-export function createSeedFile(path: string): Uint8Array {
-  const seed = crypto.getRandomValues(new Uint8Array(SEED_BYTES));
+export function createSeedFile(
+  path: string,
+  seed: Uint8Array = crypto.getRandomValues(new Uint8Array(SEED_BYTES)),
+): Uint8Array {
   const draft = `${path}.${process.pid}`;
   const file = createFile(draft);
   try {

@@ -58,6 +58,8 @@ export type Disk = {
   write(write: DiskWrite): Promise<void>;
   /** Long-lived snapshots of `replicated`. Each pins the pages that later commits free. */
   views(): Views;
+  /** Up to `count` keys of `small` in `[from, to)`, without reading their values. */
+  smallKeys(from: Uint8Array, to: Uint8Array, count: number): Uint8Array[];
   /** By environment; one that was never used is left out. */
   environmentStat(): Readonly<Partial<Record<EnvironmentName, EnvironmentStat>>>;
   /** Bytes that this user may still write to the file system. */
@@ -170,7 +172,7 @@ class RealDisk implements Disk {
   private readonly openEnvironment = (
     name: EnvironmentName,
   ): EnvironmentSnapshot<LmdbName> | null =>
-    name === "small" && !existsSync(join(this.dir, name))
+    name === "small" && !this.environments.has(name) && !existsSync(join(this.dir, name))
       ? null
       : this.environment(name).snapshot();
 
@@ -183,6 +185,14 @@ class RealDisk implements Disk {
 
   private dataPath(name: EnvironmentName): string {
     return join(this.dir, name, "data.mdb");
+  }
+
+  smallKeys(from: Uint8Array, to: Uint8Array, count: number): Uint8Array[] {
+    this.checkOpen();
+    using snap = this.openEnvironment("small");
+    const keys: Uint8Array[] = [];
+    for (const key of snap?.stores.small.keys(from, to) ?? []) if (keys.push(key) === count) break;
+    return keys;
   }
 
   views(): Views {

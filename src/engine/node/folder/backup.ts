@@ -14,6 +14,7 @@ import { roomBytesOf, syncFolder } from "../../store/lmdb-file.ts";
 import { RowBlock } from "../../store/row-block.ts";
 import { mustBeAll } from "../../store/steps.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
+import { SECRET_FILE } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
@@ -27,7 +28,7 @@ const CHUNK_LIMITS = { bytes: 4 * 1_024 * 1_024, keys: 2_048 };
 /** What the databases reserve ahead of what they write. */
 const SPARE_BYTES = 64 * 1_024 * 1_024;
 const FIRST_KEY = new Uint8Array(0);
-const SECRETS = [IDENTITY_FILE, LOG_KEY_FILE];
+const SECRETS = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE];
 
 /**
  * Accepts an empty directory, or empties one that holds an interrupted backup. Throws NODE_EXISTS

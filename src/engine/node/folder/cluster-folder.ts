@@ -16,6 +16,7 @@ import { type NodeId, nodeId } from "../../base/ids.ts";
 import { vkeyOf } from "../../log/note.ts";
 import { keyPairOf, publicKeysOf } from "../../wire/identity.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
+import { shareSecret } from "../config/cluster-secret.ts";
 import {
   CONFIG_FILE,
   defaultOrigin,
@@ -139,6 +140,7 @@ export async function createCluster(dir: string, draft: ClusterDraft): Promise<C
       voter: { number: at + 1, birth },
     });
   }
+  shareSecret(names.map((name) => join(dir, name)));
   const logKey = keyPairOf(keptSeed(join(dir, names[0] ?? "a", LOG_KEY_FILE))).publicKey;
   for (const { name, peer, admin, log } of members)
     await writeConfig(join(dir, name), {

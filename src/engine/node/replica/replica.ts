@@ -26,6 +26,7 @@ import { silentMembers } from "../../paxos/silence.ts";
 import { voteless } from "../../paxos/standing.ts";
 import { PAXOS_TIMING, type PaxosConfig, type PaxosState, selfOf } from "../../paxos/state.ts";
 import { type TrimFacts, trimFacts } from "../../paxos/trim.ts";
+import { type View, viewAt } from "../../paxos/view.ts";
 import { acceptsKeys, replicatedKeys } from "../../store/keys.ts";
 import { hasGrown } from "../../sync/provider.ts";
 import { DEFAULT_LIMITS, SYNC_TIMING, type SyncConfig } from "../../sync/state.ts";
@@ -63,6 +64,10 @@ export type Replica = Pick<Driver<Request, Answer>, "request" | "ended" | "close
   /** Whether a peer's request is the replica's. */
   handles(body: Request): boolean;
   facts(): ReplicaFacts;
+  /** Reads the newest chosen state, which may be ahead of the store. Throws NOT_READY during a sync. */
+  chosen<T>(work: (view: View, version: number) => T): T;
+  /** The members in the newest cluster map. */
+  memberIds(): readonly NodeId[];
   /** How far trimming could go, where this node leads; else null. */
   trim(): TrimFacts | null;
   sync(): SyncStatus;
@@ -147,6 +152,12 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     ended: driver.ended,
     handles: core.handles,
     facts,
+    chosen: (work) =>
+      applied.read((snap) => {
+        const { state } = core;
+        return work(viewAt({ state, snap }, state.last), state.last);
+      }),
+    memberIds: () => core.state.map.members.map(({ id }) => id),
     trim: () => trimFacts(core.state, performance.now()),
     sync: () => statusOf(core.sync, performance.now()),
     explainSync: () => explain(core.sync, facts(), performance.now()),

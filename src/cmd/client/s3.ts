@@ -1,0 +1,192 @@
+/**
+ * A small S3 client for the `cairn s3` commands, the demo and the benchmark. It finds a serving
+ * gateway through the admin ports, and signs with the cluster's root key unless another is given.
+ * It uses `node:http`, because `fetch` would normalise keys such as `a/../b`.
+ */
+import { type IncomingMessage, request } from "node:http";
+import { joinBytes, utf8 } from "../../engine/base/bytes.ts";
+import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
+import type { Credentials } from "../../engine/gateway/s3/keys.ts";
+import { encodePath } from "../../engine/gateway/s3/request.ts";
+import {
+  ALGORITHM,
+  amzTime,
+  canonicalQuery,
+  canonicalRequest,
+  EMPTY_SHA256,
+  hmacHex,
+  type Signed,
+  type Signer,
+  signingKey,
+  stringToSign,
+  UNSIGNED_PAYLOAD,
+} from "../../engine/gateway/s3/sigv4.ts";
+import { parseXml, type XmlElement } from "../../engine/gateway/s3/xml.ts";
+import { askNode, type ClientCluster, namedNode, shareMs } from "./cluster.ts";
+
+/** A page of 1,000 long keys. */
+const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
+const CODES: Readonly<Record<number, ErrorCode>> = {
+  400: "USAGE",
+  403: "NOT_ALLOWED",
+  404: "NOT_FOUND",
+  409: "S3_CONFLICT",
+  412: "S3_CONFLICT",
+  503: "UNAVAILABLE",
+  507: "CHUNK_FULL",
+};
+
+export type S3Access = Credentials & { readonly url: string; readonly region: string };
+
+export type S3Ask = {
+  readonly method: string;
+  /** `bucket` or `bucket/key`, not encoded. */
+  readonly path: string;
+  readonly query?: Readonly<Record<string, string>>;
+  readonly headers?: Readonly<Record<string, string>>;
+  readonly body?: Uint8Array | string;
+  /** The SHA-256 of the body in hex, if the caller has it. */
+  readonly payloadHash?: string;
+};
+
+/** The first node whose gateway serves, or the named one. */
+export async function findGateway(
+  cluster: ClientCluster,
+  node: string | undefined,
+  timeoutMs: number,
+): Promise<S3Access> {
+  const nodes = node === undefined ? cluster.nodes : [namedNode(cluster, node)];
+  const reasons: string[] = [];
+  for (const each of nodes) {
+    try {
+      const access = await askNode(each, "/s3/access", shareMs(timeoutMs, nodes));
+      if (typeof access["url"] === "string") return access as S3Access;
+      reasons.push(`${each.id} is not ready or has no S3 port`);
+    } catch (error) {
+      if (!(error instanceof EngineError) || error.code === "NOT_ALLOWED") throw error;
+      reasons.push(error.message);
+    }
+  }
+  throw new EngineError("UNAVAILABLE", `no node serves S3: ${reasons.join("; ")}`);
+}
+
+export class S3Client {
+  private readonly access: S3Access;
+  private readonly host: string;
+  /** How long the server may stay silent. */
+  private readonly idleMs: number;
+  private keyed: Pick<Signer, "key" | "scope"> | null = null;
+
+  constructor(access: S3Access, idleMs: number) {
+    this.access = access;
+    this.host = new URL(access.url).host;
+    this.idleMs = idleMs;
+  }
+
+  /** The URL and headers of a signed request. */
+  sign(ask: S3Ask): { readonly target: string; readonly headers: Record<string, string> } {
+    const signer = this.signer();
+    const payloadHash =
+      ask.payloadHash ?? (ask.body === undefined ? EMPTY_SHA256 : Bun.SHA256.hash(ask.body, "hex"));
+    const own = { host: this.host, "x-amz-content-sha256": payloadHash, "x-amz-date": signer.time };
+    const headers = { ...ask.headers, ...own };
+    const signedHeaders = Object.keys(headers).sort();
+    const { target, signature } = signed(signer, ask, { headers, signedHeaders, payloadHash });
+    const authorization = `${ALGORITHM} Credential=${this.access.accessKey}/${signer.scope}, SignedHeaders=${signedHeaders.join(";")}, Signature=${signature}`;
+    return { target, headers: { ...headers, authorization } };
+  }
+
+  presign(method: string, path: string, seconds: number): string {
+    const signer = this.signer();
+    const query = {
+      "X-Amz-Algorithm": ALGORITHM,
+      "X-Amz-Credential": `${this.access.accessKey}/${signer.scope}`,
+      "X-Amz-Date": signer.time,
+      "X-Amz-Expires": String(seconds),
+      "X-Amz-SignedHeaders": "host",
+    };
+    const { target, signature } = signed(
+      signer,
+      { method, path, query },
+      { headers: { host: this.host }, signedHeaders: ["host"], payloadHash: UNSIGNED_PAYLOAD },
+    );
+    return `${this.access.url}${target}&X-Amz-Signature=${signature}`;
+  }
+
+  /** Resolves when the head of a successful response has arrived. Throws the server's error. */
+  async send(ask: S3Ask): Promise<IncomingMessage> {
+    const { target, headers } = this.sign(ask);
+    const body = typeof ask.body === "string" ? utf8(ask.body) : ask.body;
+    const length = { "content-length": String(body?.length ?? 0) };
+    const options = { method: ask.method, path: target, headers: { ...headers, ...length } };
+    const response = await new Promise<IncomingMessage>((resolve, reject) => {
+      const sent = request(this.access.url, options, resolve);
+      sent.setTimeout(this.idleMs, () => sent.destroy(new Error(`silent for ${this.idleMs} ms`)));
+      sent.on("error", (cause) => reject(this.broken(cause))).end(body);
+    });
+    const status = response.statusCode ?? 0;
+    if (status < 300) return response;
+    const detail = await this.document(response, "Error").then(
+      (error) => `${error.text("Code")}: ${error.text("Message")}`,
+      () => `HTTP ${status}`,
+    );
+    const named = ask.path === "" ? "" : `${JSON.stringify(ask.path)}: `;
+    throw new EngineError(CODES[status] ?? "FAILED", `${named}${detail}`);
+  }
+
+  /** Throws UNAVAILABLE if the body is cut short. */
+  async *pieces(response: IncomingMessage): AsyncGenerator<Uint8Array> {
+    try {
+      yield* response;
+    } catch (cause) {
+      throw this.broken(cause);
+    }
+  }
+
+  /** For requests whose response has no body of interest. */
+  async headersOf(ask: S3Ask): Promise<IncomingMessage["headers"]> {
+    return (await this.send(ask)).resume().headers;
+  }
+
+  async xml(ask: S3Ask, root: string): Promise<XmlElement> {
+    return this.document(await this.send(ask), root);
+  }
+
+  private async document(response: IncomingMessage, root: string): Promise<XmlElement> {
+    const pieces: Uint8Array[] = [];
+    let length = 0;
+    for await (const piece of this.pieces(response)) {
+      length += piece.length;
+      if (length > DOCUMENT_BYTES_MAX) throw this.broken("the response is too long");
+      pieces.push(piece);
+    }
+    return parseXml(joinBytes(pieces), root);
+  }
+
+  private broken(cause: unknown): EngineError {
+    const why = cause instanceof Error ? cause.message : String(cause);
+    return new EngineError("UNAVAILABLE", `${this.access.url}: ${why}`, { cause });
+  }
+
+  private signer(): Signer {
+    const time = amzTime(Date.now());
+    const scope = `${time.slice(0, 8)}/${this.access.region}/s3/aws4_request`;
+    if (this.keyed?.scope !== scope)
+      this.keyed = { scope, key: signingKey(this.access.secretKey, scope) };
+    return { ...this.keyed, time };
+  }
+}
+
+function signed(
+  signer: Signer,
+  ask: S3Ask,
+  covered: Pick<Signed, "signedHeaders" | "payloadHash"> & { headers: Record<string, string> },
+): { readonly target: string; readonly signature: string } {
+  const [path, query] = [`/${encodePath(ask.path)}`, Object.entries(ask.query ?? {})];
+  const headers = new Map(Object.entries(covered.headers));
+  const canonical = canonicalRequest({ ...covered, method: ask.method, path, query, headers });
+  return {
+    target: query.length === 0 ? path : `${path}?${canonicalQuery(query)}`,
+    signature: hmacHex(signer.key, stringToSign(signer, canonical)),
+  };
+}

@@ -1,0 +1,66 @@
+/**
+ * What the `cairn s3` commands share: the `BUCKET/KEY` argument, the choice of node and key, and
+ * how keys and sizes are printed.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import type { Context } from "../cli/spec.ts";
+import { resolveCluster } from "../client/cluster.ts";
+import { findGateway, S3Client } from "../client/s3.ts";
+
+export const S3_ERRORS = ["NOT_FOUND", "NOT_ALLOWED", "UNAVAILABLE", "UNKNOWN_NODE"] as const;
+export const objectArg = { name: "object", means: "BUCKET/KEY, with or without s3://" } as const;
+export const nodeOption = {
+  name: "node",
+  form: "string",
+  value: "ID",
+  means: "send the request to this node (default: the first that serves)",
+} as const;
+
+type Asked = Pick<Context, "cluster" | "timeoutMs"> & {
+  readonly options: { readonly node: string | undefined };
+};
+
+/** Signs with the root key, or with CAIRN_S3_KEY (`ACCESSKEY:SECRETKEY`) if that is set. */
+export async function clientOf({ cluster, timeoutMs, options }: Asked): Promise<S3Client> {
+  const access = await findGateway(await resolveCluster(cluster), options.node, timeoutMs);
+  const given = process.env["CAIRN_S3_KEY"];
+  if (given === undefined || given === "") return new S3Client(access, timeoutMs);
+  const [, accessKey, secretKey = ""] = /^(\w+):(.+)$/.exec(given) ?? [];
+  if (accessKey === undefined)
+    throw new EngineError("USAGE", "CAIRN_S3_KEY must be ACCESSKEY:SECRETKEY");
+  return new S3Client({ ...access, accessKey, secretKey }, timeoutMs);
+}
+
+export function splitPath(text: string): { readonly bucket: string; readonly key: string } {
+  const [, bucket, key = ""] = /^(?:s3:\/\/)?([^/:]+)(?:\/(.*))?$/s.exec(text) ?? [];
+  if (bucket === undefined) throw new EngineError("USAGE", `${shown(text)} names no bucket`);
+  return { bucket, key };
+}
+
+export function objectPath(text: string): string {
+  const { bucket, key } = splitPath(text);
+  if (key === "") throw new EngineError("USAGE", `${shown(text)}: expected BUCKET/KEY`);
+  return `${bucket}/${key}`;
+}
+
+export function bucketPath(text: string): string {
+  const { bucket, key } = splitPath(text);
+  if (key !== "") throw new EngineError("USAGE", `${shown(text)}: expected a bucket without a key`);
+  return bucket;
+}
+
+/** Text that is safe on a terminal: quoted and escaped if it has control characters. */
+export function shown(text: string): string {
+  if (!/^$|^"|[\p{Cc}\p{Bidi_Control}]/u.test(text)) return text;
+  return JSON.stringify(text).replace(
+    /[\p{Cc}\p{Bidi_Control}]/gu,
+    (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`,
+  );
+}
+
+export function sizeText(bytes: number): string {
+  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
+  return power === 0
+    ? `${bytes} B`
+    : `${(bytes / 1_024 ** power).toFixed(1)} ${"KMGT"[power - 1]}iB`;
+}

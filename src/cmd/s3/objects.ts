@@ -1,0 +1,214 @@
+/**
+ * `cairn s3 bucket`, `ls`, `head`, `rm` and `presign`. They speak S3 to a gateway, like any other
+ * client.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import type { XmlElement } from "../../engine/gateway/s3/xml.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import type { S3Client } from "../client/s3.ts";
+import {
+  bucketPath,
+  clientOf,
+  nodeOption,
+  objectArg,
+  objectPath,
+  S3_ERRORS,
+  shown,
+  splitPath,
+} from "./address.ts";
+import { versionOption, versionQuery } from "./transfer.ts";
+
+const EXPIRES_MS_MAX = 7 * 86_400_000;
+const SIZE_WIDTH = 12;
+const bucketArg = {
+  name: "bucket",
+  means: "3 to 63 lower-case letters, digits, dots, dashes",
+} as const;
+
+export const bucketCreate = command({
+  name: "s3 bucket create",
+  summary: "Create a bucket",
+  args: [bucketArg],
+  options: [
+    { name: "public-read", form: "flag", means: "let anyone list and read it, without a key" },
+    nodeOption,
+  ],
+  errors: [...S3_ERRORS, "S3_CONFLICT"],
+  examples: ["cairn s3 bucket create docs"],
+  async run(ctx) {
+    const bucket = bucketPath(ctx.args.bucket);
+    const headers = ctx.options["public-read"] ? { "x-amz-acl": "public-read" } : {};
+    const body = "<CreateBucketConfiguration/>"; // without one, an existing bucket is no error
+    await (await clientOf(ctx)).headersOf({ method: "PUT", path: bucket, headers, body });
+    await ctx.answer({ bucket, created: true }, `created ${bucket}`);
+  },
+});
+
+async function listBuckets(ctx: Pick<Context, "answer">, client: S3Client): Promise<void> {
+  for (let query = {}; ; ) {
+    const page = await client.xml({ method: "GET", path: "", query }, "ListAllMyBucketsResult");
+    for (const each of page.child("Buckets")?.all("Bucket") ?? []) {
+      const [bucket, created] = [each.required("Name"), each.required("CreationDate")];
+      await ctx.answer({ bucket, created }, `${timeText(created)}  ${bucket}`);
+    }
+    const token = page.text("ContinuationToken");
+    if (token === null) return;
+    query = { "continuation-token": token };
+  }
+}
+
+export const bucketList = command({
+  name: "s3 bucket list",
+  summary: "List the buckets",
+  args: [],
+  options: [nodeOption],
+  errors: S3_ERRORS,
+  examples: ["cairn s3 bucket list"],
+  run: async (ctx) => listBuckets(ctx, await clientOf(ctx)),
+});
+
+export const bucketDelete = command({
+  name: "s3 bucket delete",
+  summary: "Delete an empty bucket",
+  args: [bucketArg],
+  options: [nodeOption],
+  errors: [...S3_ERRORS, "S3_CONFLICT"],
+  examples: ["cairn s3 bucket delete docs"],
+  async run(ctx) {
+    const bucket = bucketPath(ctx.args.bucket);
+    await (await clientOf(ctx)).headersOf({ method: "DELETE", path: bucket });
+    await ctx.answer({ bucket, deleted: true }, `deleted ${bucket}`);
+  },
+});
+
+const timeText = (iso: string): string => iso.slice(0, 19).replace("T", " ");
+const keyIn = (xml: XmlElement, name: string): string => decodeURIComponent(xml.text(name) ?? "");
+
+type Line = { readonly name: string; readonly row: object; readonly text: string };
+
+function linesOf(page: XmlElement): Line[] {
+  const prefixes = page.all("CommonPrefixes").map((each) => {
+    const prefix = keyIn(each, "Prefix");
+    const text = `${"PREFIX".padStart(SIZE_WIDTH + 21)}  ${shown(prefix)}`;
+    return { name: prefix, row: { prefix }, text };
+  });
+  const entries = ["Contents", "Version", "DeleteMarker"].flatMap((kind) =>
+    page.all(kind).map((each) => {
+      const [key, modified] = [keyIn(each, "Key"), each.required("LastModified")];
+      const [size, versionId] = [each.text("Size"), each.text("VersionId")];
+      const isLatest = each.text("IsLatest") === "true";
+      const version = versionId === null ? {} : { versionId, isLatest, isMarker: size === null };
+      const row = { key, size: Number(size), modified, etag: each.text("ETag"), ...version };
+      const cells = [timeText(modified), (size ?? "deleted").padStart(SIZE_WIDTH), versionId];
+      const text = [...cells.filter((cell) => cell !== null), shown(key)].join("  ");
+      return { name: key, row, text, modified, isLatest };
+    }),
+  );
+  entries.sort(
+    (a, b) => Number(b.isLatest) - Number(a.isLatest) || b.modified.localeCompare(a.modified),
+  );
+  return [...prefixes, ...entries].sort(
+    (a, b) => Number(a.name > b.name) - Number(a.name < b.name),
+  );
+}
+
+export const s3Ls = command({
+  name: "s3 ls",
+  summary: "List the objects of a bucket, or the buckets",
+  args: [{ name: "prefix", optional: true, means: "BUCKET or BUCKET/PREFIX" }],
+  options: [
+    { name: "delimiter", form: "string", value: "TEXT", means: "group keys, like folders" },
+    { name: "versions", form: "flag", means: "list all versions and delete markers" },
+    nodeOption,
+  ],
+  errors: S3_ERRORS,
+  examples: ["cairn s3 ls docs", "cairn s3 ls docs/2026/ --delimiter / --json"],
+  async run(ctx) {
+    const client = await clientOf(ctx);
+    if (ctx.args.prefix === undefined) return listBuckets(ctx, client);
+    const { bucket, key: prefix } = splitPath(ctx.args.prefix);
+    const { versions, delimiter = "" } = ctx.options;
+    const kind = versions ? { versions: "" } : { "list-type": "2" };
+    for (let next = {}; ; ) {
+      const query = { ...kind, ...next, prefix, delimiter, "encoding-type": "url" };
+      const root = versions ? "ListVersionsResult" : "ListBucketResult";
+      const page = await client.xml({ method: "GET", path: bucket, query }, root);
+      for (const { row, text } of linesOf(page)) await ctx.answer(row, text);
+      if (page.text("IsTruncated") !== "true") return;
+      next = versions
+        ? {
+            "key-marker": keyIn(page, "NextKeyMarker"),
+            "version-id-marker": page.text("NextVersionIdMarker") ?? "",
+          }
+        : { "continuation-token": page.required("NextContinuationToken") };
+    }
+  },
+});
+
+export const s3Head = command({
+  name: "s3 head",
+  summary: "Show an object's size, ETag, checksum and metadata",
+  args: [objectArg],
+  options: [versionOption, nodeOption],
+  errors: S3_ERRORS,
+  examples: ["cairn s3 head docs/readme"],
+  async run(ctx) {
+    const all = await (await clientOf(ctx)).headersOf({
+      method: "HEAD",
+      path: objectPath(ctx.args.object),
+      query: versionQuery(ctx.options["version-id"]),
+      headers: { "x-amz-checksum-mode": "ENABLED" },
+    });
+    const transport = /^(date|connection|keep-alive|accept-ranges|x-amz-request-id)$/;
+    const headers = Object.entries(all)
+      .filter(([name]) => !transport.test(name))
+      .map(([name, value]) => {
+        const bytes = Uint8Array.from(String(value), (char) => char.charCodeAt(0));
+        return [name, new TextDecoder().decode(bytes)] as const;
+      })
+      .sort();
+    const rows = headers.map(([name, value]) => [name, name === "etag" ? value : shown(value)]);
+    await ctx.answer(Object.fromEntries(headers), formatTable(rows));
+  },
+});
+
+export const s3Rm = command({
+  name: "s3 rm",
+  summary: "Delete objects",
+  details: "As in S3, deleting a key that does not exist succeeds.",
+  args: [{ ...objectArg, many: true }],
+  options: [{ ...versionOption, means: "delete this version for good" }, nodeOption],
+  errors: S3_ERRORS,
+  examples: ["cairn s3 rm docs/readme"],
+  async run(ctx) {
+    const paths = ctx.args.object.map(objectPath);
+    const client = await clientOf(ctx);
+    const query = versionQuery(ctx.options["version-id"]);
+    for (const path of paths) {
+      await client.headersOf({ method: "DELETE", path, query });
+      await ctx.answer({ object: path, deleted: true }, `deleted ${shown(path)}`);
+    }
+  },
+});
+
+export const s3Presign = command({
+  name: "s3 presign",
+  summary: "Print a URL that lets anyone download or upload one object for a while",
+  args: [objectArg],
+  options: [
+    { name: "method", form: ["GET", "PUT"], default: "GET", means: "what the URL allows" },
+    { name: "expires", form: "duration", value: "TIME", default: "1h", means: "at most 7d" },
+    nodeOption,
+  ],
+  errors: [...S3_ERRORS, "BAD_OPTION"],
+  examples: ["cairn s3 presign docs/readme --expires 10m"],
+  async run(ctx) {
+    const { method, expires } = ctx.options;
+    const path = objectPath(ctx.args.object);
+    if (expires < 1_000 || expires > EXPIRES_MS_MAX)
+      throw new EngineError("BAD_OPTION", "--expires must be between 1s and 7d");
+    const url = (await clientOf(ctx)).presign(method, path, Math.floor(expires / 1_000));
+    await ctx.answer({ url, method }, url);
+  },
+});

@@ -1,0 +1,264 @@
+/**
+ * `cairn s3 key`, `status`, `gc` and `scrub`: the commands that use the nodes' admin ports. `gc` and
+ * `scrub` start a job on every node and poll it. A job goes on if the command is interrupted.
+ */
+import { EngineError, errorTable } from "../../engine/base/errors.ts";
+import type { CollectReport } from "../../engine/table/data/collector.ts";
+import type { ExpiryReport } from "../../engine/table/data/expiry.ts";
+import type { RepairReport } from "../../engine/table/data/repair.ts";
+import { longWork } from "../cli/long-work.ts";
+import { type Context, command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { formatDuration } from "../cli/units.ts";
+import { askInTurn } from "../client/ask-in-turn.ts";
+import {
+  askNode,
+  askNodes,
+  type ClientCluster,
+  type ClientNode,
+  mustHaveAnswered,
+  resolveCluster,
+} from "../client/cluster.ts";
+import { postCluster, postNode } from "../client/operate.ts";
+import { shown, sizeText } from "./address.ts";
+
+const POLL_MS = 50;
+const KEYS_BYTES_MAX = 64 * 1_024 * 1_024;
+const errors = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
+
+export const keyCreate = command({
+  name: "s3 key create",
+  summary: "Create an access key and print its secret, once",
+  details:
+    "A grant is BUCKET[/PREFIX*]:RIGHTS, and the bucket may be *. The rights are r (read), w (write), l (list), d (delete) and a (create, delete and configure the bucket).",
+  args: [],
+  options: [
+    {
+      name: "grant",
+      form: "string",
+      value: "GRANT",
+      many: true,
+      means: "what the key may do (default: *:rwlda, everything)",
+    },
+  ],
+  errors: [...errors, "PAXOS_OUTCOME_UNKNOWN"],
+  examples: ["cairn s3 key create --grant 'docs/drafts/*:rwl'", "cairn s3 key create --json"],
+  async run(ctx) {
+    const grants = ctx.options.grant.length > 0 ? ctx.options.grant : ["*:rwlda"];
+    const cluster = await resolveCluster(ctx.cluster);
+    const key = await postCluster(cluster, "/s3/keys", { grants }, ctx.timeoutMs);
+    const { accessKey, secretKey } = key;
+    await ctx.answer(key, `AWS_ACCESS_KEY_ID=${accessKey}\nAWS_SECRET_ACCESS_KEY=${secretKey}`);
+    ctx.note(`grants: ${grants.map(shown).join(" ")}; the secret is not shown again`);
+  },
+});
+
+type ListedKey = { accessKey: string; grants: string[]; isRoot: boolean; isRevoked: boolean };
+
+export const keyList = command({
+  name: "s3 key list",
+  summary: "List the access keys and their grants",
+  args: [],
+  options: [],
+  errors,
+  examples: ["cairn s3 key list"],
+  async run(ctx) {
+    const listed = await askInTurn(await resolveCluster(ctx.cluster), {
+      timeoutMs: ctx.timeoutMs,
+      tryNext: errors,
+      ask: (node, leftMs) => askNode(node, "/s3/keys", leftMs, KEYS_BYTES_MAX),
+    });
+    const keys = listed["keys"] as readonly ListedKey[];
+    const rows = keys.map(({ accessKey, grants, isRoot, isRevoked }) => [
+      accessKey,
+      isRevoked ? "revoked" : isRoot ? "root" : "active",
+      grants.map(shown).join(" "),
+    ]);
+    await ctx.answer(keys, formatTable([["KEY", "STATE", "GRANTS"], ...rows]));
+  },
+});
+
+export const keyRevoke = command({
+  name: "s3 key revoke",
+  summary: "Revoke an access key, and the URLs that it signed, for good",
+  args: [{ name: "key", means: "the access key ID" }],
+  options: [],
+  errors: [...errors, "NOT_FOUND", "PAXOS_OUTCOME_UNKNOWN", "NEEDS_ANSWER"],
+  examples: ["cairn s3 key revoke CK0123456789ABCDEF01 --yes"],
+  async run(ctx) {
+    const accessKey = ctx.args.key;
+    const cluster = await resolveCluster(ctx.cluster);
+    if (!(await ctx.confirm(`Revoke ${shown(accessKey)}. This cannot be undone.`))) return;
+    const revoked = await postCluster(cluster, "/s3/revoke", { accessKey }, ctx.timeoutMs);
+    await ctx.answer(revoked, `revoked ${accessKey}`);
+  },
+});
+
+export const s3Status = command({
+  name: "s3 status",
+  summary: "Show each node's S3 gateway and chunk store",
+  details: "Buckets, open uploads and under-replicated chunks are counted up to 10,000.",
+  args: [],
+  options: [],
+  errors: ["UNAVAILABLE"],
+  examples: ["cairn s3 status"],
+  async run(ctx) {
+    const cluster = await resolveCluster(ctx.cluster);
+    const answers = await askNodes(cluster, "/s3/status", ctx.timeoutMs, ctx.note);
+    const columns = ["version", "buckets", "uploads", "underReplicated", "transfers", "url"];
+    const rows = answers.map(({ node, value, error }) =>
+      value === null
+        ? [node.id, "-", error.code]
+        : [
+            value["id"],
+            value["isMaster"] === true ? "master" : "slave",
+            value["gate"],
+            ...columns.map((name) => value[name] ?? "-"),
+          ],
+    );
+    const header = "NODE ROLE GATE VERSION BUCKETS UPLOADS UNDER-REPLICATED TRANSFERS ENDPOINT";
+    const values = answers.map(({ node, value, error }) => value ?? failureOf(node, error));
+    await ctx.answer(values, formatTable([header.split(" "), ...rows]));
+    mustHaveAnswered(answers);
+  },
+});
+
+const failureOf = ({ id }: ClientNode, { code, message }: EngineError): object => ({
+  id,
+  error: { code, message },
+});
+
+type Ran<Report> = { readonly node: ClientNode; readonly result: Report | EngineError };
+type Job = {
+  readonly name: string;
+  readonly graceMs?: number | undefined;
+  readonly isDryRun?: boolean;
+};
+
+/** Runs a job on every node at once, and waits for all of them. */
+function runJob<Report>(
+  { timeoutMs, note }: Pick<Context, "timeoutMs" | "note">,
+  cluster: ClientCluster,
+  job: Job,
+  progress: (report: Report) => string,
+): Promise<Ran<Report>[]> {
+  return Promise.all(
+    cluster.nodes.map(async (node): Promise<Ran<Report>> => {
+      const tell = longWork(note);
+      try {
+        let state = await postNode(node, "/s3/job", job, timeoutMs);
+        while (state["isDone"] !== true) {
+          await Bun.sleep(POLL_MS);
+          state = await askNode(node, "/s3/job", timeoutMs);
+          if (state["name"] !== job.name)
+            throw new EngineError("LOG_BUSY", `${node.id} has begun another job`);
+          tell(() => `${node.id}: ${progress(state["report"] as Report)}`);
+        }
+        return { node, result: state["report"] as Report };
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+        return { node, result: error };
+      }
+    }),
+  );
+}
+
+/** Prints one row per node. A node that failed decides the exit status. */
+async function answerJobs<Report extends object>(
+  ctx: Pick<Context, "answer">,
+  ran: readonly Ran<Report>[],
+  header: readonly string[],
+  cells: (report: Report) => readonly unknown[],
+): Promise<void> {
+  const values = ran.map(({ node, result }) =>
+    result instanceof EngineError ? failureOf(node, result) : { id: node.id, ...result },
+  );
+  const rows = ran.map(({ node, result }) => [
+    node.id,
+    ...(result instanceof EngineError ? [result.code] : cells(result)),
+  ]);
+  await ctx.answer(values, formatTable([["NODE", ...header], ...rows]));
+  for (const { result } of ran) if (result instanceof EngineError) throw result;
+}
+
+const tallyText = ({ chunks, bytes }: CollectReport["live"]): string =>
+  chunks === 0 ? "0" : `${chunks} (${sizeText(bytes)})`;
+
+export const s3Gc = command({
+  name: "s3 gc",
+  summary: "Apply expiry rules and delete unreferenced chunks now",
+  details:
+    "Nodes do this on their own too. LIVE chunks are referenced, PENDING ones may still be committed, and WAITING ones are garbage within the grace period. No grace period can lose an object, but a short one may break a download of a deleted object. A dry run changes nothing, so recent garbage shows as PENDING.",
+  args: [],
+  options: [
+    {
+      name: "grace",
+      mayBeZero: true,
+      form: "duration",
+      value: "TIME",
+      means: "keep garbage that was first seen less than this ago (default: s3.gcGraceMs)",
+    },
+    { name: "dry-run", form: "flag", means: "count what would be deleted, and delete nothing" },
+  ],
+  errors: [...errors, "NEEDS_ANSWER", "LOG_BUSY"],
+  examples: ["cairn s3 gc --dry-run", "cairn s3 gc --grace 0 --yes"],
+  async run(ctx) {
+    const { grace: graceMs, "dry-run": isDryRun } = ctx.options;
+    const cluster = await resolveCluster(ctx.cluster);
+    let failures: readonly Ran<unknown>[] = [];
+    if (!isDryRun) {
+      const grace = graceMs === undefined ? "the grace period" : formatDuration(graceMs);
+      const plan = `On ${cluster.nodes.length} nodes: expire objects and uploads that are due, and delete chunks that have been garbage for ${grace}.`;
+      if (!(await ctx.confirm(plan))) return;
+      const text = ({ versions, uploads }: ExpiryReport): string =>
+        `${versions} versions and ${uploads} uploads expired`;
+      const ran = await runJob(ctx, cluster, { name: "expire" }, text);
+      const total = { versions: 0, uploads: 0 };
+      for (const { result } of ran) {
+        if (result instanceof EngineError) continue;
+        total.versions += result.versions;
+        total.uploads += result.uploads;
+      }
+      if (total.versions + total.uploads > 0) ctx.note(text(total));
+      failures = ran.filter(({ result }) => result instanceof EngineError);
+    }
+    const ran = await runJob<CollectReport>(
+      ctx,
+      cluster,
+      { name: "collect", graceMs, isDryRun },
+      ({ live, deleted }) => `${tallyText(live)} live, ${tallyText(deleted)} garbage so far`,
+    );
+    const header = ["LIVE", "PENDING", "WAITING", isDryRun ? "WOULD DELETE" : "DELETED"];
+    await answerJobs(ctx, ran, header, ({ live, pending, waiting, deleted }) =>
+      [live, pending, waiting, deleted].map(tallyText),
+    );
+    if (failures[0] !== undefined) throw failures[0].result;
+  },
+});
+
+export const s3Scrub = command({
+  name: "s3 scrub",
+  summary: "Verify every chunk on every node, and repair bad or missing copies",
+  args: [],
+  options: [],
+  errors: [...errors, "CHUNK_UNREADABLE", "LOG_BUSY"],
+  examples: ["cairn s3 scrub"],
+  async run(ctx) {
+    const ran = await runJob<RepairReport>(
+      ctx,
+      await resolveCluster(ctx.cluster),
+      { name: "scrub" },
+      (report) => `${tallyText(report)} read, ${report.damaged} damaged so far`,
+    );
+    await answerJobs(ctx, ran, ["CHUNKS", "DAMAGED", "REPAIRED", "COPIED", "FAILED"], (report) => [
+      tallyText(report),
+      report.damaged,
+      report.repaired,
+      report.copied,
+      report.failed,
+    ]);
+    if (!ran.some(({ result }) => !(result instanceof EngineError) && result.failed > 0)) return;
+    ctx.note("some copies could not be made: no intact source was reachable, or a disk is full");
+    ctx.exitWith(errorTable.CHUNK_UNREADABLE.exit);
+  },
+});

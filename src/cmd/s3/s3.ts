@@ -1,0 +1,33 @@
+/**
+ * `cairn s3`: the commands of the S3 service (docs/s3.md), in the order that help shows them.
+ */
+import type { CommandSpec } from "../cli/spec.ts";
+import {
+  bucketCreate,
+  bucketDelete,
+  bucketList,
+  s3Head,
+  s3Ls,
+  s3Presign,
+  s3Rm,
+} from "./objects.ts";
+import { keyCreate, keyList, keyRevoke, s3Gc, s3Scrub, s3Status } from "./operate.ts";
+import { s3Get, s3Put } from "./transfer.ts";
+
+export const s3Commands: readonly CommandSpec[] = [
+  bucketCreate,
+  bucketList,
+  bucketDelete,
+  s3Ls,
+  s3Put,
+  s3Get,
+  s3Head,
+  s3Rm,
+  s3Presign,
+  keyCreate,
+  keyList,
+  keyRevoke,
+  s3Status,
+  s3Gc,
+  s3Scrub,
+];

@@ -1,0 +1,242 @@
+/**
+ * The S3 routes of the admin port (docs/http-api.md): access keys, status, and the long-running
+ * jobs behind `cairn s3 gc` and `cairn s3 scrub`. A job is started by a POST and polled by GET.
+ * Also the metrics of the S3 service.
+ */
+import { fromUtf8 } from "../base/bytes.ts";
+import { EngineError } from "../base/errors.ts";
+import { emptyCollect } from "../table/data/collector.ts";
+import type { TableNode } from "../table/data/node.ts";
+import { catchUp, commit, scanPages } from "../table/data/ports.ts";
+import { emptyRepair } from "../table/data/repair.ts";
+import { type Future, promised, spawn, type Task } from "../table/data/task.ts";
+import type { Rows } from "../table/rows.ts";
+import { GRANT_COUNT_MAX, keyParts, keyRow, prefixes, rowKeys } from "../table/schema.ts";
+import type { Health, Metric } from "./admin.ts";
+import {
+  type HttpAnswer,
+  type HttpRequest,
+  jsonAnswer,
+  methodRefused,
+  splitTarget,
+} from "./http-types.ts";
+import type { Gateway } from "./s3/gateway.ts";
+import {
+  ALL_RIGHTS,
+  credentialsOf,
+  KEY_RANDOM_BYTES,
+  type Keyring,
+  parseGrant,
+  REGION,
+} from "./s3/keys.ts";
+
+const BODY_BYTES_MAX = 256 * 1_024;
+const NONCE_BYTES = 12;
+/** `/s3/status` counts rows of each kind up to this many. */
+const COUNTED_MAX = 10_000;
+
+export type S3View = {
+  url(): string | null;
+  health(): Health;
+  table(): TableNode | null;
+  keyring(): Keyring | null;
+  random(length: number): Uint8Array;
+};
+
+type Fields = Readonly<Record<string, unknown>>;
+type Job = { readonly name: string; readonly report: object; readonly done: Future<void> };
+type Handler = (body: Fields) => object | Promise<object>;
+
+export class S3Admin {
+  private readonly view: S3View;
+  private job: Job | null = null;
+  private readonly routes: ReadonlyMap<string, Handler> = new Map<string, Handler>([
+    ["GET /s3/status", () => this.status()],
+    ["GET /s3/access", () => this.access()],
+    ["GET /s3/keys", () => promised(this.listKeys())],
+    ["POST /s3/keys", (body) => promised(this.createKey(body))],
+    ["POST /s3/revoke", (body) => promised(this.revokeKey(body))],
+    ["GET /s3/job", () => this.jobStatus()],
+    ["POST /s3/job", (body) => this.startJob(body)],
+  ]);
+
+  constructor(view: S3View) {
+    this.view = view;
+  }
+
+  async answer(request: HttpRequest): Promise<HttpAnswer> {
+    const { path } = splitTarget(request.target);
+    const handler = this.routes.get(`${request.method} ${path}`);
+    if (handler !== undefined)
+      return jsonAnswer(200, await handler(request.method === "POST" ? await bodyOf(request) : {}));
+    const methods = ["GET", "POST"].filter((method) => this.routes.has(`${method} ${path}`));
+    if (methods.length > 0) return methodRefused(request.method, methods.join(", "));
+    throw new EngineError("NOT_FOUND", `${path}: there are ${[...this.routes.keys()].join(", ")}`);
+  }
+
+  private get table(): TableNode {
+    const table = this.view.table();
+    if (table === null) throw new EngineError("NOT_READY", "the node's store is not open");
+    return table;
+  }
+
+  private get keyring(): Keyring {
+    const keyring = this.view.keyring();
+    if (keyring === null) throw new EngineError("NOT_READY", "this node has no cluster secret");
+    return keyring;
+  }
+
+  private status(): object {
+    const { ports, placement, isWithdrawn, transferCount, store } = this.table;
+    const { ready, missing } = this.view.health();
+    const count = (rows: Rows, prefix: Uint8Array): number =>
+      rows.page(prefix, prefix, COUNTED_MAX).length;
+    const counts = (rows: Rows): object => ({
+      version: rows.version,
+      buckets: count(rows, prefixes.bucket),
+      uploads: count(rows, prefixes.upload),
+      underReplicated: count(rows, prefixes.owed),
+    });
+    const url = this.view.url();
+    return {
+      id: ports.self,
+      url,
+      gate: url === null ? "off" : isWithdrawn ? "withdrawn" : ready ? "open" : "shut",
+      missing,
+      isMaster: ports.leader() === ports.self,
+      ...(ready ? ports.read(counts) : {}),
+      transfers: transferCount,
+      suspects: store.suspects.size,
+      down: ports.members().filter((node) => placement.isDown(node)),
+    };
+  }
+
+  private access(): object {
+    const { accessKey, secretKey } = this.keyring.root;
+    const url = this.table.ports.isGateOpen() ? this.view.url() : null;
+    return { url, accessKey, secretKey, region: REGION };
+  }
+
+  private *listKeys(): Task<object> {
+    const { ports } = this.table;
+    const { accessKey: root } = this.keyring.root;
+    yield* catchUp(ports);
+    const keys = [{ accessKey: root, grants: [ALL_RIGHTS], isRoot: true, isRevoked: false }];
+    // biome-ignore lint/correctness/useYield: a page needs no waiting
+    yield* scanPages(ports, prefixes.accessKey, function* (page) {
+      for (const { key, value } of page) {
+        const [accessKey, { grants, isRevoked }] = [keyParts.name(key), keyRow.decode(value)];
+        if (accessKey === root) Object.assign(keys[0] ?? {}, { isRevoked });
+        else keys.push({ accessKey, grants: [...grants], isRoot: false, isRevoked });
+      }
+    });
+    return { keys };
+  }
+
+  private *createKey({ grants }: Fields): Task<object> {
+    const isList = Array.isArray(grants) && grants.every((each) => typeof each === "string");
+    if (!isList || grants.length > GRANT_COUNT_MAX)
+      throw new EngineError("USAGE", `grants must be a list of at most ${GRANT_COUNT_MAX} strings`);
+    for (const grant of grants) parseGrant(grant);
+    const credentials = credentialsOf(this.view.random(KEY_RANDOM_BYTES));
+    const sealed = this.keyring.seal(credentials, this.view.random(NONCE_BYTES));
+    const { accessKey } = credentials;
+    const done = yield* commit(this.table.ports, { kind: "create-key", accessKey, sealed, grants });
+    if (done.error !== "") throw new EngineError("FAILED", `the key ${accessKey} exists already`);
+    return { ...credentials, grants };
+  }
+
+  private *revokeKey({ accessKey }: Fields): Task<object> {
+    const { ports } = this.table;
+    yield* catchUp(ports);
+    const isKnown =
+      typeof accessKey === "string" &&
+      /^\w{1,128}$/.test(accessKey) &&
+      (accessKey === this.keyring.root.accessKey ||
+        ports.read((rows) => rows.has(rowKeys.accessKey(accessKey))));
+    if (!isKnown) throw new EngineError("NOT_FOUND", `no access key ${JSON.stringify(accessKey)}`);
+    yield* commit(ports, { kind: "revoke-key", accessKey });
+    return { accessKey, isRevoked: true };
+  }
+
+  private startJob({ name, graceMs, isDryRun }: Fields): object {
+    const { table } = this;
+    if (this.job?.done.isDone === false)
+      throw new EngineError("LOG_BUSY", `${table.ports.self} is still running ${this.job.name}`);
+    const grace = graceMs ?? table.ports.settings.gcGraceMs;
+    if (typeof grace !== "number" || grace < 0)
+      throw new EngineError("USAGE", "graceMs must be a non-negative number");
+    const run = <Report extends object>(report: Report, task: (r: Report) => Task<void>): Job => ({
+      name: String(name),
+      report,
+      done: spawn(task(report)),
+    });
+    const options = { graceMs: grace, isDryRun: isDryRun === true };
+    if (name === "expire")
+      this.job = run({ versions: 0, uploads: 0 }, (report) => table.prepareCollect(report));
+    else if (name === "collect")
+      this.job = run(emptyCollect(), (report) => table.collect(report, options));
+    else if (name === "scrub") this.job = run(emptyRepair(), (report) => table.scrub(report));
+    else throw new EngineError("USAGE", "name must be expire, collect or scrub");
+    return this.jobStatus();
+  }
+
+  /** Throws the error that the job ended with. */
+  private jobStatus(): object {
+    if (this.job === null) throw new EngineError("NOT_FOUND", "no job has run since the start");
+    const { name, report, done } = this.job;
+    if (done.isDone) done.result();
+    return { name, isDone: done.isDone, report };
+  }
+}
+
+async function bodyOf(request: HttpRequest): Promise<Fields> {
+  const bytes = await request.body(BODY_BYTES_MAX, "USAGE");
+  try {
+    return { ...JSON.parse(fromUtf8(bytes)) };
+  } catch (cause) {
+    throw new EngineError("USAGE", "the body must be a JSON object", { cause });
+  }
+}
+
+export function s3Metrics(table: TableNode, gateway: Gateway, isListening: boolean): Metric[] {
+  const { traffic, suspects } = table.store;
+  const metric = (
+    type: Metric["type"],
+    name: string,
+    help: string,
+    samples: Metric["samples"],
+  ) => ({
+    name,
+    type,
+    help,
+    samples,
+  });
+  const requests = [...gateway.counts].map(([counted, value]) => {
+    const [operation = "", status = ""] = counted.split(" ");
+    return { labels: { operation, status }, value };
+  });
+  const states = Object.entries(table.lastCollect ?? {});
+  return [
+    metric("gauge", "cairn_s3_listening", "1 while the S3 port is open.", [
+      { value: Number(isListening) },
+    ]),
+    metric("counter", "cairn_s3_requests_total", "S3 requests answered.", requests),
+    metric("gauge", "cairn_s3_transfers", "Uploads and downloads in progress.", [
+      { value: table.transferCount },
+    ]),
+    metric("counter", "cairn_chunk_io_bytes_total", "Bytes that the chunk store took and gave.", [
+      { labels: { direction: "written" }, value: traffic.writtenBytes },
+      { labels: { direction: "read" }, value: traffic.readBytes },
+    ]),
+    metric(
+      "gauge",
+      "cairn_chunk_bytes",
+      "Chunk bytes on this node by state, as of the last garbage collection.",
+      states.map(([state, { bytes }]) => ({ labels: { state }, value: bytes })),
+    ),
+    metric("gauge", "cairn_chunk_suspects", "Copies reported as bad and not checked yet.", [
+      { value: suspects.size },
+    ]),
+  ];
+}

@@ -1,0 +1,150 @@
+/**
+ * What a client says about an object besides its data: content headers, user metadata, tags,
+ * storage class, ACL and write conditions. Also the tagging operations of objects and buckets.
+ */
+import { expiryOf, lifecycleOf, settingOf } from "../../table/lifecycle.ts";
+import type { Attributes, Bucket, ObjectVersion, Pairs } from "../../table/schema.ts";
+import type { Call } from "./call.ts";
+import { notImplemented, S3Error } from "./errors.ts";
+import { encode, type S3Response } from "./request.ts";
+import { element, leaf, malformed, type XmlElement, xmlResponse } from "./xml.ts";
+
+export const CONTENT_HEADERS = [
+  "cache-control",
+  "content-disposition",
+  "content-encoding",
+  "content-language",
+  "content-type",
+  "expires",
+];
+const META_PREFIX = "x-amz-meta-";
+const METADATA_BYTES_MAX = 2_048;
+const HEADERS_BYTES_MAX = 8_192;
+const HEADER_COUNT_MAX = 128;
+const OBJECT_TAGS_MAX = 10;
+const BUCKET_TAGS_MAX = 50;
+const ETAG_LENGTH_MAX = 48;
+/** There is one account, so these all mean the same. */
+const PRIVATE_ACLS = ["private", "bucket-owner-full-control", "bucket-owner-read"];
+
+export const OWNER = leaf("ID", "cairn") + leaf("DisplayName", "cairn");
+export const NO_CONTENT = (): S3Response => ({ status: 204, headers: {} });
+export const storageClassOf = ({ isReduced }: Pick<Attributes, "isReduced">): string =>
+  isReduced ? "REDUCED_REDUNDANCY" : "STANDARD";
+
+export function isPublicAcl(acl: string | undefined): boolean {
+  if (acl === undefined || PRIVATE_ACLS.includes(acl)) return false;
+  if (acl !== "public-read") throw notImplemented(`The ACL ${acl}`);
+  return true;
+}
+
+/** An object is as public as its bucket. A client that asks for something else is refused. */
+export function checkObjectAcl(acl: string | undefined, { isPublic }: Bucket): void {
+  if (acl !== undefined && isPublicAcl(acl) !== isPublic)
+    throw notImplemented(`An object ACL ${acl} in a ${isPublic ? "public" : "private"} bucket`);
+}
+
+function storedHeaders(given: ReadonlyMap<string, string>): Pairs {
+  const headers: { name: string; value: string }[] = [];
+  let [metadataBytes, allBytes] = [0, 0];
+  for (const [name, raw] of given) {
+    const isMetadata = name.startsWith(META_PREFIX);
+    if (!isMetadata && !CONTENT_HEADERS.includes(name)) continue;
+    const value = name === "content-encoding" ? withoutChunked(raw) : raw;
+    if (value === "" && !isMetadata) continue;
+    if (isMetadata) metadataBytes += name.length - META_PREFIX.length + value.length;
+    allBytes += name.length + value.length;
+    if (name.length > 1_024) throw new S3Error("MetadataTooLarge");
+    headers.push({ name, value });
+  }
+  const isLarge = metadataBytes > METADATA_BYTES_MAX || allBytes > HEADERS_BYTES_MAX;
+  if (isLarge || headers.length > HEADER_COUNT_MAX) throw new S3Error("MetadataTooLarge");
+  return headers;
+}
+
+const withoutChunked = (encoding: string): string =>
+  encoding
+    .split(",")
+    .filter((each) => each.trim() !== "aws-chunked")
+    .join(",")
+    .trim();
+
+export function attributesIn(headers: ReadonlyMap<string, string>, bucket: Bucket): Attributes {
+  checkObjectAcl(headers.get("x-amz-acl"), bucket);
+  const storageClass = headers.get("x-amz-storage-class") ?? "STANDARD";
+  const isReduced = storageClass === "REDUCED_REDUNDANCY";
+  if (!isReduced && storageClass !== "STANDARD") throw new S3Error("InvalidStorageClass");
+  const tagging = headers.get("x-amz-tagging");
+  const tags = Array.from(new URLSearchParams(tagging ?? ""), ([name, value]) => ({ name, value }));
+  return { isReduced, headers: storedHeaders(headers), tags: checkedTags(tags, OBJECT_TAGS_MAX) };
+}
+
+/** Without quotes. One that is too long to be an ETag is shortened, and still matches nothing. */
+export const unquoted = (etag: string): string =>
+  etag
+    .trim()
+    .replace(/^"(.*)"$/s, "$1")
+    .replace(/[^\x20-\x7e]/g, "?")
+    .slice(0, ETAG_LENGTH_MAX);
+
+export function writeConditions({ headers }: Call): {
+  ifMatch: string | null;
+  ifNoneMatch: string | null;
+} {
+  const [ifMatch = null, ifNoneMatch = null] = ["if-match", "if-none-match"].map((name) => {
+    const value = headers.get(name);
+    if (value?.includes(",")) throw notImplemented(`A list of ETags in ${name} of a write`);
+    return value === undefined ? null : unquoted(value);
+  });
+  return { ifMatch, ifNoneMatch };
+}
+
+/** `x-amz-expiration`, if a lifecycle rule will expire this current version. */
+export function expirationHeader(
+  call: Call,
+  version: Pick<ObjectVersion, "size" | "tags" | "modifiedMs">,
+): Record<string, string> {
+  const rules = call.services.table.ports.read((rows) => lifecycleOf(rows, call.bucket.id));
+  const expiry = expiryOf(rules, call.key, version);
+  if (expiry === null) return {};
+  const date = new Date(expiry.atMs).toUTCString();
+  return { "x-amz-expiration": `expiry-date="${date}", rule-id="${encode(expiry.rule)}"` };
+}
+
+function checkedTags(tags: Pairs, countMax: number): Pairs {
+  if (tags.length > countMax) throw new S3Error("InvalidTag", `At most ${countMax} tags.`);
+  if (tags.some(({ name, value }) => name === "" || name.length > 128 || value.length > 256))
+    throw new S3Error("InvalidTag", "A tag's key has 1 to 128 characters, its value at most 256.");
+  if (tags.length > 1 && new Set(tags.map(({ name }) => name)).size < tags.length)
+    throw new S3Error("InvalidTag", "Tags must have distinct keys.");
+  return tags.toSorted((a, b) => (a.name < b.name ? -1 : 1));
+}
+
+export const tagIn = (tag: XmlElement): Pairs[number] => ({
+  name: tag.required("Key"),
+  value: tag.required("Value"),
+});
+
+export function tagsIn(tagging: XmlElement, countMax = OBJECT_TAGS_MAX): Pairs {
+  const set = tagging.child("TagSet");
+  if (set === null) throw malformed("Tagging has no TagSet.");
+  return checkedTags(set.all("Tag").map(tagIn), countMax);
+}
+
+export const tagXml = ({ name, value }: Pairs[number]): string =>
+  element("Tag", leaf("Key", name), leaf("Value", value));
+
+export const taggingResponse = (tags: Pairs): S3Response =>
+  xmlResponse("Tagging", element("TagSet", ...tags.map(tagXml)));
+
+export function getBucketTagging(call: Call): S3Response {
+  const tags = call.read((rows) => settingOf<Pairs>(rows, call.bucket.id, "tagging"));
+  if (tags === null) throw new S3Error("NoSuchTagSet");
+  return taggingResponse(tags);
+}
+
+export async function putBucketTagging(call: Call): Promise<S3Response> {
+  const json = JSON.stringify(tagsIn(await call.xml("Tagging"), BUCKET_TAGS_MAX));
+  await call.commit({ kind: "configure", ...call.inBucket, name: "tagging", json });
+  return NO_CONTENT();
+}

@@ -1,0 +1,141 @@
+/**
+ * One authenticated and authorised request, as the operations see it: its target, its body, the
+ * metadata of this node's replica, and the way to the master and the chunk stores.
+ */
+import type { TableCommand } from "../../table/commands.ts";
+import type { TableNode } from "../../table/data/node.ts";
+import { commit } from "../../table/data/ports.ts";
+import { promised } from "../../table/data/task.ts";
+import type { Rows } from "../../table/rows.ts";
+import { type Bucket, bucketRow, type Chunk, rowKeys, versionOf } from "../../table/schema.ts";
+import type { Done } from "../../table/service.ts";
+import type { Algorithm } from "./checksums.ts";
+import type { ChunkSigning } from "./chunked.ts";
+import { refusalOf, S3Error } from "./errors.ts";
+import { type AccessKey, allows, type Keyring, type Right } from "./keys.ts";
+import { type Digested, Payload, type Source } from "./payload.ts";
+import { isBucketName, type S3Request, type Target } from "./request.ts";
+import { UNSIGNED_PAYLOAD } from "./sigv4.ts";
+import type { Transfers } from "./transfers.ts";
+import { parseXml, type XmlElement } from "./xml.ts";
+
+export const XML_BYTES_MAX = 256 * 1_024;
+/** CompleteMultipartUpload with 10,000 checksums, or DeleteObjects with 1,000 long keys. */
+export const LONG_XML_BYTES_MAX = 4 * 1_024 * 1_024;
+/** Of a single PUT, a part or a copy. */
+export const BODY_BYTES_MAX = 5 * 1_024 ** 3;
+
+export type Services = {
+  readonly table: TableNode;
+  readonly keyring: Keyring;
+  readonly transfers: Transfers;
+};
+
+export type Caller = {
+  /** Null for an anonymous request. */
+  readonly key: AccessKey | null;
+  readonly payloadHash: string;
+  readonly signing: ChunkSigning | null;
+};
+
+export const ANONYMOUS: Caller = { key: null, payloadHash: UNSIGNED_PAYLOAD, signing: null };
+
+export const bucketIn = (rows: Rows, name: string): Bucket | null =>
+  isBucketName(name) ? rows.get(rowKeys.bucket(name), bucketRow) : null;
+
+export class Call {
+  readonly services: Services;
+  readonly request: S3Request;
+  readonly headers: ReadonlyMap<string, string>;
+  readonly query: Target["query"];
+  readonly bucketName: string;
+  readonly key: string;
+  /** Added to the response, and to an error response too. */
+  readonly responseHeaders: Record<string, string> = {};
+  caller: Caller = ANONYMOUS;
+  /** The key that the signature names. It proves nothing until it has become the `caller`. */
+  claimed: AccessKey | null = null;
+  found: Bucket | null = null;
+
+  constructor(services: Services, request: S3Request, { query, bucket, key }: Target) {
+    this.services = services;
+    this.request = request;
+    this.headers = request.headers;
+    this.query = query;
+    this.bucketName = bucket;
+    this.key = key;
+  }
+
+  get bucket(): Bucket {
+    if (this.found === null) throw new S3Error("NoSuchBucket");
+    return this.found;
+  }
+
+  get accessKey(): string {
+    return this.caller.key?.accessKey ?? "";
+  }
+
+  /** The fields that every command about this bucket has. */
+  get inBucket(): { by: string; bucket: string; bucketId: number } {
+    return { by: this.accessKey, bucket: this.bucketName, bucketId: this.bucket.id };
+  }
+
+  get nowMs(): number {
+    return this.services.table.ports.timeMs();
+  }
+
+  /** A public bucket lets anyone read and list. Everything else needs a grant. */
+  may(right: Right | null, name: string, bucket: Bucket | null, key: string | null): boolean {
+    if (bucket?.isPublic === true && (right === null || right === "r" || right === "l"))
+      return true;
+    return allows(this.caller.key?.grants ?? [], right, name, key);
+  }
+
+  /** Everything that `work` reads is of one version. */
+  read<T>(work: (rows: Rows) => T): T {
+    return this.services.table.ports.read((rows) => {
+      this.responseHeaders["x-cairn-read-version"] = String(rows.version);
+      this.responseHeaders["x-cairn-version"] = String(rows.version);
+      return work(rows);
+    });
+  }
+
+  async commit(command: TableCommand): Promise<Done> {
+    return this.checked(await promised(commit(this.services.table.ports, command)));
+  }
+
+  payload(bytesMax: number, isChecksumOfBody = true): Payload {
+    const { payloadHash: hash, signing } = this.caller;
+    return new Payload(this.request, { hash, signing, bytesMax, isChecksumOfBody });
+  }
+
+  async xml(root: string, bytesMax = XML_BYTES_MAX): Promise<XmlElement> {
+    return parseXml(await this.payload(bytesMax).bytes(), root);
+  }
+
+  /** Streams data to the chunk stores, and commits it only after the source has verified it. */
+  async store(
+    source: Source,
+    algorithm: Algorithm,
+    command: (chunk: Chunk | null, digested: Digested) => TableCommand,
+  ): Promise<Digested & { readonly done: Done }> {
+    const { table, transfers } = this.services;
+    const release = await transfers.admit();
+    const writer = table.openWriter();
+    try {
+      const digested = await source.pipe((data) => promised(writer.write(data)), algorithm);
+      const done = await promised(writer.commit((chunk) => command(chunk, digested)));
+      return { ...digested, done: this.checked(done) };
+    } finally {
+      writer.abandon();
+      release();
+    }
+  }
+
+  private checked(done: Done): Done {
+    if (done.error !== "") throw refusalOf(done.error);
+    this.responseHeaders["x-cairn-version"] = String(versionOf(done.stamp));
+    if (done.versionId !== "") this.responseHeaders["x-amz-version-id"] = done.versionId;
+    return done;
+  }
+}

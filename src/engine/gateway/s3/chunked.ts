@@ -1,0 +1,122 @@
+/**
+ * Decodes the aws-chunked body encoding: sized chunks, each with a signature that chains on the one
+ * before, a final empty chunk, and optional trailers. Data is passed on before its chunk's
+ * signature is checked, so the caller must commit nothing until `read` has returned null.
+ */
+import { S3Error } from "./errors.ts";
+import { chainedSignature, isSameSignature, type Signer, sha256Hex } from "./sigv4.ts";
+
+const LINE_BYTES_MAX = 1_024;
+const TRAILER_LINES_MAX = 8;
+const TRAILER_SIGNATURE = "x-amz-trailer-signature";
+const LF = 0x0a;
+
+/** `seed` is the signature of the request's headers. */
+export type ChunkSigning = { readonly signer: Signer; readonly seed: string };
+
+const malformed = (detail: string): S3Error =>
+  new S3Error("InvalidRequest", `The aws-chunked body is malformed: ${detail}.`);
+
+export class ChunkedBody {
+  /** Complete once `read` has returned null. */
+  readonly trailers = new Map<string, string>();
+  private readonly source: () => Promise<Uint8Array | null>;
+  private readonly signer: Signer | null;
+  private previous: string;
+  private buffered: Uint8Array = new Uint8Array(0);
+  private chunk: { left: number; signature: string; hash: Bun.CryptoHasher | null } | null = null;
+
+  constructor(source: () => Promise<Uint8Array | null>, signing: ChunkSigning | null) {
+    this.source = source;
+    this.signer = signing?.signer ?? null;
+    this.previous = signing?.seed ?? "";
+  }
+
+  async read(): Promise<Uint8Array | null> {
+    if (this.chunk?.left === 0) {
+      if ((await this.requiredLine()) !== "") throw malformed("a chunk is longer than its size");
+      this.endChunk();
+    }
+    if (this.chunk === null) {
+      const [, size, signature = ""] =
+        /^([0-9a-fA-F]{1,10})(?:;chunk-signature=([0-9a-f]{64}))?$/.exec(
+          await this.requiredLine(),
+        ) ?? [];
+      if (size === undefined) throw malformed("a chunk has no valid size line");
+      const hash = this.signer === null ? null : new Bun.CryptoHasher("sha256");
+      this.chunk = { left: Number.parseInt(size, 16), signature, hash };
+      if (this.chunk.left === 0) {
+        this.endChunk();
+        await this.readTrailers();
+        return null;
+      }
+    }
+    if (!(await this.fill())) throw new S3Error("IncompleteBody");
+    const data = this.buffered.subarray(0, this.chunk.left);
+    this.buffered = this.buffered.subarray(data.length);
+    this.chunk.left -= data.length;
+    this.chunk.hash?.update(data);
+    return data;
+  }
+
+  private endChunk(): void {
+    const { chunk } = this;
+    this.chunk = null;
+    if (chunk?.hash) this.check("PAYLOAD", chunk.signature, chunk.hash.digest("hex"));
+  }
+
+  private check(kind: "PAYLOAD" | "TRAILER", signature: string, hash: string): void {
+    if (this.signer === null) return;
+    if (!isSameSignature(signature, chainedSignature(this.signer, kind, this.previous, hash)))
+      throw new S3Error("SignatureDoesNotMatch", "The signature of a chunk does not match.");
+    this.previous = signature;
+  }
+
+  private async readTrailers(): Promise<void> {
+    let [signed, signature] = ["", ""];
+    for (let count = 0, line = await this.line(); line !== null; line = await this.line()) {
+      if (++count > TRAILER_LINES_MAX) throw new S3Error("MalformedTrailerError");
+      if (line === "") continue;
+      const colon = line.indexOf(":");
+      const [name, value] = [line.slice(0, colon).toLowerCase(), line.slice(colon + 1).trim()];
+      if (colon < 1 || this.trailers.has(name)) throw new S3Error("MalformedTrailerError");
+      if (name === TRAILER_SIGNATURE) signature = value;
+      else {
+        this.trailers.set(name, value);
+        signed += `${name}:${value}\n`;
+      }
+    }
+    if (signed !== "") this.check("TRAILER", signature, sha256Hex(signed));
+  }
+
+  /** False at the end of the body. */
+  private async fill(): Promise<boolean> {
+    while (this.buffered.length === 0) {
+      const piece = await this.source();
+      if (piece === null) return false;
+      this.buffered = piece;
+    }
+    return true;
+  }
+
+  private async requiredLine(): Promise<string> {
+    const line = await this.line();
+    if (line === null) throw new S3Error("IncompleteBody");
+    return line;
+  }
+
+  /** Null if the body ends before the line begins. */
+  private async line(): Promise<string | null> {
+    let text = "";
+    while (await this.fill()) {
+      const end = this.buffered.indexOf(LF);
+      const length = end < 0 ? this.buffered.length : end;
+      if (text.length + length > LINE_BYTES_MAX) throw malformed("a line is too long");
+      text += String.fromCharCode(...this.buffered.subarray(0, length));
+      this.buffered = this.buffered.subarray(length + 1);
+      if (end >= 0) return text.endsWith("\r") ? text.slice(0, -1) : text;
+    }
+    if (text !== "") throw new S3Error("IncompleteBody");
+    return null;
+  }
+}

@@ -1,0 +1,99 @@
+/**
+ * S3's own error codes, with their HTTP status and default message, and how the engine's errors
+ * appear to an S3 client.
+ */
+import { EngineError } from "../../base/errors.ts";
+
+const CODES = {
+  AccessDenied: [403, "Access Denied"],
+  AccessForbidden: [403, "CORSResponse: This CORS request is not allowed."],
+  AuthorizationHeaderMalformed: [400, "The authorization header is malformed."],
+  AuthorizationQueryParametersError: [400, "The query authentication parameters are malformed."],
+  BadDigest: [400, "The checksum you specified did not match what was received."],
+  BadRequest: [400, "The request is malformed."],
+  BucketAlreadyOwnedByYou: [409, "The bucket already exists, and you own it."],
+  BucketNotEmpty: [409, "The bucket you tried to delete is not empty."],
+  EntityTooLarge: [400, "Your proposed upload exceeds the maximum allowed size."],
+  EntityTooSmall: [400, "Your proposed upload is smaller than the minimum allowed size."],
+  IncompleteBody: [400, "The body does not have the number of bytes that was announced."],
+  InsufficientStorage: [507, "The cluster has no space for this object."],
+  InternalError: [500, "The request failed inside the node. Its log says why."],
+  InvalidAccessKeyId: [403, "The access key ID you provided does not exist."],
+  InvalidArgument: [400, "Invalid argument."],
+  InvalidBucketName: [400, "The specified bucket name is not valid."],
+  InvalidDigest: [400, "The Content-MD5 you specified is not valid."],
+  InvalidPart: [400, "A specified part was not found, or its ETag or checksum does not match."],
+  InvalidPartOrder: [400, "The list of parts was not in ascending order."],
+  InvalidPolicyDocument: [400, "The policy document is not valid."],
+  InvalidRange: [416, "The requested range is not satisfiable."],
+  InvalidRequest: [400, "Invalid request."],
+  InvalidStorageClass: [400, "The storage class you specified is not valid."],
+  InvalidTag: [400, "The tag you provided is not valid."],
+  InvalidURI: [400, "The specified URI could not be parsed."],
+  KeyTooLongError: [400, "Your key is longer than 1,024 bytes."],
+  MalformedPOSTRequest: [400, "The body of your POST request is not valid multipart/form-data."],
+  MalformedTrailerError: [400, "The request's trailer is malformed."],
+  MalformedXML: [400, "The XML you provided is not well-formed, or does not match the schema."],
+  MaxMessageLengthExceeded: [400, "Your request is too large."],
+  MetadataTooLarge: [400, "Your metadata headers exceed the maximum allowed size."],
+  MethodNotAllowed: [405, "The specified method is not allowed against this resource."],
+  MissingContentLength: [411, "You must provide the Content-Length header."],
+  NoSuchBucket: [404, "The specified bucket does not exist."],
+  NoSuchBucketPolicy: [404, "The bucket has no policy."],
+  NoSuchCORSConfiguration: [404, "The CORS configuration does not exist."],
+  NoSuchKey: [404, "The specified key does not exist."],
+  NoSuchLifecycleConfiguration: [404, "The lifecycle configuration does not exist."],
+  NoSuchTagSet: [404, "The bucket has no tags."],
+  NoSuchUpload: [404, "The specified multipart upload does not exist."],
+  NoSuchVersion: [404, "The specified version does not exist."],
+  NotImplemented: [501, "The request needs a feature that is not implemented."],
+  PreconditionFailed: [412, "At least one of the preconditions you specified did not hold."],
+  RequestTimeout: [400, "The body did not arrive within the time limit."],
+  RequestTimeTooSkewed: [403, "The request time differs too much from the server's time."],
+  ServiceUnavailable: [503, "The service is not available. Retry the request."],
+  SignatureDoesNotMatch: [403, "The signature does not match. Check your key and signing method."],
+  SlowDown: [503, "Reduce your request rate."],
+  XAmzContentSHA256Mismatch: [400, "The body does not match x-amz-content-sha256."],
+} as const satisfies Record<string, readonly [status: number, message: string]>;
+
+export type S3Code = keyof typeof CODES;
+
+type Extras = {
+  readonly headers?: Readonly<Record<string, string>>;
+  /** Further elements of the error document. */
+  readonly fields?: Readonly<Record<string, string>>;
+};
+
+export class S3Error extends Error {
+  override readonly name = "S3Error";
+  readonly code: S3Code;
+  readonly status: number;
+  readonly extras: Extras;
+
+  constructor(code: S3Code, message: string = CODES[code][1], extras: Extras = {}) {
+    super(message);
+    this.code = code;
+    this.status = CODES[code][0];
+    this.extras = extras;
+  }
+}
+
+/** The error for a code that the master returned. */
+export const refusalOf = (code: string): S3Error =>
+  new S3Error(Object.hasOwn(CODES, code) ? (code as S3Code) : "InternalError");
+
+export const notImplemented = (what: string): S3Error =>
+  new S3Error("NotImplemented", `${what} is not implemented.`);
+
+/** Null for an error that is a bug. */
+export function asS3Error(error: unknown): S3Error | null {
+  if (error instanceof S3Error) return error;
+  if (!(error instanceof EngineError)) return null;
+  const message = `${error.code}: ${error.message}`;
+  if (error.code === "CHUNK_FULL") return new S3Error("InsufficientStorage", message);
+  if (error.row.exit !== 6) return new S3Error("InternalError", message);
+  const outcome = error.code === "PAXOS_OUTCOME_UNKNOWN" ? { "x-cairn-outcome": "unknown" } : {};
+  return new S3Error("ServiceUnavailable", message, {
+    headers: { "retry-after": "1", ...outcome },
+  });
+}

@@ -1,0 +1,105 @@
+/**
+ * Reads the multipart/form-data body of a browser upload: the fields, which come first and are
+ * small, and then the file as a stream. As in S3, fields after the file are ignored.
+ */
+import { concatBytes, fromUtf8, joinBytes, utf8 } from "../../base/bytes.ts";
+import { S3Error } from "./errors.ts";
+import type { S3Request } from "./request.ts";
+
+/** Everything before the file's data. It is read before the request is authenticated. */
+const FIELDS_BYTES_MAX = 20 * 1_024;
+const CRLF = utf8("\r\n");
+const BLANK_LINE = utf8("\r\n\r\n");
+
+function indexOf(bytes: Uint8Array, wanted: Uint8Array): number {
+  const [first = 0] = wanted;
+  const last = bytes.length - wanted.length;
+  for (let at = bytes.indexOf(first); at >= 0 && at <= last; at = bytes.indexOf(first, at + 1))
+    if (wanted.every((byte, offset) => bytes[at + offset] === byte)) return at;
+  return -1;
+}
+
+export class Form {
+  /** By lower-case name. */
+  readonly fields = new Map<string, string>();
+  filename = "";
+  private readonly request: S3Request;
+  private readonly delimiter: Uint8Array;
+  /** The first delimiter has no line break before it, so one is supplied. */
+  private buffered: Uint8Array = CRLF;
+  private isAtDelimiter = false;
+  private fieldBytes = 0;
+
+  constructor(request: S3Request) {
+    const type = request.headers.get("content-type") ?? "";
+    const [, boundary] = /^multipart\/form-data;.*?boundary="?([^";]{1,70})/i.exec(type) ?? [];
+    if (boundary === undefined) throw new S3Error("MalformedPOSTRequest");
+    this.request = request;
+    this.delimiter = utf8(`\r\n--${boundary}`);
+  }
+
+  /** Reads up to the first byte of the file. */
+  async readFields(): Promise<void> {
+    await this.textUntil(this.delimiter);
+    while ((await this.peek(2)) !== "--") {
+      const head = await this.textUntil(BLANK_LINE);
+      const name = /;\s*name="([^"]*)"/i.exec(head)?.[1]?.toLowerCase();
+      if (name === undefined || this.fields.has(name)) throw new S3Error("MalformedPOSTRequest");
+      if (name === "file") {
+        this.filename = /;\s*filename="([^"]*)"/i.exec(head)?.[1]?.replace(/^.*[/\\]/, "") ?? "";
+        return;
+      }
+      this.fields.set(name, await this.textUntil(this.delimiter));
+    }
+    throw new S3Error("InvalidArgument", "The form has no field named file.");
+  }
+
+  /** The next piece of the file, or null at its end. */
+  readFile(): Promise<Uint8Array | null> {
+    return this.pieceUntil(this.delimiter);
+  }
+
+  private async pieceUntil(end: Uint8Array): Promise<Uint8Array | null> {
+    if (this.isAtDelimiter) {
+      this.isAtDelimiter = false;
+      return null;
+    }
+    for (;;) {
+      const { buffered } = this;
+      const at = indexOf(buffered, end);
+      // The tail may be the beginning of the delimiter.
+      const length = at < 0 ? buffered.length - end.length + 1 : at;
+      if (at >= 0 || length > 0) {
+        this.isAtDelimiter = at >= 0;
+        this.buffered = buffered.subarray(at < 0 ? length : at + end.length);
+        return buffered.subarray(0, length);
+      }
+      await this.fill();
+    }
+  }
+
+  private async textUntil(end: Uint8Array): Promise<string> {
+    const pieces: Uint8Array[] = [];
+    for (let piece = await this.pieceUntil(end); piece; piece = await this.pieceUntil(end)) {
+      this.fieldBytes += piece.length;
+      if (this.fieldBytes > FIELDS_BYTES_MAX) throw new S3Error("MaxMessageLengthExceeded");
+      pieces.push(piece);
+    }
+    try {
+      return fromUtf8(joinBytes(pieces));
+    } catch {
+      throw new S3Error("MalformedPOSTRequest", "A field of the form is not UTF-8.");
+    }
+  }
+
+  private async peek(length: number): Promise<string> {
+    while (this.buffered.length < length) await this.fill();
+    return String.fromCharCode(...this.buffered.subarray(0, length));
+  }
+
+  private async fill(): Promise<void> {
+    const piece = await this.request.read();
+    if (piece === null) throw new S3Error("MalformedPOSTRequest");
+    this.buffered = concatBytes(this.buffered, piece);
+  }
+}

@@ -1,0 +1,156 @@
+/**
+ * PostObject: an upload from an HTML form. Its credentials are in the form: a policy document, signed
+ * with SigV4, that must cover every other field. The file is read only after the policy's
+ * signature, its conditions and the key's grants have been checked.
+ */
+import { fromBase64, fromUtf8, utf8 } from "../../base/bytes.ts";
+import { attributesIn, tagsIn } from "./attributes.ts";
+import { parseCredential, sigV2Refused } from "./auth.ts";
+import { ANONYMOUS, BODY_BYTES_MAX, type Call } from "./call.ts";
+import { checksumHeaders, checksumIn } from "./checksums.ts";
+import { S3Error } from "./errors.ts";
+import { Form } from "./form.ts";
+import { storeObject } from "./object-write.ts";
+import { digestInto, type Source } from "./payload.ts";
+import { checkKey, encode, encodePath, headerValue, type S3Response } from "./request.ts";
+import { ALGORITHM, hmacHex, isSameSignature } from "./sigv4.ts";
+import { refuseUnsupported } from "./unsupported.ts";
+import { leaf, parseXml, xmlResponse } from "./xml.ts";
+
+type Fields = ReadonlyMap<string, string>;
+type Sizes = { readonly min: number; readonly max: number };
+
+/** The fields that a policy need not mention. */
+const EXEMPT = /^(policy|x-amz-signature|x-ignore-.*)$/;
+
+const invalidPolicy = (detail: string): S3Error => new S3Error("InvalidPolicyDocument", detail);
+const denied = (detail: string): S3Error =>
+  new S3Error("AccessDenied", `Invalid according to Policy: ${detail}`);
+
+function required(fields: Fields, name: string): string {
+  const value = fields.get(name);
+  if (value === undefined) throw new S3Error("InvalidArgument", `The form has no field ${name}.`);
+  return value;
+}
+
+function authenticate(call: Call, fields: Fields): void {
+  if (fields.has("awsaccesskeyid")) throw sigV2Refused();
+  if (!fields.has("policy")) throw new S3Error("AccessDenied");
+  if (required(fields, "x-amz-algorithm") !== ALGORITHM)
+    throw new S3Error("InvalidArgument", `x-amz-algorithm must be ${ALGORITHM}.`);
+  const [credential, time] = [required(fields, "x-amz-credential"), required(fields, "x-amz-date")];
+  const { accessKey, scope } = parseCredential(credential, time, "InvalidArgument");
+  const { keyring } = call.services;
+  const key = call.read((rows) => keyring.find(rows, accessKey));
+  if (key === null) throw new S3Error("InvalidAccessKeyId");
+  const wanted = hmacHex(keyring.signingKeyOf(key, scope), required(fields, "policy"));
+  if (!isSameSignature(required(fields, "x-amz-signature"), wanted))
+    throw new S3Error("SignatureDoesNotMatch");
+  call.caller = { ...ANONYMOUS, key };
+}
+
+function conditionsOf(policy: string, nowMs: number): readonly unknown[] {
+  let document: { expiration?: unknown; conditions?: unknown };
+  try {
+    document = { ...JSON.parse(fromUtf8(fromBase64(policy) ?? new Uint8Array(0))) };
+  } catch {
+    throw invalidPolicy("The policy is not base64-encoded JSON.");
+  }
+  const { expiration, conditions } = document;
+  const isTime = typeof expiration === "string" && /^\d{4}-\d\d-\d\dT.*Z$/.test(expiration);
+  const expiresMs = isTime ? Date.parse(expiration) : Number.NaN;
+  if (Number.isNaN(expiresMs) || !Array.isArray(conditions))
+    throw invalidPolicy("The policy needs an expiration and a list of conditions.");
+  if (expiresMs <= nowMs) throw denied("Policy expired.");
+  return conditions;
+}
+
+/** Returns the sizes that the policy allows for the file. */
+function checkPolicy(fields: Fields, nowMs: number): Sizes {
+  let sizes: Sizes = { min: 0, max: BODY_BYTES_MAX };
+  const covered = new Set<string>();
+  const rules = conditionsOf(required(fields, "policy"), nowMs).flatMap((each): unknown[][] => {
+    if (Array.isArray(each)) return [each];
+    const pairs = typeof each === "object" && each !== null ? Object.entries(each) : [];
+    if (pairs.length === 0) throw invalidPolicy("A condition is empty.");
+    return pairs.map(([name, value]) => ["eq", `$${name}`, value]);
+  });
+  for (const [operator, first, second, ...rest] of rules) {
+    const kind = rest.length === 0 ? String(operator).toLowerCase() : "";
+    if (kind === "content-length-range") {
+      const [min, max] = [Number(first), Number(second)];
+      if (!(min >= 0 && max >= min)) throw invalidPolicy("content-length-range is not valid.");
+      sizes = { min: Math.max(sizes.min, min), max: Math.min(sizes.max, max) };
+      continue;
+    }
+    const isKnown = kind === "eq" || kind === "starts-with";
+    if (!isKnown || typeof first !== "string" || typeof second !== "string" || first[0] !== "$")
+      throw invalidPolicy("A condition is not valid.");
+    const name = first.slice(1).toLowerCase();
+    const value = fields.get(name) ?? "";
+    if (kind === "eq" ? value !== second : !value.startsWith(second))
+      throw denied(`the condition on ${name} failed.`);
+    covered.add(name);
+  }
+  for (const name of fields.keys())
+    if (!covered.has(name) && !EXEMPT.test(name)) throw denied(`no condition covers ${name}.`);
+  return sizes;
+}
+
+/** The fields as the headers of the equivalent PUT. */
+function headersOf(fields: Fields): Map<string, string> {
+  const headers = new Map<string, string>();
+  for (const [name, value] of fields) {
+    if (["key", "policy", "tagging"].includes(name) || EXEMPT.test(name)) continue;
+    if (!/^[\w.-]+$/.test(name)) throw new S3Error("InvalidArgument", "A field's name is invalid.");
+    headers.set(name === "acl" ? "x-amz-acl" : name, headerValue(name, value));
+  }
+  return headers;
+}
+
+function fileOf(form: Form, headers: Fields, { min, max }: Sizes): Source {
+  const given = checksumIn(headers);
+  return {
+    algorithm: given?.algorithm ?? null,
+    async pipe(sink, algorithm) {
+      const digested = await digestInto(() => form.readFile(), sink, algorithm, max);
+      if (digested.size < min) throw new S3Error("EntityTooSmall");
+      const md5 = Uint8Array.fromHex(digested.etag).toBase64();
+      const isWrong = given !== null && given.value !== digested.checksum.value;
+      if (isWrong || (headers.get("content-md5") ?? md5) !== md5) throw new S3Error("BadDigest");
+      return digested;
+    },
+  };
+}
+
+export async function postObject(call: Call): Promise<S3Response> {
+  const { bucketName: bucket } = call;
+  const form = new Form(call.request);
+  await form.readFields();
+  const { fields } = form;
+  const key = checkKey(required(fields, "key").replaceAll(/\$\{filename\}/g, () => form.filename));
+  if (key === "") throw new S3Error("InvalidArgument", "The key is empty.");
+  authenticate(call, fields);
+  const sizes = checkPolicy(new Map([...fields, ["bucket", bucket], ["key", key]]), call.nowMs);
+  if (!call.may("w", bucket, call.bucket, key)) throw new S3Error("AccessDenied");
+  const given = headersOf(fields);
+  refuseUnsupported(given);
+  const tagging = fields.get("tagging");
+  const tags = tagging === undefined ? {} : { tags: tagsIn(parseXml(utf8(tagging), "Tagging")) };
+  const attributes = { ...attributesIn(given, call.bucket), ...tags };
+  const stored = await storeObject(call, key, fileOf(form, given, sizes), attributes);
+  const etag = `"${stored.etag}"`;
+  const location = `/${bucket}/${encodePath(key)}`;
+  const headers = { etag, location, ...checksumHeaders(stored.checksum) };
+  const redirect = given.get("success_action_redirect") ?? given.get("redirect");
+  if (redirect !== undefined && /^https?:\/\//.test(redirect)) {
+    const result = `bucket=${bucket}&key=${encode(key)}&etag=${encode(etag)}`;
+    const joint = redirect.includes("?") ? "&" : "?";
+    return { status: 303, headers: { ...headers, location: `${redirect}${joint}${result}` } };
+  }
+  const status = fields.get("success_action_status");
+  if (status !== "201") return { status: status === "200" ? 200 : 204, headers };
+  const named = [leaf("Location", location), leaf("Bucket", bucket), leaf("Key", key)];
+  const created = xmlResponse("PostResponse", ...named, leaf("ETag", etag));
+  return { ...created, status: 201, headers: { ...created.headers, ...headers } };
+}

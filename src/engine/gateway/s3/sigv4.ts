@@ -1,0 +1,90 @@
+/**
+ * The computations of AWS Signature Version 4. The gateway verifies requests with them, and the
+ * `cairn s3` commands sign with them. Nothing here decides whether a request is accepted.
+ */
+import { timingSafeEqual } from "node:crypto";
+import { utf8 } from "../../base/bytes.ts";
+import { encode } from "./request.ts";
+
+export const ALGORITHM = "AWS4-HMAC-SHA256";
+export const UNSIGNED_PAYLOAD = "UNSIGNED-PAYLOAD";
+export const EMPTY_SHA256 = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+
+/** What signs one request, and the chunks of its body. */
+export type Signer = {
+  readonly key: Uint8Array;
+  /** `20260101T000000Z`. */
+  readonly time: string;
+  /** `20260101/us-east-1/s3/aws4_request`. */
+  readonly scope: string;
+};
+
+export function signingKey(secret: string, scope: string): Uint8Array {
+  let key = utf8(`AWS4${secret}`);
+  for (const part of scope.split("/"))
+    key = new Bun.CryptoHasher("sha256", key).update(part).digest();
+  return key;
+}
+
+export const hmacHex = (key: Uint8Array, text: string): string =>
+  new Bun.CryptoHasher("sha256", key).update(text).digest("hex");
+
+/** Of text whose characters are bytes, as in header values. */
+export function sha256Hex(text: string): string {
+  const input = /[\x80-\xff]/.test(text) ? Uint8Array.from(text, (c) => c.charCodeAt(0)) : text;
+  return Bun.SHA256.hash(input, "hex");
+}
+
+export function canonicalQuery(query: Iterable<readonly [string, string]>): string {
+  const pairs: [string, string][] = [];
+  for (const [name, value] of query)
+    if (name !== "X-Amz-Signature") pairs.push([encode(name), encode(value)]);
+  pairs.sort(([a], [b]) => (a < b ? -1 : 1));
+  return pairs.map(([name, value]) => `${name}=${value}`).join("&");
+}
+
+export type Signed = {
+  readonly method: string;
+  readonly path: string;
+  readonly query: Iterable<readonly [string, string]>;
+  readonly headers: ReadonlyMap<string, string>;
+  readonly signedHeaders: readonly string[];
+  readonly payloadHash: string;
+};
+
+export function canonicalRequest(request: Signed): string {
+  const { method, path, query, headers, signedHeaders, payloadHash } = request;
+  let lines = "";
+  for (const name of signedHeaders)
+    lines += `${name}:${(headers.get(name) ?? "").replace(/[ \t]+/g, " ")}\n`;
+  const names = signedHeaders.join(";");
+  return `${method}\n${path}\n${canonicalQuery(query)}\n${lines}\n${names}\n${payloadHash}`;
+}
+
+export const stringToSign = ({ time, scope }: Signer, canonical: string): string =>
+  `${ALGORITHM}\n${time}\n${scope}\n${sha256Hex(canonical)}`;
+
+/** Of one chunk or trailer of an aws-chunked body. Each signature covers the one before it. */
+export function chainedSignature(
+  { key, time, scope }: Signer,
+  kind: "PAYLOAD" | "TRAILER",
+  previous: string,
+  hash: string,
+): string {
+  const hashes = kind === "PAYLOAD" ? `${EMPTY_SHA256}\n${hash}` : hash;
+  return hmacHex(key, `${ALGORITHM}-${kind}\n${time}\n${scope}\n${previous}\n${hashes}`);
+}
+
+export function isSameSignature(given: string, wanted: string): boolean {
+  const [a, b] = [utf8(given), utf8(wanted)];
+  return a.length === b.length && timingSafeEqual(a, b);
+}
+
+export const amzTime = (ms: number): string =>
+  new Date(ms).toISOString().replace(/[-:]|\.\d{3}/g, "");
+
+/** NaN if the text is not a time of the form `20260101T000000Z`. */
+export function parseAmzTime(text: string): number {
+  const [, y, mo, d, h, mi, s] = /^(\d{4})(\d\d)(\d\d)T(\d\d)(\d\d)(\d\d)Z$/.exec(text) ?? [];
+  return y === undefined ? Number.NaN : Date.parse(`${y}-${mo}-${d}T${h}:${mi}:${s}Z`);
+}

@@ -1,0 +1,26 @@
+/**
+ * The S3 features that Cairn does not have. A request that asks for one gets 501, because ignoring
+ * it would, for example, store an object unencrypted or unlocked while the client believes otherwise.
+ */
+import { notImplemented } from "./errors.ts";
+
+const HEADERS =
+  /^x-amz-(server-side-encryption|copy-source-server-side-encryption|object-lock-|grant-|website-redirect-location|write-offset-bytes|mfa$|security-token|rename-source|if-match-initiated-time)/;
+
+/** Headers that are accepted only with the value that describes what Cairn does anyway. */
+const ONLY_VALUES: ReadonlyMap<string, string> = new Map([
+  ["x-amz-bucket-object-lock-enabled", "false"],
+  ["x-amz-object-ownership", "bucketownerenforced"],
+]);
+
+/** The sub-resources of an object that have no route. Other unknown parameters of a GET are ignored. */
+export const OBJECT_SUBRESOURCES = ["legal-hold", "restore", "retention", "select", "torrent"];
+
+export function refuseUnsupported(headers: ReadonlyMap<string, string>): void {
+  for (const [name, value] of headers) {
+    if (!name.startsWith("x-amz-")) continue;
+    const only = ONLY_VALUES.get(name);
+    if (only === undefined ? HEADERS.test(name) : value.toLowerCase() !== only)
+      throw notImplemented(`The header ${name}`);
+  }
+}

@@ -1,0 +1,26 @@
+/**
+ * The file `cluster.secret`: 32 random bytes that all nodes of a cluster share. The root key of S3
+ * is derived from it, and it seals the secrets of other access keys. It has the form and the mode
+ * (0600) of an identity file.
+ */
+import { existsSync } from "node:fs";
+import { join } from "node:path";
+import { createSeedFile, readSeedFile } from "./identity-file.ts";
+
+export const SECRET_FILE = "cluster.secret";
+
+export function readSecret(dir: string): Uint8Array | null {
+  const path = join(dir, SECRET_FILE);
+  return existsSync(path) ? readSeedFile(path) : null;
+}
+
+/** Keeps the node's secret if it has one. Otherwise stores `secret`, or a new one. */
+export const keepSecret = (dir: string, secret?: Uint8Array): Uint8Array =>
+  readSecret(dir) ?? createSeedFile(join(dir, SECRET_FILE), secret);
+
+/** Gives the nodes in these folders the same secret: the one that one of them has, or a new one. */
+export function shareSecret(dirs: readonly string[]): Uint8Array | undefined {
+  let secret = dirs.map(readSecret).find((each) => each !== null);
+  for (const dir of dirs) secret = keepSecret(dir, secret);
+  return secret;
+}

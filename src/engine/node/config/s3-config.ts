@@ -1,0 +1,29 @@
+/**
+ * The `[s3]` section of `config.toml` (docs/configuration.md). Every setting is optional. All nodes
+ * of a cluster should have the same values.
+ */
+import { DEFAULT_SETTINGS, type TableSettings } from "../../table/data/ports.ts";
+import { choiceForm, countForm, type TomlSection, textForm } from "./toml-section.ts";
+
+const YEAR_MS = 365 * 86_400_000;
+
+export type S3Config = TableSettings & {
+  readonly reads: "linearizable" | "local";
+  readonly domain: string | null;
+};
+
+export function readS3(section: TomlSection): S3Config {
+  const duration = (name: "gcGraceMs" | "goneAfterMs" | "uploadExpiryMs", min: number): number =>
+    section.takeOr(name, countForm(min, YEAR_MS), DEFAULT_SETTINGS[name]);
+  const config: S3Config = {
+    blockBytes: DEFAULT_SETTINGS.blockBytes,
+    gateway: section.takeOr("gateway", choiceForm("all", "slaves-only"), "all"),
+    reads: section.takeOr("reads", choiceForm("linearizable", "local"), "linearizable"),
+    domain: section.maybe("domain", textForm("a lower-case host name", /^[a-z0-9.-]{1,190}$/)),
+    gcGraceMs: duration("gcGraceMs", 0),
+    goneAfterMs: duration("goneAfterMs", 1_000),
+    uploadExpiryMs: duration("uploadExpiryMs", 1_000),
+  };
+  section.end();
+  return config;
+}

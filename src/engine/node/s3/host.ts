@@ -1,0 +1,242 @@
+/**
+ * Hosts the S3 service in a running node: the chunk store, which every node has, and the gateway on
+ * `listen.s3`. The port listens from the first moment and answers 503 until the node is ready. A
+ * node without the cluster secret fetches it from the other members.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { EngineError } from "../../base/errors.ts";
+import { CLIENT, type NodeId } from "../../base/ids.ts";
+import type { Health, Metric, Missing } from "../../gateway/admin.ts";
+import type { HttpAnswer, HttpRequest } from "../../gateway/http-types.ts";
+import { loadChecksums } from "../../gateway/s3/checksums.ts";
+import { Gateway } from "../../gateway/s3/gateway.ts";
+import { Keyring } from "../../gateway/s3/keys.ts";
+import { S3Admin, s3Metrics } from "../../gateway/s3-admin.ts";
+import { TableNode } from "../../table/data/node.ts";
+import type { TablePorts } from "../../table/data/ports.ts";
+import { Future, futureOf, promised, spawn } from "../../table/data/task.ts";
+import { Rows } from "../../table/rows.ts";
+import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import { keepSecret, readSecret } from "../config/cluster-secret.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { Disk } from "../disk/disk.ts";
+import { endpointText } from "../os/endpoint.ts";
+import { step } from "../replica/health.ts";
+import type { Replica } from "../replica/replica.ts";
+import { DiskChunks } from "./chunk-files.ts";
+import { ChunkLinks } from "./chunk-links.ts";
+import { listenS3, type S3Server } from "./server.ts";
+
+const SECRET_RETRY_MS = 500;
+/** Requests in progress get this long when the node stops, and when a new master withdraws. */
+const STOP_GRACE_MS = 2_000;
+const WITHDRAW_GRACE_MS = 30_000;
+
+export type S3Hooks = {
+  health(): Health;
+  mark(name: string, text?: string): void;
+  note(text: string): void;
+  halt(error: EngineError): void;
+};
+
+export class S3Host {
+  /** `http://HOST:PORT`; null if this node has no S3 port. */
+  url: string | null = null;
+  private readonly node: NodeConfig;
+  private readonly hooks: S3Hooks;
+  private readonly gateway: Gateway;
+  private readonly admin: S3Admin;
+  private readonly links: ChunkLinks;
+  private readonly timers = new Set<Timer>();
+  private readonly draining = new Set<S3Server>();
+  private server: S3Server | null = null;
+  private port = 0;
+  private table: TableNode | null = null;
+  private keyring: Keyring | null = null;
+  private lacking = "no member has been asked yet";
+  private isClosed = false;
+
+  constructor(node: NodeConfig, hooks: S3Hooks) {
+    this.node = node;
+    this.hooks = hooks;
+    this.links = new ChunkLinks(node);
+    const parts = (): { table: TableNode; keyring: Keyring } | null =>
+      this.table && this.keyring && { table: this.table, keyring: this.keyring };
+    this.gateway = new Gateway({
+      ...node.s3,
+      name: `${node.self.name}-${Date.now().toString(36)}`,
+      health: () => hooks.health(),
+      parts,
+      onBug: (error) => this.failed(error),
+    });
+    this.admin = new S3Admin({
+      url: () => this.url,
+      health: () => hooks.health(),
+      table: () => this.table,
+      keyring: () => this.keyring,
+      random: (length) => crypto.getRandomValues(new Uint8Array(length)),
+    });
+  }
+
+  /** Opens the S3 port, before the store is open. */
+  async listen(): Promise<void> {
+    const secret = readSecret(this.node.dir);
+    if (secret !== null) this.keyring = new Keyring(secret);
+    const at = this.node.listen.s3;
+    if (at === null) return;
+    this.port = at.port;
+    await Promise.all([this.bind(), loadChecksums()]);
+    const isWildcard = at.host === "0.0.0.0" || at.host === "::";
+    const host = isWildcard ? this.node.self.peer.host : at.host;
+    this.url = `http://${endpointText({ host, port: this.port })}`;
+  }
+
+  open(disk: Disk, replica: Replica): void {
+    const files = new DiskChunks(this.node.dir, disk, this.hooks.halt);
+    files.removeDrafts();
+    const table = new TableNode(this.portsOf(files, replica));
+    this.table = table;
+    for (const work of table.start())
+      work.onDone(() => {
+        try {
+          work.result();
+        } catch (cause) {
+          this.failed(cause);
+          this.hooks.halt(new EngineError("FAILED", `S3 background work failed: ${cause}`));
+        }
+      });
+    if (this.node.listen.s3 !== null) this.fetchSecret().catch((error) => this.failed(error));
+  }
+
+  /** The steps that the gateway waits for, beside those of the node. */
+  missing(): Missing[] {
+    if (this.node.listen.s3 === null || this.keyring !== null) return [];
+    return [step("cluster", "secret", 90, `S3 waits for the cluster secret: ${this.lacking}`)];
+  }
+
+  handles({ kind }: Request): boolean {
+    return kind.startsWith("chunk.");
+  }
+
+  /** A request of another member. */
+  async request(body: Request): Promise<Answer> {
+    if (this.table === null) return refused("NOT_READY", "the chunk store is not open");
+    if (body.kind !== "chunk.secret") return promised(this.table.answer(body));
+    const { dir } = this.node;
+    return { kind: "chunk.secret-is", secret: body.create ? keepSecret(dir) : readSecret(dir) };
+  }
+
+  answerAdmin(request: HttpRequest): Promise<HttpAnswer> {
+    return this.admin.answer(request);
+  }
+
+  metrics(): readonly Metric[] {
+    return this.table === null ? [] : s3Metrics(this.table, this.gateway, this.server !== null);
+  }
+
+  cutLinks(members: readonly NodeId[]): void {
+    this.links.cut(members);
+  }
+
+  async close(): Promise<void> {
+    if (this.isClosed) return;
+    const servers = [...this.draining, ...(this.server === null ? [] : [this.server])];
+    this.server = null;
+    await Promise.all(servers.map((server) => server.close(STOP_GRACE_MS)));
+    this.isClosed = true;
+    this.table = null;
+    for (const timer of this.timers) clearTimeout(timer);
+    this.links.close();
+  }
+
+  private async bind(): Promise<void> {
+    const host = this.node.listen.s3?.host ?? "";
+    this.server = await listenS3(
+      { host, port: this.port },
+      { answer: (request) => this.gateway.answer(request), failed: (error) => this.failed(error) },
+    );
+    this.port = this.server.port;
+    if (this.isClosed) await this.server.close(0);
+  }
+
+  private async setServing(isServing: boolean): Promise<void> {
+    const { server } = this;
+    if (this.node.listen.s3 === null || this.isClosed || isServing === (server !== null)) return;
+    if (server === null) return this.bind();
+    this.server = null;
+    this.draining.add(server);
+    void server.close(WITHDRAW_GRACE_MS).then(() => this.draining.delete(server));
+  }
+
+  private failed(error: unknown): void {
+    if (error instanceof EngineError) this.hooks.mark("table.request-failed", error.message);
+    else this.hooks.note(`S3: ${JSON.stringify(error instanceof Error ? error.stack : error)}`);
+  }
+
+  /**
+   * If every member says that it has no secret, the first member by name generates it. No other
+   * node ever does, so a cluster cannot end up with two.
+   */
+  private async fetchSecret(): Promise<void> {
+    const { node, links } = this;
+    const ask = (to: NodeId, create: boolean): Promise<Answer> => {
+      const body = { kind: "chunk.secret", create } as const;
+      if (to === node.self.name) return this.request(body);
+      return promised(links.call(to, body)[Symbol.iterator]());
+    };
+    const secretIn = (answer: Answer): Uint8Array | null =>
+      answer.kind === "chunk.secret-is" ? answer.secret : null;
+    while (this.keyring === null && !this.isClosed) {
+      const names = node.members.map(({ name }) => name).sort();
+      const answers = await Promise.all(names.map((name) => ask(name, false)));
+      const silent = names.filter((_, at) => answers[at]?.kind !== "chunk.secret-is");
+      let secret = answers.map(secretIn).find((each) => each !== null) ?? null;
+      if (secret === null && silent.length === 0 && names[0] !== undefined)
+        secret = secretIn(await ask(names[0], true));
+      if (secret !== null) this.keyring = new Keyring(keepSecret(node.dir, secret));
+      else {
+        this.lacking = `no answer from ${silent.join(", ")} (down, or an older release)`;
+        await sleep(SECRET_RETRY_MS, undefined, { ref: false });
+      }
+    }
+  }
+
+  private portsOf(files: DiskChunks, replica: Replica): TablePorts {
+    const { node, hooks, timers } = this;
+    const self = node.self.name;
+    const stopping = (): Answer => refused("NOT_READY", `${self} is stopping`);
+    return {
+      self,
+      settings: node.s3,
+      files,
+      ask: (body) => futureOf(replica.request(CLIENT, body)),
+      call: (to, body) => {
+        if (this.table === null) return new Future<Answer>().resolve(stopping());
+        return to === self ? spawn(this.table.answer(body)) : this.links.call(to, body);
+      },
+      read: (work) => {
+        if (this.isClosed) throw new EngineError("NOT_READY", `${self} is stopping`);
+        return replica.chosen((view, version) => work(new Rows(view, version)));
+      },
+      members: () => replica.memberIds(),
+      leader: () => replica.facts().leader,
+      isGateOpen: () => this.server !== null && hooks.health().ready,
+      setServing: (isServing) => futureOf(this.setServing(isServing)),
+      timer: (afterMs, fire) => {
+        if (this.isClosed) return () => {};
+        const timer = setTimeout(() => {
+          timers.delete(timer);
+          fire();
+        }, afterMs);
+        timers.add(timer);
+        return () => {
+          timers.delete(timer);
+          clearTimeout(timer);
+        };
+      },
+      upMs: () => performance.now(),
+      timeMs: () => Date.now(),
+      mark: hooks.mark,
+    };
+  }
+}

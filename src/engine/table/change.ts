@@ -1,0 +1,98 @@
+/**
+ * One command under evaluation at the master: its rows, its stamp, and the bookkeeping of chunks.
+ * A chunk is live exactly while it has a row. The commit floor decides whether it may still get one.
+ */
+import { mutant } from "../base/mutant.ts";
+import { decodeMap } from "../paxos/cluster-map.ts";
+import { replicatedKeys } from "../store/keys.ts";
+import { NO_VALUE, type Rows } from "./rows.ts";
+import {
+  bootOf,
+  bootRow,
+  type Chunk,
+  type ChunkId,
+  COPY_COUNT,
+  chunkRow,
+  counterOf,
+  manifestRow,
+  PART_COUNT_MAX,
+  rowKeys,
+} from "./schema.ts";
+
+/** Ends a command without any change. `code` is an S3 error code, or `SessionOver`. */
+export class Refusal {
+  readonly code: string;
+  constructor(code: string) {
+    this.code = code;
+  }
+}
+
+/** What a command did to one key. */
+export type Result = { readonly versionId: string; readonly isMarker: boolean };
+export const NO_RESULT: Result = { versionId: "", isMarker: false };
+
+const mapRow = { decode: decodeMap, encode: () => NO_VALUE };
+
+/** Whether the master would still accept a first reference to this chunk. Once false, it stays so. */
+export function isAboveFloor(rows: Rows, id: ChunkId): boolean {
+  const boot = rows.get(rowKeys.boot(bootOf(id)), bootRow);
+  return boot !== null && counterOf(id) >= boot.floor;
+}
+
+export class Change {
+  readonly rows: Rows;
+  readonly stamp: number;
+  readonly timeMs: number;
+  /** Chunk rows that this command may still delete. It bounds the size of a proposal. */
+  private dropBudget = PART_COUNT_MAX;
+
+  constructor(rows: Rows, stamp: number, timeMs: number) {
+    this.rows = rows;
+    this.stamp = stamp;
+    this.timeMs = timeMs;
+  }
+
+  /** The first reference to a chunk. */
+  addChunk(chunk: Chunk | null): void {
+    if (chunk === null) return;
+    if (!isAboveFloor(this.rows, chunk.id) && !mutant("table.floor-not-checked"))
+      throw new Refusal("SessionOver");
+    this.putChunk(chunk);
+  }
+
+  putChunk(chunk: Chunk): void {
+    this.rows.put(rowKeys.chunk(chunk.id), chunkRow.encode(chunk));
+    if (chunk.holders.length < COPY_COUNT && chunk.holders.length < this.memberCount())
+      this.rows.put(rowKeys.owed(chunk.id), NO_VALUE);
+  }
+
+  dropChunk(id: ChunkId | null): void {
+    if (id === null) return;
+    this.dropBudget--;
+    this.rows.delete(rowKeys.chunk(id));
+    this.settleOwed(id);
+  }
+
+  settleOwed(id: ChunkId): void {
+    if (this.rows.has(rowKeys.owed(id))) this.rows.delete(rowKeys.owed(id));
+  }
+
+  /** Frees the chunks of a multipart object, or leaves that to a later command if they are many. */
+  dropManifest(upload: number): void {
+    const parts =
+      this.dropBudget > 0
+        ? (this.rows.get(rowKeys.manifest(upload), manifestRow)?.parts ?? [])
+        : null;
+    if (parts === null || parts.length > this.dropBudget) {
+      this.dropBudget = 0;
+      this.rows.put(rowKeys.dropped(upload), NO_VALUE);
+      return;
+    }
+    for (const { chunk } of parts) this.dropChunk(chunk);
+    this.rows.delete(rowKeys.manifest(upload));
+  }
+
+  private memberCount(): number {
+    return this.rows.get(replicatedKeys.clusterMap(), mapRow)?.members.length ?? 0;
+  }
+}

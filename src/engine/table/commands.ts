@@ -1,0 +1,92 @@
+/**
+ * The metadata changes that a gateway sends to the master (the Paxos leader). A command names
+ * chunks and never carries object data. `by` is the access key that asked, so that the master can
+ * refuse a key that the sending node does not yet know to be revoked; it is empty for a node's own work.
+ */
+import {
+  bytes,
+  flag,
+  list,
+  type MessageOf,
+  messages,
+  nullable,
+  struct,
+  text,
+  u32,
+  u53,
+} from "../wire/codec.ts";
+import { chunkId, DELETE_COUNT_MAX } from "../wire/table-messages.ts";
+import {
+  attributeFields,
+  bucketName,
+  checksum,
+  grants,
+  holders,
+  nodeName,
+  objectKey,
+  pairs,
+  parts,
+  settingJson,
+  uploadFields,
+  versioning,
+} from "./schema.ts";
+
+const accessKey = text(128);
+const etag = text(64);
+const versionId = nullable(text(16));
+/** The ID tells a bucket from an earlier one with the same name. */
+const inBucket = { by: accessKey, bucket: bucketName, bucketId: u53 };
+const ofUpload = { ...inBucket, key: objectKey, upload: u53 };
+const chunk = nullable(struct({ id: chunkId, size: u53, holders }));
+/** Each is an unquoted ETag or `*`. */
+const conditions = { ifMatch: nullable(etag), ifNoneMatch: nullable(etag) };
+const deletion = struct({
+  key: objectKey,
+  versionId,
+  ifMatch: nullable(etag),
+  ifSize: nullable(u53),
+  ifModifiedS: nullable(u53),
+  /** Lifecycle expiry deletes only the version that it examined. */
+  ifStamp: nullable(u53),
+});
+
+export const commands = messages({
+  boot: [1, { node: nodeName }],
+  floor: [2, { boot: u53, floor: u53 }],
+  /** Ends the boot of a node that is gone, so that its uncommitted chunks become garbage. */
+  fence: [3, { boot: u53 }],
+  /** `guard` is a fresh chunk ID of the sender: its commit floor fences this command too. */
+  placed: [4, { guard: chunkId, chunk: chunkId, node: nodeName, replaces: holders }],
+  "drop-manifest": [5, { upload: u53 }],
+  "forget-completed": [6, { uploads: list(u53, DELETE_COUNT_MAX) }],
+  "expire-upload": [7, { bucketId: u53, key: objectKey, upload: u53, activeMs: u53 }],
+  "create-key": [8, { accessKey, sealed: bytes(256), grants }],
+  "revoke-key": [9, { accessKey }],
+  "create-bucket": [10, { by: accessKey, bucket: bucketName, isPublic: flag }],
+  "delete-bucket": [11, inBucket],
+  "set-bucket": [12, { ...inBucket, versioning: nullable(versioning), isPublic: nullable(flag) }],
+  configure: [13, { ...inBucket, name: text(16), json: nullable(settingJson) }],
+  put: [
+    14,
+    { ...inBucket, key: objectKey, ...attributeFields, etag, checksum, chunk, ...conditions },
+  ],
+  delete: [15, { ...inBucket, items: list(deletion, DELETE_COUNT_MAX) }],
+  tag: [16, { ...inBucket, key: objectKey, versionId, tags: pairs }],
+  begin: [17, { ...inBucket, key: objectKey, ...uploadFields }],
+  part: [18, { ...ofUpload, number: u32, etag, checksum, chunk }],
+  complete: [19, { ...ofUpload, parts, etag, checksum, ...conditions }],
+  abort: [20, ofUpload],
+});
+
+export type TableCommand = MessageOf<typeof commands>;
+export type CommandOf<Kind extends TableCommand["kind"]> = Extract<TableCommand, { kind: Kind }>;
+export type Deletion = ReturnType<typeof deletion.read>;
+
+export const deletionOf = (key: string, versionId: string | null = null): Deletion => ({
+  key,
+  versionId,
+  ifMatch: null,
+  ifSize: null,
+  ifModifiedS: null,
+  ifStamp: null,
+});

@@ -1,0 +1,112 @@
+/**
+ * The garbage collector of one chunk store. A stored chunk is garbage if it has no row and is below
+ * its writer's commit floor, or if enough other nodes are listed as its holders. Both facts come
+ * from this node's own replica: a stale replica collects too little, never too much. The grace
+ * period only protects downloads in progress; safety does not depend on it.
+ */
+import { mutant } from "../../base/mutant.ts";
+import { isAboveFloor } from "../change.ts";
+import type { Rows } from "../rows.ts";
+import {
+  bootOf,
+  type ChunkId,
+  COPY_COUNT,
+  chunkName,
+  chunkRow,
+  rowKeys,
+  versionOf,
+} from "../schema.ts";
+import { sleep, type TablePorts } from "./ports.ts";
+import type { Repairer } from "./repair.ts";
+import type { ChunkStore } from "./store.ts";
+import type { Task } from "./task.ts";
+
+/** Garbage that waits for its grace period is tracked in memory. The rest waits for room. */
+const WAITING_COUNT_MAX = 1_000_000;
+
+/** `pending`: not referenced, but a command that is on its way could still reference it. */
+export type ChunkState = "live" | "pending" | "dead" | "surplus";
+
+type Tally = { chunks: number; bytes: number };
+export type CollectReport = Record<"live" | "pending" | "waiting" | "deleted", Tally>;
+
+export type CollectOptions = {
+  readonly graceMs: number;
+  /** Counts what would be deleted, and deletes nothing. */
+  readonly isDryRun: boolean;
+};
+
+export function emptyCollect(): CollectReport {
+  const tally = (): Tally => ({ chunks: 0, bytes: 0 });
+  return { live: tally(), pending: tally(), waiting: tally(), deleted: tally() };
+}
+
+export class Collector {
+  /** Set when the last pass kept a copy only because this node had not fenced its own commands. */
+  wantsFence = false;
+  private readonly ports: TablePorts;
+  private readonly repairer: Repairer;
+  private readonly store: ChunkStore;
+  private garbageSinceMs = new Map<ChunkId, number>();
+
+  constructor(ports: TablePorts, repairer: Repairer, store: ChunkStore) {
+    this.ports = ports;
+    this.repairer = repairer;
+    this.store = store;
+  }
+
+  stateOf(rows: Rows, id: ChunkId): ChunkState {
+    const row = rows.get(rowKeys.chunk(id), chunkRow);
+    if (row === null) {
+      // A replica that has not reached the writer's boot yet knows nothing about this chunk.
+      if (rows.version < versionOf(bootOf(id)) && !mutant("table.unknown-boot-is-over"))
+        return "pending";
+      return isAboveFloor(rows, id) && !mutant("table.floor-ignored") ? "pending" : "dead";
+    }
+    if (row.holders.includes(this.ports.self)) return "live";
+    if (row.holders.length < COPY_COUNT) return "pending";
+    if (!this.repairer.mayStillPlace(rows) || mutant("table.surplus-under-placed"))
+      return "surplus";
+    this.wantsFence = true;
+    return "pending";
+  }
+
+  *pass(report: CollectReport, options: CollectOptions): Task<void> {
+    const { ports } = this;
+    const waiting = new Map<ChunkId, number>();
+    this.wantsFence = false;
+    if (!options.isDryRun)
+      ports.read((rows) => this.store.sweep((id) => this.stateOf(rows, id) === "dead"));
+    for (const page of ports.files.pages()) {
+      yield* this.repairer.lock.hold(this.collect(page, report, options, waiting));
+      yield* sleep(ports, 1);
+    }
+    this.garbageSinceMs = waiting;
+  }
+
+  private *collect(
+    page: readonly ChunkId[],
+    report: CollectReport,
+    { graceMs, isDryRun }: CollectOptions,
+    waiting: Map<ChunkId, number>,
+  ): Task<void> {
+    const { ports } = this;
+    const nowMs = ports.upMs();
+    const states = ports.read((rows) => page.map((id) => [id, this.stateOf(rows, id)] as const));
+    const doomed: ChunkId[] = [];
+    for (const [id, state] of states) {
+      const sinceMs = this.garbageSinceMs.get(id) ?? nowMs;
+      const isGarbage = state === "dead" || state === "surplus";
+      const isDue = nowMs - sinceMs >= graceMs;
+      const tally = report[isGarbage ? (isDue ? "deleted" : "waiting") : state];
+      tally.chunks++;
+      tally.bytes += ports.files.bytesOf(id) ?? 0;
+      if (!isGarbage) continue;
+      if (isDue && !isDryRun) {
+        doomed.push(id);
+        ports.mark("table.collected", `${state} chunk ${chunkName(id)} is deleted`);
+      } else if (waiting.size < WAITING_COUNT_MAX) waiting.set(id, sinceMs);
+    }
+    if (doomed.length > 0) yield* ports.files.remove(doomed);
+  }
+}

@@ -1,0 +1,226 @@
+/**
+ * The S3 data path of one node: the chunk store, the writers and readers of its gateway, and the
+ * background work. The real node and the simulator both run this class. A cluster that has never
+ * used S3 commits nothing and sends nothing from here.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import type { TableCommand } from "../commands.ts";
+import type { Chunk } from "../schema.ts";
+import type { Done } from "../service.ts";
+import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
+import { type ExpiryReport, expire } from "./expiry.ts";
+import { Placement } from "./placement.ts";
+import { catchUp, commit, sleep, type TablePorts, within } from "./ports.ts";
+import { ChunkReader, type Span } from "./reader.ts";
+import { emptyRepair, Repairer, type RepairReport } from "./repair.ts";
+import { Sessions } from "./sessions.ts";
+import { ChunkStore } from "./store.ts";
+import { type Future, spawn, type Task } from "./task.ts";
+import { ChunkWriter } from "./writer.ts";
+
+const PROBE_DOWN_MS = 1_000;
+const PROBE_ALL_MS = 15_000;
+const DEDICATE_MS = 1_000;
+const WITHDRAW_AFTER_MS = 5_000;
+const REPAIR_MS = 2_000;
+/** A pass that could not repair everything is repeated after this long. */
+const RETRY_MS = 30_000;
+const FLOOR_MS = 60_000;
+const COLLECT_MS = 600_000;
+const EXPIRE_MS = 600_000;
+const AUDIT_MS = 6 * 3_600_000;
+const SCRUB_MS = 7 * 86_400_000;
+/** 16 MiB/s. */
+const SCRUB_BYTES_PER_MS = 16_777;
+/** Blocks in flight for all transfers of a node together, and for one of them. */
+const BLOCKS_IN_FLIGHT = 64;
+const WINDOW_BLOCKS_MAX = 8;
+
+/** One body on its way to the chunk stores. Call `commit` or `abandon` at the end. */
+export type BodyWriter = {
+  write(data: Uint8Array): Task<void>;
+  /** Makes the data durable, then sends the command that references it. Null: the body is empty. */
+  commit(command: (chunk: Chunk | null) => TableCommand): Task<Done>;
+  /** Does nothing after a commit. */
+  abandon(): void;
+};
+
+export class TableNode {
+  readonly ports: TablePorts;
+  readonly store: ChunkStore;
+  readonly placement: Placement;
+  readonly sessions: Sessions;
+  readonly collector: Collector;
+  /** Of the newest collector pass; null before the first. */
+  lastCollect: CollectReport | null = null;
+  /** Uploads and downloads in progress. They share `BLOCKS_IN_FLIGHT`. */
+  transferCount = 0;
+  /** This node is the master of a slaves-only cluster, and has closed its S3 port. */
+  isWithdrawn = false;
+  private readonly repairer: Repairer;
+  private audited = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
+
+  constructor(ports: TablePorts) {
+    this.ports = ports;
+    this.store = new ChunkStore(ports);
+    this.placement = new Placement(ports);
+    this.sessions = new Sessions(ports);
+    this.repairer = new Repairer(ports, this.placement, this.sessions, this.store);
+    this.collector = new Collector(ports, this.repairer, this.store);
+  }
+
+  /** Answers a `chunk.*` request. */
+  *answer(body: Request): Task<Answer> {
+    if (body.kind !== "chunk.serves") return yield* this.store.answer(body);
+    return this.ports.isGateOpen() ? { kind: "chunk.ack" } : refused("NOT_READY", "gate shut");
+  }
+
+  openWriter(): BodyWriter {
+    const { ports, placement, sessions, window } = this;
+    let writer: ChunkWriter | null = null;
+    return {
+      *write(data) {
+        if (data.length === 0) return;
+        writer ??= new ChunkWriter(ports, placement, yield* sessions.open(), window);
+        yield* writer.write(data);
+      },
+      *commit(command) {
+        if (writer === null) return yield* commit(ports, command(null));
+        const chunk = yield* writer.finish();
+        const body = command(chunk);
+        writer = null;
+        return yield* sessions.commit(chunk.id, body);
+      },
+      abandon() {
+        if (writer === null) return;
+        writer.abandon();
+        sessions.close(writer.id);
+        writer = null;
+      },
+    };
+  }
+
+  openReader(spans: readonly Span[]): ChunkReader {
+    return new ChunkReader(this.ports, this.placement, spans, this.window);
+  }
+
+  /** First half of `cairn s3 gc`, on every node: expires metadata and raises the commit floor. */
+  *prepareCollect(report: ExpiryReport): Task<void> {
+    yield* catchUp(this.ports);
+    yield* expire(this.ports, this.isGone, report);
+    yield* this.sessions.raiseFloor();
+  }
+
+  *collect(report: CollectReport, options: CollectOptions): Task<void> {
+    yield* catchUp(this.ports);
+    yield* this.collector.pass(report, options);
+    if (this.collector.wantsFence && !options.isDryRun) {
+      yield* this.sessions.booted();
+      yield* this.sessions.raiseFloor();
+      Object.assign(report, { ...emptyCollect(), deleted: report.deleted });
+      yield* this.collector.pass(report, options);
+    }
+    if (!options.isDryRun) this.lastCollect = report;
+  }
+
+  /** Reads all of this node's copies at full speed, and repairs what is damaged or lacking. */
+  *scrub(report: RepairReport): Task<void> {
+    yield* catchUp(this.ports);
+    yield* this.placement.probe(this.ports.members());
+    yield* this.repairer.pass(report, { reads: true });
+  }
+
+  /** Starts the background work. The futures end only with an error that is a bug. */
+  start(): Future<void>[] {
+    const { ports, placement, repairer } = this;
+    const down = (): NodeId[] => ports.members().filter((node) => placement.isDown(node));
+    const { gcGraceMs: graceMs } = ports.settings;
+    const collectMs = Math.min(COLLECT_MS, Math.max(graceMs, FLOOR_MS));
+    return [
+      ...(ports.settings.gateway === "slaves-only" ? [this.dedicateMaster()] : []),
+      this.every(PROBE_DOWN_MS, () => placement.probe(down())),
+      this.every(PROBE_ALL_MS, () => placement.probe(ports.members())),
+      this.every(REPAIR_MS, () => this.repair()),
+      this.every(FLOOR_MS, () => this.sessions.raiseFloor()),
+      this.every(collectMs, () => this.collect(emptyCollect(), { graceMs, isDryRun: false })),
+      this.every(EXPIRE_MS, () => this.expireAtMaster()),
+      this.every(SCRUB_MS, () =>
+        repairer.pass(emptyRepair(), { reads: true, bytesPerMs: SCRUB_BYTES_PER_MS }),
+      ),
+    ].map(spawn);
+  }
+
+  private readonly isGone = (node: NodeId): boolean => this.placement.isGone(node);
+
+  private readonly window = (): number =>
+    Math.max(1, Math.min(WINDOW_BLOCKS_MAX, Math.floor(BLOCKS_IN_FLIGHT / this.transferCount)));
+
+  private *every(periodMs: number, work: () => Task<void>): Task<void> {
+    const { ports } = this;
+    for (;;) {
+      yield* sleep(ports, periodMs);
+      try {
+        const isUsed = ports.read((rows) => rows.has(replicatedKeys.serviceLast("table")));
+        if (isUsed && ports.members().includes(ports.self)) yield* work();
+      } catch (error) {
+        // No quorum, a store sync, a full disk: the next period tries again.
+        if (!(error instanceof EngineError)) throw error;
+        ports.mark("table.work-postponed", error.message);
+      }
+    }
+  }
+
+  /** The master closes its S3 port once it has led for a while, as long as some slave serves. */
+  private *dedicateMaster(): Task<void> {
+    const { ports } = this;
+    for (let leadsSinceMs = ports.upMs(); ; ) {
+      yield* sleep(ports, DEDICATE_MS);
+      if (ports.leader() !== ports.self) leadsSinceMs = ports.upMs();
+      const withdraws =
+        ports.upMs() - leadsSinceMs >= WITHDRAW_AFTER_MS && (yield* this.slaveServes());
+      if (withdraws === this.isWithdrawn) continue;
+      try {
+        yield* ports.setServing(!withdraws);
+        this.isWithdrawn = withdraws;
+        if (withdraws) ports.mark("table.master-withdraws", "closes its S3 port");
+        else ports.mark("table.serves-again", "opens its S3 port");
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+        ports.mark("table.work-postponed", error.message);
+      }
+    }
+  }
+
+  private *slaveServes(): Task<boolean> {
+    const { ports, placement } = this;
+    for (const node of placement.sources(ports.members())) {
+      if (node === ports.self) continue;
+      const answer = ports.call(node, { kind: "chunk.serves" });
+      const isAnswered = yield* within(ports, DEDICATE_MS, answer);
+      if (isAnswered && answer.result().kind === "chunk.ack") return true;
+    }
+    return false;
+  }
+
+  private *expireAtMaster(): Task<void> {
+    if (this.ports.leader() !== this.ports.self) return;
+    yield* expire(this.ports, this.isGone, { versions: 0, uploads: 0 });
+  }
+
+  /** Walks all chunks after a start, when the set of usable nodes changes, and every few hours. */
+  private *repair(): Task<void> {
+    const { ports, repairer } = this;
+    const report = emptyRepair();
+    yield* repairer.checkSuspects(report);
+    yield* repairer.payOwed(report);
+    const usable = ports.members().filter((node) => !this.isGone(node));
+    const nodes = usable.join();
+    if (nodes === this.audited.nodes && ports.upMs() - this.audited.atMs < AUDIT_MS) return;
+    yield* catchUp(ports);
+    yield* repairer.pass(report, { reads: false });
+    this.audited = { nodes, atMs: ports.upMs() - (report.failed > 0 ? AUDIT_MS - RETRY_MS : 0) };
+  }
+}

@@ -1,0 +1,92 @@
+/**
+ * Which chunk stores answer, and which of them get a new chunk. The order for a chunk is a
+ * rendezvous hash of its ID and the node names. It only picks targets: the nodes that acknowledged
+ * are recorded in the chunk's row, and readers use that row.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { mutant } from "../../base/mutant.ts";
+import { type ChunkId, COPY_COUNT } from "../schema.ts";
+import type { TablePorts } from "./ports.ts";
+import { eachOf, type Task } from "./task.ts";
+
+/** Durable copies before a PUT is committed, in a cluster with at least that many members. */
+const ACK_COUNT = 2;
+
+export class Placement {
+  private readonly ports: TablePorts;
+  /** Stores that failed or were slow, with the time of the first failure. */
+  private readonly downSinceMs = new Map<NodeId, number>();
+
+  constructor(ports: TablePorts) {
+    this.ports = ports;
+  }
+
+  get copyCount(): number {
+    return Math.min(COPY_COUNT, this.ports.members().length);
+  }
+
+  get ackCount(): number {
+    return mutant("table.one-ack") ? 1 : Math.min(ACK_COUNT, this.ports.members().length);
+  }
+
+  /** The store is avoided until it answers a probe. */
+  failed(node: NodeId): void {
+    if (!this.downSinceMs.has(node)) this.downSinceMs.set(node, this.ports.upMs());
+  }
+
+  isDown(node: NodeId): boolean {
+    return this.downSinceMs.has(node);
+  }
+
+  /** Removed from the cluster, or unreachable for so long that its chunks are copied elsewhere. */
+  isGone(node: NodeId): boolean {
+    const { settings } = this.ports;
+    const sinceMs = this.downSinceMs.get(node);
+    if (!this.ports.members().includes(node)) return true;
+    return sinceMs !== undefined && this.ports.upMs() - sinceMs >= settings.goneAfterMs;
+  }
+
+  *probe(nodes: readonly NodeId[]): Task<void> {
+    yield* eachOf(nodes, nodes.length, (node) => this.ping(node));
+  }
+
+  /** All members, the best place for this chunk first. */
+  order(id: ChunkId): NodeId[] {
+    const master = this.dedicatedMaster();
+    return this.ports
+      .members()
+      .map((node) => ({
+        node,
+        rank: (this.isDown(node) ? 2 : 0) + (node === master ? 1 : 0),
+        score: Bun.hash.xxHash32(`${id}/${node}`),
+      }))
+      .sort((a, b) => a.rank - b.rank || a.score - b.score)
+      .map(({ node }) => node);
+  }
+
+  /** Where a new chunk goes. Stores that are down are tried only if the others are too few. */
+  targets(id: ChunkId): NodeId[] {
+    const best = this.order(id).slice(0, this.copyCount);
+    const up = best.filter((node) => !this.isDown(node));
+    return up.length >= this.ackCount ? up : best;
+  }
+
+  /** Holders in the order to read from: this node first, then slaves, then the master. */
+  sources(holders: readonly NodeId[]): NodeId[] {
+    const { self } = this.ports;
+    const leader = this.ports.leader();
+    const rankOf = (node: NodeId): number =>
+      node === self ? 0 : 1 + (this.isDown(node) ? 2 : 0) + (node === leader ? 1 : 0);
+    return holders.toSorted((a, b) => rankOf(a) - rankOf(b));
+  }
+
+  private dedicatedMaster(): NodeId | null {
+    return this.ports.settings.gateway === "slaves-only" ? this.ports.leader() : null;
+  }
+
+  private *ping(node: NodeId): Task<void> {
+    const answer = yield* this.ports.call(node, { kind: "chunk.ping" });
+    if (answer.kind === "chunk.ack") this.downSinceMs.delete(node);
+    else this.failed(node);
+  }
+}

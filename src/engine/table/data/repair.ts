@@ -1,0 +1,217 @@
+/**
+ * Re-replication and scrub on one node. There is no job queue: each node reads the chunk rows of its
+ * own replica, and copies what it should hold. A new copy is made durable first and listed after.
+ * A damaged copy is replaced in place, block by block, from whichever holder has that block intact.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { mutant } from "../../base/mutant.ts";
+import { isAboveFloor } from "../change.ts";
+import type { Row, Rows } from "../rows.ts";
+import {
+  type Chunk,
+  type ChunkId,
+  chunkName,
+  chunkRow,
+  keyParts,
+  prefixes,
+  rowKeys,
+} from "../schema.ts";
+import { blockCountOf, storedBytesOf } from "./blocks.ts";
+import type { Placement } from "./placement.ts";
+import { scanPages, sleep, type TablePorts } from "./ports.ts";
+import { isBlockOf, readBlock } from "./reader.ts";
+import type { Sessions } from "./sessions.ts";
+import type { ChunkStore } from "./store.ts";
+import { eachOf, Lock, type Task } from "./task.ts";
+
+/** Chunks that are copied at the same time. */
+const COPY_WIDTH = 8;
+
+export type RepairReport = {
+  /** Chunks that this node is listed for, and their size. */
+  chunks: number;
+  bytes: number;
+  /** Its copies that were damaged or missing, and how many of them were replaced. */
+  damaged: number;
+  repaired: number;
+  /** Copies that it added to chunks with too few. */
+  copied: number;
+  /** Repairs and copies that did not succeed. */
+  failed: number;
+};
+
+export const emptyRepair = (): RepairReport => ({
+  chunks: 0,
+  bytes: 0,
+  damaged: 0,
+  repaired: 0,
+  copied: 0,
+  failed: 0,
+});
+
+/** How a pass checks this node's copies: by their size, or by reading them, at a limited rate. */
+export type Depth = { readonly reads: boolean; readonly bytesPerMs?: number };
+
+export class Repairer {
+  /** Held while chunks are copied or deleted, so that the collector never races a copy. */
+  readonly lock = new Lock();
+  private readonly ports: TablePorts;
+  private readonly placement: Placement;
+  private readonly sessions: Sessions;
+  private readonly store: ChunkStore;
+  /** Of the newest `placed` command that this process sent. */
+  private lastGuard: ChunkId | null = null;
+
+  constructor(ports: TablePorts, placement: Placement, sessions: Sessions, store: ChunkStore) {
+    this.ports = ports;
+    this.placement = placement;
+    this.sessions = sessions;
+    this.store = store;
+  }
+
+  /**
+   * Whether a `placed` command of this node could still be committed after the state in `rows`.
+   * While one could, an unlisted copy must stay: the command would list a copy that is gone.
+   */
+  mayStillPlace(rows: Rows): boolean {
+    const boot = this.sessions.bootNumber;
+    if (boot === null || !rows.has(rowKeys.boot(boot))) return true;
+    return this.lastGuard !== null && isAboveFloor(rows, this.lastGuard);
+  }
+
+  /** Adds the copies that PUTs could not make. */
+  *payOwed(report: RepairReport): Task<void> {
+    yield* scanPages(this.ports, prefixes.owed, (page) => this.visit(page, report, null));
+  }
+
+  /** Checks the copies that readers reported. */
+  *checkSuspects(report: RepairReport): Task<void> {
+    for (const id of [...this.store.suspects]) {
+      yield* this.visitChunk(id, report, { reads: true });
+      this.store.suspects.delete(id);
+    }
+  }
+
+  /** Walks all chunks: replaces this node's bad copies, and copies those of lost nodes. */
+  *pass(report: RepairReport, depth: Depth): Task<void> {
+    yield* scanPages(this.ports, prefixes.chunk, (page) => this.visit(page, report, depth));
+  }
+
+  private visit(page: readonly Row[], report: RepairReport, depth: Depth | null): Task<void> {
+    const width = depth?.bytesPerMs === undefined ? COPY_WIDTH : 1;
+    const ids = page.map(({ key }) => keyParts.chunk(key));
+    return this.visitAll(ids, width, report, depth);
+  }
+
+  private *visitChunk(id: ChunkId, report: RepairReport, depth: Depth): Task<void> {
+    yield* this.visitAll([id], 1, report, depth);
+  }
+
+  private *visitAll(
+    ids: readonly ChunkId[],
+    width: number,
+    report: RepairReport,
+    depth: Depth | null,
+  ): Task<void> {
+    const wanted: ChunkId[] = [];
+    yield* eachOf(ids, width, (id) => this.examine(id, report, depth, wanted));
+    if (wanted.length > 0)
+      yield* this.lock.hold(eachOf(wanted, COPY_WIDTH, (id) => this.restore(id, report)));
+  }
+
+  private *examine(
+    id: ChunkId,
+    report: RepairReport,
+    depth: Depth | null,
+    wanted: ChunkId[],
+  ): Task<void> {
+    const chunk = this.chunkOf(id);
+    if (chunk === null) return;
+    if (!chunk.holders.includes(this.ports.self)) {
+      if (this.shouldCopy(chunk)) wanted.push(id);
+      return;
+    }
+    if (depth === null) return;
+    report.chunks++;
+    report.bytes += chunk.size;
+    if ((yield* this.isWhole(chunk, depth)) || this.chunkOf(id) === null) return;
+    report.damaged++;
+    this.ports.mark("table.bad-copy", `the copy of ${chunkName(id)} is damaged or missing`);
+    wanted.push(id);
+  }
+
+  private chunkOf(id: ChunkId): Chunk | null {
+    const row = this.ports.read((rows) => rows.get(rowKeys.chunk(id), chunkRow));
+    return row && { id, ...row };
+  }
+
+  /** Whether the chunk lacks copies, and this node is among the best places for them. */
+  private shouldCopy({ id, holders }: Chunk): boolean {
+    const { placement, ports } = this;
+    const lacking = placement.copyCount - holders.filter((node) => !placement.isGone(node)).length;
+    if (lacking <= 0) return false;
+    const others = placement.order(id).filter((node) => !holders.includes(node));
+    return others.slice(0, lacking).includes(ports.self);
+  }
+
+  private *isWhole(chunk: Chunk, { reads, bytesPerMs }: Depth): Task<boolean> {
+    const { files, settings } = this.ports;
+    if (files.bytesOf(chunk.id) !== storedBytesOf(chunk.size, settings.blockBytes)) return false;
+    if (!reads || mutant("table.scrub-does-not-read")) return true;
+    for (let index = 0; index < blockCountOf(chunk.size, settings.blockBytes); index++) {
+      const block = yield* files.read(chunk.id, index);
+      if (block === null || !isBlockOf(chunk, index, block, settings.blockBytes)) return false;
+      if (bytesPerMs !== undefined) yield* sleep(this.ports, Math.ceil(block.length / bytesPerMs));
+    }
+    return true;
+  }
+
+  private *restore(id: ChunkId, report: RepairReport): Task<void> {
+    const { ports } = this;
+    const chunk = this.chunkOf(id);
+    if (chunk === null) return;
+    try {
+      if (chunk.holders.includes(ports.self)) {
+        yield* this.copy(chunk);
+        report.repaired++;
+        ports.mark("table.repaired", `the copy of ${chunkName(id)} is replaced`);
+        return;
+      }
+      if (!(yield* this.isWhole(chunk, { reads: true })) && !mutant("table.placed-without-copy"))
+        yield* this.copy(chunk);
+      yield* this.list(chunk);
+      report.copied++;
+      ports.mark("table.copied", `${chunkName(id)} has a new copy here`);
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      report.failed++;
+      ports.mark("table.repair-failed", error.message);
+    }
+  }
+
+  private *copy(chunk: Chunk): Task<void> {
+    const { ports, placement } = this;
+    // This node's own copy comes last: it may have the only intact version of some block.
+    const others = placement.sources(chunk.holders.filter((node) => node !== ports.self));
+    const sources = chunk.holders.includes(ports.self) ? [...others, ports.self] : others;
+    const last = blockCountOf(chunk.size, ports.settings.blockBytes) - 1;
+    const staged = ports.files.stage(chunk.id);
+    try {
+      for (let index = 0; index <= last; index++) {
+        const block = yield* readBlock(ports, placement, chunk, index, sources);
+        yield* index === last ? staged.seal(index, block) : staged.write(index, block);
+      }
+    } catch (error) {
+      staged.discard();
+      throw error;
+    }
+  }
+
+  private *list({ id, holders }: Chunk): Task<void> {
+    const guard = yield* this.sessions.open();
+    this.lastGuard = guard;
+    const replaces = holders.filter((node) => this.placement.isGone(node));
+    const node = this.ports.self;
+    yield* this.sessions.commit(guard, { kind: "placed", guard, chunk: id, node, replaces });
+  }
+}

@@ -1,0 +1,111 @@
+/**
+ * The chunk store of a node: answers the `chunk.*` requests of all gateways. It verifies each block
+ * on arrival and acknowledges the last one only when the whole chunk is durable. It never looks at
+ * metadata and never deletes a sealed chunk; the collector does that.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { mutant } from "../../base/mutant.ts";
+import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
+import { type ChunkId, chunkName } from "../schema.ts";
+import { CHECKSUM_BYTES, isIntact } from "./blocks.ts";
+import type { StagedChunk, TablePorts } from "./ports.ts";
+import type { Task } from "./task.ts";
+
+/** Unsealed chunks at one time. Each holds a file descriptor. */
+const STAGED_COUNT_MAX = 2_048;
+/** Longer than a client may take to send one block. */
+const STAGED_IDLE_MS = 300_000;
+/** Further reports are dropped; the next read or scrub finds those chunks again. */
+const SUSPECT_COUNT_MAX = 4_096;
+const ACK: Answer = { kind: "chunk.ack" };
+
+type Staging = { readonly file: StagedChunk; readonly written: Set<number>; activeMs: number };
+
+export class ChunkStore {
+  /** Chunks that a reader or the scrubber found damaged or missing here. */
+  readonly suspects = new Set<ChunkId>();
+  readonly traffic = { writtenBytes: 0, readBytes: 0 };
+  private readonly ports: TablePorts;
+  private readonly staging = new Map<ChunkId, Staging>();
+
+  constructor(ports: TablePorts) {
+    this.ports = ports;
+  }
+
+  *answer(body: Request): Task<Answer> {
+    try {
+      switch (body.kind) {
+        case "chunk.write":
+          yield* this.write(body);
+          return ACK;
+        case "chunk.read": {
+          const block = yield* this.ports.files.read(body.id, body.index);
+          this.traffic.readBytes += block?.length ?? 0;
+          return { kind: "chunk.block", block };
+        }
+        case "chunk.abandon":
+          this.discard(body.id);
+          return ACK;
+        case "chunk.suspect":
+          this.suspect(body.id);
+          return ACK;
+        case "chunk.ping":
+          return ACK;
+        default:
+          return refused("NOT_ALLOWED", `a chunk store does not answer ${body.kind}`);
+      }
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      return refused(error.code, `${this.ports.self}: ${error.message}`);
+    }
+  }
+
+  suspect(id: ChunkId): void {
+    if (this.suspects.size < SUSPECT_COUNT_MAX) this.suspects.add(id);
+  }
+
+  /** Discards unsealed chunks that are idle, or that can no longer be committed. */
+  sweep(isGarbage: (id: ChunkId) => boolean): void {
+    const idleMs = this.ports.upMs() - STAGED_IDLE_MS;
+    for (const [id, { activeMs }] of this.staging)
+      if (activeMs < idleMs || isGarbage(id)) this.discard(id);
+  }
+
+  private discard(id: ChunkId): void {
+    this.staging.get(id)?.file.discard();
+    this.staging.delete(id);
+  }
+
+  private *write({ id, index, isLast, block }: RequestOf<"chunk.write">): Task<void> {
+    const fullBytes = this.ports.settings.blockBytes + CHECKSUM_BYTES;
+    if (!isIntact(id, index, block) || (!isLast && block.length !== fullBytes))
+      throw new EngineError("FRAME_CORRUPT", `block ${index} of ${chunkName(id)} is damaged`);
+    this.traffic.writtenBytes += block.length;
+    if (isLast) return yield* this.seal(id, index, block);
+    const staging = this.staging.get(id) ?? this.stage(id);
+    staging.activeMs = this.ports.upMs();
+    yield* staging.file.write(index, block);
+    staging.written.add(index);
+  }
+
+  private stage(id: ChunkId): Staging {
+    if (this.staging.size >= STAGED_COUNT_MAX)
+      throw new EngineError("UNAVAILABLE", `${STAGED_COUNT_MAX} chunks are being written`);
+    const staging = { file: this.ports.files.stage(id), written: new Set<number>(), activeMs: 0 };
+    this.staging.set(id, staging);
+    return staging;
+  }
+
+  private *seal(id: ChunkId, index: number, block: Uint8Array): Task<void> {
+    const staging = this.staging.get(id);
+    const count = staging?.written.size ?? 0;
+    // After a restart in the middle of a chunk, its earlier blocks are gone.
+    if (count !== index && !mutant("table.seal-with-gaps")) {
+      this.discard(id);
+      throw new EngineError("UNAVAILABLE", `${count} of ${index} blocks of ${chunkName(id)} came`);
+    }
+    this.staging.delete(id);
+    const sealed = (staging?.file ?? this.ports.files.stage(id)).seal(index, block);
+    if (!mutant("table.ack-before-fsync")) yield* sealed;
+  }
+}

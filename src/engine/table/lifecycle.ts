@@ -1,0 +1,65 @@
+/**
+ * Lifecycle rules of a bucket, and the time at which they expire a version or an upload.
+ * As in S3, an age in days is rounded up to the next midnight UTC.
+ */
+import type { Rows } from "./rows.ts";
+import { type ObjectVersion, type Pairs, rowKeys, type SettingName, settingRow } from "./schema.ts";
+
+export type LifecycleRule = {
+  readonly id: string;
+  readonly isEnabled: boolean;
+  readonly prefix: string;
+  /** The client wrote the prefix outside a `Filter` element, and gets it back the same way. */
+  readonly isLegacy: boolean;
+  readonly tags: Pairs;
+  readonly sizeAbove: number | null;
+  readonly sizeBelow: number | null;
+  readonly days: number | null;
+  readonly dateMs: number | null;
+  readonly expiresMarkers: boolean | null;
+  readonly noncurrentDays: number | null;
+  readonly noncurrentKept: number | null;
+  readonly abortDays: number | null;
+};
+
+export const DAY_MS = 86_400_000;
+
+/** A bucket setting, in the form in which the gateway stored it. */
+export function settingOf<T>(rows: Rows, bucket: number, name: SettingName): T | null {
+  const row = rows.get(rowKeys.setting(bucket, name), settingRow);
+  return row === null ? null : (JSON.parse(row.json) as T);
+}
+
+export const lifecycleOf = (rows: Rows, bucket: number): readonly LifecycleRule[] =>
+  (settingOf<LifecycleRule[]>(rows, bucket, "lifecycle") ?? []).filter((rule) => rule.isEnabled);
+
+export const daysAfter = (ms: number, days: number): number =>
+  Math.ceil((ms + days * DAY_MS) / DAY_MS) * DAY_MS;
+
+type Subject = Pick<ObjectVersion, "size" | "tags" | "modifiedMs">;
+
+export function applies(rule: LifecycleRule, key: string, { size, tags }: Subject): boolean {
+  return (
+    key.startsWith(rule.prefix) &&
+    (rule.sizeAbove === null || size > rule.sizeAbove) &&
+    (rule.sizeBelow === null || size < rule.sizeBelow) &&
+    rule.tags.every((want) =>
+      tags.some((tag) => tag.name === want.name && tag.value === want.value),
+    )
+  );
+}
+
+/** The earliest expiry of a current version, with the rule that causes it. */
+export function expiryOf(
+  rules: readonly LifecycleRule[],
+  key: string,
+  version: Subject,
+): { readonly atMs: number; readonly rule: string } | null {
+  let earliest: { atMs: number; rule: string } | null = null;
+  for (const rule of rules) {
+    const atMs = rule.days === null ? rule.dateMs : daysAfter(version.modifiedMs, rule.days);
+    if (atMs === null || !applies(rule, key, version)) continue;
+    if (earliest === null || atMs < earliest.atMs) earliest = { atMs, rule: rule.id };
+  }
+  return earliest;
+}

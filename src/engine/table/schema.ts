@@ -1,0 +1,205 @@
+/**
+ * The rows of the S3 service in the replicated store, all below `table/`. docs/design/s3.md lists
+ * them. A stamp names one committed command: its Paxos version and its index in that proposal.
+ * Stamps are unique and increasing, and serve as bucket IDs, version IDs, upload IDs and boot numbers.
+ */
+import { concatBytes, fromUtf8, readU64be, u64be, utf8 } from "../base/bytes.ts";
+import type { NodeId } from "../base/ids.ts";
+import {
+  bytes,
+  type Field,
+  flag,
+  type Infer,
+  list,
+  nullable,
+  Reader,
+  struct,
+  text,
+  u32,
+  u53,
+} from "../wire/codec.ts";
+import { record } from "../wire/record.ts";
+import { chunkId } from "../wire/table-messages.ts";
+
+export const OBJECT_KEY_BYTES_MAX = 1_024;
+export const PART_COUNT_MAX = 10_000;
+export const GRANT_COUNT_MAX = 100;
+/** Copies of each chunk, in a cluster with at least that many members. */
+export const COPY_COUNT = 3;
+
+const INDEX_COUNT = 65_536;
+export const stampOf = (version: number, index: number): number => version * INDEX_COUNT + index;
+export const versionOf = (stamp: number): number => Math.floor(stamp / INDEX_COUNT);
+export const stampText = (stamp: number): string => `${versionOf(stamp)}.${stamp % INDEX_COUNT}`;
+
+/** A stamp as S3 clients see it: a version ID or an upload ID. */
+export const stampId = (stamp: number): string => stamp.toString(16).padStart(16, "0");
+export function parseStampId(id: string): number | null {
+  return /^00[01][0-9a-f]{13}$/.test(id) ? Number.parseInt(id, 16) : null;
+}
+
+/** The boot number of the gateway that wrote the chunk, then its counter, in hex. */
+export type ChunkId = string;
+export const chunkIdOf = (boot: number, counter: number): ChunkId =>
+  stampId(boot) + stampId(counter);
+export const bootOf = (id: ChunkId): number => Number.parseInt(id.slice(0, 16), 16);
+export const counterOf = (id: ChunkId): number => Number.parseInt(id.slice(16), 16);
+export const chunkName = (id: ChunkId): string => `${stampText(bootOf(id))}/${counterOf(id)}`;
+
+export const nodeName = text(32) as Field<string> as Field<NodeId>;
+export const objectKey = text(OBJECT_KEY_BYTES_MAX);
+export const bucketName = text(63);
+export const holders = list(nodeName, 32);
+export const pairs = list(struct({ name: text(1_024), value: text(65_536) }), 256);
+export type Pairs = ReturnType<typeof pairs.read>;
+
+/** `value` is base64, with `-N` appended where it was computed from N part checksums. */
+export const checksum = nullable(struct({ algorithm: text(16), value: text(64) }));
+export type Checksum = NonNullable<ReturnType<typeof checksum.read>>;
+
+export const versioning = text(16) as Field<string> as Field<"" | "Enabled" | "Suspended">;
+export const bucketRow = record("bucket", { id: u53, createdMs: u53, versioning, isPublic: flag });
+export type Bucket = ReturnType<typeof bucketRow.decode>;
+
+/** What a listing shows of a version. These fields come first, so that it need not decode more. */
+const headFields = {
+  stamp: u53,
+  /** The version ID is "null": it was written while versioning was not enabled. */
+  isNull: flag,
+  isMarker: flag,
+  modifiedMs: u53,
+  size: u53,
+  etag: text(64),
+  isReduced: flag,
+};
+/** What the client said about an object. `isReduced`: storage class REDUCED_REDUNDANCY. */
+export const attributeFields = { isReduced: flag, headers: pairs, tags: pairs };
+export type Attributes = Infer<typeof attributeFields>;
+
+export const objectRow = record("object", {
+  ...headFields,
+  headers: pairs,
+  tags: pairs,
+  checksum,
+  /** The data is one chunk, the manifest of an upload, or neither if the object is empty. */
+  chunk: nullable(chunkId),
+  manifest: nullable(u53),
+});
+export type ObjectVersion = ReturnType<typeof objectRow.decode>;
+export type ObjectHead = Infer<typeof headFields>;
+const head = struct(headFields);
+export const decodeHead = (raw: Uint8Array): ObjectHead => head.read(new Reader(raw, 1), "object");
+export const versionIdOf = ({ isNull, stamp }: ObjectHead): string =>
+  isNull ? "null" : stampId(stamp);
+
+export const uploadFields = { ...attributeFields, algorithm: text(16), isFullObject: flag };
+export const uploadRow = record("upload", { ...uploadFields, begunMs: u53, activeMs: u53 });
+export type Upload = ReturnType<typeof uploadRow.decode>;
+
+const partFields = { number: u32, size: u53, etag: text(64), checksum, chunk: nullable(chunkId) };
+export type Part = Infer<typeof partFields>;
+export const parts = list(struct(partFields), PART_COUNT_MAX);
+export const partRow = record("part", { ...partFields, modifiedMs: u53 });
+export const manifestRow = record("manifest", { parts });
+/** The answer to a CompleteMultipartUpload, kept for clients that repeat the request. */
+export const completedRow = record("completed upload", {
+  bucket: u53,
+  key: objectKey,
+  etag: text(64),
+  checksum,
+  versionId: text(16),
+  stamp: u53,
+  timeMs: u53,
+});
+
+export const chunkRow = record("chunk", { size: u53, holders });
+export type Chunk = ReturnType<typeof chunkRow.decode> & { readonly id: ChunkId };
+/** Chunks of this boot with a counter below `floor` can no longer be committed. */
+export const bootRow = record("boot", { node: nodeName, floor: u53 });
+export const stampRow = record("stamp", { stamp: u53 });
+
+export const grants = list(text(1_200), GRANT_COUNT_MAX);
+export const keyRow = record("access key", {
+  sealed: bytes(256),
+  grants,
+  createdMs: u53,
+  isRevoked: flag,
+});
+export const SETTING_NAMES = ["cors", "lifecycle", "tagging"] as const;
+export type SettingName = (typeof SETTING_NAMES)[number];
+export const settingJson = text(1_024 * 1_024);
+export const settingRow = record("bucket setting", { json: settingJson });
+
+const prefixOf = (tag: string): Uint8Array => utf8(`table/${tag}/`);
+export const PREFIX_BYTES = 8;
+export const prefixes = {
+  bucket: prefixOf("b"),
+  setting: prefixOf("s"),
+  current: prefixOf("o"),
+  older: prefixOf("v"),
+  nullVersion: prefixOf("u"),
+  upload: prefixOf("m"),
+  part: prefixOf("p"),
+  manifest: prefixOf("x"),
+  completed: prefixOf("f"),
+  dropped: prefixOf("z"),
+  chunk: prefixOf("c"),
+  owed: prefixOf("w"),
+  boot: prefixOf("g"),
+  node: prefixOf("n"),
+  accessKey: prefixOf("k"),
+  tail: prefixOf("t"),
+} as const;
+
+/** Ends an object key inside a row key. Object keys contain no NUL, so the order is kept. */
+const END = Uint8Array.of(0);
+const newestFirst = (stamp: number): Uint8Array => u64be(Number.MAX_SAFE_INTEGER - stamp);
+
+export const rowKeys = {
+  bucket: (name: string) => concatBytes(prefixes.bucket, utf8(name)),
+  setting: (bucket: number, name: SettingName) =>
+    concatBytes(prefixes.setting, u64be(bucket), utf8(name)),
+  /** The newest version of a key, unless that is a delete marker. */
+  current: (bucket: number, key: string) => concatBytes(prefixes.current, u64be(bucket), utf8(key)),
+  /** Without a key's end and stamp: the start of all older versions whose key has this prefix. */
+  olderFrom: (bucket: number, prefix: string) =>
+    concatBytes(prefixes.older, u64be(bucket), utf8(prefix)),
+  olderOf: (bucket: number, key: string) => concatBytes(rowKeys.olderFrom(bucket, key), END),
+  /** Noncurrent versions and all delete markers. */
+  older: (bucket: number, key: string, stamp: number) =>
+    concatBytes(rowKeys.olderOf(bucket, key), newestFirst(stamp)),
+  /** The stamp of the "null" version, while that is among the older ones. */
+  nullVersion: (bucket: number, key: string) =>
+    concatBytes(prefixes.nullVersion, u64be(bucket), utf8(key)),
+  uploadsFrom: (bucket: number, prefix: string) =>
+    concatBytes(prefixes.upload, u64be(bucket), utf8(prefix)),
+  upload: (bucket: number, key: string, upload: number) =>
+    concatBytes(rowKeys.uploadsFrom(bucket, key), END, u64be(upload)),
+  partsOf: (upload: number) => concatBytes(prefixes.part, u64be(upload)),
+  part: (upload: number, number: number) => concatBytes(rowKeys.partsOf(upload), u64be(number)),
+  manifest: (upload: number) => concatBytes(prefixes.manifest, u64be(upload)),
+  completed: (upload: number) => concatBytes(prefixes.completed, u64be(upload)),
+  /** A manifest that no object uses any more, and whose chunk rows are still to be deleted. */
+  dropped: (upload: number) => concatBytes(prefixes.dropped, u64be(upload)),
+  chunk: (id: ChunkId) => concatBytes(prefixes.chunk, Uint8Array.fromHex(id)),
+  /** A chunk with fewer copies than wanted. */
+  owed: (id: ChunkId) => concatBytes(prefixes.owed, Uint8Array.fromHex(id)),
+  boot: (boot: number) => concatBytes(prefixes.boot, u64be(boot)),
+  /** The newest boot number of a node. */
+  node: (node: string) => concatBytes(prefixes.node, utf8(node)),
+  accessKey: (id: string) => concatBytes(prefixes.accessKey, utf8(id)),
+} as const;
+
+const KEY_AT = PREFIX_BYTES + 8;
+const STAMP_TAIL_BYTES = 9;
+
+/** The parts of row keys. */
+export const keyParts = {
+  name: (raw: Uint8Array): string => fromUtf8(raw.slice(PREFIX_BYTES)),
+  number: (raw: Uint8Array): number => readU64be(raw, PREFIX_BYTES) ?? 0,
+  chunk: (raw: Uint8Array): ChunkId => raw.slice(PREFIX_BYTES).toHex(),
+  currentKey: (raw: Uint8Array): string => fromUtf8(raw.slice(KEY_AT)),
+  /** Of an older version or an upload. */
+  stampedKey: (raw: Uint8Array): string => fromUtf8(raw.slice(KEY_AT, -STAMP_TAIL_BYTES)),
+  upload: (raw: Uint8Array): number => readU64be(raw, raw.length - 8) ?? 0,
+} as const;

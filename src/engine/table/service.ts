@@ -1,0 +1,198 @@
+/**
+ * The Paxos service `table`: the S3 metadata. The master evaluates commands in arrival order, and
+ * each sees the earlier ones of its proposal, so conditional writes are linearizable. A command is
+ * all or nothing. Reads do not pass through here: `table.read` only waits for a version.
+ */
+import { EngineError } from "../base/errors.ts";
+import { invariant, unreachable } from "../base/invariant.ts";
+import { mutant } from "../base/mutant.ts";
+import type { Effected, Service } from "../paxos/services.ts";
+import { type AnswerOf, refused } from "../wire/messages.ts";
+import { Change, isAboveFloor, NO_RESULT, Refusal } from "./change.ts";
+import { type CommandOf, commands, type TableCommand } from "./commands.ts";
+import { deleteObject, putObject, tagObject } from "./objects.ts";
+import { NO_VALUE, Rows } from "./rows.ts";
+import {
+  type Bucket,
+  bootRow,
+  bucketRow,
+  COPY_COUNT,
+  chunkRow,
+  keyRow,
+  prefixes,
+  rowKeys,
+  SETTING_NAMES,
+  settingRow,
+  stampOf,
+  stampRow,
+} from "./schema.ts";
+import { abortUpload, beginUpload, completeUpload, putPart } from "./uploads.ts";
+
+export type Done = AnswerOf<"table.done">;
+type Outcome = Partial<Pick<Done, "error" | "versionId" | "isMarker" | "items">>;
+type InBucket = Extract<TableCommand, { bucketId: number; bucket: string }>;
+
+const WRITES = [prefixes.bucket];
+/** The history of this service is not read, so it keeps only each row's kind. */
+const NAME_BYTES = 7;
+
+export const tableService: Service = {
+  name: "table",
+  format: 1,
+  get seesBatch() {
+    return !mutant("table.batch-not-seen");
+  },
+  handles: ({ kind }) => kind === "table.command" || kind === "table.read",
+  keysOf: (body) => {
+    if (body.kind !== "table.command") return [];
+    return mutant("table.batch-not-seen") ? [body.body] : WRITES;
+  },
+  isAlone: () => false,
+  evaluate({ body }, view, version, { index, timeMs }): Effected {
+    invariant(body.kind === "table.command", `table does not write ${body.kind}`);
+    const change = new Change(new Rows(view, version), stampOf(version, index), timeMs);
+    const { stamp } = change;
+    const done: Done = { kind: "table.done", stamp, timeMs, error: "", ...NO_RESULT, items: [] };
+    try {
+      const outcome = { ...done, ...apply(change, commands.decode(body.body)) };
+      return { ops: change.rows.ops(), outcome };
+    } catch (error) {
+      if (error instanceof Refusal) return { ops: [], outcome: { ...done, error: error.code } };
+      if (error instanceof EngineError && error.code === "FRAME_CORRUPT")
+        return { ops: [], outcome: refused("USAGE", `unknown S3 command: ${error.message}`) };
+      throw error;
+    }
+  },
+  read: (_body, _view, version) => ({ kind: "table.version", version }),
+  nameOf: (key) => key.slice(NAME_BYTES - 1, NAME_BYTES),
+};
+
+function apply(change: Change, command: TableCommand): Outcome {
+  const { rows, stamp, timeMs } = change;
+  if ("by" in command && rows.get(rowKeys.accessKey(command.by), keyRow)?.isRevoked === true)
+    throw new Refusal("InvalidAccessKeyId");
+  switch (command.kind) {
+    case "boot": {
+      const before = rows.get(rowKeys.node(command.node), stampRow);
+      if (before !== null) rows.delete(rowKeys.boot(before.stamp));
+      rows.put(rowKeys.node(command.node), stampRow.encode({ stamp }));
+      rows.put(rowKeys.boot(stamp), bootRow.encode({ node: command.node, floor: 0 }));
+      return {};
+    }
+    case "floor": {
+      const boot = rows.get(rowKeys.boot(command.boot), bootRow);
+      if (boot === null) throw new Refusal("SessionOver");
+      if (command.floor > boot.floor)
+        rows.put(rowKeys.boot(command.boot), bootRow.encode({ ...boot, floor: command.floor }));
+      return {};
+    }
+    case "fence":
+      rows.delete(rowKeys.boot(command.boot));
+      return {};
+    case "placed":
+      place(change, command);
+      return {};
+    case "drop-manifest":
+      if (rows.has(rowKeys.dropped(command.upload))) change.dropManifest(command.upload);
+      rows.delete(rowKeys.dropped(command.upload));
+      return {};
+    case "forget-completed":
+      for (const upload of command.uploads) rows.delete(rowKeys.completed(upload));
+      return {};
+    case "expire-upload":
+      abortUpload(change, command);
+      return {};
+    case "create-key": {
+      const key = rowKeys.accessKey(command.accessKey);
+      if (rows.has(key)) throw new Refusal("InvalidAccessKeyId");
+      rows.put(key, keyRow.encode({ ...command, createdMs: timeMs, isRevoked: false }));
+      return {};
+    }
+    case "revoke-key": {
+      const key = rowKeys.accessKey(command.accessKey);
+      const found = rows.get(key, keyRow) ?? { grants: [], createdMs: 0 };
+      rows.put(key, keyRow.encode({ ...found, sealed: NO_VALUE, isRevoked: true }));
+      return {};
+    }
+    case "create-bucket": {
+      const key = rowKeys.bucket(command.bucket);
+      if (rows.has(key)) throw new Refusal("BucketAlreadyOwnedByYou");
+      rows.put(key, bucketRow.encode({ ...command, id: stamp, createdMs: timeMs, versioning: "" }));
+      return {};
+    }
+    default: {
+      const bucket = rows.get(rowKeys.bucket(command.bucket), bucketRow);
+      if (bucket?.id !== command.bucketId) throw new Refusal("NoSuchBucket");
+      return applyInBucket(change, bucket, command);
+    }
+  }
+}
+
+function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outcome {
+  const { rows } = change;
+  switch (command.kind) {
+    case "delete-bucket":
+      // Open uploads do not count: the expiry pass aborts those of a bucket that is gone.
+      if (
+        rows.first(rowKeys.current(bucket.id, "")) ??
+        rows.first(rowKeys.olderFrom(bucket.id, ""))
+      )
+        throw new Refusal("BucketNotEmpty");
+      rows.delete(rowKeys.bucket(command.bucket));
+      for (const name of SETTING_NAMES) rows.delete(rowKeys.setting(bucket.id, name));
+      return {};
+    case "set-bucket": {
+      const versioning = command.versioning ?? bucket.versioning;
+      const isPublic = command.isPublic ?? bucket.isPublic;
+      const changed = { ...bucket, versioning, isPublic };
+      rows.put(rowKeys.bucket(command.bucket), bucketRow.encode(changed));
+      return {};
+    }
+    case "configure": {
+      const name = SETTING_NAMES.find((each) => each === command.name);
+      if (name === undefined) throw new Refusal("NotImplemented");
+      const key = rowKeys.setting(bucket.id, name);
+      if (command.json === null) rows.delete(key);
+      else rows.put(key, settingRow.encode({ json: command.json }));
+      return {};
+    }
+    case "put":
+      return putObject(change, bucket, command);
+    case "delete":
+      return {
+        items: command.items.map((item) => {
+          const result = deleteObject(change, bucket, item);
+          return { ...(result ?? NO_RESULT), error: result === null ? "PreconditionFailed" : "" };
+        }),
+      };
+    case "tag":
+      return tagObject(change, bucket, command);
+    case "begin":
+      beginUpload(change, command);
+      return {};
+    case "part":
+      putPart(change, command);
+      return {};
+    case "complete":
+      return completeUpload(change, bucket, command);
+    case "abort":
+      abortUpload(change, command);
+      return {};
+    default:
+      return unreachable(command);
+  }
+}
+
+/** Lists a node as a holder. A holder that is gone makes room for it if the chunk has enough. */
+function place(change: Change, { guard, chunk: id, node, replaces }: CommandOf<"placed">): void {
+  if (!isAboveFloor(change.rows, guard) && !mutant("table.placed-not-fenced"))
+    throw new Refusal("SessionOver");
+  const chunk = change.rows.get(rowKeys.chunk(id), chunkRow);
+  if (chunk === null || chunk.holders.includes(node)) return;
+  const isComplete = chunk.holders.length >= COPY_COUNT;
+  const leaving = isComplete ? chunk.holders.find((each) => replaces.includes(each)) : null;
+  if (leaving === undefined) return;
+  const holders = [...chunk.holders.filter((each) => each !== leaving), node];
+  change.settleOwed(id);
+  change.putChunk({ id, size: chunk.size, holders });
+}

@@ -1,0 +1,58 @@
+/**
+ * The messages of the S3 service, tags 220 to 250. `table.command` carries one metadata change to
+ * the Paxos leader (`table/commands.ts` has its body). `chunk.*` moves object data between a
+ * gateway and the chunk stores, on links of their own.
+ */
+import { fromHex, toHex } from "../base/bytes.ts";
+import { invariant } from "../base/invariant.ts";
+import { bytes, type Field, fixed, flag, list, nullable, struct, text, u32, u53 } from "./codec.ts";
+
+/** The largest command completes an upload of 10,000 parts. */
+const COMMAND_BYTES_MAX = 4 * 1_024 * 1_024;
+/** A block of 256 KiB and its checksum. */
+const BLOCK_BYTES_MAX = 256 * 1_024 + 8;
+/** Keys of one DeleteObjects request. */
+export const DELETE_COUNT_MAX = 1_000;
+
+const idBytes = fixed(16);
+/** 16 bytes on the wire and on disk, 32 hex digits in memory. */
+export const chunkId: Field<string> = {
+  write(to, value) {
+    const raw = fromHex(value);
+    invariant(raw !== null, "a chunk ID is hex");
+    idBytes.write(to, raw);
+  },
+  read: (from, what) => toHex(idBytes.read(from, what)),
+};
+
+const block = bytes(BLOCK_BYTES_MAX);
+/** `error` is an S3 error code, or empty. `versionId` is empty in a bucket without versioning. */
+const effect = { error: text(64), versionId: text(16), isMarker: flag };
+
+export const tableRequests = {
+  "table.command": [220, { body: bytes(COMMAND_BYTES_MAX) }],
+  /** Answered once this replica has the leader's newest version, or `minVersion` if `local`. */
+  "table.read": [221, { local: flag, minVersion: u53 }],
+  /** The answer to the last block means that the whole chunk is durable. */
+  "chunk.write": [222, { id: chunkId, index: u32, isLast: flag, block }],
+  "chunk.abandon": [223, { id: chunkId }],
+  "chunk.read": [224, { id: chunkId, index: u32 }],
+  /** A reader found this node's copy damaged or missing. */
+  "chunk.suspect": [225, { id: chunkId }],
+  "chunk.ping": [226, {}],
+  /** Acknowledged if this node's gateway serves requests. */
+  "chunk.serves": [228, {}],
+  /** Asks for the cluster secret. With `create`, a node that has none generates it. */
+  "chunk.secret": [227, { create: flag }],
+} as const;
+
+export const tableAnswers = {
+  "table.done": [
+    240,
+    { stamp: u53, timeMs: u53, ...effect, items: list(struct(effect), DELETE_COUNT_MAX) },
+  ],
+  "table.version": [241, { version: u53 }],
+  "chunk.ack": [242, {}],
+  "chunk.block": [243, { block: nullable(block) }],
+  "chunk.secret-is": [244, { secret: nullable(fixed(32)) }],
+} as const;

@@ -1,0 +1,256 @@
+/** Every route, in both forms of SigV4, with every kind of tampering and every missing right. Signed by `aws4`. */
+
+import { expect, setDefaultTimeout, test } from "bun:test";
+import { createHmac } from "node:crypto";
+import { ROUTES } from "../../src/engine/gateway/s3/routes.ts";
+import { liveCluster } from "../node/live-cluster.ts";
+import { COMPILED } from "../node/up-bench.ts";
+import { adminPost, type Keys, type Raw, sdkAt, sendRaw, signRaw } from "./cluster.ts";
+
+setDefaultTimeout(90_000);
+const live = liveCluster(COMPILED, 60_000);
+
+const RIGHTS = ["r", "w", "l", "d", "a"];
+/** The right that each route needs, written independently of the gateway's table. `*`: any. */
+const NEEDS: Readonly<Record<string, string>> = {
+  "GET /": "*",
+  "PUT /bucket": "a",
+  "DELETE /bucket": "a",
+  "HEAD /bucket": "*",
+  "GET /bucket": "l",
+  "GET /bucket?versions": "l",
+  "GET /bucket?uploads": "l",
+  "GET /bucket?location": "*",
+  "GET /bucket?requestPayment": "*",
+  "GET /bucket?policy": "a",
+  "GET /bucket?versioning": "*",
+  "PUT /bucket?versioning": "a",
+  "GET /bucket?acl": "a",
+  "PUT /bucket?acl": "a",
+  ...Object.fromEntries(
+    ["cors", "lifecycle", "tagging"].flatMap((name) =>
+      ["GET", "PUT", "DELETE"].map((method) => [`${method} /bucket?${name}`, "a"]),
+    ),
+  ),
+  "POST /bucket?delete": "d",
+  "GET /bucket/key": "r",
+  "HEAD /bucket/key": "r",
+  "PUT /bucket/key": "w",
+  "DELETE /bucket/key": "d",
+  "GET /bucket/key?attributes": "r",
+  "GET /bucket/key?acl": "r",
+  "PUT /bucket/key?acl": "w",
+  "GET /bucket/key?tagging": "r",
+  "PUT /bucket/key?tagging": "w",
+  "DELETE /bucket/key?tagging": "w",
+  "POST /bucket/key?uploads": "w",
+  "PUT /bucket/key?uploadId": "w",
+  "POST /bucket/key?uploadId": "w",
+  "DELETE /bucket/key?uploadId": "w",
+  "GET /bucket/key?uploadId": "w",
+};
+const REFUSED = /^(AccessDenied|InvalidAccessKeyId|Signature|RequestTimeTooSkewed|Authorization)/;
+
+const keyWith = (...grants: string[]): Promise<Keys> => adminPost(live, "/s3/keys", { grants });
+const timeOf = (offsetMs: number): string =>
+  new Date(Date.now() + offsetMs).toISOString().replace(/[-:]|\.\d+/g, "");
+const flipped = (text: string): string =>
+  text.replace(/(Signature=)(.)/, (_, name, digit) => `${name}${digit === "0" ? "1" : "0"}`);
+
+type Variant = {
+  readonly accepted: boolean;
+  readonly keys?: Keys;
+  readonly offsetMs?: number;
+  readonly tamper?: (raw: Raw) => Raw;
+};
+
+const withHeaders = (raw: Raw, headers: Raw["headers"]): Raw => ({
+  ...raw,
+  headers: { ...raw.headers, ...headers },
+});
+
+const TAMPERINGS: Readonly<Record<string, (raw: Raw) => Raw>> = {
+  signature: (raw) => {
+    const { authorization } = raw.headers;
+    if (authorization === undefined) return { ...raw, path: flipped(raw.path) };
+    return withHeaders(raw, { authorization: flipped(authorization) });
+  },
+  query: (raw) => ({ ...raw, path: `${raw.path}${raw.path.includes("?") ? "&" : "?"}x-id=Other` }),
+  path: (raw) => {
+    const path = raw.path.replace("/bucket", "/second");
+    return path === raw.path
+      ? { ...raw, method: "GET", path: `/second${path.slice(1)}` }
+      : { ...raw, path };
+  },
+  host: (raw) => withHeaders(raw, { host: "localhost" }),
+  "signed header": (raw) => withHeaders(raw, { "x-amz-acl": "public-read" }),
+  "unsigned header": (raw) => withHeaders(raw, { "x-amz-meta-added": "1" }),
+  "no credentials": ({ headers: { authorization: _, ...headers }, ...raw }) => ({
+    ...raw,
+    headers,
+    path: raw.path.replace(/[?&]X-Amz-.*/, ""),
+  }),
+};
+
+test("the table of this test names every route", () => {
+  const special = ["POST /bucket", "OPTIONS /bucket", "OPTIONS /bucket/key"];
+  expect([...Object.keys(NEEDS), ...special].sort()).toEqual([...ROUTES.keys()].sort());
+});
+
+test("no request is wrongly accepted or wrongly refused", async () => {
+  const s3 = sdkAt(live, 0);
+  for (const Bucket of ["bucket", "second"]) {
+    await s3.createBucket({ Bucket });
+    await s3.putObject({ Bucket, Key: "stays", Body: "so that DeleteBucket fails" });
+  }
+  const root = live.ready.s3;
+  const revoked = await keyWith("*:rwlda");
+  await adminPost(live, "/s3/revoke", { accessKey: revoked.accessKey });
+  const elsewhere = await keyWith("second:rwlda");
+  const otherPrefix = await keyWith("bucket/other/*:rwlda");
+  const only = await Promise.all(RIGHTS.map((right) => keyWith(`bucket:${right}`)));
+  const variantsOf = (route: string, need: string): Record<string, Variant> => ({
+    intact: { accepted: true },
+    "a clock 10 minutes ahead": { accepted: true, offsetMs: 600_000 },
+    "an hour old": { accepted: false, offsetMs: -3_600_000 },
+    "an hour ahead": { accepted: false, offsetMs: 3_600_000 },
+    "wrong secret": { accepted: false, keys: { ...root, secretKey: elsewhere.secretKey } },
+    "unknown key": { accepted: false, keys: { ...root, accessKey: "CK000000000000000000" } },
+    "revoked key": { accepted: false, keys: revoked },
+    "another bucket's key": { accepted: route === "GET /", keys: elsewhere },
+    "another prefix's key": { accepted: need === "*", keys: otherPrefix },
+    ...Object.fromEntries(
+      RIGHTS.map((right, at) => [
+        `only ${right}`,
+        { accepted: [right, "*"].includes(need), keys: only[at] },
+      ]),
+    ),
+    ...Object.fromEntries(
+      Object.entries(TAMPERINGS).map(([name, tamper]) => [name, { accepted: false, tamper }]),
+    ),
+  });
+  const wrong: string[] = [];
+  let count = 0;
+  for (const [route, need] of Object.entries(NEEDS))
+    for (const signQuery of [false, true])
+      await Promise.all(
+        Object.entries(variantsOf(route, need)).map(async ([name, variant]) => {
+          const { keys = root, offsetMs = 0, tamper = (raw) => raw, accepted } = variant;
+          const [method = "", path = ""] = route.split(" ");
+          const time = `X-Amz-Date=${timeOf(offsetMs)}&X-Amz-Expires=900`;
+          const raw = signRaw(live.node(count++ % 3).s3, keys, {
+            method,
+            path: signQuery ? `${path}${path.includes("?") ? "&" : "?"}${time}` : path,
+            headers: {
+              "x-amz-acl": "private",
+              ...(signQuery ? {} : { "X-Amz-Date": timeOf(offsetMs) }),
+            },
+            body: path.endsWith("?delete")
+              ? "<Delete><Object><Key>key</Key></Object></Delete>"
+              : "",
+            signQuery,
+          });
+          const { status, code } = await sendRaw(tamper(raw));
+          const isRefused = status === 403 || REFUSED.test(code);
+          if (isRefused === accepted || !(status < 500))
+            wrong.push(
+              `${route}, ${signQuery ? "presigned" : "header"}, ${name}: ${status} ${code}`,
+            );
+        }),
+      );
+  expect(wrong).toEqual([]);
+  expect(count).toBeGreaterThan(1_500);
+});
+
+test("a grant on a prefix covers its keys, its listing and the source of a copy, and no more", async () => {
+  await sdkAt(live, 0).createBucket({ Bucket: "prefixed" });
+  await sdkAt(live, 0).putObject({ Bucket: "prefixed", Key: "secret", Body: "x" });
+  const keys = await keyWith("prefixed/mine/*:rwl");
+  const statusOf = async (method: string, path: string, headers = {}): Promise<number> =>
+    (await sendRaw(signRaw(live.node(1).s3, keys, { method, path, headers }))).status;
+  expect([
+    await statusOf("PUT", "/prefixed/mine/a"),
+    await statusOf("GET", "/prefixed?prefix=mine%2F"),
+    await statusOf("PUT", "/prefixed/mine/b", { "x-amz-copy-source": "prefixed/mine/a" }),
+    await statusOf("GET", "/prefixed/mine/../secret"),
+    await statusOf("GET", "/prefixed?prefix=min"),
+    await statusOf("PUT", "/prefixed/mine/c", { "x-amz-copy-source": "prefixed/secret" }),
+  ]).toEqual([200, 200, 200, 404, 403, 403]);
+});
+
+test("a public bucket can be read and listed without a key, and not written", async () => {
+  const s3 = sdkAt(live, 0);
+  await s3.createBucket({ Bucket: "open", ACL: "public-read" });
+  await s3.putObject({ Bucket: "open", Key: "k", Body: "text" });
+  const statusOf = async (path: string, method = "GET"): Promise<number> =>
+    (await fetch(`${live.node(2).s3}/open${path}`, { method })).status;
+  const asked = [["/k"], [""], ["/k", "PUT"], ["/k", "DELETE"], ["?delete", "POST"], ["?acl"]];
+  const statuses = await Promise.all(asked.map(([path = "", method]) => statusOf(path, method)));
+  expect(statuses).toEqual([200, 200, 403, 403, 403, 403]);
+  await s3.putBucketAcl({ Bucket: "open", ACL: "private" });
+  expect(await statusOf("/k")).toBe(403);
+});
+
+test("a POST form is stored only within its signed policy", async () => {
+  const s3 = sdkAt(live, 0);
+  await s3.createBucket({ Bucket: "forms" });
+  const time = timeOf(0);
+  const scope = `${time.slice(0, 8)}/us-east-1/s3/aws4_request`;
+  const post = async (
+    changes: Record<string, string>,
+    how: { keys?: Keys; file?: string; ms?: number } = {},
+  ) => {
+    const { keys = live.ready.s3, file = "a\r\n--b", ms = 60_000 } = how;
+    const signing = {
+      "x-amz-algorithm": "AWS4-HMAC-SHA256",
+      "x-amz-credential": `${keys.accessKey}/${scope}`,
+      "x-amz-date": time,
+    };
+    const conditions = [
+      { bucket: "forms" },
+      signing,
+      ["starts-with", "$key", "up/"],
+      ["content-length-range", 1, 10],
+    ];
+    const policy = btoa(JSON.stringify({ expiration: new Date(Date.now() + ms), conditions }));
+    const signature = [...scope.split("/"), policy]
+      .reduce(
+        (key, part) => createHmac("sha256", key).update(part).digest(),
+        Buffer.from(`AWS4${keys.secretKey}`),
+      )
+      .toString("hex");
+    const body = new FormData();
+    const fields = {
+      key: `up/\${filename}`,
+      ...signing,
+      policy,
+      "x-amz-signature": signature,
+      ...changes,
+    };
+    for (const [name, value] of Object.entries(fields)) body.set(name, value);
+    body.set("file", new Blob([file]), "note.txt");
+    const answer = await fetch(`${live.node(1).s3}/forms`, { method: "POST", body });
+    return /<Code>(\w+)/.exec(await answer.text())?.[1] ?? answer.status;
+  };
+  expect([
+    await post({ key: "elsewhere" }),
+    await post({ "x-amz-meta-extra": "1" }),
+    await post({ "x-amz-signature": "0".repeat(64) }),
+    await post({}, { ms: -1_000 }),
+    await post({}, { keys: await keyWith("forms:rl") }),
+    await post({}, { file: "eleven bytes" }),
+    await post({}, { file: "" }),
+  ]).toEqual([
+    "AccessDenied",
+    "AccessDenied",
+    "SignatureDoesNotMatch",
+    "AccessDenied",
+    "AccessDenied",
+    "EntityTooLarge",
+    "EntityTooSmall",
+  ]);
+  expect((await s3.listObjectsV2({ Bucket: "forms" })).KeyCount).toBe(0);
+  expect(await post({})).toBe(204);
+  const stored = await s3.getObject({ Bucket: "forms", Key: "up/note.txt" });
+  expect(await stored.Body?.transformToString()).toBe("a\r\n--b");
+});

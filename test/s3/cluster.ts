@@ -1,0 +1,139 @@
+/** A real cluster for the S3 tests, with the AWS SDK as one client and `aws4` over a raw socket as another. */
+import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
+import { join } from "node:path";
+import { S3, type S3ServiceException } from "@aws-sdk/client-s3";
+import aws4 from "aws4";
+import type { LiveCluster } from "../node/live-cluster.ts";
+import type { Ready } from "../node/up-bench.ts";
+
+export type Keys = { readonly accessKey: string; readonly secretKey: string };
+type Up = { readonly ready: Ready };
+
+export function sdkAt({ ready }: Up, at: number, maxAttempts = 1): S3 {
+  return new S3({
+    endpoint: ready.nodes[at]?.s3 ?? "",
+    region: ready.s3.region,
+    credentials: { accessKeyId: ready.s3.accessKey, secretAccessKey: ready.s3.secretKey },
+    maxAttempts,
+  });
+}
+
+export async function bytesAt(s3: S3, Bucket: string, Key: string): Promise<Uint8Array> {
+  return (
+    (await (await s3.getObject({ Bucket, Key })).Body?.transformToByteArray()) ?? new Uint8Array()
+  );
+}
+
+/** `status code` of a failed call, or `ok`. */
+export const outcomeOf = (call: Promise<unknown>): Promise<string> =>
+  call.then(
+    () => "ok",
+    (error: S3ServiceException) => `${error.$metadata?.httpStatusCode} ${error.name}`,
+  );
+
+export function randomBytes(length: number): Uint8Array {
+  const bytes = new Uint8Array(length);
+  for (let at = 0; at < length; at += 65_536)
+    crypto.getRandomValues(bytes.subarray(at, at + 65_536));
+  return bytes;
+}
+
+export const md5 = (bytes: Uint8Array): string => Bun.MD5.hash(bytes, "hex");
+
+export type Raw = {
+  method: string;
+  host: string;
+  path: string;
+  headers: Record<string, string>;
+  body: string | Uint8Array;
+};
+
+export type Unsigned = Partial<Raw> & Pick<Raw, "method" | "path"> & { signQuery?: boolean };
+
+/** Signed by `aws4`, which shares no code with the gateway. */
+export function signRaw(url: string, keys: Keys, request: Unsigned): Raw {
+  const { host } = new URL(url);
+  const { body = "", headers = {} } = request;
+  const signed = aws4.sign(
+    {
+      ...request,
+      host,
+      headers: { ...headers },
+      body: typeof body === "string" ? body : Buffer.from(body),
+      service: "s3",
+      region: "us-east-1",
+    },
+    { accessKeyId: keys.accessKey, secretAccessKey: keys.secretKey },
+  );
+  const sent = Object.entries(signed.headers ?? {}).map(([k, v]) => [k.toLowerCase(), String(v)]);
+  return { ...request, host, body, path: signed.path ?? "", headers: Object.fromEntries(sent) };
+}
+
+export function headOf({ method, path, host, headers, body }: Raw): string {
+  const all = {
+    host,
+    "content-length": String(Buffer.byteLength(body)),
+    connection: "close",
+    ...headers,
+  };
+  const lines = Object.entries(all).map(([name, value]) => `${name}: ${value}\r\n`);
+  return `${method} ${path} HTTP/1.1\r\n${lines.join("")}\r\n`;
+}
+
+export type RawAnswer = { readonly status: number; readonly code: string; readonly text: string };
+
+/** Sends the bytes as they are, and reads until the server closes. */
+export function sendRaw(raw: Raw): Promise<RawAnswer> {
+  const { hostname, port } = new URL(`http://${raw.host}`);
+  return new Promise((resolve) => {
+    const pieces: Buffer[] = [];
+    const socket = connect(Number(port), hostname);
+    socket.write(Buffer.concat([Buffer.from(headOf(raw)), Buffer.from(raw.body)]));
+    socket.on("data", (piece: Buffer) => pieces.push(piece)).on("error", () => {});
+    socket.on("close", () => {
+      const text = Buffer.concat(pieces).toString();
+      resolve({
+        status: Number(text.slice(9, 12)),
+        code: /<Code>(\w+)</.exec(text)?.[1] ?? "",
+        text,
+      });
+    });
+  });
+}
+
+export async function adminPost<T>({ ready }: Up, path: string, body: object): Promise<T> {
+  const init = { method: "POST", body: JSON.stringify(body) };
+  const answer = await fetch(`${ready.nodes[0]?.admin}${path}`, init);
+  if (!answer.ok) throw new Error(await answer.text());
+  return (await answer.json()) as T;
+}
+
+/** The JSON lines of a `cairn s3` command that must succeed. */
+export async function s3Json<T>(
+  live: Pick<LiveCluster, "bench">,
+  ...words: string[]
+): Promise<T[]> {
+  const { bench } = live;
+  const { stdout, stderr, status } = await bench.run(
+    "s3",
+    ...words,
+    "--json",
+    "--cluster",
+    bench.data,
+  );
+  if (status !== 0) throw new Error(`s3 ${words.join(" ")}: ${status} ${stdout}${stderr}`);
+  return stdout.split("\n").flatMap((line) => (line === "" ? [] : JSON.parse(line)));
+}
+
+/** Sealed and unsealed chunk files of a node. */
+export function chunkFiles(dir: string): string[] {
+  return readdirSync(dir, { recursive: true, withFileTypes: true })
+    .filter((entry) => entry.isFile() && entry.parentPath.startsWith(join(dir, "chunks")))
+    .map((entry) => join(entry.parentPath, entry.name));
+}
+
+export function flipBit(path: string, at: number): void {
+  const bytes = readFileSync(path);
+  writeFileSync(path, bytes.with(at, (bytes[at] ?? 0) ^ 4));
+}

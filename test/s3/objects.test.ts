@@ -1,0 +1,276 @@
+/** The S3 operations on three real nodes, through the AWS SDK and through raw requests. */
+import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { Readable } from "node:stream";
+import { crc32 } from "node:zlib";
+import type { S3 } from "@aws-sdk/client-s3";
+import { liveCluster } from "../node/live-cluster.ts";
+import { COMPILED } from "../node/up-bench.ts";
+import {
+  bytesAt,
+  md5,
+  outcomeOf,
+  randomBytes,
+  sdkAt,
+  sendRaw,
+  signRaw,
+  type Unsigned,
+} from "./cluster.ts";
+
+setDefaultTimeout(60_000);
+const live = liveCluster(COMPILED, 60_000);
+const Bucket = "objects";
+const MIB = 1_024 * 1_024;
+let [a, b, c] = [] as unknown as [S3, S3, S3];
+
+beforeAll(async () => {
+  [a, b, c] = [sdkAt(live, 0), sdkAt(live, 1), sdkAt(live, 2)];
+  await b.createBucket({ Bucket });
+});
+
+const raw = (request: Unsigned) => sendRaw(signRaw(live.node(1).s3, live.ready.s3, request));
+
+test("what one node acknowledged, the others return, at every size around a block", async () => {
+  for (const size of [0, 1, 65_536, 65_537, 262_144, 262_145, 3 * MIB + 5]) {
+    const Body = randomBytes(size);
+    const { ETag } = await b.putObject({ Bucket, Key: `size/${size}`, Body });
+    expect(ETag).toBe(`"${md5(Body)}"`);
+    for (const s3 of [a, c]) expect(md5(await bytesAt(s3, Bucket, `size/${size}`))).toBe(md5(Body));
+  }
+});
+
+test("keys are bytes: odd ones are distinct, come back unchanged and list in byte order", async () => {
+  await a.createBucket({ Bucket: "keys" });
+  const long = "l".repeat(1_000);
+  const keys = [
+    "a/../b",
+    "b",
+    "x//y",
+    "x/y",
+    "x/",
+    "+",
+    " ",
+    "%",
+    "%2F",
+    "🪨",
+    "\uffee",
+    "<&>\"'\r\n",
+  ];
+  keys.push(long, `${long}/a`, long.padEnd(1_024, "z"), `${long.slice(1)}m`);
+  for (const key of keys) {
+    const path = `/keys/${encodeURIComponent(key).replaceAll("%2F", "/")}`;
+    expect((await raw({ method: "PUT", path, body: key })).status).toBe(200);
+  }
+  for (const key of keys) {
+    const path = `/keys/${encodeURIComponent(key).replaceAll("%2F", "/")}`;
+    expect((await raw({ method: "GET", path })).text).toEndWith(`\r\n\r\n${key}`);
+  }
+  const listed = await c.listObjectsV2({ Bucket: "keys" });
+  const sorted = keys.toSorted((x, y) => Buffer.compare(Buffer.from(x), Buffer.from(y)));
+  expect(listed.Contents?.map(({ Key }) => Key)).toEqual(sorted);
+  expect(await outcomeOf(a.putObject({ Bucket, Key: "k".repeat(1_025), Body: "x" }))).toBe(
+    "400 KeyTooLongError",
+  );
+});
+
+test("ranges and conditional reads", async () => {
+  const Body = randomBytes(600_000);
+  const { ETag } = await a.putObject({ Bucket, Key: "range", Body, Metadata: { note: "<b>" } });
+  const cases = {
+    "0-0": [0, 1],
+    "262140-524290": [262_140, 524_291],
+    "599990-": [599_990],
+    "-7": [-7],
+  };
+  for (const [range, [from, to]] of Object.entries(cases)) {
+    const got = await b.getObject({ Bucket, Key: "range", Range: `bytes=${range}` });
+    expect(await got.Body?.transformToByteArray()).toEqual(Body.slice(from, to));
+    expect([got.$metadata.httpStatusCode, got.Metadata]).toEqual([206, { note: "<b>" }]);
+  }
+  const get = (more: object): Promise<string> =>
+    outcomeOf(c.getObject({ Bucket, Key: "range", ...more }));
+  expect(await get({ Range: "bytes=600000-" })).toBe("416 InvalidRange");
+  expect(await get({ IfMatch: '"other"' })).toBe("412 PreconditionFailed");
+  expect(await get({ IfNoneMatch: ETag })).toStartWith("304");
+});
+
+test("of twelve If-None-Match writers on three nodes, exactly one wins", async () => {
+  for (let round = 0; round < 10; round++) {
+    const Key = `race/${round}`;
+    const outcomes = await Promise.all(
+      Array.from({ length: 12 }, (_, at) =>
+        outcomeOf(
+          ([a, b, c][at % 3] as S3).putObject({ Bucket, Key, Body: `${at}`, IfNoneMatch: "*" }),
+        ),
+      ),
+    );
+    expect(outcomes.toSorted()).toEqual([...Array(11).fill("412 PreconditionFailed"), "ok"]);
+    expect(new TextDecoder().decode(await bytesAt(c, Bucket, Key))).toBe(
+      `${outcomes.indexOf("ok")}`,
+    );
+  }
+});
+
+test("a streamed body with a trailing checksum, in each algorithm", async () => {
+  const Body = randomBytes(300_000);
+  for (const ChecksumAlgorithm of ["CRC32", "CRC32C", "SHA1", "SHA256"] as const) {
+    const stream = Readable.from([Body.subarray(0, 100_000), Body.subarray(100_000)]);
+    const Key = `trailer/${ChecksumAlgorithm}`;
+    await b.putObject({ Bucket, Key, Body: stream, ContentLength: Body.length, ChecksumAlgorithm });
+    const got = await a.getObject({ Bucket, Key, ChecksumMode: "ENABLED" });
+    expect(md5((await got.Body?.transformToByteArray()) ?? new Uint8Array())).toBe(md5(Body));
+    expect([typeof got[`Checksum${ChecksumAlgorithm}`], got.ContentEncoding]).toEqual([
+      "string",
+      undefined,
+    ]);
+  }
+});
+
+test("multipart: parts from three nodes, a copied part, a full-object CRC, a repeated Complete", async () => {
+  const [first, last] = [randomBytes(5 * MIB), randomBytes(1_000)];
+  const named = { Bucket, Key: "multi" };
+  await a.putObject({ Bucket, Key: "source", Body: last });
+  const how = { ChecksumAlgorithm: "CRC32", ChecksumType: "FULL_OBJECT" } as const;
+  const { UploadId } = await a.createMultipartUpload({ ...named, ...how });
+  const upload = { ...named, UploadId };
+  const one = await b.uploadPart({ ...upload, PartNumber: 1, Body: first });
+  const spare = await c.uploadPart({ ...upload, PartNumber: 2, Body: "not chosen" });
+  const copied = await c.uploadPartCopy({
+    ...upload,
+    PartNumber: 7,
+    CopySource: `${Bucket}/source`,
+    CopySourceRange: "bytes=10-999",
+  });
+  expect((await a.listParts(upload)).Parts?.map(({ Size }) => Size)).toEqual([5 * MIB, 10, 990]);
+  const [p1, p2, p7] = [
+    { PartNumber: 1, ETag: one.ETag },
+    { PartNumber: 2, ETag: spare.ETag },
+    { PartNumber: 7, ETag: copied.CopyPartResult?.ETag },
+  ];
+  const complete = (...Parts: object[]) =>
+    b.completeMultipartUpload({ ...upload, MultipartUpload: { Parts } });
+  expect(await outcomeOf(complete(p7, p1))).toBe("400 InvalidPartOrder");
+  expect(await outcomeOf(complete(p2, p7))).toBe("400 EntityTooSmall");
+  expect(await outcomeOf(complete({ ...p1, ETag: spare.ETag }))).toBe("400 InvalidPart");
+  const done = await complete(p1, p7);
+  const whole = Buffer.concat([first, last.subarray(10)]);
+  expect(Buffer.from(done.ChecksumCRC32 ?? "", "base64").readUInt32BE()).toBe(crc32(whole));
+  expect([done.ETag?.endsWith('-2"'), (await complete(p1, p7)).ETag]).toEqual([true, done.ETag]);
+  expect(md5(await bytesAt(c, Bucket, "multi"))).toBe(md5(whole));
+  expect(await a.headObject({ ...named, PartNumber: 2 })).toMatchObject({
+    ContentLength: 990,
+    PartsCount: 2,
+  });
+  expect(await outcomeOf(a.abortMultipartUpload(upload))).toBe("404 NoSuchUpload");
+});
+
+test("versioning: the null version, delete markers, and deleting by version", async () => {
+  const named = { Bucket: "versions", Key: "k" };
+  const text = async (): Promise<string> =>
+    new TextDecoder().decode(await bytesAt(c, "versions", "k"));
+  await a.createBucket(named);
+  await a.putObject({ ...named, Body: "zero" });
+  await b.putBucketVersioning({ ...named, VersioningConfiguration: { Status: "Enabled" } });
+  const one = await b.putObject({ ...named, Body: "one" });
+  const marker = await c.deleteObject(named);
+  expect(await outcomeOf(a.getObject(named))).toBe("404 NoSuchKey");
+  const listed = await a.listObjectVersions(named);
+  expect(listed.Versions?.map(({ VersionId }) => VersionId)).toEqual([one.VersionId, "null"]);
+  expect(listed.DeleteMarkers).toMatchObject([{ VersionId: marker.VersionId, IsLatest: true }]);
+  expect(await outcomeOf(a.deleteBucket(named))).toBe("409 BucketNotEmpty");
+  await a.deleteObject({ ...named, VersionId: marker.VersionId });
+  expect(await text()).toBe("one");
+  await a.deleteObjects({
+    ...named,
+    Delete: { Objects: [{ Key: "k", VersionId: one.VersionId }] },
+  });
+  expect(await text()).toBe("zero");
+});
+
+test("copy, tags, CORS and lifecycle rules", async () => {
+  await a.putObject({
+    Bucket,
+    Key: "tagged",
+    Body: "text",
+    Tagging: "kind=%3Ca%3E",
+    ContentType: "text/x",
+  });
+  await b.copyObject({ Bucket, Key: "copy", CopySource: `${Bucket}/tagged` });
+  expect((await c.getObjectTagging({ Bucket, Key: "copy" })).TagSet).toEqual([
+    { Key: "kind", Value: "<a>" },
+  ]);
+  const Rules = [
+    { ID: "old", Status: "Enabled" as const, Filter: { Prefix: "cop" }, Expiration: { Days: 3 } },
+  ];
+  await a.putBucketLifecycleConfiguration({ Bucket, LifecycleConfiguration: { Rules } });
+  expect((await b.getBucketLifecycleConfiguration({ Bucket })).Rules).toEqual(Rules);
+  expect(await c.headObject({ Bucket, Key: "copy" })).toMatchObject({
+    ContentType: "text/x",
+    Expiration: expect.stringContaining('rule-id="old"'),
+  });
+  const CORSRules = [{ AllowedOrigins: ["https://*.example.com"], AllowedMethods: ["PUT"] }];
+  await a.putBucketCors({ Bucket, CORSConfiguration: { CORSRules } });
+  const allowed = async (origin: string): Promise<string | null> => {
+    const headers = { origin, "access-control-request-method": "PUT" };
+    const answer = await fetch(`${live.node(2).s3}/${Bucket}/k`, { method: "OPTIONS", headers });
+    return answer.headers.get("access-control-allow-origin");
+  };
+  expect([await allowed("https://a.example.com"), await allowed("https://example.org")]).toEqual([
+    "https://a.example.com",
+    null,
+  ]);
+});
+
+test("bad input gets S3's own error and stores nothing", async () => {
+  const path = `/${Bucket}/bad`;
+  const chunked = (body: string, length: number): Unsigned => ({
+    method: "PUT",
+    path,
+    body,
+    headers: {
+      "X-Amz-Content-Sha256": "STREAMING-UNSIGNED-PAYLOAD-TRAILER",
+      "x-amz-decoded-content-length": String(length),
+      "x-amz-trailer": "x-amz-checksum-crc32",
+    },
+  });
+  const put = (headers: Record<string, string>): Unsigned => ({
+    method: "PUT",
+    path,
+    body: "abc",
+    headers,
+  });
+  const xml = (body: string): Unsigned => ({ method: "PUT", path: `/${Bucket}?tagging`, body });
+  const cases: readonly (readonly [string, Unsigned])[] = [
+    ["400 BadDigest", put({ "content-md5": "1B2M2Y8AsgTpgAmY7PhCfg==" })],
+    ["400 InvalidDigest", put({ "content-md5": "?" })],
+    ["400 BadDigest", put({ "x-amz-checksum-crc64nvme": "AAAAAAAAAAA=" })],
+    ["400 XAmzContentSHA256Mismatch", put({ "X-Amz-Content-Sha256": "0".repeat(64) })],
+    ["400 InvalidArgument", put({ "X-Amz-Content-Sha256": "STREAMING-SOMETHING" })],
+    ["400 BadDigest", chunked("3\r\nabc\r\n0\r\nx-amz-checksum-crc32:AAAAAA==\r\n\r\n", 3)],
+    ["400 MalformedTrailerError", chunked("3\r\nabc\r\n0\r\n\r\n", 3)],
+    ["400 IncompleteBody", chunked("3\r\nabc\r\n", 3)],
+    ["400 IncompleteBody", chunked("3\r\nabc\r\n0\r\nx-amz-checksum-crc32:NSRBwg==\r\n\r\n", 4)],
+    ["400 MetadataTooLarge", put({ "x-amz-meta-a": "x".repeat(2_048) })],
+    ["400 InvalidStorageClass", put({ "x-amz-storage-class": "GLACIER" })],
+    ["501 NotImplemented", put({ "x-amz-server-side-encryption": "AES256" })],
+    ["501 NotImplemented", put({ "x-amz-object-lock-mode": "COMPLIANCE" })],
+    ["501 NotImplemented", put({ "x-amz-acl": "public-read" })],
+    ["501 NotImplemented", { method: "PUT", path: `${path}?retention`, body: "<Retention/>" }],
+    ["501 NotImplemented", { method: "DELETE", path: `/${Bucket}?website` }],
+    ["400 MalformedXML", xml(`<Tagging>${"<a>".repeat(20_000)}${"</a>".repeat(20_000)}</Tagging>`)],
+    ["400 MalformedXML", xml('<!DOCTYPE a [<!ENTITY b "c">]><Tagging><TagSet/></Tagging>')],
+    ["400 MaxMessageLengthExceeded", xml(`<Tagging>${" ".repeat(300_000)}</Tagging>`)],
+    ["400 InvalidBucketName", { method: "PUT", path: "/Bad_Name" }],
+  ];
+  const found: string[] = [];
+  for (const [, request] of cases)
+    found.push(await raw(request).then(({ status, code }) => `${status} ${code}`));
+  expect(found).toEqual(cases.map(([wanted]) => wanted));
+  expect(await outcomeOf(a.getObject({ Bucket, Key: "bad" }))).toBe("404 NoSuchKey");
+  expect(await outcomeOf(a.getBucketTagging({ Bucket }))).toBe("404 NoSuchTagSet");
+});
+
+test("a refused request is answered without 100 Continue", async () => {
+  const headers = { expect: "100-continue", "Content-Length": "5" };
+  const { status, text } = await raw({ method: "PUT", path: "/no-such-bucket/k", headers });
+  expect([status, text.includes("100 Continue")]).toEqual([404, false]);
+});
