@@ -5,6 +5,7 @@
  * store than the copy's, it would count as an old copy and could not be recovered. If the store
  * held a head whose entries the log lacks, it could never sign again.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import { localKeys } from "../../engine/store/keys.ts";
@@ -15,6 +16,7 @@ import { resolveCluster } from "../client/cluster.ts";
 import { askKv } from "../client/kv.ts";
 import { checkApart } from "../store/check.ts";
 import { mustBeWhole, nodeFolder, type OpenDatabase, withDatabases } from "../store/open.ts";
+import { mirrorsIn } from "../volume/held-volumes.ts";
 
 /** Polling interval. A running node applies decided versions within two seconds. */
 const AGAIN_MS = 20;
@@ -95,6 +97,11 @@ export const nodeBackup = command({
     const { version, logSize, rows, bytes } = copied;
     const text = `${id} as of version ${version}, with ${logSize} entries of the log, is in ${to}: ${rows} rows, ${bytes} bytes in ${(ms / 1_000).toFixed(1)} s, every checksum right. Keep it as safe as the node: ${new Intl.ListFormat("en-GB").format(secrets)} ${secrets.length === 1 ? "is a secret" : "are secrets"}, with mode 0600`;
     await ctx.answer({ id, dir: node.dir, to, ...copied, ms, secrets }, text);
+    const mirrors = mirrorsIn(node.dir);
+    if (mirrors !== null)
+      ctx.note(
+        `the blocks of ${mirrors} are not in the backup; copy each volume with an NBD client such as nbdcopy`,
+      );
   },
 });
 

@@ -4,6 +4,7 @@
  * available or another survivor is further ahead. The other members are then rebuilt with `cairn
  * node replace`.
  */
+
 import { dirname, join } from "node:path";
 import { equalBytes } from "../../engine/base/bytes.ts";
 import type { Db } from "../../engine/base/effects.ts";
@@ -17,6 +18,7 @@ import { command } from "../cli/spec.ts";
 import { askNodes, type ClientCluster, resolveCluster } from "../client/cluster.ts";
 import { fieldsOf } from "../client/http-answer.ts";
 import { nodeFolder, withDatabases } from "../store/open.ts";
+import { mirrorsIn } from "../volume/held-volumes.ts";
 
 export const nodeRecover = command({
   name: "node recover",
@@ -45,7 +47,12 @@ export const nodeRecover = command({
     await using recovery = await openRecovery(node);
     const { plan } = recovery;
     const unseen = await mustBeNewest(cluster, recovery, ctx.timeoutMs);
-    if (!(await ctx.confirm(planText(plan, dir, unseen)))) return;
+    const mirrors = mirrorsIn(dir);
+    const volumes =
+      mirrors === null
+        ? ""
+        : ` Its mirrors of ${mirrors} are kept, and each may need \`cairn volume recover\` afterwards.`;
+    if (!(await ctx.confirm(planText(plan, dir, unseen) + volumes))) return;
     const version = await recovery.run();
     const text = `${plan.id} is the only member from version ${version} on. Start it, then replace the others one at a time:`;
     const steps = [startCommand(dir), ...plan.leaving.flatMap((id) => stepsFor(id, cluster, dir))];

@@ -4,6 +4,7 @@
  * running, it reports that it is no longer a member. Never stops its process or touches its
  * directory.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
 import { command } from "../cli/spec.ts";
@@ -11,6 +12,7 @@ import { askNodes, type NodeAnswer, resolveCluster } from "../client/cluster.ts"
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { membersNow, mustBeAsPlanned, namesOf } from "../client/members-now.ts";
 import { postCluster } from "../client/operate.ts";
+import { mirrorsText, volumesOn } from "../volume/held-volumes.ts";
 
 export const nodeRemove = command({
   name: "node remove",
@@ -56,7 +58,13 @@ export const nodeRemove = command({
         "UNKNOWN_NODE",
         `${id} is not a member; the members are ${namesOf(members)}`,
       );
-    if (!(await ctx.confirm(planText(id, members, roles)))) return;
+    const volumes = await volumesOn(others, id, ctx.timeoutMs);
+    const mirrors = mirrorsText(
+      id,
+      volumes,
+      "move to members without one, or stay stale until there is such a member",
+    );
+    if (!(await ctx.confirm(planText(id, members, roles) + mirrors))) return;
     await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
 
     const map = await postCluster(others, "/members/remove", { id }, ctx.timeoutMs).catch(

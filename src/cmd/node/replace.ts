@@ -5,6 +5,7 @@
  * never can. The command returns when a majority has applied the proposal. The node syncs its store
  * once it is started.
  */
+
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
@@ -22,6 +23,7 @@ import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { membersNow, mustBeAsPlanned, namesOf, nextRank } from "../client/members-now.ts";
 import { postCluster, postNode } from "../client/operate.ts";
 import { viewOf } from "../merge/view.ts";
+import { mirrorsText, volumesOn } from "../volume/held-volumes.ts";
 
 /** A hung node delays the others' answers by at most this long. */
 const STATUS_MS = 1_000;
@@ -82,7 +84,13 @@ export const nodeReplace = command({
     await mustBeMajority(others, members, id, ctx.timeoutMs);
     const siblings = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
     const { isNewIdentity } = await checkReplaceable(dir, id, siblings);
-    if (!(await ctx.confirm(planText(id, dir, member ?? null, isNewIdentity)))) return;
+    const volumes = await volumesOn(others, id, ctx.timeoutMs);
+    const mirrors = mirrorsText(
+      id,
+      volumes,
+      "are copied from the other mirrors, as far as it has lost them",
+    );
+    if (!(await ctx.confirm(planText(id, dir, member ?? null, isNewIdentity) + mirrors))) return;
     await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
     if (known !== undefined) await mustBeStopped(known, ctx.timeoutMs); // it may have been started while the question waited
 

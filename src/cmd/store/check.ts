@@ -3,6 +3,7 @@
  * checksum. Each directory is read in a separate process, because LMDB crashes on some damaged
  * pages, and such a crash is reported as a result.
  */
+
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { compareBytes } from "../../engine/base/bytes.ts";
@@ -11,6 +12,7 @@ import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
 import { localKeys } from "../../engine/store/keys.ts";
 import { eachCopy } from "../cli/each-copy.ts";
 import { type Context, command } from "../cli/spec.ts";
+import { mirrorsIn } from "../volume/held-volumes.ts";
 import { describeKey } from "./key.ts";
 import {
   DATABASES,
@@ -59,7 +61,10 @@ export const storeCheck = command({
     const { dir } = ctx.args;
     if (process.env[JOB] !== undefined && dir !== undefined)
       return checkFolder(dir, (told) => ctx.answer(told, ""));
-    await eachCopy(ctx, await nodeFolders(dir, ctx), (each) => checkApart(ctx, each));
+    const folders = await nodeFolders(dir, ctx);
+    if (folders.some((each) => mirrorsIn(each) !== null))
+      ctx.note("volumes are not checked here; use `cairn volume verify NAME --deep`");
+    await eachCopy(ctx, folders, (each) => checkApart(ctx, each));
   },
 });
 

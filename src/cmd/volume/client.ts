@@ -23,7 +23,7 @@ export class VolumeClient {
   }
 
   async list(): Promise<VolumeStatus[]> {
-    return (await this.get<{ volumes: VolumeStatus[] }>("/volumes")).volumes;
+    return (await this.get<{ volumes?: VolumeStatus[] }>("/volumes")).volumes ?? [];
   }
 
   status(name: string): Promise<VolumeStatus> {

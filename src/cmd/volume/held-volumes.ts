@@ -1,0 +1,59 @@
+/**
+ * What the commands about nodes need to say about volumes: which mirrors a directory or a member
+ * holds, and what becomes of them.
+ */
+import { readdirSync } from "node:fs";
+import { join } from "node:path";
+import { EngineError } from "../../engine/base/errors.ts";
+import { VOLUME_NAME } from "../../engine/volume/map.ts";
+import type { VolumeStatus } from "../../engine/volume/status.ts";
+import type { ClientCluster } from "../client/cluster.ts";
+import { VolumeClient } from "./client.ts";
+
+const LIST_MS = 3_000;
+
+/** The names of the mirrors in a node's directory, separated by commas; null if it has none. */
+export function mirrorsIn(dir: string): string | null {
+  try {
+    return (
+      readdirSync(join(dir, "volumes"))
+        .filter((name) => VOLUME_NAME.test(name))
+        .sort()
+        .join(", ") || null
+    );
+  } catch {
+    return null;
+  }
+}
+
+/** The volumes with data that have a mirror on this member. Empty if the nodes cannot say, as older releases cannot. */
+export async function volumesOn(
+  cluster: ClientCluster,
+  id: string,
+  timeoutMs: number,
+): Promise<VolumeStatus[]> {
+  const volumes = await new VolumeClient(cluster, Math.min(timeoutMs, LIST_MS))
+    .list()
+    .catch((error: unknown) => {
+      if (error instanceof EngineError) return [];
+      throw error;
+    });
+  return volumes.filter(
+    ({ epoch, mirrors }) => epoch > 0 && mirrors.some(({ node }) => node === id),
+  );
+}
+
+/** A sentence for the plan of `node remove` or `node replace`, with a leading space; or nothing. */
+export function mirrorsText(id: string, volumes: readonly VolumeStatus[], fate: string): string {
+  if (volumes.length === 0) return "";
+  const names = (list: readonly VolumeStatus[]): string => list.map(({ name }) => name).join(", ");
+  const needed = volumes.filter(({ mirrors, writeQuorum }) => {
+    const clean = mirrors.filter(({ state }) => state === "clean");
+    return clean.some(({ node }) => node === id) && (writeQuorum === 1 || clean.length === 1);
+  });
+  const risk =
+    needed.length === 0
+      ? ""
+      : ` WARNING: it may hold the only copy of flushed writes to ${names(needed)}; copy the data away first if you can.`;
+  return ` Its mirrors of ${names(volumes)} ${fate}.${risk}`;
+}
