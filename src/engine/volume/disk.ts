@@ -36,6 +36,8 @@ export type Client = {
 export type Disk = {
   /** At most 256 blocks. */
   read(range: Range, target: Uint8Array, at: number, done: Done): void;
+  /** The same if it needs no waiting. Otherwise returns false, and may have changed the target. */
+  readNow?(range: Range, target: Uint8Array, at: number): boolean;
   /** Returns false if the write has to wait. The client then sends no other until `resume`. */
   write(write: Write): boolean;
   flush(done: Done): void;

@@ -20,7 +20,7 @@ import { invariant } from "../base/invariant.ts";
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** From this length on, a separate piece is cheaper than a copy. */
-const LENT_BYTES_MIN = 16_384;
+export const LENT_BYTES_MIN = 16_384;
 
 /** Most messages fit in this. */
 const SCRATCH_BYTES = 4_096;
@@ -74,6 +74,10 @@ export class Writer {
     invariant(Number.isSafeInteger(value) && value >= 0, "a u53 is written with a value that fits");
     const at = this.room(8);
     writeU64be(this.parts, at, value);
+  }
+  /** Makes room for so many more bytes at once, instead of growing step by step. */
+  expect(length: number): void {
+    this.used = this.room(length);
   }
   raw(bytes: Uint8Array): void {
     if (this.lent !== null && bytes.length >= LENT_BYTES_MIN) {

@@ -9,6 +9,7 @@ import {
   type Field,
   flag,
   type Infer,
+  LENT_BYTES_MIN,
   list,
   type MessageOf,
   messages,
@@ -79,7 +80,16 @@ export const stampField = struct({ epoch: u32, seq: u53 });
 const node = text(32);
 const name = text(64);
 const reason = text(1_024);
-const runs = list(run, ITEMS_MAX);
+const runList = list(run, ITEMS_MAX);
+const RUN_HEADER_BYTES = 21;
+const runs: Field<readonly Run[]> = {
+  write(to, value) {
+    if (value.every(({ body }) => body.length < LENT_BYTES_MIN))
+      to.expect(value.reduce((sum, { body }) => sum + RUN_HEADER_BYTES + body.length, 0));
+    runList.write(to, value);
+  },
+  read: runList.read,
+};
 const ranges = list(struct({ first: u32, count: u32 }), ITEMS_MAX);
 
 export const volumeMapFields = {

@@ -33,7 +33,7 @@ export class ClientSocket implements Transport {
     if (this.isClosing) return;
     const taken = this.queue.length > 0 ? 0 : Math.max(0, this.socket.write(bytes));
     if (taken === bytes.length) return;
-    this.queue.push(bytes.subarray(taken));
+    this.queue.push(bytes.slice(taken));
     this.queuedBytes += bytes.length - taken;
   }
 

@@ -1,13 +1,12 @@
 /**
- * The replies of one NBD connection. Small ones are gathered and leave in one write. While a simple
- * reply is sent in several pieces, all other replies wait, because nothing may come in between.
- * Hot path.
+ * The replies of one NBD connection. They are gathered and leave in one write. A read that can be
+ * served at once is placed straight into the gathering buffer. While a simple reply is sent in
+ * several pieces, all other replies wait, because nothing may come in between. Hot path.
  */
-import { joinBytes } from "../../base/bytes.ts";
 
 /** A connection's socket, or the relay link that stands for it. */
 export type Transport = {
-  /** Takes all the bytes, and keeps what cannot leave yet. The caller does not change them. */
+  /** Takes all the bytes, and copies what cannot leave yet. */
   write(bytes: Uint8Array): void;
   unsentBytes(): number;
   setReading(isOn: boolean): void;
@@ -15,13 +14,18 @@ export type Transport = {
   close(): void;
 };
 
-/** A longer reply is a write of its own, without a copy. */
-const GATHERED_BYTES_MAX = 32 * 1_024;
+/** Room for one piece of a long read. */
+const BUFFER_BYTES = 260 * 1_024;
+const NO_BUFFER: Uint8Array = new Uint8Array(0);
+/** A connection borrows a buffer only between two flushes, so a few serve all of them. */
+const spares: Uint8Array[] = [];
+const SPARES_MAX = 4;
 
 export class Output {
+  /** Valid from `reserve` until the next other call. */
+  buffer = NO_BUFFER;
   private readonly transport: Transport;
-  private gathered: Uint8Array[] = [];
-  private gatheredBytes = 0;
+  private used = 0;
   private held: Uint8Array[] | null = null;
   private heldBytes = 0;
 
@@ -31,20 +35,28 @@ export class Output {
 
   /** Bytes that the client could read but has not. */
   get unreadBytes(): number {
-    return this.gatheredBytes + this.transport.unsentBytes();
+    return this.used + this.transport.unsentBytes();
   }
 
   get waitingBytes(): number {
     return this.unreadBytes + this.heldBytes;
   }
 
+  /** Where in `buffer` a reply of this size can be built, or -1. `commit` then sends it. */
+  reserve(bytes: number): number {
+    return this.held === null ? this.room(bytes) : -1;
+  }
+
+  commit(bytes: number): void {
+    this.used += bytes;
+  }
+
   reply(bytes: Uint8Array): void {
-    if (this.held === null) {
-      this.add(bytes);
-      return;
+    if (this.held === null) this.add(bytes);
+    else {
+      this.held.push(bytes);
+      this.heldBytes += bytes.length;
     }
-    this.held.push(bytes);
-    this.heldBytes += bytes.length;
   }
 
   /** A piece of a reply that must not be interrupted. */
@@ -58,21 +70,27 @@ export class Output {
   }
 
   flush(): void {
-    const { gathered } = this;
-    if (gathered.length === 0) return;
-    this.gathered = [];
-    this.gatheredBytes = 0;
-    this.transport.write(gathered.length === 1 ? (gathered[0] as Uint8Array) : joinBytes(gathered));
+    const { buffer, used } = this;
+    if (buffer === NO_BUFFER) return;
+    this.buffer = NO_BUFFER;
+    this.used = 0;
+    if (used > 0) this.transport.write(buffer.subarray(0, used));
+    if (spares.length < SPARES_MAX) spares.push(buffer);
+  }
+
+  private room(bytes: number): number {
+    if (this.used + bytes > BUFFER_BYTES) this.flush();
+    if (bytes > BUFFER_BYTES) return -1;
+    if (this.buffer === NO_BUFFER) this.buffer = spares.pop() ?? new Uint8Array(BUFFER_BYTES);
+    return this.used;
   }
 
   private add(bytes: Uint8Array): void {
-    if (bytes.length > GATHERED_BYTES_MAX) {
-      this.flush();
-      this.transport.write(bytes);
-      return;
+    const at = this.room(bytes.length);
+    if (at < 0) this.transport.write(bytes);
+    else {
+      this.buffer.set(bytes, at);
+      this.used += bytes.length;
     }
-    this.gathered.push(bytes);
-    this.gatheredBytes += bytes.length;
-    if (this.gatheredBytes > 8 * GATHERED_BYTES_MAX) this.flush();
   }
 }

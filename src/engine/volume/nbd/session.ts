@@ -17,7 +17,7 @@ import {
 } from "../../wire/volume-messages.ts";
 import { type Client, type Disk, type IoError, WRITE_BLOCKS_MAX, type Write } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
-import type { Extent } from "../runs.ts";
+import type { Extent, Range } from "../runs.ts";
 import type { Export, Terms } from "./handshake.ts";
 import { Input } from "./input.ts";
 import { Output, type Transport } from "./output.ts";
@@ -267,9 +267,16 @@ export class Session implements Client {
     );
     const [offset, isFirst] = [request.offset + request.started, request.started === 0];
     const headerBytes = isStructured ? DATA_CHUNK_BYTES : isFirst ? SIMPLE_BYTES : 0;
-    const buffer = new Uint8Array(headerBytes + count * BLOCK_BYTES);
     request.started += length;
     const isLast = request.started === request.length;
+    const isAligned = head === 0 && length === count * BLOCK_BYTES;
+    if (
+      isAligned &&
+      (isStructured || (isFirst && isLast)) &&
+      this.readNow(request, { first, count }, headerBytes)
+    )
+      return true;
+    const buffer = new Uint8Array(headerBytes + count * BLOCK_BYTES);
     if (isFirst && isLast) this.current = null;
     else this.isWaiting = true;
     this.turnBytes += buffer.length;
@@ -293,6 +300,26 @@ export class Session implements Client {
       else this.output.piece(reply, isLast);
       this.plan();
     });
+    return true;
+  }
+
+  /** The usual case: the piece is read straight into the output. */
+  private readNow(request: NbdRequest, range: Range, headerBytes: number): boolean {
+    const { output } = this;
+    const length = range.count * BLOCK_BYTES;
+    const at = output.reserve(headerBytes + length);
+    if (at < 0 || this.disk.readNow?.(range, output.buffer, at + headerBytes) !== true)
+      return false;
+    const isLast = request.started === request.length;
+    if (this.options.terms.isStructured)
+      putDataChunk(output.buffer, at, request, range.first * BLOCK_BYTES, length, isLast);
+    else putSimple(output.buffer, at, request, 0);
+    output.commit(headerBytes + length);
+    this.turnBytes += length;
+    if (isLast) {
+      this.current = null;
+      this.openCount--;
+    }
     return true;
   }
 

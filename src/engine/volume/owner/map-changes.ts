@@ -84,7 +84,8 @@ export class MapChanges {
     if (peer.isFull) return "no space left";
     if (peer.isDown && (peer.lagMs >= DOWN_MS || peer.silentMs >= lagMs))
       return peer.reason || "it is unreachable";
-    if (peer.silentMs >= IDLE_FACTOR * lagMs) return "it does not answer";
+    // Writes wait for a mirror that is behind, so it has no work that could lag.
+    if (peer.silentMs >= (peer.isBehind ? 1 : IDLE_FACTOR) * lagMs) return "it does not answer";
     if (peer.lagMs >= lagMs) return `it acked no write for ${lagMs} ms`;
     return peer.syncLagMs >= SYNC_FACTOR * lagMs
       ? `its disk finished no sync for ${SYNC_FACTOR * lagMs} ms`

@@ -66,6 +66,8 @@ export class Owner {
         reads.read(range, target, at, (error) =>
           error === null ? answers.when("lease", 0, done) : done(error),
         ),
+      readNow: (range, target, at) =>
+        reads.readHere(range, target, at) === null && state.hasLease(),
       write: (write) => writes.submit(share, write),
       flush: (done) => this.flush(done),
       extents: (range, done) =>

@@ -41,6 +41,20 @@ export class Reads {
 
   /** Does not check the lease: whoever answers a client does. */
   read(range: Range, target: Uint8Array, at: number, done: Done): void {
+    const missing = this.readHere(range, target, at);
+    if (missing === null) {
+      done(null);
+      return;
+    }
+    this.owner.tasks.run(this.fetchRuns(missing, 0), (runs) => {
+      for (const run of runs ?? [])
+        copyBlocks(run, run.first, run.count, target, at + (run.first - range.first) * BLOCK_BYTES);
+      done(runs === null || runs.some(({ kind }) => kind === UNKNOWN) ? "EIO" : null);
+    });
+  }
+
+  /** Reads from the window and the local mirror. Returns the ranges that are left, or null. */
+  readHere(range: Range, target: Uint8Array, at: number): readonly Range[] | null {
     const { window } = this.owner;
     let missing = [range];
     if (window.count > 0 && !mutant("volume.read-skips-window")) {
@@ -52,15 +66,9 @@ export class Reads {
       }
       missing = ranges;
     }
-    if (missing.length === 0 || this.readLocally(missing, target, at - range.first * BLOCK_BYTES)) {
-      done(null);
-      return;
-    }
-    this.owner.tasks.run(this.fetchRuns(missing, 0), (runs) => {
-      for (const run of runs ?? [])
-        copyBlocks(run, run.first, run.count, target, at + (run.first - range.first) * BLOCK_BYTES);
-      done(runs === null || runs.some(({ kind }) => kind === UNKNOWN) ? "EIO" : null);
-    });
+    const isDone =
+      missing.length === 0 || this.readLocally(missing, target, at - range.first * BLOCK_BYTES);
+    return isDone ? null : missing;
   }
 
   /**
