@@ -170,7 +170,7 @@ export class Handshake<E extends Export> {
 
   private *info(option: number, data: Uint8Array): Task<true | null> {
     const name = stringAt(data, 0);
-    const count = name !== null && name.end + 2 <= data.length ? readU16be(data, name.end) : -1;
+    const count = name !== null && name.end + 2 <= data.length ? readU16be(data, name.end) : 0;
     if (name === null || name.end + 2 + 2 * count !== data.length)
       return this.refuse(option, OPTION_REPLY.invalid, "malformed option data");
     const found = yield* this.find(option, name);
