@@ -11,12 +11,15 @@ import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/ki
 import { runSyncKills } from "../test/faults/sync-kill-run.ts";
 import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
+import { runExt4 } from "../test/volume/ext4-run.ts";
+import { runVolumeKills } from "../test/volume/kill-run.ts";
 
 const BINARY = "dist/cairn";
 const SEEDS = 2_000;
 const SYNC_SEEDS = 10_000;
 const SYNC_KILLS = 40;
 const TRIM_MINUTES = 10;
+const VOLUME_KILLS = 50;
 const TRIM_VIRTUAL_MS = 3_600_000;
 /** Provider's growth in a sync, and what commits wait beside it. */
 const SYNC_GROWTH_MIB_MAX = 32;
@@ -74,6 +77,21 @@ const campaigns: readonly Campaign[] = [
     name: "sync-trim",
     means: `an hour of virtual time, and ${TRIM_MINUTES} minutes of real processes (or: sync-trim MINUTES), with nodes away in turn`,
     run: syncTrim,
+  },
+  {
+    name: "volume-kill",
+    means: `${VOLUME_KILLS} kills and pauses of a mirror, the owner or all nodes under load (or: volume-kill COUNT)`,
+    run: ([count]) =>
+      outcomeOf(
+        runVolumeKills(Number(count ?? VOLUME_KILLS), (row) =>
+          process.stdout.write(`${JSON.stringify(row)}\n`),
+        ),
+      ),
+  },
+  {
+    name: "volume-ext4",
+    means: "ext4 on a volume while a mirror is killed; needs root, nbdfuse and a loop device",
+    run: () => outcomeOf(runExt4()),
   },
   {
     name: "merge-bench",
@@ -294,6 +312,13 @@ async function syncTrim([minutes]: readonly string[]): Promise<Outcome> {
   } catch (error) {
     return { isOk: false, says: [...says, error instanceof Error ? error.message : String(error)] };
   }
+}
+
+function outcomeOf(run: Promise<readonly string[]>): Promise<Outcome> {
+  return run.then(
+    (says) => ({ isOk: true, says }),
+    (error) => ({ isOk: false, says: [error instanceof Error ? error.message : String(error)] }),
+  );
 }
 
 /** The options given, and those that were not. */
