@@ -8,6 +8,7 @@ import mergeThree from "../../fixtures/clusters/merge-three.toml";
 import mergeWide from "../../fixtures/clusters/merge-wide.toml";
 import paxosThree from "../../fixtures/clusters/paxos-three.toml";
 import syncBehind from "../../fixtures/clusters/sync-behind.toml";
+import tableFour from "../../fixtures/clusters/table-four.toml";
 import { EngineError } from "../engine/base/errors.ts";
 import { printCalls } from "../engine/sim/story/grammar.ts";
 
@@ -18,6 +19,7 @@ const builtIn: ReadonlyMap<string, unknown> = new Map(
     "merge-wide": mergeWide,
     "paxos-three": paxosThree,
     "sync-behind": syncBehind,
+    "table-four": tableFour,
   }),
 );
 

@@ -27,6 +27,7 @@ export type NodeStatus = {
   readonly pid: number;
   readonly paxos: {
     readonly leader: string | null;
+    readonly epoch: number;
     readonly first: number;
     readonly last: number;
     readonly applied: number;

@@ -220,7 +220,7 @@ test("up --restart: a node that dies is started again, on its ports", async () =
 test("up: what the command line gets wrong is said before anything runs", async () => {
   await using bench = await UpBench.open();
   for (const [words, code, status] of [
-    [["--nodes", "17"], "BAD_OPTION", 2],
+    [["--nodes", "27"], "BAD_OPTION", 2],
     [["--nodes", "27"], "BAD_OPTION", 2],
     [["--nodes", "0"], "BAD_OPTION", 2],
     [["--nodes", "2", "--backupquorum", "2"], "MERGE_QUORUM_IMPOSSIBLE", 2],

@@ -28,7 +28,7 @@ import { askNode, type ClientCluster, namedNode, shareMs } from "./cluster.ts";
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
 const CODES: Readonly<Record<number, ErrorCode>> = {
   400: "USAGE",
-  403: "NOT_ALLOWED",
+  403: "S3_DENIED",
   404: "NOT_FOUND",
   409: "S3_CONFLICT",
   412: "S3_CONFLICT",

@@ -7,7 +7,7 @@ import type { Context } from "../cli/spec.ts";
 import { resolveCluster } from "../client/cluster.ts";
 import { findGateway, S3Client } from "../client/s3.ts";
 
-export const S3_ERRORS = ["NOT_FOUND", "NOT_ALLOWED", "UNAVAILABLE", "UNKNOWN_NODE"] as const;
+export const S3_ERRORS = ["NOT_FOUND", "S3_DENIED", "UNAVAILABLE", "UNKNOWN_NODE"] as const;
 export const objectArg = { name: "object", means: "BUCKET/KEY, with or without s3://" } as const;
 export const nodeOption = {
   name: "node",

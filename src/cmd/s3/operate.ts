@@ -208,7 +208,7 @@ export const s3Gc = command({
     let failures: readonly Ran<unknown>[] = [];
     if (!isDryRun) {
       const grace = graceMs === undefined ? "the grace period" : formatDuration(graceMs);
-      const plan = `On ${cluster.nodes.length} nodes: expire objects and uploads that are due, and delete chunks that have been garbage for ${grace}.`;
+      const plan = `On ${cluster.nodes.length} nodes: expire objects and uploads that are due, and delete chunks that have been garbage for at least ${grace}.`;
       if (!(await ctx.confirm(plan))) return;
       const text = ({ versions, uploads }: ExpiryReport): string =>
         `${versions} versions and ${uploads} uploads expired`;

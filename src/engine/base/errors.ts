@@ -254,6 +254,13 @@ export const errorTable = {
     "the key does not match the request's condition",
     "read the key, then retry with its current version",
   ),
+  S3_DENIED: row(
+    4,
+    403,
+    false,
+    "the S3 gateway did not accept the key, or the key lacks a grant",
+    "see `cairn s3 key list`; commands sign with CAIRN_S3_KEY if it is set, or else with the root key",
+  ),
   S3_CONFLICT: row(
     5,
     409,

@@ -425,7 +425,7 @@ export function onResult(
     deadlineMs: command.deadlineMs,
     ask: null,
     outcome,
-    onVersion: version,
+    onVersion: mutant("table.answer-before-apply") ? 0 : version,
   });
 }
 

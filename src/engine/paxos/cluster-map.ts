@@ -10,7 +10,7 @@ import { majorityAmong } from "../base/majority.ts";
 import { mutant } from "../base/mutant.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { fixed, list, nullable, struct, text, u32, u53 } from "../wire/codec.ts";
-import { memberAddress, memberKeys } from "../wire/paxos-messages.ts";
+import { MEMBERS_COUNT_MAX, memberAddress, memberKeys } from "../wire/paxos-messages.ts";
 import { record } from "../wire/record.ts";
 
 /**
@@ -39,7 +39,10 @@ const MAP_KEY = replicatedKeys.clusterMap();
 const row = record("cluster map", {
   version: u53,
   lastNumber: u32,
-  members: list(struct({ id: text(32), number: u32, rank: u32, birth: fixed(8) }), 16),
+  members: list(
+    struct({ id: text(32), number: u32, rank: u32, birth: fixed(8) }),
+    MEMBERS_COUNT_MAX,
+  ),
 });
 
 export const memberKeysRow = record("member keys", memberKeys);

@@ -13,6 +13,7 @@ import { invariant } from "../base/invariant.ts";
 import { BEHIND_NAMES, replicatedKeys } from "../store/keys.ts";
 import { putNumber } from "../store/versions.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../wire/messages.ts";
+import { MEMBERS_COUNT_MAX } from "../wire/paxos-messages.ts";
 import {
   type ClusterMap,
   decodeMap,
@@ -26,7 +27,6 @@ import type { Command } from "./command.ts";
 import { behind, type Effected, type Service } from "./services.ts";
 import type { View } from "./view.ts";
 
-const MEMBERS_MAX = 16;
 type Change = RequestOf<"cluster.change">;
 type Invite = RequestOf<"cluster.invite">;
 type Renew = RequestOf<"cluster.renew">;
@@ -283,8 +283,11 @@ function changed(
     case "join": {
       if (known !== null)
         return refused("NODE_EXISTS", `${id} is already a member (number ${known.number})`);
-      if (map.members.length === MEMBERS_MAX)
-        return refused("USAGE", `the cluster already has the maximum of ${MEMBERS_MAX} members`);
+      if (map.members.length === MEMBERS_COUNT_MAX)
+        return refused(
+          "USAGE",
+          `the cluster already has the maximum of ${MEMBERS_COUNT_MAX} members`,
+        );
       const number = map.lastNumber + 1;
       return {
         version,

@@ -6,5 +6,6 @@
 import { logArea, mergeArea } from "./merge/area.ts";
 import type { Area } from "./story/area.ts";
 import { syncArea } from "./sync/area.ts";
+import { tableArea } from "./table/area.ts";
 
-export const areas: readonly Area[] = [mergeArea, logArea, syncArea];
+export const areas: readonly Area[] = [mergeArea, logArea, syncArea, tableArea];

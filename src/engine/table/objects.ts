@@ -110,7 +110,7 @@ export function checkConditions(
   rows: Rows,
   { bucketId, key, ifMatch, ifNoneMatch }: CommandOf<"put" | "complete">,
 ): void {
-  if ((ifMatch === null && ifNoneMatch === null) || mutant("table.conditions-ignored")) return;
+  if (ifMatch === null && ifNoneMatch === null) return;
   const current = rows.get(rowKeys.current(bucketId, key), objectRow);
   if (ifMatch !== null && current === null) throw new Refusal("NoSuchKey");
   if (current === null) return;

@@ -16,7 +16,8 @@ const BATCH_BYTES_MAX = 8 * 1_024 * 1_024;
 export const ACCEPTED_COUNT_MAX = 2_560;
 /** Versions in one RECENT: at most 1 MiB of them, or one. */
 export const RECENT_COUNT_MAX = 1_024;
-export const MEMBERS_COUNT_MAX = 16;
+/** `cairn up` names its nodes a to z. Builds before S3 accept only 16. */
+export const MEMBERS_COUNT_MAX = 26;
 /** The longest host name there is, in brackets, and a port. */
 const ENDPOINT_BYTES_MAX = 262;
 export const KV_KEY_BYTES_MAX = 1_000;

@@ -6,11 +6,14 @@
  */
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import type { Socket } from "node:net";
+import { setImmediate as nextTurn } from "node:timers/promises";
 import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { S3Error } from "../../gateway/s3/errors.ts";
 import type { S3Request, S3Response } from "../../gateway/s3/request.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
+
+const TURN_BYTES_MAX = 2 * 1_024 * 1_024;
 
 export type S3Limits = typeof S3_LIMITS;
 export const S3_LIMITS = {
@@ -108,6 +111,27 @@ function requestOf(req: IncomingMessage, body: Body): S3Request {
   return { method: req.method ?? "", target: req.url ?? "", headers, read: () => body.read() };
 }
 
+/**
+ * Limits the uploaded bytes that one turn of the event loop hashes and encrypts, to a few
+ * milliseconds of work. Paxos runs on the same loop, and must renew its leases in between.
+ */
+class TurnBudget {
+  renewed: Promise<void> = Promise.resolve();
+  private usedBytes = 0;
+
+  take(bytes: number): boolean {
+    if (this.usedBytes >= TURN_BYTES_MAX) return false;
+    if (this.usedBytes === 0)
+      this.renewed = nextTurn().then(() => {
+        this.usedBytes = 0;
+      });
+    this.usedBytes += Math.max(1, bytes);
+    return true;
+  }
+}
+
+const turnBudget = new TurnBudget();
+
 /** The request body as a pull stream: the socket is read only while somebody waits for data. */
 class Body {
   private readonly req: IncomingMessage;
@@ -134,7 +158,11 @@ class Body {
     if (this.state === "unread") this.open();
     while (this.pieces.length === 0 && this.state === "open") await this.wait();
     const piece = this.pieces.shift();
-    if (piece !== undefined || this.state === "ended") return piece ?? null;
+    if (piece !== undefined) {
+      while (!turnBudget.take(piece.length)) await turnBudget.renewed;
+      return piece;
+    }
+    if (this.state === "ended") return null;
     throw new S3Error(this.state === "late" ? "RequestTimeout" : "IncompleteBody");
   }
 

@@ -1,0 +1,143 @@
+/**
+ * The invariants of the simulated S3 cluster that concern its state, checked after every event:
+ *   S-refs     the chunk rows are exactly the chunks that objects, parts and manifests name
+ *   S-copies   a committed chunk lists at least two holders
+ *   S-holders  a listed holder has the whole chunk on disk, unless a fault was injected there
+ * And once the faults have ended and the operator's commands have run:
+ *   S-clean    every chunk has all its copies, intact, and the disks hold nothing else
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { Tree } from "../../store/tree.ts";
+import { blockCountOf, storedBytesOf } from "../../table/data/blocks.ts";
+import { isBlockOf } from "../../table/data/reader.ts";
+import { endOf, type Rows } from "../../table/rows.ts";
+import {
+  type Chunk,
+  type ChunkId,
+  COPY_COUNT,
+  chunkName,
+  chunkRow,
+  keyParts,
+  manifestRow,
+  objectRow,
+  partRow,
+  prefixes,
+} from "../../table/schema.ts";
+import { applyFlush } from "../world/disk.ts";
+import type { TableCluster } from "./cluster.ts";
+import { blockKey, chunksOn } from "./node.ts";
+
+export const liveChunks = (rows: Rows): Chunk[] =>
+  Array.from(rows.scan(prefixes.chunk), ({ key, value }) => ({
+    id: keyParts.chunk(key),
+    ...chunkRow.decode(value),
+  }));
+
+function referencedChunks(rows: Rows): ChunkId[] {
+  const versions = [...rows.scan(prefixes.current), ...rows.scan(prefixes.older)];
+  return [
+    ...versions.map(({ value }) => objectRow.decode(value)),
+    ...Array.from(rows.scan(prefixes.part), ({ value }) => partRow.decode(value)),
+    ...[...rows.scan(prefixes.manifest)].flatMap(({ value }) => manifestRow.decode(value).parts),
+  ].flatMap(({ chunk }) => chunk ?? []);
+}
+
+export class TableCheckers {
+  /** Of the newest version that any node has known to be chosen. */
+  chunks: readonly Chunk[] = [];
+  private readonly cluster: TableCluster;
+  private version = 0;
+  /** `node/chunk` of the copies that a fault has damaged or removed. */
+  private readonly harmed = new Set<string>();
+  private readonly disks = new Map<NodeId, { tree: Tree; chunks: Map<ChunkId, number> }>();
+
+  constructor(cluster: TableCluster) {
+    this.cluster = cluster;
+  }
+
+  check(): string | null {
+    const { cluster } = this;
+    const newest = cluster.newest();
+    const rows = cluster.versionAt(newest) > this.version ? cluster.rowsAt(newest) : null;
+    const haveDisksChanged = this.readDisks();
+    if (rows === null) return haveDisksChanged ? this.checkHolders() : null;
+    this.version = rows.version;
+    this.chunks = liveChunks(rows);
+    const [named, live] = [referencedChunks(rows).sort(), this.chunks.map(({ id }) => id)];
+    if (named.join() !== live.join())
+      return `S-refs version ${rows.version} names chunks ${named.map(chunkName)} and has rows of ${live.map(chunkName)}`;
+    const thin = this.chunks.find(
+      ({ holders }) => holders.length < Math.min(2, cluster.ids.length),
+    );
+    if (thin !== undefined)
+      return `S-copies ${chunkName(thin.id)} is committed on ${thin.holders} alone`;
+    return this.checkHolders();
+  }
+
+  checkClean(): string | null {
+    const { ids } = this.cluster;
+    this.readDisks();
+    for (const chunk of this.chunks) {
+      const intact = chunk.holders.filter((id) => this.isIntact(id, chunk));
+      if (intact.length !== Math.min(COPY_COUNT, ids.length))
+        return `S-clean ${chunkName(chunk.id)} is intact on ${intact} only`;
+    }
+    for (const [node, { chunks }] of this.disks)
+      for (const id of chunks.keys())
+        if (!this.chunks.some((chunk) => chunk.id === id && chunk.holders.includes(node)))
+          return `S-clean ${node} still has ${chunkName(id)}`;
+    return null;
+  }
+
+  isIntact(node: NodeId, chunk: Chunk): boolean {
+    const { blockBytes } = this.cluster.settings;
+    const snap = this.cluster.snapOf(node);
+    return Array.from({ length: blockCountOf(chunk.size, blockBytes) }).every((_, index) => {
+      const block = snap.get("small", blockKey(chunk.id, index));
+      return block !== undefined && isBlockOf(chunk, index, block, blockBytes);
+    });
+  }
+
+  wasHarmed({ id }: Chunk): boolean {
+    return this.cluster.ids.some((node) => this.harmed.has(`${node}/${id}`));
+  }
+
+  /** Flips a bit of one block on a node's disk, or removes the copy if `index` is null. */
+  harm(node: NodeId, id: ChunkId, index: number | null): boolean {
+    const key = index === null ? Uint8Array.fromHex(id) : blockKey(id, index);
+    const block = this.cluster.snapOf(node).get("small", blockKey(id, index ?? 0));
+    if (block === undefined) return false;
+    const value = block.with(0, (block[0] ?? 0) ^ 1);
+    const op =
+      index === null
+        ? ({ op: "delRange", key, end: endOf(key) } as const)
+        : ({ op: "put", key, value } as const);
+    this.harmed.add(`${node}/${id}`);
+    this.cluster.world.changeDisk(node, (disk) =>
+      applyFlush(disk, { change: "commit", db: "small", batch: [op] }),
+    );
+    return true;
+  }
+
+  private readDisks(): boolean {
+    let hasChanged = false;
+    for (const id of this.cluster.ids) {
+      const tree = this.cluster.world.node(id).disk.dbs.small;
+      if (this.disks.get(id)?.tree === tree) continue;
+      this.disks.set(id, { tree, chunks: chunksOn(this.cluster.snapOf(id)) });
+      hasChanged = true;
+    }
+    return hasChanged;
+  }
+
+  private checkHolders(): string | null {
+    for (const { id, size, holders } of this.chunks)
+      for (const node of holders) {
+        const stored = this.disks.get(node)?.chunks.get(id) ?? 0;
+        const wanted = storedBytesOf(size, this.cluster.settings.blockBytes);
+        if (stored !== wanted && !this.harmed.has(`${node}/${id}`))
+          return `S-holders ${node} is listed for ${chunkName(id)} and has ${stored} of its ${wanted} bytes`;
+      }
+    return null;
+  }
+}

@@ -1,0 +1,234 @@
+/** The master's commands and the listings, against a list in memory: any keys, any paging, with versions. */
+import { expect, test } from "bun:test";
+import fc from "fast-check";
+import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
+import { CLIENT } from "../../src/engine/base/ids.ts";
+import { emptyLayer, lay } from "../../src/engine/paxos/layer.ts";
+import { overlaid, type View } from "../../src/engine/paxos/view.ts";
+import { KEY_BYTES_MAX } from "../../src/engine/store/limits.ts";
+import { commands, deletionOf, type TableCommand } from "../../src/engine/table/commands.ts";
+import { expire } from "../../src/engine/table/data/expiry.ts";
+import type { TablePorts } from "../../src/engine/table/data/ports.ts";
+import { Future, spawn } from "../../src/engine/table/data/task.ts";
+import { DAY_MS, type LifecycleRule } from "../../src/engine/table/lifecycle.ts";
+import {
+  listObjects,
+  listVersions,
+  type Page,
+  type Query,
+} from "../../src/engine/table/listing.ts";
+import { Rows } from "../../src/engine/table/rows.ts";
+import { stampOf, versionIdOf } from "../../src/engine/table/schema.ts";
+import { type Done, tableService } from "../../src/engine/table/service.ts";
+import type { Answer, Request } from "../../src/engine/wire/messages.ts";
+
+const inBucket = { by: "", bucket: "docs", bucketId: stampOf(1, 0) };
+
+class Master {
+  timeMs = 0;
+  private version = 0;
+  private readonly layer = emptyLayer();
+  private readonly view: View = overlaid({ get: () => null, range: () => [] }, this.layer);
+
+  constructor() {
+    this.run({ kind: "create-bucket", ...inBucket, isPublic: false });
+  }
+
+  get rows(): Rows {
+    return new Rows(this.view, this.version);
+  }
+
+  ask(body: Request): Answer {
+    const command = { id: 1, isForwarded: false, deadlineMs: 0, from: CLIENT, body };
+    const place = { index: 0, timeMs: this.timeMs };
+    const { ops, outcome } = tableService.evaluate(command, this.view, ++this.version, place);
+    expect(ops.filter(({ key }) => key.length > KEY_BYTES_MAX)).toEqual([]);
+    lay(this.layer, this.version, ops);
+    return outcome;
+  }
+
+  run(command: TableCommand): Done {
+    return this.ask({ kind: "table.command", body: commands.encode(command) }) as Done;
+  }
+
+  put(key: string): Done {
+    const plain = { isReduced: false, headers: [], tags: [], checksum: null, chunk: null };
+    return this.run({
+      kind: "put",
+      ...inBucket,
+      ...plain,
+      key,
+      etag: "e",
+      ifMatch: null,
+      ifNoneMatch: null,
+    });
+  }
+
+  delete(key: string, versionId: string | null = null): Done {
+    return this.run({ kind: "delete", ...inBucket, items: [deletionOf(key, versionId)] });
+  }
+
+  setVersioning(versioning: "Enabled" | "Suspended"): void {
+    this.run({ kind: "set-bucket", ...inBucket, versioning, isPublic: null });
+  }
+}
+
+const WHOLE: Query = {
+  bucket: inBucket.bucketId,
+  prefix: "",
+  delimiter: "",
+  marker: "",
+  stampMarker: null,
+  countMax: 1_000,
+};
+const byBytes = (a: string, b: string): number => compareBytes(utf8(a), utf8(b));
+/** The long starts make row keys that end just before, at and after the length where they are split. */
+const starts = fc.constantFrom("", "", "x".repeat(934), "x".repeat(942), "x".repeat(1_010));
+const textOf = (minLength: number) =>
+  fc
+    .array(fc.constantFrom("a", "/", "\x01", "🪨"), { minLength, maxLength: 3 })
+    .map((chars) => chars.join(""));
+const keys = fc.tuple(starts, textOf(1)).map((parts) => parts.join(""));
+const steps = fc.array(
+  fc.record({
+    kind: fc.constantFrom("put", "put", "put", "delete", "erase", "Enabled", "Suspended"),
+    key: fc.nat(7),
+    version: fc.nat(),
+  }),
+  { maxLength: 40, size: "max" },
+);
+
+type Modelled = { readonly id: string; readonly isMarker: boolean };
+
+test("paged listings agree with a model of S3's versioning", () => {
+  const queries = fc.record({
+    prefix: fc.tuple(starts, fc.constantFrom("", "", "a")).map((parts) => parts.join("")),
+    delimiter: fc.constantFrom("", "/", "a/"),
+    countMax: fc.integer({ min: 1, max: 4 }),
+  });
+  const names = fc.array(keys, { minLength: 8, maxLength: 8 });
+  fc.assert(
+    fc.property(names, steps, queries, (names, steps, asked) => {
+      const master = new Master();
+      const model = new Map<string, Modelled[]>();
+      let versioning = "";
+      for (const { kind, ...step } of steps) {
+        const key = names[step.key] ?? "";
+        const versions = model.get(key) ?? [];
+        const without = (id: string): Modelled[] => versions.filter((each) => each.id !== id);
+        if (kind === "Enabled" || kind === "Suspended") {
+          versioning = kind;
+          master.setVersioning(kind);
+        } else if (kind === "erase") {
+          const id = versions[step.version % versions.length]?.id ?? "null";
+          master.delete(key, id);
+          model.set(key, without(id));
+        } else {
+          const { versionId } =
+            kind === "put" ? master.put(key) : (master.delete(key).items[0] as Done);
+          const id = versioning === "Enabled" ? versionId : "null";
+          const added =
+            kind === "delete" && versioning === "" ? [] : [{ id, isMarker: kind === "delete" }];
+          model.set(key, [...added, ...without(id)]);
+        }
+      }
+      const { prefix, delimiter } = asked;
+      const wanted = (linesOf: (key: string) => string[]): string[] => {
+        const inside = [...model.keys()].filter((key) => key.startsWith(prefix)).sort(byBytes);
+        const lines = inside.flatMap((key) => {
+          const at = delimiter === "" ? -1 : key.indexOf(delimiter, prefix.length);
+          return linesOf(key).map((line) =>
+            at < 0 ? line : `prefix ${key.slice(0, at + delimiter.length)}`,
+          );
+        });
+        const isPrefix = (line: string): number => Number(line.startsWith("prefix "));
+        return [...new Set(lines)].sort((a, b) => isPrefix(a) - isPrefix(b));
+      };
+      function paged<Entry>(
+        list: (query: Query) => Page<Entry>,
+        lineOf: (entry: Entry) => string,
+        stampOf: (entry: Entry) => number | null,
+      ): string[] {
+        const [entries, prefixes] = [[] as string[], [] as string[]];
+        for (let query = { ...WHOLE, ...asked }; ; ) {
+          const page = list(query);
+          entries.push(...page.entries.map(lineOf));
+          prefixes.push(...page.prefixes.map((each) => `prefix ${each}`));
+          if (page.next === null) return [...entries, ...prefixes];
+          expect(page.entries.length + page.prefixes.length).toBe(asked.countMax);
+          query = {
+            ...query,
+            marker: page.next.marker,
+            stampMarker: page.next.entry && stampOf(page.next.entry),
+          };
+        }
+      }
+      expect(
+        paged(
+          (query) => listObjects(master.rows, query),
+          ({ key }) => key,
+          () => null,
+        ),
+      ).toEqual(wanted((key) => (model.get(key)?.[0]?.isMarker === false ? [key] : [])));
+      expect(
+        paged(
+          (query) => listVersions(master.rows, query),
+          ({ key, head, isLatest }) => `${key} ${versionIdOf(head)} ${head.isMarker} ${isLatest}`,
+          ({ head }) => head.stamp,
+        ),
+      ).toEqual(
+        wanted((key) =>
+          (model.get(key) ?? []).map(
+            ({ id, isMarker }, at) => `${key} ${id} ${isMarker} ${at === 0}`,
+          ),
+        ),
+      );
+    }),
+    { numRuns: 200 },
+  );
+});
+
+test("lifecycle rules expire a current version, then the noncurrent ones, then the lone marker", () => {
+  const master = new Master();
+  master.setVersioning("Enabled");
+  for (const key of ["logs/a", "logs/a", "kept"]) master.put(key);
+  const unset = {
+    sizeAbove: null,
+    sizeBelow: null,
+    dateMs: null,
+    expiresMarkers: null,
+    noncurrentKept: null,
+    abortDays: null,
+  };
+  const rule: LifecycleRule = {
+    ...unset,
+    id: "r",
+    isEnabled: true,
+    isLegacy: false,
+    tags: [],
+    prefix: "logs/",
+    days: 2,
+    noncurrentDays: 3,
+  };
+  master.run({ kind: "configure", ...inBucket, name: "lifecycle", json: JSON.stringify([rule]) });
+  const ports: Pick<TablePorts, "ask" | "read" | "timeMs"> = {
+    ask: (body) => new Future<Answer>().resolve(master.ask(body)),
+    read: (work) => work(master.rows),
+    timeMs: () => master.timeMs,
+  };
+  const onDay = (day: number): string => {
+    master.timeMs = day * DAY_MS;
+    spawn(expire(ports as TablePorts, () => false, { versions: 0, uploads: 0 })).result();
+    return listVersions(master.rows, WHOLE)
+      .entries.map(({ key, head }) => (head.isMarker ? "marker" : key))
+      .join(" ");
+  };
+  expect([1, 2, 3, 4, 5, 6].map(onDay)).toEqual([
+    "kept logs/a logs/a",
+    "kept marker logs/a logs/a",
+    "kept marker logs/a",
+    "kept marker logs/a",
+    "kept marker",
+    "kept",
+  ]);
+});
