@@ -7,7 +7,7 @@ import { lookInto } from "./look-into.ts";
 
 const FORMATS = "fixtures/formats";
 
-for (const version of await readdir(FORMATS))
+for (const version of (await readdir(FORMATS)).filter((name) => /^v\d+$/.test(name)))
   test(`a folder of format ${version} reads as its own build read it`, async () => {
     const fixture = join(FORMATS, version);
     const dir = await mkdtemp(join(tmpdir(), "cairn-format-"));

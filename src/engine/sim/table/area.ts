@@ -364,6 +364,7 @@ export const tableArea: Area = defineArea<TableScene>({
     partition: "partition a b,c",
     crash: "crash c at=commit:small when=after",
     diff: "diff a b db=replicated",
+    flip: "flip b db=replicated key=7461626c652f622f646f6373",
     break: "break message paxos.call b→a",
   },
   isRestless: true,
