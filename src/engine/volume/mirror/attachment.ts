@@ -53,7 +53,8 @@ export class Attachment {
   private syncTo = 0;
   private isSyncing = false;
   private syncedMs: number;
-  private wasReset = false;
+  /** The newest call that asked for the reset, and whether the reset succeeded once it has ended. */
+  private resetting: { call: number; isDone: boolean | null } | null = null;
 
   constructor(mirror: OpenMirror, owner: NodeId, { attempt, sentMs }: Message<"volume.attach">) {
     this.mirror = mirror;
@@ -145,17 +146,27 @@ export class Attachment {
     return isWhole ? { kind: "volume.done", call } : failed(call, "no space left");
   }
 
-  /** Starts a resync. Blocks newer than `base` may be from a history that the volume abandoned. */
+  /**
+   * Starts a resync. Blocks newer than `base` may be from a history that the volume abandoned.
+   * It runs once: a repeated call only asks for the result.
+   */
   *reset({ call, base }: Message<"volume.reset">): Task<Reply | null> {
-    if (this.wasReset) return null; // a repeated message
-    this.wasReset = true;
     const { store } = this.mirror;
-    store.setPosition({ isJoined: false, base, top: base, applied: 0 });
-    this.durable = 0;
-    if (!mutant("volume.demote-skipped") && !(yield* this.demote(base)))
-      return failed(call, "no space left");
-    yield* until((done) => store.journal.sync(done));
-    return { kind: "volume.done", call };
+    const isFirst = this.resetting === null;
+    this.resetting ??= { call, isDone: null };
+    const { resetting } = this;
+    resetting.call = Math.max(resetting.call, call);
+    if (isFirst) {
+      store.setPosition({ isJoined: false, base, top: base, applied: 0 });
+      this.durable = 0;
+      const isDemoted = mutant("volume.demote-skipped") || (yield* this.demote(base));
+      if (isDemoted) yield* until((done) => store.journal.sync(done));
+      resetting.isDone = isDemoted;
+    }
+    if (resetting.isDone === null) return null;
+    return resetting.isDone
+      ? { kind: "volume.done", call: resetting.call }
+      : failed(resetting.call, "no space left");
   }
 
   *join({ call, start, cut }: Message<"volume.join">): Task<Reply> {

@@ -18,8 +18,8 @@ import type { OwnerState } from "./state.ts";
 
 const COPIES_IN_FLIGHT = 4;
 const CALL_MS = 10_000;
-/** A reset reads the table of every extent that changed. A mirror that dies is noticed sooner. */
-const RESET_MS = 600_000;
+/** A reset reads the table of every extent that changed, so it has no deadline. It is asked again this often. */
+const RESET_MS = 2_000;
 const POLL_MS = 5;
 const RETRY_MAX_MS = 10_000;
 
@@ -121,7 +121,7 @@ class Resyncing {
     const { owner, peer, resync, base, linked } = this;
     const { host, map, window } = owner;
     if (peer.roomBytes === 0) throw unavailable("no space left");
-    yield* this.call({ kind: "volume.reset", ...linked, base }, RESET_MS);
+    yield* this.reset();
     const cut = window.newest;
     this.cut = cut;
     resync.phase = "streaming";
@@ -142,6 +142,18 @@ class Resyncing {
     resync.changedBytes = Math.max(resync.changedBytes, resync.sentBytes);
     resync.ms = Math.round(host.nowMs() - resync.startedMs);
     resync.phase = "done";
+  }
+
+  /** Repeats the call until it is answered: it, or its reply, may have been lost. */
+  private *reset(): Task {
+    const { host, node } = this.owner;
+    const call = { kind: "volume.reset", ...this.linked, base: this.base } as const;
+    for (;;) {
+      const untilMs = host.nowMs() + RESET_MS;
+      const reply = yield* node.calls.reply(this.peer.node, call, RESET_MS);
+      if (reply.kind !== "volume.failed") return;
+      if (host.nowMs() < untilMs) throw unavailable(reply.reason);
+    }
   }
 
   private *caughtUp(): Task {
