@@ -252,6 +252,8 @@ export class Mirror {
       return;
     }
     this.detach();
+    // It has served this owner before a restart, so every earlier owner's lease ran out back then.
+    if (epoch === position.epoch && position.applied > 0) this.lease.holder ??= from;
     if (epoch > position.epoch)
       open.store.setPosition({ epoch, session, base: prefixOf(position), applied: 0 });
     this.attachment = new Attachment(open, from, message);
