@@ -199,12 +199,17 @@ export function* openStore(
   volume: VolumeIdentity,
 ): Task<{ store: BlockStore; isDamaged: boolean }> {
   const folder = volume.name;
-  const state = readState(host.files, folder) ?? (yield* createState(host, volume));
+  const found = readState(host.files, folder);
+  const state = found ?? (yield* createState(host, volume));
   if (state.volume !== volume.id)
     throw new EngineError(
       "NOT_ALLOWED",
       `volumes/${folder} on ${host.self} holds another volume of the same name; move it away`,
     );
+  // A killed checkpoint may have left this state in the page cache, or in one copy only. Both must
+  // have it durably before the segments that it makes unnecessary are recycled.
+  if (found !== null && !(yield* writeState(host.files, folder, found)))
+    throw new EngineError("STORE_FULL", `no space left for the state of volumes/${folder}`);
   const table = new BlockTable(host.files, folder, state.extents);
   let position: Position = { ...state.position };
   const { end, isDamaged } = yield* replay(host, folder, state, (record) => {
