@@ -9,6 +9,7 @@ import mergeWide from "../../fixtures/clusters/merge-wide.toml";
 import paxosThree from "../../fixtures/clusters/paxos-three.toml";
 import syncBehind from "../../fixtures/clusters/sync-behind.toml";
 import tableFour from "../../fixtures/clusters/table-four.toml";
+import volumeThree from "../../fixtures/clusters/volume-three.toml";
 import { EngineError } from "../engine/base/errors.ts";
 import { printCalls } from "../engine/sim/story/grammar.ts";
 
@@ -20,6 +21,7 @@ const builtIn: ReadonlyMap<string, unknown> = new Map(
     "paxos-three": paxosThree,
     "sync-behind": syncBehind,
     "table-four": tableFour,
+    "volume-three": volumeThree,
   }),
 );
 

@@ -17,7 +17,7 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
         name: "fixture",
         optional: true,
         means:
-          "a built-in cluster (merge-lone, merge-three, merge-wide, paxos-three, sync-behind, table-four) or a fixture file; without one, start with `world`",
+          "a built-in cluster (merge-lone, merge-three, merge-wide, paxos-three, sync-behind, table-four, volume-three) or a fixture file; without one, start with `world`",
       },
     ],
     options: [],

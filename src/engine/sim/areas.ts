@@ -7,5 +7,6 @@ import { logArea, mergeArea } from "./merge/area.ts";
 import type { Area } from "./story/area.ts";
 import { syncArea } from "./sync/area.ts";
 import { tableArea } from "./table/area.ts";
+import { volumeArea } from "./volume/area.ts";
 
-export const areas: readonly Area[] = [mergeArea, logArea, syncArea, tableArea];
+export const areas: readonly Area[] = [mergeArea, logArea, syncArea, tableArea, volumeArea];

@@ -123,7 +123,14 @@ export class PaxosCluster {
       birth: this.birthOf(NAMES[at] as NodeId),
     }));
     const periodic = (timer: string): boolean => PERIODIC.includes(timer.replace(/^0\./, ""));
-    this.world = new World({ seed, wire, describe, periodic, joins: joinsOthers, ...rest });
+    this.world = new World({
+      seed,
+      wire,
+      describe: describePaxos,
+      periodic,
+      joins: joinsOthers,
+      ...rest,
+    });
     for (const id of this.nodeIds) this.world.addNode(id, { daemon: () => this.start(id) });
   }
 
@@ -292,7 +299,7 @@ export class PaxosCluster {
 const OMITTED = ["cluster", "birth", "hash"];
 
 /** A message in one line: ballots as `5.2`, accepted entries by version and ballot, calls by what they carry. */
-function describe(body: unknown): string {
+export function describePaxos(body: unknown): string {
   if (typeof body !== "object" || body === null) return describeBody(body);
   const shown: Record<string, unknown> = {};
   for (const [name, value] of Object.entries(body))

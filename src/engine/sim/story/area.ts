@@ -85,6 +85,8 @@ export type AreaSpec<S extends Scene> = {
   readonly examples?: Readonly<Record<string, string>>;
   /** Its nodes always have something in flight, so a run needs an explicit end. */
   readonly isRestless?: boolean;
+  /** What `run` prints without `show=`. Everything by default. */
+  readonly show?: string;
   /**
    * The prefixes (before the dot) of the mutants that its seeds must catch. Defaults to its own
    * name.
@@ -98,6 +100,7 @@ export type AreaSpec<S extends Scene> = {
 /** A created world, with its area's verbs bound to it. */
 export type OpenScene = Scene & {
   readonly isRestless: boolean;
+  readonly show: string;
   status(): readonly string[];
   /** Runs the area's verb of this name; null where there is none, or not of this form. */
   run(name: string, call: Call): readonly string[] | null;
@@ -132,6 +135,7 @@ export function defineArea<S extends Scene>(spec: AreaSpec<S>): Area {
       return {
         world: scene.world,
         isRestless: spec.isRestless ?? false,
+        show: spec.show ?? "all",
         status: () => spec.status(scene),
         run: (name, words) => runVerb(spec.verbs, scene, name, words),
         condition: (text) => conditionOf(spec.conditions, scene, text),

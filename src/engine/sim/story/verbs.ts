@@ -244,7 +244,7 @@ export const errorLine = (code: string, detail: string): string => `error[${code
 function run({ world, open, breaks }: StoryScene, words: Words): readonly string[] {
   const forMs = words.duration();
   const until = words.key("until");
-  const show = words.key("show") ?? "all";
+  const show = words.key("show") ?? open.show;
   words.done();
   const isMet = until === null ? () => false : open.condition(until);
   if (forMs === null && until === null && breaks.length === 0 && open.isRestless)

@@ -5,6 +5,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
 import { answers, requests } from "../../wire/messages.ts";
+import { volumeMessages } from "../../wire/volume-messages.ts";
 import type { FrameMatch } from "../world/network.ts";
 import type { Call } from "./grammar.ts";
 
@@ -158,7 +159,11 @@ export class Words {
   }
 }
 
-export const messageKinds = (): readonly string[] => [...requests.kinds, ...answers.kinds];
+export const messageKinds = (): readonly string[] => [
+  ...requests.kinds,
+  ...answers.kinds,
+  ...volumeMessages.kinds,
+];
 
 /** The message kinds of the same area, or else the list of areas. */
 function kindsLike(kind: string): readonly string[] {

@@ -176,6 +176,7 @@ export class BlockStore {
   private readonly mayGrow = (): boolean => this.roomBytes() > -this.host.limits.reserveBytes / 2;
 
   private winningParts(run: Run, fence: Fence): Run[] {
+    if (fence === "newer" && mutant("volume.fence-per-volume")) return [];
     const ranges: { first: number; count: number }[] = [];
     for (let block = run.first; block < run.first + run.count; block++) {
       const order = compareAt(this.table.pageOf(block).words, block & 255, run);

@@ -203,7 +203,7 @@ export class Replicator {
     const isSame = row?.incarnation === incarnation && isJoined;
     if (
       isSame &&
-      seq >= window.released &&
+      (seq >= window.released || mutant("volume.short-prefix-ignored")) &&
       compareStamps(prefix, owner.stampOf(seq)) === 0 &&
       !peer.isShort
     ) {

@@ -1,0 +1,108 @@
+/**
+ * The area `volume` for scenarios and seed runs: mirrored block volumes on a simulated cluster.
+ */
+import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
+import { NODES_MAX } from "../paxos/world.ts";
+import { type Area, type Condition, defineArea } from "../story/area.ts";
+import { nodeAmong, type Words } from "../story/words.ts";
+import { bytesOf, ioVerbs } from "./io-verbs.ts";
+import { mirrorVerb } from "./mirror-verb.ts";
+import { DRAFT_FORM, draftOf, operatorVerbs } from "./operator-verbs.ts";
+import { runVolumeSeed } from "./seed.ts";
+import { type VolumeScene, VolumeStory } from "./story.ts";
+import { txnVerbs } from "./txn-verbs.ts";
+
+const MIB = 1_024 * 1_024;
+/** The real timeouts, with a journal that is small enough to keep in memory. */
+const STORY_LIMITS: VolumeLimits = {
+  ...VOLUME_LIMITS,
+  segmentBytes: MIB,
+  checkpointBytes: 4 * MIB,
+};
+/** Room for the largest write. */
+const WINDOW_BYTES_MIN = 512 * 1_024;
+
+function makeWorld(words: Words): VolumeScene {
+  const nodeCount = words.count("nodes", 3);
+  if (nodeCount < 1 || nodeCount > NODES_MAX)
+    throw words.refuse(`nodes is ${nodeCount}, expected 1 to ${NODES_MAX}`);
+  const seed = words.count("seed", 1);
+  const windowBytes = bytesOf(words, "window", words.key("window") ?? "64M");
+  if (windowBytes < WINDOW_BYTES_MIN)
+    throw words.refuse(`window is ${windowBytes} bytes, expected 512K or more`);
+  const volume = words.key("volume") ?? "v:64M";
+  const [, name, size = ""] = /^([^:]+):(.*)$/.exec(volume) ?? [];
+  if (name === undefined && volume !== "none")
+    throw words.refuse(`volume is ${volume}, expected NAME:SIZE or none`);
+  const draft = name === undefined ? null : draftOf(words, name, size);
+  words.done();
+  const limits = { ...STORY_LIMITS, windowBytes };
+  const story = new VolumeStory({ seed, nodeCount, recording: true, limits });
+  if (draft !== null) story.create(draft);
+  return { world: story.cluster.world, story };
+}
+
+const conditions: readonly Condition<VolumeScene>[] = [
+  {
+    name: "SERVING",
+    summary: "SERVING or SERVING(v): the newest owner could answer a flush",
+    holds: ({ story }, name) =>
+      story.cluster.ownersOf(story.volume(name || null).map.id)[0]?.state.isServing() === true,
+  },
+  {
+    name: "OWNER",
+    summary: "OWNER(b) or OWNER(b,v): the node owns the newest active epoch",
+    holds({ story }, argument) {
+      const [node = "", name = null] = argument.split(",");
+      const id = nodeAmong(story.cluster.nodeIds, node);
+      return story.cluster.activeOwner(story.volume(name).map.id)?.state.host.self === id;
+    },
+  },
+  {
+    name: "STALE",
+    summary: "STALE(c) or STALE(c,v): the committed map calls this mirror stale",
+    holds({ story }, argument) {
+      const [node = "", name = null] = argument.split(",");
+      const id = nodeAmong(story.cluster.nodeIds, node);
+      const owner = story.cluster.activeOwner(story.volume(name).map.id);
+      return owner?.state.peerOf(id)?.isClean === false;
+    },
+  },
+  {
+    name: "WHOLE",
+    summary: "WHOLE or WHOLE(v): every mirror is clean and attached, and the window is empty",
+    holds: ({ story }, name) => story.cluster.isWhole(story.volume(name || null).map.id),
+  },
+  {
+    name: "ANSWERED",
+    summary: "ANSWERED: no client waits",
+    holds: ({ story }) => !story.isWaiting,
+  },
+];
+
+export const volumeArea: Area = defineArea<VolumeScene>({
+  name: "volume",
+  summary: "mirrored block volumes: transactions, flushes, takeover, resync",
+  example: "world volume nodes=3 volume=v:64M",
+  forms: [`[nodes=3] [seed=1] [volume=v:64M|none] ${DRAFT_FORM} [window=64M]`],
+  makeWorld,
+  verbs: [...ioVerbs, ...txnVerbs, mirrorVerb, ...operatorVerbs],
+  conditions,
+  status: ({ story }) => story.statusLines(),
+  examples: {
+    run: "run 5s until=WHOLE",
+    deliver: "deliver volume.write a→b",
+    drop: "drop volume.ack b→a next=2",
+    dup: "dup volume.write a→b",
+    hold: "hold volume.ack b→a",
+    release: "release volume.ack b→a",
+    crash: "crash b keep=torn",
+    diff: "diff a b db=replicated",
+    flip: "flip b db=replicated key=766f6c756d652f6c617374",
+    break: "break message volume.write a→b",
+  },
+  isRestless: true,
+  show: "volume",
+  runSeed: runVolumeSeed,
+  nodeCounts: { min: 1, max: 7 },
+});

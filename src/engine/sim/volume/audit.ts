@@ -1,0 +1,133 @@
+/**
+ * What must hold once the faults of a seed have ended (L1 and V8 of docs/design/simulator.md): the
+ * volume becomes whole, every request is answered, every block is readable, and all mirrors hold
+ * what the owner reads. The history judges the data of those reads.
+ */
+import { equalBytes } from "../../base/bytes.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { BrokenInvariant } from "../../base/invariant.ts";
+import { runCommand } from "../../volume/commands.ts";
+import { mirrorDisk } from "../../volume/mirror-disk.ts";
+import { type Range, rangeText } from "../../volume/runs.ts";
+import { ownerStatus } from "../../volume/status.ts";
+import { until } from "../../volume/task.ts";
+import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
+import { runFor } from "../world/steer.ts";
+import type { VolumeCluster } from "./cluster.ts";
+import type { IoRequest, Outcome } from "./connection.ts";
+import type { Workload } from "./workload.ts";
+
+const WHOLE_MS = 60_000;
+/** A claim that was made before the faults ended may still replace the owner. */
+const CONNECTIONS_MAX = 3;
+
+/** The content of one mirror, read through any node. Null if a block is unreadable. */
+export function readMirror(
+  cluster: VolumeCluster,
+  map: VolumeMap,
+  mirror: NodeId,
+  range: Range,
+): Uint8Array | null {
+  const data = new Uint8Array(range.count * BLOCK_BYTES);
+  const error = cluster.finish(cluster.awakeNode(), WHOLE_MS, (node) => {
+    const disk = mirrorDisk(node.calls, () => node.watches.get(map.id)?.map ?? map, mirror);
+    return until<string | null>((done) => disk.read(range, data, 0, done));
+  });
+  return error === null ? data : null;
+}
+
+/** Its methods throw BrokenInvariant. */
+export class Audit {
+  private readonly cluster: VolumeCluster;
+  private readonly map: VolumeMap;
+  private readonly workload: Workload;
+  private readonly rotted: ReadonlySet<number>;
+
+  constructor(
+    cluster: VolumeCluster,
+    map: VolumeMap,
+    workload: Workload,
+    rotted: ReadonlySet<number>,
+  ) {
+    this.cluster = cluster;
+    this.map = map;
+    this.workload = workload;
+    this.rotted = rotted;
+  }
+
+  awaitWhole(): void {
+    const { cluster, map, workload } = this;
+    cluster.wake(cluster.awakeNode(), map);
+    if (this.wait(() => cluster.isWhole(map.id) && workload.openCount === 0)) return;
+    const owners = cluster.ownersOf(map.id).map(({ state }) => {
+      const { owner, reason, mirrors, window } = ownerStatus(state);
+      const states = mirrors.map((each) => `${each.node} ${each.state} (${each.reason ?? "ok"})`);
+      return `owner ${owner}, ${reason ?? "serving"}, ${window.count} in the window, ${states.join(", ")}`;
+    });
+    throw new BrokenInvariant(
+      `L1 not whole ${WHOLE_MS / 1_000} s after the last fault: ${workload.openCount} requests wait; ${owners.join("; ") || "no owner"}`,
+    );
+  }
+
+  checkContent(): void {
+    const { cluster, map, workload } = this;
+    if (this.rotted.size > 0) this.repair();
+    this.succeed({ kind: "flush" });
+    for (const range of workload.regions) {
+      const { data = new Uint8Array(0) } = this.succeed({ kind: "read", range });
+      for (const { node } of map.mirrors) {
+        const held = readMirror(cluster, map, node as NodeId, range);
+        if (held === null || !equalBytes(held, data))
+          throw new BrokenInvariant(
+            `V8 mirror ${node} ${held === null ? "cannot read" : "differs from the volume in"} ${rangeText(range)}`,
+          );
+      }
+    }
+  }
+
+  succeed(request: IoRequest): Outcome {
+    const outcome = this.ask(request);
+    if (outcome.error === null) return outcome;
+    throw new BrokenInvariant(`L1 a ${request.kind} fails on a whole volume: ${outcome.error}`);
+  }
+
+  /** Rewrites the rotted blocks that have no good copy, and lets `verify` repair the others. */
+  private repair(): void {
+    const { cluster, map, workload } = this;
+    for (const first of this.rotted) {
+      const range = { first, count: 1 };
+      if (this.ask({ kind: "read", range }).error !== null) this.succeed(workload.writeOf(range));
+    }
+    for (const { first } of workload.regions) {
+      this.awaitWhole();
+      const owner = cluster.activeOwner(map.id);
+      const command = {
+        kind: "compare",
+        mirrors: null,
+        first,
+        isDeep: true,
+        repairs: true,
+      } as const;
+      if (owner !== undefined)
+        cluster.finish(owner.state.host.self, WHOLE_MS, () => runCommand(owner, command));
+    }
+  }
+
+  private ask(request: IoRequest): Outcome {
+    for (let tries = 0; tries < CONNECTIONS_MAX; tries++) {
+      this.awaitWhole();
+      const owner = this.cluster.activeOwner(this.map.id);
+      const io = owner === undefined ? null : this.workload.connect(owner).submit(request);
+      if (!this.wait(() => io?.outcome !== null)) break;
+      if (io?.outcome != null && io.outcome.error !== "closed") return io.outcome;
+    }
+    throw new BrokenInvariant(`L1 a ${request.kind} gets no answer from a whole volume`);
+  }
+
+  /** Also ends when another invariant breaks, which is then the one that is reported. */
+  private wait(isMet: () => boolean): boolean {
+    const { world } = this.cluster;
+    runFor(world, WHOLE_MS, () => world.violations.length > 0 || isMet());
+    return world.violations.length === 0 && isMet();
+  }
+}

@@ -1,0 +1,54 @@
+/**
+ * The invariants of a volume that are checked after every event: V3, V5, V6 and V9 of
+ * docs/design/simulator.md. `history.ts` checks what clients see.
+ */
+import type { OwnerState } from "../../volume/owner/state.ts";
+import type { VolumeCluster } from "./cluster.ts";
+
+/** Returns what is wrong, or null. */
+export function checkOwners(cluster: VolumeCluster, volume: number): string | null {
+  let leased: OwnerState | null = null;
+  for (const id of cluster.nodeIds) {
+    const state = cluster.nodeOf(id)?.owners.get(volume)?.state;
+    if (state?.phase !== "active") continue;
+    if (state.hasLease()) {
+      if (leased !== null) return `V3 epochs ${leased.epoch} and ${state.epoch} both hold a lease`;
+      leased = state;
+    }
+    const wrong = checkWindow(state) ?? checkMirrors(state);
+    if (wrong !== null) return wrong;
+  }
+  return null;
+}
+
+/** Crashes and full disks damage nothing. The flags say what the run has damaged on purpose. */
+export function checkDamage(
+  marks: ReadonlyMap<string, number>,
+  damaged: { readonly blocks: boolean; readonly journal: boolean },
+): string | null {
+  if (!damaged.journal && marks.has("volume.journal-damaged"))
+    return "V9 a journal counts as damaged, and no bit of it was flipped";
+  if (!damaged.blocks && (marks.has("volume.repaired") || marks.has("volume.block-lost")))
+    return "V9 a block is damaged, and no bit of it was flipped";
+  return null;
+}
+
+function checkWindow({ window, shares, host }: OwnerState): string | null {
+  const txns = window.all();
+  const bytes = txns.reduce((sum, txn) => sum + txn.bytes, 0);
+  if (bytes !== window.bytes || bytes > host.limits.windowBytes)
+    return `V5 the window counts ${window.bytes} bytes, holds ${bytes} and may hold ${host.limits.windowBytes}`;
+  for (const share of shares) {
+    const own = txns.reduce((sum, txn) => sum + (txn.share === share ? txn.bytes : 0), 0);
+    if (own !== share.bytes)
+      return `V5 client ${share.client.id} is charged ${share.bytes} bytes and has ${own} in the window`;
+  }
+  return null;
+}
+
+function checkMirrors({ window, peers, epoch }: OwnerState): string | null {
+  for (const { node, isClean, isShort, applied } of peers)
+    if (isClean && !isShort && applied < window.released)
+      return `V6 ${epoch}.${window.released} was released, and the clean mirror ${node} has only ${epoch}.${applied}`;
+  return null;
+}

@@ -1,0 +1,229 @@
+/**
+ * One simulated client connection to a volume's owner. It uses the `Disk` as the NBD server does:
+ * requests start in order, none starts while a write waits for admission, and FUA is a flush after
+ * the write. It tells the history everything that it asks and is told.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { invariant, unreachable } from "../../base/invariant.ts";
+import type { Client, Disk, Done, IoError } from "../../volume/disk.ts";
+import type { Owner } from "../../volume/owner/owner.ts";
+import { dataOffset, type Extent, type Range } from "../../volume/runs.ts";
+import { BLOCK_BYTES, bodyBytes, DATA, HOLE, ZERO } from "../../wire/volume-messages.ts";
+import type { VolumeCluster } from "./cluster.ts";
+import { SECTOR_BYTES } from "./files.ts";
+import type { History, Sectors, Written } from "./history.ts";
+
+export type WriteRequest = {
+  readonly kind: "write";
+  /** `DATA`, `ZERO` or `HOLE`. Only data may cover a part of a block. */
+  readonly content: number;
+  readonly sectors: Sectors;
+  /** The 32-bit value that fills the sectors. 0 without data. */
+  readonly value: number;
+  readonly isFua: boolean;
+};
+export type IoRequest =
+  | WriteRequest
+  | { readonly kind: "read" | "extents"; readonly range: Range }
+  | { readonly kind: "flush" };
+
+export type Outcome = {
+  readonly error: IoError | "closed" | null;
+  readonly data?: Uint8Array;
+  readonly extents?: readonly Extent[];
+};
+export type Io = { readonly request: IoRequest; outcome: Outcome | null; onEnd: () => void };
+
+export const BLOCK_SECTORS = BLOCK_BYTES / SECTOR_BYTES;
+export const sectorsOf = ({ first, count }: Range): Sectors => ({
+  from: first * BLOCK_SECTORS,
+  to: (first + count) * BLOCK_SECTORS,
+});
+
+export type ConnectionOptions = {
+  readonly id: string;
+  readonly cluster: VolumeCluster;
+  readonly history: History;
+  readonly owner: Owner;
+  /** Whether a write must survive from its answer on, without a flush. */
+  readonly keepsAnswered: boolean;
+};
+
+export class Connection implements Client {
+  readonly id: string;
+  readonly node: NodeId;
+  readonly epoch: number;
+  /** Requests without an answer. */
+  readonly open = new Set<Io>();
+  private readonly options: ConnectionOptions;
+  private readonly queue: Io[] = [];
+  private disk: Disk | null = null;
+  private isClosed = false;
+  /** What to do once the waiting write is admitted. */
+  private onAdmitted: (() => void) | null = null;
+
+  constructor(options: ConnectionOptions) {
+    const { host, epoch } = options.owner.state;
+    this.options = options;
+    this.id = options.id;
+    this.node = host.self;
+    this.epoch = epoch;
+  }
+
+  /** False once it was closed, or the owner's epoch or process has ended. */
+  get isAlive(): boolean {
+    const { cluster, owner } = this.options;
+    return !this.isClosed && cluster.nodeOf(this.node)?.owners.get(owner.state.map.id) === owner;
+  }
+
+  submit(request: IoRequest): Io {
+    const io: Io = { request, outcome: null, onEnd: () => {} };
+    this.open.add(io);
+    this.queue.push(io);
+    this.options.cluster.act(this.node, () => this.pump());
+    return io;
+  }
+
+  unreadBytes(): number {
+    return 0;
+  }
+
+  resume(): void {
+    const { onAdmitted } = this;
+    invariant(onAdmitted !== null, `V7 client ${this.id} is resumed only while a write waits`);
+    this.onAdmitted = null;
+    onAdmitted();
+    this.pump();
+  }
+
+  /** Called within a step, by the owner or for a client that leaves. */
+  close(): void {
+    this.isClosed = true;
+    this.disk?.close();
+    for (const io of this.open) this.end(io, { error: "closed" });
+  }
+
+  private pump(): void {
+    if (!this.isAlive) this.close();
+    while (!this.isClosed && this.onAdmitted === null) {
+      const io = this.queue.shift();
+      if (io === undefined) return;
+      this.disk ??= this.options.owner.connect(this);
+      this.begin(this.disk, io);
+    }
+  }
+
+  private begin(disk: Disk, io: Io): void {
+    const { history } = this.options;
+    const { request } = io;
+    switch (request.kind) {
+      case "write":
+        this.write(disk, io, request);
+        return;
+      case "flush":
+        this.flush(disk, (error) => this.end(io, { error }));
+        return;
+      case "read": {
+        const bounds = history.boundsNow(this.epoch, sectorsOf(request.range));
+        const data = new Uint8Array(request.range.count * BLOCK_BYTES).fill(0xee);
+        const done = this.once((error) => {
+          if (error === null) history.read(bounds, data);
+          this.end(io, { error, data });
+        });
+        disk.read(request.range, data, 0, done);
+        return;
+      }
+      case "extents":
+        this.extents(disk, io, request.range);
+        return;
+      default:
+        unreachable(request);
+    }
+  }
+
+  private write(disk: Disk, io: Io, { content, sectors, value, isFua }: WriteRequest): void {
+    const { history, keepsAnswered } = this.options;
+    const first = Math.floor(sectors.from / BLOCK_SECTORS);
+    const range = { first, count: Math.ceil(sectors.to / BLOCK_SECTORS) - first };
+    const keepHead = (sectors.from - sectorsOf(range).from) * SECTOR_BYTES;
+    const keepTail = (sectorsOf(range).to - sectors.to) * SECTOR_BYTES;
+    const body = new Uint8Array(bodyBytes(content, range.count));
+    if (content === DATA)
+      new Uint32Array(body.buffer).fill(
+        value,
+        (dataOffset(range, 0) + keepHead) / 4,
+        (body.length - keepTail) / 4,
+      );
+    let written: Written | null = null;
+    const entered = (): Written => {
+      written ??= history.admitted(this.epoch, sectors, value);
+      return written;
+    };
+    let left = isFua ? 2 : 1;
+    let failure: IoError | null = null;
+    const finish: Done = (error) => {
+      failure ??= error;
+      if (--left > 0) return;
+      if (failure === null && isFua) history.flushed([entered()]);
+      this.end(io, { error: failure });
+    };
+    const done = this.once((error) => {
+      if (error === null) history.wrote(entered(), keepsAnswered);
+      finish(error);
+    });
+    const onAdmitted = (): void => {
+      entered();
+      if (isFua) this.flush(disk, finish);
+    };
+    if (disk.write({ kind: content, ...range, body, keepHead, keepTail, done })) onAdmitted();
+    else this.onAdmitted = onAdmitted;
+  }
+
+  private flush(disk: Disk, done: Done): void {
+    const { history } = this.options;
+    const covered = history.toFlush(this.epoch);
+    disk.flush(
+      this.once((error) => {
+        if (error === null) history.flushed(covered);
+        done(error);
+      }),
+    );
+  }
+
+  private extents(disk: Disk, io: Io, range: Range): void {
+    const { history } = this.options;
+    const bounds = history.boundsNow(this.epoch, sectorsOf(range));
+    let extents: readonly Extent[] = [];
+    const done = this.once((error) => {
+      let { first } = range;
+      for (const { kind, count } of extents) {
+        if (kind === HOLE || kind === ZERO)
+          history.readsAsZero(bounds, sectorsOf({ first, count }));
+        first += count;
+      }
+      this.end(io, { error, extents });
+    });
+    disk.extents(range, (found) => {
+      extents = found ?? [];
+      done(found === null ? "EIO" : null);
+    });
+  }
+
+  /** An answer that comes after the connection closed reaches nobody. */
+  private once(done: Done): Done {
+    let isAnswered = false;
+    return (error) => {
+      invariant(!isAnswered, `V7 a request of client ${this.id} is answered once`);
+      isAnswered = true;
+      if (this.isClosed) return;
+      if (error === null) this.options.history.answered(this.epoch);
+      done(error);
+    };
+  }
+
+  private end(io: Io, outcome: Outcome): void {
+    this.open.delete(io);
+    io.outcome = outcome;
+    io.onEnd();
+  }
+}

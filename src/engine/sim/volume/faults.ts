@@ -1,0 +1,148 @@
+/**
+ * The faults of a volume seed. Each seed draws a subset of the kinds, so that some runs have few
+ * kinds of fault and go deep. Faults that destroy a whole copy are in `seed.ts`.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { nextBelow, nextChance, nextOf } from "../../base/prng.ts";
+import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
+import { healLinks, healNode, replayOne } from "../seeds/seed-run.ts";
+import { rot } from "./rot.ts";
+import { type SequenceOptions, Sequences } from "./sequences.ts";
+
+const POWER_FAULTS = ["power", "blackout", "ambush", "flush", "takeover", "checkpoint"] as const;
+const OTHER_FAULTS = [
+  ...["kill", "pause", "cut", "isolate", "claim", "replay", "gap", "lag", "corrupt"],
+  ...["mute", "paxos", "slow", "full", "rot", "depose", "excuse", "tops"],
+] as const;
+type Fault = (typeof POWER_FAULTS | typeof OTHER_FAULTS)[number];
+
+const ANY = { kind: "*", from: "*", to: "*" };
+const REPLAYED = [
+  ...["volume.write", "volume.ack", "volume.attach", "volume.attached", "volume.copy"],
+  ...["volume.reset", "volume.join", "volume.release", "volume.refused"],
+];
+/** The steps of takeover, resync and checkpoint at which a node may lose power. */
+const AMBUSHES = [
+  ...["volume.attached", "volume.reset", "volume.copy", "volume.join", "volume.done"].map(
+    (what) => ({ kind: "send", what }) as const,
+  ),
+  ...["volume.claimed", "volume.activated", "volume.mirror-stale", "volume.resync-done"].map(
+    (what) => ({ kind: "mark", what }) as const,
+  ),
+  { kind: "mark", what: "volume.checkpoint" },
+  { kind: "arm", what: "volume.fsync" },
+  { kind: "arm", what: "volume.fsync" },
+] as const;
+
+export type FaultOptions = SequenceOptions & { readonly losesPower: boolean };
+
+export class VolumeFaults {
+  /** Blocks of which some copy was damaged. Only these may end up unreadable. */
+  readonly rotted = new Set<number>();
+  private readonly options: FaultOptions;
+  private readonly kinds: readonly Fault[];
+  private readonly syncMs: readonly [number, number];
+
+  constructor(options: FaultOptions) {
+    const { cluster, dice, losesPower } = options;
+    this.options = options;
+    const share = nextOf(dice, [0.3, 0.6, 1]);
+    const all = [...(losesPower ? POWER_FAULTS : []), ...OTHER_FAULTS];
+    this.kinds = [losesPower ? "power" : "kill", ...all.filter(() => nextChance(dice, share))];
+    this.syncMs = [0, nextOf(dice, [2, 10, 60])];
+    for (const id of cluster.nodeIds) cluster.world.filesOf(id).syncMs = this.syncMs;
+  }
+
+  make(): void {
+    const { cluster, dice, map } = this.options;
+    const { world, nodeIds, gate, limits } = cluster;
+    const { network } = world;
+    const sequences = new Sequences(this.options);
+    const owner = cluster.ownersOf(map.id)[0]?.state.host.self;
+    const id = owner !== undefined && nextChance(dice, 0.25) ? owner : nextOf(dice, nodeIds);
+    const copies = { volume: map.id, to: id, stamp: null };
+    const fault = nextOf(dice, this.kinds);
+    world.trace.say(`fault: ${fault} ${id}`);
+    const made: Record<Fault, () => unknown> = {
+      power: () => world.crashNode(id),
+      blackout: () => sequences.blackout(),
+      ambush: () => {
+        const scope = nextOf(dice, ["node", "node", "process", "cluster"] as const);
+        const nth = 1 + nextBelow(dice, 3);
+        world.crashAt({ ...nextOf(dice, AMBUSHES), when: "after", nth, scope, keep: "random" });
+      },
+      flush: () => sequences.blackoutAfterFlush(),
+      takeover: () => sequences.blackoutAfterTakeover(id),
+      checkpoint: () => sequences.interruptCheckpoint(id),
+      tops: () => sequences.takeOverAtGap(id),
+      depose: () => sequences.deposeOwner(),
+      excuse: () => sequences.dieWhileExcusing(id),
+      kill: () => cluster.isUp(id) && cluster.kill(id),
+      pause: () => cluster.isUp(id) && world.pauseNode(id),
+      cut: () => network.cut(id, nextOf(dice, nodeIds)),
+      isolate: () => sequences.isolate(id),
+      claim: () => cluster.claim(id, map.id),
+      replay: () => replayOne(world, dice, { kinds: REPLAYED, withinMs: 500 }),
+      gap: () => {
+        for (const to of nodeIds)
+          if (to === id || nextChance(dice, 0.3)) gate.add("drop", { ...copies, to });
+      },
+      lag: () => network.hold({ ...ANY, kind: nextOf(dice, REPLAYED), to: id }),
+      corrupt: () => gate.add("corrupt", copies),
+      mute: () => gate.mute.add(id),
+      paxos: () => network.hold({ ...ANY, kind: nextOf(dice, ["paxos.begin", "paxos.accept"]) }),
+      slow: () => {
+        world.filesOf(id).syncMs = [50, nextOf(dice, [200, 1_500])];
+      },
+      full: () => world.filesOf(id).leaveFree(nextBelow(dice, 4) * limits.segmentBytes),
+      rot: () => this.rot(id),
+    };
+    made[fault]();
+  }
+
+  /** Ends the faults of one node, or those of the network. */
+  endOne(): void {
+    const { cluster, dice } = this.options;
+    const down = cluster.nodeIds.filter((id) => !cluster.isUp(id));
+    if (nextChance(dice, 0.3)) this.endNetworkFaults();
+    else
+      this.revive(nextOf(dice, down.length > 0 && nextChance(dice, 0.6) ? down : cluster.nodeIds));
+  }
+
+  endAll(): void {
+    const { world, nodeIds } = this.options.cluster;
+    world.crashPoints.clear();
+    healLinks(world);
+    this.endNetworkFaults();
+    for (const id of nodeIds) this.revive(id);
+  }
+
+  private rot(id: NodeId): void {
+    const { cluster, dice, map, workload } = this.options;
+    const node = cluster.nodeOf(id);
+    for (let tries = 0; node !== null && tries < 4; tries++) {
+      const { first } = workload.drawRange(1);
+      const offset = first * BLOCK_BYTES + nextBelow(dice, BLOCK_BYTES);
+      if (rot(node, cluster.world.filesOf(id), map.name, offset) !== null) this.rotted.add(first);
+    }
+    if (node === null || nextChance(dice, 0.7)) return;
+    cluster.kill(id);
+    cluster.world.startNode(id);
+  }
+
+  private endNetworkFaults(): void {
+    const { world, gate } = this.options.cluster;
+    world.trace.say("the network is repaired");
+    world.network.heal();
+    gate.clear();
+    for (const frame of world.network.release(ANY)) world.courier.launch(frame, 0);
+  }
+
+  private revive(id: NodeId): void {
+    const { world } = this.options.cluster;
+    healNode(world, id);
+    world.filesOf(id).syncMs = this.syncMs;
+    world.filesOf(id).leaveFree(null);
+    world.startNode(id);
+  }
+}

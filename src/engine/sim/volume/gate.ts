@@ -1,0 +1,73 @@
+/**
+ * Faults of single transactions. The network knows only whole messages, and one message carries
+ * many transactions, so the gate takes a transaction out of its message on arrival at a mirror.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { compareStamps, type Stamp } from "../../volume/stamp.ts";
+import type { Message, Run, VolumeMessage } from "../../wire/volume-messages.ts";
+
+/** The copies of a transaction on their way to one mirror. Without a stamp, of any transaction. */
+export type Copies = { readonly volume: number; readonly to: NodeId; readonly stamp: Stamp | null };
+export type HeldCopy = { readonly from: NodeId; readonly message: Message<"volume.write"> };
+/** `hold` lasts until it is ended. The others apply to one copy; `pass` overrides a hold. */
+export type Treatment = "hold" | "drop" | "corrupt" | "pass";
+type Rule = Copies & { readonly treatment: Treatment; readonly held: HeldCopy[] };
+
+const covers = (rule: Copies, { volume, to, stamp }: Copies): boolean =>
+  rule.volume === volume &&
+  rule.to === to &&
+  (rule.stamp === null || (stamp !== null && compareStamps(rule.stamp, stamp) === 0));
+
+export class Gate {
+  /** Nodes whose acks are lost. */
+  readonly mute = new Set<NodeId>();
+  /** Newest first. */
+  private rules: Rule[] = [];
+
+  add(treatment: Treatment, copies: Copies): void {
+    if (treatment !== "hold" || this.heldCount(copies) === null)
+      this.rules.unshift({ ...copies, treatment, held: [] });
+  }
+
+  /** Null if these copies are not being held. */
+  heldCount(copies: Copies): number | null {
+    return this.holdOf(copies)?.held.length ?? null;
+  }
+
+  /** Ends a hold and returns what it kept, oldest first. */
+  endHold(copies: Copies): readonly HeldCopy[] {
+    const hold = this.holdOf(copies);
+    this.rules = this.rules.filter((rule) => rule !== hold);
+    return hold?.held ?? [];
+  }
+
+  clear(): void {
+    this.rules = [];
+    this.mute.clear();
+  }
+
+  screen(from: NodeId, to: NodeId, message: VolumeMessage): VolumeMessage | null {
+    if (message.kind === "volume.ack" && this.mute.has(from)) return null;
+    if (message.kind !== "volume.write" || this.rules.length === 0) return message;
+    const runs = message.runs.flatMap((run): Run[] => {
+      const rule = this.rules.find((each) =>
+        covers(each, { volume: message.volume, to, stamp: run }),
+      );
+      if (rule === undefined) return [run];
+      if (rule.treatment === "hold") rule.held.push({ from, message: { ...message, runs: [run] } });
+      else this.rules = this.rules.filter((each) => each !== rule);
+      if (rule.treatment === "corrupt") return [corrupted(run)];
+      return rule.treatment === "pass" ? [run] : [];
+    });
+    return { ...message, runs };
+  }
+
+  private holdOf(copies: Copies): Rule | undefined {
+    return this.rules.find((rule) => rule.treatment === "hold" && covers(rule, copies));
+  }
+}
+
+function corrupted(run: Run): Run {
+  const last = run.body.at(-1);
+  return last === undefined ? run : { ...run, body: run.body.with(-1, last ^ 1) };
+}

@@ -1,0 +1,150 @@
+/**
+ * What the clients of one volume may see, sector by sector (invariants V1 to V4 of
+ * docs/design/simulator.md). It knows only what they asked and what they were told. A write fills
+ * its sectors with one 32-bit value, and writes are ordered by epoch and then by admission.
+ */
+import { SECTOR_BYTES } from "./files.ts";
+
+/** Sectors `[from, to)`. */
+export type Sectors = { readonly from: number; readonly to: number };
+export type Written = Sectors & { readonly value: number; readonly rank: number };
+/** What a read must at least return: a rank for each of its sectors. */
+export type Bounds = Sectors & { readonly epoch: number; readonly ranks: readonly number[] };
+
+type Sector = {
+  /** The writes that the sector may still hold. */
+  writes: Pick<Written, "value" | "rank">[];
+  /** The newest write that no failure may lose. */
+  kept: number;
+  /** The newest write that was answered or read. It binds only its own epoch. */
+  seen: number;
+};
+
+const RANKS_PER_EPOCH = 2 ** 32;
+const epochOf = (rank: number): number => Math.floor(rank / RANKS_PER_EPOCH);
+const hex = (value: number): string => value.toString(16).padStart(8, "0");
+
+export class History {
+  private readonly report: (violation: string) => void;
+  private readonly sectors = new Map<number, Sector>();
+  /** Answered writes that no answered flush has covered. */
+  private unflushed: Written[] = [];
+  private writeCount = 0;
+  private answeringEpoch = 0;
+
+  constructor(report: (violation: string) => void) {
+    this.report = report;
+  }
+
+  /** From now on the write may take effect, even if it fails. */
+  admitted(epoch: number, sectors: Sectors, value: number): Written {
+    const written = { ...sectors, value, rank: epoch * RANKS_PER_EPOCH + ++this.writeCount };
+    for (const sector of this.each(written)) sector.writes.push(written);
+    return written;
+  }
+
+  /** Called for every successful answer. */
+  answered(epoch: number): void {
+    if (epoch < this.answeringEpoch)
+      this.report(`V3 epoch ${epoch} answered a client after epoch ${this.answeringEpoch} had`);
+    this.answeringEpoch = Math.max(this.answeringEpoch, epoch);
+  }
+
+  wrote(written: Written, isKept: boolean): void {
+    for (const sector of this.each(written)) sector.seen = Math.max(sector.seen, written.rank);
+    if (isKept) this.flushed([written]);
+    else this.unflushed.push(written);
+  }
+
+  /** The writes that a flush which starts now must make durable. */
+  toFlush(epoch: number): readonly Written[] {
+    return this.unflushed.filter(({ rank }) => epochOf(rank) === epoch);
+  }
+
+  flushed(writes: readonly Written[]): void {
+    for (const written of writes)
+      for (const sector of this.each(written)) sector.kept = Math.max(sector.kept, written.rank);
+    this.unflushed = this.unflushed.filter((written) => !writes.includes(written));
+  }
+
+  /** An operator accepted the loss of flushed writes. */
+  acceptLoss(): void {
+    for (const sector of this.sectors.values()) {
+      sector.kept = 0;
+      sector.writes.push({ value: 0, rank: 0 });
+    }
+  }
+
+  boundsNow(epoch: number, sectors: Sectors): Bounds {
+    const ranks = this.each(sectors).map(({ kept, seen }) =>
+      epochOf(seen) === epoch ? seen : kept,
+    );
+    return { ...sectors, epoch, ranks };
+  }
+
+  /** Judges the data that a read returned. */
+  read(bounds: Bounds, data: Uint8Array): void {
+    const words = new Uint32Array(data.buffer, data.byteOffset, data.length / 4);
+    const step = SECTOR_BYTES / 4;
+    for (let number = bounds.from, at = 0; number < bounds.to; number++, at += step) {
+      const value = words[at] as number;
+      let same = 1;
+      while (same < step && words[at + same] === value) same++;
+      if (same < step) this.report(`V2 the sector at ${number * SECTOR_BYTES} mixes two contents`);
+      if (same < step || !this.saw(bounds, number, value, null)) return;
+    }
+  }
+
+  /** Judges sectors that block status reported as a hole or as zeros. */
+  readsAsZero(bounds: Bounds, { from, to }: Sectors): void {
+    for (let number = from; number < to; number++) if (!this.saw(bounds, number, 0, "V4")) return;
+  }
+
+  private saw(
+    { epoch, from, ranks }: Bounds,
+    number: number,
+    value: number,
+    as: "V4" | null,
+  ): boolean {
+    const sector = this.sector(number);
+    const least = ranks[number - from] as number;
+    let [oldest, newest] = [Number.POSITIVE_INFINITY, -1];
+    for (const write of sector.writes) {
+      if (write.value !== value || write.rank < least || epochOf(write.rank) > epoch) continue;
+      oldest = Math.min(oldest, write.rank);
+      newest = Math.max(newest, write.rank);
+    }
+    if (newest < 0) {
+      const allowed = sector.writes
+        .filter(({ rank }) => rank >= least)
+        .map((each) => hex(each.value));
+      const name = as ?? (least <= sector.kept && epochOf(least) < epoch ? "V1" : "V2");
+      this.report(
+        `${name} epoch ${epoch} ${as === null ? "reads" : "reports"} ${hex(value)} at ${number * SECTOR_BYTES}, expected ${allowed.slice(-4).join(" or ")}`,
+      );
+      return false;
+    }
+    if (epochOf(oldest) === epoch) sector.seen = Math.max(sector.seen, oldest);
+    // What an epoch inherited is decided once: the other writes of earlier epochs are gone.
+    if (epochOf(newest) < epoch && sector.writes.length > 1)
+      sector.writes = sector.writes.filter(
+        (write) => write.value === value || epochOf(write.rank) >= epoch,
+      );
+    return true;
+  }
+
+  private each({ from, to }: Sectors): Sector[] {
+    const sectors: Sector[] = [];
+    for (let number = from; number < to; number++) sectors.push(this.sector(number));
+    return sectors;
+  }
+
+  private sector(number: number): Sector {
+    let sector = this.sectors.get(number);
+    if (sector === undefined) {
+      sector = { writes: [{ value: 0, rank: 0 }], kept: 0, seen: 0 };
+      this.sectors.set(number, sector);
+    }
+    return sector;
+  }
+}

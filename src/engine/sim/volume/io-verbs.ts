@@ -1,0 +1,172 @@
+/**
+ * The verbs of a volume's clients: write, zero, trim, read, map and flush.
+ * Offsets are in bytes, and `count` is in blocks of 4 KiB.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { WRITE_BLOCKS_MAX } from "../../volume/disk.ts";
+import { type Extent, type Range, rangeText } from "../../volume/runs.ts";
+import {
+  BLOCK_BYTES,
+  DATA,
+  DATA_BLOCKS_MAX,
+  HOLE,
+  type VolumeMap,
+  ZERO,
+} from "../../wire/volume-messages.ts";
+import type { Verb } from "../story/area.ts";
+import { nodeAmong, type Words } from "../story/words.ts";
+import { readMirror } from "./audit.ts";
+import { sectorsOf } from "./connection.ts";
+import { SECTOR_BYTES } from "./files.ts";
+import type { Sectors } from "./history.ts";
+import type { VolumeScene } from "./story.ts";
+
+const KIND_NAMES = ["hole", "data", "zero", "unknown"];
+
+/** `4096`, `64K`, `64M` or `1G`. */
+export function bytesOf(words: Words, name: string, text: string): number {
+  const [, digits, unit = ""] = /^(\d{1,13})([KMG]?)$/.exec(text) ?? [];
+  if (digits === undefined)
+    throw words.refuse(`${name} is ${text}, expected bytes, such as 4096, 64K or 64M`);
+  return Number(digits) * 1_024 ** ["", "K", "M", "G"].indexOf(unit);
+}
+
+export const mirrorAmong = ({ mirrors }: VolumeMap, name: string): NodeId =>
+  nodeAmong(
+    mirrors.map(({ node }) => node as NodeId),
+    name,
+  );
+
+function checkSpan(words: Words, map: VolumeMap, at: number, bytes: number, unit: number): void {
+  if (at % unit !== 0 || bytes % unit !== 0 || bytes === 0)
+    throw words.refuse(`[${at}, ${at + bytes}) is not one or more whole units of ${unit} bytes`);
+  if (at + bytes > map.sizeBytes)
+    throw words.refuse(
+      `[${at}, ${at + bytes}) ends outside ${map.name}, which has ${map.sizeBytes} bytes`,
+    );
+}
+
+function rangeOf(words: Words, map: VolumeMap, blocksMax: number): Range {
+  const at = bytesOf(words, "at", words.key("at") ?? "0");
+  const count = words.count("count", 1, blocksMax);
+  checkSpan(words, map, at, count * BLOCK_BYTES, BLOCK_BYTES);
+  return { first: at / BLOCK_BYTES, count };
+}
+
+function writtenSectors(words: Words, map: VolumeMap): Sectors {
+  if (!words.has("bytes")) return sectorsOf(rangeOf(words, map, WRITE_BLOCKS_MAX));
+  const at = bytesOf(words, "at", words.key("at") ?? "0");
+  const bytes = words.count("bytes", 0, (WRITE_BLOCKS_MAX - 1) * BLOCK_BYTES);
+  checkSpan(words, map, at, bytes, SECTOR_BYTES);
+  return { from: at / SECTOR_BYTES, to: (at + bytes) / SECTOR_BYTES };
+}
+
+const clientOf = (words: Words): string => words.key("client") ?? "1";
+
+/** `aa x 4096, 00 x 8192` */
+function contentText(data: Uint8Array): string {
+  const runs: string[] = [];
+  for (let from = 0, to = 1; from < data.length; from = to++) {
+    while (to < data.length && data[to] === data[from]) to++;
+    runs.push(`${data.subarray(from, from + 1).toHex()} x ${to - from}`);
+  }
+  return runs.join(", ");
+}
+
+const extentsText = (extents: readonly Extent[]): string =>
+  extents.map(({ kind, count }) => `${KIND_NAMES[kind]} x ${count * BLOCK_BYTES}`).join(", ");
+
+function emptyingVerb(name: string, content: number, summary: string): Verb<VolumeScene> {
+  return {
+    name,
+    forms: ["VOLUME [at=0] [count=1] [fua] [client=1]"],
+    example: `${name} v at=4096 count=2`,
+    summary,
+    run({ story }, words) {
+      const volume = story.volume(words.text("volume"));
+      const range = rangeOf(words, volume.map, DATA_BLOCKS_MAX);
+      const request = { content, sectors: sectorsOf(range), value: 0, isFua: words.flag("fua") };
+      const asker = { client: clientOf(words), label: `${name} ${rangeText(range)}` };
+      words.done();
+      return story.ask(volume, asker, { kind: "write", ...request }, () => "ok");
+    },
+  };
+}
+
+export const ioVerbs: readonly Verb<VolumeScene>[] = [
+  {
+    name: "write",
+    forms: [
+      "VOLUME [at=0] [fill=aa] [count=1] [fua] [client=1]",
+      "VOLUME [at=0] [fill=aa] bytes=512 [fua] [client=1]",
+    ],
+    example: "write v at=4096 fill=aa count=2",
+    summary:
+      "fill blocks of 4 KiB, or sectors of 512 bytes, with one byte; fua waits until they are durable",
+    run({ story }, words) {
+      const volume = story.volume(words.text("volume"));
+      const sectors = writtenSectors(words, volume.map);
+      const fill = words.key("fill") ?? "aa";
+      if (!/^[0-9a-f]{2}$/.test(fill))
+        throw words.refuse(`fill is ${fill}, expected two hex digits, such as aa`);
+      const value = Number.parseInt(fill.repeat(4), 16);
+      const request = { content: DATA, sectors, value, isFua: words.flag("fua") };
+      const label = `write [${sectors.from * SECTOR_BYTES}, ${sectors.to * SECTOR_BYTES})`;
+      const client = clientOf(words);
+      words.done();
+      return story.ask(volume, { client, label }, { kind: "write", ...request }, () => "ok");
+    },
+  },
+  emptyingVerb("zero", ZERO, "write zeros without sending data"),
+  emptyingVerb("trim", HOLE, "discard blocks, which then read as zeros"),
+  {
+    name: "read",
+    forms: ["VOLUME [at=0] [count=1] [client=1]", "VOLUME [at=0] [count=1] from=NODE"],
+    example: "read v at=4096 count=2",
+    summary: "read blocks through the owner; with from=, exactly what one mirror holds",
+    run({ story }, words) {
+      const volume = story.volume(words.text("volume"));
+      const { map } = volume;
+      const range = rangeOf(words, map, DATA_BLOCKS_MAX);
+      const from = words.key("from");
+      const asker = { client: clientOf(words), label: `read ${rangeText(range)}` };
+      words.done();
+      if (from === null)
+        return story.ask(volume, asker, { kind: "read", range }, ({ data }) =>
+          contentText(data ?? new Uint8Array(0)),
+        );
+      const mirror = mirrorAmong(map, from);
+      return story.shown(() => {
+        const data = readMirror(story.cluster, map, mirror, range);
+        return [`${asker.label} from ${mirror}: ${data === null ? "EIO" : contentText(data)}`];
+      });
+    },
+  },
+  {
+    name: "map",
+    forms: ["VOLUME [at=0] [count=1] [client=1]"],
+    example: "map v count=4",
+    summary: "block status: which blocks hold data, zeros or a hole",
+    run({ story }, words) {
+      const volume = story.volume(words.text("volume"));
+      const range = rangeOf(words, volume.map, DATA_BLOCKS_MAX);
+      const asker = { client: clientOf(words), label: `map ${rangeText(range)}` };
+      words.done();
+      return story.ask(volume, asker, { kind: "extents", range }, ({ extents = [] }) =>
+        extentsText(extents),
+      );
+    },
+  },
+  {
+    name: "flush",
+    forms: ["VOLUME [client=1]"],
+    example: "flush v",
+    summary: "wait until every answered write is durable on a write quorum of mirrors",
+    run({ story }, words) {
+      const volume = story.volume(words.text("volume"));
+      const asker = { client: clientOf(words), label: "flush" };
+      words.done();
+      return story.ask(volume, asker, { kind: "flush" }, () => "ok");
+    },
+  },
+];

@@ -1,0 +1,141 @@
+/**
+ * The verb `mirror`: faults of one node's process, links and volume files.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { Verb } from "../story/area.ts";
+import { nodeAmong, type Words } from "../story/words.ts";
+import { runNow } from "../world/steer.ts";
+import type { FilesCopy } from "./files.ts";
+import { bytesOf } from "./io-verbs.ts";
+import { rot } from "./rot.ts";
+import type { VolumeScene, VolumeStory } from "./story.ts";
+
+/** Reads its arguments, and returns the function that acts. */
+type Action = (story: VolumeStory, id: NodeId, words: Words) => () => string | null;
+
+function replaceFiles({ cluster }: VolumeStory, id: NodeId, copy: FilesCopy): void {
+  if (cluster.isUp(id))
+    throw new EngineError("NODE_RUNNING", `${id} is running; \`mirror ${id} kill\` stops it`);
+  cluster.world.filesOf(id).restore(copy);
+}
+
+const actions: Readonly<Record<string, Action>> = {
+  kill:
+    ({ cluster }, id) =>
+    () => {
+      cluster.kill(id);
+      return null;
+    },
+  start:
+    ({ cluster: { world } }, id) =>
+    () => {
+      world.startNode(id);
+      runNow(world);
+      return `${id}: started`;
+    },
+  pause:
+    ({ cluster }, id) =>
+    () => {
+      cluster.world.pauseNode(id);
+      return `${id}: paused`;
+    },
+  cut:
+    ({ cluster: { world, nodeIds } }, id) =>
+    () => {
+      for (const other of nodeIds) {
+        world.network.cut(id, other);
+        world.network.cut(other, id);
+      }
+      return `${id}: cut off from the other nodes`;
+    },
+  "lose-acks":
+    ({ cluster }, id) =>
+    () => {
+      cluster.gate.mute.add(id);
+      return `${id}: its acks are lost from now on`;
+    },
+  full:
+    ({ cluster }, id) =>
+    () => {
+      cluster.world.filesOf(id).leaveFree(0);
+      return `${id}: the disk of its mirrors is full`;
+    },
+  slow({ cluster }, id, words) {
+    const ms = words.duration();
+    if (ms === null) throw words.refuse("the time of one fsync is missing, such as 200ms");
+    return () => {
+      cluster.world.filesOf(id).syncMs = [ms, ms];
+      return `${id}: each fsync of its mirrors takes ${ms} ms`;
+    };
+  },
+  resume:
+    ({ cluster: { world, nodeIds, gate } }, id) =>
+    () => {
+      for (const other of nodeIds) {
+        world.network.heal(id, other);
+        world.network.heal(other, id);
+      }
+      gate.mute.delete(id);
+      world.filesOf(id).leaveFree(null);
+      world.filesOf(id).syncMs = [1, 1];
+      if (world.node(id).paused) world.resumeNode(id);
+      return `${id}: its faults have ended`;
+    },
+  rot(story, id, words) {
+    const offset = bytesOf(words, "the offset", words.text("offset"));
+    const { name, sizeBytes } = story.volume(words.key("volume")).map;
+    if (offset >= sizeBytes)
+      throw words.refuse(`${offset} is outside ${name}, which has ${sizeBytes} bytes`);
+    return () => {
+      const node = story.cluster.nodeOf(id);
+      const file = node === null ? null : rot(node, story.cluster.world.filesOf(id), name, offset);
+      if (file !== null) return `${id}: flipped a bit of byte ${offset} in ${file}`;
+      throw new EngineError(
+        "NOT_FOUND",
+        `${id} is down, or has no settled data at ${offset} of ${name}; a write settles within 3 s`,
+      );
+    };
+  },
+  save:
+    ({ cluster, saved }, id) =>
+    () => {
+      saved.set(id, cluster.world.filesOf(id).copy());
+      return `${id}: saved a copy of its mirrors`;
+    },
+  restore: (story, id) => () => {
+    const copy = story.saved.get(id);
+    if (copy === undefined)
+      throw new EngineError("NOT_FOUND", `${id} has no copy; \`mirror ${id} save\` makes one`);
+    replaceFiles(story, id, copy);
+    return `${id}: its mirrors are the saved copy again`;
+  },
+  wipe: (story, id) => () => {
+    replaceFiles(story, id, new Map());
+    return `${id}: its mirrors are gone`;
+  },
+};
+
+export const mirrorVerb: Verb<VolumeScene> = {
+  name: "mirror",
+  forms: [
+    "NODE kill|start",
+    "NODE pause|cut|lose-acks|full|resume",
+    "NODE slow 200ms",
+    "NODE rot OFFSET [volume=NAME]",
+    "NODE save|restore|wipe",
+  ],
+  example: "mirror c kill",
+  summary:
+    "inject a fault on one node; kill keeps unsynced writes, unlike `crash`; slow sets the time of an fsync; resume ends pause, cut, lose-acks, full and slow",
+  run({ story }, words) {
+    const id = nodeAmong(story.cluster.nodeIds, words.text("node"));
+    const name = words.text("fault");
+    const action = Object.hasOwn(actions, name) ? actions[name] : undefined;
+    if (action === undefined)
+      throw words.refuse(`unknown fault ${name}: expected ${Object.keys(actions).join(", ")}`);
+    const act = action(story, id, words);
+    words.done();
+    return story.shown(() => [act() ?? []].flat());
+  },
+};

@@ -1,0 +1,161 @@
+/**
+ * The verbs of a volume's operator: create, move the owner, resync, compare and recover.
+ * They run the code behind `cairn volume`.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { CompareResult } from "../../volume/commands.ts";
+import { ANSWER_MODES, type VolumeDraft } from "../../volume/map.ts";
+import type { VolumeNode } from "../../volume/node.ts";
+import { commandOwner, recoverVolume } from "../../volume/operator.ts";
+import { blocksIn, type Range, rangeText } from "../../volume/runs.ts";
+import type { Task } from "../../volume/task.ts";
+import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
+import type { Verb } from "../story/area.ts";
+import { nodeAmong, type Words } from "../story/words.ts";
+import { runFor } from "../world/steer.ts";
+import { bytesOf, mirrorAmong } from "./io-verbs.ts";
+import { SETTLE_MS, type StoryVolume, type VolumeScene, type VolumeStory } from "./story.ts";
+
+export const DRAFT_FORM = "[mirrors=3] [write-quorum=2] [answer=window|applied|durable]";
+
+export function draftOf(words: Words, name: string, size: string): VolumeDraft {
+  return {
+    name,
+    sizeBytes: bytesOf(words, "the size", size),
+    mirrors: words.has("mirrors") ? words.count("mirrors") : undefined,
+    writeQuorum: words.has("write-quorum") ? words.count("write-quorum") : undefined,
+    answer: words.oneOf("answer", ANSWER_MODES, "window"),
+  };
+}
+
+type Comparing = { readonly mirrors: readonly string[] | null; readonly repairs: boolean };
+
+/** Reads the data of the whole volume on each mirror, and returns the result as one line. */
+function* compare(node: VolumeNode, map: VolumeMap, how: Comparing): Task<string> {
+  const differing: Range[] = [];
+  let [repaired, lost, mirrors] = [0, 0, ""];
+  for (let first = 0; first < map.sizeBytes / BLOCK_BYTES; ) {
+    const command = { kind: "compare", first, isDeep: true, ...how } as const;
+    const part = (yield* commandOwner(node, map.name, command, SETTLE_MS / 2)) as CompareResult;
+    differing.push(...part.differing);
+    repaired += part.repaired;
+    lost += part.lost;
+    mirrors = part.mirrors.join(" ");
+    first = part.next;
+  }
+  if (differing.length === 0) return `${mirrors}: equal`;
+  const counts = [
+    `${blocksIn(differing) * BLOCK_BYTES} bytes differ in ${differing.map(rangeText).join(" ")}`,
+    ...(how.repairs ? [`${repaired * BLOCK_BYTES} repaired`] : []),
+    ...(lost > 0 ? [`${lost * BLOCK_BYTES} without a good copy`] : []),
+  ];
+  return `${mirrors}: ${counts.join(", ")}`;
+}
+
+function compared(story: VolumeStory, volume: StoryVolume, how: Comparing): string[] {
+  const { self } = story.ownerOf(volume).state.host;
+  return story.shown(() => [
+    story.cluster.finish(self, SETTLE_MS, (node) => compare(node, volume.map, how)),
+  ]);
+}
+
+/** Lets time pass until the condition holds or `SETTLE_MS` is over, and shows the volume. */
+function awaited(story: VolumeStory, volume: StoryVolume, isMet: () => boolean): string[] {
+  return story.shown(() => {
+    runFor(story.cluster.world, SETTLE_MS, isMet);
+    return story.volumeLines(volume);
+  });
+}
+
+export const operatorVerbs: readonly Verb<VolumeScene>[] = [
+  {
+    name: "volume create",
+    forms: [`NAME [size=64M] ${DRAFT_FORM}`],
+    example: "volume create w size=16M answer=durable",
+    summary: "create a volume and wait for its first owner",
+    run({ story }, words) {
+      const draft = draftOf(words, words.text("name"), words.key("size") ?? "64M");
+      words.done();
+      return story.shown(() => story.volumeLines(story.create(draft)));
+    },
+  },
+  {
+    name: "owner",
+    forms: ["NODE [volume=NAME]"],
+    example: "owner b",
+    summary: "make a node claim the next epoch, and wait until it serves clients",
+    run({ story }, words) {
+      const { cluster } = story;
+      const id = nodeAmong(cluster.nodeIds, words.text("node"));
+      const volume = story.volume(words.key("volume"));
+      words.done();
+      if (!cluster.isUp(id)) throw new EngineError("UNAVAILABLE", `${id} is down`);
+      const { id: volumeId } = volume.map;
+      cluster.act(id, (node) => node.refresh(() => cluster.claim(id, volumeId)));
+      return awaited(story, volume, () => cluster.activeOwner(volumeId)?.state.host.self === id);
+    },
+  },
+  {
+    name: "resync",
+    forms: ["[VOLUME]"],
+    example: "resync v",
+    summary: "retry the stale mirrors now, and wait up to 10 s until every mirror is clean",
+    run({ story }, words) {
+      const { cluster } = story;
+      const volume = story.volume(words.optional("volume"));
+      words.done();
+      const { name, id } = volume.map;
+      const asked = story.shown(() => {
+        cluster.finish(cluster.awakeNode(), 2 * SETTLE_MS, (node) =>
+          commandOwner(node, name, { kind: "resync", mirror: null }, SETTLE_MS),
+        );
+        return [];
+      });
+      return [...asked, ...awaited(story, volume, () => cluster.isWhole(id))];
+    },
+  },
+  {
+    name: "diff",
+    forms: ["VOLUME NODE NODE"],
+    example: "diff v a b",
+    summary: "compare the data of two mirrors",
+    run({ story }, words) {
+      const [name = "", ...nodes] = words.rest();
+      if (nodes.length !== 2) return null;
+      const volume = story.volume(name);
+      const mirrors = nodes.map((node) => mirrorAmong(volume.map, node));
+      return compared(story, volume, { mirrors, repairs: false });
+    },
+  },
+  {
+    name: "verify",
+    forms: ["VOLUME [repair]"],
+    example: "verify v repair",
+    summary: "compare the data of all clean mirrors; repair rewrites the damaged copies",
+    run({ story }, words) {
+      const volume = story.volume(words.text("volume"));
+      const repairs = words.flag("repair");
+      words.done();
+      return compared(story, volume, { mirrors: null, repairs });
+    },
+  },
+  {
+    name: "recover",
+    forms: ["VOLUME"],
+    example: "recover v",
+    summary:
+      "restart a suspended volume from the best mirror that answers; flushed writes may be lost",
+    run({ story }, words) {
+      const { cluster } = story;
+      const volume = story.volume(words.text("volume"));
+      words.done();
+      return story.shown(() => {
+        cluster.finish(cluster.awakeNode(), 2 * SETTLE_MS, (node) =>
+          recoverVolume(node, volume.map.name, SETTLE_MS),
+        );
+        volume.history.acceptLoss();
+        return story.volumeLines(volume);
+      });
+    },
+  },
+];

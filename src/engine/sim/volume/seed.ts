@@ -1,0 +1,206 @@
+/**
+ * One seed run of a volume with 1 to 5 mirrors. The limits are small, so that windows fill,
+ * segments are recycled and checkpoints run. Clients work through the faults of `faults.ts`. Then
+ * the faults end and the volume is audited; one mirror is rolled back, wiped or damaged and must be
+ * copied again; and the volume is audited once more after every node has lost power.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { BrokenInvariant } from "../../base/invariant.ts";
+import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
+import { ANSWER_MODES } from "../../volume/map.ts";
+import { EXTENT_BLOCKS, PAGE_BLOCKS } from "../../volume/mirror/block-table.ts";
+import type { Range } from "../../volume/runs.ts";
+import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
+import { safetyPhase, seedReport } from "../seeds/seed-run.ts";
+import type { SeedOptions, SeedReport } from "../story/area.ts";
+import { runFor } from "../world/steer.ts";
+import { Audit } from "./audit.ts";
+import { checkDamage, checkOwners } from "./checkers.ts";
+import { VolumeCluster } from "./cluster.ts";
+import { VolumeFaults } from "./faults.ts";
+import type { FilesCopy } from "./files.ts";
+import { Workload } from "./workload.ts";
+
+const SEED_EVENTS = 5_000;
+/** Until every node has learned of the links that broke. */
+const QUIET_MS = 250;
+const KIB = 1_024;
+/** Paxos elects faster than on a real node, like everything else here. */
+const TIMING = { leaseMs: 600, renewMs: 200, electMs: 150, collectMs: 500, requestMs: 1_500 };
+
+const drawLimits = (dice: Prng): VolumeLimits => ({
+  ...VOLUME_LIMITS,
+  pingMs: 150,
+  leaseMs: nextOf(dice, [600, 600, 2_000]),
+  lagMs: nextOf(dice, [150, 400]),
+  resendMs: nextOf(dice, [50, 200]),
+  resendMaxMs: 800,
+  requestMs: 3_000,
+  fastReadMs: nextOf(dice, [0, VOLUME_LIMITS.fastReadMs]),
+  windowBytes: nextOf(dice, [96, 512]) * KIB,
+  inFlightBytes: nextOf(dice, [32, 512]) * KIB,
+  segmentBytes: 128 * KIB,
+  syncMs: nextOf(dice, [200, 2_000]),
+  syncBytes: nextOf(dice, [64, 1_024]) * KIB,
+  checkpointBytes: nextOf(dice, [96, 256, 1_024]) * KIB,
+  checkpointIdleMs: 1_500,
+  reserveBytes: 64 * KIB,
+});
+
+/** One region starts the volume. The other crosses the border of a table page, or of an extent. */
+function drawRegions(dice: Prng): Range[] {
+  const count = nextOf(dice, [6, 20, 40]);
+  const border = nextOf(dice, [PAGE_BLOCKS, EXTENT_BLOCKS]);
+  return [
+    { first: 0, count },
+    { first: border - count / 2, count },
+  ];
+}
+
+export function runVolumeSeed(seed: number, how: SeedOptions = {}): SeedReport {
+  const dice = prng(seed ^ 0x701);
+  const drawnCount = nextChance(dice, 0.8) ? 3 : 5;
+  const cluster = new VolumeCluster({
+    seed,
+    nodeCount: how.nodeCount ?? drawnCount,
+    recording: false,
+    limits: drawLimits(dice),
+    timing: TIMING,
+    flushMs: [0, nextOf(dice, [2, 20])],
+    keep: "random",
+  });
+  const { world, nodeIds } = cluster;
+  for (const id of nodeIds) world.node(id).clockRate = 0.97 + nextBelow(dice, 61) / 1_000;
+  let run: VolumeSeedRun | null = null;
+  world.check = () => run?.check() ?? null;
+  how.onWorld?.(world);
+  try {
+    const regions = drawRegions(dice);
+    const mirrors = nextChance(dice, 0.7) ? nodeIds.length : 1 + nextBelow(dice, nodeIds.length);
+    cluster.boot();
+    const map = cluster.create({
+      name: "v",
+      sizeBytes: Math.max(...regions.map(({ first, count }) => first + count)) * BLOCK_BYTES,
+      mirrors,
+      writeQuorum: nextChance(dice, 0.75) ? undefined : 1 + nextBelow(dice, mirrors),
+      answer: nextOf(dice, ["window", ...ANSWER_MODES]),
+    });
+    run = new VolumeSeedRun({ cluster, dice, map, regions });
+    run.run(how);
+  } catch (error) {
+    if (!(error instanceof BrokenInvariant || error instanceof EngineError)) throw error;
+    const invariant = error instanceof EngineError ? `L1 ${error.message}` : error.message;
+    world.violations.push({ invariant, at: world.eventCount });
+  }
+  for (const { node, end } of world.processes.values())
+    if (end?.kind === "halted")
+      world.violations.push({
+        invariant: `L1 ${node} halted: ${end.detail}`,
+        at: world.eventCount,
+      });
+  return seedReport(world, seed);
+}
+
+type Setting = {
+  readonly cluster: VolumeCluster;
+  readonly dice: Prng;
+  readonly map: VolumeMap;
+  readonly regions: readonly Range[];
+};
+
+class VolumeSeedRun {
+  private readonly setting: Setting;
+  private readonly workload: Workload;
+  private readonly faults: VolumeFaults;
+  private readonly audit: Audit;
+  /** In percent of all actions. */
+  private readonly faultShare: number;
+  private readonly repairShare: number;
+  /** Older copies of the mirrors' folders. */
+  private readonly copies = new Map<NodeId, FilesCopy>();
+  private isJournalDamaged = false;
+
+  constructor(setting: Setting) {
+    const { cluster, dice, map } = setting;
+    this.setting = setting;
+    const losesPower = nextChance(dice, 0.8);
+    // An applied write is with the kernel of a write quorum, which only a power cut can undo.
+    const keepsAnswered = map.answer === "durable" || (map.answer === "applied" && !losesPower);
+    this.workload = new Workload({ ...setting, keepsAnswered });
+    this.faults = new VolumeFaults({ ...setting, workload: this.workload, losesPower });
+    this.audit = new Audit(cluster, map, this.workload, this.faults.rotted);
+    this.faultShare = nextOf(dice, [3, 6, 12]);
+    this.repairShare = this.faultShare * nextOf(dice, [1.5, 3]);
+    const isLossy = nextChance(dice, 0.4);
+    cluster.world.network.faults = {
+      delayMs: [1, nextOf(dice, [2, 8, 40])],
+      loss: isLossy ? 0.02 : 0,
+      repeat: isLossy ? 0.04 : 0,
+      corrupt: isLossy ? 0.002 : 0,
+    };
+  }
+
+  run({ eventsMax = SEED_EVENTS, tape }: SeedOptions): void {
+    const { cluster, dice } = this.setting;
+    const { world, nodeIds } = cluster;
+    safetyPhase(world, { dice, eventsMax, tape, driftMax: 30, act: () => this.act() });
+    if (world.violations.length > 0) return;
+    this.faults.endAll();
+    runFor(world, QUIET_MS, () => world.violations.length > 0);
+    this.audit.checkContent();
+    if (this.spoilOneMirror()) this.audit.checkContent();
+    for (const id of nodeIds) world.crashNode(id);
+    this.faults.endAll();
+    this.audit.checkContent();
+  }
+
+  check(): string | null {
+    const { cluster, map } = this.setting;
+    const damaged = { blocks: this.faults.rotted.size > 0, journal: this.isJournalDamaged };
+    return checkOwners(cluster, map.id) ?? checkDamage(cluster.world.trace.marks, damaged);
+  }
+
+  private act(): void {
+    const { cluster, dice } = this.setting;
+    const roll = nextBelow(dice, 100);
+    if (roll < this.faultShare) this.faults.make();
+    else if (roll < this.faultShare + this.repairShare) this.faults.endOne();
+    else if (roll < 99) this.workload.act();
+    else for (const id of cluster.nodeIds) this.copies.set(id, cluster.world.filesOf(id).copy());
+  }
+
+  /**
+   * Spares the owner, and comes with no other fault: a clean mirror that was rolled back answers a
+   * new owner as if it were whole. Returns false if there is only one mirror.
+   */
+  private spoilOneMirror(): boolean {
+    const { cluster, dice, map } = this.setting;
+    const { world } = cluster;
+    const owner = cluster.activeOwner(map.id)?.state;
+    const others = owner?.peers.filter(({ node }) => node !== owner.host.self) ?? [];
+    if (owner === undefined || owner.peers.length === 1) return false;
+    const { node } = nextOf(dice, others);
+    const files = world.filesOf(node);
+    const store = cluster.nodeOf(node)?.localMirror(map.name)?.open?.store;
+    const how = nextOf(dice, ["restore", "wipe", "header", "state"] as const);
+    world.trace.say(`fault: ${how} ${node}`);
+    cluster.kill(node);
+    if (how === "state") files.flip(`${map.name}/state.${nextBelow(dice, 2)}`, nextBelow(dice, 64));
+    else if (how !== "header")
+      files.restore((how === "restore" && this.copies.get(node)) || new Map());
+    else if (store !== undefined) {
+      const { journal } = store;
+      this.isJournalDamaged = true;
+      files.flip(journal.fileOf(journal.start), (journal.start % journal.segmentBytes) + 12);
+    }
+    world.startNode(node);
+    runFor(world, 2);
+    for (let count = 0; count < 10; count++) {
+      this.workload.act();
+      runFor(world, nextBelow(dice, 40));
+    }
+    return true;
+  }
+}

@@ -1,0 +1,151 @@
+/**
+ * Sequences of faults for volume seeds. Each waits for a moment that lasts only a few
+ * milliseconds, such as the answer to a flush, which single random faults would rarely hit.
+ * Clients keep working while it waits.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import type { Owner } from "../../volume/owner/owner.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
+import { runFor } from "../world/steer.ts";
+import type { VolumeCluster } from "./cluster.ts";
+import type { Workload } from "./workload.ts";
+
+export type SequenceOptions = {
+  readonly cluster: VolumeCluster;
+  readonly dice: Prng;
+  readonly map: VolumeMap;
+  readonly workload: Workload;
+};
+
+const WAIT_MS = 1_500;
+
+export class Sequences {
+  private readonly options: SequenceOptions;
+
+  constructor(options: SequenceOptions) {
+    this.options = options;
+  }
+
+  isolate(id: NodeId): void {
+    const { world, nodeIds } = this.options.cluster;
+    for (const other of nodeIds) {
+      world.network.cut(id, other);
+      world.network.cut(other, id);
+    }
+  }
+
+  /** Every node loses power. Most of them start again at once. */
+  blackout(): void {
+    const { cluster, dice } = this.options;
+    for (const id of cluster.nodeIds) cluster.world.crashNode(id);
+    for (const id of cluster.nodeIds) if (nextChance(dice, 0.8)) cluster.world.startNode(id);
+  }
+
+  blackoutAfterFlush(): void {
+    const { cluster, dice, workload } = this.options;
+    const { owner } = this;
+    if (owner === undefined) return;
+    const client = workload.connect(owner);
+    client.submit(workload.writeOf(workload.drawRange(4)));
+    runFor(cluster.world, nextBelow(dice, 100));
+    const flush = client.submit({ kind: "flush" });
+    this.workUntil(() => flush.outcome !== null);
+    this.blackout();
+  }
+
+  blackoutAfterTakeover(id: NodeId): void {
+    const { cluster, map } = this.options;
+    const before = this.owner;
+    cluster.claim(id, map.id);
+    if (this.workUntil(() => this.owner !== undefined && this.owner !== before)) this.blackout();
+  }
+
+  /** Every mirror misses one transaction, and only some get the next, before another node claims. */
+  takeOverAtGap(id: NodeId): void {
+    const { cluster, dice, map, workload } = this.options;
+    const { owner } = this;
+    if (owner === undefined) return;
+    const { epoch, window } = owner.state;
+    for (const to of cluster.nodeIds)
+      for (const ahead of nextChance(dice, 0.5) ? [1] : [1, 2, 3])
+        cluster.gate.add("hold", {
+          volume: map.id,
+          to,
+          stamp: { epoch, seq: window.newest + ahead },
+        });
+    const client = workload.connect(owner);
+    for (let count = 0; count < 3; count++) client.submit(workload.writeOf(workload.drawRange(12)));
+    cluster.claim(id, map.id);
+  }
+
+  /** A crash while a checkpoint writes. After a kill, the power fails one journal segment later. */
+  interruptCheckpoint(id: NodeId): void {
+    const { cluster, dice, map } = this.options;
+    const { world } = cluster;
+    const files = world.filesOf(id);
+    const file = `${map.name}/${nextOf(dice, ["extent.0", "table.0", "state.0", "state.0"])}`;
+    if (!this.workUntil(() => cluster.isUp(id) && files.isUnsynced(file))) return;
+    if (nextChance(dice, 0.5)) {
+      cluster.kill(id);
+      world.startNode(id);
+      const before = files.list(map.name).join();
+      this.workUntil(() => files.list(map.name).join() !== before);
+    }
+    if (nextChance(dice, 0.3)) this.blackout();
+    else world.crashNode(id);
+    world.startNode(id);
+  }
+
+  /** The owner is cut off and keeps its clients, while the other nodes may restart and take over. */
+  deposeOwner(): void {
+    const { cluster, dice, map } = this.options;
+    const before = this.owner;
+    const others = cluster.nodeIds.filter((id) => id !== before?.state.host.self);
+    if (before === undefined || others.length === 0) return;
+    this.isolate(before.state.host.self);
+    for (const id of nextChance(dice, 0.5) ? others : []) {
+      if (cluster.isUp(id)) cluster.kill(id);
+      cluster.world.startNode(id);
+    }
+    const heir = nextOf(dice, others);
+    for (let tries = 0; tries < 8 && this.owner === before; tries++) {
+      if (cluster.ownersOf(map.id)[0] === before) cluster.claim(heir, map.id);
+      this.workUntil(() => this.owner !== before, WAIT_MS / 4);
+    }
+  }
+
+  /** One mirror lags and is proposed stale. The owner learns nothing more from Paxos, and dies. */
+  dieWhileExcusing(id: NodeId): void {
+    const { cluster, dice } = this.options;
+    const { world, nodeIds } = cluster;
+    const { owner } = this;
+    if (owner === undefined) return;
+    const { self } = owner.state.host;
+    const writesTo = (to: NodeId) => ({ kind: "volume.write", from: self, to });
+    world.network.hold(writesTo(id));
+    if (!this.workUntil(() => owner.state.proposed !== null)) return;
+    for (const kind of ["paxos.accept", "volume.map"])
+      world.network.hold({ kind, from: "*", to: self });
+    for (const frame of world.network.release(writesTo(id))) world.courier.launch(frame, 0);
+    for (const other of nodeIds) if (other !== id) world.network.hold(writesTo(other));
+    this.workUntil(() => false, nextBelow(dice, 400));
+    if (cluster.isUp(self)) cluster.kill(self);
+  }
+
+  private get owner(): Owner | undefined {
+    return this.options.cluster.activeOwner(this.options.map.id);
+  }
+
+  private workUntil(isMet: () => boolean, withinMs = WAIT_MS): boolean {
+    const { cluster, dice, workload } = this.options;
+    const { world } = cluster;
+    const endMs = world.nowMs + withinMs;
+    const isOver = (): boolean => world.violations.length > 0 || isMet();
+    while (world.nowMs < endMs && !isOver()) {
+      workload.act();
+      runFor(world, 1 + nextBelow(dice, 80), isOver);
+    }
+    return world.violations.length === 0 && isMet();
+  }
+}

@@ -1,0 +1,178 @@
+/**
+ * The scene of a volume scenario: its cluster, its volumes and their clients. A verb prints the
+ * `volume.*` trace events that it causes. A request that is answered after its verb has returned
+ * appears as a trace event of a later verb.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { VolumeDraft } from "../../volume/map.ts";
+import type { Owner } from "../../volume/owner/owner.ts";
+import { type MirrorStatus, ownerStatus } from "../../volume/status.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
+import { runFor } from "../world/steer.ts";
+import { isNeverHidden, withMark } from "../world/trace.ts";
+import { checkOwners } from "./checkers.ts";
+import { type ClusterOptions, VolumeCluster } from "./cluster.ts";
+import { Connection, type IoRequest, type Outcome } from "./connection.ts";
+import type { FilesCopy } from "./files.ts";
+import { History } from "./history.ts";
+
+export type VolumeScene = { readonly world: VolumeCluster["world"]; readonly story: VolumeStory };
+
+export type StoryVolume = {
+  /** As it was created. */
+  readonly map: VolumeMap;
+  readonly history: History;
+  /** By client name. */
+  readonly clients: Map<string, Connection>;
+};
+
+/** A verb waits this long for an answer, which is less than any timeout of the protocol. */
+const ANSWER_MS = 100;
+/** Longer than a takeover, or than the resync of a scenario. */
+export const SETTLE_MS = 10_000;
+const VOLUME_MARK = /\[volume\.[\w-]+\]$/;
+
+export class VolumeStory {
+  readonly cluster: VolumeCluster;
+  readonly volumes = new Map<string, StoryVolume>();
+  /** What `mirror NODE save` kept. */
+  readonly saved = new Map<NodeId, FilesCopy>();
+
+  constructor(options: ClusterOptions) {
+    const cluster = new VolumeCluster(options);
+    this.cluster = cluster;
+    cluster.world.check = () =>
+      [...this.volumes.values()].reduce<string | null>(
+        (wrong, { map }) => wrong ?? checkOwners(cluster, map.id),
+        null,
+      );
+    cluster.boot();
+  }
+
+  /** Creates a volume and waits for its first owner. */
+  create(draft: VolumeDraft): StoryVolume {
+    const { cluster } = this;
+    const { world } = cluster;
+    const map = cluster.create(draft);
+    const history = new History((invariant) =>
+      world.violations.push({ invariant, at: world.eventCount }),
+    );
+    const volume = { map, history, clients: new Map() };
+    this.volumes.set(map.name, volume);
+    runFor(world, SETTLE_MS, () => cluster.activeOwner(map.id) !== undefined);
+    return volume;
+  }
+
+  /** Without a name, the oldest volume. Throws NOT_FOUND. */
+  volume(name: string | null): StoryVolume {
+    const names = [...this.volumes.keys()];
+    const found = this.volumes.get(name ?? names[0] ?? "");
+    if (found !== undefined) return found;
+    throw new EngineError(
+      "NOT_FOUND",
+      names.length === 0
+        ? "there is no volume yet; `volume create v` makes one"
+        : `no volume ${name}: there are ${names.join(", ")}`,
+    );
+  }
+
+  /** Throws VOLUME_SUSPENDED. */
+  ownerOf({ map }: StoryVolume): Owner {
+    const owner = this.cluster.activeOwner(map.id);
+    if (owner !== undefined) return owner;
+    throw new EngineError(
+      "VOLUME_SUSPENDED",
+      `${map.name} has no owner now; \`run until=SERVING\` waits for one`,
+    );
+  }
+
+  /** The volume events and crashes during `act`, and then the lines that it returns. */
+  shown(act: () => readonly string[]): string[] {
+    const isShown = (line: string): boolean => VOLUME_MARK.test(line) || isNeverHidden(line);
+    using seen = this.cluster.world.trace.follow(isShown);
+    const result = act();
+    return [...seen.lines, ...result];
+  }
+
+  /** Sends a request on the client's connection, or on a new one if that has ended. */
+  ask(
+    volume: StoryVolume,
+    { client, label }: { readonly client: string; readonly label: string },
+    request: IoRequest,
+    describe: (outcome: Outcome) => string,
+  ): string[] {
+    const { cluster } = this;
+    const { world } = cluster;
+    const before = volume.clients.get(client);
+    const connection = before?.isAlive === true ? before : this.connect(volume, client);
+    const reconnected =
+      before === undefined || before === connection
+        ? []
+        : [`client ${client}: reconnects to ${connection.node}, epoch ${connection.epoch}`];
+    const startMs = world.nowMs;
+    const io = connection.submit(request);
+    const text = (outcome: Outcome): string => {
+      const { error } = outcome;
+      const failure = error === "closed" ? "the connection was closed" : error;
+      const took = world.nowMs > startMs ? `, after ${world.nowMs - startMs} ms` : "";
+      return `${label}: ${failure ?? describe(outcome)}${took}`;
+    };
+    const lines = this.shown(() => {
+      runFor(world, ANSWER_MS, () => io.outcome !== null);
+      return [io.outcome === null ? `${label}: no answer yet` : text(io.outcome)];
+    });
+    io.onEnd = () => {
+      world.trace.mark("volume.answered");
+      if (io.outcome !== null)
+        world.trace.say(withMark(`client ${client}: ${text(io.outcome)}`, "volume.answered"));
+    };
+    return [...reconnected, ...lines];
+  }
+
+  /** Whether a living connection waits for an answer. */
+  get isWaiting(): boolean {
+    const clients = [...this.volumes.values()].flatMap((volume) => [...volume.clients.values()]);
+    return clients.some(({ isAlive, open }) => isAlive && open.size > 0);
+  }
+
+  statusLines(): string[] {
+    const { world, nodeIds } = this.cluster;
+    const stateOf = (id: NodeId): string =>
+      !this.cluster.isUp(id) ? "down" : world.node(id).paused ? "paused" : "up";
+    const nodes = Map.groupBy(nodeIds, stateOf);
+    return [
+      [...nodes].map(([state, ids]) => `${ids.join(" ")} ${state}`).join(", "),
+      ...[...this.volumes.values()].flatMap((volume) => this.volumeLines(volume)),
+    ];
+  }
+
+  /** As the newest owner sees it. */
+  volumeLines({ map }: StoryVolume): string[] {
+    const [newest] = this.cluster.ownersOf(map.id);
+    if (newest === undefined) return [`${map.name}: no owner`];
+    const { name, state, epoch, owner, writeQuorum, answer, reason, window, mirrors } = ownerStatus(
+      newest.state,
+    );
+    const mirrorLine = (mirror: MirrorStatus): string =>
+      `  ${mirror.node}: ${mirror.state}, prefix ${mirror.prefix}${mirror.reason === null ? "" : ` (${mirror.reason})`}`;
+    return [
+      `${name}: ${state}, epoch ${epoch}, owner ${owner}, write quorum ${writeQuorum}, answer ${answer}, ${window.count} in the window`,
+      ...(reason === null ? [] : [`  ${reason}`]),
+      ...mirrors.map(mirrorLine),
+    ];
+  }
+
+  private connect(volume: StoryVolume, id: string): Connection {
+    const { map, history } = volume;
+    const connection = new Connection({
+      id,
+      cluster: this.cluster,
+      history,
+      owner: this.ownerOf(volume),
+      keepsAnswered: map.answer === "durable",
+    });
+    volume.clients.set(id, connection);
+    return connection;
+  }
+}

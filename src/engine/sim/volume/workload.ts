@@ -1,0 +1,111 @@
+/**
+ * The clients of a seed run. They work on a few small regions, so that requests overlap often.
+ * Half of them move to a new owner at once. The others stay until their connection is closed.
+ */
+import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import type { Owner } from "../../volume/owner/owner.ts";
+import type { Range } from "../../volume/runs.ts";
+import { DATA, HOLE, type VolumeMap, ZERO } from "../../wire/volume-messages.ts";
+import type { VolumeCluster } from "./cluster.ts";
+import { BLOCK_SECTORS, Connection, type IoRequest, sectorsOf } from "./connection.ts";
+import { History } from "./history.ts";
+
+const CLIENTS = 4;
+const OPEN_MAX = 8;
+/** A run must fit in one journal segment of a seed. */
+const WRITE_BLOCKS_MAX = 12;
+
+export type WorkloadOptions = {
+  readonly cluster: VolumeCluster;
+  readonly dice: Prng;
+  readonly map: VolumeMap;
+  readonly regions: readonly Range[];
+  readonly keepsAnswered: boolean;
+};
+
+export class Workload {
+  readonly regions: readonly Range[];
+  private readonly options: WorkloadOptions;
+  private readonly history: History;
+  private readonly clients: (Connection | undefined)[] = [];
+  /** In percent of all requests. */
+  private readonly flushShare: number;
+  private connectionCount = 0;
+  private lastValue = 0;
+
+  constructor(options: WorkloadOptions) {
+    const { world } = options.cluster;
+    this.options = options;
+    this.regions = options.regions;
+    this.history = new History((invariant) =>
+      world.violations.push({ invariant, at: world.eventCount }),
+    );
+    this.flushShare = nextOf(options.dice, [3, 10, 25]);
+  }
+
+  /** Requests that a living connection still waits for. */
+  get openCount(): number {
+    return this.clients.reduce(
+      (sum, each) => sum + (each?.isAlive === true ? each.open.size : 0),
+      0,
+    );
+  }
+
+  connect(owner: Owner): Connection {
+    const { cluster, keepsAnswered } = this.options;
+    const id = String(++this.connectionCount);
+    return new Connection({ id, cluster, history: this.history, owner, keepsAnswered });
+  }
+
+  /** One client sends a few requests, or disconnects. */
+  act(): void {
+    const { cluster, dice, map } = this.options;
+    const slot = nextBelow(dice, CLIENTS);
+    const before = this.clients[slot];
+    const newest = cluster.activeOwner(map.id);
+    const movesOn = slot < CLIENTS / 2 && (newest?.state.epoch ?? 0) > (before?.epoch ?? 0);
+    if (before?.isAlive !== true || movesOn) {
+      if (before?.isAlive === true) cluster.act(before.node, () => before.close());
+      this.clients[slot] = newest && this.connect(newest);
+    }
+    const client = this.clients[slot];
+    if (client === undefined) {
+      cluster.wake(nextOf(dice, cluster.nodeIds), map);
+      return;
+    }
+    if (nextChance(dice, 0.02)) cluster.act(client.node, () => client.close());
+    for (let left = nextOf(dice, [1, 1, 2, 4]); left > 0 && client.open.size < OPEN_MAX; left--)
+      client.submit(this.draw());
+  }
+
+  drawRange(blocksMax: number): Range {
+    const { dice } = this.options;
+    const region = nextOf(dice, this.regions);
+    const count = 1 + nextBelow(dice, Math.min(region.count, nextOf(dice, [1, 3, blocksMax])));
+    return { first: region.first + nextBelow(dice, region.count - count + 1), count };
+  }
+
+  /** A write of a value that no other write has. */
+  writeOf(range: Range): Extract<IoRequest, { kind: "write" }> {
+    const sectors = sectorsOf(range);
+    return { kind: "write", content: DATA, sectors, value: ++this.lastValue, isFua: false };
+  }
+
+  private draw(): IoRequest {
+    const { dice } = this.options;
+    if (nextBelow(dice, 100) < this.flushShare) return { kind: "flush" };
+    const roll = nextBelow(dice, 100);
+    if (roll < 35) return { kind: "read", range: this.drawRange(32) };
+    if (roll < 40) return { kind: "extents", range: this.drawRange(32) };
+    const isFua = nextBelow(dice, 200) < this.flushShare;
+    if (roll < 48) {
+      const sectors = sectorsOf(this.drawRange(32));
+      return { kind: "write", content: nextOf(dice, [ZERO, HOLE]), sectors, value: 0, isFua };
+    }
+    const write = { ...this.writeOf(this.drawRange(WRITE_BLOCKS_MAX)), isFua };
+    if (roll < 88) return write;
+    const from = write.sectors.from + nextBelow(dice, BLOCK_SECTORS);
+    const to = Math.max(from + 1, write.sectors.to - nextBelow(dice, BLOCK_SECTORS));
+    return { ...write, sectors: { from, to } };
+  }
+}

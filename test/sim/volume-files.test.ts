@@ -1,0 +1,59 @@
+/** The simulated block files: what a power cut may lose, and what it must keep. */
+import { expect, test } from "bun:test";
+import { prng } from "../../src/engine/base/prng.ts";
+import { SECTOR_BYTES, SimFiles } from "../../src/engine/sim/volume/files.ts";
+
+const filled = (byte: number, length = 16_384): Uint8Array => new Uint8Array(length).fill(byte);
+
+/** Files whose syncs end when `finish` is called. */
+function newFiles(): { files: SimFiles; finish: () => void } {
+  const files = new SimFiles();
+  const running: (() => void)[] = [];
+  files.afterSync = (work) => void running.push(work);
+  return { files, finish: () => running.shift()?.() };
+}
+
+function contentOf(files: SimFiles, file: string): Uint8Array {
+  const content = new Uint8Array(files.size(file));
+  files.read(file, 0, content, 0, content.length);
+  return content;
+}
+
+test("a sync covers what was written before it started, and nothing later", () => {
+  const { files, finish } = newFiles();
+  files.write("v/f", 0, filled(1));
+  files.sync("v/f", () => {});
+  files.write("v/f", 0, filled(2));
+  files.write("v/g", 0, filled(3));
+  finish();
+  expect(contentOf(files, "v/f")).toEqual(filled(2));
+  files.cutPower("none", prng(1));
+  expect(files.list("v")).toEqual(["f"]);
+  expect(contentOf(files, "v/f")).toEqual(filled(1));
+});
+
+test("a torn write keeps whole sectors, and may keep a later one without an earlier one", () => {
+  const outcomes = Array.from({ length: 20 }, (_, seed) => {
+    const { files, finish } = newFiles();
+    files.write("v/f", 0, filled(1));
+    files.sync("v/f", () => {});
+    finish();
+    files.write("v/f", 0, filled(2));
+    files.cutPower("torn", prng(seed));
+    const content = contentOf(files, "v/f");
+    expect(content.every((byte, at) => byte === content[at - (at % SECTOR_BYTES)])).toBe(true);
+    return content.filter((_, at) => at % SECTOR_BYTES === 0).join("");
+  });
+  expect(outcomes.some((sectors) => sectors.includes("121"))).toBe(true);
+});
+
+test("a full disk refuses new pages, and takes writes into allocated space", () => {
+  const { files } = newFiles();
+  files.allocate("v/journal", 16_384);
+  files.leaveFree(4_096);
+  expect(files.write("v/journal", 0, filled(1))).toBe(true);
+  expect(files.write("v/extent", 0, filled(1))).toBe(false);
+  expect(files.size("v/extent")).toBe(4_096);
+  files.leaveFree(null);
+  expect(files.write("v/extent", 0, filled(1))).toBe(true);
+});
