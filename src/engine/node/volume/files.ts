@@ -7,6 +7,7 @@ import { FFIType } from "bun:ffi";
 import {
   closeSync,
   constants,
+  existsSync,
   fdatasync,
   mkdirSync,
   openSync,
@@ -161,10 +162,14 @@ export class VolumeFiles implements BlockFiles {
     });
   }
 
+  /** `volumes/` may be a disk of its own. */
   freeBytes(): number {
     const nowMs = performance.now();
     if (nowMs - this.free.atMs >= FREE_MS)
-      this.free = { bytes: roomBytesOf(this.nodeDir), atMs: nowMs };
+      this.free = {
+        bytes: roomBytesOf(existsSync(this.root) ? this.root : this.nodeDir),
+        atMs: nowMs,
+      };
     return this.free.bytes;
   }
 
