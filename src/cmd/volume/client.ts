@@ -45,9 +45,17 @@ export class VolumeClient {
     return (await askInTurn(this.cluster, {
       timeoutMs: this.timeoutMs,
       tryNext: TRY_NEXT,
-      ask,
+      ask: (node, leftMs) =>
+        ask(node, leftMs).catch((error) => Promise.reject(ofRelease(node, error))),
     })) as T;
   }
+}
+
+/** A node of an older release answers with the list of its routes. Another node may be newer. */
+function ofRelease({ id }: ClientNode, error: unknown): unknown {
+  return error instanceof EngineError && /^\/volumes\S*: there are \/health/.test(error.message)
+    ? new EngineError("UNAVAILABLE", `${id} runs a release without volumes`, { cause: error })
+    : error;
 }
 
 /** Throws NOT_FOUND for a name that no volume can have. */
