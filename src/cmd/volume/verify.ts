@@ -140,7 +140,7 @@ export const volumeDiff = command({
     { name: "right", means: "another one" },
   ],
   options: [deepOption],
-  errors: ["NOT_FOUND", "VOLUME_SUSPENDED", "UNAVAILABLE"],
+  errors: ["BAD_OPTION", "NOT_FOUND", "VOLUME_SUSPENDED", "UNAVAILABLE"],
   examples: ["cairn volume diff vol0 a c"],
   async run(ctx) {
     const { name, left, right } = ctx.args;

@@ -231,7 +231,7 @@ const recover = command({
       means: "confirm that flushed writes may be lost (required)",
     },
   ],
-  errors: ["NOT_FOUND", "NOT_ALLOWED", "NEEDS_ANSWER", "VOLUME_SOURCE_MISSING"],
+  errors: ["NOT_FOUND", "VOLUME_NOT_SUSPENDED", "NEEDS_ANSWER", "VOLUME_SOURCE_MISSING"],
   examples: ["cairn volume recover vol0 --accept-loss --yes"],
   async run(ctx) {
     const { name } = ctx.args;
@@ -239,7 +239,7 @@ const recover = command({
     const before = await client.status(name);
     if (before.state !== "suspended")
       throw new EngineError(
-        "NOT_ALLOWED",
+        "VOLUME_NOT_SUSPENDED",
         `${name} is ${before.state}, not suspended, so there is nothing to recover`,
       );
     if (!ctx.options["accept-loss"])

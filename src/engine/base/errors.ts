@@ -240,6 +240,13 @@ export const errorTable = {
     "another instance of the same step is running",
     "wait for it, or pass --wait",
   ),
+  VOLUME_NOT_SUSPENDED: row(
+    5,
+    409,
+    false,
+    "the volume is serving, so there is nothing to recover",
+    "a stale mirror is resynced when its node returns; see `cairn volume status`",
+  ),
   VOLUME_EXISTS: row(
     5,
     409,

@@ -30,7 +30,7 @@ const TXNS_SHOWN_MAX = 4_096;
 const COUNT_MS = 500;
 const SETTLE_MS = 1_000;
 
-/** Throws NOT_FOUND, UNAVAILABLE, VOLUME_SUSPENDED. */
+/** Throws BAD_OPTION, NOT_FOUND, UNAVAILABLE, VOLUME_SUSPENDED. */
 export function* runCommand(owner: Owner, command: OwnerCommand): Task<object> {
   const { state } = owner;
   switch (command.kind) {
@@ -78,6 +78,8 @@ function* compare(
     command.first * BLOCK_BYTES >= map.sizeBytes
   )
     throw new EngineError("BAD_OPTION", `block ${command.first} is outside ${map.name}`);
+  if (command.mirrors !== null && new Set(command.mirrors).size < 2)
+    throw new EngineError("BAD_OPTION", "a comparison needs two different mirrors");
   const peers =
     command.mirrors?.map((node) => mirrorNamed(state, node)) ??
     state.peers.filter((peer) => peer.isReadable);

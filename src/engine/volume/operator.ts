@@ -121,7 +121,7 @@ export function* recoverVolume(
   const untilMs = host.nowMs() + timeoutMs;
   if ((yield* volumeStatus(node, name, timeoutMs / 2)).state !== "suspended")
     throw new EngineError(
-      "NOT_ALLOWED",
+      "VOLUME_NOT_SUSPENDED",
       `${name} is not suspended, so there is nothing to recover`,
     );
   const { id, epoch } = yield* findMap(node, name);
