@@ -1,0 +1,65 @@
+/**
+ * `fixtures/formats/volume-v1/` is the folder of a mirror as a stopped node left it. Six blocks were
+ * written, one of them zeroed, and all checkpointed; three more writes and a trim are in the journal.
+ */
+import { expect, test } from "bun:test";
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { basename, join } from "node:path";
+import { VolumeFiles } from "../../src/engine/node/volume/files.ts";
+import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
+import { extentsOf } from "../../src/engine/volume/mirror/queries.ts";
+import { prefixOf, readState } from "../../src/engine/volume/mirror/state-file.ts";
+import { type BlockStore, openStore } from "../../src/engine/volume/mirror/store.ts";
+import { Tasks } from "../../src/engine/volume/task.ts";
+import { DATA, HOLE, ZERO } from "../../src/engine/wire/volume-messages.ts";
+import { BLOCK } from "./raw-nbd.ts";
+
+const FIXTURE = join(import.meta.dir, "../../fixtures/formats/volume-v1");
+const SECOND_EXTENT = 262_144;
+const WRITTEN = {
+  checkpointed: [0, 3, SECOND_EXTENT],
+  journalled: [1, 6, SECOND_EXTENT + 1],
+};
+
+function blockOf(store: BlockStore, block: number): Buffer {
+  const bytes = Buffer.alloc(BLOCK, 1);
+  expect(store.read(block, 1, bytes, 0)).toBeNull();
+  return bytes;
+}
+
+test("a mirror of format 1 opens with its checkpointed and its journalled blocks", async () => {
+  await using undo = new AsyncDisposableStack();
+  const dir = await mkdtemp(join(tmpdir(), "cairn-format-"));
+  undo.defer(() => rm(dir, { recursive: true }));
+  mkdirSync(join(dir, "volumes/disk"), { recursive: true });
+  for (const name of readdirSync(FIXTURE))
+    writeFileSync(
+      join(dir, "volumes/disk", basename(name, ".gz")),
+      Bun.gunzipSync(readFileSync(join(FIXTURE, name))),
+    );
+  const opened = Promise.withResolvers<{ store: BlockStore; isDamaged: boolean }>();
+  const files = new VolumeFiles(dir, opened.reject);
+  undo.defer(() => files.close());
+  const host: Pick<VolumeHost, "files" | "limits" | "after" | "mark"> = {
+    files,
+    limits: VOLUME_LIMITS,
+    after: (ms, _, work) => void setTimeout(work, ms),
+    mark: (_, text) => opened.reject(new Error(text)),
+  };
+  const { volume: id, sizeBytes } = readState(files, "disk")!;
+  new Tasks().run(openStore(host as VolumeHost, { id, name: "disk", sizeBytes }), opened.resolve);
+  const { store, isDamaged } = await opened.promise;
+
+  expect([isDamaged, sizeBytes]).toEqual([false, 2 ** 30 + 2 ** 20]);
+  expect(prefixOf(store.state.position)).toEqual({ epoch: 1, seq: 7 });
+  expect(prefixOf(store.position)).toEqual({ epoch: 1, seq: 11 });
+  for (const [how, blocks] of Object.entries(WRITTEN))
+    for (const block of blocks)
+      expect(blockOf(store, block)).toEqual(Buffer.alloc(BLOCK, `${how} ${block};`));
+  for (const block of [2, 4, 5]) expect(blockOf(store, block)).toEqual(Buffer.alloc(BLOCK));
+  expect(extentsOf(store, { first: 1, count: 6 }).map(({ kind }) => kind)).toEqual([
+    ...[DATA, HOLE, DATA, ZERO, HOLE, DATA],
+  ]);
+});
