@@ -129,6 +129,18 @@ export class VolumeCluster implements AsyncDisposable {
     return this.whole(name, on[0]);
   }
 
+  async deleteAll(): Promise<void> {
+    const url = `${this.admin("a")}/volumes`;
+    await eventually(
+      async () => {
+        const { volumes } = (await (await fetch(url)).json()) as { volumes: VolumeStatus[] };
+        for (const { name } of volumes) await fetch(`${url}/${name}`, { method: "DELETE" });
+        return volumes.length;
+      },
+      (count) => count === 0,
+    );
+  }
+
   async status(name: string, via = "a"): Promise<VolumeStatus> {
     return (await (await fetch(`${this.admin(via)}/volumes/${name}`)).json()) as VolumeStatus;
   }
