@@ -113,7 +113,6 @@ export class VolumeFiles implements BlockFiles {
   }
 
   sync(file: string, done: () => void): void {
-    const opened = this.orMissing(file, null, () => this.fileOf(file, false));
     const fail = (cause: unknown): void =>
       this.halt(
         new EngineError(
@@ -122,7 +121,13 @@ export class VolumeFiles implements BlockFiles {
           { cause },
         ),
       );
-    if (opened === null) throw this.failure(file, "it was removed while the node ran");
+    let opened: OpenFile;
+    try {
+      opened = this.fileOf(file, false);
+    } catch (cause) {
+      fail(cause);
+      return;
+    }
     const named = this.syncFolder(dirname(file));
     opened.syncs++;
     fdatasync(opened.fd, (error) => {

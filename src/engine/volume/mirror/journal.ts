@@ -166,6 +166,11 @@ export class Journal {
     return spare !== undefined;
   }
 
+  /** Starts no further sync: the files may be removed now. */
+  close(): void {
+    this.waiting = [];
+  }
+
   fileOf(offset: number): string {
     const segment = this.segmentOf(offset);
     if (this.named.segment !== segment)

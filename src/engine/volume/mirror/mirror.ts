@@ -111,6 +111,7 @@ export class Mirror {
 
   close(): void {
     this.tasks.stop();
+    this.open?.store.journal.close();
     this.open = null;
     this.attachment = null;
     this.isAnswering = false;

@@ -4,11 +4,13 @@
  * since nothing after it was acked as durable. Any other bad record is damage, and nothing is cut.
  * Damaged data fails its block checksum when it is read. A damaged header is reported.
  */
+
 import { crc32 } from "node:zlib";
+import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { mutant } from "../../base/mutant.ts";
 import { SUM_BYTES } from "../../wire/volume-messages.ts";
-import type { VolumeHost } from "../host.ts";
+import type { BlockFiles, VolumeHost } from "../host.ts";
 import { sumsMatch } from "../runs.ts";
 import { sleep, type Task, until } from "../task.ts";
 import { segmentFile, segmentsIn } from "./journal.ts";
@@ -49,18 +51,13 @@ export function* replay(
   const { segmentBytes, replayFrom } = state;
   const firstSegment = Math.floor(replayFrom / segmentBytes);
   const segments = segmentsIn(files, folder).filter((segment) => segment >= firstSegment);
-  const buffer = new RecordBuffer(segmentBytes);
   let isDamaged = segments[0] !== firstSegment;
   let expected = replayFrom;
   let synced = replayFrom;
   /** Records that no later record has called durable so far. */
   let unsure: Found[] = [];
   for (const segment of segments) {
-    const file = segmentFile(folder, segment);
-    const length = files.read(file, 0, buffer.bytes, 0, segmentBytes);
-    if (length < 0) throw new EngineError("STORE_CORRUPT", `cannot read ${file}`);
-    buffer.bytes.fill(0, length);
-    for (const found of recordsIn(buffer, segment * segmentBytes, state)) {
+    for (const found of recordsIn(files, segmentFile(folder, segment), segment, state)) {
       if (found.offset !== expected)
         unsure.push({ offset: expected, record: null, isWhole: false });
       unsure.push(found);
@@ -92,10 +89,15 @@ export function* replay(
 }
 
 function* recordsIn(
-  buffer: RecordBuffer,
-  base: number,
-  { salt, replayFrom, volume }: MirrorState,
+  files: BlockFiles,
+  file: string,
+  segment: number,
+  { salt, replayFrom, volume, segmentBytes }: MirrorState,
 ): Generator<Found & { record: Replayed }> {
+  const buffer = new RecordBuffer(segmentBytes);
+  const base = segment * segmentBytes;
+  if (files.read(file, 0, buffer.bytes, 0, segmentBytes) < 0)
+    throw new EngineError("STORE_CORRUPT", `cannot read ${file}`);
   for (let at = Math.max(0, replayFrom - base); at >= 0; ) {
     const offset = base + at;
     const header = buffer.get(at, salt, offset);
@@ -110,9 +112,10 @@ function* recordsIn(
       : sumsMatch(volume, { ...header, body: whole });
     const body = isPosition ? whole.slice() : whole.slice(0, header.count * SUM_BYTES);
     yield { offset, record: { ...header, offset, body }, isWhole };
-    if (header.type === END) return;
+    if (header.type === END) break;
     at += recordBytes(header.bodyBytes);
   }
+  letGo(buffer.bytes); // a node may open hundreds of mirrors at once
 }
 
 /** Erases the records after the cut, which would otherwise reappear behind new ones. */

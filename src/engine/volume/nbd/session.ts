@@ -45,7 +45,8 @@ const OPEN_REQUESTS_MAX = 128;
 const UNREAD_BYTES_MAX = 1_024 * 1_024;
 const READING_BYTES_MAX = 2 * 1_024 * 1_024;
 /** Other connections and Paxos get their turn after this much work, counted in bytes. */
-const TURN_BYTES = 2 * 1_024 * 1_024;
+const TURN_BYTES = 1_024 * 1_024;
+const REQUEST_COST_BYTES = 1_024;
 const READ_BLOCKS_MAX = 64;
 
 export type SessionOptions = {
@@ -119,6 +120,7 @@ export class Session implements Client {
     this.isPlanned = true;
     this.options.host.after(0, "nbd", () => {
       this.isPlanned = false;
+      this.turnBytes = 0;
       this.pump();
     });
   }
@@ -126,7 +128,6 @@ export class Session implements Client {
   private pump(): void {
     if (this.isPumping || this.phase === "closed") return;
     this.isPumping = true;
-    this.turnBytes = 0;
     while (this.phase === "open" && !this.isWaiting && this.turnBytes < TURN_BYTES && this.step());
     const wasBlocked = this.output.waitingBytes > UNREAD_BYTES_MAX;
     this.output.flush();
@@ -178,7 +179,7 @@ export class Session implements Client {
       return null;
     input.take(REQUEST_BYTES, header, 0);
     const request = parseRequest(header);
-    this.turnBytes += BLOCK_BYTES;
+    this.turnBytes += REQUEST_COST_BYTES;
     if (
       readU32be(header, 0) !== REQUEST_MAGIC ||
       (request.type === COMMAND.write && request.length > 2 * PAYLOAD_BYTES_MAX)
