@@ -52,7 +52,7 @@ export class MemoryServer {
     });
     this.transport = {
       write: (bytes) =>
-        this.unread === null ? this.client.receive(bytes) : this.unread.push(bytes),
+        this.unread === null ? this.client.receive(bytes.slice()) : this.unread.push(bytes.slice()),
       unsentBytes: () => this.unreadBytes,
       setReading: (isOn) => {
         this.isReading = isOn;
