@@ -143,9 +143,12 @@ export class VolumeNode {
         this.owners.get(message.volume)?.receive(from, message);
         return;
       case "volume.poll": {
+        // An owner that is still looking for its source would fare no worse than the one who asks.
+        const owner = this.owners.get(message.volume)?.state;
         const hearsOwner =
-          this.owners.get(message.volume)?.state.hasLease() ??
-          this.watches.get(message.volume)?.hearsOwner();
+          owner === undefined
+            ? this.watches.get(message.volume)?.hearsOwner()
+            : owner.phase === "attaching" || owner.hasLease();
         if (hearsOwner === undefined) this.refresh();
         this.host.send(from, {
           kind: "volume.polled",

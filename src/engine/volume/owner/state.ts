@@ -84,6 +84,7 @@ export class OwnerState {
     this.peers = map.mirrors.map(({ node, isClean, prefix, reason }) => {
       const peer = this.peerOf(node) ?? new Peer(node as NodeId, this.host.random(), prefix);
       if (peer.isClean !== isClean || !isClean) peer.reason = reason;
+      if (peer.isClean && !isClean) peer.prefix = prefix;
       peer.isClean = isClean;
       peer.isLeaving = false;
       peer.isJoining = false;
