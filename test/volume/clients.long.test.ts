@@ -102,6 +102,18 @@ describe.each(["the owner", "another node"])("through %s", (way) => {
     await allGone();
   });
 
+  test("a client that sends DISC and closes its side gets all its answers", async () => {
+    using client = await cluster.attach(await node(), "disk");
+    const data = randomBytes(MIB);
+    const writes = [0, 1, 2, 3].map((at) => client.write(at * MIB, data, FLAG.fua));
+    const read = client.read(16 * MIB, 16 * MIB);
+    client.wire.write(requestHeader({ type: CMD.disconnect }, 1n));
+    client.wire.endWriting?.();
+    await Promise.all([...writes, client.closed]);
+    expect(await read).toHaveLength(16 * MIB);
+    await allGone();
+  });
+
   test("clients that vanish in the middle of their requests leave nothing behind", async () => {
     const id = await node();
     const offset = 12 * MIB;

@@ -44,6 +44,8 @@ export type Wire = {
   write(bytes: Uint8Array): void;
   setReading(isOn: boolean): void;
   destroy(): void;
+  /** Closes only the direction to the server. */
+  endWriting?(): void;
 };
 export type OptionReply = { readonly type: number; readonly data: Buffer };
 export type Ask = {
@@ -113,6 +115,7 @@ export class RawNbd implements Disposable {
       write: (bytes) => void socket.write(bytes),
       setReading: (isOn) => void (isOn ? socket.resume() : socket.pause()),
       destroy: () => void socket.destroy(),
+      endWriting: () => void socket.end(),
     });
     socket.on("data", (chunk: Buffer) => client.receive(chunk));
     socket.on("error", () => {}); // "close" follows

@@ -2,10 +2,15 @@
  * The socket of one NBD client. It keeps what the kernel does not take at once, and passes input to
  * whatever serves the client now: the handshake, a session or a relay. Hot path.
  */
+import { concatBytes } from "../../base/bytes.ts";
 import type { Transport } from "../../volume/nbd/output.ts";
+import { REQUEST_BYTES } from "../../volume/nbd/protocol.ts";
+import { isDisconnect } from "../../volume/nbd/request.ts";
 
 /** A client that is being closed has this long to read its last replies. */
 const LINGER_MS = 2_000;
+/** A client that has sent DISC and closed its side gets its open requests answered for this long. */
+const HALF_CLOSED_MS = 60_000;
 
 export type Served = {
   push(chunk: Uint8Array): void;
@@ -23,6 +28,8 @@ export class ClientSocket implements Transport {
   private readonly queue: Uint8Array[] = [];
   private queuedBytes = 0;
   private linger: Timer | undefined;
+  /** Ends with the last bytes that arrived. */
+  private tail: Uint8Array = new Uint8Array(0);
 
   constructor(socket: Bun.Socket<unknown>) {
     this.socket = socket;
@@ -50,13 +57,28 @@ export class ClientSocket implements Transport {
   close(): void {
     if (this.isClosing) return;
     this.isClosing = true;
+    clearTimeout(this.linger);
     this.linger = setTimeout(() => this.socket.terminate(), LINGER_MS);
     this.socket.resume(); // unread input would turn the close into a reset, which loses replies
     if (this.queue.length === 0) this.socket.end();
   }
 
   onData(chunk: Uint8Array): void {
+    this.tail =
+      chunk.length >= REQUEST_BYTES
+        ? chunk
+        : concatBytes(this.tail.subarray(-REQUEST_BYTES), chunk);
     if (!this.isClosing) this.served.push(chunk);
+  }
+
+  /** The client sends no more. After DISC it may still wait for replies, as libnbd does. */
+  onEnd(): void {
+    if (isDisconnect(this.tail.subarray(-REQUEST_BYTES)))
+      this.linger ??= setTimeout(() => this.close(), HALF_CLOSED_MS);
+    else {
+      this.served.close();
+      this.close();
+    }
   }
 
   onDrain(): void {

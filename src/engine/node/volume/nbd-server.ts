@@ -33,13 +33,19 @@ export class NbdServer {
       open: (opened) => this.accept(opened),
       data: ({ data }, chunk: Uint8Array) => data?.onData(chunk),
       drain: ({ data }) => data?.onDrain(),
+      end: ({ data }) => data?.onEnd(),
       close: ({ data }) => this.forget(data),
       error: (_, error) => {
         throw error; // ours: a connection's own errors close it
       },
     } satisfies Bun.SocketHandler<ClientSocket | null, "uint8array">;
     try {
-      this.listener = Bun.listen<ClientSocket | null>({ hostname: at.host, port: at.port, socket });
+      this.listener = Bun.listen<ClientSocket | null>({
+        hostname: at.host,
+        port: at.port,
+        allowHalfOpen: true,
+        socket,
+      });
     } catch (cause) {
       throw listenError(at, cause);
     }

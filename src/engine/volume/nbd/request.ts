@@ -9,6 +9,8 @@ import {
   type Cookie,
   type Errno,
   PAYLOAD_BYTES_MAX,
+  REQUEST_BYTES,
+  REQUEST_MAGIC,
   readU16be,
 } from "./protocol.ts";
 
@@ -41,6 +43,11 @@ export function parseRequest(header: Uint8Array): NbdRequest {
     error: null,
   };
 }
+
+export const isDisconnect = (header: Uint8Array): boolean =>
+  header.length === REQUEST_BYTES &&
+  readU32be(header, 0) === REQUEST_MAGIC &&
+  readU16be(header, 6) === COMMAND.disconnect;
 
 const { fua, noHole, dontFragment, reqOne, fastZero } = COMMAND_FLAG;
 /** By command. The protocol lets a client set FUA on any of them. */
