@@ -103,7 +103,7 @@ export class Exports {
     }
     return node.isStopping
       ? "this node is stopping"
-      : `${name} is suspended; \`cairn volume status ${name}\` says why`;
+      : `${name} is suspended, or its owner takes no more clients; see \`cairn volume status ${name}\``;
   }
 
   /** Serves a client that another node relays. Closes the link if this node is not the owner. */
