@@ -274,3 +274,22 @@ test("a refused request is answered without 100 Continue", async () => {
   const { status, text } = await raw({ method: "PUT", path: "/no-such-bucket/k", headers });
   expect([status, text.includes("100 Continue")]).toEqual([404, false]);
 });
+
+test("DeleteObjects of versions whose rows together exceed one proposal", async () => {
+  const bucket = { Bucket: "large-rows" };
+  await a.createBucket(bucket);
+  await a.putBucketVersioning({ ...bucket, VersioningConfiguration: { Status: "Enabled" } });
+  const Objects = Array.from({ length: 700 }, (_, at) => ({ Key: `${at}`.padEnd(1_000, "k") }));
+  const headers = {
+    "cache-control": "c".repeat(8_000),
+    "x-amz-tagging": Array.from({ length: 10 }, (_, at) => `${at}=${"v".repeat(256)}`).join("&"),
+  };
+  await Promise.all(
+    Objects.map(({ Key }) => raw({ method: "PUT", path: `/large-rows/${Key}`, headers })),
+  );
+  const { Deleted } = await b.deleteObjects({ ...bucket, Delete: { Objects } });
+  expect(Deleted?.map(({ Key }) => ({ Key }))).toEqual(Objects);
+  expect((await c.listObjectsV2(bucket)).KeyCount).toBe(0);
+  const { Versions, DeleteMarkers } = await c.listObjectVersions({ ...bucket, Prefix: "699" });
+  expect([Versions?.length, DeleteMarkers?.length]).toEqual([1, 1]);
+});

@@ -44,6 +44,8 @@ export const after = (key: Uint8Array): Uint8Array => concatBytes(key, ZERO);
 export class Rows {
   /** The Paxos version that is read, or being proposed. */
   readonly version: number;
+  /** Of the keys and values that were written. */
+  writtenBytes = 0;
   private readonly written = emptyLayer();
   private readonly view: View;
 
@@ -101,6 +103,7 @@ export class Rows {
   }
 
   private write(op: Op): void {
+    this.writtenBytes += op.key.length + (op.op === "put" ? op.value.length : 0);
     lay(this.written, this.version, [op]);
   }
 

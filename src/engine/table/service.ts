@@ -35,6 +35,11 @@ type InBucket = Extract<TableCommand, { bucketId: number; bucket: string }>;
 const WRITES = [prefixes.bucket];
 /** The history of this service is not read, so it keeps only each row's kind. */
 const NAME_BYTES = 7;
+/**
+ * A delete in a versioned bucket rewrites a whole row for each key, so one command could exceed the
+ * size of a proposal. It stops after this many bytes, and answers only for the keys that it reached.
+ */
+const DELETE_BYTES_MAX = 4 * 1_024 * 1_024;
 
 export const tableService: Service = {
   name: "table",
@@ -158,13 +163,18 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
     }
     case "put":
       return putObject(change, bucket, command);
-    case "delete":
-      return {
-        items: command.items.map((item) => {
-          const result = deleteObject(change, bucket, item);
-          return { ...(result ?? NO_RESULT), error: result === null ? "PreconditionFailed" : "" };
-        }),
-      };
+    case "delete": {
+      const items: Done["items"][number][] = [];
+      for (const item of command.items) {
+        if (rows.writtenBytes >= DELETE_BYTES_MAX) break;
+        const result = deleteObject(change, bucket, item);
+        items.push({
+          ...(result ?? NO_RESULT),
+          error: result === null ? "PreconditionFailed" : "",
+        });
+      }
+      return { items };
+    }
     case "tag":
       return tagObject(change, bucket, command);
     case "begin":

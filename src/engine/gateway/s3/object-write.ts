@@ -2,9 +2,11 @@
  * PutObject, CopyObject, DeleteObject, DeleteObjects and object tagging. Conditions on a write travel
  * with its command and are evaluated by the master. A copy reads the source and writes new chunks.
  */
+import { NO_RESULT } from "../../table/change.ts";
 import { type Deletion, deletionOf } from "../../table/commands.ts";
 import { promised } from "../../table/data/task.ts";
 import { type Attributes, type Pairs, versionIdOf } from "../../table/schema.ts";
+import type { Done } from "../../table/service.ts";
 import { DELETE_COUNT_MAX } from "../../wire/table-messages.ts";
 import {
   attributesIn,
@@ -16,7 +18,7 @@ import {
 } from "./attributes.ts";
 import { BODY_BYTES_MAX, bucketIn, type Call, LONG_XML_BYTES_MAX } from "./call.ts";
 import { type Algorithm, checksumHeaders, parseAlgorithm, typeOf } from "./checksums.ts";
-import { refusalOf, S3Error } from "./errors.ts";
+import { asS3Error, refusalOf, S3Error } from "./errors.ts";
 import {
   checksumXml,
   checkVersionId,
@@ -185,7 +187,24 @@ function deletionIn(call: Call, object: XmlElement): Deletion | S3Error {
   }
 }
 
-/** Each key is authorised on its own. All that are allowed are deleted by one command. */
+/** One result for each item. The master may stop early, and is then sent the rest. */
+async function deleteAll(call: Call, items: readonly Deletion[]): Promise<Done["items"]> {
+  const results: Done["items"][number][] = [];
+  while (results.length < items.length) {
+    const rest = items.slice(results.length);
+    try {
+      results.push(...(await call.commit({ kind: "delete", ...call.inBucket, items: rest })).items);
+    } catch (thrown) {
+      // Once some keys are deleted, the request as a whole can no longer be refused.
+      const error = results.length === 0 ? undefined : asS3Error(thrown)?.code;
+      if (error === undefined) throw thrown;
+      results.push(...rest.map(() => ({ ...NO_RESULT, error })));
+    }
+  }
+  return results;
+}
+
+/** Each key is authorised on its own. */
 export async function deleteObjects(call: Call): Promise<S3Response> {
   const root = await call.xml("Delete", LONG_XML_BYTES_MAX);
   const objects = root.all("Object");
@@ -194,9 +213,7 @@ export async function deleteObjects(call: Call): Promise<S3Response> {
   const isQuiet = root.text("Quiet") === "true";
   const asked = objects.map((object) => ({ object, item: deletionIn(call, object) }));
   const items = asked.flatMap(({ item }) => (item instanceof S3Error ? [] : [item]));
-  const done =
-    items.length > 0 ? await call.commit({ kind: "delete", ...call.inBucket, items }) : null;
-  const results = (done?.items ?? []).values();
+  const results = (await deleteAll(call, items)).values();
   const lines = asked.map(({ object, item }) => {
     const named = leaf("Key", object.text("Key")) + leaf("VersionId", object.text("VersionId"));
     const result = item instanceof S3Error ? undefined : results.next().value;

@@ -104,9 +104,11 @@ function* expireVersions(
         dueDeletion(rows, bucketId, rules, entry, newer, ports.timeMs());
       return { items: page.entries.flatMap(due), next: page.next };
     });
-    if (items.length > 0) {
+    while (items.length > 0) {
       const done = yield* commit(ports, { kind: "delete", by: "", bucket: name, bucketId, items });
+      if (done.error !== "") return;
       report.versions += done.items.filter(({ error }) => error === "").length;
+      items.splice(0, done.items.length);
     }
     if (next === null) return;
     query = { ...fixed, marker: next.marker, stampMarker: next.entry?.head.stamp ?? null };
