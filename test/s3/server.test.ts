@@ -98,3 +98,13 @@ test("a slow download outlives the deadlines for heads, uploads and idle connect
   socket.resume();
   expect(bodyOf(await text).length).toBe(64 * PIECE_BYTES);
 });
+
+test("a header value loses its outer spaces and tabs, and no other byte", async () => {
+  await using server = await serve({}, async ({ headers }) => ({
+    status: 200,
+    headers: {},
+    body: Buffer.from(headers.get("x-amz-meta-word") ?? "", "latin1").toHex(),
+  }));
+  const request = GET.replace("host:", "x-amz-meta-word: \t voilà \t \r\nhost:");
+  expect(bodyOf(await untilClosed(server.open(request)))).toBe(Buffer.from("voilà").toHex());
+});

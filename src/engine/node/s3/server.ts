@@ -104,7 +104,8 @@ function requestOf(req: IncomingMessage, body: Body): S3Request {
   const headers = new Map<string, string>();
   const raw = req.rawHeaders;
   for (let at = 0; at < raw.length; at += 2) {
-    const [name, value] = [(raw[at] as string).toLowerCase(), (raw[at + 1] as string).trim()];
+    // The parser has removed outer spaces. `trim` would also remove 0xA0, the last byte of "à".
+    const [name, value] = [(raw[at] as string).toLowerCase(), raw[at + 1] as string];
     const before = headers.get(name);
     headers.set(name, before === undefined ? value : `${before},${value}`);
   }
