@@ -25,6 +25,7 @@ import {
 
 const PART_BYTES_MIN = 16 * 1_024 * 1_024;
 const PART_COUNT_MAX = 10_000;
+const SIGNAL_WAIT_MS = 10;
 
 export const versionOption = {
   name: "version-id",
@@ -46,8 +47,12 @@ function progressOf({ note }: Pick<Context, "note">, total: number | null): (don
     });
 }
 
-/** Always yields at least one part. */
-async function* partsOf(file: string, partBytes: number): AsyncGenerator<Uint8Array> {
+/** Yields at least one part. Throws instead of yielding the last one if `signal` is aborted. */
+async function* partsOf(
+  file: string,
+  partBytes: number,
+  signal: AbortSignal,
+): AsyncGenerator<Uint8Array> {
   let [held, length] = [[] as Uint8Array[], 0];
   try {
     const source =
@@ -63,6 +68,9 @@ async function* partsOf(file: string, partBytes: number): AsyncGenerator<Uint8Ar
   } catch (cause) {
     throw fileError(file, cause);
   }
+  // Ctrl-C also ends the writer of a pipe, and the end of its output may be seen before the signal.
+  if (file === "-") await Bun.sleep(SIGNAL_WAIT_MS);
+  signal.throwIfAborted();
   yield joinBytes(held);
 }
 
@@ -133,8 +141,9 @@ export const s3Put = command({
         ? null
         : await stat(file).catch((cause) => Promise.reject(fileError(file, cause)));
     const total = found?.isFile() ? found.size : null;
-    const parts = partsOf(file, Math.max(PART_BYTES_MIN, Math.ceil((total ?? 0) / PART_COUNT_MAX)));
     const { signal } = ctx;
+    const partBytes = Math.max(PART_BYTES_MIN, Math.ceil((total ?? 0) / PART_COUNT_MAX));
+    const parts = partsOf(file, partBytes, signal);
     const stop = (): void => void process.stdin.destroy();
     if (file === "-") signal.addEventListener("abort", stop, { once: true });
     try {
