@@ -232,3 +232,13 @@ test("lifecycle rules expire a current version, then the noncurrent ones, then t
     "kept",
   ]);
 });
+
+test("the expiry of a noncurrent version spares it if it has become current again", () => {
+  const master = new Master();
+  master.setVersioning("Enabled");
+  const [older, newer] = [master.put("k"), master.put("k")];
+  master.delete("k", newer.versionId);
+  const expiry = { ...deletionOf("k", older.versionId), ifStamp: older.stamp };
+  master.run({ kind: "delete", ...inBucket, items: [expiry] });
+  expect(listObjects(master.rows, WHOLE).entries).toHaveLength(1);
+});

@@ -153,6 +153,8 @@ export function deleteObject(change: Change, bucket: Bucket, item: Deletion): Re
   const { key, versionId } = item;
   const found = findVersion(rows, bucket, key, versionId);
   if (!mayDelete(item, found?.version)) return null;
+  // Expiry names only noncurrent versions. This one has become current again since the scan.
+  if (item.ifStamp !== null && versionId !== null && found?.isCurrent === true) return null;
   const isConditional = (item.ifMatch ?? item.ifSize ?? item.ifModifiedS) !== null;
   if (found === null && isConditional) return NO_RESULT;
   if (versionId === null && bucket.versioning !== "")
