@@ -56,7 +56,7 @@ export class DiskChunks implements ChunkFiles {
   private readonly temporary: string;
   /** Folders that are known to exist durably. */
   private readonly folders = new Map<string, Promise<void>>();
-  private space = { atMs: Number.NEGATIVE_INFINITY, bytes: 0 };
+  private space = { atMs: Number.NEGATIVE_INFINITY, bytes: 0, reusableBytes: 0 };
   private draftCount = 0;
 
   constructor(dir: string, disk: Disk, halt: (error: EngineError) => void) {
@@ -195,16 +195,25 @@ export class DiskChunks implements ChunkFiles {
   }
 
   private takeSpace(bytes: number): void {
+    if (!this.hasRoom(bytes)) throw new EngineError("CHUNK_FULL", "the disk is full");
+    this.space.bytes -= bytes;
+  }
+
+  private hasRoom(bytes: number): boolean {
     const nowMs = performance.now();
     if (nowMs - this.space.atMs >= SPACE_EVERY_MS) {
       const { blocks, bavail, bsize } = statfsSync(this.dir);
       const free = this.disk.freeBytes();
       const total = bavail > 0 ? (free / bavail) * blocks : blocks * bsize;
       const share = Math.max(RESERVE_BYTES.min, total * RESERVE_SHARE);
-      this.space = { atMs: nowMs, bytes: free - Math.min(share, RESERVE_BYTES.max) };
+      const reserve = Math.min(share, RESERVE_BYTES.max);
+      // The file of small chunks never shrinks, so its free pages count for them. They may be too
+      // scattered to use, so half of the reserve is kept in any case.
+      const pages = free < 2 * reserve ? (this.disk.environmentStat().small?.freeBytes ?? 0) : 0;
+      const reusableBytes = Math.min(pages, reserve / 2);
+      this.space = { atMs: nowMs, bytes: free - reserve, reusableBytes };
     }
-    if (this.space.bytes < bytes) throw new EngineError("CHUNK_FULL", "the disk is full");
-    this.space.bytes -= bytes;
+    return bytes <= this.space.bytes + (bytes <= SMALL_BYTES_MAX ? this.space.reusableBytes : 0);
   }
 
   private guarded(what: string, work: Promise<unknown>): Future<void> {
