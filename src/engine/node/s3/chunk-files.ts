@@ -167,6 +167,23 @@ export class DiskChunks implements ChunkFiles {
     return this.guarded("garbage", removeAll());
   }
 
+  hasRoom(bytes: number): boolean {
+    const nowMs = performance.now();
+    if (nowMs - this.space.atMs >= SPACE_EVERY_MS) {
+      const { blocks, bavail, bsize } = statfsSync(this.dir);
+      const free = this.disk.freeBytes();
+      const total = bavail > 0 ? (free / bavail) * blocks : blocks * bsize;
+      const share = Math.max(RESERVE_BYTES.min, total * RESERVE_SHARE);
+      const reserve = Math.min(share, RESERVE_BYTES.max);
+      // The file of small chunks never shrinks, so its free pages count for them. They may be too
+      // scattered to use, so half of the reserve is kept in any case.
+      const pages = free < 2 * reserve ? (this.disk.environmentStat().small?.freeBytes ?? 0) : 0;
+      const reusableBytes = Math.min(pages, reserve / 2);
+      this.space = { atMs: nowMs, bytes: free - reserve, reusableBytes };
+    }
+    return bytes <= this.space.bytes + (bytes <= SMALL_BYTES_MAX ? this.space.reusableBytes : 0);
+  }
+
   private small(id: ChunkId): Uint8Array | undefined {
     using snap = this.disk.snapshot();
     return unlessDamaged(() => snap.get("small", Uint8Array.fromHex(id)));
@@ -197,23 +214,6 @@ export class DiskChunks implements ChunkFiles {
   private takeSpace(bytes: number): void {
     if (!this.hasRoom(bytes)) throw new EngineError("CHUNK_FULL", "the disk is full");
     this.space.bytes -= bytes;
-  }
-
-  private hasRoom(bytes: number): boolean {
-    const nowMs = performance.now();
-    if (nowMs - this.space.atMs >= SPACE_EVERY_MS) {
-      const { blocks, bavail, bsize } = statfsSync(this.dir);
-      const free = this.disk.freeBytes();
-      const total = bavail > 0 ? (free / bavail) * blocks : blocks * bsize;
-      const share = Math.max(RESERVE_BYTES.min, total * RESERVE_SHARE);
-      const reserve = Math.min(share, RESERVE_BYTES.max);
-      // The file of small chunks never shrinks, so its free pages count for them. They may be too
-      // scattered to use, so half of the reserve is kept in any case.
-      const pages = free < 2 * reserve ? (this.disk.environmentStat().small?.freeBytes ?? 0) : 0;
-      const reusableBytes = Math.min(pages, reserve / 2);
-      this.space = { atMs: nowMs, bytes: free - reserve, reusableBytes };
-    }
-    return bytes <= this.space.bytes + (bytes <= SMALL_BYTES_MAX ? this.space.reusableBytes : 0);
   }
 
   private guarded(what: string, work: Promise<unknown>): Future<void> {

@@ -203,6 +203,7 @@ export class SimulatedNode implements Core<NodeRequest, Answer, Request, Answer>
         new Future<Uint8Array | null>().resolve(
           unlessDamaged(() => this.now.snap.get("small", blockKey(id, index))) ?? null,
         ),
+      hasRoom: () => !this.isFull(),
       bytesOf: (id) => {
         const key = Uint8Array.fromHex(id);
         const blocks =

@@ -16,6 +16,8 @@ export class Placement {
   private readonly ports: TablePorts;
   /** Stores that failed or were slow, with the time of the first failure. */
   private readonly downSinceMs = new Map<NodeId, number>();
+  /** Stores that answered their last probe, but have little or no room. */
+  private readonly crowded = new Set<NodeId>();
 
   constructor(ports: TablePorts) {
     this.ports = ports;
@@ -57,7 +59,7 @@ export class Placement {
       .members()
       .map((node) => ({
         node,
-        rank: (this.isDown(node) ? 2 : 0) + (node === master ? 1 : 0),
+        rank: (this.isDown(node) ? 4 : this.crowded.has(node) ? 2 : 0) + (node === master ? 1 : 0),
         score: Bun.hash.xxHash32(`${id}/${node}`),
       }))
       .sort((a, b) => a.rank - b.rank || a.score - b.score)
@@ -86,7 +88,10 @@ export class Placement {
 
   private *ping(node: NodeId): Task<void> {
     const answer = yield* this.ports.call(node, { kind: "chunk.ping" });
-    if (answer.kind === "chunk.ack") this.downSinceMs.delete(node);
+    const isCrowded = answer.kind === "refused" && answer.code === "CHUNK_FULL";
+    if (isCrowded) this.crowded.add(node);
+    else this.crowded.delete(node);
+    if (answer.kind === "chunk.ack" || isCrowded) this.downSinceMs.delete(node);
     else this.failed(node);
   }
 }

@@ -44,6 +44,8 @@ export type StagedChunk = {
 
 export type ChunkFiles = {
   stage(id: ChunkId): StagedChunk;
+  /** Whether a chunk with this many bytes on disk would fit now. */
+  hasRoom(bytes: number): boolean;
   /** Null if this node has no such block, or cannot read it. */
   read(id: ChunkId, index: number): Future<Uint8Array | null>;
   /** Bytes on disk; null if this node has no such chunk. */

@@ -191,6 +191,8 @@ export class Repairer {
 
   private *copy(chunk: Chunk): Task<void> {
     const { ports, placement } = this;
+    if (!ports.files.hasRoom(storedBytesOf(chunk.size, ports.settings.blockBytes)))
+      throw new EngineError("CHUNK_FULL", "the disk is full");
     // This node's own copy comes last: it may have the only intact version of some block.
     const others = placement.sources(chunk.holders.filter((node) => node !== ports.self));
     const sources = chunk.holders.includes(ports.self) ? [...others, ports.self] : others;

@@ -17,6 +17,8 @@ const STAGED_COUNT_MAX = 2_048;
 const STAGED_IDLE_MS = 300_000;
 /** Further reports are dropped; the next read or scrub finds those chunks again. */
 const SUSPECT_COUNT_MAX = 4_096;
+/** With less room than this, a store asks to be chosen last for new chunks. */
+const ROOMY_BYTES = 256 * 1_024 * 1_024;
 const ACK: Answer = { kind: "chunk.ack" };
 
 type Staging = { readonly file: StagedChunk; readonly written: Set<number>; activeMs: number };
@@ -50,7 +52,7 @@ export class ChunkStore {
           this.suspect(body.id);
           return ACK;
         case "chunk.ping":
-          return ACK;
+          return this.ports.files.hasRoom(ROOMY_BYTES) ? ACK : refused("CHUNK_FULL", "little room");
         default:
           return refused("NOT_ALLOWED", `a chunk store does not answer ${body.kind}`);
       }
