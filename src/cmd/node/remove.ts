@@ -14,6 +14,9 @@ import { membersNow, mustBeAsPlanned, namesOf } from "../client/members-now.ts";
 import { postCluster } from "../client/operate.ts";
 import { mirrorsText, volumesOn } from "../volume/held-volumes.ts";
 
+/** A hung node delays the plan by at most this long. */
+const STATUS_MS = 1_000;
+
 export const nodeRemove = command({
   name: "node remove",
   summary: "Permanently remove a member from a running cluster",
@@ -64,7 +67,13 @@ export const nodeRemove = command({
       volumes,
       "move to members without one, or stay stale until there is such a member",
     );
-    if (!(await ctx.confirm(planText(id, members, roles) + mirrors))) return;
+    const hasBuckets = (
+      await askNodes(others, "/s3/status", Math.min(ctx.timeoutMs, STATUS_MS))
+    ).some(({ value }) => Number(value?.["buckets"]) > 0);
+    const objects = hasBuckets
+      ? " S3 objects with no copy on another node are lost: run `cairn s3 scrub` first if a node was recently added, removed or down."
+      : "";
+    if (!(await ctx.confirm(planText(id, members, roles) + mirrors + objects))) return;
     await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
 
     const map = await postCluster(others, "/members/remove", { id }, ctx.timeoutMs).catch(
@@ -78,7 +87,7 @@ export const nodeRemove = command({
     for (const { dir } of others.nodes) if (dir !== null) await putClusterNode(dir, id, null); // the next `cairn up` does not start it
     await ctx.answer(
       { id, version: map["version"] },
-      `${id} is no longer a member; stop it if it is running. You can delete its directory`,
+      `${id} is no longer a member; stop it if it is running. You can delete its directory${hasBuckets ? " once `cairn s3 scrub` succeeds" : ""}`,
     );
   },
 });
