@@ -3,6 +3,7 @@
  * of Paxos, so no vote waits behind block data. Messages go one way. A node of an older release
  * closes the connection at its first frame, and so counts as unreachable. Hot path.
  */
+import { letGo } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type VolumeMessage, volumeMessages } from "../../wire/volume-messages.ts";
 import type { Channel } from "../link/channel.ts";
@@ -59,6 +60,7 @@ export class VolumeLinks {
       frame: (payload) => {
         const message = channel.attempt(() => volumeMessages.decode(payload));
         if (message !== null) this.hooks.receive(from, message);
+        if (message?.kind === "volume.write") letGo(payload); // its blocks are in the journal now
       },
       drained() {},
       closed: () => {
