@@ -4,6 +4,7 @@
  * node without the cluster secret fetches it from the other members.
  */
 import { setTimeout as sleep } from "node:timers/promises";
+import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import type { Health, Metric, Missing } from "../../gateway/admin.ts";
@@ -121,7 +122,12 @@ export class S3Host {
   /** A request of another member. */
   async request(body: Request): Promise<Answer> {
     if (this.table === null) return refused("NOT_READY", "the chunk store is not open");
-    if (body.kind !== "chunk.secret") return promised(this.table.answer(body));
+    if (body.kind !== "chunk.secret") {
+      const answer = await promised(this.table.answer(body));
+      // The block is on disk, and its frame was decrypted into a buffer of its own.
+      if (body.kind === "chunk.write" && answer.kind === "chunk.ack") letGo(body.block);
+      return answer;
+    }
     const { dir } = this.node;
     return { kind: "chunk.secret-is", secret: body.create ? keepSecret(dir) : readSecret(dir) };
   }
