@@ -159,6 +159,16 @@ test("NAME@MIRROR of a volume that was never used reads as zeros", async () => {
   expect(await cluster.content("a", "unused@b")).toEqual(Buffer.alloc(BLOCK));
 });
 
+test("a range that was never written is read as hole chunks, until it is written", async () => {
+  await cluster.create("sparse", 4 * MIB, "abc");
+  using client = await cluster.attach((await cluster.whole("sparse")).owner, "sparse");
+  const read = { type: CMD.read, offset: MIB, length: MIB };
+  expect(await client.ask(read)).toMatchObject({ error: 0, holeCount: 4 });
+  await client.write(2 * MIB - 1, Buffer.of(7));
+  const { data } = await client.ask(read);
+  expect(data.equals(Buffer.concat([Buffer.alloc(MIB - 1), Buffer.of(7)]))).toBe(true);
+});
+
 test("connections that never finish their handshake make way for a new client", async () => {
   {
     using idle = new DisposableStack();

@@ -60,6 +60,8 @@ export type Reply = {
   data: Buffer;
   /** The length of each data chunk of a structured reply. */
   chunks: number[];
+  /** How many of them were holes. */
+  holeCount: number;
   extents: [length: number, flags: number][];
 };
 type Open = { ask: Ask; reply: Reply; resolve(reply: Reply): void; reject(error: unknown): void };
@@ -203,7 +205,7 @@ export class RawNbd implements Disposable {
 
   ask(ask: Ask): Promise<Reply> {
     const { promise, resolve, reject } = Promise.withResolvers<Reply>();
-    const reply = { error: 0, data: Buffer.alloc(0), chunks: [], extents: [] };
+    const reply = { error: 0, data: Buffer.alloc(0), chunks: [], holeCount: 0, extents: [] };
     this.open.set(++this.cookie, { ask, reply, resolve, reject });
     this.wire.write(Buffer.concat([requestHeader(ask, this.cookie), ask.payload ?? Buffer.of()]));
     if (!this.isListening) void this.listen();
@@ -271,6 +273,7 @@ function addChunk({ ask, reply }: Open, type: number, body: Buffer): void {
     if (reply.chunks.length === 0) reply.data = Buffer.alloc(ask.length ?? 0);
     if (type === 1)
       reply.data.set(body.subarray(8), Number(body.readBigUInt64BE() - BigInt(ask.offset ?? 0)));
+    if (type === 2) reply.holeCount++;
     reply.chunks.push(type === 1 ? body.length - 8 : body.readUInt32BE(8));
   } else if (type === 5)
     for (let at = 4; at < body.length; at += 8)

@@ -38,6 +38,8 @@ export type Disk = {
   read(range: Range, target: Uint8Array, at: number, done: Done): void;
   /** The same if it needs no waiting. Otherwise returns false, and may have changed the target. */
   readNow?(range: Range, target: Uint8Array, at: number): boolean;
+  /** True only if the range is a hole and that is known without waiting. */
+  isKnownHole?(range: Range): boolean;
   /** Returns false if the write has to wait. The client then sends no other until `resume`. */
   write(write: Write): boolean;
   flush(done: Done): void;

@@ -195,7 +195,7 @@ function* askPaxos<Kind extends Answer["kind"]>(
   // A leader of an older release does not know the command.
   if (answer.code === "USAGE")
     throw new EngineError(
-      "NOT_ALLOWED",
+      "UNAVAILABLE",
       "the leader runs a release without volumes; upgrade every node first",
     );
   throw refusalError(answer);

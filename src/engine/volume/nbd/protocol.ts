@@ -70,7 +70,7 @@ export const COMMAND_FLAG = {
   reqOne: 8,
   fastZero: 16,
 } as const;
-export const CHUNK = { none: 0, data: 1, blockStatus: 5, error: 32_769 } as const;
+export const CHUNK = { none: 0, data: 1, hole: 2, blockStatus: 5, error: 32_769 } as const;
 export const ERRNO = { EPERM: 1, EIO: 5, EINVAL: 22, ENOSPC: 28, EOVERFLOW: 75 } as const;
 export type Errno = keyof typeof ERRNO;
 
@@ -124,6 +124,19 @@ export function putDataChunk(
 ): void {
   putChunk(to, at, cookie, CHUNK.data, 8 + length, isLast);
   writeU64be(to, at + CHUNK_BYTES, offset);
+}
+
+export function holeChunk(
+  cookie: Cookie,
+  offset: number,
+  length: number,
+  isLast: boolean,
+): Uint8Array {
+  const chunk = new Uint8Array(DATA_CHUNK_BYTES + 4);
+  putChunk(chunk, 0, cookie, CHUNK.hole, chunk.length - CHUNK_BYTES, isLast);
+  writeU64be(chunk, CHUNK_BYTES, offset);
+  writeU32be(chunk, DATA_CHUNK_BYTES, length);
+  return chunk;
 }
 
 /** The last chunk of a structured reply: an error without a message, or nothing. */

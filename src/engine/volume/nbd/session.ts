@@ -30,6 +30,7 @@ import {
   DATA_CHUNK_BYTES,
   ERRNO,
   endChunk,
+  holeChunk,
   PAYLOAD_BYTES_MAX,
   putChunk,
   putDataChunk,
@@ -304,18 +305,22 @@ export class Session implements Client {
     return true;
   }
 
-  /** The usual case: the piece is read straight into the output. */
+  /** The usual case: the piece is read straight into the output, or is a hole. */
   private readNow(request: NbdRequest, range: Range, headerBytes: number): boolean {
     const { output } = this;
     const length = range.count * BLOCK_BYTES;
-    const at = output.reserve(headerBytes + length);
-    if (at < 0 || this.disk.readNow?.(range, output.buffer, at + headerBytes) !== true)
-      return false;
-    const isLast = request.started === request.length;
-    if (this.options.terms.isStructured)
-      putDataChunk(output.buffer, at, request, range.first * BLOCK_BYTES, length, isLast);
-    else putSimple(output.buffer, at, request, 0);
-    output.commit(headerBytes + length);
+    const { isStructured } = this.options.terms;
+    const [offset, isLast] = [range.first * BLOCK_BYTES, request.started === request.length];
+    if (isStructured && this.disk.isKnownHole?.(range) === true)
+      output.reply(holeChunk(request, offset, length, isLast));
+    else {
+      const at = output.reserve(headerBytes + length);
+      if (at < 0 || this.disk.readNow?.(range, output.buffer, at + headerBytes) !== true)
+        return false;
+      if (isStructured) putDataChunk(output.buffer, at, request, offset, length, isLast);
+      else putSimple(output.buffer, at, request, 0);
+      output.commit(headerBytes + length);
+    }
     this.turnBytes += length;
     if (isLast) {
       this.current = null;

@@ -68,6 +68,7 @@ export class Owner {
         ),
       readNow: (range, target, at) =>
         reads.readHere(range, target, at) === null && state.hasLease(),
+      isKnownHole: (range) => reads.isUntouched(range) && state.hasLease(),
       write: (write) => writes.submit(share, write),
       flush: (done) => this.flush(done),
       extents: (range, done) =>

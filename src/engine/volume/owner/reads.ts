@@ -53,6 +53,20 @@ export class Reads {
     });
   }
 
+  /** Whether the local mirror and the window show that nothing in the range was ever written. */
+  isUntouched(range: Range): boolean {
+    const { host, node, map, window } = this.owner;
+    const peer = this.owner.peerOf(host.self);
+    if (
+      peer?.isReadable !== true ||
+      node.localMirror(map.name)?.isUntouched(peer.link, range) !== true
+    )
+      return false;
+    for (let block = range.first; window.count > 0 && block < range.first + range.count; block++)
+      if (window.newestOf(block) !== undefined) return false;
+    return true;
+  }
+
   /** Reads from the window and the local mirror. Returns the ranges that are left, or null. */
   readHere(range: Range, target: Uint8Array, at: number): readonly Range[] | null {
     const { window } = this.owner;

@@ -116,7 +116,8 @@ export class Writes {
     const { window, host, map } = owner;
     const { answers, replicator } = this.parts;
     const { kind, first, count, body, done } = entry.write;
-    if (kind === HOLE && this.isUntouched(entry.write)) {
+    // Trimming blocks that were never written changes nothing, and mkfs trims the whole volume.
+    if (kind === HOLE && this.parts.reads.isUntouched(entry.write)) {
       answers.when("lease", 0, done);
       return;
     }
@@ -142,24 +143,6 @@ export class Writes {
       txn.isAnswered = true;
       done(error);
     });
-  }
-
-  /** Trimming blocks that were never written changes nothing, and mkfs trims the whole volume. */
-  private isUntouched(write: Write): boolean {
-    const { owner } = this;
-    const peer = owner.peerOf(owner.host.self);
-    if (
-      peer?.isReadable !== true ||
-      owner.node.localMirror(owner.map.name)?.isUntouched(peer.link, write) !== true
-    )
-      return false;
-    for (
-      let block = write.first;
-      owner.window.count > 0 && block < write.first + write.count;
-      block++
-    )
-      if (owner.window.newestOf(block) !== undefined) return false;
-    return true;
   }
 
   /** Fills the bytes that the write keeps. Usually that is done when this returns. */
