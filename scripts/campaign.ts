@@ -94,6 +94,12 @@ const campaigns: readonly Campaign[] = [
     run: () => outcomeOf(runExt4()),
   },
   {
+    name: "s3-load",
+    means:
+      "60 s of PUTs and GETs from 48 clients, which must cause no election (or: s3-load SECONDS)",
+    run: s3Load,
+  },
+  {
     name: "merge-bench",
     means:
       "three rounds of a million entries beside Tessera, which wants Go (or: merge-bench --entries N …)",
@@ -312,6 +318,13 @@ async function syncTrim([minutes]: readonly string[]): Promise<Outcome> {
   } catch (error) {
     return { isOk: false, says: [...says, error instanceof Error ? error.message : String(error)] };
   }
+}
+
+async function s3Load([seconds = "60"]: readonly string[]): Promise<Outcome> {
+  const words = [process.execPath, "test", "./test/s3/faults.ci.test.ts", "-t", "full load"];
+  const env = { ...process.env, S3_LOAD_SECONDS: seconds };
+  const isOk = (await Bun.spawn(words, { env, stdout: "inherit", stderr: "inherit" }).exited) === 0;
+  return { isOk, says: [isOk ? `no election in ${seconds} s` : "the test failed; see above"] };
 }
 
 function outcomeOf(run: Promise<readonly string[]>): Promise<Outcome> {

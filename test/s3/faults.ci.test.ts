@@ -1,6 +1,7 @@
 /**
  * Three real nodes under racing and aborted PUTs, `kill -9`, flipped bits and a lost chunk folder.
- * S3_LOAD_SECONDS sets how long the load without faults runs (8).
+ * The test of full load runs only in the campaign `s3-load`, which sets S3_LOAD_SECONDS: on a
+ * starved machine an election proves nothing.
  */
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, rmSync } from "node:fs";
@@ -24,7 +25,7 @@ import {
   signRaw,
 } from "./cluster.ts";
 
-const LOAD_MS = 1_000 * Number(process.env["S3_LOAD_SECONDS"] ?? 8);
+const LOAD_MS = 1_000 * Number(process.env["S3_LOAD_SECONDS"] ?? 0);
 setDefaultTimeout(180_000 + LOAD_MS);
 const live = liveCluster(COMPILED, 60_000);
 const Bucket = "faults";
@@ -87,24 +88,25 @@ async function objectCount(): Promise<{ readonly all: number; readonly inFiles: 
   return { all: rows.length, inFiles: rows.filter(({ size }) => size > 65_536).length };
 }
 
-test(`${LOAD_MS / 1_000} s of full load cause no election`, async () => {
-  const epochs = (): Promise<unknown[]> =>
-    Promise.all(live.ready.nodes.map(async (node) => (await statusOf(node))?.paxos.epoch));
-  await masterAt();
-  const before = await epochs();
-  const endMs = performance.now() + LOAD_MS;
-  const statuses = new Set<number | undefined>();
-  const client = async (at: number): Promise<void> => {
-    const body = POOL.subarray(0, [4_096, 4_096, 1_000_000, POOL.length][at % 4]);
-    while (performance.now() < endMs) {
-      statuses.add((await ask(at % 3, "PUT", `load/${at}`, body))?.status);
-      statuses.add((await ask((at + 1) % 3, "GET", `load/${at}`))?.status);
-    }
-  };
-  await Promise.all(Array.from({ length: 48 }, (_, at) => client(at)));
-  for (let at = 0; at < 48; at++) await ask(0, "DELETE", `load/${at}`);
-  expect([[...statuses], await epochs()]).toEqual([[200], before]);
-});
+if (LOAD_MS > 0)
+  test(`${LOAD_MS / 1_000} s of full load cause no election`, async () => {
+    const epochs = (): Promise<unknown[]> =>
+      Promise.all(live.ready.nodes.map(async (node) => (await statusOf(node))?.paxos.epoch));
+    await masterAt();
+    const before = await epochs();
+    const endMs = performance.now() + LOAD_MS;
+    const statuses = new Set<number | undefined>();
+    const client = async (at: number): Promise<void> => {
+      const body = POOL.subarray(0, [4_096, 4_096, 1_000_000, POOL.length][at % 4]);
+      while (performance.now() < endMs) {
+        statuses.add((await ask(at % 3, "PUT", `load/${at}`, body))?.status);
+        statuses.add((await ask((at + 1) % 3, "GET", `load/${at}`))?.status);
+      }
+    };
+    await Promise.all(Array.from({ length: 48 }, (_, at) => client(at)));
+    for (let at = 0; at < 48; at++) await ask(0, "DELETE", `load/${at}`);
+    expect([[...statuses], await epochs()]).toEqual([[200], before]);
+  });
 
 test("kill -9 of each node, the master first, loses no acknowledged PUT and mixes no bodies; gc then leaves only live chunks", async () => {
   const sent = new Set<string>();
