@@ -85,7 +85,7 @@ test("demo: all acts in order on stderr, without an escape; the report on stdout
     child.stderr.text(),
     child.exited,
   ]);
-  expect([status, stderr.includes("\u001b")]).toEqual([0, false]);
+  expect([status, stderr.includes("\u001b")], stderr).toEqual([0, false]);
   const report = JSON.parse(stdout);
   expect(report).toMatchObject({
     event: "demo",

@@ -3,11 +3,13 @@
  * one bit of a stored copy is flipped on disk: the download is still correct, and the copy is
  * repaired.
  */
+
 import { readdir, readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { equalBytes, joinBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { pause } from "../../engine/node/os/pause.ts";
+import { askNodes } from "../client/cluster.ts";
 import { findGateway, S3Client } from "../client/s3.ts";
 import { type DemoCluster, nodeOf } from "./cluster.ts";
 
@@ -55,6 +57,11 @@ export async function showS3(show: Stage, number: number, writer: string): Promi
   };
 
   show.act(`${number}  store an object over S3, read it at every node, and damage one copy`);
+  // A node that was just restarted answers 503 until it has rejoined the cluster.
+  await until("the start of every node", async () => {
+    const answers = await askNodes(cluster.client, "/health", WAIT_MS);
+    return answers.every(({ value }) => value?.["ready"] === true) || undefined;
+  });
   const client = await clientAt(writer);
   await client.headersOf({ method: "PUT", path: "demo" });
   const { etag } = await client.headersOf({ method: "PUT", path: PATH, body });
