@@ -23,7 +23,7 @@ test("up: the ready line, a second up, a killed node, a node by hand, the end of
     expect(node).toMatchObject({
       id: ["a", "b", "c"][at] as string,
       dir: join(bench.data, ["a", "b", "c"][at] as string),
-      nbd: null,
+      nbd: expect.stringMatching(/^nbd:\/\/127\.0\.0\.1:\d+$/),
     });
     expect(node.s3).toMatch(/^http:\/\/127\.0\.0\.1:\d+$/);
     expect(node.admin).toMatch(/^http:\/\/127\.0\.0\.1:\d+$/);

@@ -219,7 +219,7 @@ function inviteOf(id: string, number: number): RequestOf<"cluster.invite"> {
   };
 }
 
-test("a map holds one to sixteen members, each once", () => {
+test("a map holds one to 26 members, each once", () => {
   const view = new MapView();
   const birth = new Uint8Array(8);
   const ask = (body: Request, count: number): string => {
@@ -237,7 +237,7 @@ test("a map holds one to sixteen members, each once", () => {
   };
   const change = (what: string, id: string, count: number): string =>
     ask({ kind: "cluster.change", what, id, rank: 0, birth }, count);
-  expect([change("add", "x", 15), change("add", "x", 16), change("add", "m1", 3)]).toEqual([
+  expect([change("add", "x", 25), change("add", "x", 26), change("add", "m1", 3)]).toEqual([
     "cluster.is",
     "USAGE",
     "NODE_EXISTS",
@@ -249,7 +249,7 @@ test("a map holds one to sixteen members, each once", () => {
   ]);
   expect([change("replace", "x", 2), change("rename", "m0", 2)]).toEqual(["UNKNOWN_NODE", "USAGE"]);
   const told = [inviteOf("x", 1), inviteOf("m1", 1), { kind: "cluster.forget", id: "x" } as const];
-  expect(told.map((body) => ask(body, 16))).toEqual(["USAGE", "NODE_EXISTS", "cluster.is"]);
+  expect(told.map((body) => ask(body, 26))).toEqual(["USAGE", "NODE_EXISTS", "cluster.is"]);
 });
 
 test("who was invited and has not joined is uninvited, and nobody else is touched", () => {
