@@ -1,6 +1,6 @@
 /**
- * Two thousand seeds of the merge, as in the README, and some hundred of the replicated store: no invariant breaks, and
- * whatever ran at once, they are the same runs. Prints its rate; time decides nothing.
+ * A sample of every area's seeds: no invariant breaks, and they are the same runs however many run
+ * at once. The campaigns run thousands. Prints its rate; time decides nothing.
  */
 import { expect, test } from "bun:test";
 import { join } from "node:path";
@@ -8,7 +8,7 @@ import { rowsOf } from "../cmd/words-runner.ts";
 
 const MAIN = join(import.meta.dir, "../../src/cmd/main.ts");
 /** By area. One of the store has five times the events of one of the merge. */
-const SEEDS = { merge: 2_000, sync: 200, table: 60, volume: 200 };
+const SEEDS = { merge: 500, sync: 200, table: 60, volume: 150 };
 const HANG_MS = 20 * 60_000;
 
 async function seeds(
