@@ -284,12 +284,28 @@ test("DeleteObjects of versions whose rows together exceed one proposal", async 
     "cache-control": "c".repeat(8_000),
     "x-amz-tagging": Array.from({ length: 10 }, (_, at) => `${at}=${"v".repeat(256)}`).join("&"),
   };
-  await Promise.all(
-    Objects.map(({ Key }) => raw({ method: "PUT", path: `/large-rows/${Key}`, headers })),
-  );
+  // In groups: this client does not retry, and 700 connections at once can overrun the backlog.
+  for (let from = 0; from < Objects.length; from += 100) {
+    const answers = await Promise.all(
+      Objects.slice(from, from + 100).map(({ Key }) =>
+        raw({ method: "PUT", path: `/large-rows/${Key}`, headers }),
+      ),
+    );
+    expect(answers.filter(({ status }) => status !== 200)).toEqual([]);
+  }
   const { Deleted } = await b.deleteObjects({ ...bucket, Delete: { Objects } });
   expect(Deleted?.map(({ Key }) => ({ Key }))).toEqual(Objects);
   expect((await c.listObjectsV2(bucket)).KeyCount).toBe(0);
   const { Versions, DeleteMarkers } = await c.listObjectVersions({ ...bucket, Prefix: "699" });
   expect([Versions?.length, DeleteMarkers?.length]).toEqual([1, 1]);
+  const first = await c.listObjectVersions(bucket);
+  const rest = await c.listObjectVersions({
+    ...bucket,
+    KeyMarker: first.NextKeyMarker,
+    VersionIdMarker: first.NextVersionIdMarker,
+  });
+  const keysOf = (kind: "Versions" | "DeleteMarkers") =>
+    [first, rest].flatMap((page) => (page[kind] ?? []).map(({ Key }) => Key));
+  const keys = Objects.map(({ Key }) => Key).sort();
+  expect([keysOf("Versions"), keysOf("DeleteMarkers")]).toEqual([keys, keys]);
 });
