@@ -3,8 +3,8 @@
  * step fails. Failures are repeated at the end. The last line is always `N passed, N failed` (and `, N skipped`), where
  * each check counts as one test. The exit status is 0 only if nothing failed.
  *
- * `--tier ci` adds `*.long.test.ts`, which run in parallel with the quick tests, and `*.ci.test.ts`, which run one at a
- * time because they use every core. `--forbid-skips` makes a skipped test a failure. Other arguments select test files by
+ * `--tier ci` adds `*.long.test.ts`, which run beside the quick tests, and `*.ci.test.ts`, which run afterwards, so that
+ * a mistake that a quick test finds is reported early. `--forbid-skips` makes a skipped test a failure. Other arguments select test files by
  * substring; only the build then runs before them.
  */
 import { availableParallelism } from "node:os";
@@ -60,14 +60,8 @@ const files = [...new Bun.Glob("test/**/*.test.ts").scanSync()]
       (positionals.length === 0 || positionals.some((part) => file.includes(part))),
   )
   .sort();
-const [together, slow] = [files.filter((file) => !isSlow(file)), files.filter(isSlow)];
-if (together.length > 0)
-  await runTests(
-    together,
-    `--preload=${import.meta.dir}/own-ports.ts`,
-    `--parallel=${Math.max(WORKERS_MIN, availableParallelism())}`,
-  );
-if (slow.length > 0) await runTests(slow);
+for (const group of [files.filter((file) => !isSlow(file)), files.filter(isSlow)])
+  if (group.length > 0) await runTests(group);
 if (files.length === 0 && positionals.length > 0) {
   total.failed += 1;
   process.stderr.write(`no test file matches ${positionals.join(" ")}\n`);
@@ -83,13 +77,14 @@ process.exitCode = total.failed > 0 || (values["forbid-skips"] && total.skipped 
 process.stdout.write(`${total.passed} passed, ${total.failed} failed${skips}\n`);
 
 /** Bun's summary goes to stderr, which is read on its way through. */
-async function runTests(paths: readonly string[], ...options: readonly string[]): Promise<void> {
+async function runTests(paths: readonly string[]): Promise<void> {
   const child = Bun.spawn(
     [
       process.execPath,
       "test",
       `--timeout=${TEST_TIMEOUT_MS}`,
-      ...options,
+      `--preload=${import.meta.dir}/own-ports.ts`,
+      `--parallel=${Math.max(WORKERS_MIN, availableParallelism())}`,
       ...paths.map((path) => `./${path}`),
     ],
     {
