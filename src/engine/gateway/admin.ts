@@ -34,7 +34,23 @@ export type Missing = {
   readonly etaMs: number | null;
   readonly detail: string;
 };
-export type Health = { readonly ready: boolean; readonly missing: readonly Missing[] };
+/** Damage that a node has found on its own disk. */
+export type Damage = {
+  readonly part: "store" | "journal" | "log";
+  readonly detail: string;
+  /** The command that repairs it. */
+  readonly repair: string;
+  /** The node is repairing it by itself, so the command is not needed yet. */
+  readonly isRepairing: boolean;
+  /** RFC 3339. */
+  readonly foundAt: string;
+};
+export type Health = {
+  readonly ready: boolean;
+  readonly missing: readonly Missing[];
+  /** Left out if there is none. */
+  readonly damage?: readonly Damage[];
+};
 
 export type Metric = {
   readonly name: string;

@@ -8,6 +8,7 @@ import type { Health, Metric } from "../gateway/admin.ts";
 import type { LogStatus } from "../gateway/log-status.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import type { NodeConfig } from "./config/config.ts";
+import type { DamageRegistry } from "./damage.ts";
 import type { Listener } from "./link/listener.ts";
 import type { Replica } from "./replica/replica.ts";
 
@@ -30,6 +31,7 @@ export type NodeView = {
   /** How often each mark occurred. */
   readonly marks: ReadonlyMap<string, number>;
   readonly isSpaceLow: boolean;
+  readonly damage?: DamageRegistry;
 };
 
 /**
@@ -65,6 +67,7 @@ export function statusOf({
     uptimeMs,
     roles: node.self.roles,
     ...health,
+    damage: health.damage ?? [],
     addresses,
     members: node.members.map(({ name, roles }) => ({ id: name, roles })),
     log,
@@ -91,6 +94,7 @@ export function metricsOf({
   replica,
   marks,
   isSpaceLow,
+  damage,
 }: NodeView): readonly Metric[] {
   const sizes =
     log === null
@@ -106,6 +110,7 @@ export function metricsOf({
       process.memoryUsage.rss(),
     ),
     gauge("cairn_disk_low", "1 while new entries are refused for lack of space.", isSpaceLow),
+    ...(damage?.metrics() ?? []),
     {
       name: "cairn_log_size_entries",
       type: "gauge",

@@ -1,0 +1,68 @@
+/**
+ * The damage that a node has found on its own disk and not yet repaired. Whoever finds damage
+ * reports it here, and clears it after the repair. The node's output, `/health`, `/status` and
+ * `/metrics` all show this one list (docs/operations.md). It repairs nothing itself.
+ */
+import type { Damage, Metric } from "../gateway/admin.ts";
+
+export type DamagePart = Damage["part"];
+export type DamageReport = Omit<Damage, "foundAt">;
+
+const PARTS: readonly DamagePart[] = ["store", "journal", "log"];
+
+export class DamageRegistry {
+  private readonly note: (text: string) => void;
+  /** One for each part, so the list is bounded however many rows are damaged. */
+  private readonly current = new Map<DamagePart, Damage>();
+  private readonly foundCounts = new Map<DamagePart, number>();
+
+  constructor(note: (text: string) => void) {
+    this.note = note;
+  }
+
+  /**
+   * Replaces the part's report. Prints a line only if the part was intact or the next step has
+   * changed, so it may be called for every failed read.
+   */
+  report(report: DamageReport): void {
+    const { part, detail, repair, isRepairing } = report;
+    const before = this.current.get(part);
+    this.current.set(part, { ...report, foundAt: before?.foundAt ?? new Date().toISOString() });
+    if (before === undefined) this.foundCounts.set(part, (this.foundCounts.get(part) ?? 0) + 1);
+    if (before?.isRepairing === isRepairing && before.repair === repair) return;
+    const next = isRepairing ? "repairing it from the other nodes" : `run \`${repair}\``;
+    this.note(`the ${part} is damaged: ${detail}; ${next}`);
+  }
+
+  /** Does nothing if the part has no report. */
+  clear(part: DamagePart): void {
+    if (this.current.delete(part)) this.note(`the ${part} is repaired`);
+  }
+
+  has(part: DamagePart): boolean {
+    return this.current.has(part);
+  }
+
+  list(): readonly Damage[] {
+    return [...this.current.values()];
+  }
+
+  metrics(): readonly Metric[] {
+    const samples = (countOf: (part: DamagePart) => number): Metric["samples"] =>
+      PARTS.map((part) => ({ labels: { part }, value: countOf(part) }));
+    return [
+      {
+        name: "cairn_damaged",
+        type: "gauge",
+        help: "1 while this part of the node's disk has damage that is not repaired yet.",
+        samples: samples((part) => Number(this.has(part))),
+      },
+      {
+        name: "cairn_damage_found_total",
+        type: "counter",
+        help: "How often damage was found in this part of the node's disk.",
+        samples: samples((part) => this.foundCounts.get(part) ?? 0),
+      },
+    ];
+  }
+}
