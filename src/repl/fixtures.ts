@@ -2,7 +2,6 @@
  * Fixture clusters: the arguments of a `world` line as a file, one `key = "value"` per line, with
  * `area` first. The project's own are compiled in and found by name; others are read from a file.
  */
-import { readFile } from "node:fs/promises";
 import mergeLone from "../../fixtures/clusters/merge-lone.toml";
 import mergeThree from "../../fixtures/clusters/merge-three.toml";
 import mergeWide from "../../fixtures/clusters/merge-wide.toml";
@@ -11,6 +10,7 @@ import syncBehind from "../../fixtures/clusters/sync-behind.toml";
 import tableFour from "../../fixtures/clusters/table-four.toml";
 import volumeThree from "../../fixtures/clusters/volume-three.toml";
 import { EngineError } from "../engine/base/errors.ts";
+import { FIXTURE_LIMIT, readText } from "../engine/node/os/read-whole.ts";
 import { printCalls } from "../engine/sim/story/grammar.ts";
 
 const builtIn: ReadonlyMap<string, unknown> = new Map(
@@ -34,8 +34,9 @@ export async function worldLineOf(fixture: string): Promise<string> {
 
 async function read(fixture: string): Promise<string> {
   try {
-    return await readFile(fixture, "utf8");
+    return await readText(fixture, FIXTURE_LIMIT);
   } catch (cause) {
+    if (cause instanceof EngineError) throw cause;
     throw new EngineError(
       "NOT_FOUND",
       `fixture ${fixture}: neither a file nor one of ${fixtureNames.join(", ")}`,

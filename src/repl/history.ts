@@ -2,9 +2,10 @@
  * REPL history: one line per entry, newest last, in the user's state directory. Read and write
  * errors are ignored, since they must never keep the REPL from starting or exiting.
  */
-import { mkdir, readFile, writeFile } from "node:fs/promises";
+import { mkdir, writeFile } from "node:fs/promises";
 import { homedir } from "node:os";
 import { dirname, join } from "node:path";
+import { readText, SCENARIO_LIMIT } from "../engine/node/os/read-whole.ts";
 
 /** Older lines are forgotten. */
 export const HISTORY_COUNT_MAX = 1_000;
@@ -16,7 +17,7 @@ export function historyFile(env: Readonly<Record<string, string | undefined>>): 
 
 /** Newest first, as readline wants it. */
 export async function readHistory(file: string): Promise<string[]> {
-  const text = await readFile(file, "utf8").catch(() => "");
+  const text = await readText(file, SCENARIO_LIMIT).catch(() => "");
   const lines = text.split("\n").filter((line) => line !== "");
   return lines.slice(-HISTORY_COUNT_MAX).reverse();
 }

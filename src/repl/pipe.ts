@@ -4,6 +4,7 @@
  * prompt, banner or colour, and expected output in the input is skipped. An invalid line, such as
  * one with an open quote, ends the run with PARSE after all earlier lines have been answered.
  */
+import { SCENARIO_LIMIT, tooLarge } from "../engine/node/os/read-whole.ts";
 import { printStanza, type Stanza, StanzaReader } from "../engine/sim/story/grammar.ts";
 import type { Session } from "./session.ts";
 
@@ -33,18 +34,30 @@ export async function* answerPipe(
       ),
     };
   };
-  for await (const line of linesOf(input)) {
+  // A pipe may go on for ever, so the limit applies to each stanza.
+  let stanzaBytes = 0;
+  const count = (bytes: number): void => {
+    stanzaBytes += bytes;
+    if (stanzaBytes > SCENARIO_LIMIT.bytesMax) throw tooLarge("stdin", SCENARIO_LIMIT);
+  };
+  for await (const line of linesOf(input, count)) {
     const stanza = reader.take(line);
-    if (stanza !== null) yield answered(stanza);
+    if (stanza === null) continue;
+    stanzaBytes = 0;
+    yield answered(stanza);
   }
   const last = reader.end();
   if (last !== null) yield answered(last);
 }
 
-async function* linesOf(input: AsyncIterable<Uint8Array>): AsyncIterable<string> {
+async function* linesOf(
+  input: AsyncIterable<Uint8Array>,
+  count: (bytes: number) => void,
+): AsyncIterable<string> {
   const decoder = new TextDecoder();
   let rest = "";
   for await (const chunk of input) {
+    count(chunk.length);
     const lines = (rest + decoder.decode(chunk, { stream: true })).split("\n");
     rest = lines.pop() ?? "";
     yield* lines;

@@ -3,11 +3,12 @@
  * newest running `up`. Also sends requests to the nodes' admin ports. Responses are size-limited
  * and parsed here, but their fields are not trusted: the node may run a newer version.
  */
-import { readFile, stat } from "node:fs/promises";
+import { stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { PATIENCE_HEADER, PATIENCE_MS_MAX } from "../../engine/gateway/admin.ts";
 import { endpointText, fetchReason } from "../../engine/node/os/endpoint.ts";
+import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../../engine/node/os/read-whole.ts";
 import { boundedBody, type Fields, fieldsOf, parseObject, toldError } from "./http-answer.ts";
 
 /** A node as a client sees it. Unknown fields are null. */
@@ -290,7 +291,7 @@ async function tokenIn(dir: string): Promise<string | null> {
   const { CONFIG_FILE } = await import("../../engine/node/config/config.ts");
   try {
     const { adminToken } = fieldsOf(
-      fieldsOf(Bun.TOML.parse(await readFile(join(dir, CONFIG_FILE), "utf8")))["listen"],
+      fieldsOf(Bun.TOML.parse(await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT)))["listen"],
     );
     return typeof adminToken === "string" ? adminToken : null;
   } catch {
@@ -318,7 +319,7 @@ async function fromNodeFolder(dir: string): Promise<ClientCluster> {
 
 /** `cluster.json`, or a file that holds the ready line of `up`. */
 async function fromFile(path: string): Promise<ClientCluster> {
-  const text = await readFile(path, "utf8");
+  const text = await readText(path, CLUSTER_FILE_LIMIT);
   const ready = parseReady(text);
   if (ready !== null) return { name: path, ...ready };
   const { CLUSTER_FILE } = await import("../../engine/node/folder/cluster-folder.ts");

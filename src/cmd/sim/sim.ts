@@ -2,8 +2,8 @@
  * `cairn sim run`: runs scenarios and compares their output with the expected text, or runs seeds
  * of a subsystem and checks every invariant.
  */
-import { readFile } from "node:fs/promises";
 import { EngineError } from "../../engine/base/errors.ts";
+import { FIXTURE_LIMIT, readText, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
 import { type Area, areaNamed, type SeedBounds } from "../../engine/sim/story/area.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { unlessTold } from "../cli/until-told.ts";
@@ -184,8 +184,8 @@ async function hunt(ctx: Answering, area: Area): Promise<void> {
       "USAGE",
       "sim run --mutants: a release build has no mutants; run `npm run sim -- --mutants` in a source tree",
     );
-  const known = parseMutants(await readFile("fixtures/mutants.txt", "utf8")).filter(({ mutant }) =>
-    isHuntedBy(area, mutant),
+  const known = parseMutants(await readText("fixtures/mutants.txt", FIXTURE_LIMIT)).filter(
+    ({ mutant }) => isHuntedBy(area, mutant),
   );
   for (const { mutant } of known) {
     const found = await huntMutant(area, mutant, turn);
@@ -201,7 +201,8 @@ async function hunt(ctx: Answering, area: Area): Promise<void> {
 }
 
 const readStory = (file: string): Promise<string> =>
-  readFile(file, "utf8").catch((cause: unknown) => {
+  readText(file, SCENARIO_LIMIT).catch((cause: unknown) => {
+    if (cause instanceof EngineError) throw cause;
     throw new EngineError("NOT_FOUND", `cannot read scenario ${file}`, { cause });
   });
 

@@ -111,6 +111,13 @@ export const errorTable = {
     "an entry is longer than 65,535 bytes",
     "split it, or log its hash",
   ),
+  INPUT_TOO_LARGE: row(
+    2,
+    413,
+    false,
+    "a file or stream is larger than the limit for its kind",
+    "check that it is the right file; docs/limits.md lists the limits",
+  ),
   HTTP_METHOD: row(
     2,
     405,

@@ -4,7 +4,6 @@
  * is BAD_CONFIG with the file, line and key. Relations between limits are checked here, once. A
  * loaded config is immutable.
  */
-import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { equalBytes, fromHex, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -15,6 +14,7 @@ import { derivedSeed, keyPairOf, parsePublicKey, publicKeyText } from "../../wir
 import { BIRTH_BYTES } from "../disk/birth.ts";
 import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/endpoint.ts";
 import { POLL_US, POLL_US_MAX } from "../os/poll.ts";
+import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { readSeedFile } from "./identity-file.ts";
 import { readRunning } from "./running.ts";
 import { readS3, type S3Config } from "./s3-config.ts";
@@ -129,7 +129,7 @@ const keyForm: Form<Uint8Array> = {
 /** Reads and validates a node's directory. `text`, if given, is used instead of its config file. */
 export async function loadNode(dir: string, text?: string): Promise<NodeConfig> {
   const path = join(dir, CONFIG_FILE);
-  const file = new TomlFile(path, text ?? (await readText(path)));
+  const file = new TomlFile(path, text ?? (await readConfig(path)));
   const cluster = file.root.table("cluster");
   const clusterId = cluster.take("id", hexForm(32));
   const origin = cluster.takeOr(
@@ -393,10 +393,11 @@ function readLogSeed(dir: string, logPublicKey: Uint8Array): Uint8Array {
   return seed;
 }
 
-async function readText(path: string): Promise<string> {
+async function readConfig(path: string): Promise<string> {
   try {
-    return await readFile(path, "utf8");
+    return await readText(path, CONFIG_LIMIT);
   } catch (cause) {
+    if (cause instanceof EngineError) throw cause;
     throw new EngineError(
       "NOT_FOUND",
       `${path}: not a node's directory: ${cause instanceof Error ? cause.message : String(cause)}`,

@@ -4,13 +4,13 @@
  * identity (docs/operations.md). Links and allow lists look them up here on every use. Other edits
  * to the file take effect at the next start. Never writes a config that a start would reject.
  */
-import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { MemberKeys, NewMember } from "../../gateway/operate.ts";
 import { type PublicKeys, publicKeyText } from "../../wire/identity.ts";
+import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
 import { CONFIG_FILE, loadNode, type Member, type NodeConfig } from "./config.ts";
 import { ADDED_ROLES, withKeys, withMember, withoutMember } from "./member-text.ts";
@@ -107,13 +107,13 @@ export class LiveConfig {
 
   private async check(edit: EditConfig): Promise<void> {
     const { dir } = this.node;
-    await loadNode(dir, edit(await readFile(join(dir, CONFIG_FILE), "utf8")));
+    await loadNode(dir, edit(await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT)));
   }
 
   private async takeNext(edit: EditConfig): Promise<readonly NodeId[]> {
     const { now, node } = this;
     const path = join(node.dir, CONFIG_FILE);
-    const text = await readFile(path, "utf8");
+    const text = await readText(path, CONFIG_LIMIT);
     const next = edit(text);
     const { members, merge } = await loadNode(node.dir, next);
     if (next !== text) await rewriteFile(path, next);

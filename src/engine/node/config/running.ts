@@ -4,9 +4,10 @@
  * detected even if the pid was reused. Without /proc the file is never trusted, which is always
  * safe.
  */
-import { readFile, rm } from "node:fs/promises";
+import { rm } from "node:fs/promises";
 import { join } from "node:path";
 import { processMark } from "../os/process-mark.ts";
+import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
 const RUNNING_FILE = "running.json";
@@ -28,7 +29,7 @@ export const removeRunning = (dir: string): Promise<void> =>
 
 /** The daemon that runs in this directory; null if none does or it cannot be determined. */
 export async function readRunning(dir: string): Promise<Running | null> {
-  const text = await readFile(join(dir, RUNNING_FILE), "utf8").catch(() => null);
+  const text = await readText(join(dir, RUNNING_FILE), CLUSTER_FILE_LIMIT).catch(() => null);
   const found = text === null ? null : parseRunning(text);
   return found !== null && found.started !== null && processMark(found.pid) === found.started
     ? found

@@ -6,7 +6,7 @@
  */
 
 import { existsSync } from "node:fs";
-import { mkdir, readFile } from "node:fs/promises";
+import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -24,6 +24,7 @@ import {
 import { ADDED_ROLES, textFor, textOf, withMember } from "../config/member-text.ts";
 import { type Endpoint, endpointText, isLoopback } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
+import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { freePorts, HOST_PORTS, keptSeed, putClusterNode } from "./cluster-folder.ts";
 import { createStore } from "./init.ts";
@@ -138,7 +139,7 @@ export async function makeAdded(
         : portsOn(host, HOST_PORTS);
     const own: Member = { name: id, roles: ADDED_ROLES, ...addresses, ...keys, voter: null };
     const text = textFor(
-      withMembers(await readFile(join(sibling, CONFIG_FILE), "utf8"), [
+      withMembers(await readText(join(sibling, CONFIG_FILE), CONFIG_LIMIT), [
         ...membersNow(known, voters),
         own,
       ]),

@@ -5,7 +5,7 @@
  * writes to the node's own directory, and overwrites only what a backup left behind.
  */
 import { existsSync } from "node:fs";
-import { mkdir, readdir, readFile, rm } from "node:fs/promises";
+import { mkdir, readdir, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -18,6 +18,7 @@ import { SECRET_FILE } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
+import { CONFIG_LIMIT, readBytes } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
 const MARK_FILE = "unfinished-backup";
@@ -97,7 +98,7 @@ export async function finishBackup(
 ): Promise<readonly string[]> {
   const isThere = (name: string): boolean => existsSync(join(dir, name));
   const copy = async (name: string): Promise<void> =>
-    replaceFile(join(to, name), await readFile(join(dir, name)), 0o600);
+    replaceFile(join(to, name), await readBytes(join(dir, name), CONFIG_LIMIT), 0o600);
   const secrets = SECRETS.filter(isThere);
   for (const name of secrets) await copy(name);
   const latch = filePath(merge, "latch");

@@ -7,7 +7,7 @@
  */
 
 import { existsSync } from "node:fs";
-import { mkdir, readFile, rm } from "node:fs/promises";
+import { mkdir, rm } from "node:fs/promises";
 import { createServer, type Server } from "node:net";
 import { dirname, join, relative } from "node:path";
 import { fromHex, toHex } from "../../base/bytes.ts";
@@ -36,6 +36,7 @@ import {
   parseEndpoint,
 } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
+import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 import { startCommand } from "../os/start-command.ts";
 import { createStore } from "./init.ts";
@@ -91,7 +92,10 @@ const TOKEN_BYTES = 16;
  */
 export async function readCluster(dir: string): Promise<Cluster | null> {
   const path = join(dir, CLUSTER_FILE);
-  const text = await readFile(path, "utf8").catch(() => null);
+  const text = await readText(path, CLUSTER_FILE_LIMIT).catch((cause: unknown) => {
+    if (cause instanceof EngineError) throw cause;
+    return null;
+  });
   if (text === null) return null;
   const cluster = parseCluster(dir, text);
   if (cluster === null)

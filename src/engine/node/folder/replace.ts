@@ -7,7 +7,7 @@
  */
 
 import { existsSync } from "node:fs";
-import { mkdir, readFile, rm } from "node:fs/promises";
+import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -28,6 +28,7 @@ import { textFor, withKeys } from "../config/member-text.ts";
 import { openDisk } from "../disk/disk.ts";
 import { JOURNAL_FILE, removeJournal } from "../disk/journal.ts";
 import { lockFile } from "../os/lock.ts";
+import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile, rewriteFile } from "../os/replace-file.ts";
 import { createStore, type NodeKeys } from "./init.ts";
 import { withServicePorts } from "./service-ports.ts";
@@ -133,7 +134,7 @@ export async function replaceNode(
   if (!hasConfig(dir) && sibling !== undefined)
     await replaceFile(join(dir, CONFIG_FILE), await configFrom(sibling, id), 0o600);
   await putKeys(join(dir, CONFIG_FILE), id, keys);
-  const text = await readFile(join(dir, CONFIG_FILE), "utf8");
+  const text = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT);
   const served = await withServicePorts(dir, text);
   if (served !== null && served !== text) await rewriteFile(join(dir, CONFIG_FILE), served);
   // Validate now, so that a mistake does not surface only at the first start.
@@ -159,7 +160,7 @@ async function configFrom(sibling: string, id: NodeId): Promise<string> {
       "UNKNOWN_NODE",
       `${id} is not a member in ${join(sibling, CONFIG_FILE)}: ${members.map(({ name }) => name).join(", ")}`,
     );
-  return textFor(await readFile(join(sibling, CONFIG_FILE), "utf8"), id);
+  return textFor(await readText(join(sibling, CONFIG_FILE), CONFIG_LIMIT), id);
 }
 
 /**
@@ -171,7 +172,7 @@ export async function putKeys(
   id: NodeId,
   keys: Readonly<Record<string, string>>,
 ): Promise<void> {
-  const text = await readFile(path, "utf8");
+  const text = await readText(path, CONFIG_LIMIT);
   const next = withKeys(text, id, keys, path);
   if (next !== text) await rewriteFile(path, next);
 }

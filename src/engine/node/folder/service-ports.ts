@@ -3,13 +3,13 @@
  * part of `[[member]]`: no other node needs them, and a folder without them serves neither protocol.
  */
 import { existsSync } from "node:fs";
-import { readFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { CONFIG_FILE, loadNode, SERVICE_PORTS } from "../config/config.ts";
 import { withListen } from "../config/member-text.ts";
 import { readRunning } from "../config/running.ts";
 import { LOOPBACK_HOST } from "../os/endpoint.ts";
+import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
 import {
   type Cluster,
@@ -27,7 +27,7 @@ export async function addServicePorts(
   for (const { id, dir } of nodes) {
     if ((await readRunning(dir)) !== null) continue; // a running node is its config's only writer
     const path = join(dir, CONFIG_FILE);
-    const text = await readFile(path, "utf8");
+    const text = await readText(path, CONFIG_LIMIT);
     const next = await withServicePorts(dir, text);
     if (next === null) note(`node ${id} serves neither NBD nor S3: CAIRN_PORTS has no free ports`);
     else if (next !== text) await rewriteFile(path, next);

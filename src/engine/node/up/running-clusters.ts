@@ -3,10 +3,11 @@
  * directory. A client command without `--cluster` uses the newest. A file whose process is gone is
  * ignored and removed.
  */
-import { mkdir, readdir, readFile, rm } from "node:fs/promises";
+import { mkdir, readdir, rm } from "node:fs/promises";
 import { homedir } from "node:os";
 import { isAbsolute, join } from "node:path";
 import { processMark } from "../os/process-mark.ts";
+import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
 /**
@@ -64,7 +65,7 @@ export async function newestCluster(): Promise<string | null> {
 async function readEntry(path: string): Promise<{ dir: string; timeMs: number } | null> {
   try {
     const { format, pid, started, dir, timeMs } = JSON.parse(
-      await readFile(path, "utf8"),
+      await readText(path, CLUSTER_FILE_LIMIT),
     ) as Record<string, unknown>;
     if (
       format !== 1 ||

@@ -1,0 +1,48 @@
+/**
+ * Reads a file or a stream into memory, up to a limit. The limits are listed in docs/limits.md.
+ * Errors of the file system pass through unchanged.
+ */
+import { createReadStream } from "node:fs";
+import { EngineError } from "../../base/errors.ts";
+import { decodeText } from "../../base/text.ts";
+
+export type SizeLimit = {
+  /** The kind of input, for the error: "a scenario". */
+  readonly of: string;
+  readonly bytesMax: number;
+};
+
+const MIB = 1_024 * 1_024;
+export const CONFIG_LIMIT: SizeLimit = { of: "a config file", bytesMax: MIB };
+export const CLUSTER_FILE_LIMIT: SizeLimit = { of: "a cluster file", bytesMax: MIB };
+export const FIXTURE_LIMIT: SizeLimit = { of: "a fixture", bytesMax: MIB };
+export const SCENARIO_LIMIT: SizeLimit = { of: "a scenario", bytesMax: 16 * MIB };
+
+/** Throws INPUT_TOO_LARGE as soon as `parts` exceed the limit. `name` is for the error. */
+export async function readStream(
+  parts: AsyncIterable<Uint8Array>,
+  name: string,
+  limit: SizeLimit,
+): Promise<Uint8Array> {
+  const held: Uint8Array[] = [];
+  let total = 0;
+  for await (const part of parts) {
+    total += part.length;
+    if (total > limit.bytesMax) throw tooLarge(name, limit);
+    held.push(part);
+  }
+  return new Uint8Array(Buffer.concat(held));
+}
+
+/** The size on disk is not consulted, because pipes and devices have none. */
+export const readBytes = (path: string, limit: SizeLimit): Promise<Uint8Array> =>
+  readStream(createReadStream(path), path, limit);
+
+/** Accepts the encodings of `decodeText`. */
+export const readText = async (path: string, limit: SizeLimit): Promise<string> =>
+  decodeText(await readBytes(path, limit));
+
+export function tooLarge(name: string, { of, bytesMax }: SizeLimit): EngineError {
+  const size = bytesMax % MIB === 0 ? `${bytesMax / MIB} MiB` : `${bytesMax} bytes`;
+  return new EngineError("INPUT_TOO_LARGE", `${name}: more than ${size}, the limit for ${of}`);
+}
