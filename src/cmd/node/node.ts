@@ -138,6 +138,8 @@ const nodeRun = command({
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { startDaemon } = await import("../../engine/node/daemon.ts");
+    const { EventLog } = await import("../../engine/node/events/event-log.ts");
+    const events = new EventLog({ write: ctx.note });
     const { signal } = ctx;
     const stdinEnd = ctx.options.stdin ? inputEnd() : new Promise<null>(() => {});
     try {
@@ -146,7 +148,8 @@ const nodeRun = command({
         merge: !ctx.options["no-merge"],
         paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
         version: versionLine,
-        note: ctx.note,
+        note: events.note,
+        events,
       });
       try {
         await ctx.answer(daemon.ready, JSON.stringify(daemon.ready));

@@ -11,19 +11,23 @@ import { assembleDaemon, type DaemonAnswer, type DaemonRequest } from "../assemb
 import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
-import { type AdminReplica, answerAdmin, type Health, type Missing } from "../gateway/admin.ts";
-import type { HttpRequest } from "../gateway/http-types.ts";
+import type { Health, Missing } from "../gateway/admin.ts";
 import { type LogStatus, logStatus } from "../gateway/log-status.ts";
-import type { MemberKeys, NewMember } from "../gateway/operate.ts";
 import type { MergeConfig } from "../merge/config.ts";
 import type { Answer } from "../wire/messages.ts";
 import type { NodeConfig } from "./config/config.ts";
 import { LiveConfig } from "./config/live-config.ts";
-import { removeRunning, writeRunning } from "./config/running.ts";
+import { removeRunning } from "./config/running.ts";
+import { type AdminParts, listenAdmin } from "./daemon/admin-port.ts";
+import { announce } from "./daemon/announce.ts";
+import { DiskWatch } from "./daemon/disk-watch.ts";
+import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
 import { type Disk, openDisk } from "./disk/disk.ts";
 import { pollBetweenFlushes } from "./disk/flush.ts";
-import { markForRecheck, mustBeClearable, recheck, scrub } from "./disk/recheck.ts";
+import { markForRecheck } from "./disk/recheck.ts";
 import { type Driver, describeFailure, openDriver } from "./driver.ts";
+import { EventLog } from "./events/event-log.ts";
+import { Marks } from "./events/marks.ts";
 import { HTTP_LIMITS, type HttpServer, listenHttp } from "./http/server.ts";
 import { type Listener, listenLinks } from "./link/listener.ts";
 import { identityOf, MemberLinks } from "./link/member-links.ts";
@@ -36,20 +40,10 @@ import { type DecidedMembers, watchDecidedMembers } from "./replica/decided-memb
 import { missingOf, step } from "./replica/health.ts";
 import { openReplica, type Replica } from "./replica/replica.ts";
 import { mustBeOnlyOne } from "./replica/twin.ts";
-import { metricsOf, type NodeView, statusOf } from "./report.ts";
+import type { NodeView } from "./report.ts";
 import { S3Host } from "./s3/host.ts";
 import { Volumes } from "./volume/volumes.ts";
 
-/** How often free disk space is checked. */
-const SPACE_EVERY_MS = 1_000;
-/** How often store snapshots held by dead processes are released. */
-const READERS_EVERY_MS = 60_000;
-/**
- * How often a slow start reports progress: well within the time that `cairn up` waits for output.
- */
-const PROGRESS_EVERY_MS = 10_000;
-/** A killed member also aborts a handshake, but not this many times in a row. */
-const REFUSALS_TOLD = 3;
 /** Requests that are open when the node is told to stop get this long to finish. */
 const GRACE_MS = 2_000;
 
@@ -63,8 +57,10 @@ export type DaemonOptions = {
   readonly paranoidBytesMax?: number | undefined;
   /** Shown by `/status`. */
   readonly version: string;
-  /** Prints one log line. */
+  /** Logs a plain sentence. */
   readonly note: (text: string) => void;
+  /** Without it, events are written to `note`. */
+  readonly events?: EventLog;
 };
 
 export type ReadyLine = {
@@ -99,9 +95,9 @@ export async function startDaemon(node: NodeConfig, options: DaemonOptions): Pro
   }
 }
 
-class NodeDaemon implements Daemon {
+class NodeDaemon implements Daemon, AdminParts {
   readonly ended: Promise<void>;
-  private readonly config: LiveConfig;
+  readonly config: LiveConfig;
   private readonly node: NodeConfig;
   private readonly options: DaemonOptions;
   private readonly settle: { resolve(): void; reject(error: unknown): void };
@@ -114,21 +110,19 @@ class NodeDaemon implements Daemon {
     step("store", "open", 0, "the store is being opened"),
     step("cluster", "listen", 50, "the peer port is not open yet"),
   ];
-  private replica: Replica | null = null;
-  private readonly s3: S3Host;
+  replica: Replica | null = null;
+  readonly s3: S3Host;
   private readonly startedMs = performance.now();
   private readonly boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
-  /** Consecutive failed handshakes with each member. */
-  private readonly refusals = new Map<NodeId, number>();
-  private readonly marks = new Map<string, number>();
+  private readonly events: EventLog;
+  private readonly marks: Marks;
   private ports = { peer: 0, admin: 0, log: 0 };
-  private disk: Disk | null = null;
+  disk: Disk | null = null;
   private listener: Listener | null = null;
-  private volumes: Volumes | null = null;
+  volumes: Volumes | null = null;
   private merge: MergeChild | null = null;
-  private decided: DecidedMembers | null = null;
-  private isSpaceLow: boolean | null = null;
-  private isCrowded = false;
+  decided: DecidedMembers | null = null;
+  private diskWatch: DiskWatch | null = null;
 
   constructor(node: NodeConfig, options: DaemonOptions) {
     const { promise, resolve, reject } = Promise.withResolvers<void>();
@@ -138,12 +132,18 @@ class NodeDaemon implements Daemon {
     this.config = new LiveConfig(node);
     this.node = this.config.node;
     this.options = options;
+    this.events = options.events ?? new EventLog({ write: options.note });
+    this.marks = new Marks(node.self.name, this.events);
     this.s3 = new S3Host(this.node, {
       health: () => this.health(),
       mark: (name, text) => this.mark(name, text),
       note: options.note,
       halt: (error) => this.halt(error),
     });
+  }
+
+  get isClosing(): boolean {
+    return this.closing !== null;
   }
 
   get ready(): ReadyLine {
@@ -170,7 +170,7 @@ class NodeDaemon implements Daemon {
     this.closers.push(() => lock.release());
     await removeRunning(node.dir); // left by a run that was killed
     await mustBeOnlyOne(node);
-    const admin = await this.listenAdmin();
+    const admin = this.serve(await listenAdmin(this));
     this.closers.push(() => this.s3.close());
     await this.s3.listen();
     await mkdir(join(node.dir, node.merge.folder), { recursive: true });
@@ -180,7 +180,7 @@ class NodeDaemon implements Daemon {
     });
     this.disk = disk;
     this.closers.push(() => disk.close());
-    await this.recheck(disk);
+    await recheckAtStart(node.dir, disk, this.events);
     this.missing = this.missing.filter(({ task }) => task !== "store");
     const core = this.openCore(disk);
     pollBetweenFlushes(node.pollUs);
@@ -192,7 +192,13 @@ class NodeDaemon implements Daemon {
     this.ports = { peer: listener.port, admin: admin.port, log: log.port };
     this.closers.push(() => this.s3.close()); // its requests end while the replica still runs
     this.watchDisk(disk, core);
-    this.scrub(disk);
+    const fail = (error: unknown): void => {
+      const { code, detail } = describeFailure(error);
+      this.halt(new EngineError(code, detail));
+    };
+    this.closers.push(
+      startScrub(node.dir, disk, { mark: (name, text) => this.mark(name, text), fail }),
+    );
     const isWhole = (): boolean => !replica.sync().synchronizing;
     const decided = watchDecidedMembers(disk, node, {
       isWhole,
@@ -202,7 +208,14 @@ class NodeDaemon implements Daemon {
     this.decided = decided;
     this.closers.push(() => decided.close());
     const merges = options.merge && node.self.roles.includes("primary");
-    await this.sayRunning(() => merges && this.closing === null && this.startMerge());
+    const running = { pid: process.pid, boot: this.boot, ports: this.ports };
+    await announce(node.dir, running, {
+      begin: () => merges && this.closing === null && this.startMerge(),
+      isClosing: () => this.isClosing,
+      note: options.note,
+      onClose: (closer) => this.closers.push(closer),
+      fail,
+    });
     if (this.closing !== null) return this.endEarly(this.closing);
     this.missing = [];
   }
@@ -237,40 +250,6 @@ class NodeDaemon implements Daemon {
     if (failures.length > 0) throw failures[0];
   }
 
-  /** This is slow for a large store, so it reports progress to whoever is waiting for the node. */
-  private async recheck(disk: Disk): Promise<void> {
-    let rows = 0;
-    const timer = setInterval(
-      () =>
-        this.options.note(
-          `checking every row after a failed write or a damaged row: ${rows} so far`,
-        ),
-      PROGRESS_EVERY_MS,
-    );
-    try {
-      const checked = await recheck(this.node.dir, disk, (count) => {
-        rows = count;
-      });
-      if (checked !== null)
-        this.options.note(
-          `checked ${checked} rows after a failed write or a damaged row: every checksum is right`,
-        );
-    } finally {
-      clearInterval(timer);
-    }
-  }
-
-  private scrub(disk: Disk): void {
-    const stop = new AbortController();
-    this.closers.push(() => stop.abort());
-    scrub(this.node.dir, disk, stop.signal, (rows) =>
-      this.mark("store.read-whole", `${rows} rows`),
-    ).catch((error: unknown) => {
-      const { code, detail } = describeFailure(error);
-      this.halt(new EngineError(code, detail));
-    });
-  }
-
   private openCore(disk: Disk): Driver<DaemonRequest, DaemonAnswer> {
     const { node } = this;
     const config: MergeConfig = {
@@ -283,7 +262,7 @@ class NodeDaemon implements Daemon {
         return node.merge.storagequorum;
       },
     };
-    const links = new MemberLinks(node, this.linkLost);
+    const links = new MemberLinks(node, this.marks.linkLost);
     this.links = links;
     const core = openDriver({
       core: assembleDaemon(config),
@@ -320,8 +299,8 @@ class NodeDaemon implements Daemon {
   private openReplica(disk: Disk): Replica {
     const hooks = {
       mark: (name: string, text?: string) => this.mark(name, text),
-      linkLost: this.linkLost,
-      isCrowded: () => this.isCrowded,
+      linkLost: this.marks.linkLost,
+      isCrowded: () => this.diskWatch?.isCrowded === true,
     };
     const replica = openReplica(this.node, disk, hooks);
     this.replica = replica;
@@ -340,47 +319,6 @@ class NodeDaemon implements Daemon {
       void latchAfterSyncFailure(this.node, error.message); // the process exits afterwards
     }
     void this.close();
-  }
-
-  private async listenAdmin(): Promise<HttpServer> {
-    const { listen, adminToken } = this.node;
-    let asked: AdminReplica | null = null;
-    const view = {
-      token: adminToken,
-      hosts: [listen.admin.host.includes(":") ? `[${listen.admin.host}]` : listen.admin.host],
-      health: () => this.health(),
-      status: () => statusOf(this.view()),
-      metrics: () => [
-        ...metricsOf(this.view()),
-        ...(this.volumes?.metrics() ?? []),
-        ...this.s3.metrics(),
-      ],
-      volumes: () => (this.closing === null ? (this.volumes?.node ?? null) : null),
-      s3: (request: HttpRequest) => this.s3.answerAdmin(request),
-      replica: () => {
-        const { replica, disk } = this;
-        if (replica === null || disk === null || this.closing !== null) return null;
-        const { ask, store, trees, trace } = replica;
-        asked ??= {
-          ask,
-          force: () =>
-            mustBeClearable(disk, () => this.closing !== null).then(() => replica.force()),
-          takeKeys: async (told: MemberKeys | null, isDecided: boolean) => {
-            const changed = await this.relink(this.config.takeKeys(told));
-            if (told !== null) this.decided?.told(told.id, isDecided);
-            return changed;
-          },
-          checkAdded: (member: NewMember) => this.config.checkAdded(member),
-          checkRemoved: (id: string, voters: readonly string[]) =>
-            this.config.checkRemoved(id, voters),
-          store,
-          trees,
-          trace,
-        };
-        return asked;
-      },
-    };
-    return this.serve(await listenHttp(listen.admin, (request) => answerAdmin(request, view)));
   }
 
   private async listenLog(
@@ -433,33 +371,22 @@ class NodeDaemon implements Daemon {
    * again.
    */
   private watchDisk(disk: Disk, core: Driver<DaemonRequest, DaemonAnswer>): void {
-    const look = (): void => {
-      this.isCrowded = disk.isCrowded();
-      const low = disk.isNearlyFull();
-      if (low === this.isSpaceLow) return;
-      this.isSpaceLow = low;
-      if (low)
-        this.options.note(
-          `only ${disk.freeBytes()} bytes are free on the disk of ${this.node.dir}: new entries are rejected; accepted ones are still merged`,
-        );
+    const watch = new DiskWatch({
+      dir: this.node.dir,
+      disk,
+      events: this.events,
       // Fails only if the node is stopping.
-      core.request(CLIENT, { kind: "space", low }).catch(() => {});
-    };
-    look();
-    const timers = [
-      setInterval(look, SPACE_EVERY_MS),
-      setInterval(() => disk.clearDeadReaders(), READERS_EVERY_MS),
-    ];
-    this.closers.push(() => {
-      for (const timer of timers) clearInterval(timer);
+      onSpace: (low) => void core.request(CLIENT, { kind: "space", low }).catch(() => {}),
     });
+    this.diskWatch = watch;
+    this.closers.push(() => watch.close());
   }
 
   /**
    * Applies a change of members or keys in `config.toml`. The merge loop reads the config at
    * startup, so it is restarted.
    */
-  private async relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]> {
+  async relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]> {
     const changed = await taking;
     this.links?.cut(changed);
     this.replica?.cutLinks(changed);
@@ -474,72 +401,25 @@ class NodeDaemon implements Daemon {
     return changed;
   }
 
-  /**
-   * Writes `running.json`, through which other processes find this one, then calls `begin` to start
-   * those that need it. On a full disk the node still serves, and the file is written once there is
-   * room.
-   */
-  private async sayRunning(begin: () => void): Promise<void> {
-    const { dir } = this.node;
-    const write = async (): Promise<EngineError | null> => {
-      try {
-        await writeRunning(dir, { pid: process.pid, boot: this.boot, ports: this.ports });
-        return null;
-      } catch (error) {
-        if (!(error instanceof EngineError) || error.code !== "STORE_FULL") throw error;
-        return error;
-      }
-    };
-    const full = await write();
-    this.closers.push(() => removeRunning(dir));
-    if (full === null) return begin();
-    this.options.note(`${full.message}; it will be written once there is space`);
-    let timer: Timer | undefined;
-    const later = (): void => {
-      if (this.closing === null) timer = setTimeout(() => void again(), SPACE_EVERY_MS);
-    };
-    const again = async (): Promise<void> => {
-      try {
-        if ((await write()) === null) begin();
-        else later();
-      } catch (error) {
-        const { code, detail } = describeFailure(error);
-        this.halt(new EngineError(code, detail));
-      }
-    };
-    later();
-    this.closers.push(() => clearTimeout(timer));
-  }
-
   private startMerge(): void {
     const child = startMergeChild(this.node.dir, this.options.note);
     this.merge = child;
     this.closers.push(() => child.close());
   }
 
-  private readonly linkLost = (peer: NodeId, reason: EngineError): void => {
-    this.mark(`link.lost.${reason.code}`, `${peer}: ${reason.message}`);
-    const refusals = reason.code === "HANDSHAKE_FAILED" ? (this.refusals.get(peer) ?? 0) + 1 : 0;
-    this.refusals.set(peer, refusals);
-    if (refusals === REFUSALS_TOLD)
-      this.options.note(`${reason.message} (compare [cluster] and [[member]] of both config.toml)`);
-  };
-
   private mark(name: string, text?: string): void {
-    this.marks.set(name, (this.marks.get(name) ?? 0) + 1);
-    if (process.env["CAIRN_TRACE"] !== undefined)
-      this.options.note(`${this.node.self.name}: ${text ?? ""} [${name}]`);
+    this.marks.mark(name, text);
   }
 
-  private health(): Health {
+  health(): Health {
     const { replica } = this;
     const steps = replica === null ? this.missing : [...this.missing, ...missingOf(replica)];
     const missing = steps.length > 0 ? steps : this.s3.missing();
     return { ready: missing.length === 0, missing };
   }
 
-  private view(): NodeView {
-    const { node, options, replica, listener, marks, isSpaceLow } = this;
+  view(): NodeView {
+    const { node, options, replica, listener } = this;
     const { admin, peer, log, nbd } = this.ready;
     return {
       node,
@@ -550,8 +430,8 @@ class NodeDaemon implements Daemon {
       log: this.logStatus(),
       replica,
       listener,
-      marks,
-      isSpaceLow: isSpaceLow === true,
+      marks: this.marks.counts,
+      isSpaceLow: this.diskWatch?.isSpaceLow === true,
     };
   }
 

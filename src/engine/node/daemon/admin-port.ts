@@ -1,0 +1,78 @@
+/**
+ * The admin port of a node: connects the admin routes to the daemon's parts. The port opens before
+ * the store, so each part is looked up when a request needs it.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import {
+  type AdminReplica,
+  type AdminView,
+  answerAdmin,
+  type Health,
+} from "../../gateway/admin.ts";
+import type { LiveConfig } from "../config/live-config.ts";
+import type { Disk } from "../disk/disk.ts";
+import { mustBeClearable } from "../disk/recheck.ts";
+import { type HttpServer, listenHttp } from "../http/server.ts";
+import type { DecidedMembers } from "../replica/decided-members.ts";
+import type { Replica } from "../replica/replica.ts";
+import { metricsOf, type NodeView, statusOf } from "../report.ts";
+import type { S3Host } from "../s3/host.ts";
+import type { Volumes } from "../volume/volumes.ts";
+
+/** What the admin port needs of the daemon. Null parts are not open yet. */
+export type AdminParts = {
+  readonly config: LiveConfig;
+  readonly s3: S3Host;
+  readonly disk: Disk | null;
+  readonly replica: Replica | null;
+  readonly volumes: Volumes | null;
+  readonly decided: DecidedMembers | null;
+  readonly isClosing: boolean;
+  health(): Health;
+  view(): NodeView;
+  relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]>;
+};
+
+export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
+  const { listen, adminToken } = parts.config.node;
+  let asked: AdminReplica | null = null;
+  const view: AdminView = {
+    token: adminToken,
+    hosts: [listen.admin.host.includes(":") ? `[${listen.admin.host}]` : listen.admin.host],
+    health: () => parts.health(),
+    status: () => statusOf(parts.view()),
+    metrics: () => [
+      ...metricsOf(parts.view()),
+      ...(parts.volumes?.metrics() ?? []),
+      ...parts.s3.metrics(),
+    ],
+    volumes: () => (parts.isClosing ? null : (parts.volumes?.node ?? null)),
+    s3: (request) => parts.s3.answerAdmin(request),
+    replica: () => {
+      const { replica, disk } = parts;
+      if (replica === null || disk === null || parts.isClosing) return null;
+      asked ??= adminReplica(parts, replica, disk);
+      return asked;
+    },
+  };
+  return listenHttp(listen.admin, (request) => answerAdmin(request, view));
+}
+
+function adminReplica(parts: AdminParts, replica: Replica, disk: Disk): AdminReplica {
+  const { config } = parts;
+  const { ask, store, trees, trace } = replica;
+  return {
+    ask,
+    force: () => mustBeClearable(disk, () => parts.isClosing).then(() => replica.force()),
+    takeKeys: async (told, isDecided) => {
+      const changed = await parts.relink(config.takeKeys(told));
+      if (told !== null) parts.decided?.told(told.id, isDecided);
+      return changed;
+    },
+    checkAdded: (member) => config.checkAdded(member),
+    checkRemoved: (id, voters) => config.checkRemoved(id, voters),
+    store,
+    trees,
+    trace,
+  };
+}

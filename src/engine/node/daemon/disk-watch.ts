@@ -1,0 +1,53 @@
+/**
+ * Watches a running node's disk: notices when it becomes too full to accept entries and when it has
+ * room again, and releases the store snapshots of dead processes.
+ */
+import type { Disk } from "../disk/disk.ts";
+import type { EventLog } from "../events/event-log.ts";
+
+/** How often free disk space is checked. */
+export const SPACE_EVERY_MS = 1_000;
+/** How often store snapshots held by dead processes are released. */
+const READERS_EVERY_MS = 60_000;
+
+export type DiskWatchOptions = {
+  readonly dir: string;
+  readonly disk: Disk;
+  readonly events: EventLog;
+  /** Called at the start, and whenever `isSpaceLow` changes. */
+  readonly onSpace: (isLow: boolean) => void;
+};
+
+export class DiskWatch {
+  /** Null before the first check. */
+  isSpaceLow: boolean | null = null;
+  isCrowded = false;
+  private readonly options: DiskWatchOptions;
+  private readonly timers: readonly Timer[];
+
+  constructor(options: DiskWatchOptions) {
+    this.options = options;
+    this.look();
+    this.timers = [
+      setInterval(() => this.look(), SPACE_EVERY_MS),
+      setInterval(() => options.disk.clearDeadReaders(), READERS_EVERY_MS),
+    ];
+  }
+
+  close(): void {
+    for (const timer of this.timers) clearInterval(timer);
+  }
+
+  private look(): void {
+    const { dir, disk, events, onSpace } = this.options;
+    this.isCrowded = disk.isCrowded();
+    const low = disk.isNearlyFull();
+    if (low === this.isSpaceLow) return;
+    this.isSpaceLow = low;
+    if (low)
+      events.note(
+        `only ${disk.freeBytes()} bytes are free on the disk of ${dir}: new entries are rejected; accepted ones are still merged`,
+      );
+    onSpace(low);
+  }
+}

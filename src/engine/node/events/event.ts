@@ -1,0 +1,44 @@
+/**
+ * An event and its two line formats (docs/monitoring.md). Fields may hold users' text, so a line
+ * never contains a raw control character, and text cannot pass for another field.
+ */
+
+export const LEVELS = ["debug", "info", "warn", "error"] as const;
+export type Level = (typeof LEVELS)[number];
+export type LogFormat = "text" | "json";
+
+/** Undefined fields are left out. */
+export type EventFields = Readonly<Record<string, string | number | boolean | null | undefined>>;
+
+export type LoggedEvent = {
+  /** ISO 8601, in UTC. */
+  readonly time: string;
+  readonly level: Level;
+  readonly message: string;
+  readonly fields: EventFields;
+};
+
+/** Control characters, line separators, and the characters that reorder text on a screen. */
+const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu;
+const BARE_VALUE = /^[\w.,:/@+%-]+$/;
+
+const printable = (text: string): string =>
+  text.replace(UNPRINTABLE, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`);
+
+export function formatEvent(event: LoggedEvent, format: LogFormat): string {
+  const { time, level, message, fields } = event;
+  if (format === "text") return `${time} ${level.toUpperCase()} ${describeEvent(event)}`;
+  const head = { time, level, message };
+  // The first spread fixes the order of the keys; the second keeps a field from replacing them.
+  return printable(JSON.stringify({ ...head, ...fields, ...head }));
+}
+
+/** `message key=value`, without time and level. */
+function describeEvent({ message, fields }: LoggedEvent): string {
+  const pairs = Object.entries(fields).flatMap(([key, value]) => {
+    if (value === undefined) return [];
+    const text = String(value);
+    return `${key}=${BARE_VALUE.test(text) ? text : JSON.stringify(text)}`;
+  });
+  return printable([message, ...pairs].join(" "));
+}
