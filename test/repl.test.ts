@@ -67,7 +67,7 @@ describe("in a pipe", () => {
   test("a verb that is none makes it 2 in the end, and the rest is answered", async () => {
     const { stdout, status } = await run(["repl"], "world toy nodes=a,b\n\nhelo\n\nask b\n");
     expect([stdout.split("\n\n").slice(1), status]).toEqual([
-      ["helo\n----\nerror[PARSE]: unknown verb helo: `help` lists the verbs", "ask b\n----\na=1\n"],
+      ["helo\n----\nerror[PARSE]: unknown verb helo; did you mean `help`?", "ask b\n----\na=1\n"],
       2,
     ]);
   });

@@ -30,6 +30,7 @@ for (const path of stories) {
     const { transcript, differences } = checkScript(path, text, areas);
     if (isRewriting && transcript !== text) writeFileSync(join(root, path), transcript);
     else expect(differences.join("\n")).toBe("");
+    if (!isRewriting) expect(transcript).toBe(text);
     expect(await throughPipe(text)).toBe(transcript);
   });
 }

@@ -319,7 +319,7 @@ describe("help and completion come from the tables", () => {
       "help states",
       "help conditions",
     ).slice(1);
-    expect(all?.some((line) => line.startsWith("partition "))).toBe(true);
+    expect(all?.some((line) => /^faults .* partition,/.test(line))).toBe(true);
     expect(one).toContain("example: run 50ms until=signed(100)");
     expect(states).toEqual(["chatter          telling → telling"]);
     expect(conditions?.[0]).toContain("heard");

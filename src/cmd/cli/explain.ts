@@ -2,7 +2,7 @@
  * `cairn explain [CODE]`: prints the error table as text or JSON. Needs no cluster and no store.
  */
 import { EngineError, type ErrorCode, errorTable, isErrorCode } from "../../engine/base/errors.ts";
-import { nearest } from "./nearest.ts";
+import { nearest } from "../../engine/base/nearest.ts";
 import { command } from "./spec.ts";
 import { formatTable } from "./table.ts";
 

@@ -3,7 +3,7 @@
  * command table. It ignores the terminal's width, so it prints the same bytes everywhere.
  */
 import { EngineError, errorTable, isErrorCode } from "../../engine/base/errors.ts";
-import { nearest } from "./nearest.ts";
+import { nearest } from "../../engine/base/nearest.ts";
 import { argUsage } from "./parse.ts";
 import { type CommandSpec, commonOptions, commonOptionsOf, type OptionSpec } from "./spec.ts";
 import { formatTable } from "./table.ts";

@@ -7,7 +7,7 @@
 import { parseArgs } from "node:util";
 import { cac } from "cac";
 import { EngineError } from "../../engine/base/errors.ts";
-import { nearest } from "./nearest.ts";
+import { nearest } from "../../engine/base/nearest.ts";
 import {
   type ArgSpec,
   type ArgValues,

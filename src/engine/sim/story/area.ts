@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { Tape } from "../world/tape.ts";
 import type { Violation, WorldFace } from "../world/world-face.ts";
 import type { Call } from "./grammar.ts";
-import { Words } from "./words.ts";
+import { Words, withTexts } from "./words.ts";
 
 /** What verbs act on; areas add what they know beside the world. */
 export type Scene = { readonly world: WorldFace };
@@ -152,8 +152,10 @@ export function runVerb<S extends Scene>(
   call: Call,
 ): readonly string[] | null {
   for (const verb of verbs) {
-    if (verb.name !== name || !knowsKeys(verb, call)) continue;
-    const words = new Words(name, call);
+    if (verb.name !== name) continue;
+    const given = withTexts(call, verb.forms, keysOf(verb));
+    if (!knowsKeys(verb, given)) continue;
+    const words = new Words(name, given);
     const answer = verb.run(scene, words);
     if (answer === null) continue;
     words.done();

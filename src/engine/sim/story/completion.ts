@@ -3,16 +3,9 @@
  * of it comes from the tables that generate the help. Runs nothing.
  */
 import { type Area, keysOf, type VerbInfo } from "./area.ts";
+import { type Offered, topicsOf } from "./help.ts";
 import { BOUNDARY_KINDS } from "./verbs.ts";
 import { messageKinds } from "./words.ts";
-
-export type Offered = {
-  readonly verbs: readonly VerbInfo[];
-  readonly areas: readonly Area[];
-  /** The area of the current world. */
-  readonly area: Area | null;
-  readonly nodes: readonly string[];
-};
 
 /** Completions for the last word. */
 export function completionsOf(offered: Offered, words: readonly string[]): string[] {
@@ -22,18 +15,14 @@ export function completionsOf(offered: Offered, words: readonly string[]): strin
     .sort();
 }
 
-function candidates(
-  { verbs, areas, area, nodes }: Offered,
-  words: readonly string[],
-  typed: string,
-): string[] {
+function candidates(offered: Offered, words: readonly string[], typed: string): string[] {
+  const { verbs, areas, area, nodes } = offered;
   const [first = "", second = ""] = words;
   const firstWords = verbs.map(({ name }) => name.split(" ")[0] ?? name);
   const secondWords = (of: string): string[] =>
     verbs.flatMap(({ name }) => (name.startsWith(`${of} `) ? [name.slice(of.length + 1)] : []));
   if (words.length <= 1) return firstWords;
-  if (first === "help")
-    return words.length === 2 ? [...firstWords, "states", "conditions"] : secondWords(second);
+  if (first === "help") return words.length === 2 ? topicsOf(offered) : secondWords(second);
   if (first === "world")
     return words.length === 2
       ? areas.map(({ name }) => name)

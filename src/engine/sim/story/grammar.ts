@@ -32,10 +32,13 @@ const KEY = /^[A-Za-z][\w.-]*$/;
  */
 const STANZA_LINES_MAX = 200_000;
 
+/** The lines of a file, whichever line ends it has. */
+export const linesIn = (text: string): string[] => text.split(/\r\n|\n|\r/);
+
 export function parseStory(text: string): Stanza[] {
   const stanzas: Stanza[] = [];
   const reader = new StanzaReader();
-  for (const line of text.split("\n")) {
+  for (const line of linesIn(text)) {
     const stanza = reader.take(line);
     if (stanza !== null) stanzas.push(stanza);
   }
@@ -58,15 +61,15 @@ export class StanzaReader {
 
   take(raw: string): Stanza | null {
     this.lineNumber++;
-    const line = raw.endsWith("\r") ? raw.slice(0, -1) : raw;
+    const line = raw.replace(/^\uFEFF|\r$/g, "");
     if (line.trim() === "") return this.end();
     if (this.lines.length + this.begun.length + (this.answer?.length ?? 0) >= STANZA_LINES_MAX)
       throw parseError(
         this.lineNumber,
         `an empty line is missing: a stanza has at most ${STANZA_LINES_MAX} lines`,
       );
-    if (this.answer !== null) this.answer.push(line);
-    else if (line === ANSWER_MARK) {
+    if (this.answer !== null) this.answer.push(line.trimEnd());
+    else if (line.trim() === ANSWER_MARK) {
       this.endLine();
       if (this.lines.length === 0)
         throw parseError(this.lineNumber, `${ANSWER_MARK} with no verb before it`);
@@ -111,21 +114,40 @@ export function printStanza({ lines, answer }: Stanza): string {
 
 /** An answer as it is printed: one line, never empty. */
 export const answerLine = (text: string): string =>
-  text.trim() === "" ? EMPTY_ANSWER : text.replaceAll(/\s*\n\s*/g, " ");
+  text.trim() === "" ? EMPTY_ANSWER : text.replaceAll(/\s*\n\s*/g, " ").trimEnd();
 
-/** Whether a line continues on the next: it ends with `;` or `\`. */
-export const goesOn = (line: string): boolean => /[;\\]\s*$/.test(line);
+/** Whether a line continues on the next: apart from a comment, it ends with `;` or `\`. */
+export const goesOn = (line: string): boolean => /[;\\]$/.test(withoutComment(line));
+
+/** The line without its trailing comment and blanks. */
+export function withoutComment(line: string): string {
+  for (let at = 0; at < line.length; at++) {
+    if (startsComment(line, at)) return line.slice(0, at).trimEnd();
+    if (isEscape(line, at)) at++;
+    else if (line[at] === '"' || line[at] === "'") at = (readQuoted(line, at)?.end ?? at + 1) - 1;
+  }
+  return line.trimEnd();
+}
+
+/** As in a shell, `#` at the start of a word. A number such as `#3` stays a word. */
+const startsComment = (line: string, at: number): boolean =>
+  line[at] === "#" && /^\s?$/.test(line[at - 1] ?? "") && !/\d/.test(line[at + 1] ?? "");
+
+/** A backslash hides a character that has a meaning here. Before any other it is itself. */
+const isEscape = (line: string, at: number): boolean =>
+  line[at] === "\\" && /[ "'#;=\\]/.test(line[at + 1] ?? "");
 
 export const isComment = (line: string): boolean => line.trimStart().startsWith("#");
 
 /** Parses one line, or all lines of a continued call including the comments between them. */
 export function parseLine(text: string, lineNumber = 1): StoryLine {
   if (isComment(text)) return { kind: "comment", text };
-  const code = text.split("\n").filter((line) => !isComment(line));
+  const lines = text.split("\n").filter((line) => !isComment(line));
+  const code = lines.map((line) => withoutComment(line).replace(/\\$/, ""));
   return {
     kind: "verbs",
     text,
-    calls: parseCalls(code.map((line) => line.replace(/\\\s*$/, "")).join("\n"), lineNumber),
+    calls: parseCalls(code.join("\n"), lineNumber),
   };
 }
 
@@ -157,7 +179,7 @@ export function printCalls(calls: readonly Call[]): string {
 }
 
 function printWord({ key, value }: Word): string {
-  const plain = /^[^\s";#\\]+$/.test(value) && (key !== null || !value.includes("="));
+  const plain = /^[^\s"';#\\]+$/.test(value) && (key !== null || !value.includes("="));
   const text = plain ? value : `"${value.replaceAll(/["\\]/g, "\\$&")}"`;
   return key === null ? text : `${key}=${text}`;
 }
@@ -165,17 +187,27 @@ function printWord({ key, value }: Word): string {
 const endsWord = (line: string, at: number): boolean =>
   at >= line.length || /\s/.test(line[at] as string);
 
-/** A word ends at a space, or at a `;` before a space. Quoting hides both, and `=`. */
+/**
+ * A word ends at a space, or at a `;` before a space. Quoting hides both, and `=`. A lone
+ * apostrophe inside a word is a letter, as in `it's`.
+ */
 function readWord(line: string, start: number, lineNumber: number): { word: Word; end: number } {
   let key: string | null = null;
   let value = "";
   let isQuoted = false;
   let at = start;
   while (at < line.length && !endsWord(line, at) && !(line[at] === ";" && endsWord(line, at + 1))) {
-    if (line[at] === '"') {
-      const quoted = readQuoted(line, at, lineNumber);
+    const isQuote = line[at] === '"' || line[at] === "'";
+    const quoted = isQuote ? readQuoted(line, at) : null;
+    if (quoted !== null) {
       value += quoted.text;
       at = quoted.end;
+      isQuoted = true;
+    } else if (isQuote && (line[at] === '"' || value === ""))
+      throw parseError(lineNumber, `a quote that begins at column ${at + 1} does not end`);
+    else if (isEscape(line, at)) {
+      value += line[at + 1];
+      at += 2;
       isQuoted = true;
     } else if (line[at] === "=" && key === null && !isQuoted && KEY.test(value)) {
       key = value;
@@ -186,18 +218,16 @@ function readWord(line: string, start: number, lineNumber: number): { word: Word
   return { word: { key, value }, end: at };
 }
 
-function readQuoted(
-  line: string,
-  start: number,
-  lineNumber: number,
-): { text: string; end: number } {
+/** Single quotes keep everything; double quotes know `\"` and `\\`. Null if the quote stays open. */
+function readQuoted(line: string, start: number): { text: string; end: number } | null {
+  const quote = line[start];
   let text = "";
   for (let at = start + 1; at < line.length; at++) {
-    if (line[at] === '"') return { text, end: at + 1 };
-    if (line[at] === "\\" && (line[at + 1] === '"' || line[at + 1] === "\\")) at++;
+    if (line[at] === quote) return { text, end: at + 1 };
+    if (quote === '"' && line[at] === "\\" && (line[at + 1] === '"' || line[at + 1] === "\\")) at++;
     text += line[at];
   }
-  throw parseError(lineNumber, `a quote that begins at column ${start + 1} does not end`);
+  return null;
 }
 
 const parseError = (lineNumber: number, what: string): EngineError =>

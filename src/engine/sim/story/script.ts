@@ -11,12 +11,14 @@ import { completionsOf } from "./completion.ts";
 import {
   answerLine,
   type Call,
+  linesIn,
   parseCalls,
   parseStory,
   printCalls,
   printStory,
   type Stanza,
 } from "./grammar.ts";
+import { helpOn, type Offered, whatIsWrong } from "./help.ts";
 import { errorLine, type StoryScene, worldVerbs } from "./verbs.ts";
 import { Words } from "./words.ts";
 
@@ -50,10 +52,10 @@ const storyVerbs: readonly VerbInfo[] = [
   },
   {
     name: "help",
-    forms: ["[VERB]", "states", "conditions"],
+    forms: ["[TOPIC]"],
     example: "help run",
     summary:
-      "list the verbs, or describe one verb, each core's phases, or the conditions for `until=`",
+      "list the verbs, or explain a verb, a group, a kind of world or any word that Tab offers",
     isReading: true,
   },
 ];
@@ -94,15 +96,12 @@ export class Story {
 
   /** Completions for the last word. */
   completions(words: readonly string[]): string[] {
-    return completionsOf(
-      {
-        verbs: this.verbs(),
-        areas: this.areas,
-        area: this.area,
-        nodes: this.scene?.world.nodeIds() ?? [],
-      },
-      words,
-    );
+    return completionsOf(this.offered, words);
+  }
+
+  private get offered(): Offered {
+    const nodes = this.scene?.world.nodeIds() ?? [];
+    return { verbs: this.verbs(), areas: this.areas, area: this.area, nodes };
   }
 
   private answerOne(call: Call): readonly string[] {
@@ -140,7 +139,7 @@ export class Story {
 
   private perform(call: Call): readonly string[] {
     const [{ value: name = "" } = { value: "" }, ...rest] = call;
-    if (name === "help") return this.help(rest.map(({ value }) => value).join(" "));
+    if (name === "help") return helpOn(this.offered, rest);
     if (name === "world") return this.makeWorld(rest);
     if (this.scene === null)
       throw new EngineError(
@@ -203,22 +202,14 @@ export class Story {
       long ??
       scene.open.run(name, call.slice(1)) ??
       runVerb(worldVerbs, scene, name, call.slice(1));
-    if (answer === null) throw new EngineError("PARSE", this.whatIsWrong(name, second?.value));
+    if (answer === null)
+      throw new EngineError("PARSE", whatIsWrong(this.offered, name, second?.value));
     return [
       ...answer,
       ...scene.world.violations
         .slice(before)
         .map(({ invariant }) => errorLine("VIOLATION", invariant)),
     ];
-  }
-
-  private whatIsWrong(name: string, second: string | undefined): string {
-    const known = this.verbs().filter(
-      (verb) => verb.name === name || verb.name === `${name} ${second}`,
-    );
-    if (known.length > 0)
-      return `${known[0]?.name}: expected ${known.flatMap((verb) => verb.forms.map((form) => `\`${`${verb.name} ${form}`.trim()}\``)).join(" or ")}`;
-    return `unknown verb ${name}: \`help\` lists the verbs`;
   }
 
   private setBreak({ breaks, open, world }: StoryScene, call: Call): readonly string[] {
@@ -254,44 +245,6 @@ export class Story {
     this.answer(kept);
     return [`took back ${printCalls(undone)}`];
   }
-
-  private help(topic: string): readonly string[] {
-    const line = ({ name, summary }: Pick<VerbInfo, "name" | "summary">): string =>
-      `${name.padEnd(16)} ${summary}`;
-    if (topic === "states") {
-      const cores = Object.entries(this.area?.transitions ?? {});
-      return cores.flatMap(([core, phases]) =>
-        Object.entries(phases).map(
-          ([phase, next]) => `${core.padEnd(16)} ${phase} → ${next.join(" | ") || "(ends)"}`,
-        ),
-      );
-    }
-    if (topic === "conditions") return (this.area?.conditions ?? []).map(line);
-    if (topic === "")
-      return [...this.verbs().map(line), ...(this.area === null ? this.areas.map(areaLine) : [])];
-    const found = this.verbs().filter(({ name }) => name === topic);
-    if (found.length === 0)
-      throw new EngineError("NOT_FOUND", `unknown verb ${topic}: \`help\` lists the verbs`);
-    const areas = topic === "world" ? this.areas : [];
-    return [
-      ...found.flatMap((verb) => [
-        verb.summary,
-        ...verb.forms.map((form) => `  ${`${verb.name} ${form}`.trim()}`),
-        `example: ${verb.example}`,
-      ]),
-      ...areas.flatMap(({ name, summary, forms, example }) => [
-        `${name}: ${summary}`,
-        ...forms.map((form) => `  world ${name} ${form}`),
-        `  example: ${example}`,
-      ]),
-    ];
-  }
-}
-
-/** A help line, shown before there is a world, with the verbs that an area adds. */
-function areaLine({ name, summary, verbs }: Area): string {
-  const nouns = new Set(verbs.map((verb) => verb.name.split(" ")[0]));
-  return `${`world ${name}`.padEnd(16)} ${summary}; with ${[...nouns].join(", ")}`;
 }
 
 /** The story with its actual answers: what `--rewrite` writes and a pipe prints. */
@@ -357,10 +310,7 @@ export function checkScript(name: string, text: string, areas: readonly Area[]):
       differences.push(...difference(name, stanza, answer));
     return { ...stanza, answer };
   });
-  const transcript = printStory(answered);
-  if (differences.length === 0 && transcript !== text)
-    differences.push(`${name}: not in the form that --rewrite gives it (empty lines, line ends)`);
-  return { transcript, differences };
+  return { transcript: printStory(answered), differences };
 }
 
 function difference(name: string, stanza: Stanza, answer: readonly string[]): string[] {
@@ -375,6 +325,6 @@ function difference(name: string, stanza: Stanza, answer: readonly string[]): st
 
 /** The first comment names a story. */
 export function titleOf(text: string): string | null {
-  const first = text.split("\n").find((line) => line.startsWith("#"));
+  const first = linesIn(text.trimStart()).find((line) => line.startsWith("#"));
   return first === undefined ? null : first.slice(1).trim();
 }

@@ -4,6 +4,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
+import { nearest } from "../../base/nearest.ts";
 import { answers, requests } from "../../wire/messages.ts";
 import { volumeMessages } from "../../wire/volume-messages.ts";
 import type { FrameMatch } from "../world/network.ts";
@@ -15,6 +16,7 @@ const DURATION_UNITS_MS: Readonly<Record<string, number>> = {
   m: 60_000,
   h: 3_600_000,
 };
+const DURATION = /^(\d*\.?\d+)(ms|s|m|h)?$/;
 const ARROW = /^([\w*-]+)(?:→|->)([\w*-]+)$/;
 
 export type Route = { readonly from: NodeId; readonly to: NodeId };
@@ -114,17 +116,23 @@ export class Words {
     return found;
   }
 
-  /** The next bare word if it is a duration: `50ms`, `10s`. A number alone is refused. */
+  /** The next bare word if it is a duration: `50ms`, `1.5s`. A number alone is refused. */
   duration(): number | null {
-    const bare = this.next(/^\d+$/);
-    if (bare !== null)
-      throw this.refuse(`${bare} has no unit: ${bare}ms, ${bare}s, ${bare}m or ${bare}h`);
-    const value = this.next(/^\d+(ms|s|m|h)$/);
-    return value === null ? null : toMs(value);
+    const text = this.next(DURATION);
+    if (text === null) return null;
+    const [, number = "", unit = ""] = DURATION.exec(text) ?? [];
+    const unitMs = DURATION_UNITS_MS[unit];
+    if (unitMs === undefined)
+      throw this.refuse(`${text} has no unit: ${text}ms, ${text}s, ${text}m or ${text}h`);
+    const ms = Math.round(Number(number) * unitMs);
+    if (Math.abs(ms - Number(number) * unitMs) > 1e-6)
+      throw this.refuse(`${text} is not a whole number of milliseconds`);
+    return ms;
   }
 
-  /** The next bare word if it is a route between two of these nodes: `b→a` or `b->a`. */
+  /** The next bare word if it is a route between two of these nodes: `b→a` or `b -> a`. */
   route(nodes: readonly NodeId[]): Route | null {
+    this.joinArrow();
     const value = this.next(ARROW);
     const [, from = "", to = ""] = ARROW.exec(value ?? "") ?? [];
     return value === null ? null : { from: nodeAmong(nodes, from), to: nodeAmong(nodes, to) };
@@ -135,6 +143,7 @@ export class Words {
    * they would never match.
    */
   frames(nodes: readonly NodeId[]): FrameMatch {
+    this.joinArrow();
     const kind = this.next(/^(?!.*(→|->)).+$/) ?? "*";
     if (kind !== "*" && !messageKinds().includes(kind))
       throw this.refuse(`unknown message ${kind}; choose from: ${kindsLike(kind).join(", ")}`);
@@ -152,6 +161,16 @@ export class Words {
 
   refuse(what: string): EngineError {
     return new EngineError("PARSE", `${this.verb}: ${what}`);
+  }
+
+  /** Makes one word of a route that was typed with spaces. */
+  private joinArrow(): void {
+    const at = this.bare.findIndex((word) => /^(→|->)|(→|->)$/.test(word));
+    const word = this.bare[at];
+    if (word === undefined) return;
+    const from = /^(→|->)/.test(word) ? Math.max(0, at - 1) : at;
+    const to = /(→|->)$/.test(word) ? at + 2 : at + 1;
+    this.bare.splice(from, to - from, this.bare.slice(from, to).join(""));
   }
 
   private asNode(text: string): NodeId {
@@ -184,7 +203,27 @@ export function nodeAmong(nodes: readonly NodeId[], name: string): NodeId {
   return found;
 }
 
-function toMs(text: string): number {
-  const unit = /[a-z]+$/.exec(text)?.[0] ?? "ms";
-  return Number.parseInt(text, 10) * (DURATION_UNITS_MS[unit] ?? 1);
+/** Placeholders in a verb's forms that stand for any text. */
+const FREE_TEXT = /^\[?(KEY|VALUE|TEXT|PREFIX|WHY)…?\]?$/;
+
+/**
+ * Turns `a=b` into a plain word where the verb takes any text and has no key `a`. A misspelt key
+ * stays a key, so that it is refused rather than stored.
+ */
+export function withTexts(call: Call, forms: readonly string[], keys: readonly string[]): Call {
+  const takesText = (place: number): boolean =>
+    forms.some((form) => {
+      const slots = form.split(" ");
+      return FREE_TEXT.test(slots[place] ?? slots.find((slot) => slot.endsWith("…")) ?? "");
+    });
+  let place = 0;
+  return call.map((word) => {
+    const { key, value } = word;
+    if (key !== null) {
+      const isKey = keys.includes(key) || (key.length > 2 && nearest(key, keys) !== null);
+      if (isKey || !takesText(place)) return word;
+    }
+    place++;
+    return key === null ? word : { key: null, value: `${key}=${value}` };
+  });
 }

@@ -1,0 +1,238 @@
+/**
+ * The REPL's `help`, and the message for a verb that does not fit. Both are made from the verb
+ * tables. Every word that Tab offers is a topic. Runs nothing.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { nearest } from "../../base/nearest.ts";
+import type { Area, VerbInfo } from "./area.ts";
+import type { Call } from "./grammar.ts";
+import { BOUNDARY_KINDS } from "./verbs.ts";
+import { messageKinds } from "./words.ts";
+
+/** What help and completion know of a session. */
+export type Offered = {
+  readonly verbs: readonly VerbInfo[];
+  readonly areas: readonly Area[];
+  /** The area of the current world. */
+  readonly area: Area | null;
+  readonly nodes: readonly string[];
+};
+
+/** The verbs of each group. `service` takes the other verbs of the current area. */
+const GROUPS: Readonly<Record<string, string>> = {
+  service: "",
+  look: "status queue trace why events diagram diff ls cat",
+  time: "step run break undo redo goto",
+  messages: "deliver drop dup delay hold release",
+  faults:
+    "crash start pause resume partition heal clock disk flip folder file forge liar lose-disk mirror corrupt damage space",
+  session: "world story save load help",
+};
+const COLUMNS_MAX = 80;
+
+const SYNTAX: readonly string[] = [
+  "kv put k 'two words'   quotes and backslashes work as in a shell",
+  "crash a; run 2s        `; ` separates verbs; a line that ends in `;` or `\\` continues",
+  "run 1.5s  # a comment  a duration has a unit: ms, s, m or h",
+  "drop paxos.begin a->b  a route is a→b, a->b or a -> b; * stands for any node or kind",
+  "In the output, `a → b  kind fields` is a message, `a: text` is what node a did,",
+  "and [a.name] is a mark: a trace event that `break mark` can stop at.",
+];
+
+const GENERAL_TOPICS: Readonly<Record<string, (offered: Offered) => readonly string[]>> = {
+  all: (offered) => Object.keys(GROUPS).flatMap((group) => groupHelp(offered, group)),
+  syntax: () => SYNTAX,
+  conditions: (offered) => forEachArea(offered, ({ conditions }) => conditions.map(summaryLine)),
+  states: (offered) => forEachArea(offered, stateLines),
+  exit: () => ["leave the REPL; `quit` and Ctrl-D do the same"],
+};
+
+/** What Tab offers after `help`. */
+export const topicsOf = ({ verbs, areas }: Offered): string[] => [
+  ...[...verbs, ...areas].map(firstWord),
+  ...Object.keys(GROUPS),
+  ...Object.keys(GENERAL_TOPICS),
+];
+
+export function helpOn(offered: Offered, call: Call): readonly string[] {
+  const words = call.map(({ key, value }) => (key === null ? value : `${key}=${value}`));
+  const [first, second] = words;
+  if (first === undefined) return overview(offered);
+  const topics = second === undefined ? [first] : [`${first} ${second}`];
+  if (second !== undefined) topics.push(first === "world" ? second : first);
+  for (const topic of topics)
+    for (const source of [generalHelp, nameHelp, conditionHelp, wordHelp]) {
+      const lines = source(offered, topic);
+      if (lines.length > 0) return lines;
+    }
+  const known = [
+    ...topicsOf(offered),
+    ...offered.areas.flatMap(({ verbs }) => verbs.map(firstWord)),
+  ];
+  throw new EngineError(
+    "NOT_FOUND",
+    `no help on ${words.join(" ")}${advice(first, known, "help ")}`,
+  );
+}
+
+/** Why no verb took a call that starts with these words. */
+export function whatIsWrong(
+  { verbs, areas }: Offered,
+  name: string,
+  second: string | undefined,
+): string {
+  const known = verbs.filter((verb) => verb.name === name || verb.name === `${name} ${second}`);
+  if (known.length > 0)
+    return `${known[0]?.name}: expected ${known.flatMap((verb) => usages(verb).map((usage) => `\`${usage}\``)).join(" or ")}`;
+  const family = named(verbs, name).map((verb) => verb.name.slice(name.length + 1));
+  if (family.length > 0) return `${name}: expected one of ${family.join(", ")}`;
+  const home = areas.find((area) => named(area.verbs, name).length > 0);
+  if (home !== undefined)
+    return `unknown verb ${name} in this world; \`world off; world ${home.name}\` starts one that has it`;
+  return `unknown verb ${name}${advice(name, verbs.map(firstWord), "")}`;
+}
+
+function advice(word: string, known: readonly string[], prefix: string): string {
+  const guess = nearest(word, known);
+  return guess === null ? ": `help` lists the verbs" : `; did you mean \`${prefix}${guess}\`?`;
+}
+
+/** One line or two for each group, so that it fits on a screen. */
+function overview(offered: Offered): string[] {
+  const groups = Object.keys(GROUPS).flatMap((group) =>
+    listLines(group, [...new Set(verbsOf(offered, group).map(({ name }) => name))]),
+  );
+  const worlds = offered.areas.map(
+    ({ name, summary }) => `${`world ${name}`.padEnd(13)} ${summary}`,
+  );
+  return [
+    ...(offered.area === null ? ["Begin with a world, which adds its own verbs:", ...worlds] : []),
+    "Verbs, by group:",
+    ...groups,
+    "`help VERB` gives a verb's arguments, and `help GROUP` one line for each verb.",
+    `More topics: ${Object.keys(GENERAL_TOPICS).join(", ")}. For a guided start, run \`cairn tour\`.`,
+  ];
+}
+
+/** A title and a list, wrapped under the list's first item. */
+export function listLines(title: string, items: readonly string[]): string[] {
+  const lines: string[] = [];
+  for (const [at, item] of items.entries()) {
+    const text = at < items.length - 1 ? `${item},` : item;
+    const last = lines.at(-1);
+    if (last !== undefined && last.length + text.length < COLUMNS_MAX)
+      lines.splice(-1, 1, `${last} ${text}`);
+    else lines.push(`${(at === 0 ? title : "").padEnd(9)} ${text}`);
+  }
+  return lines;
+}
+
+function verbsOf({ verbs, area }: Offered, group: string): VerbInfo[] {
+  const groupOf = (verb: VerbInfo): string => {
+    const listed = Object.keys(GROUPS).find((each) => GROUPS[each]?.split(" ").includes(verb.name));
+    if (area?.verbs.includes(verb) !== true) return listed ?? "session";
+    return listed === undefined || listed === "session" ? "service" : listed;
+  };
+  return verbs.filter((verb) => groupOf(verb) === group);
+}
+
+function groupHelp(offered: Offered, group: string): string[] {
+  const lines = verbsOf(offered, group).map((verb) => `  ${summaryLine(verb)}`);
+  return [`${group}:`, ...(lines.length > 0 ? lines : ["  a world adds these: see `help world`"])];
+}
+
+function generalHelp(offered: Offered, topic: string): readonly string[] {
+  if (Object.hasOwn(GROUPS, topic)) return groupHelp(offered, topic);
+  return Object.hasOwn(GENERAL_TOPICS, topic) ? (GENERAL_TOPICS[topic]?.(offered) ?? []) : [];
+}
+
+/** The lines of the current area; without a world, those of each area under its name. */
+function forEachArea({ area, areas }: Offered, linesOf: (area: Area) => string[]): string[] {
+  if (area === null)
+    return areas.flatMap((each) => {
+      const lines = linesOf(each).map((line) => `  ${line}`);
+      return lines.length === 0 ? [] : [`world ${each.name}:`, ...lines];
+    });
+  const lines = linesOf(area);
+  return lines.length > 0 ? lines : [`\`world ${area.name}\` lists none`];
+}
+
+const stateLines = ({ transitions = {} }: Area): string[] =>
+  Object.entries(transitions).flatMap(([core, phases]) =>
+    Object.entries(phases).map(
+      ([phase, next]) => `${core.padEnd(16)} ${phase} → ${next.join(" | ") || "(ends)"}`,
+    ),
+  );
+
+/** A kind of world, a verb, or the verbs that begin with this word. `merge` is two of these. */
+function nameHelp({ verbs, areas }: Offered, topic: string): string[] {
+  const area = areas.find(({ name }) => name === topic);
+  const here = named(verbs, topic);
+  if (here.length > 0 || area !== undefined)
+    return [
+      ...(area === undefined ? [] : areaHelp(area)),
+      ...verbHelp(here.length > 0 ? here : named(area?.verbs ?? [], topic), topic),
+      ...(topic === "world" ? areas.flatMap(areaHelp) : []),
+    ];
+  const homes = areas.filter((each) => named(each.verbs, topic).length > 0);
+  const texts = Map.groupBy(homes, (each) => verbHelp(named(each.verbs, topic), topic).join("\n"));
+  return [...texts].flatMap(([text, same]) => [
+    `in ${same.map(({ name }) => `\`world ${name}\``).join(" and ")}:`,
+    ...text.split("\n"),
+  ]);
+}
+
+const verbHelp = (verbs: readonly VerbInfo[], topic: string): string[] =>
+  verbs.flatMap((verb) =>
+    verb.name === topic
+      ? [verb.summary, ...usages(verb).map((usage) => `  ${usage}`), `example: ${verb.example}`]
+      : [summaryLine(verb)],
+  );
+
+const areaHelp = ({ name, summary, forms, example }: Area): string[] => [
+  `${name}: ${summary}`,
+  ...forms.map((form) => `  world ${name} ${form}`),
+  `  example: ${example}`,
+];
+
+/** `LEADING`, also as Tab writes it: `until=LEADING(`. */
+function conditionHelp({ area, areas }: Offered, topic: string): string[] {
+  const wanted = topic.replace(/^until=|\(.*/g, "");
+  const found = [...(area === null ? [] : [area]), ...areas]
+    .flatMap(({ conditions }) => conditions)
+    .find(({ name }) => name === wanted);
+  return found === undefined ? [] : [found.summary, "a condition, for `run until=` and `break`"];
+}
+
+/** A node, a kind of message, or a key or fixed word of some verbs' forms. */
+function wordHelp({ verbs, areas, nodes }: Offered, topic: string): string[] {
+  if (nodes.includes(topic))
+    return [`${topic} is a node of this world; \`status\` shows it, \`ls ${topic}\` its files`];
+  if (messageKinds().includes(topic))
+    return [
+      `${topic} is a kind of message; \`break message ${topic}\` stops a run before one arrives`,
+      "`help messages` lists the verbs that act on one",
+    ];
+  const kind = BOUNDARY_KINDS.find((each) => topic === `at=${each}`);
+  if (kind !== undefined)
+    return [`\`crash NODE ${topic}\` cuts the power at the node's next ${kind}`];
+  const word = topic.replace(/=.*/, "=");
+  const worlds = areas.map((area) => ({ ...area, name: `world ${area.name}` }));
+  const uses = [...verbs, ...worlds].flatMap((verb) => {
+    const forms = verb.forms.filter((form) => form.split(/[ [\]|]|(?<==)/).includes(word));
+    const lines = usages({ ...verb, forms }).map((usage) => `  ${usage}`);
+    return forms.length === 0 ? [] : [`${verb.name}: ${verb.summary}`, ...lines];
+  });
+  return uses.length === 0 || word === "" ? [] : [`${word} is an argument of:`, ...uses];
+}
+
+const named = (verbs: readonly VerbInfo[], topic: string): VerbInfo[] =>
+  verbs.filter(({ name }) => name === topic || name.startsWith(`${topic} `));
+
+const firstWord = ({ name }: Pick<VerbInfo, "name">): string => name.replace(/ .*/, "");
+
+const usages = ({ name, forms }: Pick<VerbInfo, "name" | "forms">): string[] =>
+  forms.map((form) => `${name} ${form}`.trim());
+
+const summaryLine = ({ name, summary }: Pick<VerbInfo, "name" | "summary">): string =>
+  `${name.padEnd(16)} ${summary}`;
