@@ -139,6 +139,29 @@ describe("slowness", () => {
     expect(said.isClosed).toBe(true);
   });
 
+  test.each([
+    ["the kernel holds", 1],
+    ["the server holds", 24],
+  ])(
+    "a slow client that keeps reading gets a response that %s past every deadline",
+    async (_, mebibytes) => {
+      const body = new Uint8Array(mebibytes * 1_024 * 1_024);
+      const port = await serve(() => ({ status: 200, headers: {}, body }), {
+        ...QUICK,
+        answerMs: 1_000,
+      });
+      const slow = connect(port, "127.0.0.1", () =>
+        slow.write("GET / HTTP/1.1\r\nHost: x\r\n\r\n"),
+      );
+      let bytes = 0;
+      for await (const chunk of slow) {
+        bytes += chunk.length;
+        await Bun.sleep((1_500 * chunk.length) / body.length);
+      }
+      expect(bytes).toBeGreaterThan(body.length);
+    },
+  );
+
   test("a client that does not take its answer is cut off, and its place comes free", async () => {
     const port = await serve(
       () => ({ status: 200, headers: {}, body: new Uint8Array(64 * 1_024 * 1_024) }),

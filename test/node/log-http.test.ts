@@ -177,6 +177,44 @@ describe("read", () => {
     expect(toHex(upper)).toBe(toHex(rootOf(hashes.subarray(0, 256 * 32))));
   });
 
+  test("a bundle is compressed for a client that accepts gzip, and only for that one", async () => {
+    const get = (encoding: string): Promise<Response> =>
+      fetch(`${log}/tile/entries/000`, {
+        headers: { "accept-encoding": encoding },
+        decompress: false,
+      });
+    const plain = await bytesOf(await get("identity"));
+    expect(leafHashes(plain).length).toBe(256 * 32);
+    for (const encoding of ["gzip", "br, GZIP;q=0.5", "*"]) {
+      const answer = await get(encoding);
+      expect(answer.headers.get("content-encoding")).toBe("gzip");
+      expect(answer.headers.get("vary")).toBe("accept-encoding");
+      expect(toHex(Bun.gunzipSync(await answer.arrayBuffer()))).toBe(toHex(plain));
+    }
+    for (const encoding of ["br", "gzip;q=0, *"])
+      expect(await bytesOf(await get(encoding))).toEqual(plain);
+  });
+
+  test("any web page may read the log and its errors, but not add to it", async () => {
+    const headers = { origin: "http://page.example" };
+    for (const [method, path, status, allowed] of [
+      ["GET", "checkpoint", 200, "*"],
+      ["GET", "tile/0/000", 200, "*"],
+      ["GET", "tile/0/999", 404, "*"],
+      ["GET", "proof?index=x", 400, "*"],
+      ["OPTIONS", "checkpoint", 204, "*"],
+      ["OPTIONS", "add", 405, null],
+      ["POST", "add", 403, null],
+    ] as const) {
+      const answer = await fetch(`${log}/${path}`, { method, headers });
+      expect([path, answer.status, answer.headers.get("access-control-allow-origin")]).toEqual([
+        path,
+        status,
+        allowed,
+      ]);
+    }
+  });
+
   test("a smaller width of a partial tile is a prefix of the larger", async () => {
     const whole = await bytesOf(await fetch(`${log}/tile/0/001.p/40`));
     for (const width of [1, 7, 39])
@@ -272,6 +310,54 @@ describe("read", () => {
     expect([head.status, await head.text()]).toEqual([200, ""]);
     const refused = await fetch(`${log}/checkpoint`, { method: "DELETE" });
     expect([refused.status, refused.headers.get("allow")]).toEqual([405, "GET, HEAD"]);
+  });
+});
+
+describe("keys", () => {
+  const send = (method: string, path: string, headers: Record<string, string> = {}) =>
+    fetch(`${admin}/kv/${path}`, { method, headers, body: method === "PUT" ? "new" : null });
+  const create = async (key: string): Promise<string> =>
+    (await fetch(`${admin}/kv/${key}`, { method: "PUT", body: "old" })).headers.get("etag") ?? "";
+
+  test("a write with a parameter, range, condition or encoding that is not implemented is refused", async () => {
+    await create("lock");
+    const refused = [
+      send("PUT", "lock?cas=0"),
+      send("DELETE", "lock?recurse"),
+      send("PUT", "lock", { "content-range": "bytes 0-2/9" }),
+      send("PUT", "lock", { "content-encoding": "gzip" }),
+      send("DELETE", "lock", { "if-unmodified-since": "Thu, 01 Jan 1970 00:00:00 GMT" }),
+      fetch(`${admin}/paxos/trim?dryRun=1`, { method: "POST" }),
+      fetch(`${admin}/volumes/disk`, { method: "DELETE", headers: { "if-match": '"1"' } }),
+      post("add?wiat=signed", utf8("x")),
+      post("add?wait=signed&wait=sequenced", utf8("x")),
+      fetch(`${log}/add`, { method: "POST", body: "x", headers: { "content-encoding": "gzip" } }),
+    ];
+    for (const answer of await Promise.all(refused))
+      expect([answer.url, answer.status, await codeOf(answer)]).toEqual([answer.url, 400, "USAGE"]);
+    expect(await (await send("GET", "lock?cacheBuster=1")).text()).toBe("old");
+  });
+
+  test("a write succeeds if If-Match lists the key's version anywhere, as a strong tag", async () => {
+    const etag = await create("listed");
+    for (const tags of ['"999998", "999999"', `W/${etag}`, '"abc"'])
+      expect((await send("PUT", "listed", { "if-match": tags })).status).toBe(412);
+    const written = await send("PUT", "listed", { "if-match": `"999999", "abc", ${etag}` });
+    expect(written.status).toBe(200);
+    const tags = `${etag},${written.headers.get("etag")}`;
+    expect((await send("DELETE", "listed", { "if-match": tags })).status).toBe(204);
+    expect((await send("PUT", "listed", { "if-match": tags })).status).toBe(412);
+  });
+
+  test("HEAD of a list has the headers of its GET", async () => {
+    await create("headed");
+    const [head, get] = [await send("HEAD", "?prefix=headed"), await send("GET", "?prefix=headed")];
+    expect([head.status, head.headers.get("x-cairn-more"), await head.text()]).toEqual([
+      200,
+      "false",
+      "",
+    ]);
+    expect(head.headers.get("content-length")).toBe(String((await get.bytes()).length));
   });
 });
 

@@ -238,6 +238,10 @@ test("bad input gets S3's own error and stores nothing", async () => {
     body: "abc",
     headers,
   });
+  const unframed = (headers: Record<string, string>): Unsigned => ({
+    ...put({ "X-Amz-Content-Sha256": "UNSIGNED-PAYLOAD", ...headers }),
+    body: "3\r\nabc\r\n0\r\n\r\n",
+  });
   const xml = (body: string): Unsigned => ({ method: "PUT", path: `/${Bucket}?tagging`, body });
   const cases: readonly (readonly [string, Unsigned])[] = [
     ["400 BadDigest", put({ "content-md5": "1B2M2Y8AsgTpgAmY7PhCfg==" })],
@@ -249,6 +253,10 @@ test("bad input gets S3's own error and stores nothing", async () => {
     ["400 MalformedTrailerError", chunked("3\r\nabc\r\n0\r\n\r\n", 3)],
     ["400 IncompleteBody", chunked("3\r\nabc\r\n", 3)],
     ["400 IncompleteBody", chunked("3\r\nabc\r\n0\r\nx-amz-checksum-crc32:NSRBwg==\r\n\r\n", 4)],
+    ["400 InvalidRequest", unframed({ "content-encoding": "aws-chunked" })],
+    ["400 InvalidRequest", unframed({ "x-amz-decoded-content-length": "3" })],
+    ["501 NotImplemented", put({ "content-range": "bytes 2-4/5" })],
+    ["501 NotImplemented", put({ "if-unmodified-since": "Thu, 01 Jan 1970 00:00:00 GMT" })],
     ["400 MetadataTooLarge", put({ "x-amz-meta-a": "x".repeat(2_048) })],
     ["400 InvalidStorageClass", put({ "x-amz-storage-class": "GLACIER" })],
     ["501 NotImplemented", put({ "x-amz-server-side-encryption": "AES256" })],

@@ -18,8 +18,9 @@ import {
   splitTarget,
   textAnswer,
 } from "./http-types.ts";
+import { mustUnderstand, PLAIN_WRITE } from "./http-writes.ts";
 import type { AppliedStore } from "./kv-watch.ts";
-import { type AskReplica, answerKv, KV_PATH } from "./kvhttp.ts";
+import { type AskReplica, answerKv, KV_PATH, KV_WRITE } from "./kvhttp.ts";
 import { answerMembers, answerOperate, OPERATE_PATHS, type Operator } from "./operate.ts";
 import { answerTouched, type PinnedStore, TOUCHED_PATH } from "./store-rows.ts";
 import { DIGEST_PATH, DIGESTS_PATH, ROWS_PATH, type StoreTrees, TREE_PATH } from "./store-trees.ts";
@@ -98,6 +99,8 @@ export function answerAdmin(
   checkCaller(request, view);
   const { path } = splitTarget(request.target);
   const patienceMs = patienceOf(request);
+  if (request.method !== "GET" && request.method !== "HEAD")
+    mustUnderstand(request, path.startsWith(KV_PATH) ? KV_WRITE : PLAIN_WRITE);
   if (path.startsWith("/s3/") && view.s3 !== undefined) return view.s3(request);
   if (path.startsWith(KV_PATH)) {
     const { ask, store } = openReplica(view);

@@ -4,6 +4,7 @@
  * `/kv/`, percent-decoded and otherwise unchanged. The ETag holds the version. Of Paxos, this file
  * knows only the client messages.
  */
+
 import { concatBytes, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { historyIn } from "../store/versions.ts";
@@ -17,10 +18,15 @@ import {
   NO_STORE,
   splitTarget,
 } from "./http-types.ts";
+import type { WriteRoute } from "./http-writes.ts";
 import { keyText, kvLine } from "./kv-line.ts";
 import { type AppliedStore, pageBehind, watchLines } from "./kv-watch.ts";
 
 export const KV_PATH = "/kv/";
+/** Writes are always linearizable, which satisfies any `consistency`. */
+export const KV_WRITE: WriteRoute = { parameters: ["consistency"], isConditional: true };
+const VERSION_TAG = /^"[1-9][0-9]{0,14}"$/;
+const NO_SUCH_VERSION = Number.MAX_SAFE_INTEGER;
 const NO_KEY = new Uint8Array(0);
 const TAG = '(?:W/)?"[^"]*"';
 const TAGS = new RegExp(`^\\s*${TAG}(?:\\s*,\\s*${TAG})*\\s*$`);
@@ -37,7 +43,8 @@ export function answerKv(
   const { path, query } = splitTarget(request.target);
   const key = decodedKey(path.slice(KV_PATH.length));
   if (key.length === 0) {
-    if (request.method !== "GET") return methodRefused(request.method, "GET");
+    if (request.method !== "GET" && request.method !== "HEAD")
+      return methodRefused(request.method, "GET, HEAD");
     return query.has("watch") ? watch(query, request, { ask, store }) : scan(query, request, ask);
   }
   switch (request.method) {
@@ -85,12 +92,14 @@ async function read(
 }
 
 async function put(request: HttpRequest, key: Uint8Array, ask: AskReplica): Promise<HttpAnswer> {
-  const ifMatch = matchOf(request.header("if-match"));
+  const versions = matchOf(request.header("if-match"));
   const ifNoneMatch = isNoneMatch(request.header("if-none-match"));
-  if (ifMatch !== null && ifNoneMatch)
+  if (versions !== null && ifNoneMatch)
     throw new EngineError("USAGE", "If-Match and If-None-Match are mutually exclusive");
   const value = await request.body(KV_VALUE_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
-  const answer = await ask({ kind: "kv.put", key, value, ifMatch, ifNoneMatch });
+  const answer = await writeIfAmong(versions, (ifMatch) =>
+    ask({ kind: "kv.put", key, value, ifMatch, ifNoneMatch }),
+  );
   if (answer.kind === "kv.conflict") return conflict(request, key, answer);
   const { version } = mustBe(answer, "kv.written");
   return {
@@ -103,11 +112,9 @@ async function put(request: HttpRequest, key: Uint8Array, ask: AskReplica): Prom
 async function remove(request: HttpRequest, key: Uint8Array, ask: AskReplica): Promise<HttpAnswer> {
   if (request.header("if-none-match") !== undefined)
     throw new EngineError("USAGE", "a deletion takes If-Match, not If-None-Match");
-  const answer = await ask({
-    kind: "kv.delete",
-    key,
-    ifMatch: matchOf(request.header("if-match")),
-  });
+  const answer = await writeIfAmong(matchOf(request.header("if-match")), (ifMatch) =>
+    ask({ kind: "kv.delete", key, ifMatch }),
+  );
   if (answer.kind === "kv.conflict") return conflict(request, key, answer);
   return {
     status: 204,
@@ -262,7 +269,7 @@ function countOf(text: string | null, what: string): number | null {
 }
 
 /**
- * The entity tags of a conditional read (RFC 9110 section 13.1), or `*`. A tag in a form that we
+ * The entity tags of a conditional request (RFC 9110 section 13.1), or `*`. A tag in a form that we
  * never issue matches nothing. Null if the header is absent.
  */
 function tagsIn(header: string | undefined, name: string): readonly string[] | null {
@@ -276,17 +283,37 @@ function tagsIn(header: string | undefined, name: string): readonly string[] | n
   return header.match(new RegExp(TAG, "g")) ?? [];
 }
 
-/** Parses a write's `If-Match`: `"12"`, or `*` for any version, which is returned as 0. */
-function matchOf(header: string | undefined): number | null {
-  if (header === undefined) return null;
-  if (header.trim() === "*") return 0;
-  const [, digits] = /^"([1-9][0-9]{0,14})"$/.exec(header.trim()) ?? [];
-  if (digits === undefined)
+/**
+ * The versions that a write's `If-Match` lists, with 0 for `*`. Weak tags and tags that are not
+ * versions match nothing. Null if the header is absent.
+ */
+function matchOf(header: string | undefined): readonly number[] | null {
+  if (header === '"0"')
     throw new EngineError(
       "USAGE",
-      `If-Match is ${JSON.stringify(header)}: expected one version in quotes, or *`,
+      'If-Match is "0", which is not a version: to create a key, send If-None-Match: *',
     );
-  return Number(digits);
+  const tags = tagsIn(header, "If-Match");
+  if (tags === null) return null;
+  if (tags[0] === "*") return [0];
+  return tags.filter((tag) => VERSION_TAG.test(tag)).map((tag) => Number(tag.slice(1, -1)));
+}
+
+/**
+ * A write carries one version as its condition. If it fails and the key has another of the listed
+ * versions, it is repeated with that one. A key's version only rises, so this ends.
+ */
+async function writeIfAmong(
+  versions: readonly number[] | null,
+  write: (ifMatch: number | null) => Promise<Answer>,
+): Promise<Answer> {
+  if (versions === null) return write(null);
+  let answer = await write(versions[0] ?? NO_SUCH_VERSION);
+  for (let left = versions.length - 1; left > 0; left--) {
+    if (answer.kind !== "kv.conflict" || !versions.includes(answer.version)) break;
+    answer = await write(answer.version);
+  }
+  return answer;
 }
 
 function isNoneMatch(header: string | undefined): boolean {

@@ -28,7 +28,8 @@ import { markForRecheck } from "./disk/recheck.ts";
 import { type Driver, describeFailure, openDriver } from "./driver.ts";
 import { EventLog } from "./events/event-log.ts";
 import { Marks } from "./events/marks.ts";
-import { HTTP_LIMITS, type HttpServer, listenHttp } from "./http/server.ts";
+import { ClientPorts } from "./http/client-ports.ts";
+import type { HttpServer } from "./http/server.ts";
 import { type Listener, listenLinks } from "./link/listener.ts";
 import { identityOf, MemberLinks } from "./link/member-links.ts";
 import { type MergeChild, startMergeChild } from "./merge/child.ts";
@@ -112,6 +113,7 @@ class NodeDaemon implements Daemon, AdminParts {
   ];
   replica: Replica | null = null;
   readonly s3: S3Host;
+  readonly clients = new ClientPorts((name) => this.mark(name));
   private readonly startedMs = performance.now();
   private readonly boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
   private readonly events: EventLog;
@@ -135,6 +137,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.events = options.events ?? new EventLog({ write: options.note });
     this.marks = new Marks(node.self.name, this.events);
     this.s3 = new S3Host(this.node, {
+      entrance: this.clients.entrance("s3"),
       health: () => this.health(),
       mark: (name, text) => this.mark(name, text),
       note: options.note,
@@ -293,7 +296,7 @@ class NodeDaemon implements Daemon, AdminParts {
     });
     this.volumes = volumes;
     this.closers.push(() => volumes.close());
-    volumes.listen();
+    volumes.listen(this.clients.entrance("nbd"));
   }
 
   private openReplica(disk: Disk): Replica {
@@ -333,7 +336,7 @@ class NodeDaemon implements Daemon, AdminParts {
       return core.request(CLIENT, body);
     };
     return this.serve(
-      await listenHttp(node.listen.log, answerLog({ node, disk, ask }), HTTP_LIMITS),
+      await this.clients.listen("log", node.listen.log, answerLog({ node, disk, ask })),
     );
   }
 

@@ -114,7 +114,7 @@ export class Gateway {
       throw new S3Error("NoSuchBucket");
     if (!isAllowed(call, route)) throw new S3Error("AccessDenied");
     hoistHeaders(request, target);
-    refuseUnsupported(headers);
+    refuseUnsupported(request);
   }
 
   /** Finds the bucket and the key that the request claims. Returns whether both exist. */

@@ -79,6 +79,11 @@ export class Payload implements Source {
     if (hash.startsWith("STREAMING-AWS4-ECDSA")) throw notImplemented("Signature Version 4A");
     if (form === undefined && this.sha256 === null && hash !== UNSIGNED_PAYLOAD)
       throw new S3Error("InvalidArgument", "x-amz-content-sha256 is not a known payload form.");
+    if (form === undefined && claimsFraming(headers, hash))
+      throw new S3Error(
+        "InvalidRequest",
+        "An aws-chunked body needs a STREAMING form in x-amz-content-sha256.",
+      );
     if (form?.isSigned && signing === null) throw new S3Error("AccessDenied");
     if (form !== undefined)
       this.chunked = new ChunkedBody(() => request.read(), form.isSigned ? signing : null);
@@ -141,6 +146,16 @@ export class Payload implements Source {
     if (expected !== computed)
       throw new S3Error("BadDigest", `The ${algorithm} you specified does not match the body.`);
   }
+}
+
+/**
+ * Whether the other headers say that the body is in aws-chunked frames, which would be stored as
+ * data. Beside the hash of a plain body, `Content-Encoding: aws-chunked` alone is only metadata.
+ */
+function claimsFraming(headers: ReadonlyMap<string, string>, hash: string): boolean {
+  const decoded = headers.get("x-amz-decoded-content-length");
+  if (decoded !== undefined) return decoded !== headers.get("content-length");
+  return hash === UNSIGNED_PAYLOAD && /aws-chunked/i.test(headers.get("content-encoding") ?? "");
 }
 
 function md5In(header: string | undefined): string | null {

@@ -134,7 +134,7 @@ export async function postObject(call: Call): Promise<S3Response> {
   const sizes = checkPolicy(new Map([...fields, ["bucket", bucket], ["key", key]]), call.nowMs);
   if (!call.may("w", bucket, call.bucket, key)) throw new S3Error("AccessDenied");
   const given = headersOf(fields);
-  refuseUnsupported(given);
+  refuseUnsupported({ method: "POST", headers: given });
   const tagging = fields.get("tagging");
   const tags = tagging === undefined ? {} : { tags: tagsIn(parseXml(utf8(tagging), "Tagging")) };
   const attributes = { ...attributesIn(given, call.bucket), ...tags };

@@ -3,6 +3,7 @@
  * it would, for example, store an object unencrypted or unlocked while the client believes otherwise.
  */
 import { notImplemented } from "./errors.ts";
+import type { S3Request } from "./request.ts";
 
 const HEADERS =
   /^x-amz-(server-side-encryption|copy-source-server-side-encryption|object-lock-|grant-|website-redirect-location|write-offset-bytes|mfa$|security-token|rename-source|if-match-initiated-time)/;
@@ -16,7 +17,19 @@ const ONLY_VALUES: ReadonlyMap<string, string> = new Map([
 /** The sub-resources of an object that have no route. Other unknown parameters of a GET are ignored. */
 export const OBJECT_SUBRESOURCES = ["legal-hold", "restore", "retention", "select", "torrent"];
 
-export function refuseUnsupported(headers: ReadonlyMap<string, string>): void {
+/** A write that ignored one of these would replace the whole object, or do so unconditionally. */
+const READ_ONLY_HEADERS = ["content-range", "range", "if-unmodified-since"];
+
+export function refuseUnsupported({
+  method,
+  headers,
+}: Pick<S3Request, "method" | "headers">): void {
+  if (method === "PUT" || method === "POST" || method === "DELETE") {
+    for (const name of READ_ONLY_HEADERS)
+      if (headers.has(name)) throw notImplemented(`The header ${name} in a write`);
+    if (!/^(?:chunked|identity)$/i.test(headers.get("transfer-encoding") ?? "identity"))
+      throw notImplemented("A Transfer-Encoding other than chunked");
+  }
   for (const [name, value] of headers) {
     if (!name.startsWith("x-amz-")) continue;
     const only = ONLY_VALUES.get(name);

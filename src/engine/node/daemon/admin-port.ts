@@ -12,7 +12,8 @@ import {
 import type { LiveConfig } from "../config/live-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { mustBeClearable } from "../disk/recheck.ts";
-import { type HttpServer, listenHttp } from "../http/server.ts";
+import type { ClientPorts } from "../http/client-ports.ts";
+import type { HttpServer } from "../http/server.ts";
 import type { DecidedMembers } from "../replica/decided-members.ts";
 import type { Replica } from "../replica/replica.ts";
 import { metricsOf, type NodeView, statusOf } from "../report.ts";
@@ -23,6 +24,7 @@ import type { Volumes } from "../volume/volumes.ts";
 export type AdminParts = {
   readonly config: LiveConfig;
   readonly s3: S3Host;
+  readonly clients: ClientPorts;
   readonly disk: Disk | null;
   readonly replica: Replica | null;
   readonly volumes: Volumes | null;
@@ -40,7 +42,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
     token: adminToken,
     hosts: [listen.admin.host.includes(":") ? `[${listen.admin.host}]` : listen.admin.host],
     health: () => parts.health(),
-    status: () => statusOf(parts.view()),
+    status: () => ({ ...statusOf(parts.view()), ...parts.clients.status() }),
     metrics: () => [
       ...metricsOf(parts.view()),
       ...(parts.volumes?.metrics() ?? []),
@@ -55,7 +57,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
       return asked;
     },
   };
-  return listenHttp(listen.admin, (request) => answerAdmin(request, view));
+  return parts.clients.listen("admin", listen.admin, (request) => answerAdmin(request, view));
 }
 
 function adminReplica(parts: AdminParts, replica: Replica, disk: Disk): AdminReplica {

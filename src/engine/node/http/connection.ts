@@ -103,7 +103,10 @@ export class HttpConnection {
       const [first] = this.outbox as [Uint8Array];
       const taken = this.offer(first);
       this.host.unread(-taken);
-      if (taken > 0) this.tookMs = performance.now();
+      if (taken > 0) {
+        this.tookMs = performance.now();
+        if (this.exchange?.isReading !== true) this.expect(this.host.limits.answerMs);
+      }
       this.outbox[0] = first.subarray(taken);
       if (taken < first.length) return;
       this.outbox.shift();
@@ -137,7 +140,14 @@ export class HttpConnection {
   look(nowMs: number): void {
     if (nowMs < this.deadlineMs) return;
     if (this.exchange?.isReading === true) this.exchange.tooSlow();
-    else this.cut();
+    // A reset would discard the part of the last response that the kernel has yet to deliver.
+    else if (this.phase === "open" && this.exchange === null && this.outbox.length === 0)
+      this.hangUp();
+    else {
+      // The kernel reports room only once much of its buffer is free, so a slow reader shows here.
+      if (this.outbox.length > 0) this.drain();
+      if (nowMs >= this.deadlineMs) this.cut();
+    }
   }
 
   cut(): void {

@@ -17,8 +17,8 @@ export type ConnectionLimits = {
   /** For a whole body, from the first read. */
   readonly bodyMs: number;
   /**
-   * From the end of the request until the client has read the last byte of the response, in
-   * addition to the handler's own waiting.
+   * From the end of the request until the client reads some of the response, and from then on
+   * between two reads.
    */
   readonly answerMs: number;
 };

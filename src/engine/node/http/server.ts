@@ -5,6 +5,7 @@
  * declared length before it is read, also with `Expect: 100-continue`. It uses plain sockets: a
  * store read costs 56 µs of CPU here and 108 µs over `node:http`. Routing is up to `handle`.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import {
@@ -13,6 +14,7 @@ import {
   type HttpHandler,
   type HttpRequest,
 } from "../../gateway/http-types.ts";
+import { type Places, UNLIMITED } from "../os/descriptors.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { type ConnectionHost, HttpConnection } from "./connection.ts";
 import type { ConnectionLimits } from "./exchange.ts";
@@ -56,12 +58,16 @@ export type HttpServer = {
   close(graceMs: number): Promise<void>;
 };
 
+/** What a connection passes before it is served. */
+export type Entrance = { readonly places: Places };
+
 export async function listenHttp(
   at: Endpoint,
   handle: HttpHandler,
   limits: HttpLimits = HTTP_LIMITS,
+  entrance: Entrance = { places: UNLIMITED },
 ): Promise<HttpServer> {
-  return new HttpService(at, handle, limits);
+  return new HttpService(at, handle, limits, entrance);
 }
 
 /** An admitted connection and its client; null if it was refused. */
@@ -77,6 +83,7 @@ class HttpService implements HttpServer, ConnectionHost {
   readonly limits: HttpLimits;
   isClosing = false;
   private readonly handle: HttpHandler;
+  private readonly entrance: Entrance;
   private readonly listener: Bun.TCPSocketListener<Admitted>;
   private readonly connections = new Set<HttpConnection>();
   private readonly perClient = new Map<string, number>();
@@ -86,8 +93,14 @@ class HttpService implements HttpServer, ConnectionHost {
   private openCount = 0;
   private whenIdle: (() => void) | null = null;
 
-  constructor({ host, port }: Endpoint, handle: HttpHandler, limits: HttpLimits) {
+  constructor(
+    { host, port }: Endpoint,
+    handle: HttpHandler,
+    limits: HttpLimits,
+    entrance: Entrance,
+  ) {
     this.handle = handle;
+    this.entrance = entrance;
     this.limits = limits;
     this.listener = this.listen(host, port);
     this.port = this.listener.port;
@@ -211,7 +224,8 @@ class HttpService implements HttpServer, ConnectionHost {
     if (this.connections.size >= this.limits.connectionsMax) this.cutHalfClosed();
     if (
       this.connections.size >= this.limits.connectionsMax ||
-      count >= this.limits.connectionsPerClientMax
+      count >= this.limits.connectionsPerClientMax ||
+      !this.takePlace()
     ) {
       socket.data = null;
       socket.terminate();
@@ -224,21 +238,27 @@ class HttpService implements HttpServer, ConnectionHost {
     this.connections.add(connection);
   }
 
+  private takePlace(): boolean {
+    const { places } = this.entrance;
+    return places.take() || (this.cutHalfClosed() && places.take());
+  }
+
   /**
    * A half-closed client may be waiting for its response or may have given up, so it makes way for
    * a client that is certainly there.
    */
-  private cutHalfClosed(): void {
+  private cutHalfClosed(): boolean {
     for (const connection of this.connections)
       if (connection.isHalfClosed) {
         connection.cut();
-        return;
+        return true;
       }
+    return false;
   }
 
   private forget({ data }: Client): void {
     if (data === null) return;
-    this.connections.delete(data.connection);
+    if (this.connections.delete(data.connection)) this.entrance.places.giveBack();
     data.connection.over();
     this.uncount(data);
   }

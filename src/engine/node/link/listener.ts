@@ -4,12 +4,14 @@
  * flight, bytes held and queued, connections per peer and in total, and unauthenticated
  * connections.
  */
+
 import { toHex } from "../../base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { FRAME_BYTES_MAX } from "../../wire/frame.ts";
 import { type HandshakeKeys, type Session, startServer } from "../../wire/handshake.ts";
 import { type Answer, answers, type Request, refused, requests } from "../../wire/messages.ts";
+import { descriptorShare } from "../os/descriptors.ts";
 import { listenError } from "../os/endpoint.ts";
 import {
   CHANNEL_LIMITS,
@@ -139,7 +141,9 @@ class Connections {
 
   constructor(options: ListenOptions) {
     this.options = options;
-    this.limits = { ...LISTEN_LIMITS, ...options.limits };
+    const connectionCountMax = descriptorShare(LISTEN_LIMITS.connectionCountMax);
+    const halfOpenCountMax = Math.min(LISTEN_LIMITS.halfOpenCountMax, connectionCountMax >> 2);
+    this.limits = { ...LISTEN_LIMITS, connectionCountMax, halfOpenCountMax, ...options.limits };
     this.keys = identityKeys(options.identity);
   }
 

@@ -11,6 +11,7 @@ import { concatBytes, fromUtf8, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
 import {
+  failureAnswer,
   type HttpAnswer,
   type HttpHandler,
   type HttpRequest,
@@ -18,6 +19,7 @@ import {
   NO_STORE,
   splitTarget,
 } from "../../gateway/http-types.ts";
+import { mustUnderstand, type WriteRoute } from "../../gateway/http-writes.ts";
 import { answerLogRead, proofText } from "../../gateway/loghttp.ts";
 import { bundleCount, bundleOf, ENTRY_BYTES_MAX } from "../../log/entry.ts";
 import { LogReader } from "../../log/reader.ts";
@@ -27,6 +29,7 @@ import { readEdge, rows } from "../../merge/records.ts";
 import { refusalError } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
+import { gzipped } from "../http/gzip.ts";
 import { atTurnsEnd } from "../os/turn.ts";
 
 /** Maximum body size of one `add-many`. */
@@ -42,6 +45,16 @@ const PROOFS_AT_ONCE = 32;
 const FOUND_AT_ONCE = 1_024;
 const RETRY_AFTER_S = 1;
 const LOG_PATH = "/log";
+const ADD: WriteRoute = { parameters: ["wait", "timeoutMs", "receipts"], isConditional: false };
+const PREFLIGHT: HttpAnswer = {
+  status: 204,
+  headers: {
+    "access-control-allow-methods": "GET, HEAD",
+    "access-control-allow-headers": "*",
+    "access-control-max-age": "86400",
+  },
+  body: new Uint8Array(0),
+};
 
 export type LogPort = {
   readonly node: NodeConfig;
@@ -56,14 +69,33 @@ export function answerLog(port: LogPort): HttpHandler {
       throw new EngineError("NOT_FOUND", `${path}: the log is below ${LOG_PATH}/`);
     const rest = path.slice(LOG_PATH.length + 1);
     if (rest === "add" || rest === "add-many") return add(port, request, rest);
-    if (!port.node.self.roles.includes("frontend"))
-      throw new EngineError(
-        "NOT_FOUND",
-        `${port.node.self.name} is not a frontend; ask ${port.node.merge.frontends.join(", ")}`,
-      );
-    using snap = port.disk.snapshot();
-    return answerLogRead(request, rest, snap, port.node.merge);
+    return publicRead(port, request, rest);
   };
+}
+
+/** Any web page may read the log, and its errors too: a missing tile is a normal answer. */
+async function publicRead(port: LogPort, request: HttpRequest, path: string): Promise<HttpAnswer> {
+  let answer: HttpAnswer;
+  try {
+    answer = request.method === "OPTIONS" ? PREFLIGHT : read(port, request, path);
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    answer = failureAnswer(error);
+  }
+  // Hashes do not compress.
+  if (answer.status === 200 && path.startsWith("tile/entries/"))
+    answer = await gzipped(request, answer);
+  return { ...answer, headers: { ...answer.headers, "access-control-allow-origin": "*" } };
+}
+
+function read(port: LogPort, request: HttpRequest, path: string): HttpAnswer {
+  if (!port.node.self.roles.includes("frontend"))
+    throw new EngineError(
+      "NOT_FOUND",
+      `${port.node.self.name} is not a frontend; ask ${port.node.merge.frontends.join(", ")}`,
+    );
+  using snap = port.disk.snapshot();
+  return answerLogRead(request, path, snap, port.node.merge);
 }
 
 type Wait = { readonly until: "kept" | "sequenced" | "signed"; readonly timeoutMs: number };
@@ -74,13 +106,12 @@ async function add(
   path: "add" | "add-many",
 ): Promise<HttpAnswer> {
   if (request.method !== "POST") return methodRefused(request.method, "POST");
-  // A web page can post to a loopback port without the user's consent. None of our clients sends
-  // this header.
-  if (
-    request.header("sec-fetch-site") !== undefined &&
-    request.header("sec-fetch-site") !== "same-origin"
-  )
+  // A web page can post to any port without the user's consent. Browsers send Sec-Fetch-Site only
+  // to loopback and over TLS, but Origin with every POST.
+  const site = request.header("sec-fetch-site");
+  if (site === undefined ? request.header("origin") !== undefined : site !== "same-origin")
     throw new EngineError("NOT_ALLOWED", "entries are not accepted from web pages of other sites");
+  mustUnderstand(request, ADD);
   if (!port.node.self.roles.includes("storage"))
     throw new EngineError(
       "NOT_FOUND",

@@ -4,6 +4,7 @@
  * `chunks/tmp/`, synced, and renamed. Some space is kept free so that metadata, and with it deletes,
  * can still be written. Any write error other than a full disk stops the node.
  */
+
 import { closeSync, openSync, read, readdirSync, rmSync, statfsSync, statSync } from "node:fs";
 import { type FileHandle, mkdir, open, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
@@ -15,6 +16,7 @@ import { Future, futureOf } from "../../table/data/task.ts";
 import { after } from "../../table/rows.ts";
 import type { ChunkId } from "../../table/schema.ts";
 import type { Disk } from "../disk/disk.ts";
+import { descriptorShare } from "../os/descriptors.ts";
 
 const DRAFTS_FOLDER = "chunks/tmp";
 export const SEALED_FOLDER = "chunks/v1";
@@ -58,6 +60,8 @@ export class DiskChunks implements ChunkFiles {
   private readonly folders = new Map<string, Promise<void>>();
   private space = { atMs: Number.NEGATIVE_INFINITY, bytes: 0, reusableBytes: 0 };
   private draftCount = 0;
+  /** The paths of the drafts that hold a descriptor. */
+  private readonly openDrafts = new Set<string>();
 
   constructor(dir: string, disk: Disk, halt: (error: EngineError) => void) {
     this.dir = dir;
@@ -77,8 +81,11 @@ export class DiskChunks implements ChunkFiles {
     const write = async (index: number, block: Uint8Array): Promise<FileHandle> => {
       this.takeSpace(block.length);
       if (draft === null) {
+        if (this.openDrafts.size >= descriptorShare(Number.POSITIVE_INFINITY))
+          throw new EngineError("UNAVAILABLE", "too many chunk files are open");
         const path = join(this.temporary, `${id}.${++this.draftCount}`);
         draft = { path, file: this.folder(this.temporary).then(() => open(path, "w", 0o600)) };
+        this.openDrafts.add(path);
       }
       const file = await draft.file;
       for (let at = 0; at < block.length; )
@@ -89,6 +96,7 @@ export class DiskChunks implements ChunkFiles {
     const discard = async (): Promise<void> => {
       await Promise.allSettled(pending);
       if (draft === null) return;
+      this.openDrafts.delete(draft.path);
       await (await draft.file).close();
       await rm(draft.path, { force: true });
     };
@@ -100,6 +108,7 @@ export class DiskChunks implements ChunkFiles {
         await file.datasync();
         await rename(draft?.path ?? "", path);
         await Promise.all([syncPath(dirname(path)), file.close()]);
+        this.openDrafts.delete(draft?.path ?? "");
       } catch (error) {
         discard().catch(() => {}); // the next start removes the draft
         throw error;

@@ -3,6 +3,7 @@
  * `listen.s3`. The port listens from the first moment and answers 503 until the node is ready. A
  * node without the cluster secret fetches it from the other members.
  */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -21,12 +22,13 @@ import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import { keepSecret, readSecret } from "../config/cluster-secret.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
+import type { Entrance } from "../http/server.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { step } from "../replica/health.ts";
 import type { Replica } from "../replica/replica.ts";
 import { DiskChunks } from "./chunk-files.ts";
 import { ChunkLinks } from "./chunk-links.ts";
-import { listenS3, type S3Server } from "./server.ts";
+import { listenS3, S3_LIMITS, type S3Server } from "./server.ts";
 
 const SECRET_RETRY_MS = 500;
 /** Requests in progress get this long when the node stops, and when a new master withdraws. */
@@ -34,6 +36,7 @@ const STOP_GRACE_MS = 2_000;
 const WITHDRAW_GRACE_MS = 30_000;
 
 export type S3Hooks = {
+  readonly entrance: Entrance;
   health(): Health;
   mark(name: string, text?: string): void;
   note(text: string): void;
@@ -160,6 +163,8 @@ export class S3Host {
     this.server = await listenS3(
       { host, port: this.port },
       { answer: (request) => this.gateway.answer(request), failed: (error) => this.failed(error) },
+      S3_LIMITS,
+      this.hooks.entrance,
     );
     this.port = this.server.port;
     if (this.isClosed) await this.server.close(0);

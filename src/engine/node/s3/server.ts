@@ -4,6 +4,7 @@
  * gateway first reads the body. If a download fails midway, the connection is destroyed, so a
  * short body never looks complete.
  */
+
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import type { Socket } from "node:net";
 import { setImmediate as nextTurn } from "node:timers/promises";
@@ -11,6 +12,8 @@ import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { S3Error } from "../../gateway/s3/errors.ts";
 import type { S3Request, S3Response } from "../../gateway/s3/request.ts";
+import type { Entrance } from "../http/server.ts";
+import { UNLIMITED } from "../os/descriptors.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 
 const TURN_BYTES_MAX = 2 * 1_024 * 1_024;
@@ -46,6 +49,7 @@ export async function listenS3(
   endpoint: Endpoint,
   handler: S3Handler,
   limits: S3Limits = S3_LIMITS,
+  { places }: Entrance = { places: UNLIMITED },
 ): Promise<S3Server> {
   const sockets = new Set<Socket>();
   let [activeCount, isClosing] = [0, false];
@@ -77,9 +81,12 @@ export async function listenS3(
   server.on("checkExpectation", (req, res) => void serve(req, res, false));
   server.on("checkContinue", (req, res) => void serve(req, res, true));
   server.on("connection", (socket) => {
-    if (sockets.size >= limits.connectionCount) return void socket.destroy();
+    if (sockets.size >= limits.connectionCount || !places.take()) return void socket.destroy();
     sockets.add(socket);
-    socket.once("close", () => sockets.delete(socket));
+    socket.once("close", () => {
+      sockets.delete(socket);
+      places.giveBack();
+    });
   });
   await new Promise<void>((resolve, reject) => {
     server.once("error", (cause) => reject(listenError(endpoint, cause)));

@@ -3,6 +3,7 @@
  * Reads and writes are synchronous calls into the page cache; syncs run on the thread pool.
  * A failed sync halts the node and is never retried: the kernel may have dropped the pages.
  */
+
 import { FFIType } from "bun:ffi";
 import {
   closeSync,
@@ -24,6 +25,7 @@ import { EngineError } from "../../base/errors.ts";
 import { fromLibc } from "../../store/libc.ts";
 import { isNoSpace, roomBytesOf } from "../../store/lmdb-file.ts";
 import type { BlockFiles } from "../../volume/host.ts";
+import { descriptorShare } from "../os/descriptors.ts";
 
 export const VOLUMES_FOLDER = "volumes";
 const OPEN_FILES_MAX = 256;
@@ -194,7 +196,8 @@ export class VolumeFiles implements BlockFiles {
     };
     // Also for a file that exists: the process that created it may have been killed before a sync.
     this.folders.set(dirname(file), null);
-    if (this.open.size >= OPEN_FILES_MAX) this.drop(this.open.keys().next().value as string);
+    if (this.open.size >= descriptorShare(OPEN_FILES_MAX))
+      this.drop(this.open.keys().next().value as string);
     this.open.set(file, found);
     return found;
   }

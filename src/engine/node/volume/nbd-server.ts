@@ -3,8 +3,10 @@
  * handshake in number and in time. NBD has no authentication: see `listen.nbd` in
  * docs/configuration.md.
  */
+
 import { Handshake } from "../../volume/nbd/handshake.ts";
 import { type Task, Tasks, until } from "../../volume/task.ts";
+import type { Entrance } from "../http/server.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { ClientSocket } from "./client-socket.ts";
 import { type Exports, OPEN_MS, type Opened, type VolumeExport } from "./exports.ts";
@@ -20,13 +22,15 @@ const HANDSHAKE_UNSENT_BYTES_MAX = 256 * 1_024;
 export class NbdServer {
   readonly port: number;
   private readonly exports: Exports;
+  private readonly entrance: Entrance;
   private readonly listener: Bun.TCPSocketListener<ClientSocket | null>;
   private readonly clients = new Set<ClientSocket>();
   /** Oldest first, each with its deadline. */
   private readonly handshakes = new Map<ClientSocket, Timer>();
 
   /** Throws CANNOT_LISTEN. */
-  constructor(at: Endpoint, exports: Exports) {
+  constructor(at: Endpoint, exports: Exports, entrance: Entrance) {
+    this.entrance = entrance;
     this.exports = exports;
     const socket = {
       binaryType: "uint8array",
@@ -66,7 +70,7 @@ export class NbdServer {
 
   private accept(socket: Bun.Socket<ClientSocket | null>): void {
     socket.data = null;
-    if (this.clients.size >= CONNECTIONS_MAX) {
+    if (this.clients.size >= CONNECTIONS_MAX || !this.entrance.places.take()) {
       socket.terminate();
       return;
     }
@@ -140,7 +144,7 @@ export class NbdServer {
   private forget(client: ClientSocket | null): void {
     if (client === null) return;
     this.setDeadline(client, null);
-    this.clients.delete(client);
+    if (this.clients.delete(client)) this.entrance.places.giveBack();
     client.onClose();
   }
 }

@@ -3,6 +3,7 @@
  * Paxos, and opens the NBD port. It shares the event loop with Paxos, so all of its work comes in
  * bounded pieces.
  */
+
 import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
@@ -13,6 +14,7 @@ import { VolumeNode } from "../../volume/node.ts";
 import { type Request, refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
+import type { Entrance } from "../http/server.ts";
 import type { Channel } from "../link/channel.ts";
 import { openStream } from "../link/link.ts";
 import type { StreamHooks } from "../link/listener.ts";
@@ -91,9 +93,9 @@ export class Volumes {
   }
 
   /** Throws CANNOT_LISTEN. */
-  listen(): void {
+  listen(entrance: Entrance): void {
     const { nbd } = this.options.config.listen;
-    if (nbd !== null) this.server = new NbdServer(nbd, this.exports);
+    if (nbd !== null) this.server = new NbdServer(nbd, this.exports, entrance);
   }
 
   /** Takes a peer's connection if its first request makes it a volume link or a relay. */

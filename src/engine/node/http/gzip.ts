@@ -1,0 +1,38 @@
+/**
+ * Compresses a response for a client that accepts gzip (RFC 9110 section 12.5.3). The work runs on
+ * the thread pool, because 16 MiB would block the event loop for longer than Paxos can wait.
+ */
+import { promisify } from "node:util";
+import { gzip } from "node:zlib";
+import type { HttpAnswer, HttpRequest } from "../../gateway/http-types.ts";
+
+/** While this much waits to be compressed, further responses are sent as they are. */
+const WAITING_BYTES_MAX = 32 * 1_024 * 1_024;
+const FASTEST = { level: 1, chunkSize: 256 * 1_024 };
+
+let waitingBytes = 0;
+
+export async function gzipped(
+  request: Pick<HttpRequest, "header">,
+  { status, headers, body }: HttpAnswer,
+): Promise<HttpAnswer> {
+  const varied = { ...headers, vary: "accept-encoding" };
+  if (!acceptsGzip(request.header("accept-encoding") ?? "") || waitingBytes >= WAITING_BYTES_MAX)
+    return { status, headers: varied, body };
+  waitingBytes += body.length;
+  try {
+    const packed = await promisify(gzip)(body, FASTEST);
+    return { status, headers: { ...varied, "content-encoding": "gzip" }, body: packed };
+  } finally {
+    waitingBytes -= body.length;
+  }
+}
+
+function acceptsGzip(header: string): boolean {
+  const weights = new Map<string, number>();
+  for (const item of header.toLowerCase().split(",")) {
+    const [coding = "", weight = "q=1"] = item.split(";").map((part) => part.trim());
+    weights.set(coding, Number(weight.slice("q=".length)));
+  }
+  return (weights.get("gzip") ?? weights.get("x-gzip") ?? weights.get("*") ?? 0) > 0;
+}
