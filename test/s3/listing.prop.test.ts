@@ -22,7 +22,7 @@ import { stampOf, versionIdOf } from "../../src/engine/table/schema.ts";
 import { type Done, tableService } from "../../src/engine/table/service.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 
-const inBucket = { by: "", bucket: "docs", bucketId: stampOf(1, 0) };
+const inBucket = { by: "", bucket: "docs", bucketId: stampOf(1, 0)! };
 
 class Master {
   timeMs = 0;

@@ -10,6 +10,7 @@ import { equalBytes } from "../../engine/base/bytes.ts";
 import type { Db } from "../../engine/base/effects.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
+import { isBackup } from "../../engine/node/disk/backup-mark.ts";
 import type { Recovery, RecoveryPlan } from "../../engine/node/folder/recover.ts";
 import { shellWord, startCommand } from "../../engine/node/os/start-command.ts";
 import { acceptsKeys, localKeys } from "../../engine/store/keys.ts";
@@ -20,11 +21,14 @@ import { fieldsOf } from "../client/http-answer.ts";
 import { nodeFolder, withDatabases } from "../store/open.ts";
 import { mirrorsIn } from "../volume/held-volumes.ts";
 
+const FORK_WARNING =
+  "The log may fork: if a newer checkpoint was signed, other entries will be signed at the same indexes, and clients that saw that checkpoint will reject the log.";
+
 export const nodeRecover = command({
   name: "node recover",
-  summary: "Restart a cluster from one survivor after most disks are lost",
+  summary: "Restart a cluster from one survivor or a backup, after most disks are lost",
   details:
-    "The survivor must be stopped. Writes that only the other nodes held are lost.\nVersion numbers jump by 10,000,000,000, so that none is reused. Earlier history is dropped, so watchers must scan again. S3 objects whose data has no copy on this node stay listed but cannot be read.",
+    "The survivor must be stopped. Writes that only the other nodes held are lost.\nVersion numbers jump to a value taken from the clock, so that none is reused. Earlier history is dropped, so watchers must scan again. S3 objects whose data has no copy on this node stay listed but cannot be read.",
   args: [{ name: "node", means: "the survivor with the newest data" }],
   options: [],
   errors: [
@@ -46,15 +50,19 @@ export const nodeRecover = command({
     const cluster = await clusterOf(dir, ctx.cluster);
     await using recovery = await openRecovery(node);
     const { plan } = recovery;
-    const unseen = await mustBeNewest(cluster, recovery, ctx.timeoutMs);
+    const unseen = await mustBeNewest(dir, cluster, recovery, ctx.timeoutMs);
     const mirrors = mirrorsIn(dir);
     const volumes =
       mirrors === null
         ? ""
         : ` Its mirrors of ${mirrors} are kept, and each may need \`cairn volume recover\` afterwards.`;
-    if (!(await ctx.confirm(planText(plan, dir, unseen) + volumes))) return;
+    const clock = recovery.isFromClock
+      ? ""
+      : ` The new version numbers cannot be taken from this machine's clock (${new Date().toISOString()}), so a second recovery from the same data would reuse them. If the clock is wrong, set it first.`;
+    if (!(await ctx.confirm(`${planText(plan, dir, unseen)}${volumes} ${FORK_WARNING}${clock}`)))
+      return;
     const version = await recovery.run();
-    const text = `${plan.id} is the only member from version ${version} on. Start it, then replace the others one at a time:`;
+    const text = `${plan.id} is the only member from version ${version} on. Start it${plan.leaving.length === 0 ? "" : ", then replace the others one at a time"}:`;
     const steps = [startCommand(dir), ...plan.leaving.flatMap((id) => stepsFor(id, cluster, dir))];
     await ctx.answer({ ...plan, version }, [text, ...steps].join("\n  "));
   },
@@ -92,6 +100,7 @@ async function clusterOf(dir: string, given: string | undefined): Promise<Client
  * whose directory is unknown.
  */
 async function mustBeNewest(
+  dir: string,
   cluster: ClientCluster,
   recovery: Recovery,
   timeoutMs: number,
@@ -116,10 +125,10 @@ async function mustBeNewest(
       : [node.id],
   );
   const majority = majorityAmong(voters.length + 1);
-  if (voting.length + 1 >= majority)
+  if (voters.length > 0 && voting.length + 1 >= majority)
     throw new EngineError(
       "PAXOS_QUORUM",
-      `${[...voting, id].join(" and ")} ${voting.length === 0 ? "is" : "are"} ${voting.length + 1} of ${voters.length + 1}, a majority: start ${id}; if they elect no leader, stop them and try again`,
+      `${[...voting, id].join(" and ")} are ${voting.length + 1} of ${voters.length + 1}, a majority: start ${id}; if they elect no leader, stop them and try again`,
     );
   if (up.length > 0)
     throw new EngineError(
@@ -148,7 +157,7 @@ async function mustBeNewest(
         `${other} has accepted version ${reached + 1}, ${id} only ${reached}, but cannot be recovered: to discard that version, move ${dir} aside`,
       );
   }
-  if (whole.length + 1 >= majority)
+  if (voters.length > 0 && whole.length + (isBackup(dir) ? 0 : 1) >= majority)
     throw new EngineError(
       "PAXOS_QUORUM",
       `the disks of ${whole.join(", ")} and ${id} are intact, ${whole.length + 1} of ${voters.length + 1}: start them, they form a majority`,
@@ -231,10 +240,10 @@ async function foundIn(
 
 /**
  * Whether a directory would vote if it were started: it is the disk with this birth id, and neither
- * damaged nor an old copy. An incomplete store would be synced first.
+ * damaged, an old copy nor a backup. An incomplete store would be synced first.
  */
 async function votesIn(dir: string | null, birth: Uint8Array | undefined): Promise<boolean> {
-  if (dir === null || birth === undefined) return false;
+  if (dir === null || birth === undefined || isBackup(dir)) return false;
   const { historyOf } = await import("../../engine/store/versions.ts");
   const { isOldCopy } = await import("../../engine/paxos/records.ts");
   try {
@@ -279,5 +288,7 @@ function planText(
 ): string {
   const range = accepted.length > 1 ? `${accepted[0]} to ${accepted.at(-1)}` : accepted[0];
   const kept = range === undefined ? "" : `, and ${range}, which it accepted but cannot confirm,`;
+  if (leaving.length === 0)
+    return `${id} in ${dir} continues with new version numbers. Versions up to ${last}${kept} are kept. Later writes are lost: never start another copy of this node again.`;
   return `${leaving.join(", ")} will be removed permanently, and ${id} in ${dir} continues alone. Versions up to ${last}${kept} are kept. Writes acknowledged only by the others are lost, even if their old disks still exist: never start those again.${unseen.length === 0 ? "" : ` Not checked, because their directories were not found: ${unseen.join(", ")}.`}`;
 }

@@ -28,6 +28,7 @@ import { markForRecheck } from "./disk/recheck.ts";
 import { type Driver, describeFailure, openDriver } from "./driver.ts";
 import { EventLog } from "./events/event-log.ts";
 import { Marks } from "./events/marks.ts";
+import { recoverLoneBackup } from "./folder/recover.ts";
 import { ClientPorts } from "./http/client-ports.ts";
 import type { HttpServer } from "./http/server.ts";
 import { type Listener, listenLinks } from "./link/listener.ts";
@@ -184,6 +185,8 @@ class NodeDaemon implements Daemon, AdminParts {
     this.disk = disk;
     this.closers.push(() => disk.close());
     await recheckAtStart(node.dir, disk, this.events);
+    const version = await recoverLoneBackup(node, disk);
+    if (version !== null) this.events.warn("restored from a backup; the log may fork", { version });
     this.missing = this.missing.filter(({ task }) => task !== "store");
     const core = this.openCore(disk);
     pollBetweenFlushes(node.pollUs);

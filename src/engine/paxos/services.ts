@@ -30,6 +30,10 @@ export type Service = {
   readonly name: string;
   /** Format of its rows: a node of an older build must not apply what it cannot read. */
   readonly format: number;
+  /** The format that a version writes, where that may be lower than `format`. */
+  formatAt?(version: number): number;
+  /** Its commands must be among this many first ones of a version. Later ones wait for the next. */
+  placesAt?(version: number): number;
   readonly handles: (body: Request) => boolean;
   /** The rows that a command may write; none where it only reads. */
   keysOf(body: Request): readonly Uint8Array[];
@@ -102,7 +106,10 @@ export function evaluate(
       continue;
     }
     isEnded = isAlone;
-    const isFull = operations.length >= opsMax || bytes >= PROPOSAL_BYTES_MAX;
+    const isFull =
+      operations.length >= opsMax ||
+      bytes >= PROPOSAL_BYTES_MAX ||
+      (service.placesAt !== undefined && outcomes.length >= service.placesAt(version));
     if (isFull || waits || (bytes > 0 && bytes + bytesOf(command.body) > PROPOSAL_BYTES_MAX)) {
       left.push(command);
       continue;
@@ -162,7 +169,7 @@ function ownRows(
   version: number,
   histories: Map<string, number>,
 ): Op[] {
-  const { name, format } = service;
+  const { name } = service;
   const key = replicatedKeys.serviceLast(name);
   const known = histories.get(name);
   const raw = known === undefined ? view.get(key) : null;
@@ -177,10 +184,16 @@ function ownRows(
   ];
   histories.set(name, n);
   if (known !== undefined) return own;
-  const formatKey = replicatedKeys.serviceFormat(name);
-  if (view.get(formatKey)?.value[0] !== format)
-    own.push({ op: "put", key: formatKey, value: Uint8Array.of(format) });
-  return own;
+  return [...own, ...formatOps(service, view, version)];
+}
+
+/** Records the service's format, unless the store already has it. */
+export function formatOps(service: Service, view: View, version: number): Op[] {
+  const key = replicatedKeys.serviceFormat(service.name);
+  const format = service.formatAt?.(version) ?? service.format;
+  return view.get(key)?.value[0] === format
+    ? []
+    : [{ op: "put", key, value: Uint8Array.of(format) }];
 }
 
 /**

@@ -55,6 +55,8 @@ export type PaxosConfig = {
   readonly self: NodeId;
   /** The disk ID: random, created with the data directory. */
   readonly birth: Uint8Array;
+  /** The disk is a backup that has not been recovered, so it has no vote. */
+  readonly isBackup?: boolean;
   /** The cluster map of version 0. */
   readonly members: readonly Member[];
   readonly timing: PaxosTiming;
@@ -426,6 +428,7 @@ export function canVote(state: PaxosState): boolean {
     state.phase !== "syncing" &&
     !state.isInDoubt &&
     !state.isRegressed &&
+    state.config.isBackup !== true &&
     self !== null &&
     birthCounts(state.map, self.number, state.config.birth)
   );

@@ -5,6 +5,7 @@
  */
 import { concatBytes, fromUtf8, readU64be, u64be, utf8 } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
+import { CLOCK_VERSIONS_FROM, PLAIN_VERSIONS_END } from "../paxos/leap.ts";
 import {
   bytes,
   type Field,
@@ -27,10 +28,32 @@ export const GRANT_COUNT_MAX = 100;
 /** Copies of each chunk, in a cluster with at least that many members. */
 export const COPY_COUNT = 3;
 
+/**
+ * A stamp has 53 bits. Their lower half numbers the versions that count up from 1. The upper half
+ * numbers the much larger ones that follow a recovery (paxos/leap.ts), with fewer bits for the index.
+ */
 const INDEX_COUNT = 65_536;
-export const stampOf = (version: number, index: number): number => version * INDEX_COUNT + index;
-export const versionOf = (stamp: number): number => Math.floor(stamp / INDEX_COUNT);
-export const stampText = (stamp: number): string => `${versionOf(stamp)}.${stamp % INDEX_COUNT}`;
+const UPPER_INDEX_COUNT = 128;
+const UPPER_FROM = PLAIN_VERSIONS_END * INDEX_COUNT;
+
+/** How many commands of this version can have a stamp. */
+export const indexCountAt = (version: number): number =>
+  version < CLOCK_VERSIONS_FROM ? INDEX_COUNT : UPPER_INDEX_COUNT;
+
+/** Null if the version is too large to have stamps. */
+export function stampOf(version: number, index: number): number | null {
+  if (version < PLAIN_VERSIONS_END) return version * INDEX_COUNT + index;
+  const stamp = UPPER_FROM + (version - CLOCK_VERSIONS_FROM) * UPPER_INDEX_COUNT + index;
+  return version >= CLOCK_VERSIONS_FROM && Number.isSafeInteger(stamp) ? stamp : null;
+}
+
+export const versionOf = (stamp: number): number =>
+  stamp < UPPER_FROM
+    ? Math.floor(stamp / INDEX_COUNT)
+    : CLOCK_VERSIONS_FROM + Math.floor((stamp - UPPER_FROM) / UPPER_INDEX_COUNT);
+
+export const stampText = (stamp: number): string =>
+  `${versionOf(stamp)}.${stamp % indexCountAt(versionOf(stamp))}`;
 
 /** A stamp as S3 clients see it: a version ID or an upload ID. */
 export const stampId = (stamp: number): string => stamp.toString(16).padStart(16, "0");

@@ -6,6 +6,7 @@
 import { EngineError } from "../base/errors.ts";
 import { invariant, unreachable } from "../base/invariant.ts";
 import { mutant } from "../base/mutant.ts";
+import { CLOCK_VERSIONS_FROM } from "../paxos/leap.ts";
 import type { Effected, Service } from "../paxos/services.ts";
 import { type AnswerOf, refused } from "../wire/messages.ts";
 import { Change, isAboveFloor, NO_RESULT, Refusal } from "./change.ts";
@@ -18,6 +19,7 @@ import {
   bucketRow,
   COPY_COUNT,
   chunkRow,
+  indexCountAt,
   keyRow,
   prefixes,
   rowKeys,
@@ -43,7 +45,10 @@ const DELETE_BYTES_MAX = 4 * 1_024 * 1_024;
 
 export const tableService: Service = {
   name: "table",
-  format: 1,
+  // Format 2 has the same rows, and stamps for the versions after a recovery.
+  format: 2,
+  formatAt: (version) => (version < CLOCK_VERSIONS_FROM ? 1 : 2),
+  placesAt: indexCountAt,
   get seesBatch() {
     return !mutant("table.batch-not-seen");
   },
@@ -55,8 +60,12 @@ export const tableService: Service = {
   isAlone: () => false,
   evaluate({ body }, view, version, { index, timeMs }): Effected {
     invariant(body.kind === "table.command", `table does not write ${body.kind}`);
-    const change = new Change(new Rows(view, version), stampOf(version, index), timeMs);
-    const { stamp } = change;
+    const stamp = stampOf(version, index);
+    if (stamp === null) {
+      const text = `S3 is read-only: the store's version ${version} is too large for S3's IDs; copy the objects to a new cluster`;
+      return { ops: [], outcome: refused("NOT_ALLOWED", text) };
+    }
+    const change = new Change(new Rows(view, version), stamp, timeMs);
     const done: Done = { kind: "table.done", stamp, timeMs, error: "", ...NO_RESULT, items: [] };
     try {
       const outcome = { ...done, ...apply(change, commands.decode(body.body)) };

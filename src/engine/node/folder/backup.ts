@@ -16,6 +16,7 @@ import { mustBeAll } from "../../store/steps.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import { SECRET_FILE } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
+import { markAsBackup } from "../disk/backup-mark.ts";
 import type { Disk } from "../disk/disk.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readBytes } from "../os/read-whole.ts";
@@ -106,6 +107,7 @@ export async function finishBackup(
     await mkdir(join(to, merge.folder), { recursive: true });
     await copy(latch);
   }
+  await markAsBackup(to);
   await copy(CONFIG_FILE);
   await rm(mark.path);
   for (const folder of [to, dirname(to)]) syncFolder(folder);

@@ -3,7 +3,8 @@
  * operator's command one survivor's store is changed offline, in one commit. Values that it
  * accepted count as chosen, since they may have been acknowledged. The other members are then
  * removed from the cluster map, one version each, as proposals would do it. Versions that only they
- * held are lost, and their numbers are not reused. Refuses a store that is partly synced, restored
+ * held are lost, and their numbers are not reused (paxos/leap.ts).
+ * Refuses a store that is partly synced, restored
  * from an old copy, or in use.
  */
 import { join } from "node:path";
@@ -21,9 +22,10 @@ import {
   putMap,
 } from "../../paxos/cluster-map.ts";
 import { emptyLayer, lay, opsOf } from "../../paxos/layer.ts";
+import { leapFrom } from "../../paxos/leap.ts";
 import { entryOf, follows, isOldCopy, storedAccepted } from "../../paxos/records.ts";
 import { clusterService } from "../../paxos/service-cluster.ts";
-import { evaluate } from "../../paxos/services.ts";
+import { evaluate, formatOps } from "../../paxos/services.ts";
 import type { Entry } from "../../paxos/state.ts";
 import { trimVersions } from "../../paxos/trim.ts";
 import { foundIn, type View } from "../../paxos/view.ts";
@@ -41,18 +43,13 @@ import {
   ZERO_HASH,
 } from "../../store/versions.ts";
 import { isFlagged } from "../../sync/records.ts";
+import { tableService } from "../../table/service.ts";
 import type { RequestOf } from "../../wire/messages.ts";
 import { type NodeConfig, votersOf } from "../config/config.ts";
+import { isBackup, unmarkBackup } from "../disk/backup-mark.ts";
 import { birthOf } from "../disk/birth.ts";
 import { type Disk, openDisk } from "../disk/disk.ts";
 import { lockFile } from "../os/lock.ts";
-
-/**
- * A safe upper bound on how far the lost disks were ahead. Clients may know some of those version
- * numbers. If one were reused, a watch would silently skip it, and `If-Match` would mistake it for
- * the version that was read.
- */
-const LOST_VERSIONS_MAX = 10_000_000_000;
 
 export type RecoveryPlan = {
   readonly id: NodeId;
@@ -72,6 +69,8 @@ export type Recovery = AsyncDisposable & {
   readonly entries: readonly Pick<Entry, "version" | "ballot" | "hash">[];
   /** Hash of the last of those entries, or of version `last`. */
   readonly hash: Hash;
+  /** False if the clock could not be used to choose the new version numbers. */
+  readonly isFromClock: boolean;
   /** Returns the first version that this member decides alone. */
   run(): Promise<number>;
 };
@@ -92,6 +91,21 @@ export async function openRecovery(node: NodeConfig): Promise<Recovery> {
     await closers.disposeAsync();
     throw error;
   }
+}
+
+/**
+ * Recovers a backup of a cluster's only member, which has nobody to give up. Returns the version
+ * from which it goes on, or null for any other directory. The caller holds the node's lock.
+ */
+export async function recoverLoneBackup(node: NodeConfig, disk: Disk): Promise<number | null> {
+  if (!isBackup(node.dir)) return null;
+  {
+    using snap = disk.snapshot();
+    const { members } = mapOf(node, replicatedOf(snap));
+    if (members.some(({ id }) => id !== node.self.name)) return null;
+  }
+  const { plan, run } = planned(node, disk);
+  return plan.leaving.length === 0 ? run() : null;
 }
 
 function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDisposable> {
@@ -119,8 +133,12 @@ function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDispos
   const { hash } = draft;
   const map = mapOf(node, draft.rows);
   const leaving = map.members.flatMap((each) => (each.id === id ? [] : [each.id]));
-  const from = last + LOST_VERSIONS_MAX;
-  draft.decide(from, (version) => settledMap(map, { ...self, birth }, version));
+  const hasStamps = draft.rows.get(replicatedKeys.serviceLast(tableService.name)) !== undefined;
+  const { version: from, isFromClock } = leapFrom(last + entries.length, Date.now(), hasStamps);
+  draft.decide(from, (version) => [
+    ...settledMap(map, { ...self, birth }, version),
+    ...formatOps(tableService, draft.view, version),
+  ]);
   for (const other of leaving)
     draft.decide(from, (version) => removal(draft.view, id, other, version));
   const [batch, version] = [opsOf(draft.layer), historyOf(draft.rows).last];
@@ -130,7 +148,12 @@ function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDispos
     voters: stored.members.filter((each) => each !== self),
     entries,
     hash,
-    run: () => disk.write({ db: "replicated", batch }).then(() => version),
+    isFromClock,
+    async run() {
+      await disk.write({ db: "replicated", batch });
+      unmarkBackup(node.dir);
+      return version;
+    },
   };
 }
 
@@ -228,15 +251,11 @@ class Draft {
     lay(this.layer, version, [...versionOps(version, batch, ops), lastOp(version)]);
   }
 
-  /**
-   * Adds one version, numbered at least `from`, as a leader would have proposed it. Adds none if it
-   * would change nothing.
-   */
+  /** Adds one version, numbered at least `from`, as a leader would have proposed it. */
   decide(from: number, changesOf: (version: number) => readonly Op[]): void {
     const history = historyOf(this.rows);
     const version = Math.max(history.last + 1, from);
     const changes = changesOf(version);
-    if (changes.length === 0) return;
     const passed = version > history.last + 1 ? passOver(this.rows, history, version) : [];
     const ops: Op[] = [
       ...changes,

@@ -34,6 +34,7 @@ import { explain, type SyncStatus, statusOf } from "../../sync/status.ts";
 import { mustAbstain } from "../../sync/sync.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import { type Member, type NodeConfig, votersOf } from "../config/config.ts";
+import { isBackup } from "../disk/backup-mark.ts";
 import { BIRTH_BYTES, birthOf } from "../disk/birth.ts";
 import type { Disk } from "../disk/disk.ts";
 import { type Driver, openDriver } from "../driver.ts";
@@ -351,6 +352,7 @@ function paxosConfig(node: NodeConfig, birth: Uint8Array): PaxosConfig {
     cluster: node.clusterId.slice(0, CLUSTER_BYTES),
     self: node.self.name,
     birth,
+    isBackup: isBackup(node.dir),
     members: votersOf(node),
     timing: PAXOS_TIMING,
     keepCount: KEEP_COUNT,

@@ -1,0 +1,37 @@
+/**
+ * Where version numbers continue after a recovery (docs/design/paxos.md). Clients may know numbers
+ * that only lost disks held. If one were reused, a watch would skip it, and `If-Match` would mistake
+ * it for the version that was read.
+ *
+ * A fixed jump is not enough: a backup that is restored twice would jump to the same place twice.
+ * The number therefore comes from the wall clock, and rises faster than a cluster uses numbers. Every
+ * earlier history, whichever backup it began from, has then stayed below it.
+ */
+
+/** The lowest version taken from the clock. Years of writes and jumps stay below it. */
+export const CLOCK_VERSIONS_FROM = 1_000_000_000_000;
+const CLOCK_FROM_MS = 1_577_836_800_000; // 2020-01-01
+/** Each version needs an fsync, and batching keeps a busy cluster at a fraction of this rate. */
+const VERSIONS_PER_MS = 20;
+/** The jump where the clock is of no use: an upper bound on how far the lost disks were ahead. */
+const LOST_VERSIONS_MAX = 10_000_000_000;
+/**
+ * Fixed jumps can lead to versions from here up to CLOCK_VERSIONS_FROM. Their S3 stamps would
+ * collide with those of versions from the clock (table/schema.ts).
+ */
+export const PLAIN_VERSIONS_END = 2 ** 36;
+
+export type Leap = {
+  readonly version: number;
+  /** False for a fixed jump, which another recovery from the same data would repeat. */
+  readonly isFromClock: boolean;
+};
+
+/** The first version after a recovery, at `timeMs`, of a store whose newest version is `last`. */
+export function leapFrom(last: number, timeMs: number, hasStamps: boolean): Leap {
+  const version = CLOCK_VERSIONS_FROM + Math.floor(timeMs - CLOCK_FROM_MS) * VERSIONS_PER_MS;
+  const wouldCollide = hasStamps && last >= PLAIN_VERSIONS_END && last < CLOCK_VERSIONS_FROM;
+  return version > Math.max(last, CLOCK_VERSIONS_FROM) && !wouldCollide
+    ? { version, isFromClock: true }
+    : { version: last + LOST_VERSIONS_MAX, isFromClock: false };
+}
