@@ -5,7 +5,7 @@
 import { EngineError } from "../engine/base/errors.ts";
 import type { Area } from "../engine/sim/story/area.ts";
 import { type Call, parseCalls } from "../engine/sim/story/grammar.ts";
-import { Story } from "../engine/sim/story/script.ts";
+import { type Host, Story } from "../engine/sim/story/script.ts";
 
 export type Session = {
   /** The name shown in the prompt. */
@@ -17,14 +17,15 @@ export type Session = {
 };
 
 /**
- * A session on a simulated world. `worldLine` creates the world before the first verb, and its
- * answer is the greeting.
+ * A session on a simulated world. `worldLine` creates or loads the world before the first verb, and
+ * its answer is the greeting.
  */
 export function simulatedSession(
   areas: readonly Area[],
   worldLine: string | null,
+  host: Host = {},
 ): { session: Session; greeting: readonly string[] } {
-  const story = new Story(areas);
+  const story = new Story(areas, host);
   const session: Session = {
     name: "cairn",
     answer: (calls) => story.answer(calls),

@@ -91,7 +91,7 @@ describe("stories", () => {
     ["toy shout a loud=very", "error[PARSE]: toy shout: loud is very, expected yes, no"],
     [
       "break message storage.redy",
-      "error[PARSE]: break: unknown message storage.redy; choose from: storage.put, storage.list, storage.get, storage.settle, storage.ready, storage.kept, storage.listed, storage.entries, storage.settled, storage.noted",
+      "error[PARSE]: break: unknown message storage.redy; did you mean storage.ready?",
     ],
     ["drop storage.ready a→c", "error[UNKNOWN_NODE]: unknown node c; the nodes are a, b"],
     ["partition a→c", "error[UNKNOWN_NODE]: unknown node c; the nodes are a, b"],
@@ -121,8 +121,8 @@ describe("verbs of the world", () => {
       "release storage.ready a→b",
     );
     expect(queue?.filter((line) => line.endsWith("(held)"))).toEqual([
-      "a → b  storage.ready epoch=1 lastSeq=2  (held)",
-      "a → b  storage.ready epoch=1 lastSeq=3  (held)",
+      "1  a → b  storage.ready epoch=1 lastSeq=2  (held)",
+      "2  a → b  storage.ready epoch=1 lastSeq=3  (held)",
     ]);
     expect(queue).toContain("holding storage.ready a→b");
     expect(delivered).toEqual([
@@ -242,8 +242,8 @@ describe("verbs of the world", () => {
       "run 20ms show=none; break",
     );
     expect(stopped).toEqual(["break: a → b  storage.ready epoch=1 lastSeq=2"]);
-    expect(queue?.filter((line) => line.startsWith("a → b"))).toHaveLength(1); // it has not arrived: it can be dropped
-    expect(again?.at(-1)).toBe("break message storage.ready a→b");
+    expect(queue?.filter((line) => line.startsWith("1  a → b"))).toHaveLength(1); // it has not arrived: it can be dropped
+    expect(again?.at(-1)).toBe("1  break message storage.ready a→b");
     expect(last("break mark chatter.fifth", "run 300ms show=none")).toEqual([
       "break: mark chatter.fifth",
     ]);
@@ -263,7 +263,7 @@ describe("verbs of the world", () => {
     const text = "# t\nworld toy nodes=a,b\n\nask a\nrun 300ms show=none\nask b\n";
     const transcript = runToBreak(text, areas, "message storage.ready b→a") ?? "";
     expect(transcript).toContain(
-      "break: b → a  storage.ready epoch=1 lastSeq=2\nat 13ms\nb → a  storage.ready",
+      "break: b → a  storage.ready epoch=1 lastSeq=2\nat 13ms\n1  b → a  storage.ready",
     );
     expect(transcript).not.toContain("counted");
     expect(runToBreak(text, areas, "mark nothing.such")).toBeNull();

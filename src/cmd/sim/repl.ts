@@ -17,17 +17,28 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
         name: "fixture",
         optional: true,
         means:
-          "a built-in cluster (merge-lone, merge-three, merge-wide, paxos-three, sync-behind, table-four, volume-three) or a fixture file; without one, start with `world`",
+          "a built-in cluster (merge-lone, merge-three, merge-wide, paxos-three, sync-behind, table-four, volume-three), a fixture file, or a scenario to play and continue; without one, start with `world`",
       },
     ],
-    options: [],
-    errors: ["PARSE", "NOT_FOUND"],
+    options: [
+      {
+        name: "timeout",
+        form: "duration",
+        value: "TIME",
+        means: "interrupt any command that takes longer (default: no limit)",
+      },
+    ],
+    errors: ["PARSE", "NOT_FOUND", "TIMEOUT"],
     examples: ["cairn repl merge-three", "cairn repl < story.txt | diff story.txt -"],
     async run(ctx) {
       const { simulatedSession } = await import("../../repl/session.ts");
       const { worldLineOf } = await import("../../repl/fixtures.ts");
-      const worldLine = ctx.args.fixture === undefined ? null : await worldLineOf(ctx.args.fixture);
-      const { session, greeting } = simulatedSession(await load(), worldLine);
+      const { loadLineOf, replHost } = await import("../../repl/host.ts");
+      const host = replHost(ctx.options.timeout, () => ctx.exitWith(errorTable.TIMEOUT.exit));
+      const given = ctx.args.fixture;
+      const worldLine =
+        loadLineOf(given) ?? (given === undefined ? null : await worldLineOf(given));
+      const { session, greeting } = simulatedSession(await load(), worldLine, host);
       if (process.stdin.isTTY === true && process.stdout.isTTY === true) {
         const { repl: lineLoop } = await import("../../repl/repl.ts");
         const { historyFile } = await import("../../repl/history.ts");

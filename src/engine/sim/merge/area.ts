@@ -14,6 +14,7 @@ import { queueTransitions } from "../../merge/queue/state.ts";
 import { readEdge, rows } from "../../merge/records.ts";
 import { storageTransitions } from "../../merge/storage/state.ts";
 import { type Area, type AreaSpec, type Condition, defineArea } from "../story/area.ts";
+import { markNames } from "../story/mark-names.ts";
 import type { Words } from "../story/words.ts";
 import { mergeFaultVerbs } from "./fault-verbs.ts";
 import { logVerbs } from "./log-verbs.ts";
@@ -134,6 +135,7 @@ const spec = (
   verbs: [...mergeVerbs, ...mergeFaultVerbs, ...logVerbs],
   conditions,
   status: ({ story }) => [statusLine(story)],
+  marks: markNames("storage fetch queue copy backup sign gate register dist".split(" ")),
   transitions: {
     storage: storageTransitions,
     fetch: fetchTransitions,

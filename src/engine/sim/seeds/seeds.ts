@@ -108,9 +108,10 @@ export function seedToBreak(
   if (area.runSeed === undefined)
     throw new EngineError("NOT_FOUND", `area ${area.name} has no seed runs`);
   const words = (parseCalls(`break ${what}`)[0] ?? []).slice(1);
+  const known = { marks: area.marks ?? null, conditionNames: [], condition: noCondition };
   let stop: SeedStop | null = null;
   const onWorld = (world: WorldFace): void => {
-    const isHit = breakOf(world, new Words("break", words), noCondition).watch();
+    const isHit = breakOf(world, new Words("break", words), known).watch();
     const { check } = world;
     world.trace.recording = true;
     world.check = () => {

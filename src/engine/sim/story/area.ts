@@ -7,7 +7,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { Tape } from "../world/tape.ts";
 import type { Violation, WorldFace } from "../world/world-face.ts";
 import type { Call } from "./grammar.ts";
-import { Words, withTexts } from "./words.ts";
+import { didYouMean, Words, withTexts } from "./words.ts";
 
 /** What verbs act on; areas add what they know beside the world. */
 export type Scene = { readonly world: WorldFace };
@@ -83,6 +83,8 @@ export type AreaSpec<S extends Scene> = {
    * lacks.
    */
   readonly examples?: Readonly<Record<string, string>>;
+  /** The marks that its worlds can reach. Without this, a breakpoint may name any. */
+  readonly marks?: readonly string[];
   /** Its nodes always have something in flight, so a run needs an explicit end. */
   readonly isRestless?: boolean;
   /** What `run` prints without `show=`. Everything by default. */
@@ -101,6 +103,8 @@ export type AreaSpec<S extends Scene> = {
 export type OpenScene = Scene & {
   readonly isRestless: boolean;
   readonly show: string;
+  readonly marks: readonly string[] | null;
+  readonly conditionNames: readonly string[];
   status(): readonly string[];
   /** Runs the area's verb of this name; null where there is none, or not of this form. */
   run(name: string, call: Call): readonly string[] | null;
@@ -116,6 +120,7 @@ export type Area = Pick<
   | "examples"
   | "forms"
   | "transitions"
+  | "marks"
   | "mutants"
   | "runSeed"
   | "nodeCounts"
@@ -136,6 +141,8 @@ export function defineArea<S extends Scene>(spec: AreaSpec<S>): Area {
         world: scene.world,
         isRestless: spec.isRestless ?? false,
         show: spec.show ?? "all",
+        marks: spec.marks ?? null,
+        conditionNames: spec.conditions.map(({ name }) => name),
         status: () => spec.status(scene),
         run: (name, words) => runVerb(spec.verbs, scene, name, words),
         condition: (text) => conditionOf(spec.conditions, scene, text),
@@ -181,10 +188,11 @@ function conditionOf<S extends Scene>(
 ): () => boolean {
   const [, name = text, argument = ""] = /^([\w.-]+)(?:\((.*)\))?$/.exec(text) ?? [];
   const found = conditions.find((condition) => condition.name === name);
+  const names = conditions.map((each) => each.name);
   if (found === undefined)
     throw new EngineError(
       "PARSE",
-      `unknown condition ${text}; choose from: ${conditions.map((each) => each.name).join(", ") || "none"}`,
+      `unknown condition ${text}; choose from: ${names.join(", ") || "none"}${didYouMean(name, names)}`,
     );
   return () => found.holds(scene, argument);
 }

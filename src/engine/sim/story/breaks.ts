@@ -6,15 +6,20 @@
  */
 import { fromHex, utf8 } from "../../base/bytes.ts";
 import type { Db } from "../../base/effects.ts";
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { nearest } from "../../base/nearest.ts";
 import { type Tree, treeGet, treeIterate } from "../../store/tree.ts";
 import { DB_NAMES } from "../world/disk.ts";
-import { type Frame, type FrameMatch, matches, matchText } from "../world/network.ts";
+import { type FrameMatch, matches, matchText } from "../world/network.ts";
 import type { WorldFace } from "../world/world-face.ts";
-import type { Words } from "./words.ts";
+import type { OpenScene, Scene, Verb } from "./area.ts";
+import { didYouMean, nodeAmong, type Words } from "./words.ts";
 
-export type Break = {
+type Break = {
   readonly text: string;
+  /** The IDs of the messages that it has stopped at. */
+  readonly seen?: Set<number>;
   /**
    * Starts watching from the current state. The returned function is called after every event and
    * describes a hit, if any.
@@ -22,25 +27,96 @@ export type Break = {
   watch(): () => string | null;
 };
 
-export const BREAK_FORMS = [
-  "COND",
-  "message KIND [b→a]",
-  "mark NAME",
-  "commit NODE [db=NAME] [key=KEY]",
-  "off",
-];
+/** The breakpoints of a world. One keeps its number when others are deleted. */
+export class Breaks {
+  readonly byNumber = new Map<number, Break>();
+  lastNumber = 0;
 
-export function breakOf(
-  world: WorldFace,
-  words: Words,
-  condition: (text: string) => () => boolean,
-): Break {
-  if (words.flag("message")) return onMessage(world, words.frames(world.nodeIds()));
-  if (words.flag("mark")) return onMark(world, words.text("mark"));
-  if (words.flag("commit")) return onCommit(world, words);
-  const text = words.text("condition");
-  const holds = condition(text);
-  return { text, watch: () => told(text, turned(holds)) };
+  /** Starts watching all of them. The result describes those that an event hit. */
+  watch(): () => string[] {
+    const watched = [...this.byNumber.values()].map(({ watch }) => watch());
+    return () => watched.flatMap((seen) => seen() ?? []); // check all: one event may hit two
+  }
+
+  lines(): string[] {
+    const lines = [...this.byNumber].map(([number, { text }]) => `${number}  break ${text}`);
+    return lines.length === 0 ? ["no breaks"] : lines;
+  }
+}
+
+type BreakScene = Scene & { readonly open: OpenScene; readonly breaks: Breaks };
+
+const KEYWORDS = ["message", "mark", "commit", "list", "delete", "off"];
+
+export const breakVerb: Verb<BreakScene> = {
+  name: "break",
+  forms: [
+    "COND",
+    "message KIND [b→a]",
+    "mark NAME",
+    "commit NODE [db=NAME] [key=KEY]",
+    "[list]",
+    "delete NUMBER",
+    "off",
+  ],
+  example: "break message backup.verify p→s1",
+  summary:
+    "make `run` stop when a condition becomes true, before a message arrives, at a mark, or after a commit (of KEY or KEY*); list numbers the breakpoints, delete removes one, off all. Only `run` stops, so start clients first, as in `kv put k v start`",
+  run(scene, words) {
+    const { breaks } = scene;
+    const first = words.next(/^(list|delete|off)$/) ?? (words.isEmpty ? "list" : null);
+    if (first === "list") return breaks.lines();
+    if (first === "off") {
+      words.done();
+      breaks.byNumber.clear();
+      return breaks.lines();
+    }
+    if (first === "delete") return [remove(breaks, words)];
+    const added = breakOf(scene.world, words, scene.open);
+    words.done();
+    added.watch(); // reject an invalid condition now rather than at every run
+    breaks.byNumber.set(++breaks.lastNumber, added);
+    return [`break ${added.text}`];
+  },
+};
+
+function remove({ byNumber }: Breaks, words: Words): string {
+  const number = words.count("number");
+  words.done();
+  const found = byNumber.get(number);
+  if (found === undefined)
+    throw new EngineError(
+      "NOT_FOUND",
+      `no breakpoint ${number}: there are ${[...byNumber.keys()].join(", ") || "none"}`,
+    );
+  byNumber.delete(number);
+  return `deleted break ${found.text}`;
+}
+
+/** The names that a breakpoint may use. */
+type Known = Pick<OpenScene, "marks" | "conditionNames" | "condition">;
+
+export function breakOf(world: WorldFace, words: Words, open: Known): Break {
+  const first = words.text("condition");
+  if (first === "message") return onMessage(world, words.frames(world.nodeIds()));
+  if (first === "mark") return onMark(world, knownMark(world, words, open));
+  if (first === "commit") return onCommit(world, words);
+  const keyword = /^[a-z]{3,}$/.test(first) ? nearest(first, KEYWORDS) : null;
+  if (keyword !== null && !open.conditionNames.includes(first))
+    throw words.refuse(`unknown word ${first}; did you mean ${keyword}?`);
+  const holds = open.condition(first);
+  return { text: first, watch: () => told(first, turned(holds)) };
+}
+
+function knownMark(world: WorldFace, words: Words, { marks }: Known): string {
+  const name = words.text("mark");
+  if (marks === null || marks.includes(name) || world.trace.marks.has(name)) return name;
+  const prefixOf = (mark: string): string => mark.replace(/\..*/, "");
+  const near = marks.filter((mark) => prefixOf(mark) === prefixOf(name));
+  const choices = near.length > 0 ? near : [...new Set(marks.map((mark) => `${prefixOf(mark)}.…`))];
+  throw words.refuse(
+    `unknown mark ${name}${didYouMean(name, marks) || `; choose from: ${choices.join(", ")}`}`,
+  );
 }
 
 const told =
@@ -61,20 +137,20 @@ function turned(holds: () => boolean): () => boolean {
 
 /** Stops before it arrives, once for each message. */
 function onMessage(world: WorldFace, match: FrameMatch): Break {
-  const seen = new WeakSet<Frame>();
+  const seen = new Set<number>();
   const next = (): string | null => {
     const nextMs = world.nextMs();
     const due = world.courier
       .frames()
       .find(
         ({ frame, atMs }) =>
-          atMs !== null && atMs === nextMs && matches(match, frame) && !seen.has(frame),
+          atMs !== null && atMs === nextMs && matches(match, frame) && !seen.has(frame.id),
       );
     if (due === undefined) return null;
-    seen.add(due.frame);
+    seen.add(due.frame.id);
     return world.courier.lineOf(due.frame);
   };
-  return { text: `message ${matchText(match)}`, watch: () => next };
+  return { text: `message ${matchText(match)}`, seen, watch: () => next };
 }
 
 function onMark(world: WorldFace, name: string): Break {
@@ -90,13 +166,15 @@ function onMark(world: WorldFace, name: string): Break {
 }
 
 function onCommit(world: WorldFace, words: Words): Break {
-  const node = words.node("node");
+  const node = nodeAmong(world.nodeIds(), words.node("node"));
   const wanted = words.key("db");
   const key = words.key("key");
   const dbs = DB_NAMES.filter((db) => wanted === null || db === wanted);
-  if (dbs.length === 0) throw words.refuse(`db=${wanted}: expected one of ${DB_NAMES.join(", ")}`);
+  if (dbs.length === 0)
+    throw words.refuse(
+      `db=${wanted}: expected one of ${DB_NAMES.join(", ")}${didYouMean(wanted ?? "", DB_NAMES)}`,
+    );
   const text = `commit ${node}${wanted === null ? "" : ` db=${wanted}`}${key === null ? "" : ` key=${key}`}`;
-  world.diskOf(node); // throws for an unknown node
   return { text, watch: () => told(text, changed(world, node, dbs, key)) };
 }
 

@@ -4,9 +4,7 @@
  * scenario continues; only a line that cannot be parsed stops it.
  */
 import { EngineError } from "../../base/errors.ts";
-import { BrokenInvariant } from "../../base/invariant.ts";
-import { type Area, type OpenScene, runVerb, type VerbInfo } from "./area.ts";
-import { BREAK_FORMS, breakOf } from "./breaks.ts";
+import type { Area, OpenScene, VerbInfo } from "./area.ts";
 import { completionsOf } from "./completion.ts";
 import {
   answerLine,
@@ -14,13 +12,33 @@ import {
   linesIn,
   parseCalls,
   parseStory,
-  printCalls,
   printStory,
   type Stanza,
 } from "./grammar.ts";
 import { helpOn, type Offered, whatIsWrong } from "./help.ts";
-import { errorLine, type StoryScene, worldVerbs } from "./verbs.ts";
+import { savedStanza } from "./saved.ts";
+import { failureLine, generalVerbs } from "./stage.ts";
+import { Timeline, timelineVerbs } from "./timeline.ts";
+import { errorLine } from "./verbs.ts";
 import { Words } from "./words.ts";
+
+/** Watches one command, and may end it between two events. */
+export type Watch = Disposable & {
+  /** Why the command is to stop. Once set, it stays. */
+  readonly stop:
+    | { readonly kind: "user" }
+    | { readonly kind: "timeout"; readonly afterMs: number }
+    | null;
+  shouldStop(progress: () => string): boolean;
+};
+
+/** What the REPL adds to a story. A scenario that is checked or loaded touches no files. */
+export type Host = {
+  readonly files?: { read(path: string): string; write(path: string, text: string): void };
+  watch?(): Watch;
+};
+
+const UNWATCHED: Watch = { stop: null, shouldStop: () => false, [Symbol.dispose]: () => {} };
 
 /** Verbs of the story itself. */
 const storyVerbs: readonly VerbInfo[] = [
@@ -30,25 +48,21 @@ const storyVerbs: readonly VerbInfo[] = [
     example: "world merge storage=a primary=p",
     summary: "create the world (must be the first verb); `world off` discards it",
   },
+  ...timelineVerbs,
   {
-    name: "break",
-    forms: BREAK_FORMS,
-    example: "break message backup.verify p→s1",
+    name: "save",
+    forms: ["FILE"],
+    example: "save session.txt",
     summary:
-      "make `run` stop when a condition becomes true, before a message arrives, at a mark, or after a commit (of KEY or KEY*); off clears all breakpoints. Only `run` stops, so start clients first, as in `kv put k v start`",
-  },
-  {
-    name: "story",
-    forms: [""],
-    example: "story",
-    summary: "print the verbs so far that changed something, as a scenario to replay",
+      "write the commands so far and their output as a scenario, for `load` or `cairn sim run`",
     isReading: true,
   },
   {
-    name: "undo",
-    forms: ["[COUNT]"],
-    example: "undo",
-    summary: "undo the last verb, or the last N, by replaying the rest from the start",
+    name: "load",
+    forms: ["FILE"],
+    example: "load session.txt",
+    summary:
+      "replace this session by a scenario, played to its end; `undo` and `goto` go back in it",
   },
   {
     name: "help",
@@ -63,18 +77,54 @@ const storyVerbs: readonly VerbInfo[] = [
 /** One world and what was done to it. */
 export class Story {
   private readonly areas: readonly Area[];
-  private area: Area | null = null;
-  private scene: StoryScene | null = null;
-  /** The calls that `undo` replays. */
-  private done: Call[] = [];
+  private readonly host: Host;
+  private timeline: Timeline | null = null;
 
-  constructor(areas: readonly Area[]) {
+  constructor(areas: readonly Area[], host: Host = {}) {
     this.areas = areas;
+    this.host = host;
   }
 
-  /** The answer to all verbs of a stanza, as lines that are never empty. */
+  /** The answer to all verbs of a stanza, as lines that are never empty. Ctrl-C skips the rest. */
   answer(calls: readonly Call[]): string[] {
-    return calls.flatMap((call) => this.answerOne(call)).map(answerLine);
+    const answers: (readonly string[])[] = [];
+    for (const call of calls) {
+      using watch = this.host.watch?.() ?? UNWATCHED;
+      answers.push(this.answerOne(call, watch));
+      const { stop } = watch;
+      if (stop?.kind === "user") break;
+      if (stop?.kind === "timeout")
+        answers.push([
+          errorLine("TIMEOUT", `${call[0]?.value}: --timeout of ${stop.afterMs} ms has passed`),
+        ]);
+    }
+    return answers.flat().map(answerLine);
+  }
+
+  /** Replaces the session by a scenario's. It is unchanged after an error or an interruption. */
+  private load(path: string, watch: Watch): readonly string[] {
+    const stanzas = parseScenario(path, this.filesFor("load").read(path));
+    const loaded = new Story(this.areas);
+    const differing: number[] = [];
+    for (const stanza of stanzas) {
+      const answer = loaded.replay(callsOf([stanza]), watch);
+      if (answer === null) return [`interrupted; ${path} is not loaded`];
+      if (stanza.answer.length > 0 && answer.join("\n") !== stanza.answer.join("\n"))
+        differing.push(stanza.lineNumber);
+    }
+    const { timeline } = loaded;
+    if (timeline === null)
+      throw new EngineError(
+        "PARSE",
+        `${path}: not a scenario, since no \`world\` line makes a world`,
+      );
+    this.timeline = timeline;
+    const warning = `the output differs from the file's, first in the step at line ${differing[0]}`;
+    return [
+      `loaded ${path}: ${commandsText(timeline.done.length)}`,
+      ...(differing.length === 0 ? [] : [warning]),
+      ...timeline.stage.open.status(),
+    ];
   }
 
   answerStanza(stanza: Stanza): string[] {
@@ -82,12 +132,16 @@ export class Story {
   }
 
   get open(): OpenScene | null {
-    return this.scene?.open ?? null;
+    return this.timeline?.stage.open ?? null;
+  }
+
+  private get area(): Area | null {
+    return this.timeline?.stage.area ?? null;
   }
 
   /** Every verb that can be called now. */
   verbs(): readonly VerbInfo[] {
-    const general = [...storyVerbs, ...worldVerbs].map((verb) => ({
+    const general = [...storyVerbs, ...generalVerbs].map((verb) => ({
       ...verb,
       example: this.area?.examples?.[verb.name] ?? verb.example,
     }));
@@ -100,56 +154,66 @@ export class Story {
   }
 
   private get offered(): Offered {
-    const nodes = this.scene?.world.nodeIds() ?? [];
+    const nodes = this.open?.world.nodeIds() ?? [];
     return { verbs: this.verbs(), areas: this.areas, area: this.area, nodes };
   }
 
-  private answerOne(call: Call): readonly string[] {
-    const before = this.happenedCount;
+  private answerOne(call: Call, watch: Watch): readonly string[] {
     try {
-      const answer = this.perform(call);
-      if (this.scene !== null && call[0]?.value !== "undo" && !this.isReading(call))
-        this.done.push(call);
-      return answer;
+      return this.perform(call, watch);
     } catch (error) {
-      if (!(error instanceof EngineError || error instanceof BrokenInvariant)) throw error;
-      // It failed partway, and its effects so far remain.
-      if (this.happenedCount !== before) this.done.push(call);
-      return [errorLine(error instanceof EngineError ? error.code : "VIOLATION", error.message)];
+      return [failureLine(error)];
     }
   }
 
-  /**
-   * Grows with everything that happens in the world. Shows whether a failed verb had already done
-   * something.
-   */
-  private get happenedCount(): number {
-    const world = this.scene?.world;
-    return world === undefined ? 0 : world.eventCount + world.trace.position;
+  /** Answers calls that are part of another command. Null if that one is interrupted. */
+  private replay(calls: readonly Call[], watch: Watch): string[] | null {
+    const answers: (readonly string[])[] = [];
+    for (const call of calls) {
+      if (watch.shouldStop(() => `replaying ${call[0]?.value}`)) return null;
+      answers.push(this.answerOne(call, watch));
+    }
+    return watch.stop === null ? answers.flat().map(answerLine) : null;
   }
 
-  private isReading([first, second]: Call): boolean {
-    const named = (name: string): readonly VerbInfo[] =>
-      this.verbs().filter((verb) => verb.name === name);
-    const long = named(`${first?.value} ${second?.value}`);
-    return (long.length > 0 ? long : named(first?.value ?? "")).every(
-      (verb) => verb.isReading === true,
-    );
-  }
-
-  private perform(call: Call): readonly string[] {
+  private perform(call: Call, watch: Watch): readonly string[] {
     const [{ value: name = "" } = { value: "" }, ...rest] = call;
     if (name === "help") return helpOn(this.offered, rest);
-    if (name === "world") return this.makeWorld(rest);
-    if (this.scene === null)
+    if (name === "world") return this.makeWorld(call);
+    // An area may have a `load` of its own, which begins with a count.
+    const isAreas =
+      this.area?.verbs.some((verb) => verb.name === name) === true &&
+      (rest.length !== 1 || /^\d+$/.test(rest[0]?.value ?? ""));
+    if (name === "load" && !isAreas) return this.load(pathOf(name, rest), watch);
+    if (this.timeline === null)
       throw new EngineError(
         "PARSE",
         `${name}: no world yet; begin with \`${this.exampleFor(name)}\``,
       );
-    if (name === "undo") return this.undo(rest);
-    if (name === "story" && rest.length === 0) return this.done.map((each) => printCalls([each]));
-    if (name === "break") return this.setBreak(this.scene, rest);
-    return this.runInWorld(this.scene, call);
+    if (name === "save") return this.save(pathOf(name, rest), this.timeline.done, watch);
+    const shouldStop = (progress: () => string): boolean => watch.shouldStop(progress);
+    const answer = this.timeline.perform(call, shouldStop, this.host.files ?? null);
+    if (answer !== null) return answer;
+    throw new EngineError("PARSE", whatIsWrong(this.offered, name, rest[0]?.value));
+  }
+
+  /** The output comes from a new world, as it will in `cairn sim run`. */
+  private save(path: string, calls: readonly Call[], watch: Watch): readonly string[] {
+    const files = this.filesFor("save");
+    const fresh = new Story(this.areas);
+    const stanzas: Stanza[] = [];
+    for (const call of calls) {
+      const answer = fresh.replay([call], watch);
+      if (answer === null) return [`interrupted; ${path} is not written`];
+      stanzas.push(savedStanza(call, answer));
+    }
+    files.write(path, `# A session saved from \`cairn repl\`.\n${printStory(stanzas)}`);
+    return [`saved ${path}: ${commandsText(calls.length)}`];
+  }
+
+  private filesFor(verb: string): NonNullable<Host["files"]> {
+    if (this.host.files !== undefined) return this.host.files;
+    throw new EngineError("NOT_ALLOWED", `${verb}: a scenario cannot read or write files`);
   }
 
   /** An example `world` line for an area that has this verb. */
@@ -159,24 +223,21 @@ export class Story {
     return (this.areas.find(knows) ?? this.areas[0])?.example ?? "world AREA";
   }
 
-  private makeWorld([area, ...words]: Call): readonly string[] {
+  private makeWorld(call: Call): readonly string[] {
+    const [, area, ...words] = call;
     if (area?.value === "off" && words.length === 0) {
-      this.scene = null;
-      this.area = null;
-      this.done = [];
+      this.timeline = null;
       return ["no world"];
     }
-    if (this.scene !== null)
+    if (this.timeline !== null)
       throw new EngineError(
         "PARSE",
         "world: one already exists; `world off` discards it, `undo` undoes verbs",
       );
     const found = this.areas.find(({ name }) => name === area?.value);
     if (found === undefined) throw new EngineError("PARSE", this.noSuchArea(area?.value ?? ""));
-    const open = found.open(words);
-    this.area = found;
-    this.scene = { world: open.world, open, breaks: [] };
-    return open.status();
+    this.timeline = new Timeline(found, call);
+    return this.timeline.stage.open.status();
   }
 
   /** If the name is that of a core, the message names the area that runs it. */
@@ -185,65 +246,23 @@ export class Story {
     const where = home === undefined ? "" : `; ${asked} runs in \`world ${home.name}\``;
     return `world ${asked}: expected one of ${this.areas.map(({ name }) => name).join(", ")}${where}; \`help world\` shows their keys`;
   }
+}
 
-  /**
-   * Two-word area verbs take precedence over one-word verbs. An area may add forms to a general
-   * verb.
-   */
-  private runInWorld(scene: StoryScene, call: Call): readonly string[] {
-    const [first, second, ...rest] = call;
-    const name = first?.value ?? "";
-    const before = scene.world.violations.length;
-    const long =
-      second === undefined || second.key !== null
-        ? null
-        : scene.open.run(`${name} ${second.value}`, rest);
-    const answer =
-      long ??
-      scene.open.run(name, call.slice(1)) ??
-      runVerb(worldVerbs, scene, name, call.slice(1));
-    if (answer === null)
-      throw new EngineError("PARSE", whatIsWrong(this.offered, name, second?.value));
-    return [
-      ...answer,
-      ...scene.world.violations
-        .slice(before)
-        .map(({ invariant }) => errorLine("VIOLATION", invariant)),
-    ];
-  }
+const commandsText = (count: number): string => `${count} command${count === 1 ? "" : "s"}`;
 
-  private setBreak({ breaks, open, world }: StoryScene, call: Call): readonly string[] {
-    if (call.length === 0)
-      return breaks.length === 0 ? ["no breaks"] : breaks.map(({ text }) => `break ${text}`);
-    const words = new Words("break", call);
-    if (words.flag("off")) {
-      words.done();
-      breaks.length = 0;
-      return ["no breaks"];
-    }
-    const added = breakOf(world, words, (text) => open.condition(text));
-    words.done();
-    added.watch(); // reject an invalid condition now rather than at every run
-    breaks.push(added);
-    return [`break ${added.text}`];
-  }
+function pathOf(verb: string, call: Call): string {
+  const words = new Words(verb, call);
+  const path = words.text("file");
+  words.done();
+  return path;
+}
 
-  /** A run is determined by its verbs, so undo replays all but the last ones. */
-  private undo(call: Call): readonly string[] {
-    const words = new Words("undo", call);
-    const count = Number(words.next(/^\d{1,9}$/) ?? "1");
-    words.done();
-    if (count < 1 || count >= this.done.length)
-      throw new EngineError(
-        "PARSE",
-        `undo ${count}: only ${this.done.length - 1} verbs can be undone`,
-      );
-    const kept = this.done.slice(0, -count);
-    const undone = this.done.slice(-count);
-    this.scene = null;
-    this.done = [];
-    this.answer(kept);
-    return [`took back ${printCalls(undone)}`];
+function parseScenario(path: string, text: string): Stanza[] {
+  try {
+    return parseStory(text);
+  } catch (cause) {
+    if (!(cause instanceof EngineError)) throw cause;
+    throw new EngineError(cause.code, `${path}: ${cause.message}`, { cause });
   }
 }
 

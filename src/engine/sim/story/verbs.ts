@@ -10,18 +10,18 @@ import { keyOwner } from "../../store/keys.ts";
 import { keyText } from "../../store/value.ts";
 import { crashPointText } from "../world/crash-points.ts";
 import { DB_NAMES, diffDisks } from "../world/disk.ts";
-import { type Frame, matches, matchText } from "../world/network.ts";
+import { type Frame, type FrameMatch, matches, matchText } from "../world/network.ts";
 import type { BoundaryKind, CrashPoint } from "../world/process.ts";
 import { type RunEnd, runFor, runNow, runUntil } from "../world/steer.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
 import type { WorldFace } from "../world/world-face.ts";
 import { type OpenScene, type Scene, traced, type Verb } from "./area.ts";
-import type { Break } from "./breaks.ts";
+import type { Breaks } from "./breaks.ts";
 import { diskVerbs } from "./disk-verbs.ts";
 import { nodeAmong, type Words } from "./words.ts";
 
 /** What the world verbs act on: the open scene, and where runs are to stop. */
-export type StoryScene = Scene & { readonly open: OpenScene; readonly breaks: Break[] };
+export type StoryScene = Scene & { readonly open: OpenScene; readonly breaks: Breaks };
 
 const KEEPS = ["none", "torn", "all", "random"] as const;
 const DIFFERENCES_SHOWN_MAX = 8;
@@ -40,7 +40,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
     forms: [""],
     example: "queue",
     summary:
-      "show the time, messages in flight or held, armed timers, and pending holds, drops and crashes",
+      "show the time, numbered messages in flight or held, armed timers, and pending holds, drops and crashes",
     isReading: true,
     run: ({ world }) => queueLines(world),
   },
@@ -67,9 +67,10 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
   },
   {
     name: "deliver",
-    forms: ["KIND b→a"],
+    forms: ["KIND b→a", "NUMBER"],
     example: "deliver copy.where p→s1",
-    summary: "deliver the oldest matching message, in flight or held, now",
+    summary:
+      "deliver the oldest matching message, in flight or held, now; or one by its number in `queue`",
     run({ world }, words) {
       const frame = oneFrame(world, words);
       return traced(world, () => {
@@ -81,7 +82,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
   },
   {
     name: "drop",
-    forms: ["KIND b→a [next=COUNT]"],
+    forms: ["KIND b→a [next=COUNT]", "NUMBER"],
     example: "drop backup.verified s1→p",
     summary:
       "drop the oldest matching message, in flight or held; with next=N, the next N that are sent",
@@ -95,26 +96,20 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
       }
       const frame = oneFrame(world, words);
       world.courier.pluck(frame);
-      return [`${world.courier.lineOf(frame)}  (dropped)`];
+      const line = `${world.courier.lineOf(frame)}  (dropped)`;
+      world.trace.causes.add(line);
+      return [line];
     },
   },
   {
     name: "dup",
-    forms: ["KIND b→a"],
+    forms: ["KIND b→a", "NUMBER"],
     example: "dup storage.list p→a",
     summary:
       "deliver a duplicate of the oldest matching message in flight, or else of the last one delivered",
     run({ world }, words) {
-      const match = words.frames(world.nodeIds());
+      const frame = numbered(world, words)?.frame ?? repeatable(world, words);
       words.done();
-      const frame =
-        world.courier.frames().find((each) => matches(match, each.frame))?.frame ??
-        world.network.lastDelivered(match);
-      if (frame === undefined)
-        throw new EngineError(
-          "NOT_FOUND",
-          `no message ${matchText(match)} is in flight or was delivered`,
-        );
       return traced(world, () => {
         world.courier.launch(world.courier.copyOf(frame), 0);
         runNow(world);
@@ -123,7 +118,7 @@ export const worldVerbs: readonly Verb<StoryScene>[] = [
   },
   {
     name: "delay",
-    forms: ["KIND b→a 50ms", "b→a 50ms"],
+    forms: ["KIND b→a 50ms", "NUMBER 50ms", "b→a 50ms"],
     example: "delay a→b 50ms",
     summary:
       "delay the oldest matching message; with only a route, every later message on that link",
@@ -247,12 +242,12 @@ function run({ world, open, breaks }: StoryScene, words: Words): readonly string
   const show = words.key("show") ?? open.show;
   words.done();
   const isMet = until === null ? () => false : open.condition(until);
-  if (forMs === null && until === null && breaks.length === 0 && open.isRestless)
+  if (forMs === null && until === null && breaks.byNumber.size === 0 && open.isRestless)
     throw words.refuse("the cluster never goes idle: give a duration, as in `run 5s`, or until=");
-  const watched = breaks.map(({ watch }) => watch());
+  const watched = breaks.watch();
   let met: readonly string[] = [];
   const stops = (): boolean => {
-    met = watched.flatMap((seen) => seen() ?? []); // check all: one event may hit two
+    met = watched();
     return met.length > 0 || isMet();
   };
   const [beforeMs, before] = [world.nowMs, world.trace.position];
@@ -309,8 +304,8 @@ export function queueLines(world: WorldFace): string[] {
   const frames = world.courier
     .frames()
     .map(
-      ({ frame, atMs }) =>
-        `${world.courier.lineOf(frame)}  (${atMs === null ? "held" : whenText(atMs)})`,
+      ({ frame, atMs }, at) =>
+        `${at + 1}  ${world.courier.lineOf(frame)}  (${atMs === null ? "held" : whenText(atMs)})`,
     );
   const timers = world
     .timers()
@@ -327,13 +322,43 @@ export function queueLines(world: WorldFace): string[] {
   ];
 }
 
-function oneFrame(world: WorldFace, words: Words): Frame {
-  const match = words.frames(world.nodeIds());
-  words.done();
+type Queued = ReturnType<WorldFace["courier"]["frames"]>[number];
+
+/** The message with the number that `queue` shows now. Null if the next word is no number. */
+function numbered(world: WorldFace, words: Words): Queued | null {
+  const number = words.next(/^#?\d+$/)?.replace("#", "");
+  if (number === undefined) return null;
+  const frames = world.courier.frames();
+  const found = frames[Number(number) - 1];
+  if (found !== undefined) return found;
+  const known = frames.length === 0 ? "is empty" : `has 1 to ${frames.length}`;
+  throw new EngineError("NOT_FOUND", `no message ${number}: the queue ${known}`);
+}
+
+function oldest(world: WorldFace, match: FrameMatch): Queued {
   const found = world.courier.frames().find(({ frame }) => matches(match, frame));
   if (found === undefined)
     throw new EngineError("NOT_FOUND", `no message ${matchText(match)} is in flight or held`);
-  return found.frame;
+  return found;
+}
+
+function oneFrame(world: WorldFace, words: Words): Frame {
+  const picked = numbered(world, words) ?? words.frames(world.nodeIds());
+  words.done();
+  return ("frame" in picked ? picked : oldest(world, picked)).frame;
+}
+
+function repeatable(world: WorldFace, words: Words): Frame {
+  const match = words.frames(world.nodeIds());
+  words.done();
+  const frame =
+    world.courier.frames().find((each) => matches(match, each.frame))?.frame ??
+    world.network.lastDelivered(match);
+  if (frame !== undefined) return frame;
+  throw new EngineError(
+    "NOT_FOUND",
+    `no message ${matchText(match)} is in flight or was delivered`,
+  );
 }
 
 function holdFrame(world: WorldFace, frame: Frame): void {
@@ -342,24 +367,20 @@ function holdFrame(world: WorldFace, frame: Frame): void {
 }
 
 function delay(world: WorldFace, words: Words): string[] {
-  const route = words.route(world.nodeIds());
-  const match = route === null ? words.frames(world.nodeIds()) : null;
+  const picked =
+    words.route(world.nodeIds()) ?? numbered(world, words) ?? words.frames(world.nodeIds());
   const ms = words.duration();
   if (ms === null) throw words.refuse("a duration is missing, such as 50ms");
   words.done();
-  if (route !== null) {
+  if (!("frame" in picked || "kind" in picked)) {
+    const route = picked;
     world.network.setLink(route.from, route.to, {
       ...world.network.linkOf(route.from, route.to),
       delayMs: [ms, ms],
     });
     return [`${route.from}→${route.to} takes ${ms}ms`];
   }
-  const found = world.courier.frames().find(({ frame }) => match !== null && matches(match, frame));
-  if (found === undefined || match === null)
-    throw new EngineError(
-      "NOT_FOUND",
-      `no message ${match === null ? "" : matchText(match)} is in flight or held`,
-    );
+  const found = "frame" in picked ? picked : oldest(world, picked);
   world.courier.pluck(found.frame);
   world.courier.launch(found.frame, msUntil(world, found.atMs) + ms);
   return [`${world.courier.lineOf(found.frame)}  (${ms}ms later)`];

@@ -79,6 +79,10 @@ export class Words {
       : null;
   }
 
+  get isEmpty(): boolean {
+    return this.bare.length + this.keyed.size === 0;
+  }
+
   /** All bare words that are left. */
   rest(): string[] {
     return this.bare.splice(0);
@@ -146,7 +150,9 @@ export class Words {
     this.joinArrow();
     const kind = this.next(/^(?!.*(→|->)).+$/) ?? "*";
     if (kind !== "*" && !messageKinds().includes(kind))
-      throw this.refuse(`unknown message ${kind}; choose from: ${kindsLike(kind).join(", ")}`);
+      throw this.refuse(
+        `unknown message ${kind}${didYouMean(kind, messageKinds()) || `; choose from: ${kindsLike(kind).join(", ")}`}`,
+      );
     const [, from = "*", to = "*"] = ARROW.exec(this.next(ARROW) ?? "") ?? [];
     for (const name of [from, to]) if (name !== "*" && name !== REGISTER) nodeAmong(nodes, name);
     return { kind, from, to };
@@ -193,12 +199,18 @@ function kindsLike(kind: string): readonly string[] {
     : [...new Set(messageKinds().map((each) => each.replace(/\..*/, ".…")))];
 }
 
+/** `; did you mean X?`, or nothing if no known name is near. */
+export function didYouMean(name: string, known: readonly string[]): string {
+  const guess = nearest(name, known) ?? nearest(name.toUpperCase(), known);
+  return guess === null ? "" : `; did you mean ${guess}?`;
+}
+
 export function nodeAmong(nodes: readonly NodeId[], name: string): NodeId {
   const found = nodes.find((id) => id === name);
   if (found === undefined)
     throw new EngineError(
       "UNKNOWN_NODE",
-      `unknown node ${name}; the nodes are ${nodes.join(", ")}`,
+      `unknown node ${name}; the nodes are ${nodes.join(", ")}${name.length > 1 ? didYouMean(name, nodes) : ""}`,
     );
   return found;
 }

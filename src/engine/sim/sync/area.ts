@@ -1,6 +1,7 @@
 /**
  * The area `sync` for scenarios and seed runs: a simulated cluster of symmetric Paxos replicas.
  */
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { PAXOS_TIMING, paxosTransitions } from "../../paxos/state.ts";
 import { holdTransitions, providerTransitions, requesterTransitions } from "../../sync/phases.ts";
@@ -14,7 +15,8 @@ import {
   type SeedOptions,
   type SeedReport,
 } from "../story/area.ts";
-import type { Words } from "../story/words.ts";
+import { markNames } from "../story/mark-names.ts";
+import { didYouMean, type Words } from "../story/words.ts";
 import { type PaxosScene, paxosVerbs } from "./paxos-verbs.ts";
 import { runSyncSeed } from "./seed.ts";
 import { type Laggards, PaxosStory } from "./story.ts";
@@ -86,6 +88,16 @@ function profileNamed(
   };
 }
 
+/** Refuses a misspelt phase, which would never be reached. */
+function checkPhase(transitions: object, phase: string): void {
+  if (Object.hasOwn(transitions, phase)) return;
+  const phases = Object.keys(transitions);
+  throw new EngineError(
+    "PARSE",
+    `unknown phase "${phase}"; choose from: ${phases.join(", ")}${didYouMean(phase, phases)}`,
+  );
+}
+
 const conditions: readonly Condition<PaxosScene>[] = [
   {
     name: "LEADING",
@@ -97,6 +109,7 @@ const conditions: readonly Condition<PaxosScene>[] = [
     summary: "PHASE(a,following): the node is in this phase",
     holds({ story }, argument) {
       const [node = "", phase = ""] = argument.split(",");
+      checkPhase(paxosTransitions, phase);
       return story.stateOf(node as NodeId)?.phase === phase;
     },
   },
@@ -114,6 +127,7 @@ const conditions: readonly Condition<PaxosScene>[] = [
       "SYNC(c,copying): the node's requester is in this phase: probing, requested, clearing, copying, replaying, verifying, joined",
     holds({ story }, argument) {
       const [node = "", phase = ""] = argument.split(",");
+      checkPhase(requesterTransitions, phase);
       return story.syncOf(node as NodeId)?.requester.phase === phase;
     },
   },
@@ -123,6 +137,7 @@ const conditions: readonly Condition<PaxosScene>[] = [
       "PROVIDES(b,draining): a transfer of the node is in this phase: holding, streaming, draining",
     holds({ story }, argument) {
       const [node = "", phase = ""] = argument.split(",");
+      checkPhase(providerTransitions, phase);
       return [...(story.syncOf(node as NodeId)?.transfers.values() ?? [])].some(
         (transfer) => transfer.phase === phase,
       );
@@ -190,6 +205,7 @@ export const syncArea: Area = defineArea<PaxosScene>({
     flip: "flip b db=replicated key=6b762f6b65792f6b",
     break: "break message paxos.begin a→b",
   },
+  marks: markNames(["paxos", "sync", "hold"]),
   isRestless: true,
   mutants: ["paxos", "sync"],
   runSeed,

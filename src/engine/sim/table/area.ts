@@ -10,6 +10,7 @@ import { findVersion } from "../../table/objects.ts";
 import { type ChunkId, chunkName } from "../../table/schema.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type Area, defineArea, type Verb } from "../story/area.ts";
+import { markNames } from "../story/mark-names.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
 import { type Asked, outcomeOf } from "./clients.ts";
@@ -367,6 +368,7 @@ export const tableArea: Area = defineArea<TableScene>({
     flip: "flip b db=replicated key=7461626c652f622f646f6373",
     break: "break message paxos.call b→a",
   },
+  marks: markNames(["table", "paxos"]),
   isRestless: true,
   runSeed: runTableSeed,
   nodeCounts: { min: 3, max: 7 },

@@ -4,6 +4,7 @@
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
 import { NODES_MAX } from "../paxos/world.ts";
 import { type Area, type Condition, defineArea } from "../story/area.ts";
+import { markNames } from "../story/mark-names.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 import { bytesOf, ioVerbs } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
@@ -101,6 +102,7 @@ export const volumeArea: Area = defineArea<VolumeScene>({
     flip: "flip b db=replicated key=766f6c756d652f6c617374",
     break: "break message volume.write a→b",
   },
+  marks: markNames(["volume", "paxos"]),
   isRestless: true,
   show: "volume",
   runSeed: runVolumeSeed,

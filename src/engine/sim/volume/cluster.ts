@@ -178,7 +178,7 @@ export class VolumeCluster {
     const [process, daemon] = [this.world.running(id, DAEMON), this.daemons.get(id)];
     if (process === null || daemon === undefined) return;
     const event = { kind: "timer", timer: daemon.plan("client", work) } as const;
-    this.world.agenda.push(0, { kind: "event", process: process.id, event });
+    this.world.inject(process, event, "a request");
   }
 
   /** Runs a task on a node and lets time pass until it ends. Throws its error, or TIMEOUT. */

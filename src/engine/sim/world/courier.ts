@@ -75,6 +75,7 @@ export class Courier<In, Ans, Send, Reply> {
       requestId,
       kind: kindOf(body),
       bytes,
+      cause: this.host.trace.causes.current,
     });
   }
 
@@ -96,6 +97,7 @@ export class Courier<In, Ans, Send, Reply> {
       requestId,
       kind: kindOf(body),
       bytes,
+      cause: this.host.trace.causes.current,
     });
   }
 
@@ -131,16 +133,17 @@ export class Courier<In, Ans, Send, Reply> {
    */
   land(frame: Frame): Process<In, Ans, Send, Reply> | null {
     this.flying.delete(frame.id);
+    this.host.trace.causes.current = frame.cause;
     const target = this.targetOf(frame);
     if (target === null) {
-      if (this.host.trace.recording) this.host.trace.say(`${this.lineOf(frame)}  (nobody there)`);
+      if (this.host.trace.recording) this.host.trace.lead(`${this.lineOf(frame)}  (nobody there)`);
       if (frame.toward === "server")
         this.loseLink(this.host.alive(frame.client), frame.server, REFUSED_AFTER_MS);
       return null;
     }
     this.host.network.remember(frame);
     this.host.trace.foldBytes(frame.bytes);
-    if (this.host.trace.recording) this.host.trace.say(this.lineOf(frame));
+    if (this.host.trace.recording) this.host.trace.lead(this.lineOf(frame));
     return target;
   }
 
@@ -181,7 +184,8 @@ export class Courier<In, Ans, Send, Reply> {
     afterMs: number,
   ): void {
     if (client === null || !client.links.delete(peer)) return;
-    this.host.agenda.push(afterMs, { kind: "lost", process: client.id, peer });
+    const cause = this.host.trace.causes.current;
+    this.host.agenda.push(afterMs, { kind: "lost", process: client.id, peer, cause });
   }
 
   private transmit(client: Process<In, Ans, Send, Reply>, frame: Frame): void {

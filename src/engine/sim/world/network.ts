@@ -31,6 +31,8 @@ export type Frame = {
   /** The body's kind, for rules and listings. */
   readonly kind: string;
   readonly bytes: Uint8Array;
+  /** The event in which it was sent (`causes.ts`). */
+  readonly cause: number;
 };
 
 /** Which frames a rule is about: `*` stands for any kind or node. */

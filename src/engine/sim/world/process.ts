@@ -12,18 +12,32 @@ import type { Frame } from "./network.ts";
 /** Name of the process that a message to a node reaches. */
 export const DAEMON = "daemon";
 
-/** What can be on the agenda. A frame finds its process when it arrives. */
+/**
+ * What can be on the agenda. A frame finds its process when it arrives. `cause` is the event that
+ * put an item there (`causes.ts`); frames and writes carry their own.
+ */
 export type Item<In, Ans> =
-  | { readonly kind: "event"; readonly process: number; readonly event: Happening<In, Ans> }
+  | {
+      readonly kind: "event";
+      readonly process: number;
+      readonly event: Happening<In, Ans>;
+      readonly cause: number;
+    }
   | { readonly kind: "frame"; readonly frame: Frame }
   | {
       readonly kind: "timer";
       readonly process: number;
       readonly timer: string;
       readonly armed: number;
+      readonly cause: number;
     }
   | { readonly kind: "flush"; readonly process: number; readonly lane: Lane }
-  | { readonly kind: "lost"; readonly process: number; readonly peer: NodeId };
+  | {
+      readonly kind: "lost";
+      readonly process: number;
+      readonly peer: NodeId;
+      readonly cause: number;
+    };
 
 /** Writes of one lane wait for each other (duty 3): those of `accepts`, and all others. */
 export type Lane = "accepts" | "store";
@@ -34,6 +48,7 @@ export type PendingWrite<Send, Reply> = {
   readonly ticket: number;
   /** Number of the step that asked for it, within its process. */
   readonly step: number;
+  readonly cause: number;
   readonly lane: Lane;
   readonly flushes: readonly Flush[];
   /** Flushes `[0, next)` are on disk. */

@@ -105,6 +105,7 @@ export class Stepper<In, Ans, Send, Reply> {
         barrier = {
           ticket: effect.ticket,
           step: process.stepCount,
+          cause: this.host.trace.causes.current,
           lane: effect.db === "accepts" ? "accepts" : "store",
           flushes: flushesOf(effect),
           next: 0,
@@ -168,7 +169,8 @@ export class Stepper<In, Ans, Send, Reply> {
     const afterMs = Math.ceil(ownMs / this.host.node(process.node).clockRate);
     const armed = this.host.agenda.lastSeq + 1;
     process.timers.set(timer, { armed, atMs: this.host.agenda.nowMs + afterMs });
-    this.host.agenda.push(afterMs, { kind: "timer", process: process.id, timer, armed });
+    const cause = this.host.trace.causes.current;
+    this.host.agenda.push(afterMs, { kind: "timer", process: process.id, timer, armed, cause });
   }
 
   /** Duty 8: at most once, and silently dropped where nobody waits any more. */

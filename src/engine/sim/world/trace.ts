@@ -2,6 +2,7 @@
  * The trace of a simulated run: readable lines (only while recording), a count for each mark, and a
  * running hash of all events. Two runs of one seed must end with the same hash.
  */
+import { Causes } from "./causes.ts";
 
 /** Older lines are dropped beyond this: a REPL session may run for hours. */
 const TRACE_LINES_MAX = 100_000;
@@ -49,19 +50,29 @@ export class Trace {
   recording: boolean;
   /** How often each mark was hit. */
   readonly marks = new Map<string, number>();
+  readonly causes: Causes;
   private lines: string[] = [];
   private readonly followers = new Set<(line: string) => void>();
   private droppedCount = 0;
   private high = 0x243f6a88;
   private low = 0x85a308d3;
 
-  constructor(recording: boolean) {
+  constructor(recording: boolean, clock: { readonly nowMs: number } = { nowMs: 0 }) {
     this.recording = recording;
+    this.causes = new Causes(clock);
+  }
+
+  /** Says a line, and makes it the cause of what follows in this step. */
+  lead(line: string): void {
+    if (!this.recording) return;
+    this.say(line);
+    this.causes.current = this.causes.last;
   }
 
   say(line: string): void {
     if (!this.recording) return;
     this.lines.push(line);
+    this.causes.add(line);
     for (const follow of this.followers) follow(line);
     if (this.lines.length > TRACE_LINES_MAX)
       this.droppedCount += this.lines.splice(0, TRACE_LINES_MAX / 2).length;

@@ -24,6 +24,8 @@ export interface WorldFace {
   readonly idle: boolean;
   /** Called after every event. Returns the violated invariant, or null. */
   check: (() => string | null) | null;
+  /** Called before every event. It may throw, which leaves the world between two events. */
+  beforeEvent: (() => void) | null;
   nodeIds(): readonly NodeId[];
   /** Names of the live processes of a node. Throws UNKNOWN_NODE. */
   runningOn(id: NodeId): readonly string[];

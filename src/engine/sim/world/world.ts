@@ -11,6 +11,7 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { BrokenInvariant, invariant, unreachable } from "../../base/invariant.ts";
 import { type Prng, prng } from "../../base/prng.ts";
 import { Agenda, type Entry } from "./agenda.ts";
+import { NO_CAUSE } from "./causes.ts";
 import { Courier, type WireCodec } from "./courier.ts";
 import { CrashPoints } from "./crash-points.ts";
 import { describeBody } from "./describe.ts";
@@ -24,6 +25,7 @@ import {
   DAEMON,
   type Item,
   type Keep,
+  kindOf,
   type Lane,
   labelOf,
   type Process,
@@ -82,6 +84,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
   onBoundary: ((boundary: Boundary) => void) | null = null;
   /** Called after each event. Returns the violated invariant, or throws BrokenInvariant. */
   check: (() => string | null) | null = null;
+  beforeEvent: (() => void) | null = null;
 
   private readonly options: Required<Omit<WorldOptions<In, Ans, Send, Reply>, "link">>;
   /** Frames in flight, which can be inspected and moved by hand. */
@@ -105,7 +108,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
       ...options,
     };
     this.dice = prng(options.seed);
-    this.trace = new Trace(this.options.recording);
+    this.trace = new Trace(this.options.recording, this.agenda);
     this.network = new Network({ ...PERFECT_LINK, ...options.link });
     this.courier = new Courier(this, this.options);
     this.writes = new Writes(this, this.options);
@@ -153,8 +156,16 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.alivePerId.set(process.id, process);
     node.running.set(name, process.id);
     this.trace.say(`${labelOf(process)}: starts`);
-    this.agenda.push(0, { kind: "event", process: process.id, event: { kind: "start" } });
+    const cause = this.trace.recording ? this.trace.causes.last : NO_CAUSE;
+    this.agenda.push(0, { kind: "event", process: process.id, event: { kind: "start" }, cause });
     return process;
+  }
+
+  /** Gives a process an event from outside the cluster. `why` shows it as `what`. */
+  inject(process: Process<In, Ans, Send, Reply>, event: Happening<In, Ans>, what: string): void {
+    const { recording, causes } = this.trace;
+    const cause = recording ? causes.add(`${labelOf(process)}: gets ${what}`) : NO_CAUSE;
+    this.agenda.push(0, { kind: "event", process: process.id, event, cause });
   }
 
   alive(id: number): Process<In, Ans, Send, Reply> | null {
@@ -175,11 +186,11 @@ export class World<In, Ans, Send = In, Reply = Ans>
       body: null,
     };
     if (process !== null)
-      this.agenda.push(0, {
-        kind: "event",
-        process: process.id,
-        event: asked(process, { kind: "client", call }, from, body),
-      });
+      this.inject(
+        process,
+        asked(process, { kind: "client", call }, from, body),
+        `the request ${kindOf(body)}`,
+      );
     return call;
   }
 
@@ -258,9 +269,13 @@ export class World<In, Ans, Send = In, Reply = Ans>
   step(endMs = Number.POSITIVE_INFINITY): boolean {
     const entry = this.due();
     if (entry === undefined || entry.atMs >= endMs) return false;
+    this.beforeEvent?.();
+    const { causes } = this.trace;
+    const outside = causes.current;
     this.pop(entry);
     this.take(entry.what);
     this.runCheck();
+    causes.current = outside;
     return true;
   }
 
@@ -349,20 +364,21 @@ export class World<In, Ans, Send = In, Reply = Ans>
     const process = this.alive(item.process);
     invariant(process !== null, "stale items were passed over");
     this.trace.fold(process.id);
+    if (item.kind !== "flush") this.trace.causes.current = item.cause;
     switch (item.kind) {
       case "event":
         this.deliverTogether(process, item.event);
         return;
       case "timer":
         process.timers.delete(item.timer);
-        this.trace.say(`${labelOf(process)}: timer ${item.timer}`);
+        this.trace.lead(`${labelOf(process)}: timer ${item.timer}`);
         this.stepper.deliver(process, { kind: "timer", timer: item.timer });
         return;
       case "flush":
         this.writes.flush(process, item.lane);
         return;
       case "lost":
-        this.trace.say(`${labelOf(process)}: lost the link to ${item.peer}`);
+        this.trace.lead(`${labelOf(process)}: lost the link to ${item.peer}`);
         this.stepper.deliver(process, { kind: "lost", peer: item.peer });
         return;
       default:
@@ -450,7 +466,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.onBoundary?.(here);
     const point = this.crashPoints.reach(here);
     if (point === null) return process.end !== null;
-    this.trace.say(`${labelOf(process)}: crash ${when} ${kind} ${what}`);
+    this.trace.lead(`${labelOf(process)}: crash ${when} ${kind} ${what}`);
     // Right after a flush the next one has not started, so there is nothing to keep a part of.
     const keep =
       when === "after" && process.writes[0]?.flushes.some((flush) => flush.change === kind)

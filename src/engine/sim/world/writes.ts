@@ -88,6 +88,7 @@ export class Writes<In, Ans, Send, Reply> {
     const write = underWay(process, lane);
     invariant(write !== undefined, "a flush is scheduled for a write");
     if (faults.paused) return;
+    this.host.trace.causes.current = write.cause;
     const isFull = faults.full === true || (faults.full === "store" && lane === "store");
     if (write.next === 0 && (isFull || faults.fullNext > 0)) {
       if (!isFull) faults.fullNext--;
@@ -127,7 +128,7 @@ export class Writes<In, Ans, Send, Reply> {
       host.fail(process, error);
       return false;
     }
-    if (host.trace.recording) host.trace.say(`${labelOf(process)}: ${flushText(flush)}`);
+    if (host.trace.recording) host.trace.lead(`${labelOf(process)}: ${flushText(flush)}`);
     return !host.crashesHere(process, flush.change, target, "after");
   }
 
@@ -149,7 +150,7 @@ export class Writes<In, Ans, Send, Reply> {
   ): void {
     process.writes.splice(process.writes.indexOf(write), 1);
     for (const later of process.writes) if (later.step === write.step) later.waiting = [];
-    this.host.trace.say(
+    this.host.trace.lead(
       `${labelOf(process)}: no space for ${write.flushes.map(flushTarget).join(", ")}`,
     );
     this.host.stepper.deliver(process, { kind: "full", ticket: write.ticket });

@@ -1,0 +1,117 @@
+/**
+ * The verb `diagram`: the recent messages as a sequence diagram, with one lane for each node and
+ * time running down. A message is drawn when it arrives or is lost. Marks and crashes between the
+ * messages are notes on their node's lane. `diagram-svg.ts` draws the same rows as a picture.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Causes, TracedEvent } from "../world/causes.ts";
+import { isNeverHidden } from "../world/trace.ts";
+import type { Scene, Verb } from "./area.ts";
+import { type Row, svgOf } from "./diagram-svg.ts";
+import { plainText, stampOf } from "./why.ts";
+
+/** Null where a session may not touch files. */
+export type DiagramFiles = {
+  readonly files: { write(path: string, text: string): void } | null;
+};
+
+const ROWS_SHOWN = 20;
+const ROWS_MAX = 1_000;
+const LABEL_LENGTH_MAX = 64;
+const LANE_WIDTH_MIN = 7;
+const MESSAGE =
+  /^(\S+) → (\S+) {2}((\S+).*?)(?: {2}\((held|lost|cut|corrupt|dropped|nobody there)\))?$/;
+const NOTE = /^([^\s:]+)[^:]*: (.*?)(?: +\[([\w-]+\.[\w-]+)\])?$/;
+
+export const diagramVerb: Verb<Scene & DiagramFiles> = {
+  name: "diagram",
+  forms: ["[FILE.svg] [COUNT] [show=WHAT,…]"],
+  example: "diagram 10",
+  summary:
+    "draw the last 20 messages as a sequence diagram, or write it as a picture; show=paxos.begin,sync selects messages and marks by name",
+  isReading: true,
+  run({ world, files }, words) {
+    const countText = (): string | null => words.next(/^\d+$/);
+    const [before, file, after] = [countText(), words.next(/\.svg$/i), countText()];
+    const count = Number(before ?? after ?? ROWS_SHOWN);
+    const show = words.key("show")?.split(",") ?? null;
+    const [other] = words.rest();
+    if (other !== undefined) throw words.refuse(`${other}: expected a count or FILE.svg`);
+    words.done();
+    if (count < 1 || count > ROWS_MAX) throw words.refuse(`${count}: expected 1 to ${ROWS_MAX}`);
+
+    const rows = recentRows(world.trace.causes, world.nodeIds(), count, show);
+    const lanes = [...new Set([...world.nodeIds(), ...rows.flatMap(({ from, to }) => [from, to])])];
+    if (file === null) return rows.length === 0 ? ["no messages"] : textOf(lanes, rows);
+    if (files === null)
+      throw new EngineError("NOT_ALLOWED", "diagram: a scenario cannot write files");
+    files.write(file, svgOf(lanes, rows));
+    return [`wrote ${file}: ${rows.filter(({ kind }) => kind !== "note").length} messages`];
+  },
+};
+
+/** The last `count` messages, and at most as many notes among them. Oldest first. */
+function recentRows(
+  causes: Causes,
+  nodes: readonly string[],
+  count: number,
+  show: readonly string[] | null,
+): Row[] {
+  const isWanted = (name: string): boolean =>
+    show?.some((each) => name === each || name.startsWith(`${each}.`)) ?? true;
+  const rows: Row[] = [];
+  let [messageCount, noteCount] = [0, 0];
+  for (const event of causes.newestFirst()) {
+    if (messageCount === count) break;
+    const row = rowOf(event, isWanted);
+    if (row === null) continue;
+    if (row.kind !== "note") messageCount++;
+    else if (!nodes.includes(row.from) || ++noteCount > count) continue;
+    rows.push(row);
+  }
+  return rows.reverse();
+}
+
+function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): Row | null {
+  const [, from, to = "", body = "", name = "", fate] = MESSAGE.exec(event.text) ?? [];
+  if (from !== undefined) {
+    const label = `${shortened(body)}${fate === undefined ? "" : ` (${fate})`}`;
+    const kind = fate === undefined ? "arrived" : "missed";
+    return isWanted(name) ? { event, kind, from, to, label } : null;
+  }
+  const [, node = "", text = "", mark] = NOTE.exec(event.text) ?? [];
+  const isShown =
+    mark === undefined ? isNeverHidden(event.text) || text === "starts" : isWanted(mark);
+  const process = event.text.slice(node.length + 1, event.text.indexOf(":"));
+  const label = shortened(process === "" ? text : `${process}: ${text}`);
+  return isShown ? { event, kind: "note", from: node, to: node, label } : null;
+}
+
+function shortened(text: string): string {
+  const characters = [...plainText(text)];
+  if (characters.length <= LABEL_LENGTH_MAX) return characters.join("");
+  return `${characters
+    .slice(0, LABEL_LENGTH_MAX - 1)
+    .join("")
+    .trimEnd()}…`;
+}
+
+function textOf(lanes: readonly string[], rows: readonly Row[]): string[] {
+  const width = Math.max(LANE_WIDTH_MIN, ...lanes.map((lane) => lane.length + 2));
+  const stamp = stampOf(rows.map(({ event }) => event));
+  const empty = lanes.map(() => "│").join(" ".repeat(width - 1));
+  const lines = rows.map(({ event, kind, from, to, label }) => {
+    const cells = [...empty];
+    const [start, end] = [lanes.indexOf(from) * width, lanes.indexOf(to) * width];
+    const way = Math.sign(end - start);
+    if (way === 0) cells[start] = kind === "note" ? "*" : kind === "missed" ? "x" : "↺";
+    else {
+      for (let at = start; at !== end; at += way) cells[at] = "─";
+      cells[start] = way > 0 ? "├" : "┤";
+      cells[end - way] = kind === "missed" ? "x" : way > 0 ? ">" : "<";
+    }
+    return `${stamp(event)}  ${cells.join("")}  ${label}`;
+  });
+  const indent = " ".repeat(stamp((rows[0] as Row).event).length + 2);
+  return [`${indent}${lanes.map((lane) => lane.padEnd(width)).join("")}`.trimEnd(), ...lines];
+}

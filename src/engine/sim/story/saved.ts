@@ -1,0 +1,19 @@
+/**
+ * One command as `save` writes it. A long `run` is saved with `show=none`, which changes nothing but
+ * its output, so that the file stays small enough to read and to load.
+ */
+import { type Call, printCalls, type Stanza } from "./grammar.ts";
+
+const RUN_LINES_MAX = 2_000;
+/** What `run` prints even with `show=none`. */
+const ALWAYS_SHOWN = /^(break: |error\[)/;
+
+export function savedStanza(call: Call, answer: readonly string[]): Stanza {
+  if (call[0]?.value !== "run" || answer.length <= RUN_LINES_MAX) {
+    const line = { kind: "verbs", text: printCalls([call]), calls: [call] } as const;
+    return { lineNumber: 0, lines: [line], answer };
+  }
+  const quiet = [...call.filter(({ key }) => key !== "show"), { key: "show", value: "none" }];
+  const kept = answer.filter((line) => ALWAYS_SHOWN.test(line));
+  return { ...savedStanza(quiet, []), answer: kept };
+}

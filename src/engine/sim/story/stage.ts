@@ -1,0 +1,149 @@
+/**
+ * One world of a session, and how a command runs in it: the area's verbs first, then the general
+ * ones. A command can be interrupted between two events. It is then kept with `stop-after=N`, which
+ * stops a replay at the same event.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { BrokenInvariant } from "../../base/invariant.ts";
+import { NO_CAUSE } from "../world/causes.ts";
+import { type Area, type OpenScene, runVerb, type Verb } from "./area.ts";
+import { Breaks, breakVerb } from "./breaks.ts";
+import { type DiagramFiles, diagramVerb } from "./diagram.ts";
+import { type Call, printCalls } from "./grammar.ts";
+import { errorLine, type StoryScene, worldVerbs } from "./verbs.ts";
+import { COMMAND_PREFIX, whyVerbs } from "./why.ts";
+import { Words } from "./words.ts";
+
+/** Asked between events whether to stop. `progress` describes how far the command is. */
+export type ShouldStop = (progress: () => string) => boolean;
+
+export type Outcome = {
+  /** Null if no verb takes these words. */
+  readonly answer: readonly string[] | null;
+  /** The command that has the same effect in a replay. Null if nothing changed. */
+  readonly kept: Call | null;
+  readonly isInterrupted: boolean;
+};
+
+const STOP_AFTER = "stop-after";
+const EVENTS_PER_POLL = 16;
+
+export const generalVerbs: readonly Verb<StoryScene & DiagramFiles>[] = [
+  breakVerb,
+  ...worldVerbs,
+  ...whyVerbs,
+  diagramVerb,
+];
+
+/** Not an EngineError, so that no verb mistakes it for its own failure. */
+class Stopped extends Error {}
+
+export class Stage {
+  readonly area: Area;
+  readonly scene: StoryScene;
+
+  /** `words` are those after `world AREA`. */
+  constructor(area: Area, words: Call) {
+    const open = area.open(words);
+    this.area = area;
+    this.scene = { world: open.world, open, breaks: new Breaks() };
+  }
+
+  get open(): OpenScene {
+    return this.scene.open;
+  }
+
+  perform(given: Call, shouldStop: ShouldStop, files: DiagramFiles["files"] = null): Outcome {
+    const { world } = this.scene;
+    const { causes } = world.trace;
+    const call = given.filter(({ key }) => key !== STOP_AFTER);
+    const limit = stopAfterOf(given);
+    if (this.isReading(call))
+      return { answer: this.dispatch(call, files), kept: null, isInterrupted: false };
+
+    const [firstEvent, firstViolation] = [world.eventCount, world.violations.length];
+    const command = causes.add(`${COMMAND_PREFIX}${printCalls([call])}`, NO_CAUSE);
+    const count = (): number => world.eventCount - firstEvent;
+    const where = (): string => `at ${world.nowMs}ms, after ${count()} events`;
+    let isInterrupted = false;
+    let pollAt = 0;
+    causes.current = command;
+    world.beforeEvent = () => {
+      if (!world.trace.recording) return; // a verb's silent preparation runs to its end
+      if (count() >= limit) throw new Stopped();
+      if (count() < pollAt) return;
+      pollAt = count() + EVENTS_PER_POLL;
+      isInterrupted = shouldStop(where);
+      if (isInterrupted) throw new Stopped();
+    };
+    const { answer, isFailed } = this.attempt(call, where);
+    world.beforeEvent = null;
+
+    // A verb that failed partway is kept, since its effects so far remain.
+    if (isFailed && count() === 0 && causes.last === command) {
+      causes.removeLast();
+      return { answer, kept: null, isInterrupted };
+    }
+    const violations = world.violations
+      .slice(firstViolation)
+      .map(({ invariant }) => errorLine("VIOLATION", invariant));
+    return {
+      answer: [...(answer ?? []), ...violations],
+      kept: isInterrupted ? [...call, { key: STOP_AFTER, value: String(count()) }] : given,
+      isInterrupted,
+    };
+  }
+
+  private attempt(
+    call: Call,
+    where: () => string,
+  ): Pick<Outcome, "answer"> & { isFailed: boolean } {
+    try {
+      const answer = this.dispatch(call, null);
+      return { answer, isFailed: answer === null };
+    } catch (error) {
+      if (error instanceof Stopped) return { answer: [`interrupted ${where()}`], isFailed: false };
+      return { answer: [failureLine(error)], isFailed: true };
+    }
+  }
+
+  /**
+   * Two-word area verbs take precedence over one-word verbs. An area may add forms to a general
+   * verb.
+   */
+  private dispatch(call: Call, files: DiagramFiles["files"]): readonly string[] | null {
+    const [first, second, ...rest] = call;
+    const name = first?.value ?? "";
+    const { open } = this.scene;
+    const long =
+      second === undefined || second.key !== null
+        ? null
+        : open.run(`${name} ${second.value}`, rest);
+    return (
+      long ??
+      open.run(name, call.slice(1)) ??
+      runVerb(generalVerbs, { ...this.scene, files }, name, call.slice(1))
+    );
+  }
+
+  private isReading([first, second]: Call): boolean {
+    if (first?.value === "break") return second === undefined || second.value === "list";
+    const named = (name: string) =>
+      [...generalVerbs, ...this.area.verbs].filter((verb) => verb.name === name);
+    const long = named(`${first?.value} ${second?.value}`);
+    return (long.length > 0 ? long : named(first?.value ?? "")).every(
+      (verb) => verb.isReading === true,
+    );
+  }
+}
+
+function stopAfterOf(call: Call): number {
+  const words = call.filter(({ key }) => key === STOP_AFTER);
+  return new Words(call[0]?.value ?? "", words).count(STOP_AFTER, Number.POSITIVE_INFINITY);
+}
+
+/** An error as a line of output. Anything but an EngineError or a broken invariant is thrown on. */
+export function failureLine(error: unknown): string {
+  if (!(error instanceof EngineError || error instanceof BrokenInvariant)) throw error;
+  return errorLine(error instanceof EngineError ? error.code : "VIOLATION", error.message);
+}

@@ -1,0 +1,158 @@
+/**
+ * The commands of a session that changed its world, and travel between them: `undo`, `redo` and
+ * `goto`. A world is determined by its commands, so an earlier state is reached by replaying them.
+ * Commands that were undone stay until a new command takes their place.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Area, VerbInfo } from "./area.ts";
+import type { DiagramFiles } from "./diagram.ts";
+import { type Call, printCalls } from "./grammar.ts";
+import { type Outcome, type ShouldStop, Stage } from "./stage.ts";
+import { Words } from "./words.ts";
+
+export const timelineVerbs: readonly VerbInfo[] = [
+  {
+    name: "story",
+    forms: [""],
+    example: "story",
+    summary: "print the verbs so far that changed something, as a scenario to replay",
+    isReading: true,
+  },
+  {
+    name: "commands",
+    forms: [""],
+    example: "commands",
+    summary: "list the commands that changed something, with their numbers for `goto`",
+    isReading: true,
+  },
+  {
+    name: "undo",
+    forms: ["[COUNT]"],
+    example: "undo",
+    summary: "take back the last command that changed something, or the last COUNT",
+  },
+  {
+    name: "redo",
+    forms: ["[COUNT]"],
+    example: "redo",
+    summary: "repeat the next command that was taken back, or the next COUNT",
+  },
+  {
+    name: "goto",
+    forms: ["NUMBER"],
+    example: "goto 1",
+    summary: "go back or forward to the state after a command of `commands`; `world` is number 1",
+  },
+];
+
+export class Timeline {
+  stage: Stage;
+  /** The first is the `world` line. */
+  private readonly calls: Call[];
+  /** How many of them the world has run. */
+  private position = 1;
+  /** The beginning of the next command, if travel was interrupted inside it. */
+  private partial: Call | null = null;
+
+  /** `call` is the whole `world` line. */
+  constructor(area: Area, call: Call) {
+    this.stage = new Stage(area, call.slice(2));
+    this.calls = [call];
+  }
+
+  /** The commands that lead to the current state. */
+  get done(): Call[] {
+    return [...this.calls.slice(0, this.position), ...(this.partial ? [this.partial] : [])];
+  }
+
+  /** Runs a verb of the timeline or of the world. Null if none takes these words. */
+  perform(
+    call: Call,
+    shouldStop: ShouldStop,
+    files: DiagramFiles["files"],
+  ): readonly string[] | null {
+    const name = call[0]?.value ?? "";
+    if (timelineVerbs.some((verb) => verb.name === name))
+      return this.own(name, new Words(name, call.slice(1)), shouldStop);
+    const { answer, kept } = this.stage.perform(call, shouldStop, files);
+    if (kept !== null) this.append(kept);
+    return answer;
+  }
+
+  private append(call: Call): void {
+    this.calls.length = this.position;
+    this.calls.push(...(this.partial ? [this.partial] : []), call);
+    this.partial = null;
+    this.position = this.calls.length;
+  }
+
+  private own(name: string, words: Words, shouldStop: ShouldStop): readonly string[] {
+    if (name === "story" || name === "commands") {
+      words.done();
+      return name === "story" ? this.done.map((call) => printCalls([call])) : this.numbered();
+    }
+    const number = name === "goto" ? words.count("number") : Number(words.next(/^\d{1,9}$/) ?? 1);
+    words.done();
+    const { target, answer } = this.plan(name, number);
+    if (this.travel(target, shouldStop)) return [answer];
+    const where = this.partial === null ? "after" : "inside";
+    return [`interrupted ${where} command ${this.done.length}; \`goto ${target}\` continues`];
+  }
+
+  private plan(name: string, number: number): { target: number; answer: string } {
+    const { calls, position, done } = this;
+    const refuse = (why: string) => new EngineError("PARSE", `${name} ${number}: ${why}`);
+    if (name === "undo") {
+      if (number < 1 || number >= done.length)
+        throw refuse(`only ${done.length - 1} verbs can be undone`);
+      const answer = `took back ${printCalls(done.slice(-number))}`;
+      return { target: done.length - number, answer };
+    }
+    if (name === "redo") {
+      const target = position + number;
+      if (number < 1 || target > calls.length) {
+        const left = calls.length - position;
+        throw new EngineError(
+          "NOT_FOUND",
+          left === 0 ? "nothing to redo" : `redo ${number}: only ${left} verbs can be redone`,
+        );
+      }
+      return { target, answer: `redid ${printCalls(calls.slice(position, target))}` };
+    }
+    const last = calls[number - 1];
+    if (last === undefined) throw refuse(`expected 1 to ${calls.length}; \`commands\` lists them`);
+    return { target: number, answer: `after command ${number}: ${printCalls([last])}` };
+  }
+
+  private numbered(): string[] {
+    const width = String(this.calls.length).length;
+    return this.calls.map((call, at) => {
+      const isPartial = at === this.position && this.partial !== null;
+      const note = at < this.position ? "" : isPartial ? "  (partly done)" : "  (undone)";
+      return `${String(at + 1).padEnd(width)}  ${printCalls([call])}${note}`;
+    });
+  }
+
+  /** Brings the world to the state after command `target`. False if that was interrupted. */
+  private travel(target: number, shouldStop: ShouldStop): boolean {
+    if (target < this.position || this.partial !== null) this.restart();
+    const progress = (): string => `replaying command ${this.position + 1} of ${target}`;
+    while (this.position < target) {
+      if (shouldStop(progress)) return false;
+      const call = this.calls[this.position] as Call;
+      const outcome: Outcome = this.stage.perform(call, () => shouldStop(progress));
+      if (outcome.isInterrupted) {
+        this.partial = outcome.kept;
+        return false;
+      }
+      this.position++;
+    }
+    return true;
+  }
+
+  private restart(): void {
+    this.stage = new Stage(this.stage.area, (this.calls[0] as Call).slice(2));
+    this.position = 1;
+    this.partial = null;
+  }
+}

@@ -1,0 +1,100 @@
+/**
+ * The verbs `why` and `events`, which read the numbered events of a world (`world/causes.ts`). A
+ * message is caused by the event in which it was sent, a timer by the one that armed it, and a write
+ * by the one that asked for it.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
+import type { Scene, Verb } from "./area.ts";
+
+/** Begins the text of an event that is a command of the user. */
+export const COMMAND_PREFIX = "> ";
+const LINKS_SHOWN_MAX = 32;
+const EVENTS_SHOWN = 20;
+
+/** One event of a chain, which stands for `count` equal ones in a row. */
+type Link = { readonly event: TracedEvent; count: number };
+
+export const whyVerbs: readonly Verb<Scene>[] = [
+  {
+    name: "why",
+    forms: ["[EVENT]"],
+    example: "why",
+    summary:
+      "show the chain of causes of the last event, or of one that `events` or `diagram` numbers",
+    isReading: true,
+    run({ world }, words) {
+      const number = words.next(/^\d{1,15}$/);
+      words.done();
+      const { causes } = world.trace;
+      const event = number === null ? lastEvent(causes) : numbered(causes, Number(number));
+      return event === null ? ["nothing has happened yet"] : chainLines(causes, event);
+    },
+  },
+  {
+    name: "events",
+    forms: ["[COUNT] [with=TEXT]"],
+    example: "events 5",
+    summary: "list the last 20 events, or those that contain TEXT, with their numbers for `why`",
+    isReading: true,
+    run({ world }, words) {
+      const count = Number(words.next(/^[1-9]\d{0,8}$/) ?? EVENTS_SHOWN);
+      const wanted = words.key("with") ?? "";
+      words.done();
+      const events = world.trace.causes
+        .newestFirst()
+        .filter(({ text }) => text.includes(wanted))
+        .take(count)
+        .toArray();
+      return events.length === 0 ? ["no events"] : eventLines(events.reverse());
+    },
+  },
+];
+
+const lastEvent = (causes: Causes): TracedEvent | null =>
+  causes.newestFirst().find(({ text }) => !text.startsWith(COMMAND_PREFIX)) ?? null;
+
+function numbered(causes: Causes, number: number): TracedEvent {
+  const event = causes.at(number);
+  if (event !== null) return event;
+  const kept = causes.last === 0 ? "none yet" : `${causes.first} to ${causes.last}`;
+  throw new EngineError("NOT_FOUND", `no event ${number}: there are ${kept}`);
+}
+
+/** Oldest first. A periodic timer, which each firing arms again, takes one line. */
+function chainLines(causes: Causes, last: TracedEvent): string[] {
+  const links: Link[] = [];
+  let number = last.number;
+  for (let event = causes.at(number); event !== null; event = causes.at(number)) {
+    const later = links.at(-1);
+    if (later?.event.text === event.text) later.count++;
+    else if (links.length === LINKS_SHOWN_MAX) break;
+    else links.push({ event, count: 1 });
+    number = event.cause;
+  }
+  const events = links.reverse().map(({ event, count }, at) => ({
+    ...event,
+    text: `${at === 0 ? "" : "so "}${event.text}${count === 1 ? "" : `  (${count} times)`}`,
+  }));
+  const before =
+    number < causes.first
+      ? "… earlier causes are forgotten"
+      : `… \`why ${number}\` goes further back`;
+  return [...(number === NO_CAUSE ? [] : [before]), ...eventLines(events)];
+}
+
+function eventLines(events: readonly TracedEvent[]): string[] {
+  const stamp = stampOf(events);
+  return events.map((event) => `${stamp(event)}  ${plainText(event.text)}`);
+}
+
+/** Formats the number and time of these events in columns. The last one has the largest of both. */
+export function stampOf(events: readonly TracedEvent[]): (event: TracedEvent) => string {
+  const { number: numberMax = 0, atMs: msMax = 0 } = events.at(-1) ?? {};
+  return ({ number, atMs }) =>
+    `${String(number).padEnd(String(numberMax).length)}  ${String(atMs).padStart(String(msMax).length)}ms`;
+}
+
+/** Without the padding of marks, and without characters that a terminal or XML would not show. */
+export const plainText = (text: string): string =>
+  text.replace(/ +(\[[\w.-]+\])$/, "  $1").replace(/[\p{Cc}\p{Cs}\ufffe\uffff]/gu, "\ufffd");

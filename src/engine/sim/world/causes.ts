@@ -1,0 +1,73 @@
+/**
+ * The numbered events of a recorded run, each with the event that caused it: what `why`, `events`
+ * and `diagram` read. An event is a trace line, a client's request, or a command of the user.
+ * Seed runs record nothing, and every cause there is NO_CAUSE.
+ */
+
+export const NO_CAUSE = 0;
+/** Beyond this, the older half is forgotten. */
+const EVENTS_MAX = 50_000;
+/** Longer texts are cut, so that the count bounds the memory. */
+const TEXT_LENGTH_MAX = 300;
+
+export type TracedEvent = {
+  /** From 1, in the order they happened. */
+  readonly number: number;
+  readonly atMs: number;
+  readonly text: string;
+  /** Invariant: below `number`. */
+  readonly cause: number;
+};
+
+export class Causes {
+  /** The event that is being handled. Whatever is sent, armed or written now is caused by it. */
+  current = NO_CAUSE;
+  private readonly clock: { readonly nowMs: number };
+  private forgottenCount = 0;
+  private readonly texts: string[] = [];
+  private readonly times: number[] = [];
+  private readonly causes: number[] = [];
+
+  constructor(clock: { readonly nowMs: number }) {
+    this.clock = clock;
+  }
+
+  /** The number of the oldest event that is kept. */
+  get first(): number {
+    return this.forgottenCount + 1;
+  }
+
+  get last(): number {
+    return this.forgottenCount + this.texts.length;
+  }
+
+  /** Returns the new event's number. */
+  add(text: string, cause = this.current): number {
+    this.texts.push(text.length > TEXT_LENGTH_MAX ? `${text.slice(0, TEXT_LENGTH_MAX)}…` : text);
+    this.times.push(this.clock.nowMs);
+    this.causes.push(cause);
+    if (this.texts.length > EVENTS_MAX) {
+      for (const column of [this.texts, this.times, this.causes]) column.splice(0, EVENTS_MAX / 2);
+      this.forgottenCount += EVENTS_MAX / 2;
+    }
+    return this.last;
+  }
+
+  /** Takes back the newest event, which nothing may refer to. */
+  removeLast(): void {
+    for (const column of [this.texts, this.times, this.causes]) column.pop();
+  }
+
+  /** Null if it is forgotten or has not happened. */
+  at(number: number): TracedEvent | null {
+    const index = number - this.first;
+    const text = this.texts[index];
+    if (text === undefined) return null;
+    return { number, text, atMs: this.times[index] ?? 0, cause: this.causes[index] ?? NO_CAUSE };
+  }
+
+  *newestFirst(): Generator<TracedEvent> {
+    for (let event = this.at(this.last); event !== null; event = this.at(event.number - 1))
+      yield event;
+  }
+}

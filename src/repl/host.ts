@@ -1,0 +1,77 @@
+/**
+ * What a simulated session gets from the real world: the files of `save`, `load` and `diagram`, and
+ * a watch over each command. File access is synchronous, as commands are.
+ */
+import {
+  existsSync,
+  readFileSync,
+  realpathSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
+import { utf8 } from "../engine/base/bytes.ts";
+import { EngineError } from "../engine/base/errors.ts";
+import { decodeText } from "../engine/base/text.ts";
+import { SCENARIO_LIMIT, tooLarge } from "../engine/node/os/read-whole.ts";
+import { printCalls } from "../engine/sim/story/grammar.ts";
+import type { Host } from "../engine/sim/story/script.ts";
+import { CommandWatch, type ControlOptions } from "./control.ts";
+
+/** Lines that no TOML file has. */
+const SCENARIO = /^[ \t]*(world[ \t]+[a-z]|----)/m;
+
+/** `timeoutMs` limits each command. `onTimeout` is called when that ends one in a pipe. */
+export function replHost(timeoutMs?: number, onTimeout: () => void = () => {}): Host {
+  const isInteractive = process.stdin.isTTY === true && process.stdout.isTTY === true;
+  const options: ControlOptions = {
+    isInteractive,
+    timeoutMs: timeoutMs ?? null,
+    onTimeout: isInteractive ? () => {} : onTimeout,
+  };
+  return { files: { read, write }, watch: () => new CommandWatch(options) };
+}
+
+/** The `load` line for a scenario file. Null for anything else, such as a fixture. */
+export function loadLineOf(path: string | undefined): string | null {
+  if (path === undefined || path.endsWith(".toml") || !existsSync(path) || !statSync(path).isFile())
+    return null;
+  if (!SCENARIO.test(read(path))) return null;
+  return printCalls([["load", path].map((value) => ({ key: null, value }))]);
+}
+
+function read(path: string): string {
+  try {
+    const stat = statSync(path);
+    if (!stat.isFile()) throw new Error("not a regular file");
+    if (stat.size > SCENARIO_LIMIT.bytesMax) throw tooLarge(path, SCENARIO_LIMIT);
+    return decodeText(readFileSync(path));
+  } catch (cause) {
+    if (cause instanceof EngineError) throw cause;
+    throw new EngineError("NOT_FOUND", `cannot read ${path}: ${reasonOf(cause)}`, { cause });
+  }
+}
+
+/** Replaces the file only once the new text is complete. What it writes, `read` can read. */
+function write(path: string, text: string): void {
+  if (utf8(text).length > SCENARIO_LIMIT.bytesMax) throw tooLarge(path, SCENARIO_LIMIT);
+  try {
+    const old = statSync(path, { throwIfNoEntry: false });
+    if (old?.isFile() === false) throw new Error("not a regular file");
+    const target = old === undefined ? path : realpathSync(path);
+    const draft = `${target}.${process.pid}.tmp`;
+    try {
+      writeFileSync(draft, text, { mode: old?.mode ?? 0o666 });
+      renameSync(draft, target);
+    } finally {
+      rmSync(draft, { force: true });
+    }
+  } catch (cause) {
+    throw new EngineError("FAILED", `cannot write ${path}: ${reasonOf(cause)}`, { cause });
+  }
+}
+
+/** `ENOENT: no such file or directory, open 'x'` as `no such file or directory`. */
+const reasonOf = (cause: unknown): string =>
+  cause instanceof Error ? cause.message.replace(/^E[A-Z]+: |, \w+ '.*$/g, "") : String(cause);
