@@ -42,6 +42,7 @@ function indexPage(groups: ReadonlyMap<string, readonly CommandSpec[]>): string 
     "## Conventions",
     [
       "- The result goes to stdout, and everything else to stderr.",
+      "- Control and bidirectional characters are escaped (`\\u001b`) on stderr, in tables and on a terminal. Data that goes to a pipe or a file is exact.",
       "- `--json` prints one object a line, errors included, on a terminal and in a pipe alike.",
       "- Durations take a unit (`500ms`, `10s`, `5m`). A bare number is seconds.",
       "- Sizes take a unit too (`64M`, `1G`, in powers of 1,024). A bare number is bytes.",

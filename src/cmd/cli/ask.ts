@@ -4,13 +4,14 @@
  * option that confirms.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { escapeText } from "../../engine/base/text.ts";
 
 /**
  * Returns an exit status: 0 to continue, 1 for no, and 130 for Ctrl-C, which the prompt receives as
  * a key.
  */
 export async function confirmPlan(plan: string, yes: boolean): Promise<number> {
-  if (plan !== "") process.stderr.write(`${plan}\n`);
+  if (plan !== "") process.stderr.write(`${escapeText(plan)}\n`);
   if (yes) return 0;
   if (!process.stdin.isTTY || !process.stderr.isTTY)
     throw new EngineError(

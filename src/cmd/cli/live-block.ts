@@ -4,6 +4,8 @@
  * escape sequences. The block is never wider than the terminal, since a wrapped line cannot be
  * erased.
  */
+
+import { escapeLine, escapeText } from "../../engine/base/text.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import type { Context } from "./spec.ts";
 import { untilTold } from "./until-told.ts";
@@ -18,6 +20,15 @@ const COLUMNS = 80;
 const HIDE_CURSOR = "\u001b[?25l";
 const SHOW_CURSOR = "\u001b[?25h";
 const CLEAR_BELOW = "\u001b[J";
+
+// biome-ignore lint/suspicious/noControlCharactersInRegex: the sequences of bold, faint and the colours
+const COLOUR = /(\u001b\[(?:[0-2]|3[1-6])m)/;
+
+const escapeAroundColours = (line: string): string =>
+  line
+    .split(COLOUR)
+    .map((piece, at) => (at % 2 === 0 ? escapeLine(piece) : piece))
+    .join("");
 
 export class LiveBlock {
   readonly isTerminal: boolean;
@@ -37,14 +48,16 @@ export class LiveBlock {
   show(lines: readonly string[]): void {
     if (!this.isTerminal) return;
     const back = this.back();
-    this.lines = lines.map((line) => Bun.sliceAnsi(line, 0, this.columns - 1));
+    this.lines = lines.map((line) => Bun.sliceAnsi(escapeAroundColours(line), 0, this.columns - 1));
     this.stream.write(`${back}${HIDE_CURSOR}${this.lines.map((line) => `${line}\n`).join("")}`);
   }
 
   /** Prints ordinary lines above the block. */
   say(text: string): void {
     const back = this.back();
-    this.stream.write(`${back}${text}\n${this.lines.map((line) => `${line}\n`).join("")}`);
+    this.stream.write(
+      `${back}${escapeText(text)}\n${this.lines.map((line) => `${line}\n`).join("")}`,
+    );
   }
 
   /** Leaves the block as last drawn. Further output goes below it. */

@@ -2,8 +2,11 @@
  * All output to stdout and stderr. `write` resolves once the text has left the process, so nothing
  * is lost at exit. A closed pipe (`cairn … | head`) throws PipeClosed, for a quiet exit; a full
  * disk is an error. Never calls process.exit: the caller sets process.exitCode and lets the streams
- * drain.
+ * drain. Control and bidirectional characters are escaped here, for every command; only stdout to a
+ * pipe or file is left as it is.
  */
+import { escapeText } from "../../engine/base/text.ts";
+
 /**
  * Thrown by `write` when the reader has gone. The program then exits quietly with its current
  * status.
@@ -12,7 +15,11 @@ export class PipeClosed extends Error {
   override readonly name = "PipeClosed";
 }
 
-export type Out = { write(text: string | Uint8Array): Promise<void>; readonly isTerminal: boolean };
+export type Out = {
+  /** On a terminal, bytes that end within a character are held back until the next write. */
+  write(text: string | Uint8Array): Promise<void>;
+  readonly isTerminal: boolean;
+};
 
 /** EPIPE: the reader closed. ECONNRESET: the same on a socket. EBADF: it was never open. */
 const QUIET_CODES: readonly unknown[] = ["EPIPE", "ECONNRESET", "EBADF"];
@@ -20,10 +27,14 @@ const QUIET_CODES: readonly unknown[] = ["EPIPE", "ECONNRESET", "EBADF"];
 export function openOut(stream: NodeJS.WriteStream): Out {
   // Each write's callback gets the error too; without a listener it would kill the process.
   stream.on("error", () => {});
+  const isTerminal = stream.isTTY === true;
+  // stderr is for people, even when it gets to them through a pager or a journal.
+  const safe = isTerminal || stream === process.stderr ? escaper() : null;
   return {
-    isTerminal: stream.isTTY === true,
-    write: (text) =>
+    isTerminal,
+    write: (given) =>
       new Promise((resolve, reject) => {
+        const text = safe === null ? given : safe(given);
         if (text.length === 0) return resolve();
         stream.write(text, (error) =>
           error
@@ -32,6 +43,16 @@ export function openOut(stream: NodeJS.WriteStream): Out {
         );
       }),
   };
+}
+
+function escaper(): (given: string | Uint8Array) => string {
+  const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+  return (given) =>
+    escapeText(
+      typeof given === "string"
+        ? decoder.decode() + given
+        : decoder.decode(given, { stream: true }),
+    );
 }
 
 const codeOf = (error: Error): unknown => ("code" in error ? error.code : undefined);

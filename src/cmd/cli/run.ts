@@ -99,6 +99,7 @@ async function runCommand(
   };
   try {
     await spec.run(ctx);
+    await stdout.write(""); // releases bytes that were held back
   } finally {
     await heard(lastNote);
     stop.end();

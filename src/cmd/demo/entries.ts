@@ -2,13 +2,14 @@
  * The demo's entries: this machine's trusted CA certificates, as DER, without duplicates. If the
  * machine has none, the fixture certificates embedded in the binary are used. Read-only.
  */
-import { readFile } from "node:fs/promises";
 import fixture from "../../../fixtures/certificates.pem" with { type: "text" };
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { ENTRY_BYTES_MAX } from "../../engine/log/entry.ts";
 import { leafHash } from "../../engine/log/merkle.ts";
 import { certificatesOf } from "../../engine/log/pem.ts";
+import { readText } from "../../engine/node/os/read-whole.ts";
+import { PEM_LIMIT } from "../log/entries.ts";
 
 /**
  * Where systems keep their CA bundle: Debian, Fedora, openSUSE, Alpine and the BSDs, Homebrew,
@@ -33,7 +34,8 @@ export type DemoEntries = { readonly source: string; readonly entries: readonly 
 /** If `file` is given, it replaces the system bundles and must be readable. */
 export async function demoEntries(file: string | undefined): Promise<DemoEntries> {
   if (file !== undefined) {
-    const text = await readFile(file, "latin1").catch((cause) => {
+    const text = await readText(file, PEM_LIMIT).catch((cause) => {
+      if (cause instanceof EngineError) throw cause;
       throw new EngineError(
         "NOT_FOUND",
         `--pem ${file}: ${cause instanceof Error ? cause.message : String(cause)}`,
@@ -50,7 +52,7 @@ export async function demoEntries(file: string | undefined): Promise<DemoEntries
   }
   for (const source of BUNDLES) {
     // Missing or unreadable.
-    const entries = await readFile(source, "latin1").then(uniqueEntries, () => []);
+    const entries = await readText(source, PEM_LIMIT).then(uniqueEntries, () => []);
     if (entries.length >= COUNT_MIN) return { source, entries };
   }
   return { source: "the fixtures", entries: uniqueEntries(fixture) };

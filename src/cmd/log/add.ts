@@ -72,7 +72,7 @@ export const logAdd = command({
       form: "flag",
       means: "add each line as an entry, without its LF or CRLF",
     },
-    { name: "pem", form: "flag", means: "add each CERTIFICATE block as an entry, in DER" },
+    { name: "pem", form: "flag", means: "add each certificate as an entry, in DER" },
     {
       name: "bundle",
       form: "flag",
@@ -144,7 +144,11 @@ export const logAdd = command({
         receipts += lines.length;
       }
     };
-    const failure = await sendAll(batches(readEntries(ctx.args.file, form)), sender, show);
+    const failure = await sendAll(
+      batches(readEntries(ctx.args.file, form, ctx.note)),
+      sender,
+      show,
+    );
     if (failure === null) return;
     const kept =
       receipts === 0

@@ -2,14 +2,17 @@
  * Reads entries for `cairn log add` from files and stdin: whole files, lines, the DER of each
  * certificate in a PEM file, or the records of a bundle. Unbounded input is streamed, so a file may
  * be larger than memory. An invalid entry (too long, truncated, not base64) is an error that names
- * the file and position; nothing is skipped.
+ * the file and position.
  */
 import { createReadStream } from "node:fs";
 import { concatBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { decodeText } from "../../engine/base/text.ts";
 import { ENTRY_BYTES_MAX, LENGTH_BYTES } from "../../engine/log/entry.ts";
 import { certificatesOf } from "../../engine/log/pem.ts";
+import { readStream, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { fileError } from "../cli/write-file.ts";
+import { type Input, mayHaveOddLines, oddityOf, withoutMark } from "./text-input.ts";
 
 export type EntryForm = "whole" | "lines" | "pem" | "bundle";
 
@@ -17,7 +20,19 @@ export type EntryForm = "whole" | "lines" | "pem" | "bundle";
  * A CA bundle is a few hundred kilobytes. It is read whole, so that nothing is added from a damaged
  * one.
  */
-const PEM_BYTES_MAX = 64 * 1_024 * 1_024;
+export const PEM_LIMIT: SizeLimit = {
+  of: "a PEM file",
+  bytesMax: 64 * 1_024 * 1_024,
+  code: "LOG_ENCODING",
+};
+const ENTRY_LIMIT: SizeLimit = {
+  of: "an entry",
+  bytesMax: ENTRY_BYTES_MAX,
+  code: "LOG_ENTRY_TOO_LARGE",
+};
+const NO_ENTRIES = "the input is empty, so there is nothing to add";
+/** Places of one kind that are listed for one file. */
+const REMARKS_MAX = 5;
 const LF = 0x0a;
 const CR = 0x0d;
 /** A pipe that yields nothing for this long counts as idle. */
@@ -25,12 +40,46 @@ const QUIET_MS = 100;
 /** A busy pipe is never idle, so input waits at most this long for more. */
 const COLLECT_MS = 1_000;
 
-/** Yields null when lines arrive slowly, so that the caller sends what it has. */
+/**
+ * Yields null when lines arrive slowly, so that the caller sends what it has. `note` is told of
+ * anything that is skipped, converted, empty or odd.
+ */
 export async function* readEntries(
   files: readonly string[],
   form: EntryForm,
+  note: (text: string) => void,
 ): AsyncGenerator<Uint8Array | null> {
-  for (const file of files) yield* readers[form](file === "-" ? "stdin" : file, bytesOf(file));
+  for (const file of files) {
+    const input = { name: file === "-" ? "stdin" : file, bytes: bytesOf(file), note };
+    const remarks = new Remarks(input);
+    try {
+      yield* readers[form](input, remarks);
+    } finally {
+      remarks.end();
+    }
+  }
+}
+
+/** Reports the first few places of each kind as they are found, and counts the rest. */
+class Remarks {
+  private readonly input: Input;
+  private readonly counts = new Map<string, number>();
+
+  constructor(input: Input) {
+    this.input = input;
+  }
+
+  /** `kind` is a plural: "empty lines". */
+  add(kind: string, place: string, text: string): void {
+    const count = (this.counts.get(kind) ?? 0) + 1;
+    this.counts.set(kind, count);
+    if (count <= REMARKS_MAX) this.input.note(`${this.input.name} ${place}: ${text}`);
+  }
+
+  end(): void {
+    for (const [kind, count] of this.counts)
+      if (count > REMARKS_MAX) this.input.note(`${this.input.name}: ${count} ${kind} in all`);
+  }
 }
 
 /** `1 entry`, `2 entries`. */
@@ -39,7 +88,7 @@ export const countedEntries = (count: number): string =>
 
 type Bytes = AsyncIterable<Uint8Array>;
 const readers: Readonly<
-  Record<EntryForm, (name: string, bytes: Bytes) => AsyncGenerator<Uint8Array | null>>
+  Record<EntryForm, (input: Input, remarks: Remarks) => AsyncGenerator<Uint8Array | null>>
 > = {
   whole: readWhole,
   lines: readLines,
@@ -47,52 +96,75 @@ const readers: Readonly<
   bundle: readBundle,
 };
 
-async function* readWhole(name: string, bytes: Bytes): AsyncGenerator<Uint8Array> {
-  const entry = await upTo(bytes, ENTRY_BYTES_MAX, () =>
-    tooLarge(name, `more than ${ENTRY_BYTES_MAX} bytes`),
-  );
+async function* readWhole({ name, bytes, note }: Input): AsyncGenerator<Uint8Array> {
+  const entry = await wholeEntry(name, bytes);
   // A closed stdin reads as empty, which is more likely a mistake than an entry.
   if (entry.length === 0 && name === "stdin")
     throw new EngineError(
       "USAGE",
       "stdin is closed or empty; to add an empty entry, use an empty file",
     );
+  if (entry.length === 0) note(`${name}: the file is empty, and is taken as an empty entry`);
   yield entry;
 }
 
-async function* readLines(name: string, bytes: Bytes): AsyncGenerator<Uint8Array | null> {
+async function* readLines(input: Input, remarks: Remarks): AsyncGenerator<Uint8Array | null> {
+  const { name, note } = input;
   let number = 1;
   let rest: Uint8Array = new Uint8Array(0);
-  for await (const part of orQuiet(bytes)) {
+  const where = (): string => `${name} line ${number}`;
+  const entryOf = (line: Uint8Array, mayBeOdd: boolean): Uint8Array => {
+    checked(line, where);
+    const oddity = mayBeOdd ? oddityOf(line) : null;
+    if (line.length === 0)
+      remarks.add(
+        "empty lines",
+        `line ${number}`,
+        "the line is empty, and is taken as an empty entry",
+      );
+    else if (oddity !== null)
+      remarks.add(
+        "unusual lines",
+        `line ${number}`,
+        `the line ${oddity}, and is taken byte for byte`,
+      );
+    return line;
+  };
+  for await (const part of orQuiet(withoutMark(input))) {
     if (part === null) {
       yield null;
       continue;
     }
     const text = rest.length === 0 ? part : concatBytes(rest, part);
+    const mayBeOdd = mayHaveOddLines(text);
     let from = 0;
     for (let end = text.indexOf(LF); end >= 0; end = text.indexOf(LF, from)) {
-      yield checked(withoutCr(text.slice(from, end)), () => `${name} line ${number}`);
+      yield entryOf(withoutCr(text.slice(from, end)), mayBeOdd);
       from = end + 1;
       number++;
     }
     rest = text.slice(from);
-    checked(withoutCr(rest), () => `${name} line ${number}`); // its LF may come next
+    checked(withoutCr(rest), where); // its LF may come next
   }
-  if (rest.length > 0) yield checked(rest, () => `${name} line ${number}`);
+  if (number === 1 && withoutCr(rest).includes(CR))
+    throw new EngineError(
+      "LOG_ENCODING",
+      `${name}: its lines end in CR; convert them to LF or CRLF`,
+    );
+  if (rest.length > 0) yield entryOf(rest, true);
+  else if (number === 1) note(`${name}: ${NO_ENTRIES}`);
 }
 
 const withoutCr = (line: Uint8Array): Uint8Array =>
   line.at(-1) === CR ? line.subarray(0, -1) : line;
 
-async function* readPem(name: string, bytes: Bytes): AsyncGenerator<Uint8Array> {
-  const text = await upTo(
-    bytes,
-    PEM_BYTES_MAX,
-    () => new EngineError("LOG_ENCODING", `${name}: more than ${PEM_BYTES_MAX} bytes of PEM`),
-  );
+async function* readPem({ name, bytes }: Input, remarks: Remarks): AsyncGenerator<Uint8Array> {
+  const text = await readStream(bytes, name, PEM_LIMIT);
   const certificates: Uint8Array[] = [];
+  const onSkip = (line: number, what: string): void =>
+    remarks.add("skipped blocks", `line ${line}`, `skipped ${what}`);
   try {
-    for (const der of certificatesOf(new TextDecoder("latin1").decode(text)))
+    for (const der of certificatesOf(decodeText(text), onSkip))
       certificates.push(checked(der, () => `${name} certificate ${certificates.length + 1}`));
   } catch (cause) {
     throw cause instanceof EngineError && cause.code === "LOG_ENCODING"
@@ -104,13 +176,18 @@ async function* readPem(name: string, bytes: Bytes): AsyncGenerator<Uint8Array> 
   yield* certificates;
 }
 
-async function* readBundle(name: string, bytes: Bytes): AsyncGenerator<Uint8Array> {
+async function* readBundle(
+  { name, bytes, note }: Input,
+  remarks: Remarks,
+): AsyncGenerator<Uint8Array> {
   let offset = 0; // of the record that `rest` begins with
   let rest: Uint8Array = new Uint8Array(0);
   for await (const part of bytes) {
     const text = rest.length === 0 ? part : concatBytes(rest, part);
     let from = 0;
     for (let end = recordEnd(text, from); end <= text.length; end = recordEnd(text, from)) {
+      if (end === from + LENGTH_BYTES)
+        remarks.add("empty entries", `byte ${offset + from}`, "the entry is empty");
       yield text.slice(from + LENGTH_BYTES, end);
       from = end;
     }
@@ -122,6 +199,7 @@ async function* readBundle(name: string, bytes: Bytes): AsyncGenerator<Uint8Arra
       "LOG_ENCODING",
       `${name}: the entry at byte ${offset} is truncated, only ${rest.length} bytes remain`,
     );
+  if (offset === 0) note(`${name}: ${NO_ENTRIES}`);
 }
 
 /** The end of the record at `at`; infinite if its length has not arrived yet. */
@@ -142,32 +220,18 @@ const tooLarge = (where: string, size: string): EngineError =>
 
 // ------------------------------------------------------------------ bytes
 
-/** Reads a whole file, holding at most `bytesMax` in memory. */
-export const readFileUpTo = (file: string, bytesMax: number): Promise<Uint8Array> =>
-  upTo(
-    bytesOf(file),
-    bytesMax,
-    () => new EngineError("LOG_ENCODING", `${file}: more than ${bytesMax} bytes`),
-  );
+/**
+ * Reads a file of one of the log's formats, or stdin for `-`. Above the limit it cannot be valid,
+ * so the error is LOG_ENCODING.
+ */
+export const readLogFile = (file: string, limit: SizeLimit): Promise<Uint8Array> =>
+  readStream(bytesOf(file), file, { ...limit, code: "LOG_ENCODING" });
 
 /** Reads a file as one entry. Throws LOG_ENTRY_TOO_LARGE if it is too big. */
-export const readEntryFile = (file: string): Promise<Uint8Array> =>
-  upTo(bytesOf(file), ENTRY_BYTES_MAX, () => tooLarge(file, `more than ${ENTRY_BYTES_MAX} bytes`));
+export const readEntryFile = (file: string): Promise<Uint8Array> => wholeEntry(file, bytesOf(file));
 
-async function upTo(
-  bytes: Bytes,
-  bytesMax: number,
-  refuse: () => EngineError,
-): Promise<Uint8Array> {
-  const parts: Uint8Array[] = [];
-  let total = 0;
-  for await (const part of bytes) {
-    total += part.length;
-    if (total > bytesMax) throw refuse();
-    parts.push(part);
-  }
-  return concatBytes(...parts);
-}
+const wholeEntry = (name: string, bytes: Bytes): Promise<Uint8Array> =>
+  readStream(bytes, name, ENTRY_LIMIT);
 
 /**
  * Yields the parts, plus null repeatedly while none arrives and periodically while they keep

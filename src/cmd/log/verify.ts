@@ -38,7 +38,7 @@ import {
   openLogAccess,
   urlSource,
 } from "../client/log.ts";
-import { countedEntries, readEntryFile, readFileUpTo } from "./entries.ts";
+import { countedEntries, readEntryFile, readLogFile } from "./entries.ts";
 import { cosignedBy, readHead } from "./head.ts";
 
 const PROOF_BYTES_MAX = 512 * 1_024;
@@ -144,7 +144,7 @@ async function readPolicy(file: string | undefined): Promise<Policy | undefined>
  * cover LF only.
  */
 async function readText(file: string, bytesMax: number): Promise<string> {
-  const bytes = await readFileUpTo(file, bytesMax);
+  const bytes = await readLogFile(file, { of: "this file", bytesMax });
   try {
     return `${fromUtf8(bytes).replaceAll("\r\n", "\n").trimEnd()}\n`;
   } catch (cause) {

@@ -4,6 +4,7 @@
  * The caller supplies the colours.
  */
 
+import { escapeLine } from "../../engine/base/text.ts";
 import { nextSize, readingOf, waitFor, waitText } from "./quorum.ts";
 import type { MergeView, NodeView, PrimaryView } from "./view.ts";
 
@@ -19,7 +20,7 @@ const SGR: Readonly<Record<Tone, string>> = {
   faint: "2",
 };
 export const colours: Paint = (tone, text) =>
-  text === "" ? "" : `\u001b[${SGR[tone]}m${text}\u001b[0m`;
+  text === "" ? "" : `\u001b[${SGR[tone]}m${escapeLine(text)}\u001b[0m`;
 
 const FULL = "█";
 const EMPTY = "·";

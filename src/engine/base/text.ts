@@ -1,5 +1,6 @@
 /**
- * Text as editors save it: UTF-8 with or without a byte order mark, or UTF-16 or UTF-32 with one.
+ * Text from outside. Decodes it as editors save it: UTF-8 with or without a byte order mark, or
+ * UTF-16 or UTF-32 with one. Escapes it for terminals.
  */
 export type ByteOrderMark = {
   readonly encoding: "UTF-8" | "UTF-16LE" | "UTF-16BE" | "UTF-32LE" | "UTF-32BE";
@@ -37,3 +38,16 @@ function decodeUtf32(bytes: Uint8Array, isLittleEndian: boolean): string {
   }
   return text;
 }
+
+/** Characters that move the cursor, start an escape sequence, or reorder the text around them. */
+const UNSAFE = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}]/gu;
+const UNSAFE_IN_TEXT = new RegExp(`(?![\\t\\n]|\\r\\n)${UNSAFE.source}`, "gu");
+
+/** The JSON form, so that escaping a line of JSON does not change its value. */
+const escaped = (char: string): string => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`;
+
+/** Makes text safe for a terminal. Tabs and line endings are kept. */
+export const escapeText = (text: string): string => text.replace(UNSAFE_IN_TEXT, escaped);
+
+/** As `escapeText`, for something that must stay on one line. */
+export const escapeLine = (text: string): string => text.replace(UNSAFE, escaped);

@@ -3,13 +3,15 @@
  * Errors of the file system pass through unchanged.
  */
 import { createReadStream } from "node:fs";
-import { EngineError } from "../../base/errors.ts";
+import { EngineError, type ErrorCode } from "../../base/errors.ts";
 import { decodeText } from "../../base/text.ts";
 
 export type SizeLimit = {
   /** The kind of input, for the error: "a scenario". */
   readonly of: string;
   readonly bytesMax: number;
+  /** The error above the limit. The default is INPUT_TOO_LARGE. */
+  readonly code?: ErrorCode;
 };
 
 const MIB = 1_024 * 1_024;
@@ -18,7 +20,7 @@ export const CLUSTER_FILE_LIMIT: SizeLimit = { of: "a cluster file", bytesMax: M
 export const FIXTURE_LIMIT: SizeLimit = { of: "a fixture", bytesMax: MIB };
 export const SCENARIO_LIMIT: SizeLimit = { of: "a scenario", bytesMax: 16 * MIB };
 
-/** Throws INPUT_TOO_LARGE as soon as `parts` exceed the limit. `name` is for the error. */
+/** Throws as soon as `parts` exceed the limit. `name` is for the error. */
 export async function readStream(
   parts: AsyncIterable<Uint8Array>,
   name: string,
@@ -42,7 +44,10 @@ export const readBytes = (path: string, limit: SizeLimit): Promise<Uint8Array> =
 export const readText = async (path: string, limit: SizeLimit): Promise<string> =>
   decodeText(await readBytes(path, limit));
 
-export function tooLarge(name: string, { of, bytesMax }: SizeLimit): EngineError {
+export function tooLarge(name: string, { of, bytesMax, code }: SizeLimit): EngineError {
   const size = bytesMax % MIB === 0 ? `${bytesMax / MIB} MiB` : `${bytesMax} bytes`;
-  return new EngineError("INPUT_TOO_LARGE", `${name}: more than ${size}, the limit for ${of}`);
+  return new EngineError(
+    code ?? "INPUT_TOO_LARGE",
+    `${name}: more than ${size}, the limit for ${of}`,
+  );
 }
