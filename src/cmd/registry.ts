@@ -22,6 +22,7 @@ import { s3Commands } from "./s3/s3.ts";
 import { simGrid } from "./sim/grid.ts";
 import { repl } from "./sim/repl.ts";
 import { simRun } from "./sim/sim.ts";
+import { status } from "./status/status.ts";
 import { storeCommands } from "./store/store.ts";
 import { suggest } from "./suggestions.ts";
 import { paxosCommands } from "./sync/paxos.ts";
@@ -31,6 +32,7 @@ import { volumeCommands } from "./volume/volume.ts";
 export const registry: readonly CommandSpec[] = [
   up,
   demo,
+  status,
   ...nodeCommands,
   ...mergeCommands,
   mergeStatus,

@@ -62,6 +62,7 @@ export class BenchCluster implements AsyncDisposable {
       "--nodes",
       String(NODES),
       ...words,
+      "--log-level=warn",
       "--stdin",
       "--json",
     ];

@@ -53,7 +53,12 @@ export async function startDemoCluster(
   const { addServicePorts } = await import("../../engine/node/folder/service-ports.ts");
   await addServicePorts(cluster, note);
   const start = (): Promise<readonly ReadyLine[]> => {
-    const processes = new ClusterProcesses(cluster, { merge: true, restart: false, note });
+    const processes = new ClusterProcesses(cluster, {
+      merge: true,
+      restart: false,
+      log: { level: "error", format: "text" },
+      note,
+    });
     const starting = processes.start();
     closers.defer(() => stopAll(processes, starting));
     return starting;

@@ -2,6 +2,7 @@
  * `cairn node`: commands for one node. `init` creates an identity, `run` runs a node in the
  * foreground, and `status` queries running nodes.
  */
+
 import { join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
@@ -14,6 +15,7 @@ import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { tellVoteless } from "../sync/paxos.ts";
 import { nodeAdd } from "./add.ts";
 import { nodeBackup } from "./backup.ts";
+import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
 import { machineName } from "./machine-name.ts";
 import { nodeRecover } from "./recover.ts";
 import { nodeRemove } from "./remove.ts";
@@ -122,6 +124,8 @@ const nodeRun = command({
         "mirror the replicated store in memory, compare every read, and stop at the first difference",
     },
     paranoidMaxOption,
+    logLevelOption,
+    logFormatOption,
     { name: "stdin", form: "flag", means: "for a parent process: stop when stdin closes" },
   ],
   errors: [
@@ -139,11 +143,16 @@ const nodeRun = command({
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { startDaemon } = await import("../../engine/node/daemon.ts");
     const { EventLog } = await import("../../engine/node/events/event-log.ts");
-    const events = new EventLog({ write: ctx.note });
     const { signal } = ctx;
     const stdinEnd = ctx.options.stdin ? inputEnd() : new Promise<null>(() => {});
     try {
       const node = await loadNode(resolve(ctx.options.dir));
+      const events = new EventLog({
+        write: ctx.note,
+        level: logLevelOf(ctx.options["log-level"]),
+        format: ctx.options["log-format"],
+        secrets: [node.adminToken],
+      });
       const daemon = await startDaemon(node, {
         merge: !ctx.options["no-merge"],
         paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
@@ -151,11 +160,21 @@ const nodeRun = command({
         note: events.note,
         events,
       });
+      const { id, pid, admin } = daemon.ready;
+      events.info("node started", { node: id, version: versionLine, pid, admin });
       try {
         await ctx.answer(daemon.ready, JSON.stringify(daemon.ready));
         await Promise.race([daemon.ended, stdinEnd, aborted(signal)]);
       } finally {
         await daemon.close();
+        events.flush();
+        await daemon.ended.then(
+          () => events.info("node stopped", { node: id }),
+          (error: unknown) => {
+            const code = error instanceof EngineError ? error.code : "FAILED";
+            events.error("node stopped", { node: id, code });
+          },
+        );
       }
       await daemon.ended;
     } finally {

@@ -11,11 +11,13 @@ import { EngineError } from "../../engine/base/errors.ts";
 import type { ReadyLine } from "../../engine/node/daemon.ts";
 import type { Cluster, ClusterDraft } from "../../engine/node/folder/cluster-folder.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
+import { ownLine } from "../../engine/node/up/node-lines.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
 import { command } from "../cli/spec.ts";
 import { stopCommand } from "../cli/stop-command.ts";
 import { aborted, inputEnd } from "../cli/until-told.ts";
 import { createFirstVolumes, parseVolumes } from "../volume/first-volumes.ts";
+import { logFormatOption, logLevelOf, logLevelOption } from "./log-options.ts";
 import { paranoidMaxOption } from "./node.ts";
 
 const NODES = 3;
@@ -66,6 +68,11 @@ export const up = command({
       means: "make each node mirror its replicated store in memory and compare every read",
     },
     paranoidMaxOption,
+    {
+      ...logLevelOption,
+      means: "show the nodes' events of this level and above (default: info, or error with --run)",
+    },
+    logFormatOption,
     { name: "restart", form: "flag", means: "restart a node if it dies" },
     { name: "stdin", form: "flag", means: "for a parent process: stop when stdin closes" },
     {
@@ -105,6 +112,11 @@ export const up = command({
         "BAD_OPTION",
         "--stdin and --run are mutually exclusive: the command inherits stdin",
       );
+    const log = {
+      level: logLevelOf(ctx.options["log-level"], ctx.options.run === undefined ? "info" : "error"),
+      format: ctx.options["log-format"],
+    };
+    const note = (text: string): void => ctx.note(ownLine(log, "info", text));
     const volumes = parseVolumes(ctx.options.volume);
     const told = Promise.race([aborted(ctx.signal), ...(ctx.options.stdin ? [inputEnd()] : [])]);
     const dir = await dataFolder(ctx.options);
@@ -115,23 +127,24 @@ export const up = command({
     closers.defer(() => lock.release());
     const cluster = await openCluster(dir, ctx.options);
     const { addServicePorts } = await import("../../engine/node/folder/service-ports.ts");
-    await addServicePorts(cluster, ctx.note);
+    await addServicePorts(cluster, note);
     const s3 = await rootKeyOf(cluster);
     const processes = new ClusterProcesses(cluster, {
       merge: !ctx.options["no-merge"],
       paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
       restart: ctx.options.restart,
+      log,
       note: ctx.note,
     });
     closers.defer(() => processes.stop());
     const nodes = await Promise.race([processes.start(), told]);
     if (nodes === null) return; // told to stop before it was ready
-    if ((await Promise.race([createFirstVolumes(dir, volumes, ctx.note), told])) === null) return;
+    if ((await Promise.race([createFirstVolumes(dir, volumes, note), told])) === null) return;
     closers.defer(
       await registerCluster(dir, { isForCommand: ctx.options.run !== undefined }).catch(
         (cause: unknown) => {
           if (ctx.options.data === undefined) throw cause;
-          ctx.note(
+          note(
             `other commands need --cluster ${dir}: ${cause instanceof Error ? cause.message : cause}`,
           ); // a service user has no home
           return () => {};
@@ -142,8 +155,8 @@ export const up = command({
     if (ctx.options.run !== undefined)
       return ctx.exitWith(await runCommand(ctx.options.run, { dir, ready }, ctx.signal));
     await ctx.answer(ready, JSON.stringify(ready));
-    ctx.note(
-      `${nodes.length} nodes are running in ${dir} until Ctrl-C; in another shell, try: cairn node status, cairn kv put motd hello, cairn log add FILE`,
+    note(
+      `${nodes.length} nodes are running in ${dir} until Ctrl-C; in another shell, try: cairn status, cairn kv put motd hello, cairn log add FILE`,
     );
     const awake = setInterval(() => {}, AWAKE_MS);
     closers.defer(() => clearInterval(awake));

@@ -81,6 +81,10 @@ export type AdminView = {
   health(): Health;
   status(): object;
   metrics(): readonly Metric[];
+  /** The node's recent events. */
+  events?(): object;
+  /** The state of the whole cluster. */
+  overview?(request: HttpRequest): Promise<object>;
   /** Null while the node has no replica. */
   replica(): AdminReplica | null;
   /** Null while the node is starting or stopping. */
@@ -124,7 +128,7 @@ export function answerAdmin(
     );
   if (request.method !== "GET" && request.method !== "HEAD")
     return methodRefused(request.method, "GET, HEAD");
-  if (answer !== undefined) return answer(view);
+  if (answer !== undefined) return answer(view, request);
   invariant(reader !== undefined, `${path} is a path of the admin port`);
   return reader(request, patient());
 }
@@ -151,9 +155,11 @@ function openReplica(view: AdminView): AdminReplica {
 }
 
 /** Maps, not objects: paths are untrusted, and every object has a `constructor`. */
-const routes = new Map<string, (view: AdminView) => HttpAnswer>([
+const routes = new Map<string, (view: AdminView, request: HttpRequest) => ReturnType<HttpHandler>>([
   ["/health", (view) => healthAnswer(view.health())],
   ["/status", (view) => jsonAnswer(200, view.status())],
+  ["/events", (view) => jsonAnswer(200, view.events?.() ?? {})],
+  ["/overview", async (view, request) => jsonAnswer(200, (await view.overview?.(request)) ?? {})],
   [
     "/metrics",
     (view) =>

@@ -21,6 +21,7 @@ import { removeRunning } from "./config/running.ts";
 import { type AdminParts, listenAdmin } from "./daemon/admin-port.ts";
 import { announce } from "./daemon/announce.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
+import { Monitor } from "./daemon/monitor.ts";
 import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
 import { type Disk, openDisk } from "./disk/disk.ts";
 import { pollBetweenFlushes } from "./disk/flush.ts";
@@ -117,7 +118,7 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly clients = new ClientPorts((name) => this.mark(name));
   private readonly startedMs = performance.now();
   private readonly boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
-  private readonly events: EventLog;
+  readonly events: EventLog;
   private readonly marks: Marks;
   private ports = { peer: 0, admin: 0, log: 0 };
   disk: Disk | null = null;
@@ -125,6 +126,7 @@ class NodeDaemon implements Daemon, AdminParts {
   volumes: Volumes | null = null;
   private merge: MergeChild | null = null;
   decided: DecidedMembers | null = null;
+  monitor: Monitor | null = null;
   private diskWatch: DiskWatch | null = null;
 
   constructor(node: NodeConfig, options: DaemonOptions) {
@@ -136,7 +138,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.node = this.config.node;
     this.options = options;
     this.events = options.events ?? new EventLog({ write: options.note });
-    this.marks = new Marks(node.self.name, this.events);
+    this.marks = new Marks(this.events);
     this.s3 = new S3Host(this.node, {
       entrance: this.clients.entrance("s3"),
       health: () => this.health(),
@@ -224,6 +226,9 @@ class NodeDaemon implements Daemon, AdminParts {
     });
     if (this.closing !== null) return this.endEarly(this.closing);
     this.missing = [];
+    const monitor = new Monitor({ node, disk, replica, s3: this.s3, events: this.events });
+    this.monitor = monitor;
+    this.closers.push(() => monitor.close());
   }
 
   /**
@@ -294,7 +299,6 @@ class NodeDaemon implements Daemon, AdminParts {
       disk,
       replica,
       mark: (name, text) => this.mark(name, text),
-      note: this.options.note,
       halt: (error) => this.halt(error),
     });
     this.volumes = volumes;
@@ -408,13 +412,14 @@ class NodeDaemon implements Daemon, AdminParts {
   }
 
   private startMerge(): void {
-    const child = startMergeChild(this.node.dir, this.options.note);
+    const child = startMergeChild(this.node.dir, this.events);
     this.merge = child;
     this.closers.push(() => child.close());
   }
 
   private mark(name: string, text?: string): void {
     this.marks.mark(name, text);
+    this.monitor?.marked(name);
   }
 
   health(): Health {

@@ -156,7 +156,7 @@ function paxosMetrics(replica: Replica): readonly Metric[] {
   ];
 }
 
-const gauge = (name: string, help: string, value: number | boolean): Metric => ({
+export const gauge = (name: string, help: string, value: number | boolean): Metric => ({
   name,
   type: "gauge",
   help,

@@ -2,6 +2,7 @@
  * The admin port of a node: connects the admin routes to the daemon's parts. The port opens before
  * the store, so each part is looked up when a request needs it.
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import {
   type AdminReplica,
@@ -12,13 +13,17 @@ import {
 import type { LiveConfig } from "../config/live-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { mustBeClearable } from "../disk/recheck.ts";
+import { describeEvent } from "../events/event.ts";
+import type { EventLog } from "../events/event-log.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import type { HttpServer } from "../http/server.ts";
+import { overviewRoute } from "../overview/route.ts";
 import type { DecidedMembers } from "../replica/decided-members.ts";
 import type { Replica } from "../replica/replica.ts";
 import { metricsOf, type NodeView, statusOf } from "../report.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
+import type { Monitor } from "./monitor.ts";
 
 /** What the admin port needs of the daemon. Null parts are not open yet. */
 export type AdminParts = {
@@ -29,6 +34,8 @@ export type AdminParts = {
   readonly replica: Replica | null;
   readonly volumes: Volumes | null;
   readonly decided: DecidedMembers | null;
+  readonly events: EventLog;
+  readonly monitor: Monitor | null;
   readonly isClosing: boolean;
   health(): Health;
   view(): NodeView;
@@ -47,7 +54,12 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
       ...metricsOf(parts.view()),
       ...(parts.volumes?.metrics() ?? []),
       ...parts.s3.metrics(),
+      ...(parts.isClosing ? [] : (parts.monitor?.metrics() ?? [])),
     ],
+    events: () => ({
+      events: parts.events.recent().map((each) => ({ ...each, text: describeEvent(each) })),
+    }),
+    overview: overviewRoute(parts.config.node, (request) => answerAdmin(request, view)),
     volumes: () => (parts.isClosing ? null : (parts.volumes?.node ?? null)),
     s3: (request) => parts.s3.answerAdmin(request),
     replica: () => {

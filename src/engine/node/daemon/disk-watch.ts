@@ -43,11 +43,15 @@ export class DiskWatch {
     this.isCrowded = disk.isCrowded();
     const low = disk.isNearlyFull();
     if (low === this.isSpaceLow) return;
-    this.isSpaceLow = low;
     if (low)
-      events.note(
-        `only ${disk.freeBytes()} bytes are free on the disk of ${dir}: new entries are rejected; accepted ones are still merged`,
-      );
+      events.error("disk space low", {
+        dir,
+        freeBytes: disk.freeBytes(),
+        detail: "new entries are rejected; accepted ones are still merged",
+      });
+    else if (this.isSpaceLow)
+      events.info("disk space recovered", { dir, freeBytes: disk.freeBytes() });
+    this.isSpaceLow = low;
     onSpace(low);
   }
 }

@@ -1,25 +1,54 @@
 /**
- * A node's event log (docs/monitoring.md): filters by level, limits repeats, and writes one line
- * for each event. A message is a fixed phrase. What varies goes in the fields, and the first field
- * names the subject (a peer, a volume). Callers never pass a token or a key.
+ * A node's event log (docs/monitoring.md): filters by level, limits repeats, writes one line for
+ * each event, and keeps the newest for `/events`. A message is a fixed phrase. What varies goes in
+ * the fields, and the first field names the subject (a peer, a volume).
  */
-import { type EventFields, formatEvent, LEVELS, type Level, type LogFormat } from "./event.ts";
+import {
+  type EventFields,
+  formatEvent,
+  isAtLeast,
+  type Level,
+  type LogFormat,
+  type LoggedEvent,
+} from "./event.ts";
+
+/** An event with the same message and subject is written this often in one window. */
+export const REPEATS_MAX = 5;
+export const WINDOW_MS = 30_000;
+/** With more subjects than this in a window, the events of the others share one limit. */
+const SUBJECTS_MAX = 256;
+const RECENT_MAX = 100;
+/** Longer messages and values are cut. */
+const TEXT_CHARS_MAX = 1_000;
+/** Masking a shorter token would garble ordinary words, and so give it away. */
+const SECRET_CHARS_MIN = 8;
 
 export type EventLogOptions = {
   readonly write: (line: string) => void;
   readonly level?: Level;
   readonly format?: LogFormat;
+  /** Masked wherever they appear. This is a safety net: callers do not log secrets. */
+  readonly secrets?: readonly (string | null)[];
 };
+
+type Window = { count: number; last: LoggedEvent; readonly timer: Timer };
 
 export class EventLog {
   private readonly options: EventLogOptions;
+  private readonly windows = new Map<string, Window>();
+  private readonly newest: LoggedEvent[] = [];
 
   constructor(options: EventLogOptions) {
     this.options = options;
   }
 
+  get isDebugging(): boolean {
+    return this.options.level === "debug";
+  }
+
+  /** Neither limited nor kept. */
   debug(message: string, fields: EventFields = {}): void {
-    this.log("debug", message, fields);
+    if (this.isDebugging) this.write(this.eventOf("debug", message, fields));
   }
 
   info(message: string, fields: EventFields = {}): void {
@@ -37,9 +66,65 @@ export class EventLog {
   /** Logs a plain sentence as a warning. */
   readonly note = (text: string): void => this.warn(text);
 
-  log(level: Level, message: string, fields: EventFields): void {
-    const { write, level: lowest = "info", format = "text" } = this.options;
-    if (LEVELS.indexOf(level) < LEVELS.indexOf(lowest)) return;
-    write(formatEvent({ time: new Date().toISOString(), level, message, fields }, format));
+  log(level: Exclude<Level, "debug">, message: string, fields: EventFields): void {
+    const event = this.eventOf(level, message, fields);
+    const own = `${event.message}\n${Object.values(event.fields)[0]}`;
+    const key = this.windows.has(own) || this.windows.size < SUBJECTS_MAX ? own : level;
+    const window = this.windows.get(key) ?? {
+      count: 0,
+      last: event,
+      timer: setTimeout(() => this.endWindow(key), WINDOW_MS).unref(),
+    };
+    this.windows.set(key, window);
+    window.last = event;
+    if (++window.count <= REPEATS_MAX) this.keep(event);
+  }
+
+  /** The newest events from `info` up, whatever the level of the log; oldest first. */
+  recent(): readonly LoggedEvent[] {
+    return this.newest;
+  }
+
+  /** Writes the repeats that are still held back. */
+  flush(): void {
+    for (const key of this.windows.keys()) this.endWindow(key);
+  }
+
+  /** The last event that was held back stands for all of them. */
+  private endWindow(key: string): void {
+    const window = this.windows.get(key);
+    if (window === undefined) return;
+    this.windows.delete(key);
+    clearTimeout(window.timer);
+    const { count, last } = window;
+    if (count > REPEATS_MAX)
+      this.keep({ ...last, fields: { ...last.fields, repeats: count - REPEATS_MAX } });
+  }
+
+  private keep(event: LoggedEvent): void {
+    if (this.newest.push(event) > RECENT_MAX) this.newest.shift();
+    this.write(event);
+  }
+
+  private write(event: LoggedEvent): void {
+    const { write, level = "info", format = "text" } = this.options;
+    if (isAtLeast(event.level, level)) write(formatEvent(event, format));
+  }
+
+  private eventOf(level: Level, message: string, fields: EventFields): LoggedEvent {
+    const entries = Object.entries(fields).map(([key, value]) => [
+      key,
+      typeof value === "string" ? this.clean(value) : value,
+    ]);
+    const time = new Date().toISOString();
+    return { time, level, message: this.clean(message), fields: Object.fromEntries(entries) };
+  }
+
+  private clean(text: string): string {
+    let masked = text;
+    for (const secret of this.options.secrets ?? [])
+      if (secret !== null && secret.length >= SECRET_CHARS_MIN)
+        masked = masked.replaceAll(secret, "[secret]");
+    return masked.length > TEXT_CHARS_MAX ? `${masked.slice(0, TEXT_CHARS_MAX)}…` : masked;
   }
 }

@@ -7,6 +7,9 @@ export const LEVELS = ["debug", "info", "warn", "error"] as const;
 export type Level = (typeof LEVELS)[number];
 export type LogFormat = "text" | "json";
 
+export const isAtLeast = (level: Level, lowest: Level): boolean =>
+  LEVELS.indexOf(level) >= LEVELS.indexOf(lowest);
+
 /** Undefined fields are left out. */
 export type EventFields = Readonly<Record<string, string | number | boolean | null | undefined>>;
 
@@ -22,7 +25,7 @@ export type LoggedEvent = {
 const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu;
 const BARE_VALUE = /^[\w.,:/@+%-]+$/;
 
-const printable = (text: string): string =>
+export const printable = (text: string): string =>
   text.replace(UNPRINTABLE, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`);
 
 export function formatEvent(event: LoggedEvent, format: LogFormat): string {
@@ -34,11 +37,23 @@ export function formatEvent(event: LoggedEvent, format: LogFormat): string {
 }
 
 /** `message key=value`, without time and level. */
-function describeEvent({ message, fields }: LoggedEvent): string {
+export function describeEvent({ message, fields }: LoggedEvent): string {
   const pairs = Object.entries(fields).flatMap(([key, value]) => {
     if (value === undefined) return [];
     const text = String(value);
     return `${key}=${BARE_VALUE.test(text) ? text : JSON.stringify(text)}`;
   });
   return printable([message, ...pairs].join(" "));
+}
+
+/** The event in a line of the JSON format; null for any other line. */
+export function parseEvent(line: string): LoggedEvent | null {
+  try {
+    const { time, level, message, ...fields } = JSON.parse(line);
+    const isEvent =
+      typeof time === "string" && LEVELS.includes(level) && typeof message === "string";
+    return isEvent ? { time, level, message, fields } : null;
+  } catch {
+    return null;
+  }
 }

@@ -1,6 +1,6 @@
 /**
- * Receives the marks of a node's cores and links. Counts them for `/metrics`, and logs those that
- * matter to an operator.
+ * Receives the marks of a node's cores and links. Counts them for `/metrics`, logs all at level
+ * `debug`, and turns those that matter to an operator into events.
  */
 import type { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -9,23 +9,52 @@ import type { EventLog } from "./event-log.ts";
 /** A killed member also aborts a handshake, but not this many times in a row. */
 const REFUSALS_TOLD = 3;
 
+/** The level and message of each mark that is an event. */
+const EVENTS = new Map<string, readonly ["info" | "warn" | "error", string]>([
+  ["volume.activated", ["info", "volume activated"]],
+  ["volume.deposed", ["warn", "volume taken over"]],
+  ["volume.mirror-stale", ["warn", "mirror stale"]],
+  ["volume.mirror-moved", ["info", "mirror moved"]],
+  ["volume.mirror-failed", ["error", "mirror failed"]],
+  ["volume.resync-start", ["info", "resync started"]],
+  ["volume.resync-done", ["info", "resync finished"]],
+  ["volume.resync-failed", ["warn", "resync failed"]],
+  ["volume.repaired", ["warn", "damaged blocks repaired"]],
+  ["volume.block-lost", ["error", "blocks lost"]],
+  ["volume.journal-damaged", ["error", "volume journal damaged"]],
+  ["volume.checkpoint-full", ["error", "volume checkpoint failed"]],
+  ["sync.no-provider", ["warn", "sync finds no provider"]],
+  ["sync.abandoned", ["warn", "sync transfer failed"]],
+  ["table.bad-copy", ["error", "chunk damaged"]],
+  ["table.repaired", ["info", "chunk repaired"]],
+  ["table.repair-failed", ["warn", "chunk repair failed"]],
+  ["table.master-withdraws", ["info", "S3 port closed on the leader"]],
+  ["table.serves-again", ["info", "S3 port open again"]],
+]);
+
 export class Marks {
   /** How often each mark occurred. */
   readonly counts = new Map<string, number>();
-  private readonly self: NodeId;
   private readonly events: EventLog;
   /** Consecutive failed handshakes with each member. */
   private readonly refusals = new Map<NodeId, number>();
 
-  constructor(self: NodeId, events: EventLog) {
-    this.self = self;
+  constructor(events: EventLog) {
     this.events = events;
   }
 
-  mark(name: string, text?: string): void {
+  mark(name: string, text = ""): void {
     this.counts.set(name, (this.counts.get(name) ?? 0) + 1);
-    if (process.env["CAIRN_TRACE"] !== undefined)
-      this.events.note(`${this.self}: ${text ?? ""} [${name}]`);
+    if (this.events.isDebugging) this.events.debug("mark", { name, detail: text || undefined });
+    const event = EVENTS.get(name);
+    if (event === undefined) return;
+    // The text of a volume's mark starts with the volume's name.
+    const [, volume, rest] = (name.startsWith("volume.") && /^(\S+): (.*)$/s.exec(text)) || [];
+    this.events.log(...event, { volume, detail: rest ?? (text || undefined) });
+    // A mirror that a takeover leaves behind has no mark of its own.
+    const stale = name === "volume.activated" ? /; stale: (.*)$/.exec(text)?.[1] : undefined;
+    if (stale !== undefined)
+      this.events.warn("mirror stale", { volume, detail: `${stale} missed the takeover` });
   }
 
   readonly linkLost = (peer: NodeId, reason: EngineError): void => {
@@ -33,6 +62,9 @@ export class Marks {
     const refusals = reason.code === "HANDSHAKE_FAILED" ? (this.refusals.get(peer) ?? 0) + 1 : 0;
     this.refusals.set(peer, refusals);
     if (refusals === REFUSALS_TOLD)
-      this.events.note(`${reason.message} (compare [cluster] and [[member]] of both config.toml)`);
+      this.events.error("handshake failed", {
+        peer,
+        detail: `${reason.message} (compare [cluster] and [[member]] of both config.toml)`,
+      });
   };
 }

@@ -3,9 +3,13 @@
  * dies. The child exits when its stdin closes, which also happens if the daemon is killed, so a
  * loop never outlives its node.
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import { describeFailure } from "../driver.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { logMergeLine } from "../events/merge-lines.ts";
 import { nodeEnvironment, selfCommand, tellChild } from "../os/self.ts";
+import { lines } from "./loop.ts";
 
 const RESTART_FIRST_MS = 200;
 const RESTART_MAX_MS = 10_000;
@@ -22,13 +26,13 @@ export type MergeChild = {
   ready(storage: NodeId): void;
   close(): Promise<void>;
 };
-type Child = Bun.Subprocess<"pipe", "ignore", "inherit">;
+type Child = Bun.Subprocess<"pipe", "ignore", "pipe">;
 
-export function startMergeChild(dir: string, note: (text: string) => void): MergeChild {
+export function startMergeChild(dir: string, events: EventLog): MergeChild {
   const stop = Promise.withResolvers<void>();
   let stopping = false;
   let current: Child | null = null;
-  const running = keepRunning(dir, note, {
+  const running = keepRunning(dir, events, {
     promise: stop.promise,
     isSet: () => stopping,
     started: (child) => {
@@ -49,7 +53,7 @@ export function startMergeChild(dir: string, note: (text: string) => void): Merg
 
 type Stop = { readonly promise: Promise<void>; isSet(): boolean; started(child: Child): void };
 
-async function keepRunning(dir: string, note: (text: string) => void, stop: Stop): Promise<void> {
+async function keepRunning(dir: string, events: EventLog, stop: Stop): Promise<void> {
   for (
     let waitMs = RESTART_FIRST_MS;
     !stop.isSet();
@@ -57,9 +61,9 @@ async function keepRunning(dir: string, note: (text: string) => void, stop: Stop
   ) {
     const startedMs = performance.now();
     try {
-      await runOnce(dir, note, stop);
+      await runOnce(dir, events, stop);
     } catch (error) {
-      note(`the merge loop could not be started: ${describeFailure(error).detail}`);
+      events.error("merge loop not started", { detail: describeFailure(error).detail });
     }
     if (stop.isSet()) return;
     if (performance.now() - startedMs > HEALTHY_MS) waitMs = RESTART_FIRST_MS;
@@ -67,20 +71,28 @@ async function keepRunning(dir: string, note: (text: string) => void, stop: Stop
   }
 }
 
-async function runOnce(dir: string, note: (text: string) => void, stop: Stop): Promise<void> {
+async function runOnce(dir: string, events: EventLog, stop: Stop): Promise<void> {
   const words = selfCommand("merge", "run", "--dir", dir, "--stdin");
   const child = Bun.spawn(words, {
     stdin: "pipe",
     stdout: "ignore",
-    stderr: "inherit",
+    stderr: "pipe",
     env: nodeEnvironment(),
   });
   stop.started(child);
+  void forward(child, events);
   await Promise.race([stop.promise, child.exited]);
   if (!stop.isSet())
-    return note(`the merge loop exited with ${child.exitCode ?? child.signalCode}; restarting it`);
+    return events.warn("merge loop exited; restarting it", {
+      status: child.exitCode ?? child.signalCode,
+    });
   await child.stdin.end();
   const killer = setTimeout(() => child.kill("SIGKILL"), CLOSE_MS);
   await child.exited;
   clearTimeout(killer);
+}
+
+async function forward({ stderr }: Child, events: EventLog): Promise<void> {
+  for await (const line of lines(stderr))
+    if (line.trim() !== "" && !line.startsWith("hint:")) logMergeLine(events, line);
 }

@@ -311,7 +311,7 @@ function parseResult(line: string): StepResult | null {
 /** A result line is a few hundred bytes; a longer one is cut. */
 const LINE_CHARS_MAX = 1_048_576;
 
-async function* lines(stream: ReadableStream<Uint8Array>): AsyncIterable<string> {
+export async function* lines(stream: ReadableStream<Uint8Array>): AsyncIterable<string> {
   const decoder = new TextDecoder();
   let rest = "";
   for await (const chunk of stream) {

@@ -143,6 +143,15 @@ export class S3Host {
     return this.table === null ? [] : s3Metrics(this.table, this.gateway, this.server !== null);
   }
 
+  /** Whether the member's chunk store failed to answer when it was last asked. */
+  isDown(member: NodeId): boolean {
+    return this.table?.placement.isDown(member) === true;
+  }
+
+  get lastCollect(): TableNode["lastCollect"] {
+    return this.table?.lastCollect ?? null;
+  }
+
   cutLinks(members: readonly NodeId[]): void {
     this.links.cut(members);
   }

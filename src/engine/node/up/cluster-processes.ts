@@ -4,6 +4,7 @@
  * this process, so the nodes exit however this process dies. A node that dies is restarted only if
  * that was requested.
  */
+
 import { join } from "node:path";
 import { EngineError, errorCodeOf, errorTable, isErrorCode } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -18,6 +19,7 @@ import { lockFile } from "../os/lock.ts";
 import { daemonEnvironment, selfCommand } from "../os/self.ts";
 import { Silence } from "../os/silence.ts";
 import { startCommand } from "../os/start-command.ts";
+import { logWords, nodeLine, ownLine, type UpLog } from "./node-lines.ts";
 
 /**
  * A node opens its store and ports in well under a second, and reports it if it must first read a
@@ -47,6 +49,7 @@ export type ClusterOptions = {
   readonly merge: boolean;
   readonly paranoidBytesMax?: number | undefined;
   readonly restart: boolean;
+  readonly log: UpLog;
   /** Prints one log line. */
   readonly note: (text: string) => void;
 };
@@ -104,6 +107,10 @@ export class ClusterProcesses {
     return this.stopping.signal.aborted;
   }
 
+  private warn(text: string): void {
+    this.options.note(ownLine(this.options.log, "warn", text));
+  }
+
   private async startAll(): Promise<void> {
     const started = await Promise.allSettled(
       this.cluster.nodes.map((node) => this.startNode(node)),
@@ -138,6 +145,7 @@ export class ClusterProcesses {
     await Promise.race([awaitEnd(node), this.stopped.promise]);
     if (this.isStopping) throw stoppingError();
     const words = ["node", "run", "--dir", node.dir, "--stdin", "--json"];
+    words.push(...logWords(this.options.log));
     if (!this.options.merge) words.push("--no-merge");
     if (this.options.paranoidBytesMax !== undefined)
       words.push("--paranoid", "--paranoid-max", String(this.options.paranoidBytesMax));
@@ -149,9 +157,10 @@ export class ClusterProcesses {
     });
     this.children.add(child);
     void child.exited.then(() => this.children.delete(child));
-    const { ready: starting, said } = listenTo(child, (line) =>
-      this.options.note(`${node.id}: ${line}`),
-    );
+    const { ready: starting, said } = listenTo(child, (line) => {
+      const shown = nodeLine(this.options.log, node.id, line);
+      if (shown !== null) this.options.note(shown);
+    });
     const ready = await starting;
     if (ready === null) {
       await endChild(child);
@@ -177,7 +186,7 @@ export class ClusterProcesses {
     const next = this.options.restart
       ? `restarting it in ${waitMs} ms`
       : `start it again with: ${startCommand(node.dir)}`;
-    this.options.note(`node ${node.id} ended with ${child.exitCode ?? child.signalCode}; ${next}`);
+    this.warn(`node ${node.id} ended with ${child.exitCode ?? child.signalCode}; ${next}`);
     while (this.options.restart && !this.isStopping) {
       await Promise.race([Bun.sleep(waitMs), this.stopped.promise]);
       if (this.isStopping) return;
@@ -185,7 +194,7 @@ export class ClusterProcesses {
       try {
         return await this.startNode(node, waitMs);
       } catch (error) {
-        this.options.note(error instanceof Error ? error.message : String(error));
+        this.warn(error instanceof Error ? error.message : String(error));
       }
     }
   }

@@ -32,17 +32,9 @@ export type VolumesOptions = {
   readonly disk: Disk;
   readonly replica: Replica;
   readonly mark: (name: string, text: string) => void;
-  readonly note: (text: string) => void;
   readonly halt: (error: EngineError) => void;
 };
 
-/** Marks that an operator should see. One that repeats is printed at most once in `NOTE_MS`. */
-const NOTED = new Set(
-  "activated deposed mirror-stale mirror-moved mirror-failed resync-start resync-done resync-failed repaired block-lost journal-damaged checkpoint-full"
-    .split(" ")
-    .map((name) => `volume.${name}`),
-);
-const NOTE_MS = 1_000;
 const REVIEW_MS = 100;
 /** A disk that finishes no sync must not keep the node from stopping. */
 const STOP_MS = 6_000;
@@ -53,7 +45,6 @@ export class Volumes {
   private readonly files: VolumeFiles;
   private readonly links: VolumeLinks;
   private readonly exports: Exports;
-  private readonly notedMs = new Map<string, number>();
   private readonly reviewer: Timer;
   private readonly halted = Promise.withResolvers<void>();
   private server: NbdServer | null = null;
@@ -157,7 +148,7 @@ export class Volumes {
           .then((answer) => this.isOver || done(answer));
       },
       mapCounter: () => this.mapCounter(),
-      mark: (name, text) => this.mark(name, text),
+      mark: this.options.mark,
     };
   }
 
@@ -170,14 +161,5 @@ export class Volumes {
       if (!(error instanceof EngineError)) throw error;
       return 0; // the replica and the store's own checks report damage
     }
-  }
-
-  private mark(name: string, text: string): void {
-    this.options.mark(name, text);
-    if (!NOTED.has(name)) return;
-    const key = `${name} ${text.slice(0, text.indexOf(":"))}`;
-    if (performance.now() - (this.notedMs.get(key) ?? Number.NEGATIVE_INFINITY) < NOTE_MS) return;
-    this.notedMs.set(key, performance.now());
-    this.options.note(`volume ${text}`);
   }
 }

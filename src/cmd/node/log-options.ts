@@ -1,0 +1,20 @@
+/**
+ * The options of the event log (docs/monitoring.md), for `cairn node run` and `cairn up`.
+ */
+import { LEVELS, type Level } from "../../engine/node/events/event.ts";
+
+export const logLevelOption = {
+  name: "log-level",
+  form: LEVELS,
+  means: "log events of this level and above (default: info)",
+} as const;
+
+export const logFormatOption = {
+  name: "log-format",
+  form: ["text", "json"],
+  default: "text",
+  means: "the format of the event log on stderr",
+} as const;
+
+export const logLevelOf = (given: Level | undefined, usual: Level = "info"): Level =>
+  given ?? (process.env["CAIRN_TRACE"] === undefined ? usual : "debug");

@@ -1,0 +1,46 @@
+/**
+ * The screen of `cairn status`: the cluster's state, a table of services, a table of nodes, and the
+ * problems.
+ */
+import { printable } from "../../engine/node/events/event.ts";
+import {
+  type NodeOverview,
+  type Overview,
+  roughDuration,
+} from "../../engine/node/overview/overview.ts";
+import { formatTable } from "../cli/table.ts";
+
+export function statusLines(overview: Overview): string[] {
+  const { cluster, state, leader, services, nodes, problems } = overview;
+  const table = (rows: readonly (readonly unknown[])[]): string[] =>
+    formatTable(rows.map((row) => row.map((cell) => printable(String(cell ?? "-"))))).split("\n");
+  return [
+    printable(`cluster ${cluster?.slice(0, 8)}: ${state}`),
+    "",
+    ...table([
+      ["SERVICE", "STATE", "SUMMARY"],
+      ...Object.entries(services).map(([name, each]) => [name, each.state, each.summary]),
+    ]),
+    "",
+    ...table([
+      ["NODE", "STATE", "ROLE", "KV VERSION", "LOG SIZE", "UPTIME", "ADMIN"],
+      ...nodes.map((node) => nodeRow(node, leader)),
+    ]),
+    ...(problems.length === 0 ? [] : ["", "PROBLEMS"]),
+    ...problems.map((problem) => `- ${printable(problem)}`),
+  ];
+}
+
+function nodeRow(node: NodeOverview, leader: string | null): unknown[] {
+  const { id, state, sync, roles, applied, logSize, uptimeMs, admin } = node;
+  const logRoles = roles.filter((role) => role === "primary" || role === "secondary");
+  return [
+    id,
+    sync === null ? state : `${state} ${sync.percent}%`,
+    [...(id === leader ? ["leader"] : []), ...logRoles].join(",") || null,
+    applied,
+    logSize,
+    uptimeMs === null ? null : roughDuration(uptimeMs),
+    admin,
+  ];
+}

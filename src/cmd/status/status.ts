@@ -1,0 +1,80 @@
+/**
+ * `cairn status`: the nodes and all four services on one screen (docs/monitoring.md). It asks the
+ * nodes that it knows. If the cluster has more members, one of those nodes asks the rest.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { assess } from "../../engine/node/overview/assess.ts";
+import { ASK_MS, gather, getFrom } from "../../engine/node/overview/gather.ts";
+import type { Overview, State } from "../../engine/node/overview/overview.ts";
+import { type Look, watchAnswer } from "../cli/live-block.ts";
+import { command } from "../cli/spec.ts";
+import { askNode, type ClientCluster, resolveCluster } from "../client/cluster.ts";
+import { statusLines } from "./screen.ts";
+
+const EXIT: Readonly<Record<State, number>> = { healthy: 0, degraded: 8, unavailable: 6 };
+const WATCH_EVERY_MS = 1_000;
+
+export const status = command({
+  name: "status",
+  summary: "Show the nodes and all four services on one screen",
+  details:
+    "Exits with 0 if the cluster is healthy, 8 if it is degraded, and 6 if it has no quorum or no node answers.",
+  args: [],
+  options: [{ name: "watch", form: "flag", means: "keep the screen up to date until Ctrl-C" }],
+  errors: ["UNAVAILABLE", "NOT_ALLOWED", "NOT_FOUND"],
+  examples: ["cairn status", "cairn status --watch", "cairn status --json"],
+  async run(ctx) {
+    const cluster = await resolveCluster(ctx.cluster);
+    if (ctx.options.watch)
+      return watchAnswer(ctx, WATCH_EVERY_MS, () => look(cluster, ctx.timeoutMs));
+    const overview = await overviewOf(cluster, ctx.timeoutMs);
+    ctx.exitWith(EXIT[overview.state]);
+    await ctx.answer(overview, statusLines(overview).join("\n"));
+  },
+});
+
+/** Throws if no node answers: a node's own error, or UNAVAILABLE. */
+async function overviewOf({ nodes }: ClientCluster, timeoutMs: number): Promise<Overview> {
+  const askMs = Math.min(ASK_MS, timeoutMs);
+  const gathered = await gather(
+    nodes.map((node) => ({ ...node, get: (path) => getFrom(node, path, askMs) })),
+  );
+  const errors = gathered.reports.flatMap(({ error }) => error ?? []);
+  if (errors.length === nodes.length)
+    throw (
+      errors.find(({ code }) => code === "NOT_ALLOWED") ??
+      new EngineError(
+        "UNAVAILABLE",
+        `no node answered: ${errors.map(({ message }) => message).join("; ")}`,
+      )
+    );
+  const own = assess(gathered, new Date());
+  if (own.nodes.every(({ admin }) => admin !== null)) return own;
+  const answered = nodes.filter((_, at) => gathered.reports[at]?.error === null);
+  for (const node of answered) {
+    try {
+      const told = await askNode(node, "/overview", timeoutMs);
+      if (Object.hasOwn(EXIT, String(told["state"]))) return told as Overview; // made by `assess`
+    } catch (error) {
+      // A node of an older release has no such route.
+      if (!(error instanceof EngineError)) throw error;
+    }
+  }
+  return own;
+}
+
+/** A watch goes on while no node answers. */
+async function look(cluster: ClientCluster, timeoutMs: number): Promise<Look> {
+  try {
+    const overview = await overviewOf(cluster, timeoutMs);
+    const lines = statusLines(overview);
+    const { state, services, problems, nodes } = overview;
+    const shown = [state, services, problems, nodes.map((node) => node.state)];
+    return { lines, row: overview, text: `${lines.join("\n")}\n\n`, state: JSON.stringify(shown) };
+  } catch (error) {
+    if (!(error instanceof EngineError) || error.code !== "UNAVAILABLE") throw error;
+    const text = `cluster: unavailable; ${error.message}`;
+    const row = { state: "unavailable", time: new Date().toISOString(), problems: [error.message] };
+    return { lines: [text], row, text, state: "unavailable" };
+  }
+}

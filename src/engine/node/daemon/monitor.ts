@@ -1,0 +1,137 @@
+/**
+ * Samples a running node's state twice a second, for the event log. It also keeps the one fact that
+ * needs a clock: whether entries have been waiting for the merge for too long.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Metric } from "../../gateway/admin.ts";
+import { logStatus } from "../../gateway/log-status.ts";
+import { readCounters } from "../../merge/storage/state.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { Disk } from "../disk/disk.ts";
+import { Changes } from "../events/changes.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { type Signing, STALLED_MS, signingOf } from "../overview/signing.ts";
+import { missingOf } from "../replica/health.ts";
+import type { Replica } from "../replica/replica.ts";
+import { gauge } from "../report.ts";
+import type { S3Host } from "../s3/host.ts";
+
+const SAMPLE_EVERY_MS = 500;
+/** A small store is copied between two samples, so these marks cause an extra one. */
+const SYNC_MARKS = new Set(["sync.cleared", "sync.kept", "sync.verified"]);
+
+export type MonitorOptions = {
+  readonly node: NodeConfig;
+  readonly disk: Disk;
+  readonly replica: Replica;
+  readonly s3: S3Host;
+  readonly events: EventLog;
+};
+
+export class Monitor {
+  private readonly options: MonitorOptions;
+  private readonly changes: Changes;
+  private readonly timer: Timer;
+  private readonly startedMs = performance.now();
+  /** The merge's progress as this node sees it, and since when entries have waited at that point. */
+  private waiting = { progress: "", sinceMs: 0 };
+  private isClosed = false;
+  private isStalled = false;
+  private signing: Signing | null = null;
+
+  constructor(options: MonitorOptions) {
+    this.options = options;
+    this.changes = new Changes(options.events);
+    this.timer = setInterval(() => this.sample(), SAMPLE_EVERY_MS);
+  }
+
+  marked(name: string): void {
+    if (SYNC_MARKS.has(name)) queueMicrotask(() => this.sample());
+  }
+
+  close(): void {
+    this.isClosed = true;
+    clearInterval(this.timer);
+  }
+
+  metrics(): readonly Metric[] {
+    this.sample();
+    const { node } = this.options;
+    const { signing, isStalled } = this;
+    const stalled = gauge(
+      "cairn_log_stalled",
+      "1 while entries have waited for 15 seconds without any being signed.",
+      isStalled,
+    );
+    const canSign = gauge(
+      "cairn_log_can_sign",
+      "1 while this node knows of nothing that keeps the log from signing.",
+      signing?.state === "ok",
+    );
+    const initialised = gauge(
+      "cairn_log_initialised",
+      "On the primary: 0 until `cairn log init` has made the first checkpoint.",
+      signing?.state !== "needs-init",
+    );
+    return [stalled, canSign, ...(node.self.name === node.merge.primary ? [initialised] : [])];
+  }
+
+  private sample(): void {
+    if (this.isClosed) return;
+    const { node, replica, s3 } = this.options;
+    const upMs = performance.now() - this.startedMs;
+    const facts = replica.facts();
+    const sync = replica.sync();
+    const members = replica.memberIds();
+    const silent = replica.silent();
+    // Followers exchange no Paxos messages, but their chunk stores ping each other.
+    const down = members.filter((id) => silent.includes(id) || s3.isDown(id));
+    const leader = replica.hasQuorum() ? facts.leader : null;
+    this.signing = this.sampleLog(down, leader !== null, upMs);
+    this.changes.take(
+      {
+        members,
+        down,
+        leader,
+        epoch: facts.epoch,
+        sync: sync.synchronizing
+          ? { provider: sync.provider, percent: missingOf(replica)[0]?.percent ?? 0 }
+          : null,
+        applied: facts.applied,
+        voteless: replica.voteless(),
+        isFull: facts.isFull || sync.isFull,
+        cannotSign: node.self.name === node.merge.primary ? (this.signing?.reason ?? null) : null,
+        isStalled: this.isStalled,
+        collected: s3.lastCollect,
+      },
+      upMs,
+    );
+  }
+
+  /** Null if the log's rows cannot be read. Other checks report that damage. */
+  private sampleLog(down: readonly string[], hasQuorum: boolean, upMs: number): Signing | null {
+    const { node, disk } = this.options;
+    try {
+      using snap = disk.snapshot();
+      const { merge, orderSize, publishedSize } = logStatus(snap, node.merge);
+      const { nextSeq, settledSeq } = readCounters(snap, node.merge);
+      const signedSize = merge?.signedSize ?? publishedSize;
+      const isWaiting =
+        nextSeq > settledSeq || (merge !== undefined && orderSize > (signedSize ?? 0));
+      const progress = isWaiting ? `${settledSeq} ${signedSize}` : "";
+      if (progress !== this.waiting.progress) this.waiting = { progress, sinceMs: upMs };
+      this.isStalled = isWaiting && upMs - this.waiting.sinceMs >= STALLED_MS;
+      return signingOf({
+        ...node.merge,
+        down,
+        hasQuorum,
+        needsInit: merge !== undefined && signedSize === null,
+        latch: merge?.latch?.code ?? null,
+        isStalled: this.isStalled,
+      });
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      return null;
+    }
+  }
+}

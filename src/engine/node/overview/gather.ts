@@ -1,0 +1,121 @@
+/**
+ * Asks the nodes' admin ports for everything that an overview needs. It uses only routes that a
+ * read-only token may read, and needs only those that every release has. A node runs it for
+ * `/overview`, and `cairn status` runs it for the nodes that it knows.
+ */
+import { EngineError, errorCodeOf } from "../../base/errors.ts";
+import { PATIENCE_HEADER } from "../../gateway/admin.ts";
+import { fetchReason } from "../os/endpoint.ts";
+import { readStream } from "../os/read-whole.ts";
+import { NOTHING, Reported } from "./reported.ts";
+
+/** A node that runs answers within milliseconds, and lists volumes within about a second. */
+export const ASK_MS = 3_000;
+/** Room for the metrics of a few thousand volumes. */
+export const ANSWER_LIMIT = { of: "a node's response", bytesMax: 8 * 1_024 * 1_024 };
+
+export type Source = {
+  /** The node's name, or its address if the name is not known. */
+  readonly id: string;
+  readonly admin: string;
+  /** The body of a successful GET. Throws an EngineError. */
+  get(path: string): Promise<string>;
+};
+
+export type NodeReport = {
+  readonly id: string;
+  readonly admin: string;
+  /** Why `/status` failed. The other fields are then empty. */
+  readonly error: EngineError | null;
+  readonly status: Reported;
+  readonly metrics: string;
+  readonly events: Reported;
+};
+
+export type Gathered = {
+  readonly reports: readonly NodeReport[];
+  /** `/volumes` and `/s3/status` of one ready node. */
+  readonly volumes: Reported;
+  readonly s3: Reported;
+};
+
+export async function gather(sources: readonly Source[]): Promise<Gathered> {
+  const asked = await Promise.all(
+    sources.map(async (source) => ({ source, report: await reportOf(source) })),
+  );
+  const ready = asked.filter(({ report }) => report.status.at("ready").isTrue);
+  const best = ready.find(({ report }) => report.status.at("paxos", "isSettledLeader").isTrue);
+  const source = (best ?? ready[0])?.source;
+  const [volumes = NOTHING, s3 = NOTHING] = await Promise.all(
+    source === undefined ? [] : ["/volumes", "/s3/status"].map((path) => optional(source, path)),
+  );
+  return { reports: asked.map(({ report }) => report), volumes, s3 };
+}
+
+async function reportOf(source: Source): Promise<NodeReport> {
+  const { id, admin } = source;
+  try {
+    const [status, metrics, events] = await Promise.all([
+      source.get("/status").then(parse),
+      source.get("/metrics"),
+      optional(source, "/events"),
+    ]);
+    const name = status.at("id").text;
+    if (name === null) throw new EngineError("UNAVAILABLE", `${admin} is not a node's admin port`);
+    return { id: name, admin, error: null, status, metrics, events };
+  } catch (error) {
+    if (!(error instanceof EngineError)) throw error;
+    return { id, admin, error, status: NOTHING, metrics: "", events: NOTHING };
+  }
+}
+
+function optional(source: Source, path: string): Promise<Reported> {
+  return source.get(path).then(parse, (error: unknown) => {
+    if (error instanceof EngineError) return NOTHING;
+    throw error;
+  });
+}
+
+function parse(text: string): Reported {
+  try {
+    return new Reported(JSON.parse(text));
+  } catch {
+    return NOTHING;
+  }
+}
+
+/** The body of a response with status 200. Throws the error that any other response carries. */
+export function bodyOf(admin: string, status: number, body: Uint8Array): string {
+  const text = new TextDecoder().decode(body);
+  if (status === 200) return text;
+  const error = parse(text).at("error");
+  throw new EngineError(
+    errorCodeOf(error.at("code").text ?? "UNAVAILABLE"),
+    `${admin}: ${error.at("message").text ?? `HTTP ${status}`}`,
+  );
+}
+
+/** A GET from a node's admin port. Throws UNAVAILABLE, TIMEOUT or the node's own error. */
+export async function getFrom(
+  { admin, token }: { readonly admin: string; readonly token: string | null },
+  path: string,
+  timeoutMs: number,
+): Promise<string> {
+  try {
+    const answer = await fetch(`${admin}${path}`, {
+      headers: {
+        [PATIENCE_HEADER]: String(Math.ceil(timeoutMs)),
+        ...(token === null ? {} : { authorization: `Bearer ${token}` }),
+      },
+      signal: AbortSignal.timeout(timeoutMs),
+      redirect: "error",
+    });
+    const body = await readStream(answer.body ?? new Blob().stream(), admin, ANSWER_LIMIT);
+    return bodyOf(admin, answer.status, body);
+  } catch (cause) {
+    if (cause instanceof EngineError) throw cause;
+    if (cause instanceof Error && cause.name === "TimeoutError")
+      throw new EngineError("TIMEOUT", `${admin} did not answer within ${timeoutMs} ms`, { cause });
+    throw new EngineError("UNAVAILABLE", `${admin}: ${fetchReason(cause)}`, { cause });
+  }
+}

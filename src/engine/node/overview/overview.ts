@@ -1,0 +1,130 @@
+/**
+ * The state of a whole cluster, as `GET /overview` returns it (docs/monitoring.md). `cairn status`
+ * and the page both show it. The page's bundle includes this file, so it imports nothing.
+ */
+
+export type State = "healthy" | "degraded" | "unavailable";
+export type Service = "kv" | "log" | "volumes" | "s3";
+
+export type Overview = {
+  /** `unavailable` only without a quorum. Any other problem makes the cluster `degraded`. */
+  readonly state: State;
+  /** When it was gathered, in ISO 8601. */
+  readonly time: string;
+  readonly cluster: string | null;
+  readonly leader: string | null;
+  readonly services: Readonly<Record<Service, { readonly state: State; readonly summary: string }>>;
+  readonly problems: readonly string[];
+  readonly nodes: readonly NodeOverview[];
+  /** Null if no node reported on the log. */
+  readonly log: LogOverview | null;
+  /** Unhealthy ones first, and cut off after a limit. Null if no node could list them. */
+  readonly volumes: readonly VolumeOverview[] | null;
+  readonly volumeCount: number;
+  readonly s3: S3Overview | null;
+  /** The newest events of all nodes, oldest first. */
+  readonly events: readonly EventOverview[];
+};
+
+export type NodeOverview = {
+  readonly id: string;
+  /**
+   * `unreachable`: its admin port did not answer, but the other nodes hear from it. `up`: the same,
+   * but its address is not known, so it was not asked.
+   */
+  readonly state: "ready" | "syncing" | "waiting" | "up" | "unreachable" | "down";
+  /** Why it is not ready. */
+  readonly detail: string | null;
+  readonly roles: readonly string[];
+  readonly admin: string | null;
+  readonly version: string | null;
+  readonly uptimeMs: number | null;
+  /** The newest version of the replicated store that it has applied. */
+  readonly applied: number | null;
+  /** Log entries that it has verified. */
+  readonly logSize: number | null;
+  readonly sync: { readonly percent: number; readonly etaMs: number | null } | null;
+  /** Counted since the node started. `garbageBytes` is null before its first collection. */
+  readonly s3: {
+    readonly isServing: boolean;
+    readonly requests: number;
+    readonly failedRequests: number;
+    readonly writtenBytes: number;
+    readonly readBytes: number;
+    readonly garbageBytes: number | null;
+  } | null;
+};
+
+export type LogOverview = {
+  readonly origin: string;
+  readonly primary: string;
+  readonly backupquorum: number;
+  readonly signing: "ok" | "needs-init" | "blocked";
+  readonly publishedSize: number | null;
+  /** As the primary reports it; null if it did not answer. */
+  readonly merge: {
+    readonly orderSize: number;
+    /** The size that `backupquorum` secondaries have verified, and that may be signed. */
+    readonly quorumSize: number;
+    readonly signedSize: number | null;
+    readonly positions: Readonly<Record<string, number>>;
+  } | null;
+};
+
+export type VolumeOverview = {
+  readonly name: string;
+  /** `ok`, `degraded` or `suspended`. */
+  readonly state: string;
+  readonly reason: string | null;
+  readonly sizeBytes: number;
+  readonly allocatedBytes: number | null;
+  readonly owner: string;
+  readonly mirrors: readonly {
+    readonly node: string;
+    /** `clean`, `stale` or `resyncing`. */
+    readonly state: string;
+    /** Only while it is resyncing. */
+    readonly resync: { readonly changedBytes: number; readonly sentBytes: number } | null;
+  }[];
+};
+
+/** Each is counted up to 10,000. */
+export type S3Overview = {
+  readonly buckets: number;
+  readonly uploads: number;
+  readonly underReplicated: number;
+};
+
+export type EventOverview = {
+  readonly time: string;
+  readonly node: string;
+  readonly level: string;
+  /** The message with its fields, as in the event log. */
+  readonly text: string;
+};
+
+export const SERVICE_NAMES: Readonly<Record<Service, string>> = {
+  kv: "KV store",
+  log: "Log",
+  volumes: "Volumes",
+  s3: "S3",
+};
+
+/** `3d 4h`, `12m 5s`: the two largest units. */
+export function roughDuration(ms: number): string {
+  const seconds = Math.floor(ms / 1_000);
+  const [minutes, hours] = [Math.floor(seconds / 60), Math.floor(seconds / 3_600)];
+  if (hours >= 24) return `${Math.floor(hours / 24)}d ${hours % 24}h`;
+  if (hours > 0) return `${hours}h ${minutes % 60}m`;
+  return minutes > 0 ? `${minutes}m ${seconds % 60}s` : `${seconds}s`;
+}
+
+/** `1.5 GiB`. */
+export function roughSize(bytes: number): string {
+  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
+  const power = Math.max(
+    0,
+    units.findLastIndex((_, at) => bytes >= 1_024 ** at),
+  );
+  return `${Number((bytes / 1_024 ** power).toFixed(power === 0 ? 0 : 1))} ${units[power]}`;
+}

@@ -1,0 +1,54 @@
+/**
+ * Answers `GET /overview`: asks every member's admin port and assesses the answers. Callers share
+ * one round of requests, so the load on the cluster does not grow with their number.
+ */
+import type { HttpHandler, HttpRequest } from "../../gateway/http-types.ts";
+import type { Member, NodeConfig } from "../config/config.ts";
+import { endpointText } from "../os/endpoint.ts";
+import { assess } from "./assess.ts";
+import { ASK_MS, bodyOf, gather, getFrom, type Source } from "./gather.ts";
+import type { Overview } from "./overview.ts";
+
+/** How long a finished overview is reused. */
+const FRESH_MS = 500;
+
+/** `local` answers this node's own admin routes. It gets the credentials of the caller. */
+export function overviewRoute(
+  node: NodeConfig,
+  local: HttpHandler,
+): (request: HttpRequest) => Promise<Overview> {
+  let shared: Promise<Overview> | null = null;
+  return (request) => {
+    const sourceOf = (member: Member): Source => {
+      const admin = `http://${endpointText(member.admin)}`;
+      const get =
+        member.name === node.self.name
+          ? async (target: string) => {
+              const { status, body } = await local(getRequest(request, target));
+              return bodyOf(admin, status, body);
+            }
+          : (path: string) => askMember(node, admin, path);
+      return { id: member.name, admin, get };
+    };
+    // This node comes first, so that its view counts when no other is better.
+    const members = node.members.toSorted(
+      (a, b) => Number(b.name === node.self.name) - Number(a.name === node.self.name),
+    );
+    shared ??= gather(members.map(sourceOf))
+      .then((gathered) => assess(gathered, new Date()))
+      .finally(() => setTimeout(() => (shared = null), FRESH_MS).unref());
+    return shared;
+  };
+}
+
+const getRequest = (caller: HttpRequest, target: string): HttpRequest => ({
+  method: "GET",
+  target,
+  header: (name) => caller.header(name),
+  body: () => Promise.resolve(new Uint8Array(0)),
+  signal: AbortSignal.timeout(ASK_MS),
+});
+
+function askMember(node: NodeConfig, admin: string, path: string): Promise<string> {
+  return getFrom({ admin, token: node.adminToken }, path, ASK_MS);
+}

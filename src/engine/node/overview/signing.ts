@@ -1,0 +1,48 @@
+/**
+ * Decides whether the log can sign new entries. A node applies it to what it sees itself, for its
+ * metrics and events; an overview applies it to what all nodes report.
+ */
+
+export type Signing =
+  | { readonly state: "ok"; readonly reason: null }
+  | { readonly state: "needs-init" | "blocked"; readonly reason: string };
+
+export type SigningFacts = {
+  readonly primary: string;
+  readonly backupquorum: number;
+  readonly secondaries: readonly string[];
+  readonly down: readonly string[];
+  readonly hasQuorum: boolean;
+  /** The primary is known to have no checkpoint. */
+  readonly needsInit: boolean;
+  /** The error code that stopped the merge. */
+  readonly latch: string | null;
+  /** Entries have been waiting without any progress. */
+  readonly isStalled: boolean;
+};
+
+/** The merge is stalled if entries wait this long and none is signed. */
+export const STALLED_MS = 15_000;
+
+export function signingOf(facts: SigningFacts): Signing {
+  if (facts.needsInit)
+    return {
+      state: "needs-init",
+      reason: `it has no checkpoint yet: run \`cairn log init\` on ${facts.primary}`,
+    };
+  const reason = obstacle(facts);
+  return reason === null ? { state: "ok", reason } : { state: "blocked", reason };
+}
+
+function obstacle(facts: SigningFacts): string | null {
+  const { primary, backupquorum, secondaries, down, latch } = facts;
+  if (latch !== null) return `the merge stopped with ${latch}: see \`cairn merge status\``;
+  if (down.includes(primary)) return `its primary, ${primary}, is down`;
+  if (!facts.hasQuorum) return "the cluster has no quorum";
+  const up = secondaries.filter((id) => !down.includes(id));
+  if (up.length < backupquorum)
+    return `backupquorum is ${backupquorum}, and only ${up.length} of ${secondaries.length} secondaries are up`;
+  return facts.isStalled
+    ? `entries have waited for over ${STALLED_MS / 1_000} s: see \`cairn merge explain\``
+    : null;
+}

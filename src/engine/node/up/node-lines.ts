@@ -1,0 +1,29 @@
+/**
+ * Prints the stderr of the nodes of `cairn up`. They log in JSON, and each event is printed again in
+ * the format that the user chose, with the node's name as its first field.
+ */
+import { formatEvent, isAtLeast, type Level, type LogFormat, parseEvent } from "../events/event.ts";
+
+export type UpLog = { readonly level: Level; readonly format: LogFormat };
+
+/** A slow start shows that it is alive through events, so a node logs at least those of `info`. */
+export const logWords = ({ level }: UpLog): string[] => [
+  "--log-format=json",
+  `--log-level=${level === "debug" ? level : "info"}`,
+];
+
+/** Null if the line is below the level. Lines that are not events, such as errors, always show. */
+export function nodeLine({ level, format }: UpLog, node: string, line: string): string | null {
+  const event = parseEvent(line);
+  if (event === null)
+    return format === "text" ? `${node}: ${line}` : jsonLine("error", line, { node });
+  if (!isAtLeast(event.level, level)) return null;
+  return formatEvent({ ...event, fields: { node, ...event.fields } }, format);
+}
+
+/** A line of `cairn up` itself: plain text, unless the log is JSON. */
+export const ownLine = ({ format }: UpLog, level: Level, text: string): string =>
+  format === "text" ? text : jsonLine(level, text, {});
+
+const jsonLine = (level: Level, message: string, fields: Record<string, string>): string =>
+  formatEvent({ time: new Date().toISOString(), level, message, fields }, "json");
