@@ -295,7 +295,7 @@ describe("of a stopped node", () => {
     ]);
   });
 
-  test("rows that a damaged page hides are missed by their number", async () => {
+  test("rows that a damaged page hides are missed", async () => {
     const dir = path("hidden");
     mkdirSync(dir);
     const environment = await openEnvironment(join(dir, "log"), ["log"], { create: true });
@@ -313,7 +313,7 @@ describe("of a stopped node", () => {
     const run = await cairn(["store", "check", dir]);
     expect([failureOf(run), run.stderr]).toEqual([
       "STORE_CORRUPT 7",
-      expect.stringContaining("out of 400"),
+      expect.stringMatching(/log\/data\.mdb: page \d+ is damaged: its rows do not fill it/),
     ]);
     cpSync(dir, path("hidden2"), { recursive: true });
     for (const words of [
@@ -329,7 +329,7 @@ describe("of a stopped node", () => {
     }
   });
 
-  test("a damaged page that ends the process which reads it is found too", async () => {
+  test("a damaged page that would crash LMDB is found too", async () => {
     const dir = path("deadly");
     mkdirSync(dir);
     const environment = await openEnvironment(join(dir, "log"), ["log"], { create: true });
@@ -345,11 +345,11 @@ describe("of a stopped node", () => {
     const run = await cairn(["store", "check", dir]);
     expect([failureOf(run), run.stderr]).toEqual([
       "STORE_CORRUPT 7",
-      expect.stringMatching(/deadly log: reading it crashes with SIG(BUS|SEGV)/),
+      expect.stringMatching(/deadly\/log\/data\.mdb: page \d+ is damaged/),
     ]);
   });
 
-  test("rows that a damaged page leads away from are found by looking each up", async () => {
+  test("rows that a damaged page leads away from are found", async () => {
     const dir = path("misled");
     mkdirSync(dir);
     const environment = await openEnvironment(join(dir, "log"), ["log"], { create: true });
@@ -362,11 +362,9 @@ describe("of a stopped node", () => {
     await environment.close();
     misleadBranch(join(dir, "log/data.mdb"));
     const run = await cairn(["store", "check", dir]);
-    expect([failureOf(run), run.stdout]).toEqual([
+    expect([failureOf(run), run.stderr]).toEqual([
       "STORE_CORRUPT 7",
-      expect.stringMatching(
-        /log: [0-9]+ of 400 rows damaged\n.* is found by a scan but not by a lookup/,
-      ),
+      expect.stringMatching(/log\/data\.mdb: page \d+ is damaged: .*out of (order|place)/),
     ]);
   });
 });

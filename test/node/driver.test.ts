@@ -170,12 +170,20 @@ test("duty 4: after a failed write nothing that waits is handed to the disk any 
   const hand = new HandDisk();
   const driver = openDriver({ core, disk: hand.disk, connect: nowhere });
   const asked = driver.request(CLIENT, [put(1), put(2, "local"), say("never")]);
-  hand.writes[0]?.end(new EngineError("STORE_CORRUPT", "pages"));
+  hand.writes[0]?.end(new EngineError("FAILED", "pages"));
   expect(await driver.ended).toEqual({ kind: "halt", code: "STORE_SYNC_FAILED", detail: "pages" });
   await expect(asked).rejects.toMatchObject({ code: "NOT_READY" });
   await driver.close();
   expect(hand.writes).toHaveLength(1);
   await expect(driver.request(CLIENT, [])).rejects.toMatchObject({ code: "NOT_READY" });
+});
+
+test("a write that is refused for damage halts with that code, not as a failed write", async () => {
+  const hand = new HandDisk();
+  const driver = openDriver({ core: obedient().core, disk: hand.disk, connect: nowhere });
+  driver.request(CLIENT, [put(1)]).catch(() => {});
+  hand.writes[0]?.end(new EngineError("STORE_CORRUPT", "a key"));
+  expect(await driver.ended).toEqual({ kind: "halt", code: "STORE_CORRUPT", detail: "a key" });
 });
 
 test("a broken invariant halts, and is not swallowed", async () => {

@@ -82,7 +82,7 @@ test.skipIf(!existsSync("/proc/self/fd"))("an opening that fails leaves no file 
   await (await openEnvironment(dir, ["a"], { create: true })).close();
   const names = Array.from({ length: 17 }, (_, at) => `too many ${at}`);
   for (let n = 0; n < 3; n++)
-    await expect(openEnvironment(dir, names)).rejects.toThrow("MDB_DBS_FULL");
+    await expect(openEnvironment(dir, names, { create: true })).rejects.toThrow("MDB_DBS_FULL");
   const open = readdirSync("/proc/self/fd").flatMap((fd) => readlinkOr(`/proc/self/fd/${fd}`));
   expect(open.filter((path) => path.startsWith(dir))).toEqual([]);
 });

@@ -1,7 +1,7 @@
 /**
- * `cairn store check`: verifies that every row of every database is present and matches its
- * checksum. Each directory is read in a separate process, because LMDB crashes on some damaged
- * pages, and such a crash is reported as a result.
+ * `cairn store check`: verifies LMDB's own pages, the journal, and that every row of every database
+ * is present and matches its checksum. Each directory is read in a separate process, which can be
+ * stopped at any moment.
  */
 
 import { createInterface } from "node:readline";
@@ -43,7 +43,7 @@ type Told = {
 export const storeCheck = command({
   name: "store check",
   finishesUnread: true,
-  summary: "Verify the checksum of every row in every database",
+  summary: "Verify every row and page of every database, and the journal",
   details:
     "S3 chunks above 64 KiB are files, which this does not read: `cairn s3 scrub` verifies them.",
   args: [
@@ -55,7 +55,7 @@ export const storeCheck = command({
     },
   ],
   options: [],
-  errors: ["STORE_CORRUPT", "STORE_TRUNCATED", "NOT_FOUND", "UNKNOWN_NODE"],
+  errors: ["STORE_CORRUPT", "STORE_TRUNCATED", "NOT_ALLOWED", "NOT_FOUND", "UNKNOWN_NODE"],
   examples: ["cairn store check", "cairn store check ./cluster/b --json"],
   async run(ctx) {
     const { dir } = ctx.args;
@@ -95,19 +95,24 @@ export async function checkApart(
   await child.exited;
   if (child.signalCode !== null && !signal.aborted)
     throw new EngineError(
-      "STORE_CORRUPT",
-      `${dir}${reads}: reading it crashes with ${child.signalCode}, so a page is damaged`,
+      "FAILED",
+      `${dir}${reads}: the check was ended by ${child.signalCode}, so it has no result`,
     );
 }
 
 async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Promise<void> {
+  const { auditDataFile } = await import("../../engine/store/lmdb-audit.ts");
   await withDatabases(dir, DATABASES, async (databases) => {
+    const audited = new Set<string>();
     let damagedCount = 0;
     let first: EngineError | null = null;
     for (const database of databases) {
-      const { db } = database;
+      const { db, file } = database;
       await tell({ reads: db });
       const { rows, bytes, damaged, errors } = checkDatabase(database);
+      if (damaged === 0 && db !== "accepts" && !audited.has(file))
+        auditDataFile(file, [], "leaves"); // the open snapshot keeps a running node off these pages
+      audited.add(file);
       damagedCount += damaged;
       first ??= errors[0] ?? null;
       const value = { ok: damaged === 0, dir, db, rows, bytes };
@@ -123,7 +128,7 @@ async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Pr
         });
     }
     const local = databases.find(({ db }) => db === "local");
-    if (local?.snapshot.peek(localKeys.synchronizing()) !== undefined)
+    if (first === null && local?.snapshot.peek(localKeys.synchronizing()) !== undefined)
       await tell({
         note: `${dir}: a store sync is unfinished, so \`replicated\` is incomplete`,
       });
@@ -155,11 +160,10 @@ function damageText(dir: string, db: string, { rows, damaged, errors }: Checked)
 
 /**
  * Reading checks each row's checksum. Whole rows can also be lost, so keys must ascend and match
- * the database's count. Each row is also looked up by key, since a damaged branch page can send a
- * lookup elsewhere.
+ * the database's count.
  */
 function checkDatabase(database: OpenDatabase): Checked & { readonly bytes: number } {
-  const { db, file, snapshot } = database;
+  const { db, file } = database;
   let last: Uint8Array = new Uint8Array(0);
   let rows = 0;
   let bytes = 0;
@@ -181,13 +185,6 @@ function checkDatabase(database: OpenDatabase): Checked & { readonly bytes: numb
     last = key;
     rows++;
     bytes += key.length + value.length;
-    if (readOr(file, () => snapshot.peek(key)) === undefined)
-      damage(
-        new EngineError(
-          "STORE_CORRUPT",
-          `${file}: key ${describeKey(db, key)} of ${db} is found by a scan but not by a lookup`,
-        ),
-      );
   }
   const count = readOr(file, database.keyCount);
   if (count !== rows && database.isUnchanged())

@@ -134,7 +134,7 @@ export function mustBeWhole(dir: string, found: readonly OpenDatabase[]): void {
       );
 }
 
-/** The rows of `[from, to)`. LMDB's own errors also become STORE_CORRUPT, naming the file. */
+/** The rows of `[from, to)`. Errors name the file. */
 export function* rowsOf(
   { file, snapshot }: OpenDatabase,
   bounds: Bounds = {},
@@ -163,16 +163,18 @@ export function readOr<T>(file: string, read: () => T): T {
 /** LMDB's messages for a permission error, which do not mean that the store is damaged. */
 const REFUSED = /permission denied|operation not permitted|read-only file system/i;
 
+/** What LMDB says of a damaged page, and the system of an unreadable block. */
+const DAMAGED = /^(MDB_(CORRUPTED|PAGE_NOTFOUND|INVALID|INCOMPATIBLE)|EIO)\b/;
+
 function readFailure(file: string, cause: unknown): unknown {
   if (cause instanceof EngineError || cause instanceof BrokenInvariant || !(cause instanceof Error))
     return cause;
-  if (REFUSED.test(cause.message))
-    return new EngineError(
-      "NOT_ALLOWED",
-      `${file}: ${cause.message}; a reader needs write access to lock.mdb next to it, or a copy of the directory`,
-      { cause },
-    );
-  return new EngineError("STORE_CORRUPT", `${file}: ${cause.message}`, { cause });
+  const code = REFUSED.test(cause.message)
+    ? "NOT_ALLOWED"
+    : DAMAGED.test(cause.message)
+      ? "STORE_CORRUPT"
+      : "FAILED";
+  return new EngineError(code, `${file}: ${cause.message}`, { cause });
 }
 
 /** One database of one folder. */

@@ -444,7 +444,8 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
     if (error instanceof EngineError && error.code === "STORE_FULL") {
       segment.step.refused = true;
       this.push({ kind: "full", timeMs: Date.now(), upMs: 0, ticket });
-    } else
+    } else if (error instanceof EngineError && error.code === "STORE_CORRUPT") this.fail(error);
+    else
       this.fail(
         new EngineError("STORE_SYNC_FAILED", describeFailure(error).detail, { cause: error }),
       );

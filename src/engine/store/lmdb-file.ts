@@ -77,6 +77,16 @@ function checkPages(fd: number, path: string, { lastPage, pageBytes, roots }: Me
     for (const root of roots) walk({ fd, path, fileBytes, wantBytes, pageBytes }, root, 0);
 }
 
+/** Throws like `checkDataFile` if the first meta page is unusable. */
+export function pageBytesOf(path: string): number {
+  const fd = openSync(path, "r");
+  try {
+    return readMeta(fd, path, 0).pageBytes;
+  } finally {
+    closeSync(fd);
+  }
+}
+
 function newestMeta(fd: number, path: string): Meta {
   const first = readMeta(fd, path, 0);
   const second = readMeta(fd, path, first.pageBytes);

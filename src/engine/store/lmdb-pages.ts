@@ -9,18 +9,14 @@ import { closeSync, openSync, readSync } from "node:fs";
 import { EngineError } from "../base/errors.ts";
 import { VALUE_BYTES_MAX } from "./limits.ts";
 import { BRANCH, DEPTH_MAX, LEAF, NODE_BIG, PAGE_HEADER_BYTES } from "./lmdb-file.ts";
+import { NODE_HEADER_BYTES, rootIn, u16, u48 } from "./lmdb-tree.ts";
 import type { RowBlock } from "./row-block.ts";
 import { STORED_HEADER_BYTES } from "./value.ts";
 
 /** How many adjacent leaves are read at once. The leaves of a copied store are adjacent. */
 const RUN_PAGES = 16;
-const NODE_HEADER_BYTES = 8;
-/**
- * Offsets in a database's record (MDB_db): its depth (u16), row count (u64) and root page (u64).
- */
-const DEPTH_AT = 6;
+/** The offset of the row count (u64) in a database's record (MDB_db). */
 const ROWS_AT = 32;
-const ROOT_AT = 40;
 const FROM_FIRST = new Uint8Array(0);
 
 export class PageReader {
@@ -48,8 +44,7 @@ export class PageReader {
    * databases. Throws STORE_CORRUPT, naming the page.
    */
   addRows(block: RowBlock, database: Uint8Array, from: Uint8Array): void {
-    const depth = u16(database, DEPTH_AT);
-    const root = u48(database, ROOT_AT);
+    const { page: root, depth } = rootIn(database);
     if (depth > DEPTH_MAX) throw this.damaged(root);
     if (depth === 1) this.addLeaves(block, root, 1, from);
     else if (depth > 1) this.addBelow(block, root, depth - 1, from);
@@ -153,11 +148,6 @@ export class PageReader {
 
 export const rowCountIn = (database: Uint8Array): number => u48(database, ROWS_AT);
 
-const u16 = (bytes: Uint8Array, at: number): number =>
-  (bytes[at] as number) | ((bytes[at + 1] as number) << 8);
-/** A branch node stores only 48 bits of a page number. The key length follows. */
-const u48 = (bytes: Uint8Array, at: number): number =>
-  u16(bytes, at) + u16(bytes, at + 2) * 0x1_0000 + u16(bytes, at + 4) * 0x1_0000_0000;
 const nodeAt = (bytes: Uint8Array, base: number, i: number): number =>
   base + PAGE_HEADER_BYTES + u16(bytes, base + PAGE_HEADER_BYTES + 2 * i);
 

@@ -1,12 +1,16 @@
 /**
  * Reads an LMDB environment: one read transaction across its databases. LMDB reuses its buffers on
  * the next call, so every key and value is first copied into a plain array (a Buffer's `slice`
- * would be a view). Closing the environment closes everything open here. Hot path.
+ * would be a view). LMDB finds the keys that exist. Scans and misses go through `lmdb-tree.ts`,
+ * which verifies that no row is hidden. Closing the environment closes everything open here. Hot
+ * path.
  */
 import { compareBytes, utf8 } from "../base/bytes.ts";
+import type { Batch } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { type PageReader, rowCountIn } from "./lmdb-pages.ts";
+import { type PageFile, rootIn, TreeCursor, type TreeRoot } from "./lmdb-tree.ts";
 import type { RowBlock } from "./row-block.ts";
 import { StoredSnapshot } from "./stored-snapshot.ts";
 import type { RangeOptions } from "./types.ts";
@@ -24,9 +28,6 @@ export interface Native {
     key: Uint8Array,
     options: { readonly transaction: Transaction },
   ): Uint8Array | undefined;
-  getRange(
-    range: Range & { transaction: Transaction },
-  ): Iterable<{ key: Uint8Array; value: Uint8Array }>;
   getKeys(range: Range & { transaction?: Transaction }): Iterable<Uint8Array>;
   getStats(): object;
   clearSync(): void;
@@ -49,7 +50,6 @@ type Range = {
   readonly end: Uint8Array | undefined;
   readonly limit?: number;
   readonly reverse?: boolean;
-  readonly exclusiveStart?: boolean;
   readonly inclusiveEnd?: boolean;
 };
 
@@ -128,7 +128,7 @@ type Named = { readonly name: string; readonly db: Native };
  * that to STORE_CORRUPT.
  */
 export function pageFailure(name: string, cause: unknown): unknown {
-  return cause instanceof Error && cause.message.startsWith("MDB_")
+  return cause instanceof Error && /^MDB_(?!READERS_FULL|DBS_FULL)/.test(cause.message)
     ? new EngineError("STORE_CORRUPT", `${name}: ${cause.message}`, { cause })
     : cause;
 }
@@ -155,50 +155,23 @@ export class ReadTransaction {
     const buffer = db.getBinaryFast(key, this.through);
     return buffer === undefined ? undefined : peek(buffer, buffer.length);
   }
-  /** Keys are copies; a value is a view that the next read of any store overwrites. */
-  rows(
-    { name, db }: Named,
-    from?: Uint8Array,
-    to?: Uint8Array,
-    options: RangeOptions = {},
-  ): Iterable<readonly [Uint8Array, Uint8Array]> {
-    this.checkOpen();
-    if (isEmpty(from, to)) return [];
-    const low = startOf(from);
-    const bounds = options.reverse
-      ? { start: to, end: low, reverse: true, exclusiveStart: to !== undefined, inclusiveEnd: true }
-      : { start: low, end: to };
-    const range = db.getRange({
-      ...bounds,
-      transaction: this.transaction,
-      ...(options.limit === undefined ? {} : { limit: options.limit }),
-    });
-    return this.walk(name, range, ({ key, value }) => [key, value] as const);
-  }
   /** As copies. */
   keys({ name, db }: Named, from?: Uint8Array, to?: Uint8Array): Iterable<Uint8Array> {
     this.checkOpen();
     if (isEmpty(from, to)) return [];
-    return this.walk(
-      name,
-      db.getKeys({ start: startOf(from), end: to, transaction: this.transaction }),
-      (key) => key,
-    );
+    const range = db.getKeys({ start: startOf(from), end: to, transaction: this.transaction });
+    return this.walk(name, range);
   }
   /**
    * An LMDB cursor must be closed before its transaction, so ending the transaction ends this walk
    * too.
    */
-  private *walk<Found, Told>(
-    name: string,
-    range: Iterable<Found>,
-    tell: (found: Found) => Told,
-  ): Generator<Told> {
+  private *walk(name: string, range: Iterable<Uint8Array>): Generator<Uint8Array> {
     const iterator = range[Symbol.iterator]();
     this.iterators.add(iterator);
     try {
       for (let next = iterator.next(); next.done !== true; next = iterator.next()) {
-        yield tell(next.value);
+        yield next.value;
         this.checkOpen();
       }
     } catch (error) {
@@ -225,7 +198,7 @@ export class ReadTransaction {
     this.transaction.done();
     this.onEnd(this);
   }
-  private checkOpen(): void {
+  checkOpen(): void {
     invariant(!this.ended, "a read transaction is used while it is open");
   }
 }
@@ -241,35 +214,96 @@ export type Place = {
   readonly name: string;
   readonly db: Native;
   readonly pages: () => PageReader;
+  readonly file: PageFile;
+  /** Cursors that no read is using. The last still holds the pages of the last read. */
+  readonly cursors: TreeCursor[];
+  readonly onDamage: (error: EngineError) => void;
 };
+
+/** More cursors than this are needed only for a moment. */
+const CURSORS_KEPT = 8;
 
 /** One database as of a read transaction. `onClose` is called once. */
 export class LmdbSnapshot extends StoredSnapshot {
   readonly db: Native;
   private readonly place: Place;
   private readonly transaction: ReadTransaction;
+  private root: TreeRoot | null = null;
   constructor(place: Place, transaction: ReadTransaction, onClose: () => void) {
     super(place.label, onClose);
     this.db = place.db;
     this.place = place;
     this.transaction = transaction;
   }
+  /**
+   * Throws STORE_CORRUPT unless the batch finds the rows that it replaces or erases. Otherwise it
+   * could miss a row, or overwrite the damaged row that alone shows that another key is lost.
+   */
+  checkPlaces(batch: Batch): void {
+    const keys: Uint8Array[] = [];
+    for (const op of batch) {
+      keys.push(op.key);
+      if (op.op === "delRange") keys.push(op.end);
+    }
+    try {
+      const cursor = this.takeCursor();
+      for (const key of keys.sort(compareBytes)) cursor.verify(key); // in order: each page is read once
+      this.giveBack(cursor);
+    } catch (error) {
+      throw this.failed(error);
+    }
+  }
   override rowCount(): number {
     return rowCountIn(this.transaction.databaseRecord(this.place.name));
   }
   protected override find(key: Uint8Array): Uint8Array | undefined {
-    try {
-      return this.transaction.read(this.db, key);
-    } catch (error) {
-      throw pageFailure(this.name, error);
-    }
+    const stored = this.transaction.read(this.db, key);
+    if (stored !== undefined) return stored;
+    const cursor = this.takeCursor();
+    if (cursor.verify(key)) throw cursor.misplaced(key);
+    this.giveBack(cursor);
+    return undefined;
   }
-  protected override rows(
+  /** The rows just outside the range are checked too: a damaged key may belong inside it. */
+  protected override *rows(
     from?: Uint8Array,
     to?: Uint8Array,
-    options?: RangeOptions,
-  ): Iterable<readonly [Uint8Array, Uint8Array]> {
-    return this.transaction.rows(this, from, to, options);
+    { reverse = false, limit = Number.POSITIVE_INFINITY, onDamaged }: RangeOptions = {},
+  ): Generator<readonly [Uint8Array, Uint8Array]> {
+    this.transaction.checkOpen();
+    if (isEmpty(from, to) || limit <= 0) return;
+    const isChecked = onDamaged === undefined;
+    const [by, start, end] = reverse ? ([-1, to, from] as const) : ([1, from, to] as const);
+    const cursor = this.takeCursor();
+    try {
+      if (start !== undefined && isChecked) cursor.verify(start);
+      let isOnRow = cursor.begin(start, by);
+      for (let left = limit; isOnRow; isOnRow = cursor.step(by)) {
+        if (end !== undefined && cursor.compare(end) >= 0 !== reverse) {
+          if (isChecked) cursor.checkRow();
+          return;
+        }
+        yield [cursor.key(), cursor.value()];
+        this.transaction.checkOpen();
+        if (--left === 0) return;
+      }
+    } finally {
+      this.giveBack(cursor);
+    }
+  }
+  protected override failed(error: unknown): unknown {
+    const failure = pageFailure(this.name, error);
+    if (failure instanceof EngineError && failure.code === "STORE_CORRUPT")
+      this.place.onDamage(failure);
+    return failure;
+  }
+  private takeCursor(): TreeCursor {
+    const { cursors, file, label, name } = this.place;
+    this.root ??= rootIn(this.transaction.databaseRecord(name));
+    return (cursors.pop() ?? new TreeCursor(file, label)).use(this.root);
+  }
+  private giveBack(cursor: TreeCursor): void {
+    if (this.place.cursors.length < CURSORS_KEPT) this.place.cursors.push(cursor);
   }
   override *keys(from?: Uint8Array, to?: Uint8Array): Generator<Uint8Array> {
     yield* this.transaction.keys(this, from, to);
@@ -278,10 +312,17 @@ export class LmdbSnapshot extends StoredSnapshot {
   override *checkedKeys(): Generator<Uint8Array> {
     let last: Uint8Array = new Uint8Array(0);
     for (const key of this.transaction.keys(this)) {
-      if (compareBytes(last, key) >= 0 || this.find(key) === undefined)
+      if (compareBytes(last, key) >= 0 || this.isLost(key))
         throw new EngineError("STORE_CORRUPT", `${this.name}: key ${keyText(key)} is out of place`);
       last = key;
       yield key;
+    }
+  }
+  private isLost(key: Uint8Array): boolean {
+    try {
+      return this.transaction.read(this.db, key) === undefined;
+    } catch (error) {
+      throw pageFailure(this.name, error);
     }
   }
   protected override addRows(block: RowBlock, from: Uint8Array): void {

@@ -15,8 +15,10 @@ import type { Batch, CopiedRows } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { mutant } from "../base/mutant.ts";
-import { checkDataFile, commitMetFullDisk, fileBytesOf, syncFolder } from "./lmdb-file.ts";
+import { auditDataFile } from "./lmdb-audit.ts";
+import { commitMetFullDisk, fileBytesOf, syncFolder } from "./lmdb-file.ts";
 import { OpenLock } from "./lmdb-lock.ts";
+import { mustBeOpenable } from "./lmdb-open.ts";
 import { PageReader } from "./lmdb-pages.ts";
 import {
   LmdbSnapshot,
@@ -28,6 +30,7 @@ import {
   rawBytes,
 } from "./lmdb-read.ts";
 import { FileSpace } from "./lmdb-space.ts";
+import { PageFile } from "./lmdb-tree.ts";
 import { type EncodedOps, goesBehind, type Part, partsOf } from "./lmdb-write.ts";
 import type { Store, StoreSnapshot, StoreStat } from "./types.ts";
 
@@ -48,6 +51,8 @@ export type EnvironmentOptions = {
    * it the whole process blocks.
    */
   readonly pause?: () => Promise<void>;
+  /** Called for each STORE_CORRUPT of a read, before it is thrown. */
+  readonly onDamage?: (error: EngineError) => void;
 };
 
 export type EnvironmentStat = {
@@ -73,6 +78,8 @@ export type Environment<Name extends string> = {
     wroteAt?: number,
     copied?: Readonly<Partial<Record<Name, CopiedRows>>>,
   ): Promise<void>;
+  /** Throws STORE_CORRUPT if the batch would be applied among damaged rows. Writes nothing. */
+  checkPlaces(name: Name, batch: Batch): void;
   /** All databases as of one commit, under one read transaction. */
   snapshot(): EnvironmentSnapshot<Name>;
   stat(): EnvironmentStat;
@@ -124,9 +131,9 @@ export function openEnvironmentSync<Name extends string>(
   const create = options.create === true;
   // A power cut during creation may leave an empty file.
   const isNew = !existsSync(dataPath) || (create && fileBytesOf(dataPath) === 0);
-  if (!isNew) checkDataFile(dataPath);
-  else if (!create) throw new EngineError("NOT_FOUND", `${dir}: there is no store`);
+  if (isNew && !create) throw new EngineError("NOT_FOUND", `${dir}: there is no store`);
   mkdirSync(dir, { recursive: true });
+  mustBeOpenable(dir, Math.max(options.mapBytes ?? MAP_BYTES, isNew ? 0 : fileBytesOf(dataPath)));
   const lock = new OpenLock(dataPath);
   try {
     return lock.opening(() => openAlone({ dir, dataPath, lock, isNew }, names, options));
@@ -148,7 +155,9 @@ function openAlone<Name extends string>(
   names: readonly Name[],
   options: EnvironmentOptions,
 ): Environment<Name> {
-  const { dir, isNew } = files;
+  const { dir, dataPath, isNew } = files;
+  // LMDB would create a database whose name is damaged anew, and empty.
+  if (!isNew) auditDataFile(dataPath, options.create === true ? [] : names, "names");
   const native = open({
     path: dir,
     noSubdir: false,
@@ -191,6 +200,7 @@ class LmdbEnvironment<Name extends string> {
   private readonly reading = new Set<ReadTransaction>();
   /** Opened by the first full scan of a store. */
   private pageReader: PageReader | null = null;
+  private readonly pageFile: PageFile;
   private running: Promise<void> | null = null;
   private broken: EngineError | null = null;
   private closed = false;
@@ -199,7 +209,7 @@ class LmdbEnvironment<Name extends string> {
     { dir, dataPath, lock }: Files,
     root: NativeRoot,
     names: readonly Name[],
-    { onErased = () => {}, pause }: EnvironmentOptions,
+    { onErased = () => {}, pause, onDamage = () => {} }: EnvironmentOptions,
   ) {
     this.dir = dir;
     this.onErased = onErased;
@@ -212,12 +222,17 @@ class LmdbEnvironment<Name extends string> {
       this.pageReader ??= new PageReader(dataPath, this.numbers(root).pageSize);
       return this.pageReader;
     };
-    for (const name of names)
+    const databases = names.map((name) => [name, root.openDB({ name, ...rawBytes })] as const);
+    this.pageFile = new PageFile(dataPath, this.numbers(root).pageSize);
+    for (const [name, db] of databases)
       this.places.set(name, {
         label: `${dir}:${name}`,
         name,
-        db: root.openDB({ name, ...rawBytes }),
+        db,
         pages,
+        file: this.pageFile,
+        cursors: [],
+        onDamage,
       });
     this.space = new FileSpace(dataPath); // last, because nothing would close it if opening failed
   }
@@ -235,6 +250,11 @@ class LmdbEnvironment<Name extends string> {
             partsOf(this.place(name).db, wroteAt, batches[name], copied?.[name]),
           ),
         ),
+      checkPlaces: (name, batch) => {
+        const transaction = this.begin();
+        using snapshot = new LmdbSnapshot(this.place(name), transaction, () => transaction.end());
+        snapshot.checkPlaces(batch);
+      },
       snapshot: () => this.snapshot(),
       stat: () => this.stat(),
       clearDeadReaders: () => this.root.readerCheck(),
@@ -508,6 +528,7 @@ class LmdbEnvironment<Name extends string> {
     for (const transaction of this.reading) transaction.end();
     await this.root.close();
     this.pageReader?.close();
+    this.pageFile.close();
     this.space.close();
     this.lock.close();
   }

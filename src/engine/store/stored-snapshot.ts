@@ -10,6 +10,19 @@ import type { BlockLimits, OnRow, RowBlock } from "./row-block.ts";
 import type { RangeOptions, StoreSnapshot } from "./types.ts";
 import { checkStored, keyText, openStored, viewStored, wroteAtOf } from "./value.ts";
 
+/** Checks a stored value, and returns what a read wants of it. */
+type Open<T> = (store: string, key: Uint8Array, stored: Uint8Array) => T;
+
+const openRow: Open<Row> = (store, key, stored) => ({
+  value: openStored(store, key, stored),
+  wroteAt: wroteAtOf(stored),
+});
+
+const openWroteAt: Open<number> = (store, key, stored) => {
+  checkStored(store, key, stored);
+  return wroteAtOf(stored);
+};
+
 export abstract class StoredSnapshot implements StoreSnapshot {
   readonly name: string;
   private readonly onClose: (() => void) | undefined;
@@ -30,32 +43,35 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     options?: RangeOptions,
   ): Iterable<readonly [Uint8Array, Uint8Array]>;
 
+  /** Sees every error of a read, and returns the one to throw. */
+  protected failed(error: unknown): unknown {
+    return error;
+  }
+
   get(key: Uint8Array): Uint8Array | undefined {
-    this.checkOpen();
-    const stored = this.find(key);
-    return stored === undefined ? undefined : openStored(this.name, key, stored);
+    return this.read(key, openStored);
   }
 
   peek(key: Uint8Array): Uint8Array | undefined {
-    this.checkOpen();
-    const stored = this.find(key);
-    return stored === undefined ? undefined : viewStored(this.name, key, stored);
+    return this.read(key, viewStored);
   }
 
   row(key: Uint8Array): Row | undefined {
-    this.checkOpen();
-    const stored = this.find(key);
-    return stored === undefined
-      ? undefined
-      : { value: openStored(this.name, key, stored), wroteAt: wroteAtOf(stored) };
+    return this.read(key, openRow);
   }
 
   wroteAt(key: Uint8Array): number | undefined {
+    return this.read(key, openWroteAt);
+  }
+
+  private read<T>(key: Uint8Array, open: Open<T>): T | undefined {
     this.checkOpen();
-    const stored = this.find(key);
-    if (stored === undefined) return undefined;
-    checkStored(this.name, key, stored);
-    return wroteAtOf(stored);
+    try {
+      const stored = this.find(key);
+      return stored === undefined ? undefined : open(this.name, key, stored);
+    } catch (error) {
+      throw this.failed(error);
+    }
   }
 
   *iterate(
@@ -64,10 +80,14 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     options?: RangeOptions,
   ): Generator<readonly [Uint8Array, Uint8Array]> {
     this.checkOpen();
-    for (const [key, stored] of this.rows(from, to, options)) {
-      const value = this.opened(key, stored, options?.onDamaged);
-      if (value !== null) yield [key, value];
-      this.checkOpen();
+    try {
+      for (const [key, stored] of this.rows(from, to, options)) {
+        const value = this.opened(key, stored, options?.onDamaged);
+        if (value !== null) yield [key, value];
+        this.checkOpen();
+      }
+    } catch (error) {
+      throw this.failed(error);
     }
   }
 
@@ -85,18 +105,26 @@ export abstract class StoredSnapshot implements StoreSnapshot {
     options?: RangeOptions,
   ): Generator<readonly [Uint8Array, Uint8Array]> {
     this.checkOpen();
-    for (const row of this.rows(from, to, options)) {
-      if (options?.isUnchecked !== true) checkStored(this.name, row[0], row[1]);
-      yield row;
-      this.checkOpen();
+    try {
+      for (const row of this.rows(from, to, options)) {
+        if (options?.isUnchecked !== true) checkStored(this.name, row[0], row[1]);
+        yield row;
+        this.checkOpen();
+      }
+    } catch (error) {
+      throw this.failed(error);
     }
   }
 
   fill(block: RowBlock, from: Uint8Array, limits: BlockLimits, onRow: OnRow): Uint8Array | null {
     this.checkOpen();
     block.clear(limits);
-    this.addRows(block, from);
-    block.check(this.name, onRow);
+    try {
+      this.addRows(block, from);
+      block.check(this.name, onRow);
+    } catch (error) {
+      throw this.failed(error);
+    }
     const next = block.refused;
     if (next !== null && compareBytes(next, from) <= 0)
       throw new EngineError(

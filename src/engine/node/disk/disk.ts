@@ -83,6 +83,8 @@ export type DiskOptions = {
    * against the mirror.
    */
   readonly paranoidBytesMax?: number | undefined;
+  /** Called whenever a read or write finds damage in `store/`, before STORE_CORRUPT is thrown. */
+  readonly onStoreDamage?: (error: EngineError) => void;
 };
 
 export type EnvironmentName = "store" | "log" | "small";
@@ -132,6 +134,7 @@ class RealDisk implements Disk {
   private readonly calls: FileCalls;
   private readonly journalCalls: JournalCalls | undefined;
   private readonly paranoidBytesMax: number | undefined;
+  private readonly onStoreDamage: DiskOptions["onStoreDamage"];
   private readonly environments = new Map<EnvironmentName, Environment<LmdbName>>();
   private accepts: Store | null = null;
   private readonly writing = new Set<Promise<void>>();
@@ -145,6 +148,7 @@ class RealDisk implements Disk {
     this.calls = options.calls ?? fileCalls;
     this.journalCalls = options.journalCalls;
     this.paranoidBytesMax = options.paranoidBytesMax;
+    this.onStoreDamage = options.onStoreDamage;
   }
 
   environment(name: EnvironmentName): Environment<LmdbName> {
@@ -155,6 +159,7 @@ class RealDisk implements Disk {
           create: this.create || name === "small",
           onErased: () => this.pages.erased(),
           pause: () => Bun.sleep(OPENED_MS),
+          onDamage: (error) => name === "store" && this.onStoreDamage?.(error),
         }),
       );
       if (this.paranoidBytesMax !== undefined && name === "store")
@@ -252,6 +257,8 @@ class RealDisk implements Disk {
     const hasBatch = batch.length + copied.length + local.length > 0;
     if (hasBatch && files.length > 0) this.requireRoom(batch, files);
     invariant(local.length === 0 || db === "replicated", "local rows go beside replicated ones");
+    // Only a sync writes local rows alongside. It may replace damaged rows, and verifies its result.
+    if (db === "replicated" && local.length === 0) this.environment("store").checkPlaces(db, batch);
     const batches = local.length === 0 ? { [db]: batch } : { [db]: batch, local };
     const commit = (): Promise<void> =>
       this.environment(ENVIRONMENTS[db]).commit(
