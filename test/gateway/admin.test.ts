@@ -51,7 +51,7 @@ test("with a token only who brings it may ask, whatever else the request says", 
     ["secret", 403],
     [undefined, 403],
   ] as const)
-    expect([authorization, await asked("/health", { view, headers: { authorization } })]).toEqual([
+    expect([authorization, await asked("/status", { view, headers: { authorization } })]).toEqual([
       authorization,
       status,
     ]);

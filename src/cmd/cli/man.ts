@@ -13,6 +13,8 @@ const DESCRIPTION =
 
 const ENVIRONMENT = [
   ["CAIRN_CLUSTER", "default for --cluster"],
+  ["CAIRN_TOKEN", "the token for a cluster that is given by address"],
+  ["CAIRN_CA", "PEM file of the authority that signed the nodes' TLS certificates"],
   ["CAIRN_PORTS", "port range for new local nodes, such as 20000-20099"],
   ["CAIRN_TRACE", "if set, errors include a stack trace"],
   ["NO_COLOR", "turns colour off"],

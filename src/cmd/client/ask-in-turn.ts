@@ -47,7 +47,8 @@ export async function askInTurn<T>(
           failed.push(error);
         }
     }
-    if (leftMs() < AGAIN_MS + ROUND_MS_MIN) throw told(failed, name);
+    const isHopeless = failed.every(({ code }) => code === "TLS_UNTRUSTED");
+    if (isHopeless || leftMs() < AGAIN_MS + ROUND_MS_MIN) throw told(failed, name);
     await Bun.sleep(AGAIN_MS);
   }
 }
@@ -59,7 +60,7 @@ async function givesSign(node: ClientNode, withinMs: number): Promise<EngineErro
     return null;
   } catch (error) {
     if (!(error instanceof EngineError)) throw error;
-    return error.code === "UNAVAILABLE" || error.code === "TIMEOUT" ? error : null;
+    return ["UNAVAILABLE", "TIMEOUT", "TLS_UNTRUSTED"].includes(error.code) ? error : null;
   }
 }
 
@@ -85,7 +86,8 @@ export const SENT_ONCE = { keepalive: false } as const;
 
 /** A request that was never received had no effect. For any other, the outcome is unknown. */
 export function brokenOff(at: string, method: string, cause: unknown): EngineError {
-  if (method === "GET" && cause instanceof EngineError) return cause;
+  if (cause instanceof EngineError && (method === "GET" || cause.code === "TLS_UNTRUSTED"))
+    return cause;
   const error = cause instanceof Error ? cause : new Error(String(cause));
   const said = `${at}: ${fetchReason(error)}`;
   const code = "code" in error ? String(error.code) : "";

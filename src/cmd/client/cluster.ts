@@ -3,12 +3,18 @@
  * newest running `up`. Also sends requests to the nodes' admin ports. Responses are size-limited
  * and parsed here, but their fields are not trusted: the node may run a newer version.
  */
+
+import { existsSync } from "node:fs";
 import { stat } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { PATIENCE_HEADER, PATIENCE_MS_MAX } from "../../engine/gateway/admin.ts";
-import { endpointText, fetchReason } from "../../engine/node/os/endpoint.ts";
+import type { NodeConfig } from "../../engine/node/config/config.ts";
+import { urlOf } from "../../engine/node/config/security-config.ts";
+import { fetchNode, trustCluster } from "../../engine/node/http/fetch-node.ts";
+import { fetchReason } from "../../engine/node/os/endpoint.ts";
 import { CLUSTER_FILE_LIMIT, CONFIG_LIMIT, readText } from "../../engine/node/os/read-whole.ts";
+import { environmentToken, fromAddresses, isAddressList } from "./addresses.ts";
 import { boundedBody, type Fields, fieldsOf, parseObject, toldError } from "./http-answer.ts";
 
 /** A node as a client sees it. Unknown fields are null. */
@@ -27,6 +33,10 @@ export type ClientCluster = {
   readonly name: string;
   readonly vkey: string | null;
   readonly nodes: readonly ClientNode[];
+  /** Sent when entries are added to the log. */
+  readonly logToken?: string | null;
+  /** The nodes were given by address, so there may be others (`discover.ts`). */
+  readonly isPartial?: boolean;
 };
 
 export type NodeAnswer = { readonly node: ClientNode } & (
@@ -45,7 +55,9 @@ export async function resolveCluster(given: string | undefined): Promise<ClientC
       "--cluster is empty, expected DIR|FILE|URL,… (is a shell variable unset?)",
     );
   if (given !== undefined)
-    return /^https?:\/\//.test(given) ? fromUrls(given) : fromPath(resolve(given));
+    return isAddressList(given) && !existsSync(given)
+      ? fromAddresses(given)
+      : fromPath(resolve(given));
   const { newestCluster } = await import("../../engine/node/up/running-clusters.ts");
   const dir = await newestCluster();
   if (dir === null)
@@ -77,7 +89,8 @@ export async function primaryDir(given: string | undefined): Promise<string> {
 
 /** Throws UNKNOWN_NODE. */
 export function namedNode({ nodes }: ClientCluster, name: string): ClientNode {
-  const found = nodes.find(({ id }) => id === name);
+  const found =
+    nodes.find(({ id }) => id === name) ?? nodes.find(({ admin }) => admin.endsWith(`//${name}`));
   if (found === undefined)
     throw new EngineError(
       "UNKNOWN_NODE",
@@ -180,8 +193,18 @@ function logOf(addresses: unknown): string | null {
 export const shareMs = (timeoutMs: number, asked: readonly unknown[]): number =>
   Math.ceil(timeoutMs / Math.max(1, asked.length));
 
+/** The headers for adding entries at `address`. A token given for TLS is never sent without it. */
+export function submitterOf(
+  { logToken = null, nodes }: ClientCluster,
+  address: string,
+): Record<string, string> {
+  const isDowngrade =
+    address.startsWith("http:") && nodes.every(({ admin }) => admin.startsWith("https:"));
+  return tokenOf({ token: isDowngrade ? null : logToken });
+}
+
 /** The authorization header for a node that has an admin token. */
-export const tokenOf = ({ token }: ClientNode): Record<string, string> =>
+export const tokenOf = ({ token }: Pick<ClientNode, "token">): Record<string, string> =>
   token === null ? {} : { authorization: `Bearer ${token}` };
 
 /**
@@ -206,7 +229,7 @@ export async function askNode(
   bytesMax = ANSWER_BYTES_MAX,
 ): Promise<Fields> {
   try {
-    const answer = await fetch(`${node.admin}${path}`, {
+    const answer = await fetchNode(`${node.admin}${path}`, {
       headers: patienceFor(node, timeoutMs),
       signal: AbortSignal.timeout(timeoutMs),
       redirect: "error",
@@ -231,36 +254,6 @@ export async function askNode(
   }
 }
 
-function fromUrls(text: string): ClientCluster {
-  const nodes = text.split(",").map((each) => {
-    const url = URL.canParse(each) ? new URL(each) : null;
-    if (
-      url === null ||
-      !/^https?:$/.test(url.protocol) ||
-      (url.pathname !== "/" && url.pathname !== "")
-    )
-      throw new EngineError(
-        "BAD_OPTION",
-        `--cluster ${JSON.stringify(each.replace(/\/\/[^/]*@/, "//"))}: expected http://HOST:PORT of a node's admin port`,
-      );
-    return { id: url.host, admin: url.origin, log: null, dir: null, token: tokenInUrl(url) };
-  });
-  return { name: nodes.map(({ admin }) => admin).join(","), vkey: null, nodes }; // a URL may hold a token
-}
-
-/** The token in a URL, or null. Errors never quote it. */
-function tokenInUrl({ password, origin }: URL): string | null {
-  try {
-    return password === "" ? null : decodeURIComponent(password);
-  } catch (cause) {
-    throw new EngineError(
-      "BAD_OPTION",
-      `--cluster ${origin}: the token has a % that is not followed by two hex digits; write a literal % as %25`,
-      { cause },
-    );
-  }
-}
-
 async function fromPath(path: string): Promise<ClientCluster> {
   const found = await stat(path).catch(() => null);
   if (found === null)
@@ -273,30 +266,42 @@ async function fromDataFolder(dir: string): Promise<ClientCluster | null> {
   const { readCluster } = await import("../../engine/node/folder/cluster-folder.ts");
   const cluster = await readCluster(dir);
   if (cluster === null) return null;
-  const nodes = cluster.nodes.map(async ({ id, dir, admin, log }) => ({
-    id,
-    admin: `http://${endpointText(admin)}`,
-    log: `http://${endpointText(log)}/log`,
-    dir,
-    token: await tokenIn(dir),
+  const secured = await Promise.all(
+    cluster.nodes.map(async (node) => ({ ...node, ...(await securityIn(node.dir)) })),
+  );
+  trustCluster(secured.find(({ tls }) => tls?.ca)?.tls?.ca ?? null);
+  const nodes = secured.map((node) => ({
+    id: node.id,
+    admin: urlOf(node, node.admin),
+    log: `${urlOf(node, node.log)}/log`,
+    dir: node.dir,
+    token: node.adminToken ?? environmentToken(),
   }));
-  return { name: dir, vkey: cluster.vkey, nodes: await Promise.all(nodes) };
+  const logToken = secured.find((node) => node.logToken !== null)?.logToken ?? environmentToken();
+  return { name: dir, vkey: cluster.vkey, nodes, logToken };
 }
 
 /**
- * The token in a node's config, if this user can read it. Config errors are left for the node to
- * report.
+ * The token and the TLS settings in a node's config, if this user can read it. Config errors are
+ * left for the node to report.
  */
-async function tokenIn(dir: string): Promise<string | null> {
+async function securityIn(
+  dir: string,
+): Promise<Pick<NodeConfig, "adminToken" | "logToken" | "tls">> {
   const { CONFIG_FILE } = await import("../../engine/node/config/config.ts");
-  try {
-    const { adminToken } = fieldsOf(
-      fieldsOf(Bun.TOML.parse(await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT)))["listen"],
-    );
-    return typeof adminToken === "string" ? adminToken : null;
-  } catch {
-    return null;
-  }
+  const config = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT)
+    .then((text) => fieldsOf(Bun.TOML.parse(text)))
+    .catch((): Fields => ({}));
+  const setting = (section: string, key: string): string | null => {
+    const value = fieldsOf(config[section])[key];
+    return typeof value === "string" ? value : null;
+  };
+  const [cert, key, ca] = [setting("tls", "cert"), setting("tls", "key"), setting("tls", "ca")];
+  return {
+    adminToken: setting("listen", "adminToken"),
+    logToken: setting("listen", "logToken"),
+    tls: cert === null || key === null ? null : { cert, key, ca: ca && resolve(dir, ca) },
+  };
 }
 
 /**
@@ -309,19 +314,25 @@ async function fromNodeFolder(dir: string): Promise<ClientCluster> {
   const node = await loadNode(dir);
   const nodes = node.members.map(({ name, admin, log }) => ({
     id: name,
-    admin: `http://${endpointText(admin)}`,
-    log: `http://${endpointText(log)}/log`,
+    admin: urlOf(node, admin),
+    log: `${urlOf(node, log)}/log`,
     dir: name === node.self.name ? dir : null,
-    token: node.adminToken,
+    token: node.adminToken ?? environmentToken(),
   }));
-  return { name: dir, vkey: logVkey(node.merge), nodes };
+  trustCluster(node.tls?.ca ?? null);
+  return {
+    name: dir,
+    vkey: logVkey(node.merge),
+    nodes,
+    logToken: node.logToken ?? environmentToken(),
+  };
 }
 
 /** `cluster.json`, or a file that holds the ready line of `up`. */
 async function fromFile(path: string): Promise<ClientCluster> {
   const text = await readText(path, CLUSTER_FILE_LIMIT);
   const ready = parseReady(text);
-  if (ready !== null) return { name: path, ...ready };
+  if (ready !== null) return { name: path, ...ready, logToken: environmentToken() };
   const { CLUSTER_FILE } = await import("../../engine/node/folder/cluster-folder.ts");
   const cluster =
     path === join(dirname(path), CLUSTER_FILE) ? await fromDataFolder(dirname(path)) : null;
@@ -350,5 +361,11 @@ function readyNode(fields: Fields): ClientNode {
     typeof fields[name] === "string" ? fields[name] : null;
   const admin = text("admin");
   if (admin === null) throw new TypeError("a node without an admin address");
-  return { id: text("id") ?? admin, admin, log: text("log"), dir: text("dir"), token: null };
+  return {
+    id: text("id") ?? admin,
+    admin,
+    log: text("log"),
+    dir: text("dir"),
+    token: environmentToken(),
+  };
 }

@@ -3,8 +3,10 @@
  * passes. A read can be retried anywhere. A write moves to the next node only if it certainly did
  * not happen; one interrupted midway is PAXOS_OUTCOME_UNKNOWN, never a silent retry.
  */
+
 import { fromBase64 } from "../../engine/base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
+import { fetchNode } from "../../engine/node/http/fetch-node.ts";
 import { askInTurn, brokenOff, SENT_ONCE } from "./ask-in-turn.ts";
 import { type ClientCluster, type ClientNode, patienceFor } from "./cluster.ts";
 import { boundedBody, parseObject, toldError } from "./http-answer.ts";
@@ -129,7 +131,10 @@ async function askOne(
   let answer: Response;
   let bytes: Uint8Array;
   try {
-    answer = await fetch(`${node.admin}/kv/${path}`, body === undefined ? init : { ...init, body });
+    answer = await fetchNode(
+      `${node.admin}/kv/${path}`,
+      body === undefined ? init : { ...init, body },
+    );
     bytes = await boundedBody(answer, at, ANSWER_BYTES_MAX);
   } catch (cause) {
     throw brokenOff(at, method, cause);

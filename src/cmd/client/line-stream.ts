@@ -4,8 +4,10 @@
  * few seconds. Only a final line marks a clean end; the caller decides what a broken connection
  * means.
  */
+
 import { concatBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { fetchNode } from "../../engine/node/http/fetch-node.ts";
 import { fetchReason } from "../../engine/node/os/endpoint.ts";
 import { Silence } from "../../engine/node/os/silence.ts";
 import { type ClientNode, tokenOf } from "./cluster.ts";
@@ -40,7 +42,7 @@ export async function* streamLines(
   const silence = new Silence(timeoutMs, () => late.abort());
   const aborted = AbortSignal.any([signal, late.signal]);
   try {
-    const answer = await fetch(`${node.admin}${path}`, {
+    const answer = await fetchNode(`${node.admin}${path}`, {
       headers: tokenOf(node),
       signal: aborted,
       redirect: "error",

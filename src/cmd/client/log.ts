@@ -3,12 +3,14 @@
  * or uses one URL of any C2SP log. Responses are size-limited and untrusted: the caller checks
  * signatures, hashes and proofs.
  */
+
 import { existsSync } from "node:fs";
 import { EngineError } from "../../engine/base/errors.ts";
 import { cosignerName } from "../../engine/log/cosignature.ts";
 import { parseVkey, type Vkey } from "../../engine/log/note.ts";
 import type { LogSource } from "../../engine/log/verify.ts";
 import type { MergeConfig } from "../../engine/merge/config.ts";
+import { fetchNode } from "../../engine/node/http/fetch-node.ts";
 import { fetchReason } from "../../engine/node/os/endpoint.ts";
 import type { OptionSpec } from "../cli/spec.ts";
 import {
@@ -35,6 +37,7 @@ const TRY_NEXT: readonly string[] = [
   "NOT_FOUND",
   "LOG_RANGE",
   "STORE_CORRUPT",
+  "TLS_UNTRUSTED",
   "FAILED",
 ];
 /** Healthy nodes report their log address within this time. */
@@ -63,6 +66,7 @@ export type HttpReply = { readonly status: number; readonly body: Uint8Array };
 type Asked = {
   readonly timeoutMs: number;
   readonly body?: Uint8Array;
+  readonly headers?: Record<string, string>;
   readonly bytesMax?: number;
   readonly signal?: AbortSignal | undefined;
 };
@@ -237,13 +241,14 @@ export function urlSource(address: string, timeoutMs: number, signal?: AbortSign
  */
 export async function askLog(
   url: string,
-  { timeoutMs, body, bytesMax = READ_BYTES_MAX, signal }: Asked,
+  { timeoutMs, body, headers = {}, bytesMax = READ_BYTES_MAX, signal }: Asked,
 ): Promise<HttpReply> {
   const within = AbortSignal.timeout(timeoutMs);
   const request = body === undefined ? {} : { method: "POST", body: new Uint8Array(body) };
   try {
-    const answer = await fetch(url, {
+    const answer = await fetchNode(url, {
       ...request,
+      headers,
       signal: signal === undefined ? within : AbortSignal.any([signal, within]),
       redirect: "error",
     });

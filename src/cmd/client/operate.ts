@@ -3,7 +3,9 @@
  * is not known which node can perform it, they are tried in turn. The next is tried only if the
  * last one certainly did nothing.
  */
+
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
+import { fetchNode } from "../../engine/node/http/fetch-node.ts";
 import { askInTurn, brokenOff, SENT_ONCE } from "./ask-in-turn.ts";
 import { type ClientCluster, type ClientNode, patienceFor } from "./cluster.ts";
 import { boundedBody, type Fields, parseObject, toldError } from "./http-answer.ts";
@@ -27,7 +29,7 @@ export async function postNode(
   let answer: Response;
   let bytes: Uint8Array;
   try {
-    answer = await fetch(`${node.admin}${path}`, {
+    answer = await fetchNode(`${node.admin}${path}`, {
       method,
       headers,
       body: method === "POST" ? JSON.stringify(body) : null,

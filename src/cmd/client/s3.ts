@@ -3,7 +3,9 @@
  * gateway through the admin ports, and signs with the cluster's root key unless another is given.
  * It uses `node:http`, because `fetch` would normalise keys such as `a/../b`.
  */
+
 import { type IncomingMessage, request } from "node:http";
+import { request as requestTls } from "node:https";
 import { joinBytes, utf8 } from "../../engine/base/bytes.ts";
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
 import type { Credentials } from "../../engine/gateway/s3/keys.ts";
@@ -22,6 +24,7 @@ import {
   UNSIGNED_PAYLOAD,
 } from "../../engine/gateway/s3/sigv4.ts";
 import { parseXml, type XmlElement } from "../../engine/gateway/s3/xml.ts";
+import { clientTls, untrusted } from "../../engine/node/http/fetch-node.ts";
 import { askNode, type ClientCluster, namedNode, shareMs } from "./cluster.ts";
 
 /** A page of 1,000 long keys. */
@@ -57,6 +60,7 @@ export async function findGateway(
 ): Promise<S3Access> {
   const nodes = node === undefined ? cluster.nodes : [namedNode(cluster, node)];
   const reasons: string[] = [];
+  let untrustedCount = 0;
   for (const each of nodes) {
     try {
       const access = await askNode(each, "/s3/access", shareMs(timeoutMs, nodes));
@@ -64,6 +68,7 @@ export async function findGateway(
       reasons.push(`${each.id} is not ready or has no S3 port`);
     } catch (error) {
       if (!(error instanceof EngineError) || error.code === "NOT_ALLOWED") throw error;
+      if (error.code === "TLS_UNTRUSTED" && ++untrustedCount === nodes.length) throw error;
       reasons.push(error.message);
     }
   }
@@ -119,10 +124,15 @@ export class S3Client {
     const body = typeof ask.body === "string" ? utf8(ask.body) : ask.body;
     const length = { "content-length": String(body?.length ?? 0) };
     const options = { method: ask.method, path: target, headers: { ...headers, ...length } };
+    const { url } = this.access;
+    const tls = url.startsWith("https:") ? await clientTls() : null;
     const response = await new Promise<IncomingMessage>((resolve, reject) => {
-      const sent = request(this.access.url, options, resolve);
+      const sent =
+        tls === null
+          ? request(url, options, resolve)
+          : requestTls(url, { ...options, ...tls }, resolve);
       sent.setTimeout(this.idleMs, () => sent.destroy(new Error(`silent for ${this.idleMs} ms`)));
-      sent.on("error", (cause) => reject(this.broken(cause))).end(body);
+      sent.on("error", (cause) => reject(untrusted(url, cause) ?? this.broken(cause))).end(body);
     });
     const status = response.statusCode ?? 0;
     if (status < 300) return response;

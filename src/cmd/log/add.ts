@@ -5,6 +5,7 @@
  * exactly what is stored, and a nonzero exit status means that something is not. Busy and full
  * nodes are retried until --timeout, which applies to each batch.
  */
+
 import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { toHex } from "../../engine/base/bytes.ts";
@@ -19,6 +20,7 @@ import { type LogProof, openProof, parseProof } from "../../engine/log/proof-fil
 import type { Receipted } from "../../engine/merge/storage/check-receipt.ts";
 import { command } from "../cli/spec.ts";
 import { fileError } from "../cli/write-file.ts";
+import { submitterOf } from "../client/cluster.ts";
 import {
   askedFirst,
   askLog,
@@ -319,6 +321,7 @@ class Sender {
     const { status, body } = await askLog(`${address}/add-many${query}`, {
       timeoutMs: Math.ceil(timeoutMs),
       body: batch.bundle,
+      headers: submitterOf(this.access.cluster, address),
       bytesMax: ANSWER_BYTES_MAX,
     });
     const isDone = this.until === "kept" || status === 200;

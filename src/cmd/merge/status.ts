@@ -3,12 +3,14 @@
  * formula allows under its two readings, and which nodes the next head waits for. Both only read
  * `/status`.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import { gateCount } from "../../engine/merge/publish/choose.ts";
 import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
-import { askNodes, resolveCluster } from "../client/cluster.ts";
+import { askNodes } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
 import { logOption, mustBeMain } from "../client/log.ts";
 import { burn, burnText } from "./burn.ts";
 import { colours, drawMerge, plain } from "./picture.ts";
@@ -44,7 +46,7 @@ export const mergeStatus = command({
   errors: ["UNAVAILABLE", "NOT_FOUND"],
   examples: ["cairn merge status", "cairn merge status --watch", "cairn merge status --json"],
   async run(ctx) {
-    const cluster = await resolveCluster(ctx.cluster);
+    const cluster = await wholeCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);
     if (!ctx.options.watch) {
       const view = await askMerge(cluster, ctx.timeoutMs);
@@ -161,7 +163,7 @@ export const mergeExplain = command({
     "cairn merge explain --burn a,b",
   ],
   async run(ctx) {
-    const cluster = await resolveCluster(ctx.cluster);
+    const cluster = await wholeCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);
     const view = await askMerge(cluster, ctx.timeoutMs);
     const { merge } = view;

@@ -8,7 +8,8 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
 import { command } from "../cli/spec.ts";
-import { askNodes, type NodeAnswer, resolveCluster } from "../client/cluster.ts";
+import { askNodes, type NodeAnswer } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { membersNow, mustBeAsPlanned, namesOf } from "../client/members-now.ts";
 import { postCluster } from "../client/operate.ts";
@@ -38,7 +39,7 @@ export const nodeRemove = command({
   examples: ["cairn node remove d", "cairn node remove d --yes"],
   async run(ctx) {
     const { nodeId } = await import("../../engine/base/ids.ts");
-    const cluster = await resolveCluster(ctx.cluster);
+    const cluster = await wholeCluster(ctx.cluster);
     const id = nodeId(ctx.args.node);
     const answers = await askNodes(cluster, "/status", ctx.timeoutMs, ctx.note);
     // a node known only by address reports its name; a node must not decide its own removal

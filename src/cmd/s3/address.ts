@@ -2,9 +2,10 @@
  * What the `cairn s3` commands share: the `BUCKET/KEY` argument, the choice of node and key, and
  * how keys and sizes are printed.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import type { Context } from "../cli/spec.ts";
-import { resolveCluster } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
 import { findGateway, S3Client } from "../client/s3.ts";
 
 export const S3_ERRORS = ["NOT_FOUND", "S3_DENIED", "UNAVAILABLE", "UNKNOWN_NODE"] as const;
@@ -22,7 +23,7 @@ type Asked = Pick<Context, "cluster" | "timeoutMs"> & {
 
 /** Signs with the root key, or with CAIRN_S3_KEY (`ACCESSKEY:SECRETKEY`) if that is set. */
 export async function clientOf({ cluster, timeoutMs, options }: Asked): Promise<S3Client> {
-  const access = await findGateway(await resolveCluster(cluster), options.node, timeoutMs);
+  const access = await findGateway(await wholeCluster(cluster), options.node, timeoutMs);
   const given = process.env["CAIRN_S3_KEY"];
   if (given === undefined || given === "") return new S3Client(access, timeoutMs);
   const [, accessKey, secretKey = ""] = /^(\w+):(.+)$/.exec(given) ?? [];

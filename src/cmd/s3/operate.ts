@@ -2,6 +2,7 @@
  * `cairn s3 key`, `status`, `gc` and `scrub`: the commands that use the nodes' admin ports. `gc` and
  * `scrub` start a job on every node and poll it. A job goes on if the command is interrupted.
  */
+
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import type { CollectReport } from "../../engine/table/data/collector.ts";
 import type { ExpiryReport } from "../../engine/table/data/expiry.ts";
@@ -19,6 +20,7 @@ import {
   mustHaveAnswered,
   resolveCluster,
 } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
 import { postCluster, postNode } from "../client/operate.ts";
 import { shown, sizeText } from "./address.ts";
 
@@ -204,7 +206,7 @@ export const s3Gc = command({
   examples: ["cairn s3 gc --dry-run", "cairn s3 gc --grace 0 --yes"],
   async run(ctx) {
     const { grace: graceMs, "dry-run": isDryRun } = ctx.options;
-    const cluster = await resolveCluster(ctx.cluster);
+    const cluster = await wholeCluster(ctx.cluster);
     let failures: readonly Ran<unknown>[] = [];
     if (!isDryRun) {
       const grace = graceMs === undefined ? "the grace period" : formatDuration(graceMs);
@@ -246,7 +248,7 @@ export const s3Scrub = command({
   async run(ctx) {
     const ran = await runJob<RepairReport>(
       ctx,
-      await resolveCluster(ctx.cluster),
+      await wholeCluster(ctx.cluster),
       { name: "scrub" },
       (report) => `${tallyText(report)} read, ${report.damaged} damaged so far`,
     );

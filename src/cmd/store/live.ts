@@ -3,6 +3,7 @@
  * (engine/gateway/store-trees.ts). One response stays open for the whole comparison and pins the
  * snapshot; the other requests query its tree. Responses are validated for form only.
  */
+
 import { fromHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { TOUCHED_PATH, type Touched } from "../../engine/gateway/store-rows.ts";
@@ -18,6 +19,7 @@ import { DIGEST_BYTES } from "../../engine/store/digest.ts";
 import type { DigestSet, NodeSet } from "../../engine/store/digest-levels.ts";
 import type { OptionSpec } from "../cli/spec.ts";
 import { askNode, type ClientNode, resolveCluster } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
 import type { Fields } from "../client/http-answer.ts";
 import { streamLines } from "../client/line-stream.ts";
 import type { Side, SideOptions, SideRow } from "./side.ts";
@@ -46,7 +48,7 @@ export async function namedLive(
 ): Promise<ClientNode | null> {
   if (/^https?:\/\//.test(given)) return (await resolveCluster(given)).nodes[0] ?? null;
   if (given.includes("/")) return null;
-  const { nodes } = await resolveCluster(cluster).catch((error: unknown) => {
+  const { nodes } = await wholeCluster(cluster).catch((error: unknown) => {
     if (isLive) throw error;
     return { nodes: [] };
   });

@@ -2,10 +2,12 @@
  * `cairn sync trace` and `cairn sync force`: follow one running node as it syncs, or make it sync.
  * `force` follows the sync to its end and reports the outcome. Tracing changes nothing.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import { TRACE_PATH, TRACE_WHATS } from "../../engine/gateway/trace.ts";
 import { command } from "../cli/spec.ts";
-import { askNode, type ClientNode, namedNode, resolveCluster } from "../client/cluster.ts";
+import { askNode, type ClientNode, namedNode } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { streamLines } from "../client/line-stream.ts";
 import { postNode } from "../client/operate.ts";
@@ -41,7 +43,7 @@ export const syncTrace = command({
   async run(ctx) {
     const { what, kind, peer, all, limit = Number.POSITIVE_INFINITY } = ctx.options;
     if (limit < 1) throw new EngineError("BAD_OPTION", "--limit 0: expected at least 1");
-    const cluster = await resolveCluster(ctx.cluster);
+    const cluster = await wholeCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     if (peer !== undefined) namedNode(cluster, peer);
     const query = new URLSearchParams(
@@ -125,7 +127,7 @@ export const syncForce = command({
   ],
   examples: ["cairn sync force c", "cairn sync force c --yes --timeout 5m"],
   async run(ctx) {
-    const cluster = await resolveCluster(ctx.cluster);
+    const cluster = await wholeCluster(ctx.cluster);
     const node = namedNode(cluster, ctx.args.node);
     const { first, last } = fieldsOf((await askNode(node, "/status", ctx.timeoutMs))["paxos"]);
     const plan = `${node.id} will stop voting and serving, clear its store (versions ${first} to ${last}) and copy another node's. It keeps its identity and Paxos promises. Nothing is cleared until a majority without it has version ${last}.`;

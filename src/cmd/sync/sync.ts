@@ -3,6 +3,7 @@
  * them (docs/design/store-sync.md). It asks every node for its own view, so each row is as of that
  * node's reply.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
 import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -14,6 +15,7 @@ import {
   namedNode,
   resolveCluster,
 } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { syncForce, syncTrace } from "./live.ts";
 import { syncOffline } from "./offline.ts";
@@ -86,7 +88,7 @@ const explain = command({
   errors: ["UNAVAILABLE", "NOT_FOUND", "UNKNOWN_NODE", "PAXOS_NO_QUORUM"],
   examples: ["cairn sync explain c", "cairn sync explain --trim"],
   async run(ctx) {
-    const cluster = await resolveCluster(ctx.cluster);
+    const cluster = await wholeCluster(ctx.cluster);
     if ((ctx.args.node === undefined) !== ctx.options.trim)
       throw new EngineError("USAGE", "pass either a node or --trim");
     if (ctx.args.node === undefined)

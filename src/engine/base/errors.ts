@@ -190,12 +190,19 @@ export const errorTable = {
     "the peer failed to authenticate",
     "check the cluster ID and keys on both sides; a key may have been replaced",
   ),
+  TLS_UNTRUSTED: row(
+    4,
+    502,
+    false,
+    "the server's TLS certificate cannot be verified; nothing was sent to it",
+    "set CAIRN_CA to the PEM file of the authority that signed it, and use a host name that it lists",
+  ),
   NOT_ALLOWED: row(
     4,
     403,
     false,
     "the caller is not permitted to do this",
-    "if the node has a token, send `authorization: Bearer TOKEN` with the token from its config.toml, or use `--cluster DIR`; for a file, run as its owner",
+    "if the node has a token, set CAIRN_TOKEN or send `authorization: Bearer TOKEN` with the token from its config.toml, or use `--cluster DIR`; for a file, run as its owner",
   ),
   IDENTITY_MODE: row(
     4,

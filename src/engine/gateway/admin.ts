@@ -1,14 +1,12 @@
 /**
  * The admin endpoints `GET /health`, `GET /status` and `GET /metrics` (docs/http-api.md), as a pure
- * function of the request and the node's state. Listening on loopback does not keep web pages out
- * (DNS rebinding), so the Host header must name this machine. If a token is configured, the request
- * must carry the token instead.
+ * function of the request and the node's state. `http-access.ts` decides who may ask.
  */
 
-import { createHash, timingSafeEqual } from "node:crypto";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import type { VolumeNode } from "../volume/node.ts";
+import { type AdminAccess, admitCaller } from "./http-access.ts";
 import {
   type HttpAnswer,
   type HttpHandler,
@@ -74,10 +72,7 @@ export type AdminReplica = Operator & {
 export const PATIENCE_HEADER = "x-cairn-timeout-ms";
 export const PATIENCE_MS_MAX = 999_999_999;
 
-export type AdminView = {
-  readonly token: string | null;
-  /** Host names accepted by the admin port, besides the loopback ones. */
-  readonly hosts: readonly string[];
+export type AdminView = AdminAccess & {
   health(): Health;
   status(): object;
   metrics(): readonly Metric[];
@@ -93,15 +88,18 @@ export type AdminView = {
   readonly s3?: HttpHandler;
 };
 
-const LOOPBACK_HOSTS = ["localhost", "127.0.0.1", "[::1]"];
 const RETRY_AFTER_S_MAX = 30;
 
 export function answerAdmin(
   request: HttpRequest,
   view: AdminView,
 ): HttpAnswer | Promise<HttpAnswer> {
-  checkCaller(request, view);
   const { path } = splitTarget(request.target);
+  const caller = admitCaller(request, path, view);
+  if (caller === "anonymous" || caller === "submitter")
+    return path === "/health"
+      ? healthAnswer(publicHealth(view.health()))
+      : jsonAnswer(200, submitterStatus(view.status()));
   const patienceMs = patienceOf(request);
   if (request.method !== "GET" && request.method !== "HEAD")
     mustUnderstand(request, path.startsWith(KV_PATH) ? KV_WRITE : PLAIN_WRITE);
@@ -193,40 +191,16 @@ export function retryAfterSeconds({ missing }: Health): number {
   return Math.min(Math.max(Math.ceil(etaMs / 1_000), 1), RETRY_AFTER_S_MAX);
 }
 
-function checkCaller(request: Pick<HttpRequest, "header">, { token, hosts }: AdminView): void {
-  if (token !== null) {
-    // Scheme names are case-insensitive (RFC 9110 section 11.1).
-    const given = /^bearer +(.+)$/i.exec(request.header("authorization") ?? "")?.[1];
-    if (given === undefined || !sameToken(given, token))
-      throw new EngineError(
-        "NOT_ALLOWED",
-        "the admin port requires `Authorization: Bearer` with the node's token",
-      );
-    return;
-  }
-  // browsers send this header with cross-site posts, which need no consent from the user
-  if (request.header("origin") !== undefined)
-    throw new EngineError("NOT_ALLOWED", "requests from web pages require the node's token");
-  const host = hostIn(request.header("host") ?? "");
-  if (!LOOPBACK_HOSTS.includes(host) && !hosts.includes(host))
-    throw new EngineError(
-      "NOT_ALLOWED",
-      `the Host header is ${JSON.stringify(host)}, which is not this machine`,
-    );
-}
+/** The details name nodes, files and errors. A probe needs none of them. */
+const publicHealth = ({ ready, missing }: Health): Health => ({
+  ready,
+  missing: missing.map((each) => ({ ...each, detail: "" })),
+});
 
-/** Cached, since nearly every request has the same Host header as the previous one. */
-let lastHost = { header: "", name: "" };
-function hostIn(header: string): string {
-  if (header !== lastHost.header)
-    lastHost = { header, name: header.toLowerCase().replace(/:[0-9]{1,5}$/, "") };
-  return lastHost.name;
-}
-
-/** Compares digests, so that timing reveals neither the token's length nor its prefix. */
-function sameToken(given: string, wanted: string): boolean {
-  const digest = (text: string): Uint8Array => createHash("sha256").update(text).digest();
-  return timingSafeEqual(digest(given), digest(wanted));
+/** For the log token: where to add entries, and nothing else. */
+function submitterStatus(status: object): object {
+  const { id, addresses } = status as { id?: string; addresses?: { log?: string } };
+  return { id, addresses: { log: addresses?.log } };
 }
 
 /** Prometheus text format. */

@@ -3,11 +3,13 @@
  * (docs/http-api.md). It only formats what the node's parts report. Never contacts another node or
  * changes anything.
  */
+
 import { toHex } from "../base/bytes.ts";
 import type { Health, Metric } from "../gateway/admin.ts";
 import type { LogStatus } from "../gateway/log-status.ts";
 import type { ReplicaFacts } from "../paxos/paxos.ts";
 import type { NodeConfig } from "./config/config.ts";
+import { urlOf } from "./config/security-config.ts";
 import type { DamageRegistry } from "./damage.ts";
 import type { Listener } from "./link/listener.ts";
 import type { Replica } from "./replica/replica.ts";
@@ -69,7 +71,11 @@ export function statusOf({
     ...health,
     damage: health.damage ?? [],
     addresses,
-    members: node.members.map(({ name, roles }) => ({ id: name, roles })),
+    members: node.members.map(({ name, roles, admin }) => ({
+      id: name,
+      roles,
+      admin: urlOf(node, admin),
+    })),
     log,
     paxos: replica === null ? null : paxosOf(replica),
     sync: replica === null ? null : { ...replica.sync(), explain: replica.explainSync() },

@@ -4,6 +4,7 @@
  * is BAD_CONFIG with the file, line and key. Relations between limits are checked here, once. A
  * loaded config is immutable.
  */
+
 import { join } from "node:path";
 import { equalBytes, fromHex, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -18,6 +19,7 @@ import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { readSeedFile } from "./identity-file.ts";
 import { readRunning } from "./running.ts";
 import { readS3, type S3Config } from "./s3-config.ts";
+import { readTls, readTokens, type TlsFiles, type Tokens } from "./security-config.ts";
 import {
   choiceForm,
   countForm,
@@ -38,7 +40,6 @@ const MEMBERS_MAX = 64;
 const HOUR_MS = 3_600_000;
 /** It has 32 bits on the wire. No cluster replaces this many members. */
 const MEMBER_NUMBER_MAX = 1_000_000;
-const ADMIN_TOKEN = /^[\x21-\x7e]{16,256}$/;
 
 /** Optional keys of `[listen]`: the ports for NBD and S3 clients. */
 export const SERVICE_PORTS = ["nbd", "s3"] as const;
@@ -65,7 +66,7 @@ export type Member = {
   readonly voter: { readonly number: number; readonly birth: Uint8Array } | null;
 };
 
-export type NodeConfig = {
+export type NodeConfig = Tokens & {
   readonly dir: string;
   /** 32 bytes. */
   readonly clusterId: Uint8Array;
@@ -77,8 +78,9 @@ export type NodeConfig = {
     readonly admin: Endpoint;
     readonly log: Endpoint;
   } & Readonly<Record<ServicePort, Endpoint | null>>;
-  /** If set, every admin request must carry it. Required if the admin port is not on loopback. */
-  readonly adminToken: string | null;
+  /** Whether NBD clients may connect without TLS, and to an address other than loopback. */
+  readonly nbdAllowPlain: boolean;
+  readonly tls: TlsFiles | null;
   /** Ed25519 seed of this node's links. */
   readonly seed: Uint8Array;
   readonly merge: MergeConfig;
@@ -143,7 +145,8 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   const node = file.root.table("node");
   const name = node.take("name", nameForm);
   const pollUs = node.takeOr("pollUs", countForm(0, POLL_US_MAX), POLL_US);
-  const listening = readListen(file.root.table("listen"));
+  const tls = readTls(file.root.table("tls"), dir);
+  const listening = readListen(file.root.table("listen"), tls);
   const mergeSection = file.root.table("merge");
   const syncSection = file.root.table("sync");
   const s3Section = file.root.table("s3");
@@ -198,6 +201,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     self,
     members,
     ...listening,
+    tls,
     seed,
     merge,
     s3,
@@ -230,7 +234,10 @@ const originForm = textForm(
   /^[\x21-\x2a\x2c-\x7e]{1,200}$/,
 );
 
-function readListen(section: TomlSection): Pick<NodeConfig, "listen" | "adminToken"> {
+function readListen(
+  section: TomlSection,
+  tls: TlsFiles | null,
+): Tokens & Pick<NodeConfig, "listen" | "nbdAllowPlain"> {
   const listen = {
     peer: section.take("peer", endpointForm),
     admin: section.take("admin", endpointForm),
@@ -238,23 +245,20 @@ function readListen(section: TomlSection): Pick<NodeConfig, "listen" | "adminTok
     nbd: section.maybe("nbd", endpointForm),
     s3: section.maybe("s3", endpointForm),
   };
-  const allowsPlain = section.maybe("nbdAllowPlain", flagForm) === true;
-  if (listen.nbd !== null && !isLoopback(listen.nbd.host) && !allowsPlain)
+  const nbdAllowPlain = section.maybe("nbdAllowPlain", flagForm) === true;
+  if (listen.nbd !== null && !isLoopback(listen.nbd.host) && !nbdAllowPlain && tls === null)
     section.refuse(
       "nbd",
-      `is ${endpointText(listen.nbd)}, but NBD has no authentication or encryption: listen on 127.0.0.1, or set listen.nbdAllowPlain = true`,
+      `is ${endpointText(listen.nbd)}, but NBD has no authentication or encryption: listen on 127.0.0.1, set up [tls], or set listen.nbdAllowPlain = true`,
     );
-  const adminToken = section.maybe("adminToken", {
-    ...textForm("16 to 256 visible characters", ADMIN_TOKEN),
-    isSecret: true,
-  });
-  if (!isLoopback(listen.admin.host) && adminToken === null)
+  const tokens = readTokens(section);
+  if (!isLoopback(listen.admin.host) && tokens.adminToken === null)
     section.refuse(
       "admin",
       `is ${endpointText(listen.admin)}, which other machines can reach: set listen.adminToken, or listen on 127.0.0.1`,
     );
   section.end();
-  return { listen, adminToken };
+  return { listen, nbdAllowPlain, ...tokens };
 }
 
 function readMember(section: TomlSection): Member {

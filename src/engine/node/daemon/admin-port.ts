@@ -43,10 +43,12 @@ export type AdminParts = {
 };
 
 export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
-  const { listen, adminToken } = parts.config.node;
+  const { listen, adminToken, readToken, logToken } = parts.config.node;
   let asked: AdminReplica | null = null;
   const view: AdminView = {
     token: adminToken,
+    readToken,
+    logToken,
     hosts: [listen.admin.host.includes(":") ? `[${listen.admin.host}]` : listen.admin.host],
     health: () => parts.health(),
     status: () => ({ ...statusOf(parts.view()), ...parts.clients.status() }),

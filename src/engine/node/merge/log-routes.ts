@@ -10,6 +10,7 @@ import type { DaemonAnswer, DaemonRequest } from "../../assembly/assemble.ts";
 import { concatBytes, fromUtf8, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
+import { bearerOf, isToken } from "../../gateway/http-access.ts";
 import {
   failureAnswer,
   type HttpAnswer,
@@ -111,6 +112,7 @@ async function add(
   const site = request.header("sec-fetch-site");
   if (site === undefined ? request.header("origin") !== undefined : site !== "same-origin")
     throw new EngineError("NOT_ALLOWED", "entries are not accepted from web pages of other sites");
+  mustBeSubmitter(request, port.node);
   mustUnderstand(request, ADD);
   if (!port.node.self.roles.includes("storage"))
     throw new EngineError(
@@ -138,6 +140,16 @@ async function add(
   if (wait.until === "kept")
     return { status: 202, headers: { "content-type": type, ...NO_STORE }, body: answer.lines };
   return waited(port, request, answer, wait, type);
+}
+
+function mustBeSubmitter(request: HttpRequest, { logToken, adminToken }: NodeConfig): void {
+  if (typeof logToken !== "string") return;
+  const given = bearerOf(request);
+  if (isToken(given, logToken) || isToken(given, adminToken)) return;
+  throw new EngineError(
+    "NOT_ALLOWED",
+    "adding entries requires `Authorization: Bearer` with the log token or the admin token",
+  );
 }
 
 function readForm(query: URLSearchParams, path: "add" | "add-many", wait: Wait): ReceiptForm {

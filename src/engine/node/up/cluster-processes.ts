@@ -11,10 +11,12 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Health } from "../../gateway/admin.ts";
 import { loadNode, type NodeConfig } from "../config/config.ts";
 import { readRunning } from "../config/running.ts";
+import { urlOf } from "../config/security-config.ts";
 import type { ReadyLine } from "../daemon.ts";
 import type { Cluster, ClusterNode } from "../folder/cluster-folder.ts";
+import { fetchNode, trustCluster } from "../http/fetch-node.ts";
 import { makeFirstHead, runStep } from "../merge/steps.ts";
-import { endpointText, fetchReason } from "../os/endpoint.ts";
+import { fetchReason } from "../os/endpoint.ts";
 import { lockFile } from "../os/lock.ts";
 import { daemonEnvironment, selfCommand } from "../os/self.ts";
 import { Silence } from "../os/silence.ts";
@@ -67,6 +69,7 @@ export class ClusterProcesses {
   private readonly running = new Map<NodeId, ReadyLine>();
   /** Why nodes exited after reporting ready. A problem with a store may show a moment later. */
   private readonly ends = new Map<NodeId, EngineError>();
+  private readonly logUrls = new Map<string, string>();
   private readonly watchers: Promise<void>[] = [];
   private readonly stopped = Promise.withResolvers<void>();
   private readonly stopping = new AbortController();
@@ -124,9 +127,11 @@ export class ClusterProcesses {
    * Waits until `/health` returns 200: the node is running and knows a leader that has a majority.
    */
   private async awaitReady(node: ClusterNode): Promise<void> {
-    const { adminToken } = await loadNode(node.dir);
+    const config = await loadNode(node.dir);
+    trustCluster(config.tls?.ca ?? null);
+    this.logUrls.set(node.id, urlOf(config, node.log));
     for (const deadline = readyDeadline(); ; ) {
-      const missing = await missingOf(node, adminToken);
+      const missing = await missingOf(urlOf(config, node.admin), config.adminToken);
       if (missing === null) return;
       if (this.isStopping) throw stoppingError();
       const end = this.ends.get(node.id);
@@ -236,7 +241,7 @@ export class ClusterProcesses {
   private async allServeHead(withinMs: number): Promise<boolean> {
     const deadline = performance.now() + withinMs;
     for (;;) {
-      const served = await Promise.all(this.cluster.nodes.map(servesHead));
+      const served = await Promise.all([...this.logUrls.values()].map(servesHead));
       if (served.every(Boolean)) return true;
       if (performance.now() >= deadline || this.isStopping) return false;
       await Bun.sleep(ASK_EVERY_MS);
@@ -244,9 +249,9 @@ export class ClusterProcesses {
   }
 }
 
-async function servesHead({ log }: ClusterNode): Promise<boolean> {
+async function servesHead(url: string): Promise<boolean> {
   try {
-    const answer = await fetch(`http://${endpointText(log)}/log/checkpoint`, {
+    const answer = await fetchNode(`${url}/log/checkpoint`, {
       signal: AbortSignal.timeout(5_000),
     });
     await answer.arrayBuffer();
@@ -257,17 +262,18 @@ async function servesHead({ log }: ClusterNode): Promise<boolean> {
 }
 
 /** Why a node is not ready, or null where it is. */
-async function missingOf({ admin }: ClusterNode, token: string | null): Promise<string | null> {
+async function missingOf(url: string, token: string | null): Promise<string | null> {
   try {
     const headers: Record<string, string> =
       token === null ? {} : { authorization: `Bearer ${token}` };
-    const answer = await fetch(`http://${endpointText(admin)}/health`, {
+    const answer = await fetchNode(`${url}/health`, {
       headers,
       signal: AbortSignal.timeout(5_000),
     });
     const text = (await answer.text()).trim();
     return answer.ok ? null : text;
   } catch (error) {
+    if (error instanceof EngineError) throw error; // an untrusted certificate stays so
     return fetchReason(error);
   }
 }

@@ -1,0 +1,33 @@
+/**
+ * Completes a cluster that was given by addresses, for the commands that need a node by its name or
+ * need all of them. The given nodes report their names and the other members.
+ */
+import { isUrl } from "./addresses.ts";
+import { askNodes, type ClientCluster, type ClientNode, resolveCluster } from "./cluster.ts";
+import { fieldsOf } from "./http-answer.ts";
+
+/** A node that runs answers within milliseconds. */
+const ASK_MS = 2_000;
+
+/** The given nodes come first, at the given addresses. One that does not answer stays as it is. */
+export async function wholeCluster(given: string | undefined): Promise<ClientCluster> {
+  const cluster = await resolveCluster(given);
+  if (cluster.isPartial !== true) return cluster;
+  const answers = await askNodes(cluster, "/status", ASK_MS);
+  const members = answers.flatMap(({ node, value }) => membersIn(value?.["members"], node));
+  const nodes = answers.map(({ node, value }) => {
+    const id = value?.["id"] ?? members.find(({ admin }) => admin === node.admin)?.id;
+    return typeof id === "string" ? { ...node, id } : node;
+  });
+  for (const member of members) if (!nodes.some(({ id }) => id === member.id)) nodes.push(member);
+  return { ...cluster, nodes };
+}
+
+function membersIn(members: unknown, teller: ClientNode): ClientNode[] {
+  return (Array.isArray(members) ? members.map(fieldsOf) : []).flatMap(({ id, admin }) => {
+    if (typeof id !== "string" || typeof admin !== "string" || !isUrl(admin)) return [];
+    // A token that was given for TLS is never sent without it.
+    if (teller.admin.startsWith("https:") && !admin.startsWith("https:")) return [];
+    return [{ id, admin, log: null, dir: null, token: teller.token }];
+  });
+}
