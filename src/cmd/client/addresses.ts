@@ -5,7 +5,6 @@
 import { EngineError } from "../../engine/base/errors.ts";
 import { caPath } from "../../engine/node/http/fetch-node.ts";
 import { parseEndpoint } from "../../engine/node/os/endpoint.ts";
-import type { ClientCluster } from "./cluster.ts";
 
 /** A node that runs answers within milliseconds. */
 const PROBE_MS = 2_000;
@@ -22,7 +21,7 @@ export function environmentToken(): string | null {
   return token;
 }
 
-export async function fromAddresses(text: string): Promise<ClientCluster> {
+export async function fromAddresses(text: string) {
   const addresses = text.split(",");
   const scheme = await schemeOf(addresses.filter((each) => parseEndpoint(each) !== null));
   const nodes = addresses.map((each) => {
