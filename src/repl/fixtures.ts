@@ -1,6 +1,7 @@
 /**
- * Fixture clusters: the arguments of a `world` line as a file, one `key = "value"` per line, with
- * `area` first. The project's own are compiled in and found by name; others are read from a file.
+ * Fixture clusters: the arguments of a `world` line as a TOML file (docs/tours.md), with a line
+ * about it and the first commands to try. The project's own are compiled in and found by name;
+ * others are read from a file.
  */
 import mergeLone from "../../fixtures/clusters/merge-lone.toml";
 import mergeThree from "../../fixtures/clusters/merge-three.toml";
@@ -10,67 +11,117 @@ import syncBehind from "../../fixtures/clusters/sync-behind.toml";
 import tableFour from "../../fixtures/clusters/table-four.toml";
 import volumeThree from "../../fixtures/clusters/volume-three.toml";
 import { EngineError } from "../engine/base/errors.ts";
+import { nearest } from "../engine/base/nearest.ts";
 import { FIXTURE_LIMIT, readText } from "../engine/node/os/read-whole.ts";
+import { type Area, keysOf } from "../engine/sim/story/area.ts";
 import { printCalls } from "../engine/sim/story/grammar.ts";
 
-const builtIn: ReadonlyMap<string, unknown> = new Map(
+export type Fixture = {
+  readonly name: string;
+  readonly about: string;
+  readonly worldLine: string;
+  /** The first commands to try, in order. */
+  readonly suggestions: readonly string[];
+};
+
+type Table = Readonly<Record<string, unknown>>;
+
+/** In the order that the REPL offers them. */
+const builtIn: ReadonlyMap<string, Table> = new Map(
   Object.entries({
-    "merge-lone": mergeLone,
-    "merge-three": mergeThree,
-    "merge-wide": mergeWide,
     "paxos-three": paxosThree,
     "sync-behind": syncBehind,
-    "table-four": tableFour,
+    "merge-three": mergeThree,
+    "merge-wide": mergeWide,
+    "merge-lone": mergeLone,
     "volume-three": volumeThree,
+    "table-four": tableFour,
   }),
 );
 
 export const fixtureNames: readonly string[] = [...builtIn.keys()];
 
-/** The world line of a fixture, by name or path. */
-export async function worldLineOf(fixture: string): Promise<string> {
-  return lineOf(fixture, builtIn.get(fixture) ?? parseToml(fixture, await read(fixture)));
+/** Those for these areas. */
+export const builtInFixtures = (areas: readonly Area[]): Fixture[] =>
+  [...builtIn]
+    .filter(([, table]) => areas.some(({ name }) => name === table["area"]))
+    .map(([name, table]) => fixtureOf(name, table, areas));
+
+/** A fixture, by name or path. */
+export async function readFixture(name: string, areas: readonly Area[]): Promise<Fixture> {
+  return fixtureOf(name, builtIn.get(name) ?? parseToml(name, await read(name)), areas);
 }
 
-async function read(fixture: string): Promise<string> {
+async function read(name: string): Promise<string> {
   try {
-    return await readText(fixture, FIXTURE_LIMIT);
+    return await readText(name, FIXTURE_LIMIT);
   } catch (cause) {
     if (cause instanceof EngineError) throw cause;
     throw new EngineError(
       "NOT_FOUND",
-      `fixture ${fixture}: neither a file nor one of ${fixtureNames.join(", ")}`,
+      `fixture ${name}: neither a file nor one of ${fixtureNames.join(", ")}`,
       { cause },
     );
   }
 }
 
-function parseToml(fixture: string, text: string): unknown {
+function parseToml(name: string, text: string): Table {
   try {
-    return Bun.TOML.parse(text);
+    return { ...Bun.TOML.parse(text.replaceAll(/\r\n?/g, "\n")) };
   } catch (cause) {
-    throw new EngineError(
-      "PARSE",
-      `fixture ${fixture}: ${cause instanceof Error ? cause.message : "no TOML"}`,
-      { cause },
-    );
+    const what = cause instanceof Error ? cause.message : "not TOML";
+    throw new EngineError("PARSE", `fixture ${name}: ${what}`, { cause });
   }
 }
 
-function lineOf(fixture: string, parsed: unknown): string {
-  const entries = typeof parsed === "object" && parsed !== null ? Object.entries(parsed) : [];
-  const words = entries.map(([key, value]: [string, unknown]) => {
-    if (typeof value !== "string" && typeof value !== "number")
-      throw new EngineError("PARSE", `fixture ${fixture}: ${key} is neither a string nor a number`);
-    return { key, value: String(value) };
+function fixtureOf(name: string, table: Table, areas: readonly Area[]): Fixture {
+  const refuse = (what: string): EngineError =>
+    new EngineError("PARSE", `fixture ${name}: ${what}`);
+  const { area: wanted, about = "", try: suggestions = [], ...settings } = table;
+  const area = areas.find((each) => each.name === wanted);
+  if (area === undefined)
+    throw refuse(
+      `area is ${JSON.stringify(wanted) ?? "missing"}, expected one of ${areas.map((each) => each.name).join(", ")}`,
+    );
+  if (!isLine(about)) throw refuse("about: expected one line of text");
+  if (!Array.isArray(suggestions) || !suggestions.every(isLine))
+    throw refuse("try: expected an array of commands");
+  // As in config.toml, the settings may stand in a table such as [merge].
+  const entries = Object.entries(settings).flatMap(([key, value]): [string, unknown][] =>
+    key === area.name && isTable(value) ? Object.entries(value) : [[key, value]],
+  );
+  const words = entries.map(([given, value]) => {
+    const key = given === "backupquorum" ? "quorum" : given.replaceAll("_", "-");
+    const keys = keysOf(area);
+    if (!keys.includes(key)) {
+      const guess = nearest(key, keys.includes("quorum") ? [...keys, "backupquorum"] : keys);
+      const advice = guess === null ? `the keys are ${keys.join(", ")}` : `did you mean ${guess}?`;
+      throw refuse(`unknown key ${JSON.stringify(given)}; ${advice}`);
+    }
+    const text = valueText(key === "nodes" && isAlphabet(value) ? value.length : value);
+    if (text === null)
+      throw refuse(`${given}: expected a string, a number, a boolean or an array of names`);
+    return { key, value: text };
   });
-  const area = words.find(({ key }) => key === "area");
-  if (area === undefined) throw new EngineError("PARSE", `fixture ${fixture}: area is missing`);
-  return printCalls([
-    [
-      { key: null, value: "world" },
-      { key: null, value: area.value },
-      ...words.filter((word) => word !== area),
-    ],
-  ]);
+  const head = ["world", area.name].map((value) => ({ key: null, value }));
+  return { name, about, worldLine: printCalls([[...head, ...words]]), suggestions };
 }
+
+/** A value as a `world` line spells it; null if it has no such form. */
+function valueText(value: unknown): string | null {
+  if (typeof value === "boolean") return value ? "yes" : "no";
+  if (typeof value === "number") return String(value);
+  if (isLine(value)) return value.trim().replaceAll(/ *, */g, ",");
+  return Array.isArray(value) && value.every(isLine) ? value.join(",") : null;
+}
+
+/** Worlds that take a count of nodes name them a, b, c and so on. */
+const isAlphabet = (value: unknown): value is readonly string[] =>
+  Array.isArray(value) && value.every((name, at) => name === String.fromCharCode(97 + at));
+
+/** Text that is safe to print on a terminal. */
+const isLine = (value: unknown): value is string =>
+  typeof value === "string" && !/\p{Cc}/u.test(value);
+
+const isTable = (value: unknown): value is Table =>
+  typeof value === "object" && value !== null && !Array.isArray(value);

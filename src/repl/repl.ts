@@ -3,31 +3,38 @@
  * or `exit` to quit. A pasted scenario is read as in a file: after `----`, lines are skipped until
  * an empty one. Pipes use pipe.ts instead.
  */
+import { readdirSync } from "node:fs";
 import { createInterface, type Interface } from "node:readline";
 import { EngineError } from "../engine/base/errors.ts";
-import { ANSWER_MARK, goesOn, isComment, parseLine } from "../engine/sim/story/grammar.ts";
+import {
+  ANSWER_MARK,
+  type Call,
+  goesOn,
+  parseCalls,
+  withoutComment,
+} from "../engine/sim/story/grammar.ts";
 import { errorLine } from "../engine/sim/story/verbs.ts";
-import { HISTORY_COUNT_MAX, readHistory, writeHistory } from "./history.ts";
-import type { Session } from "./session.ts";
+import { HISTORY_COUNT_MAX, historyFile, readHistory, writeHistory } from "./history.ts";
 
-export type ReplOptions = {
-  readonly session: Session;
-  readonly input: NodeJS.ReadStream;
-  readonly output: NodeJS.WriteStream;
-  readonly greeting: readonly string[];
-  /** The history file; null to keep no history. */
-  readonly historyFile: string | null;
+/** What the prompt talks to: a simulated session, a tour or a running cluster. */
+export type Dialogue = {
+  /** The name shown in the prompt. */
+  readonly name: string;
+  /** While a promise is pending, the terminal is out of raw mode and free for a command to use. */
+  answer(calls: readonly Call[]): readonly string[] | Promise<readonly string[]>;
+  completions(words: readonly string[]): readonly string[];
+  /** The answer to an empty line. */
+  enter?(): readonly string[];
 };
 
-/** Resolves when the input ends. */
-export async function repl({
-  session,
-  input,
-  output,
-  greeting,
-  historyFile,
-}: ReplOptions): Promise<void> {
-  const history = historyFile === null ? [] : await readHistory(historyFile);
+export const isOnTerminal = (): boolean =>
+  process.stdin.isTTY === true && process.stdout.isTTY === true;
+
+/** Talks on the process's terminal, and resolves when the input ends. */
+export async function repl(session: Dialogue, greeting: readonly string[]): Promise<void> {
+  const { stdin: input, stdout: output } = process;
+  const file = historyFile(process.env);
+  const history = await readHistory(file);
   let remembered: readonly string[] = history;
   const lines = createInterface({
     input,
@@ -42,89 +49,144 @@ export async function repl({
     remembered = [...all];
   });
   for (const line of greeting) output.write(`${line}\n`);
-  await new LineLoop(lines, session, output).done;
-  if (historyFile !== null) await writeHistory(historyFile, remembered);
+  await new LineLoop(lines, session).done;
+  await writeHistory(file, remembered);
 }
 
 class LineLoop {
   /** Resolves with the end of the input. */
   readonly done: Promise<void>;
+  private readonly ended = Promise.withResolvers<void>();
   private readonly lines: Interface;
-  private readonly session: Session;
-  private readonly output: NodeJS.WriteStream;
+  private readonly session: Dialogue;
   /** The lines so far of an unfinished call. */
   private begun = "";
   /** True between `----` and an empty line, where pasted text is an earlier answer. */
   private isSkipping = false;
+  /** Lines that were typed ahead of a command that has the terminal. Null if none has it. */
+  private waiting: string[] | null = null;
+  private isClosed = false;
+  private hasExited = false;
 
-  constructor(lines: Interface, session: Session, output: NodeJS.WriteStream) {
+  constructor(lines: Interface, session: Dialogue) {
     this.lines = lines;
     this.session = session;
-    this.output = output;
-    this.done = new Promise((resolve) => {
-      lines.on("close", () => {
-        output.write("\n");
-        resolve();
-      });
+    this.done = this.ended.promise;
+    lines.on("close", () => {
+      this.isClosed = true;
+      this.prompt();
     });
     lines.on("line", (line) => this.take(line));
     lines.on("SIGINT", () => this.clear());
     this.prompt();
   }
 
+  /** Asks for the next line, or ends the loop if none will come. */
   private prompt(): void {
-    this.lines.setPrompt(
-      this.begun === "" ? `${this.session.name}> ` : `${" ".repeat(this.session.name.length)}… `,
-    );
-    this.lines.prompt();
+    if (this.waiting !== null) return;
+    if (this.isClosed) {
+      if (!this.hasExited) print([""]);
+      this.ended.resolve();
+      return;
+    }
+    const { name } = this.session;
+    this.lines.setPrompt(this.begun === "" ? `${name}> ` : `${" ".repeat(name.length)}… `);
+    this.lines.prompt(true);
   }
 
   /** Ctrl-C: discards what was typed. */
   private clear(): void {
+    const isEmpty = this.begun === "" && this.lines.line === "";
     this.begun = "";
     this.isSkipping = false;
-    this.output.write("^C\n");
+    this.waiting &&= [];
+    print([isEmpty ? "^C (`exit` or Ctrl-D quits)" : "^C"]);
     this.lines.write(null, { ctrl: true, name: "e" });
     this.lines.write(null, { ctrl: true, name: "u" });
     this.prompt();
   }
 
   private take(line: string): void {
-    const call = this.callOf(line);
-    if (call === "exit" || call === "quit") {
-      this.lines.close();
+    if (this.hasExited) return;
+    if (this.waiting !== null) {
+      this.waiting.push(line);
       return;
     }
-    if (call !== null) for (const answer of this.answer(call)) this.output.write(`${answer}\n`);
+    const isEnter = line.trim() === "" && this.begun === "" && !this.isSkipping;
+    const call = this.callOf(line);
+    if (call === "exit" || call === "quit") {
+      this.hasExited = true;
+      this.lines.close();
+    } else {
+      const answer = call !== null ? this.answer(call) : isEnter ? this.session.enter?.() : [];
+      if (answer instanceof Promise) this.lend(answer).catch(this.ended.reject);
+      else print(answer ?? []);
+    }
+    this.prompt();
+  }
+
+  /** Leaves the terminal to a command, as a shell does. */
+  private async lend(answer: Promise<readonly string[]>): Promise<void> {
+    this.waiting = [];
+    this.lines.pause();
+    process.stdin.setRawMode(false);
+    print(await answer);
+    // If the output did not end its line, this wraps, so that the prompt does not erase it.
+    process.stdout.write(`${" ".repeat(process.stdout.columns)}\r`);
+    const typed = this.waiting;
+    this.waiting = null;
+    if (!this.isClosed) process.stdin.setRawMode(true);
+    for (const line of typed) this.take(line);
     this.prompt();
   }
 
   /** The complete call that this line ends; null if it continues or the line is not a call. */
   private callOf(line: string): string | null {
-    const typed = line.trim();
+    const typed = withoutComment(line).trim();
     if (typed === ANSWER_MARK) this.isSkipping = true;
-    else if (typed === "") this.isSkipping = false;
-    if (this.isSkipping || typed === "" || isComment(typed)) return null;
+    else if (line.trim() === "") this.isSkipping = false;
+    if (this.isSkipping || typed === "") return null;
     const text = `${this.begun}${typed}`;
     this.begun = goesOn(text) ? `${text.replace(/\\$/, "")} ` : "";
     return this.begun === "" ? text : null;
   }
 
-  private answer(text: string): readonly string[] {
+  private answer(text: string): ReturnType<Dialogue["answer"]> {
     try {
-      const line = parseLine(text);
-      return line.kind === "comment" ? [] : this.session.answer(line.calls);
+      return this.session.answer(parseCalls(text));
     } catch (error) {
-      if (error instanceof EngineError) return [errorLine(error.code, error.message)];
-      throw error;
+      if (!(error instanceof EngineError)) throw error;
+      return [errorLine(error.code, error.message.replace(/^line 1: /, ""))];
     }
   }
 }
 
+function print(lines: readonly string[]): void {
+  for (const line of lines) process.stdout.write(`${line}\n`);
+}
+
+/** Verbs whose argument is a file. */
+const FILE_VERBS = ["save", "load"];
+
 /** Completes the last word of the verb that is being typed. */
-function complete(session: Session, typed: string): [string[], string] {
+function complete(session: Dialogue, typed: string): [string[], string] {
   const call = typed.slice(typed.lastIndexOf(";") + 1).trimStart();
   const words = call.split(/\s+/);
   const word = words.at(-1) ?? "";
-  return [session.completions(words).map((each) => (/[=(]$/.test(each) ? each : `${each} `)), word];
+  const isFile = words.length === 2 && FILE_VERBS.includes(words[0] ?? "");
+  const found = isFile ? pathsLike(word) : session.completions(words);
+  return [found.map((each) => (/[=(/]$/.test(each) ? each : `${each} `)), word];
+}
+
+/** Files and directories whose path begins like this. Names that need quotes are left out. */
+function pathsLike(typed: string): string[] {
+  const folder = typed.slice(0, typed.lastIndexOf("/") + 1);
+  try {
+    return readdirSync(folder || ".", { withFileTypes: true })
+      .map((entry) => `${folder}${entry.name}${entry.isDirectory() ? "/" : ""}`)
+      .filter((path) => path.startsWith(typed) && !/[\s\p{Cc}"'\\]/u.test(path))
+      .sort();
+  } catch {
+    return []; // no such directory
+  }
 }

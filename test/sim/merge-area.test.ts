@@ -5,7 +5,7 @@ import { logArea, mergeArea } from "../../src/engine/sim/merge/area.ts";
 import { runMergeSeed } from "../../src/engine/sim/merge/seed.ts";
 import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
 import { runScript, Story } from "../../src/engine/sim/story/script.ts";
-import { worldLineOf } from "../../src/repl/fixtures.ts";
+import { readFixture } from "../../src/repl/fixtures.ts";
 
 const WORLD = "world merge storage=a,b primary=p secondaries=s1,s2,s3 frontends=f quorum=2 seed=7";
 /** Answers to each line, on one world. */
@@ -118,7 +118,7 @@ describe("worlds", () => {
   test.each(["merge-lone", "merge-three", "merge-wide"])(
     "the fixture %s is a cluster that merges",
     async (fixture) => {
-      const line = await worldLineOf(fixture);
+      const line = (await readFixture(fixture, areas)).worldLine;
       const storage = /storage="?([a-z0-9]+)/.exec(line)?.[1] ?? "";
       const { story, answers } = tell(
         line,

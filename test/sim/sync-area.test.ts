@@ -10,7 +10,7 @@ import { Story } from "../../src/engine/sim/story/script.ts";
 import { syncArea } from "../../src/engine/sim/sync/area.ts";
 import { runSyncSeed } from "../../src/engine/sim/sync/seed.ts";
 import { Stepper } from "../../src/engine/sim/world/stepper.ts";
-import { worldLineOf } from "../../src/repl/fixtures.ts";
+import { readFixture } from "../../src/repl/fixtures.ts";
 
 const root = join(import.meta.dir, "../..");
 const WORLD = "world sync nodes=3 spares=1 seed=7";
@@ -67,7 +67,7 @@ describe("verbs", () => {
       "a b c up at 36, leader a",
     ],
   ])("the fixture %s: %s", async (fixture, line, answer) => {
-    expect(last(await worldLineOf(fixture), line).at(-1)).toBe(answer);
+    expect(last((await readFixture(fixture, areas)).worldLine, line).at(-1)).toBe(answer);
   });
 
   test("one node alone is a majority of itself", () => {

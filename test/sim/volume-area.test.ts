@@ -6,7 +6,7 @@ import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
 import { Story } from "../../src/engine/sim/story/script.ts";
 import { volumeArea } from "../../src/engine/sim/volume/area.ts";
 import { runVolumeSeed } from "../../src/engine/sim/volume/seed.ts";
-import { worldLineOf } from "../../src/repl/fixtures.ts";
+import { readFixture } from "../../src/repl/fixtures.ts";
 
 /** Leaves 1.1 in the window, held on its way to b. */
 const WORLD = "world volume; write v; hold 1.1 on b; run 10ms";
@@ -80,7 +80,7 @@ describe("verbs", () => {
   });
 
   test("the fixture volume-three has a volume with three clean mirrors", async () => {
-    expect(storyAfter(await worldLineOf("volume-three"))("status")).toEqual([
+    expect(storyAfter((await readFixture("volume-three", areas)).worldLine)("status")).toEqual([
       "a b c up",
       "v: ok, epoch 1, owner a, write quorum 2, answer window, 0 in the window",
       "  a: clean, prefix 0.0",

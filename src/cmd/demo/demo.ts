@@ -89,7 +89,9 @@ export const demo = command({
       process.stdout.isTTY !== true
     )
       return;
-    ctx.note("\nNow the same protocol by hand, on a simulated cluster. Try: round adds=n1:20");
+    ctx.note(
+      "\nNow the same protocol by hand, on a simulated cluster. For guided tours, run `cairn tour`.",
+    );
     signal.addEventListener("abort", () => process.stdin.destroy(), { once: true });
     await repl.run({ ...ctx, options: {}, args: { fixture: "merge-three" } });
   },

@@ -17,7 +17,7 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
         name: "fixture",
         optional: true,
         means:
-          "a built-in cluster (merge-lone, merge-three, merge-wide, paxos-three, sync-behind, table-four, volume-three), a fixture file, or a scenario to play and continue; without one, start with `world`",
+          "a built-in cluster (merge-lone, merge-three, merge-wide, paxos-three, sync-behind, table-four, volume-three), a fixture file, or a scenario to play and continue; without one, the REPL offers these",
       },
     ],
     options: [
@@ -32,24 +32,25 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
     examples: ["cairn repl merge-three", "cairn repl < story.txt | diff story.txt -"],
     async run(ctx) {
       const { simulatedSession } = await import("../../repl/session.ts");
-      const { worldLineOf } = await import("../../repl/fixtures.ts");
+      const { builtInFixtures, readFixture } = await import("../../repl/fixtures.ts");
+      const { isOnTerminal, repl: lineLoop } = await import("../../repl/repl.ts");
       const { loadLineOf, replHost } = await import("../../repl/host.ts");
       const host = replHost(ctx.options.timeout, () => ctx.exitWith(errorTable.TIMEOUT.exit));
+      const areas = await load();
       const given = ctx.args.fixture;
-      const worldLine =
-        loadLineOf(given) ?? (given === undefined ? null : await worldLineOf(given));
-      const { session, greeting } = simulatedSession(await load(), worldLine, host);
-      if (process.stdin.isTTY === true && process.stdout.isTTY === true) {
-        const { repl: lineLoop } = await import("../../repl/repl.ts");
-        const { historyFile } = await import("../../repl/history.ts");
-        const banner = ["`help` lists the verbs, Tab completes, `exit` or Ctrl-D quits."];
-        await lineLoop({
-          session,
-          input: process.stdin,
-          output: process.stdout,
-          greeting: [...banner, ...greeting],
-          historyFile: historyFile(process.env),
-        });
+      const loadLine = loadLineOf(given);
+      const fixture =
+        given === undefined || loadLine !== null ? null : await readFixture(given, areas);
+      const { session, greeting } = simulatedSession(areas, fixture?.worldLine ?? loadLine, host);
+      if (isOnTerminal()) {
+        const { menuLines, suggestionLines, withFixtures } = await import("../../repl/menu.ts");
+        const fixtures = builtInFixtures(areas);
+        await lineLoop(withFixtures(session, fixtures), [
+          "`help` lists the verbs, Tab completes, `exit` or Ctrl-D quits.",
+          ...greeting,
+          ...(given === undefined ? menuLines(fixtures) : []),
+          ...(fixture === null ? [] : suggestionLines(fixture)),
+        ]);
         return;
       }
       const { answerPipe } = await import("../../repl/pipe.ts");

@@ -43,7 +43,10 @@ const makeWorld =
     const [primary, ...others] = words.nodes("primary", absent.primary);
     const secondaries = words.nodes("secondaries", absent.secondaries).sort();
     const frontends = words.nodes("frontends", absent.frontends).sort();
-    const backupquorum = words.count("quorum", Math.min(1, secondaries.length));
+    const backupquorum = words.count(
+      words.has("backupquorum") ? "backupquorum" : "quorum",
+      Math.min(1, secondaries.length),
+    );
     const storagequorum = words.count("storagequorum", Math.min(2, storages.length));
     const size = words.count("size", 0);
     const seed = words.count("seed", 1);

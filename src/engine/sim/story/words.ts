@@ -112,6 +112,14 @@ export class Words {
     return Number(value);
   }
 
+  /** `name=` as a duration such as `1.5s`, or as a count of milliseconds. */
+  ms(name: string, absent: number): number {
+    const value = this.keyed.get(name) ?? "";
+    if (!/[a-z]$/.test(value) || !DURATION.test(value)) return this.count(name, absent);
+    this.keyed.delete(name);
+    return this.asMs(value);
+  }
+
   /** One of a few words. */
   oneOf<const T extends readonly string[]>(name: string, words: T, absent: T[number]): T[number] {
     const value = this.key(name) ?? absent;
@@ -123,7 +131,10 @@ export class Words {
   /** The next bare word if it is a duration: `50ms`, `1.5s`. A number alone is refused. */
   duration(): number | null {
     const text = this.next(DURATION);
-    if (text === null) return null;
+    return text === null ? null : this.asMs(text);
+  }
+
+  private asMs(text: string): number {
     const [, number = "", unit = ""] = DURATION.exec(text) ?? [];
     const unitMs = DURATION_UNITS_MS[unit];
     if (unitMs === undefined)

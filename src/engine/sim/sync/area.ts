@@ -33,8 +33,8 @@ function makeWorld(words: Words): PaxosScene {
   const seed = words.count("seed", 1);
   const last = words.count("last", 1);
   const keepCount = words.count("keep", 500);
-  const trimWaitMs = words.count("trim-wait", 60_000);
-  const collectMs = words.count("collect-wait", PAXOS_TIMING.collectMs);
+  const trimWaitMs = words.ms("trim-wait", 60_000);
+  const collectMs = words.ms("collect-wait", PAXOS_TIMING.collectMs);
   if (nodeCount < 1 || nodeCount > NODES_MAX)
     throw words.refuse(`nodes is ${nodeCount}, expected 1 to ${NODES_MAX}`);
   if (last < 1 || last > LAST_MAX) throw words.refuse(`last is ${last}, expected 1 to ${LAST_MAX}`);

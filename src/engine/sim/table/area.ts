@@ -33,7 +33,7 @@ function makeWorld(words: Words): TableScene {
     settings: {
       blockBytes: BLOCK_BYTES,
       gateway: words.oneOf("gateway", ["all", "slaves-only"], "all"),
-      goneAfterMs: words.count("gone-after", DEFAULT_SETTINGS.goneAfterMs),
+      goneAfterMs: words.ms("gone-after", DEFAULT_SETTINGS.goneAfterMs),
     },
   });
   scene.cluster.begin();
