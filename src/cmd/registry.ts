@@ -2,7 +2,6 @@
  * The list of all commands, in the order that help shows them. Each command group's file exports
  * its specs; adding a group takes one import and one line here.
  */
-
 import { benchCommands } from "./bench/bench.ts";
 import { completeCommand } from "./cli/complete.ts";
 import { completion } from "./cli/completion.ts";
@@ -20,8 +19,10 @@ import { nodeCommands } from "./node/node.ts";
 import { up } from "./node/up.ts";
 import { s3Commands } from "./s3/s3.ts";
 import { simGrid } from "./sim/grid.ts";
+import { withLive } from "./sim/live.ts";
 import { repl } from "./sim/repl.ts";
 import { simRun } from "./sim/sim.ts";
+import { tour } from "./sim/tour.ts";
 import { status } from "./status/status.ts";
 import { storeCommands } from "./store/store.ts";
 import { suggest } from "./suggestions.ts";
@@ -33,6 +34,7 @@ export const registry: readonly CommandSpec[] = [
   up,
   demo,
   status,
+  tour,
   ...nodeCommands,
   ...mergeCommands,
   mergeStatus,
@@ -45,7 +47,7 @@ export const registry: readonly CommandSpec[] = [
   ...storeCommands,
   ...volumeCommands,
   configShow,
-  repl,
+  withLive(repl, () => registry),
   simRun,
   simGrid,
   ...benchCommands,

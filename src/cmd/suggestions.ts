@@ -22,6 +22,13 @@ export async function suggest(slot: Slot, cluster: string | undefined): Promise<
   if (command === "completion" && name === "shell") return offer(SHELLS, "shell", false);
   if (command === "repl" && name === "fixture")
     return offer((await import("../repl/fixtures.ts")).fixtureNames, "fixture", true);
+  if (command === "tour" && name === "name") {
+    const tours = (await import("../repl/tours.ts")).allTours();
+    return {
+      candidates: tours.map((tour) => ({ value: tour.name, means: tour.title })),
+      files: false,
+    };
+  }
   if (command === "node add") return null; // it takes a new name
   if (NODE_SLOTS.includes(name) || (!isOption && NODE_COMMANDS.includes(command)))
     return offer(await nodeNames(cluster), "node", true);

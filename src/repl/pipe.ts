@@ -5,8 +5,7 @@
  * one with an open quote, ends the run with PARSE after all earlier lines have been answered.
  */
 import { SCENARIO_LIMIT, tooLarge } from "../engine/node/os/read-whole.ts";
-import { printStanza, type Stanza, StanzaReader } from "../engine/sim/story/grammar.ts";
-import type { Session } from "./session.ts";
+import { type Call, printStanza, type Stanza, StanzaReader } from "../engine/sim/story/grammar.ts";
 
 export type Answered = Stanza & {
   readonly text: string;
@@ -17,13 +16,13 @@ export type Answered = Stanza & {
 /** Stanzas with their answers, and the text of each as it is printed. */
 export async function* answerPipe(
   input: AsyncIterable<Uint8Array>,
-  session: Session,
+  session: { answer(calls: readonly Call[]): readonly string[] | Promise<readonly string[]> },
 ): AsyncIterable<Answered> {
   const reader = new StanzaReader();
   let isFirst = true;
-  const answered = (stanza: Stanza): Answered => {
+  const answered = async (stanza: Stanza): Promise<Answered> => {
     const calls = stanza.lines.flatMap((line) => (line.kind === "verbs" ? line.calls : []));
-    const told = { ...stanza, answer: session.answer(calls) };
+    const told = { ...stanza, answer: await session.answer(calls) };
     const text = `${isFirst ? "" : "\n"}${printStanza(told)}`;
     isFirst = false;
     return {

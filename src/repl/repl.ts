@@ -6,6 +6,7 @@
 import { readdirSync } from "node:fs";
 import { createInterface, type Interface } from "node:readline";
 import { EngineError } from "../engine/base/errors.ts";
+import { escapeText } from "../engine/base/text.ts";
 import {
   ANSWER_MARK,
   type Call,
@@ -16,22 +17,28 @@ import {
 import { errorLine } from "../engine/sim/story/verbs.ts";
 import { HISTORY_COUNT_MAX, historyFile, readHistory, writeHistory } from "./history.ts";
 
+/** A line of output. Its text is escaped, so it cannot style itself. */
+export type Line = string | { readonly bold: string };
+
+/** It runs with the terminal out of raw mode, and prints its own output. */
+type Job = () => Promise<void>;
+
 /** What the prompt talks to: a simulated session, a tour or a running cluster. */
 export type Dialogue = {
   /** The name shown in the prompt. */
   readonly name: string;
-  /** While a promise is pending, the terminal is out of raw mode and free for a command to use. */
-  answer(calls: readonly Call[]): readonly string[] | Promise<readonly string[]>;
+  /** The lines to print, or a job that needs the terminal for itself. */
+  answer(calls: readonly Call[]): readonly Line[] | Job;
   completions(words: readonly string[]): readonly string[];
   /** The answer to an empty line. */
-  enter?(): readonly string[];
+  enter?(): readonly Line[];
 };
 
 export const isOnTerminal = (): boolean =>
   process.stdin.isTTY === true && process.stdout.isTTY === true;
 
 /** Talks on the process's terminal, and resolves when the input ends. */
-export async function repl(session: Dialogue, greeting: readonly string[]): Promise<void> {
+export async function repl(session: Dialogue, greeting: readonly Line[]): Promise<void> {
   const { stdin: input, stdout: output } = process;
   const file = historyFile(process.env);
   const history = await readHistory(file);
@@ -48,7 +55,7 @@ export async function repl(session: Dialogue, greeting: readonly string[]): Prom
   lines.on("history", (all: string[]) => {
     remembered = [...all];
   });
-  for (const line of greeting) output.write(`${line}\n`);
+  print(greeting);
   await new LineLoop(lines, session).done;
   await writeHistory(file, remembered);
 }
@@ -119,18 +126,18 @@ class LineLoop {
       this.lines.close();
     } else {
       const answer = call !== null ? this.answer(call) : isEnter ? this.session.enter?.() : [];
-      if (answer instanceof Promise) this.lend(answer).catch(this.ended.reject);
+      if (typeof answer === "function") this.lend(answer).catch(this.ended.reject);
       else print(answer ?? []);
     }
     this.prompt();
   }
 
   /** Leaves the terminal to a command, as a shell does. */
-  private async lend(answer: Promise<readonly string[]>): Promise<void> {
+  private async lend(job: Job): Promise<void> {
     this.waiting = [];
     this.lines.pause();
     process.stdin.setRawMode(false);
-    print(await answer);
+    await job();
     // If the output did not end its line, this wraps, so that the prompt does not erase it.
     process.stdout.write(`${" ".repeat(process.stdout.columns)}\r`);
     const typed = this.waiting;
@@ -161,8 +168,13 @@ class LineLoop {
   }
 }
 
-function print(lines: readonly string[]): void {
-  for (const line of lines) process.stdout.write(`${line}\n`);
+export function print(lines: readonly Line[]): void {
+  const isStyled = !process.env["NO_COLOR"] && process.env["TERM"] !== "dumb";
+  for (const line of lines) {
+    const text = escapeText(typeof line === "string" ? line : line.bold);
+    const isBold = isStyled && typeof line !== "string";
+    process.stdout.write(isBold ? `\u001b[1m${text}\u001b[0m\n` : `${text}\n`);
+  }
 }
 
 /** Verbs whose argument is a file. */
@@ -179,7 +191,7 @@ function complete(session: Dialogue, typed: string): [string[], string] {
 }
 
 /** Files and directories whose path begins like this. Names that need quotes are left out. */
-function pathsLike(typed: string): string[] {
+export function pathsLike(typed: string): string[] {
   const folder = typed.slice(0, typed.lastIndexOf("/") + 1);
   try {
     return readdirSync(folder || ".", { withFileTypes: true })

@@ -35,6 +35,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     store: "A node's databases",
   },
   "Simulate and measure": {
+    tour: "Guided tours of the protocols: start here",
     repl: "Step a simulated cluster by hand",
     sim: "Scenarios and random runs",
     bench: "Benchmarks",

@@ -1,0 +1,148 @@
+/**
+ * `cairn repl --live`: the REPL's prompt on a running cluster. As in a shell, each command runs as
+ * a process of its own. So Ctrl-C really ends it, and it can ask for confirmation or read stdin.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { readStream, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
+import { selfCommand, selfEnvironment } from "../../engine/node/os/self.ts";
+import type { LiveCommands, LiveOutcome } from "../../repl/live.ts";
+import { complete } from "../cli/complete.ts";
+import { helpText } from "../cli/help.ts";
+import { parseWords } from "../cli/parse.ts";
+import type { AnyContext, CommandSpec } from "../cli/spec.ts";
+import { askNodes, mustHaveAnswered, resolveCluster } from "../client/cluster.ts";
+
+/** The commands, and groups of commands, that the prompt offers. */
+const OFFERED =
+  /^(status|doctor|explain|node status|(kv|log|merge|volume|s3|paxos|sync|store) .*)$/;
+/** Commands that run until they are interrupted. So does any with --follow or --watch. */
+const ENDLESS = ["sync trace", "kv watch"];
+const CONNECT_MS = 10_000;
+const OUTPUT_LIMIT = { ...SCENARIO_LIMIT, of: "a command's output in a piped REPL" };
+
+/** Adds --live to the REPL's command. The registry is passed in: this command is part of it. */
+export const withLive = (repl: CommandSpec, specs: () => readonly CommandSpec[]): CommandSpec => ({
+  ...repl,
+  options: [
+    {
+      name: "live",
+      form: "flag",
+      means: "work on a running cluster instead: status, the client commands and trace",
+    },
+    ...repl.options,
+  ],
+  errors: [...repl.errors, "UNAVAILABLE"],
+  examples: [...repl.examples, "cairn repl --live"],
+  run: (ctx) => (ctx.options["live"] === true ? runLive(ctx, specs()) : repl.run(ctx)),
+});
+
+async function runLive(ctx: AnyContext, registry: readonly CommandSpec[]): Promise<void> {
+  if (ctx.args["fixture"] !== undefined)
+    throw new EngineError("USAGE", "repl --live takes no fixture; name a cluster with --cluster");
+  const { LiveSession } = await import("../../repl/live.ts");
+  const { isOnTerminal, pathsLike, print, repl } = await import("../../repl/repl.ts");
+  const cluster = await resolveCluster(ctx.cluster);
+  const answers = await askNodes(cluster, "/status", ctx.timeoutMs || CONNECT_MS, ctx.note);
+  mustHaveAnswered(answers);
+  const nodes = cluster.nodes.map(({ id }) => id);
+  const specs = registry.filter(({ name, hidden }) => hidden !== true && OFFERED.test(name));
+  // The cluster is fixed now, so that a later `cairn up` does not redirect the prompt.
+  const target = { ctx, specs, cluster: ctx.cluster ?? cluster.name, isOnTerminal: isOnTerminal() };
+  const commands: LiveCommands = {
+    names: specs.map(({ name }) => name),
+    nodes: [
+      ...new Set([...answers.flatMap(({ node, error }) => (error ? [] : [node.id])), ...nodes]),
+    ],
+    help: (topic) => helpText(topic, specs).replaceAll(/(?<=^ +|: )cairn /gm, ""),
+    completions(words) {
+      const typed = words.at(-1) ?? "";
+      const { candidates, slot } = complete(words, specs);
+      if (slot?.name === "node") return nodes.filter((id) => id.startsWith(typed));
+      return slot?.name === "file" ? pathsLike(typed) : candidates.map(({ value }) => value);
+    },
+    run: (words) => runCommand(target, words),
+  };
+  const session = new LiveSession(commands);
+  if (target.isOnTerminal) {
+    // Ctrl-C reaches this process too, and is meant for the command alone.
+    const handlers = process.listeners("SIGINT");
+    process.on("SIGINT", () => {});
+    for (const handler of handlers) process.off("SIGINT", handler);
+    await repl(
+      {
+        name: session.name,
+        answer: (calls) => () => session.play(calls, print),
+        completions: (words) => session.completions(words),
+      },
+      [
+        `Live cluster ${cluster.name}: commands here change real data.`,
+        "`help` lists the commands, Tab completes, Ctrl-C stops a command, Ctrl-D quits.",
+        "Try: status; kv put motd hello; trace",
+      ],
+    );
+    return;
+  }
+  const { answerPipe } = await import("../../repl/pipe.ts");
+  for await (const { lines, answer, text } of answerPipe(process.stdin, session)) {
+    ctx.exitWith(session.status);
+    await ctx.answer({ lines: lines.map((line) => line.text), answer }, text);
+  }
+}
+
+type Target = {
+  readonly ctx: AnyContext;
+  readonly specs: readonly CommandSpec[];
+  readonly cluster: string;
+  readonly isOnTerminal: boolean;
+};
+
+async function runCommand(target: Target, typed: readonly string[]): Promise<LiveOutcome> {
+  const { ctx, specs, cluster, isOnTerminal } = target;
+  const hasTimeout = typed.some((word) => /^--timeout(=|$)/.test(word));
+  const words = [
+    ...(ctx.yes ? ["--yes"] : []),
+    ...(ctx.timeoutMs > 0 && !hasTimeout ? [`--timeout=${ctx.timeoutMs}ms`] : []),
+    ...typed,
+  ];
+  const call = parseWords(words, specs);
+  if (!isOnTerminal && call.kind === "run" && [call.args["file"]].flat().includes("-"))
+    throw new EngineError("USAGE", `${call.spec.name}: stdin holds the commands, so name a file`);
+  const output = isOnTerminal ? "inherit" : "pipe";
+  const child = Bun.spawn(selfCommand(...words), {
+    env: { ...selfEnvironment(), CAIRN_CLUSTER: cluster },
+    stdio: [isOnTerminal ? "inherit" : "ignore", output, output],
+  });
+  const stop = (): void => child.kill("SIGTERM");
+  process.once("exit", stop);
+  // In a pipe nobody presses Ctrl-C, so the timeout ends an endless command.
+  let hasExpired = false;
+  const expire = (): void => {
+    hasExpired = true;
+    stop();
+  };
+  const isEndless =
+    call.kind === "run" &&
+    (ENDLESS.includes(call.spec.name) ||
+      call.options["follow"] === true ||
+      call.options["watch"] === true);
+  const timer =
+    isEndless && !isOnTerminal
+      ? setTimeout(expire, Number(call.options["timeout"]) || CONNECT_MS)
+      : undefined;
+  try {
+    const [result, notes] = await Promise.all([linesOf(child.stdout), linesOf(child.stderr)]);
+    const status = await child.exited;
+    if (status === 0 || hasExpired) return { lines: [...notes, ...result], status: 0 };
+    return { lines: [...result, ...notes], status };
+  } finally {
+    clearTimeout(timer);
+    process.off("exit", stop);
+    stop();
+  }
+}
+
+async function linesOf(stream: ReadableStream<Uint8Array> | undefined): Promise<string[]> {
+  if (stream === undefined) return [];
+  const text = new TextDecoder().decode(await readStream(stream, "the output", OUTPUT_LIMIT));
+  return text === "" ? [] : text.replace(/\n$/, "").split("\n");
+}

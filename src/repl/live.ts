@@ -1,0 +1,152 @@
+/**
+ * The REPL on a running cluster. A line is one of the program's own commands, which the caller
+ * passes in. Verbs of the simulator are recognised only to say that they need a simulated world.
+ */
+import { EngineError, errorTable } from "../engine/base/errors.ts";
+import { nearest } from "../engine/base/nearest.ts";
+import { areas } from "../engine/sim/areas.ts";
+import { answerLine, type Call } from "../engine/sim/story/grammar.ts";
+import { listLines } from "../engine/sim/story/help.ts";
+import { Story } from "../engine/sim/story/script.ts";
+import { errorLine } from "../engine/sim/story/verbs.ts";
+
+export type LiveOutcome = {
+  /** The command's output, unless it went straight to the terminal. */
+  readonly lines: readonly string[];
+  readonly status: number;
+};
+
+/** The commands that a live session offers. */
+export type LiveCommands = {
+  /** One word or more: `status`, `kv put`. */
+  readonly names: readonly string[];
+  readonly nodes: readonly string[];
+  /** The help of a command, or of a group of them. */
+  help(topic: string): string;
+  completions(words: readonly string[]): readonly string[];
+  /** Throws an EngineError if the words are not a valid command. */
+  run(words: readonly string[]): Promise<LiveOutcome>;
+};
+
+/** The exit status of a command that Ctrl-C ended. */
+const INTERRUPTED = 130;
+const TRACE_COMMAND = ["sync", "trace"];
+const OWN_HELP: Readonly<Record<string, string>> = {
+  trace:
+    "`trace [NODE]` follows the Paxos and sync messages and events of a node, by default the\nfirst, until Ctrl-C. It takes the options of `sync trace`, such as --limit 20.",
+  help: "`help` lists the commands, and `help COMMAND` gives a command's arguments.",
+  exit: "`exit`, `quit` and Ctrl-D leave the REPL. The cluster keeps running.",
+};
+
+export class LiveSession {
+  readonly name = "live";
+  /** The exit status of the last command that failed, or 0. */
+  status = 0;
+  private readonly commands: LiveCommands;
+  /** The first words of the commands. */
+  private readonly groups: readonly string[];
+
+  constructor(commands: LiveCommands) {
+    this.commands = commands;
+    this.groups = [...new Set(commands.names.map(firstWord))];
+  }
+
+  /** Runs the calls in order, and hands over the output of each. Ctrl-C skips the rest. */
+  async play(calls: readonly Call[], show: (lines: readonly string[]) => void): Promise<void> {
+    for (const call of calls) {
+      const words = call.map(({ key, value }) => (key === null ? value : `${key}=${value}`));
+      const { lines, status } = await this.run(words).catch(failure);
+      show(lines);
+      if (status !== 0) this.status = status;
+      if (status === INTERRUPTED) return;
+    }
+  }
+
+  /** The output of all the calls, for a transcript. */
+  async answer(calls: readonly Call[]): Promise<string[]> {
+    const parts: (readonly string[])[] = [];
+    await this.play(calls, (lines) => parts.push(lines));
+    return parts.flat().map(answerLine);
+  }
+
+  completions(words: readonly string[]): readonly string[] {
+    const [first, ...rest] = words;
+    const typed = words.at(-1) ?? "";
+    if (words.length <= 1 || (first === "help" && words.length === 2))
+      return [...this.groups, ...Object.keys(OWN_HELP)]
+        .filter((word) => word.startsWith(typed))
+        .sort();
+    return this.commands.completions(first === "trace" ? [...TRACE_COMMAND, ...rest] : words);
+  }
+
+  private async run(typed: readonly string[]): Promise<LiveOutcome> {
+    // A line from the manual works as it stands.
+    const words = typed[0] === "cairn" ? typed.slice(1) : typed;
+    const [first = "help", ...rest] = words;
+    if (first === "help") return { lines: this.help(rest), status: 0 };
+    if (first === "trace") return this.commands.run(this.traceWords(rest));
+    const isCommand = this.commands.names.some((name) => startsWith(words, name));
+    if (!isCommand) this.mustBeGroup(words);
+    return this.commands.run(words);
+  }
+
+  /** `trace on` is how a simulated world spells it. */
+  private traceWords(given: readonly string[]): string[] {
+    if (given[0] === "off")
+      throw new EngineError("USAGE", "trace off: a live trace runs in the foreground until Ctrl-C");
+    const words = given[0] === "on" ? given.slice(1) : given;
+    const node = words[0]?.startsWith("-") === false ? [] : this.commands.nodes.slice(0, 1);
+    return [...TRACE_COMMAND, ...node, "--all", ...words];
+  }
+
+  /** Refuses a verb of the simulator, and a first word that no command has. */
+  private mustBeGroup(words: readonly string[]): void {
+    const [first = ""] = words;
+    const verbs = [...new Story(areas).verbs(), ...areas.flatMap((area) => area.verbs)];
+    const simulated = verbs.find(({ name }) => startsWith(words, name));
+    if (simulated !== undefined)
+      throw new EngineError(
+        "USAGE",
+        `${simulated.name} needs a simulated world, and this cluster is live: run \`cairn repl\` without --live`,
+      );
+    if (this.groups.includes(first)) return;
+    const guess = nearest(first, [...this.groups, ...Object.keys(OWN_HELP)]);
+    const advice = guess === null ? ": `help` lists the commands" : `; did you mean \`${guess}\`?`;
+    throw new EngineError("USAGE", `unknown command ${first}${advice}`);
+  }
+
+  private help(words: readonly string[]): string[] {
+    const [first] = words;
+    if (first === undefined) return this.overview();
+    if (Object.hasOwn(OWN_HELP, first)) return OWN_HELP[first]?.split("\n") ?? [];
+    if (!this.groups.includes(first)) this.mustBeGroup(words);
+    return this.commands.help(words.join(" ")).split("\n");
+  }
+
+  private overview(): string[] {
+    const { names } = this.commands;
+    const single = names.filter((name) => !name.includes(" "));
+    const groups = Map.groupBy(
+      names.filter((name) => name.includes(" ")),
+      firstWord,
+    );
+    return [
+      ...listLines("cluster", [...single, "trace"]),
+      ...[...groups].flatMap(([group, members]) =>
+        listLines(`${group} …`, [...new Set(members.map((name) => name.split(" ")[1] ?? ""))]),
+      ),
+      "These are cairn's own commands, with the same options: try `help kv put`.",
+      "Stepping, faults and undo need a simulated world: `cairn repl` without --live.",
+    ];
+  }
+}
+
+function failure(error: unknown): LiveOutcome {
+  if (!(error instanceof EngineError)) throw error;
+  return { lines: [errorLine(error.code, error.message)], status: errorTable[error.code].exit };
+}
+
+const firstWord = (name: string): string => name.replace(/ .*/, "");
+
+const startsWith = (words: readonly string[], name: string): boolean =>
+  name.split(" ").every((word, at) => words[at] === word);

@@ -1,0 +1,71 @@
+/**
+ * The guided tours that are compiled into the binary. A tour is a scenario: its first comment is
+ * the title, the comments of each stanza explain that step, and a last stanza without verbs sums up.
+ */
+import leaderDies from "../../fixtures/tours/leader-dies.txt";
+import merge from "../../fixtures/tours/merge.txt";
+import paxosWrite from "../../fixtures/tours/paxos-write.txt";
+import s3MasterDies from "../../fixtures/tours/s3-master-dies.txt";
+import slowSecondary from "../../fixtures/tours/slow-secondary.txt";
+import staleMirror from "../../fixtures/tours/stale-mirror.txt";
+import storeSync from "../../fixtures/tours/store-sync.txt";
+import volumeResend from "../../fixtures/tours/volume-resend.txt";
+import { EngineError } from "../engine/base/errors.ts";
+import { nearest } from "../engine/base/nearest.ts";
+import { type Call, parseStory } from "../engine/sim/story/grammar.ts";
+
+export type TourStep = {
+  readonly explanation: readonly string[];
+  /** The lines of verbs, as a user would type them. */
+  readonly commands: readonly string[];
+  readonly calls: readonly Call[];
+};
+
+export type Tour = {
+  readonly name: string;
+  readonly title: string;
+  readonly steps: readonly TourStep[];
+  readonly ending: readonly string[];
+  /** The whole scenario. */
+  readonly text: string;
+};
+
+/** In the order in which to take them. */
+const TEXTS: Readonly<Record<string, string>> = {
+  "paxos-write": paxosWrite,
+  "leader-dies": leaderDies,
+  "store-sync": storeSync,
+  merge,
+  "slow-secondary": slowSecondary,
+  "volume-resend": volumeResend,
+  "stale-mirror": staleMirror,
+  "s3-master-dies": s3MasterDies,
+};
+
+export const allTours = (): Tour[] =>
+  Object.entries(TEXTS).map(([name, text]) => tourOf(name, text));
+
+/** Throws NOT_FOUND. */
+export function tourNamed(wanted: string): Tour {
+  const found = allTours().find(({ name }) => name === wanted);
+  if (found !== undefined) return found;
+  const names = Object.keys(TEXTS);
+  const guess = nearest(wanted, names);
+  const advice =
+    guess === null ? `the tours are ${names.join(", ")}` : `did you mean \`cairn tour ${guess}\`?`;
+  throw new EngineError("NOT_FOUND", `unknown tour ${JSON.stringify(wanted)}; ${advice}`);
+}
+
+function tourOf(name: string, text: string): Tour {
+  const [heading = "", , ...body] = text.split("\n");
+  const stanzas = parseStory(body.join("\n")).map(({ lines }): TourStep => {
+    const verbs = lines.filter((line) => line.kind === "verbs");
+    return {
+      explanation: lines.flatMap((line) => (line.kind === "comment" ? [line.text.slice(2)] : [])),
+      commands: verbs.map((line) => line.text),
+      calls: verbs.flatMap((line) => line.calls),
+    };
+  });
+  const ending = stanzas.pop()?.explanation ?? [];
+  return { name, title: heading.slice(2), steps: stanzas, ending, text };
+}

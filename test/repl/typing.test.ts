@@ -1,0 +1,118 @@
+/** What people type and save: the REPL accepts it, and help explains every word that Tab offers. */
+import { describe, expect, test } from "bun:test";
+import { areas } from "../../src/engine/sim/areas.ts";
+import { parseCalls, parseStory } from "../../src/engine/sim/story/grammar.ts";
+import { checkScript, Story } from "../../src/engine/sim/story/script.ts";
+
+/** The output of the last line. */
+function last(...lines: string[]): string[] {
+  const story = new Story(areas);
+  return (
+    parseStory(lines.join("\n\n"))
+      .map((stanza) => story.answerStanza(stanza))
+      .at(-1) ?? []
+  );
+}
+
+describe("input", () => {
+  test.each([
+    ["'two words'", "two words"],
+    [`'say "hi"; # \\'`, 'say "hi"; # \\'],
+    [`"it's"`, "it's"],
+    ["'it'\\''s'", "it's"],
+    ["it's", "it's"],
+    ["two\\ words", "two words"],
+    ["C:\\dir", "C:\\dir"],
+    ["a=b", "a=b"],
+    ["'at=b'", "at=b"],
+    ["a#b # a comment; that's all;", "a#b"],
+    ["#1", "#1"],
+  ])("kv put k %s stores %s", (typed, value) => {
+    expect(last("world sync", `kv put k ${typed}`, "kv get k")).toEqual([
+      `kv get k: ${value} of version 2, read at 2`,
+    ]);
+  });
+
+  test.each([
+    ["delay a -> b 1.5s", "a→b takes 1500ms"],
+    ["delay a ->b .25s", "a→b takes 250ms"],
+    ["hold paxos.begin a → *", "holding paxos.begin a→*"],
+    ["pause b; # and then\nresume b", "b: goes on"],
+    ["run 1.5", "error[PARSE]: run: 1.5 has no unit: 1.5ms, 1.5s, 1.5m or 1.5h"],
+    ["run 0.5ms", "error[PARSE]: run: 0.5ms is not a whole number of milliseconds"],
+    ["kv put k v att=b", "error[PARSE]: kv put: expected `kv put KEY VALUE"],
+    ["kv scan limt=3", "error[PARSE]: kv scan: expected `kv scan"],
+    ["stauts", "error[PARSE]: unknown verb stauts; did you mean `status`?"],
+    ["kv", "error[PARSE]: kv: expected one of put, get, delete, scan"],
+    ["flush v", "error[PARSE]: unknown verb flush in this world; `world off; world volume`"],
+  ])("%j: %s", (line, answer) => {
+    expect(last("world sync", line).at(-1)).toStartWith(answer);
+  });
+
+  test("an arrow among log entries is an entry", () => {
+    expect(last("world merge", "add a x -> y k=v")).toHaveLength(4);
+  });
+
+  const SCENARIO =
+    "# Title\nworld sync\n----\na b c up at 1, leader a\n\ncrash c\n----\nc: crashed\n";
+
+  test.each<[string, (text: string) => string]>([
+    ["CRLF", (text) => text.replaceAll("\n", "\r\n")],
+    ["CR", (text) => text.replaceAll("\n", "\r")],
+    ["a byte order mark", (text) => `\uFEFF${text}`],
+    ["no final newline", (text) => text.trimEnd()],
+    ["trailing blanks", (text) => text.replaceAll("\n", " \t\n")],
+    ["more empty lines", (text) => `\n${text.replaceAll("\n\n", "\n\n\n")}\n\n`],
+  ])("a scenario with %s passes, and fails if its output is wrong", (_, saved) => {
+    expect(checkScript("s", saved(SCENARIO), areas).differences).toEqual([]);
+    const wrong = saved(SCENARIO.replace("c: crashed", "b: crashed"));
+    expect(checkScript("s", wrong, areas).differences).toContain("  + c: crashed");
+  });
+});
+
+describe("help", () => {
+  test.each(["world off", ...areas.map(({ name }) => `world ${name}`)])(
+    "after `%s`, it explains every word that Tab offers, and lists every verb",
+    (line) => {
+      const story = new Story(areas);
+      story.answer(parseCalls(line));
+      const verbs = story.verbs().map(({ name }) => name.split(" "));
+      const typed = [[""], ["help", ""], ["run", "until="], ["crash", "at="], ["drop", "p"]];
+      const topics = [
+        ...[...typed, ...verbs.map((words) => [...words, ""])].flatMap((words) =>
+          story.completions(words),
+        ),
+        ...areas.flatMap(({ name }) => story.completions(["world", name, ""])),
+        ...story
+          .completions([""])
+          .flatMap((first) =>
+            story.completions(["help", first, ""]).map((second) => `${first} ${second}`),
+          ),
+      ];
+      expect(new Set(topics).size).toBeGreaterThan(80);
+      const unexplained = [...new Set(topics)].filter((topic) =>
+        /^(error\[|\.?$)/.test(story.answer(parseCalls(`help ${topic}`))[0] ?? ""),
+      );
+      expect(unexplained).toEqual([]);
+      const overview = story.answer(parseCalls("help"));
+      expect(overview.length).toBeLessThan(24);
+      const listed = overview.flatMap((each) => each.slice(10).split(/, ?/));
+      expect(story.verbs().filter(({ name }) => !listed.includes(name))).toEqual([]);
+    },
+  );
+
+  test.each(["world off", "world merge", "world table"])(
+    "after `%s`, `help merge` lists its steps",
+    (line) => {
+      const text = last(line, "help merge").join("\n");
+      expect(text).toContain("world merge [storage=a,b]");
+      expect(text).toContain("merge dist ");
+    },
+  );
+
+  test("a misspelt topic gets the nearest one", () => {
+    expect(last("help partiton")).toEqual([
+      "error[NOT_FOUND]: no help on partiton; did you mean `help partition`?",
+    ]);
+  });
+});
