@@ -107,7 +107,7 @@ export class LiveSession {
     if (simulated !== undefined)
       throw new EngineError(
         "USAGE",
-        `${simulated.name} needs a simulated world, and this cluster is live: run \`cairn repl\` without --live`,
+        `${simulated.name} needs a simulated world: run \`cairn repl\` without --live`,
       );
     if (this.groups.includes(first)) return;
     const guess = nearest(first, [...this.groups, ...Object.keys(OWN_HELP)]);

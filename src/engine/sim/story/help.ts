@@ -44,6 +44,7 @@ const GENERAL_TOPICS: Readonly<Record<string, (offered: Offered) => readonly str
   syntax: () => SYNTAX,
   conditions: (offered) => forEachArea(offered, ({ conditions }) => conditions.map(summaryLine)),
   states: (offered) => forEachArea(offered, stateLines),
+  tour: () => ["leave the REPL and run `cairn tour` for guided tours of the protocols"],
   exit: () => ["leave the REPL; `quit` and Ctrl-D do the same"],
 };
 
@@ -110,7 +111,7 @@ function overview(offered: Offered): string[] {
     "Verbs, by group:",
     ...groups,
     "`help VERB` gives a verb's arguments, and `help GROUP` one line for each verb.",
-    `More topics: ${Object.keys(GENERAL_TOPICS).join(", ")}. For a guided start, run \`cairn tour\`.`,
+    `More topics: ${Object.keys(GENERAL_TOPICS).join(", ")}.`,
   ];
 }
 
@@ -166,7 +167,7 @@ const stateLines = ({ transitions = {} }: Area): string[] =>
 
 /** A kind of world, a verb, or the verbs that begin with this word. `merge` is two of these. */
 function nameHelp({ verbs, areas }: Offered, topic: string): string[] {
-  const area = areas.find(({ name }) => name === topic);
+  const area = areas.find(({ name }) => name === (topic === "s3" ? "table" : topic));
   const here = named(verbs, topic);
   if (here.length > 0 || area !== undefined)
     return [
