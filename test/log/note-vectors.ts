@@ -2,7 +2,8 @@
 import { readFileSync } from "node:fs";
 import { publicKeyOf } from "../../src/engine/base/ed25519.ts";
 import type { ErrorCode } from "../../src/engine/base/errors.ts";
-import { type KeyType, parseVkey, type Vkey, vkeyOf } from "../../src/engine/log/note.ts";
+import type { KeyType } from "../../src/engine/log/key-types.ts";
+import { parseVkey, type Vkey, vkeyOf } from "../../src/engine/log/note.ts";
 
 export type NoteVector = {
   readonly comment: string;

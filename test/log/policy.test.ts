@@ -43,9 +43,7 @@ describe("what is no policy", () => {
   test("the error names the line", () => {
     expect(failure(() => parsePolicy("# a comment\n\nquorum w\n")).message).toContain("line 3");
   });
-  test("more lines, names or characters a line than the limits", () => {
-    expect(codeOf(() => parsePolicy(`${"#\n".repeat(1_024)}quorum none\n`))).toBe("LOG_ENCODING");
-    expect(codeOf(() => parsePolicy(`quorum none${" ".repeat(5_000)}\n`))).toBe("LOG_ENCODING");
+  test("more names than the limit", () => {
     const groups = Array.from({ length: 256 }, (_, i) => `group ${i + 1} any ${i}\n`).join("");
     expect(codeOf(() => parsePolicy(`witness 0 ${witnessKey(0)}\n${groups}quorum none\n`))).toBe(
       "LOG_ENCODING",

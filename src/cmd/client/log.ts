@@ -21,6 +21,7 @@ import {
   shareMs,
 } from "./cluster.ts";
 import { boundedBody, parseObject, toldError } from "./http-answer.ts";
+import { followRedirects } from "./redirects.ts";
 
 /** The largest answer: a bundle of 256 entries of 65,535 bytes. */
 const READ_BYTES_MAX = 17 * 1_024 * 1_024;
@@ -236,8 +237,8 @@ export function urlSource(address: string, timeoutMs: number, signal?: AbortSign
 }
 
 /**
- * A GET, or a POST if there is a body. Throws UNAVAILABLE, TIMEOUT, NOT_FOUND or the node's own
- * error.
+ * A GET that follows redirects, or a POST if there is a body. Throws UNAVAILABLE, TIMEOUT,
+ * NOT_FOUND or the node's own error.
  */
 export async function askLog(
   url: string,
@@ -246,12 +247,14 @@ export async function askLog(
   const within = AbortSignal.timeout(timeoutMs);
   const request = body === undefined ? {} : { method: "POST", body: new Uint8Array(body) };
   try {
-    const answer = await fetchNode(url, {
-      ...request,
-      headers,
-      signal: signal === undefined ? within : AbortSignal.any([signal, within]),
-      redirect: "error",
-    });
+    const send = (to: string, isSameOrigin: boolean): Promise<Response> =>
+      fetchNode(to, {
+        ...request,
+        headers: isSameOrigin ? headers : {},
+        signal: signal === undefined ? within : AbortSignal.any([signal, within]),
+        redirect: body === undefined ? "manual" : "error",
+      });
+    const answer = await (body === undefined ? followRedirects(url, send) : send(url, true));
     const reply = { status: answer.status, body: await boundedBody(answer, url, bytesMax) };
     if (!answer.ok)
       throw toldError(parseObject(reply.body), `${url}: `) ?? statusError(url, reply.status);

@@ -4,8 +4,9 @@
  */
 import { toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
-import { type Checkpoint, openCheckpoint } from "../../engine/log/checkpoint.ts";
+import type { Checkpoint } from "../../engine/log/checkpoint.ts";
 import { cosignedAt } from "../../engine/log/cosignature.ts";
+import { type LogKey, verifyCheckpoint } from "../../engine/log/log-key.ts";
 import { noteText, parseNote, signaturesOf, type Vkey } from "../../engine/log/note.ts";
 import { parseProof } from "../../engine/log/proof-file.ts";
 import type { LogSource } from "../../engine/log/verify.ts";
@@ -70,7 +71,7 @@ async function newestHead(
       found.push({
         address,
         note,
-        checkpoint: openCheckpoint(note, { origin: vkey.name, publicKey: vkey.publicKey }),
+        checkpoint: verifyCheckpoint(note, vkey),
       });
       setTimeout(later.resolve, LATER_MS).unref();
     } catch (error) {
@@ -94,9 +95,21 @@ export async function readHead(
   const newest = await source.read("checkpoint");
   if (newest === null)
     throw new EngineError("NOT_FOUND", `there is no checkpoint of ${vkey.name} here`);
+  return headOfSize(source, { newest, vkey, size });
+}
+
+/** As `readHead`, for a caller that has read the newest checkpoint. */
+export async function headOfSize(
+  source: LogSource,
+  {
+    newest,
+    vkey,
+    size,
+  }: { readonly newest: Uint8Array; readonly vkey: LogKey; readonly size: number | undefined },
+): Promise<VerifiedHead> {
   const verified = (note: Uint8Array): VerifiedHead => ({
     note,
-    checkpoint: openCheckpoint(note, { origin: vkey.name, publicKey: vkey.publicKey }),
+    checkpoint: verifyCheckpoint(note, vkey),
   });
   const head = verified(newest);
   if (size === undefined || size === head.checkpoint.size) return head;

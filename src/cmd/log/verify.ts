@@ -1,31 +1,28 @@
 /**
  * `cairn log verify`: checks one `.tlog-proof` offline, or a whole log (engine/log/verify.ts) in a
  * C2SP directory, at a URL, in a node's data directory, or on every node of a cluster. The key is
- * --vkey, or else the one that the directory or cluster names. Exits with status 7 at the first
+ * --vkey, or else the one that the directory, cluster or policy names. Exits with status 7 at the first
  * mismatch, and never repairs.
  */
-import { readFile, stat } from "node:fs/promises";
+import { stat } from "node:fs/promises";
 import { join, resolve } from "node:path";
-import { fromHex, fromUtf8, toHex, utf8 } from "../../engine/base/bytes.ts";
+import { fromHex, toHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type Hash } from "../../engine/base/ids.ts";
-import { openCheckpoint, parseCheckpoint } from "../../engine/log/checkpoint.ts";
+import type { LogKey } from "../../engine/log/log-key.ts";
 import { leafHash } from "../../engine/log/merkle.ts";
+import { noteText, parseVkey, type Vkey } from "../../engine/log/note.ts";
+import { type Policy, policyKey } from "../../engine/log/policy.ts";
+import { openProof } from "../../engine/log/proof-file.ts";
 import {
-  NOTE_BYTES_MAX,
-  parseNote,
-  parseVkey,
-  signaturesOf,
-  type Vkey,
-} from "../../engine/log/note.ts";
-import { type Policy, parsePolicy } from "../../engine/log/policy.ts";
-import { openProof, parseProof } from "../../engine/log/proof-file.ts";
-import {
+  BUNDLE_BYTES_MAX,
   checkCosigners,
   type LogSource,
   type VerifyReport,
   verifyLog,
+  verifyOlder,
 } from "../../engine/log/verify.ts";
+import { readBytes, type SizeLimit } from "../../engine/node/os/read-whole.ts";
 import { eachCopy } from "../cli/each-copy.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { fileError } from "../cli/write-file.ts";
@@ -38,11 +35,24 @@ import {
   openLogAccess,
   urlSource,
 } from "../client/log.ts";
-import { countedEntries, readEntryFile, readLogFile } from "./entries.ts";
-import { cosignedBy, readHead } from "./head.ts";
+import { countedEntries, readEntryFile } from "./entries.ts";
+import { cosignedBy, headOfSize } from "./head.ts";
+import {
+  claimedOrigin,
+  cosignerKey,
+  inFile,
+  keyForNote,
+  logKey,
+  readCheckpoint,
+  readPolicy,
+  readProof,
+} from "./verify-input.ts";
 
-const PROOF_BYTES_MAX = 512 * 1_024;
-const POLICY_BYTES_MAX = 1_024 * 1_024;
+const TILE_LIMIT: SizeLimit = {
+  of: "a file of a log",
+  bytesMax: BUNDLE_BYTES_MAX,
+  code: "LOG_ENCODING",
+};
 const PROGRESS_MS = 2_000;
 
 const options = [
@@ -50,7 +60,7 @@ const options = [
     name: "vkey",
     form: "string",
     value: "VKEY",
-    means: "the log's verifier key (default: from the directory or cluster)",
+    means: "the log's verifier key (default: from the directory, cluster or policy)",
   },
   { name: "entry", form: "string", value: "FILE", means: "for a proof: the entry that it proves" },
   { name: "hash", form: "string", value: "HEX", means: "for a proof: the entry's leaf hash" },
@@ -58,7 +68,7 @@ const options = [
     name: "policy",
     form: "string",
     value: "FILE",
-    means: "a tlog-policy file whose quorum must have cosigned the head",
+    means: "a tlog-policy file: the logs to trust, and the quorum that must have cosigned the head",
   },
   {
     name: "cosigner",
@@ -133,36 +143,6 @@ export const logVerify = command({
 
 const isUrl = (text: string): boolean => /^https?:\/\//.test(text);
 
-async function readPolicy(file: string | undefined): Promise<Policy | undefined> {
-  if (file === undefined) return undefined;
-  const text = await readText(file, POLICY_BYTES_MAX);
-  return inFile(file, () => parsePolicy(text));
-}
-
-/**
- * Restores the line endings that an editor, mail or checkout may have changed, since signatures
- * cover LF only.
- */
-async function readText(file: string, bytesMax: number): Promise<string> {
-  const bytes = await readLogFile(file, { of: "this file", bytesMax });
-  try {
-    return `${fromUtf8(bytes).replaceAll("\r\n", "\n").trimEnd()}\n`;
-  } catch (cause) {
-    throw new EngineError("LOG_ENCODING", `${file}: not valid UTF-8`, { cause });
-  }
-}
-
-/** Adds the file's name to errors about its content. */
-function inFile<T>(file: string, read: () => T): T {
-  try {
-    return read();
-  } catch (cause) {
-    throw cause instanceof EngineError
-      ? new EngineError(cause.code, `${file}: ${cause.message}`, { cause })
-      : cause;
-  }
-}
-
 // ------------------------------------------------------------------ one proof
 
 async function verifyProof(ctx: VerifyContext, file: string): Promise<void> {
@@ -173,9 +153,8 @@ async function verifyProof(ctx: VerifyContext, file: string): Promise<void> {
       "--old and --size apply only to a whole log, not to a proof",
     );
   const leaf = await leafOf(options);
-  const policy = await readPolicy(options.policy);
-  const text = await readText(file, PROOF_BYTES_MAX);
-  const proof = inFile(file, () => parseProof(text));
+  const policy = await readPolicy(options.policy, ctx.note);
+  const proof = await readProof(file);
   const vkey = await proofKey(ctx, proof.checkpoint, policy);
   const checkpoint = inFile(file, () => openProof(proof, { vkey, leaf }));
   const cosigners = options.cosigner.map(cosignerKey);
@@ -221,13 +200,11 @@ async function proofKey(
   ctx: VerifyContext,
   note: string,
   policy: Policy | undefined,
-): Promise<Vkey> {
-  if (ctx.options.vkey !== undefined) return logKey(ctx.options.vkey);
-  const parsed = parseNote(note);
-  const { origin } = parseCheckpoint(parsed.body);
-  const known = (policy?.logs ?? []).map(({ vkey }) => vkey).filter(({ name }) => name === origin);
-  const vkey = known.find((each) => signaturesOf(parsed, each).length > 0) ?? known[0];
-  if (vkey !== undefined) return vkey;
+): Promise<LogKey> {
+  if (ctx.options.vkey !== undefined) return keyForNote(logKey(ctx.options.vkey), note);
+  const origin = claimedOrigin(note);
+  const listed = policy === undefined ? null : policyKey(note, policy);
+  if (listed !== null) return listed;
   const cluster = await resolveCluster(ctx.cluster).catch(() => null);
   if (cluster?.vkey == null)
     throw new EngineError(
@@ -236,29 +213,6 @@ async function proofKey(
     );
   ctx.note(`with the key of ${cluster.name}`);
   return logKey(cluster.vkey);
-}
-
-const logKey = (text: string): Vkey => keyOption("--vkey", text, 1);
-const cosignerKey = (text: string): Vkey => keyOption("--cosigner", text, 4);
-
-function keyOption(name: string, text: string, type: Vkey["type"]): Vkey {
-  const vkey = parsedKey(name, text);
-  if (vkey.type !== type)
-    throw new EngineError(
-      "BAD_OPTION",
-      `${name} ${text}: a key of type ${vkey.type}, expected one of type ${type}`,
-    );
-  return vkey;
-}
-
-function parsedKey(name: string, text: string): Vkey {
-  try {
-    return parseVkey(text);
-  } catch (cause) {
-    throw cause instanceof EngineError
-      ? new EngineError("BAD_OPTION", `${name}: ${cause.message}`, { cause })
-      : cause;
-  }
 }
 
 // ------------------------------------------------------------------ whole logs
@@ -270,7 +224,8 @@ function parsedKey(name: string, text: string): Vkey {
 type Target = {
   readonly name: string;
   readonly source: LogSource;
-  readonly vkey: Vkey;
+  /** The key that its directory or cluster names, if any. */
+  readonly vkey: Vkey | null;
   readonly cosigners: readonly Vkey[];
   close(): Promise<void>;
 };
@@ -278,11 +233,12 @@ type Target = {
 /** Verifies every copy even if an earlier one fails, and reports each failure. */
 async function verifyLogs(ctx: VerifyContext, target: string | undefined): Promise<void> {
   const { options } = ctx;
-  const policy = await readPolicy(options.policy);
+  const policy = await readPolicy(options.policy, ctx.note);
   const old = await Promise.all(
-    options.old.map(async (file) => ({ file, note: utf8(await readText(file, NOTE_BYTES_MAX)) })),
+    options.old.map(async (file) => ({ file, note: await readCheckpoint(file) })),
   );
   const asked = {
+    given: options.vkey === undefined ? null : logKey(options.vkey),
     old,
     cosigners: options.cosigner.map(cosignerKey),
     ...(policy === undefined ? {} : { policy }),
@@ -295,6 +251,7 @@ async function verifyTarget(
   ctx: VerifyContext,
   target: Target,
   asked: {
+    readonly given: Vkey | null;
     readonly old: readonly { readonly file: string; readonly note: Uint8Array }[];
     readonly cosigners: readonly Vkey[];
     readonly policy?: Policy;
@@ -308,13 +265,14 @@ async function verifyTarget(
     ctx.note(`${target.name}: ${done} of ${size} entries`);
   };
   try {
-    const { note } = await readHead(target.source, target.vkey, ctx.options.size);
-    const log = { origin: target.vkey.name, publicKey: target.vkey.publicKey };
-    for (const { file, note: older } of asked.old) inFile(file, () => openCheckpoint(older, log));
+    const { newest, vkey } = await newestOf(target, asked);
+    const { note } = await headOfSize(target.source, { newest, vkey, size: ctx.options.size });
+    for (const { file, note: older } of asked.old)
+      inFile(file, () => verifyOlder(older, { ...asked, vkey }));
     const old = asked.old.map((each) => each.note);
     const report = await verifyLog(target.source, {
       ...asked,
-      vkey: target.vkey,
+      vkey,
       checkpoint: note,
       old,
       onProgress,
@@ -330,6 +288,27 @@ async function verifyTarget(
   } finally {
     await target.close();
   }
+}
+
+/** The target's checkpoint and the key to verify it with: --vkey, the target's own, or the policy's. */
+async function newestOf(
+  target: Target,
+  { given, policy }: { readonly given: Vkey | null; readonly policy?: Policy },
+): Promise<{ newest: Uint8Array; vkey: LogKey }> {
+  const noKey = (log: string): EngineError =>
+    new EngineError(
+      "USAGE",
+      `no key is known for ${log}: pass --vkey, or a --policy that lists it`,
+    );
+  const known = given ?? target.vkey;
+  if (known === null && policy === undefined) throw noKey("the log");
+  const newest = await target.source.read("checkpoint");
+  if (newest === null)
+    throw new EngineError("NOT_FOUND", `there is no checkpoint of ${known?.name ?? "a log"} here`);
+  if (given !== null) return { newest, vkey: keyForNote(given, noteText(newest)) };
+  const vkey = known ?? (policy === undefined ? null : policyKey(noteText(newest), policy));
+  if (vkey === null) throw noKey(claimedOrigin(noteText(newest)));
+  return { newest, vkey };
 }
 
 function answerReport(
@@ -365,7 +344,6 @@ async function targetsOf(
   ctx: VerifyContext,
   target: string | undefined,
 ): Promise<readonly (() => Promise<Target>)[]> {
-  const given = ctx.options.vkey === undefined ? null : logKey(ctx.options.vkey);
   if (target === undefined) {
     const { addresses, unknown, vkey, cluster } = await openLogAccess(ctx, logAddresses);
     const cosigners = await knownCosigners(cluster);
@@ -374,25 +352,25 @@ async function targetsOf(
     const timeoutMs = shareMs(ctx.timeoutMs, addresses);
     return [
       ...addresses.map(
-        (address) => async () => addressTarget({ timeoutMs }, address, given ?? vkey, cosigners),
+        (address) => async () => addressTarget({ timeoutMs }, address, vkey, cosigners),
       ),
       ...unread,
     ];
   }
-  if (isUrl(target)) return [() => urlTarget(ctx, target.replace(/\/$/, ""), given)];
+  if (isUrl(target)) return [() => urlTarget(ctx, target.replace(/\/$/, ""))];
   const dir = resolve(target);
-  if (await isFile(join(dir, "config.toml"))) return [() => nodeTarget(dir, given)];
+  if (await isFile(join(dir, "config.toml"))) return [() => nodeTarget(dir)];
   if (await isFile(join(dir, "cluster.json")))
     return (await resolveCluster(dir)).nodes.flatMap((node) =>
-      node.dir === null ? [] : nodeTargetOf(node.dir, given),
+      node.dir === null ? [] : nodeTargetOf(node.dir),
     );
-  return [() => folderTarget(dir, given)];
+  return [() => folderTarget(dir)];
 }
 
 const nodeTargetOf =
-  (dir: string, given: Vkey | null): (() => Promise<Target>) =>
+  (dir: string): (() => Promise<Target>) =>
   () =>
-    nodeTarget(dir, given);
+    nodeTarget(dir);
 const isFile = (path: string): Promise<boolean> =>
   stat(path)
     .then((found) => found.isFile())
@@ -400,11 +378,9 @@ const isFile = (path: string): Promise<boolean> =>
 const nothing = async (): Promise<void> => {};
 
 /** An address of our cluster is verified with the cluster's keys; any other needs a given key. */
-async function urlTarget(ctx: VerifyContext, address: string, given: Vkey | null): Promise<Target> {
+async function urlTarget(ctx: VerifyContext, address: string): Promise<Target> {
   const own = await ownCluster(ctx, address);
-  const vkey = given ?? (own?.vkey == null ? null : logKey(own.vkey));
-  if (vkey === null)
-    throw new EngineError("USAGE", `no key is known for the log at ${address}: pass --vkey`);
+  const vkey = own?.vkey == null ? null : logKey(own.vkey);
   return addressTarget(ctx, address, vkey, await knownCosigners(own));
 }
 
@@ -419,19 +395,18 @@ async function ownCluster(ctx: VerifyContext, address: string): Promise<ClientCl
 function addressTarget(
   { timeoutMs }: Pick<VerifyContext, "timeoutMs">,
   address: string,
-  vkey: Vkey,
+  vkey: Vkey | null,
   cosigners: readonly Vkey[],
 ): Target {
   return { name: address, source: urlSource(address, timeoutMs), vkey, cosigners, close: nothing };
 }
 
-async function folderTarget(dir: string, given: Vkey | null): Promise<Target> {
-  if (given === null)
-    throw new EngineError("USAGE", `no key is known for the log in ${dir}: pass --vkey`);
+async function folderTarget(dir: string): Promise<Target> {
   const read = async (path: string): Promise<Uint8Array | null> => {
     try {
-      return new Uint8Array(await readFile(join(dir, path)));
+      return await readBytes(join(dir, path), TILE_LIMIT);
     } catch (cause) {
+      if (cause instanceof EngineError) throw cause;
       if (
         cause instanceof Error &&
         "code" in cause &&
@@ -441,11 +416,11 @@ async function folderTarget(dir: string, given: Vkey | null): Promise<Target> {
       throw fileError(join(dir, path), cause);
     }
   };
-  return { name: dir, source: { read }, vkey: given, cosigners: [], close: nothing };
+  return { name: dir, source: { read }, vkey: null, cosigners: [], close: nothing };
 }
 
 /** Reads one snapshot of a node's own rows, whether or not it is running. */
-async function nodeTarget(dir: string, given: Vkey | null): Promise<Target> {
+async function nodeTarget(dir: string): Promise<Target> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const { openDisk } = await import("../../engine/node/disk/disk.ts");
   const { logVkey } = await import("../../engine/gateway/loghttp.ts");
@@ -460,7 +435,7 @@ async function nodeTarget(dir: string, given: Vkey | null): Promise<Target> {
   return {
     name: dir,
     source: nodeSource(snap, merge),
-    vkey: given ?? parseVkey(logVkey(merge)),
+    vkey: parseVkey(logVkey(merge)),
     cosigners: cosignersOf(merge),
     close,
   };

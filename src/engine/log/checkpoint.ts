@@ -1,5 +1,5 @@
 /**
- * Checkpoints (C2SP tlog-checkpoint): a signed note of three lines, with origin, size and root.
+ * Checkpoints (C2SP tlog-checkpoint): a signed note that starts with origin, size and root.
  * Ours have no extension lines, which nobody could audit, and no timestamp, so signing a head twice
  * gives the same bytes. This file reports what was signed and by whom; it never compares a root
  * with a tree.
@@ -23,15 +23,17 @@ export function checkpointBody({ origin, size, root }: Checkpoint): string {
   return `${origin}\n${size}\n${toBase64(root)}\n`;
 }
 
-/** The inverse of `checkpointBody`. Throws LOG_ENCODING for any text that it would not produce. */
+/** Extension lines are opaque, and are not returned. Throws LOG_ENCODING. */
 export function parseCheckpoint(body: string): Checkpoint {
   const lines = body.split("\n");
-  const [origin = "", sizeText = "", rootText = "", end] = lines;
-  if (lines.length !== 4 || end !== "" || origin === "")
+  const [origin = "", sizeText = "", rootText = ""] = lines;
+  if (lines.pop() !== "" || lines.length < 3)
     throw new EngineError(
       "LOG_ENCODING",
-      `checkpoint: ${lines.length - 1} lines ended by a line feed, expected origin, size and root`,
+      `checkpoint: ${lines.length} lines ended by a line feed, expected origin, size and root`,
     );
+  if (lines.includes(""))
+    throw new EngineError("LOG_ENCODING", `checkpoint: line ${lines.indexOf("") + 1} is empty`);
   const size = DECIMAL.test(sizeText) ? Number(sizeText) : Number.NaN;
   if (!Number.isSafeInteger(size))
     throw new EngineError(
@@ -53,20 +55,28 @@ export function signCheckpoint(checkpoint: Checkpoint, seed: Uint8Array): Uint8A
 }
 
 /**
- * Verifies and parses a checkpoint note. Throws LOG_SIGNATURE, or LOG_ENCODING if it is not a
- * checkpoint.
+ * Verifies and parses a checkpoint as `signCheckpoint` makes it; log-key.ts does so for other logs.
+ * Throws LOG_SIGNATURE, or LOG_ENCODING if it is not such a checkpoint.
  */
 export function openCheckpoint(
   note: Uint8Array,
   log: { readonly origin: string; readonly publicKey: Uint8Array },
 ): Checkpoint {
-  const checkpoint = parseCheckpoint(
-    verifyNote(noteText(note), { name: log.origin, type: 1, publicKey: log.publicKey }),
-  );
-  if (checkpoint.origin !== log.origin)
+  const body = verifyNote(noteText(note), { name: log.origin, type: 1, publicKey: log.publicKey });
+  const checkpoint = parseCheckpoint(body);
+  if (body !== checkpointBody(checkpoint))
+    throw new EngineError(
+      "LOG_ENCODING",
+      "checkpoint: extension lines, which this log never signs",
+    );
+  mustHaveOrigin(checkpoint, log.origin);
+  return checkpoint;
+}
+
+export function mustHaveOrigin(checkpoint: Checkpoint, origin: string): void {
+  if (checkpoint.origin !== origin)
     throw new EngineError(
       "LOG_SIGNATURE",
-      `checkpoint of ${JSON.stringify(checkpoint.origin)}, signed as ${JSON.stringify(log.origin)}`,
+      `checkpoint of ${JSON.stringify(checkpoint.origin)}, expected one of ${JSON.stringify(origin)}`,
     );
-  return checkpoint;
 }

@@ -1,20 +1,16 @@
 /**
- * Cosignatures (C2SP tlog-cosignature, Ed25519, type 04). A secondary or witness states that, at a
+ * Cosignatures (C2SP tlog-cosignature). A secondary or witness states that, at a
  * given time, this was the largest consistent head that it had seen. The time is signed with the
  * checkpoint's body and precedes the signature. A cosigned checkpoint is the log's note with
  * signature lines appended, each ending in LF. The caller of `cosign` must already have verified
- * the log.
+ * the log. Ours are Ed25519; those of other witnesses may be ML-DSA-44.
  */
-import { concatBytes, equalBytes, readU64be, u64be, utf8 } from "../base/bytes.ts";
-import {
-  ED25519_SIGNATURE_BYTES,
-  publicKeyOf,
-  signEd25519,
-  verifyEd25519,
-} from "../base/ed25519.ts";
+import { concatBytes, equalBytes, u64be, utf8 } from "../base/bytes.ts";
+import { publicKeyOf, signEd25519 } from "../base/ed25519.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 import { parseCheckpoint } from "./checkpoint.ts";
+import { isCosignerType, ML_DSA_COSIGNATURE, verifySignature } from "./key-types.ts";
 import {
   keyIdOf,
   type NoteSignature,
@@ -26,11 +22,13 @@ import {
 } from "./note.ts";
 
 const TIME_BYTES = 8;
+/** In the ML-DSA-44 message, a name has a length of one byte. */
+const NAME_BYTES_MAX = 255;
 
 /** The name under which a secondary cosigns. */
 export const cosignerName = (origin: string, secondary: string): string => `${origin}/${secondary}`;
 
-const message = (body: string, timeSeconds: number): Uint8Array =>
+const message = (body: string, timeSeconds: number | bigint): Uint8Array =>
   utf8(`cosignature/v1\ntime ${timeSeconds}\n${body}`);
 
 /**
@@ -67,7 +65,7 @@ export function checkCosignature(options: {
   const line = parseLine(options.line);
   if (line === null || line.name !== name || !equalBytes(line.keyId, keyIdOf(name, 4, publicKey)))
     return false;
-  return signedTime(parseNote(note).body, line, publicKey) !== null;
+  return signedTime(parseNote(note).body, line, { name, type: 4, publicKey }) !== null;
 }
 
 /**
@@ -91,11 +89,11 @@ export function addCosignature(note: string, line: string): string {
  * LOG_SIGNATURE.
  */
 export function cosignedAt(note: string, cosigner: Vkey): number | null {
-  invariant(cosigner.type === 4, `a key of type ${cosigner.type} is no cosigner's`);
+  invariant(isCosignerType(cosigner.type), `a key of type ${cosigner.type} is no cosigner's`);
   const parsed = parseNote(note);
   let latest: number | null = null;
   for (const each of signaturesOf(parsed, cosigner)) {
-    const timeSeconds = signedTime(parsed.body, each, cosigner.publicKey);
+    const timeSeconds = signedTime(parsed.body, each, cosigner);
     if (timeSeconds === null)
       throw new EngineError(
         "LOG_SIGNATURE",
@@ -107,17 +105,37 @@ export function cosignedAt(note: string, cosigner: Vkey): number | null {
 }
 
 /** The signature's timestamp if it verifies, otherwise null. */
-function signedTime(
-  body: string,
-  { signature }: NoteSignature,
-  publicKey: Uint8Array,
-): number | null {
-  if (signature.length !== TIME_BYTES + ED25519_SIGNATURE_BYTES) return null;
-  const timeSeconds = readU64be(signature);
-  if (timeSeconds === null) return null;
-  return verifyEd25519(publicKey, message(body, timeSeconds), signature.subarray(TIME_BYTES))
-    ? timeSeconds
+function signedTime(body: string, { signature }: NoteSignature, cosigner: Vkey): number | null {
+  if (signature.length <= TIME_BYTES) return null;
+  const time = signature.slice(0, TIME_BYTES);
+  const timeSeconds = new DataView(time.buffer).getBigInt64(0);
+  const signed =
+    cosigner.type === ML_DSA_COSIGNATURE
+      ? subtreeMessage(body, cosigner.name, time)
+      : message(body, timeSeconds);
+  return timeSeconds >= 0 &&
+    signed !== null &&
+    verifySignature(cosigner, signed, signature.subarray(TIME_BYTES))
+    ? Number(timeSeconds)
     : null;
+}
+
+/** C2SP's `cosigned_message` for the whole tree. Null if a name does not fit. */
+function subtreeMessage(body: string, cosigner: string, time: Uint8Array): Uint8Array | null {
+  const { origin, size, root } = parseCheckpoint(body);
+  const [name, log] = [utf8(cosigner), utf8(origin)];
+  if (name.length > NAME_BYTES_MAX || log.length > NAME_BYTES_MAX) return null;
+  const prefixed = (bytes: Uint8Array): Uint8Array =>
+    concatBytes(Uint8Array.of(bytes.length), bytes);
+  return concatBytes(
+    utf8("subtree/v1\n\0"),
+    prefixed(name),
+    time,
+    prefixed(log),
+    u64be(0),
+    u64be(size),
+    root,
+  );
 }
 
 function parseLine(line: string): NoteSignature | null {

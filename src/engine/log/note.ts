@@ -7,22 +7,23 @@
  */
 import { createHash } from "node:crypto";
 import { concatBytes, equalBytes, fromBase64, toBase64, toHex, utf8 } from "../base/bytes.ts";
-import {
-  ED25519_PUBLIC_KEY_BYTES,
-  publicKeyOf,
-  signEd25519,
-  verifyEd25519,
-} from "../base/ed25519.ts";
+import { publicKeyOf, signEd25519 } from "../base/ed25519.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
+import {
+  ECDSA,
+  isCosignerType,
+  isKeyType,
+  isPublicKey,
+  type KeyType,
+  verifySignature,
+} from "./key-types.ts";
 
 /** C2SP requires support for 16 signatures of up to 5 KB each. Longer notes are rejected unread. */
 export const NOTE_BYTES_MAX = 128 * 1_024;
 export const NOTE_SIGNATURES_MAX = 64;
 export const KEY_ID_BYTES = 4;
 
-/** C2SP signature types: 1 is Ed25519 over the text, 4 a timestamped cosignature of a checkpoint. */
-export type KeyType = 1 | 4;
 /** A public key with the name it signs under. */
 export type Vkey = {
   readonly name: string;
@@ -69,11 +70,9 @@ export function noteText(bytes: Uint8Array): string {
 // ------------------------------------------------------------------ keys
 
 export function keyIdOf(name: string, type: KeyType, publicKey: Uint8Array): Uint8Array {
-  const digest = createHash("sha256")
-    .update(utf8(`${name}\n`))
-    .update(Uint8Array.of(type))
-    .update(publicKey)
-    .digest();
+  const hashed =
+    type === ECDSA ? publicKey : concatBytes(utf8(`${name}\n`), Uint8Array.of(type), publicKey);
+  const digest = createHash("sha256").update(hashed).digest();
   return new Uint8Array(digest.subarray(0, KEY_ID_BYTES));
 }
 
@@ -82,24 +81,37 @@ export function vkeyOf(name: string, type: KeyType, publicKey: Uint8Array): stri
   return `${name}+${toHex(keyIdOf(name, type, publicKey))}+${toBase64(concatBytes(Uint8Array.of(type), publicKey))}`;
 }
 
-/** The inverse of `vkeyOf`; throws LOG_ENCODING. */
-export function parseVkey(text: string): Vkey {
-  const match = /^([^+]+)\+([0-9a-f]{8})\+([A-Za-z0-9+/=]+)$/.exec(text);
-  const [, name = "", idText, keyText = ""] = match ?? [];
+/** The parts of a vkey of any signature type. The key itself is not checked. */
+export type VkeyParts = {
+  readonly name: string;
+  readonly keyId: string;
+  readonly type: number;
+  readonly publicKey: Uint8Array;
+};
+
+/** Throws LOG_ENCODING. */
+export function splitVkey(text: string): VkeyParts {
+  const [, name = "", keyId = "", keyText = ""] =
+    /^([^+]+)\+([0-9a-f]{8})\+([A-Za-z0-9+/=]+)$/.exec(text) ?? [];
   const key = fromBase64(keyText);
-  if (match === null || !KEY_NAME.test(name) || key === null)
+  if (!KEY_NAME.test(name) || key?.[0] === undefined)
     throw malformed(
       `verifier key ${JSON.stringify(text)}: expected NAME+KEYID+BASE64, with 8 hex digits of key id`,
     );
-  const type = key[0];
-  if ((type !== 1 && type !== 4) || key.length !== 1 + ED25519_PUBLIC_KEY_BYTES)
+  return { name, keyId, type: key[0], publicKey: key.slice(1) };
+}
+
+/** The inverse of `vkeyOf`; throws LOG_ENCODING. */
+export function parseVkey(text: string): Vkey {
+  const { name, keyId, type, publicKey } = splitVkey(text);
+  if (!isKeyType(type))
+    throw malformed(`verifier key of ${name}: type ${type}, expected type 1, 2, 4 or 6`);
+  if (!isPublicKey(type, publicKey))
     throw malformed(
-      `verifier key of ${name}: type ${type} with ${key.length - 1} bytes, expected type 1 or 4 with ${ED25519_PUBLIC_KEY_BYTES}`,
+      `verifier key of ${name}: its ${publicKey.length} bytes are not a key of type ${type}`,
     );
-  const publicKey = key.slice(1);
   const id = toHex(keyIdOf(name, type, publicKey));
-  if (id !== idText)
-    throw malformed(`verifier key of ${name}: key id ${idText}, its key has ${id}`);
+  if (id !== keyId) throw malformed(`verifier key of ${name}: key id ${keyId}, its key has ${id}`);
   return { name, type, publicKey };
 }
 
@@ -161,23 +173,25 @@ export function signaturesOf(note: Note, vkey: Vkey): readonly NoteSignature[] {
  * note.
  */
 export function verifyNote(text: string, vkey: Vkey): string {
-  invariant(vkey.type === 1, `a key of type ${vkey.type} does not sign the text itself`);
+  invariant(!isCosignerType(vkey.type), `a key of type ${vkey.type} does not sign the text itself`);
   const note = parseNote(text);
   const claimed = signaturesOf(note, vkey);
-  if (claimed.length === 0) {
-    const others = note.signatures.map(({ name, keyId }) => `${name}+${toHex(keyId)}`).join(", ");
-    throw new EngineError(
-      "LOG_SIGNATURE",
-      `no signature of ${vkey.name}+${toHex(keyIdOf(vkey.name, vkey.type, vkey.publicKey))}; signed by ${others}`,
-    );
-  }
+  if (claimed.length === 0) throw unsignedError(note, vkey);
   const message = utf8(note.body);
   for (const { signature } of claimed) {
-    if (!verifyEd25519(vkey.publicKey, message, signature))
+    if (!verifySignature(vkey, message, signature))
       throw new EngineError(
         "LOG_SIGNATURE",
         `the signature ${toBase64(signature)} is not a valid signature by ${vkey.name} of this text`,
       );
   }
   return note.body;
+}
+
+export function unsignedError(note: Note, { name, type, publicKey }: Vkey): EngineError {
+  const others = note.signatures.map((each) => `${each.name}+${toHex(each.keyId)}`).join(", ");
+  return new EngineError(
+    "LOG_SIGNATURE",
+    `no signature of ${name}+${toHex(keyIdOf(name, type, publicKey))}; signed by ${others}`,
+  );
 }

@@ -3,17 +3,24 @@
  * cosigned. The lines are `log VKEY [URL]`, `witness NAME VKEY [URL]`, `group NAME all|any|K
  * MEMBER…` and `quorum NAME|none`. A name is defined before use and belongs to at most one group,
  * so a witness counts once. Never contacts a witness: it counts the signatures already on a
- * checkpoint.
+ * checkpoint. A key of a type that we cannot verify is skipped: it counts as not having signed.
  */
 import { toHex, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { type Checkpoint, openCheckpoint, parseCheckpoint } from "./checkpoint.ts";
+import { type Checkpoint, parseCheckpoint } from "./checkpoint.ts";
 import { cosignedAt } from "./cosignature.ts";
-import { parseNote, parseVkey, signaturesOf, type Vkey } from "./note.ts";
+import { isCosignerType, isKeyType } from "./key-types.ts";
+import { type LogKey, verifyCheckpoint } from "./log-key.ts";
+import {
+  parseNote,
+  parseVkey,
+  signaturesOf,
+  splitVkey,
+  type Vkey,
+  type VkeyParts,
+} from "./note.ts";
 
 /** C2SP requires support for 32 each of logs, witnesses and groups. */
-const LINES_MAX = 1_024;
-const LINE_LENGTH_MAX = 4_096;
 const NAMES_MAX = 256;
 const NONE = "none";
 
@@ -22,7 +29,8 @@ export type PolicyMember =
   | {
       readonly kind: "witness";
       readonly name: string;
-      readonly vkey: Vkey;
+      /** Null if the key was skipped. */
+      readonly vkey: Vkey | null;
       readonly url: string | null;
     }
   | {
@@ -36,7 +44,9 @@ export type Policy = {
   readonly logs: readonly PolicyLog[];
   readonly witnesses: readonly Vkey[];
   readonly quorum: PolicyMember | null;
+  readonly skipped: readonly SkippedKey[];
 };
+type SkippedKey = Pick<VkeyParts, "name" | "type"> & { readonly kind: "log" | "witness" };
 
 export type PolicyVerdict = {
   readonly checkpoint: Checkpoint;
@@ -48,8 +58,29 @@ type Draft = {
   named: Map<string, PolicyMember>;
   used: Set<string>;
   keys: Set<string>;
+  skipped: SkippedKey[];
   quorum: PolicyMember | null | undefined;
 };
+
+/**
+ * A policy may hold bytes that are not UTF-8, and names are compared as bytes. Such bytes become
+ * lone surrogates, so that different names stay different.
+ */
+export function decodePolicy(bytes: Uint8Array): string {
+  const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+  let text = "";
+  for (let from = 0, to = 0; from < bytes.length; from = to) {
+    const isAscii = (bytes[from] as number) < 0x80;
+    while (to < bytes.length && (bytes[to] as number) < 0x80 === isAscii) to++;
+    const run = bytes.subarray(from, to);
+    try {
+      text += decoder.decode(run);
+    } catch {
+      for (const byte of run) text += String.fromCharCode(0xdc00 + byte);
+    }
+  }
+  return text;
+}
 
 /** Throws LOG_ENCODING with the line. */
 export function parsePolicy(text: string): Policy {
@@ -58,6 +89,7 @@ export function parsePolicy(text: string): Policy {
     named: new Map(),
     used: new Set(),
     keys: new Set(),
+    skipped: [],
     quorum: undefined,
   };
   // biome-ignore lint/suspicious/noControlCharactersInRegex: a policy has no control characters but tab and LF
@@ -69,17 +101,10 @@ export function parsePolicy(text: string): Policy {
   const lines = text.split("\n");
   if (lines.pop() !== "")
     throw new EngineError("LOG_ENCODING", "policy: the last line is not ended by a line feed");
-  if (lines.length > LINES_MAX)
-    throw new EngineError("LOG_ENCODING", `policy: ${lines.length} lines, at most ${LINES_MAX}`);
   for (const [i, line] of lines.entries()) {
-    const words = line
-      .slice(0, LINE_LENGTH_MAX + 1)
-      .split(/[ \t]+/)
-      .filter((word) => word !== "");
+    const words = line.split(/[ \t]+/).filter((word) => word !== "");
     if (words[0] === undefined || words[0].startsWith("#")) continue;
     try {
-      if (line.length > LINE_LENGTH_MAX)
-        throw wrong(`${line.length} characters, at most ${LINE_LENGTH_MAX}`);
       readLine(draft, words[0], words.slice(1));
     } catch (cause) {
       throw cause instanceof EngineError
@@ -93,9 +118,9 @@ export function parsePolicy(text: string): Policy {
       "policy: no quorum line; `quorum none` asks for no cosignature",
     );
   const witnesses = [...draft.named.values()].flatMap((each) =>
-    each.kind === "witness" ? [each.vkey] : [],
+    each.kind === "witness" ? (each.vkey ?? []) : [],
   );
-  return { logs: draft.logs, witnesses, quorum: draft.quorum };
+  return { logs: draft.logs, witnesses, quorum: draft.quorum, skipped: draft.skipped };
 }
 
 function readLine(draft: Draft, keyword: string, words: readonly string[]): void {
@@ -119,7 +144,8 @@ function readLine(draft: Draft, keyword: string, words: readonly string[]): void
 
 function readLog(draft: Draft, [vkeyText, url, ...more]: readonly string[]): void {
   if (vkeyText === undefined || more.length > 0) throw wrong("expected log VKEY [URL]");
-  draft.logs.push({ vkey: takeKey(draft, "log", vkeyText, 1), url: url ?? null });
+  const vkey = takeKey(draft, "log", vkeyText);
+  if (vkey !== null) draft.logs.push({ vkey, url: url ?? null });
 }
 
 function readWitness(draft: Draft, [name, vkeyText, url, ...more]: readonly string[]): void {
@@ -128,7 +154,7 @@ function readWitness(draft: Draft, [name, vkeyText, url, ...more]: readonly stri
   define(draft, {
     kind: "witness",
     name,
-    vkey: takeKey(draft, "witness", vkeyText, 4),
+    vkey: takeKey(draft, "witness", vkeyText),
     url: url ?? null,
   });
 }
@@ -137,13 +163,7 @@ function readGroup(draft: Draft, [name, rule, ...names]: readonly string[]): voi
   if (name === undefined || rule === undefined || names.length === 0)
     throw wrong("expected group NAME all|any|K MEMBER…");
   const threshold =
-    rule === "all"
-      ? names.length
-      : rule === "any"
-        ? 1
-        : /^[1-9][0-9]{0,3}$/.test(rule)
-          ? Number(rule)
-          : 0;
+    rule === "all" ? names.length : rule === "any" ? 1 : /^[0-9]+$/.test(rule) ? Number(rule) : 0;
   if (threshold < 1 || threshold > names.length)
     throw wrong(`threshold ${rule}, expected all, any, or 1 to ${names.length}`);
   const members = names.map((each) => {
@@ -161,15 +181,19 @@ function readQuorum(draft: Draft, [name, ...more]: readonly string[]): void {
   draft.quorum = name === NONE ? null : defined(draft, name);
 }
 
-/** Parses a key, which must have the given type and be new among lines of this kind. */
-function takeKey(draft: Draft, kind: "log" | "witness", text: string, type: 1 | 4): Vkey {
-  const vkey = parseVkey(text);
-  if (vkey.type !== type)
-    throw wrong(`key of type ${vkey.type}, a ${kind} has one of type ${type}`);
-  const slot = `${kind} ${toHex(vkey.publicKey)}`;
-  if (draft.keys.has(slot)) throw wrong(`the public key of ${vkey.name} is listed a second time`);
+/** Parses a key, which must be new among lines of this kind. Null if its type is unknown. */
+function takeKey(draft: Draft, kind: "log" | "witness", text: string): Vkey | null {
+  const { name, type, publicKey } = splitVkey(text);
+  const slot = `${kind} ${toHex(publicKey)}`;
+  if (draft.keys.has(slot)) throw wrong(`the public key of ${name} is listed a second time`);
   draft.keys.add(slot);
-  return vkey;
+  if (!isKeyType(type)) {
+    draft.skipped.push({ kind, name, type });
+    return null;
+  }
+  if (kind === "witness" && !isCosignerType(type))
+    throw wrong(`key of type ${type}, a witness has one of type 4 or 6`);
+  return parseVkey(text);
 }
 
 function define(draft: Draft, member: PolicyMember): void {
@@ -193,25 +217,10 @@ const wrong = (what: string): EngineError => new EngineError("LOG_ENCODING", wha
  * Returns the checkpoint if one of the policy's logs signed it and the quorum cosigned it. `log` is
  * used if the policy names none. Throws LOG_SIGNATURE, naming who is missing, or LOG_ENCODING.
  */
-export function checkPolicy(note: string, policy: Policy, log?: Vkey): PolicyVerdict {
-  const parsed = parseNote(note);
-  const logs =
-    policy.logs.length > 0 ? policy.logs.map((each) => each.vkey) : log === undefined ? [] : [log];
-  const { origin } = parseCheckpoint(parsed.body);
-  const signer = logs.find((each) => each.name === origin && signaturesOf(parsed, each).length > 0);
-  if (signer === undefined) {
-    const [got, want] = [parsed.signatures, logs].map((list) =>
-      list.map(({ name }) => name).join(", "),
-    );
-    throw new EngineError(
-      "LOG_SIGNATURE",
-      `checkpoint of ${origin}, signed by ${got}; expected one signed by its log, known are ${want}`,
-    );
-  }
-  const checkpoint = openCheckpoint(utf8(note), {
-    origin: signer.name,
-    publicKey: signer.publicKey,
-  });
+export function checkPolicy(note: string, policy: Policy, log?: LogKey): PolicyVerdict {
+  const signer = namesLogs(policy) ? policyKey(note, policy) : (log ?? null);
+  if (signer === null) throw unknownLogError(note, policy);
+  const checkpoint = verifyCheckpoint(utf8(note), signer);
   const times = new Map<Vkey, number>();
   for (const each of policy.witnesses) {
     const timeSeconds = cosignedAt(note, each);
@@ -228,8 +237,32 @@ export function checkPolicy(note: string, policy: Policy, log?: Vkey): PolicyVer
   };
 }
 
+/** True even if all of their keys were skipped: such a policy accepts no log. */
+const namesLogs = ({ logs, skipped }: Policy): boolean =>
+  logs.length > 0 || skipped.some(({ kind }) => kind === "log");
+
+/**
+ * The policy's key for the checkpoint's origin, or null. Of several, the one that claims to have
+ * signed. Nothing is verified yet.
+ */
+export function policyKey(note: string, { logs }: Policy): Vkey | null {
+  const parsed = parseNote(note);
+  const { origin } = parseCheckpoint(parsed.body);
+  const known = logs.map(({ vkey }) => vkey).filter(({ name }) => name === origin);
+  return known.find((each) => signaturesOf(parsed, each).length > 0) ?? known[0] ?? null;
+}
+
+function unknownLogError(note: string, { logs }: Policy): EngineError {
+  const { origin } = parseCheckpoint(parseNote(note).body);
+  const known = logs.map(({ vkey }) => vkey.name).join(", ") || "none";
+  return new EngineError(
+    "LOG_SIGNATURE",
+    `checkpoint of ${origin}, for which the policy has no usable key; its logs are ${known}`,
+  );
+}
+
 function witnessed(member: PolicyMember, times: ReadonlyMap<Vkey, number>): boolean {
-  if (member.kind === "witness") return times.has(member.vkey);
+  if (member.kind === "witness") return member.vkey !== null && times.has(member.vkey);
   return member.members.filter((each) => witnessed(each, times)).length >= member.threshold;
 }
 

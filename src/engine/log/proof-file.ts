@@ -7,8 +7,9 @@ import { fromBase64, toBase64, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { HASH_BYTES, type Hash } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import { type Checkpoint, openCheckpoint } from "./checkpoint.ts";
-import { NOTE_BYTES_MAX, type Vkey } from "./note.ts";
+import type { Checkpoint } from "./checkpoint.ts";
+import { type LogKey, verifyCheckpoint } from "./log-key.ts";
+import { NOTE_BYTES_MAX } from "./note.ts";
 import { checkInclusion, PATH_COUNT_MAX } from "./proof.ts";
 
 /** `checkpoint` is the note's text, verbatim; `path` leads from the leaf to its root. */
@@ -75,12 +76,9 @@ export function parseProof(text: string): LogProof {
  */
 export function openProof(
   proof: LogProof,
-  { vkey, leaf }: { readonly vkey: Vkey; readonly leaf: Hash },
+  { vkey, leaf }: { readonly vkey: LogKey; readonly leaf: Hash },
 ): Checkpoint {
-  const checkpoint = openCheckpoint(utf8(proof.checkpoint), {
-    origin: vkey.name,
-    publicKey: vkey.publicKey,
-  });
+  const checkpoint = verifyCheckpoint(utf8(proof.checkpoint), vkey);
   checkInclusion({
     index: proof.index,
     size: checkpoint.size,

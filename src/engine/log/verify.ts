@@ -9,7 +9,7 @@
 import { concatBytes, equalBytes, toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { HASH_BYTES, type Hash } from "../base/ids.ts";
-import { type Checkpoint, openCheckpoint } from "./checkpoint.ts";
+import type { Checkpoint } from "./checkpoint.ts";
 import { cosignedAt } from "./cosignature.ts";
 import {
   BUNDLE_COUNT,
@@ -19,9 +19,10 @@ import {
   LENGTH_BYTES,
   sliceBundle,
 } from "./entry.ts";
+import { type LogKey, verifyCheckpoint } from "./log-key.ts";
 import { type Edge, EMPTY_EDGE, EMPTY_ROOT, edgeRoot, foldEdge, leafHashes } from "./merkle.ts";
-import { noteText, type Vkey } from "./note.ts";
-import { checkPolicy, type Policy } from "./policy.ts";
+import { noteText, parseNote, signaturesOf, type Vkey } from "./note.ts";
+import { checkPolicy, type Policy, policyKey } from "./policy.ts";
 import { TILE_LEVELS, TILE_WIDTH, type TileLevel, tilePath } from "./tile.ts";
 
 /**
@@ -31,8 +32,7 @@ import { TILE_LEVELS, TILE_WIDTH, type TileLevel, tilePath } from "./tile.ts";
 export type LogSource = { read(path: string): Promise<Uint8Array | null> };
 
 export type VerifyOptions = {
-  /** The log's key; its name is the origin. */
-  readonly vkey: Vkey;
+  readonly vkey: LogKey;
   /** An older head of the same log to verify up to, instead of the source's `checkpoint`. */
   readonly checkpoint?: Uint8Array;
   /** Notes seen before: the log must extend each of them. */
@@ -57,7 +57,7 @@ export type VerifyReport = {
 const AHEAD_COUNT_MAX = 32;
 /** Fewer are read ahead if bundles are large, so that memory stays below this plus one bundle. */
 const AHEAD_BYTES_MAX = 32 * 1_024 * 1_024;
-const BUNDLE_BYTES_MAX = BUNDLE_COUNT * (LENGTH_BYTES + ENTRY_BYTES_MAX);
+export const BUNDLE_BYTES_MAX = BUNDLE_COUNT * (LENGTH_BYTES + ENTRY_BYTES_MAX);
 
 /** A level-0 tile and its entries. */
 type Leaves = { readonly bundle: Uint8Array; readonly tile: Uint8Array };
@@ -89,11 +89,10 @@ export async function verifyLog(source: LogSource, options: VerifyOptions): Prom
       "NOT_FOUND",
       `checkpoint: there is none here; expected the log ${options.vkey.name}`,
     );
-  const log = { origin: options.vkey.name, publicKey: options.vkey.publicKey };
-  const head = openCheckpoint(note, log);
+  const head = verifyCheckpoint(note, options.vkey);
   const cosigned = checkCosigners(noteText(note), options);
   const older = (options.old ?? [])
-    .map((each) => openCheckpoint(each, log))
+    .map((each) => verifyOlder(each, options))
     .sort((a, b) => a.size - b.size);
   for (const each of older) compareHeads(each, head);
   const walk: Walk = {
@@ -135,6 +134,17 @@ export function checkCosigners(
       cosigned.push({ name: cosigner.name, timeSeconds });
   }
   return cosigned;
+}
+
+/** An older head may be signed by another of the policy's keys for the same origin. */
+export function verifyOlder(
+  note: Uint8Array,
+  { vkey, policy }: Pick<VerifyOptions, "vkey" | "policy">,
+): Checkpoint {
+  const text = noteText(note);
+  const isOwn = signaturesOf(parseNote(text), vkey).length > 0;
+  const listed = isOwn || policy === undefined ? null : policyKey(text, policy);
+  return verifyCheckpoint(note, { ...(listed ?? vkey), origin: vkey.origin ?? vkey.name });
 }
 
 /** Checks what two heads alone can show. The fold checks the rest. */

@@ -1,0 +1,109 @@
+/**
+ * The files and keys that `cairn log verify` is given: proofs, checkpoints, policies and vkeys.
+ * An editor, a mail program or a checkout may have changed a file's encoding and line endings.
+ * These are restored, since signatures cover UTF-8 with LF only.
+ */
+import { isUtf8 } from "node:buffer";
+import { fromUtf8, utf8 } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import { byteOrderMarkOf, decodeText } from "../../engine/base/text.ts";
+import { parseCheckpoint } from "../../engine/log/checkpoint.ts";
+import { isCosignerType } from "../../engine/log/key-types.ts";
+import type { LogKey } from "../../engine/log/log-key.ts";
+import { NOTE_BYTES_MAX, parseNote, parseVkey, type Vkey } from "../../engine/log/note.ts";
+import { decodePolicy, type Policy, parsePolicy } from "../../engine/log/policy.ts";
+import { type LogProof, parseProof } from "../../engine/log/proof-file.ts";
+import type { SizeLimit } from "../../engine/node/os/read-whole.ts";
+import { readLogFile } from "./entries.ts";
+
+const PROOF_LIMIT: SizeLimit = { of: "a proof", bytesMax: 512 * 1_024 };
+const POLICY_LIMIT: SizeLimit = { of: "a policy", bytesMax: 1_024 * 1_024 };
+const CHECKPOINT_LIMIT: SizeLimit = { of: "a checkpoint", bytesMax: NOTE_BYTES_MAX };
+
+/** `note` is told of the keys that cannot be used. */
+export async function readPolicy(
+  file: string | undefined,
+  note: (text: string) => void,
+): Promise<Policy | undefined> {
+  if (file === undefined) return undefined;
+  const text = withLf(decodePolicy(await readUnmarked(file, POLICY_LIMIT)));
+  const policy = inFile(file, () => parsePolicy(text));
+  for (const { name, type } of policy.skipped)
+    note(`${file}: skipped the key of ${name}: signature type ${type} is not supported`);
+  return policy;
+}
+
+export async function readProof(file: string): Promise<LogProof> {
+  const text = await readSigned(file, PROOF_LIMIT);
+  return inFile(file, () => parseProof(text));
+}
+
+export const readCheckpoint = async (file: string): Promise<Uint8Array> =>
+  utf8(await readSigned(file, CHECKPOINT_LIMIT));
+
+async function readSigned(file: string, limit: SizeLimit): Promise<string> {
+  const bytes = await readUnmarked(file, limit);
+  if (!isUtf8(bytes)) throw new EngineError("LOG_ENCODING", `${file}: not valid UTF-8`);
+  return withLf(fromUtf8(bytes)).replace(/^\n+/, "");
+}
+
+/** A file with a byte order mark is converted to UTF-8 without one. */
+async function readUnmarked(file: string, limit: SizeLimit): Promise<Uint8Array> {
+  const bytes = await readLogFile(file, limit);
+  return byteOrderMarkOf(bytes) === undefined ? bytes : utf8(decodeText(bytes));
+}
+
+function withLf(text: string): string {
+  let end = text.length;
+  while (end > 0 && " \t\r\n".includes(text.charAt(end - 1))) end--;
+  return `${text.slice(0, end).replaceAll(/\r\n?/g, "\n")}\n`;
+}
+
+/** Adds the file's name to errors about its content. */
+export function inFile<T>(file: string, read: () => T): T {
+  try {
+    return read();
+  } catch (cause) {
+    throw cause instanceof EngineError
+      ? new EngineError(cause.code, `${file}: ${cause.message}`, { cause })
+      : cause;
+  }
+}
+
+export const logKey = (text: string): Vkey => parsedKey("--vkey", text);
+
+export function cosignerKey(text: string): Vkey {
+  const vkey = parsedKey("--cosigner", text);
+  if (isCosignerType(vkey.type)) return vkey;
+  throw new EngineError(
+    "BAD_OPTION",
+    `--cosigner ${text}: a key of type ${vkey.type}, expected one of type 4 or 6`,
+  );
+}
+
+function parsedKey(option: string, text: string): Vkey {
+  try {
+    return parseVkey(text.trim());
+  } catch (cause) {
+    throw cause instanceof EngineError
+      ? new EngineError("BAD_OPTION", `${option}: ${cause.message}`, { cause })
+      : cause;
+  }
+}
+
+/** The origin that a checkpoint claims, before anything is verified. */
+export const claimedOrigin = (note: string): string => parseCheckpoint(parseNote(note).body).origin;
+
+/**
+ * A key given with --vkey is trusted for whichever origin it signs. A witness signs the checkpoints
+ * of many logs, so a key of a cosigner's type stands only for the log of its own name.
+ */
+export function keyForNote(given: Vkey, note: string): LogKey {
+  const origin = claimedOrigin(note);
+  if (origin !== given.name && isCosignerType(given.type))
+    throw new EngineError(
+      "BAD_OPTION",
+      `--vkey: ${given.name} has a cosigner's key of type ${given.type}, and the log is ${JSON.stringify(origin)}; pass a witness with --cosigner`,
+    );
+  return { ...given, origin };
+}
