@@ -7,7 +7,11 @@ import {
   type Missing,
   metricsText,
 } from "../../src/engine/gateway/admin.ts";
-import { failureAnswer, type HttpAnswer } from "../../src/engine/gateway/http-types.ts";
+import {
+  failureAnswer,
+  type HttpAnswer,
+  type HttpRequest,
+} from "../../src/engine/gateway/http-types.ts";
 
 const VIEW: AdminView = {
   token: null,
@@ -61,6 +65,52 @@ test("with a token only who brings it may ask, whatever else the request says", 
       headers: { authorization: "Bearer secret", host: "gamma", origin: "http://gamma" },
     }),
   ).toBe(200);
+});
+
+const TOKENS = { token: "admin", readToken: "read", logToken: "log" };
+
+test("each token reaches its own routes and no others", async () => {
+  for (const [route, allowed] of [
+    ["GET /health", "none admin read log"],
+    ["GET /status", "admin read log"],
+    ["HEAD /metrics", "admin read"],
+    ["GET /volumes/disk", "admin read"],
+    ["GET /s3/status", "admin read"],
+    ["POST /health", "admin"],
+    ["GET /kv/key", "admin"],
+    ["GET /kv/?watch=1", "admin"],
+    ["GET /metrics/../kv/key", "admin"],
+    ["GET /s3/access", "admin"],
+    ["GET /s3/keys", "admin"],
+    ["GET /store/rows", "admin"],
+    ["GET /sync/trace", "admin"],
+    ["GET /volumes/disk/txns", "admin"],
+    ["DELETE /volumes/disk", "admin"],
+    ["POST /members/remove", "admin"],
+  ] as const) {
+    const [method = "", target = ""] = route.split(" ");
+    const admitted: string[] = [];
+    for (const token of ["none", "wrong", "admin", "read", "log"]) {
+      const headers = token === "none" ? {} : { authorization: `Bearer ${token}` };
+      if ((await asked(target, { method, headers, view: TOKENS })) !== 403) admitted.push(token);
+    }
+    expect([route, admitted.join(" ")]).toEqual([route, allowed]);
+  }
+});
+
+test("details of health need a token that may read, and the log token learns only where to add", async () => {
+  const step = { task: "store", step: "open", percent: 0, etaMs: null } as const;
+  const health = { ready: false, missing: [{ ...step, detail: "/var/lib/cairn/a" }] };
+  const status = { id: "a", dir: "/var/lib/cairn/a", addresses: { log: "there", peer: "here" } };
+  const view = { ...VIEW, ...TOKENS, health: () => health, status: () => status };
+  const get = async (target: string, authorization?: string): Promise<unknown> => {
+    const header = (name: string) => (name === "authorization" ? authorization : undefined);
+    const { body } = await answerAdmin({ method: "GET", target, header } as HttpRequest, view);
+    return JSON.parse(new TextDecoder().decode(body));
+  };
+  expect(await get("/health")).toEqual({ ready: false, missing: [{ ...step, detail: "" }] });
+  expect(await get("/health", "Bearer read")).toEqual(health);
+  expect(await get("/status", "Bearer log")).toEqual({ id: "a", addresses: { log: "there" } });
 });
 
 test("without one the Host header names this machine, in any case and with any port", async () => {

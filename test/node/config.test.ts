@@ -180,6 +180,18 @@ describe("what is refused", () => {
       "adminToken",
     ],
     [
+      "a read-only token on a port that is open anyway",
+      add("listen", 'readToken = "0123456789abcdef"'),
+      "listen.readToken needs listen.adminToken",
+      "readToken",
+    ],
+    [
+      "a certificate without its key",
+      (text: string) => `${text}[tls]\ncert = "tls.crt"\n`,
+      "tls.key is missing",
+      "[tls]",
+    ],
+    [
       "a node that is no member",
       (text: string) => text.replace('name = "a"', 'name = "z"'),
       "node.name is z, which is not a member",

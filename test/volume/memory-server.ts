@@ -3,7 +3,12 @@
  * The disk can fail blocks, and can hold its answers until a test releases them.
  */
 import type { Client, Disk, IoError, Write } from "../../src/engine/volume/disk.ts";
-import { type Export, Handshake, type Terms } from "../../src/engine/volume/nbd/handshake.ts";
+import {
+  type Export,
+  Handshake,
+  type HandshakeHooks,
+  type Terms,
+} from "../../src/engine/volume/nbd/handshake.ts";
 import type { Transport } from "../../src/engine/volume/nbd/output.ts";
 import { Session } from "../../src/engine/volume/nbd/session.ts";
 import { addExtent } from "../../src/engine/volume/runs.ts";
@@ -37,7 +42,7 @@ export class MemoryServer {
   private session: Session | null = null;
   private unread: Uint8Array[] | null = null;
 
-  constructor() {
+  constructor(tls?: HandshakeHooks<Export>["tls"]) {
     this.client = new RawNbd({
       write: (bytes) => {
         for (let at = 0; at < bytes.length; at += this.pieceBytes)
@@ -61,6 +66,7 @@ export class MemoryServer {
     };
     let start: () => Session;
     this.served = new Handshake<Export>({
+      tls,
       write: this.transport.write,
       close: this.transport.close,
       list: () => given(EXPORTS),

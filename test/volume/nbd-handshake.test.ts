@@ -172,3 +172,34 @@ test.each([1, 1_000])(
     expect(await client.take(16)).toEqual(Buffer.concat([0x6744_6698, 0, 0, 7].map(u32)));
   },
 );
+
+async function offeringTls(isRequired: boolean): Promise<{ client: RawNbd; starts: number[] }> {
+  const starts: number[] = [];
+  const { client } = new MemoryServer({ isRequired, start: () => void starts.push(1) });
+  await client.greet(3);
+  return { client, starts };
+}
+
+test("where TLS is required, options are refused until STARTTLS, which works once", async () => {
+  const { client, starts } = await offeringTls(true);
+  expect(await typesOf(client, OPT.list)).toEqual([REP.tlsRequired]);
+  expect(await typesOf(client, OPT.go, infoData("disk"))).toEqual([REP.tlsRequired]);
+  expect(await typesOf(client, OPT.startTls)).toEqual([REP.ack]);
+  expect(await typesOf(client, OPT.startTls)).toEqual([REP.invalid]);
+  expect([(await typesOf(client, OPT.list)).at(-1), starts.length]).toEqual([REP.ack, 1]);
+});
+
+test("where TLS is only offered, a client may do without", async () => {
+  const { client } = await offeringTls(false);
+  expect((await typesOf(client, OPT.go, infoData("disk"))).at(-1)).toBe(REP.ack);
+});
+
+test.each([
+  ["EXPORT_NAME before TLS", [optionHeader(OPT.exportName, 4), text("disk")]],
+  ["clear text after STARTTLS", [optionHeader(OPT.startTls, 0), optionHeader(OPT.list, 0)]],
+])("%s closes the connection", async (_, parts) => {
+  const { client, starts } = await offeringTls(true);
+  client.wire.write(Buffer.concat(parts));
+  await expect(client.take(1)).rejects.toBeInstanceOf(Closed);
+  expect(starts).toEqual([]);
+});

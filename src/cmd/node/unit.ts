@@ -55,6 +55,8 @@ Type=exec
 User=${user}
 # The colon stops systemd from expanding $VARIABLES in the paths.
 ExecStart=:${words.map(quoted).join(" ")}
+# Reloads the TLS certificate.
+ExecReload=kill -HUP $MAINPID
 Restart=on-failure
 RestartSec=2
 # 2 is a configuration error, which a restart does not fix. 143 is a clean stop on SIGTERM.

@@ -25,6 +25,7 @@ const READ_PATHS = new Set([
   "/metrics",
   "/members",
   "/overview",
+  "/events",
   "/volumes",
   "/s3/status",
 ]);

@@ -18,6 +18,7 @@ import type { Answer } from "../wire/messages.ts";
 import type { NodeConfig } from "./config/config.ts";
 import { LiveConfig } from "./config/live-config.ts";
 import { removeRunning } from "./config/running.ts";
+import { urlOf } from "./config/security-config.ts";
 import { type AdminParts, listenAdmin } from "./daemon/admin-port.ts";
 import { announce } from "./daemon/announce.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
@@ -115,7 +116,7 @@ class NodeDaemon implements Daemon, AdminParts {
   ];
   replica: Replica | null = null;
   readonly s3: S3Host;
-  readonly clients = new ClientPorts((name) => this.mark(name));
+  readonly clients: ClientPorts;
   private readonly startedMs = performance.now();
   private readonly boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
   readonly events: EventLog;
@@ -139,6 +140,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.options = options;
     this.events = options.events ?? new EventLog({ write: options.note });
     this.marks = new Marks(this.events);
+    this.clients = new ClientPorts(this.node, this.events, (name) => this.mark(name));
     this.s3 = new S3Host(this.node, {
       entrance: this.clients.entrance("s3"),
       health: () => this.health(),
@@ -155,16 +157,18 @@ class NodeDaemon implements Daemon, AdminParts {
   get ready(): ReadyLine {
     const { self, dir } = this.node;
     // The advertised addresses, with the ports that were actually bound.
-    const at = (port: "admin" | "peer" | "log"): string =>
-      endpointText({ host: self[port].host, port: this.ports[port] });
+    const at = (port: "admin" | "peer" | "log") => ({
+      host: self[port].host,
+      port: this.ports[port],
+    });
     return {
       event: "ready",
       id: self.name,
       pid: process.pid,
       dir,
-      admin: `http://${at("admin")}`,
-      peer: at("peer"),
-      log: `http://${at("log")}/log`,
+      admin: urlOf(this.node, at("admin")),
+      peer: endpointText(at("peer")),
+      log: `${urlOf(this.node, at("log"))}/log`,
       nbd: this.volumes?.uri ?? null,
       s3: this.s3.url,
     };
@@ -175,6 +179,7 @@ class NodeDaemon implements Daemon, AdminParts {
     const lock = await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
     this.closers.push(() => lock.release());
     await removeRunning(node.dir); // left by a run that was killed
+    this.closers.push(await this.clients.open());
     await mustBeOnlyOne(node);
     const admin = this.serve(await listenAdmin(this));
     this.closers.push(() => this.s3.close());
@@ -342,9 +347,7 @@ class NodeDaemon implements Daemon, AdminParts {
         throw new EngineError("NOT_READY", `${node.self.name} is not a member of the cluster`);
       return core.request(CLIENT, body);
     };
-    return this.serve(
-      await this.clients.listen("log", node.listen.log, answerLog({ node, disk, ask })),
-    );
+    return this.serve(await this.clients.listen("log", answerLog({ node, disk, ask })));
   }
 
   private serve(server: HttpServer): HttpServer {

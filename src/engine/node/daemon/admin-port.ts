@@ -71,7 +71,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
       return asked;
     },
   };
-  return parts.clients.listen("admin", listen.admin, (request) => answerAdmin(request, view));
+  return parts.clients.listen("admin", (request) => answerAdmin(request, view));
 }
 
 function adminReplica(parts: AdminParts, replica: Replica, disk: Disk): AdminReplica {

@@ -1,29 +1,89 @@
 /**
  * What a node's four client ports (admin, log, S3 and NBD) have in common: one budget of
- * descriptors.
+ * descriptors, and one TLS certificate, which SIGHUP reloads.
  */
+import { EngineError } from "../../base/errors.ts";
 import type { HttpHandler } from "../../gateway/http-types.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { EventLog } from "../events/event-log.ts";
 import { ClientDescriptors, type ClientPort } from "../os/descriptors.ts";
-import type { Endpoint } from "../os/endpoint.ts";
+import { endpointText } from "../os/endpoint.ts";
+import { type Certificate, readCertificate } from "./certificate.ts";
+import { trustCluster } from "./fetch-node.ts";
 import { type Entrance, HTTP_LIMITS, type HttpServer, listenHttp } from "./server.ts";
 
 export class ClientPorts {
+  private readonly node: NodeConfig;
+  private readonly events: EventLog;
   private readonly descriptors: ClientDescriptors;
+  private certificate: Certificate | null = null;
+  /** Reloads run in turn, so that the last one decides. */
+  private reloading = Promise.resolve();
 
-  constructor(mark: (name: string) => void) {
+  constructor(node: NodeConfig, events: EventLog, mark: (name: string) => void) {
+    this.node = node;
+    this.events = events;
     this.descriptors = new ClientDescriptors((port) => mark(`clients.refused.${port}`));
   }
 
-  entrance(port: ClientPort): Entrance {
-    return { places: this.descriptors.of(port) };
+  /** Before any port listens. Returns what undoes it. Throws BAD_CONFIG. */
+  async open(): Promise<() => void> {
+    await this.load();
+    const reload = (): void => {
+      this.reloading = this.reloading.then(() => this.reload());
+    };
+    process.on("SIGHUP", reload);
+    return () => void process.off("SIGHUP", reload);
   }
 
-  listen(port: "admin" | "log", at: Endpoint, handle: HttpHandler): Promise<HttpServer> {
-    return listenHttp(at, handle, HTTP_LIMITS, this.entrance(port));
+  entrance(port: ClientPort): Entrance {
+    return { places: this.descriptors.of(port), certificate: () => this.certificate };
+  }
+
+  listen(port: "admin" | "log", handle: HttpHandler): Promise<HttpServer> {
+    return listenHttp(this.node.listen[port], handle, HTTP_LIMITS, this.entrance(port));
   }
 
   /** Its keys of `/status`. */
   status(): object {
-    return { descriptors: this.descriptors.status() };
+    const { tls, adminToken, readToken, logToken, listen, nbdAllowPlain } = this.node;
+    const { admin, log, nbd, s3 } = listen;
+    const security = {
+      tls: tls !== null,
+      certificateExpires: this.certificate?.expires.toISOString() ?? null,
+      adminToken: adminToken !== null,
+      readToken: readToken !== null,
+      logToken: logToken !== null,
+      listen: {
+        admin: endpointText(admin),
+        log: endpointText(log),
+        nbd: nbd && endpointText(nbd),
+        s3: s3 && endpointText(s3),
+      },
+      nbdPlain: nbd !== null && (tls === null || nbdAllowPlain),
+    };
+    return { security, descriptors: this.descriptors.status() };
+  }
+
+  private async load(): Promise<void> {
+    const { tls } = this.node;
+    if (tls === null) return;
+    this.certificate = await readCertificate(tls);
+    trustCluster(tls.ca);
+    const fields = { cert: tls.cert, expires: this.certificate.expires.toISOString() };
+    if (this.certificate.expires > new Date()) this.events.info("certificate loaded", fields);
+    else this.events.warn("certificate loaded, but it has expired", fields);
+  }
+
+  private async reload(): Promise<void> {
+    if (this.node.tls === null) this.events.info("nothing to reload: the node started without TLS");
+    try {
+      await this.load();
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      this.events.error("certificate not reloaded, the old one stays in use", {
+        reason: error.message,
+      });
+    }
   }
 }

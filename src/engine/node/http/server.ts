@@ -9,6 +9,7 @@
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import {
+  errorAnswer,
   failureAnswer,
   type HttpAnswer,
   type HttpHandler,
@@ -16,7 +17,8 @@ import {
 } from "../../gateway/http-types.ts";
 import { type Places, UNLIMITED } from "../os/descriptors.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
-import { type ConnectionHost, HttpConnection } from "./connection.ts";
+import { type Certificate, startTls } from "./certificate.ts";
+import { type ConnectionHost, HttpConnection, headText } from "./connection.ts";
 import type { ConnectionLimits } from "./exchange.ts";
 
 export type HttpLimits = ConnectionLimits & {
@@ -59,15 +61,29 @@ export type HttpServer = {
 };
 
 /** What a connection passes before it is served. */
-export type Entrance = { readonly places: Places };
+export type Entrance = {
+  readonly places: Places;
+  /** Null on a port without TLS. */
+  certificate(): Certificate | null;
+};
+
+export const OPEN_ENTRANCE: Entrance = { places: UNLIMITED, certificate: () => null };
 
 export async function listenHttp(
   at: Endpoint,
   handle: HttpHandler,
   limits: HttpLimits = HTTP_LIMITS,
-  entrance: Entrance = { places: UNLIMITED },
+  entrance: Entrance = OPEN_ENTRANCE,
 ): Promise<HttpServer> {
   return new HttpService(at, handle, limits, entrance);
+}
+
+/** The first byte that a TLS client sends (RFC 8446 section 5.1). */
+const TLS_HANDSHAKE = 22;
+
+function plainRefusal(): Uint8Array {
+  const answer = errorAnswer("USAGE", "this port requires TLS: use https://");
+  return Buffer.concat([Buffer.from(headText(answer, answer.body.length, true)), answer.body]);
 }
 
 /** An admitted connection and its client; null if it was refused. */
@@ -92,6 +108,22 @@ class HttpService implements HttpServer, ConnectionHost {
   private unreadBytes = 0;
   private openCount = 0;
   private whenIdle: (() => void) | null = null;
+  private readonly handlers: Bun.SocketHandler<Admitted> = {
+    data: ({ data }, bytes) => data?.connection.take(bytes),
+    drain: ({ data }) => data?.connection.drain(),
+    end: ({ data }) => this.peerEnded(data),
+    close: (socket) => this.forget(socket),
+    error: (_, error) => {
+      throw error; // our own bug: a connection error closes the socket instead
+    },
+  };
+  /** Sees the bytes below TLS. A client that starts with plain HTTP is told what is wrong. */
+  private readonly beforeTls: Bun.SocketHandler<Admitted> = {
+    data: (socket, bytes) => {
+      if (socket.data !== null && bytes[0] !== TLS_HANDSHAKE) socket.write(plainRefusal());
+      socket.data = null;
+    },
+  };
 
   constructor(
     { host, port }: Endpoint,
@@ -203,14 +235,8 @@ class HttpService implements HttpServer, ConnectionHost {
         port,
         allowHalfOpen: true,
         socket: {
+          ...(this.entrance.certificate() === null ? this.handlers : this.beforeTls),
           open: (socket) => this.admit(socket),
-          data: ({ data }, bytes) => data?.connection.take(bytes),
-          drain: ({ data }) => data?.connection.drain(),
-          end: ({ data }) => this.peerEnded(data),
-          close: (socket) => this.forget(socket),
-          error: (_, error) => {
-            throw error; // our own bug: a connection error closes the socket instead
-          },
         },
       });
     } catch (cause) {
@@ -233,8 +259,13 @@ class HttpService implements HttpServer, ConnectionHost {
     }
     socket.setNoDelay(true);
     this.perClient.set(client, count + 1);
-    const connection = new HttpConnection(socket, this);
-    socket.data = { connection, client, isCounted: true };
+    socket.data = null;
+    const certificate = this.entrance.certificate();
+    const [raw, served] =
+      certificate === null ? [socket, socket] : startTls(socket, certificate, this.handlers);
+    const connection = new HttpConnection(served, this);
+    served.data = { connection, client, isCounted: true };
+    raw.data = served.data;
     this.connections.add(connection);
   }
 

@@ -3,8 +3,10 @@
  * read-only token may read, and needs only those that every release has. A node runs it for
  * `/overview`, and `cairn status` runs it for the nodes that it knows.
  */
+
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import { PATIENCE_HEADER } from "../../gateway/admin.ts";
+import { fetchNode } from "../http/fetch-node.ts";
 import { fetchReason } from "../os/endpoint.ts";
 import { readStream } from "../os/read-whole.ts";
 import { NOTHING, Reported } from "./reported.ts";
@@ -102,7 +104,7 @@ export async function getFrom(
   timeoutMs: number,
 ): Promise<string> {
   try {
-    const answer = await fetch(`${admin}${path}`, {
+    const answer = await fetchNode(`${admin}${path}`, {
       headers: {
         [PATIENCE_HEADER]: String(Math.ceil(timeoutMs)),
         ...(token === null ? {} : { authorization: `Bearer ${token}` }),

@@ -2,9 +2,10 @@
  * Answers `GET /overview`: asks every member's admin port and assesses the answers. Callers share
  * one round of requests, so the load on the cluster does not grow with their number.
  */
+
 import type { HttpHandler, HttpRequest } from "../../gateway/http-types.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
-import { endpointText } from "../os/endpoint.ts";
+import { urlOf } from "../config/security-config.ts";
 import { assess } from "./assess.ts";
 import { ASK_MS, bodyOf, gather, getFrom, type Source } from "./gather.ts";
 import type { Overview } from "./overview.ts";
@@ -20,7 +21,7 @@ export function overviewRoute(
   let shared: Promise<Overview> | null = null;
   return (request) => {
     const sourceOf = (member: Member): Source => {
-      const admin = `http://${endpointText(member.admin)}`;
+      const admin = urlOf(node, member.admin);
       const get =
         member.name === node.self.name
           ? async (target: string) => {

@@ -21,9 +21,9 @@ import { Rows } from "../../table/rows.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import { keepSecret, readSecret } from "../config/cluster-secret.ts";
 import type { NodeConfig } from "../config/config.ts";
+import { urlOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { Entrance } from "../http/server.ts";
-import { endpointText } from "../os/endpoint.ts";
 import { step } from "../replica/health.ts";
 import type { Replica } from "../replica/replica.ts";
 import { DiskChunks } from "./chunk-files.ts";
@@ -92,7 +92,7 @@ export class S3Host {
     await Promise.all([this.bind(), loadChecksums()]);
     const isWildcard = at.host === "0.0.0.0" || at.host === "::";
     const host = isWildcard ? this.node.self.peer.host : at.host;
-    this.url = `http://${endpointText({ host, port: this.port })}`;
+    this.url = urlOf(this.node, { host, port: this.port });
   }
 
   open(disk: Disk, replica: Replica): void {

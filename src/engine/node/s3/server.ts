@@ -6,15 +6,15 @@
  */
 
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
-import type { Socket } from "node:net";
+import type { Server, Socket } from "node:net";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { S3Error } from "../../gateway/s3/errors.ts";
 import type { S3Request, S3Response } from "../../gateway/s3/request.ts";
-import type { Entrance } from "../http/server.ts";
-import { UNLIMITED } from "../os/descriptors.ts";
+import { type Entrance, OPEN_ENTRANCE } from "../http/server.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
+import { tlsListener } from "./tls-listener.ts";
 
 const TURN_BYTES_MAX = 2 * 1_024 * 1_024;
 
@@ -49,13 +49,14 @@ export async function listenS3(
   endpoint: Endpoint,
   handler: S3Handler,
   limits: S3Limits = S3_LIMITS,
-  { places }: Entrance = { places: UNLIMITED },
+  { places, certificate }: Entrance = OPEN_ENTRANCE,
 ): Promise<S3Server> {
   const sockets = new Set<Socket>();
   let [activeCount, isClosing] = [0, false];
   const idle = Promise.withResolvers<void>();
   const serve = async (req: IncomingMessage, res: ServerResponse, waits: boolean) => {
     activeCount++;
+    tls?.serving(req, res);
     try {
       const body = new Body(req, waits ? res : null, limits);
       const response = await handler.answer(requestOf(req, body));
@@ -80,7 +81,10 @@ export async function listenS3(
   server.on("request", (req, res) => void serve(req, res, false));
   server.on("checkExpectation", (req, res) => void serve(req, res, false));
   server.on("checkContinue", (req, res) => void serve(req, res, true));
-  server.on("connection", (socket) => {
+  const first = certificate();
+  const tls = first && tlsListener(server, () => certificate() ?? first, limits);
+  const listener: Server = tls?.listener ?? server;
+  listener.on("connection", (socket) => {
     if (sockets.size >= limits.connectionCount || !places.take()) return void socket.destroy();
     sockets.add(socket);
     socket.once("close", () => {
@@ -89,15 +93,15 @@ export async function listenS3(
     });
   });
   await new Promise<void>((resolve, reject) => {
-    server.once("error", (cause) => reject(listenError(endpoint, cause)));
-    server.listen(endpoint.port, endpoint.host, resolve);
+    listener.once("error", (cause) => reject(listenError(endpoint, cause)));
+    listener.listen(endpoint.port, endpoint.host, resolve);
   });
-  const address = server.address();
+  const address = listener.address();
   return {
     port: typeof address === "object" && address !== null ? address.port : endpoint.port,
     async close(graceMs) {
       isClosing = true;
-      server.close();
+      listener.close();
       server.closeIdleConnections();
       const timer = setTimeout(idle.resolve, activeCount === 0 ? 0 : graceMs);
       await idle.promise;

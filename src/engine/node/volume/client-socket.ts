@@ -24,7 +24,7 @@ export class ClientSocket implements Transport {
   readonly id: string;
   served: Served = { push() {}, drained() {}, close() {} };
   isClosing = false;
-  private readonly socket: Bun.Socket<unknown>;
+  private socket: Bun.Socket<unknown>;
   private readonly queue: Uint8Array[] = [];
   private queuedBytes = 0;
   private linger: Timer | undefined;
@@ -34,6 +34,12 @@ export class ClientSocket implements Transport {
   constructor(socket: Bun.Socket<unknown>) {
     this.socket = socket;
     this.id = `${socket.remoteAddress}:${socket.remotePort}`;
+  }
+
+  /** Continues on the socket that `upgrade` returns, unless clear text is still waiting to leave. */
+  replaceSocket(upgrade: () => Bun.Socket<unknown>): void {
+    if (this.queue.length > 0) this.close();
+    else if (!this.isClosing) this.socket = upgrade();
   }
 
   write(bytes: Uint8Array): void {

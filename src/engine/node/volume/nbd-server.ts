@@ -1,11 +1,12 @@
 /**
  * The NBD port of a node. It bounds the connections, and those that have not finished their
- * handshake in number and in time. NBD has no authentication: see `listen.nbd` in
- * docs/configuration.md.
+ * handshake in number and in time. With a certificate it offers STARTTLS. It does not
+ * authenticate clients: see docs/security.md.
  */
 
 import { Handshake } from "../../volume/nbd/handshake.ts";
 import { type Task, Tasks, until } from "../../volume/task.ts";
+import { startTls } from "../http/certificate.ts";
 import type { Entrance } from "../http/server.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
 import { ClientSocket } from "./client-socket.ts";
@@ -27,28 +28,29 @@ export class NbdServer {
   private readonly clients = new Set<ClientSocket>();
   /** Oldest first, each with its deadline. */
   private readonly handshakes = new Map<ClientSocket, Timer>();
+  private readonly allowsPlain: boolean;
+  private readonly handlers = {
+    binaryType: "uint8array",
+    data: ({ data }, chunk: Uint8Array) => data?.onData(chunk),
+    drain: ({ data }) => data?.onDrain(),
+    end: ({ data }) => data?.onEnd(),
+    close: ({ data }) => this.forget(data),
+    error: (_, error) => {
+      throw error; // ours: a connection's own errors close it
+    },
+  } satisfies Bun.SocketHandler<ClientSocket | null, "uint8array">;
 
   /** Throws CANNOT_LISTEN. */
-  constructor(at: Endpoint, exports: Exports, entrance: Entrance) {
+  constructor(at: Endpoint, exports: Exports, entrance: Entrance, allowsPlain: boolean) {
+    this.allowsPlain = allowsPlain;
     this.entrance = entrance;
     this.exports = exports;
-    const socket = {
-      binaryType: "uint8array",
-      open: (opened) => this.accept(opened),
-      data: ({ data }, chunk: Uint8Array) => data?.onData(chunk),
-      drain: ({ data }) => data?.onDrain(),
-      end: ({ data }) => data?.onEnd(),
-      close: ({ data }) => this.forget(data),
-      error: (_, error) => {
-        throw error; // ours: a connection's own errors close it
-      },
-    } satisfies Bun.SocketHandler<ClientSocket | null, "uint8array">;
     try {
       this.listener = Bun.listen<ClientSocket | null>({
         hostname: at.host,
         port: at.port,
         allowHalfOpen: true,
-        socket,
+        socket: { ...this.handlers, open: (opened) => this.accept(opened) },
       });
     } catch (cause) {
       throw listenError(at, cause);
@@ -82,11 +84,28 @@ export class NbdServer {
     socket.data = client;
     this.clients.add(client);
     this.setDeadline(client, HANDSHAKE_MS);
-    this.negotiate(client);
+    this.negotiate(client, socket);
   }
 
-  private negotiate(client: ClientSocket): void {
+  private negotiate(client: ClientSocket, socket: Bun.Socket<ClientSocket | null>): void {
     const { exports } = this;
+    const certificate = this.entrance.certificate();
+    const tls =
+      certificate === null
+        ? undefined
+        : {
+            isRequired: !this.allowsPlain,
+            start: () =>
+              client.replaceSocket(() => {
+                const [, secure] = startTls<ClientSocket, "uint8array">(
+                  socket,
+                  certificate,
+                  this.handlers,
+                );
+                secure.data = client;
+                return secure;
+              }),
+          };
     let opened: Opened | null = null;
     let isExtended = false;
     /** Runs to its end even if the client leaves, so that a relay is never left open. */
@@ -101,6 +120,7 @@ export class NbdServer {
         });
       });
     const handshake: Handshake<VolumeExport> = new Handshake({
+      tls,
       write: (bytes) =>
         client.unsentBytes() > HANDSHAKE_UNSENT_BYTES_MAX
           ? this.giveUp(client)

@@ -75,18 +75,21 @@ export class Volumes {
     this.reviewer = setInterval(() => this.exports.review(), REVIEW_MS).unref();
   }
 
-  /** `nbd://host:port`, or null without `listen.nbd`. */
+  /** `nbd://host:port`, `nbds://` with TLS, or null without `listen.nbd`. */
   get uri(): string | null {
-    const { nbd } = this.options.config.listen;
-    return nbd === null || this.server === null
-      ? null
-      : `nbd://${endpointText({ host: nbd.host, port: this.server.port })}`;
+    const { listen, tls, self } = this.options.config;
+    if (listen.nbd === null || this.server === null) return null;
+    // A certificate is never for a wildcard address.
+    const isWildcard = listen.nbd.host === "0.0.0.0" || listen.nbd.host === "::";
+    const host = isWildcard && tls !== null ? self.peer.host : listen.nbd.host;
+    return `${tls === null ? "nbd" : "nbds"}://${endpointText({ host, port: this.server.port })}`;
   }
 
   /** Throws CANNOT_LISTEN. */
   listen(entrance: Entrance): void {
-    const { nbd } = this.options.config.listen;
-    if (nbd !== null) this.server = new NbdServer(nbd, this.exports, entrance);
+    const { listen, nbdAllowPlain } = this.options.config;
+    if (listen.nbd !== null)
+      this.server = new NbdServer(listen.nbd, this.exports, entrance, nbdAllowPlain);
   }
 
   /** Takes a peer's connection if its first request makes it a volume link or a relay. */

@@ -49,6 +49,8 @@ export type HandshakeHooks<E extends Export> = {
   open(found: E, terms: Terms): Task<string | null>;
   /** The transmission phase starts. `rest` is what the client has already sent for it. */
   start(rest: Uint8Array): void;
+  /** Left out by a server without TLS. After `start`, all bytes in both directions are in TLS. */
+  readonly tls?: { readonly isRequired: boolean; start(): void } | undefined;
 };
 
 const OPTION_HEADER_BYTES = 16;
@@ -68,6 +70,7 @@ export class Handshake<E extends Export> {
   private whenMore: (() => void) | null = null;
   private wantsZeroes = true;
   private isStructured = false;
+  private isEncrypted = false;
   /** The export name for which `base:allocation` was chosen. */
   private contextFor: string | null = null;
 
@@ -130,6 +133,12 @@ export class Handshake<E extends Export> {
 
   /** Null if the handshake goes on. */
   private *answer(option: number, data: Uint8Array): Task<boolean | null> {
+    const { tls } = this.hooks;
+    if (option === OPTION.startTls && tls !== undefined) return this.startTls(tls, data);
+    if (tls?.isRequired === true && !this.isEncrypted && option !== OPTION.abort)
+      return option === OPTION.exportName
+        ? false
+        : this.refuse(option, OPTION_REPLY.tlsRequired, "this server requires TLS: use nbds://");
     const takesNoData = option === OPTION.list || option === OPTION.structuredReply;
     if (takesNoData && data.length > 0)
       return this.refuse(option, OPTION_REPLY.invalid, "this option takes no data");
@@ -155,6 +164,19 @@ export class Handshake<E extends Export> {
       default:
         return this.refuse(option, OPTION_REPLY.unsupported, `option ${option} is not supported`);
     }
+  }
+
+  /** Nothing that was sent or agreed in clear text may have an effect inside TLS. */
+  private startTls(tls: { start(): void }, data: Uint8Array): false | null {
+    if (this.isEncrypted || data.length > 0)
+      return this.refuse(OPTION.startTls, OPTION_REPLY.invalid, "TLS starts once, without data");
+    if (this.input.bytes > 0) return false;
+    this.isEncrypted = true;
+    this.isStructured = false;
+    this.contextFor = null;
+    this.reply(OPTION.startTls, OPTION_REPLY.ack);
+    tls.start();
+    return null;
   }
 
   /** This old option has no way to report an error, except by closing. */

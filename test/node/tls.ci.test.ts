@@ -1,0 +1,114 @@
+/** The HTTP and S3 servers with TLS: deadlines, slow readers and limits. Also unusable certificate files. */
+import { afterAll, beforeAll, describe, expect, test } from "bun:test";
+import { connect, type Socket } from "node:net";
+import { join } from "node:path";
+import { connect as connectTls } from "node:tls";
+import { type Certificate, readCertificate } from "../../src/engine/node/http/certificate.ts";
+import { type Entrance, HTTP_LIMITS, listenHttp } from "../../src/engine/node/http/server.ts";
+import { ClientDescriptors } from "../../src/engine/node/os/descriptors.ts";
+import { listenS3, S3_LIMITS } from "../../src/engine/node/s3/server.ts";
+import { emptyFolder, shell } from "../cli/run-cairn.ts";
+import { eventually } from "./up-bench.ts";
+
+const AT = { host: "127.0.0.1", port: 0 };
+const HEAD_MS = 1_000;
+const GET = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
+
+const servers = {
+  HTTP: (body: Uint8Array, entrance: Entrance) =>
+    listenHttp(
+      AT,
+      () => ({ status: 200, headers: {}, body }),
+      { ...HTTP_LIMITS, headersMs: HEAD_MS, answerMs: HEAD_MS },
+      entrance,
+    ),
+  S3: (body: Uint8Array, entrance: Entrance) =>
+    listenS3(
+      AT,
+      { answer: async () => ({ status: 200, headers: {}, body }), failed() {} },
+      { ...S3_LIMITS, headMs: HEAD_MS, keepAliveMs: 100 },
+      entrance,
+    ),
+};
+
+describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
+  let folder: Awaited<ReturnType<typeof emptyFolder>>;
+  let certificate: Certificate;
+  const files = (cert: string, key: string) => ({
+    cert: join(folder.path, cert),
+    key: join(folder.path, key),
+    ca: null,
+  });
+  beforeAll(async () => {
+    folder = await emptyFolder();
+    await shell(
+      `for n in 1 2; do openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=$n \
+        -addext subjectAltName=IP:127.0.0.1 -keyout $n.key -out $n.crt; done
+      openssl pkey -in 1.key -aes256 -passout pass:secret -out locked.key`,
+      { folder: folder.path },
+    );
+    certificate = await readCertificate(files("1.crt", "1.key"));
+  });
+  afterAll(() => folder[Symbol.asyncDispose]());
+
+  test.each([
+    ["1.crt", "2.key", "2.key is not the key of the first certificate"],
+    ["1.key", "1.crt", "1.key is not a PEM certificate"],
+    ["1.crt", "locked.key", "locked.key is not an unencrypted PEM private key"],
+    ["1.crt", "absent", "absent cannot be read"],
+  ])("cert %s with key %s is refused", async (cert, key, message) => {
+    await expect(readCertificate(files(cert, key))).rejects.toMatchObject({
+      code: "BAD_CONFIG",
+      message: expect.stringContaining(message),
+    });
+  });
+
+  describe.each(["HTTP", "S3"] as const)("%s", (kind) => {
+    async function serve(bodyBytes: number) {
+      const descriptors = new ClientDescriptors(() => {}, 1_024);
+      const entrance = { places: descriptors.of("log"), certificate: () => certificate };
+      const server = await servers[kind](new Uint8Array(bodyBytes), entrance);
+      const at = { ...AT, port: server.port };
+      return {
+        plain: (): Socket => connect(at),
+        secure: (): Socket => connectTls({ ...at, ca: certificate.pem.cert }),
+        held: () => descriptors.status().clients,
+        [Symbol.asyncDispose]: () => server.close(0),
+      };
+    }
+
+    test("a client that stalls before, in or after the handshake is closed, and its place comes free", async () => {
+      await using server = await serve(1);
+      const clients = [
+        [server.plain(), ""],
+        [server.plain(), "\x16\x03\x01"],
+        [server.plain(), GET],
+        [server.secure(), "GET / HT"],
+        [server.secure(), `${GET}GET / HT`],
+      ] as const;
+      for (const [socket, text] of clients)
+        socket
+          .on("error", () => {})
+          .resume()
+          .write(text);
+      await eventually(() => clients.every(([socket]) => socket.destroyed), Boolean);
+      await eventually(server.held, (count) => count === 0);
+    });
+
+    test.each([1, 24])("a slow reader gets all of %d MiB", async (mebibytes) => {
+      const bodyBytes = mebibytes * 1_024 * 1_024;
+      await using server = await serve(bodyBytes);
+      const socket = server.secure();
+      socket.write(GET);
+      let bytes = 0;
+      const startMs = performance.now();
+      for await (const chunk of socket) {
+        bytes += chunk.length;
+        const aheadMs = startMs + (3 * HEAD_MS * bytes) / bodyBytes - performance.now();
+        if (aheadMs > 0) await Bun.sleep(aheadMs);
+      }
+      expect(bytes).toBeGreaterThan(bodyBytes);
+      await eventually(server.held, (count) => count === 0);
+    });
+  });
+});
