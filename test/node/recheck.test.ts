@@ -50,7 +50,7 @@ test("nothing is read where no write failed, every row where one did, once", asy
 test("how far it is can be told in between, after many rows or a few long ones", async () => {
   await using disk = await opened();
   await disk.write({
-    db: "log",
+    db: "small",
     batch: Array.from({ length: 20 }, (_, at) => ({
       op: "put",
       key: utf8(`long/${at + 10}`),

@@ -12,6 +12,7 @@ import { logAdd } from "./add.ts";
 import { logDiff } from "./diff.ts";
 import { logCheckpoint } from "./head.ts";
 import { logProof } from "./proof.ts";
+import { logScrub } from "./scrub.ts";
 import { logTail } from "./tail.ts";
 import { logVerify } from "./verify.ts";
 
@@ -59,6 +60,7 @@ export const logCommands: readonly CommandSpec[] = [
   logAdd,
   logProof,
   logVerify,
+  logScrub,
   logTail,
   logDiff,
   logCheckpoint,

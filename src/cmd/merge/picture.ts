@@ -73,8 +73,9 @@ export function drawMerge(
   const { merge } = view;
   if (merge === null)
     return [
-      `${view.primary ?? "the primary"} does not answer: positions are not known`,
+      `${view.primary ?? "the primary"} ${isPrimaryDamaged(view) ? "cannot read its log" : "does not answer"}: positions are not known`,
       ...view.nodes.map(publishedText),
+      ...damageLines(view, paint),
     ];
   const rows = [
     primaryRow(view, merge),
@@ -96,8 +97,18 @@ export function drawMerge(
     });
     return `${paint("strong", label.padEnd(labelColumns))} ${paint(tone, cells)} ${String(size).padStart(sizeColumns)}  ${paint("faint", tail)}`.trimEnd();
   });
-  return [...lines, ...footer(merge, paint)];
+  return [...lines, ...footer(merge, paint), ...damageLines(view, paint)];
 }
+
+const isPrimaryDamaged = ({ nodes, primary }: MergeView): boolean =>
+  nodes.some(({ id, damage }) => id === primary && damage !== undefined);
+
+const damageLines = ({ nodes }: MergeView, paint: Paint): string[] =>
+  nodes.flatMap(({ id, damage }) => {
+    if (damage === undefined) return [];
+    const next = damage.isRepairing ? "it is being repaired" : `run \`${damage.repair}\``;
+    return [paint("bad", `damaged ${id}: ${damage.detail}; ${next}`)];
+  });
 
 function primaryRow(view: MergeView, merge: PrimaryView): Row {
   const id = view.primary ?? "primary";

@@ -109,10 +109,12 @@ function changeLine({ merge, nodes }: MergeView): string {
         `${id} ${error === null ? (publishedSize ?? "none") : error.code}`,
     )
     .join(", ");
-  if (merge === null) return `primary silent; served ${served}`;
+  const damaged = nodes.filter(({ damage }) => damage !== undefined).map(({ id }) => id);
+  const end = `served ${served}${damaged.length === 0 ? "" : `; damaged ${damaged.join(", ")}`}`;
+  if (merge === null) return `primary silent; ${end}`;
   const positions = merge.standings.map(({ secondary, size }) => `${secondary} ${size}`).join(", ");
   const reading = readingOf(sizesOf(merge), merge.k);
-  return `current ${merge.currentSize}; positions ${positions || "none"}; ${reading.formula} = ${reading.size ?? "impossible"}; signed ${merge.signedSize ?? "none"}; served ${served}`;
+  return `current ${merge.currentSize}; positions ${positions || "none"}; ${reading.formula} = ${reading.size ?? "impossible"}; signed ${merge.signedSize ?? "none"}; ${end}`;
 }
 
 function statusRow(view: MergeView): object {

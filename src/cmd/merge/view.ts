@@ -15,6 +15,15 @@ export type NodeView = {
   readonly publishedSize: number | null;
   /** The size that it reports as verified. The primary relies on its position file instead. */
   readonly verifiedSize: number | null;
+  /** Only while its log is damaged. */
+  readonly damage?: DamageView;
+};
+
+export type DamageView = {
+  readonly detail: string;
+  readonly isRepairing: boolean;
+  /** The command that repairs it. */
+  readonly repair: string;
 };
 
 export type StandingView = {
@@ -82,14 +91,24 @@ function nodeView(
 ): NodeView {
   const log = fields(value?.["log"]);
   const id = text(value?.["id"]) ?? node.id;
+  const damage = list(value?.["damage"])
+    .map(fields)
+    .find(({ part }) => part === "log");
   return {
     id,
     roles: value === null ? (roles.get(id) ?? []) : texts(value["roles"]),
     error: error === null ? null : { code: error.code, message: error.message },
     publishedSize: count(log["publishedSize"]),
     verifiedSize: count(log["verifiedSize"]),
+    ...(damage === undefined ? {} : { damage: damageView(damage) }),
   };
 }
+
+const damageView = ({ detail, isRepairing, repair }: ReturnType<typeof fields>): DamageView => ({
+  detail: text(detail) ?? "",
+  isRepairing: isRepairing === true,
+  repair: text(repair) ?? "",
+});
 
 export function primaryView(value: unknown): PrimaryView | null {
   const merge = fields(value);

@@ -464,7 +464,7 @@ export const errorTable = {
     500,
     false,
     "stored data does not match its checksum",
-    "`cairn store check` shows what is damaged. For database replicated: stop the node, move its `store/` and `accepts.*` aside, then run `cairn node replace`. For database log: stop this node and one other, and replace `log/` with a copy of the other's",
+    "`cairn store check` shows what is damaged. For database replicated: stop the node, move its `store/` and `accepts.*` aside, then run `cairn node replace`. For database log: the running node repairs it from the others; see `cairn log scrub --repair`",
   ),
   STORE_FORMAT: row(
     7,
@@ -478,7 +478,7 @@ export const errorTable = {
     500,
     false,
     "a store file is shorter than its header says",
-    "the file was not opened, which would crash the process. For `store/` or `accepts.*`: move both aside, then run `cairn node replace`. For `log/`: stop one other node too, and replace `log/` with a copy of that node's",
+    "the file was not opened, which would crash the process. For `store/` or `accepts.*`: move both aside, then run `cairn node replace`. For `log/`: the running node fetches it from the others; see `cairn log scrub --repair`",
   ),
   FRAME_CORRUPT: row(
     7,

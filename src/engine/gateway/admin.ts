@@ -19,6 +19,7 @@ import {
 import { mustUnderstand, PLAIN_WRITE } from "./http-writes.ts";
 import type { AppliedStore } from "./kv-watch.ts";
 import { type AskReplica, answerKv, KV_PATH, KV_WRITE } from "./kvhttp.ts";
+import { SCRUB_PATH } from "./log-scrub.ts";
 import { answerMembers, answerOperate, OPERATE_PATHS, type Operator } from "./operate.ts";
 import { answerTouched, type PinnedStore, TOUCHED_PATH } from "./store-rows.ts";
 import { DIGEST_PATH, DIGESTS_PATH, ROWS_PATH, type StoreTrees, TREE_PATH } from "./store-trees.ts";
@@ -86,6 +87,8 @@ export type AdminView = AdminAccess & {
   volumes?(): VolumeNode | null;
   /** Answers the paths below `/s3/`. */
   readonly s3?: HttpHandler;
+  /** Answers `/log/scrub`. */
+  readonly scrub?: HttpHandler;
 };
 
 const RETRY_AFTER_S_MAX = 30;
@@ -104,6 +107,7 @@ export function answerAdmin(
   if (request.method !== "GET" && request.method !== "HEAD")
     mustUnderstand(request, path.startsWith(KV_PATH) ? KV_WRITE : PLAIN_WRITE);
   if (path.startsWith("/s3/") && view.s3 !== undefined) return view.s3(request);
+  if (path === SCRUB_PATH && view.scrub !== undefined) return view.scrub(request);
   if (path.startsWith(KV_PATH)) {
     const { ask, store } = openReplica(view);
     return answerKv(request, patiently(ask, patienceMs), store);

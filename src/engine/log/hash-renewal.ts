@@ -29,14 +29,19 @@ export const putRenewed = (at: IndexAt, count: number | null): Op =>
     ? { op: "del", key: renewalKey(at) }
     : { op: "put", key: renewalKey(at), value: u64be(count) };
 
+/** Empties the index by removing all its rows at once. */
+export const eraseOps = (at: IndexAt): Op[] => [
+  { op: "delRange", key: manifestKey(at), end: indexEnd(at) },
+  putRenewed(at, 0),
+];
+
 /**
  * Empties the index. Its runs are removed gradually, as after a merge. If the manifest is
  * unreadable, all rows are removed at once.
  */
 export function emptyOps(snap: Snapshot, at: IndexAt): Op[] {
   const before = unlessDamaged(() => readManifest(snap, at));
-  if (before === undefined)
-    return [{ op: "delRange", key: manifestKey(at), end: indexEnd(at) }, putRenewed(at, 0)];
+  if (before === undefined) return eraseOps(at);
   const gone = [...before.runs, ...before.merges.map((merge) => merge.output)];
   const leaving = [
     ...before.leaving,

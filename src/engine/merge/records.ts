@@ -45,7 +45,7 @@ export type Fence = {
   readonly pairs: readonly Pair[];
 };
 
-const headRecord = record("head", headFields);
+export const headRecord = record("head", headFields);
 const stageRecord = record("stage", {
   epoch: u53,
   size: u53,

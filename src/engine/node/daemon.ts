@@ -7,13 +7,11 @@
 
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
-import { assembleDaemon, type DaemonAnswer, type DaemonRequest } from "../assembly/assemble.ts";
+import type { DaemonAnswer, DaemonRequest } from "../assembly/assemble.ts";
 import { toHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { CLIENT, type NodeId } from "../base/ids.ts";
 import type { Health, Missing } from "../gateway/admin.ts";
-import { type LogStatus, logStatus } from "../gateway/log-status.ts";
-import type { MergeConfig } from "../merge/config.ts";
 import type { Answer } from "../wire/messages.ts";
 import type { NodeConfig } from "./config/config.ts";
 import { LiveConfig } from "./config/live-config.ts";
@@ -24,19 +22,20 @@ import { announce } from "./daemon/announce.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
 import { Monitor } from "./daemon/monitor.ts";
 import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
+import { DamageRegistry } from "./damage.ts";
 import { type Disk, openDisk } from "./disk/disk.ts";
 import { pollBetweenFlushes } from "./disk/flush.ts";
 import { markForRecheck } from "./disk/recheck.ts";
-import { type Driver, describeFailure, openDriver } from "./driver.ts";
+import { describeFailure } from "./driver.ts";
 import { EventLog } from "./events/event-log.ts";
 import { Marks } from "./events/marks.ts";
 import { recoverLoneBackup } from "./folder/recover.ts";
 import { ClientPorts } from "./http/client-ports.ts";
 import type { HttpServer } from "./http/server.ts";
 import { type Listener, listenLinks } from "./link/listener.ts";
-import { identityOf, MemberLinks } from "./link/member-links.ts";
-import { type MergeChild, startMergeChild } from "./merge/child.ts";
+import { identityOf } from "./link/member-links.ts";
 import { latchAfterSyncFailure } from "./merge/latch.ts";
+import { LogHost } from "./merge/log-host.ts";
 import { answerLog } from "./merge/log-routes.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
@@ -107,8 +106,6 @@ class NodeDaemon implements Daemon, AdminParts {
   private readonly settle: { resolve(): void; reject(error: unknown): void };
   /** Everything that was opened, to be closed in reverse order. */
   private readonly closers: (() => Promise<unknown> | unknown)[] = [];
-  /** The links of the log's core. The replica has its own. */
-  private links: MemberLinks | null = null;
   private closing: Promise<void> | null = null;
   private missing: Missing[] = [
     step("store", "open", 0, "the store is being opened"),
@@ -118,14 +115,15 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly s3: S3Host;
   readonly clients: ClientPorts;
   private readonly startedMs = performance.now();
-  private readonly boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
+  readonly boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
   readonly events: EventLog;
   private readonly marks: Marks;
+  private readonly damage = new DamageRegistry((text) => this.events.note(text));
   private ports = { peer: 0, admin: 0, log: 0 };
   disk: Disk | null = null;
   private listener: Listener | null = null;
   volumes: Volumes | null = null;
-  private merge: MergeChild | null = null;
+  log: LogHost | null = null;
   decided: DecidedMembers | null = null;
   monitor: Monitor | null = null;
   private diskWatch: DiskWatch | null = null;
@@ -187,6 +185,7 @@ class NodeDaemon implements Daemon, AdminParts {
     await mkdir(join(node.dir, node.merge.folder), { recursive: true });
     const disk = await openDisk(node.dir, {
       create: false,
+      withoutLog: true,
       paranoidBytesMax: options.paranoidBytesMax,
     });
     this.disk = disk;
@@ -195,7 +194,7 @@ class NodeDaemon implements Daemon, AdminParts {
     const version = await recoverLoneBackup(node, disk);
     if (version !== null) this.events.warn("restored from a backup; the log may fork", { version });
     this.missing = this.missing.filter(({ task }) => task !== "store");
-    const core = this.openCore(disk);
+    const core = this.openLog(disk);
     pollBetweenFlushes(node.pollUs);
     const replica = this.openReplica(disk);
     this.s3.open(disk, replica);
@@ -220,10 +219,11 @@ class NodeDaemon implements Daemon, AdminParts {
     });
     this.decided = decided;
     this.closers.push(() => decided.close());
+    core.care.start();
     const merges = options.merge && node.self.roles.includes("primary");
     const running = { pid: process.pid, boot: this.boot, ports: this.ports };
     await announce(node.dir, running, {
-      begin: () => merges && this.closing === null && this.startMerge(),
+      begin: () => merges && this.closing === null && this.startMerge(core),
       isClosing: () => this.isClosing,
       note: options.note,
       onClose: (closer) => this.closers.push(closer),
@@ -266,35 +266,13 @@ class NodeDaemon implements Daemon, AdminParts {
     if (failures.length > 0) throw failures[0];
   }
 
-  private openCore(disk: Disk): Driver<DaemonRequest, DaemonAnswer> {
-    const { node } = this;
-    const config: MergeConfig = {
-      ...node.merge,
-      boot: this.boot,
-      get storages() {
-        return node.merge.storages; // the current ones: a removed node stores nothing for others
-      },
-      get storagequorum() {
-        return node.merge.storagequorum;
-      },
-    };
-    const links = new MemberLinks(node, this.marks.linkLost);
-    this.links = links;
-    const core = openDriver({
-      core: assembleDaemon(config),
-      disk,
-      connect: links.connect,
-      mark: (name) => this.mark(name),
-    });
-    this.closers.push(async () => {
-      links.close();
-      await core.close();
-    });
-    void core.ended.then(
-      (end) => end.kind === "halt" && this.halt(new EngineError(end.code, end.detail)),
-    );
-    core.start();
-    return core;
+  private openLog(disk: Disk): LogHost {
+    const { node, boot, damage, events, marks } = this;
+    const halt = (error: EngineError): void => this.halt(error);
+    const log = new LogHost({ node, boot, disk, damage, events, marks, halt });
+    this.log = log;
+    this.closers.push(() => log.close());
+    return log;
   }
 
   /** After the peer port, so that they can still hear acks while they stop. */
@@ -336,18 +314,16 @@ class NodeDaemon implements Daemon, AdminParts {
     void this.close();
   }
 
-  private async listenLog(
-    disk: Disk,
-    core: Driver<DaemonRequest, DaemonAnswer>,
-  ): Promise<HttpServer> {
+  private async listenLog(disk: Disk, core: LogHost): Promise<HttpServer> {
     const { node } = this;
+    const { guard } = core;
     const ask = async (body: DaemonRequest): Promise<DaemonAnswer> => {
       // no one would fetch the entries for which it issues receipts
       if (body.kind === "add" && this.replica?.isMember() === false)
         throw new EngineError("NOT_READY", `${node.self.name} is not a member of the cluster`);
       return core.request(CLIENT, body);
     };
-    return this.serve(await this.clients.listen("log", answerLog({ node, disk, ask })));
+    return this.serve(await this.clients.listen("log", answerLog({ node, disk, ask, guard })));
   }
 
   private serve(server: HttpServer): HttpServer {
@@ -355,10 +331,7 @@ class NodeDaemon implements Daemon, AdminParts {
     return server;
   }
 
-  private async listenPeers(
-    core: Driver<DaemonRequest, DaemonAnswer>,
-    replica: Replica,
-  ): Promise<Listener> {
+  private async listenPeers(core: LogHost, replica: Replica): Promise<Listener> {
     const { node } = this;
     const listener = await listenLinks({
       ...node.listen.peer,
@@ -367,7 +340,6 @@ class NodeDaemon implements Daemon, AdminParts {
       onRequest: (from, body) => {
         if (replica.handles(body)) return replica.request(from, body);
         if (this.s3.handles(body)) return this.s3.request(body);
-        if (body.kind === "storage.ready") this.merge?.ready(from);
         return core.request(from, body).then(wireAnswer);
       },
       onStream: (from, body, channel) => this.volumes?.accept(from, body, channel) ?? null,
@@ -383,41 +355,30 @@ class NodeDaemon implements Daemon, AdminParts {
    * Tells the storage role when the disk becomes too full to accept entries, and when it has room
    * again.
    */
-  private watchDisk(disk: Disk, core: Driver<DaemonRequest, DaemonAnswer>): void {
+  private watchDisk(disk: Disk, core: LogHost): void {
     const watch = new DiskWatch({
       dir: this.node.dir,
       disk,
       events: this.events,
-      // Fails only if the node is stopping.
-      onSpace: (low) => void core.request(CLIENT, { kind: "space", low }).catch(() => {}),
+      onSpace: (low) => core.setSpaceLow(low),
     });
     this.diskWatch = watch;
     this.closers.push(() => watch.close());
   }
 
-  /**
-   * Applies a change of members or keys in `config.toml`. The merge loop reads the config at
-   * startup, so it is restarted.
-   */
+  /** Applies a change of members or keys in `config.toml`. */
   async relink(taking: Promise<readonly NodeId[]>): Promise<readonly NodeId[]> {
     const changed = await taking;
-    this.links?.cut(changed);
+    this.log?.cutLinks(changed);
     this.replica?.cutLinks(changed);
     this.volumes?.cutLinks(changed);
     this.s3.cutLinks(changed);
-    const { merge } = this;
-    if (changed.length > 0 && merge !== null) {
-      // A concurrent change starts no second loop: the restarted one reads those keys too.
-      this.merge = null;
-      void merge.close().then(() => this.closing === null && this.startMerge());
-    }
     return changed;
   }
 
-  private startMerge(): void {
-    const child = startMergeChild(this.node.dir, this.events);
-    this.merge = child;
-    this.closers.push(() => child.close());
+  private startMerge(log: LogHost): void {
+    log.startLoop();
+    this.closers.push(() => log.stopLoop());
   }
 
   private mark(name: string, text?: string): void {
@@ -429,7 +390,8 @@ class NodeDaemon implements Daemon, AdminParts {
     const { replica } = this;
     const steps = replica === null ? this.missing : [...this.missing, ...missingOf(replica)];
     const missing = steps.length > 0 ? steps : this.s3.missing();
-    return { ready: missing.length === 0, missing };
+    const damage = this.damage.list();
+    return { ready: missing.length === 0, missing, ...(damage.length > 0 ? { damage } : {}) };
   }
 
   view(): NodeView {
@@ -441,18 +403,13 @@ class NodeDaemon implements Daemon, AdminParts {
       uptimeMs: Math.round(performance.now() - this.startedMs),
       addresses: { admin, peer, log, nbd },
       health: this.health(),
-      log: this.logStatus(),
+      log: this.closing === null ? (this.log?.status() ?? null) : null,
       replica,
       listener,
       marks: this.marks.counts,
+      damage: this.damage,
       isSpaceLow: this.diskWatch?.isSpaceLow === true,
     };
-  }
-
-  private logStatus(): LogStatus | null {
-    if (this.disk === null || this.closing !== null) return null;
-    using snap = this.disk.snapshot();
-    return logStatus(snap, { ...this.node.merge, boot: this.boot });
   }
 }
 

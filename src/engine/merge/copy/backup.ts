@@ -9,6 +9,7 @@ import type { Effect, Event, FileChange, Snapshot } from "../../base/effects.ts"
 import type { NodeId } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
 import { mutant } from "../../base/mutant.ts";
+import { EMPTY_ROOT } from "../../log/merkle.ts";
 import { LogReader } from "../../log/reader.ts";
 import type { Answer, AnswerOf, Request, RequestOf } from "../../wire/messages.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
@@ -204,7 +205,7 @@ function copying(
   if (sender === null || isOver(sender)) return [];
   const knew = sender.at;
   const effects: BackupEffect[] = move(sender, context(state, snap));
-  if (sender.phase === "refused") return [...effects, done(state, sender.failure)];
+  if (sender.phase === "refused") return [...effects, ...onRefused(state, sender, timeMs)];
   if (sender.phase === "done") return [...effects, ...onVerified(state, sender, timeMs)];
   if (sender.at !== null && sender.at !== knew)
     effects.push(...onWhere(state, sender, sender.at, timeMs));
@@ -213,6 +214,16 @@ function copying(
       record(state, { size: sender.size, root: state.root as Uint8Array }, timeMs, false),
     );
   return effects;
+}
+
+/** A damaged copy no longer counts towards `backupquorum`, until it has verified again. */
+function onRefused(state: BackupState, { peer, failure }: Sender, timeMs: number): BackupEffect[] {
+  if (failure?.code !== "STORE_CORRUPT" || state.position === 0) return [done(state, failure)];
+  return [
+    { kind: "mark", name: "backup.copy-damaged", text: `position.${peer} ${state.position} -> 0` },
+    record(state, { size: 0, root: EMPTY_ROOT }, timeMs, false),
+    done(state, failure),
+  ];
 }
 
 /**

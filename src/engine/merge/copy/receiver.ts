@@ -24,6 +24,7 @@ import {
 } from "../../wire/messages.ts";
 import { type CopySizes, type Fence, putEdge, readEdge, rows } from "../records.ts";
 import { mendOps } from "./mend.ts";
+import { piece } from "./pieces.ts";
 import {
   answer,
   commit,
@@ -107,6 +108,7 @@ function onRequest(state: ReceiverState, event: Waiting, snap: Snapshot): Receiv
 
 /**
  * Refuses with MERGE_FENCED unless the request has the promised epoch and comes from its primary.
+ * Any member may read.
  */
 function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<"refused"> | null {
   const { config } = state;
@@ -118,6 +120,7 @@ function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<
       "LOG_UNKNOWN",
       `${config.self} keeps log ${toHex(config.log)}, asked for ${toHex(request.log)}`,
     );
+  if (request.kind === "copy.read") return null;
   if (request.kind === "merge.fence")
     return refused("NOT_ALLOWED", `${config.self}: no promotion has been announced to this node`);
   const promised: Fence = rows.fence(snap, config.log) ?? {
@@ -222,7 +225,7 @@ function take(state: ReceiverState, next: Waiting, snap: Snapshot): ReceiverEffe
     case "copy.missing":
       return [answer(id, lacking(body, sizesOf(state, snap)))];
     case "copy.read":
-      return [answer(id, piece(state, body, snap))];
+      return [answer(id, piece(state.config, sizesOf(state, snap), body, snap))];
     case "backup.verify":
       return onVerify(state, next, body, snap);
     case "backup.head":
@@ -507,30 +510,6 @@ function lacking(request: RequestOf<"copy.missing">, sizes: CopySizes): Answer {
     ranges: from < to ? [{ from, to }] : [],
     scannedTo: Math.max(to, request.from),
   };
-}
-
-/** `what`: 0 order hashes, 1 a bundle of entries, 2 a tile of `level`. */
-function piece(state: ReceiverState, request: RequestOf<"copy.read">, snap: Snapshot): Answer {
-  const sizes = sizesOf(state, snap);
-  const limit = request.what === 0 ? sizes.orderSize : sizes.storedSize;
-  if (request.from >= request.to || request.to > limit)
-    return refused(
-      "LOG_RANGE",
-      `[${request.from}, ${request.to}): ${state.config.self} has ${limit}`,
-      { size: limit },
-    );
-  const reader = new LogReader(snap, state.config.log);
-  if (request.what === 0)
-    return {
-      kind: "copy.piece",
-      bytes: reader.orderHashes(request.from, Math.min(request.to, request.from + 8_192)),
-    };
-  if (request.what === 1)
-    return {
-      kind: "copy.piece",
-      bytes: reader.entries(request.from, request.to, 1_024 * 1_024).bundle,
-    };
-  return refused("LOG_RANGE", `no piece of kind ${request.what}`);
 }
 
 function gap(id: number, state: ReceiverState, size: number, start: number): ReceiverEffect {

@@ -10,6 +10,7 @@ import {
   answerAdmin,
   type Health,
 } from "../../gateway/admin.ts";
+import { ScrubRoute } from "../../gateway/log-scrub.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { mustBeClearable } from "../disk/recheck.ts";
@@ -17,6 +18,7 @@ import { describeEvent } from "../events/event.ts";
 import type { EventLog } from "../events/event-log.ts";
 import type { ClientPorts } from "../http/client-ports.ts";
 import type { HttpServer } from "../http/server.ts";
+import type { LogHost } from "../merge/log-host.ts";
 import { overviewRoute } from "../overview/route.ts";
 import type { DecidedMembers } from "../replica/decided-members.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -30,7 +32,9 @@ export type AdminParts = {
   readonly config: LiveConfig;
   readonly s3: S3Host;
   readonly clients: ClientPorts;
+  readonly boot: string;
   readonly disk: Disk | null;
+  readonly log: LogHost | null;
   readonly replica: Replica | null;
   readonly volumes: Volumes | null;
   readonly decided: DecidedMembers | null;
@@ -45,6 +49,7 @@ export type AdminParts = {
 export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
   const { listen, adminToken, readToken, logToken } = parts.config.node;
   let asked: AdminReplica | null = null;
+  const scrubs = new ScrubRoute(parts.boot);
   const view: AdminView = {
     token: adminToken,
     readToken,
@@ -63,6 +68,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
     }),
     overview: overviewRoute(parts.config.node, (request) => answerAdmin(request, view)),
     volumes: () => (parts.isClosing ? null : (parts.volumes?.node ?? null)),
+    scrub: (request) => scrubs.answer(request, parts.isClosing ? null : (parts.log?.care ?? null)),
     s3: (request) => parts.s3.answerAdmin(request),
     replica: () => {
       const { replica, disk } = parts;

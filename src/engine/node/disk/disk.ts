@@ -13,6 +13,7 @@ import { join } from "node:path";
 import type { Batch, CopiedRows, Db, FileChange, Row, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
+import type { KeyedSnapshot } from "../../merge/repair/ports.ts";
 import {
   type Environment,
   type EnvironmentSnapshot,
@@ -54,6 +55,8 @@ export type Disk = {
    * snapshot.
    */
   snapshot(): Snapshot & Disposable;
+  /** The same, and it lists the keys of the log without reading their values. */
+  keyedSnapshot(): KeyedSnapshot & Disposable;
   /** Resolves when batch and file changes are durable. Throws STORE_FULL or STORE_SYNC_FAILED. */
   write(write: DiskWrite): Promise<void>;
   /** Long-lived snapshots of `replicated`. Each pins the pages that later commits free. */
@@ -70,12 +73,18 @@ export type Disk = {
   isCrowded(): boolean;
   /** Frees what snapshots of dead processes hold. Called each minute. */
   clearDeadReaders(): void;
+  /** Opens `log/` after `withoutLog` or `closeLog`. */
+  openLog(options: { readonly create: boolean }): void;
+  /** Until `openLog`, using the `log` database is STORE_CORRUPT. No write to it may be in flight. */
+  closeLog(): Promise<void>;
   close(): Promise<void>;
 };
 
 export type DiskOptions = {
   /** If false, a directory without a store is NOT_FOUND. Otherwise a store is created. */
   readonly create?: boolean;
+  /** Leaves `log/` closed until `openLog`. */
+  readonly withoutLog?: boolean;
   readonly calls?: FileCalls;
   readonly journalCalls?: JournalCalls;
   /**
@@ -124,7 +133,7 @@ export async function openDisk(dir: string, options: DiskOptions = {}): Promise<
     await makeJournal(journal);
   }
   disk.environment("store");
-  disk.environment("log");
+  if (options.withoutLog !== true) disk.openLog({ create: options.create ?? true });
   return disk;
 }
 
@@ -141,6 +150,7 @@ class RealDisk implements Disk {
   private readonly pages = new MappedPages();
   private dead: EngineError | null = null;
   private closed = false;
+  private logClosed: Promise<void> = Promise.resolve();
 
   constructor(dir: string, options: DiskOptions) {
     this.dir = dir;
@@ -151,12 +161,27 @@ class RealDisk implements Disk {
     this.onStoreDamage = options.onStoreDamage;
   }
 
-  environment(name: EnvironmentName): Environment<LmdbName> {
+  openLog({ create }: { readonly create: boolean }): void {
+    this.environment("log", create);
+  }
+
+  async closeLog(): Promise<void> {
+    const log = this.environments.get("log");
+    this.environments.delete("log");
+    this.pages.closing(this.dataPath("log"));
+    if (log !== undefined) this.logClosed = log.close();
+    await this.logClosed;
+  }
+
+  /** `log` is opened only if `create` is given. */
+  environment(name: EnvironmentName, create?: boolean): Environment<LmdbName> {
     let found = this.environments.get(name);
     if (found === undefined) {
+      if (name === "log" && create === undefined)
+        throw new EngineError("STORE_CORRUPT", `${join(this.dir, name)} is closed for repair`);
       found = this.pages.opening(this.dataPath(name), () =>
         openEnvironmentSync<LmdbName>(join(this.dir, name), DATABASES[name], {
-          create: this.create || name === "small",
+          create: create ?? (this.create || name === "small"),
           onErased: () => this.pages.erased(),
           pause: () => Bun.sleep(OPENED_MS),
           onDamage: (error) => name === "store" && this.onStoreDamage?.(error),
@@ -169,7 +194,11 @@ class RealDisk implements Disk {
     return found;
   }
 
-  snapshot(): Snapshot & Disposable {
+  keyedSnapshot(): KeyedSnapshot & Disposable {
+    return this.snapshot();
+  }
+
+  snapshot(): KeyedSnapshot & Disposable {
     this.checkOpen();
     return new DiskSnapshot(this.dir, this.openEnvironment, this.openAccepts, this.pages);
   }
@@ -328,7 +357,7 @@ class RealDisk implements Disk {
   async close(): Promise<void> {
     this.closed = true;
     this.pages.close();
-    await Promise.all(this.writing);
+    await Promise.all([...this.writing, this.logClosed]);
     for (const environment of this.environments.values()) await environment.close();
     this.environments.clear();
     await this.accepts?.close();
@@ -340,7 +369,7 @@ class RealDisk implements Disk {
 }
 
 /** Opens a read transaction only for the environments that are read. */
-class DiskSnapshot implements Snapshot, Disposable {
+class DiskSnapshot implements KeyedSnapshot, Disposable {
   private readonly dir: string;
   private readonly open: (name: EnvironmentName) => EnvironmentSnapshot<LmdbName> | null;
   private readonly openAccepts: () => StoreSnapshot;
@@ -390,6 +419,10 @@ class DiskSnapshot implements Snapshot, Disposable {
   ): Iterable<readonly [Uint8Array, Uint8Array]> {
     this.pages.reading(options?.limit ?? RANGE_READS);
     return this.store(db)?.iterate(from, to, options) ?? [];
+  }
+
+  logKeys(from: Uint8Array): Iterable<Uint8Array> {
+    return this.store("log")?.keys(from) ?? [];
   }
 
   fileSize(file: string): number | null {

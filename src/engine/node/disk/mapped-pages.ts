@@ -45,7 +45,9 @@ const ERASED_READS = 1 / 4;
 
 /** The mappings of one disk, and the number of reads since the last check. */
 export class MappedPages {
-  private readonly mappings: Mapping[] = [];
+  private mappings: Mapping[] = [];
+  /** By file, where its mappings begin. */
+  private readonly starts = new Map<string, number[]>();
   /** Resident bytes of all mapped files, including the program itself, after the last release. */
   private lowBytes = 0;
   private readCount = 0;
@@ -58,8 +60,20 @@ export class MappedPages {
   opening<T>(file: string, open: () => T): T {
     const others = mappingsOf(file).map(({ start }) => start);
     const opened = open();
-    this.mappings.push(...mappingsOf(file).filter(({ start }) => !others.includes(start)));
+    const own = mappingsOf(file).filter(({ start }) => !others.includes(start));
+    this.mappings.push(...own);
+    this.starts.set(
+      file,
+      own.map(({ start }) => start),
+    );
     return opened;
+  }
+
+  /** Call before closing the environment of `file`, after which its addresses may be reused. */
+  closing(file: string): void {
+    const gone = this.starts.get(file) ?? [];
+    this.mappings = this.mappings.filter(({ start }) => !gone.includes(start));
+    this.starts.delete(file);
   }
 
   /** Notes that `count` more values are about to be read. */

@@ -61,6 +61,8 @@ export type LogPort = {
   readonly node: NodeConfig;
   readonly disk: Disk;
   ask(body: DaemonRequest): Promise<DaemonAnswer>;
+  /** Runs a read, unless the log is being rebuilt, and reports the damage that it meets. */
+  guard?(read: () => HttpAnswer): HttpAnswer;
 };
 
 export function answerLog(port: LogPort): HttpHandler {
@@ -95,8 +97,11 @@ function read(port: LogPort, request: HttpRequest, path: string): HttpAnswer {
       "NOT_FOUND",
       `${port.node.self.name} is not a frontend; ask ${port.node.merge.frontends.join(", ")}`,
     );
-  using snap = port.disk.snapshot();
-  return answerLogRead(request, path, snap, port.node.merge);
+  const look = (): HttpAnswer => {
+    using snap = port.disk.snapshot();
+    return answerLogRead(request, path, snap, port.node.merge);
+  };
+  return port.guard?.(look) ?? look();
 }
 
 type Wait = { readonly until: "kept" | "sequenced" | "signed"; readonly timeoutMs: number };

@@ -7,7 +7,7 @@
 import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { assembleStep, type StepName, type WarmEnds } from "../../assembly/assemble.ts";
-import { errorCodeOf, errorTable } from "../../base/errors.ts";
+import { EngineError, errorCodeOf, errorTable } from "../../base/errors.ts";
 import { nodeId } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
 import type { StepResult } from "../../merge/config.ts";
@@ -18,6 +18,7 @@ import { MemberLinks } from "../link/member-links.ts";
 import { lockFile } from "../os/lock.ts";
 import { pause } from "../os/pause.ts";
 import { latchAfterSyncFailure } from "./latch.ts";
+import { isRebuilding, logFileId, markSuspect } from "./log-files.ts";
 
 /**
  * A step handles what is pending when it starts. At 10,000 entries per second, this allows six
@@ -98,6 +99,8 @@ class Steps implements StepHost {
   private readonly disk: Disk;
   private readonly links: MemberLinks;
   private readonly ends: WarmEnds = new Map();
+  /** Of the `log/` that is open. */
+  private fileId: number | undefined;
   /** Why a peer was last lost, for the message of a step that timed out. */
   private lastLoss = "";
   /** The first failed fsync. Nothing that the disk reports afterwards can be trusted. */
@@ -106,6 +109,7 @@ class Steps implements StepHost {
   constructor(node: NodeConfig, disk: Disk) {
     this.node = node;
     this.disk = disk;
+    this.fileId = logFileId(node.dir);
     this.links = new MemberLinks(node, (peer, reason) => {
       this.lastLoss = `; ${peer} was lost: ${reason.message}`;
     });
@@ -141,10 +145,22 @@ class Steps implements StepHost {
       busy: "MERGE_STEP_BUSY",
     });
     try {
+      await this.followRebuild();
       return await this.runCore(step, options);
     } finally {
       await lock.release();
     }
+  }
+
+  /** A warm step that was started by hand outlives a rebuild of `log/`. */
+  private async followRebuild(): Promise<void> {
+    const { dir } = this.node;
+    if (isRebuilding(dir)) throw new EngineError("NOT_READY", `the log of ${dir} is being rebuilt`);
+    const fileId = logFileId(dir);
+    if (fileId === this.fileId) return;
+    await this.disk.closeLog();
+    this.disk.openLog({ create: false });
+    this.fileId = fileId;
   }
 
   private async runCore(
@@ -176,6 +192,8 @@ class Steps implements StepHost {
     clearTimeout(timer);
     await driver.close(); // finish writes in flight before releasing the lock
     if (ending.kind === "done") return this.withRefusal(ending.body);
+    if (ending.kind === "halt" && ending.code === "STORE_CORRUPT")
+      markSuspect(node.dir, ending.detail);
     return this.failed(
       step,
       ending.kind === "halt" ? ending : { code: "NOT_READY", detail: "the process is stopping" },

@@ -1,0 +1,145 @@
+/**
+ * Fetches a whole copy of the log from the other members into an empty database
+ * (docs/design/log.md). `survey` asks how far they are, `chooseTarget` picks the tree, and
+ * `fetchCopy` proves each piece against its root before storing it. The caller decides whether the
+ * old copy may be given up, and keeps all other writers away.
+ */
+import { concatBytes, equalBytes, toHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import { HASH_BYTES, type NodeId } from "../../base/ids.ts";
+import { eraseOps } from "../../log/hash-renewal.ts";
+import { type Edge, EMPTY_EDGE, edgeRoot, foldEdge } from "../../log/merkle.ts";
+import { LogReader } from "../../log/reader.ts";
+import { tilesOf } from "../../log/tile.ts";
+import type { Head, MergeConfig } from "../config.ts";
+import type { Summary } from "../copy/pieces.ts";
+import { putEdge, rows } from "../records.ts";
+import { refillIndex } from "./mend.ts";
+import { otherCopies, type RepairPorts } from "./ports.ts";
+import { Sources } from "./sources.ts";
+import { walkTree } from "./tree.ts";
+
+type SizeAndRoot = Pick<Head, "size" | "root">;
+
+export type Survey = {
+  readonly copies: ReadonlyMap<NodeId, Summary>;
+  /** The copies and storage nodes that are silent or damaged themselves. */
+  readonly missing: readonly NodeId[];
+};
+
+export type Target = SizeAndRoot & {
+  /** The copy that has verified this tree. */
+  readonly holder: NodeId;
+  /** The newest signed checkpoint that is known. The tree must extend it. */
+  readonly signed: SizeAndRoot;
+  /** That checkpoint as a frontend serves it, or null if none does yet. */
+  readonly published: Head | null;
+};
+
+export async function survey(ports: RepairPorts): Promise<Survey> {
+  const { config } = ports;
+  const sources = new Sources(ports);
+  const holders = otherCopies(config);
+  const peers = [...new Set([...holders, ...config.storages])].filter((id) => id !== config.self);
+  const summaries = await Promise.all(peers.map((peer) => sources.summary(peer)));
+  const copies = new Map<NodeId, Summary>();
+  for (const [i, peer] of peers.entries()) {
+    const summary = summaries[i];
+    if (summary && holders.includes(peer)) copies.set(peer, summary);
+  }
+  return { copies, missing: peers.filter((_, i) => summaries[i] === null) };
+}
+
+/**
+ * A secondary or frontend fetches the newest signed tree, and the primary sends it the rest. The
+ * primary fetches the longest tree that any copy has verified, which it could otherwise contradict.
+ * `register` is the newest head that this node knows of. Throws UNAVAILABLE if no copy has it.
+ */
+export function chooseTarget(
+  { self, primary }: MergeConfig,
+  { copies, missing }: Survey,
+  register: SizeAndRoot | null,
+): Target {
+  const heads = [...copies.values()].flatMap(({ published }) => published ?? []);
+  const [newest = null] = heads.sort((a, b) => b.size - a.size);
+  const published = newest !== null && newest.size >= (register?.size ?? 0) ? newest : null;
+  const signed = published ?? register ?? { size: 0, root: edgeRoot(EMPTY_EDGE) };
+  const [longest] = [...copies].sort(([, a], [, b]) => b.size - a.size);
+  if (longest === undefined || longest[1].size < signed.size) {
+    const whom = missing.length === 0 ? "" : `; ${missing.join(", ")}: silent or damaged`;
+    throw new EngineError(
+      "UNAVAILABLE",
+      `no other node has all ${signed.size} signed entries${whom}`,
+    );
+  }
+  const { size, root } = self === primary ? longest[1] : signed;
+  return { size, root, holder: longest[0], signed, published };
+}
+
+/**
+ * Throws UNAVAILABLE if no member supplies a piece, and LOG_ROOT_MISMATCH if the tree does not
+ * extend the signed one. The edge is written after the tree, so an unfinished copy counts as empty.
+ */
+export async function fetchCopy(ports: RepairPorts, target: Target): Promise<void> {
+  const { log, self, primary, frontends } = ports.config;
+  const { size, root, signed, published } = target;
+  const sources = new Sources(ports);
+  const edge = await fetchEdge(ports, sources, target);
+  const [lacking] = await walkTree(ports, edge, { sources, isExclusive: true });
+  if (lacking !== undefined)
+    throw new EngineError("UNAVAILABLE", `${lacking.detail}, and no other node supplies it`);
+  const mine = ports.read((snap) => new LogReader(snap, log).rootAt(signed.size));
+  if (!equalBytes(mine, signed.root))
+    throw new EngineError(
+      "LOG_ROOT_MISMATCH",
+      `size ${signed.size}: the copy of ${target.holder} has root ${toHex(mine)}, but ${toHex(signed.root)} was signed`,
+    );
+  const sizes = { orderSize: size, storedSize: size, verifiedSize: size, verifiedRoot: root };
+  await ports.write([
+    putEdge(log, edge),
+    ...(self === primary ? [] : [rows.putCopy(log, sizes)]),
+    ...eraseOps({ log, space: "i" }),
+  ]);
+  await refillIndex(ports);
+  if (!frontends.includes(self)) return;
+  await fetchHeads(ports, sources, signed.size);
+  if (published !== null)
+    await ports.write([rows.putPublished(log, published), rows.putHead(log, published)]);
+}
+
+/** The partial tiles of all levels give the edge. Only together can they be checked. */
+async function fetchEdge(
+  { config }: RepairPorts,
+  sources: Sources,
+  { size, root }: Target,
+): Promise<Edge> {
+  const partial = tilesOf(size).filter(({ width }) => width > 0);
+  if (partial.length === 0) return EMPTY_EDGE;
+  for (const peer of otherCopies(config)) {
+    const nodes: Uint8Array[] = [];
+    for (const { level, fullCount: n, width } of partial.toReversed()) {
+      const isWhole = (hashes: Uint8Array): boolean => hashes.length === width * HASH_BYTES;
+      const hashes = await sources.tile({ level, n, width }, isWhole, [peer]);
+      if (hashes !== null) nodes.push(foldEdge(EMPTY_EDGE, hashes).nodes);
+    }
+    const edge = { size, nodes: concatBytes(...nodes) };
+    if (nodes.length === partial.length && equalBytes(edgeRoot(edge), root)) return edge;
+  }
+  throw new EngineError(
+    "UNAVAILABLE",
+    `no other node supplies a tree of size ${size} with root ${toHex(root)}`,
+  );
+}
+
+/** The earlier checkpoints, which serve proofs of their sizes. */
+async function fetchHeads(ports: RepairPorts, sources: Sources, size: number): Promise<void> {
+  const { log, self, frontends } = ports.config;
+  let from = 0;
+  for (const peer of frontends.filter((name) => name !== self))
+    for (; from < size; await ports.pause()) {
+      const heads = await sources.heads(peer, from, size);
+      if (heads.length === 0) break;
+      await ports.write(heads.map((head) => rows.putHead(log, head)));
+      from = Math.max(...heads.map((head) => head.size)) + 1;
+    }
+}

@@ -1,0 +1,85 @@
+/**
+ * The ports of a log repair on a real node (`merge/repair/ports.ts`): its disk, its links and its
+ * clock. A task runs in short slices, so that the node keeps serving.
+ */
+import { toHex } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { RepairPorts } from "../../merge/repair/ports.ts";
+import type { Answer, Request } from "../../wire/messages.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { Disk } from "../disk/disk.ts";
+import type { Connect } from "../driver.ts";
+import { pause } from "../os/pause.ts";
+
+/** A piece is read and sent within milliseconds, but it may wait behind a large verification. */
+const ASK_MS = 5_000;
+const SLICE_MS = 4;
+/** Unless it is hurried, a task rests this many times as long as it worked. */
+const REST_SHARE = 50;
+const REST_MS_MAX = 1_000;
+
+export type PortOptions = {
+  readonly node: NodeConfig;
+  readonly disk: Disk;
+  readonly connect: Connect<Answer, Request>;
+  /** Ends the task with NOT_READY. */
+  readonly signal: AbortSignal;
+  isHurried(): boolean;
+};
+
+type Asked = { readonly peer: NodeId; settle(answer: Answer | null): void };
+
+export function openRepairPorts(options: PortOptions): RepairPorts & Disposable {
+  const { node, disk, signal } = options;
+  const asked = new Map<number, Asked>();
+  const transport = options.connect({
+    message: (_from, requestId, body) => asked.get(requestId)?.settle(body),
+    lost: (peer) => {
+      for (const each of asked.values()) if (each.peer === peer) each.settle(null);
+    },
+  });
+  const giveUp = (): void => {
+    for (const each of asked.values()) each.settle(null);
+  };
+  signal.addEventListener("abort", giveUp);
+  const mustGoOn = (): void => {
+    if (signal.aborted) throw new EngineError("NOT_READY", "this node is stopping");
+  };
+  let lastRequestId = 0;
+  let sliceMs = performance.now();
+  return {
+    config: { ...node.merge, boot: toHex(crypto.getRandomValues(new Uint8Array(16))) },
+    read(look) {
+      using snap = disk.keyedSnapshot();
+      return look(snap);
+    },
+    write: (batch) => disk.write({ db: "log", batch }),
+    async ask(peer, body) {
+      mustGoOn();
+      const requestId = ++lastRequestId;
+      const { promise, resolve } = Promise.withResolvers<Answer | null>();
+      const timer = setTimeout(resolve, ASK_MS, null);
+      asked.set(requestId, { peer, settle: resolve });
+      transport.send(peer, requestId, body);
+      const answer = await promise;
+      clearTimeout(timer);
+      asked.delete(requestId);
+      mustGoOn();
+      return answer;
+    },
+    async pause() {
+      const workedMs = performance.now() - sliceMs;
+      if (workedMs >= SLICE_MS) {
+        await pause(options.isHurried() ? 1 : Math.min(REST_SHARE * workedMs, REST_MS_MAX), signal);
+        sliceMs = performance.now();
+      }
+      mustGoOn();
+    },
+    nowMs: () => Date.now(),
+    [Symbol.dispose]() {
+      signal.removeEventListener("abort", giveUp);
+      transport.close();
+    },
+  };
+}
