@@ -14,7 +14,7 @@ const root = join(import.meta.dir, "..");
 const paths = ["*", "{src,test,scripts,fixtures,docs,.ci}/**/*"]
   .flatMap((pattern) => [...new Bun.Glob(pattern).scanSync({ cwd: root, dot: true })])
   .sort();
-const TEXT_FILE = /\.(ts|mjs|go|md|txt|toml)$|^[^/]*\.json$|^(\.ci|scripts)\//;
+const TEXT_FILE = /\.(tsx?|css|mjs|go|md|txt|toml)$|^[^/]*\.json$|^(\.ci|scripts)\//;
 const readTree = (): Source[] =>
   paths
     .filter((path) => TEXT_FILE.test(path))

@@ -3,12 +3,14 @@
  * `--target T`, repeated or `all`, writes dist/cairn-T and dist/SHA256SUMS instead.
  * The build is reproducible: no absolute path and no time goes in. Only a build for another platform uses the network.
  */
+
 import { createHash } from "node:crypto";
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { lmdbAddonPlugin } from "./lmdb-plugin.ts";
 import { mutantPlugin } from "./mutant-plugin.ts";
+import { pagePlugin } from "./page-plugin.ts";
 import { addonPath, hostTarget, isTarget, runtimePath, TARGETS, type Target } from "./targets.ts";
 
 const { values } = parseArgs({
@@ -52,7 +54,7 @@ async function build(target: Target, outfile: string): Promise<void> {
       CAIRN_COMMIT: JSON.stringify(commit()),
       CAIRN_LOCK_HASH: JSON.stringify(lockHash.slice(0, 12)),
     },
-    plugins: [mutantPlugin, lmdbAddonPlugin(addonPath(target))],
+    plugins: [await pagePlugin(), mutantPlugin, lmdbAddonPlugin(addonPath(target))],
   });
   for (const log of logs) process.stderr.write(`${log}\n`);
   rmSync(`${outfile}.map`, { force: true }); // the binary holds its own copy

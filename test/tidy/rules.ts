@@ -25,7 +25,7 @@ const LAYERS: readonly (readonly string[])[] = [
   ["gateway"],
   ["node"],
   ["sim"],
-  ["repl"],
+  ["repl", "page"],
   ["cmd"],
 ];
 /** The simulator runs the shipping cores without ever touching what performs effects for real. */
@@ -36,15 +36,21 @@ const PURE_BUILTINS: readonly string[] = ["node:crypto", "node:zlib", "node:path
 const STORE_ON_DISK = /^src\/engine\/store\/(lmdb(-\w+)*|libc)\.ts$/;
 /** Files, and the one call for them that node:fs lacks. */
 const FOR_STORE_ON_DISK: readonly string[] = ["node:fs", "bun:ffi"];
+const PAGE = /^src\/page\//;
 const PACKAGES: Readonly<Record<string, RegExp>> = {
   lmdb: STORE_ON_DISK,
   tweetnacl: /^src\/engine\/(wire|node)\//,
   "hash-wasm": /^src\/engine\/gateway\/s3\//,
+  preact: PAGE,
+  "preact/hooks": PAGE,
+  uplot: PAGE,
+  "uplot/dist/uPlot.min.css": PAGE,
   cac: /^src\/cmd\//,
   "@clack/prompts": /^src\/(cmd|repl)\//,
 };
+const ENTRY_POINTS: readonly string[] = ["src/cmd/main.ts", "src/page/main.tsx"];
 const TOP = /^src\/(cmd|repl)\//;
-const WORLD = /^src\/(engine\/node|cmd|repl)\//;
+const WORLD = /^src\/(engine\/node|cmd|repl|page)\//;
 const BANNED_NAMES =
   /(?<![\w.])(Date\.now|new Date\(\)|Math\.random|setTimeout|setInterval|setImmediate|fetch\(|process\.(?:env|exit|exitCode|argv|execPath|hrtime|pid|stdout|stderr|stdin|cwd|chdir|kill|uptime|nextTick|memoryUsage|cpuUsage)\b|performance\.now|Bun\.(?:sleep|nanoseconds|serve|listen|connect|spawn|spawnSync|file|write|env)|crypto\.getRandomValues|randomBytes|randomUUID|console\.\w+)/g;
 const HEADER = /^\/\*\*\n( \*.*\n)+? \*\/\n/;
@@ -52,7 +58,7 @@ const ANY_COMMENT = /^\/(\*\*|\/) \S|^\/\*\*\n/;
 const VAGUE_NAME = /(^|[/-])(utils?|helpers?|managers?|common|misc|shared)([-./]|$)/;
 
 export function tidy(sources: readonly Source[]): Finding[] {
-  const code = sources.filter(({ path }) => /\.(ts|mjs)$/.test(path));
+  const code = sources.filter(({ path }) => /\.(tsx?|mjs)$/.test(path));
   const imports = code.flatMap(importsOf);
   const found = [...layerRules(imports), ...cycles(imports), ...unreached(code, imports)];
   for (const source of code)
@@ -178,7 +184,7 @@ function cycles(imports: readonly Import[]): Finding[] {
 function unreached(sources: readonly Source[], imports: readonly Import[]): Finding[] {
   const reached = new Set(
     sources
-      .filter(({ path }) => path === "src/cmd/main.ts" || path.startsWith("scripts/"))
+      .filter(({ path }) => ENTRY_POINTS.includes(path) || path.startsWith("scripts/"))
       .map(({ path }) => path),
   );
   for (const path of reached)

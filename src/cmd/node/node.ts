@@ -151,7 +151,7 @@ const nodeRun = command({
         write: ctx.note,
         level: logLevelOf(ctx.options["log-level"]),
         format: ctx.options["log-format"],
-        secrets: [node.adminToken],
+        secrets: [node.adminToken, node.readToken, node.logToken],
       });
       const daemon = await startDaemon(node, {
         merge: !ctx.options["no-merge"],

@@ -158,6 +158,7 @@ export const up = command({
     note(
       `${nodes.length} nodes are running in ${dir} until Ctrl-C; in another shell, try: cairn status, cairn kv put motd hello, cairn log add FILE`,
     );
+    note(`the status page is at ${nodes[0]?.admin}/ui/`);
     const awake = setInterval(() => {}, AWAKE_MS);
     closers.defer(() => clearInterval(awake));
     await told;

@@ -2,7 +2,7 @@
  * The screen of `cairn status`: the cluster's state, a table of services, a table of nodes, and the
  * problems.
  */
-import { printable } from "../../engine/node/events/event.ts";
+import { escapeLine } from "../../engine/base/text.ts";
 import {
   type NodeOverview,
   type Overview,
@@ -13,9 +13,9 @@ import { formatTable } from "../cli/table.ts";
 export function statusLines(overview: Overview): string[] {
   const { cluster, state, leader, services, nodes, problems } = overview;
   const table = (rows: readonly (readonly unknown[])[]): string[] =>
-    formatTable(rows.map((row) => row.map((cell) => printable(String(cell ?? "-"))))).split("\n");
+    formatTable(rows.map((row) => row.map((cell) => escapeLine(String(cell ?? "-"))))).split("\n");
   return [
-    printable(`cluster ${cluster?.slice(0, 8)}: ${state}`),
+    escapeLine(`cluster ${cluster?.slice(0, 8)}: ${state}`),
     "",
     ...table([
       ["SERVICE", "STATE", "SUMMARY"],
@@ -27,7 +27,7 @@ export function statusLines(overview: Overview): string[] {
       ...nodes.map((node) => nodeRow(node, leader)),
     ]),
     ...(problems.length === 0 ? [] : ["", "PROBLEMS"]),
-    ...problems.map((problem) => `- ${printable(problem)}`),
+    ...problems.map((problem) => `- ${escapeLine(problem)}`),
   ];
 }
 

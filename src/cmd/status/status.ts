@@ -4,7 +4,7 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { assess } from "../../engine/node/overview/assess.ts";
-import { ASK_MS, gather, getFrom } from "../../engine/node/overview/gather.ts";
+import { ASK_MS, gather, getFrom, isRefusal } from "../../engine/node/overview/gather.ts";
 import type { Overview, State } from "../../engine/node/overview/overview.ts";
 import { type Look, watchAnswer } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
@@ -42,7 +42,7 @@ async function overviewOf({ nodes }: ClientCluster, timeoutMs: number): Promise<
   const errors = gathered.reports.flatMap(({ error }) => error ?? []);
   if (errors.length === nodes.length)
     throw (
-      errors.find(({ code }) => code === "NOT_ALLOWED") ??
+      errors.find(isRefusal) ??
       new EngineError(
         "UNAVAILABLE",
         `no node answered: ${errors.map(({ message }) => message).join("; ")}`,
@@ -70,7 +70,14 @@ async function look(cluster: ClientCluster, timeoutMs: number): Promise<Look> {
     const lines = statusLines(overview);
     const { state, services, problems, nodes } = overview;
     const shown = [state, services, problems, nodes.map((node) => node.state)];
-    return { lines, row: overview, text: `${lines.join("\n")}\n\n`, state: JSON.stringify(shown) };
+    // A block that is taller than the terminal cannot be redrawn.
+    const fitting = lines.slice(0, (process.stdout.rows || lines.length + 1) - 1);
+    return {
+      lines: fitting,
+      row: overview,
+      text: `${lines.join("\n")}\n\n`,
+      state: JSON.stringify(shown),
+    };
   } catch (error) {
     if (!(error instanceof EngineError) || error.code !== "UNAVAILABLE") throw error;
     const text = `cluster: unavailable; ${error.message}`;

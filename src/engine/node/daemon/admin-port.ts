@@ -20,6 +20,7 @@ import type { ClientPorts } from "../http/client-ports.ts";
 import type { HttpServer } from "../http/server.ts";
 import type { LogHost } from "../merge/log-host.ts";
 import { overviewRoute } from "../overview/route.ts";
+import { answerPage, isPage } from "../page/files.ts";
 import type { DecidedMembers } from "../replica/decided-members.ts";
 import type { Replica } from "../replica/replica.ts";
 import { metricsOf, type NodeView, statusOf } from "../report.ts";
@@ -77,7 +78,9 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
       return asked;
     },
   };
-  return parts.clients.listen("admin", (request) => answerAdmin(request, view));
+  return parts.clients.listen("admin", (request) =>
+    isPage(request) ? answerPage(request) : answerAdmin(request, view),
+  );
 }
 
 function adminReplica(parts: AdminParts, replica: Replica, disk: Disk): AdminReplica {

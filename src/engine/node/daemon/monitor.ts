@@ -93,7 +93,7 @@ export class Monitor {
         members,
         down,
         leader,
-        epoch: facts.epoch,
+        round: facts.round,
         sync: sync.synchronizing
           ? { provider: sync.provider, percent: missingOf(replica)[0]?.percent ?? 0 }
           : null,

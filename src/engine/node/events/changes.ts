@@ -19,7 +19,8 @@ export type Sample = {
   readonly down: readonly string[];
   /** Null without a quorum. */
   readonly leader: string | null;
-  readonly epoch: number;
+  /** The round of the leader's ballot. Each election raises it. */
+  readonly round: number;
   readonly sync: { readonly provider: string | null; readonly percent: number } | null;
   readonly applied: number;
   readonly voteless: string | null;
@@ -39,6 +40,8 @@ export class Changes {
   /** Conditions that have been absent with a quorum, so that they are not left from the start. */
   private readonly cleared = new Set<string>();
   private last: Sample | null = null;
+  /** The leader and round that were logged last. */
+  private leadership = "";
   private members: readonly string[] | null = null;
   private sync: { readonly sinceMs: number; loggedMs: number } | null = null;
 
@@ -49,7 +52,7 @@ export class Changes {
   /** `upMs` is the time since the node started. */
   take(sample: Sample, upMs: number): void {
     const { events } = this;
-    const { leader, epoch, members, down, cannotSign, voteless, collected } = sample;
+    const { leader, round, members, down, cannotSign, voteless, collected } = sample;
     const track = (name: string, holds: boolean, log: ConditionLog): void =>
       this.track(name, { holds, upMs, hasQuorum: leader !== null }, log);
     for (const peer of members)
@@ -57,8 +60,10 @@ export class Changes {
         began: () => events.warn("peer lost", { peer }),
         ended: (seconds) => events.info("peer back", { peer, seconds }),
       });
-    if (leader !== null && leader !== this.last?.leader)
-      events.info("leader elected", { leader, epoch });
+    if (leader !== null && `${leader} ${round}` !== this.leadership) {
+      this.leadership = `${leader} ${round}`;
+      events.info("leader elected", { leader, round });
+    }
     track("quorum", leader === null && sample.sync === null, {
       began: () => events.warn("no quorum", { down: down.join(",") || undefined }),
       ended: (seconds) => leader === null || events.info("quorum restored", { seconds }),

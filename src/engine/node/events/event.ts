@@ -25,7 +25,7 @@ export type LoggedEvent = {
 const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\p{Bidi_Control}]/gu;
 const BARE_VALUE = /^[\w.,:/@+%-]+$/;
 
-export const printable = (text: string): string =>
+const printable = (text: string): string =>
   text.replace(UNPRINTABLE, (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`);
 
 export function formatEvent(event: LoggedEvent, format: LogFormat): string {

@@ -2,7 +2,7 @@
  * Turns the nodes' reports into an overview: the state of each node and service, and the problems
  * that an operator should look at (docs/monitoring.md). Pure.
  */
-import type { Gathered, NodeReport } from "./gather.ts";
+import { type Gathered, isRefusal, type NodeReport } from "./gather.ts";
 import type {
   EventOverview,
   LogOverview,
@@ -119,7 +119,7 @@ function absentNode(report: NodeReport | undefined, isHeard: boolean): NodeFacts
       ? { state: "up", detail: null, ...rest }
       : { state: "down", detail: "the other nodes do not hear from it", ...rest };
   const detail = report.error?.message ?? `${report.admin} belongs to another cluster`;
-  return { state: isHeard ? "unreachable" : "down", detail, ...rest };
+  return { state: isHeard || isRefusal(report.error) ? "unreachable" : "down", detail, ...rest };
 }
 
 function answeringNode({ admin, status, metrics }: NodeReport): NodeFacts {

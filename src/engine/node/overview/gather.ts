@@ -14,7 +14,7 @@ import { NOTHING, Reported } from "./reported.ts";
 /** A node that runs answers within milliseconds, and lists volumes within about a second. */
 export const ASK_MS = 3_000;
 /** Room for the metrics of a few thousand volumes. */
-export const ANSWER_LIMIT = { of: "a node's response", bytesMax: 8 * 1_024 * 1_024 };
+const ANSWER_LIMIT = { of: "a node's response", bytesMax: 8 * 1_024 * 1_024 };
 
 export type Source = {
   /** The node's name, or its address if the name is not known. */
@@ -40,6 +40,10 @@ export type Gathered = {
   readonly volumes: Reported;
   readonly s3: Reported;
 };
+
+/** The node runs, but the caller's token or trusted certificates do not fit it. */
+export const isRefusal = (error: EngineError | null): boolean =>
+  error?.code === "NOT_ALLOWED" || error?.code === "TLS_UNTRUSTED";
 
 export async function gather(sources: readonly Source[]): Promise<Gathered> {
   const asked = await Promise.all(

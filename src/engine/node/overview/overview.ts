@@ -103,13 +103,6 @@ export type EventOverview = {
   readonly text: string;
 };
 
-export const SERVICE_NAMES: Readonly<Record<Service, string>> = {
-  kv: "KV store",
-  log: "Log",
-  volumes: "Volumes",
-  s3: "S3",
-};
-
 /** `3d 4h`, `12m 5s`: the two largest units. */
 export function roughDuration(ms: number): string {
   const seconds = Math.floor(ms / 1_000);

@@ -2,7 +2,7 @@
  * Answers `GET /overview`: asks every member's admin port and assesses the answers. Callers share
  * one round of requests, so the load on the cluster does not grow with their number.
  */
-
+import { EngineError } from "../../base/errors.ts";
 import type { HttpHandler, HttpRequest } from "../../gateway/http-types.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
@@ -50,6 +50,13 @@ const getRequest = (caller: HttpRequest, target: string): HttpRequest => ({
   signal: AbortSignal.timeout(ASK_MS),
 });
 
-function askMember(node: NodeConfig, admin: string, path: string): Promise<string> {
-  return getFrom({ admin, token: node.adminToken }, path, ASK_MS);
+/** Sends the admin token only to a member that does not know the read-only one. */
+async function askMember(node: NodeConfig, admin: string, path: string): Promise<string> {
+  const { readToken, adminToken } = node;
+  try {
+    if (readToken !== null) return await getFrom({ admin, token: readToken }, path, ASK_MS);
+  } catch (error) {
+    if (!(error instanceof EngineError) || error.code !== "NOT_ALLOWED") throw error;
+  }
+  return getFrom({ admin, token: adminToken }, path, ASK_MS);
 }

@@ -1,0 +1,124 @@
+/**
+ * The page's charts: the secondaries' positions against the quorum line, and S3's rates. They cover
+ * the time since the page was opened, up to five minutes.
+ */
+import type { JSX } from "preact";
+import { type NodeOverview, type Overview, roughSize } from "../engine/node/overview/overview.ts";
+import type { Point } from "./feed.ts";
+import { count, Panel } from "./panels.tsx";
+import { COLOURS, type Line, Plot } from "./plot.tsx";
+
+type Shown = { readonly overview: Overview; readonly history: readonly Point[] };
+type Counter = "requests" | "failedRequests" | "writtenBytes" | "readBytes";
+
+const colourAt = (at: number): string => COLOURS.series[at % COLOURS.series.length] ?? "";
+
+export function MergePanel({ overview: { log, nodes }, history }: Shown): JSX.Element {
+  const merges = history.map((point) => point.log?.merge);
+  const secondaries = nodes.filter(({ roles }) => roles.includes("secondary"));
+  const lines: Line[] = [
+    {
+      label: "ordered",
+      colour: COLOURS.grey,
+      values: merges.map((merge) => merge?.orderSize ?? null),
+      isFilled: true,
+    },
+    ...secondaries.map(({ id }, at) => ({
+      label: id,
+      colour: colourAt(at),
+      values: merges.map((merge) => merge?.positions[id] ?? null),
+    })),
+    {
+      label: "quorum",
+      colour: COLOURS.quorum,
+      values: merges.map((merge) => merge?.quorumSize ?? null),
+      isDashed: true,
+    },
+  ];
+  return (
+    <Panel id="merge" title="Log merge" note={log?.origin ?? ""}>
+      <Figures
+        figures={{
+          Ordered: count(log?.merge?.orderSize ?? null),
+          Signed: count(log?.merge?.signedSize ?? null),
+          Published: count(log?.publishedSize ?? null),
+          "Backup quorum": count(log?.backupquorum ?? null),
+        }}
+      />
+      <h3>Entries that each secondary has verified. The log is signed up to the quorum line.</h3>
+      <Plot history={history} lines={lines} height={270} format={count} />
+    </Panel>
+  );
+}
+
+export function S3Panel({ overview: { s3, nodes }, history }: Shown): JSX.Element {
+  const line = (label: string, colour: string, counter: Counter): Line => ({
+    label,
+    colour,
+    values: ratesOf(history, counter),
+    isFilled: true,
+  });
+  const garbage = nodes.flatMap((node) => node.s3?.garbageBytes ?? []);
+  return (
+    <Panel id="s3" title="S3">
+      <Figures
+        figures={{
+          Buckets: count(s3?.buckets ?? null),
+          "Open uploads": count(s3?.uploads ?? null),
+          "Under-replicated": count(s3?.underReplicated ?? null),
+          Garbage: garbage.length === 0 ? "–" : roughSize(garbage.reduce((a, b) => a + b)),
+        }}
+      />
+      <h3>Requests per second</h3>
+      <Plot
+        history={history}
+        lines={[
+          line("all", colourAt(0), "requests"),
+          line("failed", COLOURS.bad, "failedRequests"),
+        ]}
+        height={108}
+        format={(value) => count(Number(value.toFixed(1)))}
+        isFromZero
+      />
+      <h3>Chunk traffic per second, all copies</h3>
+      <Plot
+        history={history}
+        lines={[
+          line("written", colourAt(1), "writtenBytes"),
+          line("read", colourAt(2), "readBytes"),
+        ]}
+        height={108}
+        format={roughSize}
+        isFromZero
+        isBytes
+      />
+    </Panel>
+  );
+}
+
+/** Per second, over all nodes. A node that was away or has restarted adds nothing to that step. */
+function ratesOf(history: readonly Point[], counter: Counter): (number | null)[] {
+  return history.map((point, at) => {
+    const before = history[at - 1];
+    if (before === undefined || before.nodes.length === 0 || point.nodes.length === 0) return null;
+    const growth = ({ id, s3 }: NodeOverview): number => {
+      const old = before.nodes.find((each) => each.id === id)?.s3 ?? null;
+      return s3 === null || old === null ? 0 : Math.max(0, s3[counter] - old[counter]);
+    };
+    const total = point.nodes.reduce((sum, node) => sum + growth(node), 0);
+    return (total * 1_000) / (point.timeMs - before.timeMs);
+  });
+}
+
+function Figures({ figures }: { figures: Readonly<Record<string, string>> }): JSX.Element {
+  return (
+    <dl>
+      {Object.entries(figures).map(([name, value]) => (
+        <div key={name}>
+          <dt>{name}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
+    </dl>
+  );
+}

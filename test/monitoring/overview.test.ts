@@ -1,0 +1,112 @@
+import { expect, test } from "bun:test";
+import { statusLines } from "../../src/cmd/status/screen.ts";
+import { EngineError } from "../../src/engine/base/errors.ts";
+import { assess } from "../../src/engine/node/overview/assess.ts";
+import { gather, type Source } from "../../src/engine/node/overview/gather.ts";
+import type { Overview } from "../../src/engine/node/overview/overview.ts";
+
+const MEMBERS = [
+  { id: "a", roles: ["primary"] },
+  { id: "b", roles: ["secondary"] },
+  { id: "c", roles: ["secondary"] },
+];
+const MERGE = { signedSize: 5, size: 5, positions: { b: 5, c: 5 }, latch: null };
+const LOG = { primary: "a", backupquorum: 1, orderSize: 5, verifiedSize: 5, publishedSize: 5 };
+
+type Differences = { status?: object; silent?: string[]; metrics?: string; volumes?: object[] };
+
+/** A node with the routes of the first release. `a` leads. */
+function node(
+  id: string,
+  { status, silent = [], metrics = "", volumes = [] }: Differences = {},
+): Source {
+  const bodies: Record<string, unknown> = {
+    "/status": {
+      id,
+      cluster: "c0ffee",
+      ready: true,
+      missing: [],
+      members: MEMBERS,
+      log: id === "a" ? { ...LOG, merge: MERGE } : LOG,
+      paxos: { leader: "a", isSettledLeader: id === "a", applied: 9, silent, voteless: null },
+      ...status,
+    },
+    "/volumes": { volumes },
+    "/s3/status": { buckets: 0, uploads: 0, underReplicated: 0 },
+  };
+  const get = async (path: string): Promise<string> => {
+    if (path === "/metrics") return metrics;
+    if (path in bodies) return JSON.stringify(bodies[path]);
+    throw new EngineError("NOT_FOUND", path);
+  };
+  return { id, admin: `http://${id}`, get };
+}
+
+const dead = (id: string): Source => ({
+  ...node(id),
+  get: () => Promise.reject(new EngineError("UNAVAILABLE", "refused")),
+});
+const overviewOf = async (...sources: Source[]): Promise<Overview> =>
+  assess(await gather(sources), new Date());
+const statesOf = ({ state, nodes }: Overview): string[] => [state, ...nodes.map((n) => n.state)];
+
+test("members that could not be asked count as the leader hears them", async () => {
+  expect(statesOf(await overviewOf(node("a")))).toEqual(["healthy", "ready", "up", "up"]);
+  const overview = await overviewOf(node("a", { silent: ["c"] }));
+  expect(statesOf(overview)).toEqual(["degraded", "ready", "up", "down"]);
+});
+
+test("a member that is heard but does not answer is unreachable, and still signs", async () => {
+  const overview = await overviewOf(node("a"), dead("b"), node("c", { status: { cluster: "x" } }));
+  expect(overview.problems).toEqual([
+    "node b is unreachable: refused",
+    "node c is unreachable: http://c belongs to another cluster",
+  ]);
+  expect(overview.log?.signing).toBe("ok");
+});
+
+test("the majority's view counts, not that of a node that is cut off", async () => {
+  const missing = [{ step: "quorum", detail: "no leader" }];
+  const cutOff = node("c", { status: { ready: false, missing } });
+  const overview = await overviewOf(cutOff, node("a"), node("b"));
+  expect(statesOf(overview)).toEqual(["degraded", "ready", "ready", "waiting"]);
+  expect((await overviewOf(cutOff)).state).toBe("unavailable");
+});
+
+test.each([
+  [{ publishedSize: null, merge: { ...MERGE, signedSize: null } }, "", "run `cairn log init` on a"],
+  [{ merge: { ...MERGE, latch: { code: "LOG_HEAD_FORK" } } }, "", "stopped with LOG_HEAD_FORK"],
+  [{ backupquorum: 2, merge: MERGE }, "", "only 1 of 2 secondaries are up"],
+  [{ merge: MERGE }, "cairn_log_stalled 1\n", "entries have waited"],
+])("a log that cannot sign says why (%#)", async (log, metrics, why) => {
+  const primary = node("a", { status: { log: { ...LOG, ...log } }, metrics, silent: ["c"] });
+  const { state, services, problems } = await overviewOf(primary);
+  expect([state, services.log.state]).toEqual(["degraded", "unavailable"]);
+  expect(problems.at(-1)).toContain(why);
+});
+
+test("damage, low disk space and a sync are shown, with control characters escaped", async () => {
+  const damage = [{ part: "log", detail: "key \u001b[2J", repair: "cairn log scrub" }];
+  const missing = [{ step: "sync", percent: 42, detail: "copying" }];
+  const overview = await overviewOf(
+    node("a", { metrics: "cairn_disk_low 1\n" }),
+    node("b", { status: { damage } }),
+    node("c", { status: { ready: false, missing } }),
+  );
+  const screen = statusLines(overview).join("\n");
+  expect(screen).toMatch(/^c +syncing 42% /m);
+  expect(screen).toContain("node a is low on disk space");
+  expect(screen).toMatch(/the log of node b is damaged: key \\.*; run `cairn log scrub`/);
+  expect(screen).not.toContain("\u001b");
+});
+
+test("of many volumes, the unhealthy ones come first and the rest are cut off", async () => {
+  const volumes = [...Array(500).keys()].map((n) => ({
+    name: `v${n}`,
+    state: n < 490 ? "ok" : "degraded",
+  }));
+  const overview = await overviewOf(node("a", { volumes }));
+  expect([overview.volumeCount, overview.volumes?.length]).toEqual([500, 100]);
+  expect(overview.volumes?.[0]?.name).toBe("v490");
+  expect(overview.problems.slice(5)).toEqual(["5 more volumes with problems"]);
+});
