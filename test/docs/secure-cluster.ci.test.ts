@@ -49,6 +49,7 @@ const CHECKS: readonly (readonly [string, number | null, string])[] = [
   [`${CURL} -d x --oauth2-bearer $read_token https://alpha:7103/log/add`, 0, "NOT_ALLOWED"],
   [`${CURL} -f https://alpha:7103/log/checkpoint`, 0, "cairn/"],
   ["CAIRN_TOKEN=wrong cairn kv get motd", 4, "the token is wrong"],
+  ["CAIRN_TOKEN=wrong cairn merge status", 4, "the token is wrong"],
   ["CAIRN_TOKEN=$read_token cairn kv get motd", 4, "only status and metrics"],
   ["CAIRN_TOKEN=$read_token cairn s3 ls", 4, "only status and metrics"],
   // The node that is asked calls the other two, and verifies their certificates.

@@ -3,8 +3,14 @@ import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { connect, type Socket } from "node:net";
 import { join } from "node:path";
 import { connect as connectTls } from "node:tls";
+import type { S3Request } from "../../src/engine/gateway/s3/request.ts";
 import { type Certificate, readCertificate } from "../../src/engine/node/http/certificate.ts";
-import { type Entrance, HTTP_LIMITS, listenHttp } from "../../src/engine/node/http/server.ts";
+import {
+  type Entrance,
+  HTTP_LIMITS,
+  listenHttp,
+  OPEN_ENTRANCE,
+} from "../../src/engine/node/http/server.ts";
 import { ClientDescriptors } from "../../src/engine/node/os/descriptors.ts";
 import { listenS3, S3_LIMITS } from "../../src/engine/node/s3/server.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
@@ -63,6 +69,45 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
     });
   });
 
+  test("an S3 upload is read no faster than it is handled, and pipelined requests are all answered", async () => {
+    const bodyBytes = 64 * 1_024 * 1_024;
+    const gate = Promise.withResolvers<void>();
+    const answer = async (request: S3Request) => {
+      await gate.promise;
+      let bytes = 0;
+      for (let piece = await request.read(); piece !== null; piece = await request.read())
+        bytes += piece.length;
+      return { status: 200, headers: {}, body: `<${bytes}>` };
+    };
+    const entrance = { ...OPEN_ENTRANCE, certificate: () => certificate };
+    const server = await listenS3(AT, { answer, failed() {} }, S3_LIMITS, entrance);
+    const socket = connectTls({ ...AT, port: server.port, ca: certificate.pem.cert });
+    try {
+      let [text, isSent] = ["", false];
+      socket.on("data", (chunk) => {
+        text += chunk;
+      });
+      socket.write(`PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: ${bodyBytes}\r\n\r\n`);
+      socket.write(new Uint8Array(bodyBytes), () => {
+        isSent = true;
+      });
+      socket.write(
+        `${GET}PUT / HTTP/1.1\r\nHost: x\r\nContent-Length: 900000\r\n\r\n${"x".repeat(900_000)}${GET}`,
+      );
+      await Bun.sleep(1_000);
+      expect(isSent).toBe(false);
+      gate.resolve();
+      const sizes = await eventually(
+        () => text.match(/<\d+>/g),
+        (found) => found?.length === 4,
+      );
+      expect(sizes?.join("")).toBe(`<${bodyBytes}><0><900000><0>`);
+    } finally {
+      socket.destroy();
+      await server.close(0);
+    }
+  });
+
   describe.each(["HTTP", "S3"] as const)("%s", (kind) => {
     async function serve(bodyBytes: number) {
       const descriptors = new ClientDescriptors(() => {}, 1_024);
@@ -104,7 +149,7 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
       const startMs = performance.now();
       for await (const chunk of socket) {
         bytes += chunk.length;
-        const aheadMs = startMs + (3 * HEAD_MS * bytes) / bodyBytes - performance.now();
+        const aheadMs = startMs + (2 * HEAD_MS * bytes) / bodyBytes - performance.now();
         if (aheadMs > 0) await Bun.sleep(aheadMs);
       }
       expect(bytes).toBeGreaterThan(bodyBytes);

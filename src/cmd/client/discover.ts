@@ -8,12 +8,18 @@ import { fieldsOf } from "./http-answer.ts";
 
 /** A node that runs answers within milliseconds. */
 const ASK_MS = 2_000;
+/** If every node gives one of these, it is the cause of whatever would fail next. */
+const REFUSALS: readonly string[] = ["NOT_ALLOWED", "TLS_UNTRUSTED"];
 
 /** The given nodes come first, at the given addresses. One that does not answer stays as it is. */
 export async function wholeCluster(given: string | undefined): Promise<ClientCluster> {
   const cluster = await resolveCluster(given);
   if (cluster.isPartial !== true) return cluster;
   const answers = await askNodes(cluster, "/status", ASK_MS);
+  const refusals = answers.flatMap(({ error }) =>
+    error && REFUSALS.includes(error.code) ? [error] : [],
+  );
+  if (refusals.length === answers.length) throw refusals[0];
   const members = answers.flatMap(({ node, value }) => membersIn(value?.["members"], node));
   const nodes = answers.map(({ node, value }) => {
     const id = value?.["id"] ?? members.find(({ admin }) => admin === node.admin)?.id;

@@ -4,6 +4,7 @@
  * snapshot; the other requests query its tree. Responses are validated for form only.
  */
 
+import { existsSync } from "node:fs";
 import { fromHex } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { TOUCHED_PATH, type Touched } from "../../engine/gateway/store-rows.ts";
@@ -18,6 +19,7 @@ import {
 import { DIGEST_BYTES } from "../../engine/store/digest.ts";
 import type { DigestSet, NodeSet } from "../../engine/store/digest-levels.ts";
 import type { OptionSpec } from "../cli/spec.ts";
+import { isAddressList, isUrl } from "../client/addresses.ts";
 import { askNode, type ClientNode, resolveCluster } from "../client/cluster.ts";
 import { wholeCluster } from "../client/discover.ts";
 import type { Fields } from "../client/http-answer.ts";
@@ -46,7 +48,8 @@ export async function namedLive(
   given: string,
   { isLive, cluster }: { readonly isLive: boolean; readonly cluster: string | undefined },
 ): Promise<ClientNode | null> {
-  if (/^https?:\/\//.test(given)) return (await resolveCluster(given)).nodes[0] ?? null;
+  if (isUrl(given) || (isAddressList(given) && !existsSync(given)))
+    return (await resolveCluster(given)).nodes[0] ?? null;
   if (given.includes("/")) return null;
   const { nodes } = await wholeCluster(cluster).catch((error: unknown) => {
     if (isLive) throw error;

@@ -8,6 +8,11 @@ import type { Server, Socket } from "node:net";
 import { createServer } from "node:tls";
 import type { Certificate } from "../http/certificate.ts";
 
+/** The socket is not read while this much of a body waits for its handler. */
+const UNREAD_BYTES_MAX = 256 * 1_024;
+
+type Deadlines = { readonly headMs: number; readonly keepAliveMs: number };
+
 export type TlsListener = {
   readonly listener: Server;
   /** To be called for every request. */
@@ -17,10 +22,14 @@ export type TlsListener = {
 export function tlsListener(
   http: HttpServer,
   certificate: () => Certificate,
-  { headMs, keepAliveMs }: { readonly headMs: number; readonly keepAliveMs: number },
+  deadlines: Deadlines,
 ): TlsListener {
   let current = certificate();
-  const listener = createServer({ ...current.pem, handshakeTimeout: headMs, noDelay: true });
+  const listener = createServer({
+    ...current.pem,
+    handshakeTimeout: deadlines.headMs,
+    noDelay: true,
+  });
   listener.prependListener("connection", () => {
     if (certificate() === current) return;
     current = certificate();
@@ -28,23 +37,57 @@ export function tlsListener(
   });
   listener.on("tlsClientError", (_, socket) => socket.destroy());
 
-  // The HTTP server has no deadline for the head on a connection that it did not accept itself.
-  const states = new WeakMap<Socket, { openCount: number; timer?: Timer }>();
+  const connections = new WeakMap<Socket, Connection>();
   listener.on("secureConnection", (socket) => {
-    const state = { openCount: 0, timer: setTimeout(() => socket.destroy(), headMs) };
-    states.set(socket, state);
-    socket.once("close", () => clearTimeout(state.timer));
     http.emit("connection", socket);
+    connections.set(socket, new Connection(socket, deadlines));
   });
-  const serving = ({ socket }: IncomingMessage, res: ServerResponse): void => {
-    const state = states.get(socket);
-    if (state === undefined) return;
-    clearTimeout(state.timer);
-    state.openCount++;
-    res.once("close", () => {
-      if (--state.openCount === 0 && !socket.destroyed)
-        state.timer = setTimeout(() => socket.destroy(), keepAliveMs + headMs);
+  return { listener, serving: (req, res) => connections.get(req.socket)?.serving(req, res) };
+}
+
+/**
+ * What the HTTP server does only for connections that it accepted itself: a deadline for the head
+ * of each request, and backpressure.
+ */
+class Connection {
+  private readonly socket: Socket;
+  private readonly deadlines: Deadlines;
+  private timer: Timer;
+  private openCount = 0;
+  private newest: IncomingMessage | null = null;
+
+  constructor(socket: Socket, deadlines: Deadlines) {
+    this.socket = socket;
+    this.deadlines = deadlines;
+    this.timer = setTimeout(() => socket.destroy(), deadlines.headMs);
+    socket.once("close", () => clearTimeout(this.timer));
+    // Runs after the parser has taken the same bytes.
+    socket.on("data", () => {
+      if (this.openCount > 1 || (this.newest?.readableLength ?? 0) > UNREAD_BYTES_MAX)
+        socket.pause();
     });
-  };
-  return { listener, serving };
+  }
+
+  serving(req: IncomingMessage, res: ServerResponse): void {
+    const { socket, deadlines } = this;
+    clearTimeout(this.timer);
+    this.openCount++;
+    this.newest = req;
+    const read = req._read.bind(req);
+    req._read = (size) => {
+      read(size);
+      this.resume();
+    };
+    res.once("close", () => {
+      this.openCount--;
+      this.resume();
+      if (this.openCount === 0 && !socket.destroyed)
+        this.timer = setTimeout(() => socket.destroy(), deadlines.keepAliveMs + deadlines.headMs);
+    });
+  }
+
+  /** Pipelined requests wait for the first one. */
+  private resume(): void {
+    if (this.openCount <= 1) this.socket.resume();
+  }
 }
