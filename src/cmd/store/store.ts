@@ -11,6 +11,7 @@ import { command, type OptionSpec } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { type ClientNode, resolveCluster, shareMs } from "../client/cluster.ts";
 import { storeCheck } from "./check.ts";
+import { storeCompact } from "./compact.ts";
 import { storeDiff } from "./diff.ts";
 import { describeKey, parseKey } from "./key.ts";
 import { liveDigest, liveOption, mustBeReplicated, namedLive } from "./live.ts";
@@ -249,4 +250,12 @@ async function liveNodes(
   return how.isLive || nodes.every(({ dir }) => dir === null) ? nodes : [];
 }
 
-export const storeCommands = [storeGet, storeList, storeDump, storeCheck, storeDigest, storeDiff];
+export const storeCommands = [
+  storeGet,
+  storeList,
+  storeDump,
+  storeCheck,
+  storeDigest,
+  storeDiff,
+  storeCompact,
+];

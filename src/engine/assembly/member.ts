@@ -52,6 +52,8 @@ export type MemberOptions = {
   readonly views: Views;
   /** Whether the disk is too full to keep versions for others. */
   readonly isCrowded: () => boolean;
+  /** Bytes that the store may still take. Unlimited if left out. */
+  readonly roomBytes?: () => number;
   /** Whether a client waits for changes of the store. */
   readonly isWatched?: () => boolean;
 };
@@ -145,6 +147,7 @@ class Member {
       this.replica.state,
       this.options.isWatched?.() === true || waitsForStore(this.sync),
     );
+    this.replica.state.roomBytes = this.options.roomBytes?.() ?? Number.POSITIVE_INFINITY;
     const part = partFor(event, PARTS, partOf);
     const own = unnumbered(event, PARTS);
     if (part !== SYNC) this.stepPart(PAXOS, own, snap, out);

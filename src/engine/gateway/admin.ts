@@ -85,6 +85,8 @@ export type AdminView = AdminAccess & {
   replica(): AdminReplica | null;
   /** Null while the node is starting or stopping. */
   volumes?(): VolumeNode | null;
+  /** Further routes by path, which need the node's disk or sockets. */
+  readonly own?: ReadonlyMap<string, HttpHandler>;
   /** Answers the paths below `/s3/`. */
   readonly s3?: HttpHandler;
   /** Answers `/log/scrub`. */
@@ -106,6 +108,8 @@ export function answerAdmin(
   const patienceMs = patienceOf(request);
   if (request.method !== "GET" && request.method !== "HEAD")
     mustUnderstand(request, path.startsWith(KV_PATH) ? KV_WRITE : PLAIN_WRITE);
+  const own = view.own?.get(path);
+  if (own !== undefined) return own(request);
   if (path.startsWith("/s3/") && view.s3 !== undefined) return view.s3(request);
   if (path === SCRUB_PATH && view.scrub !== undefined) return view.scrub(request);
   if (path.startsWith(KV_PATH)) {

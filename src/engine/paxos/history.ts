@@ -15,6 +15,7 @@ import { mapIn } from "./cluster-map.ts";
 import { newerFormat } from "./formats.ts";
 import { emptyLayer, layOver, opsOf } from "./layer.ts";
 import { follows } from "./records.ts";
+import { isPartDue, takePart } from "./space.ts";
 import { type Entry, moveAhead, type PaxosState, type Turn, writeApply } from "./state.ts";
 import { firstIn, hasErasedEnough } from "./trim.ts";
 import { waitingLayer } from "./view.ts";
@@ -113,7 +114,8 @@ export function apply(turn: Turn): void {
   const isEnough =
     state.unapplied.length >= enoughOf(state.config.lagCount) ||
     state.unappliedBytes >= APPLY_BYTES ||
-    hasErasedEnough(state);
+    hasErasedEnough(state) ||
+    isPartDue(state);
   if (state.applying !== "due" && !isEnough) {
     const from = turn.out.length;
     if (state.applying === "idle") arm(turn, APPLY_TIMER, APPLY_MS);
@@ -124,6 +126,11 @@ export function apply(turn: Turn): void {
   state.applying = "asked";
   state.applyWaits = 0;
   state.erasedCount = 0;
+  const part = takePart(state);
+  if (part !== null) {
+    writeApply(turn, part.upTo, part.batch);
+    return;
+  }
   if (state.leaving.rows.size + state.leaving.ranges.length === 0)
     state.leaving = waitingLayer(state);
   else layOver(state.leaving, waitingLayer(state)); // the last commit failed for lack of space

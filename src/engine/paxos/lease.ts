@@ -16,6 +16,7 @@ import { birthCounts, majorityOf, memberOf } from "./cluster-map.ts";
 import { commitUpTo, compareHistory, fetchFrom, lookBehind } from "./learner.ts";
 import { beginAgain, commitP99Us } from "./proposer.ts";
 import { putVote } from "./records.ts";
+import { firstOrRoom, hearRoom } from "./space.ts";
 import { demote, ELECT_TIMER, fall, RENEW_TIMER, see } from "./standing.ts";
 import {
   enter,
@@ -127,7 +128,7 @@ export function onLease(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
     kind: "paxos.lease-ack",
     ...scopeOf(state),
     ballot,
-    first: state.first,
+    first: firstOrRoom(state),
     last: state.applied,
   });
 }
@@ -185,6 +186,7 @@ export function onLeaseAck(
   )
     return mark(turn, "paxos.late-lease-ack");
   leading.leases.delete(requestId);
+  hearRoom(state, member.number, body.first);
   leading.reached.set(member.number, Math.max(body.last, leading.reached.get(member.number) ?? 0));
   if (!birthCounts(map, member.number, body.birth))
     return mark(turn, "paxos.old-birth", `a lease of another disk of ${from} does not count`);

@@ -31,6 +31,7 @@ import { entryOf } from "./records.ts";
 import { remember } from "./remembered.ts";
 import { evaluate, PROPOSAL_BYTES_MAX, serviceOf } from "./services.ts";
 import { silenceText } from "./silence.ts";
+import { admit, NO_ROOM, useRoom } from "./space.ts";
 import { fall, see, WRITING_MAX } from "./standing.ts";
 import {
   type Entry,
@@ -148,6 +149,7 @@ function propose(
     { op: "put", key: replicatedKeys.proposer(), value: leading.name },
   ];
   const entry = entryOf(version, leading.ballot, encodeBatch(batch, prev), { batch, prev });
+  useRoom(state, entry.batch.length);
   awaitVersion(turn, entry, outcomes);
   begin(turn, leading, entry);
 }
@@ -334,9 +336,15 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
   const isDrained = leading.newest === state.last;
   const isAlone = isNextAlone(turn);
   if (isAlone && !(isDrained && isSettled(state))) return false; // drain, propose, commit, go on
+  const { now, later, full } = admit(state, leading, turn.upMs);
+  if (full.length > 0) {
+    for (const command of full) respond(turn, command, NO_ROOM, state.last);
+    setQueue(state, [...now, ...later]);
+    return true;
+  }
   const { operations, outcomes, left } = evaluate(
     services,
-    state.queue,
+    now,
     viewAt(turn, leading.newest),
     leading.newest + 1,
     leading.histories,
@@ -347,7 +355,7 @@ function proposeQueue(turn: Turn, leading: Leading): boolean {
     leading.histories.clear(); // this evaluation is discarded
     return false;
   }
-  setQueue(state, left);
+  setQueue(state, later.length === 0 ? left : [...left, ...later]);
   const refusal = isAlone ? refusalOf(turn, leading, mapIn(operations)) : null;
   if (refusal !== null) {
     leading.histories.clear();

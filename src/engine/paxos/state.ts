@@ -240,6 +240,10 @@ export type PaxosState = {
   isFollowed: boolean;
   /** A write found no space: applying is tried again after a while. */
   isFull: boolean;
+  /** Bytes that the store may still take, as the driver last reported. */
+  roomBytes: number;
+  /** The same by member number, for followers that reported little room (`space.ts`). */
+  readonly rooms: Map<number, number>;
   /** Versions up to this one did not fit in the store, and no apply has succeeded since. */
   refusedUpTo: number | null;
   map: ClusterMap;
@@ -367,6 +371,8 @@ export function initialPaxos(config: PaxosConfig): PaxosState {
     comesUntilMs: 0,
     isFollowed: false,
     isFull: false,
+    roomBytes: Number.POSITIVE_INFINITY,
+    rooms: new Map(),
     refusedUpTo: null,
     map: configMap(config.members),
     quietUntilMs: 0,
@@ -569,12 +575,8 @@ export function moveAhead({ out }: Turn, from: number): void {
 
 /** One commit of chosen versions to the store. It waits for no vote, and no vote for it. */
 export function writeApply({ state, out, upMs }: Turn, upTo: number, batch: Batch): void {
-  out.push({
-    kind: "write",
-    ticket: ticketOf(state, { kind: "apply", upTo }, upMs),
-    db: "replicated",
-    batch,
-  });
+  const ticket = ticketOf(state, { kind: "apply", upTo }, upMs);
+  out.push({ kind: "write", ticket, db: "replicated", batch });
 }
 
 function ticketOf(state: PaxosState, purpose: Purpose, sinceMs: number): number {

@@ -11,6 +11,7 @@ import { mutant } from "../base/mutant.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { NUMBERED_MAX, putNumber } from "../store/versions.ts";
 import { firstRowSince, historyVersion, type Service } from "./services.ts";
+import { isMajorityTight, TIGHT_COUNT } from "./space.ts";
 import { isFirstReign, isSettled, leasesHold, type PaxosState, type Turn } from "./state.ts";
 import { type View, viewAt } from "./view.ts";
 
@@ -53,7 +54,7 @@ function trimLimit(
     ? Math.ceil(config.keepCount / 2)
     : config.keepCount;
   const best = { limit: last + 1 - keepCount, by: "keep" };
-  lower(best, first + TRIM_COUNT_MAX, "count");
+  lower(best, first + (isMajorityTight(state, upMs) ? TIGHT_COUNT : TRIM_COUNT_MAX), "count");
   lower(best, applied + 1, "apply");
   if (held !== null) lower(best, held, "hold");
   for (const { id, number } of state.map.members) {

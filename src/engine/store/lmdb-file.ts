@@ -229,9 +229,24 @@ function writeZeros(fd: number, start: number, length: number): void {
 }
 
 /** Bytes that this user may still write to the file system of a folder. */
-export function roomBytesOf(dir: string): number {
-  const { bavail, bsize } = statfsSync(dir);
-  return bavail * bsize;
+export const roomBytesOf = (dir: string): number => spaceOf(dir).freeBytes;
+
+export type Space = { readonly freeBytes: number; readonly totalBytes: number };
+
+export const spaceOf = (dir: string): Space => spaceIn(statfsSync(dir));
+
+/**
+ * Blocks are counted in units of `frsize`. `bsize` is only the preferred size of a transfer, and is
+ * hundreds of times larger on NFS and virtiofs. Systems without `frsize` count in `bsize`.
+ */
+export function spaceIn(found: {
+  readonly bavail: number;
+  readonly blocks: number;
+  readonly bsize: number;
+  readonly frsize?: number;
+}): Space {
+  const unitBytes = found.frsize || found.bsize;
+  return { freeBytes: found.bavail * unitBytes, totalBytes: found.blocks * unitBytes };
 }
 
 export const fileBytesOf = (path: string): number => statSync(path).size;

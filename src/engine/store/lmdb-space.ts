@@ -77,7 +77,14 @@ const KEEP_SIZE = 1;
 type Fallocate = (fd: number, mode: number, from: number, bytes: number) => number;
 let fallocate: Fallocate | null = null;
 
-function give(fd: number, from: number, bytes: number): boolean {
+/** The space that a data file has reserved beyond its end. */
+export function reservedBytesOf(path: string): number {
+  const { blocks, size } = statSync(path);
+  return Math.max(0, blocks * BLOCK_BYTES - size);
+}
+
+/** Allocates space for a file without changing its length. False if that fails. */
+export function give(fd: number, from: number, bytes: number): boolean {
   fallocate ??= openFallocate();
   return fallocate(fd, KEEP_SIZE, from, bytes) === 0;
 }

@@ -61,6 +61,7 @@ export type EnvironmentStat = {
   readonly liveBytes: number;
   /** Pages in the file that hold nothing any more; commits use them before the file grows. */
   readonly freeBytes: number;
+  readonly pageBytes: number;
   readonly openSnapshotCount: number;
   /** The number of the newest commit, whoever made it. */
   readonly lastCommit: number;
@@ -97,19 +98,19 @@ const DATABASES_MAX = 16;
 /** Byte limit of one transaction, which bounds how long its first batch waits for its last. */
 const GROUP_BYTES_MAX = 32 * 1_024 * 1_024;
 /** Reserved beyond what a transaction may add, so that deletes still work when the disk is full. */
-const SPARE_BYTES = 4 * 1_024 * 1_024;
+const SPARE_PAGES = 1_024;
 /** On a full disk, the spare that must remain for a transaction that only deletes. */
-const SPARE_DELETING_BYTES = 1_024 * 1_024;
+const SPARE_DELETING_PAGES = 256;
 /** The same for one that puts rows, if the file's free pages add up to enough room. */
-const SPARE_REUSING_BYTES = 2 * 1_024 * 1_024;
+const SPARE_REUSING_PAGES = 512;
 /** The same for one whose rows certainly fit in free pages (`fitsWithin`). */
-const SPARE_WITHIN_BYTES = 256 * 1_024;
-/** A longer value gets its own contiguous pages. */
-const SHARING_BYTES_MAX = 2_000;
+const SPARE_WITHIN_PAGES = 64;
+/** A value longer than this share of a page gets its own contiguous pages. */
+const SHARING_SHARE_MAX = 0.488;
 /** LMDB writes eight bytes to its free list for each freed page. */
-const LISTED_SHARE = 8 / 4_096;
+const LISTED_BYTES = 8;
 /** Each operation may rewrite a leaf and a branch page. */
-const OP_PAGES_BYTES = 2 * 4_096;
+const OP_PAGES = 2;
 /** LMDB's overhead per row: a header and a slot in the page. */
 const NODE_BYTES = 10;
 
@@ -191,6 +192,8 @@ class LmdbEnvironment<Name extends string> {
   private readonly dataPath: string;
   private readonly lock: OpenLock;
   private readonly space: FileSpace;
+  /** That of the system which created the file: 4 KiB, or up to 64 KiB on arm64. */
+  private readonly pageBytes: number;
   private readonly root: NativeRoot;
   private readonly names: readonly Name[];
   private readonly onErased: () => void;
@@ -234,6 +237,7 @@ class LmdbEnvironment<Name extends string> {
         cursors: [],
         onDamage,
       });
+    this.pageBytes = this.numbers(root).pageSize;
     this.space = new FileSpace(dataPath); // last, because nothing would close it if opening failed
   }
 
@@ -325,6 +329,7 @@ class LmdbEnvironment<Name extends string> {
     return {
       liveBytes,
       freeBytes,
+      pageBytes: this.pageBytes,
       fileBytes: fileBytesOf(this.dataPath),
       openSnapshotCount: this.reading.size,
       lastCommit: lastTxnId,
@@ -398,31 +403,35 @@ class LmdbEnvironment<Name extends string> {
 
   /** Detects a full disk before LMDB runs into it (lmdb-space.ts). */
   private noRoom(group: readonly Pending[]): EngineError | null {
+    const fullSpareBytes = SPARE_PAGES * this.pageBytes;
     let [rowBytes, pageBytes] = [0, 0];
     for (const { parts } of group)
       for (const { encoded } of parts) {
         rowBytes += encoded.bytes + encoded.count * NODE_BYTES;
-        pageBytes += encoded.count * OP_PAGES_BYTES;
+        pageBytes += encoded.count * OP_PAGES * this.pageBytes;
       }
     // Rows share pages: existing pages are rewritten at most once, and new ones are at least half
     // full.
-    if (pageBytes > SPARE_BYTES) pageBytes = Math.min(pageBytes, this.pages().liveBytes + rowBytes);
-    if (group[0]?.hasRange === true) pageBytes += Math.ceil(this.pages().liveBytes * LISTED_SHARE);
+    if (pageBytes > fullSpareBytes)
+      pageBytes = Math.min(pageBytes, this.pages().liveBytes + rowBytes);
+    if (group[0]?.hasRange === true)
+      pageBytes += (this.pages().liveBytes / this.pageBytes) * LISTED_BYTES;
     const addBytes = rowBytes + pageBytes;
-    if (this.space.reserve(fileBytesOf(this.dataPath), addBytes + SPARE_BYTES)) return null;
+    if (this.space.reserve(fileBytesOf(this.dataPath), addBytes + fullSpareBytes)) return null;
     const { freeBytes, endBytes } = this.pages();
     const roomBytes = this.space.behind(endBytes);
     const hasPut = group.some(({ parts }) => parts.some(({ encoded }) => encoded.hasPut));
-    const isEnough = !hasPut || roomBytes + freeBytes >= addBytes + SPARE_BYTES;
-    const spareBytes = this.fitsWithin(group, addBytes, freeBytes)
-      ? SPARE_WITHIN_BYTES
+    const isEnough = !hasPut || roomBytes + freeBytes >= addBytes + fullSpareBytes;
+    const sparePages = this.fitsWithin(group, addBytes, freeBytes)
+      ? SPARE_WITHIN_PAGES
       : hasPut
-        ? SPARE_REUSING_BYTES
-        : SPARE_DELETING_BYTES;
-    if (isEnough && this.space.reserve(endBytes, addBytes + spareBytes)) return null;
+        ? SPARE_REUSING_PAGES
+        : SPARE_DELETING_PAGES;
+    if (isEnough && this.space.reserve(endBytes, addBytes + sparePages * this.pageBytes))
+      return null;
     return new EngineError(
       "STORE_FULL",
-      `${this.dir}: a commit asks for ${addBytes + SPARE_BYTES} bytes, ${roomBytes} are free`,
+      `${this.dir}: a commit asks for ${addBytes + fullSpareBytes} bytes, ${roomBytes} are free`,
     );
   }
 
@@ -431,10 +440,11 @@ class LmdbEnvironment<Name extends string> {
    * contiguous ones.
    */
   private fitsWithin(group: readonly Pending[], addBytes: number, freeBytes: number): boolean {
-    const isLong = ({ encoded }: Part): boolean => encoded.longest() > SHARING_BYTES_MAX;
+    const isLong = ({ encoded }: Part): boolean =>
+      encoded.longest() > SHARING_SHARE_MAX * this.pageBytes;
     return (
       this.reading.size === 0 &&
-      freeBytes >= addBytes + SPARE_BYTES &&
+      freeBytes >= addBytes + SPARE_PAGES * this.pageBytes &&
       !group.some(({ parts }) => parts.some(isLong))
     );
   }

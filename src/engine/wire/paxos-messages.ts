@@ -133,6 +133,7 @@ export const paxosAnswers = {
     145,
     { ...scope, why: name, promised: ballot, first: u53, last: u53, leader: name },
   ],
+  /** A follower with little disk space reports that in `first` (paxos/space.ts). */
   "paxos.lease-ack": [146, { ...scope, ballot, first: u53, last: u53 }],
   "paxos.recent": [147, { ...scope, from: u53, last: u53, batches: list(batch, RECENT_COUNT_MAX) }],
   /** The outcome of a call, and the version that it was computed on. */

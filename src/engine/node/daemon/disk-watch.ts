@@ -2,7 +2,10 @@
  * Watches a running node's disk: notices when it becomes too full to accept entries and when it has
  * room again, and releases the store snapshots of dead processes.
  */
+import { join } from "node:path";
 import type { Disk } from "../disk/disk.ts";
+import { JOURNAL_FILE } from "../disk/journal.ts";
+import { reserveJournal } from "../disk/room.ts";
 import type { EventLog } from "../events/event-log.ts";
 
 /** How often free disk space is checked. */
@@ -22,11 +25,13 @@ export class DiskWatch {
   /** Null before the first check. */
   isSpaceLow: boolean | null = null;
   isCrowded = false;
+  private isJournalReserved = false;
   private readonly options: DiskWatchOptions;
   private readonly timers: readonly Timer[];
 
   constructor(options: DiskWatchOptions) {
     this.options = options;
+    options.disk.dropCopies();
     this.look();
     this.timers = [
       setInterval(() => this.look(), SPACE_EVERY_MS),
@@ -40,6 +45,7 @@ export class DiskWatch {
 
   private look(): void {
     const { dir, disk, events, onSpace } = this.options;
+    this.isJournalReserved ||= reserveJournal(join(dir, JOURNAL_FILE));
     this.isCrowded = disk.isCrowded();
     const low = disk.isNearlyFull();
     if (low === this.isSpaceLow) return;

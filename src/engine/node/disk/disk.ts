@@ -8,7 +8,7 @@
  * durable. A caller that needs writes ordered awaits each in turn. Lack of space is STORE_FULL. Any
  * other failure is STORE_SYNC_FAILED, after which every write is rejected.
  */
-import { existsSync, mkdirSync, statfsSync } from "node:fs";
+import { existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import type { Batch, CopiedRows, Db, FileChange, Row, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -20,10 +20,11 @@ import {
   type EnvironmentStat,
   openEnvironmentSync,
 } from "../../store/lmdb.ts";
-import { fileBytesOf, roomBytesOf } from "../../store/lmdb-file.ts";
+import { fileBytesOf, roomBytesOf, spaceOf } from "../../store/lmdb-file.ts";
 import { mirrorEnvironment } from "../../store/mirrored.ts";
 import type { RangeOptions, Store, StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";
+import { type Compacted, keepOwner, removeCopy, replaceByCopy, writeCopy } from "./compact.ts";
 import {
   changeFile,
   type FileCalls,
@@ -36,6 +37,7 @@ import {
 import { JOURNAL_FILE, type JournalCalls, makeJournal, openJournal } from "./journal.ts";
 import { journalExists } from "./journal-files.ts";
 import { MappedPages } from "./mapped-pages.ts";
+import { storeRoomOf } from "./room.ts";
 
 export type DiskWrite = {
   readonly db: Db;
@@ -71,6 +73,15 @@ export type Disk = {
   isNearlyFull(): boolean;
   /** The disk is over 90% full, so old versions are no longer kept for other nodes. */
   isCrowded(): boolean;
+  /** Bytes that `replicated` may still grow by, while leaving room for deletes. Cached. */
+  storeRoomBytes(): number;
+  /**
+   * Rewrites `store/` and `small/` without their free pages. Reads go on, and writes to each wait
+   * until it is done. The caller holds the node's lock. Throws STORE_FULL, STORE_CORRUPT, LOG_BUSY.
+   */
+  compact(): Promise<readonly Compacted[]>;
+  /** Removes what an interrupted compaction left. The caller holds the node's lock. */
+  dropCopies(): void;
   /** Frees what snapshots of dead processes hold. Called each minute. */
   clearDeadReaders(): void;
   /** Opens `log/` after `withoutLog` or `closeLog`. */
@@ -85,6 +96,8 @@ export type DiskOptions = {
   readonly create?: boolean;
   /** Leaves `log/` closed until `openLog`. */
   readonly withoutLog?: boolean;
+  /** For a process that works on the log alone. It would keep a compacted store's old file alive. */
+  readonly isLogOnly?: boolean;
   readonly calls?: FileCalls;
   readonly journalCalls?: JournalCalls;
   /**
@@ -115,6 +128,14 @@ const DATABASES: Readonly<Record<EnvironmentName, readonly LmdbName[]>> = {
 const NEARLY_FULL_SHARE = 0.05;
 const NEARLY_FULL_BYTES = 1_024 ** 3;
 const CROWDED_SHARE = 0.1;
+/** How long the store's room is cached if no commit changes it. */
+const ROOM_MS = 250;
+/** Not `log`, which other processes write, and from which little is deleted. */
+const COMPACTED: readonly EnvironmentName[] = ["store", "small"];
+/** How long a compaction waits for snapshots of the old file to end. */
+const READERS_END_MS = 3_000;
+/** How many reads a copied chunk counts as. */
+const COPIED_READS = 256;
 /** How often a commit checks whether another process has finished opening its environment. */
 const OPENED_MS = 1;
 /** The assumed row count of a range without a limit. Most ranges are short. */
@@ -132,7 +153,7 @@ export async function openDisk(dir: string, options: DiskOptions = {}): Promise<
     mkdirSync(dir, { recursive: true });
     await makeJournal(journal);
   }
-  disk.environment("store");
+  if (options.isLogOnly !== true) disk.environment("store");
   if (options.withoutLog !== true) disk.openLog({ create: options.create ?? true });
   return disk;
 }
@@ -148,6 +169,8 @@ class RealDisk implements Disk {
   private accepts: Store | null = null;
   private readonly writing = new Set<Promise<void>>();
   private readonly pages = new MappedPages();
+  private readonly compacting = new Map<EnvironmentName, Promise<unknown>>();
+  private room: { readonly atMs: number; readonly bytes: number } | null = null;
   private dead: EngineError | null = null;
   private closed = false;
   private logClosed: Promise<void> = Promise.resolve();
@@ -260,11 +283,14 @@ class RealDisk implements Disk {
   write(write: DiskWrite): Promise<void> {
     this.checkOpen();
     if (write.db === "accepts") return this.vote(write);
-    const done = this.perform(write.db, write);
-    const settled = done.then(
-      () => {},
-      () => {},
-    );
+    const { db } = write;
+    const done =
+      this.compacting.get(ENVIRONMENTS[db])?.then(() => this.perform(db, write)) ??
+      this.perform(db, write);
+    const settle = (): void => {
+      if (db === "replicated") this.room = null;
+    };
+    const settled = done.then(settle, settle);
     this.writing.add(settled);
     void settled.then(() => this.writing.delete(settled));
     return done;
@@ -341,13 +367,94 @@ class RealDisk implements Disk {
   }
 
   isNearlyFull(): boolean {
-    const { bavail, blocks, bsize } = statfsSync(this.dir);
-    return bavail * bsize < NEARLY_FULL_BYTES || bavail < blocks * NEARLY_FULL_SHARE;
+    const { freeBytes, totalBytes } = spaceOf(this.dir);
+    return freeBytes < NEARLY_FULL_BYTES || freeBytes < totalBytes * NEARLY_FULL_SHARE;
   }
 
   isCrowded(): boolean {
-    const { bavail, blocks } = statfsSync(this.dir);
-    return bavail < blocks * CROWDED_SHARE;
+    const { freeBytes, totalBytes } = spaceOf(this.dir);
+    return freeBytes < totalBytes * CROWDED_SHARE;
+  }
+
+  storeRoomBytes(): number {
+    const nowMs = performance.now();
+    if (this.room === null || nowMs - this.room.atMs > ROOM_MS) {
+      const bytes = storeRoomOf(this.dataPath("store"), () => this.environment("store").stat());
+      this.room = { atMs: nowMs, bytes };
+    }
+    return this.room.bytes;
+  }
+
+  async compact(): Promise<readonly Compacted[]> {
+    const done: Compacted[] = [];
+    for (const name of COMPACTED) {
+      this.mustBeUsable();
+      if (!existsSync(this.dataPath(name))) continue;
+      invariant(!this.compacting.has(name), `${name} is compacted once at a time`);
+      const compacted = this.compactOne(name).finally(() => this.compacting.delete(name));
+      this.compacting.set(
+        name,
+        compacted.catch(() => {}),
+      );
+      done.push(await compacted);
+    }
+    return done;
+  }
+
+  dropCopies(): void {
+    for (const name of COMPACTED) removeCopy(join(this.dir, name));
+  }
+
+  private async compactOne(name: EnvironmentName): Promise<Compacted> {
+    const folder = join(this.dir, name);
+    const old = this.environment(name);
+    await Promise.all(this.writing); // those that come later wait for the compaction
+    const bytesBefore = old.stat().fileBytes;
+    try {
+      const rows = await writeCopy(folder, old, DATABASES[name], () => {
+        this.mustBeUsable();
+        this.pages.reading(COPIED_READS);
+      });
+      const untilMs = performance.now() + READERS_END_MS;
+      while (!this.switchToCopy(name)) {
+        if (performance.now() > untilMs)
+          throw new EngineError(
+            "LOG_BUSY",
+            `${folder} is being read for a sync or a comparison, so it was left as it is`,
+          );
+        await Bun.sleep(OPENED_MS);
+      }
+      await old.close();
+      const bytesAfter = fileBytesOf(this.dataPath(name));
+      return { file: `${name}/data.mdb`, rows, bytesBefore, bytesAfter };
+    } finally {
+      removeCopy(folder);
+    }
+  }
+
+  /** In one turn of the event loop, so that no read falls in between. False while it is being read. */
+  private switchToCopy(name: EnvironmentName): boolean {
+    this.mustBeUsable();
+    if (this.environment(name).stat().openSnapshotCount > 0) return false;
+    const [folder, path] = [join(this.dir, name), this.dataPath(name)];
+    try {
+      if (!replaceByCopy(folder)) return false;
+      this.pages.closing(path);
+      this.environments.delete(name);
+      this.room = null;
+      this.environment(name);
+      keepOwner(join(folder, "lock.mdb"), path);
+      return true;
+    } catch (error) {
+      // It is unknown which file a restart would find, so neither may be written.
+      this.dead ??= syncFailure(this.dir, error);
+      throw this.dead;
+    }
+  }
+
+  private mustBeUsable(): void {
+    if (this.closed) throw new EngineError("NOT_READY", "this node is stopping");
+    if (this.dead !== null) throw this.dead;
   }
 
   clearDeadReaders(): void {
@@ -357,7 +464,7 @@ class RealDisk implements Disk {
   async close(): Promise<void> {
     this.closed = true;
     this.pages.close();
-    await Promise.all([...this.writing, this.logClosed]);
+    await Promise.all([...this.writing, this.logClosed, ...this.compacting.values()]);
     for (const environment of this.environments.values()) await environment.close();
     this.environments.clear();
     await this.accepts?.close();

@@ -11,25 +11,19 @@ import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { filePath } from "../../merge/files.ts";
 import { roomBytesOf, syncFolder } from "../../store/lmdb-file.ts";
-import { RowBlock } from "../../store/row-block.ts";
-import { mustBeAll } from "../../store/steps.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import { SECRET_FILE } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
 import { markAsBackup } from "../disk/backup-mark.ts";
+import { copyChunks } from "../disk/compact.ts";
 import type { Disk } from "../disk/disk.ts";
 import { type Lock, lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readBytes } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
 const MARK_FILE = "unfinished-backup";
-/**
- * The size of one commit. With more rows, the store would reserve much more space than they need.
- */
-const CHUNK_LIMITS = { bytes: 4 * 1_024 * 1_024, keys: 2_048 };
 /** What the databases reserve ahead of what they write. */
 const SPARE_BYTES = 64 * 1_024 * 1_024;
-const FIRST_KEY = new Uint8Array(0);
 const SECRETS = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE];
 
 /**
@@ -68,24 +62,16 @@ export async function beginBackup(to: string, wantBytes: number): Promise<Lock> 
  * Durably copies every row of a snapshot and returns the count. Throws STORE_CORRUPT if a row is
  * damaged or missing.
  */
-export async function copyRows(
+export function copyRows(
   disk: Disk,
   db: Db,
   rows: StoreSnapshot,
   heard: (bytes: number) => void,
 ): Promise<number> {
-  const block = new RowBlock();
-  let count = 0;
-  for (let from: Uint8Array | null = FIRST_KEY; from !== null; ) {
-    from = rows.fill(block, from, CHUNK_LIMITS, () => {});
-    if (block.count === 0) break;
-    count += block.count;
-    const chunk = block.encode();
+  return copyChunks(rows, async (chunk) => {
     await disk.write({ db, batch: [], copied: [chunk] });
     heard(chunk.length);
-  }
-  mustBeAll(rows, count);
-  return count;
+  });
 }
 
 /**

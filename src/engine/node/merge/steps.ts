@@ -52,7 +52,7 @@ export type StepHost = {
 };
 
 export async function openSteps(node: NodeConfig): Promise<StepHost> {
-  const disk = await openDisk(node.dir, { create: false });
+  const disk = await openDisk(node.dir, { create: false, isLogOnly: true });
   return new Steps(node, disk);
 }
 

@@ -118,6 +118,7 @@ export function openReplica(node: NodeConfig, disk: Disk, hooks: ReplicaHooks): 
     sync: syncConfig(paxos, node),
     views: disk.views(),
     isCrowded: hooks.isCrowded,
+    roomBytes: () => disk.storeRoomBytes(),
     isWatched,
   });
   const links = new MemberLinks(node, hooks.linkLost);

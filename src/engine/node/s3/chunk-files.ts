@@ -5,11 +5,12 @@
  * can still be written. Any write error other than a full disk stops the node.
  */
 
-import { closeSync, openSync, read, readdirSync, rmSync, statfsSync, statSync } from "node:fs";
+import { closeSync, openSync, read, readdirSync, rmSync, statSync } from "node:fs";
 import { type FileHandle, mkdir, open, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import { LAST_KEY } from "../../store/keys.ts";
+import { spaceOf } from "../../store/lmdb-file.ts";
 import { CHECKSUM_BYTES } from "../../table/data/blocks.ts";
 import { type ChunkFiles, DEFAULT_SETTINGS, type StagedChunk } from "../../table/data/ports.ts";
 import { Future, futureOf } from "../../table/data/task.ts";
@@ -179,9 +180,8 @@ export class DiskChunks implements ChunkFiles {
   hasRoom(bytes: number): boolean {
     const nowMs = performance.now();
     if (nowMs - this.space.atMs >= SPACE_EVERY_MS) {
-      const { blocks, bavail, bsize } = statfsSync(this.dir);
       const free = this.disk.freeBytes();
-      const total = bavail > 0 ? (free / bavail) * blocks : blocks * bsize;
+      const total = spaceOf(this.dir).totalBytes;
       const share = Math.max(RESERVE_BYTES.min, total * RESERVE_SHARE);
       const reserve = Math.min(share, RESERVE_BYTES.max);
       // The file of small chunks never shrinks, so its free pages count for them. They may be too

@@ -1,0 +1,117 @@
+/**
+ * `cairn store compact`: gives the disk space of deleted data back. A running node does it itself,
+ * on request. A stopped node's directory is compacted here, under the node's lock.
+ */
+import { join } from "node:path";
+import { EngineError } from "../../engine/base/errors.ts";
+import type { Compacted } from "../../engine/node/disk/compact.ts";
+import { command } from "../cli/spec.ts";
+import { formatTable } from "../cli/table.ts";
+import { type ClientNode, namedNode, resolveCluster } from "../client/cluster.ts";
+import { fieldsOf } from "../client/http-answer.ts";
+import { postNode } from "../client/operate.ts";
+import { nodeFolder } from "./open.ts";
+
+export const storeCompact = command({
+  name: "store compact",
+  summary: "Give the disk space of deleted data back",
+  details:
+    "Rewrites the node's store and its file of small S3 objects, which needs free space for their live rows. The node may be running or stopped, and an interruption loses nothing.\nA running node keeps answering, but writes to the file wait until it is rewritten. Compact one node at a time. Deleted values stay in the history until 500 more versions are written and trimmed.",
+  args: [{ name: "node", means: "the node, its directory, or the URL of its admin port" }],
+  options: [
+    {
+      name: "timeout",
+      form: "duration",
+      value: "TIME",
+      default: "10m",
+      means: "stop waiting after this long; a running node still finishes",
+    },
+  ],
+  errors: [
+    "STORE_FULL",
+    "STORE_CORRUPT",
+    "LOG_BUSY",
+    "NOT_READY",
+    "UNAVAILABLE",
+    "TIMEOUT",
+    "UNKNOWN_NODE",
+    "NOT_FOUND",
+  ],
+  examples: ["cairn store compact c", "cairn store compact /var/lib/cairn/a --json"],
+  async run(ctx) {
+    const node = await nodeNamed(ctx.args.node, ctx.cluster);
+    const files =
+      (node.dir === null ? null : await compactStopped(node.dir)) ??
+      (await compactRunning(node, ctx.timeoutMs));
+    const mib = (bytes: number): string => `${(bytes / 2 ** 20).toFixed(1)} MiB`;
+    const rows = files.map(({ file, rows, bytesBefore, bytesAfter }) => [
+      file,
+      rows,
+      mib(bytesBefore),
+      mib(bytesAfter),
+    ]);
+    await ctx.answer(
+      { id: node.id, files },
+      formatTable([["FILE", "ROWS", "BEFORE", "AFTER"], ...rows]),
+    );
+  },
+});
+
+async function nodeNamed(given: string, cluster: string | undefined): Promise<ClientNode> {
+  if (/^https?:\/\//.test(given)) {
+    const [node, ...others] = (await resolveCluster(given)).nodes;
+    if (node === undefined || others.length > 0)
+      throw new EngineError("USAGE", "expected one node: compact one at a time");
+    return node;
+  }
+  const dir = await nodeFolder(given, cluster).catch((error: unknown) => {
+    if (error instanceof EngineError && error.code === "UNKNOWN_NODE") return null;
+    throw error;
+  });
+  if (dir === null) return namedNode(await resolveCluster(cluster), given);
+  const { loadNode } = await import("../../engine/node/config/config.ts");
+  return { ...namedNode(await resolveCluster(dir), (await loadNode(dir)).self.name), dir };
+}
+
+/** Null if the node is running. */
+async function compactStopped(dir: string): Promise<readonly Compacted[] | null> {
+  const { lockFile } = await import("../../engine/node/os/lock.ts");
+  const { openDisk } = await import("../../engine/node/disk/disk.ts");
+  await using lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" }).catch(
+    (error: unknown) => {
+      if (error instanceof EngineError && error.code === "NODE_RUNNING") return null;
+      throw error;
+    },
+  );
+  if (lock === null) return null;
+  const disk = await openDisk(dir, { create: false });
+  try {
+    return await disk.compact();
+  } finally {
+    await disk.close();
+  }
+}
+
+async function compactRunning(node: ClientNode, timeoutMs: number): Promise<Compacted[]> {
+  const untilMs = performance.now() + timeoutMs;
+  const { files } = await postNode(node, "/store/compact", {}, timeoutMs).catch(
+    (cause: unknown) => {
+      if (!(cause instanceof EngineError)) throw cause;
+      if (cause.code === "NOT_FOUND")
+        throw new EngineError(
+          "NOT_FOUND",
+          `${node.id} runs a release that cannot compact: upgrade it, or stop it first`,
+        );
+      if (cause.code !== "PAXOS_OUTCOME_UNKNOWN") throw cause;
+      throw new EngineError("TIMEOUT", `${cause.message}; run the command again to wait for it`);
+    },
+  );
+  if (files === null)
+    return compactRunning(node, Math.max(1, Math.ceil(untilMs - performance.now())));
+  return (Array.isArray(files) ? files : []).map(fieldsOf).map((each) => ({
+    file: String(each["file"]),
+    rows: Number(each["rows"]),
+    bytesBefore: Number(each["bytesBefore"]),
+    bytesAfter: Number(each["bytesAfter"]),
+  }));
+}

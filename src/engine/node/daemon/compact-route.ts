@@ -1,0 +1,47 @@
+/**
+ * `POST /store/compact` on the admin port (docs/http-api.md): compacts the node's data files, and
+ * answers when that is done, or with 202 after a while. A request that arrives meanwhile waits for
+ * the same compaction.
+ */
+import { setTimeout as sleep } from "node:timers/promises";
+import { EngineError } from "../../base/errors.ts";
+import { type HttpHandler, jsonAnswer, methodRefused } from "../../gateway/http-types.ts";
+import type { Compacted } from "../disk/compact.ts";
+import type { Disk } from "../disk/disk.ts";
+import type { Replica } from "../replica/replica.ts";
+
+/** Null parts are not open yet. */
+type Parts = {
+  readonly disk: Disk | null;
+  readonly replica: Replica | null;
+  readonly isClosing: boolean;
+};
+
+const WAIT_MS = 20_000;
+/** An outcome that no request took is kept this long, for a client that is between two requests. */
+const KEPT_MS = 2_000;
+
+export function compactRoute(parts: Parts): HttpHandler {
+  let running: Promise<readonly Compacted[]> | null = null;
+  return async ({ method }) => {
+    if (method !== "POST") return methodRefused(method, "POST");
+    const { disk, replica } = parts;
+    if (disk === null || replica === null || parts.isClosing)
+      throw new EngineError("NOT_READY", "the node's store is not open");
+    if (replica.sync().synchronizing)
+      throw new EngineError("NOT_READY", "this node is copying another node's store");
+    const job = running ?? disk.compact();
+    const forget = (): void => {
+      if (running === job) running = null;
+    };
+    if (running === null) void job.catch(() => {}).then(() => setTimeout(forget, KEPT_MS).unref());
+    running = job;
+    const isDone = await Promise.race([
+      Promise.allSettled([job]).then(() => true),
+      sleep(WAIT_MS, false, { ref: false }),
+    ]);
+    if (!isDone) return jsonAnswer(202, { files: null });
+    forget();
+    return jsonAnswer(200, { files: await job });
+  };
+}

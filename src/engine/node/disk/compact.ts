@@ -1,0 +1,113 @@
+/**
+ * The file work of `cairn store compact` (docs/design/storage.md). LMDB never shrinks a file, so the
+ * live rows are copied to a new one in `compacting/`, which then replaces it by a rename. A crash
+ * leaves either file, complete, and perhaps a `compacting/` to be removed. The caller keeps writes
+ * away from the copy's start until the rename.
+ */
+import { chmodSync, chownSync, closeSync, openSync, renameSync, rmSync, statSync } from "node:fs";
+import { join } from "node:path";
+import { EngineError } from "../../base/errors.ts";
+import { flock } from "../../store/libc.ts";
+import { type Environment, openEnvironmentSync } from "../../store/lmdb.ts";
+import { roomBytesOf, syncFolder } from "../../store/lmdb-file.ts";
+import { RowBlock } from "../../store/row-block.ts";
+import { mustBeAll } from "../../store/steps.ts";
+import type { StoreSnapshot } from "../../store/types.ts";
+
+const COPY_FOLDER = "compacting";
+/** One commit. Reading it blocks the event loop, and its size sets what the new file reserves. */
+const CHUNK_LIMITS = { bytes: 1_024 * 1_024, keys: 2_048 };
+/** What the new file reserves beyond its rows: 8 MiB with 4 KiB pages. */
+const SPARE_PAGES = 2_048;
+const FIRST_KEY = new Uint8Array(0);
+
+export type Compacted = {
+  readonly file: string;
+  readonly rows: number;
+  /** The file's length. */
+  readonly bytesBefore: number;
+  readonly bytesAfter: number;
+};
+
+/**
+ * Passes every row of a snapshot to `write`, in chunks, and returns the count. Throws STORE_CORRUPT
+ * if a row is damaged or missing.
+ */
+export async function copyChunks(
+  rows: StoreSnapshot,
+  write: (chunk: Uint8Array) => Promise<void>,
+): Promise<number> {
+  const block = new RowBlock();
+  let count = 0;
+  for (let from: Uint8Array | null = FIRST_KEY; from !== null; ) {
+    from = rows.fill(block, from, CHUNK_LIMITS, () => {});
+    if (block.count === 0) break;
+    count += block.count;
+    await write(block.encode());
+  }
+  mustBeAll(rows, count);
+  return count;
+}
+
+/**
+ * Durably copies the environment in `folder`, and returns the number of rows. `onChunk` may throw to
+ * stop. Throws STORE_FULL or STORE_CORRUPT.
+ */
+export async function writeCopy<Name extends string>(
+  folder: string,
+  source: Environment<Name>,
+  names: readonly Name[],
+  onChunk: () => void,
+): Promise<number> {
+  removeCopy(folder);
+  const { liveBytes, pageBytes } = source.stat();
+  const [freeBytes, wantBytes] = [roomBytesOf(folder), liveBytes + SPARE_PAGES * pageBytes];
+  if (freeBytes < wantBytes)
+    throw new EngineError(
+      "STORE_FULL",
+      `${folder}: ${freeBytes} bytes are free, a compacted copy may take ${wantBytes}`,
+    );
+  const copy = openEnvironmentSync(join(folder, COPY_FOLDER), names, { create: true });
+  try {
+    using snapshot = source.snapshot();
+    let rows = 0;
+    for (const name of names)
+      rows += await copyChunks(snapshot.stores[name], (chunk) => {
+        onChunk();
+        return copy.stores[name].commit([], 0, [chunk]);
+      });
+    return rows;
+  } finally {
+    await copy.close();
+  }
+}
+
+/**
+ * Puts the copy in the data file's place. The lock file describes the old one, so it goes first.
+ * Other processes that have the old file open keep reading it, and none opens the environment
+ * meanwhile (store/lmdb-lock.ts). False, with nothing changed, if one is opening it now.
+ */
+export function replaceByCopy(folder: string): boolean {
+  const [from, to] = [join(folder, COPY_FOLDER, "data.mdb"), join(folder, "data.mdb")];
+  const fd = openSync(folder, "r");
+  try {
+    if (!flock(fd, "exclusive")) return false;
+    keepOwner(from, to);
+    rmSync(join(folder, "lock.mdb"), { force: true });
+    renameSync(from, to);
+    syncFolder(folder);
+    return true;
+  } finally {
+    closeSync(fd);
+  }
+}
+
+/** An operator may compact a stopped node as root. */
+export function keepOwner(path: string, like: string): void {
+  const { uid, gid, mode } = statSync(like);
+  chmodSync(path, mode);
+  if (process.getuid?.() === 0) chownSync(path, uid, gid);
+}
+
+export const removeCopy = (folder: string): void =>
+  rmSync(join(folder, COPY_FOLDER), { recursive: true, force: true });

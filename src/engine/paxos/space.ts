@@ -1,0 +1,126 @@
+/**
+ * How Paxos behaves on a nearly full disk (docs/design/paxos.md). Versions are applied in order, so
+ * a chosen put that does not fit blocks the deletes after it for good. The leader therefore refuses
+ * a put unless a majority has room for it. And since even a delete needs spare pages until its
+ * commit ends, proposals, trims and commits are kept small.
+ */
+import type { Op } from "../base/effects.ts";
+import { decodeBatch } from "../store/batch.ts";
+import { lastOp, versionOps } from "../store/versions.ts";
+import { type Answer, refused } from "../wire/messages.ts";
+import { majorityOf } from "./cluster-map.ts";
+import type { Command } from "./command.ts";
+import { emptyLayer, lay, opsOf } from "./layer.ts";
+import { bytesOf } from "./services.ts";
+import { type Leading, leaseHolds, othersOf, type PaxosState } from "./state.ts";
+
+/** A value is stored under its key, in its version, and for a while in the journal. */
+const COPY_COUNT = 3;
+/** With less room than this, work is done in small steps. */
+const TIGHT_BYTES = 32 * 1_024 * 1_024;
+/** Commands in a proposal, and versions in a trim, when room is tight. */
+export const TIGHT_COUNT = 32;
+/** One commit when room is tight. It must fit in the space that the store keeps reserved. */
+const PART_OPS_MAX = 128;
+const PART_BYTES_MAX = 256 * 1_024;
+/**
+ * A follower with less room than this reports it in LEASE_ACK, as ROOM_TOLD_FROM plus the bytes, in
+ * place of its first version. No release reads that version, so older leaders ignore the report.
+ */
+const TOLD_BYTES = 1_024 ** 3;
+const ROOM_TOLD_FROM = 2 ** 52;
+
+/** The room that is left once everything accepted here is in the store. */
+function roomOf({ roomBytes, unappliedBytes, accepted }: PaxosState): number {
+  let bytes = unappliedBytes;
+  for (const { batch } of accepted.values()) bytes += batch.length;
+  return roomBytes - COPY_COUNT * bytes;
+}
+
+/** The field `first` of this member's LEASE_ACK. */
+export const firstOrRoom = (state: PaxosState): number =>
+  state.roomBytes < TOLD_BYTES ? ROOM_TOLD_FROM + Math.max(0, roomOf(state)) : state.first;
+
+export function hearRoom({ rooms }: PaxosState, member: number, told: number): void {
+  if (told >= ROOM_TOLD_FROM) rooms.set(member, told - ROOM_TOLD_FROM);
+  else rooms.delete(member);
+}
+
+/** Counts a proposal against the followers' room, until they report again. */
+export function useRoom({ rooms }: PaxosState, bytes: number): void {
+  for (const [member, room] of rooms) rooms.set(member, room - COPY_COUNT * bytes);
+}
+
+/** The room that a majority of the members has, counting only those that answer. */
+function majorityRoom(state: PaxosState, leading: Leading, upMs: number): number {
+  if (state.rooms.size === 0 && state.roomBytes >= TOLD_BYTES) return Number.POSITIVE_INFINITY;
+  const rooms = othersOf(state)
+    .filter((member) => leaseHolds(leading, member, upMs))
+    .map(({ number }) => state.rooms.get(number) ?? TOLD_BYTES);
+  return [roomOf(state), ...rooms].sort((a, b) => b - a)[majorityOf(state.map) - 1] ?? 0;
+}
+
+export const isMajorityTight = (state: PaxosState, upMs: number): boolean =>
+  state.leading !== null && majorityRoom(state, state.leading, upMs) < TIGHT_BYTES;
+
+type Admitted = {
+  /** The commands for the next proposal, and those that wait for a later one. */
+  readonly now: readonly Command[];
+  readonly later: readonly Command[];
+  /** Puts for which there is no room. */
+  readonly full: readonly Command[];
+};
+const NONE: readonly Command[] = [];
+
+/** Divides the leader's queue by the room that a majority has. */
+export function admit(state: PaxosState, leading: Leading, upMs: number): Admitted {
+  const { queue } = state;
+  let room = majorityRoom(state, leading, upMs);
+  if (room >= TIGHT_BYTES) return { now: queue, later: NONE, full: NONE };
+  const [now, full]: [Command[], Command[]] = [[], []];
+  for (const command of queue.slice(0, TIGHT_COUNT)) {
+    const bytes = command.body.kind === "kv.put" ? COPY_COUNT * bytesOf(command.body) : 0;
+    if (bytes > 0 && bytes > room) full.push(command);
+    else {
+      now.push(command);
+      room -= bytes;
+    }
+  }
+  return { now, later: queue.slice(TIGHT_COUNT), full };
+}
+
+export const NO_ROOM: Answer = refused(
+  "STORE_FULL",
+  "the disks of too many members are nearly full: puts are refused; reads and deletes still work",
+  { retry: true },
+);
+
+/** Whether room is tight here, and the backlog is enough for one small commit. */
+export const isPartDue = ({ roomBytes, unapplied, unappliedBytes }: PaxosState): boolean =>
+  roomBytes < TIGHT_BYTES && (unapplied.length >= TIGHT_COUNT || unappliedBytes >= PART_BYTES_MAX);
+
+/**
+ * If room is tight, divides the backlog: the oldest versions become the layer `leaving`, and are
+ * returned as one small commit. Null if the whole backlog goes in one commit.
+ */
+export function takePart(state: PaxosState): { upTo: number; batch: Op[] } | null {
+  if (state.roomBytes >= TIGHT_BYTES) return null;
+  const [leaving, waiting, stored] = [emptyLayer(), emptyLayer(), emptyLayer()];
+  let [upTo, opCount, bytes] = [state.applied, 0, 0];
+  for (const { version, batch } of state.unapplied) {
+    const ops = decodeBatch(batch).batch;
+    opCount += ops.length;
+    bytes += batch.length;
+    if (upTo > state.applied && (opCount > PART_OPS_MAX || bytes > PART_BYTES_MAX))
+      lay(waiting, version, ops);
+    else {
+      upTo = version;
+      lay(leaving, version, ops);
+      lay(stored, version, versionOps(version, batch, ops));
+    }
+  }
+  state.leaving = leaving;
+  state.waiting = waiting;
+  state.unlaid.length = 0;
+  return { upTo, batch: [...opsOf(stored), lastOp(upTo)] };
+}

@@ -1,0 +1,83 @@
+/** A cluster whose disk fills up, by its own puts or by another program: deletes go on, and puts resume. */
+import { expect, test } from "bun:test";
+import { mkdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { COMPILED, eventually, type Ready, UpBench } from "../node/up-bench.ts";
+
+const UNSHARE = ["unshare", "--mount", "--map-root-user"];
+const canMount = Bun.spawnSync([...UNSHARE, "mount", "-t", "tmpfs", "none", "/mnt"]).exitCode === 0;
+
+/** Its commands each run in a mount namespace, where the data directory is a small file system. */
+async function onSmallDisk(mib: number): Promise<UpBench> {
+  const script = `mount -t tmpfs -o size=${mib}m none "$3" && exec "$0" "$@"`;
+  const bench = await UpBench.open([...UNSHARE, "sh", "-c", script, ...COMPILED]);
+  mkdirSync(bench.data);
+  return bench;
+}
+
+async function ask({ nodes }: Ready, method: string, key: string, bytes = 0): Promise<number> {
+  const body = method === "PUT" ? crypto.getRandomValues(new Uint8Array(bytes)) : null;
+  const answer = await fetch(`${nodes.at(-1)!.admin}/kv/${key}`, { method, body });
+  await answer.arrayBuffer();
+  return answer.status;
+}
+
+const succeeds = (...words: Parameters<typeof ask>): Promise<number> =>
+  eventually(
+    () => ask(...words),
+    (status) => status < 300,
+  );
+
+test.skipIf(!canMount)(
+  "three nodes refuse puts before their disk is full, so every key can be deleted (unshare)",
+  async () => {
+    await using bench = await onSmallDisk(150);
+    const { ready } = await bench.up("--no-merge");
+    let count = 0;
+    // Near the end a refusal may be temporary, while versions wait to be stored.
+    for (let refused = 0; refused < 5 && count < 2_000; ) {
+      const status = await ask(ready, "PUT", `large${count}`, 60_000);
+      refused = status === 507 ? refused + 1 : 0;
+      if (status === 200) count++;
+      else await Bun.sleep(200);
+    }
+    expect(count).toBeWithin(100, 2_000);
+    for (let n = 0; n < count; n++) await succeeds(ready, "DELETE", `large${n}`);
+    for (let n = 0; n < 20; n++) await succeeds(ready, "PUT", `again${n}`, 60_000);
+    expect(await ask(ready, "GET", "large0")).toBe(404);
+  },
+  120_000,
+);
+
+test.skipIf(!canMount)(
+  "another program takes the last byte: thousands of deletes still work, and then puts (unshare)",
+  async () => {
+    await using bench = await onSmallDisk(100);
+    const { ready } = await bench.up("--nodes", "1", "--no-merge");
+    const [lanes, each] = [16, 250];
+    const forAll = (method: string): Promise<unknown> =>
+      Promise.all(
+        Array.from({ length: lanes }, async (_, lane) => {
+          for (let n = 0; n < each; n++) await succeeds(ready, method, `${n}/${lane}`, 4_000);
+        }),
+      );
+    await forAll("PUT");
+    const { pid, admin } = ready.nodes[0]!;
+    await eventually(
+      async () =>
+        ((await (await fetch(`${admin}/status`)).json()) as { paxos: Record<string, number> })
+          .paxos,
+      ({ last, applied }) => last === applied,
+    );
+    const fill = join(`/proc/${pid}/root`, bench.data, "fill");
+    expect(() => writeFileSync(fill, new Uint8Array(100 * 2 ** 20))).toThrow("ENOSPC");
+    await forAll("DELETE");
+    await succeeds(ready, "PUT", "again", 4_000);
+    const applied = await eventually(
+      async () => (await fetch(`${admin}/health`)).status,
+      (status) => status === 200,
+    );
+    expect([applied, await ask(ready, "GET", "0/0")]).toEqual([200, 404]);
+  },
+  120_000,
+);
