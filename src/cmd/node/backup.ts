@@ -6,6 +6,7 @@
  * held a head whose entries the log lacks, it could never sign again.
  */
 
+import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import { localKeys } from "../../engine/store/keys.ts";
@@ -114,8 +115,8 @@ async function atOneMoment<T>(
   ctx: Pick<Context, "timeoutMs" | "note">,
   work: (databases: readonly OpenDatabase[]) => Promise<T>,
 ): Promise<T> {
-  const { readRunning } = await import("../../engine/node/config/running.ts");
-  const isRunning = (await readRunning(node.dir)) !== null;
+  const { isLocked } = await import("../../engine/node/os/lock.ts");
+  const isRunning = await isLocked(join(node.dir, "lock.node"));
   const wanted = isRunning ? await versionNow(node, ctx) : 0;
   for (
     const untilMs = performance.now() + (isRunning ? ctx.timeoutMs : 0);

@@ -212,6 +212,13 @@ export const errorTable = {
     "chmod 600 the file, and replace the key if others may have read it",
   ),
   // 5: conflict or failed condition
+  STORE_SAME_PID: row(
+    5,
+    409,
+    false,
+    "a process in another container has the store open under the same pid, and LMDB tells its users apart by pid",
+    "run the command in the node's own container, or in one that shares its pid namespace; nothing was changed",
+  ),
   NODE_RUNNING: row(
     5,
     409,

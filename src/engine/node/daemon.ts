@@ -21,6 +21,7 @@ import { type AdminParts, listenAdmin } from "./daemon/admin-port.ts";
 import { announce } from "./daemon/announce.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
 import { Monitor } from "./daemon/monitor.ts";
+import { resolveOwnNames } from "./daemon/own-names.ts";
 import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
 import { DamageRegistry } from "./damage.ts";
 import { type Disk, openDisk } from "./disk/disk.ts";
@@ -39,6 +40,7 @@ import { LogHost } from "./merge/log-host.ts";
 import { answerLog } from "./merge/log-routes.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
+import { bindable } from "./os/own-name.ts";
 import { type DecidedMembers, watchDecidedMembers } from "./replica/decided-members.ts";
 import { missingOf, step } from "./replica/health.ts";
 import { openReplica, type Replica } from "./replica/replica.ts";
@@ -179,6 +181,7 @@ class NodeDaemon implements Daemon, AdminParts {
     await removeRunning(node.dir); // left by a run that was killed
     this.closers.push(await this.clients.open());
     await mustBeOnlyOne(node);
+    await resolveOwnNames(node, this.events);
     const admin = this.serve(await listenAdmin(this));
     this.closers.push(() => this.s3.close());
     await this.s3.listen();
@@ -334,7 +337,7 @@ class NodeDaemon implements Daemon, AdminParts {
   private async listenPeers(core: LogHost, replica: Replica): Promise<Listener> {
     const { node } = this;
     const listener = await listenLinks({
-      ...node.listen.peer,
+      ...bindable(node.listen.peer),
       identity: identityOf(node),
       allow: () => this.config.allowed(),
       onRequest: (from, body) => {

@@ -6,16 +6,17 @@
  *
  * Commits therefore take a shared flock(2) on the directory, and opening takes it exclusively. The
  * opener first takes a gate lock on the data file, or back-to-back commits would starve it. Never
- * touches `lock.mdb`: closing that file would drop LMDB's own locks.
+ * touches `lock.mdb` of an open environment: closing that file would drop LMDB's own locks.
  *
  * Gap: a process that is suspended while opening blocks all commits until it resumes or exits, as
  * does one suspended in its own commit.
  */
+import { FFIType } from "bun:ffi";
 import { closeSync, existsSync, fstatSync, openSync } from "node:fs";
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
-import { flock } from "./libc.ts";
+import { flock, fromLibc } from "./libc.ts";
 
 /** Retries, since a signal can interrupt the wait for a lock. */
 const WAITS_MAX = 1_000;
@@ -48,8 +49,10 @@ export class OpenLock {
   opening<T>(open: () => T): T {
     try {
       if (existsSync(this.dataPath)) this.gate = openSync(this.dataPath, "r+");
-      if (openCounts.get(this.name) === 1)
+      if (openCounts.get(this.name) === 1) {
         for (const fd of [this.gate, this.folder]) if (fd !== null) this.takeAlone(fd);
+        mustHaveOwnPid(dirname(this.dataPath));
+      }
       const opened = open();
       this.gate ??= openSync(this.dataPath, "r+");
       return opened;
@@ -97,4 +100,45 @@ export class OpenLock {
     flock(this.gate, "none");
     return isTaken;
   }
+}
+
+const F_GETLK = 5;
+const F_WRLCK = 1;
+const F_UNLCK = 2;
+/** `struct flock` on 64-bit Linux: type i16, whence i16, start i64 at 8, length i64 at 16, pid. */
+const FLOCK_BYTES = 32;
+
+const bindFcntl = () =>
+  fromLibc({ fcntl: { args: [FFIType.i32, FFIType.i32, FFIType.ptr], returns: FFIType.i32 } });
+let libc: ReturnType<typeof bindFcntl> | undefined;
+
+/**
+ * LMDB tells processes apart by pid: each locks the byte of `lock.mdb` at that offset. Two containers
+ * on one volume often have the same pid, and the second would fail in the middle of opening.
+ *
+ * Throws STORE_SAME_PID. Call it only if this process does not have the environment open: closing
+ * `lock.mdb` drops all of the process's locks on it.
+ */
+function mustHaveOwnPid(dir: string): void {
+  const path = join(dir, "lock.mdb");
+  if (process.platform !== "linux" || !existsSync(path)) return;
+  libc ??= bindFcntl();
+  const lock = new DataView(new ArrayBuffer(FLOCK_BYTES));
+  lock.setInt16(0, F_WRLCK, true);
+  lock.setBigInt64(8, BigInt(process.pid), true);
+  lock.setBigInt64(16, 1n, true);
+  const fd = openSync(path, "r");
+  try {
+    if (
+      libc?.fcntl(fd, F_GETLK, new Uint8Array(lock.buffer)) !== 0 ||
+      lock.getInt16(0, true) === F_UNLCK
+    )
+      return;
+  } finally {
+    closeSync(fd);
+  }
+  throw new EngineError(
+    "STORE_SAME_PID",
+    `${dir} is open in another container, whose process has the same pid as this one (${process.pid})`,
+  );
 }

@@ -1,12 +1,13 @@
 /**
  * Edits the `[[member]]` sections of `config.toml` as text. A running node or a membership command
- * changes one section and leaves the rest of the hand-edited file as it is. Does no I/O, and leaves
- * the meaning of a section to `config.ts`.
+ * changes one section and leaves the rest of the hand-edited file as it is. Every edit is checked
+ * (`checked-edit.ts`). Does no I/O, and leaves the meaning of a section to `config.ts`.
  */
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { publicKeyTexts } from "../../wire/identity.ts";
 import { type Endpoint, endpointText } from "../os/endpoint.ts";
+import { checkedEdit, type Table, tableIn } from "./checked-edit.ts";
 import { type Member, type Role, SERVICE_PORTS, type ServicePort } from "./config.ts";
 import { headerIn, keyIn } from "./toml-section.ts";
 
@@ -57,13 +58,23 @@ export const memberLines = (member: MemberText): string[] => [
 /** Replaces the member's section, or appends it if there is none. */
 export function withMember(text: string, member: MemberText): string {
   const section = sectionOf(text, member.name);
-  if (section === null) return `${text.trimEnd()}\n\n${memberLines(member).join("\n")}\n`;
-  return spliced(text, section, memberLines(member));
+  const edited =
+    section === null
+      ? `${text.trimEnd()}\n\n${memberLines(member).join("\n")}\n`
+      : spliced(text, section, memberLines(member));
+  return checkedEdit(text, edited, (root) => {
+    const all = membersIn(root);
+    const at = all.findIndex((each) => each["name"] === member.name);
+    root["member"] = at < 0 ? [...all, member] : all.with(at, member);
+  });
 }
 
 export function withoutMember(text: string, name: string): string {
   const section = sectionOf(text, name);
-  return section === null ? text : `${spliced(text, section, []).trimEnd()}\n`;
+  const edited = section === null ? text : `${spliced(text, section, []).trimEnd()}\n`;
+  return checkedEdit(text, edited, (root) => {
+    root["member"] = membersIn(root).filter((each) => each["name"] !== name);
+  });
 }
 
 /** Writes the member's keys into its section. Throws UNKNOWN_NODE, naming the file. */
@@ -73,8 +84,7 @@ export function withKeys(
   keys: Readonly<Record<string, string>>,
   path: string,
 ): string {
-  const section = sectionOf(text, name);
-  if (section === null) throw new EngineError("UNKNOWN_NODE", `${name} is not a member in ${path}`);
+  const section = sectionOf(text, name) ?? { from: 0, lines: [] };
   const lines = section.lines.map((line) => {
     const key = keyIn(line) ?? "";
     // replace only the value: a comment may follow it
@@ -82,7 +92,9 @@ export function withKeys(
       ? line.replace(/(?<==\s*)(?:"[^"]*"|'[^']*')/, JSON.stringify(keys[key]))
       : line;
   });
-  return spliced(text, section, lines);
+  return checkedEdit(text, spliced(text, section, lines), (root) => {
+    Object.assign(memberIn(root, name, path), keys);
+  });
 }
 
 /**
@@ -93,7 +105,7 @@ export function textFor(text: string, name: string): string {
   const own = sectionOf(text, name);
   const address = (port: string): string => own?.lines.find((line) => keyIn(line) === port) ?? "";
   let section: string | null = null;
-  return text
+  const edited = text
     .split("\n")
     .flatMap((line) => {
       section = headerIn(line) ?? section;
@@ -103,16 +115,33 @@ export function textFor(text: string, name: string): string {
       return section === "listen" && ["peer", "admin", "log"].includes(key) ? address(key) : line;
     })
     .join("\n");
+  return checkedEdit(text, edited, (root) => {
+    const { peer, admin, log } = memberIn(root, name, "the config");
+    const listen = Object.assign(tableIn(root, "listen"), { peer, admin, log });
+    for (const port of SERVICE_PORTS) delete listen[port];
+    tableIn(root, "node")["name"] = name;
+  });
 }
 
 /** Adds a service port to `[listen]`, after the `log` port. */
 export function withListen(text: string, service: ServicePort, at: Endpoint): string {
   const lines = text.split("\n");
   const header = lines.findIndex((line) => headerIn(line) === "listen");
-  if (header < 0) return text; // written as an inline table: left to its author
   const log = lines.findIndex((line, index) => index > header && keyIn(line) === "log");
   const after = keyIn(lines[log + 1] ?? "") === "nbd" ? log + 1 : Math.max(header, log);
-  return lines.toSpliced(after + 1, 0, pair(service, endpointText(at))).join("\n");
+  const edited = lines.toSpliced(after + 1, 0, pair(service, endpointText(at))).join("\n");
+  return checkedEdit(text, edited, (root) => {
+    tableIn(root, "listen")[service] = endpointText(at);
+  });
+}
+
+const membersIn = ({ member }: Table): Table[] => (Array.isArray(member) ? member : []);
+
+function memberIn(root: Table, name: string, path: string): Table {
+  const found = membersIn(root).find((each) => each["name"] === name);
+  if (found === undefined)
+    throw new EngineError("UNKNOWN_NODE", `${name} is not a member in ${path}`);
+  return found;
 }
 
 type Section = { readonly from: number; readonly lines: readonly string[] };

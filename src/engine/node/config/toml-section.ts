@@ -51,9 +51,9 @@ export const listForm = <T>(item: Form<T>): Form<readonly T[]> => ({
   },
 });
 
-/** The name in a header `[name]` or `[[name]]`; null for any other line. */
+/** The name in a header `[name]` or `[[name]]`, quoted or not; null for any other line. */
 export const headerIn = (line: string): string | null =>
-  /^\s*\[\[?\s*([^\]]*?)\s*\]/.exec(line)?.[1] ?? null;
+  /^\s*\[\[?\s*["']?([^\]]*?)["']?\s*\]/.exec(line)?.[1] ?? null;
 
 /** The key of a line `key = …`; null for any other. */
 export const keyIn = (line: string): string | null =>
@@ -186,7 +186,8 @@ export class TomlSection {
   }
 }
 
-function parseToml(file: string, text: string): object {
+/** Throws BAD_CONFIG. */
+export function parseToml(file: string, text: string): object {
   try {
     return Bun.TOML.parse(text);
   } catch (cause) {

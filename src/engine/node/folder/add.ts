@@ -68,7 +68,7 @@ export async function planAdded(
       );
     return { id, dir, sibling, host: host ?? (isLoopback(madeFor) ? null : madeFor) };
   }
-  if (existsSync(join(dir, "store")) && (await wasUsed(dir)))
+  if (existsSync(join(dir, "store", "data.mdb")) && (await wasUsed(dir)))
     throw new EngineError(
       "NODE_EXISTS",
       `${dir} already contains a node's store: choose another directory with --dir`,

@@ -24,6 +24,18 @@ import { replaceFile } from "../os/replace-file.ts";
 const MARK_FILE = "unfinished-backup";
 /** What the databases reserve ahead of what they write. */
 const SPARE_BYTES = 64 * 1_024 * 1_024;
+/** What file systems and storage servers keep in the root of an empty volume. */
+const SYSTEM_NAMES = [
+  "lost+found",
+  ".snapshot",
+  ".snapshots",
+  ".zfs",
+  ".fseventsd",
+  ".Spotlight-V100",
+  ".Trashes",
+  ".DS_Store",
+  "System Volume Information",
+];
 const SECRETS = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE];
 
 /**
@@ -32,7 +44,7 @@ const SECRETS = [IDENTITY_FILE, LOG_KEY_FILE, SECRET_FILE];
  */
 export async function beginBackup(to: string, wantBytes: number): Promise<Lock> {
   const mark = join(to, MARK_FILE);
-  const found = await readdir(to);
+  const found = (await readdir(to)).filter((name) => !SYSTEM_NAMES.includes(name));
   if (found.length > 0 && !existsSync(mark))
     throw new EngineError(
       "NODE_EXISTS",

@@ -8,6 +8,7 @@ import type { NodeConfig } from "../config/config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { ClientDescriptors, type ClientPort } from "../os/descriptors.ts";
 import { endpointText } from "../os/endpoint.ts";
+import { bindable } from "../os/own-name.ts";
 import { type Certificate, readCertificate } from "./certificate.ts";
 import { trustCluster } from "./fetch-node.ts";
 import { type Entrance, HTTP_LIMITS, type HttpServer, listenHttp } from "./server.ts";
@@ -41,7 +42,7 @@ export class ClientPorts {
   }
 
   listen(port: "admin" | "log", handle: HttpHandler): Promise<HttpServer> {
-    return listenHttp(this.node.listen[port], handle, HTTP_LIMITS, this.entrance(port));
+    return listenHttp(bindable(this.node.listen[port]), handle, HTTP_LIMITS, this.entrance(port));
   }
 
   /** Its keys of `/status`. */

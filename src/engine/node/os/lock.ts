@@ -56,6 +56,12 @@ export async function lockFile(path: string, options: LockOptions): Promise<Lock
   return held(path, file);
 }
 
+/** Whether a process holds the lock. Unlike a pid, that also shows across containers. */
+export async function isLocked(path: string): Promise<boolean> {
+  await using file = await open(path, "r").catch(() => null);
+  return file !== null && !flock(file.fd, "shared");
+}
+
 function held(path: string, file: FileHandle): Lock {
   let released: Promise<void> | null = null;
   const release = (): Promise<void> => {

@@ -83,7 +83,9 @@ export function nodeEnvironment(
     MIMALLOC_PURGE_DELAY: String(freedKeptMs),
     MIMALLOC_PURGE_HOLES_MIN_INTERVAL: String(HOLES_EVERY_MS),
   };
-  return { BUN_JSC_useFTLJIT: "0", ...allocator, ...selfEnvironment(heapHintBytes) };
+  // The runtime would keep an address for 30 s, and miss a member that returns at another one.
+  const names = { BUN_CONFIG_DNS_TIME_TO_LIVE_SECONDS: "1" };
+  return { BUN_JSC_useFTLJIT: "0", ...allocator, ...names, ...selfEnvironment(heapHintBytes) };
 }
 
 export const daemonEnvironment = (): Record<string, string | undefined> => ({

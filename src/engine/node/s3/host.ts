@@ -24,6 +24,7 @@ import type { NodeConfig } from "../config/config.ts";
 import { urlOf } from "../config/security-config.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { Entrance } from "../http/server.ts";
+import { bindable } from "../os/own-name.ts";
 import { step } from "../replica/health.ts";
 import type { Replica } from "../replica/replica.ts";
 import { DiskChunks } from "./chunk-files.ts";
@@ -170,7 +171,7 @@ export class S3Host {
   private async bind(): Promise<void> {
     const host = this.node.listen.s3?.host ?? "";
     this.server = await listenS3(
-      { host, port: this.port },
+      bindable({ host, port: this.port }),
       { answer: (request) => this.gateway.answer(request), failed: (error) => this.failed(error) },
       S3_LIMITS,
       this.hooks.entrance,

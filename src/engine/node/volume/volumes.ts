@@ -20,6 +20,7 @@ import { openStream } from "../link/link.ts";
 import type { StreamHooks } from "../link/listener.ts";
 import { identityOf } from "../link/member-links.ts";
 import { endpointText } from "../os/endpoint.ts";
+import { bindable } from "../os/own-name.ts";
 import type { Replica } from "../replica/replica.ts";
 import { type Dial, Exports } from "./exports.ts";
 import { VolumeFiles } from "./files.ts";
@@ -89,7 +90,7 @@ export class Volumes {
   listen(entrance: Entrance): void {
     const { listen, nbdAllowPlain } = this.options.config;
     if (listen.nbd !== null)
-      this.server = new NbdServer(listen.nbd, this.exports, entrance, nbdAllowPlain);
+      this.server = new NbdServer(bindable(listen.nbd), this.exports, entrance, nbdAllowPlain);
   }
 
   /** Takes a peer's connection if its first request makes it a volume link or a relay. */

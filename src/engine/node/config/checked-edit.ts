@@ -1,0 +1,42 @@
+/**
+ * Makes an edit of a TOML file safe for every spelling of it. The edit is given twice: as a change
+ * of lines, which keeps the author's layout but knows only the usual spelling, and as a change of
+ * the parsed values, which says what is meant. The result is always parsed back and compared.
+ */
+import { EngineError } from "../../base/errors.ts";
+import { parseToml } from "./toml-section.ts";
+
+export type Table = Record<string, unknown>;
+
+const FILE = "config.toml";
+/** The four kinds of string, which may contain a `#`, and comments. */
+const STRING_OR_COMMENT =
+  /"""(?:\\[\s\S]|[^\\])*?"{3,5}|'''[\s\S]*?'{3,5}|"(?:\\.|[^"\\\n])*"|'[^'\n]*'|#[^\r\n]*/g;
+
+/**
+ * `edited` if it means what `change` makes of the old values. Otherwise the new values in the usual
+ * spelling, below all of the old comments. Throws BAD_CONFIG.
+ */
+export function checkedEdit(text: string, edited: string, change: (root: Table) => void): string {
+  const wanted = parseToml(FILE, text) as Table;
+  change(wanted);
+  if (means(edited, wanted)) return edited;
+  const comments = (text.match(STRING_OR_COMMENT) ?? []).filter((each) => each.startsWith("#"));
+  const rewritten = [...comments, Bun.TOML.stringify(wanted)].join("\n");
+  if (means(rewritten, wanted)) return rewritten;
+  throw new EngineError("BAD_CONFIG", `${FILE} cannot be edited safely: make the change by hand`);
+}
+
+function means(text: string, wanted: Table): boolean {
+  try {
+    return Bun.deepEquals(Bun.TOML.parse(text), wanted);
+  } catch {
+    return false; // the lines were changed in the wrong place
+  }
+}
+
+/** The table under `key`, which is created if it is missing. */
+export function tableIn(root: Table, key: string): Table {
+  if (typeof root[key] !== "object") root[key] = {};
+  return root[key] as Table;
+}

@@ -1,0 +1,19 @@
+/** Before a node listens: finds and reports the host names that would bind it to loopback. */
+import type { NodeConfig } from "../config/config.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { findLoopbackNames } from "../os/own-name.ts";
+
+export async function resolveOwnNames(node: NodeConfig, events: EventLog): Promise<void> {
+  const { peer, admin, log, s3, nbd } = node.listen;
+  const listened = [peer, admin, log, s3, nbd].flatMap((at) => at?.host ?? []);
+  const others = node.members.flatMap(({ name, peer }) =>
+    name === node.self.name ? [] : peer.host,
+  );
+  for (const { host, address, wildcard } of await findLoopbackNames(listened, others)) {
+    const message =
+      wildcard === null
+        ? "own name is a loopback address, so other machines cannot connect; put this machine's address or 0.0.0.0 in [listen]"
+        : "own name is a loopback address here, so the node listens on all addresses; to choose one, put it in [listen]";
+    events.warn(message, { host, address });
+  }
+}

@@ -1,0 +1,56 @@
+/**
+ * Decides where to listen when `[listen]` gives a host name. Debian and many cloud images map a
+ * machine's own name to a loopback address in /etc/hosts, while the other machines know it by its
+ * real one. A node that bound that address would be ready and unreachable.
+ */
+import { lookup } from "node:dns/promises";
+import { isIP } from "node:net";
+import { setTimeout as sleep } from "node:timers/promises";
+import { type Endpoint, isLoopback } from "./endpoint.ts";
+
+/** A resolver that hangs must not delay the start for longer. */
+const LOOKUP_MS = 2_000;
+/** Names that resolve to loopback here, and the wildcard address that is bound in their place. */
+const widened = new Map<string, string>();
+
+export type LoopbackName = {
+  readonly host: string;
+  readonly address: string;
+  /** Null if the node listens on that address only, since every member is on this machine. */
+  readonly wildcard: string | null;
+};
+
+/**
+ * Finds the `listened` hosts that are loopback only by their resolution. If one of the `others`,
+ * the hosts of the other members, is on another machine, `bindable` then widens them.
+ */
+export async function findLoopbackNames(
+  listened: readonly string[],
+  others: readonly string[],
+): Promise<LoopbackName[]> {
+  const found: LoopbackName[] = [];
+  for (const host of new Set(listened)) {
+    const [address] = isIP(host) !== 0 || isLoopback(host) ? [] : await addressesOf(host);
+    if (address === undefined || !isLoopback(address)) continue;
+    const theirs = await Promise.all(others.map(addressesOf));
+    // A name that does not resolve yet is not in this machine's /etc/hosts.
+    const isSpread = theirs.some((all) => all.length === 0 || !all.every(isLoopback));
+    const hasIpv6 = [address, ...theirs.flat()].some((each) => isIP(each) === 6);
+    const wildcard = isSpread ? (hasIpv6 ? "::" : "0.0.0.0") : null;
+    if (wildcard !== null) widened.set(host, wildcard);
+    found.push({ host, address, wildcard });
+  }
+  return found;
+}
+
+/** What a server binds to be reachable at this endpoint. */
+export const bindable = ({ host, port }: Endpoint): Endpoint => ({
+  host: widened.get(host) ?? host,
+  port,
+});
+
+async function addressesOf(host: string): Promise<string[]> {
+  const found = lookup(host, { all: true }).catch(() => []);
+  const all = await Promise.race([found, sleep(LOOKUP_MS, [], { ref: false })]);
+  return all.map(({ address }) => address);
+}

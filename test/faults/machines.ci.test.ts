@@ -1,0 +1,110 @@
+/** Host names, directories and containers as real machines have them, each in namespaces of its own. */
+import { expect, test } from "bun:test";
+import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { emptyFolder, shell } from "../cli/run-cairn.ts";
+import { COMPILED, eventually, healthOf, UpBench } from "../node/up-bench.ts";
+
+const canUnshare = Bun.spawnSync(["unshare", "-rmnpf", "true"]).exitCode === 0;
+
+/**
+ * Runs a script with its own network, processes and /etc/hosts. The network has only `lo`, with the
+ * addresses 192.0.2.1 to 192.0.2.9 standing for machines.
+ */
+async function onOwnNetwork(script: string): ReturnType<typeof shell> {
+  await using folder = await emptyFolder();
+  const setUp = `set -e; PATH=$PATH:/usr/sbin:/sbin
+    ip link set lo up; for n in 1 2 3 9; do ip address add 192.0.2.$n/32 dev lo; done
+    echo 'hosts: files' > nsswitch; mount --bind nsswitch /etc/nsswitch.conf
+    touch hosts; mount --bind hosts /etc/hosts
+    hosts() { printf '%s\\n' '127.0.0.1 localhost' "$@" > hosts; }
+    run() { cairn node run --dir c/$1 --no-merge > /dev/null 2>> $1.log & }
+    until_ok() { for n in {1..300}; do "$@" && return; sleep 0.1; done; return 1; }`;
+  writeFileSync(join(folder.path, "script"), `${setUp}\n${script}`);
+  return await shell("unshare -rmnpf --mount-proc bash script", { folder: folder.path });
+}
+
+test.skipIf(!canUnshare)(
+  "a node whose own name is 127.0.1.1 can be reached at the machine's address (unshare, ip)",
+  async () => {
+    const { status, stdout } = await onOwnNetwork(`
+      hosts '127.0.1.1 alpha' '192.0.2.2 beta' '192.0.2.3 gamma'
+      cairn node init --dir c --hosts alpha,beta,gamma > /dev/null
+      run a
+      accepts() { (: < /dev/tcp/$1/$2) 2> /dev/null; }
+      for port in 7101 7102 7103 7105; do until_ok accepts 192.0.2.1 $port; done
+      until_ok accepts 127.0.0.1 7104
+      accepts 192.0.2.1 7104 || echo NBD stays local
+      cat a.log`);
+    expect([status, stdout]).toEqual([0, expect.stringContaining("NBD stays local")]);
+    expect(stdout).toMatch(/listens on all addresses.* host=alpha address=127\.0\.1\.1/);
+  },
+  120_000,
+);
+
+test.skipIf(!canUnshare)(
+  "a member that returns at another address is found while the old one still accepts connections (unshare, ip)",
+  async () => {
+    // The stopped process stands for a machine that is gone: nothing refuses a connection.
+    const { status, stdout } = await onOwnNetwork(`
+      hosts '192.0.2.1 alpha' '192.0.2.2 beta'
+      cairn node init --dir c --hosts alpha,beta > /dev/null
+      sed -i /^nbd/d c/*/config.toml # they share one 127.0.0.1
+      run a; run b; old=$!
+      cairn kv put k before --cluster c/a --timeout 60s > /dev/null
+      kill -STOP $old; mv c/b gone; cp -a gone c/b
+      hosts '192.0.2.1 alpha' '192.0.2.9 beta'
+      run b
+      until_ok cairn kv put k after --cluster c/a --timeout 2s > /dev/null 2>&1
+      cairn kv get k --cluster c/b`);
+    expect([status, stdout]).toEqual([0, "after"]);
+  },
+  120_000,
+);
+
+test.skipIf(!canUnshare)(
+  "a second container with the node's pid is refused clearly, and one with another pid works (unshare)",
+  async () => {
+    const container = ["unshare", "-rpf", "--kill-child", "--mount-proc"];
+    await using bench = await UpBench.open([...container, ...COMPILED]);
+    const [node] = (await createCluster(bench.data, { nodeCount: 1, knobs: {} })).nodes;
+    const { dir, admin } = node!;
+    const running = bench.spawn("node", "run", "--dir", dir, "--no-merge", "--stdin");
+    try {
+      await eventually(
+        () => healthOf({ admin: `http://${admin.host}:${admin.port}` }),
+        (status) => status === 200,
+      );
+      expect(await bench.run("store", "ls", "replicated", "--node", dir)).toMatchObject({
+        status: 5,
+        stderr: expect.stringContaining("STORE_SAME_PID"),
+      });
+      expect((await bench.run("node", "run", "--dir", dir)).stderr).toContain("NODE_RUNNING");
+      const backup = `cairn node backup ${dir} --to ${bench.folder}/copy; exit $?`;
+      expect(await shell(`${container.join(" ")} sh -c '${backup}'`)).toMatchObject({ status: 0 });
+    } finally {
+      await running.stdin.end();
+      await running.exited;
+    }
+  },
+  120_000,
+);
+
+test("the root of a fresh file system serves as a cluster's, a node's and a backup's directory", async () => {
+  await using folder = await emptyFolder();
+  const roots = ["c", "c/d", "c/d/store", "lone", "copy"];
+  for (const root of roots) mkdirSync(join(folder.path, root, "lost+found"), { recursive: true });
+  writeFileSync(join(folder.path, "copy/lost+found/#12"), "kept");
+  const { status, stderr } = await shell(
+    `set -e; cairn node init --dir lone
+    touch copy/unfinished-backup # as an interrupted run leaves it
+    cairn up --data c --nodes 1 --no-merge --run 'cairn node backup a --to copy && cairn node add d --yes'
+    rm -r copy/[!l]* copy/log*
+    cairn node backup c/a --to copy; cairn store check copy; cairn store compact ./copy`,
+    { folder: folder.path },
+  );
+  expect([status, stderr]).toEqual([0, expect.not.stringContaining("error")]);
+  expect(readdirSync(join(folder.path, "copy/lost+found"))).toEqual(["#12"]);
+  expect(existsSync(join(folder.path, "c/d/config.toml"))).toBeTrue();
+}, 120_000);
