@@ -10,6 +10,7 @@ import { manCommand } from "./cli/man.ts";
 import type { CommandSpec } from "./cli/spec.ts";
 import { versionCommand } from "./cli/version.ts";
 import { demo } from "./demo/demo.ts";
+import { doctor } from "./doctor/doctor.ts";
 import { kvCommands } from "./kv/kv.ts";
 import { logCommands } from "./log/log.ts";
 import { mergeCommands } from "./merge/merge.ts";
@@ -35,6 +36,7 @@ export const registry: readonly CommandSpec[] = [
   demo,
   status,
   tour,
+  doctor,
   ...nodeCommands,
   ...mergeCommands,
   mergeStatus,

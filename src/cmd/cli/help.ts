@@ -29,6 +29,7 @@ const SECTIONS: Readonly<Record<string, Readonly<Record<string, string>>>> = {
     s3: "S3 objects",
   },
   "Inspect and repair": {
+    doctor: "Check the nodes and their machines, and say what to fix",
     merge: "The log's pipeline",
     paxos: "Consensus",
     sync: "Store synchronisation",

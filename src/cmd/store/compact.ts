@@ -8,6 +8,7 @@ import type { Compacted } from "../../engine/node/disk/compact.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { type ClientNode, namedNode, resolveCluster } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
 import { fieldsOf } from "../client/http-answer.ts";
 import { postNode } from "../client/operate.ts";
 import { nodeFolder } from "./open.ts";
@@ -68,7 +69,7 @@ async function nodeNamed(given: string, cluster: string | undefined): Promise<Cl
     if (error instanceof EngineError && error.code === "UNKNOWN_NODE") return null;
     throw error;
   });
-  if (dir === null) return namedNode(await resolveCluster(cluster), given);
+  if (dir === null) return namedNode(await wholeCluster(cluster), given);
   const { loadNode } = await import("../../engine/node/config/config.ts");
   return { ...namedNode(await resolveCluster(dir), (await loadNode(dir)).self.name), dir };
 }

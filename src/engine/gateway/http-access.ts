@@ -26,6 +26,7 @@ const READ_PATHS = new Set([
   "/members",
   "/overview",
   "/events",
+  "/doctor",
   "/volumes",
   "/s3/status",
 ]);

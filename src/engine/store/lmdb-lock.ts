@@ -109,7 +109,10 @@ const F_UNLCK = 2;
 const FLOCK_BYTES = 32;
 
 const bindFcntl = () =>
-  fromLibc({ fcntl: { args: [FFIType.i32, FFIType.i32, FFIType.ptr], returns: FFIType.i32 } });
+  fromLibc({
+    fcntl: { args: [FFIType.i32, FFIType.i32, FFIType.ptr], returns: FFIType.i32 },
+    getpid: { args: [], returns: FFIType.i32 },
+  });
 let libc: ReturnType<typeof bindFcntl> | undefined;
 
 /**
@@ -123,14 +126,16 @@ function mustHaveOwnPid(dir: string): void {
   const path = join(dir, "lock.mdb");
   if (process.platform !== "linux" || !existsSync(path)) return;
   libc ??= bindFcntl();
+  if (libc === null) return;
+  const pid = libc.getpid(); // as LMDB gets it
   const lock = new DataView(new ArrayBuffer(FLOCK_BYTES));
   lock.setInt16(0, F_WRLCK, true);
-  lock.setBigInt64(8, BigInt(process.pid), true);
+  lock.setBigInt64(8, BigInt(pid), true);
   lock.setBigInt64(16, 1n, true);
   const fd = openSync(path, "r");
   try {
     if (
-      libc?.fcntl(fd, F_GETLK, new Uint8Array(lock.buffer)) !== 0 ||
+      libc.fcntl(fd, F_GETLK, new Uint8Array(lock.buffer)) !== 0 ||
       lock.getInt16(0, true) === F_UNLCK
     )
       return;
@@ -139,6 +144,6 @@ function mustHaveOwnPid(dir: string): void {
   }
   throw new EngineError(
     "STORE_SAME_PID",
-    `${dir} is open in another container, whose process has the same pid as this one (${process.pid})`,
+    `${dir} is open in another container, whose process has the same pid as this one (${pid})`,
   );
 }

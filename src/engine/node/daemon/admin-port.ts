@@ -27,6 +27,7 @@ import { metricsOf, type NodeView, statusOf } from "../report.ts";
 import type { S3Host } from "../s3/host.ts";
 import type { Volumes } from "../volume/volumes.ts";
 import { compactRoute } from "./compact-route.ts";
+import { doctorRoute } from "./doctor-route.ts";
 import type { Monitor } from "./monitor.ts";
 
 /** What the admin port needs of the daemon. Null parts are not open yet. */
@@ -71,7 +72,10 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
     overview: overviewRoute(parts.config.node, (request) => answerAdmin(request, view)),
     volumes: () => (parts.isClosing ? null : (parts.volumes?.node ?? null)),
     scrub: (request) => scrubs.answer(request, parts.isClosing ? null : (parts.log?.care ?? null)),
-    own: new Map([["/store/compact", compactRoute(parts)]]),
+    own: new Map([
+      ["/store/compact", compactRoute(parts)],
+      ["/doctor", doctorRoute(parts.config.node)],
+    ]),
     s3: (request) => parts.s3.answerAdmin(request),
     replica: () => {
       const { replica, disk } = parts;

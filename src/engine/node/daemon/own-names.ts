@@ -1,4 +1,6 @@
-/** Before a node listens: finds and reports the host names that would bind it to loopback. */
+/**
+ * Before a node listens: finds and reports the host names that would bind it to loopback.
+ */
 import type { NodeConfig } from "../config/config.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { findLoopbackNames } from "../os/own-name.ts";

@@ -20,7 +20,7 @@ import {
   type EnvironmentStat,
   openEnvironmentSync,
 } from "../../store/lmdb.ts";
-import { fileBytesOf, roomBytesOf, spaceOf } from "../../store/lmdb-file.ts";
+import { fileBytesOf, roomBytesOf, type Space, spaceOf } from "../../store/lmdb-file.ts";
 import { mirrorEnvironment } from "../../store/mirrored.ts";
 import type { RangeOptions, Store, StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";
@@ -145,6 +145,9 @@ const RANGE_READS = 4;
  * after the batch is stored.
  */
 const SPARE_BYTES = 4 * 1_024 * 1_024;
+
+export const isNearlyFull = ({ freeBytes, totalBytes }: Space): boolean =>
+  freeBytes < NEARLY_FULL_BYTES || freeBytes < totalBytes * NEARLY_FULL_SHARE;
 
 export async function openDisk(dir: string, options: DiskOptions = {}): Promise<Disk> {
   const disk = new RealDisk(dir, options);
@@ -367,8 +370,7 @@ class RealDisk implements Disk {
   }
 
   isNearlyFull(): boolean {
-    const { freeBytes, totalBytes } = spaceOf(this.dir);
-    return freeBytes < NEARLY_FULL_BYTES || freeBytes < totalBytes * NEARLY_FULL_SHARE;
+    return isNearlyFull(spaceOf(this.dir));
   }
 
   isCrowded(): boolean {

@@ -5,7 +5,7 @@
  * the node's key there is a twin. Finding none proves nothing, as a twin may be unreachable.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { NodeConfig } from "../config/config.ts";
+import type { Member, NodeConfig } from "../config/config.ts";
 import { openLink } from "../link/link.ts";
 import { identityOf } from "../link/member-links.ts";
 import { endpointText } from "../os/endpoint.ts";
@@ -17,7 +17,7 @@ const TWIN_MS = 1_000;
 /** Throws NODE_RUNNING. */
 export async function mustBeOnlyOne(node: NodeConfig): Promise<void> {
   const { self, dir } = node;
-  if (self.peer.port === 0 || !(await isAnswered(node))) return;
+  if (self.peer.port === 0 || (await probeMember(node, self, TWIN_MS)) !== null) return;
   const twin = `${self.name} is already running at ${endpointText(self.peer)}, with the identity in ${dir}`;
   throw new EngineError(
     "NODE_RUNNING",
@@ -25,19 +25,23 @@ export async function mustBeOnlyOne(node: NodeConfig): Promise<void> {
   );
 }
 
-async function isAnswered(node: NodeConfig): Promise<boolean> {
-  const { promise, resolve } = Promise.withResolvers<boolean>();
-  const { self } = node;
+/** Opens a fresh link to a member and asks it once. Null if it answers, otherwise why it did not. */
+export async function probeMember(
+  node: NodeConfig,
+  member: Member,
+  withinMs: number,
+): Promise<string | null> {
+  const { promise, resolve } = Promise.withResolvers<string | null>();
   const link = openLink({
-    to: self.name,
-    ...self.peer,
+    to: member.name,
+    ...member.peer,
     identity: identityOf(node),
-    peerKey: self.key,
-    onAnswer: () => resolve(true),
-    onLost: () => resolve(false),
+    peerKey: member.key,
+    onAnswer: () => resolve(null),
+    onLost: ({ message }) => resolve(message),
   });
   link.send(1, probeOf(node));
-  const timer = setTimeout(() => resolve(false), TWIN_MS);
+  const timer = setTimeout(() => resolve(`no answer within ${withinMs} ms`), withinMs);
   try {
     return await promise;
   } finally {

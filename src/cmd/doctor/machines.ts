@@ -1,0 +1,187 @@
+/**
+ * The checks of `cairn doctor` that concern the nodes' machines and settings (docs/operations.md).
+ */
+import { exposedFiles } from "../../engine/node/config/key-files.ts";
+import { shellWord } from "../../engine/node/os/start-command.ts";
+import { type Fields, fieldsOf } from "../client/http-answer.ts";
+import { type Finding, listOf, type Survey, type Surveyed } from "./survey.ts";
+
+/** A check names the node, the problem and what to do. */
+export type Found = Omit<Finding, "check">;
+
+/** Leases depend only on the clocks' rates. Timestamps of objects and cosignatures need this. */
+const SKEW_MS_MAX = 1_000;
+/** With fewer, a node admits only a few hundred clients. */
+const DESCRIPTORS_MIN = 4_096;
+const CLIENTS_SHARE_MAX = 0.8;
+const CERTIFICATE_MS_MIN = 14 * 86_400_000;
+const TLS_FIX = "set cert and key in [tls] on every node (docs/security.md)";
+
+export const isOlder = ({ status, error }: Surveyed): boolean =>
+  status !== null && error?.code === "NOT_FOUND";
+
+export function reachability({ nodes }: Survey): Found[] {
+  const links = nodes.flatMap(({ id, facts }) =>
+    listOf(facts?.["peers"]).map((peer) => ({ from: id, peer })),
+  );
+  const isDown = (id: unknown): boolean =>
+    nodes.some((node) => node.id === id && node.status === null) &&
+    !links.some(({ peer }) => peer["id"] === id && peer["error"] === null);
+  const silent = nodes.flatMap((node): Found[] => {
+    const { id, admin, error } = node;
+    if (error === null || isOlder(node)) return [];
+    const fix =
+      error.code === "NOT_ALLOWED"
+        ? "set CAIRN_TOKEN to the node's adminToken or readToken"
+        : isDown(id)
+          ? `start it with \`cairn node run\`, or check the way to ${admin}; if its disk is lost, run \`cairn node replace\``
+          : `it is running: check listen.admin, the certificate, and firewalls on the way to ${admin}`;
+    return [{ node: id, problem: `gives no report: ${error.message}`, fix }];
+  });
+  const broken = links
+    .filter(({ peer }) => peer["error"] !== null && !isDown(peer["id"]))
+    .map(({ from, peer: { id, address, error } }) => ({
+      node: from,
+      problem: `cannot reach ${id} at ${address}: ${error}`,
+      fix: `compare the [[member]] ${id} in ${from}'s config.toml with listen.peer in ${id}'s, and check name resolution and firewalls between them`,
+    }));
+  return [...silent, ...broken];
+}
+
+export function health({ nodes }: Survey): Found[] {
+  return nodes.flatMap(({ id: node, status }) => {
+    const { voteless } = fieldsOf(status?.["paxos"]);
+    return [
+      ...listOf(status?.["damage"]).map(({ part, detail, repair, isRepairing }) => ({
+        node,
+        problem: `its ${part} is damaged: ${detail}`,
+        fix: isRepairing === true ? "it is repairing itself; check its disk" : `run \`${repair}\``,
+      })),
+      ...(typeof voteless === "string"
+        ? [{ node, problem: `has no vote: ${voteless}`, fix: "see Recovery in docs/operations.md" }]
+        : listOf(status?.["missing"]).map(({ detail }) => ({
+            node,
+            problem: `is not ready: ${detail}`,
+            fix: "deal with the other findings first, then follow it with `cairn status --watch`",
+          }))),
+    ];
+  });
+}
+
+/** Each clock is compared with the median. Among fewer than three, this machine's decides. */
+export function clocks({ nodes }: Survey): Found[] {
+  const known = nodes.flatMap(({ id, clock }) => (clock === null ? [] : { id, ...clock }));
+  const own = { id: "this machine", aheadMs: 0, errorMs: 0 };
+  const sorted = (known.length < 3 ? [...known, own] : known).toSorted(
+    (a, b) => a.aheadMs - b.aheadMs,
+  );
+  const usual = (known.length > 1 ? sorted[sorted.length >> 1] : undefined) ?? own;
+  return known.flatMap(({ id, aheadMs, errorMs }) => {
+    const skewMs = aheadMs - usual.aheadMs;
+    if (Math.abs(skewMs) <= SKEW_MS_MAX + errorMs + usual.errorMs) return [];
+    const seconds = (Math.abs(skewMs) / 1_000).toFixed(1);
+    return {
+      node: id,
+      problem: `its clock is ${seconds} s ${skewMs > 0 ? "ahead of" : "behind"} that of ${usual.id}`,
+      fix: "run a time service such as chrony or systemd-timesyncd on every machine",
+    };
+  });
+}
+
+export function versions({ nodes }: Survey): Found[] {
+  const fix = "finish the upgrade, one node at a time (Upgrade in docs/operations.md)";
+  const found: Found[] = nodes.filter(isOlder).map(({ id, status }) => ({
+    node: id,
+    problem: `runs an older release (${status?.["version"]}) that cannot report on its machine, so most checks leave it out`,
+    fix,
+  }));
+  const current = nodes.filter((node) => node.status !== null && !isOlder(node));
+  const groups = [...Map.groupBy(current, ({ status }) => String(status?.["version"]))];
+  const texts = groups.map(
+    ([version, all]) => `${version} on ${all.map(({ id }) => id).join(", ")}`,
+  );
+  if (groups.length > 1)
+    found.push({
+      node: null,
+      problem: `the nodes run different versions: ${texts.join("; ")}`,
+      fix,
+    });
+  return found;
+}
+
+export function disk({ nodes }: Survey): Found[] {
+  return nodes.flatMap(({ id, facts }) => {
+    const { freeBytes, totalBytes, isLow } = fieldsOf(facts?.["disk"]);
+    if (isLow !== true) return [];
+    const mib = (bytes: unknown): number => Math.floor(Number(bytes) / 2 ** 20);
+    return {
+      node: id,
+      problem: `only ${mib(freeBytes)} of ${mib(totalBytes)} MiB are free on its disk, so it refuses log entries, and other writes when the rest is used`,
+      fix: `free at least 5% and 1 GiB: enlarge the disk, or delete data and run \`cairn store compact ${shellWord(id)}\``,
+    };
+  });
+}
+
+export function descriptors({ nodes }: Survey): Found[] {
+  return nodes.flatMap(({ id, status }) => {
+    const { limit, clients, clientsMax } = fieldsOf(status?.["descriptors"]);
+    const problem =
+      Number(limit) < DESCRIPTORS_MIN
+        ? `may open only ${limit} files, so it admits few clients`
+        : Number(clients) > CLIENTS_SHARE_MAX * Number(clientsMax)
+          ? `its clients use ${clients} of the ${clientsMax} descriptors that they may have`
+          : null;
+    const fix = "raise the limit to 65536 or more (LimitNOFILE, `ulimit -n`) and restart the node";
+    return problem === null ? [] : { node: id, problem, fix };
+  });
+}
+
+/** A node that refuses to start with such a file cannot report it, so its directory is read. */
+export function keyFiles({ nodes }: Survey): Found[] {
+  return nodes.flatMap(({ id, dir, facts }) => {
+    const files = facts?.["exposedFiles"] ?? (dir === null ? [] : exposedFiles(dir, null));
+    return listOf(files).map(({ path, mode }) => ({
+      node: id,
+      problem: `${path} holds a secret and has mode ${mode}`,
+      fix: `run \`chmod 600 ${shellWord(String(path))}\` there, and replace the secret if others may have read it`,
+    }));
+  });
+}
+
+export function ports({ nodes }: Survey): Found[] {
+  return nodes.flatMap(({ id: node, facts, status }) => {
+    const found = listOf(facts?.["openPorts"]).flatMap(({ name, address }) =>
+      weaknesses(String(name), facts ?? {}).map(([weakness, fix]) => ({
+        node,
+        problem: `its ${name} port ${address} is open to other machines, and ${weakness}`,
+        fix: `${fix}, or listen on 127.0.0.1`,
+      })),
+    );
+    const { certificateExpires } = fieldsOf(status?.["security"]);
+    if (Date.parse(String(certificateExpires)) - Date.now() < CERTIFICATE_MS_MIN)
+      found.push({
+        node,
+        problem: `its certificate expires at ${certificateExpires}`,
+        fix: "renew it, and send the node SIGHUP",
+      });
+    return found;
+  });
+}
+
+/** A node does not start with an open admin port and no token, so that is not checked. */
+function weaknesses(port: string, facts: Fields): (readonly [string, string])[] {
+  const isPlain = facts["hasTls"] !== true;
+  if (port === "nbd")
+    return isPlain || facts["allowsPlainNbd"] === true
+      ? [
+          [
+            "anyone can read and write volumes, in clear text",
+            `remove nbdAllowPlain and ${TLS_FIX}`,
+          ],
+        ]
+      : [];
+  if (port === "log" && facts["hasLogToken"] !== true)
+    return [["anyone can add entries", "set listen.logToken"]];
+  const secret = port === "s3" ? "objects cross" : "its token crosses";
+  return isPlain ? [[`${secret} the network in clear text`, TLS_FIX]] : [];
+}

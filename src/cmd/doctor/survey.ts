@@ -1,0 +1,84 @@
+/**
+ * Collects what `cairn doctor` judges: each node's `/status` and `/doctor`, and the members and
+ * volumes from one of them. It judges nothing. Nodes may run other releases, so no field is trusted.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { askNode, type ClientCluster, type ClientNode } from "../client/cluster.ts";
+import { type Fields, fieldsOf } from "../client/http-answer.ts";
+
+export type Surveyed = {
+  readonly id: string;
+  readonly admin: string;
+  /** Its directory, if that is on this machine. */
+  readonly dir: string | null;
+  /** Null if it did not answer, and then `error` says why. */
+  readonly status: Fields | null;
+  /** Null if it did not answer, or is too old to have the route (`error` is NOT_FOUND). */
+  readonly facts: Fields | null;
+  readonly error: EngineError | null;
+  /** How far its clock is ahead of this machine's, give or take `errorMs`. */
+  readonly clock: { readonly aheadMs: number; readonly errorMs: number } | null;
+};
+
+export type Survey = {
+  readonly nodes: readonly Surveyed[];
+  /** The voting members. Null if no quorum could confirm them. */
+  readonly voters: readonly string[] | null;
+  /** Null if no node could list them. */
+  readonly volumes: readonly Fields[] | null;
+};
+
+export type Finding = {
+  readonly check: string;
+  /** Null for the cluster as a whole. */
+  readonly node: string | null;
+  readonly problem: string;
+  readonly fix: string;
+};
+
+/** A node without a quorum takes as long to say so as it is given. */
+const QUORUM_MS = 3_000;
+
+export const listOf = (value: unknown): Fields[] =>
+  Array.isArray(value) ? value.map(fieldsOf) : [];
+
+export async function survey(cluster: ClientCluster, timeoutMs: number): Promise<Survey> {
+  const nodes = await Promise.all(cluster.nodes.map((node) => surveyNode(node, timeoutMs)));
+  const asked = cluster.nodes.find((_, at) => nodes[at]?.status?.["ready"] === true);
+  const ask = async (path: string, key: string): Promise<Fields[] | null> => {
+    if (asked === undefined) return null;
+    const answer = await tryAsking(asked, path, Math.min(timeoutMs, QUORUM_MS));
+    return answer instanceof EngineError ? null : listOf(answer[key]);
+  };
+  const [members, volumes] = await Promise.all([
+    ask("/members", "members"),
+    ask("/volumes", "volumes"),
+  ]);
+  return { nodes, voters: members?.map(({ id }) => String(id)) ?? null, volumes };
+}
+
+async function surveyNode(node: ClientNode, timeoutMs: number): Promise<Surveyed> {
+  const { id, admin, dir } = node;
+  const unknown = { id, admin, dir, status: null, facts: null, clock: null };
+  const status = await tryAsking(node, "/status", timeoutMs);
+  if (status instanceof EngineError) return { ...unknown, error: status };
+  const sentMs = Date.now();
+  const facts = await tryAsking(node, "/doctor", timeoutMs);
+  if (facts instanceof EngineError) return { ...unknown, status, error: facts };
+  const thereMs = Number(facts["receivedMs"]) - sentMs;
+  const backMs = Date.now() - Number(facts["answeredMs"]);
+  const clock = { aheadMs: (thereMs - backMs) / 2, errorMs: Math.abs(thereMs + backMs) / 2 };
+  return {
+    ...unknown,
+    status,
+    facts,
+    error: null,
+    clock: Number.isFinite(clock.aheadMs) ? clock : null,
+  };
+}
+
+const tryAsking = (node: ClientNode, path: string, ms: number): Promise<Fields | EngineError> =>
+  askNode(node, path, ms).catch((error: unknown) => {
+    if (error instanceof EngineError) return error;
+    throw error;
+  });

@@ -1,0 +1,78 @@
+/**
+ * `GET /doctor` on the admin port (docs/http-api.md): the facts about a node's machine that `cairn
+ * doctor` judges. To tell which members it can reach, the node opens a fresh link to each. The answer
+ * holds no secret, so the read-only token may ask.
+ */
+import { type HttpHandler, jsonAnswer, methodRefused } from "../../gateway/http-types.ts";
+import { spaceOf } from "../../store/lmdb-file.ts";
+import type { NodeConfig } from "../config/config.ts";
+import { type ExposedFile, exposedFiles } from "../config/key-files.ts";
+import { isNearlyFull } from "../disk/disk.ts";
+import { endpointText, isLoopback } from "../os/endpoint.ts";
+import { probeMember } from "../replica/twin.ts";
+
+/** A connection, a handshake and one answer, on a busy machine. */
+const PROBE_MS = 4_000;
+const CLIENT_PORTS = ["admin", "log", "s3", "nbd"] as const;
+
+type Peer = { readonly id: string; readonly address: string; readonly error: string | null };
+
+export type NodeFacts = {
+  readonly id: string;
+  /** Its wall clock when the request arrived and when it answered, as in NTP. */
+  readonly receivedMs: number;
+  readonly answeredMs: number;
+  readonly peers: readonly Peer[];
+  readonly disk: {
+    readonly freeBytes: number;
+    readonly totalBytes: number;
+    readonly isLow: boolean;
+  };
+  readonly exposedFiles: readonly ExposedFile[];
+  /** The client ports that are not on loopback. */
+  readonly openPorts: readonly { readonly name: string; readonly address: string }[];
+  readonly hasTls: boolean;
+  readonly hasLogToken: boolean;
+  readonly allowsPlainNbd: boolean;
+};
+
+export function doctorRoute(node: NodeConfig): HttpHandler {
+  /** Shared by concurrent requests, so that they open no more links than one does. */
+  let probing: Promise<Peer[]> | null = null;
+  return async ({ method }) => {
+    if (method !== "GET" && method !== "HEAD") return methodRefused(method, "GET, HEAD");
+    const receivedMs = Date.now();
+    probing ??= probePeers(node).finally(() => {
+      probing = null;
+    });
+    const peers = await probing;
+    const space = spaceOf(node.dir);
+    const facts: NodeFacts = {
+      id: node.self.name,
+      receivedMs,
+      peers,
+      disk: { ...space, isLow: isNearlyFull(space) },
+      exposedFiles: exposedFiles(node.dir, node),
+      openPorts: CLIENT_PORTS.flatMap((name) => {
+        const at = node.listen[name];
+        return at === null || isLoopback(at.host) ? [] : { name, address: endpointText(at) };
+      }),
+      hasTls: node.tls !== null,
+      hasLogToken: node.logToken !== null,
+      allowsPlainNbd: node.nbdAllowPlain,
+      answeredMs: Date.now(),
+    };
+    return jsonAnswer(200, facts);
+  };
+}
+
+const probePeers = (node: NodeConfig): Promise<Peer[]> =>
+  Promise.all(
+    node.members
+      .filter(({ name }) => name !== node.self.name)
+      .map(async (member) => ({
+        id: member.name,
+        address: endpointText(member.peer),
+        error: await probeMember(node, member, PROBE_MS),
+      })),
+  );

@@ -1,0 +1,186 @@
+/** Each finding of `cairn doctor`, provoked on real nodes, or by a proxy in front of one. */
+import { expect, setDefaultTimeout, test } from "bun:test";
+import { chmodSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import type { Finding } from "../../src/cmd/doctor/survey.ts";
+import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
+import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
+import { liveCluster } from "../node/live-cluster.ts";
+import { COMPILED, eventually } from "../node/up-bench.ts";
+
+setDefaultTimeout(120_000);
+const live = liveCluster(COMPILED, 120_000);
+const canUnshare = Bun.spawnSync(["unshare", "-rmnpf", "true"]).exitCode === 0;
+
+const linesOf = (stdout: string): string[] =>
+  (JSON.parse(stdout) as { findings: Finding[] }).findings.map(({ check, node, problem, fix }) => {
+    expect(fix).not.toBe("");
+    return `${check} ${node ?? "-"} ${problem}`;
+  });
+
+/** Asks until exactly these are found. By default it knows only one node's address. */
+async function finds(wanted: readonly RegExp[], cluster = live.node(0).admin): Promise<void> {
+  const { status } = await eventually(
+    async () => {
+      const { stdout, status } = await cairn(["doctor", "--json", "--cluster", cluster]);
+      return { lines: linesOf(stdout), status };
+    },
+    ({ lines }) =>
+      lines.length === wanted.length && wanted.every((each, at) => each.test(lines[at]!)),
+    60_000,
+  );
+  expect(status).toBe(wanted.length === 0 ? 0 : 8);
+}
+
+type Json = Record<string, unknown>;
+
+/** All three nodes, with c behind a proxy that changes its answers. */
+async function findsBehindProxy(
+  change: (path: string, body: Json) => Json,
+  wanted: readonly RegExp[],
+): Promise<void> {
+  await using proxy = Bun.serve({
+    hostname: "127.0.0.1",
+    port: 0,
+    async fetch(request) {
+      const { pathname } = new URL(request.url);
+      const body = (await (await fetch(`${live.node(2).admin}${pathname}`)).json()) as Json;
+      return Response.json(change(pathname, body));
+    },
+  });
+  await finds(wanted, [live.node(0).admin, live.node(1).admin, proxy.url.origin].join(","));
+}
+
+test("a healthy cluster has no findings, and every margin is shown", async () => {
+  await finds([]);
+  const { stdout } = await live.bench.run("doctor");
+  expect(stdout).toContain(
+    "can lose: Paxos 1, log primary 0, log secondaries 1, log storage 1, S3 1, volume vol0 1",
+  );
+  expect(stdout).toEndWith("checked a, b, c\n");
+});
+
+test("a key file that others can read", async () => {
+  const path = join(live.node(1).dir, "identity");
+  chmodSync(path, 0o644);
+  await finds([/^key-files b .*identity holds a secret and has mode 0644/]);
+  await finds([/^key-files - .*identity has mode 0644/], live.node(1).dir);
+  expect((await live.bench.run("doctor")).stdout).toContain(`  fix: run \`chmod 600 ${path}\``);
+  chmodSync(path, 0o600);
+});
+
+test("a clock that is ahead, another version, and an older release without the route", async () => {
+  const later = (ms: unknown): number => Number(ms) + 60_000;
+  await findsBehindProxy(
+    (path, body) =>
+      path === "/doctor"
+        ? { ...body, receivedMs: later(body["receivedMs"]), answeredMs: later(body["answeredMs"]) }
+        : { ...body, version: "cairn 9.0.0" },
+    [/^clocks c its clock is \d\d\.\d s ahead/, /^versions - .* on a, b; cairn 9\.0\.0 on c/],
+  );
+  await findsBehindProxy(
+    (path, body) =>
+      path === "/doctor" ? { error: { code: "NOT_FOUND", message: "unknown path" } } : body,
+    [/^versions c runs an older release/],
+  );
+});
+
+test("damage, a lost vote, clients near their limit and a certificate near its end", async () => {
+  await findsBehindProxy(
+    (path, body) =>
+      path !== "/status"
+        ? body
+        : {
+            ...body,
+            damage: [{ part: "log", detail: "tile 3", repair: "cairn log scrub --repair" }],
+            paxos: { voteless: "its disk is an old copy" },
+            descriptors: { limit: 8_192, clientsMax: 4_096, clients: 4_000 },
+            security: { certificateExpires: new Date().toISOString() },
+          },
+    [
+      /^health c its log is damaged/,
+      /^health c has no vote/,
+      /^descriptors c its clients use 4000/,
+      /^quorums - Paxos: 2 of 3/,
+      /^ports c its certificate expires/,
+    ],
+  );
+});
+
+test("a node that is down uses up every margin", async () => {
+  await live.kill(2);
+  await finds([
+    /^reachability c gives no report/,
+    /^quorums - Paxos: 2 of 3 available and 2 needed, so after one more failure/,
+    /^quorums - log secondaries: 1 of 2/,
+    /^quorums - log storage: 2 of 3/,
+    /^quorums - S3: 2 of 3/,
+    /^quorums - volume vol0: 2 of 3/,
+  ]);
+});
+
+test("a low descriptor limit, and one node that cannot reach another", async () => {
+  const { dir } = live.node(2);
+  const path = join(dir, "config.toml");
+  const socket = { open: (opened: Bun.Socket) => void opened.end(), data() {} };
+  using stranger = Bun.listen({ hostname: "127.0.0.1", port: 0, socket });
+  const wrong = `peer = "127.0.0.1:${stranger.port}"`;
+  writeFileSync(path, readFileSync(path, "utf8").replace(`peer = "${live.node(1).peer}"`, wrong));
+  const script = 'ulimit -n 1024 && exec "$0" node run --dir "$1" --no-merge --stdin';
+  await using node = Bun.spawn(["sh", "-c", script, ...COMPILED, dir], {
+    stdin: "pipe",
+    stdout: "ignore",
+    stderr: "ignore",
+  });
+  await finds([/^reachability c cannot reach b at /, /^descriptors c may open only 1024 files/]);
+  await node.stdin.end();
+});
+
+test("without a majority, the quorums are lost and the last node is not ready", async () => {
+  await live.kill(1);
+  await finds([
+    /^reachability b/,
+    /^reachability c/,
+    /^health a is not ready/,
+    /^quorums - Paxos: 1 of 3 available and 2 needed, so nothing can be written/,
+    /^quorums - log secondaries: 0 of 2/,
+    /^quorums - log storage: 1 of 3/,
+    /^quorums - S3: 1 of 3/,
+  ]);
+});
+
+test.skipIf(!canUnshare)(
+  "a small disk, open ports and a wrong token, in a network and a file system of its own (unshare, ip)",
+  async () => {
+    await using folder = await emptyFolder();
+    await createCluster(join(folder.path, "c"), { nodeCount: 1, knobs: {}, hosts: ["192.0.2.1"] });
+    const script = `set -e; PATH=$PATH:/usr/sbin:/sbin
+      ip link set lo up; ip address add 192.0.2.1/32 dev lo
+      mkdir small; mount -t tmpfs -o size=200m none small; cp -a c/a/. small
+      sed -i 's/^nbd = .*/nbd = "192.0.2.1:7104"\\nnbdAllowPlain = true\\nreadToken = "for-reading-only"/' small/config.toml
+      chmod 644 small/config.toml
+      cairn node run --dir small --no-merge > /dev/null 2>&1 &
+      cairn kv put k v --cluster small --timeout 60s > /dev/null
+      for token in for-reading-only not-the-right-token; do
+        CAIRN_TOKEN=$token cairn doctor --json --cluster http://192.0.2.1:7102 || [ $? = 8 ]
+      done`;
+    writeFileSync(join(folder.path, "script"), script);
+    const { stdout, stderr, status } = await shell("unshare -rmnpf --mount-proc bash script", {
+      folder: folder.path,
+    });
+    expect([status, stderr]).toEqual([0, expect.any(String)]);
+    const [allowed = "", refused = ""] = stdout.split("\n");
+    expect(linesOf(allowed)).toEqual(
+      [
+        /^disk a only \d+ of 200 MiB are free/,
+        /^key-files a .*config\.toml holds a secret/,
+        /^quorums - log storage: 0 of 1/,
+        /^ports a its admin port 192\.0\.2\.1:7102 .* token crosses the network in clear text/,
+        /^ports a its log port .* anyone can add entries/,
+        /^ports a its s3 port .* clear text/,
+        /^ports a its nbd port .* anyone can read and write volumes/,
+      ].map((each) => expect.stringMatching(each)),
+    );
+    expect(refused).toContain("set CAIRN_TOKEN");
+  },
+);
