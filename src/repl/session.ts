@@ -25,7 +25,7 @@ export function simulatedSession(
   worldLine: string | null,
   host: Host = {},
 ): { session: Session; greeting: readonly string[] } {
-  const story = new Story(areas, host);
+  const story = new Story(areas, { keepsCheckpoints: true, ...host });
   const session: Session = {
     name: "cairn",
     answer: (calls) => story.answer(calls),

@@ -85,7 +85,11 @@ export function assembleDaemon(config: MergeConfig): DaemonCore {
     },
     { handles: () => true, step: (event, snap) => stepFind(config, event, snap) },
   ];
-  return { name: "daemon", step: (event, snap) => stepParts(parts, event, snap) };
+  return {
+    name: "daemon",
+    memory: [storage, receiver],
+    step: (event, snap) => stepParts(parts, event, snap),
+  };
 }
 
 function stepParts(
@@ -154,23 +158,28 @@ export function assembleStep(
         ends.set(storage, queueEnd(state));
         return effects;
       };
-      return { name: `fetch.${storage}`, step };
+      return { name: `fetch.${storage}`, memory: state, step };
     }
     case "queue": {
       const state = initialQueue(config, name.givenUp);
-      return { name: "queue", step: (event, snap) => stepQueue(state, event, snap) };
+      return { name: "queue", memory: state, step: (event, snap) => stepQueue(state, event, snap) };
     }
     case "backup": {
       const state = initialBackup(config, name.secondary);
       return {
         name: `backup.${name.secondary}`,
+        memory: state,
         step: (event, snap) => stepBackup(state, event, snap),
       };
     }
     case "dist":
     case "init": {
       const state = initialDist(config, name.step === "init");
-      return { name: name.step, step: (event, snap) => stepDist(state, event, snap) };
+      return {
+        name: name.step,
+        memory: state,
+        step: (event, snap) => stepDist(state, event, snap),
+      };
     }
   }
 }
@@ -217,10 +226,18 @@ export function assembleReplica(
 /** The register as a local record: it runs in the process that asks it. */
 export function assembleRegister(config: MergeConfig): RegisterCore {
   const state = initialRegister(config);
-  return { name: "register", step: (event, snap) => stepRegister(state, event, snap) };
+  return {
+    name: "register",
+    memory: state,
+    step: (event, snap) => stepRegister(state, event, snap),
+  };
 }
 
 /** The store sync core. It reads Paxos through the ports, and Paxos reads it through its state. */
 export function assembleSync(state: SyncState, ports: SyncPorts): SyncCore {
-  return { name: "sync", step: (event, snap) => stepSync(state, event, snap, ports) };
+  return {
+    name: "sync",
+    memory: state,
+    step: (event, snap) => stepSync(state, event, snap, ports),
+  };
 }

@@ -75,6 +75,7 @@ export function assembleMember(options: MemberOptions): MemberCore {
   const member = new Member(options);
   return {
     name: "member",
+    memory: member,
     state: member.replica.state,
     sync: member.sync,
     handles: (body) => isSyncRequest(body) || member.replica.handles(body),

@@ -189,5 +189,10 @@ export type Effect<Send, Reply> =
 /** A core bound to its state. A driver sees only this. */
 export type Core<Request, Answer, Send, Reply> = {
   readonly name: string;
+  /**
+   * State that only `step` refers to. No driver reads it, but the REPL's checkpoints must reach
+   * everything that changes through properties.
+   */
+  readonly memory?: object;
   step(event: Event<Request, Answer>, snap: Snapshot): readonly Effect<Send, Reply>[];
 };

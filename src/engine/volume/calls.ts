@@ -31,6 +31,10 @@ export class Calls {
     this.last = host.random();
   }
 
+  get openCount(): number {
+    return this.open.size;
+  }
+
   ask(to: NodeId, body: Call, timeoutMs: number, done: (reply: Reply) => void): void {
     const call = ++this.last;
     this.open.set(call, {

@@ -50,7 +50,7 @@ export class VolumeNode {
     this.tickedMs = host.nowMs();
     for (const name of host.files.list("").filter((each) => VOLUME_NAME.test(each)))
       this.openFolder(name);
-    this.tasks.run(this.idling());
+    this.idle();
     this.planTick();
   }
 
@@ -333,12 +333,11 @@ export class VolumeNode {
     owner?.close();
   }
 
-  private *idling(): Task {
-    for (;;) {
-      this.catalog.check();
-      this.calls.tick(this.host.nowMs());
-      yield* sleep(this.host, CHECK_MS, "catalog");
-    }
+  private idle(): void {
+    if (this.tasks.isStopped) return;
+    this.catalog.check();
+    this.calls.tick(this.host.nowMs());
+    this.host.after(CHECK_MS, "catalog", () => this.idle());
   }
 
   /** The tick runs only while some volume is in use. */

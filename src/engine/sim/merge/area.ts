@@ -139,6 +139,7 @@ const spec = (
   conditions,
   status: ({ story }) => [statusLine(story)],
   marks: markNames("storage fetch queue copy backup sign gate register dist".split(" ")),
+  isPlain: () => true,
   transitions: {
     storage: storageTransitions,
     fetch: fetchTransitions,

@@ -194,7 +194,7 @@ export class StoryCluster extends MergeCluster {
           )
         : effects;
     };
-    return { name: core.name, step };
+    return { name: core.name, memory: core, step };
   }
 }
 

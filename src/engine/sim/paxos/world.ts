@@ -93,6 +93,7 @@ export class PaxosCluster {
   /** The birth of the disk that each node has now. */
   private readonly births = new Map<NodeId, Uint8Array>();
   private bootCount = 0;
+  private viewCount = 0;
   /** Cores of the daemons that run, or ran last. */
   private readonly cores = new Map<NodeId, ReplicaCore | MemberCore>();
   /** The open snapshots of each node's latest process. */
@@ -199,11 +200,10 @@ export class PaxosCluster {
   private viewsOf(id: NodeId): Views {
     const open = new Map<number, Tree>();
     this.views.set(id, open);
-    let lastView = 0;
     return {
       open: () => {
-        open.set(++lastView, this.world.node(id).disk.dbs.replicated);
-        return lastView;
+        open.set(++this.viewCount, this.world.node(id).disk.dbs.replicated);
+        return this.viewCount;
       },
       read: (view) => treeSnapshot(open.get(view) ?? null, `${id} view ${view}`),
       close: (view) => invariant(open.delete(view), `view ${view} of ${id} is closed once`),

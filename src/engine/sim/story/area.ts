@@ -85,6 +85,11 @@ export type AreaSpec<S extends Scene> = {
   readonly examples?: Readonly<Record<string, string>>;
   /** The marks that its worlds can reach. Without this, a breakpoint may name any. */
   readonly marks?: readonly string[];
+  /**
+   * Whether all state that can still change is reachable from the scene through properties now,
+   * with none in a closure or a generator. Only then is a checkpoint taken. Never, by default.
+   */
+  isPlain?(scene: S): boolean;
   /** Its nodes always have something in flight, so a run needs an explicit end. */
   readonly isRestless?: boolean;
   /** What `run` prints without `show=`. Everything by default. */
@@ -105,6 +110,9 @@ export type OpenScene = Scene & {
   readonly show: string;
   readonly marks: readonly string[] | null;
   readonly conditionNames: readonly string[];
+  /** The area's own scene, for checkpoints. */
+  readonly memory: object;
+  isPlain(): boolean;
   status(): readonly string[];
   /** Runs the area's verb of this name; null where there is none, or not of this form. */
   run(name: string, call: Call): readonly string[] | null;
@@ -143,6 +151,8 @@ export function defineArea<S extends Scene>(spec: AreaSpec<S>): Area {
         show: spec.show ?? "all",
         marks: spec.marks ?? null,
         conditionNames: spec.conditions.map(({ name }) => name),
+        memory: scene,
+        isPlain: () => spec.isPlain?.(scene) ?? false,
         status: () => spec.status(scene),
         run: (name, words) => runVerb(spec.verbs, scene, name, words),
         condition: (text) => conditionOf(spec.conditions, scene, text),

@@ -36,6 +36,8 @@ export type Watch = Disposable & {
 export type Host = {
   readonly files?: { read(path: string): string; write(path: string, text: string): void };
   watch?(): Watch;
+  /** Makes `undo` fast. Without checkpoints, it replays everything. */
+  readonly keepsCheckpoints?: boolean;
 };
 
 const UNWATCHED: Watch = { stop: null, shouldStop: () => false, [Symbol.dispose]: () => {} };
@@ -104,7 +106,7 @@ export class Story {
   /** Replaces the session by a scenario's. It is unchanged after an error or an interruption. */
   private load(path: string, watch: Watch): readonly string[] {
     const stanzas = parseScenario(path, this.filesFor("load").read(path));
-    const loaded = new Story(this.areas);
+    const loaded = new Story(this.areas, { keepsCheckpoints: this.host.keepsCheckpoints === true });
     const differing: number[] = [];
     for (const stanza of stanzas) {
       const answer = loaded.replay(callsOf([stanza]), watch);
@@ -236,7 +238,7 @@ export class Story {
       );
     const found = this.areas.find(({ name }) => name === area?.value);
     if (found === undefined) throw new EngineError("PARSE", this.noSuchArea(area?.value ?? ""));
-    this.timeline = new Timeline(found, call);
+    this.timeline = new Timeline(found, call, this.host.keepsCheckpoints === true);
     return this.timeline.stage.open.status();
   }
 

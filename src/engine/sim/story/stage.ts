@@ -126,7 +126,7 @@ export class Stage {
     );
   }
 
-  private isReading([first, second]: Call): boolean {
+  isReading([first, second]: Call): boolean {
     if (first?.value === "break") return second === undefined || second.value === "list";
     const named = (name: string) =>
       [...generalVerbs, ...this.area.verbs].filter((verb) => verb.name === name);

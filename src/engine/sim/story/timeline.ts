@@ -1,13 +1,14 @@
 /**
  * The commands of a session that changed its world, and travel between them: `undo`, `redo` and
- * `goto`. A world is determined by its commands, so an earlier state is reached by replaying them.
- * Commands that were undone stay until a new command takes their place.
+ * `goto`. A world is determined by its commands, so an earlier state is reached by replaying them,
+ * from the nearest checkpoint if there is one. Commands that were undone stay until a new command takes their place.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { Area, VerbInfo } from "./area.ts";
+import { Checkpoints } from "./checkpoints.ts";
 import type { DiagramFiles } from "./diagram.ts";
 import { type Call, printCalls } from "./grammar.ts";
-import { type Outcome, type ShouldStop, Stage } from "./stage.ts";
+import { type ShouldStop, Stage } from "./stage.ts";
 import { Words } from "./words.ts";
 
 export const timelineVerbs: readonly VerbInfo[] = [
@@ -54,8 +55,11 @@ export class Timeline {
   /** The beginning of the next command, if travel was interrupted inside it. */
   private partial: Call | null = null;
 
+  private readonly checkpoints: Checkpoints | null;
+
   /** `call` is the whole `world` line. */
-  constructor(area: Area, call: Call) {
+  constructor(area: Area, call: Call, keepsCheckpoints: boolean) {
+    this.checkpoints = keepsCheckpoints ? new Checkpoints() : null;
     this.stage = new Stage(area, call.slice(2));
     this.calls = [call];
   }
@@ -74,6 +78,7 @@ export class Timeline {
     const name = call[0]?.value ?? "";
     if (timelineVerbs.some((verb) => verb.name === name))
       return this.own(name, new Words(name, call.slice(1)), shouldStop);
+    if (!this.stage.isReading(call)) this.offerCheckpoint();
     const { answer, kept } = this.stage.perform(call, shouldStop, files);
     if (kept !== null) this.append(kept);
     return answer;
@@ -81,6 +86,7 @@ export class Timeline {
 
   private append(call: Call): void {
     this.calls.length = this.position;
+    this.checkpoints?.forgetAfter(this.position);
     this.calls.push(...(this.partial ? [this.partial] : []), call);
     this.partial = null;
     this.position = this.calls.length;
@@ -135,12 +141,13 @@ export class Timeline {
 
   /** Brings the world to the state after command `target`. False if that was interrupted. */
   private travel(target: number, shouldStop: ShouldStop): boolean {
-    if (target < this.position || this.partial !== null) this.restart();
+    this.approach(target);
     const progress = (): string => `replaying command ${this.position + 1} of ${target}`;
     while (this.position < target) {
       if (shouldStop(progress)) return false;
+      this.offerCheckpoint();
       const call = this.calls[this.position] as Call;
-      const outcome: Outcome = this.stage.perform(call, () => shouldStop(progress));
+      const outcome = this.stage.perform(call, () => shouldStop(progress));
       if (outcome.isInterrupted) {
         this.partial = outcome.kept;
         return false;
@@ -150,9 +157,18 @@ export class Timeline {
     return true;
   }
 
-  private restart(): void {
-    this.stage = new Stage(this.stage.area, (this.calls[0] as Call).slice(2));
-    this.position = 1;
+  private offerCheckpoint(): void {
+    if (this.partial === null) this.checkpoints?.offer(this.stage, this.position);
+  }
+
+  /** Goes to the latest state at or before `target` that needs no replay. */
+  private approach(target: number): void {
+    const nearest = this.checkpoints?.nearest(target);
+    const canContinue = this.partial === null && this.position <= target;
+    if (canContinue && this.position >= (nearest?.position ?? 0)) return;
+    nearest?.checkpoint.restore();
+    this.stage = nearest?.stage ?? new Stage(this.stage.area, (this.calls[0] as Call).slice(2));
+    this.position = nearest?.position ?? 1;
     this.partial = null;
   }
 }

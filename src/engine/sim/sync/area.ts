@@ -206,6 +206,7 @@ export const syncArea: Area = defineArea<PaxosScene>({
     break: "break message paxos.begin a→b",
   },
   marks: markNames(["paxos", "sync", "hold"]),
+  isPlain: () => true,
   isRestless: true,
   mutants: ["paxos", "sync"],
   runSeed,

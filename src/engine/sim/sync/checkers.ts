@@ -59,7 +59,7 @@ export class SyncCheckers {
    */
   private readonly pausedMs = new Map<NodeId, number>();
   /** When each leader's hold was granted or renewed last. */
-  private readonly renewed = new WeakMap<Hold, number>();
+  private readonly renewed = new Map<Hold, number>();
   /** Cache of subtrees with equal rows. A version shares most of them with the previous one. */
   private readonly equal = new WeakMap<TreeNode, TreeNode>();
 

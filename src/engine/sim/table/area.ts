@@ -369,6 +369,7 @@ export const tableArea: Area = defineArea<TableScene>({
     break: "break message paxos.call b→a",
   },
   marks: markNames(["table", "paxos"]),
+  isPlain: ({ cluster }) => cluster.ids.every((id) => cluster.nodeAt(id)?.isAtRest ?? true),
   isRestless: true,
   runSeed: runTableSeed,
   nodeCounts: { min: 3, max: 7 },

@@ -13,7 +13,7 @@ import { invariant } from "../../base/invariant.ts";
 import { viewAt } from "../../paxos/view.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import { TableNode } from "../../table/data/node.ts";
-import type { ChunkFiles, TablePorts, TableSettings } from "../../table/data/ports.ts";
+import type { ChunkFiles, StagedChunk, TablePorts, TableSettings } from "../../table/data/ports.ts";
 import { Future, spawn, type Task } from "../../table/data/task.ts";
 import { endOf, Rows } from "../../table/rows.ts";
 import type { ChunkId } from "../../table/schema.ts";
@@ -77,6 +77,12 @@ export class SimulatedNode implements Core<NodeRequest, Answer, Request, Answer>
     const hasLeader =
       phase === "leading" ? isSettledLeader : phase === "following" && leader !== null;
     return this.isServing && hasLeader;
+  }
+
+  /** Whether no task waits: the only timers are those of periodic work. */
+  get isAtRest(): boolean {
+    const { calls, tickets, timers, table } = this;
+    return calls.size + tickets.size === 0 && timers.size === table.sleepingCount;
   }
 
   rows(snap: Snapshot): Rows {
@@ -186,7 +192,7 @@ export class SimulatedNode implements Core<NodeRequest, Answer, Request, Answer>
         const batch = [erasure(id)];
         const add = (index: number, block: Uint8Array): void =>
           void batch.push({ op: "put", key: blockKey(id, index), value: block.slice() });
-        return {
+        const staged: StagedChunk = {
           write: (index, block) => {
             if (this.isFull()) return full();
             add(index, block);
@@ -198,6 +204,7 @@ export class SimulatedNode implements Core<NodeRequest, Answer, Request, Answer>
           },
           discard: () => {},
         };
+        return Object.assign(staged, { batch }); // a checkpoint sees only properties
       },
       read: (id, index) =>
         new Future<Uint8Array | null>().resolve(

@@ -103,6 +103,7 @@ export const volumeArea: Area = defineArea<VolumeScene>({
     break: "break message volume.write a→b",
   },
   marks: markNames(["volume", "paxos"]),
+  isPlain: ({ story }) => story.cluster.isAtRest && !story.isWaiting,
   isRestless: true,
   show: "volume",
   runSeed: runVolumeSeed,

@@ -134,6 +134,10 @@ export class VolumeCluster {
     return this.world.node(id).running.has(DAEMON);
   }
 
+  get isAtRest(): boolean {
+    return [...this.daemons].every(([id, daemon]) => !this.isUp(id) || daemon.isAtRest);
+  }
+
   /** Null while the node is down. */
   nodeOf(id: NodeId): VolumeNode | null {
     return this.isUp(id) ? (this.daemons.get(id)?.node ?? null) : null;

@@ -22,6 +22,8 @@ export const isVolumeMessage = (body: Body): body is VolumeMessage => VOLUME_KIN
 
 /** The ids of this node's own requests to Paxos start here, far above those of the world. */
 const FIRST_ASK_ID = 2 ** 30;
+/** Timers whose work is a plain call, rather than the rest of a task. */
+const PLAIN_TIMER = /^volume\.(tick|catalog|send|local)\./;
 const MAPS_CHANGED = replicatedKeys.serviceLast("volume");
 
 export type DaemonOptions = {
@@ -79,6 +81,15 @@ export class VolumeDaemon implements Core<Body, Answer, Body, Answer> {
     this.current = null;
     // Volume effects come first: they do not wait for a write of Paxos.
     return [...current.ofVolumes, ...current.ofPaxos];
+  }
+
+  /** Whether no task or callback waits: for a timer, a sync, Paxos or a peer. */
+  get isAtRest(): boolean {
+    return (
+      this.asks.size === 0 &&
+      (this.node?.calls.openCount ?? 0) === 0 &&
+      this.planned.keys().every((timer) => PLAIN_TIMER.test(timer))
+    );
   }
 
   /** Returns the name of the timer event that runs this work. */

@@ -13,12 +13,12 @@ import type { Done } from "../service.ts";
 import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
 import { type ExpiryReport, expire } from "./expiry.ts";
 import { Placement } from "./placement.ts";
-import { catchUp, commit, sleep, type TablePorts, within } from "./ports.ts";
+import { catchUp, commit, type TablePorts, within } from "./ports.ts";
 import { ChunkReader, type Span } from "./reader.ts";
 import { emptyRepair, Repairer, type RepairReport } from "./repair.ts";
 import { Sessions } from "./sessions.ts";
 import { ChunkStore } from "./store.ts";
-import { type Future, spawn, type Task } from "./task.ts";
+import { Future, spawnQueued, type Task } from "./task.ts";
 import { ChunkWriter } from "./writer.ts";
 
 const PROBE_DOWN_MS = 1_000;
@@ -60,6 +60,9 @@ export class TableNode {
   transferCount = 0;
   /** This node is the master of a slaves-only cluster, and has closed its S3 port. */
   isWithdrawn = false;
+  /** Periodic jobs that wait for their next turn. */
+  sleepingCount = 0;
+  private leadsSinceMs = 0;
   private readonly repairer: Repairer;
   private audited = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
 
@@ -138,9 +141,12 @@ export class TableNode {
     const { ports, placement, repairer } = this;
     const down = (): NodeId[] => ports.members().filter((node) => placement.isDown(node));
     const { gcGraceMs: graceMs } = ports.settings;
+    this.leadsSinceMs = ports.upMs();
     const collectMs = Math.min(COLLECT_MS, Math.max(graceMs, FLOOR_MS));
     return [
-      ...(ports.settings.gateway === "slaves-only" ? [this.dedicateMaster()] : []),
+      ...(ports.settings.gateway === "slaves-only"
+        ? [this.repeat(DEDICATE_MS, () => this.dedicateMaster())]
+        : []),
       this.every(PROBE_DOWN_MS, () => placement.probe(down())),
       this.every(PROBE_ALL_MS, () => placement.probe(ports.members())),
       this.every(REPAIR_MS, () => this.repair()),
@@ -150,7 +156,7 @@ export class TableNode {
       this.every(SCRUB_MS, () =>
         repairer.pass(emptyRepair(), { reads: true, bytesPerMs: SCRUB_BYTES_PER_MS }),
       ),
-    ].map(spawn);
+    ];
   }
 
   private readonly isGone = (node: NodeId): boolean => this.placement.isGone(node);
@@ -158,10 +164,34 @@ export class TableNode {
   private readonly window = (): number =>
     Math.max(1, Math.min(WINDOW_BLOCKS_MAX, Math.floor(BLOCKS_IN_FLIGHT / this.transferCount)));
 
-  private *every(periodMs: number, work: () => Task<void>): Task<void> {
+  /**
+   * Runs `work` again and again, `periodMs` after its last run ended. Each run is a task of its own,
+   * so that none is suspended in between: the REPL cannot checkpoint a generator.
+   */
+  private repeat(periodMs: number, work: () => Task<void>): Future<void> {
+    const failed = new Future<void>();
+    function* turn(): Task<void> {
+      try {
+        yield* work();
+        wait();
+      } catch (error) {
+        failed.reject(error);
+      }
+    }
+    const wait = (): void => {
+      this.sleepingCount++;
+      this.ports.timer(periodMs, () => {
+        this.sleepingCount--;
+        spawnQueued(turn());
+      });
+    };
+    wait();
+    return failed;
+  }
+
+  private every(periodMs: number, work: () => Task<void>): Future<void> {
     const { ports } = this;
-    for (;;) {
-      yield* sleep(ports, periodMs);
+    return this.repeat(periodMs, function* () {
       try {
         const isUsed = ports.read((rows) => rows.has(replicatedKeys.serviceLast("table")));
         if (isUsed && ports.members().includes(ports.self)) yield* work();
@@ -170,27 +200,24 @@ export class TableNode {
         if (!(error instanceof EngineError)) throw error;
         ports.mark("table.work-postponed", error.message);
       }
-    }
+    });
   }
 
   /** The master closes its S3 port once it has led for a while, as long as some slave serves. */
   private *dedicateMaster(): Task<void> {
     const { ports } = this;
-    for (let leadsSinceMs = ports.upMs(); ; ) {
-      yield* sleep(ports, DEDICATE_MS);
-      if (ports.leader() !== ports.self) leadsSinceMs = ports.upMs();
-      const withdraws =
-        ports.upMs() - leadsSinceMs >= WITHDRAW_AFTER_MS && (yield* this.slaveServes());
-      if (withdraws === this.isWithdrawn) continue;
-      try {
-        yield* ports.setServing(!withdraws);
-        this.isWithdrawn = withdraws;
-        if (withdraws) ports.mark("table.master-withdraws", "closes its S3 port");
-        else ports.mark("table.serves-again", "opens its S3 port");
-      } catch (error) {
-        if (!(error instanceof EngineError)) throw error;
-        ports.mark("table.work-postponed", error.message);
-      }
+    if (ports.leader() !== ports.self) this.leadsSinceMs = ports.upMs();
+    const withdraws =
+      ports.upMs() - this.leadsSinceMs >= WITHDRAW_AFTER_MS && (yield* this.slaveServes());
+    if (withdraws === this.isWithdrawn) return;
+    try {
+      yield* ports.setServing(!withdraws);
+      this.isWithdrawn = withdraws;
+      if (withdraws) ports.mark("table.master-withdraws", "closes its S3 port");
+      else ports.mark("table.serves-again", "opens its S3 port");
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      ports.mark("table.work-postponed", error.message);
     }
   }
 

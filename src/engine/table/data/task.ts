@@ -82,6 +82,12 @@ export function spawn<T>(task: Task<T>): Future<T> {
   return future;
 }
 
+/** Starts a task from the queue of callbacks, as if a future had resumed it. It must not throw. */
+export function spawnQueued(task: Task<void>): void {
+  ready.push(() => spawn(task));
+  drain();
+}
+
 /** For callers that use `await`. */
 export function promised<T>(task: Task<T>): Promise<T> {
   const future = spawn(task);

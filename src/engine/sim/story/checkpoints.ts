@@ -1,0 +1,55 @@
+/**
+ * Decides when a session takes a checkpoint, and which ones it keeps. One is taken whenever the
+ * work since the last is a sixteenth of all work so far. That bounds the replay of an `undo` at any
+ * length, while the number of checkpoints grows only with the logarithm of the work.
+ */
+import { Checkpoint } from "../world/checkpoint.ts";
+import type { Stage } from "./stage.ts";
+
+const SHARE = 1 / 16;
+const KEPT_MAX = 32;
+
+type Kept = {
+  readonly stage: Stage;
+  /** How many commands the world had run. */
+  readonly position: number;
+  /** Events and commands since the world was made. */
+  readonly work: number;
+  readonly checkpoint: Checkpoint;
+};
+
+export class Checkpoints {
+  /** In the order of their positions. */
+  private kept: Kept[] = [];
+
+  /** Takes a checkpoint of the state after `position` commands, if one is due and possible. */
+  offer(stage: Stage, position: number): void {
+    const before = this.nearest(position);
+    const work = stage.scene.world.eventCount + position;
+    if (before !== undefined && work - before.work < SHARE * work) return;
+    if (!stage.open.isPlain()) return;
+    const checkpoint = new Checkpoint(stage.scene, before?.checkpoint);
+    const at = this.kept.filter((each) => each.position <= position).length;
+    this.kept.splice(at, 0, { stage, position, work, checkpoint });
+    if (this.kept.length > KEPT_MAX) this.thin(at);
+  }
+
+  /** The latest one at or before a position. */
+  nearest(position: number): Kept | undefined {
+    return this.kept.findLast((each) => each.position <= position);
+  }
+
+  forgetAfter(position: number): void {
+    this.kept = this.kept.filter((each) => each.position <= position);
+  }
+
+  /** Drops the one that leaves the smallest gap, but not the first, the last or the newest. */
+  private thin(newest: number): void {
+    const gaps = this.kept.map((_, at) => {
+      const [before, after] = [this.kept[at - 1], this.kept[at + 1]];
+      const isNeeded = before === undefined || after === undefined || at === newest;
+      return isNeeded ? Number.POSITIVE_INFINITY : after.work - before.work;
+    });
+    this.kept.splice(gaps.indexOf(Math.min(...gaps)), 1);
+  }
+}
