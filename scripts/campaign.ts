@@ -10,6 +10,7 @@ import { join } from "node:path";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runSyncKills } from "../test/faults/sync-kill-run.ts";
 import { runTrimReal } from "../test/faults/trim-run.ts";
+import { travelCampaign, undoCampaign } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
 import { runExt4 } from "../test/volume/ext4-run.ts";
 import { runVolumeKills } from "../test/volume/kill-run.ts";
@@ -98,6 +99,17 @@ const campaigns: readonly Campaign[] = [
     means:
       "60 s of PUTs and GETs from 48 clients, which must cause no election (or: s3-load SECONDS)",
     run: s3Load,
+  },
+  {
+    name: "repl-travel",
+    means: "100 random sessions of each kind, with checkpoints and without (or: repl-travel COUNT)",
+    run: async ([count]) => travelCampaign(Number(count ?? 100)),
+  },
+  {
+    name: "repl-undo",
+    means: "the CPU time of undo after 20, 200 and 2,000 commands (or: repl-undo COUNT…)",
+    run: async (counts) =>
+      undoCampaign(counts.length === 0 ? [20, 200, 2_000] : counts.map(Number)),
   },
   {
     name: "merge-bench",

@@ -3,7 +3,10 @@
  * `sh` block or in a command's help parses. test/docs/examples.long.test.ts runs the `console` blocks.
  */
 import { describe, expect, test } from "bun:test";
-import { fencedBlocks, readPages, scenariosIn } from "../scripts/docs/pages.ts";
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { DIAGRAM_PATH, readmeDiagram } from "../scripts/docs/diagram.ts";
+import { fencedBlocks, ROOT, readPages, scenariosIn } from "../scripts/docs/pages.ts";
 import { referencePages } from "../scripts/docs/reference.ts";
 import { parseWords } from "../src/cmd/cli/parse.ts";
 import { registry } from "../src/cmd/registry.ts";
@@ -29,6 +32,11 @@ test("REPL examples give the output shown (`npm run docs` records it)", () => {
   );
   expect(results.length).toBeGreaterThan(0);
   expect(results.flatMap(({ differences }) => differences)).toEqual([]);
+});
+
+test("the README's diagram is current (`npm run docs` draws it)", () => {
+  expect(readFileSync(join(ROOT, DIAGRAM_PATH), "utf8")).toBe(readmeDiagram());
+  expect(readFileSync(join(ROOT, "README.md"), "utf8")).toContain(`](${DIAGRAM_PATH})`);
 });
 
 describe("commands in `sh` blocks parse", () => {

@@ -1,16 +1,18 @@
 /**
- * `npm run docs`: writes the generated pages, and records the output of the REPL examples in all others.
+ * `npm run docs`: writes the generated pages and the README's diagram, and records the output of the REPL examples in all others.
  */
 import { rmSync } from "node:fs";
 import { join } from "node:path";
 import { registry } from "../../src/cmd/registry.ts";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { checkScript } from "../../src/engine/sim/story/script.ts";
+import { DIAGRAM_PATH, readmeDiagram } from "./diagram.ts";
 import { ROOT, readPages, scenariosIn } from "./pages.ts";
 import { referencePages } from "./reference.ts";
 
 rmSync(join(ROOT, "docs/commands"), { recursive: true, force: true });
 for (const [path, text] of referencePages(registry)) await Bun.write(join(ROOT, path), text);
+await Bun.write(join(ROOT, DIAGRAM_PATH), readmeDiagram());
 
 for (const { path, text } of readPages()) {
   let recorded = text;

@@ -91,9 +91,10 @@ function cpuMs(work: () => void): number {
 }
 
 const UNDO_COUNT = 20;
+const SHARE_MAX = 0.1;
 
 /** One line: the CPU time of `undo` after `count` commands, as a share of a full replay. */
-export function measureUndo(kind: Kind, count: number): { line: string; share: number } {
+function measureUndo(kind: Kind, count: number): { line: string; share: number } {
   const lines = Array.from({ length: count }, (_, n) => kind.work(n + 1));
   const played = (keepsCheckpoints: boolean): { story: Story; ms: number } => {
     const story = new Story(areas, { keepsCheckpoints });
@@ -118,4 +119,22 @@ export function measureUndo(kind: Kind, count: number): { line: string; share: n
     line: `${kind.name}, ${count} commands: full replay ${replayMs.toFixed(0)} ms; first undo ${percent(first / replayMs)}, mean of ${undos.length} in a row ${percent(share)}, worst ${percent(Math.max(...undos) / replayMs)}; checkpoints add ${percent(ms / plainMs - 1)} to the commands`,
     share,
   };
+}
+
+type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
+
+export function undoCampaign(counts: readonly number[]): Outcome {
+  const rows = KINDS.flatMap((kind) => counts.map((count) => measureUndo(kind, count)));
+  return {
+    isOk: rows.every(({ share }) => share <= SHARE_MAX),
+    says: rows.map(({ line }) => line),
+  };
+}
+
+export function travelCampaign(count: number): Outcome {
+  const differences = KINDS.flatMap((kind) =>
+    Array.from({ length: count }, (_, at) => compareTravel(kind, at + 1, 100) ?? []).flat(),
+  );
+  const summary = `${count} sessions of each kind, of 100 commands: ${differences.length} differ`;
+  return { isOk: differences.length === 0, says: [summary, ...differences] };
 }

@@ -17,7 +17,10 @@ export type DiagramFiles = {
 
 const ROWS_SHOWN = 20;
 const ROWS_MAX = 1_000;
-const LABEL_LENGTH_MAX = 64;
+const PICTURE_LABEL_LENGTH_MAX = 72;
+/** Labels in the terminal are cut to fit, unless there are too many lanes for that. */
+const COLUMNS = 80;
+const LABEL_LENGTH_MIN = 32;
 const LANE_WIDTH_MIN = 7;
 const MESSAGE =
   /^(\S+) → (\S+) {2}((\S+).*?)(?: {2}\((held|lost|cut|corrupt|dropped|nobody there)\))?$/;
@@ -45,7 +48,13 @@ export const diagramVerb: Verb<Scene & DiagramFiles> = {
     if (file === null) return rows.length === 0 ? ["no messages"] : textOf(lanes, rows);
     if (files === null)
       throw new EngineError("NOT_ALLOWED", "diagram: a scenario cannot write files");
-    files.write(file, svgOf(lanes, rows));
+    files.write(
+      file,
+      svgOf(
+        lanes,
+        rows.map((row) => ({ ...row, label: shortened(row.label, PICTURE_LABEL_LENGTH_MAX) })),
+      ),
+    );
     return [`wrote ${file}: ${rows.filter(({ kind }) => kind !== "note").length} messages`];
   },
 };
@@ -75,7 +84,7 @@ function recentRows(
 function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): Row | null {
   const [, from, to = "", body = "", name = "", fate] = MESSAGE.exec(event.text) ?? [];
   if (from !== undefined) {
-    const label = `${shortened(body)}${fate === undefined ? "" : ` (${fate})`}`;
+    const label = plainText(fate === undefined ? body : `(${fate}) ${body}`);
     const kind = fate === undefined ? "arrived" : "missed";
     return isWanted(name) ? { event, kind, from, to, label } : null;
   }
@@ -83,15 +92,15 @@ function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): Row | n
   const isShown =
     mark === undefined ? isNeverHidden(event.text) || text === "starts" : isWanted(mark);
   const process = event.text.slice(node.length + 1, event.text.indexOf(":"));
-  const label = shortened(process === "" ? text : `${process}: ${text}`);
+  const label = plainText(process === "" ? text : `${process}: ${text}`);
   return isShown ? { event, kind: "note", from: node, to: node, label } : null;
 }
 
-function shortened(text: string): string {
-  const characters = [...plainText(text)];
-  if (characters.length <= LABEL_LENGTH_MAX) return characters.join("");
+function shortened(text: string, lengthMax: number): string {
+  const characters = [...text];
+  if (characters.length <= lengthMax) return characters.join("");
   return `${characters
-    .slice(0, LABEL_LENGTH_MAX - 1)
+    .slice(0, lengthMax - 1)
     .join("")
     .trimEnd()}…`;
 }
@@ -110,7 +119,8 @@ function textOf(lanes: readonly string[], rows: readonly Row[]): string[] {
       cells[start] = way > 0 ? "├" : "┤";
       cells[end - way] = kind === "missed" ? "x" : way > 0 ? ">" : "<";
     }
-    return `${stamp(event)}  ${cells.join("")}  ${label}`;
+    const drawn = `${stamp(event)}  ${cells.join("")}  `;
+    return `${drawn}${shortened(label, Math.max(LABEL_LENGTH_MIN, COLUMNS - drawn.length))}`;
   });
   const indent = " ".repeat(stamp((rows[0] as Row).event).length + 2);
   return [`${indent}${lanes.map((lane) => lane.padEnd(width)).join("")}`.trimEnd(), ...lines];

@@ -11,7 +11,7 @@ import { Breaks, breakVerb } from "./breaks.ts";
 import { type DiagramFiles, diagramVerb } from "./diagram.ts";
 import { type Call, printCalls } from "./grammar.ts";
 import { errorLine, type StoryScene, worldVerbs } from "./verbs.ts";
-import { COMMAND_PREFIX, whyVerbs } from "./why.ts";
+import { COMMAND_PREFIX, focusAfter, whyVerbs } from "./why.ts";
 import { Words } from "./words.ts";
 
 /** Asked between events whether to stop. `progress` describes how far the command is. */
@@ -84,6 +84,7 @@ export class Stage {
       causes.removeLast();
       return { answer, kept: null, isInterrupted };
     }
+    focusAfter(causes, command, answer ?? []);
     const violations = world.violations
       .slice(firstViolation)
       .map(({ invariant }) => errorLine("VIOLATION", invariant));

@@ -11,6 +11,7 @@ import type { Scene, Verb } from "./area.ts";
 export const COMMAND_PREFIX = "> ";
 const LINKS_SHOWN_MAX = 32;
 const EVENTS_SHOWN = 20;
+const PRINTED_SEARCHED = 100;
 
 /** One event of a chain, which stands for `count` equal ones in a row. */
 type Link = { readonly event: TracedEvent; count: number };
@@ -21,7 +22,7 @@ export const whyVerbs: readonly Verb<Scene>[] = [
     forms: ["[EVENT]"],
     example: "why",
     summary:
-      "show the chain of causes of the last event, or of one that `events` or `diagram` numbers",
+      "show the chain of causes of the last event shown, or of one that `events` or `diagram` numbers",
     isReading: true,
     run({ world }, words) {
       const number = words.next(/^\d{1,15}$/);
@@ -51,8 +52,23 @@ export const whyVerbs: readonly Verb<Scene>[] = [
   },
 ];
 
+/**
+ * After the command with this number, `why` explains the last event that it printed. If it printed
+ * none, that is the last one that happened.
+ */
+export function focusAfter(causes: Causes, command: number, answer: readonly string[]): void {
+  if (causes.last === command) return;
+  const printed = new Set(answer.slice(-PRINTED_SEARCHED));
+  const found = causes
+    .newestFirst()
+    .find(({ number, text }) => number === command || printed.has(text));
+  causes.inFocus = found === undefined || found.number === command ? causes.last : found.number;
+}
+
 const lastEvent = (causes: Causes): TracedEvent | null =>
-  causes.newestFirst().find(({ text }) => !text.startsWith(COMMAND_PREFIX)) ?? null;
+  causes.at(causes.inFocus) ??
+  causes.newestFirst().find(({ text }) => !text.startsWith(COMMAND_PREFIX)) ??
+  null;
 
 function numbered(causes: Causes, number: number): TracedEvent {
   const event = causes.at(number);

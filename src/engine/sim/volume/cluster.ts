@@ -182,7 +182,7 @@ export class VolumeCluster {
     const [process, daemon] = [this.world.running(id, DAEMON), this.daemons.get(id)];
     if (process === null || daemon === undefined) return;
     const event = { kind: "timer", timer: daemon.plan("client", work) } as const;
-    this.world.inject(process, event, "a request");
+    this.world.inject(process, event, "a client's request");
   }
 
   /** Runs a task on a node and lets time pass until it ends. Throws its error, or TIMEOUT. */

@@ -22,6 +22,8 @@ export type TracedEvent = {
 export class Causes {
   /** The event that is being handled. Whatever is sent, armed or written now is caused by it. */
   current = NO_CAUSE;
+  /** What `why` explains by default. */
+  inFocus = NO_CAUSE;
   private readonly clock: { readonly nowMs: number };
   private forgottenCount = 0;
   private readonly texts: string[] = [];

@@ -189,7 +189,7 @@ export class World<In, Ans, Send = In, Reply = Ans>
       this.inject(
         process,
         asked(process, { kind: "client", call }, from, body),
-        `the request ${kindOf(body)}`,
+        `a client's ${kindOf(body)}`,
       );
     return call;
   }

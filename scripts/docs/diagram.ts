@@ -1,0 +1,26 @@
+/**
+ * The picture in the README: the messages of its REPL example, as `diagram` draws them.
+ */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { areas } from "../../src/engine/sim/areas.ts";
+import { parseCalls, parseStory } from "../../src/engine/sim/story/grammar.ts";
+import { Story } from "../../src/engine/sim/story/script.ts";
+import { ROOT, scenariosIn } from "./pages.ts";
+
+export const DIAGRAM_PATH = "docs/leader-dies.svg";
+const SHOWN = ["begin", "accept", "elect", "ack", "won", "collect", "last"];
+
+export function readmeDiagram(): string {
+  let picture = "";
+  const write = (_path: string, text: string): void => {
+    picture = text;
+  };
+  const story = new Story(areas, { files: { read: () => "", write } });
+  const [example = ""] = scenariosIn(readFileSync(join(ROOT, "README.md"), "utf8"));
+  for (const stanza of parseStory(example)) story.answerStanza(stanza);
+  const show = SHOWN.map((name) => `paxos.${name}`).join();
+  const answer = story.answer(parseCalls(`diagram ${DIAGRAM_PATH} 30 show=${show}`));
+  if (picture === "") throw new Error(`the README's example draws nothing: ${answer.join(" ")}`);
+  return picture;
+}
