@@ -4,7 +4,7 @@
  * messages are notes on their node's lane. `diagram-svg.ts` draws the same rows as a picture.
  */
 import { EngineError } from "../../base/errors.ts";
-import type { Causes, TracedEvent } from "../world/causes.ts";
+import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 import { isNeverHidden } from "../world/trace.ts";
 import type { Scene, Verb } from "./area.ts";
 import { type Row, svgOf } from "./diagram-svg.ts";
@@ -89,8 +89,8 @@ function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): Row | n
     return isWanted(name) ? { event, kind, from, to, label } : null;
   }
   const [, node = "", text = "", mark] = NOTE.exec(event.text) ?? [];
-  const isShown =
-    mark === undefined ? isNeverHidden(event.text) || text === "starts" : isWanted(mark);
+  const isRestart = text === "starts" && event.cause !== NO_CAUSE;
+  const isShown = mark === undefined ? isNeverHidden(event.text) || isRestart : isWanted(mark);
   const process = event.text.slice(node.length + 1, event.text.indexOf(":"));
   const label = plainText(process === "" ? text : `${process}: ${text}`);
   return isShown ? { event, kind: "note", from: node, to: node, label } : null;

@@ -1,6 +1,6 @@
 /**
  * Every mark that a simulated world can reach, by the prefix of its name, so that a breakpoint on a
- * misspelt one is refused. `test/sim/breaks.test.ts` compares this list with the sources.
+ * misspelt one is refused. `test/repl/breaks.test.ts` compares this list with the sources.
  */
 
 const NAMES: Readonly<Record<string, string>> = {
@@ -40,7 +40,7 @@ const NAMES: Readonly<Record<string, string>> = {
     resync-failed resync-start short-prefix stale torn-tail`,
 };
 
-export const markNames = (prefixes: readonly string[]): string[] =>
+export const markNames = (prefixes: readonly string[] = Object.keys(NAMES)): string[] =>
   prefixes.flatMap((prefix) =>
     (NAMES[prefix] ?? "").split(/\s+/).map((name) => `${prefix}.${name}`),
   );

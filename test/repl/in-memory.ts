@@ -1,0 +1,54 @@
+/** A session with files in memory, whose commands a test can interrupt. */
+import { EngineError } from "../../src/engine/base/errors.ts";
+import { areas } from "../../src/engine/sim/areas.ts";
+import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
+import { Story, type Watch } from "../../src/engine/sim/story/script.ts";
+
+export class InMemory {
+  readonly files = new Map<string, string>();
+  private pollsLeft = Number.POSITIVE_INFINITY;
+  readonly story = new Story(areas, {
+    keepsCheckpoints: true,
+    files: { read: (path) => this.read(path), write: (path, text) => this.files.set(path, text) },
+    watch: () => this.watch(),
+  });
+
+  constructor(line?: string) {
+    if (line !== undefined) this.say(line);
+  }
+
+  say(line: string): string[] {
+    return this.story.answer(parseCalls(line));
+  }
+
+  /** Presses Ctrl-C at the n-th poll. */
+  interrupt(line: string, pollCount: number): string[] {
+    this.pollsLeft = pollCount;
+    const answer = this.say(line);
+    this.pollsLeft = Number.POSITIVE_INFINITY;
+    return answer;
+  }
+
+  /** Equal for two sessions in the same state. */
+  get state(): string {
+    return [this.story.open?.world.trace.hash, ...this.say("status; queue; events 5")].join("\n");
+  }
+
+  private read(path: string): string {
+    const text = this.files.get(path);
+    if (text === undefined) throw new EngineError("NOT_FOUND", `cannot read ${path}`);
+    return text;
+  }
+
+  private watch(): Watch {
+    const watch = {
+      stop: null as Watch["stop"],
+      shouldStop: (): boolean => {
+        if (--this.pollsLeft <= 0) watch.stop = { kind: "user" };
+        return watch.stop !== null;
+      },
+      [Symbol.dispose]: () => {},
+    };
+    return watch;
+  }
+}

@@ -1,0 +1,34 @@
+/** Finds the names of marks in the sources of the simulated protocols. */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { messageKinds } from "../../src/engine/sim/story/words.ts";
+
+const ENGINE = join(import.meta.dir, "..", "..", "src", "engine");
+/** Names that the sources put together: `paxos.${why}`. */
+const COMPUTED: Readonly<Record<string, string>> = {
+  paxos:
+    "stranger synchronizing quiet leased behind promised epoch rank gap stale trimmed not-leader busy",
+  storage: "open full",
+  sync: "expired drained",
+  volume: "applied already stale badsum nospace",
+};
+
+export function marksInSources(): string[] {
+  const found = Object.entries(COMPUTED).flatMap(([prefix, names]) =>
+    names.split(" ").map((name) => `${prefix}.${name}`),
+  );
+  for (const file of new Bun.Glob("{merge,paxos,sync,volume,table,assembly,sim}/**/*.ts").scanSync(
+    ENGINE,
+  )) {
+    const text = readFileSync(join(ENGINE, file), "utf8");
+    for (const { 1: name = "", index } of text.matchAll(/"([a-z]+\.[a-z][a-z0-9-]*)"/g)) {
+      const before = text.slice(Math.max(0, index - 60), index);
+      const isMarked = /(mark(Of)?\(\s*(\w+,\s*)?|"mark",\s+name: )$/.test(before);
+      // The merge also passes the names of marks around.
+      const isPassed =
+        file.startsWith("merge/") && !before.endsWith("mutant(") && !messageKinds().includes(name);
+      if (isMarked || isPassed) found.push(name);
+    }
+  }
+  return [...new Set(found)].sort();
+}
