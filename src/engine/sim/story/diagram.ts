@@ -24,6 +24,7 @@ const LABEL_LENGTH_MIN = 32;
 const LANE_WIDTH_MIN = 7;
 const MESSAGE =
   /^(\S+) → (\S+) {2}((\S+).*?)(?: {2}\((held|lost|cut|corrupt|dropped|nobody there)\))?$/;
+const FIRST_FIELD = /^([^=…]*?)(?: …)? \w+=[\w.-]+(?= \w+=)/;
 const NOTE = /^([^\s:]+)[^:]*: (.*?)(?: +\[([\w-]+\.[\w-]+)\])?$/;
 
 export const diagramVerb: Verb<Scene & DiagramFiles> = {
@@ -89,14 +90,18 @@ function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): Row | n
     return isWanted(name) ? { event, kind, from, to, label } : null;
   }
   const [, node = "", text = "", mark] = NOTE.exec(event.text) ?? [];
-  const isRestart = text === "starts" && event.cause !== NO_CAUSE;
+  const isRestart = text === "starts" && event.cause !== NO_CAUSE && isWanted(text);
   const isShown = mark === undefined ? isNeverHidden(event.text) || isRestart : isWanted(mark);
   const process = event.text.slice(node.length + 1, event.text.indexOf(":"));
   const label = plainText(process === "" ? text : `${process}: ${text}`);
   return isShown ? { event, kind: "note", from: node, to: node, label } : null;
 }
 
-function shortened(text: string, lengthMax: number): string {
+/** The first fields of a message, such as its epoch, vary least, so they are left out first. */
+function shortened(whole: string, lengthMax: number): string {
+  let text = whole;
+  while (text.length > lengthMax && FIRST_FIELD.test(text))
+    text = text.replace(FIRST_FIELD, "$1 …");
   const characters = [...text];
   if (characters.length <= lengthMax) return characters.join("");
   return `${characters

@@ -4,7 +4,7 @@
  */
 
 const NAMES: Readonly<Record<string, string>> = {
-  backup: `head-refused position position-caught-up position-lowered`,
+  backup: `copy-damaged head-refused position position-caught-up position-lowered`,
   copy: `asked-again entries-again fenced fork full index-anew late-answer mended refused
     root-mismatch tail-replaced`,
   dist: `head-refused not-stored serves`,
