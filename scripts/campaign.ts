@@ -7,6 +7,7 @@ import { existsSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { cpus, loadavg, tmpdir, totalmem } from "node:os";
 import { join } from "node:path";
+import { flipCampaign } from "../test/faults/flip-campaign.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runSyncKills } from "../test/faults/sync-kill-run.ts";
 import { runTrimReal } from "../test/faults/trim-run.ts";
@@ -29,6 +30,7 @@ const KV_MEASURED = ["put1", "put64", "read1", "read64"];
 /** Throughput of the store against etcd's. */
 const KV_RATIO = 2;
 const KILLS = 100;
+const FLIPS = 200;
 /** Another seed is another campaign: it draws other points. */
 const KILL_SEED = 2_026;
 
@@ -73,6 +75,16 @@ const campaigns: readonly Campaign[] = [
     name: "sync-kill",
     means: `${SYNC_KILLS} kill -9 at the steps of a synchronisation (or: sync-kill COUNT SEED)`,
     run: syncKill,
+  },
+  {
+    name: "flips",
+    means: `${FLIPS} flipped bits in the store, log and journal of a stopped node (or: flips COUNT SEED PART)`,
+    run: ([count, seed, part]) =>
+      flipCampaign(BINARY, {
+        count: Number(count ?? FLIPS),
+        seed: Number(seed ?? KILL_SEED),
+        part,
+      }),
   },
   {
     name: "sync-trim",

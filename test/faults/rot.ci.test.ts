@@ -1,13 +1,12 @@
 /**
- * Damaged stores in a live cluster, on the binary: whichever file of a member is damaged, it
- * refuses with exit 7 and names file and key, the others go on and answer what it cannot, and each
- * way back that the hint names works.
+ * Damage that single flips on a stopped node (`flips.ci.test.ts`) do not cover, on the binary: cut
+ * or lost files, a node whose peers are down, a running node, and opens that fail for other reasons.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import {
-  cpSync,
+  existsSync,
+  mkdirSync,
   readFileSync,
-  renameSync,
   rmSync,
   statSync,
   truncateSync,
@@ -15,7 +14,7 @@ import {
 } from "node:fs";
 import { join } from "node:path";
 import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED, eventually, isAlive, statusOf } from "../node/up-bench.ts";
+import { COMPILED, eventually, statusOf } from "../node/up-bench.ts";
 
 setDefaultTimeout(120_000);
 const live = liveCluster(COMPILED, 120_000);
@@ -45,105 +44,127 @@ async function written(): Promise<void> {
   await live.settled();
 }
 
+const textAt = async (at: number, path: string): Promise<string> =>
+  fetch(`${live.node(at).admin}${path}`).then(
+    (answer) => answer.text(),
+    () => "",
+  );
+
+async function isRepaired(at: number): Promise<void> {
+  await eventually(
+    () => textAt(at, "/health"),
+    (health) => health.trim() === '{"ready":true,"missing":[]}',
+    60_000,
+  );
+  expect(existsSync(join(live.node(at).dir, "store", "damaged.mdb"))).toBe(false);
+  expect(await textAt(at, "/metrics")).toContain("cairn_paxos_voteless 0");
+  await live.settled();
+  expect(await live.bench.differences(live.ready.nodes)).toEqual([]);
+}
+
 /** c is stopped, its folder damaged, and started: it must end, saying why. */
 async function refuses(damage: () => void, why: RegExp): Promise<void> {
+  const before = ["store/data.mdb", "accepts.0"].map(
+    (name) => [name, readFileSync(file(name))] as const,
+  );
   damage();
-  const child = live.bench.spawn("node", "run", "--dir", live.node(2).dir, "--no-merge", "--stdin");
-  const impatient = setTimeout(() => child.kill("SIGKILL"), 20_000);
-  const [errors, status] = await Promise.all([new Response(child.stderr).text(), child.exited]);
-  clearTimeout(impatient);
-  expect([errors, status]).toEqual([expect.stringMatching(why), 7]);
-  expect(errors).toContain("cairn node replace");
-  const others = await cairn("kv put key-0 others");
-  expect([others.stderr, others.status]).toEqual(["", 0]);
-  const check = await live.bench.run("store", "check", live.node(2).dir);
+  const run = await cairn(`node run --dir ${live.node(2).dir} --no-merge`);
+  expect([run.stderr, run.status]).toEqual([expect.stringMatching(why), 7]);
+  expect(run.stderr).toContain(`run \`cairn node replace c --cluster ${live.node(2).dir}\``);
+  const check = await cairn(`store check ${live.node(2).dir}`);
   expect([check.status, check.stderr]).toEqual([
     7,
     expect.stringMatching(/STORE_(CORRUPT|TRUNCATED)/),
   ]);
+  for (const [name, bytes] of before) writeFileSync(file(name), bytes);
 }
 
-test("each damaged file is named, the others go on, and the hint's ways back work", async () => {
+test("a running leader that reads a damaged value repairs its store without ending", async () => {
   await written();
+  const pid = (await statusOf(live.node(0)))?.pid;
+  flip(join(live.node(0).dir, "store", "data.mdb"), textOf(40).slice(0, 10), -1); // what is mapped changes with the file
+  const read = await cairn("kv get key-40");
+  expect([read.stderr, read.stdout, read.status]).toEqual(["", textOf(40), 0]);
+  await eventually(
+    () => textAt(0, "/metrics"),
+    (metrics) => metrics.includes('cairn_damage_found_total{part="store"} 1'),
+  );
+  await isRepaired(0);
+  expect((await statusOf(live.node(0)))?.pid).toBe(pid);
+});
+
+test("a node whose disk ID or votes are lost names the command that brings it back", async () => {
   await live.kill(2);
-  const whole = join(live.bench.folder, "whole-c");
-  cpSync(live.node(2).dir, whole, { recursive: true });
-  const restore = (): void => {
-    rmSync(live.node(2).dir, { recursive: true });
-    cpSync(whole, live.node(2).dir, { recursive: true });
-  };
   const store = file("store", "data.mdb");
   const journal = file("accepts.0");
-
-  const replaceable: [() => void, RegExp][] = [
-    [
-      () => truncateSync(store, statSync(store).size / 2),
-      /STORE_TRUNCATED\]: \S+data\.mdb: \d+ bytes, page \d+ is in use/,
-    ],
-    [
-      () => writeFileSync(store, new Uint8Array(statSync(store).size)),
-      /STORE_CORRUPT\]: \S+data\.mdb: no meta page/,
-    ],
-    [
-      () => flip(store, "node/birth", -1),
-      /STORE_CORRUPT\]: \S+store:local: (key node\/birth: |.*birth)/,
-    ],
-    [() => rmSync(journal), /STORE_CORRUPT\]: \S+accepts: neither \S+accepts\.0 nor/],
-    [
-      () => flip(journal, "CJRN", 1),
-      /STORE_CORRUPT\]: \S+accepts\.0: record \d+ at \d+ is damaged/,
-    ],
-    [() => truncateSync(journal, 4_096), /STORE_TRUNCATED\]: \S+accepts\.0: 4096 bytes/],
-  ];
-  for (const [damage, why] of replaceable) {
-    await refuses(damage, why);
-    restore();
-  }
-
-  // a version of Paxos is read at each start, and named as `store get` takes it
   await refuses(
-    () => flip(store, textOf(30).slice(0, 10), -1),
-    /STORE_CORRUPT\]: \S+store:replicated: key paxos\/0x[0-9a-f]{16}: checksum/,
+    () => writeFileSync(store, new Uint8Array(statSync(store).size)),
+    /STORE_CORRUPT\]: \S+data\.mdb: no meta page/,
   );
+  await refuses(
+    () => flip(store, "node/birth", -1),
+    /STORE_CORRUPT\]: \S+store:local: key node\/birth: /,
+  );
+  await refuses(() => rmSync(journal), /STORE_CORRUPT\]: \S+accepts: neither \S+accepts\.0 nor/);
+  await refuses(() => truncateSync(journal, 4_096), /STORE_TRUNCATED\]: \S+accepts\.0: 4096 bytes/);
+});
+
+test("an open that fails for want of address space or a lock file is not called damage", async () => {
+  const { dir } = live.node(2);
+  for (const words of [`store check ${dir}`, `node run --dir ${dir}`]) {
+    const limited = Bun.spawnSync([
+      "sh",
+      "-c",
+      `ulimit -v 30000000; exec "$0" ${words}`,
+      ...COMPILED,
+    ]);
+    expect([limited.exitCode, limited.stderr.toString()]).toEqual([
+      1,
+      expect.stringContaining("cannot reserve 64 GiB of address space"),
+    ]);
+    rmSync(file("store", "lock.mdb"));
+    mkdirSync(file("store", "lock.mdb"));
+    expect((await cairn(words)).stderr).toMatch(/NOT_ALLOWED\]: \S+lock\.mdb: not a regular file/);
+    rmSync(file("store", "lock.mdb"), { recursive: true });
+    expect((await cairn(`store check ${dir}`)).status).toBe(0);
+  }
+});
+
+test("sync offline replaces damaged rows, but gives no votes back", async () => {
+  flip(file("store", "data.mdb"), textOf(30).slice(0, 10), -1);
   const copied = await cairn("sync offline a c --yes");
   expect([copied.status, copied.stdout]).toEqual([
     0,
     expect.stringContaining("c is equal to a at"),
   ]);
-  live.start(2);
-  await live.serves(2);
-  await live.settled();
-  expect(await live.bench.differences(live.ready.nodes)).toEqual([]);
-
-  // a copy of the store gives no votes back
-  await live.kill(2);
-  flip(journal, "CJRN", 1);
+  flip(file("accepts.0"), "CJRN", 1);
   const useless = await cairn("sync offline a c --yes");
   expect([useless.status, useless.stderr]).toEqual([
     7,
     expect.stringContaining("accepts.0: record"),
   ]);
-  for (const part of ["store", "accepts.0"])
-    renameSync(file(part), join(live.bench.folder, `bad-${part}`));
-  const replaced = await cairn("node replace c --yes");
-  expect([replaced.stderr, replaced.status]).toEqual([expect.not.stringContaining("error"), 0]);
-  live.start(2);
-  await live.serves(2);
-  await live.settled();
-  expect(await live.bench.differences(live.ready.nodes)).toEqual([]);
+  flip(file("accepts.0"), "CJRN", 1);
 });
 
-test("a running leader that reads a damaged value ends, and the value comes from the next one", async () => {
-  await written();
-  const leader = live.ready.nodes.findIndex(({ id }) => id === "a");
-  const pid = (await statusOf(live.node(leader)))?.pid ?? 0;
-  const store = join(live.node(leader).dir, "store", "data.mdb");
-  flip(store, textOf(40).slice(0, 10), -1); // what is mapped changes with the file
-  const read = await cairn("kv get key-40");
-  expect([read.stderr, read.stdout, read.status]).toEqual(["", textOf(40), 0]);
-  await eventually(
-    () => isAlive(pid), // the next one may answer while this one still closes its files
-    (alive) => !alive,
+test("while no other node runs, a damaged store is reported and left as it is", async () => {
+  await live.kill(0);
+  await live.kill(1);
+  const store = file("store", "data.mdb");
+  flip(store, textOf(30).slice(0, 10), -1);
+  const damaged = readFileSync(store);
+  live.start(2);
+  const health = await eventually(
+    () => textAt(2, "/health"),
+    (text) => text.includes("damage"),
   );
-  expect((await cairn("kv put key-40 again")).status).toBe(0);
+  const damage = [
+    { part: "store", detail: expect.stringContaining("checksum"), isRepairing: true },
+  ];
+  expect(JSON.parse(health)).toMatchObject({ ready: false, damage });
+  expect(JSON.parse(await textAt(2, "/status"))).toMatchObject({ damage });
+  expect(await textAt(2, "/metrics")).toContain('cairn_damaged{part="store"} 1');
+  expect(readFileSync(store).equals(damaged)).toBe(true);
+  live.start(0);
+  live.start(1);
+  await isRepaired(2);
 });

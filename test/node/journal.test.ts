@@ -217,6 +217,44 @@ describe("a crash", () => {
   }, 30_000);
 });
 
+test("after a seal, a flipped bit in the last vote is damage and not a torn write", async () => {
+  const path = await fresh();
+  const store = openJournal(path);
+  await store.commit([put("vote", "the last")]);
+  await store.seal();
+  await store.seal();
+  const rows = rowsOf(store);
+  await store.close();
+  expect([recordEnds(`${path}.0`).length, await reopened(path)]).toEqual([3, rows]);
+  flipIn(`${path}.0`, "the last");
+  await expect(reopened(path)).rejects.toMatchObject({ code: "STORE_CORRUPT" });
+});
+
+test("an open journal finds damage in its file, and writes its rows again from memory", async () => {
+  for (const text of ["CJRN", "a promise"]) {
+    const path = await fresh();
+    const store = openJournal(path);
+    await store.commit([put("vote", "a promise")]);
+    await store.commit([put("later", "one")]);
+    expect(store.faultOnDisk()).toBeNull();
+    flipIn(`${path}.0`, text);
+    expect(store.faultOnDisk()).toMatch(/\.0: the record at \d+ is damaged/);
+    await store.rewrite();
+    expect(store.faultOnDisk()).toBeNull();
+    await churn(store, 0, 11, 400_000); // until the files are about to take turns
+    const rows = rowsOf(store);
+    await store.close();
+    expect(await reopened(path)).toEqual(rows);
+  }
+});
+
+function flipIn(file: string, text: string): void {
+  const bytes = readFileSync(file);
+  const at = bytes.indexOf(text);
+  bytes[at] = (bytes[at] as number) ^ 1;
+  writeFileSync(file, bytes, { flag: "r+" });
+}
+
 function recordEnds(file: string): number[] {
   const bytes = new Uint8Array(readFileSync(file));
   const ends: number[] = [];

@@ -141,7 +141,7 @@ const nodeRun = command({
   examples: ["cairn node run --dir ./cluster/a"],
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
-    const { startDaemon } = await import("../../engine/node/daemon.ts");
+    const { startRepairing } = await import("../../engine/node/daemon/restarts.ts");
     const { EventLog } = await import("../../engine/node/events/event-log.ts");
     const { signal } = ctx;
     const stdinEnd = ctx.options.stdin ? inputEnd() : new Promise<null>(() => {});
@@ -153,7 +153,10 @@ const nodeRun = command({
         format: ctx.options["log-format"],
         secrets: [node.adminToken, node.readToken, node.logToken],
       });
-      const daemon = await startDaemon(node, {
+      const stop = new AbortController();
+      void Promise.race([stdinEnd, aborted(signal)]).then(() => stop.abort());
+      const daemon = await startRepairing(() => loadNode(node.dir), {
+        signal: stop.signal,
         merge: !ctx.options["no-merge"],
         paranoidBytesMax: ctx.options.paranoid ? ctx.options["paranoid-max"] : undefined,
         version: versionLine,

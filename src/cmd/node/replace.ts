@@ -83,14 +83,18 @@ export const nodeReplace = command({
       );
     await mustBeMajority(others, members, id, ctx.timeoutMs);
     const siblings = others.nodes.flatMap((node) => node.dir ?? []).filter(hasConfig); // another folder may be lost too
-    const { isNewIdentity } = await checkReplaceable(dir, id, siblings);
+    const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings);
     const volumes = await volumesOn(others, id, ctx.timeoutMs);
     const mirrors = mirrorsText(
       id,
       volumes,
       "are copied from the other mirrors, as far as it has lost them",
     );
-    if (!(await ctx.confirm(planText(id, dir, member ?? null, isNewIdentity) + mirrors))) return;
+    const kept = isDamaged
+      ? ` Its damaged store is kept as ${join(dir, "store", "replaced.mdb")}; delete that once ${id} is ready.`
+      : "";
+    const plan = planText(id, dir, member ?? null, isNewIdentity) + kept + mirrors;
+    if (!(await ctx.confirm(plan))) return;
     await mustBeAsPlanned(others, members, id, ctx.timeoutMs);
     if (known !== undefined) await mustBeStopped(known, ctx.timeoutMs); // it may have been started while the question waited
 

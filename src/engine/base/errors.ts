@@ -471,7 +471,7 @@ export const errorTable = {
     500,
     false,
     "stored data does not match its checksum",
-    "`cairn store check` shows what is damaged. For database replicated: stop the node, move its `store/` and `accepts.*` aside, then run `cairn node replace`. For database log: the running node repairs it from the others; see `cairn log scrub --repair`",
+    "`cairn store check` shows what is damaged. Start the node: it repairs `store/` and `log/` from the other nodes, or names the command to run. `cairn log scrub --repair` shows the result for the log. For `accepts.*`, run `cairn node replace`",
   ),
   STORE_FORMAT: row(
     7,
@@ -485,7 +485,7 @@ export const errorTable = {
     500,
     false,
     "a store file is shorter than its header says",
-    "the file was not opened, which would crash the process. For `store/` or `accepts.*`: move both aside, then run `cairn node replace`. For `log/`: the running node fetches it from the others; see `cairn log scrub --repair`",
+    "the file was not opened, which would crash the process. Start the node: it repairs `store/` and `log/` from the other nodes, or names the command to run. `cairn log scrub --repair` shows the result for the log. For `accepts.*`, run `cairn node replace`",
   ),
   FRAME_CORRUPT: row(
     7,

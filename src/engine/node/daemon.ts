@@ -23,6 +23,7 @@ import { DiskWatch } from "./daemon/disk-watch.ts";
 import { Monitor } from "./daemon/monitor.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
 import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
+import { StoreGuard, type Suspicion } from "./daemon/store-guard.ts";
 import { DamageRegistry } from "./damage.ts";
 import { type Disk, openDisk } from "./disk/disk.ts";
 import { pollBetweenFlushes } from "./disk/flush.ts";
@@ -66,6 +67,9 @@ export type DaemonOptions = {
   readonly note: (text: string) => void;
   /** Without it, events are written to `note`. */
   readonly events?: EventLog;
+  /** Ends a start that is waiting for another node to repair this one's store. */
+  readonly signal?: AbortSignal;
+  readonly suspicion?: Suspicion;
 };
 
 export type ReadyLine = {
@@ -186,13 +190,24 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(() => this.s3.close());
     await this.s3.listen();
     await mkdir(join(node.dir, node.merge.folder), { recursive: true });
+    const guard = new StoreGuard({
+      node,
+      damage: this.damage,
+      events: this.events,
+      suspicion: options.suspicion ?? { isRaised: false },
+      signal: options.signal ?? AbortSignal.abort(),
+      halt: (error) => this.halt(error),
+    });
+    await guard.prepare();
     const disk = await openDisk(node.dir, {
+      onStoreDamage: guard.onDamage,
       create: false,
       withoutLog: true,
       paranoidBytesMax: options.paranoidBytesMax,
     });
     this.disk = disk;
     this.closers.push(() => disk.close());
+    guard.readJournal(disk);
     await recheckAtStart(node.dir, disk, this.events);
     const version = await recoverLoneBackup(node, disk);
     if (version !== null) this.events.warn("restored from a backup; the log may fork", { version });
@@ -200,6 +215,8 @@ class NodeDaemon implements Daemon, AdminParts {
     const core = this.openLog(disk);
     pollBetweenFlushes(node.pollUs);
     const replica = this.openReplica(disk);
+    guard.watch(disk, replica);
+    this.closers.push(() => guard.close());
     this.s3.open(disk, replica);
     const listener = await this.listenPeers(core, replica);
     this.openVolumes(disk, replica);

@@ -30,7 +30,8 @@ export class DamageRegistry {
     this.current.set(part, { ...report, foundAt: before?.foundAt ?? new Date().toISOString() });
     if (before === undefined) this.foundCounts.set(part, (this.foundCounts.get(part) ?? 0) + 1);
     if (before?.isRepairing === isRepairing && before.repair === repair) return;
-    const next = isRepairing ? "repairing it from the other nodes" : `run \`${repair}\``;
+    const source = part === "journal" ? "memory" : "the other nodes";
+    const next = isRepairing ? `repairing it from ${source}` : `run \`${repair}\``;
     this.note(`the ${part} is damaged: ${detail}; ${next}`);
   }
 

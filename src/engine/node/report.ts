@@ -33,7 +33,7 @@ export type NodeView = {
   /** How often each mark occurred. */
   readonly marks: ReadonlyMap<string, number>;
   readonly isSpaceLow: boolean;
-  readonly damage?: DamageRegistry;
+  readonly damage: DamageRegistry;
 };
 
 /**
@@ -116,7 +116,7 @@ export function metricsOf({
       process.memoryUsage.rss(),
     ),
     gauge("cairn_disk_low", "1 while new entries are refused for lack of space.", isSpaceLow),
-    ...(damage?.metrics() ?? []),
+    ...damage.metrics(),
     {
       name: "cairn_log_size_entries",
       type: "gauge",

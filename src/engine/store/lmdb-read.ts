@@ -313,7 +313,9 @@ export class LmdbSnapshot extends StoredSnapshot {
     let last: Uint8Array = new Uint8Array(0);
     for (const key of this.transaction.keys(this)) {
       if (compareBytes(last, key) >= 0 || this.isLost(key))
-        throw new EngineError("STORE_CORRUPT", `${this.name}: key ${keyText(key)} is out of place`);
+        throw this.failed(
+          new EngineError("STORE_CORRUPT", `${this.name}: key ${keyText(key)} is out of place`),
+        );
       last = key;
       yield key;
     }

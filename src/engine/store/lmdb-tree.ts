@@ -26,6 +26,7 @@ const ROOT_AT = 40;
 /** How many large rows are remembered as intact, so that misses next to them stay cheap. */
 const INTACT_MAX = 4_096;
 
+const AHEAD_ROWS = 4;
 const FIRST_KEY = new Uint8Array(0);
 
 export type TreeRoot = { readonly page: number; readonly depth: number };
@@ -277,6 +278,10 @@ export class TreeCursor {
   /** Whether the key exists. Throws unless its row, or both rows around its place, are intact. */
   verify(key: Uint8Array): boolean {
     if (this.isInGap(key)) return false;
+    if (this.findAhead(key)) {
+      this.checkRow();
+      return true;
+    }
     let before: Uint8Array | null = null;
     if (this.seek(key)) {
       this.checkBeside(key, 1);
@@ -291,6 +296,20 @@ export class TreeCursor {
 
   misplaced(key: Uint8Array): EngineError {
     return new EngineError("STORE_CORRUPT", `${this.name}: key ${keyText(key)} is out of place`);
+  }
+
+  /** A batch's keys come in order, so the next is often a few rows further on in the same leaf. */
+  private findAhead(key: Uint8Array): boolean {
+    const { leaf } = this;
+    if (leaf.page === 0) return false;
+    for (let at = leaf.index + 1; at < Math.min(leaf.count, leaf.index + 1 + AHEAD_ROWS); at++) {
+      const order = compareKey(leaf.bytes, nodeOf(leaf.bytes, at), key);
+      if (order > 0) return false;
+      if (order < 0) continue;
+      leaf.index = at;
+      return true;
+    }
+    return false;
   }
 
   private isInGap(key: Uint8Array): boolean {

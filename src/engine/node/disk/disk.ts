@@ -22,7 +22,7 @@ import {
 } from "../../store/lmdb.ts";
 import { fileBytesOf, roomBytesOf, type Space, spaceOf } from "../../store/lmdb-file.ts";
 import { mirrorEnvironment } from "../../store/mirrored.ts";
-import type { RangeOptions, Store, StoreSnapshot } from "../../store/types.ts";
+import type { RangeOptions, StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";
 import { type Compacted, keepOwner, removeCopy, replaceByCopy, writeCopy } from "./compact.ts";
 import {
@@ -34,7 +34,13 @@ import {
   fileSize,
   insidePath,
 } from "./file-changes.ts";
-import { JOURNAL_FILE, type JournalCalls, makeJournal, openJournal } from "./journal.ts";
+import {
+  JOURNAL_FILE,
+  type JournalCalls,
+  type JournalStore,
+  makeJournal,
+  openJournal,
+} from "./journal.ts";
 import { journalExists } from "./journal-files.ts";
 import { MappedPages } from "./mapped-pages.ts";
 import { storeRoomOf } from "./room.ts";
@@ -63,6 +69,8 @@ export type Disk = {
   write(write: DiskWrite): Promise<void>;
   /** Long-lived snapshots of `replicated`. Each pins the pages that later commits free. */
   views(): Views;
+  /** For the journal's own upkeep. Votes go through `write`. */
+  journal(): Pick<JournalStore, "faultOnDisk" | "rewrite">;
   /** Up to `count` keys of `small` in `[from, to)`, without reading their values. */
   smallKeys(from: Uint8Array, to: Uint8Array, count: number): Uint8Array[];
   /** By environment; one that was never used is left out. */
@@ -169,7 +177,7 @@ class RealDisk implements Disk {
   private readonly paranoidBytesMax: number | undefined;
   private readonly onStoreDamage: DiskOptions["onStoreDamage"];
   private readonly environments = new Map<EnvironmentName, Environment<LmdbName>>();
-  private accepts: Store | null = null;
+  private accepts: JournalStore | null = null;
   private readonly writing = new Set<Promise<void>>();
   private readonly pages = new MappedPages();
   private readonly compacting = new Map<EnvironmentName, Promise<unknown>>();
@@ -238,7 +246,7 @@ class RealDisk implements Disk {
 
   private readonly openAccepts = (): StoreSnapshot => this.journal().snapshot();
 
-  private journal(): Store {
+  journal(): JournalStore {
     this.accepts ??= openJournal(join(this.dir, JOURNAL_FILE), this.journalCalls);
     return this.accepts;
   }
@@ -469,6 +477,7 @@ class RealDisk implements Disk {
     await Promise.all([...this.writing, this.logClosed, ...this.compacting.values()]);
     for (const environment of this.environments.values()) await environment.close();
     this.environments.clear();
+    if (this.dead === null) await this.accepts?.seal().catch(() => {}); // every vote is durable without it
     await this.accepts?.close();
   }
 

@@ -81,6 +81,17 @@ export function recovered(path: string): Recovered {
   };
 }
 
+/** Why the records in `[0, end)` of a file cannot be read back, or null if they can. */
+export function faultBefore(path: string, end: number): string | null {
+  const bytes = readOr(path);
+  for (let at = 0; at < end; ) {
+    const record = decodeRecord(bytes, at);
+    if (record === null) return `${path}: the record at ${at} is damaged`;
+    at = record.end;
+  }
+  return null;
+}
+
 /**
  * A file grows durably in whole steps before anything is written to the new part. The only record
  * beyond the last whole step can be the one that created the journal. If there are more, the file

@@ -29,6 +29,7 @@ import type { Store, StoreSnapshot, StoreStat } from "../../store/types.ts";
 import { payloadOf, wroteAtOf } from "../../store/value.ts";
 import { closeDirect, makeDurable, openDirect, PAGE_BYTES, writeAt } from "./direct.ts";
 import {
+  faultBefore,
   GROW_BYTES,
   isLongEnough,
   type Recovered,
@@ -58,6 +59,18 @@ const CARRIED_COUNT = 256;
 const OVERDUE_BYTES = 2 * SEGMENT_BYTES;
 /** The rows of a full record are split into batches of this size. */
 const PART_BYTES = 2 * 1_024 * 1_024;
+
+export type JournalStore = Store & {
+  /** Rereads the current file. Says what a start would fail on, or null. */
+  faultOnDisk(): string | null;
+  /** Writes all rows to the other file, so that nothing in the current one is needed any more. */
+  rewrite(): Promise<void>;
+  /**
+   * Appends a record without content. Damage in the last record looks like a torn write, which is
+   * dropped. After this, the last record is not a vote.
+   */
+  seal(): Promise<void>;
+};
 
 /** The system calls that can fail. Tests replace them. */
 export type JournalCalls = {
@@ -103,7 +116,7 @@ export async function removeJournal(path: string): Promise<void> {
  * Throws STORE_CORRUPT if a record is damaged or no file starts with a complete one, and
  * STORE_TRUNCATED if the newer file was truncated.
  */
-export function openJournal(path: string, calls: JournalCalls = journalCalls): Store {
+export function openJournal(path: string, calls: JournalCalls = journalCalls): JournalStore {
   const found = recovered(path);
   keepLast(`${path}.${found.current}`, found, calls);
   return new Journal(path, calls, found).face();
@@ -171,6 +184,9 @@ class Journal {
   private readonly queue: Pending[] = [];
   private running: Promise<void> | null = null;
   private broken: EngineError | null = null;
+  private mustTurn = false;
+  /** This process has added no rows after the last record without content. */
+  private isSealed = true;
   private openCount = 0;
   private closed = false;
 
@@ -187,7 +203,7 @@ class Journal {
     this.end = end;
   }
 
-  face(): Store {
+  face(): JournalStore {
     return {
       name: this.path,
       commit: (batch, wroteAt = 0, copied = []) =>
@@ -195,6 +211,15 @@ class Journal {
       snapshot: () => this.snapshot(),
       stat: () => this.stat(),
       close: () => this.close(),
+      faultOnDisk: () => faultBefore(this.segments[this.current].path, this.end),
+      rewrite: () => {
+        this.mustTurn = true;
+        return this.enqueue([]);
+      },
+      seal: async () => {
+        await this.running;
+        if (!this.isSealed) await this.enqueue([]);
+      },
     };
   }
 
@@ -216,9 +241,13 @@ class Journal {
   }
 
   private commit(batch: Batch, wroteAt: number): Promise<void> {
+    return batch.length === 0 && !this.closed ? Promise.resolve() : this.enqueue(batch, wroteAt);
+  }
+
+  private enqueue(batch: Batch, wroteAt = 0): Promise<void> {
     return new Promise((resolve, reject) => {
       invariant(!this.closed, "a journal is written while it is open");
-      if (batch.length === 0) return resolve();
+      this.isSealed = batch.length === 0;
       const own = batch.map((op) => ownOp(op, wroteAt));
       this.queue.push({ batch: own, encoded: encodeBatch(own, null), resolve, reject });
       this.running ??= this.drain();
@@ -253,7 +282,8 @@ class Journal {
     const parts = group.map(({ encoded }) => encoded);
     const sequence = this.sequence + 1;
     const mayTurn = this.rows.unreadCount <= CARRIED_COUNT || this.end >= OVERDUE_BYTES;
-    const turns = mayTurn && isLongEnough(this.end, this.rows.tree);
+    const { mustTurn } = this;
+    const turns = mustTurn || (mayTurn && isLongEnough(this.end, this.rows.tree));
     const into = turns ? (this.current === 0 ? 1 : 0) : this.current;
     const at = turns ? 0 : this.end;
     const record = encodeRecord(
@@ -262,11 +292,14 @@ class Journal {
       turns ? [...wholeParts(this.rows.tree()), ...parts] : parts,
     );
     try {
+      // A start takes a short file that was left for a truncated one.
+      if (mustTurn) await this.grow(this.segments[this.current], SEGMENT_BYTES);
       await this.store(this.segments[into], record, at);
       if (turns) await this.leave(sequence);
     } catch (error) {
       return this.failed(error);
     }
+    if (mustTurn) this.mustTurn = false;
     this.current = into;
     this.sequence = sequence;
     this.end = at + record.length;

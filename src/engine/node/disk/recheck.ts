@@ -1,9 +1,8 @@
 /**
  * Rechecks the store. After a failed write the disk's contents are unknown, so the process halts
  * and leaves a marker file, and the next process reads every row of every database before it
- * serves. If a row is damaged, the node exits with STORE_CORRUPT at every start until the store is
- * repaired or replaced. A running node also slowly scrubs the data that votes and reads depend on,
- * at start and every ten minutes, because a damaged page can hide rows silently.
+ * serves. A running node also slowly scrubs the data that votes and reads depend on, at start and
+ * every ten minutes, so that damage is repaired while the other copies are still intact.
  */
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -43,6 +42,8 @@ export function markForRecheck(dir: string, detail: string): void {
   } catch {}
 }
 
+export const mustRecheck = (dir: string): boolean => existsSync(join(dir, MARK_FILE));
+
 /**
  * Returns the number of rows read, also reported along the way; null if no write had failed. Throws
  * STORE_CORRUPT.
@@ -52,7 +53,7 @@ export async function recheck(
   disk: Pick<Disk, "snapshot">,
   tell: (rows: number) => void,
 ): Promise<number | null> {
-  if (!existsSync(join(dir, MARK_FILE))) return null;
+  if (!mustRecheck(dir)) return null;
   let rows = 0;
   for (const db of DATABASES.filter((each) => isOwn(disk, each)))
     for (let from: Uint8Array | null = Uint8Array.of(0); from !== null; await Bun.sleep(0)) {

@@ -2,8 +2,8 @@
  * Creates a new directory for a member whose disk is lost (docs/operations.md): another member's
  * config rewritten for this node, a new identity if the old one is lost too, and an empty store
  * with a new disk ID, which cannot vote until the cluster map names it. Existing files are kept. A
- * directory that has a store is rejected, unless a marker file shows that an earlier run was
- * interrupted.
+ * directory that has a store is rejected, unless the store or its journal is damaged, or a marker
+ * file shows that an earlier run was interrupted.
  */
 
 import { existsSync } from "node:fs";
@@ -27,6 +27,7 @@ import { createSeedFile, readSeedFile } from "../config/identity-file.ts";
 import { textFor, withKeys } from "../config/member-text.ts";
 import { openDisk } from "../disk/disk.ts";
 import { JOURNAL_FILE, removeJournal } from "../disk/journal.ts";
+import { hasDamage, retireStore, storeFile } from "../disk/store-repair.ts";
 import { lockFile } from "../os/lock.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile, rewriteFile } from "../os/replace-file.ts";
@@ -62,9 +63,11 @@ export async function checkReplaceable(
   dir: string,
   id: NodeId,
   siblings: readonly string[],
-): Promise<{ readonly isNewIdentity: boolean }> {
+): Promise<{ readonly isNewIdentity: boolean; readonly isDamaged: boolean }> {
   const isBegun = existsSync(join(dir, MARK_FILE));
-  if (existsSync(join(dir, "store", "data.mdb")) && (!isBegun || (await wasUsed(dir))))
+  const hasStore = existsSync(storeFile(dir));
+  const isDamaged = hasStore && (await hasDamage(dir));
+  if (hasStore && !isDamaged && (!isBegun || (await wasUsed(dir))))
     throw new EngineError(
       "NODE_EXISTS",
       `${join(dir, "store")} exists: move it aside if it is an old copy or damaged`,
@@ -84,7 +87,7 @@ export async function checkReplaceable(
       "NOT_FOUND",
       `${id} signs the log, but ${join(dir, LOG_KEY_FILE)} is missing: restore it first, as no other key can sign`,
     );
-  return { isNewIdentity: !existsSync(join(dir, IDENTITY_FILE)) };
+  return { isNewIdentity: !existsSync(join(dir, IDENTITY_FILE)), isDamaged };
 }
 
 /**
@@ -118,11 +121,12 @@ export async function replaceNode(
   id: NodeId,
   siblings: readonly string[],
 ): Promise<Replacement> {
-  const { isNewIdentity } = await checkReplaceable(dir, id, siblings);
+  const { isNewIdentity, isDamaged } = await checkReplaceable(dir, id, siblings);
   await mkdir(dir, { recursive: true, mode: 0o700 });
   await using _lock = await lockFile(join(dir, "lock.node"), { busy: "NODE_RUNNING" });
   const areKeysKnown = !isNewIdentity && !existsSync(join(dir, MARK_FILE));
   await replaceFile(join(dir, MARK_FILE), `${id}\n`, 0o600);
+  if (isDamaged) retireStore(dir);
   // the lost disk's promises do not apply to the new one
   if (!existsSync(join(dir, "store", "data.mdb"))) await removeJournal(join(dir, JOURNAL_FILE));
   const birth = await createStore(dir);

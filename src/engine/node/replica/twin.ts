@@ -5,6 +5,7 @@
  * the node's key there is a twin. Finding none proves nothing, as a twin may be unreachable.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { Answer } from "../../wire/messages.ts";
 import type { Member, NodeConfig } from "../config/config.ts";
 import { openLink } from "../link/link.ts";
 import { identityOf } from "../link/member-links.ts";
@@ -30,6 +31,7 @@ export async function probeMember(
   node: NodeConfig,
   member: Member,
   withinMs: number,
+  onAnswer: (answer: Answer) => void = () => {},
 ): Promise<string | null> {
   const { promise, resolve } = Promise.withResolvers<string | null>();
   const link = openLink({
@@ -37,7 +39,10 @@ export async function probeMember(
     ...member.peer,
     identity: identityOf(node),
     peerKey: member.key,
-    onAnswer: () => resolve(null),
+    onAnswer: (_requestId, answer) => {
+      onAnswer(answer);
+      resolve(null);
+    },
     onLost: ({ message }) => resolve(message),
   });
   link.send(1, probeOf(node));

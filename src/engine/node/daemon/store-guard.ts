@@ -1,0 +1,190 @@
+/**
+ * What a node does about damage in its store or journal (docs/design/storage.md). At the start it
+ * checks the store, and replaces a damaged one as soon as another member can provide a copy. Damage
+ * that shows later stops the daemon, which is then started again within the same process. Where the
+ * node's votes are in doubt, it stops and names the command that gives it a new disk ID.
+ */
+import { existsSync, rmSync } from "node:fs";
+import { EngineError } from "../../base/errors.ts";
+import { acceptsKeys } from "../../store/keys.ts";
+import { isDamage } from "../../store/lmdb-audit.ts";
+import { fileBytesOf } from "../../store/lmdb-file.ts";
+import { isFlagged } from "../../sync/records.ts";
+import type { Answer } from "../../wire/messages.ts";
+import type { NodeConfig } from "../config/config.ts";
+import type { DamageRegistry } from "../damage.ts";
+import type { Disk } from "../disk/disk.ts";
+import { mustRecheck } from "../disk/recheck.ts";
+import {
+  damagedFile,
+  remainsOf,
+  startAfresh,
+  storeFault,
+  storeFile,
+} from "../disk/store-repair.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { pause } from "../os/pause.ts";
+import { shellWord } from "../os/start-command.ts";
+import type { Replica } from "../replica/replica.ts";
+import { probeMember } from "../replica/twin.ts";
+
+/**
+ * A store of up to this size is read whole at every start, in a fraction of a second. Of a larger
+ * one, the start reads the pages above the leaves and leaves the rest to the scrub.
+ */
+const READ_WHOLE_BYTES_MAX = 64 * 1_024 * 1_024;
+/** Well within the time that `cairn up` waits for output. */
+const PROGRESS_EVERY_MS = 10_000;
+const ASK_EVERY_MS = 250;
+const PROBE_MS = 2_000;
+const JOURNAL_EVERY_MS = 600_000;
+
+/** Outlives one daemon: the next one reads every row if this one met damage. */
+export type Suspicion = { isRaised: boolean };
+
+export type GuardParts = {
+  readonly node: NodeConfig;
+  readonly damage: DamageRegistry;
+  readonly events: EventLog;
+  readonly suspicion: Suspicion;
+  /** Ends the wait for another member. */
+  readonly signal: AbortSignal;
+  halt(error: EngineError): void;
+};
+
+export class StoreGuard {
+  private readonly parts: GuardParts;
+  private readonly stop = new AbortController();
+  private replica: Replica | null = null;
+
+  constructor(parts: GuardParts) {
+    this.parts = parts;
+  }
+
+  /** Call before the store is opened. Throws the damage if the node cannot repair it by itself. */
+  async prepare(): Promise<void> {
+    const { node, suspicion, events } = this.parts;
+    const path = storeFile(node.dir);
+    if (!existsSync(path)) return; // the open says so
+    const isWhole =
+      suspicion.isRaised || mustRecheck(node.dir) || fileBytesOf(path) <= READ_WHOLE_BYTES_MAX;
+    suspicion.isRaised = false;
+    let toldMs = performance.now();
+    const fault = await storeFault(node.dir, isWhole ? "values" : "branches", (pages) => {
+      if (performance.now() - toldMs < PROGRESS_EVERY_MS) return;
+      toldMs = performance.now();
+      events.info("checking the store", { pages });
+    });
+    if (fault !== null) await this.replaceStore(fault);
+  }
+
+  /** Opens the journal, so that its damage is reported with the way back. */
+  readJournal(disk: Disk): void {
+    using snap = disk.snapshot();
+    this.withJournal(() => snap.get("accepts", acceptsKeys.vote()));
+  }
+
+  /** For every read that meets damage. A sync deals with damage in its own copy. */
+  readonly onDamage = (error: EngineError): void => {
+    this.parts.suspicion.isRaised = true;
+    if (this.replica?.sync().synchronizing === true) return;
+    this.report("store", error.message, true);
+    queueMicrotask(() => this.parts.halt(error)); // the read is still under way
+  };
+
+  /** Runs until `close`: reports the end of a repair, and rereads the journal now and then. */
+  watch(disk: Disk, replica: Replica): void {
+    this.replica = replica;
+    Promise.all([this.awaitRepair(disk), this.scrubJournal(disk)]).catch((error: unknown) => {
+      const failure = error instanceof EngineError ? error : new EngineError("FAILED", `${error}`);
+      if (!this.stop.signal.aborted) this.parts.halt(failure);
+    });
+  }
+
+  close(): void {
+    this.stop.abort();
+  }
+
+  private async replaceStore(fault: EngineError): Promise<void> {
+    const { node, signal, events } = this.parts;
+    const others = node.members.filter(({ name }) => name !== node.self.name);
+    if (others.length === 0)
+      throw withAdvice(fault, "no other node has a copy, so restore this node from its backup");
+    const { birth, floor } = this.withJournal(() => remainsOf(node.dir));
+    if (birth === null) throw this.needsNewDisk("store", fault, "the disk's ID is unreadable");
+    this.report("store", fault.message, true);
+    for (let round = 0; ; round++) {
+      let canProvide = false;
+      const hear = (reply: Answer): void => {
+        canProvide ||=
+          reply.kind === "paxos.probe-reply" && !reply.synchronizing && reply.last >= floor;
+      };
+      await Promise.all(others.map((member) => probeMember(node, member, PROBE_MS, hear)));
+      if (canProvide) return startAfresh(node.dir, birth, floor);
+      if (round === 0) events.warn("waiting for a node that can provide the store", { floor });
+      await pause(ASK_EVERY_MS, signal);
+      if (signal.aborted)
+        throw withAdvice(fault, `start a node that has version ${floor}, and this one again`);
+    }
+  }
+
+  private async awaitRepair(disk: Disk): Promise<void> {
+    const { node, damage } = this.parts;
+    const { signal } = this.stop;
+    if (!existsSync(damagedFile(node.dir))) return;
+    const isCopying = (): boolean => {
+      using snap = disk.snapshot();
+      return isFlagged(snap);
+    };
+    if (!damage.has("store") && isCopying()) this.report("store", "found before this start", true);
+    while (!signal.aborted && isCopying()) await pause(ASK_EVERY_MS, signal);
+    if (signal.aborted) return;
+    rmSync(damagedFile(node.dir), { force: true });
+    damage.clear("store");
+  }
+
+  /** A running node has all votes in memory, so it can write them again. */
+  private async scrubJournal(disk: Disk): Promise<void> {
+    const { signal } = this.stop;
+    for (;;) {
+      await pause(JOURNAL_EVERY_MS, signal);
+      if (signal.aborted) return;
+      const fault = disk.journal().faultOnDisk();
+      if (fault === null) continue;
+      this.report("journal", fault, true);
+      try {
+        await disk.journal().rewrite();
+        this.parts.damage.clear("journal");
+      } catch (error) {
+        if (!(error instanceof EngineError) || error.code !== "STORE_FULL") throw error;
+      }
+    }
+  }
+
+  private withJournal<T>(read: () => T): T {
+    try {
+      return read();
+    } catch (error) {
+      throw isDamage(error) ? this.needsNewDisk("journal", error, "votes may be lost") : error;
+    }
+  }
+
+  private needsNewDisk(part: "store" | "journal", fault: EngineError, why: string): EngineError {
+    if (this.parts.node.members.length === 1)
+      return withAdvice(fault, `${why}, so restore this node from its backup`);
+    this.report(part, fault.message, false);
+    return withAdvice(fault, `${why}, so run \`${this.command}\``);
+  }
+
+  private report(part: "store" | "journal", detail: string, isRepairing: boolean): void {
+    this.parts.damage.report({ part, detail, repair: this.command, isRepairing });
+  }
+
+  private get command(): string {
+    const { self, dir } = this.parts.node;
+    return `cairn node replace ${self.name} --cluster ${shellWord(dir)}`;
+  }
+}
+
+const withAdvice = (fault: EngineError, advice: string): EngineError =>
+  new EngineError(fault.code, `${fault.message}; ${advice}`, { cause: fault });

@@ -1,0 +1,30 @@
+/** The campaign of bit flips (`flip-run.ts`): several clusters at once, and a tally of the outcomes. */
+import { type FlipResult, planFlips, runFlips } from "./flip-run.ts";
+
+/** Most of a flip is spent waiting for an election. Only clusters with log flips run the merge. */
+const LANES = { store: 2, log: 2, journal: 1 };
+
+export async function flipCampaign(
+  binary: string,
+  { count, seed, part }: { count: number; seed: number; part: string | undefined },
+): Promise<{ isOk: boolean; says: string[] }> {
+  const results: FlipResult[] = [];
+  const tell = (result: FlipResult): void => {
+    results.push(result);
+    process.stdout.write(`${JSON.stringify(result)}\n`);
+  };
+  const lanes = Object.entries(LANES).flatMap(([name, laneCount]) => {
+    const flips = planFlips(count, seed).filter(
+      (flip) => flip.part === name && name === (part ?? name),
+    );
+    return Map.groupBy(flips, (_, at) => at % laneCount)
+      .values()
+      .toArray();
+  });
+  await Promise.all(lanes.map((flips) => runFlips(binary, flips, tell)));
+  const tally = Map.groupBy(results, (each) => `${each.part}, ${each.role}: ${each.outcome}`);
+  return {
+    isOk: results.length > 0 && results.every(({ outcome }) => outcome !== "FAILED"),
+    says: [...tally].map(([what, all]) => `${what} ${all.length}`).sort(),
+  };
+}
