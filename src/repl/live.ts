@@ -143,7 +143,9 @@ export class LiveSession {
 
 function failure(error: unknown): LiveOutcome {
   if (!(error instanceof EngineError)) throw error;
-  return { lines: [errorLine(error.code, error.message)], status: errorTable[error.code].exit };
+  // The program's name is not typed at this prompt.
+  const message = error.message.replaceAll(/`cairn (?!repl)/g, "`");
+  return { lines: [errorLine(error.code, message)], status: errorTable[error.code].exit };
 }
 
 const firstWord = (name: string): string => name.replace(/ .*/, "");
