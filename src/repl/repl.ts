@@ -34,6 +34,8 @@ export type Dialogue = {
   enter?(): readonly Line[];
 };
 
+const EXIT_WORDS = ["exit", "quit", "q"];
+
 export const isOnTerminal = (): boolean =>
   process.stdin.isTTY === true && process.stdout.isTTY === true;
 
@@ -121,7 +123,7 @@ class LineLoop {
     }
     const isEnter = line.trim() === "" && this.begun === "" && !this.isSkipping;
     const call = this.callOf(line);
-    if (call === "exit" || call === "quit") {
+    if (call !== null && EXIT_WORDS.includes(call)) {
       this.hasExited = true;
       this.lines.close();
     } else {
@@ -160,7 +162,7 @@ class LineLoop {
 
   private answer(text: string): ReturnType<Dialogue["answer"]> {
     try {
-      return this.session.answer(parseCalls(text));
+      return this.session.answer(parseCalls(text === "?" ? "help" : text));
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
       return [errorLine(error.code, error.message.replace(/^line 1: /, ""))];

@@ -32,9 +32,9 @@ const COLUMNS_MAX = 80;
 
 const SYNTAX: readonly string[] = [
   "kv put k 'two words'   quotes and backslashes work as in a shell",
-  "crash a; run 2s        `; ` separates verbs; a line that ends in `;` or `\\` continues",
+  "crash a; run 2s        `; ` separates verbs; a final `;` or `\\` continues a line",
   "run 1.5s  # a comment  a duration has a unit: ms, s, m or h",
-  "drop paxos.begin a->b  a route is a→b, a->b or a -> b; * stands for any node or kind",
+  "drop paxos.begin a->b  a route is a→b, a->b or a -> b; * matches anything",
   "In the output, `a → b  kind fields` is a message, `a: text` is what node a did,",
   "and [a.name] is a mark: a trace event that `break mark` can stop at.",
 ];
@@ -76,6 +76,10 @@ export function helpOn(offered: Offered, call: Call): readonly string[] {
   );
 }
 
+/** Whether some world has a verb that starts with this word. */
+export const isVerb = ({ verbs, areas }: Offered, name: string): boolean =>
+  named([...verbs, ...areas.flatMap((area) => area.verbs)], name).length > 0;
+
 /** Why no verb took a call that starts with these words. */
 export function whatIsWrong(
   { verbs, areas }: Offered,
@@ -87,6 +91,8 @@ export function whatIsWrong(
     return `${known[0]?.name}: expected ${known.flatMap((verb) => usages(verb).map((usage) => `\`${usage}\``)).join(" or ")}`;
   const family = named(verbs, name).map((verb) => verb.name.slice(name.length + 1));
   if (family.length > 0) return `${name}: expected one of ${family.join(", ")}`;
+  if (name === "cairn" || name === "tour")
+    return "`cairn tour` and other `cairn` commands run in your shell: type `exit` first";
   const home = areas.find((area) => named(area.verbs, name).length > 0);
   if (home !== undefined)
     return `unknown verb ${name} in this world; \`world off; world ${home.name}\` starts one that has it`;
@@ -171,7 +177,9 @@ function nameHelp({ verbs, areas }: Offered, topic: string): string[] {
   const here = named(verbs, topic);
   if (here.length > 0 || area !== undefined)
     return [
-      ...(area === undefined ? [] : areaHelp(area)),
+      ...(area === undefined
+        ? []
+        : [...areaHelp(area), ...listLines("  verbs:", [...new Set(area.verbs.map(firstWord))])]),
       ...verbHelp(here.length > 0 ? here : named(area?.verbs ?? [], topic), topic),
       ...(topic === "world" ? areas.flatMap(areaHelp) : []),
     ];

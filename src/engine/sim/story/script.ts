@@ -15,7 +15,7 @@ import {
   printStory,
   type Stanza,
 } from "./grammar.ts";
-import { helpOn, type Offered, whatIsWrong } from "./help.ts";
+import { helpOn, isVerb, type Offered, whatIsWrong } from "./help.ts";
 import { savedStanza } from "./saved.ts";
 import { failureLine, generalVerbs } from "./stage.ts";
 import { Timeline, timelineVerbs } from "./timeline.ts";
@@ -187,6 +187,8 @@ export class Story {
       this.area?.verbs.some((verb) => verb.name === name) === true &&
       (rest.length !== 1 || /^\d+$/.test(rest[0]?.value ?? ""));
     if (name === "load" && !isAreas) return this.load(pathOf(name, rest), watch);
+    if (this.timeline === null && !isVerb(this.offered, name))
+      throw new EngineError("PARSE", whatIsWrong(this.offered, name, undefined));
     if (this.timeline === null)
       throw new EngineError(
         "PARSE",
