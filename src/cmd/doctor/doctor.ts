@@ -7,6 +7,7 @@ import { EngineError } from "../../engine/base/errors.ts";
 import { escapeLine } from "../../engine/base/text.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
+import { resolveCluster } from "../client/cluster.ts";
 import { wholeCluster } from "../client/discover.ts";
 import { type Finding, type Survey, survey } from "./survey.ts";
 
@@ -42,7 +43,9 @@ async function examine(given: string | undefined, timeoutMs: number): Promise<Re
   const { quorums, quorumsOf } = await import("./quorums.ts");
   let surveyed: Survey;
   try {
-    surveyed = await survey(await wholeCluster(given), timeoutMs);
+    // If the given nodes refuse to name the others, the survey finds out why.
+    const cluster = await wholeCluster(given).catch(() => resolveCluster(given));
+    surveyed = await survey(cluster, timeoutMs);
   } catch (error) {
     // The cluster was named by a node's directory, whose config is not read without its key.
     if (!(error instanceof EngineError) || error.code !== "IDENTITY_MODE") throw error;

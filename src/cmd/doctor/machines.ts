@@ -33,9 +33,11 @@ export function reachability({ nodes }: Survey): Found[] {
     const fix =
       error.code === "NOT_ALLOWED"
         ? "set CAIRN_TOKEN to the node's adminToken or readToken"
-        : isDown(id)
-          ? `start it with \`cairn node run\`, or check the way to ${admin}; if its disk is lost, run \`cairn node replace\``
-          : `it is running: check listen.admin, the certificate, and firewalls on the way to ${admin}`;
+        : error.code === "TLS_UNTRUSTED"
+          ? error.row.hint
+          : isDown(id)
+            ? `start it with \`cairn node run\`, or check the way to ${admin}; if its disk is lost, run \`cairn node replace\``
+            : `it is running: check listen.admin, the certificate, and firewalls on the way to ${admin}`;
     return [{ node: id, problem: `gives no report: ${error.message}`, fix }];
   });
   const broken = links

@@ -130,7 +130,7 @@ export function answerAdmin(
   if (answer === undefined && reader === undefined)
     throw new EngineError(
       "NOT_FOUND",
-      `unknown path ${path}; the paths are ${[...routes.keys(), ...readers.keys(), KV_PATH, VOLUMES_PATH, ...OPERATE_PATHS].join(", ")}`,
+      `unknown path ${path}; the paths are ${[...routes.keys(), ...readers.keys(), KV_PATH, VOLUMES_PATH, ...OPERATE_PATHS, ...(view.own?.keys() ?? [])].join(", ")}`,
     );
   if (request.method !== "GET" && request.method !== "HEAD")
     return methodRefused(request.method, "GET, HEAD");

@@ -11,6 +11,7 @@ import { toHex } from "../../base/bytes.ts";
 import { type PublicKeys, publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
 import { IDENTITY_FILE } from "../config/config.ts";
 import { createSeedFile } from "../config/identity-file.ts";
+import { isBackup, unmarkBackup } from "../disk/backup-mark.ts";
 import { keptBirth } from "../disk/birth.ts";
 import { openDisk } from "../disk/disk.ts";
 
@@ -28,6 +29,8 @@ export async function initNode(dir: string): Promise<NodeKeys> {
 
 /** Creates the directory's store and returns its birth id. An existing store is left unchanged. */
 export async function createStore(dir: string): Promise<Uint8Array> {
+  // The mark of a backup outlives a data file that was moved aside.
+  if (isBackup(dir) && !existsSync(join(dir, "store", "data.mdb"))) unmarkBackup(dir);
   const disk = await openDisk(dir, { create: true });
   try {
     return await keptBirth(disk);
