@@ -58,7 +58,7 @@ describe("--lines", () => {
   });
 
   test("empty and unusual lines are kept and reported", async () => {
-    const lines = ["plain", "", "caf\xe9", "a\rb", "a\0b", "\xef\xbb\xbfjoined"];
+    const lines = ["plain", "", "caf\xe9", "a\rb", "a\0b", "\xef\xbb\xbfjoined", " \t"];
     const { entries, notes } = await read("lines", latin1(lines.join("\n")));
     expect(entries).toEqual(lines);
     expect(notes.map((note) => note.split(",")[0])).toEqual([
@@ -67,6 +67,7 @@ describe("--lines", () => {
       "f line 4: the line contains a carriage return",
       "f line 5: the line contains a NUL byte",
       "f line 6: the line starts with a byte order mark",
+      "f line 7: the line is blank",
     ]);
   });
 

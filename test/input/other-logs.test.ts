@@ -79,8 +79,8 @@ describe("checkpoints", () => {
     expect(codeOf(() => verifyCheckpoint(changed, parseVkey(foreign[key])))).toBe("LOG_SIGNATURE");
   });
 
-  test("a proof that was saved as UTF-16 with CRLF", async () => {
-    const text = `\ufeff${proofText(signed()).replaceAll("\n", "\r\n")}\r\n`;
+  test("a proof that was saved as UTF-16, with CRLF and padded lines", async () => {
+    const text = `\ufeff${proofText(signed()).replaceAll("\n", " \r\n")}\r\n`;
     expect(outcome(await verifyProof(Buffer.from(text, "utf16le"), "--vkey", logKey()))).toBe("ok");
   });
 

@@ -33,6 +33,8 @@ const ENTRY_LIMIT: SizeLimit = {
 const NO_ENTRIES = "the input is empty, so there is nothing to add";
 /** Places of one kind that are listed for one file. */
 const REMARKS_MAX = 5;
+const TAB = 0x09;
+const SPACE = 0x20;
 const LF = 0x0a;
 const CR = 0x0d;
 /** A pipe that yields nothing for this long counts as idle. */
@@ -122,6 +124,8 @@ async function* readLines(input: Input, remarks: Remarks): AsyncGenerator<Uint8A
         `line ${number}`,
         "the line is empty, and is taken as an empty entry",
       );
+    else if (line.every((byte) => byte === SPACE || byte === TAB))
+      remarks.add("blank lines", `line ${number}`, "the line is blank, and is taken byte for byte");
     else if (oddity !== null)
       remarks.add(
         "unusual lines",

@@ -44,7 +44,11 @@ export const readCheckpoint = async (file: string): Promise<Uint8Array> =>
 async function readSigned(file: string, limit: SizeLimit): Promise<string> {
   const bytes = await readUnmarked(file, limit);
   if (!isUtf8(bytes)) throw new EngineError("LOG_ENCODING", `${file}: not valid UTF-8`);
-  return withLf(fromUtf8(bytes)).replace(/^\n+/, "");
+  const text = fromUtf8(bytes);
+  const lines = withLf(text).replace(/^\n+/, "").split("\n");
+  // An origin may end in a space, but a signature never does: then something padded every line.
+  const isPadded = /^\u2014 \S+ \S+[ \t]/m.test(text);
+  return (isPadded ? lines.map((line) => line.trimEnd()) : lines).join("\n");
 }
 
 /** A file with a byte order mark is converted to UTF-8 without one. */
