@@ -11,6 +11,7 @@ import { flipCampaign } from "../test/faults/flip-campaign.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runSyncKills } from "../test/faults/sync-kill-run.ts";
 import { runTrimReal } from "../test/faults/trim-run.ts";
+import { runMinio } from "../test/interop/minio-run.ts";
 import { travelCampaign, undoCampaign } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
 import { runExt4 } from "../test/volume/ext4-run.ts";
@@ -122,6 +123,11 @@ const campaigns: readonly Campaign[] = [
     means: "the CPU time of undo after 20, 200 and 2,000 commands (or: repl-undo COUNT…)",
     run: async (counts) =>
       undoCampaign(counts.length === 0 ? [20, 200, 2_000] : counts.map(Number)),
+  },
+  {
+    name: "publish-minio",
+    means: "a log of 70,000 entries published to MinIO and verified, which wants Go and minio",
+    run: runMinio,
   },
   {
     name: "merge-bench",

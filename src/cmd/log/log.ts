@@ -12,6 +12,7 @@ import { logAdd } from "./add.ts";
 import { logDiff } from "./diff.ts";
 import { logCheckpoint } from "./head.ts";
 import { logProof } from "./proof.ts";
+import { logPublish } from "./publish/command.ts";
 import { logScrub } from "./scrub.ts";
 import { logTail } from "./tail.ts";
 import { logVerify } from "./verify.ts";
@@ -64,4 +65,5 @@ export const logCommands: readonly CommandSpec[] = [
   logTail,
   logDiff,
   logCheckpoint,
+  logPublish,
 ];

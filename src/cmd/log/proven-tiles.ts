@@ -9,7 +9,13 @@ import type { Db, Snapshot } from "../../engine/base/effects.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type Hash, type LogId } from "../../engine/base/ids.ts";
 import type { Checkpoint } from "../../engine/log/checkpoint.ts";
-import { BUNDLE_COUNT, bundleCount, bundleOffsets, entryAt } from "../../engine/log/entry.ts";
+import {
+  BUNDLE_COUNT,
+  bundleCount,
+  bundleOf,
+  bundleOffsets,
+  entryAt,
+} from "../../engine/log/entry.ts";
 import { EMPTY_EDGE, edgeRoot, foldEdge, leafHashes, rootOf } from "../../engine/log/merkle.ts";
 import { LogReader } from "../../engine/log/reader.ts";
 import { TILE_WIDTH, type TileLevel, tilePath, tilesOf, tileWidth } from "../../engine/log/tile.ts";
@@ -78,6 +84,14 @@ export class ProvenTiles {
         );
       return { index: from + i, leafHash, entry: entryAt(bundle, offsets, at) };
     });
+  }
+
+  /** The file of tile or bundle `n`, as wide as it is under this head. */
+  async file(level: TileLevel, n: number): Promise<Uint8Array> {
+    if (level !== "entries") return this.tile(level, n);
+    const from = n * BUNDLE_COUNT;
+    const entries = await this.entries(from, from + tileWidth(level, n, this.head.size));
+    return bundleOf(entries.map(({ entry }) => entry));
   }
 
   async leafHash(index: number): Promise<Hash> {

@@ -236,9 +236,15 @@ const dist = command({
     "MERGE_BEHIND_SECONDARY",
     "LOG_UNINITIALISED",
     "REGISTER_CONFLICT",
+    "LOG_PUBLISH_CONFLICT",
   ],
   examples: ["cairn merge dist --json"],
-  run: (ctx) => runSteps(ctx, () => [[{ step: "dist" }]]),
+  async run(ctx) {
+    await runSteps(ctx, () => [[{ step: "dist" }]]);
+    if (ctx.options.warm || ctx.signal.aborted) return; // the loop has its own publisher
+    const { publishOnce } = await import("../log/publish/publisher.ts");
+    await publishOnce(await openPrimary(ctx), ctx.note, ctx.signal);
+  },
 });
 
 const run = command({
@@ -299,7 +305,9 @@ const run = command({
         ctx.note(`merge ${step.key}: ${text}`),
       onLong: (step: { readonly key: string }) => say(troubles.lasts(step.key, performance.now())),
     };
+    const { publishOnce, startPublisher } = await import("../log/publish/publisher.ts");
     try {
+      await using _publisher = startPublisher(node, ctx.note);
       if (!sequential) await runParallel(options);
       for (
         let round = 0;
@@ -312,6 +320,7 @@ const run = command({
       parent?.close();
     }
     if (sequential && rounds !== undefined && failure !== null) throw failure;
+    if (rounds !== undefined && !signal.aborted) await publishOnce(node, ctx.note, signal);
   },
 });
 

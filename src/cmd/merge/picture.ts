@@ -165,6 +165,14 @@ function footer(merge: PrimaryView, paint: Paint): string[] {
     ...(merge.latch === null
       ? []
       : [paint("bad", `latched ${merge.latch.code}: ${merge.latch.detail}`)]),
+    ...(merge.publish ?? []).map(({ target, size, error }) =>
+      error === null
+        ? `publish ${target}: ${size === null ? "not yet" : `size ${size}`}`
+        : paint(
+            "bad",
+            `publish ${target}: ${size === null ? "" : `size ${size}, `}${error.code}: ${error.message.replace(`${target}: `, "")}`,
+          ),
+    ),
     ...merge.notes.map((note) => paint("late", `note    ${note}`)),
   ];
 }

@@ -123,7 +123,7 @@ function statusRow(view: MergeView): object {
   if (merge === null) return { ...shared, merge: null };
   const sizes = sizesOf(merge);
   const { size, formula, counted, otherReading } = readingOf(sizes, merge.k);
-  const { currentSize, signedSize, k, standings, latch, gate, notes } = merge;
+  const { currentSize, signedSize, k, standings, latch, gate, notes, publish } = merge;
   return {
     ...shared,
     merge: {
@@ -139,6 +139,7 @@ function statusRow(view: MergeView): object {
       latch,
       gate,
       notes,
+      ...(publish === undefined ? {} : { publish }),
     },
   };
 }

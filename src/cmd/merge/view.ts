@@ -4,6 +4,7 @@
  * node may run a newer version.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { type PublishState, publishStatesOf } from "../../engine/gateway/publish-state.ts";
 import { askNodes, type ClientCluster, type NodeAnswer } from "../client/cluster.ts";
 
 export type NodeView = {
@@ -42,6 +43,8 @@ export type PrimaryView = {
   readonly latch: { readonly code: string; readonly detail: string } | null;
   readonly gate: { readonly open: boolean; readonly floor: number } | null;
   readonly notes: readonly string[];
+  /** Absent if no target is configured. */
+  readonly publish?: readonly PublishState[];
 };
 
 export type MergeView = {
@@ -117,6 +120,7 @@ export function primaryView(value: unknown): PrimaryView | null {
   const latch = fields(merge["latch"]);
   const latchCode = text(latch["code"]);
   const gate = fields(merge["gate"]);
+  const publish = publishStatesOf(merge["publish"]);
   return {
     currentSize: count(merge["currentSize"]) ?? 0, // dist also reads a missing file as 0
     signedSize: count(merge["signedSize"]),
@@ -128,6 +132,7 @@ export function primaryView(value: unknown): PrimaryView | null {
         ? { open: gate["open"], floor: count(gate["floor"]) ?? 0 }
         : null,
     notes: texts(merge["notes"]),
+    ...(publish.length === 0 ? {} : { publish }),
   };
 }
 

@@ -10,7 +10,6 @@ import { invariant } from "./invariant.ts";
 
 export const ED25519_SEED_BYTES = 32;
 export const ED25519_PUBLIC_KEY_BYTES = 32;
-export const ED25519_SIGNATURE_BYTES = 64;
 
 /** PrivateKeyInfo and SubjectPublicKeyInfo of RFC 8410 up to the 32 bytes of the key. */
 const PRIVATE_DER = Uint8Array.fromHex("302e020100300506032b657004220420");

@@ -541,7 +541,7 @@ export const errorTable = {
     409,
     false,
     "an object is already published with different contents",
-    "another log writes to the same target",
+    "another log writes to the same target, or the target is damaged; publish elsewhere, or remove the file that the message names",
   ),
   LOG_SIGNATURE: row(
     7,

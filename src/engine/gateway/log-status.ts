@@ -11,6 +11,7 @@ import { choose, formula, type Standing } from "../merge/publish/choose.ts";
 import { readEdge, rows } from "../merge/records.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { logVkey } from "./loghttp.ts";
+import { type PublishState, readPublishStates } from "./publish-state.ts";
 
 export type LogStatus = {
   readonly name: string;
@@ -63,6 +64,8 @@ export type MergeStatus = {
   readonly gate: { readonly open: boolean; readonly floor: number } | null;
   /** Notes about files that are ignored and about missing safeguards. */
   readonly notes: readonly string[];
+  /** The targets of `[merge] publish`. */
+  readonly publish: readonly PublishState[];
 };
 
 /**
@@ -140,6 +143,7 @@ function mergeStatus(snap: Snapshot, config: MergeConfig): MergeStatus {
       gate === null
         ? null
         : { open: config.boot !== null && gate.boot === config.boot, floor: gate.floor },
+    publish: readPublishStates(snap, config.folder),
     notes: [
       choice.currentWhy,
       ...standings.map(({ why }) => why),

@@ -17,6 +17,7 @@ import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/en
 import { POLL_US, POLL_US_MAX } from "../os/poll.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { readSeedFile } from "./identity-file.ts";
+import { type PublishConfig, readPublish } from "./publish-config.ts";
 import { readRunning } from "./running.ts";
 import { readS3, type S3Config } from "./s3-config.ts";
 import { readTls, readTokens, type TlsFiles, type Tokens } from "./security-config.ts";
@@ -85,6 +86,7 @@ export type NodeConfig = Tokens & {
   readonly seed: Uint8Array;
   readonly merge: MergeConfig;
   readonly s3: S3Config;
+  readonly publish: PublishConfig;
   /**
    * What this node requests when it must copy another node's store: everything, or only the
    * differences (docs/design/store-sync.md).
@@ -168,6 +170,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   const knobs = readKnobs(mergeSection, withRole("secondary"), withRole("storage"));
   const syncMode = syncSection.takeOr("mode", choiceForm("full", "delta"), "full");
   const s3 = readS3(s3Section);
+  const publish = readPublish(dir, mergeSection, file.root.table("publish"));
   for (const section of [file.root, cluster, node, mergeSection, syncSection]) section.end();
 
   const seed = readSeedFile(join(dir, IDENTITY_FILE));
@@ -205,6 +208,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     seed,
     merge,
     s3,
+    publish,
     syncMode,
     pollUs,
     settings: file.settings,

@@ -1,0 +1,68 @@
+/**
+ * A directory as the target of publishing, for any web server to serve. Files appear whole, and are
+ * on disk before a write returns. A lock file keeps a second publisher waiting.
+ */
+import { mkdir, open, rm } from "node:fs/promises";
+import { dirname, join } from "node:path";
+import { EngineError } from "../../../engine/base/errors.ts";
+import { BUNDLE_BYTES_MAX } from "../../../engine/log/verify.ts";
+import { lockFile } from "../../../engine/node/os/lock.ts";
+import { readBytes, type SizeLimit } from "../../../engine/node/os/read-whole.ts";
+import { replaceFile } from "../../../engine/node/os/replace-file.ts";
+import { fileError } from "../../cli/write-file.ts";
+import type { Target } from "./copy.ts";
+
+const LOCK_FILE = ".publish.lock";
+const FILE_MODE = 0o644;
+export const PUBLISHED_LIMIT: SizeLimit = {
+  of: "a file of a log",
+  bytesMax: BUNDLE_BYTES_MAX,
+  code: "LOG_PUBLISH_CONFLICT",
+};
+
+export type Patience = { readonly timeoutMs: number; readonly signal?: AbortSignal | undefined };
+
+export function dirTarget(name: string, root: string, { timeoutMs, signal }: Patience): Target {
+  const at = async <T>(path: string, work: (file: string) => Promise<T>): Promise<T> => {
+    const file = join(root, path);
+    try {
+      return await work(file);
+    } catch (cause) {
+      throw cause instanceof EngineError ? cause : fileError(file, cause);
+    }
+  };
+  return {
+    name,
+    lock: () =>
+      at(LOCK_FILE, async (file) => {
+        await makeFolder(root);
+        return lockFile(file, { wait: true, waitMs: timeoutMs, signal, busy: "MERGE_STEP_BUSY" });
+      }),
+    read: (path) =>
+      at(path, async (file) => {
+        try {
+          return { bytes: await readBytes(file, PUBLISHED_LIMIT), version: null };
+        } catch (cause) {
+          if (cause instanceof Error && "code" in cause && cause.code === "ENOENT") return null;
+          throw cause;
+        }
+      }),
+    replace: (path, bytes) =>
+      at(path, async (file) => {
+        await makeFolder(dirname(file));
+        await replaceFile(file, bytes, FILE_MODE);
+        return true; // the lock keeps other publishers out
+      }),
+    removeFolder: (path) => at(path, (folder) => rm(folder, { recursive: true, force: true })),
+  };
+}
+
+/** Syncs the parent of each new folder, or a power cut could lose tiles that a checkpoint needs. */
+async function makeFolder(path: string): Promise<void> {
+  const first = await mkdir(path, { recursive: true });
+  if (first === undefined) return;
+  for (let made = path; made.length >= first.length; made = dirname(made)) {
+    await using parent = await open(dirname(made), "r");
+    await parent.sync();
+  }
+}
