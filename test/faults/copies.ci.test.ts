@@ -228,14 +228,14 @@ function lie(body: Request, size: number): Answer {
   }
 }
 
-test("a flipped bit in a running frontend's store is an error answer that names the place, never wrong bytes", async () => {
-  await using cluster = await HandCluster.open("--nodes", "3");
+test("a flipped bit in the only copy of an entry is an error answer that names the place, never wrong bytes", async () => {
+  await using cluster = await HandCluster.open("--nodes", "1");
   const marker = "an entry with a marker in it";
   await cluster.add("a", "before", marker, "after");
   await cluster.round();
-  const bundle = `${cluster.node("b").log}/tile/entries/000.p/3`;
+  const bundle = `${cluster.node("a").log}/tile/entries/000.p/3`;
   expect(await (await fetch(bundle)).text()).toContain(marker);
-  await cluster.whileNodeIsDown("b", () => flip(cluster.path("b", "log/data.mdb"), marker));
+  await cluster.whileNodeIsDown("a", () => flip(cluster.path("a", "log/data.mdb"), marker));
   const answer = await fetch(bundle);
   expect([answer.status, await answer.text()]).toEqual([
     500,
@@ -243,11 +243,7 @@ test("a flipped bit in a running frontend's store is an error answer that names 
   ]);
   const verify = await cluster.cairn("log", "verify");
   expect(ended(verify)).toEqual(["STORE_CORRUPT", 7]);
-  expect((await cluster.cairn("store", "check", cluster.path("b"))).status).toBe(7);
-  for (const name of ["a", "c"])
-    expect(await (await fetch(`${cluster.node(name).log}/tile/entries/000.p/3`)).text()).toContain(
-      marker,
-    );
+  expect((await cluster.cairn("store", "check", cluster.path("a"))).status).toBe(7);
 });
 
 /** Flips a bit in each copy of the text in a file. */

@@ -155,3 +155,28 @@ test("while another node is down, a rebuild waits for the command that it names"
   const all = await cairn("log scrub");
   expect([all.status, all.stdout]).toEqual([6, expect.stringContaining("a: not scrubbed")]);
 });
+
+test("a cluster's only node keeps serving keys, and its rebuild keeps what is intact", async () => {
+  await using lone = await UpBench.open(COMPILED);
+  const first = await lone.up("--nodes", "1");
+  const [node] = first.ready.nodes as [ReadyNode];
+  size = 0;
+  await add(node, 300);
+  await healthy(node);
+  await stop(node);
+  flipAt(node.dir, (await lastRows(node.dir)).get("b")!.key, 0);
+  lone.spawn("node", "run", "--dir", node.dir, "--stdin");
+  const named = "cairn log scrub a --rebuild";
+  await eventually(
+    () => damageOf(node),
+    (damage) => damage?.[0]?.repair === named,
+    SLOW_MS,
+  );
+  const run = (words: string): ReturnType<UpBench["run"]> =>
+    lone.run(...words.split(" ").slice(1), "--cluster", node.dir, "--timeout", "60s");
+  expect((await run("cairn kv put motd hello")).status).toBe(0);
+  expect((await run(`${named} --yes`)).stdout).toContain("a: rebuilt, 300 entries");
+  await add(node, 1);
+  await healthy(node);
+  expect(await (await fetch(`${node.log}/tile/entries/000`)).bytes()).toEqual(bundleAt(0, 256));
+});

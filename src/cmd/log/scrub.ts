@@ -64,7 +64,7 @@ export const logScrub = command({
 });
 
 const rebuildPlan = (name: string | undefined): string =>
-  `${name} moves its log/ to log.damaged/ and fetches every signed entry from the other nodes.\nEntries that are not signed yet are lost if no other node stores them, even if they have a receipt.`;
+  `${name} moves its log/ to log.damaged/ and fetches every signed entry from the other nodes. If none has them, it keeps what is intact.\nAn entry that is damaged here and stored nowhere else is lost, even if it has a receipt.`;
 
 async function scrubNode(
   node: ClientNode,

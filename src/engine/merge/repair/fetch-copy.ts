@@ -53,25 +53,19 @@ export async function survey(ports: RepairPorts): Promise<Survey> {
 /**
  * A secondary or frontend fetches the newest signed tree, and the primary sends it the rest. The
  * primary fetches the longest tree that any copy has verified, which it could otherwise contradict.
- * `register` is the newest head that this node knows of. Throws UNAVAILABLE if no copy has it.
+ * `register` is the newest head that this node knows of. Null if no copy has it.
  */
 export function chooseTarget(
   { self, primary }: MergeConfig,
-  { copies, missing }: Survey,
+  { copies }: Survey,
   register: SizeAndRoot | null,
-): Target {
+): Target | null {
   const heads = [...copies.values()].flatMap(({ published }) => published ?? []);
   const [newest = null] = heads.sort((a, b) => b.size - a.size);
   const published = newest !== null && newest.size >= (register?.size ?? 0) ? newest : null;
   const signed = published ?? register ?? { size: 0, root: edgeRoot(EMPTY_EDGE) };
   const [longest] = [...copies].sort(([, a], [, b]) => b.size - a.size);
-  if (longest === undefined || longest[1].size < signed.size) {
-    const whom = missing.length === 0 ? "" : `; ${missing.join(", ")}: silent or damaged`;
-    throw new EngineError(
-      "UNAVAILABLE",
-      `no other node has all ${signed.size} signed entries${whom}`,
-    );
-  }
+  if (longest === undefined || longest[1].size < signed.size) return null;
   const { size, root } = self === primary ? longest[1] : signed;
   return { size, root, holder: longest[0], signed, published };
 }

@@ -48,7 +48,7 @@ export function receiptOps(
   key: Uint8Array,
   timeMs: number,
 ): Op[] {
-  const { log, promiseMs } = config;
+  const { log } = config;
   const firstSeq = readU64be(key, key.length - 8) ?? NUMBER_END;
   const bundle = snap.get("log", logKeys.pending(log, firstSeq));
   if (bundle === undefined) {
@@ -61,13 +61,23 @@ export function receiptOps(
       `the receipts from sequence number ${firstSeq} and their entries are both lost`,
     );
   }
+  return [unsignedReceipts(config, firstSeq, bundle, timeMs)];
+}
+
+/** The receipt row that lists a pending row's entries, and promises nothing. */
+export function unsignedReceipts(
+  { log, promiseMs }: MergeConfig,
+  firstSeq: number,
+  bundle: Uint8Array,
+  timeMs: number,
+): Op {
   const offsets = bundleOffsets(bundle);
   const lengths = new Uint8Array((offsets.length - 1) * LENGTH_BYTES);
   for (const [i, at] of offsets.subarray(0, -1).entries())
     lengths.set(bundle.subarray(at, at + LENGTH_BYTES), i * LENGTH_BYTES);
   const hashes = leafHashesAt(bundle, offsets);
   const note = new Uint8Array(0);
-  return [putReceipts(log, firstSeq, { timeMs, promiseMs, hashes, lengths, note })];
+  return putReceipts(log, firstSeq, { timeMs, promiseMs, hashes, lengths, note });
 }
 
 /**

@@ -178,6 +178,7 @@ const countersRecord = record("storage counters", {
 });
 export type Counters = ReturnType<typeof countersRecord.decode>;
 export const encodeCounters = countersRecord.encode;
+export const decodeCounters = countersRecord.decode;
 
 /** A disk without the row takes its name from this run of the daemon, and keeps it with the first write. */
 export function readCounters(snap: Snapshot, config: MergeConfig): Counters {

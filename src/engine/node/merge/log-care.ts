@@ -6,8 +6,15 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { ScrubMode, ScrubResult, Scrubs } from "../../gateway/log-scrub.ts";
+import type { MergeConfig } from "../../merge/config.ts";
 import { mendLog } from "../../merge/repair/mend.ts";
-import { type Finding, isPiece, isUnreadable, type RepairPorts } from "../../merge/repair/ports.ts";
+import {
+  type Finding,
+  isPiece,
+  isUnreadable,
+  otherCopies,
+  type RepairPorts,
+} from "../../merge/repair/ports.ts";
 import { isTreeRow, type Scrubbed, scrubLog, tagOf } from "../../merge/repair/scrub.ts";
 import type { DamageRegistry } from "../damage.ts";
 import { describeFailure } from "../driver.ts";
@@ -197,12 +204,15 @@ export class LogCare implements Scrubs {
     try {
       for (let count = 0; findings.length > 0 || (isForced && !isRebuilt); count++) {
         this.isHurried = true;
-        if (isRebuilt) throw new EngineError("UNAVAILABLE", "the rebuilt log is damaged too");
-        const mayMend = !isForced && count < MEND_COUNT_MAX && !findings.some(isStructure);
-        const left = mayMend ? await this.mend(ports, findings) : null;
-        if (left !== null && left.length > 0) return this.waitWith(left, waitOf(name, left));
+        const mayMend: boolean =
+          (isRebuilt || !isForced) && count < MEND_COUNT_MAX && !findings.some(isStructure);
+        const left: Finding[] | null = mayMend ? await this.mend(ports, findings) : null;
+        if (left !== null && left.length > 0)
+          return this.waitWith(left, waitOf(ports.config, left));
+        if (left === null && isRebuilt)
+          throw new EngineError("UNAVAILABLE", "the rebuilt log is damaged too");
         if (left === null) await this.rebuild(ports, findings, isForced);
-        isRebuilt = left === null;
+        isRebuilt ||= left === null;
         ({ findings, size, rowCount } = await this.scrubOnce(ports));
         if (findings.length > 0) this.reportFindings(findings);
       }
@@ -243,17 +253,20 @@ export class LogCare implements Scrubs {
   ): Promise<void> {
     const { node, disk, service, events } = this.options;
     const [broken] = findings.filter(isStructure);
+    const forced = findings.length > 0 ? "or-salvage" : "always";
+    const when = isForced ? forced : "if-safe";
     // Until a rebuild is possible, a log keeps serving if its other rows can be trusted.
-    if (broken === undefined) await planRebuild(node, ports, isForced);
+    if (broken === undefined) await planRebuild(node, ports, when);
     this.closedWhy ??= broken?.detail ?? "its rebuild is unfinished";
     this.copyDamage ??= this.closedWhy;
     await service.suspend();
     await using _ = await service.lockSteps();
     await disk.closeLog();
-    const target = await planRebuild(node, ports, isForced);
-    events.warn("rebuilding the log", { from: target.holder, size: target.size, old: SET_ASIDE });
+    const target = await planRebuild(node, ports, when);
+    const from = target?.holder ?? SET_ASIDE;
+    events.warn("rebuilding the log", { from, old: SET_ASIDE });
     await rebuildLog(node, disk, ports, target);
-    events.info("rebuilt the log", { from: target.holder, size: target.size });
+    events.info("rebuilt the log", { from });
     this.closedWhy = null;
   }
 
@@ -299,11 +312,16 @@ function shown(findings: readonly Finding[]): string[] {
   return findings.filter((each) => !(hasPiece && isTreeRow(each))).map(({ detail }) => detail);
 }
 
-function waitOf(name: string, left: readonly Finding[]): Stuck {
-  return left.some(isInCopy)
-    ? { why: "no other node supplies an intact copy", repair: `cairn log scrub ${name} --repair` }
+function waitOf(config: MergeConfig, left: readonly Finding[]): Stuck {
+  if (!left.some(isInCopy))
+    return {
+      why: "unless another node stores them, they must be added again or given up",
+      repair: "cairn merge give-up",
+    };
+  return otherCopies(config).length === 0
+    ? { why: "only a backup has another copy", repair: "cairn node run --dir BACKUP" }
     : {
-        why: "they are signed from another node's copy, or must be added again or given up",
-        repair: "cairn merge give-up",
+        why: "no other node supplies an intact copy",
+        repair: `cairn log scrub ${config.self} --repair`,
       };
 }

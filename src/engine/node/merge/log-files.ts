@@ -6,8 +6,10 @@
 import { existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { auditDataFile, auditInSteps, isDamage } from "../../store/lmdb-audit.ts";
+import type { IntactRows } from "../../merge/repair/salvage.ts";
+import { auditDataFile, auditInSteps, intactRows, isDamage } from "../../store/lmdb-audit.ts";
 import { fileBytesOf, syncFolder } from "../../store/lmdb-file.ts";
+import { payloadOf } from "../../store/value.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { replaceFile } from "../os/replace-file.ts";
@@ -80,6 +82,13 @@ export async function beginRebuild({ dir, merge }: NodeConfig, disk: Disk): Prom
   for (const name of await readdir(folder)) if (OUTDATED.test(name)) await rm(join(folder, name));
   syncFolder(folder);
   disk.openLog({ create: true });
+}
+
+/** The rows that are intact in the log that was set aside, from this key on. */
+export function* setAsideRows(dir: string, from?: Uint8Array): IntactRows {
+  const file = join(dir, SET_ASIDE, "data.mdb");
+  if (!existsSync(file)) return;
+  for (const [key, stored] of intactRows(file, "log", from)) yield [key, payloadOf(stored)];
 }
 
 export async function endRebuild(dir: string): Promise<void> {

@@ -11,7 +11,7 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { type LogStatus, logStatus } from "../../gateway/log-status.ts";
 import type { MergeConfig } from "../../merge/config.ts";
 import { PIECE } from "../../merge/copy/pieces.ts";
-import { isUnreadable, otherCopies } from "../../merge/repair/ports.ts";
+import { isUnreadable } from "../../merge/repair/ports.ts";
 import { isDamage } from "../../store/lmdb-audit.ts";
 import { refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -56,7 +56,7 @@ export class LogHost implements LogService {
   private isStopped = true;
   private isSpaceLow = false;
 
-  /** Throws if `log/` cannot be opened, unless it is damaged and can be rebuilt. */
+  /** Throws if `log/` cannot be opened, for any reason but damage. */
   constructor(options: LogHostOptions) {
     const { node, disk, damage, events, marks, halt } = options;
     this.options = options;
@@ -70,7 +70,7 @@ export class LogHost implements LogService {
       openLog(node.dir, disk);
       this.resume();
     } catch (error) {
-      if (!isDamage(error) || otherCopies(node.merge).length === 0) throw error;
+      if (!isDamage(error)) throw error;
       this.care.closedBy(error.message);
     }
   }

@@ -1,7 +1,7 @@
 /**
  * Replaces a node's `log/` with a copy fetched from the other members (docs/design/log.md). The
- * storage role's rows are given up with it, so unless it is forced, it begins only if other nodes
- * hold every entry that has a receipt.
+ * storage role keeps only its intact entries, so unless it is forced, a rebuild begins only if other
+ * nodes hold every entry that has a receipt.
  */
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { Head } from "../../merge/config.ts";
@@ -9,34 +9,41 @@ import { readSth } from "../../merge/files.ts";
 import { rows } from "../../merge/records.ts";
 import { chooseTarget, fetchCopy, survey, type Target } from "../../merge/repair/fetch-copy.ts";
 import type { RepairPorts } from "../../merge/repair/ports.ts";
+import { salvagePending, salvageTree } from "../../merge/repair/salvage.ts";
+import { logKeys } from "../../store/keys.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
-import { beginRebuild, endRebuild, isRebuilding } from "./log-files.ts";
+import { beginRebuild, endRebuild, isRebuilding, setAsideRows } from "./log-files.ts";
+
+/** `always` is forced by an operator. So is `or-salvage`, which falls back on the damaged file. */
+export type RebuildWhen = "if-safe" | "always" | "or-salvage";
 
 /**
- * The tree to fetch. Throws UNAVAILABLE if no other node has every signed entry, and NOT_ALLOWED
- * if only a forced rebuild can go ahead.
+ * The tree to fetch, or null to keep what is intact in the damaged file. Throws NOT_ALLOWED if only
+ * a forced rebuild can go ahead, and UNAVAILABLE if no other node has every signed entry.
  */
 export async function planRebuild(
   { dir }: NodeConfig,
   ports: RepairPorts,
-  isForced: boolean,
-): Promise<Target> {
+  when: RebuildWhen,
+): Promise<Target | null> {
   const { config } = ports;
   const signed = newestSigned(ports);
   const others = await survey(ports);
+  const refuse = (why: string): never => {
+    throw new EngineError("NOT_ALLOWED", why);
+  };
+  if (when === "if-safe" && others.missing.length > 0)
+    refuse(`a rebuild waits for ${others.missing.join(", ")}: silent or damaged too`);
   const target = chooseTarget(config, others, signed);
-  if (isForced) return target;
-  if (others.missing.length > 0)
-    throw new EngineError(
-      "NOT_ALLOWED",
-      `a rebuild waits for ${others.missing.join(", ")}: silent or damaged too`,
-    );
-  if (config.storagequorum < 2 && config.storages.includes(config.self) && !isRebuilding(dir))
-    throw new EngineError(
-      "NOT_ALLOWED",
-      "with storagequorum 1, a rebuild loses the unsigned entries that only this node stores",
-    );
+  if (target === null) {
+    const why = `no other node has all ${signed?.size ?? 0} signed entries`;
+    if (when === "always") throw new EngineError("UNAVAILABLE", why);
+    return when === "or-salvage" ? null : refuse(`${why}, so a rebuild keeps only what is intact`);
+  }
+  const isOnlyStorage = config.storagequorum < 2 && config.storages.includes(config.self);
+  if (when === "if-safe" && isOnlyStorage && !isRebuilding(dir))
+    refuse("with storagequorum 1, a rebuild may lose unsigned entries that only this node stores");
   return target;
 }
 
@@ -45,11 +52,14 @@ export async function rebuildLog(
   node: NodeConfig,
   disk: Disk,
   ports: RepairPorts,
-  target: Target,
+  target: Target | null,
 ): Promise<void> {
+  const { dir, merge } = node;
   await beginRebuild(node, disk);
-  await fetchCopy(ports, target);
-  await endRebuild(node.dir);
+  if (target !== null) await fetchCopy(ports, target);
+  else await salvageTree(ports, setAsideRows(dir), newestSigned(ports)?.size ?? 0);
+  await salvagePending(ports, setAsideRows(dir, logKeys.storage(merge.log)));
+  await endRebuild(dir);
 }
 
 /** The newest signed head that this node knows of outside `log/`. */
