@@ -2,7 +2,7 @@
  * Scrubbing, mending and fetching a copy of the log, on the disks of a simulated cluster: any one
  * row can be damaged, and a piece from another node is stored only if it proves itself.
  */
-import { describe, expect, test } from "bun:test";
+import { describe, expect, setDefaultTimeout, test } from "bun:test";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { type NodeId, nodeId } from "../../src/engine/base/ids.ts";
 import { bundleOf } from "../../src/engine/log/entry.ts";
@@ -18,6 +18,8 @@ import { logKeys } from "../../src/engine/store/keys.ts";
 import { treeIterate } from "../../src/engine/store/tree.ts";
 import type { Answer } from "../../src/engine/wire/messages.ts";
 import { bundle, hashesOf, names, P, range } from "./fixture.ts";
+
+setDefaultTimeout(60_000);
 
 const [S, F] = [nodeId("s"), nodeId("f")];
 
@@ -129,23 +131,26 @@ describe("mending in place", () => {
   test.each([
     [P, "abcehijknopqrtv"],
     [S, "abefghijnopqrty"],
-  ])("an old and the newest row of each kind on %s, with entries on their way", async (id, tags) => {
-    const cluster = new Cluster(1_100);
-    expect([...new Set(cluster.rowsOf(id).map(([key]) => tagOf(key)))].join("")).toBe(tags);
-    for (const tag of tags)
+  ])(
+    "an old and the newest row of each kind on %s, with entries on their way",
+    async (id, tags) => {
+      const cluster = new Cluster(1_100);
+      expect([...new Set(cluster.rowsOf(id).map(([key]) => tagOf(key)))].join("")).toBe(tags);
       // The first receipts have lost their pending row by then, which only a rebuild would mend.
-      for (const at of [tag === "r" ? 1 : 0, -1]) {
-        cluster.add(2);
-        cluster.round(2);
-        cluster.flip(id, cluster.rowsOf(id, tag).at(at)![0]);
-        if (tag === "q" && at === -1) {
-          expect(await cluster.mend(id)).toEqual([expect.stringContaining("not signed yet")]);
-          cluster.round();
+      for (const tag of tags)
+        for (const at of [tag === "r" ? 1 : 0, -1]) {
+          cluster.add(2);
+          cluster.round(2);
+          cluster.flip(id, cluster.rowsOf(id, tag).at(at)![0]);
+          if (tag === "q" && at === -1) {
+            expect(await cluster.mend(id)).toEqual([expect.stringContaining("not signed yet")]);
+            cluster.round();
+          }
+          expect([tag, await cluster.mend(id)]).toEqual([tag, []]);
+          await cluster.mustBeWhole();
         }
-        expect([tag, await cluster.mend(id)]).toEqual([tag, []]);
-        await cluster.mustBeWhole();
-      }
-  });
+    },
+  );
 
   test("the primary's newest entries, which no copy has yet, come from a storage node", async () => {
     const cluster = new Cluster(400);
@@ -197,7 +202,7 @@ describe("fetching a whole copy", () => {
     expect(cluster.rowsOf(F, "h").map(([key]) => key)).toEqual(heads);
     expect(rows.published(cluster.snap(F), cluster.config(F).log)?.size).toBe(cluster.size);
     await cluster.mustBeWhole();
-  }, 60_000);
+  });
 
   test("the primary takes what a secondary has verified beyond the signed size", async () => {
     const cluster = new Cluster(400);

@@ -67,6 +67,7 @@ export const nodeBackup = command({
   async run(ctx) {
     const { loadNode } = await import("../../engine/node/config/config.ts");
     const { beginBackup, finishBackup } = await import("../../engine/node/folder/backup.ts");
+    const { isRebuilding } = await import("../../engine/node/merge/log-files.ts");
     if (ctx.options.to === undefined)
       throw new EngineError("USAGE", "--to is required: the directory for the backup");
     const startMs = performance.now();
@@ -74,6 +75,11 @@ export const nodeBackup = command({
     const node = await loadNode(await nodeFolder(ctx.args.node, ctx.cluster));
     await makeFolder("--to", to);
     const { mark, copied } = await atOneMoment(node, ctx, async (databases) => {
+      if (isRebuilding(node.dir))
+        throw new EngineError(
+          "NOT_READY",
+          `${node.dir}: its log is being rebuilt, so it is incomplete`,
+        );
       const mark = await beginBackup(
         to,
         databases.reduce((bytes, each) => bytes + each.liveBytes(), 0),
