@@ -46,6 +46,9 @@ export function quorumsOf({ nodes, voters, volumes }: Survey): Judged[] {
       .map(({ id }) => String(id));
   const members = voters ?? withRole(null).filter((id) => paxosOf(id)["isMember"] !== false);
   const { backupquorum, storagequorum } = fieldsOf(status["log"]);
+  const hasS3 = nodes.some(
+    (node) => fieldsOf(fieldsOf(node.status?.["security"])["listen"])["s3"] != null,
+  );
   const add = "add a member with `cairn node add`";
   const addRole = (setting: string): string =>
     `give one more member that role in every config.toml, or lower ${setting}`;
@@ -73,7 +76,7 @@ export function quorumsOf({ nodes, voters, volumes }: Survey): Judged[] {
       "S3",
       members,
       runs,
-      Math.min(S3_COPY_COUNT, members.length),
+      hasS3 ? Math.min(S3_COPY_COUNT, members.length) : 0,
       "no object can be stored",
       add,
     ),
