@@ -3,12 +3,14 @@
  * real kills, the benchmarks. Prints the result with its date, commit and machine, and exits with 8 if the run failed.
  * Writes no file: current figures are copied into docs/performance.md.
  */
+
 import { existsSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { cpus, loadavg, tmpdir, totalmem } from "node:os";
 import { join } from "node:path";
 import { flipCampaign } from "../test/faults/flip-campaign.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
+import { runPromotions } from "../test/faults/promotion-run.ts";
 import { runSyncKills } from "../test/faults/sync-kill-run.ts";
 import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runMinio } from "../test/interop/minio-run.ts";
@@ -66,6 +68,17 @@ const campaigns: readonly Campaign[] = [
     name: "merge-kill",
     means: `${KILLS} kill -9 of real processes under load (or: merge-kill COUNT SEED)`,
     run: mergeKill,
+  },
+  {
+    name: "promotion-kill",
+    means:
+      "20 promotions of real nodes under load, with kill -9, and a failover (or: promotion-kill COUNT)",
+    run: ([count]) =>
+      outcomeOf(
+        runPromotions(BINARY, Number(count ?? 20), (row) =>
+          process.stdout.write(`${JSON.stringify(row)}\n`),
+        ),
+      ),
   },
   {
     name: "sync-seeds",

@@ -80,7 +80,7 @@ async function withLostDisk(bench: UpBench, at: number): Promise<string> {
   return dir;
 }
 
-test("the signer that lost its log is told who has most of it: one that began anew itself has none to copy", async () => {
+test("replacing a primary that lost its log says that it will fetch one", async () => {
   await using bench = await UpBench.open();
   const dir = await withLostDisk(bench, 0);
   const has = (id: string, verifiedSize: number): FakeNode => {
@@ -107,7 +107,7 @@ test("the signer that lost its log is told who has most of it: one that began an
   );
   expect([replaced.status, replaced.stderr]).toEqual([
     0,
-    expect.stringContaining("has no copy of it: stop c and replace"),
+    expect.stringContaining("has no copy of it: once started, it fetches one"),
   ]);
 });
 

@@ -30,6 +30,8 @@ const isOver = (child: Child): boolean => child.exitCode !== null || child.signa
 
 export class CrashingCluster implements AsyncDisposable {
   readonly ready: Ready;
+  /** Whether the primary of the moment runs the merge loop, and not this class. */
+  ownLoops = false;
   private readonly bench: UpBench;
   private readonly nodes = new Map<NodeName, Running>();
   private loop: Child | null = null;
@@ -96,7 +98,7 @@ export class CrashingCluster implements AsyncDisposable {
   /** Starts what is down; resolves when all daemons are ready. */
   async startAll(): Promise<void> {
     await Promise.all(NODES.filter((name) => !this.isUp(name)).map((name) => this.startNode(name)));
-    if (this.loop === null || isOver(this.loop))
+    if (!this.ownLoops && (this.loop === null || isOver(this.loop)))
       this.loop = this.spawn("loop", ["merge", "run", "--dir", this.node("a").dir, "--stdin"]);
   }
 
@@ -104,7 +106,15 @@ export class CrashingCluster implements AsyncDisposable {
   async startNode(name: NodeName, at?: Call): Promise<void> {
     const child = this.spawn(
       name,
-      ["node", "run", "--dir", this.node(name).dir, "--no-merge", "--stdin", "--json"],
+      [
+        "node",
+        "run",
+        "--dir",
+        this.node(name).dir,
+        "--stdin",
+        "--json",
+        ...(this.ownLoops ? [] : ["--no-merge"]),
+      ],
       at,
     );
     const line = await firstLine(child.stdout);

@@ -103,8 +103,9 @@ export class KillRun implements AsyncDisposable {
     this.dice = prng(seed ^ 0xadd);
   }
 
-  static async open(binary: string, seed: number): Promise<KillRun> {
+  static async open(binary: string, seed: number, { ownLoops = false } = {}): Promise<KillRun> {
     const run = new KillRun(await CrashingCluster.open(binary), seed);
+    run.cluster.ownLoops = ownLoops;
     await run.cluster.startAll();
     for (const name of NODES) run.workers.push(run.client(name), run.watcher(name));
     return run;
@@ -116,11 +117,7 @@ export class KillRun implements AsyncDisposable {
     if (point.scope === "cluster") await this.cluster.killAll();
     await Bun.sleep(nextBelow(this.dice, 300));
     const startedMs = performance.now();
-    await this.cluster.startAll();
-    const owed = new Set(this.acknowledged);
-    await this.settle(owed);
-    await this.verify();
-    if (this.wrong.length > 0) throw new Error(this.wrong.join("\n"));
+    const owed = await this.recover();
     const [acknowledged, size, settledMs] = [
       owed.size,
       this.leaves.length,
@@ -135,6 +132,27 @@ export class KillRun implements AsyncDisposable {
       size,
       settledMs,
     };
+  }
+
+  /** Starts what is down, and returns the acknowledged entries once they are in a log that verifies. Throws what is wrong. */
+  async recover(): Promise<ReadonlySet<string>> {
+    await this.cluster.startAll();
+    const owed = new Set(this.acknowledged);
+    await this.settle(owed);
+    await this.verify();
+    if (this.wrong.length > 0) throw new Error(this.wrong.join("\n"));
+    return owed;
+  }
+
+  /** Waits until a new entry, added at this node, is signed. */
+  async signs(name: NodeName, deadline = performance.now() + SETTLE_MS): Promise<void> {
+    const entry = utf8(`settled ${this.next++} ${name}`);
+    const url = `${this.cluster.node(name).log}/add?wait=signed&timeoutMs=20000`;
+    for (; (await post(url, entry))?.status !== 200; await Bun.sleep(WATCH_EVERY_MS))
+      if (performance.now() > deadline)
+        throw new Error(
+          `nothing new is signed for ${name} within ${SETTLE_MS} ms; ${await this.standing()}`,
+        );
   }
 
   /** Clients stop, everything is read once more from the disks of nodes that do not run, every head that was seen is folded anew. */
@@ -244,16 +262,7 @@ export class KillRun implements AsyncDisposable {
   /** Waits until every frontend serves a head that holds all that is owed. */
   private async settle(owed: ReadonlySet<string>): Promise<void> {
     const deadline = performance.now() + SETTLE_MS;
-    const marks = NODES.map((name) => [name, utf8(`settled ${this.next++} ${name}`)] as const);
-    for (const [name, entry] of marks)
-      while (
-        (await post(`${this.cluster.node(name).log}/add?wait=signed&timeoutMs=20000`, entry))
-          ?.status !== 200
-      )
-        if (performance.now() > deadline)
-          throw new Error(
-            `nothing new is signed for ${name} within ${SETTLE_MS} ms; ${await this.standing()}`,
-          );
+    for (const name of NODES) await this.signs(name, deadline);
     for (;;) {
       await this.readLog();
       const missing = [...owed].filter((hash) => !this.inLog.has(hash));

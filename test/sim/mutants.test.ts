@@ -28,7 +28,7 @@ describe("planted mistakes", () => {
     const named = new Set<string>();
     for (const file of new Bun.Glob("src/engine/**/*.ts").scanSync())
       for (const [, name = ""] of readFileSync(file, "utf8").matchAll(
-        /mutant\("((?:merge|paxos|sync|table|volume)\.[a-z-]+)"\)/g,
+        /mutant\("((?:merge|paxos|promotion|sync|table|volume)\.[a-z-]+)"\)/g,
       ))
         named.add(name);
     expect([...named].sort()).toEqual(kept.map(({ mutant }) => mutant).sort());

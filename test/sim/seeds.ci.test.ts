@@ -8,7 +8,7 @@ import { rowsOf } from "../cmd/words-runner.ts";
 
 const MAIN = join(import.meta.dir, "../../src/cmd/main.ts");
 /** By area. One of the store has five times the events of one of the merge. */
-const SEEDS = { merge: 500, sync: 200, table: 60, volume: 150 };
+const SEEDS = { merge: 300, promotion: 100, sync: 140, table: 60, volume: 100 };
 const HANG_MS = 20 * 60_000;
 
 async function seeds(

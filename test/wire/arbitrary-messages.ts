@@ -133,6 +133,7 @@ const requestRows: Rows<Request> = {
   "merge.fence": { ...scope, primary: name },
   "register.read": { ...scope },
   "register.swap": { ...scope, expect: fc.option(fc.record(sizeAndRoot)), next: head },
+  "register.promote": { ...scope, verifiedSize: u53, backupquorum: u32 },
   "paxos.probe": paxosScope,
   "paxos.elect": { ...paxosScope, rank: u32, first: u53, last: u53 },
   "paxos.victory": { ...paxosScope, quorum: list(u32, 16) },

@@ -3,6 +3,7 @@
  * that repeats them; and the status commands (docs/log.md). Steps work in the primary's directory,
  * given by `--dir` or found through the cluster.
  */
+
 import { createInterface } from "node:readline";
 import type { StepName } from "../../engine/assembly/assemble.ts";
 import { toHex } from "../../engine/base/bytes.ts";
@@ -12,6 +13,7 @@ import type { MergeConfig, StepResult } from "../../engine/merge/config.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import { type CommandSpec, type Context, command, type OptionSpec } from "../cli/spec.ts";
 import { primaryDir } from "../client/cluster.ts";
+import { mergePromote } from "./promote.ts";
 
 const dirOption = {
   name: "dir",
@@ -453,4 +455,5 @@ export const mergeCommands: readonly CommandSpec[] = [
   run,
   giveUp,
   unlatch,
+  mergePromote,
 ];

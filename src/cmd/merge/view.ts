@@ -70,7 +70,10 @@ export async function askMerge(cluster: ClientCluster, timeoutMs: number): Promi
 }
 
 export function viewOf(answers: readonly NodeAnswer[]): MergeView {
-  const logs = answers.map(({ value }) => fields(value?.["log"]));
+  const all = answers.map(({ value }) => fields(value?.["log"]));
+  // A deposed primary may not know it yet.
+  const newest = Math.max(...all.map((each) => count(each["epoch"]) ?? 0));
+  const logs = all.filter((each) => (count(each["epoch"]) ?? 0) === newest);
   const log = logs.find((each) => text(each["origin"]) !== null) ?? {};
   return {
     origin: text(log["origin"]),

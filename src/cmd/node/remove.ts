@@ -51,10 +51,7 @@ export const nodeRemove = command({
     };
     const roles = rolesOf(answers);
     if (roles.get(id)?.includes("primary") === true)
-      throw new EngineError(
-        "MERGE_PRIMARY_STAYS",
-        `${id} orders and signs the log, which no other node can take over`,
-      );
+      throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
     const members = await membersNow(others, ctx.timeoutMs);
     const isListed = cluster.nodes.some((node) => node.id === id);
     if (!members.some((each) => each["id"] === id) && !roles.has(id) && !isListed)

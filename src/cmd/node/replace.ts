@@ -6,7 +6,6 @@
  * once it is started.
  */
 
-import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
@@ -22,7 +21,6 @@ import {
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { membersNow, mustBeAsPlanned, namesOf, nextRank } from "../client/members-now.ts";
 import { postCluster, postNode } from "../client/operate.ts";
-import { viewOf } from "../merge/view.ts";
 import { mirrorsText, volumesOn } from "../volume/held-volumes.ts";
 
 /** A hung node delays the others' answers by at most this long. */
@@ -113,7 +111,7 @@ export const nodeReplace = command({
     await done(deaf.flatMap((node) => node.dir ?? []));
     if (lacksLog)
       ctx.note(
-        `${id} signs the log but has no copy of it: stop ${await keeperOf(others, ctx.timeoutMs)} and replace ${join(dir, "log")} with a copy of its \`log/\` before you start ${id}`,
+        `${id} signs the log but has no copy of it: once started, it fetches one from the other nodes`,
       );
     for (const { id: other, error } of areKeysKnown
       ? []
@@ -237,18 +235,6 @@ function planText(id: string, dir: string, member: Fields | null, isNewIdentity:
   if (member === null)
     return `${id}, which is no longer a member, rejoins in ${dir} with an empty disk; ${who}.`;
   return `${id}, member ${member["number"]}, starts again in ${dir} with an empty disk; ${who}. The old disk (ID ${member["birth"]}) can never rejoin. The other members commit this change without ${id}.`;
-}
-
-/**
- * The node with the most of the log. A node that was itself replaced has nothing until the signer
- * is back.
- */
-async function keeperOf(others: ClientCluster, timeoutMs: number): Promise<string> {
-  const { nodes } = viewOf(await askNodes(others, "/status", timeoutMs));
-  const [keeper] = nodes.toSorted(
-    (one, other) => (other.verifiedSize ?? 0) - (one.verifiedSize ?? 0),
-  );
-  return keeper?.id ?? "another node";
 }
 
 /**

@@ -18,6 +18,8 @@ import { initialBackup, stepBackup } from "../merge/copy/backup.ts";
 import { isReceiverRequest, stepReceiver } from "../merge/copy/receiver.ts";
 import { initialReceiver } from "../merge/copy/state.ts";
 import { findEntries } from "../merge/find.ts";
+import { promisedBy } from "../merge/promotion/follow.ts";
+import { initialPromote, stepPromote } from "../merge/promotion/promote.ts";
 import { stepDist } from "../merge/publish/dist.ts";
 import { initialRegister, stepRegister } from "../merge/publish/register.ts";
 import { initialDist } from "../merge/publish/state.ts";
@@ -59,7 +61,9 @@ export type StepName =
   | { readonly step: "queue"; readonly givenUp?: ReadonlySet<string> }
   | { readonly step: "backup"; readonly secondary: NodeId }
   | { readonly step: "dist" }
-  | { readonly step: "init" };
+  | { readonly step: "init" }
+  /** The only step that runs on a secondary. */
+  | { readonly step: "promote"; readonly node: NodeId; readonly backupquorum: number };
 
 type Part = {
   readonly handles: (body: DaemonRequest) => boolean;
@@ -144,11 +148,25 @@ function found(config: MergeConfig, hashes: Uint8Array, snap: Snapshot): Answer 
   }
 }
 
+/** A step whose config is of another epoch than the node's log must not touch that log. */
 export function assembleStep(
   config: MergeConfig,
   name: StepName,
   ends: WarmEnds = new Map(),
 ): StepCore {
+  const core = bindStep(config, name, ends);
+  const step: StepCore["step"] = (event, snap) => {
+    const { epoch, primary } = event.kind === "start" ? promisedBy(snap, config) : config;
+    if (epoch === config.epoch) return core.step(event, snap);
+    throw new EngineError(
+      "MERGE_FENCED",
+      `the log of ${config.self} follows ${primary} in epoch ${epoch}; this step is of epoch ${config.epoch}`,
+    );
+  };
+  return { name: core.name, memory: core, step };
+}
+
+function bindStep(config: MergeConfig, name: StepName, ends: WarmEnds): StepCore {
   switch (name.step) {
     case "fetch": {
       const { storage } = name;
@@ -170,6 +188,14 @@ export function assembleStep(
         name: `backup.${name.secondary}`,
         memory: state,
         step: (event, snap) => stepBackup(state, event, snap),
+      };
+    }
+    case "promote": {
+      const state = initialPromote(config, name.backupquorum);
+      return {
+        name: name.step,
+        memory: state,
+        step: (event, snap) => stepPromote(state, event, snap),
       };
     }
     case "dist":

@@ -245,14 +245,14 @@ export const errorTable = {
     409,
     false,
     "this primary is fenced off by a newer epoch, or by another primary of the same epoch",
-    "this primary has been replaced; it can rejoin as a secondary",
+    "`cairn merge status` names the primary; a deposed one becomes a secondary by itself",
   ),
   MERGE_PRIMARY_STAYS: row(
     5,
     409,
     false,
     "the primary, which orders and signs the log, cannot be removed",
-    "to move it: stop it, move its directory, and update its addresses in every config.toml",
+    "promote a secondary first: `cairn merge promote NODE --key FILE`",
   ),
   MERGE_STEP_BUSY: row(
     5,

@@ -19,6 +19,7 @@ import {
 import { mustUnderstand, PLAIN_WRITE } from "./http-writes.ts";
 import type { AppliedStore } from "./kv-watch.ts";
 import { type AskReplica, answerKv, KV_PATH, KV_WRITE } from "./kvhttp.ts";
+import { PROMOTE_PATH } from "./log-promote.ts";
 import { SCRUB_PATH } from "./log-scrub.ts";
 import { answerMembers, answerOperate, OPERATE_PATHS, type Operator } from "./operate.ts";
 import { answerTouched, type PinnedStore, TOUCHED_PATH } from "./store-rows.ts";
@@ -91,6 +92,8 @@ export type AdminView = AdminAccess & {
   readonly s3?: HttpHandler;
   /** Answers `/log/scrub`. */
   readonly scrub?: HttpHandler;
+  /** Answers `/log/promote`. */
+  readonly promote?: HttpHandler;
 };
 
 const RETRY_AFTER_S_MAX = 30;
@@ -112,6 +115,7 @@ export function answerAdmin(
   if (own !== undefined) return own(request);
   if (path.startsWith("/s3/") && view.s3 !== undefined) return view.s3(request);
   if (path === SCRUB_PATH && view.scrub !== undefined) return view.scrub(request);
+  if (path === PROMOTE_PATH && view.promote !== undefined) return view.promote(request);
   if (path.startsWith(KV_PATH)) {
     const { ask, store } = openReplica(view);
     return answerKv(request, patiently(ask, patienceMs), store);

@@ -38,6 +38,8 @@ export type MergeConfig = {
   readonly cosign: "prefer" | "require";
   readonly cosignWaitMs: number;
   readonly storageKeepMs: number;
+  /** Whether a secondary promotes itself when the primary is down. */
+  readonly failover?: "off" | "auto";
   /** Ed25519 public keys, 32 bytes: the log's, and by node the cosigner's and the receipt signer's. */
   readonly logPublicKey: Uint8Array;
   readonly cosignerKeys: Readonly<Record<string, Uint8Array>>;
@@ -59,7 +61,7 @@ export type Head = {
 
 /** The line of JSON that a step prints. Counts are in entries. */
 export type StepResult = {
-  readonly step: "fetch" | "queue" | "backup" | "dist" | "init";
+  readonly step: "fetch" | "queue" | "backup" | "dist" | "init" | "promote";
   readonly log: string;
   /** The storage node or secondary that the step worked with, if it has one. */
   readonly target?: string;

@@ -123,8 +123,6 @@ export const rows = {
       snap.get("local", localKeys.register(log));
     return raw === undefined ? null : registerRecord.decode(raw);
   },
-  putRegister: (log: LogId, row: RegisterRow) =>
-    ({ op: "put", key: localKeys.register(log), value: registerRecord.encode(row) }) as const,
 } as const;
 
 const decodeHead = (raw: Uint8Array | undefined): Head | null =>

@@ -39,6 +39,7 @@ import { identityOf } from "./link/member-links.ts";
 import { latchAfterSyncFailure } from "./merge/latch.ts";
 import { LogHost } from "./merge/log-host.ts";
 import { answerLog } from "./merge/log-routes.ts";
+import { TermWatch } from "./merge/term-watch.ts";
 import { endpointText } from "./os/endpoint.ts";
 import { lockFile } from "./os/lock.ts";
 import { bindable } from "./os/own-name.ts";
@@ -130,6 +131,7 @@ class NodeDaemon implements Daemon, AdminParts {
   private listener: Listener | null = null;
   volumes: Volumes | null = null;
   log: LogHost | null = null;
+  terms: TermWatch | null = null;
   decided: DecidedMembers | null = null;
   monitor: Monitor | null = null;
   private diskWatch: DiskWatch | null = null;
@@ -240,10 +242,10 @@ class NodeDaemon implements Daemon, AdminParts {
     this.decided = decided;
     this.closers.push(() => decided.close());
     core.care.start();
-    const merges = options.merge && node.self.roles.includes("primary");
+    this.watchTerms(disk, core, replica);
     const running = { pid: process.pid, boot: this.boot, ports: this.ports };
     await announce(node.dir, running, {
-      begin: () => merges && this.closing === null && this.startMerge(core),
+      begin: () => options.merge && this.closing === null && this.startMerge(core),
       isClosing: () => this.isClosing,
       note: options.note,
       onClose: (closer) => this.closers.push(closer),
@@ -394,6 +396,21 @@ class NodeDaemon implements Daemon, AdminParts {
     this.volumes?.cutLinks(changed);
     this.s3.cutLinks(changed);
     return changed;
+  }
+
+  private watchTerms(disk: Disk, log: LogHost, replica: Replica): void {
+    const terms = new TermWatch({
+      config: this.config,
+      disk,
+      log,
+      events: this.events,
+      isWhole: () => !replica.sync().synchronizing,
+      hasQuorum: () => replica.hasQuorum(),
+      isDown: (id) => replica.silent().includes(id) || this.s3.isDown(id),
+      halt: (error) => this.halt(error),
+    });
+    this.terms = terms;
+    this.closers.push(() => terms.close());
   }
 
   private startMerge(log: LogHost): void {

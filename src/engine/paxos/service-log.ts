@@ -6,7 +6,14 @@
 import { invariant } from "../base/invariant.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import type { Request } from "../wire/messages.ts";
-import { objection, type RegisterRow, registerRecord, registerSays } from "./register.ts";
+import {
+  decide,
+  isRegisterWrite,
+  keysWrittenBy,
+  type RegisterRow,
+  registerRecord,
+  registerSays,
+} from "./register.ts";
 import { behind, type Service } from "./services.ts";
 import type { View } from "./view.ts";
 
@@ -18,7 +25,7 @@ export type RegisterOwner = {
 };
 
 const isRegister = (body: Request): boolean =>
-  body.kind === "register.read" || body.kind === "register.swap";
+  body.kind === "register.read" || isRegisterWrite(body);
 
 export function logService(owners: readonly RegisterOwner[]): Service {
   const rowOf = (log: Uint8Array, view: View): RegisterRow => {
@@ -31,20 +38,16 @@ export function logService(owners: readonly RegisterOwner[]): Service {
     name: "log",
     format: 1,
     handles: isRegister,
-    keysOf: (body) => (body.kind === "register.swap" ? [replicatedKeys.register(body.log)] : []),
+    keysOf: (body) =>
+      isRegisterWrite(body) ? keysWrittenBy(body, replicatedKeys.register(body.log)) : [],
     isAlone: () => false,
     evaluate({ body, from }, view) {
-      invariant(body.kind === "register.swap", `the register is not written by ${body.kind}`);
+      invariant(isRegisterWrite(body), `the register is not written by ${body.kind}`);
       const row = rowOf(body.log, view);
-      if (objection(from, body, row) !== null)
-        return { ops: [], outcome: registerSays("register.conflict", row) };
-      const next: RegisterRow = { ...row, head: body.next };
-      return {
-        ops: [
-          { op: "put", key: replicatedKeys.register(body.log), value: registerRecord.encode(next) },
-        ],
-        outcome: registerSays("register.swapped", next),
-      };
+      const decided = decide(from, body, row, replicatedKeys.register(body.log));
+      return typeof decided === "string"
+        ? { ops: [], outcome: registerSays("register.conflict", row) }
+        : { ops: decided.ops, outcome: registerSays("register.swapped", decided.next) };
     },
     read(body, view) {
       invariant(body.kind === "register.read", `the register does not read ${body.kind}`);

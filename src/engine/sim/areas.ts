@@ -3,10 +3,17 @@
  * shows them. Adding one takes one import and one line here.
  */
 
-import { logArea, mergeArea } from "./merge/area.ts";
+import { logArea, mergeArea, promotionArea } from "./merge/area.ts";
 import type { Area } from "./story/area.ts";
 import { syncArea } from "./sync/area.ts";
 import { tableArea } from "./table/area.ts";
 import { volumeArea } from "./volume/area.ts";
 
-export const areas: readonly Area[] = [mergeArea, logArea, syncArea, tableArea, volumeArea];
+export const areas: readonly Area[] = [
+  mergeArea,
+  logArea,
+  promotionArea,
+  syncArea,
+  tableArea,
+  volumeArea,
+];

@@ -115,6 +115,10 @@ export const acceptsKeys = {
   regressed: fixed("paxos/regressed"),
 } as const;
 
+/** A term of the log's primary, next to the register's row in either database. */
+export const termKey = (register: Uint8Array, epoch: number): Uint8Array =>
+  concatBytes(register, u64be(epoch));
+
 /** Sorts after every node name. */
 export const BEHIND_NAMES = "~";
 

@@ -84,6 +84,8 @@ export const requests = messages({
       next: struct({ epoch: u53, ...sizeAndRoot, note: bytes(NOTE_BYTES_MAX), timeMs: u53 }),
     },
   ],
+  /** From a secondary that has verified this many entries, for the epoch after its own. */
+  "register.promote": [18, { ...scope, verifiedSize: u53, backupquorum: u32 }],
   ...paxosRequests,
   ...syncRequests,
   ...volumeRequests,

@@ -5,11 +5,13 @@
  * never signs for the log and never trusts a claimed size. Requests are handled in order,
  * consecutive ones of the same kind share a commit, and one commit is in flight at a time.
  */
+
 import { concatBytes, equalBytes, toHex } from "../../base/bytes.ts";
 import type { Event, Op, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { LogId } from "../../base/ids.ts";
+import type { LogId, NodeId } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
+import { mutant } from "../../base/mutant.ts";
 import { entryOps, orderCutOps, orderOps } from "../../log/append.ts";
 import { dropTail } from "../../log/bundle-rows.ts";
 import { BUNDLE_COUNT, bundleCount, bundleOffsets, joinBundles } from "../../log/entry.ts";
@@ -108,7 +110,8 @@ function onRequest(state: ReceiverState, event: Waiting, snap: Snapshot): Receiv
 
 /**
  * Refuses with MERGE_FENCED unless the request has the promised epoch and comes from its primary.
- * Any member may read.
+ * Any member may read. A secondary that is being promoted may also ask for sizes, and fill its own
+ * copy.
  */
 function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<"refused"> | null {
   const { config } = state;
@@ -128,7 +131,12 @@ function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<
     primary: config.primary,
     pairs: [],
   };
-  if (request.epoch === promised.epoch && event.from === promised.primary) return null;
+  const isCandidate =
+    config.secondaries.includes(event.from as NodeId) &&
+    (event.from === config.self || request.kind === "copy.where");
+  if (request.epoch === promised.epoch && (event.from === promised.primary || isCandidate))
+    return null;
+  if (mutant("promotion.copy-unfenced")) return null;
   return refused(
     "MERGE_FENCED",
     `${event.from} speaks for epoch ${request.epoch}; ${config.self} promised epoch ${promised.epoch} of ${promised.primary}`,

@@ -3,10 +3,18 @@
  * for use without Paxos or on a single node. It applies the same rule as the replicated register
  * (`paxos/register.ts`). Never signs or reads a log.
  */
+
 import { equalBytes } from "../../base/bytes.ts";
 import type { Effect, Event, Snapshot } from "../../base/effects.ts";
-import { objection, type RegisterRow, registerSays } from "../../paxos/register.ts";
-import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
+import {
+  decide,
+  isRegisterWrite,
+  type RegisterRow,
+  type RegisterWrite,
+  registerSays,
+} from "../../paxos/register.ts";
+import { localKeys } from "../../store/keys.ts";
+import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { Head, MergeConfig } from "../config.ts";
 import { rows } from "../records.ts";
 
@@ -88,8 +96,8 @@ function pump(state: RegisterState, snap: Snapshot): RegisterEffect[] {
     };
     if (next.body.kind === "register.read")
       effects.push({ kind: "answer", id: next.id, body: registerSays("register.is", row) });
-    else if (next.body.kind === "register.swap")
-      effects.push(...onSwap(state, next.id, next.from, next.body, row));
+    else if (isRegisterWrite(next.body))
+      effects.push(...onWrite(state, next.id, next.from, next.body, row));
     else
       effects.push({
         kind: "answer",
@@ -100,29 +108,30 @@ function pump(state: RegisterState, snap: Snapshot): RegisterEffect[] {
   return effects;
 }
 
-function onSwap(
+function onWrite(
   state: RegisterState,
   id: number,
   from: string,
-  swap: RequestOf<"register.swap">,
+  body: RegisterWrite,
   row: RegisterRow,
 ): RegisterEffect[] {
-  const why = objection(from, swap, row);
-  if (why !== null) {
+  const decided = decide(from, body, row, localKeys.register(state.config.log));
+  if (typeof decided === "string") {
+    const what = body.kind === "register.swap" ? `size ${body.next.size}` : `to promote ${from}`;
     return [
       {
         kind: "mark",
         name: "register.conflict",
-        text: `register refuses size ${swap.next.size}: ${why}`,
+        text: `register refuses ${what}: ${decided}`,
       },
       { kind: "answer", id, body: registerSays("register.conflict", row) },
     ];
   }
-  const next: RegisterRow = { ...row, head: swap.next };
+  const { next, ops } = decided;
   const ticket = ++state.lastTicket;
   state.writing = { ticket, id, row: next };
   return [
-    { kind: "write", ticket, db: "local", batch: [rows.putRegister(state.config.log, next)] },
+    { kind: "write", ticket, db: "local", batch: ops },
     { kind: "answer", id, body: registerSays("register.swapped", next) },
   ];
 }

@@ -81,12 +81,8 @@ export function onGate(
       return finish(state, { code: body.code, detail: `the register: ${body.text}` });
     if (body !== "lost" && body.kind === "register.is") {
       state.registerAnswered = true;
-      if (body.epoch !== state.config.epoch || body.primary !== state.config.self) {
-        return finish(state, {
-          code: "MERGE_FENCED",
-          detail: `the register is at epoch ${body.epoch} of ${body.primary}; this directory signs for epoch ${state.config.epoch} of ${state.config.self}`,
-        });
-      }
+      if (body.epoch !== state.config.epoch || body.primary !== state.config.self)
+        return finish(state, fencedBy(state, body));
       state.head = body.head;
     }
   } else {
@@ -99,6 +95,14 @@ export function onGate(
     (!state.gateNeeded || state.gateAnswers.size === state.config.secondaries.length);
   return complete ? closeGate(state, snap, timeMs) : [];
 }
+
+const fencedBy = (
+  { config }: DistState,
+  { epoch, primary }: { readonly epoch: number; readonly primary: string },
+): Failure => ({
+  code: "MERGE_FENCED",
+  detail: `the register is at epoch ${epoch} of ${primary}; this directory signs for epoch ${config.epoch} of ${config.self}`,
+});
 
 /** All peers have answered, or the gate has timed out. */
 export function closeGate(state: DistState, snap: Snapshot, timeMs: number): DistEffect[] {
@@ -436,6 +440,9 @@ function onSwapped(state: DistState, snap: Snapshot): DistEffect[] {
 }
 
 function conflict(state: DistState, body: Answer, timeMs: number): DistEffect[] {
+  // A promotion casts no doubt on this signer. Nobody has seen its last signature.
+  if (body.kind === "register.conflict" || body.kind === "register.is")
+    if (body.epoch > state.config.epoch) return finish(state, fencedBy(state, body));
   const held = "head" in body ? (body as AnswerOf<"register.conflict">).head : null;
   const holds = held === null ? "no head" : `size ${held.size}, root ${toHex(held.root)}`;
   const mine =

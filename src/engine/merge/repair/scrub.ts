@@ -3,6 +3,7 @@
  * against the tree's edge, and the tree against the signed checkpoints that the node holds.
  * Read-only, and safe beside the running merge.
  */
+
 import { compareBytes, equalBytes, toHex } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
@@ -11,6 +12,7 @@ import type { Edge } from "../../log/merkle.ts";
 import { LogReader } from "../../log/reader.ts";
 import { keyBehind, keyOwner, logKeys } from "../../store/keys.ts";
 import type { MergeConfig } from "../config.ts";
+import { readSth } from "../files.ts";
 import { readEdge, rows } from "../records.ts";
 import {
   attempt,
@@ -68,6 +70,8 @@ export async function scrubLog(ports: RepairPorts): Promise<Scrubbed> {
       findings.push({ kind: "row", key, detail: edge.message });
     return { size: 0, rowCount, findings };
   }
+  if (ports.read((snap) => attempt(() => lacksWholeLog(snap, config))) === true)
+    findings.push({ kind: "structure", detail: "it has none of the signed entries" });
   findings.unshift(...(await walkTree(ports, edge)));
   if (findings.length === 0) findings.push(...ports.read((snap) => wrongHeads(snap, config)));
   return { size: edge.size, rowCount, findings };
@@ -120,6 +124,17 @@ export function ownEdge(snap: Snapshot, { log, self, primary }: MergeConfig): Ed
   if (edge.size === 0 && isLost === true)
     throw new EngineError("STORE_CORRUPT", "the edge of the tree is missing");
   return edge;
+}
+
+/** A primary on a new disk. Other nodes get their copy from the primary, but it must fetch its own. */
+export function lacksWholeLog(snap: Snapshot, config: MergeConfig): boolean {
+  const row = config.self === config.primary ? rows.register(snap, config.log) : null;
+  return (
+    row?.primary === config.self &&
+    (row.head?.size ?? 0) > 0 &&
+    readSth(snap, config).kind === "missing" &&
+    readEdge(snap, config.log).size === 0
+  );
 }
 
 function wrongHeads(snap: Snapshot, config: MergeConfig): Finding[] {

@@ -328,6 +328,7 @@ type Knobs = Pick<
   | "cosign"
   | "cosignWaitMs"
   | "storageKeepMs"
+  | "failover"
 >;
 
 function readKnobs(
@@ -352,6 +353,7 @@ function readKnobs(
     cosign: section.takeOr("cosign", choiceForm("prefer", "require"), "prefer"),
     cosignWaitMs: section.takeOr("cosignWaitMs", duration, 200),
     storageKeepMs: section.takeOr("storageKeepMs", duration, HOUR_MS),
+    failover: section.takeOr("failover", choiceForm("off", "auto"), "off"),
   };
   if (merge.backupquorum > secondaries.length)
     throw new EngineError(
@@ -389,7 +391,7 @@ function checkKey(node: TomlSection, seed: Uint8Array, self: Member): void {
     );
 }
 
-function readLogSeed(dir: string, logPublicKey: Uint8Array): Uint8Array {
+export function readLogSeed(dir: string, logPublicKey: Uint8Array): Uint8Array {
   const path = join(dir, LOG_KEY_FILE);
   const seed = readSeedFile(path);
   const own = keyPairOf(seed).publicKey;

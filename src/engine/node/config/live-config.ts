@@ -1,25 +1,28 @@
 /**
- * The config of a running node. Only the other members, their keys and the log quorums that depend
- * on them can change: `config.toml` is updated when a member is added, removed or given a new
+ * The config of a running node. Only the members, their keys, the log's primary and its quorums can
+ * change: `config.toml` is updated when a member is added, removed, promoted or given a new
  * identity (docs/operations.md). Links and allow lists look them up here on every use. Other edits
  * to the file take effect at the next start. Never writes a config that a start would reject.
  */
+
 import { join } from "node:path";
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { MemberKeys, NewMember } from "../../gateway/operate.ts";
+import type { Term } from "../../paxos/register.ts";
 import { type PublicKeys, publicKeyText } from "../../wire/identity.ts";
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
 import { CONFIG_FILE, loadNode, type Member, type NodeConfig } from "./config.ts";
 import { ADDED_ROLES, withKeys, withMember, withoutMember } from "./member-text.ts";
+import { withTerm } from "./term-text.ts";
 
 /** Transforms the text of `config.toml`. */
 export type EditConfig = (text: string) => string;
 
 export class LiveConfig {
-  /** Its `members` and `merge` always reflect the current config. */
+  /** Its `self`, `members` and `merge` always reflect the current config. */
   readonly node: NodeConfig;
   private readonly now: { members: readonly Member[]; merge: NodeConfig["merge"] };
   private allowedKeys: ReadonlyMap<string, NodeId>;
@@ -31,6 +34,9 @@ export class LiveConfig {
     this.allowedKeys = allowedOf(loaded.members);
     this.node = {
       ...loaded,
+      get self() {
+        return now.members.find(({ name }) => name === loaded.self.name) ?? loaded.self;
+      },
       get members() {
         return now.members;
       },
@@ -71,8 +77,36 @@ export class LiveConfig {
    * changed.
    */
   take(edit: EditConfig): Promise<readonly NodeId[]> {
-    // Serialised: each edit builds on the previous one.
-    const taken = this.taking.then(() => this.takeNext(edit));
+    return this.inTurn(() => this.takeNext(edit));
+  }
+
+  /** Writes a promotion into the file and applies it. The log's part of the node must be stopped. */
+  takeTerm(term: Term): Promise<void> {
+    return this.inTurn(async () => {
+      const { now, node } = this;
+      const { text, loaded } = await this.checkTerm(term);
+      await rewriteFile(join(node.dir, CONFIG_FILE), text);
+      const roles = new Map(loaded.members.map((member) => [member.name, member.roles]));
+      now.members = now.members.map((each) => ({
+        ...each,
+        roles: roles.get(each.name) ?? each.roles,
+      }));
+      const { epoch, primary, secondaries, backupquorum, logSeed } = loaded.merge;
+      now.merge = { ...now.merge, epoch, primary, secondaries, backupquorum, logSeed };
+    });
+  }
+
+  /** The config under this term. Throws whatever a start with it would throw. */
+  async checkTerm(term: Term): Promise<{ readonly text: string; readonly loaded: NodeConfig }> {
+    const { dir } = this.node;
+    const before = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT);
+    const text = withTerm(before, await loadNode(dir, before), term);
+    return { text, loaded: await loadNode(dir, text) };
+  }
+
+  /** Each edit builds on the previous one. */
+  private inTurn<T>(work: () => Promise<T>): Promise<T> {
+    const taken = this.taking.then(work);
     this.taking = taken.catch(() => {});
     return taken;
   }
@@ -94,10 +128,7 @@ export class LiveConfig {
       throw new EngineError("NOT_ALLOWED", `${id} is this node: ask another one to remove it`);
     const member = members.find(({ name }) => name === id);
     if (member?.roles.includes("primary") === true)
-      throw new EngineError(
-        "MERGE_PRIMARY_STAYS",
-        `${id} orders and signs the log, which no other node can take over`,
-      );
+      throw new EngineError("MERGE_PRIMARY_STAYS", `${id} orders and signs the log`);
     const stays = ({ name, roles }: Member): boolean =>
       name !== id && (voters.includes(name) || name === self.name || roles.includes("primary"));
     const leaving = members.filter((each) => !stays(each));

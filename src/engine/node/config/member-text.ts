@@ -97,6 +97,17 @@ export function withKeys(
   });
 }
 
+/** Throws UNKNOWN_NODE. */
+export function withRoles(text: string, name: string, roles: readonly Role[]): string {
+  const section = sectionOf(text, name) ?? { from: 0, lines: [] };
+  const lines = section.lines.map((line) =>
+    keyIn(line) === "roles" ? line.replace(/\[.*?\]/, valueText(roles)) : line,
+  );
+  return checkedEdit(text, spliced(text, section, lines), (root) => {
+    memberIn(root, name, "the config")["roles"] = roles;
+  });
+}
+
 /**
  * Turns another member's config into the config of `name`, which must be listed in it. The node
  * listens on the addresses given in its member section.

@@ -10,6 +10,7 @@ import {
   answerAdmin,
   type Health,
 } from "../../gateway/admin.ts";
+import { answerPromote, type Promoter } from "../../gateway/log-promote.ts";
 import { ScrubRoute } from "../../gateway/log-scrub.ts";
 import type { LiveConfig } from "../config/live-config.ts";
 import type { Disk } from "../disk/disk.ts";
@@ -38,6 +39,7 @@ export type AdminParts = {
   readonly boot: string;
   readonly disk: Disk | null;
   readonly log: LogHost | null;
+  readonly terms: Promoter | null;
   readonly replica: Replica | null;
   readonly volumes: Volumes | null;
   readonly decided: DecidedMembers | null;
@@ -76,6 +78,7 @@ export function listenAdmin(parts: AdminParts): Promise<HttpServer> {
       ["/store/compact", compactRoute(parts)],
       ["/doctor", doctorRoute(parts.config.node)],
     ]),
+    promote: (request) => answerPromote(request, parts.isClosing ? null : parts.terms),
     s3: (request) => parts.s3.answerAdmin(request),
     replica: () => {
       const { replica, disk } = parts;

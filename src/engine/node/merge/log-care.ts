@@ -82,6 +82,9 @@ export class LogCare implements Scrubs {
   private isHurried = false;
   private suspectedMs = Number.NEGATIVE_INFINITY;
   private wake = new AbortController();
+  private isRepairing = false;
+  /** The latest work that changed the log beside the scrubs. */
+  private change: Promise<unknown> = Promise.resolve();
 
   constructor(options: CareOptions) {
     this.options = options;
@@ -128,6 +131,17 @@ export class LogCare implements Scrubs {
     });
   }
 
+  /**
+   * Runs work that shortens the log, unless a repair is under way. A scrub that it overlaps is
+   * repeated, since it would take the change for damage.
+   */
+  alone(work: () => Promise<void>): Promise<void> {
+    if (this.isRepairing) return Promise.resolve();
+    const working = work();
+    this.change = working.catch(() => {});
+    return working;
+  }
+
   private want(): void {
     this.isWanted = true;
     this.isHurried = true;
@@ -160,7 +174,8 @@ export class LogCare implements Scrubs {
     const jobs = this.jobs.splice(0);
     this.isHurried = this.isWanted || this.stuck !== null;
     using ports = openRepairPorts({ ...this.options, isHurried: () => this.isHurried });
-    const first = await this.scrubOnce(ports);
+    const first = await this.scrubUndisturbed(ports);
+    this.isRepairing = true;
     if (first.findings.length > 0) this.reportFindings(first.findings);
     const answer = (modes: readonly ScrubMode[], outcome: Partial<ScrubResult>): void => {
       const found = shown(first.findings);
@@ -178,8 +193,18 @@ export class LogCare implements Scrubs {
       damage.clear("log");
     }
     if (!this.isClosed) service.resume();
+    this.isRepairing = false;
     answer(["repair", "rebuild"], outcome);
     return wasDamaged;
+  }
+
+  private async scrubUndisturbed(ports: RepairPorts): Promise<Scrubbed> {
+    for (;;) {
+      const { change } = this;
+      await change;
+      const scrubbed = await this.scrubOnce(ports);
+      if (change === this.change) return scrubbed;
+    }
   }
 
   private async scrubOnce(ports: RepairPorts): Promise<Scrubbed> {

@@ -3,9 +3,11 @@
  * it aside for a rebuild, and the two markers through which the daemon and the merge steps tell each
  * other about damage.
  */
+
 import { existsSync, readFileSync, statSync, writeFileSync } from "node:fs";
 import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
+import { ORDER_FILE } from "../../merge/promotion/follow.ts";
 import type { IntactRows } from "../../merge/repair/salvage.ts";
 import { auditDataFile, auditInSteps, intactRows, isDamage } from "../../store/lmdb-audit.ts";
 import { fileBytesOf, syncFolder } from "../../store/lmdb-file.ts";
@@ -20,8 +22,6 @@ export const SET_ASIDE = "log.damaged";
 const REBUILD_FILE = "log.rebuild";
 /** A merge step has failed to read a row. */
 const SUSPECT_FILE = "log.suspect";
-/** Hand-over files that describe the old order. The signed head and the latch stay true. */
-const OUTDATED = /^(?:currentsize|logorder|position\..+|queue\..+)$/;
 
 /** A larger file's leaves are checked by the first scrub, so that the node starts quickly. */
 const AUDITED_AT_START_BYTES_MAX = 64 * 1_024 * 1_024;
@@ -78,9 +78,7 @@ export async function beginRebuild({ dir, merge }: NodeConfig, disk: Disk): Prom
   }
   if (!existsSync(aside) && existsSync(log)) await rename(log, aside);
   await rm(log, { recursive: true, force: true });
-  const folder = join(dir, merge.folder);
-  for (const name of await readdir(folder)) if (OUTDATED.test(name)) await rm(join(folder, name));
-  syncFolder(folder);
+  await removeOrderFiles({ dir, merge });
   disk.openLog({ create: true });
 }
 
@@ -89,6 +87,15 @@ export function* setAsideRows(dir: string, from?: Uint8Array): IntactRows {
   const file = join(dir, SET_ASIDE, "data.mdb");
   if (!existsSync(file)) return;
   for (const [key, stored] of intactRows(file, "log", from)) yield [key, payloadOf(stored)];
+}
+
+export async function removeOrderFiles({
+  dir,
+  merge,
+}: Pick<NodeConfig, "dir" | "merge">): Promise<void> {
+  const folder = join(dir, merge.folder);
+  for (const name of await readdir(folder)) if (ORDER_FILE.test(name)) await rm(join(folder, name));
+  syncFolder(folder);
 }
 
 export async function endRebuild(dir: string): Promise<void> {

@@ -45,6 +45,7 @@ export type LogHostOptions = {
 
 export class LogHost implements LogService {
   readonly care: LogCare;
+  readonly connect: MemberLinks["connect"];
   private readonly options: LogHostOptions;
   private readonly links: MemberLinks;
   private readonly stop = new AbortController();
@@ -62,6 +63,7 @@ export class LogHost implements LogService {
     this.options = options;
     this.links = new MemberLinks(node, marks.linkLost);
     const { connect } = this.links;
+    this.connect = connect;
     const { signal } = this.stop;
     this.care = new LogCare({ node, disk, damage, events, connect, halt, signal, service: this });
     try {
@@ -122,10 +124,11 @@ export class LogHost implements LogService {
     void this.core?.request(CLIENT, { kind: "space", low }).catch(() => {});
   }
 
+  /** From now on, the merge loop runs whenever this node is the primary. */
   startLoop(): void {
-    this.isLoopWanted = true;
-    if (this.isStopped || this.loop !== null) return;
     const { node, events } = this.options;
+    this.isLoopWanted = true;
+    if (this.isStopped || this.loop !== null || node.merge.self !== node.merge.primary) return;
     this.loop = startMergeChild(node.dir, events);
   }
 
@@ -210,7 +213,7 @@ export class LogHost implements LogService {
   }
 
   private whyStopped(): string {
-    return `${this.options.node.self.name} is repairing its log`;
+    return `${this.options.node.self.name} is repairing its log, or taking a new role in it`;
   }
 
   private openCore(): Driver<DaemonRequest, DaemonAnswer> {

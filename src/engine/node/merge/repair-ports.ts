@@ -46,10 +46,13 @@ export function openRepairPorts(options: PortOptions): RepairPorts & Disposable 
   const mustGoOn = (): void => {
     if (signal.aborted) throw new EngineError("NOT_READY", "this node is stopping");
   };
+  const boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
   let lastRequestId = 0;
   let sliceMs = performance.now();
   return {
-    config: { ...node.merge, boot: toHex(crypto.getRandomValues(new Uint8Array(16))) },
+    get config() {
+      return { ...node.merge, boot }; // a promotion may change it between two scrubs
+    },
     read(look) {
       using snap = disk.keyedSnapshot();
       return look(snap);

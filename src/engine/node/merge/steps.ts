@@ -239,7 +239,8 @@ function lockName(name: StepName): string {
     case "backup":
       return `backup.${name.secondary}`;
     case "queue":
-      return "queue";
+    case "promote":
+      return name.step;
     case "dist":
     case "init":
       return "dist";

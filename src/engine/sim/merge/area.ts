@@ -1,13 +1,15 @@
 /**
- * The scenario areas `merge` and `log`. `merge` is a simulated cluster with all merge verbs, and
+ * The scenario areas of the log. `merge` is a simulated cluster with all merge verbs, and
  * also runs the merge's seeds. `log` is the same with one node in every role, for scenarios about
- * the log alone.
+ * the log alone. In `promotion` the register outlives the primary, so a secondary can take over.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import { type NodeId, nodeId } from "../../base/ids.ts";
 import { senderTransitions } from "../../merge/copy/sender.ts";
 import { receiverTransitions } from "../../merge/copy/state.ts";
 import { readPosition } from "../../merge/files.ts";
+import { promoteTransitions } from "../../merge/promotion/promote.ts";
 import { distTransitions } from "../../merge/publish/state.ts";
 import { fetchTransitions } from "../../merge/queue/fetch.ts";
 import { queueTransitions } from "../../merge/queue/state.ts";
@@ -18,10 +20,13 @@ import { markNames } from "../story/mark-names.ts";
 import type { Words } from "../story/words.ts";
 import { mergeFaultVerbs } from "./fault-verbs.ts";
 import { logVerbs } from "./log-verbs.ts";
+import { runPromotionSeed } from "./promotion-seed.ts";
+import { promotionVerbs } from "./promotion-verbs.ts";
 import { statusLine } from "./report.ts";
 import { runMergeSeed } from "./seed.ts";
 import { StoryCluster } from "./story.ts";
 import { type MergeScene, mergeVerbs } from "./verbs.ts";
+import { REGISTER_NODE } from "./world.ts";
 
 /** Larger logs are built by a story's own rounds, or by a campaign. */
 const SIZE_MAX = 100_000;
@@ -31,10 +36,19 @@ type Roles = {
   readonly primary: string;
   readonly secondaries: string;
   readonly frontends: string;
+  readonly isPromotable?: boolean;
 };
 
 const mergeRoles: Roles = { storage: "a,b", primary: "p", secondaries: "s1,s2", frontends: "f" };
 const logRoles: Roles = { storage: "p", primary: "p", secondaries: "", frontends: "p" };
+
+const promotionRoles: Roles = {
+  storage: "a,b,c",
+  primary: "a",
+  secondaries: "b,c",
+  frontends: "a,b,c",
+  isPromotable: true,
+};
 
 const makeWorld =
   (absent: Roles) =>
@@ -56,7 +70,10 @@ const makeWorld =
     if (primary === undefined || others.length > 0)
       throw words.refuse("primary: expected one node");
     // `Words` accepts `register`, which is not a valid node name here.
-    for (const id of [...storages, primary, ...secondaries, ...frontends]) nodeId(id);
+    const ids = [...storages, primary, ...secondaries, ...frontends].map(nodeId);
+    const { isPromotable = false } = absent;
+    if (isPromotable && ids.includes(REGISTER_NODE))
+      throw words.refuse(`${REGISTER_NODE} is the name of the register's node`);
     if (storages.length === 0) throw words.refuse("storage: expected one node or more");
     if (size > SIZE_MAX) throw words.refuse(`size is ${size}, at most ${SIZE_MAX}`);
     if (backupquorum > secondaries.length)
@@ -72,6 +89,7 @@ const makeWorld =
       backupquorum,
       storagequorum,
       cosign,
+      isPromotable,
     });
     if (isBare && size > 0) throw words.refuse("size= needs a first head");
     if (isBare) story.beginBare();
@@ -122,6 +140,8 @@ const conditions: readonly Condition<MergeScene>[] = [
   },
 ];
 
+const MARK_PREFIXES = "storage fetch queue copy backup sign gate register dist".split(" ");
+
 const spec = (
   name: string,
   summary: string,
@@ -138,7 +158,7 @@ const spec = (
   verbs: [...mergeVerbs, ...mergeFaultVerbs, ...logVerbs],
   conditions,
   status: ({ story }) => [statusLine(story)],
-  marks: markNames("storage fetch queue copy backup sign gate register dist".split(" ")),
+  marks: markNames(MARK_PREFIXES),
   isPlain: () => true,
   transitions: {
     storage: storageTransitions,
@@ -164,3 +184,18 @@ export const mergeArea: Area = defineArea({
 export const logArea: Area = defineArea(
   spec("log", "the log on a single node that has every role", logRoles, "world log size=300"),
 );
+
+const promotionSpec = spec(
+  "promotion",
+  "the merge on three nodes, where a secondary can take over from the primary",
+  promotionRoles,
+  "world promotion size=100",
+);
+
+export const promotionArea: Area = defineArea({
+  ...promotionSpec,
+  verbs: [...promotionSpec.verbs, ...promotionVerbs],
+  marks: markNames([...MARK_PREFIXES, "promote"]),
+  transitions: { ...promotionSpec.transitions, promote: promoteTransitions },
+  runSeed: runPromotionSeed,
+});

@@ -1,9 +1,10 @@
 /**
- * Checks the merge's invariants I1 to I7 over a simulated cluster after every event
+ * Checks the merge's invariants I1 to I8 over a simulated cluster after every event
  * (docs/design/simulator.md). A node is reread only if its disk changed. The oracle is deliberately
  * naive: it recomputes roots from the stored entries and trusts no recorded size. I9 is checked at
  * the end of a seed run (`seed.ts`).
  */
+
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Hash, LogId, NodeId } from "../../base/ids.ts";
 import { edgeRoot, leafHashes, rootOf } from "../../log/merkle.ts";
@@ -12,6 +13,7 @@ import type { AddAnswer, Head } from "../../merge/config.ts";
 import { readCurrentSize, readLatch, readPosition, readSth } from "../../merge/files.ts";
 import { readEdge, rows } from "../../merge/records.ts";
 import { heldEntries } from "../../merge/storage/storage.ts";
+import type { RegisterRow } from "../../paxos/register.ts";
 import { logKeys } from "../../store/keys.ts";
 import { treeIterate } from "../../store/tree.ts";
 import { openStored } from "../../store/value.ts";
@@ -24,7 +26,7 @@ type Sworn = { readonly root: string; readonly by: string };
 export class MergeCheckers {
   private readonly cluster: MergeCluster;
   private readonly log: LogId;
-  /** The primary first. */
+  /** The node with the register first. */
   private readonly order: readonly NodeId[];
   private readonly seen = new Map<NodeId, DiskImage>();
   /** Cache of leaf hashes for each stored row of pending entries. */
@@ -34,6 +36,11 @@ export class MergeCheckers {
   /** Heads that became final in a register, by size. */
   private readonly final = new Map<number, string>();
   private finalMax = -1;
+  /** By epoch, the size of its last final head. */
+  private readonly finalBy = new Map<number, number>();
+  private registerEpoch = 1;
+  /** The epoch of the primary whose order is in `ordered`. */
+  private orderedEpoch = 1;
   /** Sizes that must not shrink, by node and name. Reset when the disk is replaced. */
   private readonly floors = new Map<string, number>();
   /**
@@ -58,8 +65,8 @@ export class MergeCheckers {
 
   constructor(cluster: MergeCluster) {
     this.cluster = cluster;
-    const { primary } = cluster.shape;
-    this.order = [primary, ...cluster.nodeIds.filter((each) => each !== primary)];
+    this.order = [...new Set([cluster.registerNode, ...cluster.nodeIds])];
+    cluster.onFollow = (id, before, epoch) => this.followed(id, before, epoch);
     this.log = cluster.config(cluster.shape.primary).log;
   }
 
@@ -172,13 +179,39 @@ export class MergeCheckers {
   }
 
   private checkNode(id: NodeId, snap: DiskSnapshot, filesChanged: boolean): string | null {
-    if (id !== this.cluster.shape.primary) return this.checkCopy(id, snap);
+    const isPrimary = this.cluster.isPrimary(id);
     return (
-      this.checkOrder(snap) ??
-      this.checkRegister(id, snap) ??
+      (isPrimary ? this.checkOrder(id, snap) : null) ??
+      (id === this.cluster.registerNode ? this.checkRegister(snap) : null) ??
       this.checkCopy(id, snap) ??
-      (filesChanged ? this.checkFiles(id, snap) : null)
+      (isPrimary && filesChanged ? this.checkFiles(id, snap) : null)
     );
+  }
+
+  // ── promotion ────────────────────────────────────────────────────────────────────────────────────────────────────
+
+  /** I3: a node that follows a new primary may drop unsigned entries, but none that it helped to sign. */
+  private followed(id: NodeId, before: DiskImage, epoch: number): void {
+    const { world } = this.cluster;
+    const snap = new DiskSnapshot(before, id);
+    const copy = rows.copy(snap, this.log);
+    const heldSize = copy.orderSize > 0 ? copy.verifiedSize : readEdge(snap, this.log).size;
+    const signedSize = Math.max(...[...this.finalBy].map(([by, size]) => (by <= epoch ? size : 0)));
+    const { size } = readEdge(new DiskSnapshot(world.diskOf(id), id), this.log);
+    this.floors.delete(`${id} verified`);
+    if (size >= Math.min(heldSize, signedSize)) return;
+    const invariant = `I3 ${id} keeps ${size} of its ${heldSize} entries, and ${signedSize} are signed`;
+    world.violations.push({ invariant, at: world.eventCount });
+  }
+
+  /** I8: a new primary comes from the epoch before, and has every signed entry. */
+  private checkTerm({ epoch, primary, head }: RegisterRow): string | null {
+    if (epoch === this.registerEpoch || this.cluster.shape.isPromotable !== true) return null;
+    this.registerEpoch = epoch;
+    const own = this.cluster.epochOf(primary as NodeId);
+    if (own !== epoch - 1) return `I8 ${primary} of epoch ${own} was promoted to epoch ${epoch}`;
+    if (head === null || this.canProduce(primary as NodeId, head)) return null;
+    return `I8 ${primary} was promoted without the ${head.size} signed entries`;
   }
 
   // ── a copy: secondaries and frontends ────────────────────────────────────────────────────────────────────────────
@@ -235,7 +268,12 @@ export class MergeCheckers {
   // ── the primary ──────────────────────────────────────────────────────────────────────────────────────────────────
 
   /** I5: no hash twice, and each entry's bytes are there. */
-  private checkOrder(snap: DiskSnapshot): string | null {
+  private checkOrder(id: NodeId, snap: DiskSnapshot): string | null {
+    if (this.orderedEpoch !== this.cluster.epochOf(id)) {
+      this.orderedEpoch = this.cluster.epochOf(id);
+      this.ordered = new Set();
+      this.orderedSize = 0;
+    }
     const edge = readEdge(snap, this.log);
     if (edge.size < this.orderedSize) return `I3 order ${edge.size} after ${this.orderedSize}`;
     if (edge.size === this.orderedSize) return null;
@@ -254,10 +292,16 @@ export class MergeCheckers {
     return null;
   }
 
-  /** I1, I2, I3 at the moment a head becomes final. */
-  private checkRegister(id: NodeId, snap: DiskSnapshot): string | null {
-    const head = rows.register(snap, this.log)?.head ?? null;
-    if (head === null || this.final.get(head.size) === toHex(head.root)) return null;
+  /** I1, I2, I3 and I8 at the moment a head becomes final. */
+  private checkRegister(register: DiskSnapshot): string | null {
+    const row = rows.register(register, this.log);
+    if (row === null) return null;
+    const { head } = row;
+    if (head === null || this.final.get(head.size) === toHex(head.root)) return this.checkTerm(row);
+    if (head.epoch !== row.epoch)
+      return `I8 epoch ${head.epoch} signed ${head.size} in epoch ${row.epoch}`;
+    const id = row.primary as NodeId;
+    const snap = new DiskSnapshot(this.cluster.world.diskOf(id), id);
     const wrong = this.oneRoot(head.size, head.root, `${id} signed`, true);
     if (wrong !== null) return wrong;
     if (head.size < this.finalMax) return `I3 signed ${head.size} after ${this.finalMax}`;
@@ -268,12 +312,13 @@ export class MergeCheckers {
       toHex(new LogReader(snap, this.log).rootAt(this.finalMax)) !== last
     )
       return `I2 signed ${head.size} does not extend ${this.finalMax}`;
-    const { secondaries, backupquorum } = this.cluster.shape;
+    const { secondaries, backupquorum } = this.cluster.shape; // it follows the newest term
     const able = secondaries.filter((each) => this.canProduce(each, head));
     if (able.length < backupquorum)
       return `I1 signed ${head.size}: only ${able.join(", ") || "nobody"} can produce it, backupquorum is ${backupquorum}`;
     this.final.set(head.size, toHex(head.root));
     this.finalMax = head.size;
+    this.finalBy.set(head.epoch, head.size);
     return null;
   }
 

@@ -113,6 +113,12 @@ function outcome(primary: NodeId, { step, target, counts, changed, error }: Step
             `${primary}: ${count("sequenced")} sequenced, ${count("repeats")} repeats${held}, currentsize ${count("size")}`,
           ];
     }
+    case "promote":
+      return changed
+        ? [
+            `${primary}: promoted with ${count("signed")} signed entries, ${count("pulled")} of them fetched now`,
+          ]
+        : [];
     case "backup":
       return changed ? [] : [`position.${target} stays ${count("position")}`];
     default: {

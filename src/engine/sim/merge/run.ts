@@ -4,17 +4,21 @@
  * within a bounded number of rounds (I9). Seed runs, the crash grid and campaigns differ only in
  * what they do in between.
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import { bundleOf } from "../../log/entry.ts";
 import { readEdge, rows } from "../../merge/records.ts";
 import { healLinks, healNode } from "../seeds/seed-run.ts";
 import { DiskSnapshot } from "../world/disk.ts";
+import { runFor } from "../world/steer.ts";
 import { MergeAdds } from "./adds.ts";
 import { MergeCheckers } from "./checkers.ts";
 import { MergeCluster, type MergeWorldOptions, resultOf } from "./world.ts";
 
 /** A healed cluster must sign and publish everything it promised within this many rounds. */
 const HEALED_ROUNDS_MAX = 12;
+/** No message is delayed for longer. */
+const LATE_MS = 6_000;
 
 export class MergeRun {
   readonly cluster: MergeCluster;
@@ -69,6 +73,11 @@ export class MergeRun {
       world.crashNode(id, "none");
     }
     this.cluster.startNodes();
+    // A promotion may still be on its way to the register.
+    if (this.cluster.shape.isPromotable === true) {
+      runFor(world, LATE_MS);
+      for (const id of nodeIds) this.cluster.follow(id);
+    }
     let shut = false;
     for (let round = 0; round < HEALED_ROUNDS_MAX && world.violations.length === 0; round++) {
       for (const group of this.cluster.roundSteps) {
@@ -93,7 +102,7 @@ export class MergeRun {
     const { log } = this.cluster.config(shape.primary);
     const snapOf = (id: NodeId): DiskSnapshot => new DiskSnapshot(world.node(id).disk, id);
     const order = readEdge(snapOf(shape.primary), log).size;
-    const signed = rows.register(snapOf(shape.primary), log)?.head?.size ?? 0;
+    const signed = rows.register(snapOf(this.cluster.registerNode), log)?.head?.size ?? 0;
     if (signed !== order) return `signed ${signed}, order ${order}`;
     const behind = shape.frontends.filter(
       (id) => (rows.published(snapOf(id), log)?.size ?? 0) !== signed,

@@ -13,7 +13,7 @@ import { endOneFault, replayOne, safetyPhase, seedReport } from "../seeds/seed-r
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import type { Tape } from "../world/tape.ts";
 import { MergeRun } from "./run.ts";
-import type { MergeCluster, MergeShape } from "./world.ts";
+import { type MergeCluster, type MergeShape, processName } from "./world.ts";
 
 /** Default length of the safety phase: enough events for a dozen rounds with faults. */
 export const SEED_EVENTS = 3_000;
@@ -191,15 +191,10 @@ class SeedRun {
       this.cluster.world.eventCount < this.eventsMax / 2
     )
       return;
-    const name =
-      step.step === "fetch"
-        ? `fetch.${step.storage}`
-        : step.step === "backup"
-          ? `backup.${step.secondary}`
-          : step.step;
+
     if (
       this.cluster.world.running(primary, "daemon") === null ||
-      this.cluster.world.running(primary, name) !== null
+      this.cluster.world.running(primary, processName(step)) !== null
     )
       return;
     this.cluster.startStep(step);

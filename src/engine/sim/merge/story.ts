@@ -28,7 +28,7 @@ export type Knobs = {
     | "epoch"
     | "cosign"]?: MergeConfig[Name];
 };
-type OpenShape = { -readonly [Name in keyof MergeShape]: MergeShape[Name] };
+
 type DaemonCore = Core<MergeIn, Answer, Request, MergeReply>;
 
 /**
@@ -48,22 +48,21 @@ export class StoryCluster extends MergeCluster {
   tracing = false;
   /** Number of the next generated entry. */
   nextEntry = 0;
-  private readonly open: OpenShape;
+
   private readonly knobs = new Map<NodeId, Knobs>();
   private readonly adds: MergeAdds;
   /** Violations that were already reported. */
   private readonly said = new Set<string>();
 
   constructor(seed: number, shape: MergeShape) {
-    const open: OpenShape = { ...shape };
     const options = {
       seed,
-      shape: open,
+      shape,
       recording: true,
       periodic: (timer: string) => PERIODIC_TIMER.test(timer),
     };
     super(options);
-    this.open = open;
+
     this.checkers = new MergeCheckers(this);
     this.adds = new MergeAdds(this.checkers);
     for (const id of shape.secondaries) this.letLie(id);
@@ -94,7 +93,8 @@ export class StoryCluster extends MergeCluster {
 
   get signedSize(): number | null {
     return (
-      rows.register(this.snapOf(this.primary), this.config(this.primary).log)?.head?.size ?? null
+      rows.register(this.snapOf(this.registerNode), this.config(this.primary).log)?.head?.size ??
+      null
     );
   }
 

@@ -18,7 +18,7 @@ import { runFor, runNow } from "../world/steer.ts";
 import { receiptOf } from "./adds.ts";
 import { explainLines, statusLines, stepLines, told } from "./report.ts";
 import type { StoryCluster } from "./story.ts";
-import { type MergeProcess, type MergeReply, resultOf } from "./world.ts";
+import { type MergeProcess, type MergeReply, processName, resultOf } from "./world.ts";
 
 export type MergeScene = Scene & { readonly story: StoryCluster };
 
@@ -229,7 +229,7 @@ function stepsNamed(story: StoryCluster, text: string, words: Words): readonly S
   );
 }
 
-function steps(
+export function steps(
   story: StoryCluster,
   words: Words,
   groups: readonly (readonly StepName[])[],
@@ -323,13 +323,6 @@ function sideBySide(story: StoryCluster): string[] {
     return changes(running);
   });
 }
-
-const processName = (step: StepName): string =>
-  step.step === "fetch"
-    ? `fetch.${step.storage}`
-    : step.step === "backup"
-      ? `backup.${step.secondary}`
-      : step.step;
 
 const changes = (processes: readonly MergeProcess[]): string[] =>
   processes

@@ -22,11 +22,14 @@ import type {
   SpaceRequest,
   StepResult,
 } from "../../merge/config.ts";
+import type { Term } from "../../paxos/register.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
 import type { WireCodec } from "../world/courier.ts";
+import type { DiskImage } from "../world/disk.ts";
 import type { LinkFaults } from "../world/network.ts";
 import type { Keep, Process } from "../world/process.ts";
 import { World } from "../world/world.ts";
+import { type Followed, followedDisk, rolesUnder } from "./terms.ts";
 
 export type MergeIn = Request | AddRequest | SpaceRequest;
 export type MergeReply = Answer | AddAnswer | StepResult;
@@ -42,7 +45,12 @@ export type MergeShape = {
   readonly backupquorum: number;
   readonly storagequorum: number;
   readonly cosign: "prefer" | "require";
+  /** The register is on a node of its own, which stands for Paxos and outlives the primary. */
+  readonly isPromotable?: boolean;
 };
+type OpenShape = { -readonly [Name in keyof MergeShape]: MergeShape[Name] };
+
+export const REGISTER_NODE = nodeId("paxos");
 
 export type MergeWorldOptions = {
   readonly seed: number;
@@ -62,7 +70,12 @@ const wire: WireCodec<MergeIn, Answer, Request, MergeReply> = {
 
 /** A merge cluster in a world: what stories and seed runs act on. */
 export class MergeCluster {
-  readonly shape: MergeShape;
+  /** Called when a node has followed a term, with the disk and the epoch that it had before. */
+  onFollow: ((id: NodeId, before: DiskImage, epoch: number) => void) | null = null;
+  protected readonly open: OpenShape;
+  /** The term that each node follows, once there is one. */
+  private readonly terms = new Map<NodeId, Term>();
+  private newestEpoch = 1;
   readonly nodeIds: readonly NodeId[];
   readonly world: MergeWorld;
   private readonly seed: number;
@@ -76,7 +89,7 @@ export class MergeCluster {
 
   constructor({ seed, shape, ...rest }: MergeWorldOptions) {
     this.seed = seed;
-    this.shape = shape;
+    this.open = { ...shape };
     this.nodeIds = [
       ...new Set([...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends]),
     ].sort();
@@ -88,21 +101,66 @@ export class MergeCluster {
           this.boots.set(id, (this.boots.get(id) ?? 0) + 1);
           return assembleDaemon(this.config(id)) as MergeCore;
         },
-        ...(id === shape.primary
+        ...(id === this.registerNode
           ? { register: () => assembleRegister(this.config(id)) as MergeCore }
           : {}),
       });
     }
+    if (shape.isPromotable !== true) return;
+    const register = (): MergeCore => assembleRegister(this.config(REGISTER_NODE)) as MergeCore;
+    this.world.addNode(REGISTER_NODE, { register });
+    this.world.courier.registerNode = REGISTER_NODE;
+  }
+
+  /** The roles in the newest term that any node follows. */
+  get shape(): MergeShape {
+    return this.open;
+  }
+
+  get registerNode(): NodeId {
+    return this.shape.isPromotable === true ? REGISTER_NODE : this.shape.primary;
+  }
+
+  epochOf(id: NodeId): number {
+    return this.terms.get(id)?.epoch ?? 1;
+  }
+
+  /** Whether the node is the primary of the newest term, and knows it. */
+  isPrimary(id: NodeId): boolean {
+    return id === this.shape.primary && this.epochOf(id) === this.newestEpoch;
+  }
+
+  /** Restarts a node's merge under the register's newest term. Null if there is no newer one. */
+  follow(id: NodeId): Followed | null {
+    const { world, registerNode } = this;
+    const config = this.config(id);
+    const register = { id: registerNode, disk: world.diskOf(registerNode) };
+    if (followedDisk(world.diskOf(id), config, register) === null) return null;
+    for (const process of [...world.live()]) if (process.node === id) world.kill(process);
+    const before = world.diskOf(id);
+    const followed = followedDisk(before, config, register);
+    if (followed === null) return null;
+    const { term, disk } = followed;
+    world.changeDisk(id, () => disk);
+    this.terms.set(id, term);
+    if (term.epoch > this.newestEpoch) Object.assign(this.open, rolesUnder(this.common, term));
+    this.newestEpoch = Math.max(this.newestEpoch, term.epoch);
+    this.onFollow?.(id, before, config.epoch);
+    world.startNode(id);
+    return followed;
   }
 
   /** This node's equivalent of config.toml. Keys are derived from the seed and the name. */
   config(self: NodeId): MergeConfig {
-    const isPrimary = self === this.shape.primary;
+    const term = this.terms.get(self);
+    const roles = term === undefined ? this.common : rolesUnder(this.common, term);
     return {
       ...this.common,
+      ...roles,
+      epoch: this.epochOf(self),
       self,
       boot: `${self}.${this.boots.get(self) ?? 0}`,
-      logSeed: isPrimary ? this.secret(self, "log") : null,
+      logSeed: self === roles.primary ? this.secret(this.common.primary, "log") : null,
       cosignerSeed: this.secret(self, "cosigner"),
       receiptSeed: this.secret(self, "receipt"),
     };
@@ -119,7 +177,7 @@ export class MergeCluster {
       logName: "main",
       folder: "merge",
       epoch: 1,
-      register: "local",
+      register: this.shape.isPromotable === true ? "replicated" : "local",
       promiseMs: 600_000,
       intervalMs: 50,
       cosignWaitMs: 200,
@@ -134,27 +192,26 @@ export class MergeCluster {
     return sha256(`${this.seed}/${id}/${purpose}`);
   }
 
-  startNodes(ids: readonly NodeId[] = this.nodeIds): void {
+  startNodes(ids: readonly NodeId[] = [...new Set([...this.nodeIds, this.registerNode])]): void {
     for (const id of ids) this.world.startNode(id);
   }
 
-  /** Starts a step on the primary; refused with MERGE_STEP_BUSY while another instance of it runs. */
-  startStep(name: StepName): MergeProcess {
-    const { primary } = this.shape;
-    if (this.world.running(primary, "daemon") === null)
-      throw new EngineError("UNAVAILABLE", `${primary} is down`);
-    const core = assembleStep(this.config(primary), name) as unknown as MergeCore;
-    return this.world.startProcess(primary, core.name, core);
+  /** Starts a step; refused with MERGE_STEP_BUSY while another instance of it runs. */
+  startStep(
+    name: StepName,
+    id = name.step === "promote" ? name.node : this.shape.primary,
+  ): MergeProcess {
+    if (this.world.running(id, "daemon") === null)
+      throw new EngineError("UNAVAILABLE", `${id} is down`);
+    const config = this.config(id);
+    if (name.step !== "promote" && config.primary !== id)
+      throw new EngineError("NOT_READY", `${id} does not know yet that it is the primary`);
+    const core = assembleStep(config, name) as unknown as MergeCore;
+    return this.world.startProcess(id, core.name, core);
   }
 
-  /** Every step of one round, in order: each group may run side by side. */
   get roundSteps(): readonly (readonly StepName[])[] {
-    return [
-      this.shape.storages.map((storage) => ({ step: "fetch", storage }) as const),
-      [{ step: "queue" }],
-      this.shape.secondaries.map((secondary) => ({ step: "backup", secondary }) as const),
-      [{ step: "dist" }],
-    ];
+    return roundOf(this.shape);
   }
 
   /** Runs the world until these steps have ended, at most `limitMs` of virtual time. */
@@ -193,3 +250,23 @@ export function resultOf(process: MergeProcess): StepResult | null {
 
 /** Names of a comma-separated list, checked. */
 export const namesOf = (text: string): NodeId[] => (text === "" ? [] : text.split(",").map(nodeId));
+
+/** Every step of one round, in order: each group may run side by side. */
+export function roundOf({
+  storages,
+  secondaries,
+}: Pick<MergeShape, "storages" | "secondaries">): readonly (readonly StepName[])[] {
+  return [
+    storages.map((storage) => ({ step: "fetch", storage }) as const),
+    [{ step: "queue" }],
+    secondaries.map((secondary) => ({ step: "backup", secondary }) as const),
+    [{ step: "dist" }],
+  ];
+}
+
+export const processName = (step: StepName): string =>
+  step.step === "fetch"
+    ? `fetch.${step.storage}`
+    : step.step === "backup"
+      ? `backup.${step.secondary}`
+      : step.step;

@@ -18,6 +18,7 @@ const NAMES: Readonly<Record<string, string>> = {
     leader-silent leads leased minority must-sync newer-members not-leader old-birth old-copy
     own-early promised quiet rank removed repeated-call settled-below shows-less stale starts
     stranger synchronizing takes-back trim trimmed uncollected unheard won`,
+  promote: `caught-up done`,
   queue: `absent bad-line given-up held index-anew late late-answer left-out recovered repeat
     replaced tail-cut uninitialised`,
   register: `conflict`,

@@ -47,6 +47,8 @@ export class Courier<In, Ans, Send, Reply> {
   /** By frame number, in the order they were launched. */
   private readonly flying = new Map<number, Entry<Item<In, Ans>>>();
   private lastFrameId = 0;
+  /** The node whose register everyone asks. Without one, each node has its own. */
+  registerNode: NodeId | null = null;
 
   constructor(
     host: CourierHost<In, Ans, Send, Reply>,
@@ -155,13 +157,11 @@ export class Courier<In, Ans, Send, Reply> {
     return `${frame.from} → ${frame.to}  ${this.options.describe(frame.toward === "server" ? this.decodeRequest(frame) : this.decodeAnswer(frame))}`;
   }
 
-  /**
-   * The process that would receive this frame now. Without Paxos, each node keeps its own register.
-   */
+  /** The process that would receive this frame now. */
   targetOf(frame: Frame): Process<In, Ans, Send, Reply> | null {
     if (frame.toward === "client") return this.host.alive(frame.client);
     return frame.server === REGISTER
-      ? this.host.running(frame.from, REGISTER)
+      ? this.host.running(this.registerNode ?? frame.from, REGISTER)
       : this.host.running(frame.server, DAEMON);
   }
 
@@ -174,7 +174,7 @@ export class Courier<In, Ans, Send, Reply> {
       server.name === REGISTER ? REGISTER : server.name === DAEMON ? server.node : null;
     if (address === null) return;
     for (const client of clients)
-      if (address !== REGISTER || client.node === server.node)
+      if (address !== REGISTER || server.node === (this.registerNode ?? client.node))
         this.loseLink(client, address, REFUSED_AFTER_MS);
   }
 

@@ -1,0 +1,193 @@
+/**
+ * `cairn merge promote`: shows the plan, gives a secondary the log's key and asks it to take over
+ * (docs/operations.md). The node does the work, and the other nodes follow by themselves.
+ */
+import { chown, stat } from "node:fs/promises";
+import { join } from "node:path";
+import { toHex } from "../../engine/base/bytes.ts";
+import { EngineError } from "../../engine/base/errors.ts";
+import { PROMOTE_PATH } from "../../engine/gateway/log-promote.ts";
+import { isLoopback } from "../../engine/node/os/endpoint.ts";
+import { pause } from "../../engine/node/os/pause.ts";
+import { command } from "../cli/spec.ts";
+import { askNodes, type ClientCluster, type ClientNode, namedNode } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
+import { fieldsOf } from "../client/http-answer.ts";
+import { logOption, mustBeMain } from "../client/log.ts";
+import { postNode } from "../client/operate.ts";
+import { type NodeView, viewOf } from "./view.ts";
+
+/** A node that runs answers within milliseconds. */
+const STATUS_MS = 2_000;
+/** The other running nodes get this long to follow before the command returns. */
+const FOLLOW_MS = 10_000;
+const ASK_EVERY_MS = 100;
+
+export const mergePromote = command({
+  name: "merge promote",
+  summary: "Make a secondary the primary of the log",
+  details:
+    "The old primary can no longer sign, whether it is running or not, and becomes a secondary. No node stops. A majority of the members must be running. Every signed entry stays, and entries that only have a receipt are ordered again.",
+  args: [{ name: "node", means: "the secondary to promote" }],
+  options: [
+    {
+      name: "key",
+      form: "string",
+      value: "FILE",
+      means: "the log's key, unless the node has a log.key",
+    },
+    {
+      name: "backupquorum",
+      form: "count",
+      value: "K",
+      means: "how many secondaries must verify each checkpoint from now on",
+    },
+    logOption,
+    {
+      name: "timeout",
+      form: "duration",
+      value: "TIME",
+      default: "2m",
+      means: "stop waiting after this long; the node may still finish",
+    },
+  ],
+  errors: [
+    "NEEDS_ANSWER",
+    "NOT_ALLOWED",
+    "NOT_FOUND",
+    "UNKNOWN_NODE",
+    "MERGE_FENCED",
+    "MERGE_QUORUM_IMPOSSIBLE",
+    "MERGE_STEP_BUSY",
+    "PAXOS_OUTCOME_UNKNOWN",
+    "UNAVAILABLE",
+  ],
+  examples: [
+    "cairn merge promote b --key cluster/a/log.key",
+    "cairn merge promote c --backupquorum 0 --yes",
+  ],
+  async run(ctx) {
+    const { readSeedFile } = await import("../../engine/node/config/identity-file.ts");
+    const seed = ctx.options.key === undefined ? null : readSeedFile(ctx.options.key);
+    const cluster = await wholeCluster(ctx.cluster);
+    mustBeMain(ctx.options.log, cluster.name);
+    const node = namedNode(cluster, ctx.args.node);
+    const answers = await askNodes(cluster, "/status", Math.min(ctx.timeoutMs, STATUS_MS));
+    const own = answers.find((each) => each.node === node);
+    if (own?.error) throw own.error;
+    const log = fieldsOf(own?.value?.["log"]);
+    const { epoch, primary, backupquorum: before } = log;
+    if (typeof epoch !== "number" || typeof primary !== "string" || typeof before !== "number")
+      throw new EngineError(
+        "UNAVAILABLE",
+        `${node.id} cannot be promoted now: its log is not open, or it runs an older release`,
+      );
+    const backupquorum = ctx.options.backupquorum ?? before;
+    if (primary === node.id && backupquorum === before)
+      return ctx.answer(
+        { primary, epoch, backupquorum, changed: false },
+        `${primary} is the primary already, in epoch ${epoch}`,
+      );
+    const { nodes } = viewOf(answers);
+    const plan = { id: node.id, primary, epoch, backupquorum, nodes };
+    mustBePossible(plan, ctx.options.backupquorum !== undefined);
+    if (seed !== null && !isPrivate(node) && node.dir === null)
+      throw new EngineError(
+        "NOT_ALLOWED",
+        `the key would reach ${node.id} without TLS: run this command on its machine, with its directory as --cluster`,
+      );
+    if (!(await ctx.confirm(planText(plan)))) return;
+
+    if (seed !== null && !isPrivate(node) && node.dir !== null) await putKey(node.dir, seed);
+    const key = seed !== null && isPrivate(node) ? toHex(seed) : null;
+    const done = await postNode(node, PROMOTE_PATH, { epoch, backupquorum, key }, ctx.timeoutMs);
+    await untilFollowed(cluster, nodes, epoch, ctx.signal);
+    await ctx.answer(
+      { ...done, was: primary, changed: true },
+      `${node.id} is the primary of epoch ${done["epoch"]}, and continues from ${done["size"]} signed entries`,
+    );
+  },
+});
+
+type Plan = {
+  readonly id: string;
+  readonly primary: string;
+  readonly epoch: number;
+  readonly backupquorum: number;
+  readonly nodes: readonly NodeView[];
+};
+
+/** The secondaries after the promotion. */
+const keepersOf = ({ id, primary, nodes }: Plan): NodeView[] =>
+  nodes.filter(
+    (each) => each.id !== id && (each.id === primary || each.roles.includes("secondary")),
+  );
+const isUp = ({ error }: NodeView): boolean => error === null;
+const namesOf = (nodes: readonly NodeView[]): string =>
+  nodes.map(({ id }) => id).join(", ") || "none";
+
+/** An operator who names a backupquorum accepts that signing may have to wait for it. */
+function mustBePossible(plan: Plan, isChosen: boolean): void {
+  const { id, primary, backupquorum, nodes } = plan;
+  const secondaries = nodes.filter(({ roles }) => roles.includes("secondary"));
+  if (!secondaries.some((each) => each.id === id))
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `${id} is ${id === primary ? "already the primary" : "not a secondary"}; the secondaries are ${namesOf(secondaries)}`,
+    );
+  const able = isChosen ? keepersOf(plan) : keepersOf(plan).filter(isUp);
+  if (backupquorum > able.length)
+    throw new EngineError(
+      "MERGE_QUORUM_IMPOSSIBLE",
+      `backupquorum is ${backupquorum}, but the ${isChosen ? "" : "running "}secondaries would be ${namesOf(able)}: pass --backupquorum ${able.length}`,
+    );
+}
+
+function planText(plan: Plan): string {
+  const { id, primary, epoch, backupquorum, nodes } = plan;
+  const keepers = keepersOf(plan);
+  const isOldUp = nodes.some((each) => each.id === primary && isUp(each));
+  const waits = keepers.filter(isUp).length < backupquorum;
+  return [
+    `${id} becomes the primary of epoch ${epoch + 1}, and keeps the log's key in its directory.`,
+    `${primary} can no longer sign, and becomes a secondary${isOldUp ? "" : " when it is back"}.`,
+    backupquorum === 0
+      ? "With backupquorum 0, entries are signed before any other node has them."
+      : `Each checkpoint waits for ${backupquorum} of ${namesOf(keepers)}${waits ? ", so nothing is signed until more of them run" : ""}.`,
+  ].join("\n");
+}
+
+/** Whether no other machine can read what is sent to the node. */
+function isPrivate({ admin }: ClientNode): boolean {
+  const { protocol, hostname } = new URL(admin);
+  return protocol === "https:" || isLoopback(hostname.replace(/^\[|\]$/g, ""));
+}
+
+/** The node may run as another user than this command. */
+async function putKey(dir: string, seed: Uint8Array): Promise<void> {
+  const { LOG_KEY_FILE, loadNode } = await import("../../engine/node/config/config.ts");
+  const { giveLogKey } = await import("../../engine/node/config/log-key.ts");
+  const { uid, gid } = await stat(dir);
+  if (giveLogKey(await loadNode(dir), seed) && uid !== process.getuid?.())
+    await chown(join(dir, LOG_KEY_FILE), uid, gid);
+}
+
+/** So that the next command finds the new roles on every node that was running. */
+async function untilFollowed(
+  cluster: ClientCluster,
+  before: readonly NodeView[],
+  epoch: number,
+  signal: AbortSignal,
+): Promise<void> {
+  const nodes = cluster.nodes.filter(({ id }) =>
+    before.some((each) => each.id === id && isUp(each)),
+  );
+  for (
+    const untilMs = performance.now() + FOLLOW_MS;
+    performance.now() < untilMs && !signal.aborted;
+  ) {
+    const answers = await askNodes({ ...cluster, nodes }, "/status", STATUS_MS);
+    if (!answers.some(({ value }) => fieldsOf(value?.["log"])["epoch"] === epoch)) return;
+    await pause(ASK_EVERY_MS, signal);
+  }
+}

@@ -1,0 +1,44 @@
+/**
+ * Writes a promotion into the text of `config.toml`: the epoch, who is the primary, and
+ * `backupquorum` if it has changed. Does no I/O.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Term } from "../../paxos/register.ts";
+import { checkedEdit, tableIn } from "./checked-edit.ts";
+import type { NodeConfig, Role } from "./config.ts";
+import { pair, withRoles } from "./member-text.ts";
+import { headerIn, keyIn } from "./toml-section.ts";
+
+/** `node` is what the text says now. Throws UNKNOWN_NODE while it lacks the new primary. */
+export function withTerm(text: string, node: NodeConfig, term: Term): string {
+  if (!node.members.some(({ name }) => name === term.primary))
+    throw new EngineError("UNKNOWN_NODE", `${term.primary} is not a member in config.toml yet`);
+  let edited = withNumber(text, "cluster", "epoch", term.epoch);
+  for (const { name, roles } of node.members) {
+    if (roles.includes("primary") === (name === term.primary)) continue;
+    const role: Role = name === term.primary ? "primary" : "secondary";
+    const others = roles.filter((each) => each !== "primary" && each !== "secondary");
+    edited = withRoles(edited, name, [role, ...others]);
+  }
+  return term.backupquorum === node.merge.backupquorum
+    ? edited
+    : withNumber(edited, "merge", "backupquorum", term.backupquorum);
+}
+
+function withNumber(text: string, table: string, key: string, value: number): string {
+  const lines = text.split("\n");
+  const header = lines.findIndex((line) => headerIn(line) === table);
+  const end = lines.findIndex((line, at) => at > header && headerIn(line) !== null);
+  const at = lines.findIndex(
+    (line, at) => at > header && (end < 0 || at < end) && keyIn(line) === key,
+  );
+  const edited =
+    header < 0
+      ? [text.trimEnd(), "", `[${table}]`, pair(key, value), ""]
+      : at < 0
+        ? lines.toSpliced(header + 1, 0, pair(key, value))
+        : lines.with(at, (lines[at] ?? "").replace(/(?<==\s*)\d+/, String(value)));
+  return checkedEdit(text, edited.join("\n"), (root) => {
+    tableIn(root, table)[key] = value;
+  });
+}

@@ -1,0 +1,208 @@
+/**
+ * Promotion on a running node (docs/design/promotion.md). It watches its replica of the register and
+ * follows each new term, runs the promote step on request, and with `failover = "auto"` starts that
+ * step itself. Only the log's part of the daemon restarts; the other services do not notice.
+ */
+import { assembleStep } from "../../assembly/assemble.ts";
+import type { Snapshot } from "../../base/effects.ts";
+import { EngineError, errorCodeOf } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import type { Promoted, PromoteRequest, Promoter } from "../../gateway/log-promote.ts";
+import { Failover } from "../../merge/promotion/failover.ts";
+import { follow, promisedBy, termsAfter } from "../../merge/promotion/follow.ts";
+import { objectionTo } from "../../merge/promotion/promote.ts";
+import { rows } from "../../merge/records.ts";
+import { lacksWholeLog } from "../../merge/repair/scrub.ts";
+import type { Term } from "../../paxos/register.ts";
+import type { LiveConfig } from "../config/live-config.ts";
+import { giveLogKey, mustHoldLogKey } from "../config/log-key.ts";
+import type { Disk } from "../disk/disk.ts";
+import { describeFailure, openDriver } from "../driver.ts";
+import type { EventLog } from "../events/event-log.ts";
+import { pause } from "../os/pause.ts";
+import { removeOrderFiles } from "./log-files.ts";
+import type { LogHost } from "./log-host.ts";
+
+const LOOK_MS = 200;
+/** A term that could not be followed is tried again after this time. */
+const RETRY_MS = 2_000;
+/** A promoted node gets this long to take its role before the request is answered. */
+const FOLLOW_WAIT_MS = 30_000;
+
+export type TermWatchOptions = {
+  readonly config: LiveConfig;
+  readonly disk: Disk;
+  readonly log: LogHost;
+  readonly events: EventLog;
+  /** False during a sync, when the store is incomplete. */
+  isWhole(): boolean;
+  hasQuorum(): boolean;
+  isDown(member: NodeId): boolean;
+  halt(error: EngineError): void;
+};
+
+export class TermWatch implements Promoter {
+  private readonly options: TermWatchOptions;
+  private readonly stop = new AbortController();
+  private readonly failover = new Failover();
+  private readonly ended: Promise<void>;
+  private promoting: Promise<number> | null = null;
+
+  constructor(options: TermWatchOptions) {
+    this.options = options;
+    this.ended = this.run();
+  }
+
+  async close(): Promise<void> {
+    this.stop.abort();
+    await this.ended;
+    await this.promoting?.catch(() => {});
+  }
+
+  async promote({ epoch, backupquorum, key }: PromoteRequest): Promise<Promoted> {
+    const { node } = this.options.config;
+    const { self, primary } = node.merge;
+    if (epoch !== node.merge.epoch)
+      throw new EngineError(
+        "MERGE_FENCED",
+        `${self} is in epoch ${node.merge.epoch} of ${primary}, not in epoch ${epoch}`,
+      );
+    const no = objectionTo(node.merge, backupquorum);
+    if (no !== null) throw new EngineError(errorCodeOf(no.code), no.detail);
+    if (key !== null) giveLogKey(node, key);
+    const size = await this.stand(backupquorum);
+    const { signal } = this.stop;
+    for (
+      const untilMs = performance.now() + FOLLOW_WAIT_MS;
+      node.merge.epoch === epoch;
+      await pause(LOOK_MS / 4, signal)
+    )
+      if (signal.aborted || performance.now() > untilMs)
+        throw new EngineError(
+          "TIMEOUT",
+          `${self} is promoted, but has not taken its role yet: see its output`,
+        );
+    return { primary: self, epoch: epoch + 1, backupquorum, size };
+  }
+
+  /** Runs the promote step, and returns the signed size. */
+  private async stand(backupquorum: number): Promise<number> {
+    const { config, log } = this.options;
+    const { self } = config.node.merge;
+    if (this.promoting !== null)
+      throw new EngineError("MERGE_STEP_BUSY", `${self} is being promoted already`);
+    if (log.care.copyDamage !== null)
+      throw new EngineError("NOT_READY", `the log of ${self} is damaged: ${log.care.copyDamage}`);
+    mustHoldLogKey(config.node);
+    this.promoting = this.runStep(backupquorum);
+    try {
+      return await this.promoting;
+    } finally {
+      this.promoting = null;
+    }
+  }
+
+  private async runStep(backupquorum: number): Promise<number> {
+    const { config, disk, log } = this.options;
+    const { merge } = config.node;
+    const core = assembleStep(merge, { step: "promote", node: merge.self, backupquorum });
+    const driver = openDriver({ core, disk, connect: log.connect });
+    const { signal } = this.stop;
+    const stop = (): void => driver.halt("NOT_READY", "this node is stopping");
+    signal.addEventListener("abort", stop);
+    driver.start();
+    if (signal.aborted) stop();
+    const end = await driver.ended;
+    signal.removeEventListener("abort", stop);
+    await driver.close();
+    if (end.kind === "done" && end.body.error === undefined) return end.body.counts["signed"] ?? 0;
+    const error = end.kind === "done" ? end.body.error : end.kind === "halt" ? end : undefined;
+    throw new EngineError(
+      errorCodeOf(error?.code ?? "NOT_READY"),
+      error?.detail ?? "this node is stopping",
+    );
+  }
+
+  private async run(): Promise<void> {
+    const { events, log, isWhole, halt } = this.options;
+    const { signal } = this.stop;
+    while (!signal.aborted) {
+      try {
+        if (isWhole() && !log.care.isClosed) await this.look();
+      } catch (error) {
+        const { code, detail } = describeFailure(error);
+        if (code === "STORE_SYNC_FAILED") return halt(new EngineError(code, detail));
+        if (code === "STORE_CORRUPT" || code === "LOG_RANGE") log.care.suspect();
+        if (!signal.aborted) events.warn("cannot follow the log's primary", { code, detail });
+        await pause(RETRY_MS, signal);
+      }
+      await pause(LOOK_MS, signal);
+    }
+  }
+
+  private async look(): Promise<void> {
+    const { config, log } = this.options;
+    const { merge } = config.node;
+    const { term, signedSize, isEmpty } = this.read((snap) => {
+      const epoch = Math.min(merge.epoch, promisedBy(snap, merge).epoch);
+      return {
+        term: termsAfter(snap, merge.log, epoch)?.last,
+        signedSize: rows.register(snap, merge.log)?.head?.size ?? 0,
+        isEmpty: lacksWholeLog(snap, merge),
+      };
+    });
+    if (term !== undefined) return log.care.alone(() => this.take(term));
+    if (isEmpty && log.care.copyDamage === null)
+      log.care.found("it has none of the signed entries");
+    if (merge.failover === "auto") this.considerFailover(signedSize);
+  }
+
+  /** The log changes before the config does. After a crash in between, only the config is left to do. */
+  private async take(term: Term): Promise<void> {
+    const { config, disk, log, events } = this.options;
+    const { node } = config;
+    const was = node.merge.primary;
+    await config.checkTerm(term);
+    await log.suspend();
+    try {
+      await using _ = await log.lockSteps();
+      const following = this.read((snap) => {
+        const first = termsAfter(snap, node.merge.log, promisedBy(snap, node.merge).epoch)?.first;
+        if (first === undefined || first.epoch > term.epoch) return null;
+        return follow(snap, node.merge, { first, last: term });
+      });
+      if (following !== null) {
+        await removeOrderFiles(node);
+        await disk.write({ db: "log", batch: following.batch });
+      }
+      await config.takeTerm(term);
+      if (was === node.self.name) this.failover.deposed(performance.now());
+      const { primary, epoch } = term;
+      events.info("log primary changed", {
+        primary,
+        epoch,
+        was,
+        unsigned: following?.droppedCount ?? 0,
+      });
+    } finally {
+      log.resume();
+    }
+  }
+
+  private considerFailover(signedSize: number): void {
+    const { config, events, hasQuorum, isDown } = this.options;
+    const { merge } = config.node;
+    const sample = { signedSize, hasQuorum: hasQuorum(), isDown, upMs: performance.now() };
+    if (!this.failover.isDue(merge, sample) || this.promoting !== null) return;
+    const { primary, backupquorum } = merge;
+    events.warn("log primary is down; taking over", { primary });
+    this.stand(backupquorum).catch((error: unknown) =>
+      events.warn("log failover failed", { primary, detail: describeFailure(error).detail }),
+    );
+  }
+
+  private read<T>(look: (snap: Snapshot) => T): T {
+    using snap = this.options.disk.snapshot();
+    return look(snap);
+  }
+}

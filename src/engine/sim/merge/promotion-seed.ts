@@ -1,0 +1,139 @@
+/**
+ * One seed run of promotion. Secondaries are promoted at any moment, also two at once, and every
+ * node learns of it at a moment of its own, so deposed primaries keep working. The merge's
+ * invariants are checked after every event. At the end, every receipt must be signed.
+ */
+import { utf8 } from "../../base/bytes.ts";
+import { type NodeId, REGISTER } from "../../base/ids.ts";
+import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { endOneFault, replayOne, safetyPhase, seedReport } from "../seeds/seed-run.ts";
+import type { SeedOptions, SeedReport } from "../story/area.ts";
+import { DAEMON } from "../world/process.ts";
+import { MergeRun } from "./run.ts";
+import {
+  type MergeCluster,
+  type MergeShape,
+  namesOf,
+  processName,
+  REGISTER_NODE,
+  roundOf,
+} from "./world.ts";
+
+const SEED_EVENTS = 3_000;
+const DRIFT_MS_MAX = 5_000;
+const ENTRY_COUNT = 2_000;
+const FAULTS = ["crash", "primary", "kill", "cut", "pause", "full", "late", "replay"] as const;
+const DECISIONS = ["register.swap", "register.promote"];
+const REPLAYED = [...DECISIONS, "dist.publish", "backup.verify", "copy.order", "storage.settle"];
+
+export function runPromotionSeed(seed: number, how: SeedOptions = {}): SeedReport {
+  const { eventsMax = SEED_EVENTS, onWorld, tape } = how;
+  const dice = prng(seed ^ 0x9e0);
+  const [slow, lossy] = [nextChance(dice, 0.3), nextChance(dice, 0.3)];
+  const run = new MergeRun({
+    seed,
+    shape: drawShape(dice),
+    recording: false,
+    flushMs: [0, slow ? 30 : 4],
+    keep: "random",
+  });
+  const { cluster } = run;
+  const { world } = cluster;
+  const loss = lossy ? 0.02 : 0;
+  world.network.faults = { delayMs: [1, slow ? 200 : 10], loss, repeat: 2 * loss, corrupt: 0 };
+  const allowed = FAULTS.filter(() => nextChance(dice, 0.5));
+  onWorld?.(world);
+  const act = (): void => {
+    const roll = nextBelow(dice, 100);
+    const id = nextOf(dice, cluster.nodeIds);
+    if (roll < 15) add(run, dice);
+    else if (roll < 72) step(cluster, dice);
+    else if (roll < 73) promote(cluster, dice, nextChance(dice, 0.3) ? 2 : 1);
+    else if (roll < 86) void (isUp(cluster, id) && cluster.follow(id));
+    else if (roll < 96) revive(cluster, dice);
+    else if (allowed.length > 0) fault(cluster, dice, nextOf(dice, allowed));
+  };
+  safetyPhase(world, { dice, eventsMax, tape, driftMax: 40, driftMs: DRIFT_MS_MAX, act });
+  if (world.violations.length === 0) run.heal();
+  return seedReport(world, seed);
+}
+
+/** Two to four nodes that can be the primary. Sometimes other nodes store and serve. */
+function drawShape(dice: Prng): MergeShape {
+  const [primary, ...secondaries] = namesOf("a,b,c,d").slice(0, 2 + nextBelow(dice, 3)) as [
+    NodeId,
+    ...NodeId[],
+  ];
+  const isShared = nextChance(dice, 0.6);
+  return {
+    primary,
+    secondaries,
+    storages: isShared ? [primary, ...secondaries].slice(0, 3) : namesOf("s,t"),
+    frontends: isShared ? [primary, ...secondaries] : namesOf("f"),
+    backupquorum: nextChance(dice, 0.6) ? 1 : nextBelow(dice, secondaries.length + 1),
+    storagequorum: 2,
+    cosign: "prefer",
+    isPromotable: true,
+  };
+}
+
+const isUp = ({ world }: MergeCluster, id: NodeId): boolean => world.running(id, DAEMON) !== null;
+
+function add(run: MergeRun, dice: Prng): void {
+  const entries = Array.from({ length: 1 + nextBelow(dice, 8) }, () =>
+    utf8(`entry ${nextBelow(dice, ENTRY_COUNT)}`),
+  );
+  run.add(nextOf(dice, run.cluster.shape.storages), entries);
+}
+
+/** Starts a step on any node that takes itself for the primary. */
+function step(cluster: MergeCluster, dice: Prng): void {
+  const primaries = cluster.nodeIds.filter(
+    (id) => isUp(cluster, id) && cluster.config(id).primary === id,
+  );
+  if (primaries.length === 0) return;
+  const id = nextOf(dice, primaries);
+  const name = nextOf(dice, nextOf(dice, roundOf(cluster.config(id))));
+  if (cluster.world.running(id, processName(name)) === null) cluster.startStep(name, id);
+}
+
+function promote(cluster: MergeCluster, dice: Prng, count: number): void {
+  for (let i = 0; i < count; i++) {
+    const node = nextOf(dice, cluster.shape.secondaries);
+    const { secondaries, backupquorum: before } = cluster.config(node);
+    const backupquorum = nextChance(dice, 0.8) ? before : nextBelow(dice, secondaries.length + 1);
+    if (isUp(cluster, node) && cluster.world.running(node, "promote") === null)
+      cluster.startStep({ step: "promote", node, backupquorum });
+  }
+}
+
+function revive(cluster: MergeCluster, dice: Prng): void {
+  const { world } = cluster;
+  const id = nextOf(dice, cluster.nodeIds);
+  if (world.running(REGISTER_NODE, REGISTER) === null) world.startNode(REGISTER_NODE);
+  else if (!isUp(cluster, id)) {
+    world.crashNode(id);
+    world.startNode(id);
+  } else if (world.network.holdList().length > 0)
+    for (const kind of DECISIONS)
+      for (const frame of world.network.release({ kind, from: "*", to: "*" }))
+        world.courier.launch(frame, nextBelow(dice, 50));
+  else endOneFault(world, id);
+}
+
+function fault(cluster: MergeCluster, dice: Prng, kind: (typeof FAULTS)[number]): void {
+  const { world, nodeIds, shape } = cluster;
+  const id = nextOf(dice, nodeIds);
+  const steps = [...world.live()].filter(({ name }) => name !== DAEMON && name !== REGISTER);
+  const faults: Record<typeof kind, () => unknown> = {
+    crash: () => world.crashNode(nextChance(dice, 0.2) ? REGISTER_NODE : id),
+    primary: () => world.crashNode(shape.primary),
+    kill: () => steps.length > 0 && world.kill(nextOf(dice, steps)),
+    cut: () => world.network.cut(id, nextOf(dice, nodeIds)),
+    pause: () => world.pauseNode(id),
+    full: () => Object.assign(world.node(id).faults, { full: true }),
+    late: () => world.network.hold({ kind: nextOf(dice, DECISIONS), from: "*", to: "*" }),
+    replay: () => replayOne(world, dice, { kinds: REPLAYED, withinMs: 5_000 }),
+  };
+  faults[kind]();
+}

@@ -1,0 +1,41 @@
+/** One of each drill of the campaign `promotion-kill`. */
+import { expect, test } from "bun:test";
+import { readFile } from "node:fs/promises";
+import { join } from "node:path";
+import { COMPILED } from "../node/up-bench.ts";
+import { DRILLS, PromotionRun } from "./promotion-run.ts";
+
+test("promotions by hand and by failover keep every receipt and one root for each size", async () => {
+  await using run = await PromotionRun.open(COMPILED[0] as string, 1);
+  const { cluster } = run.log;
+  const refusal = async (...words: string[]): Promise<string> => {
+    const { status, stdout, stderr } = await cluster.run(
+      "merge",
+      "promote",
+      ...words,
+      "--yes",
+      "--json",
+    );
+    return `${status} ${/"code":"(\w+)"/.exec(stdout + stderr)?.[1]}`;
+  };
+  expect(await refusal("b")).toMatch(/^\d NOT_FOUND$/);
+  expect(await refusal("b", "--key", join(cluster.node("b").dir, "identity"))).toBe("2 BAD_OPTION");
+  expect(await refusal("b", "--backupquorum", "3")).toMatch(/^\d MERGE_QUORUM_IMPOSSIBLE$/);
+  let before = await run.roles();
+  expect(before).toEqual({ primary: "a", epoch: 1 });
+  for (const drill of DRILLS) {
+    const after = await run.drill(drill);
+    expect(after.epoch).toBeGreaterThan(before.epoch);
+    before = after;
+  }
+  await run.replacePrimary();
+  expect(await run.roles()).toEqual(before);
+  const { epoch } = await run.failOver();
+  expect(epoch).toBeGreaterThan(before.epoch);
+  const { entries, acknowledged } = await run.log.finish();
+  expect(entries).toBeGreaterThanOrEqual(acknowledged);
+  expect(acknowledged).toBeGreaterThan(20);
+  expect(await readFile(join(cluster.node("a").dir, "config.toml"), "utf8")).toMatch(
+    /^epoch = \d+$/m,
+  );
+}, 600_000);
