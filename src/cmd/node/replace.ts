@@ -6,6 +6,7 @@
  * once it is started.
  */
 
+import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import { majorityAmong } from "../../engine/base/majority.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";

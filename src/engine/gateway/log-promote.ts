@@ -1,4 +1,6 @@
-/** `POST /log/promote` on the admin port (docs/http-api.md): makes this node the log's primary. */
+/**
+ * `POST /log/promote` on the admin port (docs/http-api.md): makes this node the log's primary.
+ */
 import { fromHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { type HttpAnswer, type HttpRequest, jsonAnswer, methodRefused } from "./http-types.ts";

@@ -1,4 +1,6 @@
-/** The log's signing key in a node's directory. The primary needs it, and a secondary may have it. */
+/**
+ * The log's signing key in a node's directory. The primary needs it, and a secondary may have it.
+ */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { equalBytes } from "../../base/bytes.ts";

@@ -42,6 +42,9 @@ export function runPromotionSeed(seed: number, how: SeedOptions = {}): SeedRepor
   const loss = lossy ? 0.02 : 0;
   world.network.faults = { delayMs: [1, slow ? 200 : 10], loss, repeat: 2 * loss, corrupt: 0 };
   const allowed = FAULTS.filter(() => nextChance(dice, 0.5));
+  // It learns of no promotion until the end, and so misses several terms.
+  const sleeper =
+    cluster.nodeIds.length > 2 && nextChance(dice, 0.3) ? nextOf(dice, cluster.nodeIds) : null;
   onWorld?.(world);
   const act = (): void => {
     const roll = nextBelow(dice, 100);
@@ -49,7 +52,7 @@ export function runPromotionSeed(seed: number, how: SeedOptions = {}): SeedRepor
     if (roll < 15) add(run, dice);
     else if (roll < 72) step(cluster, dice);
     else if (roll < 73) promote(cluster, dice, nextChance(dice, 0.3) ? 2 : 1);
-    else if (roll < 86) void (isUp(cluster, id) && cluster.follow(id));
+    else if (roll < 86) void (id !== sleeper && isUp(cluster, id) && cluster.follow(id));
     else if (roll < 96) revive(cluster, dice);
     else if (allowed.length > 0) fault(cluster, dice, nextOf(dice, allowed));
   };
@@ -98,6 +101,9 @@ function step(cluster: MergeCluster, dice: Prng): void {
 }
 
 function promote(cluster: MergeCluster, dice: Prng, count: number): void {
+  // The old primary goes on signing while the request is on its way.
+  if (nextChance(dice, 0.3))
+    cluster.world.network.hold({ kind: "register.promote", from: "*", to: "*" });
   for (let i = 0; i < count; i++) {
     const node = nextOf(dice, cluster.shape.secondaries);
     const { secondaries, backupquorum: before } = cluster.config(node);

@@ -1,4 +1,6 @@
-/** The verbs of `world promotion`: promoting a secondary, and letting nodes learn of it. */
+/**
+ * The verbs of `world promotion`: promoting a secondary, and letting nodes learn of it.
+ */
 import type { Verb } from "../story/area.ts";
 import { DAEMON } from "../world/process.ts";
 import { type MergeScene, member, steps } from "./verbs.ts";
