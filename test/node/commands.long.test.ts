@@ -363,7 +363,7 @@ test("a node with a token answers its bearer only, and its folder carries the to
   const status = async (authorization?: string): Promise<number> =>
     (
       await fetch(
-        `${admin}/health`,
+        `${admin}/status`,
         authorization === undefined ? {} : { headers: { authorization } },
       )
     ).status;
