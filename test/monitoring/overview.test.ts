@@ -15,7 +15,7 @@ const LOG = { primary: "a", backupquorum: 1, orderSize: 5, verifiedSize: 5, publ
 
 type Differences = { status?: object; silent?: string[]; metrics?: string; volumes?: object[] };
 
-/** A node with the routes of the first release. `a` leads. */
+/** A node without `/events`, as in an older release. `a` leads. */
 function node(
   id: string,
   { status, silent = [], metrics = "", volumes = [] }: Differences = {},
@@ -109,4 +109,15 @@ test("of many volumes, the unhealthy ones come first and the rest are cut off", 
   expect([overview.volumeCount, overview.volumes?.length]).toEqual([500, 100]);
   expect(overview.volumes?.[0]?.name).toBe("v490");
   expect(overview.problems.slice(5)).toEqual(["5 more volumes with problems"]);
+});
+
+test("a leader whose release has no volumes is healthy, and another node lists them", async () => {
+  const leader = node("a");
+  const old: Source = {
+    ...leader,
+    get: (path) => leader.get(path === "/status" || path === "/metrics" ? path : "/unknown"),
+  };
+  expect(await overviewOf(old)).toMatchObject({ state: "healthy", volumes: [], s3: null });
+  const newer = node("b", { volumes: [{ name: "data", state: "ok" }] });
+  expect(await overviewOf(old, newer)).toMatchObject({ state: "healthy", volumeCount: 1 });
 });

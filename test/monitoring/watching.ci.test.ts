@@ -152,6 +152,26 @@ browserTest("markup in a name is shown as text, and the page fits a phone", asyn
   );
 });
 
+// A real copy of this small cluster ends between two polls, so the page is given one in progress.
+browserTest("a sync and a resync show their progress", async () => {
+  const overview = await (await get("b", "/overview")).json();
+  const { nodes, volumes, events } = overview as {
+    nodes: object[];
+    volumes: { mirrors: object[] }[];
+    events: object[];
+  };
+  Object.assign(nodes[2]!, { state: "syncing", sync: { percent: 42, etaMs: 65_000 } });
+  const resync = { sentBytes: 1_024, changedBytes: 4_096 };
+  Object.assign(volumes[0]!.mirrors[2]!, { state: "resyncing", resync });
+  Object.assign(events[0]!, { text: MARKUP });
+  await page.route("**/overview", (route) => route.fulfill({ json: overview }));
+  await pageShows("#nodes [data-name=c]", "42%, 1m 5s left");
+  await pageShows("#volumes [data-name=data]", "1 KiB of 4 KiB");
+  await pageShows("#events li", MARKUP);
+  expect(await page.getByLabel("Sync progress", { exact: true }).getAttribute("value")).toBe("42");
+  await page.unrouteAll({ behavior: "wait" });
+});
+
 browserTest("a node is killed and returns", async () => {
   await logShows("b", /leader elected/);
   await kill("c");

@@ -29,7 +29,7 @@ import { type Disk, openDisk } from "./disk/disk.ts";
 import { pollBetweenFlushes } from "./disk/flush.ts";
 import { markForRecheck } from "./disk/recheck.ts";
 import { describeFailure } from "./driver.ts";
-import { EventLog } from "./events/event-log.ts";
+import { EventLog, type Note } from "./events/event-log.ts";
 import { Marks } from "./events/marks.ts";
 import { recoverLoneBackup } from "./folder/recover.ts";
 import { ClientPorts } from "./http/client-ports.ts";
@@ -65,7 +65,7 @@ export type DaemonOptions = {
   /** Shown by `/status`. */
   readonly version: string;
   /** Logs a plain sentence. */
-  readonly note: (text: string) => void;
+  readonly note: Note;
   /** Without it, events are written to `note`. */
   readonly events?: EventLog;
   /** Ends a start that is waiting for another node to repair this one's store. */
@@ -125,7 +125,7 @@ class NodeDaemon implements Daemon, AdminParts {
   readonly boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
   readonly events: EventLog;
   private readonly marks: Marks;
-  private readonly damage = new DamageRegistry((text) => this.events.note(text));
+  private readonly damage = new DamageRegistry((text, level) => this.events.note(text, level));
   private ports = { peer: 0, admin: 0, log: 0 };
   disk: Disk | null = null;
   private listener: Listener | null = null;

@@ -3,7 +3,9 @@
  * reports it here, and clears it after the repair. The node's output, `/health`, `/status` and
  * `/metrics` all show this one list (docs/operations.md). It repairs nothing itself.
  */
+
 import type { Damage, Metric } from "../gateway/admin.ts";
+import type { Note } from "./events/event-log.ts";
 
 export type DamagePart = Damage["part"];
 export type DamageReport = Omit<Damage, "foundAt">;
@@ -11,12 +13,12 @@ export type DamageReport = Omit<Damage, "foundAt">;
 const PARTS: readonly DamagePart[] = ["store", "journal", "log"];
 
 export class DamageRegistry {
-  private readonly note: (text: string) => void;
+  private readonly note: Note;
   /** One for each part, so the list is bounded however many rows are damaged. */
   private readonly current = new Map<DamagePart, Damage>();
   private readonly foundCounts = new Map<DamagePart, number>();
 
-  constructor(note: (text: string) => void) {
+  constructor(note: Note) {
     this.note = note;
   }
 
@@ -32,12 +34,12 @@ export class DamageRegistry {
     if (before?.isRepairing === isRepairing && before.repair === repair) return;
     const source = part === "journal" ? "memory" : "the other nodes";
     const next = isRepairing ? `repairing it from ${source}` : `run \`${repair}\``;
-    this.note(`the ${part} is damaged: ${detail}; ${next}`);
+    this.note(`the ${part} is damaged: ${detail}; ${next}`, "error");
   }
 
   /** Does nothing if the part has no report. */
   clear(part: DamagePart): void {
-    if (this.current.delete(part)) this.note(`the ${part} is repaired`);
+    if (this.current.delete(part)) this.note(`the ${part} is repaired`, "info");
   }
 
   has(part: DamagePart): boolean {

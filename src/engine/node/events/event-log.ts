@@ -31,6 +31,8 @@ export type EventLogOptions = {
   readonly secrets?: readonly (string | null)[];
 };
 
+export type Note = (text: string, level?: Exclude<Level, "debug">) => void;
+
 type Window = { count: number; last: LoggedEvent; readonly timer: Timer };
 
 export class EventLog {
@@ -63,8 +65,8 @@ export class EventLog {
     this.log("error", message, fields);
   }
 
-  /** Logs a plain sentence as a warning. */
-  readonly note = (text: string): void => this.warn(text);
+  /** Logs a plain sentence. */
+  readonly note: Note = (text, level = "warn") => this.log(level, text, {});
 
   log(level: Exclude<Level, "debug">, message: string, fields: EventFields): void {
     const event = this.eventOf(level, message, fields);

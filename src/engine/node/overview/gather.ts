@@ -1,6 +1,6 @@
 /**
  * Asks the nodes' admin ports for everything that an overview needs. It uses only routes that a
- * read-only token may read, and needs only those that every release has. A node runs it for
+ * read-only token may read, and needs only `/status` and `/metrics`. A node runs it for
  * `/overview`, and `cairn status` runs it for the nodes that it knows.
  */
 
@@ -49,12 +49,16 @@ export async function gather(sources: readonly Source[]): Promise<Gathered> {
   const asked = await Promise.all(
     sources.map(async (source) => ({ source, report: await reportOf(source) })),
   );
-  const ready = asked.filter(({ report }) => report.status.at("ready").isTrue);
-  const best = ready.find(({ report }) => report.status.at("paxos", "isSettledLeader").isTrue);
-  const source = (best ?? ready[0])?.source;
-  const [volumes = NOTHING, s3 = NOTHING] = await Promise.all(
-    source === undefined ? [] : ["/volumes", "/s3/status"].map((path) => optional(source, path)),
-  );
+  const isLeader = ({ report }: { report: NodeReport }): number =>
+    Number(report.status.at("paxos", "isSettledLeader").isTrue);
+  const ready = asked
+    .filter(({ report }) => report.status.at("ready").isTrue)
+    .sort((a, b) => isLeader(b) - isLeader(a))
+    .map(({ source }) => source);
+  const [volumes, s3] = await Promise.all([
+    fromFirst(ready, "/volumes", { volumes: [] }),
+    fromFirst(ready, "/s3/status", {}),
+  ]);
   return { reports: asked.map(({ report }) => report), volumes, s3 };
 }
 
@@ -64,7 +68,7 @@ async function reportOf(source: Source): Promise<NodeReport> {
     const [status, metrics, events] = await Promise.all([
       source.get("/status").then(parse),
       source.get("/metrics"),
-      optional(source, "/events"),
+      fromFirst([source], "/events", {}),
     ]);
     const name = status.at("id").text;
     if (name === null) throw new EngineError("UNAVAILABLE", `${admin} is not a node's admin port`);
@@ -75,11 +79,24 @@ async function reportOf(source: Source): Promise<NodeReport> {
   }
 }
 
-function optional(source: Source, path: string): Promise<Reported> {
-  return source.get(path).then(parse, (error: unknown) => {
-    if (error instanceof EngineError) return NOTHING;
-    throw error;
-  });
+/**
+ * The answer of the first source that has the route, or nothing if that source fails. Older releases
+ * lack some routes, and `absent` stands in if all sources do.
+ */
+async function fromFirst(
+  sources: readonly Source[],
+  path: string,
+  absent: object,
+): Promise<Reported> {
+  for (const source of sources) {
+    try {
+      return parse(await source.get(path));
+    } catch (error) {
+      if (!(error instanceof EngineError)) throw error;
+      if (error.code !== "NOT_FOUND") return NOTHING;
+    }
+  }
+  return sources.length === 0 ? NOTHING : new Reported(absent);
 }
 
 function parse(text: string): Reported {

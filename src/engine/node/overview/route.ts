@@ -10,8 +10,8 @@ import { assess } from "./assess.ts";
 import { ASK_MS, bodyOf, gather, getFrom, type Source } from "./gather.ts";
 import type { Overview } from "./overview.ts";
 
-/** How long a finished overview is reused. */
-const FRESH_MS = 500;
+/** The least time between the end of one round and the start of the next. */
+const PAUSE_MS = 200;
 
 /** `local` answers this node's own admin routes. It gets the credentials of the caller. */
 export function overviewRoute(
@@ -19,6 +19,7 @@ export function overviewRoute(
   local: HttpHandler,
 ): (request: HttpRequest) => Promise<Overview> {
   let shared: Promise<Overview> | null = null;
+  let endedMs = Number.NEGATIVE_INFINITY;
   return (request) => {
     const sourceOf = (member: Member): Source => {
       const admin = urlOf(node, member.admin);
@@ -35,9 +36,13 @@ export function overviewRoute(
     const members = node.members.toSorted(
       (a, b) => Number(b.name === node.self.name) - Number(a.name === node.self.name),
     );
-    shared ??= gather(members.map(sourceOf))
+    shared ??= Bun.sleep(Math.max(0, endedMs + PAUSE_MS - performance.now()))
+      .then(() => gather(members.map(sourceOf)))
       .then((gathered) => assess(gathered, new Date()))
-      .finally(() => setTimeout(() => (shared = null), FRESH_MS).unref());
+      .finally(() => {
+        shared = null;
+        endedMs = performance.now();
+      });
     return shared;
   };
 }

@@ -4,6 +4,7 @@
  * member reads them from its replicated store, even one that was down. Only keys of the disk that
  * the cluster map names, or of an invited disk, count. Makes no decisions itself.
  */
+
 import { join } from "node:path";
 import { equalBytes, fromUtf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
@@ -23,6 +24,7 @@ import { type EditConfig, sameKeys } from "../config/live-config.ts";
 import { ADDED_ROLES, withKeys, withMember, withoutMember } from "../config/member-text.ts";
 import type { Disk } from "../disk/disk.ts";
 import { describeFailure } from "../driver.ts";
+import type { Note } from "../events/event-log.ts";
 import { putClusterNode } from "../folder/cluster-folder.ts";
 import { endpointText } from "../os/endpoint.ts";
 
@@ -38,7 +40,7 @@ export type DecidedHooks = {
   /** False during a sync, when the store is incomplete and cannot be trusted. */
   isWhole(): boolean;
   take(edit: EditConfig): Promise<unknown>;
-  note(text: string): void;
+  readonly note: Note;
 };
 
 export type DecidedMembers = {
@@ -88,6 +90,7 @@ export function watchDecidedMembers(
       isNew
         ? `${member.id} was added to the cluster and to config.toml`
         : `${member.id} has a new identity: its keys were updated in config.toml`,
+      "info",
     );
   };
   const letGo = async (id: NodeId): Promise<void> => {
@@ -98,7 +101,7 @@ export function watchDecidedMembers(
     await putClusterNode(node.dir, id, null);
     await hooks.take((text) => withoutMember(text, id)); // last, because this ends the retries
     farewells.delete(id);
-    hooks.note(`${id} was removed from the cluster and from config.toml`);
+    hooks.note(`${id} was removed from the cluster and from config.toml`, "info");
   };
   let isLooking = false;
   let trouble = ""; // reported once, not every second
