@@ -102,10 +102,9 @@ function programHelp(specs: readonly CommandSpec[]): string {
     return rows.length === 0 ? [] : [`${title}:`, ...rows];
   });
   return [
-    `cairn: ${TAGLINE}\nUsage: cairn COMMAND [options]`,
+    `cairn: ${TAGLINE}\nUsage: cairn COMMAND ${commonOptions.map(({ name }) => `[--${name}]`).join(" ")}`,
     lines.join("\n"),
-    `Options: ${commonOptions.map(({ name }) => `--${name}`).join(", ")}\n` +
-      `More: cairn help COMMAND, cairn help ${OPTIONS_TOPIC}, cairn help ${EXIT_TOPIC}`,
+    `More: cairn help COMMAND, cairn help ${OPTIONS_TOPIC}, cairn help ${EXIT_TOPIC}`,
   ].join("\n\n");
 }
 
