@@ -4,6 +4,14 @@ import { type FlipResult, planFlips, runFlips } from "./flip-run.ts";
 /** Most of a flip is spent waiting for an election. Only clusters with log flips run the merge. */
 const LANES = { store: 2, log: 2, journal: 1 };
 
+const LANE_PORTS = 100;
+
+/** A cluster must not take the ports of another's stopped node. */
+function withOwnPorts(binary: string, lane: number): string[] {
+  const first = Number.parseInt(process.env["CAIRN_PORTS"] || "20000", 10) + lane * LANE_PORTS;
+  return ["env", `CAIRN_PORTS=${first}-${first + LANE_PORTS - 1}`, binary];
+}
+
 export async function flipCampaign(
   binary: string,
   { count, seed, part }: { count: number; seed: number; part: string | undefined },
@@ -21,7 +29,7 @@ export async function flipCampaign(
       .values()
       .toArray();
   });
-  await Promise.all(lanes.map((flips) => runFlips(binary, flips, tell)));
+  await Promise.all(lanes.map((flips, at) => runFlips(withOwnPorts(binary, at), flips, tell)));
   const tally = Map.groupBy(results, (each) => `${each.part}, ${each.role}: ${each.outcome}`);
   return {
     isOk: results.length > 0 && results.every(({ outcome }) => outcome !== "FAILED"),

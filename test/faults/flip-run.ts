@@ -41,10 +41,11 @@ const PARTS = [
   "store",
   "journal",
 ] as const;
-const KEYS = 200;
+const KEYS = 100;
 const ENTRIES = 600;
 const LOG_PATHS = ["tile/entries/000", "tile/entries/001", "tile/0/000", "tile/0/001"];
 const WITHIN_MS = 120_000;
+const STARTS_MAX = 3;
 const ASK_MS = 15_000;
 
 export const planFlips = (count: number, seed: number): Flip[] =>
@@ -57,14 +58,21 @@ export const planFlips = (count: number, seed: number): Flip[] =>
 
 /** Goes on with a new cluster after a failure. */
 export async function runFlips(
-  binary: string,
+  program: readonly string[],
   flips: readonly Flip[],
   tell: (result: FlipResult) => void,
 ): Promise<void> {
   const merges = flips.some(({ part }) => part === "log");
+  let failedStarts = 0;
   for (const left = [...flips]; left.length > 0; ) {
-    await using cluster = new FlipCluster(await UpBench.open([binary]), merges);
-    await cluster.fill();
+    await using cluster = new FlipCluster(await UpBench.open(program), merges);
+    try {
+      await cluster.fill();
+    } catch (error) {
+      // No bit has been flipped yet. On an overloaded machine, a first start can time out.
+      if (++failedStarts === STARTS_MAX) throw error;
+      continue;
+    }
     for (let flip = left.shift(); flip !== undefined; flip = left.shift()) {
       const result = await cluster.suffer(flip);
       tell(result);
@@ -135,7 +143,7 @@ class FlipCluster implements AsyncDisposable {
   }
 
   async fill(): Promise<void> {
-    const { child, ready } = await this.bench.up(...(this.merges ? [] : ["--no-merge"]));
+    const { child, ready } = await this.bench.up("--stdin", ...(this.merges ? [] : ["--no-merge"]));
     this.nodes = ready.nodes;
     const [first] = ready.nodes as [ReadyNode];
     const values = Array.from({ length: KEYS }, (_, n) =>
@@ -285,7 +293,7 @@ class FlipCluster implements AsyncDisposable {
   }
 
   private saysDamage(node: ReadyNode): boolean {
-    return /is damaged|STORE_CORRUPT/.test(this.running.get(node)?.said ?? "");
+    return /WARN the \w+ is damaged|^error\[/m.test(this.running.get(node)?.said ?? "");
   }
 
   private async put(node: ReadyNode, key: string, value: string): Promise<void> {

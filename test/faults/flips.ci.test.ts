@@ -5,7 +5,7 @@ import { type FlipResult, planFlips, runFlips } from "./flip-run.ts";
 
 test("ten flipped bits give no wrong answer, do not spread, and are repaired", async () => {
   const results: FlipResult[] = [];
-  await runFlips(COMPILED[0] as string, planFlips(10, 1), (result) => results.push(result));
+  await runFlips(COMPILED, planFlips(10, 1), (result) => results.push(result));
   expect(results.filter(({ outcome }) => outcome === "FAILED")).toEqual([]);
   expect(results).toHaveLength(10);
   expect(results.map(({ outcome }) => outcome)).toContain("repaired itself");
