@@ -4,6 +4,7 @@
  * stopped at any moment.
  */
 
+import { statSync } from "node:fs";
 import { createInterface } from "node:readline";
 import { Readable } from "node:stream";
 import { compareBytes } from "../../engine/base/bytes.ts";
@@ -103,6 +104,17 @@ export async function checkApart(
 async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Promise<void> {
   const { auditDataFile } = await import("../../engine/store/lmdb-audit.ts");
   await withDatabases(dir, DATABASES, async (databases) => {
+    const inodes = new Map(
+      databases.map(({ db, file }) => [file, db === "accepts" ? null : statSync(file).ino]),
+    );
+    // The open snapshot keeps a running node off these pages, unless it has replaced the file.
+    const audit = (file: string): void => {
+      try {
+        auditDataFile(file, [], "leaves");
+      } catch (error) {
+        if (statSync(file).ino === inodes.get(file)) throw error;
+      }
+    };
     const audited = new Set<string>();
     let damagedCount = 0;
     let first: EngineError | null = null;
@@ -110,8 +122,7 @@ async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Pr
       const { db, file } = database;
       await tell({ reads: db });
       const { rows, bytes, damaged, errors } = checkDatabase(database);
-      if (damaged === 0 && db !== "accepts" && !audited.has(file))
-        auditDataFile(file, [], "leaves"); // the open snapshot keeps a running node off these pages
+      if (damaged === 0 && db !== "accepts" && !audited.has(file)) audit(file);
       audited.add(file);
       damagedCount += damaged;
       first ??= errors[0] ?? null;

@@ -217,6 +217,7 @@ export type Place = {
   readonly file: PageFile;
   /** Cursors that no read is using. The last still holds the pages of the last read. */
   readonly cursors: TreeCursor[];
+  readonly trustsMisses: boolean;
   readonly onDamage: (error: EngineError) => void;
 };
 
@@ -258,7 +259,7 @@ export class LmdbSnapshot extends StoredSnapshot {
   }
   protected override find(key: Uint8Array): Uint8Array | undefined {
     const stored = this.transaction.read(this.db, key);
-    if (stored !== undefined) return stored;
+    if (stored !== undefined || this.place.trustsMisses) return stored;
     const cursor = this.takeCursor();
     if (cursor.verify(key)) throw cursor.misplaced(key);
     this.giveBack(cursor);
@@ -272,7 +273,7 @@ export class LmdbSnapshot extends StoredSnapshot {
   ): Generator<readonly [Uint8Array, Uint8Array]> {
     this.transaction.checkOpen();
     if (isEmpty(from, to) || limit <= 0) return;
-    const isChecked = onDamaged === undefined;
+    const isChecked = onDamaged === undefined && !this.place.trustsMisses;
     const [by, start, end] = reverse ? ([-1, to, from] as const) : ([1, from, to] as const);
     const cursor = this.takeCursor();
     try {

@@ -51,6 +51,8 @@ export type EnvironmentOptions = {
    * it the whole process blocks.
    */
   readonly pause?: () => Promise<void>;
+  /** A miss is not verified. For data whose absence only makes the caller ask another node. */
+  readonly trustsMisses?: boolean;
   /** Called for each STORE_CORRUPT of a read, before it is thrown. */
   readonly onDamage?: (error: EngineError) => void;
 };
@@ -212,7 +214,7 @@ class LmdbEnvironment<Name extends string> {
     { dir, dataPath, lock }: Files,
     root: NativeRoot,
     names: readonly Name[],
-    { onErased = () => {}, pause, onDamage = () => {} }: EnvironmentOptions,
+    { onErased = () => {}, pause, onDamage = () => {}, trustsMisses = false }: EnvironmentOptions,
   ) {
     this.dir = dir;
     this.onErased = onErased;
@@ -236,6 +238,7 @@ class LmdbEnvironment<Name extends string> {
         file: this.pageFile,
         cursors: [],
         onDamage,
+        trustsMisses,
       });
     this.pageBytes = this.numbers(root).pageSize;
     this.space = new FileSpace(dataPath); // last, because nothing would close it if opening failed

@@ -4,7 +4,8 @@
  * that shows later stops the daemon, which is then started again within the same process. Where the
  * node's votes are in doubt, it stops and names the command that gives it a new disk ID.
  */
-import { existsSync, rmSync } from "node:fs";
+import { existsSync, rmSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
 import { acceptsKeys } from "../../store/keys.ts";
 import { isDamage } from "../../store/lmdb-audit.ts";
@@ -37,6 +38,7 @@ const READ_WHOLE_BYTES_MAX = 64 * 1_024 * 1_024;
 const PROGRESS_EVERY_MS = 10_000;
 const ASK_EVERY_MS = 250;
 const PROBE_MS = 2_000;
+const TRIAL_MS = 600_000;
 const JOURNAL_EVERY_MS = 600_000;
 
 /** Outlives one daemon: the next one reads every row if this one met damage. */
@@ -56,6 +58,7 @@ export class StoreGuard {
   private readonly parts: GuardParts;
   private readonly stop = new AbortController();
   private replica: Replica | null = null;
+  private trialTimer: Timer | undefined;
 
   constructor(parts: GuardParts) {
     this.parts = parts;
@@ -67,7 +70,10 @@ export class StoreGuard {
     const path = storeFile(node.dir);
     if (!existsSync(path)) return; // the open says so
     const isWhole =
-      suspicion.isRaised || mustRecheck(node.dir) || fileBytesOf(path) <= READ_WHOLE_BYTES_MAX;
+      suspicion.isRaised ||
+      mustRecheck(node.dir) ||
+      existsSync(this.trialFile) ||
+      fileBytesOf(path) <= READ_WHOLE_BYTES_MAX;
     suspicion.isRaised = false;
     let toldMs = performance.now();
     const fault = await storeFault(node.dir, isWhole ? "values" : "branches", (pages) => {
@@ -76,6 +82,8 @@ export class StoreGuard {
       events.info("checking the store", { pages });
     });
     if (fault !== null) await this.replaceStore(fault);
+    if (isWhole) this.endTrial();
+    else this.beginTrial();
   }
 
   /** Opens the journal, so that its damage is reported with the way back. */
@@ -103,6 +111,29 @@ export class StoreGuard {
 
   close(): void {
     this.stop.abort();
+    this.endTrial();
+  }
+
+  /**
+   * LMDB can crash on a damaged leaf, which the start of a large store does not read. This file
+   * outlasts a crash soon after such a start, and makes the next one read everything.
+   */
+  private get trialFile(): string {
+    return join(this.parts.node.dir, "store", "on-trial");
+  }
+
+  private beginTrial(): void {
+    try {
+      writeFileSync(this.trialFile, "");
+    } catch {} // a node on a full disk still serves
+    this.trialTimer = setTimeout(() => this.endTrial(), TRIAL_MS).unref();
+  }
+
+  private endTrial(): void {
+    clearTimeout(this.trialTimer);
+    try {
+      rmSync(this.trialFile, { force: true });
+    } catch {} // the next start is only slower
   }
 
   private async replaceStore(fault: EngineError): Promise<void> {

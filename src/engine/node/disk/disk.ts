@@ -218,6 +218,7 @@ class RealDisk implements Disk {
           create: create ?? (this.create || name === "small"),
           onErased: () => this.pages.erased(),
           pause: () => Bun.sleep(OPENED_MS),
+          trustsMisses: name === "small",
           onDamage: (error) => name === "store" && this.onStoreDamage?.(error),
         }),
       );
