@@ -7,6 +7,7 @@ import mergeLone from "../../fixtures/clusters/merge-lone.toml";
 import mergeThree from "../../fixtures/clusters/merge-three.toml";
 import mergeWide from "../../fixtures/clusters/merge-wide.toml";
 import paxosThree from "../../fixtures/clusters/paxos-three.toml";
+import promotionThree from "../../fixtures/clusters/promotion-three.toml";
 import syncBehind from "../../fixtures/clusters/sync-behind.toml";
 import tableFour from "../../fixtures/clusters/table-four.toml";
 import volumeThree from "../../fixtures/clusters/volume-three.toml";
@@ -36,6 +37,7 @@ const builtIn: ReadonlyMap<string, Table> = new Map(
     "merge-lone": mergeLone,
     "volume-three": volumeThree,
     "table-four": tableFour,
+    "promotion-three": promotionThree,
   }),
 );
 

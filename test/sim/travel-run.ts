@@ -34,6 +34,12 @@ export const KINDS: readonly Kind[] = [
     others: "add b x#|round|merge fetch|merge queue|merge backup s1 start|merge dist start",
   },
   {
+    name: "promotion",
+    world: "world promotion",
+    work: (n) => (n % 10 === 0 ? "round" : `add b entry${n}`),
+    others: "round adds=c:#|merge promote @|merge promote @ start|follow|follow @|merge dist start",
+  },
+  {
     name: "volume",
     world: "world volume",
     work: (n) => (n % 10 === 0 ? "flush v" : `write v at=${(n % 100) * 4_096}`),

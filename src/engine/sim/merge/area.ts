@@ -152,7 +152,7 @@ const spec = (
   summary,
   example,
   forms: [
-    "[storage=a,b] [primary=p] [secondaries=s1,s2] [frontends=f] [quorum=1] [storagequorum=2] [size=0] [seed=1] [cosign=prefer|require] [register=local] [init=yes|no]",
+    `[storage=${roles.storage}] [primary=${roles.primary}] [secondaries=${roles.secondaries}] [frontends=${roles.frontends}] [quorum=1] [storagequorum=2] [size=0] [seed=1] [cosign=prefer|require] [register=local] [init=yes|no]`,
   ],
   makeWorld: makeWorld(roles),
   verbs: [...mergeVerbs, ...mergeFaultVerbs, ...logVerbs],
@@ -187,7 +187,7 @@ export const logArea: Area = defineArea(
 
 const promotionSpec = spec(
   "promotion",
-  "the merge on three nodes, where a secondary can take over from the primary",
+  "the merge, where a secondary can take over from the primary",
   promotionRoles,
   "world promotion size=100",
 );

@@ -110,7 +110,7 @@ function overview(offered: Offered): string[] {
     listLines(group, [...new Set(verbsOf(offered, group).map(({ name }) => name))]),
   );
   const worlds = offered.areas.map(
-    ({ name, summary }) => `${`world ${name}`.padEnd(13)} ${summary}`,
+    ({ name, summary }) => `${`world ${name}`.padEnd(15)} ${summary}`,
   );
   return [
     ...(offered.area === null ? ["Begin with a world, which adds its own verbs:", ...worlds] : []),
