@@ -16,7 +16,7 @@ export function readmeDiagram(): string {
   const write = (_path: string, text: string): void => {
     picture = text;
   };
-  const story = new Story(areas, { files: { read: () => "", write } });
+  const story = new Story(areas, { files: { isFile: () => false, read: () => "", write } });
   const [example = ""] = scenariosIn(readFileSync(join(ROOT, "README.md"), "utf8"));
   for (const stanza of parseStory(example)) story.answerStanza(stanza);
   const show = SHOWN.map((name) => `paxos.${name}`).join();

@@ -30,16 +30,17 @@ export function replHost(timeoutMs?: number, onTimeout: () => void = () => {}): 
     timeoutMs: timeoutMs ?? null,
     onTimeout: isInteractive ? () => {} : onTimeout,
   };
-  return { files: { read, write }, watch: () => new CommandWatch(options) };
+  return { files: { isFile, read, write }, watch: () => new CommandWatch(options) };
 }
 
 /** The `load` line for a scenario file. Null for anything else, such as a fixture. */
 export function loadLineOf(path: string | undefined): string | null {
-  if (path === undefined || path.endsWith(".toml") || !existsSync(path) || !statSync(path).isFile())
-    return null;
+  if (path === undefined || path.endsWith(".toml") || !isFile(path)) return null;
   if (!SCENARIO.test(read(path))) return null;
   return printCalls([["load", path].map((value) => ({ key: null, value }))]);
 }
+
+const isFile = (path: string): boolean => existsSync(path) && statSync(path).isFile();
 
 function read(path: string): string {
   try {

@@ -9,7 +9,11 @@ export class InMemory {
   private pollsLeft = Number.POSITIVE_INFINITY;
   readonly story = new Story(areas, {
     keepsCheckpoints: true,
-    files: { read: (path) => this.read(path), write: (path, text) => this.files.set(path, text) },
+    files: {
+      isFile: (path) => this.files.has(path),
+      read: (path) => this.read(path),
+      write: (path, text) => this.files.set(path, text),
+    },
     watch: () => this.watch(),
   });
 

@@ -170,6 +170,22 @@ describe("files", () => {
     expect([...session.files.keys()]).toEqual(["s.txt"]);
   });
 
+  test("save needs `force` to replace what it did not write, unless it only adds to it", () => {
+    const session = new InMemory("world sync; crash a; save s.txt; undo; crash b");
+    const refused = expect.stringMatching(/^error\[NOT_ALLOWED\]: save: s.txt exists/);
+    expect(session.say("save s.txt")).toEqual(["saved s.txt: 2 commands"]);
+
+    const later = new InMemory("world sync");
+    later.files.set("s.txt", session.files.get("s.txt") ?? "");
+    expect(later.say("save s.txt")).toEqual([refused]);
+    expect(later.say("load s.txt; start b; save s.txt").at(-1)).toBe("saved s.txt: 3 commands");
+
+    const edited = `# My notes.\n${session.files.get("s.txt")}`;
+    session.files.set("s.txt", edited);
+    expect([session.say("save s.txt"), session.files.get("s.txt")]).toEqual([[refused], edited]);
+    expect(session.say("save s.txt force")).toEqual(["saved s.txt: 2 commands"]);
+  });
+
   test("a long run is saved without its output", () => {
     const session = new InMemory("world sync; run 130s; save s.txt");
     expect(session.files.get("s.txt")).toEndWith("\nrun 130s show=none\n----\n");
@@ -186,6 +202,28 @@ describe("why and diagram", () => {
     const chain = new InMemory("world sync; crash a; run 3s show=paxos.won").say("why");
     expect(chain[0]).toMatch(/b: timer elect$/);
     expect(chain.at(-1)).toMatch(/so b: won epoch 4 with 2 of 3 {2}\[paxos.won\]$/);
+  });
+
+  test("a transaction or ack that a volume verb takes away is not drawn as arriving", () => {
+    const drawn = (line: string, kind: string): string =>
+      new InMemory(`world volume; ${line}; run 10ms`).say(`diagram show=${kind}`).join("\n");
+    const dropped = drawn("write v; drop 1.1 on c", "volume.write");
+    expect(dropped).toMatch(/├─+>│ +│ {2}volume.write/);
+    expect(dropped).toMatch(/├─+x│ {2}\(dropped\) volume.write/);
+    expect(drawn("write v; write v at=65536; drop 1.2 on c", "volume.write")).toMatch(
+      /├─+>│ {2}\(1\.2 dropped\) volume.write/,
+    );
+    expect(drawn("write v; hold 1.1 on c; run 10ms; release 1.1 on c", "volume.write")).toMatch(
+      /x│ {2}\(held\) volume.write.*\n.*>│ {2}\(released\) volume.write/,
+    );
+    expect(drawn("mirror b lose-acks; write v", "volume.ack")).toMatch(/│x─+┤ +│ {2}\(lost\)/);
+  });
+
+  test("the register's messages are drawn on the lane of its node", () => {
+    const session = new InMemory("world promotion; crash a; merge promote b");
+    const [head = "", ...rows] = session.say("diagram show=register.promote");
+    expect(head.trim().split(/ +/)).toEqual(["a", "b", "c", "paxos"]);
+    expect(rows.at(-1)).toMatch(/│ +├─+>│ {2}register.promote/);
   });
 
   test("old events are forgotten, and the others keep their numbers", () => {

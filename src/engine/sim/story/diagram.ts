@@ -4,6 +4,7 @@
  * messages are notes on their node's lane. `diagram-svg.ts` draws the same rows as a picture.
  */
 import { EngineError } from "../../base/errors.ts";
+import { REGISTER } from "../../base/ids.ts";
 import { type Causes, NO_CAUSE, type TracedEvent } from "../world/causes.ts";
 import { isNeverHidden } from "../world/trace.ts";
 import type { Scene, Verb } from "./area.ts";
@@ -22,8 +23,9 @@ const PICTURE_LABEL_LENGTH_MAX = 72;
 const COLUMNS = 80;
 const LABEL_LENGTH_MIN = 32;
 const LANE_WIDTH_MIN = 7;
-const MESSAGE =
-  /^(\S+) → (\S+) {2}((\S+).*?)(?: {2}\((held|lost|cut|corrupt|dropped|nobody there)\))?$/;
+const MESSAGE = /^(\S+) → (\S+) {2}((\S+).*?)(?: {2}\(([^()]+)\))?$/;
+/** With any other remark, such as `1.2 dropped`, the rest of the message arrived. */
+const MISSED = ["held", "lost", "cut", "corrupt", "dropped", "nobody there"];
 const FIRST_FIELD = /^([^=…]*?)(?: …)? \w+=[\w.-]+(?= \w+=)/;
 const NOTE = /^([^\s:]+)[^:]*: (.*?)(?: +\[([\w-]+\.[\w-]+)\])?$/;
 
@@ -44,7 +46,13 @@ export const diagramVerb: Verb<Scene & DiagramFiles> = {
     words.done();
     if (count < 1 || count > ROWS_MAX) throw words.refuse(`${count}: expected 1 to ${ROWS_MAX}`);
 
-    const rows = recentRows(world.trace.causes, world.nodeIds(), count, show);
+    const laneOf = (name: string): string =>
+      name === REGISTER ? (world.courier.registerNode ?? name) : name;
+    const rows = recentRows(world.trace.causes, world.nodeIds(), count, show).map((row) => ({
+      ...row,
+      from: laneOf(row.from),
+      to: laneOf(row.to),
+    }));
     const lanes = [...new Set([...world.nodeIds(), ...rows.flatMap(({ from, to }) => [from, to])])];
     if (file === null) return rows.length === 0 ? ["no messages"] : textOf(lanes, rows);
     if (files === null)
@@ -86,7 +94,7 @@ function rowOf(event: TracedEvent, isWanted: (name: string) => boolean): Row | n
   const [, from, to = "", body = "", name = "", fate] = MESSAGE.exec(event.text) ?? [];
   if (from !== undefined) {
     const label = plainText(fate === undefined ? body : `(${fate}) ${body}`);
-    const kind = fate === undefined ? "arrived" : "missed";
+    const kind = MISSED.includes(fate ?? "") ? "missed" : "arrived";
     return isWanted(name) ? { event, kind, from, to, label } : null;
   }
   const [, node = "", text = "", mark] = NOTE.exec(event.text) ?? [];

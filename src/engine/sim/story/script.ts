@@ -34,7 +34,11 @@ export type Watch = Disposable & {
 
 /** What the REPL adds to a story. A scenario that is checked or loaded touches no files. */
 export type Host = {
-  readonly files?: { read(path: string): string; write(path: string, text: string): void };
+  readonly files?: {
+    isFile(path: string): boolean;
+    read(path: string): string;
+    write(path: string, text: string): void;
+  };
   watch?(): Watch;
   /** Makes `undo` fast. Without checkpoints, it replays everything. */
   readonly keepsCheckpoints?: boolean;
@@ -53,10 +57,10 @@ const storyVerbs: readonly VerbInfo[] = [
   ...timelineVerbs,
   {
     name: "save",
-    forms: ["FILE"],
+    forms: ["FILE [force]"],
     example: "save session.txt",
     summary:
-      "write the commands so far and their output as a scenario, for `load` or `cairn sim run`",
+      "write the commands so far and their output as a scenario, for `load` or `cairn sim run`; `force` replaces a file that holds something else",
     isReading: true,
   },
   {
@@ -81,6 +85,8 @@ export class Story {
   private readonly areas: readonly Area[];
   private readonly host: Host;
   private timeline: Timeline | null = null;
+  /** A hash of what `save` last wrote to each path. */
+  private readonly saved = new Map<string, number | bigint>();
 
   constructor(areas: readonly Area[], host: Host = {}) {
     this.areas = areas;
@@ -194,7 +200,7 @@ export class Story {
         "PARSE",
         `${name}: no world yet; begin with \`${this.exampleFor(name)}\``,
       );
-    if (name === "save") return this.save(pathOf(name, rest), this.timeline.done, watch);
+    if (name === "save") return this.save(new Words(name, rest), this.timeline.done, watch);
     const shouldStop = (progress: () => string): boolean => watch.shouldStop(progress);
     const answer = this.timeline.perform(call, shouldStop, this.host.files ?? null);
     if (answer !== null) return answer;
@@ -202,7 +208,10 @@ export class Story {
   }
 
   /** The output comes from a new world, as it will in `cairn sim run`. */
-  private save(path: string, calls: readonly Call[], watch: Watch): readonly string[] {
+  private save(words: Words, calls: readonly Call[], watch: Watch): readonly string[] {
+    const path = words.text("file");
+    const isForced = words.flag("force");
+    words.done();
     const files = this.filesFor("save");
     const fresh = new Story(this.areas);
     const stanzas: Stanza[] = [];
@@ -211,8 +220,28 @@ export class Story {
       if (answer === null) return [`interrupted; ${path} is not written`];
       stanzas.push(savedStanza(call, answer));
     }
-    files.write(path, `# A session saved from \`cairn repl\`.\n${printStory(stanzas)}`);
+    const text = `# A session saved from \`cairn repl\`.\n${printStory(stanzas)}`;
+    if (!isForced && !this.mayReplace(path, text))
+      throw new EngineError(
+        "NOT_ALLOWED",
+        `save: ${path} exists and holds something else; choose another name, or add \`force\` to replace it`,
+      );
+    files.write(path, text);
+    this.saved.set(path, Bun.hash(text));
     return [`saved ${path}: ${commandsText(calls.length)}`];
+  }
+
+  /** True if the file is new, is as this session saved it, or is only extended by `text`. */
+  private mayReplace(path: string, text: string): boolean {
+    const files = this.filesFor("save");
+    if (!files.isFile(path)) return true;
+    try {
+      const old = files.read(path);
+      return text.startsWith(old) || Bun.hash(old) === this.saved.get(path);
+    } catch (error) {
+      if (error instanceof EngineError) return false;
+      throw error;
+    }
   }
 
   private filesFor(verb: string): NonNullable<Host["files"]> {

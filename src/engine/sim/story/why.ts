@@ -12,6 +12,8 @@ export const COMMAND_PREFIX = "> ";
 const LINKS_SHOWN_MAX = 32;
 const EVENTS_SHOWN = 20;
 const PRINTED_SEARCHED = 100;
+/** An event may get one after its line was printed. */
+const REMARK = / {2}\([^()]+\)$/;
 
 /** One event of a chain, which stands for `count` equal ones in a row. */
 type Link = { readonly event: TracedEvent; count: number };
@@ -61,7 +63,10 @@ export function focusAfter(causes: Causes, command: number, answer: readonly str
   const printed = new Set(answer.slice(-PRINTED_SEARCHED));
   const found = causes
     .newestFirst()
-    .find(({ number, text }) => number === command || printed.has(text));
+    .find(
+      ({ number, text }) =>
+        number === command || printed.has(text) || printed.has(text.replace(REMARK, "")),
+    );
   causes.inFocus = found === undefined || found.number === command ? causes.last : found.number;
 }
 

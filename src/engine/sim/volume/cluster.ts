@@ -274,7 +274,8 @@ export class VolumeCluster {
       isTracing: () => world.trace.recording,
       nowMs: () => world.nowMs * node.clockRate,
       isDiskPaused: () => node.faults.paused,
-      screen: (from, message) => this.gate.screen(from, self, message),
+      screen: (from, message) =>
+        this.gate.screen(from, self, message, (fate) => world.trace.causes.remark(fate)),
       forget: (id) => void world.running(self, DAEMON)?.requests.delete(id),
     });
     this.daemons.set(self, daemon);

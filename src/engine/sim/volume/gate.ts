@@ -3,7 +3,7 @@
  * many transactions, so the gate takes a transaction out of its message on arrival at a mirror.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { compareStamps, type Stamp } from "../../volume/stamp.ts";
+import { compareStamps, type Stamp, stampText } from "../../volume/stamp.ts";
 import type { Message, Run, VolumeMessage } from "../../wire/volume-messages.ts";
 
 /** The copies of a transaction on their way to one mirror. Without a stamp, of any transaction. */
@@ -46,9 +46,19 @@ export class Gate {
     this.mute.clear();
   }
 
-  screen(from: NodeId, to: NodeId, message: VolumeMessage): VolumeMessage | null {
-    if (message.kind === "volume.ack" && this.mute.has(from)) return null;
+  /** `tell` learns what was taken away: `dropped` for all, or `1.2 dropped` for a part. */
+  screen(
+    from: NodeId,
+    to: NodeId,
+    message: VolumeMessage,
+    tell: (fate: string) => void,
+  ): VolumeMessage | null {
+    if (message.kind === "volume.ack" && this.mute.has(from)) {
+      tell("lost");
+      return null;
+    }
     if (message.kind !== "volume.write" || this.rules.length === 0) return message;
+    const taken: { id: string; fate: string }[] = [];
     const runs = message.runs.flatMap((run): Run[] => {
       const rule = this.rules.find((each) =>
         covers(each, { volume: message.volume, to, stamp: run }),
@@ -57,8 +67,13 @@ export class Gate {
       if (rule.treatment === "hold") rule.held.push({ from, message: { ...message, runs: [run] } });
       else this.rules = this.rules.filter((each) => each !== rule);
       if (rule.treatment === "corrupt") return [corrupted(run)];
-      return rule.treatment === "pass" ? [run] : [];
+      if (rule.treatment === "pass") return [run];
+      taken.push({ id: stampText(run), fate: rule.treatment === "hold" ? "held" : "dropped" });
+      return [];
     });
+    if (taken.length > 0 && runs.length === 0)
+      tell(taken.some(({ fate }) => fate === "held") ? "held" : "dropped");
+    else if (taken.length > 0) tell(taken.map(({ id, fate }) => `${id} ${fate}`).join(", "));
     return { ...message, runs };
   }
 

@@ -156,9 +156,15 @@ export const txnVerbs: readonly Verb<VolumeScene>[] = [
       const held = txn.copies.filter((copies) => cluster.gate.heldCount(copies) !== null);
       if (held.length === 0)
         throw new EngineError("NOT_FOUND", `${txn.id} is not held on ${mirrorsOf(txn.copies)}`);
+      const { causes } = cluster.world.trace;
+      const command = causes.current;
       for (const copies of held)
         for (const { from, message } of cluster.gate.endHold(copies))
-          cluster.act(copies.to, (node) => node.receive(from, message));
+          cluster.act(copies.to, (node) => {
+            const line = `${from} → ${copies.to}  ${message.kind} runs=[${txn.id}]  (released)`;
+            causes.current = causes.add(line, command);
+            node.receive(from, message);
+          });
       return [`released ${txn.id} on ${mirrorsOf(held)}`, ...afterRoundTrip(story)];
     },
   },

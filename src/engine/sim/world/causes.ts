@@ -55,6 +55,12 @@ export class Causes {
     return this.last;
   }
 
+  /** Adds to the text of the event that is being handled, such as a message that was not taken. */
+  remark(text: string): void {
+    const index = this.current - this.first;
+    if (index >= 0) this.texts[index] += `  (${text})`;
+  }
+
   /** Takes back the newest event, which nothing may refer to. */
   removeLast(): void {
     for (const column of [this.texts, this.times, this.causes]) column.pop();

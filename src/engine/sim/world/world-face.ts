@@ -56,6 +56,8 @@ export interface WorldFace {
   restoreFolder(id: NodeId, name: string | null): void;
   /** Frames in flight. */
   readonly courier: {
+    /** The node whose register everyone asks. Without one, each node has its own. */
+    readonly registerNode: NodeId | null;
     /** Frames in flight, oldest first, then the held ones (without a time). */
     frames(): { frame: Frame; atMs: number | null }[];
     /** Removes a frame that is in flight or held. */
