@@ -7,7 +7,8 @@ import { EngineError, errorTable } from "../../engine/base/errors.ts";
 import { SCRUB_PATH, type ScrubMode } from "../../engine/gateway/log-scrub.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { command } from "../cli/spec.ts";
-import { askNode, type ClientNode, namedNode, resolveCluster } from "../client/cluster.ts";
+import { askNode, type ClientNode, namedNode } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { logOption, mustBeMain } from "../client/log.ts";
 import { postNode } from "../client/operate.ts";
@@ -47,7 +48,7 @@ export const logScrub = command({
     const { repair, rebuild } = ctx.options;
     if (rebuild && ctx.args.node === undefined)
       throw new EngineError("USAGE", "--rebuild needs the name of one node");
-    const cluster = await resolveCluster(ctx.cluster);
+    const cluster = await wholeCluster(ctx.cluster);
     mustBeMain(ctx.options.log, cluster.name);
     const nodes = ctx.args.node === undefined ? cluster.nodes : [namedNode(cluster, ctx.args.node)];
     if (rebuild && !(await ctx.confirm(rebuildPlan(ctx.args.node)))) return;

@@ -11,6 +11,7 @@ import {
   mustHaveAnswered,
   resolveCluster,
 } from "../client/cluster.ts";
+import { wholeCluster } from "../client/discover.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { postCluster } from "../client/operate.ts";
 
@@ -90,7 +91,7 @@ const trim = command({
   errors: ["PAXOS_NO_QUORUM", "PAXOS_OUTCOME_UNKNOWN", "NOT_READY", "UNAVAILABLE", "NOT_FOUND"],
   examples: ["cairn paxos trim", "cairn paxos trim --json"],
   async run(ctx) {
-    const cluster = await resolveCluster(ctx.cluster);
+    const cluster = await wholeCluster(ctx.cluster);
     const untilMs = performance.now() + ctx.timeoutMs;
     await untilApplied(cluster, Math.min(APPLIED_MS, ctx.timeoutMs / 4));
     let done = await postCluster(
