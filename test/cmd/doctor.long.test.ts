@@ -107,6 +107,14 @@ test("damage, a lost vote, clients near their limit and a certificate near its e
   );
 });
 
+test("a log token that crosses the network without TLS", async () => {
+  const openPorts = [{ name: "log", address: "0.0.0.0:7103" }];
+  await findsBehindProxy(
+    (path, body) => (path === "/doctor" ? { ...body, openPorts, hasLogToken: true } : body),
+    [/^ports c its log port .* its token crosses the network in clear text/],
+  );
+});
+
 test("a node that is down uses up every margin", async () => {
   await live.kill(2);
   await finds([

@@ -29,6 +29,10 @@ const CHECKS: readonly (readonly [string, number | null, string])[] = [
   ["cairn merge explain --cluster gamma:7102", 0, "backupquorum"],
   ["cairn s3 scrub --cluster gamma:7102 | cut -c 1 | tr -d '\\n'", 0, "cab"],
   ["cairn sync explain b --cluster gamma:7102", 0, ""],
+  ["cairn log scrub --cluster gamma:7102 | cut -c 1 | tr -d '\\n'", 0, "cab"],
+  ["cairn log scrub b --cluster gamma:7102", 0, "b: intact"],
+  // At least one of these two is not the leader.
+  ["cairn paxos trim --cluster beta:7102 && cairn paxos trim --cluster gamma:7102", 0, "trimmed"],
   ["ssh gamma cairn kv get motd --cluster /var/lib/cairn/c", 0, "hello"],
   // Large transfers in both directions, and through a node that relays.
   [
@@ -63,6 +67,14 @@ const CHECKS: readonly (readonly [string, number | null, string])[] = [
   ['nbdinfo "nbds://gamma:7104/disk?tls-certificates=$PWD/other"', 1, "certificate"],
   ["nbdinfo nbd://gamma:7104/disk", 1, "TLS"],
   ["cairn kv get motd --cluster http://alpha:7102", 2, "requires TLS"],
+  // The findings of doctor that need TLS.
+  ["CAIRN_CA=other/ca-cert.pem cairn doctor", 8, "fix: set CAIRN_CA"],
+  [
+    "ssh beta chmod 644 /var/lib/cairn/b/tls.key && cairn doctor",
+    8,
+    "key-files: b: /var/lib/cairn/b/tls.key holds a secret",
+  ],
+  ["CAIRN_TOKEN=$read_token cairn doctor", 8, "anyone can read and write volumes\n"],
   // The page has renewed alpha's certificate. A key that does not fit leaves that one in use.
   [`eventually '${SERVED("7102")}' && ${SERVED("7103")} && ${SERVED("7105")}`, 0, ""],
   [

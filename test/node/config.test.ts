@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
+import { exposedFiles } from "../../src/engine/node/config/key-files.ts";
 import {
   ADDED_ROLES,
   type MemberText,
@@ -430,4 +431,13 @@ describe("forms", () => {
       new TomlFile("t.toml", "x = [1]").root.take("x", listForm(choiceForm("a"))),
     ).toThrow("t.toml:1: x is [1]: expected a list of: one of a");
   });
+});
+
+test("a config that others can read is exposed if its only secret is an S3 key", async () => {
+  const dir = join(data, "a");
+  await writeFile(path(), original);
+  await chmod(path(), 0o644);
+  expect(exposedFiles(dir, await loadNode(dir))).toEqual([]);
+  await writeFile(path(), `${original}\n[publish]\naccessKey = "id"\nsecretKey = "secret"\n`);
+  expect(exposedFiles(dir, await loadNode(dir))).toEqual([{ path: path(), mode: "0644" }]);
 });

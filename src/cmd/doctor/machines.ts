@@ -173,15 +173,14 @@ export function ports({ nodes }: Survey): Found[] {
 /** A node does not start with an open admin port and no token, so that is not checked. */
 function weaknesses(port: string, facts: Fields): (readonly [string, string])[] {
   const isPlain = facts["hasTls"] !== true;
-  if (port === "nbd")
+  if (port === "nbd") {
+    // TLS hides the data, but keeps nobody out.
+    const open = "anyone can read and write volumes";
+    const fix = "NBD has no authentication: make sure that a firewall admits only your clients";
     return isPlain || facts["allowsPlainNbd"] === true
-      ? [
-          [
-            "anyone can read and write volumes, in clear text",
-            `remove nbdAllowPlain and ${TLS_FIX}`,
-          ],
-        ]
-      : [];
+      ? [[`${open}, in clear text`, `${fix}; remove nbdAllowPlain and ${TLS_FIX}`]]
+      : [[open, fix]];
+  }
   if (port === "log" && facts["hasLogToken"] !== true)
     return [["anyone can add entries", "set listen.logToken"]];
   const secret = port === "s3" ? "objects cross" : "its token crosses";

@@ -19,7 +19,7 @@ export function exposedFiles(dir: string, node: NodeConfig | null): ExposedFile[
     path: join(dir, name),
     forbidden: GROUP_AND_OTHERS,
   }));
-  if ((node?.adminToken ?? node?.logToken ?? null) !== null)
+  if ((node?.adminToken ?? node?.logToken ?? node?.publish.s3.secretKey ?? null) !== null)
     files.push({ path: join(dir, CONFIG_FILE), forbidden: OTHERS });
   if (node !== null && node.tls !== null) files.push({ path: node.tls.key, forbidden: OTHERS });
   return files.flatMap(({ path, forbidden }) => {
