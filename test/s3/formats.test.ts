@@ -1,12 +1,19 @@
-/** `fixtures/formats/s3-v1` is the stopped node of a one-node cluster, written through boto3. Its keys protect nothing. */
+/**
+ * `fixtures/formats/s3-v1` is the stopped node of a one-node cluster, written through boto3. Its keys
+ * protect nothing. `fixtures/formats/s3-v2` is a node that was promoted, backed up and recovered.
+ */
 import { expect, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import keys from "../../fixtures/formats/s3-v1/keys.json";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
+import type { Snapshot } from "../../src/engine/base/effects.ts";
 import { Keyring } from "../../src/engine/gateway/s3/keys.ts";
+import { termsAfter } from "../../src/engine/merge/promotion/follow.ts";
+import { logIdOf } from "../../src/engine/node/config/config.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { DiskChunks } from "../../src/engine/node/s3/chunk-files.ts";
+import { checkFormats } from "../../src/engine/paxos/formats.ts";
 import { emptyLayer } from "../../src/engine/paxos/layer.ts";
 import { viewAt } from "../../src/engine/paxos/view.ts";
 import { dataOf, isIntact } from "../../src/engine/table/data/blocks.ts";
@@ -15,49 +22,70 @@ import { promised } from "../../src/engine/table/data/task.ts";
 import { lifecycleOf } from "../../src/engine/table/lifecycle.ts";
 import { listUploads, listVersions } from "../../src/engine/table/listing.ts";
 import { Rows } from "../../src/engine/table/rows.ts";
-import { bucketRow, chunkRow, objectRow, rowKeys } from "../../src/engine/table/schema.ts";
+import {
+  bucketRow,
+  chunkRow,
+  objectRow,
+  rowKeys,
+  versionOf,
+} from "../../src/engine/table/schema.ts";
+import { tableService } from "../../src/engine/table/service.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 
-const FIXTURE = join(import.meta.dir, "../../fixtures/formats/s3-v1");
+type Opened = Awaited<ReturnType<typeof objectsIn>> & { readonly snap: Snapshot };
 
-test("format 1 of S3: rows, small and large chunks, and sealed keys read as they were written", async () => {
+async function withFixture(name: string, check: (opened: Opened) => void): Promise<void> {
+  const fixture = join(import.meta.dir, "../../fixtures/formats", name);
   await using folder = await emptyFolder();
-  for (const path of readdirSync(FIXTURE, { recursive: true, encoding: "utf8" })) {
+  for (const path of readdirSync(fixture, { recursive: true, encoding: "utf8" })) {
     if (!path.endsWith(".gz")) continue;
     mkdirSync(dirname(join(folder.path, path)), { recursive: true });
-    const bytes = Bun.gunzipSync(new Uint8Array(readFileSync(join(FIXTURE, path))));
+    const bytes = Bun.gunzipSync(new Uint8Array(readFileSync(join(fixture, path))));
     writeFileSync(join(folder.path, path.slice(0, -".gz".length)), bytes);
   }
   const disk = await openDisk(folder.path);
   try {
     using snap = disk.snapshot();
-    const state = {
-      last: 0,
-      accepted: new Map(),
-      leaving: emptyLayer(),
-      waiting: emptyLayer(),
-      unlaid: [],
-    };
-    const rows = new Rows(viewAt({ state, snap }, 0), 0);
-    const files = new DiskChunks(folder.path, disk, () => {});
-    const textOf = async (id: string): Promise<string> => {
-      expect(rows.get(rowKeys.chunk(id), chunkRow)?.holders.join()).toBe("a");
-      let text = "";
-      for (let index = 0; ; index++) {
-        const block = await promised(files.read(id, index)[Symbol.iterator]());
-        if (block === null) return text;
-        expect(isIntact(id, index, block)).toBe(true);
-        text += fromUtf8(dataOf(block));
-      }
-    };
-    const bucket = rows.get(rowKeys.bucket("docs"), bucketRow)?.id ?? 0;
-    const all = { bucket, prefix: "", delimiter: "", marker: "", stampMarker: null, countMax: 10 };
-    const found = listVersions(rows, all).entries.map(async ({ key, row }) => {
-      const version = objectRow.decode(row.value);
-      const text = await textOf(version.chunk ?? partsOf(rows, version)?.[0]?.chunk ?? "");
-      return { key, text, ...version };
-    });
-    expect(await Promise.all(found)).toMatchObject([
+    check({ snap, ...(await objectsIn(snap, new DiskChunks(folder.path, disk, () => {}))) });
+  } finally {
+    await disk.close();
+  }
+}
+
+/** Every version in the bucket `docs`, with its bytes as text. */
+async function objectsIn(snap: Snapshot, files: DiskChunks) {
+  const state = {
+    last: 0,
+    accepted: new Map(),
+    leaving: emptyLayer(),
+    waiting: emptyLayer(),
+    unlaid: [],
+  };
+  const rows = new Rows(viewAt({ state, snap }, 0), 0);
+  const textOf = async (id: string): Promise<string> => {
+    let text = "";
+    for (let index = 0; ; index++) {
+      const block = await promised(files.read(id, index)[Symbol.iterator]());
+      if (block === null) return text;
+      expect(isIntact(id, index, block)).toBe(true);
+      text += fromUtf8(dataOf(block));
+    }
+  };
+  const bucket = rows.get(rowKeys.bucket("docs"), bucketRow)?.id ?? 0;
+  const all = { bucket, prefix: "", delimiter: "", marker: "", stampMarker: null, countMax: 10 };
+  const found = listVersions(rows, all).entries.map(async ({ key, row }) => {
+    const version = objectRow.decode(row.value);
+    const chunk = version.chunk ?? partsOf(rows, version)?.[0]?.chunk ?? "";
+    const holders = rows.get(rowKeys.chunk(chunk), chunkRow)?.holders.join();
+    return { key, text: await textOf(chunk), holders, ...version };
+  });
+  return { rows, bucket, all, objects: await Promise.all(found) };
+}
+
+test("format 1 of S3: rows, small and large chunks, and sealed keys read as they were written", () =>
+  withFixture("s3-v1", ({ rows, bucket, all, objects }) => {
+    expect(objects.map(({ holders }) => holders)).toEqual(["a", "a", "a", "a"]);
+    expect(objects).toMatchObject([
       { key: "l".repeat(1_024), text: "0123456789".repeat(30_000) },
       { key: "parts", text: "one part" },
       { key: "small", text: "second", isNull: false },
@@ -74,7 +102,25 @@ test("format 1 of S3: rows, small and large chunks, and sealed keys read as they
     const keyring = new Keyring(Uint8Array.fromHex(keys.clusterSecret));
     expect(keyring.root.accessKey).toBe(keys.root);
     expect(keyring.find(rows, keys.key.accessKey)?.secretKey).toBe(keys.key.secretKey);
-  } finally {
-    await disk.close();
-  }
-});
+  }));
+
+test("format 2 of S3: stamps from before and after a recovery give their versions", () =>
+  withFixture("s3-v2", ({ snap, objects }) => {
+    expect(objects.map(({ key, text, stamp }) => [key, text, versionOf(stamp)])).toEqual([
+      ["after", "written after the recovery", 5_409_654_179_405],
+      ["before", "written before the recovery", 7],
+    ]);
+    expect(() => checkFormats([tableService], snap)).not.toThrow();
+    expect(() => checkFormats([{ ...tableService, format: 1 }], snap)).toThrow("have format 2");
+  }));
+
+test("the term of a promotion reads as it was written", () =>
+  withFixture("s3-v2", ({ snap }) => {
+    expect(termsAfter(snap, logIdOf("cairn/f6ba431d"), 1)?.last).toEqual({
+      epoch: 2,
+      primary: "b",
+      backupquorum: 1,
+      size: 5,
+      root: Uint8Array.fromBase64("4QbebTMegmIlvyacTXCGdgvPvfg+1YRXRXYy1wceqWM="),
+    });
+  }));
