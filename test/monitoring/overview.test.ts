@@ -73,6 +73,23 @@ test("the majority's view counts, not that of a node that is cut off", async () 
   expect((await overviewOf(cutOff)).state).toBe("unavailable");
 });
 
+test("nodes that a recovery removed are down until they are replaced", async () => {
+  const paxos = { leader: "a", isSettledLeader: true, applied: 9, members: ["a"], silent: [] };
+  const overview = await overviewOf(node("a", { status: { paxos } }), dead("b"));
+  expect(statesOf(overview)).toEqual(["degraded", "ready", "down", "down"]);
+  expect(overview.log?.signing).toBe("blocked");
+});
+
+test("a deposed primary that does not know it yet is not shown as the primary", async () => {
+  const log = { ...LOG, epoch: 2, primary: "b" };
+  const overview = await overviewOf(
+    node("a", { status: { log: { ...LOG, epoch: 1, merge: MERGE } } }),
+    node("b", { status: { log: { ...log, merge: { ...MERGE, signedSize: 99 } } } }),
+    node("c", { status: { log } }),
+  );
+  expect(overview.log).toMatchObject({ primary: "b", merge: { signedSize: 99 } });
+});
+
 test.each([
   [{ publishedSize: null, merge: { ...MERGE, signedSize: null } }, "", "run `cairn log init` on a"],
   [{ merge: { ...MERGE, latch: { code: "LOG_HEAD_FORK" } } }, "", "stopped with LOG_HEAD_FORK"],

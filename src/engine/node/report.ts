@@ -86,6 +86,7 @@ export function statusOf({
 function paxosOf(replica: Replica): object {
   return {
     ...factsOf(replica),
+    members: replica.memberIds(),
     silent: replica.silent(),
     isMember: replica.isMember(),
     voteless: replica.voteless(),

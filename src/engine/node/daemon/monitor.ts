@@ -87,7 +87,9 @@ export class Monitor {
     // Followers exchange no Paxos messages, but their chunk stores ping each other.
     const down = members.filter((id) => silent.includes(id) || s3.isDown(id));
     const leader = replica.hasQuorum() ? facts.leader : null;
-    this.signing = this.sampleLog(down, leader !== null, upMs);
+    // After a recovery, the lost nodes keep their roles in the log until they are replaced.
+    const lost = node.members.map(({ name }) => name).filter((id) => !members.includes(id));
+    this.signing = this.sampleLog([...down, ...lost], leader !== null, upMs);
     this.changes.take(
       {
         members,

@@ -49,7 +49,7 @@ export function assess({ reports, volumes, s3 }: Gathered, time: Date): Overview
     const id = member.at("id").text ?? "";
     const answer = answers.find((each) => each.id === id);
     const failed = reports.find((each) => each.id === id);
-    const isHeard = leader !== null && !witness.at("paxos", "silent").texts.includes(id);
+    const isHeard = leader !== null && hears(witness.at("paxos"), id);
     const node = answer === undefined ? absentNode(failed, isHeard) : answeringNode(answer);
     return { id, roles: member.at("roles").texts, ...node };
   });
@@ -96,6 +96,14 @@ export function assess({ reports, volumes, s3 }: Gathered, time: Date): Overview
     events: eventsOf(answers),
   };
 }
+
+/**
+ * Only a member of Paxos can be silent. A config also lists nodes that are invited, or that await
+ * replacement after a recovery. Release 0.1.0 does not report the members.
+ */
+const hears = (paxos: Reported, id: string): boolean =>
+  !paxos.at("silent").texts.includes(id) &&
+  (!paxos.at("members").isPresent || paxos.at("members").texts.includes(id));
 
 /** A node may wait for the S3 secret and still have a quorum. */
 const hasQuorum = (status: Reported): boolean =>
@@ -191,7 +199,10 @@ function assessKv({ answers, nodes, leader }: Seen): Verdict {
 
 function assessLog({ answers, nodes, leader }: Seen): Verdict & { overview: LogOverview | null } {
   const logs = answers.map(({ status }) => status.at("log")).filter(({ isPresent }) => isPresent);
-  const log = logs.find((each) => each.at("merge").isPresent) ?? logs[0];
+  // A deposed primary may not know it yet.
+  const epochOf = (each: Reported): number => each.at("epoch").number ?? 0;
+  const newest = logs.filter((each) => epochOf(each) === Math.max(...logs.map(epochOf)));
+  const log = newest.find((each) => each.at("merge").isPresent) ?? newest[0];
   if (log === undefined)
     return { state: "unavailable", summary: "no node has opened it", problems: [], overview: null };
   const merge = log.at("merge");
