@@ -86,7 +86,8 @@ test("every disk is lost: a cluster grows from one copy, with all that was ackno
       copyOf(id),
       "--json",
     );
-    expect([status, stderr]).toEqual([0, ""]);
+    const note = id === "a" ? /^$/ : /^.*a is the log's primary: back it up too.*\n$/;
+    expect([status, stderr]).toEqual([0, expect.stringMatching(note)]);
     const said = JSON.parse(stdout) as { logSize: number };
     expect(said).toMatchObject({
       id,

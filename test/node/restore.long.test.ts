@@ -69,7 +69,8 @@ test("backups of a majority elect no leader, and one of them can be recovered", 
   await stop(up.child);
   for (const { id, dir } of nodes) {
     const backup = join(bench.folder, id);
-    expect(await bench.run("node", "backup", dir, "--to", backup)).toMatchObject({ status: 0 });
+    const { status, stderr } = await bench.run("node", "backup", dir, "--to", backup);
+    expect([status, stderr.includes("a is the log's primary")]).toEqual([0, id !== "a"]);
     restore(backup, dir);
   }
   const running = nodes.map(({ dir }) => bench.spawn("node", "run", "--dir", dir, "--no-merge"));

@@ -70,17 +70,20 @@ export async function resolveCluster(given: string | undefined): Promise<ClientC
 
 /**
  * The directory of the cluster's primary. It must be on this machine, since merge steps work on its
- * files.
+ * files. The config with the newest epoch counts: a node that was down has missed any promotion.
  */
 export async function primaryDir(given: string | undefined): Promise<string> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const cluster = await resolveCluster(given);
-  for (const { dir } of cluster.nodes) {
-    if (dir === null) continue;
-    const { merge } = await loadNode(dir);
-    const primary = cluster.nodes.find(({ id }) => id === merge.primary);
-    if (primary?.dir != null) return primary.dir;
-  }
+  const loads = await Promise.allSettled(
+    cluster.nodes.flatMap(({ dir }) => (dir === null ? [] : [loadNode(dir)])),
+  );
+  const [newest] = loads
+    .flatMap((load) => (load.status === "fulfilled" ? [load.value.merge] : []))
+    .sort((a, b) => b.epoch - a.epoch);
+  if (newest === undefined && loads[0]?.status === "rejected") throw loads[0].reason;
+  const primary = cluster.nodes.find(({ id }) => id === newest?.primary);
+  if (primary?.dir != null) return primary.dir;
   throw new EngineError(
     "NOT_FOUND",
     `${cluster.name}: cannot find the primary's directory; pass it with --dir`,

@@ -10,7 +10,13 @@ import { PROMOTE_PATH } from "../../engine/gateway/log-promote.ts";
 import { isLoopback } from "../../engine/node/os/endpoint.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { command } from "../cli/spec.ts";
-import { askNodes, type ClientCluster, type ClientNode, namedNode } from "../client/cluster.ts";
+import {
+  askNodes,
+  type ClientCluster,
+  type ClientNode,
+  type NodeAnswer,
+  namedNode,
+} from "../client/cluster.ts";
 import { wholeCluster } from "../client/discover.ts";
 import { fieldsOf } from "../client/http-answer.ts";
 import { logOption, mustBeMain } from "../client/log.ts";
@@ -88,8 +94,10 @@ export const mergePromote = command({
         { primary, epoch, backupquorum, changed: false },
         `${primary} is the primary already, in epoch ${epoch}`,
       );
-    const { nodes } = viewOf(answers);
-    const plan = { id: node.id, primary, epoch, backupquorum, nodes };
+    mustAllFollow(answers);
+    const { nodes, merge } = viewOf(answers);
+    const targets = merge?.publish?.map(({ target }) => target) ?? [];
+    const plan = { id: node.id, primary, epoch, backupquorum, nodes, targets };
     mustBePossible(plan, ctx.options.backupquorum !== undefined);
     if (seed !== null && !isPrivate(node) && node.dir === null)
       throw new EngineError(
@@ -115,7 +123,22 @@ type Plan = {
   readonly epoch: number;
   readonly backupquorum: number;
   readonly nodes: readonly NodeView[];
+  /** Where the old primary publishes, if it answers. */
+  readonly targets: readonly string[];
 };
+
+/**
+ * A node of 0.1.0 would stay in the old epoch and refuse the new primary. Its status is the only one
+ * without a list of damage.
+ */
+function mustAllFollow(answers: readonly NodeAnswer[]): void {
+  const old = answers.filter(({ value }) => value !== null && value["damage"] === undefined);
+  if (old.length > 0)
+    throw new EngineError(
+      "UNAVAILABLE",
+      `upgrade ${old.map(({ node }) => node.id).join(", ")} first: a release without promotion cannot follow a new primary`,
+    );
+}
 
 /** The secondaries after the promotion. */
 const keepersOf = ({ id, primary, nodes }: Plan): NodeView[] =>
@@ -144,7 +167,7 @@ function mustBePossible(plan: Plan, isChosen: boolean): void {
 }
 
 function planText(plan: Plan): string {
-  const { id, primary, epoch, backupquorum, nodes } = plan;
+  const { id, primary, epoch, backupquorum, nodes, targets } = plan;
   const keepers = keepersOf(plan);
   const isOldUp = nodes.some((each) => each.id === primary && isUp(each));
   const waits = keepers.filter(isUp).length < backupquorum;
@@ -154,6 +177,9 @@ function planText(plan: Plan): string {
     backupquorum === 0
       ? "With backupquorum 0, entries are signed before any other node has them."
       : `Each checkpoint waits for ${backupquorum} of ${namesOf(keepers)}${waits ? ", so nothing is signed until more of them run" : ""}.`,
+    ...targets.map(
+      (target) => `${target} stays current only if the config.toml of ${id} lists it too.`,
+    ),
   ].join("\n");
 }
 

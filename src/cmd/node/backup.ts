@@ -37,7 +37,8 @@ export const nodeBackup = command({
   args: [
     {
       name: "node",
-      means: "the node or its directory; back up the first node, which alone has the log's key",
+      means:
+        "the node or its directory; back up the log's primary, which has its key and every signed entry",
     },
   ],
   options: [
@@ -104,6 +105,11 @@ export const nodeBackup = command({
     const { version, logSize, rows, bytes } = copied;
     const text = `${id} as of version ${version}, with ${logSize} entries of the log, is in ${to}: ${rows} rows, ${bytes} bytes in ${(ms / 1_000).toFixed(1)} s, every checksum right. Keep it as safe as the node: ${new Intl.ListFormat("en-GB").format(secrets)} ${secrets.length === 1 ? "is a secret" : "are secrets"}, with mode 0600`;
     await ctx.answer({ id, dir: node.dir, to, ...copied, ms, secrets }, text);
+    const { primary } = node.merge;
+    if (primary !== id)
+      ctx.note(
+        `${primary} is the log's primary: back it up too. A log cannot sign again from a copy that lacks its key or its newest signed entries`,
+      );
     const mirrors = mirrorsIn(node.dir);
     if (mirrors !== null)
       ctx.note(
