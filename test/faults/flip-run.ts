@@ -213,6 +213,13 @@ class FlipCluster implements AsyncDisposable {
       }
       const isAnswered = await this.question(victim);
       state = `${(await ask(`${victim.admin}/health`)).body}, all answered: ${isAnswered}`;
+      // After a repair that a silent peer held up, the next try may be minutes away.
+      const [, named] =
+        /"repair":"cairn (log scrub \w+ --repair)","isRepairing":false/.exec(state) ?? [];
+      if (named !== undefined && performance.now() > untilMs - WITHIN_MS / 2) {
+        const run = await this.bench.run(...named.split(" "), "--cluster", this.bench.data);
+        if (run.status === 0) outcome = "named the command";
+      }
       if (!isAnswered || !state.startsWith('{"ready":true,"missing":[]}')) continue;
       if (found === null) return outcome;
       const { status, stderr } = await this.bench.run("store", "check", victim.dir);
