@@ -300,7 +300,7 @@ class FlipCluster implements AsyncDisposable {
   }
 
   private saysDamage(node: ReadyNode): boolean {
-    return /WARN the \w+ is damaged|^error\[/m.test(this.running.get(node)?.said ?? "");
+    return /Z [A-Z]+ the \w+ is damaged|^error\[/m.test(this.running.get(node)?.said ?? "");
   }
 
   private async put(node: ReadyNode, key: string, value: string): Promise<void> {
