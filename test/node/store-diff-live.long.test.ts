@@ -227,19 +227,31 @@ test("a value damaged on the disk of a running node is named, whatever else diff
   const last = await put("rot", value);
   await put("more", "behind it");
   await live.stored(2, last + 1);
-  // else that reading finds it first, and the node ends
-  await eventually(
-    async () => (await fetch(`${admin(2)}/metrics`)).text(),
-    (text) => text.includes('mark="store.read-whole"'),
-    20_000,
-  );
   const file = join(live.ready.nodes[2]?.dir ?? "", "store", "data.mdb");
-  const bytes = readFileSync(file);
-  const handle = openSync(file, "r+");
-  for (let at = bytes.indexOf(value); at >= 0; at = bytes.indexOf(value, at + 1))
-    writeSync(handle, "R", at);
-  closeSync(handle);
-  const diff = await live.bench.run("store", "diff", "a", "c", "--live");
-  expect([diff.status, diff.stderr]).toEqual([7, expect.stringContaining("STORE_CORRUPT")]);
-  expect((await live.bench.run("store", "digest", "c", "--live")).status).toBe(7);
-});
+  for (const words of [
+    ["diff", "a", "c"],
+    ["digest", "c"],
+  ]) {
+    // else that reading finds it first
+    await eventually(
+      () =>
+        fetch(`${admin(2)}/metrics`).then(
+          (answer) => answer.text(),
+          () => "",
+        ),
+      (text) => text.includes('mark="store.read-whole"'),
+    );
+    const bytes = readFileSync(file);
+    const handle = openSync(file, "r+");
+    for (let at = bytes.indexOf(value); at >= 0; at = bytes.indexOf(value, at + 1))
+      writeSync(handle, "R", at);
+    closeSync(handle);
+    const found = await live.bench.run("store", ...words, "--live");
+    expect([found.status, found.stderr]).toEqual([7, expect.stringContaining("STORE_CORRUPT")]);
+    // The node then repairs its store by a sync.
+    await eventually(
+      () => live.bench.run("store", "diff", "a", "c", "--live"),
+      ({ status }) => status === 0,
+    );
+  }
+}, 120_000);
