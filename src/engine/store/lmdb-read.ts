@@ -277,7 +277,7 @@ export class LmdbSnapshot extends StoredSnapshot {
     const [by, start, end] = reverse ? ([-1, to, from] as const) : ([1, from, to] as const);
     const cursor = this.takeCursor();
     try {
-      if (start !== undefined && isChecked) cursor.verify(start);
+      if (start !== undefined && isChecked) cursor.verifyFromRoot(start);
       let isOnRow = cursor.begin(start, by);
       for (let left = limit; isOnRow; isOnRow = cursor.step(by)) {
         if (end !== undefined && cursor.compare(end) >= 0 !== reverse) {

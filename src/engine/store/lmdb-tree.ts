@@ -282,6 +282,11 @@ export class TreeCursor {
       this.checkRow();
       return true;
     }
+    return this.verifyFromRoot(key);
+  }
+
+  /** Like `verify`, and the branch pages must lead to the key's place, as a scan needs. */
+  verifyFromRoot(key: Uint8Array): boolean {
     let before: Uint8Array | null = null;
     if (this.seek(key)) {
       this.checkBeside(key, 1);
@@ -307,9 +312,19 @@ export class TreeCursor {
       if (order > 0) return false;
       if (order < 0) continue;
       leaf.index = at;
-      return true;
+      return this.leadsHere(key);
     }
     return false;
+  }
+
+  /** Whether the branch pages send the key to the current leaf, as they do unless one is damaged. */
+  private leadsHere(key: Uint8Array): boolean {
+    for (let at = 0; at < this.root.depth - 1; at++) {
+      const { bytes, index, count } = this.levels[at] as Level;
+      if (index > 0 && compareKey(bytes, nodeOf(bytes, index), key) > 0) return false;
+      if (index + 1 < count && compareKey(bytes, nodeOf(bytes, index + 1), key) <= 0) return false;
+    }
+    return true;
   }
 
   private isInGap(key: Uint8Array): boolean {
