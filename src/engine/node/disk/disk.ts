@@ -164,7 +164,9 @@ export async function openDisk(dir: string, options: DiskOptions = {}): Promise<
     mkdirSync(dir, { recursive: true });
     await makeJournal(journal);
   }
-  if (options.isLogOnly !== true) disk.environment("store");
+  // A missing store is an error even if it is not needed.
+  if (options.isLogOnly !== true || !existsSync(join(dir, "store", "data.mdb")))
+    disk.environment("store");
   if (options.withoutLog !== true) disk.openLog({ create: options.create ?? true });
   return disk;
 }
