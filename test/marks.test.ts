@@ -102,7 +102,7 @@ function marksInSources(): string[] {
   for (const file of new Bun.Glob("src/engine/merge/**/*.ts").scanSync(root)) {
     const text = read(file);
     for (const [, name = ""] of text.matchAll(/"([a-z]+\.[a-z][a-z-]*)"/g))
-      if (!messages.has(name) && !name.startsWith("merge.")) marks.add(name);
+      if (!messages.has(name) && !/^(merge|promotion)\./.test(name)) marks.add(name);
     for (const [, name = ""] of text.matchAll(/kind: "mark",\s+name: "([a-z.-]+)"/g))
       marks.add(name); // one may be called like a message
     if (/`storage\.\$\{next\}`/.test(text))
@@ -115,7 +115,7 @@ function marksInSources(): string[] {
 function marksOfStories(): ReadonlyMap<string, string> {
   const met = new Map<string, string>();
   for (const file of [
-    ...new Bun.Glob("fixtures/scenarios/{merge,log}/*.txt").scanSync(root),
+    ...new Bun.Glob("fixtures/scenarios/{merge,log,promotion}/*.txt").scanSync(root),
   ].sort()) {
     const story = new Story(areas);
     for (const stanza of parseStory(read(file))) story.answerStanza(stanza);

@@ -120,7 +120,8 @@ describe("seeds", () => {
     expect(stop?.trace.filter((line) => line.includes("[hold.active]"))).toHaveLength(1);
     expect(stop?.queue.length).toBeGreaterThan(3);
     expect(seedToBreak(syncArea, 2, "mark hold.active")).toEqual(stop);
-    expect(seedToBreak(syncArea, 2, "mark nothing.such", { eventsMax: 500 })).toBeNull();
+    expect(seedToBreak(syncArea, 2, "mark sync.disk-full", { eventsMax: 50 })).toBeNull();
+    expect(() => seedToBreak(syncArea, 2, "mark nothing.such")).toThrow("unknown mark");
     expect(() => seedToBreak(syncArea, 2, "SYNC(c,joined)", { eventsMax: 500 })).toThrow(
       "conditions need a scenario",
     );

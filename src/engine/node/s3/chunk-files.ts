@@ -31,6 +31,11 @@ const RESERVE_SHARE = 0.05;
 const RESERVE_BYTES = { min: 64 * 1_024 ** 2, max: 1_024 ** 3 };
 const SPACE_EVERY_MS = 100;
 
+export function reserveOf(dir: string): number {
+  const share = Math.max(RESERVE_BYTES.min, spaceOf(dir).totalBytes * RESERVE_SHARE);
+  return Math.min(share, RESERVE_BYTES.max);
+}
+
 const codeOf = (error: unknown): unknown => (error as { code?: unknown } | null)?.code;
 
 const chunkPath = (dir: string, id: ChunkId): string => {
@@ -181,9 +186,7 @@ export class DiskChunks implements ChunkFiles {
     const nowMs = performance.now();
     if (nowMs - this.space.atMs >= SPACE_EVERY_MS) {
       const free = this.disk.freeBytes();
-      const total = spaceOf(this.dir).totalBytes;
-      const share = Math.max(RESERVE_BYTES.min, total * RESERVE_SHARE);
-      const reserve = Math.min(share, RESERVE_BYTES.max);
+      const reserve = reserveOf(this.dir);
       // The file of small chunks never shrinks, so its free pages count for them. They may be too
       // scattered to use, so half of the reserve is kept in any case.
       const pages = free < 2 * reserve ? (this.disk.environmentStat().small?.freeBytes ?? 0) : 0;
