@@ -4,7 +4,7 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
-import { eventually, FROM_SOURCE } from "../node/up-bench.ts";
+import { COMPILED, eventually } from "../node/up-bench.ts";
 import { foreignVkey } from "./crafted-log.ts";
 import { answer, FakeNode } from "./fake-node.ts";
 
@@ -13,7 +13,7 @@ setDefaultTimeout(30_000);
 function start(words: readonly string[], nodes: readonly FakeNode[]) {
   const child = Bun.spawn(
     [
-      ...FROM_SOURCE,
+      ...COMPILED,
       ...words,
       "--cluster",
       nodes.map(({ client }) => client.admin).join(","),
@@ -74,7 +74,7 @@ test("merge fetch: --timeout cuts off a run that waits for a storage node", asyn
     socket: { data: () => {} },
   });
   const child = Bun.spawn(
-    [...FROM_SOURCE, "merge", "fetch", "--storage", "b", "--dir", a.dir, "--timeout", "300ms"],
+    [...COMPILED, "merge", "fetch", "--storage", "b", "--dir", a.dir, "--timeout", "300ms"],
     { stdout: "ignore", stderr: "pipe" },
   );
   expect([await child.stderr.text(), await child.exited]).toEqual([

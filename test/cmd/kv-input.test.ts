@@ -3,7 +3,7 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { cellOf, keyOfCell } from "../../src/cmd/client/kv.ts";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
-import { FROM_SOURCE } from "../node/up-bench.ts";
+import { COMPILED } from "../node/up-bench.ts";
 
 /** No node is asked: nothing listens there. */
 const NOWHERE = "--cluster http://127.0.0.1:1 --timeout 200ms";
@@ -13,7 +13,7 @@ function said(line: string): [number, string] {
     "/bin/sh",
     "-c",
     line.replaceAll("cairn", '"$0" "$1"'),
-    ...FROM_SOURCE,
+    ...COMPILED,
   ]);
   return [exitCode, stderr.toString().split("\n")[0] ?? ""];
 }

@@ -4,7 +4,7 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
-import { FROM_SOURCE, UpBench } from "../node/up-bench.ts";
+import { COMPILED, UpBench } from "../node/up-bench.ts";
 import { answer, FakeNode } from "./fake-node.ts";
 
 setDefaultTimeout(30_000);
@@ -41,7 +41,7 @@ async function refusal(
     addresses,
     "--yes",
   ];
-  const child = Bun.spawn([...FROM_SOURCE, ...words], {
+  const child = Bun.spawn([...COMPILED, ...words], {
     stdin: "ignore",
     stdout: "ignore",
     stderr: "pipe",

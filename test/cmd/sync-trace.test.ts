@@ -1,6 +1,6 @@
 /** `sync trace` beside a node that does not answer, and one that does and has nothing to tell: only the first is a timeout. And what `sync status` tells. */
 import { expect, test } from "bun:test";
-import { FROM_SOURCE } from "../node/up-bench.ts";
+import { COMPILED } from "../node/up-bench.ts";
 import { until } from "../repl/until.ts";
 import { answer, FakeNode } from "./fake-node.ts";
 
@@ -16,7 +16,7 @@ function trace({ client }: FakeNode) {
     "--timeout",
     `${TIMEOUT_MS}ms`,
   ];
-  return Bun.spawn([...FROM_SOURCE, ...words], { stdin: "ignore", stdout: "pipe", stderr: "pipe" });
+  return Bun.spawn([...COMPILED, ...words], { stdin: "ignore", stdout: "pipe", stderr: "pipe" });
 }
 
 test("a node that does not answer ends it with TIMEOUT", async () => {
@@ -65,7 +65,7 @@ test("sync status tells below its table what each node does for others", async (
     holds: [{ for: "b", phase: "active", lowest: 26, leftMs: 21_000 }],
   };
   using node = new FakeNode("a", () => answer(JSON.stringify({ id: "a", sync })));
-  const child = Bun.spawn([...FROM_SOURCE, "sync", "status", "--cluster", node.client.admin], {
+  const child = Bun.spawn([...COMPILED, "sync", "status", "--cluster", node.client.admin], {
     stdin: "ignore",
     stdout: "pipe",
     stderr: "pipe",
@@ -85,7 +85,7 @@ test("sync explain --trim says of a hold in its grace that it is renewed too", a
     answer(JSON.stringify({ id: "a", paxos: { trim, last: 900 }, sync })),
   );
   const child = Bun.spawn(
-    [...FROM_SOURCE, "sync", "explain", "--trim", "--cluster", node.client.admin],
+    [...COMPILED, "sync", "explain", "--trim", "--cluster", node.client.admin],
     { stdin: "ignore", stdout: "pipe", stderr: "pipe" },
   );
   expect(await child.stdout.text()).toBe(

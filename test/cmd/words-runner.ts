@@ -1,8 +1,6 @@
-/** Commands of the source tree as processes beside a cluster: stdin is what is given, and ends. */
+/** Commands as processes beside a cluster: stdin is what is given, and ends. */
 import { selfEnvironment } from "../../src/engine/node/os/self.ts";
-import type { UpBench } from "../node/up-bench.ts";
-
-const MAIN = `${import.meta.dir}/../../src/cmd/main.ts`;
+import { COMPILED, type UpBench } from "../node/up-bench.ts";
 
 export type Run = { readonly stdout: string; readonly stderr: string; readonly status: number };
 export type RunOptions = {
@@ -27,8 +25,7 @@ export function environmentOf(
 
 /** A busy machine is no failure: where a test asks for no time of its own there is plenty. */
 export const commandWords = (words: readonly string[]): string[] => [
-  process.execPath,
-  MAIN,
+  ...COMPILED,
   ...(words.includes("--timeout") ? [] : ["--timeout", "25s"]),
   ...words,
 ];

@@ -6,7 +6,7 @@ import { loadNode } from "../../src/engine/node/config/config.ts";
 import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
 import { endpointText } from "../../src/engine/node/os/endpoint.ts";
 import { cairn } from "../cli/run-cairn.ts";
-import { eventually, FROM_SOURCE, type Ready, UpBench } from "./up-bench.ts";
+import { COMPILED, eventually, type Ready, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(30_000);
 
@@ -202,7 +202,7 @@ test("a node runs on where nobody reads its ready line", async () => {
       .status,
   ).toBe(0);
   const words = [
-    ...FROM_SOURCE,
+    ...COMPILED,
     "node",
     "run",
     "--dir",

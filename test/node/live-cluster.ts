@@ -1,8 +1,8 @@
 /** Three real nodes for the tests of one file: up before the first, gone after the last, and killed and started again in between. */
 import { afterAll, beforeAll } from "bun:test";
 import {
+  COMPILED,
   eventually,
-  FROM_SOURCE,
   healthOf,
   isAlive,
   type Ready,
@@ -83,10 +83,7 @@ export class LiveCluster {
 }
 
 /** To be called once, where a file begins. */
-export function liveCluster(
-  program: readonly string[] = FROM_SOURCE,
-  withinMs?: number,
-): LiveCluster {
+export function liveCluster(program: readonly string[] = COMPILED, withinMs?: number): LiveCluster {
   const live = new LiveCluster();
   beforeAll(() => live.open(program), withinMs);
   afterAll(() => live.close());

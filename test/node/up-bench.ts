@@ -41,7 +41,6 @@ export type NodeStatus = {
 
 const ROOT = join(import.meta.dir, "../..");
 /** Words that start the program. */
-export const FROM_SOURCE: readonly string[] = [process.execPath, join(ROOT, "src/cmd/main.ts")];
 export const COMPILED: readonly string[] = [join(ROOT, "dist/cairn")];
 
 export class UpBench implements AsyncDisposable {
@@ -56,7 +55,7 @@ export class UpBench implements AsyncDisposable {
     this.program = program;
   }
 
-  static async open(program: readonly string[] = FROM_SOURCE): Promise<UpBench> {
+  static async open(program: readonly string[] = COMPILED): Promise<UpBench> {
     return new UpBench(await mkdtemp(join(tmpdir(), "cairn-up-")), program);
   }
 
