@@ -70,6 +70,11 @@ const campaigns: readonly Campaign[] = [
     run: mergeKill,
   },
   {
+    name: "promotion-seeds",
+    means: "1000 seeds of promotion (or: promotion-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("promotion", seeds ?? "1000"),
+  },
+  {
     name: "promotion-kill",
     means:
       "20 promotions of real nodes under load, with kill -9, and a failover (or: promotion-kill COUNT)",
@@ -165,7 +170,7 @@ const campaigns: readonly Campaign[] = [
 const [name = "list", ...words] = process.argv.slice(2);
 const campaign = campaigns.find((each) => each.name === name);
 if (name === "list")
-  for (const each of campaigns) process.stdout.write(`${each.name.padEnd(14)} ${each.means}\n`);
+  for (const each of campaigns) process.stdout.write(`${each.name.padEnd(15)} ${each.means}\n`);
 else if (campaign === undefined) {
   process.stderr.write(`no campaign is called ${name}: \`npm run campaign -- list\` names them\n`);
   process.exitCode = 2;

@@ -105,7 +105,10 @@ test("a node whose disk ID or votes are lost names the command that brings it ba
     () => flip(store, "node/birth", -1),
     /STORE_CORRUPT\]: \S+store:local: key node\/birth: /,
   );
-  await refuses(() => rmSync(journal), /STORE_CORRUPT\]: \S+accepts: neither \S+accepts\.0 nor/);
+  await refuses(
+    () => rmSync(journal),
+    /STORE_CORRUPT\]: \S+accepts: neither file begins with a whole record/,
+  );
   await refuses(() => truncateSync(journal, 4_096), /STORE_TRUNCATED\]: \S+accepts\.0: 4096 bytes/);
 });
 

@@ -8,7 +8,7 @@ import { rowsOf } from "../cmd/words-runner.ts";
 
 const MAIN = join(import.meta.dir, "../../src/cmd/main.ts");
 /** By area. One of the store has five times the events of one of the merge. */
-const SEEDS = { merge: 300, promotion: 100, sync: 140, table: 60, volume: 100 };
+const SEEDS = { merge: 100, promotion: 50, sync: 50, table: 30, volume: 50 };
 const HANG_MS = 20 * 60_000;
 
 async function seeds(
@@ -46,7 +46,7 @@ for (const [area, count] of Object.entries(SEEDS))
 
 for (const area of Object.keys(SEEDS))
   test(`seeds of ${area} are the same runs every time`, async () => {
-    const [one, two] = [await seeds(area, "41..52"), await seeds(area, "41..52")];
+    const [one, two] = [await seeds(area, "51..56"), await seeds(area, "51..56")];
     expect(one.row["traceHash"]).toBe(two.row["traceHash"] as string);
     expect(one.row["events"]).toBe(two.row["events"] as number);
   }, 120_000);
