@@ -164,5 +164,5 @@ test("a node starts with a damaged table, journal data, journal header or state 
       await fetch(`${cluster.admin("a")}/volumes/${name}/verify`, { method: "POST", body });
     expect([name, await cluster.content("c", `${name}@c`, data.length)]).toEqual([name, data]);
   }
-  expect(cluster.output("c")).toContain("header: the journal is damaged");
+  expect(cluster.output("c")).toContain('volume=header detail="the journal is damaged');
 });
