@@ -12,7 +12,7 @@ function said(line: string): [number, string] {
   const { exitCode, stderr } = Bun.spawnSync([
     "/bin/sh",
     "-c",
-    line.replaceAll("cairn", '"$0" "$1"'),
+    line.replaceAll("cairn", '"$0"'),
     ...COMPILED,
   ]);
   return [exitCode, stderr.toString().split("\n")[0] ?? ""];
