@@ -222,7 +222,7 @@ describe("refused", () => {
   test("a client that cannot sign for the key it names, though it holds the X25519 side of it", () => {
     const liar: HandshakeKeys = {
       ...client,
-      identity: { ...client.identity, secretKey: other.secretKey },
+      identity: { ...client.identity, seed: other.seed },
     };
     expect(() => run({ client: liar })).toThrow("the client does not hold the key");
     expect(codeOfRun({ client: liar })).toBe("HANDSHAKE_FAILED");
@@ -230,7 +230,7 @@ describe("refused", () => {
   test("a server that cannot sign for its key, though it holds the X25519 side of it", () => {
     const liar: HandshakeKeys = {
       ...server,
-      identity: { ...server.identity, secretKey: other.secretKey },
+      identity: { ...server.identity, seed: other.seed },
     };
     expect(() => run({ server: liar })).toThrow("did not prove that it holds");
     expect(codeOfRun({ server: liar })).toBe("HANDSHAKE_FAILED");

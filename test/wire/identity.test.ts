@@ -1,6 +1,6 @@
 /** Key pairs, their text form, derived seeds, and the X25519 image of an Ed25519 key; then the file that holds a seed. */
+
 import { afterAll, describe, expect, test } from "bun:test";
-import { createPrivateKey, createPublicKey } from "node:crypto";
 import {
   chmodSync,
   mkdtempSync,
@@ -23,6 +23,7 @@ import {
   parsePublicKey,
   publicKeyText,
 } from "../../src/engine/wire/identity.ts";
+import { x25519, x25519PublicKey } from "../../src/engine/wire/x25519.ts";
 import { codeOf } from "../thrown.ts";
 import { hex, vectors } from "./vectors.ts";
 
@@ -50,17 +51,20 @@ describe("keys", () => {
     test(`public key refused: ${comment}`, () =>
       expect(codeOf(() => parsePublicKey(text))).toBe("BAD_CONFIG"));
 
-  test("node:crypto makes the same public key of the same seed", () => {
-    const wrap = Uint8Array.fromHex("302e020100300506032b657004220420"); // RFC 8410 around 32 raw bytes
+  test("tweetnacl makes the same public key of the same seed", () => {
     fc.assert(
       fc.property(seeds, (seed) => {
-        const key = createPrivateKey({
-          key: Buffer.concat([wrap, seed]),
-          format: "der",
-          type: "pkcs8",
-        });
-        const der = createPublicKey(key).export({ format: "der", type: "spki" });
-        expect(der.subarray(-32).toString("hex")).toBe(keyPairOf(seed).publicKey.toHex());
+        expect(keyPairOf(seed).publicKey).toEqual(nacl.sign.keyPair.fromSeed(seed).publicKey);
+      }),
+      { numRuns: 20 },
+    );
+  });
+
+  test("tweetnacl computes the same X25519 secret, for any 32 bytes as the other key", () => {
+    fc.assert(
+      fc.property(seeds, seeds, (secret, other) => {
+        expect(x25519PublicKey(secret)).toEqual(nacl.scalarMult.base(secret));
+        expect(x25519(secret, other) ?? new Uint8Array(32)).toEqual(nacl.scalarMult(secret, other));
       }),
       { numRuns: 20 },
     );

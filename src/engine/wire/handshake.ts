@@ -17,9 +17,11 @@
  * counters (sealed.ts) replaces its box stream, a node's link to itself has its keys assigned by
  * role, and an all-zero shared secret (a point of small order) is rejected.
  */
+
 import { createHash, createHmac } from "node:crypto";
 import nacl from "tweetnacl";
 import { concatBytes, equalBytes, utf8 } from "../base/bytes.ts";
+import { signEd25519, verifyEd25519 } from "../base/ed25519.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant, unreachable } from "../base/invariant.ts";
 import {
@@ -30,6 +32,7 @@ import {
   publicKeyText,
   SIGNATURE_BYTES,
 } from "./identity.ts";
+import { x25519, x25519PublicKey } from "./x25519.ts";
 
 export const CLUSTER_ID_BYTES = 32;
 export const EPHEMERAL_SEED_BYTES = 32;
@@ -173,9 +176,9 @@ function takeServerHello(state: In<"awaiting-server-hello">, message: Uint8Array
   const { keys, ephemeral, peerKey } = state;
   const b = checkedHello(keys.cluster, message);
   const secrets = { ab: exchange(ephemeral, b), aB: exchange(ephemeral, exchangeKey(peerKey)) };
-  const signature = nacl.sign.detached(
+  const signature = signEd25519(
+    keys.identity.seed,
     concatBytes(keys.cluster, peerKey, sha256(secrets.ab)),
-    keys.identity.secretKey,
   );
   const proof = concatBytes(signature, keys.identity.publicKey);
   const send = nacl.secretbox(proof, NONCE, sha256(keys.cluster, secrets.ab, secrets.aB));
@@ -199,7 +202,7 @@ function takeProof(
     );
   const peerKey = proof.subarray(SIGNATURE_BYTES);
   const signed = concatBytes(keys.cluster, me, sha256(secrets.ab));
-  if (!nacl.sign.detached.verify(signed, proof.subarray(0, SIGNATURE_BYTES), peerKey))
+  if (!verifyEd25519(peerKey, signed, proof.subarray(0, SIGNATURE_BYTES)))
     throw failed(`the client does not hold the key ${publicKeyText(peerKey)}`);
   if (!allows(peerKey))
     throw new EngineError(
@@ -212,9 +215,9 @@ function takeProof(
     secrets.aB,
     exchange(ephemeral, exchangeKey(peerKey)),
   );
-  const signature = nacl.sign.detached(
+  const signature = signEd25519(
+    keys.identity.seed,
     concatBytes(keys.cluster, proof, sha256(secrets.ab)),
-    keys.identity.secretKey,
   );
   return {
     send: nacl.secretbox(signature, NONCE, master),
@@ -232,7 +235,7 @@ function takeAccept(state: In<"awaiting-accept">, message: Uint8Array): Handshak
   );
   const signature = nacl.secretbox.open(message, NONCE, master);
   const signed = concatBytes(keys.cluster, proof, sha256(secrets.ab));
-  if (signature === null || !nacl.sign.detached.verify(signed, signature, peerKey))
+  if (signature === null || !verifyEd25519(peerKey, signed, signature))
     throw failed(`the server did not prove that it holds ${publicKeyText(peerKey)}`);
   return {
     send: new Uint8Array(0),
@@ -263,7 +266,7 @@ function sessionOf(
 
 function hello(cluster: Uint8Array, ephemeral: Uint8Array): Uint8Array {
   invariant(ephemeral.length === EPHEMERAL_SEED_BYTES, "a one-time key has 32 bytes");
-  const publicKey = nacl.scalarMult.base(ephemeral);
+  const publicKey = x25519PublicKey(ephemeral);
   return concatBytes(clusterMac(cluster, publicKey), publicKey);
 }
 
@@ -287,9 +290,8 @@ function sha256(...parts: readonly Uint8Array[]): Uint8Array {
 
 /** X25519; a point of small order would give a secret that everybody knows. */
 function exchange(secret: Uint8Array, publicKey: Uint8Array): Uint8Array {
-  const shared = nacl.scalarMult(secret, publicKey);
-  if (shared.every((byte) => byte === 0))
-    throw failed("the other side's key is a point of small order");
+  const shared = x25519(secret, publicKey);
+  if (shared === null) throw failed("the other side's key is a point of small order");
   return shared;
 }
 

@@ -4,9 +4,11 @@
  * + y) / (1 − y)). The key file is read by `node/config/identity-file.ts`, which rejects one that
  * others can read.
  */
+
 import { createHmac } from "node:crypto";
 import nacl from "tweetnacl";
 import { fromBase64, toBase64, utf8 } from "../base/bytes.ts";
+import { publicKeyOf } from "../base/ed25519.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
 
@@ -14,15 +16,14 @@ export const SEED_BYTES = 32;
 export const PUBLIC_KEY_BYTES = 32;
 export const SIGNATURE_BYTES = 64;
 
-/** `secretKey` is the seed followed by the public key, as tweetnacl keeps it. */
-export type KeyPair = { readonly publicKey: Uint8Array; readonly secretKey: Uint8Array };
+export type KeyPair = { readonly publicKey: Uint8Array; readonly seed: Uint8Array };
 
 /** Purposes with their own keys, so that a signature made for one is useless for another. */
 export type KeyPurpose = "cosigner" | "receipt";
 
 export function keyPairOf(seed: Uint8Array): KeyPair {
   invariant(seed.length === SEED_BYTES, `a seed has ${SEED_BYTES} bytes, this one ${seed.length}`);
-  return nacl.sign.keyPair.fromSeed(seed);
+  return { publicKey: publicKeyOf(seed), seed };
 }
 
 /**
@@ -84,7 +85,7 @@ export const publicKeyTexts = ({
   receiptKey: publicKeyText(receiptKey),
 });
 
-/** The X25519 secret of an identity: the scalar that Ed25519 signs with (RFC 8032 section 5.1.5); `scalarMult` clamps it. */
+/** The X25519 secret of an identity: the scalar that Ed25519 signs with (RFC 8032 section 5.1.5); X25519 clamps it. */
 export const exchangeSecretOf = (seed: Uint8Array): Uint8Array => nacl.hash(seed).subarray(0, 32);
 
 const P = 2n ** 255n - 19n;
