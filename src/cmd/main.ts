@@ -2,7 +2,7 @@
  * The binary's entry point: argv → command → exit status. Arguments start at index 2, whether
  * compiled or run from source.
  */
-import { restartAsDaemon } from "../engine/node/os/self.ts";
+
 import { giveBackPipes } from "./cli/pipes.ts";
 import { endOnStrayErrors, runWords } from "./cli/run.ts";
 import { registry } from "./registry.ts";
@@ -10,8 +10,7 @@ import { registry } from "./registry.ts";
 const LAST_MOMENT_MS = 1_000;
 const { env } = process;
 const words = process.argv.slice(2);
-// Before anything is opened or any signal is handled.
-if (words[0] === "node" && words[1] === "run") restartAsDaemon(words);
+
 giveBackPipes();
 // never use a proxy for local nodes; set both spellings, since the runtime reads only one
 env["no_proxy"] = env["NO_PROXY"] = [env["no_proxy"] ?? env["NO_PROXY"], "localhost,127.0.0.1,::1"]

@@ -68,20 +68,7 @@ test(
       peakMemoryBytes,
     } = result;
     expect(Object.keys(cpuMicrosPerEntryByPart)).toEqual(
-      [
-        "backup.b",
-        "backup.c",
-        "dist",
-        "fetch.a",
-        "fetch.b",
-        "fetch.c",
-        "loop",
-        "node.a",
-        "node.b",
-        "node.c",
-        "queue",
-        "up",
-      ].sort(),
+      ["loop", "node.a", "node.b", "node.c", "queue", "up"].sort(),
     );
     expect(entriesPerSecond).toBeCloseTo(1_500 / seconds, 1);
     expect(signedSeconds).toBeLessThanOrEqual(seconds);

@@ -1,6 +1,6 @@
-/** A node that a person or a service manager starts, and stops: it runs as those of `cairn up` do, and leaves all that it knew in its store. */
+/** A node that a person or a service manager starts, and stops: it leaves all that it knew in its store. */
 import { expect, test } from "bun:test";
-import { readFileSync } from "node:fs";
+
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { endpointText } from "../../src/engine/node/os/endpoint.ts";
@@ -9,18 +9,19 @@ import { eventually, healthOf, UpBench } from "./up-bench.ts";
 /** One behind the other: the store waits for more. */
 const PUTS = 200;
 
-test("`node run` has a daemon's settings under the pid that it was started with, and writes its store before it ends", async () => {
+test("`node run` accepts `pollUs`, and writes its store before it ends", async () => {
   await using bench = await UpBench.open();
   const { nodes } = await createCluster(bench.data, { nodeCount: 1, knobs: {} });
   const { dir, self } = await loadNode(nodes[0]?.dir ?? "");
   const admin = `http://${endpointText(self.admin)}`;
+  const config = Bun.file(`${dir}/config.toml`);
+  const text = await config.text();
+  expect(text).toContain("[node]\n");
+  await config.write(text.replace("[node]\n", "[node]\npollUs = 500\n"));
   const child = bench.spawn("node", "run", "--dir", dir, "--no-merge");
   await eventually(
     () => healthOf({ admin }),
     (status) => status === 200,
-  );
-  expect(readFileSync(`/proc/${child.pid}/environ`, "utf8").split("\0")).toContain(
-    "BUN_JSC_thresholdForJITAfterWarmUp=50",
   );
 
   for (let at = 1; at <= PUTS; at++)

@@ -1,59 +1,27 @@
-/** The end of a turn: a piece of long work lets what the kernel is about to end go first, and is not kept back for good by anybody. */
-import { expect, spyOn, test } from "bun:test";
-import { asPiece, atTurnsEnd, pollInTurns, waitInTurns } from "../../src/engine/node/os/turn.ts";
+/** The end of a turn: deferred work runs in order, and work that defers more lets timers through. */
+import { expect, test } from "bun:test";
+import { atTurnsEnd } from "../../src/engine/node/os/turn.ts";
 
-/** What was done, in order, beside a wait that ends at its n-th call; each call takes so long and then does `meanwhile`. */
-async function played(
-  callsMax: number,
-  callMs: number,
-  meanwhile: (wait: () => boolean) => void = () => {},
-): Promise<string> {
+test("work runs in order after the current code, and what it defers runs a turn later", async () => {
   const done: string[] = [];
-  let [nowMs, calls] = [0, 0];
-  using _clock = spyOn(performance, "now").mockImplementation(() => nowMs);
-  const waited = Promise.withResolvers<void>();
-  const wait = (): boolean => {
-    done.push("wait");
-    nowMs += callMs;
-    if (++calls < callsMax) meanwhile(wait);
-    else waited.resolve();
-    return calls < callsMax;
-  };
-  waitInTurns(wait);
-  atTurnsEnd(() => done.push("work"));
-  for (const name of ["first", "second"])
-    await new Promise<void>((resolve) => asPiece(() => resolve(void done.push(name))));
-  await waited.promise;
-  return done.join(" ");
-}
-
-test("a piece stands back for a wait that ends soon, other work does not", async () => {
-  expect(await played(3, 0.25)).toBe("work wait wait wait first second");
-});
-
-test("pieces go on beside a wait that does not end soon, and stand back for it once", async () => {
-  expect(await played(5, 0.5)).toBe("work wait wait first wait second wait wait");
-});
-
-test("pieces go on where one wait follows the other", async () => {
-  expect(await played(7, 0.5, waitInTurns)).toBe(
-    "work wait wait first wait wait wait second wait wait",
-  );
-});
-
-test("polling keeps back neither work nor a piece, and a wait sleeps only once it is over", async () => {
-  using _clock = spyOn(performance, "now").mockImplementation(() => 0);
-  const done: string[] = [];
-  const ended = Promise.withResolvers<void>();
-  let polls = 0;
-  pollInTurns(() => done.push("poll") > 0 && ++polls < 2);
-  await new Promise<void>((resolve) => asPiece(() => resolve(void done.push("piece"))));
-  waitInTurns((forMs) => {
-    done.push(`wait ${forMs}`);
-    if (forMs > 0) ended.resolve();
-    return forMs === 0;
+  await new Promise((resolve) => {
+    atTurnsEnd(() => {
+      done.push("first");
+      atTurnsEnd(() => resolve(done.push("next turn")));
+    });
+    atTurnsEnd(() => done.push("second"));
+    done.push("caller");
   });
-  atTurnsEnd(() => done.push("work"));
-  await ended.promise;
-  expect(done).toEqual(["piece", "work", "wait 0", "poll", "wait 0", "poll", "wait 1"]);
+  expect(done).toEqual(["caller", "first", "second", "next turn"]);
+});
+
+test("work that always defers more does not starve a timer", async () => {
+  let hasFired = false;
+  setTimeout(() => {
+    hasFired = true;
+  }, 1);
+  let turns = 0;
+  while (!hasFired && turns < 1_000_000)
+    turns += await new Promise<number>((go) => atTurnsEnd(() => go(1)));
+  expect(hasFired).toBeTrue();
 });

@@ -127,15 +127,14 @@ function readProcess(pid: number): Seen | null {
   };
 }
 
-/** `node.a`, `fetch.a`, `queue`, `backup.b`, `dist`, `loop`, `up`. */
+/** `node.a`, `queue`, `loop` (which includes fetch, backup and dist) or `up`. */
 function partOf(words: readonly string[]): string {
   const at = words.findIndex((word) => word === "node" || word === "merge" || word === "up");
   const behind = (flag: string): string => basename(words[words.indexOf(flag) + 1] ?? "");
   const step = words[at + 1] ?? "";
   if (words[at] === "node") return `node.${behind("--dir")}`;
   if (words[at] !== "merge") return words[at] ?? "other";
-  if (step === "fetch") return `fetch.${behind("--storage")}`;
-  if (step === "backup") return `backup.${behind("--secondary")}`;
+
   return step === "run" ? "loop" : step;
 }
 

@@ -11,6 +11,7 @@ import { EngineError, isErrorCode } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type NodeId, nodeId } from "../../engine/base/ids.ts";
 import type { MergeConfig, StepResult } from "../../engine/merge/config.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
+
 import { type CommandSpec, type Context, command, type OptionSpec } from "../cli/spec.ts";
 import { primaryDir } from "../client/cluster.ts";
 import { mergePromote } from "./promote.ts";
@@ -288,12 +289,14 @@ const run = command({
     const say = (text: string | null): void => {
       if (text !== null) ctx.note(text);
     };
-    const parent = ctx.options.stdin ? hintsOfStdin() : null;
+    using parent = ctx.options.stdin ? hintsOfStdin() : null;
     const signal = parent === null ? ctx.signal : AbortSignal.any([ctx.signal, parent.ended]);
     let failure: EngineError | null = null;
     let printed = Promise.resolve();
+    const { oneShotRunner, openRunner } = await import("../../engine/node/merge/runner.ts");
+    await using runner = sequential ? oneShotRunner(node) : await openRunner(node, signal);
     const options = {
-      dir: node.dir,
+      run: runner.run,
       config: node.merge,
       signal,
       ...(parent === null ? {} : { onHint: parent.onHint }),
@@ -308,7 +311,7 @@ const run = command({
       onLong: (step: { readonly key: string }) => say(troubles.lasts(step.key, performance.now())),
     };
     const { publishOnce, startPublisher } = await import("../log/publish/publisher.ts");
-    try {
+    {
       await using _publisher = startPublisher(node, ctx.note);
       if (!sequential) await runParallel(options);
       for (
@@ -318,8 +321,6 @@ const run = command({
       )
         await runSequential(options);
       await printed;
-    } finally {
-      parent?.close();
     }
     if (sequential && rounds !== undefined && failure !== null) throw failure;
     if (rounds !== undefined && !signal.aborted) await publishOnce(node, ctx.note, signal);
@@ -328,12 +329,11 @@ const run = command({
 
 /**
  * Reads `ready NODE` lines, ignoring others. The end of stdin ends the loop. An open stdin keeps
- * the process alive until `close`.
+ * the process alive until this is disposed.
  */
-function hintsOfStdin(): {
+function hintsOfStdin(): Disposable & {
   readonly ended: AbortSignal;
   onHint(ready: (storage: string) => void): void;
-  close(): void;
 } {
   const end = new AbortController();
   const lines = createInterface({ input: process.stdin }).on("close", () => end.abort());
@@ -344,7 +344,7 @@ function hintsOfStdin(): {
     lines.close();
     process.stdin.pause();
   };
-  return { ended: end.signal, onHint, close };
+  return { ended: end.signal, onHint, [Symbol.dispose]: close };
 }
 
 const unlatch = command({

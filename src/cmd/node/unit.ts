@@ -6,7 +6,7 @@ import { existsSync, statSync } from "node:fs";
 import { userInfo } from "node:os";
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
-import { selfCommand } from "../../engine/node/os/self.ts";
+import { DAEMON_HEAP_HINT_BYTES, HEAP_HINT, selfCommand } from "../../engine/node/os/self.ts";
 import { namedFolder } from "../cli/make-folder.ts";
 import { command } from "../cli/spec.ts";
 
@@ -68,6 +68,8 @@ LimitNOFILE=65536
 # The binary unpacks its LMDB addon here, so /tmp may be mounted noexec.
 CacheDirectory=%N
 Environment=BUN_TMPDIR=%C/%N
+# Makes the runtime collect garbage earlier. It is not a limit.
+Environment=${HEAP_HINT}=${DAEMON_HEAP_HINT_BYTES}
 UnsetEnvironment=BUN_OPTIONS BUN_BE_BUN
 NoNewPrivileges=yes
 # Do not add MemoryDenyWriteExecute: it silently turns off the JIT compiler.

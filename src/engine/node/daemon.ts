@@ -26,7 +26,7 @@ import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
 import { StoreGuard, type Suspicion } from "./daemon/store-guard.ts";
 import { DamageRegistry } from "./damage.ts";
 import { type Disk, openDisk } from "./disk/disk.ts";
-import { pollBetweenFlushes } from "./disk/flush.ts";
+
 import { markForRecheck } from "./disk/recheck.ts";
 import { describeFailure } from "./driver.ts";
 import { EventLog, type Note } from "./events/event-log.ts";
@@ -215,7 +215,7 @@ class NodeDaemon implements Daemon, AdminParts {
     if (version !== null) this.events.warn("restored from a backup; the log may fork", { version });
     this.missing = this.missing.filter(({ task }) => task !== "store");
     const core = this.openLog(disk);
-    pollBetweenFlushes(node.pollUs);
+
     const replica = this.openReplica(disk);
     guard.watch(disk, replica);
     this.closers.push(() => guard.close());

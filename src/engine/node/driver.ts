@@ -9,7 +9,7 @@ import { EngineError, type ErrorCode } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { BrokenInvariant, unreachable } from "../base/invariant.ts";
 import type { Disk, DiskWrite } from "./disk/disk.ts";
-import { asPiece, atTurnsEnd } from "./os/turn.ts";
+import { atTurnsEnd } from "./os/turn.ts";
 
 /**
  * Maximum requests awaiting an answer. Further ones are refused with LOG_BUSY, which bounds memory
@@ -502,12 +502,12 @@ class RealDriver<Request, Answer, Send, Reply> implements Driver<Request, Reply>
 }
 
 /**
- * Schedules the next piece of a long task: after pending events and any vote being written, but
- * without the one-millisecond minimum of a timeout.
+ * Schedules the next piece of a long task: after pending events, but without the
+ * one-millisecond minimum of a timeout.
  */
 function soon(fire: () => void): () => void {
   let isWanted = true;
-  asPiece(() => isWanted && fire());
+  atTurnsEnd(() => isWanted && fire());
   return () => {
     isWanted = false;
   };

@@ -14,7 +14,7 @@ import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { derivedSeed, keyPairOf, parsePublicKey, publicKeyText } from "../../wire/identity.ts";
 import { BIRTH_BYTES } from "../disk/birth.ts";
 import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/endpoint.ts";
-import { POLL_US, POLL_US_MAX } from "../os/poll.ts";
+
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { readSeedFile } from "./identity-file.ts";
 import { type PublishConfig, readPublish } from "./publish-config.ts";
@@ -92,11 +92,7 @@ export type NodeConfig = Tokens & {
    * differences (docs/design/store-sync.md).
    */
   readonly syncMode: "full" | "delta";
-  /**
-   * The node polls instead of sleeping while its votes are at most this far apart
-   * (`node/os/poll.ts`). 0 disables polling.
-   */
-  readonly pollUs: number;
+
   /** Every effective setting, in file order, with its origin. */
   readonly settings: readonly Setting[];
 };
@@ -146,7 +142,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   const logPublicKey = cluster.take("logKey", keyForm);
   const node = file.root.table("node");
   const name = node.take("name", nameForm);
-  const pollUs = node.takeOr("pollUs", countForm(0, POLL_US_MAX), POLL_US);
+  node.takeOr("pollUs", countForm(0, 2_000), 0); // has no effect, but released configurations may set it
   const tls = readTls(file.root.table("tls"), dir);
   const listening = readListen(file.root.table("listen"), tls);
   const mergeSection = file.root.table("merge");
@@ -210,7 +206,6 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     s3,
     publish,
     syncMode,
-    pollUs,
     settings: file.settings,
   };
 }

@@ -13,9 +13,19 @@
  *
  * Gap: a frozen file system (fsfreeze) blocks the whole process until it thaws, not only its votes.
  */
-import { closeSync, existsSync, fdatasyncSync, fstatSync, openSync, renameSync } from "node:fs";
+import {
+  closeSync,
+  existsSync,
+  fdatasync,
+  fdatasyncSync,
+  fstatSync,
+  openSync,
+  renameSync,
+  writeSync,
+} from "node:fs";
 import { rm } from "node:fs/promises";
 import { dirname } from "node:path";
+import { promisify } from "node:util";
 import type { Batch, Op } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
@@ -27,7 +37,7 @@ import { treeSnapshot } from "../../store/memory.ts";
 import { type Tree, treeBytes, treeCount, treeIterate } from "../../store/tree.ts";
 import type { Store, StoreSnapshot, StoreStat } from "../../store/types.ts";
 import { payloadOf, wroteAtOf } from "../../store/value.ts";
-import { closeDirect, makeDurable, openDirect, PAGE_BYTES, writeAt } from "./direct.ts";
+
 import {
   faultBefore,
   GROW_BYTES,
@@ -45,6 +55,7 @@ export const JOURNAL_FILE = "accepts";
 
 /** A read can fail because of a concurrent write. This many failures in a row mean corruption. */
 const READS_MAX = 5;
+const PAGE_BYTES = 4_096;
 const PAGE = new Uint8Array(PAGE_BYTES);
 /** Zeros that overwrite the start of a record. */
 const NO_RECORD = new Uint8Array(8);
@@ -84,9 +95,12 @@ export type JournalCalls = {
 };
 
 export const journalCalls: JournalCalls = {
-  open: openDirect,
-  write: writeAt,
-  datasync: makeDurable,
+  open: (path) => openSync(path, "r+"),
+  write: (fd, bytes, at) => {
+    for (let done = 0; done < bytes.length; )
+      done += writeSync(fd, bytes, done, bytes.length - done, at + done);
+  },
+  datasync: promisify(fdatasync),
   datasyncNow: fdatasyncSync,
 };
 
@@ -394,7 +408,7 @@ class Journal {
     if (this.closed) return;
     this.closed = true;
     await this.running;
-    for (const { fd } of this.segments) if (fd !== null) closeDirect(fd);
+    for (const { fd } of this.segments) if (fd !== null) closeSync(fd);
   }
 }
 

@@ -5,6 +5,7 @@
  * reported once, and the caller opens a new one. All waits are bounded. Never resends, and never
  * interprets a message.
  */
+
 import { readU64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
@@ -23,6 +24,7 @@ import {
   type ChannelLimits,
   channelHandlers,
 } from "./channel.ts";
+import { connectTo } from "./connect.ts";
 
 export type LinkIdentity = {
   readonly node: NodeId;
@@ -131,13 +133,11 @@ async function dial(
   channel: Channel,
   { host, port }: Pick<LinkOptions, "host" | "port">,
 ): Promise<void> {
-  const socket: Bun.SocketHandler<Channel | null> = {
-    ...channelHandlers,
-    open: (opened) => channel.connected(opened),
-  };
-  await null; // an invalid option throws synchronously, and the caller must have the link by then
   try {
-    await Bun.connect<Channel | null>({ hostname: host, port, data: channel, socket });
+    await connectTo<Channel>(host, port, { ...channelHandlers }, (socket) => {
+      socket.data = channel;
+      channel.connected(socket);
+    });
   } catch (cause) {
     channel.fail(
       new EngineError(

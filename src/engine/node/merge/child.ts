@@ -8,8 +8,8 @@ import type { NodeId } from "../../base/ids.ts";
 import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { logMergeLine } from "../events/merge-lines.ts";
-import { nodeEnvironment, selfCommand, tellChild } from "../os/self.ts";
-import { lines } from "./loop.ts";
+import { mergeEnvironment, selfCommand, tellChild } from "../os/self.ts";
+import { lines } from "./step-process.ts";
 
 const RESTART_FIRST_MS = 200;
 const RESTART_MAX_MS = 10_000;
@@ -77,7 +77,7 @@ async function runOnce(dir: string, events: EventLog, stop: Stop): Promise<void>
     stdin: "pipe",
     stdout: "ignore",
     stderr: "pipe",
-    env: nodeEnvironment(),
+    env: mergeEnvironment(),
   });
   stop.started(child);
   void forward(child, events);
