@@ -1,6 +1,6 @@
 /** One of each drill of the campaign `promotion-kill`. */
 import { expect, test } from "bun:test";
-import { readFile } from "node:fs/promises";
+import { readFile, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { COMPILED } from "../node/up-bench.ts";
 import { DRILLS, PromotionRun } from "./promotion-run.ts";
@@ -21,6 +21,16 @@ test("promotions by hand and by failover keep every receipt and one root for eac
   expect(await refusal("b")).toMatch(/^\d NOT_FOUND$/);
   expect(await refusal("b", "--key", join(cluster.node("b").dir, "identity"))).toBe("2 BAD_OPTION");
   expect(await refusal("b", "--backupquorum", "3")).toMatch(/^\d MERGE_QUORUM_IMPOSSIBLE$/);
+  // A node that could not sign afterwards does not fence the primary.
+  const key = ["--key", join(cluster.node("a").dir, "log.key")];
+  const { dir } = cluster.node("b");
+  const config = await readFile(join(dir, "config.toml"), "utf8");
+  await writeFile(join(dir, "config.toml"), config.replace("[merge]", "[merge]\npublsh = []"));
+  expect(await refusal("b", ...key)).toBe("2 BAD_CONFIG");
+  await writeFile(join(dir, "config.toml"), config);
+  await Bun.write(join(dir, "merge/latch"), "torn");
+  expect(await refusal("b", ...key)).toBe("6 MERGE_LATCHED");
+  expect(await cluster.run("merge", "unlatch", "--dir", dir, "--yes")).toMatchObject({ status: 0 });
   let before = await run.roles();
   expect(before).toEqual({ primary: "a", epoch: 1 });
   for (const drill of DRILLS) {

@@ -215,6 +215,13 @@ describe("fetching a whole copy", () => {
     expect(await cluster.scrub(P)).toEqual([]);
   });
 
+  test("a promoted primary does not count copies that are still in an older epoch", async () => {
+    const ports = new Cluster(10).ports(P);
+    expect([...(await survey(ports)).copies.keys()]).toContain(S);
+    const { copies, missing } = await survey({ ...ports, config: { ...ports.config, epoch: 2 } });
+    expect([copies.size, missing]).toEqual([0, expect.arrayContaining([S])]);
+  });
+
   test("there is no target if no copy has what was signed, and no copy of a fork", async () => {
     const cluster = new Cluster(400);
     const ports = cluster.ports(P);

@@ -56,11 +56,11 @@ type StepContext = Pick<
   "options" | "json" | "cluster" | "timeoutMs" | "signal" | "answer" | "note" | "exitWith"
 >;
 
-async function openPrimary(
-  ctx: Pick<StepContext, "cluster"> & {
-    readonly options: { readonly dir: string | undefined; readonly log: string };
-  },
-): Promise<NodeConfig> {
+type DirContext = Pick<StepContext, "cluster"> & {
+  readonly options: { readonly dir: string | undefined; readonly log: string };
+};
+
+async function openNode(ctx: DirContext): Promise<NodeConfig> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const dir = ctx.options.dir ?? (await primaryDir(ctx.cluster));
   const node = await loadNode(dir);
@@ -70,10 +70,16 @@ async function openPrimary(
       "NOT_FOUND",
       `unknown log ${ctx.options.log}: ${merge.self} has ${merge.logName}`,
     );
+  return node;
+}
+
+async function openPrimary(ctx: DirContext): Promise<NodeConfig> {
+  const node = await openNode(ctx);
+  const { merge } = node;
   if (merge.self !== merge.primary)
     throw new EngineError(
       "NOT_ALLOWED",
-      `${merge.self} in ${dir} is not the primary; the merge steps run on ${merge.primary}`,
+      `${merge.self} in ${node.dir} is not the primary; the merge steps run on ${merge.primary}`,
     );
   return node;
 }
@@ -355,7 +361,7 @@ const unlatch = command({
   errors: ["NOT_FOUND", "NEEDS_ANSWER"],
   examples: ["cairn merge unlatch --yes"],
   async run(ctx) {
-    const node = await openPrimary(ctx);
+    const node = await openNode(ctx); // a former primary keeps its latch
     const { openDisk } = await import("../../engine/node/disk/disk.ts");
     const { readLatch } = await import("../../engine/merge/files.ts");
     const disk = await openDisk(node.dir, { create: false });

@@ -62,7 +62,9 @@ export const mergePromote = command({
     "NOT_ALLOWED",
     "NOT_FOUND",
     "UNKNOWN_NODE",
+    "BAD_CONFIG",
     "MERGE_FENCED",
+    "MERGE_LATCHED",
     "MERGE_QUORUM_IMPOSSIBLE",
     "MERGE_STEP_BUSY",
     "PAXOS_OUTCOME_UNKNOWN",
@@ -109,7 +111,9 @@ export const mergePromote = command({
     if (seed !== null && !isPrivate(node) && node.dir !== null) await putKey(node.dir, seed);
     const key = seed !== null && isPrivate(node) ? toHex(seed) : null;
     const done = await postNode(node, PROMOTE_PATH, { epoch, backupquorum, key }, ctx.timeoutMs);
-    await untilFollowed(cluster, nodes, epoch, ctx.signal);
+    const behind = await untilFollowed(cluster, nodes, epoch, ctx.signal);
+    if (behind.length > 0)
+      ctx.note(`not yet following the new primary: ${behind.join(", ")}; their output says why`);
     await ctx.answer(
       { ...done, was: primary, changed: true },
       `${node.id} is the primary of epoch ${done["epoch"]}, and continues from ${done["size"]} signed entries`,
@@ -174,6 +178,7 @@ function planText(plan: Plan): string {
   return [
     `${id} becomes the primary of epoch ${epoch + 1}, and keeps the log's key in its directory.`,
     `${primary} can no longer sign, and becomes a secondary${isOldUp ? "" : " when it is back"}.`,
+    `${id} no longer cosigns, and ${primary} does: verifiers that require a cosignature of ${id} need a new policy.`,
     backupquorum === 0
       ? "With backupquorum 0, entries are signed before any other node has them."
       : `Each checkpoint waits for ${backupquorum} of ${namesOf(keepers)}${waits ? ", so nothing is signed until more of them run" : ""}.`,
@@ -198,22 +203,24 @@ async function putKey(dir: string, seed: Uint8Array): Promise<void> {
     await chown(join(dir, LOG_KEY_FILE), uid, gid);
 }
 
-/** So that the next command finds the new roles on every node that was running. */
+/**
+ * So that the next command finds the new roles on every node that was running. Returns those that
+ * are still in the old epoch.
+ */
 async function untilFollowed(
   cluster: ClientCluster,
   before: readonly NodeView[],
   epoch: number,
   signal: AbortSignal,
-): Promise<void> {
+): Promise<string[]> {
   const nodes = cluster.nodes.filter(({ id }) =>
     before.some((each) => each.id === id && isUp(each)),
   );
-  for (
-    const untilMs = performance.now() + FOLLOW_MS;
-    performance.now() < untilMs && !signal.aborted;
-  ) {
+  for (const untilMs = performance.now() + FOLLOW_MS; ; ) {
     const answers = await askNodes({ ...cluster, nodes }, "/status", STATUS_MS);
-    if (!answers.some(({ value }) => fieldsOf(value?.["log"])["epoch"] === epoch)) return;
+    const behind = answers.filter(({ value }) => fieldsOf(value?.["log"])["epoch"] === epoch);
+    if (behind.length === 0 || performance.now() > untilMs || signal.aborted)
+      return behind.map(({ node }) => node.id);
     await pause(ASK_EVERY_MS, signal);
   }
 }

@@ -30,7 +30,13 @@ export const nodeRecover = command({
   details:
     "The survivor must be stopped. Writes that only the other nodes held are lost.\nVersion numbers jump to a value taken from the clock, so that none is reused. Earlier history is dropped, so watchers must scan again. S3 objects whose data has no copy on this node stay listed but cannot be read.",
   args: [{ name: "node", means: "the survivor with the newest data" }],
-  options: [],
+  options: [
+    {
+      name: "rewind-log",
+      form: "flag",
+      means: "give up signed log entries that the survivor lacks; this forks the log",
+    },
+  ],
   errors: [
     "PAXOS_QUORUM",
     "SYNC_BEHIND",
@@ -48,7 +54,7 @@ export const nodeRecover = command({
     const dir = await nodeFolder(ctx.args.node, ctx.cluster);
     const node = await loadNode(dir);
     const cluster = await clusterOf(dir, ctx.cluster);
-    await using recovery = await openRecovery(node);
+    await using recovery = await openRecovery(node, ctx.options["rewind-log"]);
     const { plan } = recovery;
     const unseen = await mustBeNewest(dir, cluster, recovery, ctx.timeoutMs);
     const mirrors = mirrorsIn(dir);
@@ -59,7 +65,10 @@ export const nodeRecover = command({
     const clock = recovery.isFromClock
       ? ""
       : ` The new version numbers cannot be taken from this machine's clock (${new Date().toISOString()}), so a second recovery from the same data would reuse them. If the clock is wrong, set it first.`;
-    if (!(await ctx.confirm(`${planText(plan, dir, unseen)}${volumes} ${FORK_WARNING}${clock}`)))
+    const log = gapText(recovery, ctx.options["rewind-log"]);
+    if (
+      !(await ctx.confirm(`${planText(plan, dir, unseen)}${volumes} ${FORK_WARNING}${log}${clock}`))
+    )
       return;
     const version = await recovery.run();
     const text = `${plan.id} is the only member from version ${version} on. Start it${plan.leaving.length === 0 ? "" : ", then replace the others one at a time"}:`;
@@ -279,6 +288,17 @@ async function readOrLost(
     if (error instanceof EngineError) return NOTHING;
     throw error;
   }
+}
+
+function gapText({ plan: { id }, logGap }: Recovery, rewinds: boolean): string {
+  if (logGap === null) return "";
+  const { signedSize, heldSize } = logGap;
+  if (rewinds) return ` The log goes back from ${signedSize} signed entries to ${heldSize}.`;
+  const rewind =
+    heldSize === null
+      ? ""
+      : ` If no disk has them, answer no and add --rewind-log, to go on from size ${heldSize}.`;
+  return ` ${signedSize} entries are signed, and ${id} lacks some of them: nothing more is signed until a member's log/ has them all.${rewind}`;
 }
 
 function planText(

@@ -414,7 +414,7 @@ export const errorTable = {
     503,
     false,
     "the primary's directory is older than what a secondary has verified or the register holds",
-    "do not sign from it. Restore the newer directory, or stop both nodes and replace the primary's `log/` with a copy of the secondary's",
+    "run `cairn log scrub PRIMARY --rebuild`, which fetches the log from the other nodes",
   ),
   MERGE_LATCHED: row(
     6,

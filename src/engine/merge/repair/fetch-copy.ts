@@ -23,7 +23,7 @@ type SizeAndRoot = Pick<Head, "size" | "root">;
 
 export type Survey = {
   readonly copies: ReadonlyMap<NodeId, Summary>;
-  /** The copies and storage nodes that are silent or damaged themselves. */
+  /** The copies and storage nodes that are silent, damaged, or behind a promotion. */
   readonly missing: readonly NodeId[];
 };
 
@@ -41,7 +41,13 @@ export async function survey(ports: RepairPorts): Promise<Survey> {
   const sources = new Sources(ports);
   const holders = otherCopies(config);
   const peers = [...new Set([...holders, ...config.storages])].filter((id) => id !== config.self);
-  const summaries = await Promise.all(peers.map((peer) => sources.summary(peer)));
+  // A promoted primary also takes entries that are not signed, so those must be of its own epoch.
+  const isPromoted = config.self === config.primary && config.epoch > 1;
+  const summaries = await Promise.all(
+    peers.map(async (peer) =>
+      isPromoted && (await sources.isOfOlderEpoch(peer)) ? null : sources.summary(peer),
+    ),
+  );
   const copies = new Map<NodeId, Summary>();
   for (const [i, peer] of peers.entries()) {
     const summary = summaries[i];

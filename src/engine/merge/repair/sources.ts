@@ -96,6 +96,15 @@ export class Sources {
     );
   }
 
+  /** Whether the member has yet to follow this node's epoch, and may hold an old primary's order. */
+  async isOfOlderEpoch(peer: NodeId): Promise<boolean> {
+    const { config } = this.ports;
+    const answer = await this.ask(peer, { kind: "copy.where", ...scope(config) });
+    return (
+      answer?.kind === "refused" && answer.code === "MERGE_FENCED" && answer.epoch < config.epoch
+    );
+  }
+
   /** Null unless the member answers and knows of no damage in its log. */
   async summary(peer: NodeId): Promise<Summary | null> {
     const raw = await this.piece(peer, { what: PIECE.summary, from: 0, to: 0 });

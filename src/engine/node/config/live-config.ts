@@ -16,7 +16,7 @@ import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
 import { rewriteFile } from "../os/replace-file.ts";
 import { CONFIG_FILE, loadNode, type Member, type NodeConfig } from "./config.ts";
 import { ADDED_ROLES, withKeys, withMember, withoutMember } from "./member-text.ts";
-import { withTerm } from "./term-text.ts";
+import { type Roles, withTerm } from "./term-text.ts";
 
 /** Transforms the text of `config.toml`. */
 export type EditConfig = (text: string) => string;
@@ -97,11 +97,28 @@ export class LiveConfig {
   }
 
   /** The config under this term. Throws whatever a start with it would throw. */
-  async checkTerm(term: Term): Promise<{ readonly text: string; readonly loaded: NodeConfig }> {
+  async checkTerm(term: Roles): Promise<{ readonly text: string; readonly loaded: NodeConfig }> {
     const { dir } = this.node;
     const before = await readText(join(dir, CONFIG_FILE), CONFIG_LIMIT);
     const text = withTerm(before, await loadNode(dir, before), term);
     return { text, loaded: await loadNode(dir, text) };
+  }
+
+  /** Throws what `takeTerm` would. The file is replaced by itself, which fails if it is a mount point. */
+  tryTerm(term: Roles): Promise<void> {
+    return this.inTurn(async () => {
+      await this.checkTerm(term);
+      const path = join(this.node.dir, CONFIG_FILE);
+      await rewriteFile(path, await readText(path, CONFIG_LIMIT)).catch((cause: unknown) => {
+        if (cause instanceof EngineError) throw cause;
+        const why = cause instanceof Error ? cause.message : String(cause);
+        throw new EngineError(
+          "BAD_CONFIG",
+          `${path} cannot be replaced, so it could not record a promotion: ${why}`,
+          { cause },
+        );
+      });
+    });
   }
 
   /** Each edit builds on the previous one. */

@@ -11,9 +11,12 @@ import { createSeedFile } from "./identity-file.ts";
 
 type Holder = Pick<NodeConfig, "dir" | "merge">;
 
+export const hasLogKey = ({ dir }: Pick<Holder, "dir">): boolean =>
+  existsSync(join(dir, LOG_KEY_FILE));
+
 /** Throws NOT_FOUND if the node lacks the key, and what a start would throw if its file is unusable. */
 export function mustHoldLogKey({ dir, merge }: Holder): void {
-  if (!existsSync(join(dir, LOG_KEY_FILE)))
+  if (!hasLogKey({ dir }))
     throw new EngineError("NOT_FOUND", `${merge.self} has no ${LOG_KEY_FILE}, which signs the log`);
   readLogSeed(dir, merge.logPublicKey);
 }

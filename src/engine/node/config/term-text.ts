@@ -9,8 +9,10 @@ import type { NodeConfig, Role } from "./config.ts";
 import { pair, withRoles } from "./member-text.ts";
 import { headerIn, keyIn } from "./toml-section.ts";
 
+export type Roles = Pick<Term, "epoch" | "primary" | "backupquorum">;
+
 /** `node` is what the text says now. Throws UNKNOWN_NODE while it lacks the new primary. */
-export function withTerm(text: string, node: NodeConfig, term: Term): string {
+export function withTerm(text: string, node: NodeConfig, term: Roles): string {
   if (!node.members.some(({ name }) => name === term.primary))
     throw new EngineError("UNKNOWN_NODE", `${term.primary} is not a member in config.toml yet`);
   let edited = withNumber(text, "cluster", "epoch", term.epoch);

@@ -7,6 +7,7 @@
  * Refuses a store that is partly synced, restored
  * from an old copy, or in use.
  */
+
 import { join } from "node:path";
 import { concatBytes, equalBytes, u64be, utf8 } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
@@ -50,6 +51,7 @@ import { isBackup, unmarkBackup } from "../disk/backup-mark.ts";
 import { birthOf } from "../disk/birth.ts";
 import { type Disk, openDisk } from "../disk/disk.ts";
 import { lockFile } from "../os/lock.ts";
+import { type LogGap, logGapOf, rewindOp } from "./rewind-log.ts";
 
 export type RecoveryPlan = {
   readonly id: NodeId;
@@ -71,22 +73,27 @@ export type Recovery = AsyncDisposable & {
   readonly hash: Hash;
   /** False if the clock could not be used to choose the new version numbers. */
   readonly isFromClock: boolean;
+  /** Set if entries were signed that this node lacks. */
+  readonly logGap: LogGap | null;
   /** Returns the first version that this member decides alone. */
   run(): Promise<number>;
 };
 
 /**
  * Opens the directory under its node's lock. Throws NODE_RUNNING, NOT_READY, PAXOS_REGRESSED or
- * UNKNOWN_NODE.
+ * UNKNOWN_NODE. With `rewindsLog`, signed entries that this node lacks are given up.
  */
-export async function openRecovery(node: NodeConfig): Promise<Recovery> {
+export async function openRecovery(node: NodeConfig, rewindsLog = false): Promise<Recovery> {
   const closers = new AsyncDisposableStack();
   try {
     const lock = await lockFile(join(node.dir, "lock.node"), { busy: "NODE_RUNNING" });
     closers.defer(() => lock.release());
     const disk = await openDisk(node.dir, { create: false });
     closers.defer(() => disk.close());
-    return { ...planned(node, disk), [Symbol.asyncDispose]: () => closers.disposeAsync() };
+    return {
+      ...planned(node, disk, rewindsLog),
+      [Symbol.asyncDispose]: () => closers.disposeAsync(),
+    };
   } catch (error) {
     await closers.disposeAsync();
     throw error;
@@ -108,7 +115,11 @@ export async function recoverLoneBackup(node: NodeConfig, disk: Disk): Promise<n
   return plan.leaving.length === 0 ? run() : null;
 }
 
-function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDisposable> {
+function planned(
+  node: NodeConfig,
+  disk: Disk,
+  rewindsLog = false,
+): Omit<Recovery, keyof AsyncDisposable> {
   using snap = disk.snapshot();
   const id = node.self.name;
   if (isFlagged(snap))
@@ -135,7 +146,9 @@ function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDispos
   const leaving = map.members.flatMap((each) => (each.id === id ? [] : [each.id]));
   const hasStamps = draft.rows.get(replicatedKeys.serviceLast(tableService.name)) !== undefined;
   const { version: from, isFromClock } = leapFrom(last + entries.length, Date.now(), hasStamps);
+  const logGap = logGapOf(snap, draft.rows, node.merge);
   draft.decide(from, (version) => [
+    ...(rewindsLog && logGap !== null ? [rewindOp(snap, draft.rows, node.merge)] : []),
     ...settledMap(map, { ...self, birth }, version),
     ...formatOps(tableService, draft.view, version),
   ]);
@@ -149,6 +162,7 @@ function planned(node: NodeConfig, disk: Disk): Omit<Recovery, keyof AsyncDispos
     entries,
     hash,
     isFromClock,
+    logGap,
     async run() {
       await disk.write({ db: "replicated", batch });
       unmarkBackup(node.dir);

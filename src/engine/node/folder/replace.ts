@@ -70,7 +70,7 @@ export async function checkReplaceable(
   if (hasStore && !isDamaged && (!isBegun || (await wasUsed(dir))))
     throw new EngineError(
       "NODE_EXISTS",
-      `${join(dir, "store")} exists: move it aside if it is an old copy or damaged`,
+      `${join(dir, "store")} exists: if this is an old copy of the disk, move all of ${dir} aside`,
     );
   // It is kept, and if damaged would keep the node from starting.
   const log = join(dir, "log", "data.mdb");

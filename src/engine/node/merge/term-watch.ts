@@ -3,11 +3,13 @@
  * follows each new term, runs the promote step on request, and with `failover = "auto"` starts that
  * step itself. Only the log's part of the daemon restarts; the other services do not notice.
  */
+
 import { assembleStep } from "../../assembly/assemble.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError, errorCodeOf } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Promoted, PromoteRequest, Promoter } from "../../gateway/log-promote.ts";
+import { readLatch } from "../../merge/files.ts";
 import { Failover } from "../../merge/promotion/failover.ts";
 import { follow, promisedBy, termsAfter } from "../../merge/promotion/follow.ts";
 import { objectionTo } from "../../merge/promotion/promote.ts";
@@ -15,13 +17,15 @@ import { rows } from "../../merge/records.ts";
 import { lacksWholeLog } from "../../merge/repair/scrub.ts";
 import type { Term } from "../../paxos/register.ts";
 import type { LiveConfig } from "../config/live-config.ts";
-import { giveLogKey, mustHoldLogKey } from "../config/log-key.ts";
+import { giveLogKey, hasLogKey, mustHoldLogKey } from "../config/log-key.ts";
 import type { Disk } from "../disk/disk.ts";
 import { describeFailure, openDriver } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
 import { pause } from "../os/pause.ts";
+import { shellWord } from "../os/start-command.ts";
 import { removeOrderFiles } from "./log-files.ts";
 import type { LogHost } from "./log-host.ts";
+import { PrimaryProbe } from "./primary-probe.ts";
 
 const LOOK_MS = 200;
 /** A term that could not be followed is tried again after this time. */
@@ -41,21 +45,38 @@ export type TermWatchOptions = {
   halt(error: EngineError): void;
 };
 
+/** Warns if the key that a failover needs is missing or unusable. */
+function checkKey({ config: { node }, events }: TermWatchOptions): void {
+  try {
+    mustHoldLogKey(node);
+  } catch (error) {
+    events.warn("log failover is set, but this node cannot take over", {
+      detail: describeFailure(error).detail,
+    });
+  }
+}
+
 export class TermWatch implements Promoter {
   private readonly options: TermWatchOptions;
   private readonly stop = new AbortController();
   private readonly failover = new Failover();
+  /** Null without `failover = "auto"`. */
+  private readonly probe: PrimaryProbe | null;
   private readonly ended: Promise<void>;
   private promoting: Promise<number> | null = null;
 
   constructor(options: TermWatchOptions) {
     this.options = options;
+    const isAuto = options.config.node.merge.failover === "auto";
+    if (isAuto) checkKey(options);
+    this.probe = isAuto ? new PrimaryProbe(options.log.connect) : null;
     this.ended = this.run();
   }
 
   async close(): Promise<void> {
     this.stop.abort();
     await this.ended;
+    this.probe?.close();
     await this.promoting?.catch(() => {});
   }
 
@@ -93,6 +114,12 @@ export class TermWatch implements Promoter {
       throw new EngineError("MERGE_STEP_BUSY", `${self} is being promoted already`);
     if (log.care.copyDamage !== null)
       throw new EngineError("NOT_READY", `the log of ${self} is damaged: ${log.care.copyDamage}`);
+    const latch = this.read((snap) => readLatch(snap, config.node.merge));
+    if (latch.kind !== "missing")
+      throw new EngineError(
+        "MERGE_LATCHED",
+        `${self} halted while it was the primary, and would not sign: see its merge/latch, then run \`cairn merge unlatch --dir ${shellWord(config.node.dir)}\``,
+      );
     mustHoldLogKey(config.node);
     this.promoting = this.runStep(backupquorum);
     try {
@@ -105,6 +132,8 @@ export class TermWatch implements Promoter {
   private async runStep(backupquorum: number): Promise<number> {
     const { config, disk, log } = this.options;
     const { merge } = config.node;
+    // Once the register has changed, nobody signs until this node has taken its role.
+    await config.tryTerm({ epoch: merge.epoch + 1, primary: merge.self, backupquorum });
     const core = assembleStep(merge, { step: "promote", node: merge.self, backupquorum });
     const driver = openDriver({ core, disk, connect: log.connect });
     const { signal } = this.stop;
@@ -154,7 +183,8 @@ export class TermWatch implements Promoter {
     if (term !== undefined) return log.care.alone(() => this.take(term));
     if (isEmpty && log.care.copyDamage === null)
       log.care.found("it has none of the signed entries");
-    if (merge.failover === "auto") this.considerFailover(signedSize);
+    if (this.probe !== null && merge.secondaries.includes(merge.self))
+      this.considerFailover(this.probe, signedSize);
   }
 
   /** The log changes before the config does. After a crash in between, only the config is left to do. */
@@ -189,11 +219,16 @@ export class TermWatch implements Promoter {
     }
   }
 
-  private considerFailover(signedSize: number): void {
-    const { config, events, hasQuorum, isDown } = this.options;
+  private considerFailover(probe: PrimaryProbe, signedSize: number): void {
+    const { config, events, hasQuorum } = this.options;
     const { merge } = config.node;
-    const sample = { signedSize, hasQuorum: hasQuorum(), isDown, upMs: performance.now() };
-    if (!this.failover.isDue(merge, sample) || this.promoting !== null) return;
+    const upMs = performance.now();
+    const isSilent = probe.isSilent(merge, upMs);
+    const isDown = (id: NodeId): boolean =>
+      (id === merge.primary && isSilent) || this.options.isDown(id);
+    const sample = { signedSize, hasQuorum: hasQuorum(), isDown, upMs };
+    if (!this.failover.isDue(merge, sample) || this.promoting !== null || !hasLogKey(config.node))
+      return;
     const { primary, backupquorum } = merge;
     events.warn("log primary is down; taking over", { primary });
     this.stand(backupquorum).catch((error: unknown) =>

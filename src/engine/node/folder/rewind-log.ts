@@ -1,0 +1,59 @@
+/**
+ * The log's part of `node recover` (docs/operations.md). A survivor's store may know of a signed
+ * checkpoint whose entries only the lost disks had. No primary could ever extend it, so the operator
+ * may choose to go back to the survivor's own newest checkpoint, which forks the log.
+ */
+import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import type { Op, Snapshot } from "../../base/effects.ts";
+import { EngineError, unlessDamaged } from "../../base/errors.ts";
+import type { Head, MergeConfig } from "../../merge/config.ts";
+import { readEdge, rows } from "../../merge/records.ts";
+import { type RegisterRow, registerRecord } from "../../paxos/register.ts";
+import { replicatedKeys } from "../../store/keys.ts";
+import type { Reads } from "../../store/versions.ts";
+
+export type LogGap = {
+  /** The size of the newest signed checkpoint. */
+  readonly signedSize: number;
+  /** The size of the newest one that the survivor has with its entries, or null if it has none. */
+  readonly heldSize: number | null;
+};
+
+function registerIn(store: Reads, { log }: MergeConfig): RegisterRow | null {
+  const raw = store.get(replicatedKeys.register(log));
+  return raw === undefined ? null : registerRecord.decode(raw);
+}
+
+function heldHead(snap: Snapshot, { log }: MergeConfig): Head | null {
+  const heads = [rows.cosigned(snap, log), rows.published(snap, log)].flatMap((head) => head ?? []);
+  return heads.sort((a, b) => b.size - a.size)[0] ?? null;
+}
+
+/** Null if the survivor has every signed entry, or its log is too damaged to tell. */
+export function logGapOf(snap: Snapshot, store: Reads, config: MergeConfig): LogGap | null {
+  const signedSize = registerIn(store, config)?.head?.size ?? 0;
+  const gap = unlessDamaged(() =>
+    readEdge(snap, config.log).size >= signedSize
+      ? null
+      : { signedSize, heldSize: heldHead(snap, config)?.size ?? null },
+  );
+  return gap ?? null;
+}
+
+/** Puts the survivor's newest checkpoint into the register. Throws NOT_FOUND if it has none. */
+export function rewindOp(snap: Snapshot, store: Reads, config: MergeConfig): Op {
+  const [register, held] = [registerIn(store, config), heldHead(snap, config)];
+  if (register === null || held === null)
+    throw new EngineError(
+      "NOT_FOUND",
+      `${config.self} has no checkpoint for the log to go back to`,
+    );
+  // The log's own signature comes first. Cosignatures are collected again.
+  const text = fromUtf8(held.note);
+  const note = utf8(text.slice(0, text.indexOf("\n", text.indexOf("\n\n") + 2) + 1));
+  const value = registerRecord.encode({
+    ...register,
+    head: { ...held, epoch: register.epoch, note },
+  });
+  return { op: "put", key: replicatedKeys.register(config.log), value };
+}
