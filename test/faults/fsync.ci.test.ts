@@ -14,23 +14,19 @@ setDefaultTimeout(180_000);
 const live = liveCluster(COMPILED, 120_000);
 
 const FLUSHES = "fdatasync,fsync";
-/** A start writes the journal's last record once more, into memory. */
-const LAST_RECORD = "pwrite64";
-/** All other records are made durable by the kernel, whose answer is fetched. */
-const ANSWERS = "io_getevents";
-const FAILS = "error=EIO";
-/** struct io_event: the first request has ended with -EIO. */
-const TELLS_FAILURE = `poke_exit=@arg4=${"00".repeat(16)}fb${"ff".repeat(7)}`;
+/** These two count only calls on the journal. A start writes and flushes its last record once more. */
+const JOURNAL_WRITE = "pwrite64";
+const JOURNAL_FLUSH = "fdatasync";
 /** The n-th of a thread: its own files, the journal and the store take turns among flushes. */
 const CALLS = [
-  [FLUSHES, FAILS, 1],
-  [FLUSHES, FAILS, 4],
-  [ANSWERS, TELLS_FAILURE, 2],
-  [FLUSHES, FAILS, 6],
-  [ANSWERS, TELLS_FAILURE, 9],
-  [ANSWERS, TELLS_FAILURE, 30],
-  [ANSWERS, FAILS, "5+"], // once, it was interrupted
-  [LAST_RECORD, FAILS, 1],
+  [FLUSHES, 1],
+  [FLUSHES, 4],
+  [JOURNAL_FLUSH, 2],
+  [FLUSHES, 6],
+  [JOURNAL_FLUSH, 9],
+  [JOURNAL_FLUSH, 30],
+  [JOURNAL_WRITE, 5],
+  [JOURNAL_WRITE, 1],
 ] as const;
 const WRITES_MS = 20_000;
 const WRITES_FAST = 100;
@@ -41,16 +37,16 @@ test("a leader's or a follower's n-th flush fails once: it ends, nothing acknowl
   const acknowledged = new Map<string, string>();
   const undone: string[] = [];
   let rechecked = 0;
-  for (const [round, [calls, fault, nth]] of CALLS.entries()) {
+  for (const [round, [calls, nth]] of CALLS.entries()) {
     const at = round % 2 === 0 ? 0 : 2;
     const { dir } = live.node(at);
     await live.kill(at);
     const journal =
-      calls === LAST_RECORD
+      calls !== FLUSHES
         ? ["accepts.0", "accepts.1"].flatMap((file) => ["-P", join(dir, file)])
         : [];
     const words = [
-      ...straceInject(calls, `${fault}:when=${nth}`),
+      ...straceInject(calls, `error=EIO:when=${nth}`),
       ...journal,
       ...COMPILED,
       "node",

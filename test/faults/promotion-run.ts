@@ -151,20 +151,27 @@ export class PromotionRun implements AsyncDisposable {
   private async whileServing(work: () => Promise<void>): Promise<void> {
     const { ready } = this.log.cluster;
     const bucket = `bucket-${crypto.randomUUID()}`;
-    const made = await this.log.cluster.run("s3", "bucket", "create", bucket);
+    // Nodes that have just started do not serve S3 yet.
+    const create = () => this.log.cluster.run("s3", "bucket", "create", bucket);
+    const made = await eventually(create, ({ status }) => status !== 6, WAIT_MS);
     if (made.status !== 0) throw new Error(`s3 bucket create: ${made.stdout}${made.stderr}`);
 
     const { accessKey: accessKeyId, secretKey: secretAccessKey } = ready.s3;
+    const clientOf = (endpoint: string) =>
+      new Bun.S3Client({ endpoint, bucket, accessKeyId, secretAccessKey, retry: 0 });
+    for (const { s3 } of ready.nodes)
+      await eventually(
+        () =>
+          clientOf(s3)
+            .list()
+            .catch(() => null),
+        (listed) => listed !== null,
+        WAIT_MS,
+      );
     let isOver = false;
     const loads = ready.nodes.map(async (node, at) => {
       using volume = await NbdClient.connect(`${node.nbd}/vol0`);
-      const s3 = new Bun.S3Client({
-        endpoint: node.s3,
-        bucket,
-        accessKeyId,
-        secretAccessKey,
-        retry: 0,
-      });
+      const s3 = clientOf(node.s3);
       do {
         const text = crypto.randomUUID().padEnd(4_096);
         const url = `${node.admin}/kv/during/${node.id}`;

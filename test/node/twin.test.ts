@@ -86,7 +86,10 @@ test("an old copy in the place of the original has no vote, says so, and is repl
 
   await live.kill(2);
   const there = await live.bench.run("node", "replace", "c", "--yes");
-  expect([there.status, there.stderr]).toEqual([5, expect.stringContaining("move it aside")]);
+  expect([there.status, there.stderr]).toEqual([
+    5,
+    expect.stringMatching(/move all of \S+\/c aside/),
+  ]);
   renameSync(dir, join(live.bench.folder, "regressed"));
   const replaced = await live.bench.run("node", "replace", "c", "--yes");
   expect([replaced.stderr, replaced.status]).toEqual([expect.not.stringContaining("error"), 0]);
