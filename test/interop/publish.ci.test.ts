@@ -154,3 +154,17 @@ test("merge dist publishes when run by hand, and stops at a foreign tile", async
   await ok("cairn merge dist");
   expect(await verdict(copy)).toBe(`ok size ${size}`);
 });
+
+test("a promoted node takes over a target that the old primary kept", async () => {
+  const copy = join(bench.folder, "shared");
+  const setting = `publish = ["dir:${copy}"]`;
+  const config = join(bench.data, "b", "config.toml");
+  writeFileSync(config, readFileSync(config, "utf8").replace("[merge]\n", `[merge]\n${setting}\n`));
+  await restartWith(setting);
+  await growTo(1_700);
+  await eventually(states, ([dir]) => dir?.size === size, WAIT_MS);
+  await ok("cairn merge promote b --key data/a/log.key --yes --timeout 2m");
+  await growTo(2_100);
+  await eventually(states, ([dir]) => dir?.size === size && dir.error === null, WAIT_MS);
+  expect(await verdict(copy)).toBe(`ok size ${size}`);
+});
