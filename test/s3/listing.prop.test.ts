@@ -31,7 +31,7 @@ class Master {
   private readonly view: View = overlaid({ get: () => null, range: () => [] }, this.layer);
 
   constructor() {
-    this.run({ kind: "create-bucket", ...inBucket, isPublic: false });
+    this.run({ kind: "create-bucket", ...inBucket, isPublic: false, tagging: null });
   }
 
   get rows(): Rows {
@@ -52,7 +52,14 @@ class Master {
   }
 
   put(key: string): Done {
-    const plain = { isReduced: false, headers: [], tags: [], checksum: null, chunk: null };
+    const plain = {
+      isReduced: false,
+      headers: [],
+      tags: [],
+      checksum: null,
+      chunk: null,
+      acl: null,
+    };
     return this.run({
       kind: "put",
       ...inBucket,

@@ -4,7 +4,7 @@
  * order on the newest proposed state. The bookkeeping rows of every service (`first`, `last`,
  * `hist/<n>`, `format`) are written here, once per batch. The list of services is in assembly/.
  */
-import { piece, readU64be, toHex, utf8 } from "../base/bytes.ts";
+import { equalBytes, piece, readU64be, toHex, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { invariant } from "../base/invariant.ts";
 import { mutant } from "../base/mutant.ts";
@@ -184,14 +184,16 @@ function ownRows(
   ];
   histories.set(name, n);
   if (known !== undefined) return own;
+  const formatKey = replicatedKeys.serviceFormat(name);
+  if (ops.some((op) => equalBytes(op.key, formatKey))) return own;
   return [...own, ...formatOps(service, view, version)];
 }
 
-/** Records the service's format, unless the store already has it. */
+/** Records the service's format, unless the store has it, or a higher one that a command set. */
 export function formatOps(service: Service, view: View, version: number): Op[] {
   const key = replicatedKeys.serviceFormat(service.name);
   const format = service.formatAt?.(version) ?? service.format;
-  return view.get(key)?.value[0] === format
+  return (view.get(key)?.value[0] ?? 0) >= format
     ? []
     : [{ op: "put", key, value: Uint8Array.of(format) }];
 }

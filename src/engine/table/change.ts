@@ -2,6 +2,7 @@
  * One command under evaluation at the master: its rows, its stamp, and the bookkeeping of chunks.
  * A chunk is live exactly while it has a row. The commit floor decides whether it may still get one.
  */
+import type { NodeId } from "../base/ids.ts";
 import { mutant } from "../base/mutant.ts";
 import { decodeMap } from "../paxos/cluster-map.ts";
 import { replicatedKeys } from "../store/keys.ts";
@@ -62,7 +63,7 @@ export class Change {
 
   putChunk(chunk: Chunk): void {
     this.rows.put(rowKeys.chunk(chunk.id), chunkRow.encode(chunk));
-    if (chunk.holders.length < COPY_COUNT && chunk.holders.length < this.memberCount())
+    if (chunk.holders.length < COPY_COUNT && chunk.holders.length < this.members().length)
       this.rows.put(rowKeys.owed(chunk.id), NO_VALUE);
   }
 
@@ -92,7 +93,7 @@ export class Change {
     this.rows.delete(rowKeys.manifest(upload));
   }
 
-  private memberCount(): number {
-    return this.rows.get(replicatedKeys.clusterMap(), mapRow)?.members.length ?? 0;
+  members(): readonly NodeId[] {
+    return this.rows.get(replicatedKeys.clusterMap(), mapRow)?.members.map(({ id }) => id) ?? [];
   }
 }

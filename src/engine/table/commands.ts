@@ -4,6 +4,7 @@
  * refuse a key that the sending node does not yet know to be revoked; it is empty for a node's own work.
  */
 import {
+  added,
   bytes,
   flag,
   list,
@@ -12,11 +13,14 @@ import {
   nullable,
   struct,
   text,
+  u8,
   u32,
   u53,
 } from "../wire/codec.ts";
 import { chunkId, DELETE_COUNT_MAX } from "../wire/table-messages.ts";
 import {
+  aclName,
+  addedFields,
   attributeFields,
   bucketName,
   checksum,
@@ -62,20 +66,39 @@ export const commands = messages({
   "expire-upload": [7, { bucketId: u53, key: objectKey, upload: u53, activeMs: u53 }],
   "create-key": [8, { accessKey, sealed: bytes(256), grants }],
   "revoke-key": [9, { accessKey }],
-  "create-bucket": [10, { by: accessKey, bucket: bucketName, isPublic: flag }],
+  "create-bucket": [
+    10,
+    { by: accessKey, bucket: bucketName, isPublic: flag, tagging: added(1, settingJson) },
+  ],
   "delete-bucket": [11, inBucket],
   "set-bucket": [12, { ...inBucket, versioning: nullable(versioning), isPublic: nullable(flag) }],
   configure: [13, { ...inBucket, name: text(16), json: nullable(settingJson) }],
   put: [
     14,
-    { ...inBucket, key: objectKey, ...attributeFields, etag, checksum, chunk, ...conditions },
+    {
+      ...inBucket,
+      key: objectKey,
+      ...attributeFields,
+      etag,
+      checksum,
+      chunk,
+      ...conditions,
+      ...addedFields,
+    },
   ],
   delete: [15, { ...inBucket, items: list(deletion, DELETE_COUNT_MAX) }],
   tag: [16, { ...inBucket, key: objectKey, versionId, tags: pairs }],
-  begin: [17, { ...inBucket, key: objectKey, ...uploadFields }],
+  begin: [17, { ...inBucket, key: objectKey, ...uploadFields, ...addedFields }],
   part: [18, { ...ofUpload, number: u32, etag, checksum, chunk }],
   complete: [19, { ...ofUpload, parts, etag, checksum, ...conditions }],
   abort: [20, ofUpload],
+  /** `readers` are the nodes that have said that they read this format. */
+  upgrade: [21, { format: u8, readers: list(nodeName, 256) }],
+  /** With `ifStamp`, only the version that the sender examined is changed. */
+  "set-acl": [
+    22,
+    { ...inBucket, key: objectKey, versionId, acl: nullable(aclName), ifStamp: nullable(u53) },
+  ],
 });
 
 export type TableCommand = MessageOf<typeof commands>;

@@ -8,6 +8,7 @@ import { type Change, NO_RESULT, Refusal, type Result } from "./change.ts";
 import type { CommandOf, Deletion } from "./commands.ts";
 import type { Rows } from "./rows.ts";
 import {
+  type Attributes,
   type Bucket,
   type ObjectVersion,
   objectRow,
@@ -30,6 +31,7 @@ const MARKER: Content = {
   checksum: null,
   chunk: null,
   manifest: null,
+  acl: null,
 };
 
 function newestOlder(rows: Rows, bucket: number, key: string): ObjectVersion | null {
@@ -120,7 +122,7 @@ export function checkConditions(
 }
 
 export function putObject(change: Change, bucket: Bucket, command: CommandOf<"put">): Result {
-  const { key, chunk, etag, checksum, isReduced, headers, tags } = command;
+  const { key, chunk, etag, checksum, isReduced, headers, tags, acl } = command;
   checkConditions(change.rows, command);
   change.addChunk(chunk);
   return addVersion(change, bucket, key, {
@@ -133,6 +135,7 @@ export function putObject(change: Change, bucket: Bucket, command: CommandOf<"pu
     checksum,
     chunk: chunk?.id ?? null,
     manifest: null,
+    acl,
   });
 }
 
@@ -169,11 +172,24 @@ export function deleteObject(change: Change, bucket: Bucket, item: Deletion): Re
   return { versionId, isMarker: found?.version.isMarker === true };
 }
 
-export function tagObject({ rows }: Change, bucket: Bucket, command: CommandOf<"tag">): Result {
-  const { key, versionId, tags } = command;
+/** Changes attributes of a version in place. Its stamp and time stay. */
+function amend(
+  { rows }: Change,
+  bucket: Bucket,
+  { key, versionId }: CommandOf<"tag" | "set-acl">,
+  ifStamp: number | null,
+  changed: Partial<Attributes>,
+): Result {
   const found = findVersion(rows, bucket, key, versionId);
   if (found === null) throw new Refusal(versionId === null ? "NoSuchKey" : "NoSuchVersion");
   if (found.version.isMarker) throw new Refusal("MethodNotAllowed");
-  link(rows, bucket.id, key, { ...found, version: { ...found.version, tags } });
+  if (ifStamp !== null && ifStamp !== found.version.stamp) throw new Refusal("PreconditionFailed");
+  link(rows, bucket.id, key, { ...found, version: { ...found.version, ...changed } });
   return { versionId: bucket.versioning === "" ? "" : versionIdOf(found.version), isMarker: false };
 }
+
+export const tagObject = (change: Change, bucket: Bucket, command: CommandOf<"tag">): Result =>
+  amend(change, bucket, command, null, { tags: command.tags });
+
+export const setAcl = (change: Change, bucket: Bucket, command: CommandOf<"set-acl">): Result =>
+  amend(change, bucket, command, command.ifStamp, { acl: command.acl });

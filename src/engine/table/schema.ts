@@ -7,6 +7,7 @@ import { concatBytes, fromUtf8, readU64be, u64be, utf8 } from "../base/bytes.ts"
 import type { NodeId } from "../base/ids.ts";
 import { CLOCK_VERSIONS_FROM, PLAIN_VERSIONS_END } from "../paxos/leap.ts";
 import {
+  added,
   bytes,
   type Field,
   flag,
@@ -97,7 +98,11 @@ const headFields = {
 };
 /** What the client said about an object. `isReduced`: storage class REDUCED_REDUNDANCY. */
 export const attributeFields = { isReduced: flag, headers: pairs, tags: pairs };
-export type Attributes = Infer<typeof attributeFields>;
+/** The canned ACL that the client named; null if it named none. */
+export const aclName = text(32);
+/** The attributes of format 3. They end a row or a command. */
+export const addedFields = { acl: added(1, aclName) };
+export type Attributes = Infer<typeof attributeFields & typeof addedFields>;
 
 export const objectRow = record("object", {
   ...headFields,
@@ -107,6 +112,7 @@ export const objectRow = record("object", {
   /** The data is one chunk, the manifest of an upload, or neither if the object is empty. */
   chunk: nullable(chunkId),
   manifest: nullable(u53),
+  ...addedFields,
 });
 export type ObjectVersion = ReturnType<typeof objectRow.decode>;
 export type ObjectHead = Infer<typeof headFields>;
@@ -116,7 +122,12 @@ export const versionIdOf = ({ isNull, stamp }: ObjectHead): string =>
   isNull ? "null" : stampId(stamp);
 
 export const uploadFields = { ...attributeFields, algorithm: text(16), isFullObject: flag };
-export const uploadRow = record("upload", { ...uploadFields, begunMs: u53, activeMs: u53 });
+export const uploadRow = record("upload", {
+  ...uploadFields,
+  begunMs: u53,
+  activeMs: u53,
+  ...addedFields,
+});
 export type Upload = ReturnType<typeof uploadRow.decode>;
 
 const partFields = { number: u32, size: u53, etag: text(64), checksum, chunk: nullable(chunkId) };
@@ -148,7 +159,9 @@ export const keyRow = record("access key", {
   createdMs: u53,
   isRevoked: flag,
 });
-export const SETTING_NAMES = ["cors", "lifecycle", "tagging"] as const;
+export const FIRST_SETTING_NAMES = ["cors", "lifecycle", "tagging"] as const;
+/** The further names need format 3. */
+export const SETTING_NAMES = [...FIRST_SETTING_NAMES, "policy", "encryption"] as const;
 export type SettingName = (typeof SETTING_NAMES)[number];
 export const settingJson = text(1_024 * 1_024);
 export const settingRow = record("bucket setting", { json: settingJson });

@@ -11,7 +11,8 @@ import type { Effected, Service } from "../paxos/services.ts";
 import { type AnswerOf, refused } from "../wire/messages.ts";
 import { Change, isAboveFloor, NO_RESULT, Refusal } from "./change.ts";
 import { type CommandOf, commands, type TableCommand } from "./commands.ts";
-import { deleteObject, putObject, tagObject } from "./objects.ts";
+import { FORMAT_KEY, formatRow, isUpgraded, needsUpgrade, TABLE_FORMAT } from "./format.ts";
+import { deleteObject, putObject, setAcl, tagObject } from "./objects.ts";
 import { NO_VALUE, Rows } from "./rows.ts";
 import {
   type Bucket,
@@ -45,8 +46,7 @@ const DELETE_BYTES_MAX = 4 * 1_024 * 1_024;
 
 export const tableService: Service = {
   name: "table",
-  // Format 2 has the same rows, and stamps for the versions after a recovery.
-  format: 2,
+  format: TABLE_FORMAT,
   formatAt: (version) => (version < CLOCK_VERSIONS_FROM ? 1 : 2),
   placesAt: indexCountAt,
   get seesBatch() {
@@ -85,7 +85,14 @@ function apply(change: Change, command: TableCommand): Outcome {
   const { rows, stamp, timeMs } = change;
   if ("by" in command && rows.get(rowKeys.accessKey(command.by), keyRow)?.isRevoked === true)
     throw new Refusal("InvalidAccessKeyId");
+  if (needsUpgrade(command) && !isUpgraded(rows)) throw new Refusal("ServiceUnavailable");
   switch (command.kind) {
+    case "upgrade": {
+      const isRead = change.members().every((node) => command.readers.includes(node));
+      if (!isRead || command.format !== TABLE_FORMAT) throw new Refusal("PreconditionFailed");
+      if (!isUpgraded(rows)) rows.put(FORMAT_KEY, formatRow.encode(TABLE_FORMAT));
+      return {};
+    }
     case "boot": {
       const before = rows.get(rowKeys.node(command.node), stampRow);
       if (before !== null) rows.delete(rowKeys.boot(before.stamp));
@@ -132,6 +139,8 @@ function apply(change: Change, command: TableCommand): Outcome {
       const key = rowKeys.bucket(command.bucket);
       if (rows.has(key)) throw new Refusal("BucketAlreadyOwnedByYou");
       rows.put(key, bucketRow.encode({ ...command, id: stamp, createdMs: timeMs, versioning: "" }));
+      if (command.tagging !== null)
+        rows.put(rowKeys.setting(stamp, "tagging"), settingRow.encode({ json: command.tagging }));
       return {};
     }
     default: {
@@ -186,6 +195,8 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
     }
     case "tag":
       return tagObject(change, bucket, command);
+    case "set-acl":
+      return setAcl(change, bucket, command);
     case "begin":
       beginUpload(change, command);
       return {};

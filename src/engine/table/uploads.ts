@@ -66,7 +66,7 @@ export function completeUpload(
   const done = rows.get(rowKeys.completed(upload), completedRow);
   if (done?.etag === etag && done.key === key && done.bucket === bucket.id)
     return { versionId: done.versionId, isMarker: false };
-  const { isReduced, headers, tags } = openUpload(change, command);
+  const { isReduced, headers, tags, acl } = openUpload(change, command);
   checkConditions(rows, command);
   for (const { number, chunk } of parts) {
     const stored = rows.get(rowKeys.part(upload, number), partRow);
@@ -85,6 +85,7 @@ export function completeUpload(
     checksum,
     chunk: null,
     manifest: upload,
+    acl,
   });
   const answer = { bucket: bucket.id, key, etag, checksum, ...result, stamp, timeMs };
   rows.put(rowKeys.completed(upload), completedRow.encode(answer));

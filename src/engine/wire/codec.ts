@@ -130,6 +130,10 @@ export class Reader {
   u8(what: string): number {
     return this.bytes[this.skip(1, what)] as number;
   }
+  /** The next byte, which stays unread; undefined at the end. */
+  peek(): number | undefined {
+    return this.bytes[this.at];
+  }
   u32(what: string): number {
     return readU32be(this.bytes, this.skip(4, what));
   }
@@ -261,6 +265,23 @@ export const nullable = <T>(item: Field<T>): Field<T | null> => ({
     if (value !== null) item.write(to, value);
   },
   read: (from, what) => (flag.read(from, what) ? item.read(from, what) : null),
+});
+
+/**
+ * A field that a later release added at the end of a message or row; never inside a list. Null takes
+ * no bytes, so such a value is encoded as before. Any other value follows `tag`.
+ */
+export const added = <T>(tag: number, item: Field<T>): Field<T | null> => ({
+  write: (to, value) => {
+    if (value === null) return;
+    to.u8(tag);
+    item.write(to, value);
+  },
+  read: (from, what) => {
+    if (from.peek() !== tag) return null;
+    from.u8(what);
+    return item.read(from, what);
+  },
 });
 
 /** `readInto` adds the fields to an existing object. */

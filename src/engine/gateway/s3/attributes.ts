@@ -76,7 +76,12 @@ export function attributesIn(headers: ReadonlyMap<string, string>, bucket: Bucke
   if (!isReduced && storageClass !== "STANDARD") throw new S3Error("InvalidStorageClass");
   const tagging = headers.get("x-amz-tagging");
   const tags = Array.from(new URLSearchParams(tagging ?? ""), ([name, value]) => ({ name, value }));
-  return { isReduced, headers: storedHeaders(headers), tags: checkedTags(tags, OBJECT_TAGS_MAX) };
+  return {
+    isReduced,
+    headers: storedHeaders(headers),
+    tags: checkedTags(tags, OBJECT_TAGS_MAX),
+    acl: null,
+  };
 }
 
 /** Without quotes. One that is too long to be an ETag is shortened, and still matches nothing. */

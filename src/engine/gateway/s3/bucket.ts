@@ -58,7 +58,14 @@ export async function createBucket(call: Call): Promise<S3Response> {
   if (body.length > 0) parseXml(body, "CreateBucketConfiguration").only("LocationConstraint");
   // As in us-east-1, creating a bucket again succeeds, unless the request names a region.
   const isRepeat = call.found?.isPublic === isPublic && body.length === 0;
-  if (!isRepeat) await call.commit({ kind: "create-bucket", by: call.accessKey, bucket, isPublic });
+  if (!isRepeat)
+    await call.commit({
+      kind: "create-bucket",
+      by: call.accessKey,
+      bucket,
+      isPublic,
+      tagging: null,
+    });
   return { status: 200, headers: { location: `/${bucket}` } };
 }
 

@@ -4,7 +4,6 @@
  */
 import type { TableCommand } from "../../table/commands.ts";
 import type { TableNode } from "../../table/data/node.ts";
-import { commit } from "../../table/data/ports.ts";
 import { promised } from "../../table/data/task.ts";
 import type { Rows } from "../../table/rows.ts";
 import { type Bucket, bucketRow, type Chunk, rowKeys, versionOf } from "../../table/schema.ts";
@@ -101,7 +100,12 @@ export class Call {
   }
 
   async commit(command: TableCommand): Promise<Done> {
-    return this.checked(await promised(commit(this.services.table.ports, command)));
+    return this.checked(await promised(this.services.table.commit(command)));
+  }
+
+  /** Whether rows of the newest format can be written. A command that needs them gets 503 until then. */
+  async isUpgraded(): Promise<boolean> {
+    return (await promised(this.services.table.upgrader.obstacle())) === null;
   }
 
   payload(bytesMax: number, isChecksumOfBody = true): Payload {

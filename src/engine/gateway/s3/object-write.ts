@@ -127,7 +127,7 @@ async function copyObject(call: Call): Promise<S3Response> {
   const algorithm = name === undefined ? null : parseAlgorithm(name);
   const data = copiedData(call, source, { from: 0, to: version.size }, algorithm);
   const { etag, checksum, done } = await storeObject(call, call.key, data, {
-    isReduced: given.isReduced,
+    ...given,
     headers: hasNewHeaders ? given.headers : version.headers,
     tags: replaces(call, "x-amz-tagging-directive") ? given.tags : version.tags,
   });

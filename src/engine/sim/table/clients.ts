@@ -43,7 +43,13 @@ type History = {
   winners: number;
 };
 
-const NO_ATTRIBUTES = { isReduced: false, headers: [], tags: [], checksum: null } as const;
+const NO_ATTRIBUTES = {
+  isReduced: false,
+  headers: [],
+  tags: [],
+  checksum: null,
+  acl: null,
+} as const;
 const STATUS: Readonly<Record<string, number>> = { PreconditionFailed: 412, NoSuchUpload: 404 };
 
 const answerOf = ({ error }: Done, text: string): string =>

@@ -81,7 +81,13 @@ export class TableCluster {
     for (const id of ids) world.startNode(id);
     runFor(world, READY_MS, () => ids.every((id) => this.isGateOpen(id)));
     this.run(ids[0] as NodeId, function* ({ ports }) {
-      yield* commit(ports, { kind: "create-bucket", by: "", bucket: BUCKET, isPublic: false });
+      yield* commit(ports, {
+        kind: "create-bucket",
+        by: "",
+        bucket: BUCKET,
+        isPublic: false,
+        tagging: null,
+      });
     });
     const isKnown = (id: NodeId): boolean => this.rowsAt(id)?.has(rowKeys.bucket(BUCKET)) === true;
     if (runFor(world, READY_MS, () => ids.every(isKnown)) !== "met")

@@ -8,6 +8,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { replicatedKeys } from "../../store/keys.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { TableCommand } from "../commands.ts";
+import { needsUpgrade, TABLE_FORMAT } from "../format.ts";
 import type { Chunk } from "../schema.ts";
 import type { Done } from "../service.ts";
 import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
@@ -19,6 +20,7 @@ import { emptyRepair, Repairer, type RepairReport } from "./repair.ts";
 import { Sessions } from "./sessions.ts";
 import { ChunkStore } from "./store.ts";
 import { Future, spawnQueued, type Task } from "./task.ts";
+import { FORMAT_CHUNK, Upgrader } from "./upgrade.ts";
 import { ChunkWriter } from "./writer.ts";
 
 const PROBE_DOWN_MS = 1_000;
@@ -54,6 +56,7 @@ export class TableNode {
   readonly placement: Placement;
   readonly sessions: Sessions;
   readonly collector: Collector;
+  readonly upgrader: Upgrader;
   /** Of the newest collector pass; null before the first. */
   lastCollect: CollectReport | null = null;
   /** Uploads and downloads in progress. They share `BLOCKS_IN_FLIGHT`. */
@@ -70,6 +73,7 @@ export class TableNode {
     this.ports = ports;
     this.store = new ChunkStore(ports);
     this.placement = new Placement(ports);
+    this.upgrader = new Upgrader(ports);
     this.sessions = new Sessions(ports);
     this.repairer = new Repairer(ports, this.placement, this.sessions, this.store);
     this.collector = new Collector(ports, this.repairer, this.store);
@@ -77,12 +81,20 @@ export class TableNode {
 
   /** Answers a `chunk.*` request. */
   *answer(body: Request): Task<Answer> {
+    if (body.kind === "chunk.read" && body.id === FORMAT_CHUNK)
+      return { kind: "chunk.block", block: Uint8Array.of(TABLE_FORMAT) };
     if (body.kind !== "chunk.serves") return yield* this.store.answer(body);
     return this.ports.isGateOpen() ? { kind: "chunk.ack" } : refused("NOT_READY", "gate shut");
   }
 
+  /** Sends a command to the master, after upgrading the rows if it needs that. */
+  *commit(command: TableCommand): Task<Done> {
+    if (needsUpgrade(command)) yield* this.upgrader.require();
+    return yield* commit(this.ports, command);
+  }
+
   openWriter(): BodyWriter {
-    const { ports, placement, sessions, window } = this;
+    const { ports, placement, sessions, window, upgrader } = this;
     let writer: ChunkWriter | null = null;
     return {
       *write(data) {
@@ -91,9 +103,10 @@ export class TableNode {
         yield* writer.write(data);
       },
       *commit(command) {
-        if (writer === null) return yield* commit(ports, command(null));
-        const chunk = yield* writer.finish();
+        const chunk = writer && (yield* writer.finish());
         const body = command(chunk);
+        if (needsUpgrade(body)) yield* upgrader.require();
+        if (chunk === null) return yield* commit(ports, body);
         writer = null;
         return yield* sessions.commit(chunk.id, body);
       },

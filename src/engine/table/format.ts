@@ -1,0 +1,40 @@
+/**
+ * The format of the S3 rows. A node of an older release stops at a version that records a format
+ * which it cannot read (paxos/formats.ts). So the format is raised by a command of its own, once every
+ * member reads it, and until then the master refuses every command that would write a newer row.
+ */
+import { replicatedKeys } from "../store/keys.ts";
+import type { RecordCodec } from "../wire/record.ts";
+import type { TableCommand } from "./commands.ts";
+import type { Rows } from "./rows.ts";
+import { FIRST_SETTING_NAMES } from "./schema.ts";
+
+/** Format 2 added the stamps of the versions after a recovery. docs/design/s3.md lists what 3 adds. */
+export const TABLE_FORMAT = 3;
+
+export const FORMAT_KEY = replicatedKeys.serviceFormat("table");
+export const formatRow: RecordCodec<number> = {
+  encode: (format) => Uint8Array.of(format),
+  decode: (raw) => raw[0] ?? 0,
+};
+
+/** Once true, it stays so. */
+export const isUpgraded = (rows: Rows): boolean =>
+  (rows.get(FORMAT_KEY, formatRow) ?? 0) >= TABLE_FORMAT;
+
+/** Whether the command writes what only format 3 has. */
+export function needsUpgrade(command: TableCommand): boolean {
+  switch (command.kind) {
+    case "set-acl":
+      return true;
+    case "create-bucket":
+      return command.tagging !== null;
+    case "configure":
+      return command.json !== null && !FIRST_SETTING_NAMES.some((name) => name === command.name);
+    case "put":
+    case "begin":
+      return command.acl !== null;
+    default:
+      return false;
+  }
+}
