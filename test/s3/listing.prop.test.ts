@@ -31,7 +31,7 @@ class Master {
   private readonly view: View = overlaid({ get: () => null, range: () => [] }, this.layer);
 
   constructor() {
-    this.run({ kind: "create-bucket", ...inBucket, isPublic: false, tagging: null });
+    this.run({ kind: "create-bucket", ...inBucket, isPublic: false, settings: null });
   }
 
   get rows(): Rows {

@@ -30,12 +30,14 @@ import {
   objectKey,
   pairs,
   parts,
+  SETTING_NAMES,
   settingJson,
   uploadFields,
   versioning,
 } from "./schema.ts";
 
 const accessKey = text(128);
+const settingName = text(32);
 const etag = text(64);
 const versionId = nullable(text(16));
 /** The ID tells a bucket from an earlier one with the same name. */
@@ -68,11 +70,19 @@ export const commands = messages({
   "revoke-key": [9, { accessKey }],
   "create-bucket": [
     10,
-    { by: accessKey, bucket: bucketName, isPublic: flag, tagging: added(1, settingJson) },
+    {
+      by: accessKey,
+      bucket: bucketName,
+      isPublic: flag,
+      settings: added(
+        1,
+        list(struct({ name: settingName, json: settingJson }), SETTING_NAMES.length),
+      ),
+    },
   ],
   "delete-bucket": [11, inBucket],
   "set-bucket": [12, { ...inBucket, versioning: nullable(versioning), isPublic: nullable(flag) }],
-  configure: [13, { ...inBucket, name: text(16), json: nullable(settingJson) }],
+  configure: [13, { ...inBucket, name: settingName, json: nullable(settingJson) }],
   put: [
     14,
     {

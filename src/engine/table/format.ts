@@ -28,7 +28,7 @@ export function needsUpgrade(command: TableCommand): boolean {
     case "set-acl":
       return true;
     case "create-bucket":
-      return command.tagging !== null;
+      return command.settings !== null;
     case "configure":
       return command.json !== null && !FIRST_SETTING_NAMES.some((name) => name === command.name);
     case "put":

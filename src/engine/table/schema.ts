@@ -161,7 +161,14 @@ export const keyRow = record("access key", {
 });
 export const FIRST_SETTING_NAMES = ["cors", "lifecycle", "tagging"] as const;
 /** The further names need format 3. */
-export const SETTING_NAMES = [...FIRST_SETTING_NAMES, "policy", "encryption"] as const;
+export const SETTING_NAMES = [
+  ...FIRST_SETTING_NAMES,
+  "policy",
+  "encryption",
+  "acl",
+  "publicAccessBlock",
+  "ownership",
+] as const;
 export type SettingName = (typeof SETTING_NAMES)[number];
 export const settingJson = text(1_024 * 1_024);
 export const settingRow = record("bucket setting", { json: settingJson });

@@ -139,8 +139,7 @@ function apply(change: Change, command: TableCommand): Outcome {
       const key = rowKeys.bucket(command.bucket);
       if (rows.has(key)) throw new Refusal("BucketAlreadyOwnedByYou");
       rows.put(key, bucketRow.encode({ ...command, id: stamp, createdMs: timeMs, versioning: "" }));
-      if (command.tagging !== null)
-        rows.put(rowKeys.setting(stamp, "tagging"), settingRow.encode({ json: command.tagging }));
+      for (const setting of command.settings ?? []) configure(rows, stamp, setting);
       return {};
     }
     default: {
@@ -171,14 +170,9 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       rows.put(rowKeys.bucket(command.bucket), bucketRow.encode(changed));
       return {};
     }
-    case "configure": {
-      const name = SETTING_NAMES.find((each) => each === command.name);
-      if (name === undefined) throw new Refusal("NotImplemented");
-      const key = rowKeys.setting(bucket.id, name);
-      if (command.json === null) rows.delete(key);
-      else rows.put(key, settingRow.encode({ json: command.json }));
+    case "configure":
+      configure(rows, bucket.id, command);
       return {};
-    }
     case "put":
       return putObject(change, bucket, command);
     case "delete": {
@@ -211,6 +205,18 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
     default:
       return unreachable(command);
   }
+}
+
+function configure(
+  rows: Rows,
+  bucket: number,
+  setting: Pick<CommandOf<"configure">, "name" | "json">,
+): void {
+  const name = SETTING_NAMES.find((each) => each === setting.name);
+  if (name === undefined) throw new Refusal("NotImplemented");
+  const key = rowKeys.setting(bucket, name);
+  if (setting.json === null) rows.delete(key);
+  else rows.put(key, settingRow.encode({ json: setting.json }));
 }
 
 /** Lists a node as a holder. A holder that is gone makes room for it if the chunk has enough. */

@@ -64,7 +64,7 @@ export async function createBucket(call: Call): Promise<S3Response> {
       by: call.accessKey,
       bucket,
       isPublic,
-      tagging: null,
+      settings: null,
     });
   return { status: 200, headers: { location: `/${bucket}` } };
 }

@@ -13,7 +13,7 @@ import type { ChunkSigning } from "./chunked.ts";
 import { refusalOf, S3Error } from "./errors.ts";
 import { type AccessKey, allows, type Keyring, type Right } from "./keys.ts";
 import { type Digested, Payload, type Source } from "./payload.ts";
-import { isBucketName, type S3Request, type Target } from "./request.ts";
+import { decode, encodePath, isBucketName, type S3Request, type Target } from "./request.ts";
 import { UNSIGNED_PAYLOAD } from "./sigv4.ts";
 import type { Transfers } from "./transfers.ts";
 import { parseXml, type XmlElement } from "./xml.ts";
@@ -55,8 +55,10 @@ export class Call {
   /** The key that the signature names. It proves nothing until it has become the `caller`. */
   claimed: AccessKey | null = null;
   found: Bucket | null = null;
+  private readonly path: string;
 
-  constructor(services: Services, request: S3Request, { query, bucket, key }: Target) {
+  constructor(services: Services, request: S3Request, { path, query, bucket, key }: Target) {
+    this.path = path;
     this.services = services;
     this.request = request;
     this.headers = request.headers;
@@ -81,6 +83,15 @@ export class Call {
 
   get nowMs(): number {
     return this.services.table.ports.timeMs();
+  }
+
+  /** The whole URL of an object in this bucket, as the client would address it. */
+  urlOf(key: string): string {
+    const { headers, request } = this;
+    const isSecure = request.isSecure || headers.get("x-forwarded-proto") === "https";
+    const isBucketInHost = decode(this.path) === `/${this.key}`;
+    const bucket = isBucketInHost ? "" : `/${this.bucketName}`;
+    return `${isSecure ? "https" : "http"}://${headers.get("host") ?? ""}${bucket}/${encodePath(key)}`;
   }
 
   /** A public bucket lets anyone read and list. Everything else needs a grant. */

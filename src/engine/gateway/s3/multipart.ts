@@ -39,7 +39,7 @@ import { S3Error } from "./errors.ts";
 import { checksumXml, partNumberOf } from "./object-read.ts";
 import { copiedData, DEFAULT_ALGORITHM, dataPayload, openCopySource } from "./object-write.ts";
 import type { Source } from "./payload.ts";
-import { countOf, encodePath, type S3Response } from "./request.ts";
+import { countOf, type S3Response } from "./request.ts";
 import {
   element,
   isoTime,
@@ -220,15 +220,12 @@ function etagOf(parts: readonly Part[]): string {
   return `${Bun.MD5.hash(digests, "hex")}-${parts.length}`;
 }
 
-const completion = (
-  { bucketName, key }: Call,
-  { etag, checksum }: Pick<Part, "etag" | "checksum">,
-): S3Response =>
+const completion = (call: Call, { etag, checksum }: Pick<Part, "etag" | "checksum">): S3Response =>
   xmlResponse(
     "CompleteMultipartUploadResult",
-    leaf("Location", `/${bucketName}/${encodePath(key)}`),
-    leaf("Bucket", bucketName),
-    leaf("Key", key),
+    leaf("Location", call.urlOf(call.key)),
+    leaf("Bucket", call.bucketName),
+    leaf("Key", call.key),
     leaf("ETag", `"${etag}"`),
     checksumXml(checksum),
     leaf("ChecksumType", checksum && typeOf(checksum)),

@@ -109,6 +109,7 @@ function rangeIn(header: string | undefined, size: number): Range | null {
   if (from >= size)
     throw new S3Error("InvalidRange", undefined, {
       headers: { "content-range": `bytes */${size}` },
+      fields: { RangeRequested: header ?? "", ActualObjectSize: String(size) },
     });
   return { from, to: first === "" || last === "" ? size : Math.min(size, Number(last) + 1) };
 }

@@ -50,6 +50,7 @@ export async function digestInto(
   return { size, etag: md5.digest("hex"), checksum };
 }
 
+type BodyRequest = Pick<S3Request, "headers" | "read">;
 type PayloadOptions = {
   readonly hash: string;
   readonly signing: ChunkSigning | null;
@@ -62,7 +63,7 @@ export class Payload implements Source {
   readonly algorithm: Algorithm | null;
   /** Of the decoded data; null if it was not announced. */
   readonly length: number | null;
-  private readonly request: S3Request;
+  private readonly request: BodyRequest;
   private readonly bytesMax: number;
   private readonly sha256: string | null;
   private readonly md5: string | null;
@@ -70,7 +71,7 @@ export class Payload implements Source {
   private readonly chunked: ChunkedBody | null = null;
 
   /** Checks the headers. Nothing is read yet. */
-  constructor(request: S3Request, { hash, signing, bytesMax, isChecksumOfBody }: PayloadOptions) {
+  constructor(request: BodyRequest, { hash, signing, bytesMax, isChecksumOfBody }: PayloadOptions) {
     const { headers } = request;
     this.request = request;
     this.bytesMax = bytesMax;

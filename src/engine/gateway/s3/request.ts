@@ -12,6 +12,12 @@ export type S3Request = {
   readonly target: string;
   /** By lower-case name. Repeated headers are joined by commas. Each character is one byte. */
   readonly headers: Map<string, string>;
+  /** The client's IP address. */
+  readonly address: string;
+  /** Whether the connection uses TLS. */
+  readonly isSecure: boolean;
+  /** Whether the client has closed the connection. */
+  isGone(): boolean;
   /** The next piece of the body, or null at its end. The first call sends `100 Continue`. */
   read(): Promise<Uint8Array | null>;
 };

@@ -59,7 +59,7 @@ export async function listenS3(
     tls?.serving(req, res);
     try {
       const body = new Body(req, waits ? res : null, limits);
-      const response = await handler.answer(requestOf(req, body));
+      const response = await handler.answer(requestOf(req, body, tls !== null));
       if (isClosing || body.isWithheld) response.headers["connection"] = "close";
       await respond(req, res, response, limits);
       body.discard();
@@ -111,7 +111,7 @@ export async function listenS3(
   };
 }
 
-function requestOf(req: IncomingMessage, body: Body): S3Request {
+function requestOf(req: IncomingMessage, body: Body, isSecure: boolean): S3Request {
   const headers = new Map<string, string>();
   const raw = req.rawHeaders;
   for (let at = 0; at < raw.length; at += 2) {
@@ -120,7 +120,19 @@ function requestOf(req: IncomingMessage, body: Body): S3Request {
     const before = headers.get(name);
     headers.set(name, before === undefined ? value : `${before},${value}`);
   }
-  return { method: req.method ?? "", target: req.url ?? "", headers, read: () => body.read() };
+  const { socket } = req;
+  return {
+    method: req.method ?? "",
+    target: req.url ?? "",
+    headers,
+    get address() {
+      // A socket that listens on `::` shows an IPv4 client as `::ffff:1.2.3.4`.
+      return (socket.remoteAddress ?? "").replace(/^::ffff:(?=\d+\.)/, "");
+    },
+    isSecure,
+    isGone: () => socket.destroyed,
+    read: () => body.read(),
+  };
 }
 
 /**

@@ -86,7 +86,7 @@ export class TableCluster {
         by: "",
         bucket: BUCKET,
         isPublic: false,
-        tagging: null,
+        settings: null,
       });
     });
     const isKnown = (id: NodeId): boolean => this.rowsAt(id)?.has(rowKeys.bucket(BUCKET)) === true;
