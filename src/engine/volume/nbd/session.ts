@@ -16,6 +16,7 @@ import {
   ZERO,
 } from "../../wire/volume-messages.ts";
 import { type Client, type Disk, type IoError, WRITE_BLOCKS_MAX, type Write } from "../disk.ts";
+import { firstExtent } from "../first-extent.ts";
 import type { VolumeHost } from "../host.ts";
 import type { Extent, Range } from "../runs.ts";
 import type { Export, Terms } from "./handshake.ts";
@@ -351,11 +352,12 @@ export class Session implements Client {
   private blockStatus(request: NbdRequest): void {
     const { first, count, head } = nextPiece(request, Number.POSITIVE_INFINITY);
     this.turnBytes += TURN_BYTES / 8;
-    this.disk.extents({ first, count }, (extents) => {
-      if (extents === null) return this.finish(request, "EIO");
-      const isOne = (request.flags & COMMAND_FLAG.reqOne) !== 0;
-      this.send(statusChunk(request, isOne ? extents.slice(0, 1) : extents, head));
-    });
+    const done = (extents: readonly Extent[] | null): void => {
+      if (extents === null) this.finish(request, "EIO");
+      else this.send(statusChunk(request, extents, head));
+    };
+    if ((request.flags & COMMAND_FLAG.reqOne) === 0) this.disk.extents({ first, count }, done);
+    else firstExtent(this.disk, { first, count }, done);
   }
 
   /** One piece of the request has ended. After the last, the request is answered. */
