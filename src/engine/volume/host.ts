@@ -62,6 +62,8 @@ export const VOLUME_LIMITS = {
   leaseMs: 2_000,
   /** A mirror that acks nothing for this long while it has work is marked stale. */
   lagMs: 500,
+  /** An answered flush is written into the map after this long. */
+  recordMs: 500,
   resendMs: 200,
   resendMaxMs: 5_000,
   /** A client's request fails with EIO after this long. */
@@ -82,6 +84,10 @@ export const VOLUME_LIMITS = {
   /** A checkpoint starts at this journal size. At four times the size, writes wait for it. */
   checkpointBytes: 512 * MIB,
   checkpointIdleMs: 30_000,
+  /** Pages of block tables (1 MiB of a volume each) that a node caches, at 4 KiB each. */
+  cachedPages: 8_192,
+  /** Changed pages of a node, at 6 KiB each, that start checkpoints. At four times that, writes wait. */
+  dirtyPages: 4_096,
   /** Free space that volumes leave for the node's other data. */
   reserveBytes: 32 * MIB,
 };

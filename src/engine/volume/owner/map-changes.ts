@@ -6,6 +6,7 @@
 import type { MirrorRow } from "../map.ts";
 import { NO_STAMP, stampText } from "../stamp.ts";
 import type { Task } from "../task.ts";
+import { FlushRecord } from "./flush-record.ts";
 import type { Peer } from "./peer.ts";
 import type { Replicator } from "./replicator.ts";
 import { abandonResync } from "./resync.ts";
@@ -22,11 +23,13 @@ export class MapChanges {
   private readonly owner: OwnerState;
   private readonly replicator: Replicator;
   private readonly changed: () => void;
+  private readonly flushRecord: FlushRecord;
 
   constructor(owner: OwnerState, replicator: Replicator, changed: () => void) {
     this.owner = owner;
     this.replicator = replicator;
     this.changed = changed;
+    this.flushRecord = new FlushRecord(owner);
   }
 
   /** Starts the next change that is due. */
@@ -56,6 +59,7 @@ export class MapChanges {
     }
     const leaving = this.leaving();
     if (leaving.length > 0) return this.makeStale(leaving);
+    if (this.flushRecord.isDue()) return this.recordFlush();
     const members = host.members();
     const removed = peers.find(({ isClean, node }) => !isClean && !members.includes(node));
     const spare = members.find((node) => owner.peerOf(node) === undefined);
@@ -151,6 +155,10 @@ export class MapChanges {
         "volume.mirror-moved",
         `${owner.map.name}: the mirror on ${peer.node} moves to ${to}`,
       );
+  }
+
+  private *recordFlush(): Task {
+    yield* this.commit((row) => row);
   }
 
   private commit(change: (row: MirrorRow) => MirrorRow): Task<boolean> {

@@ -1,0 +1,29 @@
+/**
+ * Decides when the owner writes its newest flush into the map. A takeover accepts no source that
+ * is older than that, so a mirror whose files were put back from an old copy cannot become the
+ * source and overwrite the others.
+ */
+import { compareStamps } from "../stamp.ts";
+import type { OwnerState } from "./state.ts";
+
+export class FlushRecord {
+  private readonly owner: OwnerState;
+  /** When the map was first found to lack a flush. */
+  private sinceMs: number | null = null;
+
+  constructor(owner: OwnerState) {
+    this.owner = owner;
+  }
+
+  /** After true, the caller commits the map. A lone mirror has no other one to overwrite. */
+  isDue(): boolean {
+    const { owner } = this;
+    const { host, map } = owner;
+    const isMissing =
+      map.mirrors.length > 1 && compareStamps(owner.stampOf(owner.flushed), map.flushed) > 0;
+    this.sinceMs = isMissing ? (this.sinceMs ?? host.nowMs()) : null;
+    if (this.sinceMs === null || host.nowMs() - this.sinceMs < host.limits.recordMs) return false;
+    this.sinceMs = null;
+    return true;
+  }
+}
