@@ -9,6 +9,7 @@ import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { VolumeFiles } from "../../src/engine/node/volume/files.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
+import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { extentsOf } from "../../src/engine/volume/mirror/queries.ts";
 import { prefixOf, readState } from "../../src/engine/volume/mirror/state-file.ts";
 import { type BlockStore, openStore } from "../../src/engine/volume/mirror/store.ts";
@@ -49,7 +50,11 @@ test("a mirror of format 1 opens with its checkpointed and its journalled blocks
     mark: (_, text) => opened.reject(new Error(text)),
   };
   const { volume: id, sizeBytes } = readState(files, "disk")!;
-  new Tasks().run(openStore(host as VolumeHost, { id, name: "disk", sizeBytes }), opened.resolve);
+  const budget = new MirrorBudget(host as VolumeHost);
+  new Tasks().run(
+    openStore(host as VolumeHost, budget, { id, name: "disk", sizeBytes }),
+    opened.resolve,
+  );
   const { store, isDamaged } = await opened.promise;
 
   expect([isDamaged, sizeBytes]).toEqual([false, 2 ** 30 + 2 ** 20]);

@@ -117,7 +117,7 @@ export function withEpoch(
 }
 
 /** Lowers a mirror's prefix past the transactions that later owners started without. */
-export function validPrefix({ history }: VolumeMap, prefix: Stamp): Stamp {
+export function validPrefix({ history }: Pick<VolumeMap, "history">, prefix: Stamp): Stamp {
   if (mutant("volume.prefix-not-lowered")) return prefix;
   return history.reduce(
     (valid, { epoch, from }) => (prefix.epoch < epoch ? earlierStamp(valid, from) : valid),

@@ -11,6 +11,7 @@ import { Catalog } from "./catalog.ts";
 import { type OwnerCommand, runCommand } from "./commands.ts";
 import type { VolumeHost } from "./host.ts";
 import { VOLUME_NAME } from "./map.ts";
+import { MirrorBudget } from "./mirror/budget.ts";
 import { Mirror, type MirrorMessage } from "./mirror/mirror.ts";
 import { readState } from "./mirror/state-file.ts";
 import { Owner } from "./owner/owner.ts";
@@ -33,6 +34,7 @@ export class VolumeNode {
   isStopping = false;
   /** By volume name, which is the name of the folder. */
   private readonly mirrors = new Map<string, Mirror>();
+  private readonly budget: MirrorBudget;
   private readonly catalog: Catalog;
   private readonly tasks = new Tasks();
   /** The store version of the newest list of maps. */
@@ -43,6 +45,7 @@ export class VolumeNode {
   constructor(host: VolumeHost) {
     this.host = host;
     this.calls = new Calls(host);
+    this.budget = new MirrorBudget(host);
     this.catalog = new Catalog(host, {
       stored: () => [...this.mirrors.values()].map(({ volume }) => volume.id),
       take: (answer) => this.takeMaps(answer),
@@ -229,7 +232,11 @@ export class VolumeNode {
       if (state !== null)
         this.mirrors.set(
           name,
-          new Mirror(this.host, { id: state.volume, name, sizeBytes: state.sizeBytes }),
+          new Mirror(this.host, this.budget, {
+            id: state.volume,
+            name,
+            sizeBytes: state.sizeBytes,
+          }),
         );
     } catch (error) {
       if (!(error instanceof EngineError)) throw error;
@@ -263,7 +270,8 @@ export class VolumeNode {
     )
       watch.hear(from);
     if (message.kind === "volume.release") watch?.lost(from);
-    for (const mirror of this.mirrors.values())
+    const named = this.mirrors.get(watch?.map.name ?? "");
+    for (const mirror of named?.volume.id === message.volume ? [named] : this.mirrors.values())
       if (mirror.volume.id === message.volume) {
         mirror.receive(from, message);
         return;
@@ -287,7 +295,7 @@ export class VolumeNode {
     const found = this.mirrors.get(name);
     if (found?.volume.id !== id || epoch > (this.watches.get(id)?.map.epoch ?? 0)) this.refresh();
     if (found === undefined && VOLUME_NAME.test(name) && !this.isStopping) {
-      this.mirrors.set(name, new Mirror(this.host, { id, name, sizeBytes }));
+      this.mirrors.set(name, new Mirror(this.host, this.budget, { id, name, sizeBytes }));
       this.planTick();
     } else if (found !== undefined && found.volume.id !== id) {
       const reason = `volumes/${name} on ${this.host.self} holds another volume of the same name; move it away`;

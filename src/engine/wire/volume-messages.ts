@@ -198,6 +198,9 @@ export const volumeMessages = messages({
   /** Ends a resync. `start` is where the epoch started. */
   "volume.join": [26, { ...call, ...linked, start: stampField, cut: u53 }],
 
+  /** Like `volume.reset`, but keeps the blocks that `history` has not abandoned. */
+  "volume.rewind": [50, { ...call, ...linked, base: stampField, history: volumeMapFields.history }],
+
   // Between nodes, whatever their role.
   "volume.poll": [30, { ...call, volume: u53 }],
   "volume.command": [31, { ...call, volume: u53, json: text(JSON_BYTES_MAX) }],

@@ -13,10 +13,12 @@ import {
   UNKNOWN,
 } from "../../wire/volume-messages.ts";
 import { failed, type Reply } from "../calls.ts";
+import { validPrefix } from "../map.ts";
 import { rangeText, sumsMatch } from "../runs.ts";
-import { LAST_STAMP, NO_STAMP, type Stamp, stampText } from "../stamp.ts";
+import { earlierStamp, laterStamp, NO_STAMP, type Stamp, stampText } from "../stamp.ts";
 import { sleep, type Task, type Tasks, until } from "../task.ts";
-import { scan } from "./queries.ts";
+import { compareAt, kindAt, stampAt } from "./block-table.ts";
+import { findBlocks } from "./queries.ts";
 import type { BlockStore } from "./store.ts";
 import type { Upkeep } from "./upkeep.ts";
 
@@ -147,19 +149,25 @@ export class Attachment {
   }
 
   /**
-   * Starts a resync. Blocks newer than `base` may be from a history that the volume abandoned.
+   * Starts a resync. Blocks newer than `base` may be from a history that the volume abandoned, and
+   * become unknown. A rewind spares those that are not, such as the copies of an earlier resync.
    * It runs once: a repeated call only asks for the result.
    */
-  *reset({ call, base }: Message<"volume.reset">): Task<Reply | null> {
+  *reset(message: Message<"volume.reset" | "volume.rewind">): Task<Reply | null> {
     const { store } = this.mirror;
+    const { call, base } = message;
+    const lower = (stamp: Stamp): Stamp =>
+      message.kind === "volume.rewind" ? validPrefix(message, stamp) : earlierStamp(stamp, base);
     const isFirst = this.resetting === null;
     this.resetting ??= { call, isDone: null };
     const { resetting } = this;
     resetting.call = Math.max(resetting.call, call);
     if (isFirst) {
-      store.setPosition({ isJoined: false, base, top: base, applied: 0 });
+      store.setPosition({ isJoined: false, base, applied: 0 });
       this.durable = 0;
-      const isDemoted = mutant("volume.demote-skipped") || (yield* this.demote(base));
+      const top = laterStamp(base, lower(store.position.top));
+      const isDemoted = mutant("volume.demote-skipped") || (yield* this.demote(base, lower));
+      if (isDemoted) store.setPosition({ top });
       if (isDemoted) yield* until((done) => store.journal.sync(done));
       resetting.isDone = isDemoted;
     }
@@ -178,10 +186,18 @@ export class Attachment {
     return { kind: "volume.done", call };
   }
 
-  private *demote(base: Stamp): Task<boolean> {
+  private *demote(base: Stamp, lower: (stamp: Stamp) => Stamp): Task<boolean> {
     const { store, upkeep } = this.mirror;
+    // The stamp of an unknown block must not keep a good copy out.
+    const isAbandoned = (words: Uint32Array, index: number): boolean => {
+      if (kindAt(words, index) === UNKNOWN) return compareAt(words, index, NO_STAMP) > 0;
+      return (
+        compareAt(words, index, base) > 0 &&
+        compareAt(words, index, lower(stampAt(words, index))) > 0
+      );
+    };
     for (let block = 0; block < store.blockCount; ) {
-      const { ranges, next } = scan(store, block, base, LAST_STAMP);
+      const { ranges, next } = findBlocks(store, block, base, isAbandoned);
       for (const { first, count } of ranges)
         for (let done = 0; done < count; done += EMPTY_BLOCKS_MAX) {
           const run = {

@@ -5,9 +5,11 @@
  * because a page may be torn; an entry that fails it reads as unknown. Hot path.
  */
 import { readU32be } from "../../base/bytes.ts";
-import { DATA, HOLE, type Run, SUM_BYTES, UNKNOWN } from "../../wire/volume-messages.ts";
+import { DATA, HOLE, type Run, SUM_BYTES, UNKNOWN, ZERO } from "../../wire/volume-messages.ts";
 import type { BlockFiles } from "../host.ts";
+import type { Range } from "../runs.ts";
 import { compareStamps, NO_STAMP, type Stamp } from "../stamp.ts";
+import type { MirrorBudget } from "./budget.ts";
 
 export const PAGE_BLOCKS = 256;
 export const PAGES_PER_EXTENT = 1_024;
@@ -17,8 +19,6 @@ export const EXTENTS_MAX = 8_192;
 /** An entry is four little-endian words: checksum, epoch, low half of seq, high half with kind. */
 export const ENTRY_WORDS = 4;
 const PAGE_BYTES = PAGE_BLOCKS * ENTRY_WORDS * 4;
-/** 16 MiB of unchanged pages, which describe 4 GiB of the volume. */
-const CACHED_PAGES_MAX = 4_096;
 const WORD = 2 ** 32;
 
 export const sumAt = (words: Uint32Array, index: number): number =>
@@ -38,6 +38,17 @@ export const stampAt = (words: Uint32Array, index: number): Stamp => ({
 export const compareAt = (words: Uint32Array, index: number, stamp: Stamp): number =>
   epochAt(words, index) - stamp.epoch || seqAt(words, index) - stamp.seq;
 
+/** Whether a block of this kind has space in its extent. Zeros are provisioned, and holes are not. */
+export const takesSpace = (kind: number): boolean => kind === DATA || kind === ZERO;
+
+const hasBit = (bits: Uint8Array, bit: number): boolean =>
+  ((bits[bit >>> 3] as number) & (1 << (bit & 7))) !== 0;
+
+function setBit(bits: Uint8Array, bit: number, isSet: boolean): void {
+  const [byte, mask] = [bits[bit >>> 3] as number, 1 << (bit & 7)];
+  bits[bit >>> 3] = isSet ? byte | mask : byte & ~mask;
+}
+
 export function setUnknown(words: Uint32Array, index: number): void {
   const at = index * ENTRY_WORDS + 3;
   words[at] = (words[at] as number) | UNKNOWN;
@@ -48,22 +59,54 @@ export type Page = {
   /** For each block, its offset in the journal, or 0 if the extent has it. Null: all are 0. */
   journalAt: Float64Array | null;
 };
+/** `backed` has a bit for each block that has space in its extent now. */
+export type DirtyPage = {
+  readonly words: Uint32Array;
+  journalAt: Float64Array;
+  readonly backed: Uint8Array;
+};
 export type ExtentRow = { readonly number: number; top: Stamp; readonly stored: Uint8Array };
+/** `touched` has a bit for each page that is stored or dirty. */
+type Extent = ExtentRow & { readonly touched: Uint8Array };
 
 const BLANK: Page = { words: new Uint32Array(PAGE_BLOCKS * ENTRY_WORDS), journalAt: null };
 
 export class BlockTable {
   /** Pages with blocks in the journal, by page number. */
-  readonly dirty = new Map<number, Page>();
-  readonly extents = new Map<number, ExtentRow>();
+  readonly dirty = new Map<number, DirtyPage>();
+  readonly extents = new Map<number, Extent>();
+  /** Blocks that the next checkpoint gives space to, and blocks whose space it frees. */
+  owedBlocks = 0;
+  freedBlocks = 0;
+  private readonly budget: MirrorBudget;
   private readonly cached = new Map<number, Page>();
   private readonly files: BlockFiles;
   private readonly folder: string;
 
-  constructor(files: BlockFiles, folder: string, extents: readonly Readonly<ExtentRow>[]) {
+  constructor(
+    files: BlockFiles,
+    budget: MirrorBudget,
+    folder: string,
+    extents: readonly Readonly<ExtentRow>[],
+  ) {
     this.files = files;
     this.folder = folder;
-    for (const row of extents) this.extents.set(row.number, { ...row });
+    this.budget = budget;
+    for (const row of extents)
+      this.extents.set(row.number, { ...row, touched: Uint8Array.from(row.stored) });
+    budget.add(folder, this);
+  }
+
+  get cachedCount(): number {
+    return this.cached.size;
+  }
+
+  /** The blocks of a range that would need more space if they were written. */
+  unplacedIn({ first, count }: Range): number {
+    let found = 0;
+    for (let block = first; block < first + count; block++)
+      if (!takesSpace(kindAt(this.pageOf(block).words, block & 255))) found++;
+    return found;
   }
 
   /** The page that holds this block. Not to be changed. */
@@ -86,9 +129,14 @@ export class BlockTable {
     const high = (Math.floor(seq / WORD) << 2) | kind;
     let grown = kind === DATA ? count : 0;
     for (let done = 0; done < count; ) {
-      const { words, journalAt: offsets } = this.change(first + done, run);
+      const { words, journalAt: offsets, backed } = this.change(first + done, run);
       for (let index = (first + done) & 255; index < PAGE_BLOCKS && done < count; index++, done++) {
-        if (kindAt(words, index) === DATA) grown--;
+        const before = kindAt(words, index);
+        if (before === DATA) grown--;
+        if (takesSpace(before) !== takesSpace(kind)) {
+          if (hasBit(backed, index)) this.freedBlocks += takesSpace(kind) ? -1 : 1;
+          else this.owe(takesSpace(kind) ? 1 : -1);
+        }
         const at = index * ENTRY_WORDS;
         words[at] = kind === DATA ? readU32be(body, done * SUM_BYTES) : 0;
         words[at + 1] = epoch;
@@ -110,8 +158,14 @@ export class BlockTable {
       const extent = this.extents.get(Math.floor(at / EXTENT_BLOCKS));
       if (extent === undefined || (after !== null && compareStamps(extent.top, after) <= 0))
         at = (Math.floor(at / EXTENT_BLOCKS) + 1) * EXTENT_BLOCKS;
-      else if (this.dirty.has(at >>> 8) || this.isStored(at >>> 8)) return at;
-      else at = ((at >>> 8) + 1) * PAGE_BLOCKS;
+      else {
+        const { number, touched } = extent;
+        let page = (at >>> 8) % PAGES_PER_EXTENT;
+        if (hasBit(touched, page)) return at;
+        while (page < PAGES_PER_EXTENT && !hasBit(touched, page))
+          page = touched[page >>> 3] === 0 ? (page | 7) + 1 : page + 1;
+        at = number * EXTENT_BLOCKS + page * PAGE_BLOCKS;
+      }
     }
     return end;
   }
@@ -120,8 +174,8 @@ export class BlockTable {
    * Writes the entries of a dirty page whose journal records lie before `cut`. The other entries
    * keep what the disk has: their records may not be durable. Returns false if the disk is full.
    */
-  store(number: number, page: Page, cut: number): boolean {
-    const offsets = page.journalAt as Float64Array;
+  store(number: number, page: DirtyPage, cut: number): boolean {
+    const offsets = page.journalAt;
     const isPartial = offsets.some((offset) => offset >= cut);
     const words = page.words.slice();
     if (isPartial) {
@@ -138,23 +192,43 @@ export class BlockTable {
     }
     if (!this.files.write(this.fileOf(number), offsetOf(number), new Uint8Array(words.buffer)))
       return false;
-    const { stored } = this.extents.get(number >>> 10) as ExtentRow;
-    const bit = number % PAGES_PER_EXTENT;
-    stored[bit >>> 3] = (stored[bit >>> 3] as number) | (1 << (bit & 7));
+    setBit((this.extents.get(number >>> 10) as Extent).stored, number % PAGES_PER_EXTENT, true);
     if (isPartial) page.journalAt = offsets.map((offset) => (offset < cut ? 0 : offset));
     else {
-      page.journalAt = null;
       this.dirty.delete(number);
-      this.cache(number, page);
+      this.budget.dirtyPages--;
+      if (this.dirty.size === 0) this.budget.dirtyTables--;
+      this.cache(number, { words: page.words, journalAt: null });
     }
     return true;
+  }
+
+  /** A checkpoint has given the blocks `[from, to)` of a page their space, or has freed it. */
+  placed({ words, backed }: DirtyPage, from: number, to: number): void {
+    for (let index = from; index < to; index++) {
+      const isBacked = takesSpace(kindAt(words, index));
+      if (isBacked === hasBit(backed, index)) continue;
+      setBit(backed, index, isBacked);
+      if (isBacked) this.owe(-1);
+      else this.freedBlocks--;
+    }
+  }
+
+  /** Forgets the page that has been cached the longest. */
+  evict(): void {
+    this.uncache(this.cached.keys().next().value as number);
   }
 
   fileOf(pageNumber: number): string {
     return `${this.folder}/table.${pageNumber >>> 10}`;
   }
 
-  private change(block: number, stamp: Stamp): { words: Uint32Array; journalAt: Float64Array } {
+  private owe(blocks: number): void {
+    this.owedBlocks += blocks;
+    this.budget.owedBlocks += blocks;
+  }
+
+  private change(block: number, stamp: Stamp): DirtyPage {
     const number = block >>> 8;
     let extent = this.extents.get(number >>> 10);
     if (extent === undefined) {
@@ -162,6 +236,7 @@ export class BlockTable {
         number: number >>> 10,
         top: NO_STAMP,
         stored: new Uint8Array(PAGES_PER_EXTENT / 8),
+        touched: new Uint8Array(PAGES_PER_EXTENT / 8),
       };
       this.extents.set(extent.number, extent);
     }
@@ -172,16 +247,22 @@ export class BlockTable {
       page = {
         words: words === BLANK.words ? words.slice() : words,
         journalAt: new Float64Array(PAGE_BLOCKS),
+        backed: new Uint8Array(PAGE_BLOCKS / 8),
       };
-      this.cached.delete(number);
+      for (let index = 0; words !== BLANK.words && index < PAGE_BLOCKS; index++)
+        if (takesSpace(kindAt(words, index))) setBit(page.backed, index, true);
+      this.uncache(number);
+      if (this.dirty.size === 0) this.budget.dirtyTables++;
       this.dirty.set(number, page);
+      this.budget.dirtyPages++;
+      setBit(extent.touched, number % PAGES_PER_EXTENT, true);
     }
-    return page as { words: Uint32Array; journalAt: Float64Array };
+    return page;
   }
 
   private isStored(number: number): boolean {
-    const bit = number % PAGES_PER_EXTENT;
-    return ((this.extents.get(number >>> 10)?.stored[bit >>> 3] ?? 0) & (1 << (bit & 7))) !== 0;
+    const extent = this.extents.get(number >>> 10);
+    return extent !== undefined && hasBit(extent.stored, number % PAGES_PER_EXTENT);
   }
 
   private load(number: number): Uint32Array {
@@ -205,9 +286,13 @@ export class BlockTable {
   }
 
   private cache(number: number, page: Page): void {
-    if (this.cached.size >= CACHED_PAGES_MAX)
-      this.cached.delete(this.cached.keys().next().value as number);
+    this.budget.makeCacheRoom();
     this.cached.set(number, page);
+    this.budget.cachedPages++;
+  }
+
+  private uncache(number: number): void {
+    if (this.cached.delete(number)) this.budget.cachedPages--;
   }
 }
 

@@ -6,7 +6,7 @@
 import { mutant } from "../../base/mutant.ts";
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
 import { sleep, type Task, until } from "../task.ts";
-import { kindAt, PAGE_BLOCKS, type Page } from "./block-table.ts";
+import { type DirtyPage, kindAt, PAGE_BLOCKS } from "./block-table.ts";
 import { writeState } from "./state-file.ts";
 import { type BlockStore, extentOffset } from "./store.ts";
 
@@ -64,13 +64,9 @@ export class Checkpointer {
   }
 
   /** Moves the page's blocks whose records lie before `cut`. Returns how many, or -1 without space. */
-  private movePage(
-    number: number,
-    { words, journalAt }: Page,
-    cut: number,
-    buffer: Uint8Array,
-  ): number {
-    const { host, journal } = this.store;
+  private movePage(number: number, page: DirtyPage, cut: number, buffer: Uint8Array): number {
+    const { host, journal, table } = this.store;
+    const { words, journalAt } = page;
     const offsetAt = (index: number): number => journalAt?.[index] ?? 0;
     const isDue = (index: number): boolean => offsetAt(index) !== 0 && offsetAt(index) < cut;
     const file = this.store.extentFile(number * PAGE_BLOCKS);
@@ -82,6 +78,7 @@ export class Checkpointer {
       const [at, bytes] = [extentOffset(number * PAGE_BLOCKS + from), (to - from) * BLOCK_BYTES];
       if (!isData) {
         if (to - from >= PUNCH_BLOCKS_MIN) host.files.punch(file, at, bytes);
+        table.placed(page, from, to);
         continue;
       }
       for (let index = from, next = from + 1; index < to; index = next++) {
@@ -96,6 +93,7 @@ export class Checkpointer {
       }
       this.unsynced.add(file);
       if (!host.files.write(file, at, buffer.subarray(0, bytes))) return -1;
+      table.placed(page, from, to);
       moved += to - from;
     }
     return moved;

@@ -13,6 +13,7 @@ import { blocksIn, type Range } from "../runs.ts";
 import { laterStamp, NO_STAMP } from "../stamp.ts";
 import { sleep, type Task, Tasks, until } from "../task.ts";
 import { Attachment, type OpenMirror } from "./attachment.ts";
+import type { MirrorBudget } from "./budget.ts";
 import { entriesOf, extentsOf, runsOf, scan } from "./queries.ts";
 import { prefixOf } from "./state-file.ts";
 import { openStore, type VolumeIdentity } from "./store.ts";
@@ -29,6 +30,7 @@ export type MirrorMessage =
       | "volume.release"
       | "volume.copy"
       | "volume.reset"
+      | "volume.rewind"
       | "volume.join"
     >;
 
@@ -47,6 +49,7 @@ export class Mirror {
   /** When the last transaction arrived. */
   writtenMs = Number.NEGATIVE_INFINITY;
   private readonly host: VolumeHost;
+  private readonly budget: MirrorBudget;
   private tasks = new Tasks();
   private failure: { readonly reason: string; readonly atMs: number } | null = null;
   /** The lease is not on disk, so a mirror that starts assumes that it has just granted one. */
@@ -56,7 +59,8 @@ export class Mirror {
   private readonly queries: { from: NodeId; query: Query }[] = [];
   private isAnswering = false;
 
-  constructor(host: VolumeHost, volume: VolumeIdentity) {
+  constructor(host: VolumeHost, budget: MirrorBudget, volume: VolumeIdentity) {
+    this.budget = budget;
     this.host = host;
     this.volume = volume;
     this.lease = { holder: null, untilMs: host.nowMs() + host.limits.leaseMs };
@@ -112,6 +116,7 @@ export class Mirror {
   close(): void {
     this.tasks.stop();
     this.open?.store.journal.close();
+    this.budget.remove(this.volume.name);
     this.open = null;
     this.attachment = null;
     this.isAnswering = false;
@@ -125,7 +130,7 @@ export class Mirror {
 
   private *opening(): Task {
     const { host, tasks, volume } = this;
-    const { store, isDamaged } = yield* openStore(host, volume);
+    const { store, isDamaged } = yield* openStore(host, this.budget, volume);
     const upkeep = new Upkeep(store, tasks);
     if (isDamaged) {
       host.mark(
@@ -201,6 +206,7 @@ export class Mirror {
         reply(attachment.copy(message));
         return;
       case "volume.reset":
+      case "volume.rewind":
         this.tasks.run(attachment.reset(message), reply);
         return;
       case "volume.join":

@@ -105,12 +105,25 @@ export function entriesOf(store: BlockStore, { first, count }: Range, isDeep: bo
 }
 
 /** Blocks from `first` on that are unknown or have a stamp in `(after, upTo]`, and where to go on. */
-export function scan(
+export const scan = (store: BlockStore, first: number, after: Stamp, upTo: Stamp): Found =>
+  findBlocks(
+    store,
+    first,
+    after,
+    (words, index) =>
+      (compareAt(words, index, after) > 0 && compareAt(words, index, upTo) <= 0) ||
+      kindAt(words, index) === UNKNOWN,
+  );
+
+type Found = { readonly ranges: Range[]; readonly next: number };
+
+/** The wanted blocks from `first` on, in the extents that have had a stamp newer than `after`. */
+export function findBlocks(
   { table, blockCount }: BlockStore,
   first: number,
   after: Stamp,
-  upTo: Stamp,
-): { ranges: Range[]; next: number } {
+  isWanted: (words: Uint32Array, index: number) => boolean,
+): Found {
   const ranges: { first: number; count: number }[] = [];
   let block = table.nextTouched(first, blockCount, after);
   for (
@@ -119,11 +132,8 @@ export function scan(
     pages++
   ) {
     const { words } = table.pageOf(block);
-    for (const end = pageEnd(block, blockCount); block < end; block++) {
-      const index = block & 255;
-      const isNewer = compareAt(words, index, after) > 0 && compareAt(words, index, upTo) <= 0;
-      if (isNewer || kindAt(words, index) === UNKNOWN) addBlock(ranges, block);
-    }
+    for (const end = pageEnd(block, blockCount); block < end; block++)
+      if (isWanted(words, block & 255)) addBlock(ranges, block);
     block = table.nextTouched(block, blockCount, after);
   }
   return { ranges, next: block };

@@ -12,6 +12,7 @@ import { addBlock, blockSum, sliceRun } from "../runs.ts";
 import { compareStamps, NO_STAMP } from "../stamp.ts";
 import { type Task, until } from "../task.ts";
 import { BlockTable, compareAt, EXTENT_BLOCKS, kindAt, PAGE_BLOCKS, sumAt } from "./block-table.ts";
+import type { MirrorBudget } from "./budget.ts";
 import { Journal, NO_RUN, segmentFile } from "./journal.ts";
 import { HEADER_BYTES, POSITION, RUN, recordBytes } from "./journal-record.ts";
 import { replay } from "./replay.ts";
@@ -35,6 +36,7 @@ export type PutStatus = "applied" | "stale" | "nospace";
 
 export class BlockStore {
   readonly host: VolumeHost;
+  readonly budget: MirrorBudget;
   readonly folder: string;
   /** As it was when the store was opened. */
   readonly state: MirrorState;
@@ -46,11 +48,13 @@ export class BlockStore {
 
   constructor(
     host: VolumeHost,
+    budget: MirrorBudget,
     folder: string,
     state: MirrorState,
     recovered: { table: BlockTable; position: Position; end: number },
   ) {
     this.host = host;
+    this.budget = budget;
     this.folder = folder;
     this.state = state;
     this.blockCount = state.sizeBytes / BLOCK_BYTES;
@@ -197,6 +201,7 @@ const enter = (table: BlockTable, run: Run, offset: number): number =>
 /** Opens the mirror's folder, or creates it. Throws STORE_FULL, STORE_CORRUPT, NOT_ALLOWED. */
 export function* openStore(
   host: VolumeHost,
+  budget: MirrorBudget,
   volume: VolumeIdentity,
 ): Task<{ store: BlockStore; isDamaged: boolean }> {
   const folder = volume.name;
@@ -211,7 +216,7 @@ export function* openStore(
   // have it durably before the segments that it makes unnecessary are recycled.
   if (found !== null && !(yield* writeState(host.files, folder, found)))
     throw new EngineError("STORE_FULL", `no space left for the state of volumes/${folder}`);
-  const table = new BlockTable(host.files, folder, state.extents);
+  const table = new BlockTable(host.files, budget, folder, state.extents);
   let position: Position = { ...state.position };
   const { end, isDamaged } = yield* replay(host, folder, state, (record) => {
     if (record.type === POSITION) position = { ...positionRecord.decode(record.body) };
@@ -222,7 +227,10 @@ export function* openStore(
     if (compareStamps(record, position.top) > 0)
       position.top = { epoch: record.epoch, seq: record.seq };
   });
-  return { store: new BlockStore(host, folder, state, { table, position, end }), isDamaged };
+  return {
+    store: new BlockStore(host, budget, folder, state, { table, position, end }),
+    isDamaged,
+  };
 }
 
 function* createState(

@@ -67,6 +67,13 @@ export class Reads {
     return true;
   }
 
+  /** Whether the local mirror has space for every block of the range. Ignores the window. */
+  isPlaced(range: Range): boolean {
+    const { host, node, map } = this.owner;
+    const isReadable = this.owner.peerOf(host.self)?.isReadable === true;
+    return isReadable && node.localMirror(map.name)?.open?.store.table.unplacedIn(range) === 0;
+  }
+
   /** Reads from the window and the local mirror. Returns the ranges that are left, or null. */
   readHere(range: Range, target: Uint8Array, at: number): readonly Range[] | null {
     const { window } = this.owner;

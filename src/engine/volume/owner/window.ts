@@ -5,7 +5,7 @@
  * Hot path.
  */
 import { mutant } from "../../base/mutant.ts";
-import { BLOCK_BYTES, type Run, SUM_BYTES } from "../../wire/volume-messages.ts";
+import { BLOCK_BYTES, type Run, SUM_BYTES, ZERO } from "../../wire/volume-messages.ts";
 import { type Client, WRITE_BLOCKS_MAX } from "../disk.ts";
 import type { VolumeLimits } from "../host.ts";
 
@@ -35,6 +35,8 @@ const SHARED_PART = 3 / 4;
 
 export class Window {
   bytes = 0;
+  /** The bytes that its transactions provision with zeros. */
+  zeroBytes = 0;
   /** The window holds the transactions `(released, newest]`. */
   released = 0;
   newest = 0;
@@ -74,6 +76,7 @@ export class Window {
     this.bytes += bytes;
     this.node.bytes += bytes;
     share.bytes += bytes;
+    if (run.kind === ZERO) this.zeroBytes += run.count * BLOCK_BYTES;
     const txn = {
       run,
       share,
@@ -118,6 +121,7 @@ export class Window {
       this.bytes -= bytes;
       this.node.bytes -= bytes;
       this.releasedBytes += bytes;
+      if (run.kind === ZERO) this.zeroBytes -= run.count * BLOCK_BYTES;
       if (!mutant("volume.share-not-credited")) share.bytes -= bytes;
       if (isAll) continue;
       for (let block = run.first; block < run.first + run.count; block++)

@@ -4,7 +4,7 @@
  * it waits, and its connection is not read. Mirrors only ever see whole blocks. Hot path.
  */
 import { mutant } from "../../base/mutant.ts";
-import { BLOCK_BYTES, DATA, HOLE } from "../../wire/volume-messages.ts";
+import { BLOCK_BYTES, DATA, HOLE, ZERO } from "../../wire/volume-messages.ts";
 import type { IoError, Write } from "../disk.ts";
 import { dataOffset, fillSums, overlaps, rangeText } from "../runs.ts";
 import { stampText } from "../stamp.ts";
@@ -90,23 +90,31 @@ export class Writes {
     const roomBytes = owner.quorumOf(roomOf);
     if (owner.phase !== "active" || roomBytes < 0 || !window.fits(share, bytes)) return false;
     for (const peer of owner.peers) if (peer.isBehind && peer.holds) return false;
-    // Until a checkpoint, every byte takes space twice: in the journal and in an extent.
-    if (write.kind === DATA && roomBytes < 2 * (window.bytes + bytes)) {
+    if (write.kind !== HOLE && !this.hasRoom(write, bytes, roomBytes)) {
       const isStuck = owner.quorumOf((peer) => (peer.isFull ? -1 : 0)) < 0;
       return (window.count === 0 || isStuck) && fail(write, "ENOSPC");
     }
     if (entry.edges === "unread") this.readEdges(entry);
     if (entry.edges === "failed") return fail(write, "EIO");
     if (entry.edges !== "merged") return false;
-    this.admit(entry, this.needOf(roomBytes));
+    this.admit(entry, this.needOf(write, roomBytes));
     return true;
   }
 
+  /** Mirrors that report any room at all can overwrite what they have, one write at a time. */
+  private hasRoom(write: Write, bytes: number, roomBytes: number): boolean {
+    const { window } = this.owner;
+    const zeroBytes = window.zeroBytes + (write.kind === ZERO ? write.count * BLOCK_BYTES : 0);
+    // Until a checkpoint, data takes space twice: in the journal and in an extent.
+    if (roomBytes >= 2 * (window.bytes + bytes) + zeroBytes) return true;
+    return roomBytes > 0 && window.count === 0 && this.parts.reads.isPlaced(write);
+  }
+
   /** On a nearly full disk a write is answered only when it is applied, so ENOSPC reaches its client. */
-  private needOf(roomBytes: number): Need {
+  private needOf({ kind }: Write, roomBytes: number): Need {
     const { map, host } = this.owner;
     if (map.answer === "durable") return "durable";
-    return map.answer === "applied" || roomBytes < 4 * host.limits.windowBytes
+    return map.answer === "applied" || kind === ZERO || roomBytes < 4 * host.limits.windowBytes
       ? "applied"
       : "lease";
   }

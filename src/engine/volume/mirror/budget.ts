@@ -1,0 +1,75 @@
+/**
+ * What the mirrors of one node share: the free space of its disk, and the memory for block tables.
+ * The tables keep the sums current, so that no ack has to visit every volume. Hot path.
+ */
+import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
+import type { VolumeHost } from "../host.ts";
+import type { BlockTable } from "./block-table.ts";
+
+/** A mirror counts as being written for one to two such periods after its last write. */
+const WRITER_MS = 1_000;
+
+export class MirrorBudget {
+  /** Blocks in journals that will take new space in an extent at their checkpoint. */
+  owedBlocks = 0;
+  dirtyPages = 0;
+  cachedPages = 0;
+  /** Tables that have dirty pages. */
+  dirtyTables = 0;
+  private readonly host: Pick<VolumeHost, "files" | "limits" | "nowMs">;
+  /** By folder. */
+  private readonly tables = new Map<string, BlockTable>();
+  private writers = { now: new Set<string>(), before: 0, sinceMs: 0 };
+
+  constructor(host: MirrorBudget["host"]) {
+    this.host = host;
+  }
+
+  add(folder: string, table: BlockTable): void {
+    this.remove(folder);
+    this.tables.set(folder, table);
+  }
+
+  remove(folder: string): void {
+    const table = this.tables.get(folder);
+    if (table === undefined) return;
+    this.tables.delete(folder);
+    this.owedBlocks -= table.owedBlocks;
+    this.dirtyPages -= table.dirty.size;
+    this.cachedPages -= table.cachedCount;
+    if (table.dirty.size > 0) this.dirtyTables--;
+  }
+
+  /** The space above the reserve once every mirror has made its checkpoint. May be negative. */
+  roomBytes(): number {
+    const { files, limits } = this.host;
+    const owedBytes = (this.owedBlocks + this.dirtyPages) * BLOCK_BYTES;
+    return files.freeBytes() - owedBytes - limits.reserveBytes;
+  }
+
+  noteWriter(folder: string): void {
+    this.writers.now.add(folder);
+  }
+
+  /** How many mirrors compete for the room. At least 1. */
+  writerCount(): number {
+    const nowMs = this.host.nowMs();
+    if (nowMs - this.writers.sinceMs >= WRITER_MS)
+      this.writers = { now: new Set(), before: this.writers.now.size, sinceMs: nowMs };
+    return Math.max(1, this.writers.before, this.writers.now.size);
+  }
+
+  /** At the limit, takes a page from the table that caches the most. */
+  makeCacheRoom(): void {
+    if (this.cachedPages < this.host.limits.cachedPages) return;
+    let largest: BlockTable | undefined;
+    for (const table of this.tables.values())
+      if (table.cachedCount > (largest?.cachedCount ?? 0)) largest = table;
+    largest?.evict();
+  }
+
+  /** Whether the node has more dirty pages than this, and the table at least its share of them. */
+  isOverShare({ dirty }: BlockTable, pagesMax: number): boolean {
+    return this.dirtyPages > pagesMax && dirty.size * this.dirtyTables >= pagesMax;
+  }
+}
