@@ -59,6 +59,8 @@ class Master {
       checksum: null,
       chunk: null,
       acl: null,
+      encryption: null,
+      source: null,
     };
     return this.run({
       kind: "put",

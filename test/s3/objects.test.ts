@@ -259,7 +259,7 @@ test("bad input gets S3's own error and stores nothing", async () => {
     ["501 NotImplemented", put({ "if-unmodified-since": "Thu, 01 Jan 1970 00:00:00 GMT" })],
     ["400 MetadataTooLarge", put({ "x-amz-meta-a": "x".repeat(2_048) })],
     ["400 InvalidStorageClass", put({ "x-amz-storage-class": "GLACIER" })],
-    ["501 NotImplemented", put({ "x-amz-server-side-encryption": "AES256" })],
+    ["501 NotImplemented", put({ "x-amz-server-side-encryption": "aws:kms" })],
     ["501 NotImplemented", put({ "x-amz-object-lock-mode": "COMPLIANCE" })],
     ["501 NotImplemented", put({ "x-amz-acl": "public-read" })],
     ["501 NotImplemented", { method: "PUT", path: `${path}?retention`, body: "<Retention/>" }],

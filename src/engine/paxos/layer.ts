@@ -20,16 +20,51 @@ type LaidRow =
 type KeyRange = { readonly from: Uint8Array; readonly end: Uint8Array };
 
 /** Rows by hex key. `ranges` are erased underneath them, in the store and in older layers. */
-export type Layer = { readonly rows: Map<string, LaidRow>; readonly ranges: KeyRange[] };
+export type Layer = {
+  readonly rows: Map<string, LaidRow>;
+  readonly ranges: KeyRange[];
+  /** The keys of `rows`, from the first range read on: sorted, and those added since. */
+  order: { sorted: string[]; readonly added: string[] } | null;
+};
 
-export const emptyLayer = (): Layer => ({ rows: new Map(), ranges: [] });
+export const emptyLayer = (): Layer => ({ rows: new Map(), ranges: [], order: null });
+
+/** More new keys than this are sorted in together, and not inserted one by one. */
+const INSERT_COUNT_MAX = 256;
+
+function set(layer: Layer, name: string, row: LaidRow): void {
+  if (layer.order !== null && !layer.rows.has(name)) layer.order.added.push(name);
+  layer.rows.set(name, row);
+}
+
+/** The hex keys in `[from, to)` that the layer has rows for, in order. */
+export function namesIn(layer: Layer, from: string, to: string): string[] {
+  layer.order ??= { sorted: [...layer.rows.keys()].sort(), added: [] };
+  const { order } = layer;
+  const added = order.added.splice(0);
+  if (added.length > INSERT_COUNT_MAX) order.sorted = order.sorted.concat(added).sort();
+  else for (const name of added) order.sorted.splice(placeOf(order.sorted, name), 0, name);
+  return order.sorted.slice(placeOf(order.sorted, from), placeOf(order.sorted, to));
+}
+
+/** The index of the first name that is not below this one. */
+function placeOf(sorted: readonly string[], name: string): number {
+  let [low, high] = [0, sorted.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if ((sorted[middle] as string) < name) low = middle + 1;
+    else high = middle;
+  }
+  return low;
+}
 
 /** Adds a batch on top of a layer. */
 export function lay(layer: Layer, version: number, batch: Batch): void {
   for (const op of batch) {
     if (op.op === "delRange") erase(layer, op.key, op.end);
     else
-      layer.rows.set(
+      set(
+        layer,
         toHex(op.key),
         op.op === "put" ? { op: "put", key: op.key, value: op.value, wroteAt: version } : op,
       );
@@ -39,14 +74,16 @@ export function lay(layer: Layer, version: number, batch: Batch): void {
 /** Adds a newer layer on top of a layer. */
 export function layOver(layer: Layer, newer: Layer): void {
   for (const { from, end } of newer.ranges) erase(layer, from, end);
-  for (const [name, row] of newer.rows) layer.rows.set(name, row);
+  for (const [name, row] of newer.rows) set(layer, name, row);
 }
 
 /**
  * Erases a range. Each trim starts where the last ended, so adjacent ranges are joined to keep the
  * list short.
  */
-function erase({ rows, ranges }: Layer, from: Uint8Array, end: Uint8Array): void {
+function erase(layer: Layer, from: Uint8Array, end: Uint8Array): void {
+  const { rows, ranges } = layer;
+  layer.order = null;
   const [fromName, endName] = [toHex(from), toHex(end)]; // hex sorts like the bytes
   for (const name of rows.keys()) if (name >= fromName && name < endName) rows.delete(name);
   const before = ranges.findIndex((range) => equalBytes(range.end, from));

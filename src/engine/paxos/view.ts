@@ -5,7 +5,7 @@
  */
 import { compareBytes, toHex } from "../base/bytes.ts";
 import type { Batch, Snapshot } from "../base/effects.ts";
-import { emptyLayer, type Layer, laidAt, lay, layOver } from "./layer.ts";
+import { emptyLayer, type Layer, laidAt, lay, layOver, namesIn } from "./layer.ts";
 
 export type Found = {
   readonly value: Uint8Array /** The version that wrote it. */;
@@ -139,10 +139,10 @@ function* storedIn(
 /** The hex keys in `[from, to)` that the layers touch. Hex sorts like the bytes. */
 function laidIn(layers: readonly Layer[], from: Uint8Array, to: Uint8Array): string[] {
   const [fromName, toName] = [toHex(from), toHex(to)];
-  const names = new Set<string>();
-  for (const { rows } of layers)
-    for (const name of rows.keys()) if (name >= fromName && name < toName) names.add(name);
-  return [...names].sort();
+  const found = layers
+    .map((layer) => namesIn(layer, fromName, toName))
+    .filter(({ length }) => length > 0);
+  return found.length > 1 ? [...new Set(found.flat())].sort() : (found[0] ?? []);
 }
 
 /** The rows below, with those that are named in `laid` taken from `get`: in order, each once. */

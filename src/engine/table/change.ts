@@ -1,6 +1,7 @@
 /**
  * One command under evaluation at the master: its rows, its stamp, and the bookkeeping of chunks.
  * A chunk is live exactly while it has a row. The commit floor decides whether it may still get one.
+ * A copy adds a reference to a chunk or manifest that has its row, and the last reference takes it away.
  */
 import type { NodeId } from "../base/ids.ts";
 import { mutant } from "../base/mutant.ts";
@@ -18,7 +19,9 @@ import {
   manifestRow,
   PART_COUNT_MAX,
   rowKeys,
+  sharesRow,
 } from "./schema.ts";
+import { Meter } from "./usage.ts";
 
 /** Ends a command without any change. `code` is an S3 error code, or `SessionOver`. */
 export class Refusal {
@@ -44,10 +47,13 @@ export class Change {
   readonly rows: Rows;
   readonly stamp: number;
   readonly timeMs: number;
-  /** Chunk rows that this command may still delete. It bounds the size of a proposal. */
+  /** Of the command's bucket. */
+  readonly meter: Meter;
+  /** Chunks that this command may still release. It bounds the size of a proposal. */
   private dropBudget = PART_COUNT_MAX;
 
-  constructor(rows: Rows, stamp: number, timeMs: number) {
+  constructor(rows: Rows, stamp: number, timeMs: number, bucket: number) {
+    this.meter = new Meter(rows, bucket);
     this.rows = rows;
     this.stamp = stamp;
     this.timeMs = timeMs;
@@ -67,9 +73,22 @@ export class Change {
       this.rows.put(rowKeys.owed(chunk.id), NO_VALUE);
   }
 
+  /** A further reference to the data of a version or part that exists. */
+  share({
+    chunk,
+    manifest,
+  }: {
+    readonly chunk: ChunkId | null;
+    readonly manifest: number | null;
+  }): void {
+    if (chunk !== null) this.addShares(rowKeys.chunkShares(chunk), 1);
+    if (manifest !== null) this.addShares(rowKeys.manifestShares(manifest), 1);
+  }
+
   dropChunk(id: ChunkId | null): void {
     if (id === null) return;
     this.dropBudget--;
+    if (this.addShares(rowKeys.chunkShares(id), -1)) return;
     this.rows.delete(rowKeys.chunk(id));
     this.settleOwed(id);
   }
@@ -80,6 +99,7 @@ export class Change {
 
   /** Frees the chunks of a multipart object, or leaves that to a later command if they are many. */
   dropManifest(upload: number): void {
+    if (this.addShares(rowKeys.manifestShares(upload), -1)) return;
     const parts =
       this.dropBudget > 0
         ? (this.rows.get(rowKeys.manifest(upload), manifestRow)?.parts ?? [])
@@ -95,5 +115,13 @@ export class Change {
 
   members(): readonly NodeId[] {
     return this.rows.get(replicatedKeys.clusterMap(), mapRow)?.members.map(({ id }) => id) ?? [];
+  }
+
+  /** Returns false, and changes nothing, if there is no share to take away. */
+  private addShares(key: Uint8Array, step: 1 | -1): boolean {
+    const count = (this.rows.get(key, sharesRow)?.count ?? 0) + step;
+    if (count > 0) this.rows.put(key, sharesRow.encode({ count }));
+    else if (count === 0) this.rows.delete(key);
+    return count >= 0;
   }
 }

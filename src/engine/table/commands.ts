@@ -46,6 +46,19 @@ const ofUpload = { ...inBucket, key: objectKey, upload: u53 };
 const chunk = nullable(struct({ id: chunkId, size: u53, holders }));
 /** Each is an unquoted ETag or `*`. */
 const conditions = { ifMatch: nullable(etag), ifNoneMatch: nullable(etag) };
+/**
+ * The version that a copy has read. The copy is committed only while that is still there.
+ * `isShared`: the command's data is that of the source, and not a new chunk.
+ */
+const source = struct({
+  bucket: bucketName,
+  key: objectKey,
+  versionId,
+  stamp: u53,
+  isShared: flag,
+  keepsTags: flag,
+});
+const copied = { source: added(3, source) };
 const deletion = struct({
   key: objectKey,
   versionId,
@@ -94,12 +107,13 @@ export const commands = messages({
       chunk,
       ...conditions,
       ...addedFields,
+      ...copied,
     },
   ],
   delete: [15, { ...inBucket, items: list(deletion, DELETE_COUNT_MAX) }],
   tag: [16, { ...inBucket, key: objectKey, versionId, tags: pairs }],
   begin: [17, { ...inBucket, key: objectKey, ...uploadFields, ...addedFields }],
-  part: [18, { ...ofUpload, number: u32, etag, checksum, chunk }],
+  part: [18, { ...ofUpload, number: u32, etag, checksum, chunk, ...copied }],
   complete: [19, { ...ofUpload, parts, etag, checksum, ...conditions }],
   abort: [20, ofUpload],
   /** `readers` are the nodes that have said that they read this format. */
@@ -109,10 +123,14 @@ export const commands = messages({
     22,
     { ...inBucket, key: objectKey, versionId, acl: nullable(aclName), ifStamp: nullable(u53) },
   ],
+  /** Begins to count the bucket's usage, or counts some more of its rows. */
+  count: [23, inBucket],
+  "set-quota": [24, { ...inBucket, quotaBytes: nullable(u53) }],
 });
 
 export type TableCommand = MessageOf<typeof commands>;
 export type CommandOf<Kind extends TableCommand["kind"]> = Extract<TableCommand, { kind: Kind }>;
+export type CopySource = ReturnType<typeof source.read>;
 export type Deletion = ReturnType<typeof deletion.read>;
 
 export const deletionOf = (key: string, versionId: string | null = null): Deletion => ({

@@ -18,6 +18,9 @@ export const formatRow: RecordCodec<number> = {
   decode: (raw) => raw[0] ?? 0,
 };
 
+/** Whether any S3 row has ever been written. */
+export const isUsed = (rows: Rows): boolean => rows.has(replicatedKeys.serviceLast("table"));
+
 /** Once true, it stays so. */
 export const isUpgraded = (rows: Rows): boolean =>
   (rows.get(FORMAT_KEY, formatRow) ?? 0) >= TABLE_FORMAT;
@@ -26,14 +29,19 @@ export const isUpgraded = (rows: Rows): boolean =>
 export function needsUpgrade(command: TableCommand): boolean {
   switch (command.kind) {
     case "set-acl":
+    case "count":
+    case "set-quota":
       return true;
     case "create-bucket":
       return command.settings !== null;
     case "configure":
       return command.json !== null && !FIRST_SETTING_NAMES.some((name) => name === command.name);
     case "put":
+      return (command.acl ?? command.encryption ?? command.source) !== null;
     case "begin":
-      return command.acl !== null;
+      return (command.acl ?? command.encryption) !== null;
+    case "part":
+      return command.source !== null;
     default:
       return false;
   }

@@ -5,11 +5,12 @@
  */
 import { mutant } from "../base/mutant.ts";
 import { type Change, NO_RESULT, Refusal, type Result } from "./change.ts";
-import type { CommandOf, Deletion } from "./commands.ts";
+import type { CommandOf, CopySource, Deletion } from "./commands.ts";
 import type { Rows } from "./rows.ts";
 import {
   type Attributes,
   type Bucket,
+  bucketRow,
   type ObjectVersion,
   objectRow,
   parseStampId,
@@ -17,6 +18,7 @@ import {
   stampRow,
   versionIdOf,
 } from "./schema.ts";
+import { dataSizeOf } from "./segments.ts";
 
 type Content = Omit<ObjectVersion, "stamp" | "isNull" | "modifiedMs">;
 type Located = { readonly version: ObjectVersion; readonly isCurrent: boolean };
@@ -32,10 +34,24 @@ const MARKER: Content = {
   chunk: null,
   manifest: null,
   acl: null,
+  encryption: null,
 };
 
-function newestOlder(rows: Rows, bucket: number, key: string): ObjectVersion | null {
-  const row = rows.first(rowKeys.olderOf(bucket, key));
+/**
+ * A delete in a versioned bucket rewrites a whole row for each key, so one command could exceed the
+ * size of a proposal. It stops after this many bytes, or when so many keys need a new current version.
+ */
+const DELETE_BYTES_MAX = 512 * 1_024;
+const PROMOTED_COUNT_MAX = 64;
+
+/** Of those with a stamp up to `stampMax`. */
+function newestOlder(
+  rows: Rows,
+  bucket: number,
+  key: string,
+  stampMax = Number.MAX_SAFE_INTEGER,
+): ObjectVersion | null {
+  const row = rows.first(rowKeys.olderOf(bucket, key), rowKeys.older(bucket, key, stampMax));
   return row === null ? null : objectRow.decode(row.value);
 }
 
@@ -64,25 +80,28 @@ export function findVersion(
     : null;
 }
 
-function link(rows: Rows, bucket: number, key: string, { version, isCurrent }: Located): void {
-  const value = objectRow.encode(version);
-  if (isCurrent) rows.put(rowKeys.current(bucket, key), value);
-  else {
-    rows.put(rowKeys.older(bucket, key, version.stamp), value);
-    if (version.isNull) rows.put(rowKeys.nullVersion(bucket, key), stampRow.encode(version));
-  }
+const rowOf = (bucket: number, key: string, { version, isCurrent }: Located): Uint8Array =>
+  isCurrent ? rowKeys.current(bucket, key) : rowKeys.older(bucket, key, version.stamp);
+
+function link({ rows, meter }: Change, bucket: number, key: string, located: Located): void {
+  const { version, isCurrent } = located;
+  const row = rowOf(bucket, key, located);
+  rows.put(row, objectRow.encode(version));
+  if (version.isNull && !isCurrent)
+    rows.put(rowKeys.nullVersion(bucket, key), stampRow.encode(version));
+  if (!version.isMarker) meter.note(isCurrent ? "current" : "older", row, 1, version.size);
 }
 
-function unlink(rows: Rows, bucket: number, key: string, { version, isCurrent }: Located): void {
-  if (isCurrent) rows.delete(rowKeys.current(bucket, key));
-  else {
-    rows.delete(rowKeys.older(bucket, key, version.stamp));
-    if (version.isNull) rows.delete(rowKeys.nullVersion(bucket, key));
-  }
+function unlink({ rows, meter }: Change, bucket: number, key: string, located: Located): void {
+  const { version, isCurrent } = located;
+  const row = rowOf(bucket, key, located);
+  rows.delete(row);
+  if (version.isNull && !isCurrent) rows.delete(rowKeys.nullVersion(bucket, key));
+  if (!version.isMarker) meter.note(isCurrent ? "current" : "older", row, -1, version.size);
 }
 
 function erase(change: Change, bucket: number, key: string, found: Located): void {
-  unlink(change.rows, bucket, key, found);
+  unlink(change, bucket, key, found);
   if (!mutant("table.old-chunk-kept")) change.dropChunk(found.version.chunk);
   if (found.version.manifest !== null) change.dropManifest(found.version.manifest);
 }
@@ -96,11 +115,11 @@ export function addVersion(change: Change, bucket: Bucket, key: string, content:
   const current =
     bucket.versioning === "" ? null : rows.get(rowKeys.current(bucket.id, key), objectRow);
   if (current !== null) {
-    unlink(rows, bucket.id, key, { version: current, isCurrent: true });
-    link(rows, bucket.id, key, { version: current, isCurrent: false });
+    unlink(change, bucket.id, key, { version: current, isCurrent: true });
+    link(change, bucket.id, key, { version: current, isCurrent: false });
   }
   const version = { ...content, stamp, isNull, modifiedMs: timeMs };
-  link(rows, bucket.id, key, { version, isCurrent: !content.isMarker });
+  link(change, bucket.id, key, { version, isCurrent: !content.isMarker });
   const isNamed = !isNull || content.isMarker;
   return { versionId: isNamed ? versionIdOf(version) : "", isMarker: content.isMarker };
 }
@@ -121,21 +140,37 @@ export function checkConditions(
     throw new Refusal("PreconditionFailed");
 }
 
+/** Refuses a copy whose source has been replaced or deleted since it was read. */
+export function sourceOf(
+  rows: Rows,
+  { bucket: name, key, versionId, stamp }: CopySource,
+): ObjectVersion {
+  const bucket = rows.get(rowKeys.bucket(name), bucketRow);
+  const version = bucket && findVersion(rows, bucket, key, versionId)?.version;
+  if (version?.stamp !== stamp) throw new Refusal("ConditionalRequestConflict");
+  return version;
+}
+
 export function putObject(change: Change, bucket: Bucket, command: CommandOf<"put">): Result {
-  const { key, chunk, etag, checksum, isReduced, headers, tags, acl } = command;
+  const { key, chunk, source, etag, checksum, isReduced, headers, acl, encryption } = command;
+  const original = source && sourceOf(change.rows, source);
   checkConditions(change.rows, command);
-  change.addChunk(chunk);
+  const shared = source?.isShared === true ? original : null;
+  // Before the old version goes, which may be the source.
+  if (shared === null) change.addChunk(chunk);
+  else change.share(shared);
   return addVersion(change, bucket, key, {
     isMarker: false,
-    size: chunk?.size ?? 0,
+    size: shared?.size ?? dataSizeOf(chunk, encryption !== null),
     etag,
     isReduced,
     headers,
-    tags,
+    tags: original !== null && source?.keepsTags === true ? original.tags : command.tags,
     checksum,
-    chunk: chunk?.id ?? null,
-    manifest: null,
+    chunk: shared === null ? (chunk?.id ?? null) : shared.chunk,
+    manifest: shared?.manifest ?? null,
     acl,
+    encryption,
   });
 }
 
@@ -150,8 +185,43 @@ function mayDelete(item: Deletion, found: ObjectVersion | undefined): boolean {
   );
 }
 
-/** Returns null, and changes nothing, if a condition fails. */
-export function deleteObject(change: Change, bucket: Bucket, item: Deletion): Result | null {
+/** Keys whose newest version a command has deleted, with the stamp that it had. */
+type Headless = Map<string, number>;
+
+/**
+ * One result for each item that was reached: null, and no change, if its condition failed. The sender
+ * asks again for the rest. A key's next version becomes current once, at the end: to look for it after
+ * each item would step over all the rows deleted so far.
+ */
+export function deleteObjects(
+  change: Change,
+  bucket: Bucket,
+  items: readonly Deletion[],
+): (Result | null)[] {
+  const { rows } = change;
+  const results: (Result | null)[] = [];
+  const headless: Headless = new Map();
+  for (const item of items) {
+    const needsNewest = item.versionId === null || item.ifStamp !== null;
+    const isFull = rows.writtenBytes >= DELETE_BYTES_MAX || headless.size >= PROMOTED_COUNT_MAX;
+    if (isFull || (needsNewest && headless.has(item.key))) break;
+    results.push(deleteObject(change, bucket, item, headless));
+  }
+  for (const [key, stamp] of headless) {
+    const version = newestOlder(change.rows, bucket.id, key, stamp);
+    if (version === null || version.isMarker) continue;
+    unlink(change, bucket.id, key, { version, isCurrent: false });
+    link(change, bucket.id, key, { version, isCurrent: true });
+  }
+  return results;
+}
+
+function deleteObject(
+  change: Change,
+  bucket: Bucket,
+  item: Deletion,
+  headless: Headless,
+): Result | null {
   const { rows } = change;
   const { key, versionId } = item;
   const found = findVersion(rows, bucket, key, versionId);
@@ -162,14 +232,16 @@ export function deleteObject(change: Change, bucket: Bucket, item: Deletion): Re
   if (found === null && isConditional) return NO_RESULT;
   if (versionId === null && bucket.versioning !== "")
     return addVersion(change, bucket, key, MARKER);
-  if (found !== null) erase(change, bucket.id, key, found);
-  if (versionId === null) return NO_RESULT;
-  const next = found === null ? null : findVersion(rows, bucket, key, null);
-  if (next !== null && !next.isCurrent && !next.version.isMarker) {
-    unlink(rows, bucket.id, key, next);
-    link(rows, bucket.id, key, { version: next.version, isCurrent: true });
+  if (found === null) return versionId === null ? NO_RESULT : { versionId, isMarker: false };
+  const { stamp, isMarker } = found.version;
+  if (bucket.versioning !== "" && !headless.has(key)) {
+    const isNewest =
+      found.isCurrent ||
+      (isMarker && findVersion(rows, bucket, key, null)?.version.stamp === stamp);
+    if (isNewest) headless.set(key, stamp);
   }
-  return { versionId, isMarker: found?.version.isMarker === true };
+  erase(change, bucket.id, key, found);
+  return versionId === null ? NO_RESULT : { versionId, isMarker };
 }
 
 /** Changes attributes of a version in place. Its stamp and time stay. */
@@ -184,7 +256,7 @@ function amend(
   if (found === null) throw new Refusal(versionId === null ? "NoSuchKey" : "NoSuchVersion");
   if (found.version.isMarker) throw new Refusal("MethodNotAllowed");
   if (ifStamp !== null && ifStamp !== found.version.stamp) throw new Refusal("PreconditionFailed");
-  link(rows, bucket.id, key, { ...found, version: { ...found.version, ...changed } });
+  rows.put(rowOf(bucket.id, key, found), objectRow.encode({ ...found.version, ...changed }));
   return { versionId: bucket.versioning === "" ? "" : versionIdOf(found.version), isMarker: false };
 }
 

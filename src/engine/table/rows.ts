@@ -48,6 +48,8 @@ export class Rows {
   writtenBytes = 0;
   private readonly written = emptyLayer();
   private readonly view: View;
+  /** By their tails' prefix: the stubs that may have lost their last row. */
+  private readonly doubtful = new Map<string, Uint8Array>();
 
   constructor(view: View, version: number) {
     this.version = version;
@@ -93,12 +95,14 @@ export class Rows {
 
   delete(key: Uint8Array): void {
     this.write({ op: "del", key: storedKey(key) });
-    if (key.length > SPLIT_BYTES && this.first(tailsOf(key)) === null)
-      this.write({ op: "del", key: stubOf(key) });
+    if (key.length > SPLIT_BYTES) this.doubtful.set(tailsOf(key).toHex(), stubOf(key));
   }
 
   /** What was written, each row once. */
   ops(): Op[] {
+    for (const stub of this.doubtful.values())
+      if (this.first(tailsOf(stub)) === null) this.write({ op: "del", key: stub });
+    this.doubtful.clear();
     return opsOf(this.written);
   }
 

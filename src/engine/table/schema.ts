@@ -100,9 +100,12 @@ const headFields = {
 export const attributeFields = { isReduced: flag, headers: pairs, tags: pairs };
 /** The canned ACL that the client named; null if it named none. */
 export const aclName = text(32);
-/** The attributes of format 3. They end a row or a command. */
-export const addedFields = { acl: added(1, aclName) };
-export type Attributes = Infer<typeof attributeFields & typeof addedFields>;
+/** The key of the data, sealed with the client's key or else with one from the cluster secret. */
+const encryption = struct({ isCustomer: flag, sealedKey: bytes(64) });
+export type Encryption = ReturnType<typeof encryption.read>;
+/** What format 3 adds to an object or upload. These fields end a row or a command. */
+export const addedFields = { acl: added(1, aclName), encryption: added(2, encryption) };
+export type Attributes = Infer<typeof attributeFields & Pick<typeof addedFields, "acl">>;
 
 export const objectRow = record("object", {
   ...headFields,
@@ -148,6 +151,21 @@ export const completedRow = record("completed upload", {
 
 export const chunkRow = record("chunk", { size: u53, holders });
 export type Chunk = ReturnType<typeof chunkRow.decode> & { readonly id: ChunkId };
+/** How many references a chunk or a manifest has besides its first. No row means none. */
+export const sharesRow = record("shares", { count: u53 });
+
+const tally = struct({ count: u53, bytes: u53 });
+export const usageRow = record("usage", {
+  /** Delete markers are not counted. */
+  current: tally,
+  older: tally,
+  parts: tally,
+  quotaBytes: nullable(u53),
+  /** Only the rows below this key are counted so far. Null once all are. */
+  countedTo: nullable(bytes(2 * OBJECT_KEY_BYTES_MAX)),
+});
+export type Usage = ReturnType<typeof usageRow.decode>;
+
 /** Chunks of this boot with a counter below `floor` can no longer be committed. */
 export const bootRow = record("boot", { node: nodeName, floor: u53 });
 export const stampRow = record("stamp", { stamp: u53 });
@@ -187,6 +205,9 @@ export const prefixes = {
   completed: prefixOf("f"),
   dropped: prefixOf("z"),
   chunk: prefixOf("c"),
+  chunkShares: prefixOf("r"),
+  manifestShares: prefixOf("y"),
+  usage: prefixOf("q"),
   owed: prefixOf("w"),
   boot: prefixOf("g"),
   node: prefixOf("n"),
@@ -225,6 +246,9 @@ export const rowKeys = {
   /** A manifest that no object uses any more, and whose chunk rows are still to be deleted. */
   dropped: (upload: number) => concatBytes(prefixes.dropped, u64be(upload)),
   chunk: (id: ChunkId) => concatBytes(prefixes.chunk, Uint8Array.fromHex(id)),
+  chunkShares: (id: ChunkId) => concatBytes(prefixes.chunkShares, Uint8Array.fromHex(id)),
+  manifestShares: (upload: number) => concatBytes(prefixes.manifestShares, u64be(upload)),
+  usage: (bucket: number) => concatBytes(prefixes.usage, u64be(bucket)),
   /** A chunk with fewer copies than wanted. */
   owed: (id: ChunkId) => concatBytes(prefixes.owed, Uint8Array.fromHex(id)),
   boot: (boot: number) => concatBytes(prefixes.boot, u64be(boot)),

@@ -12,7 +12,7 @@ import { type AnswerOf, refused } from "../wire/messages.ts";
 import { Change, isAboveFloor, NO_RESULT, Refusal } from "./change.ts";
 import { type CommandOf, commands, type TableCommand } from "./commands.ts";
 import { FORMAT_KEY, formatRow, isUpgraded, needsUpgrade, TABLE_FORMAT } from "./format.ts";
-import { deleteObject, putObject, setAcl, tagObject } from "./objects.ts";
+import { deleteObjects, putObject, setAcl, tagObject } from "./objects.ts";
 import { NO_VALUE, Rows } from "./rows.ts";
 import {
   type Bucket,
@@ -28,8 +28,10 @@ import {
   settingRow,
   stampOf,
   stampRow,
+  usageRow,
 } from "./schema.ts";
 import { abortUpload, beginUpload, completeUpload, putPart } from "./uploads.ts";
+import { countMore, usageOf } from "./usage.ts";
 
 export type Done = AnswerOf<"table.done">;
 type Outcome = Partial<Pick<Done, "error" | "versionId" | "isMarker" | "items">>;
@@ -39,10 +41,10 @@ const WRITES = [prefixes.bucket];
 /** The history of this service is not read, so it keeps only each row's kind. */
 const NAME_BYTES = 7;
 /**
- * A delete in a versioned bucket rewrites a whole row for each key, so one command could exceed the
- * size of a proposal. It stops after this many bytes, and answers only for the keys that it reached.
+ * A longer command is proposed alone. Its rows may be too large to be proposed beside other versions,
+ * and the leader would evaluate it again at every event until those are chosen.
  */
-const DELETE_BYTES_MAX = 4 * 1_024 * 1_024;
+const BATCHED_BYTES_MAX = 256 * 1_024;
 
 export const tableService: Service = {
   name: "table",
@@ -57,7 +59,7 @@ export const tableService: Service = {
     if (body.kind !== "table.command") return [];
     return mutant("table.batch-not-seen") ? [body.body] : WRITES;
   },
-  isAlone: () => false,
+  isAlone: (body) => body.kind === "table.command" && body.body.length > BATCHED_BYTES_MAX,
   evaluate({ body }, view, version, { index, timeMs }): Effected {
     invariant(body.kind === "table.command", `table does not write ${body.kind}`);
     const stamp = stampOf(version, index);
@@ -65,10 +67,13 @@ export const tableService: Service = {
       const text = `S3 is read-only: the store's version ${version} is too large for S3's IDs; copy the objects to a new cluster`;
       return { ops: [], outcome: refused("NOT_ALLOWED", text) };
     }
-    const change = new Change(new Rows(view, version), stamp, timeMs);
     const done: Done = { kind: "table.done", stamp, timeMs, error: "", ...NO_RESULT, items: [] };
     try {
-      const outcome = { ...done, ...apply(change, commands.decode(body.body)) };
+      const command = commands.decode(body.body);
+      const bucket = "bucketId" in command ? command.bucketId : 0;
+      const change = new Change(new Rows(view, version), stamp, timeMs, bucket);
+      const outcome = { ...done, ...apply(change, command) };
+      if (!change.meter.settle()) throw new Refusal("QuotaExceeded");
       return { ops: change.rows.ops(), outcome };
     } catch (error) {
       if (error instanceof Refusal) return { ops: [], outcome: { ...done, error: error.code } };
@@ -161,6 +166,7 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       )
         throw new Refusal("BucketNotEmpty");
       rows.delete(rowKeys.bucket(command.bucket));
+      rows.delete(rowKeys.usage(bucket.id));
       for (const name of SETTING_NAMES) rows.delete(rowKeys.setting(bucket.id, name));
       return {};
     case "set-bucket": {
@@ -176,16 +182,23 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
     case "put":
       return putObject(change, bucket, command);
     case "delete": {
-      const items: Done["items"][number][] = [];
-      for (const item of command.items) {
-        if (rows.writtenBytes >= DELETE_BYTES_MAX) break;
-        const result = deleteObject(change, bucket, item);
-        items.push({
-          ...(result ?? NO_RESULT),
-          error: result === null ? "PreconditionFailed" : "",
-        });
-      }
+      const items = deleteObjects(change, bucket, command.items).map((result) => ({
+        ...(result ?? NO_RESULT),
+        error: result === null ? "PreconditionFailed" : "",
+      }));
       return { items };
+    }
+    case "count":
+      countMore(rows, bucket.id);
+      return {};
+    case "set-quota": {
+      const usage = usageOf(rows, bucket.id);
+      if (usage?.countedTo !== null) throw new Refusal("PreconditionFailed");
+      rows.put(
+        rowKeys.usage(bucket.id),
+        usageRow.encode({ ...usage, quotaBytes: command.quotaBytes }),
+      );
+      return {};
     }
     case "tag":
       return tagObject(change, bucket, command);

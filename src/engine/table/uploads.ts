@@ -5,17 +5,18 @@
 import { mutant } from "../base/mutant.ts";
 import { type Change, Refusal, type Result } from "./change.ts";
 import type { CommandOf } from "./commands.ts";
-import { addVersion, checkConditions } from "./objects.ts";
+import { addVersion, checkConditions, sourceOf } from "./objects.ts";
 import {
   type Bucket,
-  type ChunkId,
   completedRow,
   manifestRow,
+  type Part,
   partRow,
   rowKeys,
   type Upload,
   uploadRow,
 } from "./schema.ts";
+import { dataSizeOf } from "./segments.ts";
 
 type Named = { readonly bucketId: number; readonly key: string; readonly upload: number };
 
@@ -28,14 +29,22 @@ function openUpload({ rows }: Change, named: Named): Upload {
   return upload;
 }
 
-/** Removes the upload and its parts, and frees every chunk that is not in `kept`. */
-function closeUpload(change: Change, named: Named, kept: ReadonlySet<ChunkId | null>): void {
+/** Removes the upload and its parts, and frees the chunk of every part that is not in `kept`. */
+function closeUpload(change: Change, named: Named, kept: readonly Part[]): void {
+  const row = keyOf(named);
+  const unseen = new Map(kept.map(({ number, chunk }) => [number, chunk]));
+  let isIntact = true;
   for (const { key, value } of [...change.rows.scan(rowKeys.partsOf(named.upload))]) {
-    const { chunk } = partRow.decode(value);
-    if (!kept.has(chunk)) change.dropChunk(chunk);
+    const { number, chunk, size } = partRow.decode(value);
+    if (!unseen.has(number)) change.dropChunk(chunk);
+    else isIntact &&= unseen.get(number) === chunk;
+    unseen.delete(number);
     change.rows.delete(key);
+    change.meter.note("parts", row, -1, size);
   }
-  change.rows.delete(keyOf(named));
+  if ((!isIntact || unseen.size > 0) && !mutant("table.parts-not-checked"))
+    throw new Refusal("InvalidPart");
+  change.rows.delete(row);
 }
 
 export function beginUpload({ rows, stamp, timeMs }: Change, command: CommandOf<"begin">): void {
@@ -45,13 +54,21 @@ export function beginUpload({ rows, stamp, timeMs }: Change, command: CommandOf<
 
 export function putPart(change: Change, command: CommandOf<"part">): void {
   const { rows, timeMs } = change;
-  const { chunk } = command;
+  const { chunk, source } = command;
   const upload = openUpload(change, command);
-  change.addChunk(chunk);
+  if (source !== null) sourceOf(rows, source);
+  // The chunks of a version never change, so the source still has the one that the sender saw.
+  if (source?.isShared === true) change.share({ chunk: chunk?.id ?? null, manifest: null });
+  else change.addChunk(chunk);
   const key = rowKeys.part(command.upload, command.number);
-  change.dropChunk(rows.get(key, partRow)?.chunk ?? null);
-  const part = { ...command, size: chunk?.size ?? 0, chunk: chunk?.id ?? null, modifiedMs: timeMs };
-  rows.put(key, partRow.encode(part));
+  const replaced = rows.get(key, partRow);
+  if (replaced !== null) {
+    change.dropChunk(replaced.chunk);
+    change.meter.note("parts", keyOf(command), -1, replaced.size);
+  }
+  const size = dataSizeOf(chunk, upload.encryption !== null);
+  rows.put(key, partRow.encode({ ...command, size, chunk: chunk?.id ?? null, modifiedMs: timeMs }));
+  change.meter.note("parts", keyOf(command), 1, size);
   rows.put(keyOf(command), uploadRow.encode({ ...upload, activeMs: timeMs }));
 }
 
@@ -66,14 +83,9 @@ export function completeUpload(
   const done = rows.get(rowKeys.completed(upload), completedRow);
   if (done?.etag === etag && done.key === key && done.bucket === bucket.id)
     return { versionId: done.versionId, isMarker: false };
-  const { isReduced, headers, tags, acl } = openUpload(change, command);
+  const { isReduced, headers, tags, acl, encryption } = openUpload(change, command);
   checkConditions(rows, command);
-  for (const { number, chunk } of parts) {
-    const stored = rows.get(rowKeys.part(upload, number), partRow);
-    if (stored?.chunk !== chunk && !mutant("table.parts-not-checked"))
-      throw new Refusal("InvalidPart");
-  }
-  closeUpload(change, command, new Set(parts.map(({ chunk }) => chunk)));
+  closeUpload(change, command, parts);
   rows.put(rowKeys.manifest(upload), manifestRow.encode({ parts }));
   const result = addVersion(change, bucket, key, {
     isMarker: false,
@@ -86,6 +98,7 @@ export function completeUpload(
     chunk: null,
     manifest: upload,
     acl,
+    encryption,
   });
   const answer = { bucket: bucket.id, key, etag, checksum, ...result, stamp, timeMs };
   rows.put(rowKeys.completed(upload), completedRow.encode(answer));
@@ -96,5 +109,5 @@ export function abortUpload(change: Change, command: CommandOf<"abort" | "expire
   const { activeMs } = openUpload(change, command);
   if (command.kind === "expire-upload" && command.activeMs !== activeMs)
     throw new Refusal("PreconditionFailed");
-  closeUpload(change, command, new Set());
+  closeUpload(change, command, []);
 }

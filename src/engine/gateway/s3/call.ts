@@ -6,13 +6,12 @@ import type { TableCommand } from "../../table/commands.ts";
 import type { TableNode } from "../../table/data/node.ts";
 import { promised } from "../../table/data/task.ts";
 import type { Rows } from "../../table/rows.ts";
-import { type Bucket, bucketRow, type Chunk, rowKeys, versionOf } from "../../table/schema.ts";
+import { type Bucket, bucketRow, rowKeys, versionOf } from "../../table/schema.ts";
 import type { Done } from "../../table/service.ts";
-import type { Algorithm } from "./checksums.ts";
 import type { ChunkSigning } from "./chunked.ts";
 import { refusalOf, S3Error } from "./errors.ts";
 import { type AccessKey, allows, type Keyring, type Right } from "./keys.ts";
-import { type Digested, Payload, type Source } from "./payload.ts";
+import { Payload } from "./payload.ts";
 import { decode, encodePath, isBucketName, type S3Request, type Target } from "./request.ts";
 import { UNSIGNED_PAYLOAD } from "./sigv4.ts";
 import type { Transfers } from "./transfers.ts";
@@ -111,6 +110,7 @@ export class Call {
   }
 
   async commit(command: TableCommand): Promise<Done> {
+    this.checkConnected();
     return this.checked(await promised(this.services.table.commit(command)));
   }
 
@@ -128,26 +128,14 @@ export class Call {
     return parseXml(await this.payload(bytesMax).bytes(), root);
   }
 
-  /** Streams data to the chunk stores, and commits it only after the source has verified it. */
-  async store(
-    source: Source,
-    algorithm: Algorithm,
-    command: (chunk: Chunk | null, digested: Digested) => TableCommand,
-  ): Promise<Digested & { readonly done: Done }> {
-    const { table, transfers } = this.services;
-    const release = await transfers.admit();
-    const writer = table.openWriter();
-    try {
-      const digested = await source.pipe((data) => promised(writer.write(data)), algorithm);
-      const done = await promised(writer.commit((chunk) => command(chunk, digested)));
-      return { ...digested, done: this.checked(done) };
-    } finally {
-      writer.abandon();
-      release();
-    }
+  /** A client that has given up may have written the key again since, and this write would undo that. */
+  checkConnected(): void {
+    if (this.request.isGone())
+      throw new S3Error("RequestTimeout", "The client closed the connection.");
   }
 
-  private checked(done: Done): Done {
+  /** Throws if the master refused the command. */
+  checked(done: Done): Done {
     if (done.error !== "") throw refusalOf(done.error);
     this.responseHeaders["x-cairn-version"] = String(versionOf(done.stamp));
     if (done.versionId !== "") this.responseHeaders["x-amz-version-id"] = done.versionId;

@@ -74,6 +74,8 @@ export const rootCredentials = (clusterSecret: Uint8Array): Credentials =>
 
 export class Keyring {
   readonly root: AccessKey;
+  /** Seals the keys of encrypted objects. */
+  readonly dataSealingKey: Uint8Array;
   private readonly sealingKey: Uint8Array;
   /** A key's secret and grants never change. Whether it is revoked is read on every request. */
   private readonly opened = new Map<string, AccessKey>();
@@ -81,6 +83,7 @@ export class Keyring {
 
   constructor(clusterSecret: Uint8Array) {
     this.root = { ...rootCredentials(clusterSecret), grants: [parseGrant(ALL_RIGHTS)] };
+    this.dataSealingKey = derive(clusterSecret, "cairn s3 data key sealing", 32);
     this.sealingKey = derive(clusterSecret, "cairn s3 key sealing", 32);
   }
 

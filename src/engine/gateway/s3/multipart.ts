@@ -3,6 +3,7 @@
  * object's ETag and checksum, so that the master only has to check that no part changed since.
  */
 import { joinBytes } from "../../base/bytes.ts";
+import type { CommandOf, CopySource } from "../../table/commands.ts";
 import {
   type Checksum,
   completedRow,
@@ -27,6 +28,7 @@ import {
 import { type Call, LONG_XML_BYTES_MAX } from "./call.ts";
 import {
   ALGORITHM_NAMES,
+  type Algorithm,
   checksumIn,
   combinedCrcOf,
   compositeOf,
@@ -35,9 +37,18 @@ import {
   parseAlgorithm,
   typeOf,
 } from "./checksums.ts";
+import {
+  announce,
+  type DataKey,
+  dataKeyOf,
+  encryptionOf,
+  newDataKey,
+  sealerFor,
+} from "./encryption.ts";
 import { S3Error } from "./errors.ts";
+import { checkQuota, type Stored, storeData } from "./object-data.ts";
 import { checksumXml, partNumberOf } from "./object-read.ts";
-import { copiedData, DEFAULT_ALGORITHM, dataPayload, openCopySource } from "./object-write.ts";
+import { dataPayload } from "./object-write.ts";
 import type { Source } from "./payload.ts";
 import { countOf, type S3Response } from "./request.ts";
 import {
@@ -79,12 +90,15 @@ export async function createUpload(call: Call): Promise<S3Response> {
     algorithm !== null && (isFullObject ? isCrc(algorithm) : algorithm !== "CRC64NVME");
   if (type !== undefined && (!isPossible || type !== typeText({ isFullObject })))
     throw new S3Error("InvalidRequest", "The checksum type does not suit the checksum algorithm.");
+  const sealer = sealerFor(call);
   const upload = {
     ...attributesIn(headers, call.bucket),
     algorithm: algorithm ?? "",
     isFullObject,
+    encryption: encryptionOf(newDataKey(sealer)),
   };
   const { stamp } = await call.commit({ kind: "begin", ...call.inBucket, key, ...upload });
+  announce(call, sealer);
   if (algorithm !== null) {
     call.responseHeaders[headerOf("algorithm")] = algorithm;
     call.responseHeaders[headerOf("type")] = typeText(upload);
@@ -97,43 +111,54 @@ export async function createUpload(call: Call): Promise<S3Response> {
   );
 }
 
-function copiedPart(call: Call): Source {
-  const source = openCopySource(call);
-  const { size } = source.version;
-  const header = call.headers.get("x-amz-copy-source-range");
-  if (header === undefined) return copiedData(call, source, { from: 0, to: size }, null);
-  const [, first, last] = /^bytes=(\d{1,15})-(\d{1,15})$/.exec(header) ?? [];
-  if (first === undefined || Number(last) < Number(first))
-    throw new S3Error("InvalidArgument", "x-amz-copy-source-range must be bytes=FIRST-LAST.");
-  if (Number(last) >= size) throw new S3Error("InvalidRange");
-  return copiedData(call, source, { from: Number(first), to: Number(last) + 1 }, null);
-}
+/** The part that a request writes, and what its upload demands of it. */
+export type PartTarget = {
+  readonly named: Pick<
+    CommandOf<"part">,
+    "by" | "bucket" | "bucketId" | "key" | "upload" | "number"
+  >;
+  readonly algorithm: Algorithm | null;
+  readonly dataKey: DataKey | null;
+};
 
-/** UploadPart and UploadPartCopy. */
-export async function uploadPart(call: Call): Promise<S3Response> {
+export function openPart(call: Call): PartTarget {
   const number = partNumberOf(call.query.get("partNumber"));
   if (number === null) throw new S3Error("InvalidArgument", "partNumber is missing.");
   const upload = uploadIdOf(call);
-  const declared = openUpload(call, upload).algorithm;
-  const isCopy = call.headers.has("x-amz-copy-source");
-  const source = isCopy ? copiedPart(call) : dataPayload(call);
-  if (declared !== "" && (source.algorithm ?? declared) !== declared)
-    throw new S3Error("InvalidRequest", `The upload was created for ${declared} checksums.`);
-  const algorithm = declared === "" ? source.algorithm : parseAlgorithm(declared);
-  const fixed = { ...call.inBucket, key: call.key, upload, number };
-  const { etag, checksum, done } = await call.store(
-    source,
-    algorithm ?? DEFAULT_ALGORITHM,
-    (chunk, { etag, checksum }) => ({ kind: "part", ...fixed, etag, checksum, chunk }),
+  const { algorithm, encryption } = openUpload(call, upload);
+  return {
+    named: { ...call.inBucket, key: call.key, upload, number },
+    algorithm: algorithm === "" ? null : parseAlgorithm(algorithm),
+    dataKey: dataKeyOf(call, encryption, "part"),
+  };
+}
+
+export function storePart(
+  call: Call,
+  { named, algorithm, dataKey }: PartTarget,
+  data: Source,
+  size: number,
+  source: CopySource | null,
+): Promise<Stored> {
+  if (algorithm !== null && (data.algorithm ?? algorithm) !== algorithm)
+    throw new S3Error("InvalidRequest", `The upload was created for ${algorithm} checksums.`);
+  checkQuota(
+    call,
+    size,
+    (rows) => rows.get(rowKeys.part(named.upload, named.number), partRow)?.size ?? 0,
   );
-  const shown = algorithm === null ? null : checksum;
-  if (isCopy)
-    return xmlResponse(
-      "CopyPartResult",
-      leaf("LastModified", isoTime(done.timeMs)),
-      leaf("ETag", `"${etag}"`),
-      checksumXml(shown),
-    );
+  return storeData(call, data, {
+    algorithm: algorithm ?? data.algorithm,
+    dataKey,
+    command: (chunk, summary) => ({ kind: "part", ...named, ...summary, chunk, source }),
+  });
+}
+
+export async function receivePart(call: Call): Promise<S3Response> {
+  const target = openPart(call);
+  const payload = dataPayload(call);
+  const { etag, checksum } = await storePart(call, target, payload, payload.length ?? 0, null);
+  const shown = (target.algorithm ?? payload.algorithm) && checksum;
   const sums = shown === null ? {} : { [headerOf(shown.algorithm)]: shown.value };
   return { status: 200, headers: { etag: `"${etag}"`, ...sums } };
 }
@@ -212,6 +237,7 @@ export async function completeUpload(call: Call): Promise<S3Response> {
   checkObject(call, result.checksum, size);
   const named = { ...call.inBucket, key, upload: id };
   await call.commit({ kind: "complete", ...named, parts, ...result, ...writeConditions(call) });
+  announce(call, upload.encryption);
   return completion(call, result);
 }
 

@@ -3,7 +3,6 @@
  * version of the metadata. The first block is read and verified before the status line is sent.
  */
 import { partsOf, type Span, spansOf } from "../../table/data/reader.ts";
-import { promised } from "../../table/data/task.ts";
 import { findVersion } from "../../table/objects.ts";
 import {
   type Bucket,
@@ -23,7 +22,9 @@ import {
 } from "./attributes.ts";
 import type { Call } from "./call.ts";
 import { checksumHeaders, headerOf, typeOf } from "./checksums.ts";
+import { announce, dataKeyOf } from "./encryption.ts";
 import { S3Error } from "./errors.ts";
+import { readData } from "./object-data.ts";
 import { countOf, headerValue, type S3Response } from "./request.ts";
 import { element, leaf, xmlResponse } from "./xml.ts";
 
@@ -36,7 +37,7 @@ export type Opened = {
   /** Null unless the object came from a multipart upload. */
   readonly parts: readonly Part[] | null;
 };
-type Range = { readonly from: number; readonly to: number };
+export type Range = { readonly from: number; readonly to: number };
 
 export function checkVersionId(versionId: string | null | undefined): string | null {
   if (versionId === undefined || versionId === null) return null;
@@ -146,6 +147,8 @@ function objectHeaders(call: Call, { version, isCurrent }: Opened): Record<strin
 export async function getObject(call: Call): Promise<S3Response> {
   const opened = openTarget(call);
   const { version, parts } = opened;
+  const dataKey = dataKeyOf(call, version.encryption, "read");
+  announce(call, dataKey?.sealer);
   const headers = objectHeaders(call, opened);
   const outcome = readConditions(call.headers, "", version);
   if (outcome === "failed") throw new S3Error("PreconditionFailed");
@@ -173,11 +176,10 @@ export async function getObject(call: Call): Promise<S3Response> {
   }
   const status = isPartial ? 206 : 200;
   if (call.request.method === "HEAD" || length === 0) return { status, headers };
-  const close = await call.services.transfers.admit();
+  const close = call.services.transfers.begin();
   let isStreaming = false;
   try {
-    const reader = call.services.table.openReader(spansIn(opened, range));
-    const next = (): Promise<Uint8Array | null> => promised(reader.next());
+    const next = readData(call, spansIn(opened, range), dataKey);
     const body = (await next()) ?? new Uint8Array(0);
     isStreaming = body.length < length;
     return isStreaming
@@ -196,6 +198,7 @@ export const checksumXml = (checksum: Part["checksum"]): string =>
 
 export function getObjectAttributes(call: Call): S3Response {
   const { version, parts } = openTarget(call);
+  dataKeyOf(call, version.encryption, "read");
   const { checksum } = version;
   const wanted = (call.headers.get("x-amz-object-attributes") ?? "").split(/ *, */);
   const attributes: Readonly<Record<string, () => string>> = {

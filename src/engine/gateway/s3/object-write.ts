@@ -1,11 +1,11 @@
 /**
- * PutObject, CopyObject, DeleteObject, DeleteObjects and object tagging. Conditions on a write travel
- * with its command and are evaluated by the master. A copy reads the source and writes new chunks.
+ * PutObject, DeleteObject, DeleteObjects and object tagging. Conditions on a write travel
+ * with its command and are evaluated by the master.
  */
 import { NO_RESULT } from "../../table/change.ts";
 import { type Deletion, deletionOf } from "../../table/commands.ts";
-import { promised } from "../../table/data/task.ts";
-import { type Attributes, type Pairs, versionIdOf } from "../../table/schema.ts";
+import { findVersion } from "../../table/objects.ts";
+import type { Attributes, Pairs } from "../../table/schema.ts";
 import type { Done } from "../../table/service.ts";
 import { DELETE_COUNT_MAX } from "../../wire/table-messages.ts";
 import {
@@ -16,23 +16,15 @@ import {
   unquoted,
   writeConditions,
 } from "./attributes.ts";
-import { BODY_BYTES_MAX, bucketIn, type Call, LONG_XML_BYTES_MAX } from "./call.ts";
-import { type Algorithm, checksumHeaders, parseAlgorithm, typeOf } from "./checksums.ts";
+import { BODY_BYTES_MAX, type Call, LONG_XML_BYTES_MAX } from "./call.ts";
+import { checksumHeaders } from "./checksums.ts";
+import { encryptionOf, newDataKey, sealerFor } from "./encryption.ts";
 import { asS3Error, refusalOf, S3Error } from "./errors.ts";
-import {
-  checksumXml,
-  checkVersionId,
-  type Opened,
-  openObject,
-  readConditions,
-  spansIn,
-} from "./object-read.ts";
-import { digestInto, type Payload, type Source } from "./payload.ts";
-import { checkKey, countOf, decode, parseQuery, type S3Response } from "./request.ts";
-import { element, isoTime, leaf, malformed, type XmlElement, xmlResponse } from "./xml.ts";
-
-/** Computed and stored when the client sends no checksum, as S3 does. */
-export const DEFAULT_ALGORITHM: Algorithm = "CRC64NVME";
+import { checkQuota, type Stored, storeData } from "./object-data.ts";
+import { checkVersionId } from "./object-read.ts";
+import type { Payload, Source } from "./payload.ts";
+import { checkKey, countOf, type S3Response } from "./request.ts";
+import { element, leaf, malformed, type XmlElement, xmlResponse } from "./xml.ts";
 
 /** The body of a PutObject or UploadPart. */
 export function dataPayload(call: Call): Payload {
@@ -42,26 +34,45 @@ export function dataPayload(call: Call): Payload {
   return payload;
 }
 
+/** Throws QuotaExceeded if an object of this size cannot be stored under the key. */
+export function checkRoomFor(call: Call, key: string, size: number): void {
+  const { bucket } = call;
+  checkQuota(call, size, (rows) =>
+    bucket.versioning === "Enabled"
+      ? 0
+      : (findVersion(rows, bucket, key, "null")?.version.size ?? 0),
+  );
+}
+
+/** `headers` are those of the request, or the fields of a form. */
 export function storeObject(
   call: Call,
   key: string,
   source: Source,
   attributes: Attributes,
-): ReturnType<Call["store"]> {
-  const fixed = { ...call.inBucket, key, ...attributes, ...writeConditions(call) };
-  return call.store(source, source.algorithm ?? DEFAULT_ALGORITHM, (chunk, { etag, checksum }) => ({
-    kind: "put",
-    ...fixed,
-    etag,
-    checksum,
-    chunk,
-  }));
+  headers: Call["headers"] = call.headers,
+): Promise<Stored> {
+  const dataKey = newDataKey(sealerFor(call, headers));
+  const fixed = {
+    ...call.inBucket,
+    key,
+    ...attributes,
+    ...writeConditions(call),
+    encryption: encryptionOf(dataKey),
+    source: null,
+  };
+  return storeData(call, source, {
+    algorithm: source.algorithm,
+    dataKey,
+    command: (chunk, summary) => ({ kind: "put", ...fixed, ...summary, chunk }),
+  });
 }
 
-export async function putObject(call: Call): Promise<S3Response> {
-  if (call.headers.has("x-amz-copy-source")) return copyObject(call);
+export async function receiveObject(call: Call): Promise<S3Response> {
   const attributes = attributesIn(call.headers, call.bucket);
-  const stored = await storeObject(call, call.key, dataPayload(call), attributes);
+  const payload = dataPayload(call);
+  checkRoomFor(call, call.key, payload.length ?? 0);
+  const stored = await storeObject(call, call.key, payload, attributes);
   const { etag, checksum, size, done } = stored;
   const expiration = expirationHeader(call, {
     size,
@@ -72,72 +83,6 @@ export async function putObject(call: Call): Promise<S3Response> {
     status: 200,
     headers: { etag: `"${etag}"`, ...checksumHeaders(checksum), ...expiration },
   };
-}
-
-/** Authorises and opens the object that `x-amz-copy-source` names. */
-export function openCopySource(call: Call): Opened & { readonly isTarget: boolean } {
-  const header = (call.headers.get("x-amz-copy-source") ?? "").replaceAll(" ", "%20");
-  const [path = "", query = ""] = header.split("?");
-  const [, name, key] = /^\/?([^/]+)\/(.+)$/s.exec(decode(path)) ?? [];
-  if (name === undefined || key === undefined)
-    throw new S3Error("InvalidArgument", "x-amz-copy-source must be BUCKET/KEY.");
-  const versionId = checkVersionId(parseQuery(query).get("versionId"));
-  const bucket = call.read((rows) => bucketIn(rows, name));
-  if (bucket === null) throw new S3Error("NoSuchBucket");
-  if (!call.may("r", name, bucket, key)) throw new S3Error("AccessDenied");
-  const opened = openObject(call, bucket, checkKey(key), versionId);
-  if (readConditions(call.headers, "x-amz-copy-source-", opened.version) !== "met")
-    throw new S3Error("PreconditionFailed");
-  if (bucket.versioning !== "")
-    call.responseHeaders["x-amz-copy-source-version-id"] = versionIdOf(opened.version);
-  return {
-    ...opened,
-    isTarget: name === call.bucketName && key === call.key && versionId === null,
-  };
-}
-
-export function copiedData(
-  call: Call,
-  opened: Opened,
-  range: { readonly from: number; readonly to: number },
-  algorithm: Algorithm | null,
-): Source {
-  if (range.to - range.from > BODY_BYTES_MAX)
-    throw new S3Error("InvalidRequest", "One request copies at most 5 GiB. Use a multipart copy.");
-  const reader = call.services.table.openReader(spansIn(opened, range));
-  const read = (): Promise<Uint8Array | null> => promised(reader.next());
-  return { algorithm, pipe: (sink, used) => digestInto(read, sink, used, BODY_BYTES_MAX) };
-}
-
-function replaces({ headers }: Call, name: string): boolean {
-  const directive = headers.get(name) ?? "COPY";
-  if (directive !== "COPY" && directive !== "REPLACE")
-    throw new S3Error("InvalidArgument", `${name} must be COPY or REPLACE.`);
-  return directive === "REPLACE";
-}
-
-async function copyObject(call: Call): Promise<S3Response> {
-  const given = attributesIn(call.headers, call.bucket);
-  const source = openCopySource(call);
-  const { version } = source;
-  const hasNewHeaders = replaces(call, "x-amz-metadata-directive");
-  if (source.isTarget && !hasNewHeaders && !call.headers.has("x-amz-storage-class"))
-    throw new S3Error("InvalidRequest", "A copy of an object onto itself must change something.");
-  const name = call.headers.get("x-amz-checksum-algorithm") ?? version.checksum?.algorithm;
-  const algorithm = name === undefined ? null : parseAlgorithm(name);
-  const data = copiedData(call, source, { from: 0, to: version.size }, algorithm);
-  const { etag, checksum, done } = await storeObject(call, call.key, data, {
-    ...given,
-    headers: hasNewHeaders ? given.headers : version.headers,
-    tags: replaces(call, "x-amz-tagging-directive") ? given.tags : version.tags,
-  });
-  return xmlResponse(
-    "CopyObjectResult",
-    leaf("LastModified", isoTime(done.timeMs)),
-    leaf("ETag", `"${etag}"`),
-    checksumXml(checksum),
-    leaf("ChecksumType", typeOf(checksum)),
-  );
 }
 
 type Given = string | null | undefined;

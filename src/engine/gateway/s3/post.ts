@@ -138,7 +138,7 @@ export async function postObject(call: Call): Promise<S3Response> {
   const tagging = fields.get("tagging");
   const tags = tagging === undefined ? {} : { tags: tagsIn(parseXml(utf8(tagging), "Tagging")) };
   const attributes = { ...attributesIn(given, call.bucket), ...tags };
-  const stored = await storeObject(call, key, fileOf(form, given, sizes), attributes);
+  const stored = await storeObject(call, key, fileOf(form, given, sizes), attributes, given);
   const etag = `"${stored.etag}"`;
   const location = `/${bucket}/${encodePath(key)}`;
   const headers = { etag, location, ...checksumHeaders(stored.checksum) };

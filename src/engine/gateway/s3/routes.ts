@@ -19,18 +19,19 @@ import {
   putVersioning,
 } from "./bucket.ts";
 import type { Call } from "./call.ts";
+import { putObject, uploadPart } from "./copy.ts";
 import { getCors, preflight, putCors } from "./cors.ts";
+import { getBucketEncryption, putBucketEncryption } from "./encryption.ts";
 import { notImplemented, S3Error } from "./errors.ts";
 import type { Right } from "./keys.ts";
 import { getLifecycle, putLifecycle } from "./lifecycle.ts";
 import { listBucket, listBucketUploads, listBucketVersions } from "./list.ts";
-import { abortUpload, completeUpload, createUpload, listParts, uploadPart } from "./multipart.ts";
+import { abortUpload, completeUpload, createUpload, listParts } from "./multipart.ts";
 import { getObject, getObjectAttributes, getObjectTagging } from "./object-read.ts";
 import {
   deleteObject,
   deleteObjects,
   deleteObjectTagging,
-  putObject,
   putObjectTagging,
 } from "./object-write.ts";
 import { postObject } from "./post.ts";
@@ -98,6 +99,9 @@ export const ROUTES: ReadonlyMap<string, Route> = new Map(
     "GET /bucket?lifecycle": route("GetBucketLifecycle", "a", getLifecycle),
     "PUT /bucket?lifecycle": route("PutBucketLifecycle", "a", putLifecycle),
     "DELETE /bucket?lifecycle": route("DeleteBucketLifecycle", "a", deleteSetting("lifecycle")),
+    "GET /bucket?encryption": route("GetBucketEncryption", "a", getBucketEncryption),
+    "PUT /bucket?encryption": route("PutBucketEncryption", "a", putBucketEncryption),
+    "DELETE /bucket?encryption": route("DeleteBucketEncryption", "a", deleteSetting("encryption")),
     "GET /bucket?tagging": route("GetBucketTagging", "a", getBucketTagging),
     "PUT /bucket?tagging": route("PutBucketTagging", "a", putBucketTagging),
     "DELETE /bucket?tagging": route("DeleteBucketTagging", "a", deleteSetting("tagging")),

@@ -1,25 +1,33 @@
 /**
- * Bounds the uploads and downloads that a gateway runs at one time, and with that its memory.
- * Further requests wait in order of arrival, without their bodies being read.
+ * Bounds the data that a gateway has in flight. A download takes a slot for each block and none while
+ * its client reads, so paused downloads hold up nobody. An upload takes one when its data begins to
+ * leave: for the rest of its body, or only for the commit if it fits in one block.
  */
 import type { TableNode } from "../../table/data/node.ts";
 import { S3Error } from "./errors.ts";
 
-const RUNNING_MAX = 512;
-const WAITING_MAX = 1_024;
+const READS_MAX = 256;
+const SHORT_UPLOADS_MAX = 256;
+const LONG_UPLOADS_MAX = 512;
+const WAITING_UPLOADS_MAX = 1_024;
 
-export class Transfers {
-  private readonly table: TableNode;
-  private readonly waiting: (() => void)[] = [];
+export type Release = () => void;
 
-  constructor(table: TableNode) {
-    this.table = table;
+/** A counting semaphore. Its waiters are served in order of arrival. */
+export class Slots {
+  private freeCount: number;
+  private readonly waitingMax: number;
+  private readonly waiting: Release[] = [];
+
+  constructor(count: number, waitingMax: number) {
+    this.freeCount = count;
+    this.waitingMax = waitingMax;
   }
 
-  /** Returns a function that must be called once when the transfer ends. Throws SlowDown. */
-  async admit(): Promise<() => void> {
-    if (this.table.transferCount < RUNNING_MAX) this.table.transferCount++;
-    else if (this.waiting.length >= WAITING_MAX)
+  /** Returns a function that must be called once. Throws SlowDown. */
+  async take(): Promise<Release> {
+    if (this.freeCount > 0) this.freeCount--;
+    else if (this.waiting.length >= this.waitingMax)
       throw new S3Error("SlowDown", undefined, { headers: { "retry-after": "1" } });
     else await new Promise<void>((resolve) => this.waiting.push(resolve));
     return this.release;
@@ -27,7 +35,25 @@ export class Transfers {
 
   private readonly release = (): void => {
     const next = this.waiting.shift();
-    if (next === undefined) this.table.transferCount--;
+    if (next === undefined) this.freeCount++;
     else next();
   };
+}
+
+export class Transfers {
+  /** A download that has begun cannot be refused. The limit on connections bounds those that wait. */
+  readonly reads = new Slots(READS_MAX, Number.POSITIVE_INFINITY);
+  readonly shortUploads = new Slots(SHORT_UPLOADS_MAX, WAITING_UPLOADS_MAX);
+  readonly longUploads = new Slots(LONG_UPLOADS_MAX, WAITING_UPLOADS_MAX);
+  private readonly table: Pick<TableNode, "transferCount">;
+
+  constructor(table: Pick<TableNode, "transferCount">) {
+    this.table = table;
+  }
+
+  /** Counts a transfer until the function is called. The more there are, the less each reads ahead. */
+  begin(): Release {
+    this.table.transferCount++;
+    return () => void this.table.transferCount--;
+  }
 }

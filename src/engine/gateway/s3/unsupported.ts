@@ -6,7 +6,7 @@ import { notImplemented } from "./errors.ts";
 import type { S3Request } from "./request.ts";
 
 const HEADERS =
-  /^x-amz-(server-side-encryption|copy-source-server-side-encryption|object-lock-|grant-|website-redirect-location|write-offset-bytes|mfa$|security-token|rename-source|if-match-initiated-time)/;
+  /^x-amz-(object-lock-|grant-|website-redirect-location|write-offset-bytes|mfa$|security-token|rename-source|if-match-initiated-time)/;
 
 /** Headers that are accepted only with the value that describes what Cairn does anyway. */
 const ONLY_VALUES: ReadonlyMap<string, string> = new Map([

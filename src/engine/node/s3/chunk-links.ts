@@ -13,7 +13,7 @@ import { identityOf } from "../link/member-links.ts";
 /** After a link is lost, requests fail without a new connection attempt for this long. */
 const REDIAL_MS = 100;
 /** More than the blocks that all transfers of a gateway can have in flight. */
-const QUEUE_BYTES_MAX = 192 * 1_024 * 1_024;
+const QUEUE_BYTES_MAX = 256 * 1_024 * 1_024;
 
 type Peer = { readonly link: Link; readonly open: Map<number, Future<Answer>> };
 

@@ -17,6 +17,7 @@ import { S3Admin, s3Metrics } from "../../gateway/s3-admin.ts";
 import { TableNode } from "../../table/data/node.ts";
 import type { TablePorts } from "../../table/data/ports.ts";
 import { Future, futureOf, promised, spawn } from "../../table/data/task.ts";
+import { isUpgraded, isUsed } from "../../table/format.ts";
 import { Rows } from "../../table/rows.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import { keepSecret, readSecret } from "../config/cluster-secret.ts";
@@ -32,6 +33,7 @@ import { ChunkLinks } from "./chunk-links.ts";
 import { listenS3, S3_LIMITS, type S3Server } from "./server.ts";
 
 const SECRET_RETRY_MS = 500;
+const UPGRADE_RETRY_MS = 5_000;
 /** Requests in progress get this long when the node stops, and when a new master withdraws. */
 const STOP_GRACE_MS = 2_000;
 const WITHDRAW_GRACE_MS = 30_000;
@@ -110,6 +112,7 @@ export class S3Host {
           this.hooks.halt(new EngineError("FAILED", `S3 background work failed: ${cause}`));
         }
       });
+    this.upgradeRows(table).catch((error) => this.failed(error));
     if (this.node.listen.s3 !== null) this.fetchSecret().catch((error) => this.failed(error));
   }
 
@@ -192,6 +195,21 @@ export class S3Host {
   private failed(error: unknown): void {
     if (error instanceof EngineError) this.hooks.mark("table.request-failed", error.message);
     else this.hooks.note(`S3: ${JSON.stringify(error instanceof Error ? error.stack : error)}`);
+  }
+
+  /** The master upgrades the rows of a cluster that uses S3 as soon as every member reads them. */
+  private async upgradeRows({ ports, upgrader }: TableNode): Promise<void> {
+    for (;;) {
+      await sleep(UPGRADE_RETRY_MS, undefined, { ref: false });
+      if (this.isClosed) return;
+      try {
+        if (ports.read(isUpgraded)) return;
+        if (ports.leader() === ports.self && ports.read(isUsed))
+          await promised(upgrader.obstacle());
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+      }
+    }
   }
 
   /**

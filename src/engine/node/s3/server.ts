@@ -23,8 +23,7 @@ export const S3_LIMITS = {
   headBytes: 32 * 1_024,
   headMs: 10_000,
   keepAliveMs: 75_000,
-  /** An upload must deliver this many bytes for every `progressMs` that it is waited for. */
-  progressBytes: 64 * 1_024,
+  /** An upload is cut off when no byte of it arrives for this long. */
   progressMs: 20_000,
   /** A download is cut off when the socket accepts nothing for this long. */
   stallMs: 600_000,
@@ -165,7 +164,6 @@ class Body {
   private readonly pieces: Uint8Array[] = [];
   private state: "unread" | "open" | "ended" | "broken" | "late" = "unread";
   private wake: (() => void) | null = null;
-  private progress = { bytes: 0, waitedMs: 0 };
 
   constructor(req: IncomingMessage, waiting: ServerResponse | null, limits: S3Limits) {
     this.req = req;
@@ -208,7 +206,6 @@ class Body {
     this.waiting = null;
     req.on("data", (piece: Buffer) => {
       this.pieces.push(new Uint8Array(piece.buffer, piece.byteOffset, piece.length));
-      this.progress.bytes += piece.length;
       if (this.wake === null) req.pause();
       this.notify();
     });
@@ -229,16 +226,12 @@ class Body {
   }
 
   private async wait(): Promise<void> {
-    const { progressBytes, progressMs } = this.limits;
-    if (this.progress.bytes >= progressBytes) this.progress = { bytes: 0, waitedMs: 0 };
-    const sinceMs = performance.now();
-    const timer = setTimeout(() => this.end("late"), progressMs - this.progress.waitedMs);
+    const timer = setTimeout(() => this.end("late"), this.limits.progressMs);
     await new Promise<void>((resolve) => {
       this.wake = resolve;
       this.req.resume();
     });
     clearTimeout(timer);
-    this.progress.waitedMs += performance.now() - sinceMs;
   }
 }
 

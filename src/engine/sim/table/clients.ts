@@ -49,6 +49,8 @@ const NO_ATTRIBUTES = {
   tags: [],
   checksum: null,
   acl: null,
+  encryption: null,
+  source: null,
 } as const;
 const STATUS: Readonly<Record<string, number>> = { PreconditionFailed: 412, NoSuchUpload: 404 };
 
@@ -127,6 +129,7 @@ export class TableClients {
             etag,
             checksum: null,
             chunk,
+            source: null,
           };
         },
         () => {},

@@ -76,7 +76,9 @@ export class Collector {
     const waiting = new Map<ChunkId, number>();
     this.wantsFence = false;
     if (!options.isDryRun)
-      ports.read((rows) => this.store.sweep((id) => this.stateOf(rows, id) === "dead"));
+      ports.read((rows) =>
+        this.store.sweep((id) => rows.has(rowKeys.chunk(id)) || this.stateOf(rows, id) === "dead"),
+      );
     for (const page of ports.files.pages()) {
       yield* this.repairer.lock.hold(this.collect(page, report, options, waiting));
       yield* sleep(ports, 1);

@@ -5,11 +5,10 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { replicatedKeys } from "../../store/keys.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { TableCommand } from "../commands.ts";
-import { needsUpgrade, TABLE_FORMAT } from "../format.ts";
-import type { Chunk } from "../schema.ts";
+import { isUsed, needsUpgrade, TABLE_FORMAT } from "../format.ts";
+import type { Chunk, ChunkId } from "../schema.ts";
 import type { Done } from "../service.ts";
 import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
 import { type ExpiryReport, expire } from "./expiry.ts";
@@ -43,6 +42,8 @@ const WINDOW_BLOCKS_MAX = 8;
 
 /** One body on its way to the chunk stores. Call `commit` or `abandon` at the end. */
 export type BodyWriter = {
+  /** The chunk's ID. Whoever asks for it must write some data. */
+  id(): Task<ChunkId>;
   write(data: Uint8Array): Task<void>;
   /** Makes the data durable, then sends the command that references it. Null: the body is empty. */
   commit(command: (chunk: Chunk | null) => TableCommand): Task<Done>;
@@ -90,17 +91,24 @@ export class TableNode {
   /** Sends a command to the master, after upgrading the rows if it needs that. */
   *commit(command: TableCommand): Task<Done> {
     if (needsUpgrade(command)) yield* this.upgrader.require();
+    // While a new cluster has all its nodes. Later, one that is down would delay the upgrade.
+    if (command.kind === "create-bucket") yield* this.upgrader.obstacle();
     return yield* commit(this.ports, command);
   }
 
   openWriter(): BodyWriter {
     const { ports, placement, sessions, window, upgrader } = this;
     let writer: ChunkWriter | null = null;
+    function* opened(): Task<ChunkWriter> {
+      writer ??= new ChunkWriter(ports, placement, yield* sessions.open(), window);
+      return writer;
+    }
     return {
+      *id() {
+        return (yield* opened()).id;
+      },
       *write(data) {
-        if (data.length === 0) return;
-        writer ??= new ChunkWriter(ports, placement, yield* sessions.open(), window);
-        yield* writer.write(data);
+        if (data.length > 0) yield* (yield* opened()).write(data);
       },
       *commit(command) {
         const chunk = writer && (yield* writer.finish());
@@ -206,8 +214,7 @@ export class TableNode {
     const { ports } = this;
     return this.repeat(periodMs, function* () {
       try {
-        const isUsed = ports.read((rows) => rows.has(replicatedKeys.serviceLast("table")));
-        if (isUsed && ports.members().includes(ports.self)) yield* work();
+        if (ports.read(isUsed) && ports.members().includes(ports.self)) yield* work();
       } catch (error) {
         // No quorum, a store sync, a full disk: the next period tries again.
         if (!(error instanceof EngineError)) throw error;

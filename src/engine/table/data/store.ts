@@ -13,15 +13,13 @@ import type { Task } from "./task.ts";
 
 /** Unsealed chunks at one time. Each holds a file descriptor. */
 const STAGED_COUNT_MAX = 2_048;
-/** Longer than a client may take to send one block. */
-const STAGED_IDLE_MS = 300_000;
 /** Further reports are dropped; the next read or scrub finds those chunks again. */
 const SUSPECT_COUNT_MAX = 4_096;
 /** With less room than this, a store asks to be chosen last for new chunks. */
 const ROOMY_BYTES = 256 * 1_024 * 1_024;
 const ACK: Answer = { kind: "chunk.ack" };
 
-type Staging = { readonly file: StagedChunk; readonly written: Set<number>; activeMs: number };
+type Staging = { readonly file: StagedChunk; readonly written: Set<number> };
 
 export class ChunkStore {
   /** Chunks that a reader or the scrubber found damaged or missing here. */
@@ -66,11 +64,9 @@ export class ChunkStore {
     if (this.suspects.size < SUSPECT_COUNT_MAX) this.suspects.add(id);
   }
 
-  /** Discards unsealed chunks that are idle, or that can no longer be committed. */
-  sweep(isGarbage: (id: ChunkId) => boolean): void {
-    const idleMs = this.ports.upMs() - STAGED_IDLE_MS;
-    for (const [id, { activeMs }] of this.staging)
-      if (activeMs < idleMs || isGarbage(id)) this.discard(id);
+  /** Discards the unsealed chunks that their writers are done with. Time tells nothing: a client may be slow. */
+  sweep(isOver: (id: ChunkId) => boolean): void {
+    for (const id of this.staging.keys()) if (isOver(id)) this.discard(id);
   }
 
   private discard(id: ChunkId): void {
@@ -85,7 +81,6 @@ export class ChunkStore {
     this.traffic.writtenBytes += block.length;
     if (isLast) return yield* this.seal(id, index, block);
     const staging = this.staging.get(id) ?? this.stage(id);
-    staging.activeMs = this.ports.upMs();
     yield* staging.file.write(index, block);
     staging.written.add(index);
   }
@@ -93,7 +88,7 @@ export class ChunkStore {
   private stage(id: ChunkId): Staging {
     if (this.staging.size >= STAGED_COUNT_MAX)
       throw new EngineError("UNAVAILABLE", `${STAGED_COUNT_MAX} chunks are being written`);
-    const staging = { file: this.ports.files.stage(id), written: new Set<number>(), activeMs: 0 };
+    const staging = { file: this.ports.files.stage(id), written: new Set<number>() };
     this.staging.set(id, staging);
     return staging;
   }

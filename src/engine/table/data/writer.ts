@@ -3,7 +3,7 @@
  * window. The last block seals the chunk, and its acknowledgement means that the copy is durable.
  * A store that fails or falls behind is dropped; the write fails when too few are left.
  */
-import { letGo } from "../../base/bytes.ts";
+import { joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { mutant } from "../../base/mutant.ts";
@@ -15,6 +15,8 @@ import { Future, type Task } from "./task.ts";
 
 /** Once enough stores have caught up, the others get this long before they are dropped. */
 const LAG_MS = 500;
+/** A slow client sends a block in many small pieces, and each costs more memory than its data. */
+const PIECE_COUNT_MAX = 512;
 
 type Target = { readonly node: NodeId; pending: number; failure: string | null };
 
@@ -49,7 +51,7 @@ export class ChunkWriter {
         this.send(false);
       }
       const piece = rest.subarray(0, blockBytes - this.heldBytes);
-      this.pieces.push(piece);
+      if (this.pieces.push(piece) > PIECE_COUNT_MAX) this.pieces = [joinBytes(this.pieces)];
       this.heldBytes += piece.length;
       this.size += piece.length;
       rest = rest.subarray(piece.length);

@@ -1,0 +1,120 @@
+/**
+ * AES-256-GCM for object data, in the segments of `table/segments.ts`, and for the keys of that data.
+ * Every nonce is random. A segment is bound to its chunk and its place there.
+ */
+import { createCipheriv, createDecipheriv, randomBytes } from "node:crypto";
+import { joinBytes, utf8 } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
+import type { Span } from "../../table/data/reader.ts";
+import { type ChunkId, chunkName } from "../../table/schema.ts";
+import {
+  NONCE_BYTES,
+  SEGMENT_BYTES,
+  SEGMENT_DATA_BYTES,
+  sealedSizeOf,
+  TAG_BYTES,
+} from "../../table/segments.ts";
+
+export const KEY_BYTES = 32;
+const CIPHER = "aes-256-gcm";
+
+/** `context` is authenticated and not stored. */
+export function seal(key: Uint8Array, context: string, data: Uint8Array): Uint8Array {
+  const nonce = randomBytes(NONCE_BYTES);
+  const cipher = createCipheriv(CIPHER, key, nonce).setAAD(utf8(context));
+  return joinBytes([nonce, cipher.update(data), cipher.final(), cipher.getAuthTag()]);
+}
+
+/** Null if the key or the context is another, or a byte has changed. */
+export function unseal(key: Uint8Array, context: string, sealed: Uint8Array): Uint8Array | null {
+  try {
+    const cipher = createDecipheriv(CIPHER, key, sealed.subarray(0, NONCE_BYTES), {
+      authTagLength: TAG_BYTES,
+    });
+    cipher.setAAD(utf8(context)).setAuthTag(sealed.subarray(-TAG_BYTES));
+    const data = cipher.update(sealed.subarray(NONCE_BYTES, -TAG_BYTES));
+    cipher.final();
+    return data;
+  } catch {
+    return null;
+  }
+}
+
+/** Encrypts the data of one chunk as it arrives. */
+export class Encryptor {
+  private readonly key: Uint8Array;
+  private readonly id: ChunkId;
+  private readonly held = new Uint8Array(SEGMENT_DATA_BYTES);
+  private heldBytes = 0;
+  private index = 0;
+
+  constructor(key: Uint8Array, id: ChunkId) {
+    this.key = key;
+    this.id = id;
+  }
+
+  /** The segments that this data fills. */
+  *add(data: Uint8Array): Generator<Uint8Array> {
+    for (let at = 0; at < data.length; ) {
+      const piece = data.subarray(at, at + SEGMENT_DATA_BYTES - this.heldBytes);
+      this.held.set(piece, this.heldBytes);
+      this.heldBytes += piece.length;
+      at += piece.length;
+      if (this.heldBytes === SEGMENT_DATA_BYTES) yield this.flush();
+    }
+  }
+
+  /** Seals what is held, which may be nothing. */
+  flush(): Uint8Array {
+    const data = this.held.subarray(0, this.heldBytes);
+    this.heldBytes = 0;
+    return data.length === 0 ? data : seal(this.key, `${this.id}/${this.index++}`, data);
+  }
+}
+
+/** The whole segments that hold a span of encrypted data. */
+export function sealedSpanOf({ id, size, from, to }: Span): Span {
+  const sealedSize = sealedSizeOf(size);
+  return {
+    id,
+    size: sealedSize,
+    from: Math.floor(from / SEGMENT_DATA_BYTES) * SEGMENT_BYTES,
+    to: Math.min(sealedSize, Math.ceil(to / SEGMENT_DATA_BYTES) * SEGMENT_BYTES),
+  };
+}
+
+/** Turns the blocks that are read for the sealed form of these spans into their data. */
+export class Decryptor {
+  private readonly key: Uint8Array;
+  private readonly spans: readonly Span[];
+  private spanAt = 0;
+  /** Of the current span. */
+  private doneBytes = 0;
+
+  constructor(key: Uint8Array, spans: readonly Span[]) {
+    this.key = key;
+    this.spans = spans;
+  }
+
+  /** Throws CHUNK_UNREADABLE. */
+  open(segments: Uint8Array): Uint8Array {
+    const { id, from, to } = this.spans[this.spanAt] as Span;
+    const pieces: Uint8Array[] = [];
+    for (let at = 0; at < segments.length; at += SEGMENT_BYTES) {
+      const position = from + this.doneBytes;
+      const index = Math.floor(position / SEGMENT_DATA_BYTES);
+      const data = unseal(this.key, `${id}/${index}`, segments.subarray(at, at + SEGMENT_BYTES));
+      if (data === null)
+        throw new EngineError(
+          "CHUNK_UNREADABLE",
+          `segment ${index} of chunk ${chunkName(id)} does not decrypt`,
+        );
+      const start = index * SEGMENT_DATA_BYTES;
+      const piece = data.subarray(position - start, to - start);
+      pieces.push(piece);
+      this.doneBytes += piece.length;
+    }
+    if (from + this.doneBytes === to) [this.spanAt, this.doneBytes] = [this.spanAt + 1, 0];
+    return joinBytes(pieces);
+  }
+}
