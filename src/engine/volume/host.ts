@@ -18,10 +18,14 @@ export type BlockFiles = {
   write(file: string, at: number, bytes: Uint8Array): boolean;
   /** Reserves space for the file's first bytes. Returns false if the disk is full. */
   allocate(file: string, bytes: number): boolean;
+  /** Gives a range its space. Its content is undefined afterwards. Returns false if the disk is full. */
+  provision(file: string, at: number, bytes: number): boolean;
   /** Frees a range, if the file system can. Its content is undefined afterwards. */
   punch(file: string, at: number, bytes: number): void;
   /** Makes the file and the names in its folder durable. A failure halts the node instead. */
   sync(file: string, done: () => void): void;
+  /** The same for one or more files, at far less cost if they are many. */
+  syncAll(files: readonly string[], done: () => void): void;
   rename(from: string, to: string): void;
   remove(file: string): void;
   removeFolder(folder: string): void;

@@ -26,6 +26,7 @@ import { fromLibc } from "../../store/libc.ts";
 import { isNoSpace, roomBytesOf } from "../../store/lmdb-file.ts";
 import type { BlockFiles } from "../../volume/host.ts";
 import { descriptorShare } from "../os/descriptors.ts";
+import { syncFileSystem } from "./syncfs.ts";
 
 export const VOLUMES_FOLDER = "volumes";
 const OPEN_FILES_MAX = 256;
@@ -34,6 +35,10 @@ const FREE_MS = 20;
 /** A folder is renamed to this and then removed in the background. No volume name starts with a dot. */
 const TRASH = ".deleted-";
 const PUNCH_HOLE = 3; // FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE
+/** From this many files on, one syncfs replaces their syncs. */
+const SYNCFS_FILES_MIN = 64;
+/** Leaves threads of the pool to the journals. */
+const SYNCS_AT_ONCE = 2;
 const ZEROS_BYTES = 1_024 * 1_024;
 
 type OpenFile = { readonly fd: number; syncs: number; isDropped: boolean };
@@ -51,6 +56,10 @@ export class VolumeFiles implements BlockFiles {
   private readonly open = new Map<string, OpenFile>();
   /** By folder: null if its names have changed, or else the sync that covers its last change. */
   private readonly folders = new Map<string, Promise<void> | null>();
+  /** The folders in which this process has opened a file. */
+  private readonly seen = new Set<string>();
+  /** Open since before the first write, so that syncfs reports every failed one. */
+  private rootFd: number | null = null;
   private free = { bytes: 0, atMs: Number.NEGATIVE_INFINITY };
   private fallocateCall: Fallocate | null | undefined;
 
@@ -99,12 +108,16 @@ export class VolumeFiles implements BlockFiles {
     const size = this.size(file);
     if (size >= bytes) return true;
     this.free.atMs = Number.NEGATIVE_INFINITY;
-    if (this.freeBytes() < bytes - size || !this.write(file, size, new Uint8Array(0))) return false;
-    this.free.bytes -= bytes - size;
-    if (this.fallocate(this.fileOf(file, true).fd, 0, 0, bytes)) return true;
+    return this.freeBytes() >= bytes - size && this.provision(file, size, bytes - size);
+  }
+
+  provision(file: string, at: number, bytes: number): boolean {
+    if (!this.write(file, at, new Uint8Array(0))) return false;
+    this.free.atMs = Number.NEGATIVE_INFINITY;
+    if (this.fallocate(this.fileOf(file, true).fd, 0, at, bytes)) return true;
     const zeros = new Uint8Array(ZEROS_BYTES); // the system or its file system lacks the call
-    for (let at = size; at < bytes; at += ZEROS_BYTES)
-      if (!this.write(file, at, zeros.subarray(0, bytes - at))) return false;
+    for (let done = 0; done < bytes; done += ZEROS_BYTES)
+      if (!this.write(file, at + done, zeros.subarray(0, bytes - done))) return false;
     return true;
   }
 
@@ -115,14 +128,7 @@ export class VolumeFiles implements BlockFiles {
   }
 
   sync(file: string, done: () => void): void {
-    const fail = (cause: unknown): void =>
-      this.halt(
-        new EngineError(
-          "STORE_SYNC_FAILED",
-          `cannot sync ${join(this.root, file)}: ${textOf(cause)}`,
-          { cause },
-        ),
-      );
+    const fail = (cause: unknown): void => this.failSync(file, cause);
     let opened: OpenFile;
     try {
       opened = this.fileOf(file, false);
@@ -139,6 +145,25 @@ export class VolumeFiles implements BlockFiles {
       else if (named === undefined) done();
       else named.then(() => setImmediate(done), fail);
     });
+  }
+
+  syncAll(files: readonly string[], done: () => void): void {
+    const left = [...files];
+    const syncNext = async (): Promise<void> => {
+      for (let file = left.pop(); file !== undefined && this.rootFd !== null; file = left.pop())
+        // The volume may have been deleted meanwhile.
+        if (existsSync(join(this.root, file)))
+          await new Promise<void>((resolve) => this.sync(file, resolve));
+    };
+    const syncing = async (): Promise<void> => {
+      const fd = files.length >= SYNCFS_FILES_MIN ? this.rootFd : null;
+      if (fd !== null && (await syncFileSystem(this.root, fd))) return;
+      await Promise.all(Array.from({ length: SYNCS_AT_ONCE }, syncNext));
+    };
+    syncing().then(
+      () => setImmediate(() => this.rootFd === null || done()),
+      (cause: unknown) => this.rootFd === null || this.failSync("", cause),
+    );
   }
 
   rename(from: string, to: string): void {
@@ -162,6 +187,7 @@ export class VolumeFiles implements BlockFiles {
   /** Removing gigabytes takes seconds, so the folder is only renamed here. */
   removeFolder(folder: string): void {
     for (const file of [...this.open.keys()]) if (dirname(file) === folder) this.drop(file);
+    this.seen.delete(folder);
     const trash = `${TRASH}${crypto.randomUUID()}`;
     this.orMissing(folder, undefined, (path) => {
       renameSync(path, join(this.root, trash));
@@ -182,20 +208,32 @@ export class VolumeFiles implements BlockFiles {
 
   close(): void {
     for (const file of [...this.open.keys()]) this.drop(file);
+    if (this.rootFd !== null) closeSync(this.rootFd);
+    this.rootFd = null;
+  }
+
+  private failSync(name: string, cause: unknown): void {
+    const text = `cannot sync ${join(this.root, name)}: ${textOf(cause)}`;
+    this.halt(new EngineError("STORE_SYNC_FAILED", text, { cause }));
   }
 
   private fileOf(file: string, creates: boolean): OpenFile {
     let found = this.open.get(file);
     if (found !== undefined) return found;
     const path = join(this.root, file);
-    if (creates) mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
+    const folder = dirname(file);
+    const isNew = !this.seen.has(folder);
+    if (creates && isNew) mkdirSync(dirname(path), { recursive: true, mode: 0o700 });
+    const isCreated = creates && !existsSync(path);
     found = {
-      fd: openSync(path, constants.O_RDWR | (creates ? constants.O_CREAT : 0), 0o600),
+      fd: openSync(path, constants.O_RDWR | (isCreated ? constants.O_CREAT : 0), 0o600),
       syncs: 0,
       isDropped: false,
     };
-    // Also for a file that exists: the process that created it may have been killed before a sync.
-    this.folders.set(dirname(file), null);
+    this.rootFd ??= openSync(this.root, "r");
+    // Also for a folder that exists: the last process may have been killed before it synced it.
+    if (isNew || isCreated) this.folders.set(folder, null);
+    this.seen.add(folder);
     if (this.open.size >= descriptorShare(OPEN_FILES_MAX))
       this.drop(this.open.keys().next().value as string);
     this.open.set(file, found);

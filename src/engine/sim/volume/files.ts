@@ -104,6 +104,10 @@ export class SimFiles implements BlockFiles {
     return true;
   }
 
+  provision(file: string, at: number, bytes: number): boolean {
+    return this.write(file, at, new Uint8Array(bytes));
+  }
+
   punch(file: string, at: number, bytes: number): void {
     const inode = this.names.get(file);
     const end = Math.floor((at + bytes) / PAGE_BYTES);
@@ -123,6 +127,11 @@ export class SimFiles implements BlockFiles {
       this.storeNames(this.renamings.filter((each) => each.order <= order).length);
       done();
     });
+  }
+
+  syncAll(files: readonly string[], done: () => void): void {
+    let left = files.length;
+    for (const file of files) this.sync(file, () => --left === 0 && done());
   }
 
   rename(from: string, to: string): void {

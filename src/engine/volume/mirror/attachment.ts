@@ -55,6 +55,8 @@ export class Attachment {
   private syncTo = 0;
   private isSyncing = false;
   private syncedMs: number;
+  /** What the last ack said. */
+  private isBehind = false;
   /** The newest call that asked for the reset, and whether the reset succeeded once it has ended. */
   private resetting: { call: number; isDone: boolean | null } | null = null;
 
@@ -87,8 +89,14 @@ export class Attachment {
     this.ack(entries);
   }
 
+  /** Writes that wait for this mirror go on as soon as it has caught up a little. */
+  tick(): void {
+    this.syncIfDue();
+    if (this.isBehind && !this.mirror.upkeep.pressure().isBehind) this.ack([]);
+  }
+
   /** Syncs for a waiting client, or because enough time or data has gone by. */
-  syncIfDue(): void {
+  private syncIfDue(): void {
     const { store, tasks } = this.mirror;
     const { journal, host } = store;
     const { applied } = store.position;
@@ -119,6 +127,7 @@ export class Attachment {
   ack(entries: readonly AckEntry[]): void {
     const { store, upkeep } = this.mirror;
     const { roomBytes, isBehind, allocatedBlocks } = upkeep.pressure();
+    this.isBehind = isBehind;
     store.host.send(this.owner, {
       kind: "volume.ack",
       volume: store.state.volume,

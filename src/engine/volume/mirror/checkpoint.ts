@@ -4,28 +4,30 @@
  * holds its new content, so a crash at any point is repaired by replay.
  */
 import { mutant } from "../../base/mutant.ts";
-import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
-import { sleep, type Task, until } from "../task.ts";
+import { BLOCK_BYTES, DATA, ZERO } from "../../wire/volume-messages.ts";
+import { sleep, type Task, type Tasks, until } from "../task.ts";
 import { type DirtyPage, kindAt, PAGE_BLOCKS } from "./block-table.ts";
 import { writeState } from "./state-file.ts";
 import { type BlockStore, extentOffset } from "./store.ts";
 
 /** Other work gets its turn after this many blocks (1 MiB). */
 const TURN_BLOCKS = 256;
-/** A page counts as this many blocks, for its table entries. */
-const PAGE_COST = 4;
+/** Storing a table page, and freeing or provisioning a run, each count as this many blocks. */
+const CALL_COST = 8;
 /** The extents are synced after this many blocks (32 MiB), so the kernel never has to throttle us. */
 const SYNC_BLOCKS = 8_192;
-/** Shorter runs of zeros keep their space. */
-const PUNCH_BLOCKS_MIN = 16;
 
 export class Checkpointer {
   private readonly store: BlockStore;
   /** Files with writes of this checkpoint, or of an earlier one that ran out of space. */
   private readonly unsynced = new Set<string>();
+  private readonly tasks: Tasks;
+  /** The sync that runs while the next blocks are moved, and who waits for it. */
+  private syncing: { done?: () => void } | null = null;
 
-  constructor(store: BlockStore) {
+  constructor(store: BlockStore, tasks: Tasks) {
     this.store = store;
+    this.tasks = tasks;
   }
 
   /** Returns false if the disk is full. The journal then stays as it is. */
@@ -43,17 +45,19 @@ export class Checkpointer {
       // On a full disk go on: a later page may free space.
       if (blocks < 0 || !table.store(number, page, cut)) isWhole = false;
       else this.unsynced.add(table.fileOf(number));
-      moved += Math.max(0, blocks) + PAGE_COST;
+      moved += Math.max(0, blocks) + CALL_COST;
       if (moved - syncedAt >= SYNC_BLOCKS) {
         syncedAt = moved;
-        yield* this.syncFiles();
-      } else if (moved - pausedAt >= TURN_BLOCKS) {
+        yield* this.startSync();
+      }
+      if (moved - pausedAt >= TURN_BLOCKS) {
         pausedAt = moved;
         yield* sleep(host, 0, "checkpoint");
       }
     }
     if (!isWhole) return false;
-    yield* this.syncFiles();
+    yield* this.startSync();
+    yield* this.awaitSync();
     // A block that was written again after the cut was skipped: its newer record must be durable.
     yield* until((done) => journal.sync(done));
     const extents = [...table.extents.values()];
@@ -63,7 +67,7 @@ export class Checkpointer {
     return true;
   }
 
-  /** Moves the page's blocks whose records lie before `cut`. Returns how many, or -1 without space. */
+  /** Moves the page's blocks whose records lie before `cut`. Returns the cost, or -1 without space. */
   private movePage(number: number, page: DirtyPage, cut: number, buffer: Uint8Array): number {
     const { host, journal, table } = this.store;
     const { words, journalAt } = page;
@@ -73,11 +77,13 @@ export class Checkpointer {
     let moved = 0;
     for (let from = 0, to = 1; from < PAGE_BLOCKS; from = to++) {
       if (!isDue(from)) continue;
-      const isData = kindAt(words, from) === DATA;
-      while (to < PAGE_BLOCKS && isDue(to) && (kindAt(words, to) === DATA) === isData) to++;
+      const kind = kindAt(words, from);
+      while (to < PAGE_BLOCKS && isDue(to) && kindAt(words, to) === kind) to++;
       const [at, bytes] = [extentOffset(number * PAGE_BLOCKS + from), (to - from) * BLOCK_BYTES];
-      if (!isData) {
-        if (to - from >= PUNCH_BLOCKS_MIN) host.files.punch(file, at, bytes);
+      if (kind !== DATA) {
+        if (kind === ZERO) this.provision(file, at, bytes);
+        else host.files.punch(file, at, bytes);
+        moved += CALL_COST;
         table.placed(page, from, to);
         continue;
       }
@@ -99,10 +105,34 @@ export class Checkpointer {
     return moved;
   }
 
-  private *syncFiles(): Task {
-    for (const file of [...this.unsynced]) {
-      this.unsynced.delete(file);
-      yield* until((done) => this.store.host.files.sync(file, done));
-    }
+  /** If other data has taken the space meanwhile, the checkpoint still goes on: zeros need none. */
+  private provision(file: string, at: number, bytes: number): void {
+    const { files, limits } = this.store.host;
+    if (files.freeBytes() - bytes >= limits.reserveBytes && files.provision(file, at, bytes))
+      this.unsynced.add(file);
+  }
+
+  private *startSync(): Task {
+    yield* this.awaitSync();
+    const files = [...this.unsynced];
+    if (files.length === 0) return;
+    const syncing: { done?: () => void } = {};
+    this.unsynced.clear();
+    this.syncing = syncing;
+    this.tasks.run(
+      until((done) => this.store.host.files.syncAll(files, done)),
+      () => {
+        this.syncing = null;
+        syncing.done?.();
+      },
+    );
+  }
+
+  private *awaitSync(): Task {
+    const { syncing } = this;
+    if (syncing === null) return;
+    yield* until((done) => {
+      syncing.done = done;
+    });
   }
 }

@@ -1,6 +1,6 @@
 /**
- * A mirror's write-ahead journal: preallocated segment files `journal.<n>`, addressed by one
- * rising offset. Records of one message leave in one write. One sync runs at a time, and all who
+ * A mirror's write-ahead journal: segment files `journal.<n>`, addressed by one rising offset. A
+ * file is allocated ahead of its records, in growing steps. Records of one message leave in one write. One sync runs at a time, and all who
  * asked meanwhile share the next. Segments are recycled, which saves allocation and makes their
  * syncs carry no file system metadata. Hot path.
  */
@@ -13,9 +13,14 @@ import type { MirrorState, Position } from "./state-file.ts";
 /** A longer body is written from where it lies instead of being copied behind its header. */
 const COPIED_BYTES_MAX = 32 * 1_024;
 const STAGED_BYTES = 256 * 1_024;
-/** Data leaves this share of a segment free, so that promises and trims work on a full disk. */
+/** Data leaves this share of a segment free in the file, so that promises and trims work on a full disk. */
 const SLACK_SHARE = 32;
+/** A file doubles only while there is room for this many segments. */
+const ROOMY_SEGMENTS = 4;
 export const NO_RUN: Run = { kind: HOLE, first: 0, count: 0, epoch: 0, seq: 0, body: NO_BODY };
+
+/** The size of a new segment's file: 1 MiB of 16. */
+export const firstFileBytes = (segmentBytes: number): number => (2 * segmentBytes) / SLACK_SHARE;
 
 export const segmentFile = (folder: string, segment: number): string =>
   `${folder}/journal.${segment}`;
@@ -38,6 +43,9 @@ export class Journal {
   private readonly files: BlockFiles;
   private readonly folder: string;
   private readonly salt: number;
+  private readonly roomBytes: () => number;
+  /** The size of the file that holds `end`. */
+  private fileBytes: number;
   /** Segments before `start`, to be recycled. */
   private readonly spares: number[];
   private readonly staged = new RecordBuffer(STAGED_BYTES);
@@ -48,8 +56,18 @@ export class Journal {
   private isSyncing = false;
   private named = { segment: 0, file: "" };
 
-  /** Everything before `end` must be durable, and the segment of `end` must exist. */
-  constructor(files: BlockFiles, folder: string, state: MirrorState, end: number) {
+  /**
+   * Everything before `end` must be durable, and the segment of `end` must exist.
+   * Data takes no more disk space than `roomBytes` allows.
+   */
+  constructor(
+    files: BlockFiles,
+    folder: string,
+    state: MirrorState,
+    end: number,
+    roomBytes: () => number,
+  ) {
+    this.roomBytes = roomBytes;
     this.files = files;
     this.folder = folder;
     this.salt = state.salt;
@@ -58,33 +76,40 @@ export class Journal {
     this.end = end;
     this.synced = end;
     this.contentEnd = end;
+    this.fileBytes = files.size(this.fileOf(end));
     this.spares = segmentsIn(files, folder).filter(
       (segment) => segment < this.segmentOf(this.start),
     );
   }
 
-  /** Space that the journal owns and has not used. */
-  get spareBytes(): number {
-    return (this.spares.length + 1) * this.segmentBytes - (this.end % this.segmentBytes);
+  get hasSpare(): boolean {
+    return this.spares.length > 0;
   }
 
-  /** Makes room for records of this size. `mayGrow` says whether a new file may take disk space. */
-  makeRoom(bytes: number, isData: boolean, mayGrow: () => boolean): boolean {
-    const slack = HEADER_BYTES + (isData ? this.segmentBytes / SLACK_SHARE : 0);
-    if ((this.end % this.segmentBytes) + bytes + slack < this.segmentBytes) return true;
-    const next = this.segmentOf(this.end) + 1;
-    const file = segmentFile(this.folder, next);
-    const spare = this.spares.pop();
-    if (spare !== undefined) this.files.rename(segmentFile(this.folder, spare), file);
-    else if (isData && !mayGrow()) return false;
-    else if (!this.files.allocate(file, this.segmentBytes)) {
-      this.files.remove(file);
-      return false;
-    }
-    this.append(END, NO_RUN, null);
-    this.commit();
-    this.end = next * this.segmentBytes;
-    return true;
+  get hasGrown(): boolean {
+    return this.fileBytes > firstFileBytes(this.segmentBytes);
+  }
+
+  /** Whether a checkpoint would release a segment. */
+  get spansSegments(): boolean {
+    return this.segmentOf(this.start) < this.segmentOf(this.end);
+  }
+
+  /** Makes room for records of this size. Only data has to respect the node's reserve. */
+  makeRoom(bytes: number, isData: boolean): boolean {
+    const needed = bytes + HEADER_BYTES + (isData ? this.segmentBytes / SLACK_SHARE : 0);
+    const upTo = (this.end % this.segmentBytes) + needed;
+    if (upTo < this.fileBytes) return true;
+    if (upTo >= this.segmentBytes) return this.roll(needed, isData, this.spares.pop());
+    const fileBytes = this.grown(this.fileOf(this.end), this.fileBytes, upTo, isData);
+    this.fileBytes = fileBytes ?? this.fileBytes;
+    return fileBytes !== null;
+  }
+
+  /** Leaves a file that has grown for a small one, so that the next checkpoint releases it. */
+  shrink(): void {
+    if (this.hasGrown && this.files.freeBytes() >= firstFileBytes(this.segmentBytes))
+      this.roll(0, false, undefined);
   }
 
   /** Adds a record for which there is room. It is in the file after `commit`. */
@@ -130,7 +155,7 @@ export class Journal {
    */
   vouch(): void {
     if (this.stated >= this.contentEnd || this.synced < this.contentEnd) return;
-    if (!this.makeRoom(HEADER_BYTES, false, () => true)) return;
+    if (!this.makeRoom(HEADER_BYTES, false)) return;
     this.append(SYNCED, NO_RUN, null);
     this.commit();
   }
@@ -176,6 +201,38 @@ export class Journal {
     if (this.named.segment !== segment)
       this.named = { segment, file: segmentFile(this.folder, segment) };
     return this.named.file;
+  }
+
+  /** Goes on in the next segment, with a file of more than `bytes`. */
+  private roll(bytes: number, isData: boolean, spare: number | undefined): boolean {
+    const next = this.segmentOf(this.end) + 1;
+    const file = segmentFile(this.folder, next);
+    if (spare !== undefined) this.files.rename(segmentFile(this.folder, spare), file);
+    const fileBytes = this.grown(file, this.files.size(file), bytes, isData);
+    if (fileBytes === null) {
+      this.files.remove(file);
+      return false;
+    }
+    this.append(END, NO_RUN, null);
+    this.commit();
+    this.end = next * this.segmentBytes;
+    this.fileBytes = fileBytes;
+    return true;
+  }
+
+  /** Makes a file larger than `bytes`. Returns its size, or null if there is no space. */
+  private grown(file: string, size: number, bytes: number, isData: boolean): number | null {
+    if (size > bytes) return size;
+    const { segmentBytes } = this;
+    const stepBytes = segmentBytes / SLACK_SHARE;
+    const roomBytes = this.roomBytes();
+    const wanted = Math.max(
+      (Math.floor(bytes / stepBytes) + 1) * stepBytes,
+      firstFileBytes(segmentBytes),
+      roomBytes > ROOMY_SEGMENTS * segmentBytes ? Math.min(2 * size, segmentBytes) : 0,
+    );
+    if (isData && wanted - size > roomBytes) return null;
+    return this.files.allocate(file, wanted) ? wanted : null;
   }
 
   private segmentOf(offset: number): number {

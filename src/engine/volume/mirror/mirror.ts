@@ -97,7 +97,7 @@ export class Mirror {
         nowMs,
         () => this.attachment?.isOpen === true && this.attachment.ack([]),
       );
-      if (this.attachment?.isOpen === true) this.attachment.syncIfDue();
+      if (this.attachment?.isOpen === true) this.attachment.tick();
     });
   }
 
@@ -195,7 +195,10 @@ export class Mirror {
       case "volume.sync":
       case "volume.ping":
         this.lease = { holder: from, untilMs: host.nowMs() + host.limits.leaseMs };
-        if (message.kind === "volume.write") this.writtenMs = host.nowMs();
+        if (message.kind === "volume.write") {
+          this.writtenMs = host.nowMs();
+          this.budget.noteWriter(this.volume.name);
+        }
         attachment.receive(message);
         return;
       case "volume.release":

@@ -13,7 +13,7 @@ import { SUM_BYTES } from "../../wire/volume-messages.ts";
 import type { BlockFiles, VolumeHost } from "../host.ts";
 import { sumsMatch } from "../runs.ts";
 import { sleep, type Task, until } from "../task.ts";
-import { segmentFile, segmentsIn } from "./journal.ts";
+import { firstFileBytes, segmentFile, segmentsIn } from "./journal.ts";
 import {
   END,
   HEADER_BYTES,
@@ -130,7 +130,7 @@ function* cutTail(
   const file = segmentFile(folder, last);
   for (const segment of segmentsIn(files, folder))
     if (segment > last) files.remove(segmentFile(folder, segment));
-  let hasRoom = files.allocate(file, segmentBytes);
+  let hasRoom = files.allocate(file, firstFileBytes(segmentBytes));
   for (const { offset } of dropped)
     if (offset < (last + 1) * segmentBytes)
       hasRoom &&= files.write(file, offset % segmentBytes, new Uint8Array(HEADER_BYTES));

@@ -4,16 +4,25 @@
  * The fence is here: for each block, the newer stamp wins. Hot path.
  */
 import { crc32 } from "node:zlib";
+import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { mutant } from "../../base/mutant.ts";
 import { BLOCK_BYTES, DATA, type Run, SUM_BYTES, UNKNOWN } from "../../wire/volume-messages.ts";
 import type { VolumeHost } from "../host.ts";
-import { addBlock, blockSum, sliceRun } from "../runs.ts";
+import { addBlock, blockSum, blocksIn, sliceRun } from "../runs.ts";
 import { compareStamps, NO_STAMP } from "../stamp.ts";
 import { type Task, until } from "../task.ts";
-import { BlockTable, compareAt, EXTENT_BLOCKS, kindAt, PAGE_BLOCKS, sumAt } from "./block-table.ts";
+import {
+  BlockTable,
+  compareAt,
+  EXTENT_BLOCKS,
+  kindAt,
+  PAGE_BLOCKS,
+  sumAt,
+  takesSpace,
+} from "./block-table.ts";
 import type { MirrorBudget } from "./budget.ts";
-import { Journal, NO_RUN, segmentFile } from "./journal.ts";
+import { firstFileBytes, Journal, NO_RUN, segmentFile } from "./journal.ts";
 import { HEADER_BYTES, POSITION, RUN, recordBytes } from "./journal-record.ts";
 import { replay } from "./replay.ts";
 import {
@@ -60,18 +69,7 @@ export class BlockStore {
     this.blockCount = state.sizeBytes / BLOCK_BYTES;
     this.table = recovered.table;
     this.position = recovered.position;
-    this.journal = new Journal(host.files, folder, state, recovered.end);
-  }
-
-  /** Bytes that may still be written: a checkpoint needs as much space again as the journal has. */
-  roomBytes(): number {
-    const { journal, host } = this;
-    return (
-      host.files.freeBytes() +
-      journal.spareBytes -
-      (journal.end - journal.start) -
-      host.limits.reserveBytes
-    );
+    this.journal = new Journal(host.files, folder, state, recovered.end, () => budget.roomBytes());
   }
 
   /** Journals the blocks of a run that pass the fence. `applied` is the position's value after it. */
@@ -84,7 +82,8 @@ export class BlockStore {
         : this.winningParts(run, fence);
     let bytes = HEADER_BYTES;
     for (const part of parts) bytes += recordBytes(part.body.length);
-    if (!journal.makeRoom(bytes, run.kind === DATA, this.mayGrow)) return "nospace";
+    if (!journal.makeRoom(bytes, run.kind === DATA)) return "nospace";
+    if (takesSpace(run.kind) && !this.canPlace(parts)) return "nospace";
     if (isNewest) position.top = { epoch: run.epoch, seq: run.seq };
     let left = parts.length;
     for (const part of parts) {
@@ -103,7 +102,8 @@ export class BlockStore {
   setPosition(change: Partial<Position>): void {
     const next = { ...this.position, ...change };
     const body = positionRecord.encode(next);
-    if (!this.journal.makeRoom(recordBytes(body.length), false, this.mayGrow))
+    if (equalBytes(body, positionRecord.encode(this.position))) return;
+    if (!this.journal.makeRoom(recordBytes(body.length), false))
       throw new EngineError("STORE_FULL", `no space left for the journal of ${this.folder}`);
     this.position = next;
     this.journal.append(POSITION, { ...NO_RUN, first: crc32(body), body }, next);
@@ -176,8 +176,14 @@ export class BlockStore {
     );
   }
 
-  /** The owner stops at a room of 0. Half of the reserve is for what it sent before it knew. */
-  private readonly mayGrow = (): boolean => this.roomBytes() > -this.host.limits.reserveBytes / 2;
+  /** Whether the extents can take these runs without the node's reserve. */
+  private canPlace(runs: readonly Run[]): boolean {
+    const roomBlocks = Math.max(0, this.budget.roomBytes() / BLOCK_BYTES);
+    return (
+      blocksIn(runs) <= roomBlocks ||
+      runs.reduce((sum, run) => sum + this.table.unplacedIn(run), 0) <= roomBlocks
+    );
+  }
 
   private winningParts(run: Run, fence: Fence): Run[] {
     if (fence === "newer" && mutant("volume.fence-per-volume")) return [];
@@ -206,7 +212,7 @@ export function* openStore(
 ): Task<{ store: BlockStore; isDamaged: boolean }> {
   const folder = volume.name;
   const found = readState(host.files, folder);
-  const state = found ?? (yield* createState(host, volume));
+  const state = found ?? (yield* createState(host, budget, volume));
   if (state.volume !== volume.id)
     throw new EngineError(
       "NOT_ALLOWED",
@@ -235,6 +241,7 @@ export function* openStore(
 
 function* createState(
   host: VolumeHost,
+  budget: MirrorBudget,
   { id, name, sizeBytes }: VolumeIdentity,
 ): Task<MirrorState> {
   const { files, limits } = host;
@@ -263,7 +270,8 @@ function* createState(
     extents: [],
   };
   const segment = segmentFile(name, 1);
-  if (files.allocate(segment, limits.segmentBytes)) {
+  const fileBytes = firstFileBytes(limits.segmentBytes);
+  if (budget.roomBytes() >= fileBytes && files.allocate(segment, fileBytes)) {
     yield* until((done) => files.sync(segment, done));
     if (yield* writeState(files, name, state)) return state;
   }

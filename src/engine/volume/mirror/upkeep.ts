@@ -1,16 +1,19 @@
 /**
- * Decides when a mirror checkpoints, and when it asks the owner to slow down.
- * Backpressure bounds the unsynced bytes, the journal and the block table's dirty pages.
+ * Decides when a mirror checkpoints, how much room it reports, and when it asks the owner to slow
+ * down. Backpressure bounds the unsynced bytes, the journal and the node's dirty table pages.
  */
+import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import { sleep, type Task, type Tasks } from "../task.ts";
 import { Checkpointer } from "./checkpoint.ts";
+import { firstFileBytes } from "./journal.ts";
 import type { BlockStore } from "./store.ts";
 
-/** Dirty table pages at which a checkpoint starts: 24 MiB of memory. */
-const DIRTY_PAGES_MAX = 4_096;
 /** Writes wait at this multiple of the amounts that start a sync or a checkpoint. */
 const BEHIND_FACTOR = 4;
 const RETRY_MS = 1_000;
+
+/** A `roomBytes` of 1 means that only blocks which have their space already can be written. */
+export type Pressure = { roomBytes: number; isBehind: boolean; allocatedBlocks: number };
 
 export class Upkeep {
   private readonly store: BlockStore;
@@ -20,26 +23,36 @@ export class Upkeep {
   /** When the last checkpoint found the disk full, or null. */
   private failedMs: number | null = null;
   private idle: { end: number; sinceMs: number };
+  /** When no trimmed block last waited for a checkpoint to free its space. */
+  private freedMs: number;
 
   constructor(store: BlockStore, tasks: Tasks) {
     this.store = store;
     this.tasks = tasks;
-    this.checkpointer = new Checkpointer(store);
-    this.idle = { end: store.journal.contentEnd, sinceMs: store.host.nowMs() };
+    this.checkpointer = new Checkpointer(store, tasks);
+    this.freedMs = store.host.nowMs();
+    this.idle = { end: store.journal.contentEnd, sinceMs: this.freedMs };
   }
 
   /** What the owner needs to pace its writes. */
-  pressure(): { roomBytes: number; isBehind: boolean; allocatedBlocks: number } {
-    const { journal, table, host, position } = this.store;
-    const { syncBytes, checkpointBytes, segmentBytes } = host.limits;
-    const roomBytes = Math.max(0, Math.floor(this.store.roomBytes()));
+  pressure(): Pressure {
+    const { journal, table, host, budget, position } = this.store;
+    const { syncBytes, checkpointBytes, segmentBytes, reserveBytes, dirtyPages } = host.limits;
+    const nodeBytes = budget.roomBytes();
+    const writers = budget.writerCount();
+    // The margin is for overwrites, and for what owners sent before they knew that room was short.
+    const shareBytes = Math.floor((nodeBytes - reserveBytes / 2) / writers);
+    const bytes = journal.end - journal.start;
+    const mayGainRoom =
+      table.freedBlocks > 0 ||
+      (table.dirty.size > 0 && bytes >= firstFileBytes(segmentBytes) / writers);
     const needsCheckpoint =
-      journal.end - journal.start > BEHIND_FACTOR * checkpointBytes ||
-      table.dirty.size > BEHIND_FACTOR * DIRTY_PAGES_MAX ||
-      (roomBytes < segmentBytes && table.dirty.size > 0);
+      bytes > BEHIND_FACTOR * checkpointBytes ||
+      budget.isOverShare(table, BEHIND_FACTOR * dirtyPages) ||
+      (shareBytes * writers < segmentBytes && mayGainRoom);
     const isStuck = needsCheckpoint && this.failedMs !== null;
     return {
-      roomBytes: isStuck ? 0 : roomBytes,
+      roomBytes: isStuck || nodeBytes < firstFileBytes(segmentBytes) ? 0 : Math.max(1, shareBytes),
       isBehind:
         journal.end - journal.synced > BEHIND_FACTOR * syncBytes || (needsCheckpoint && !isStuck),
       allocatedBlocks: position.allocatedBlocks,
@@ -48,23 +61,32 @@ export class Upkeep {
 
   /** Starts a checkpoint if one is due. `done` is called after it. */
   tick(nowMs: number, done: () => void): void {
-    const { journal, table, host } = this.store;
-    const { checkpointBytes, checkpointIdleMs, segmentBytes } = host.limits;
+    const { journal, table, host, budget } = this.store;
+    const { checkpointBytes, checkpointIdleMs, segmentBytes, reserveBytes, dirtyPages } =
+      host.limits;
     journal.vouch();
     if (this.idle.end !== journal.contentEnd)
       this.idle = { end: journal.contentEnd, sinceMs: nowMs };
-    if (this.isRunning || (this.failedMs !== null && nowMs - this.failedMs < RETRY_MS)) return;
+    if (table.freedBlocks === 0) this.freedMs = nowMs;
     const isIdle = nowMs - this.idle.sinceMs >= checkpointIdleMs;
+    if (journal.hasSpare && (isIdle || this.isDiskTight())) journal.dropSpare();
+    if (this.isRunning || (this.failedMs !== null && nowMs - this.failedMs < RETRY_MS)) return;
+    const hasWork = (): boolean =>
+      table.dirty.size > 0 || journal.spansSegments || this.failedMs !== null;
+    if (!hasWork() && !journal.hasGrown) return;
     const bytes = journal.end - journal.start;
-    if (table.dirty.size === 0 && bytes < segmentBytes && this.failedMs === null) {
-      if (isIdle) journal.dropSpare();
-      return;
-    }
-    const roomBytes = this.store.roomBytes();
-    const isLong = bytes >= checkpointBytes || table.dirty.size >= DIRTY_PAGES_MAX;
-    const isShortOfSpace = roomBytes < Math.max(segmentBytes, 4 * bytes);
-    if (isIdle || isLong || isShortOfSpace || this.failedMs !== null)
-      this.tasks.run(this.checkpoint(), done);
+    const roomBytes = budget.roomBytes() - reserveBytes / 2;
+    if (isIdle || roomBytes < segmentBytes) journal.shrink();
+    // What is owed is only counted, so other data could still take it.
+    const pendingBytes = Math.max(bytes, table.owedBlocks * BLOCK_BYTES);
+    const isDue =
+      isIdle ||
+      pendingBytes >= checkpointBytes ||
+      budget.isOverShare(table, dirtyPages) ||
+      roomBytes < Math.max(segmentBytes, 4 * pendingBytes) ||
+      nowMs - this.freedMs >= checkpointIdleMs ||
+      this.failedMs !== null;
+    if (isDue && hasWork()) this.tasks.run(this.checkpoint(), done);
   }
 
   *checkpoint(): Task {
@@ -76,8 +98,14 @@ export class Upkeep {
     else if (this.failedMs === null)
       host.mark("volume.checkpoint-full", `${folder}: no space left for a checkpoint`);
     this.failedMs = isDone ? null : host.nowMs();
-    while (host.files.freeBytes() < 2 * host.limits.checkpointBytes && journal.dropSpare())
-      yield* sleep(host, 0, "checkpoint");
+    this.freedMs = host.nowMs();
+    while (this.isDiskTight() && journal.dropSpare()) yield* sleep(host, 0, "checkpoint");
     this.isRunning = false;
+  }
+
+  /** Spare segments are then not worth their space. */
+  private isDiskTight(): boolean {
+    const { budget, host } = this.store;
+    return budget.roomBytes() < 2 * host.limits.checkpointBytes;
   }
 }
