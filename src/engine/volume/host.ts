@@ -72,6 +72,11 @@ export const VOLUME_LIMITS = {
   resendMaxMs: 5_000,
   /** A client's request fails with EIO after this long. */
   requestMs: 30_000,
+  /** A mirror whose node is away for this long is replaced on a spare node. 0: never. */
+  replaceMs: 600_000,
+  /** Bytes of a client's writes that its node keeps until they are flushed: for a volume, and for all. */
+  keptBytes: 64 * MIB,
+  nodeKeptBytes: 192 * MIB,
   /** Writes that no client waits for are collected for this long before they are sent. */
   batchMs: 1,
   /** A local read that is faster than this is not worth sending to another mirror. */

@@ -15,6 +15,7 @@ import { MirrorBudget } from "./mirror/budget.ts";
 import { Mirror, type MirrorMessage } from "./mirror/mirror.ts";
 import { readState } from "./mirror/state-file.ts";
 import { Owner } from "./owner/owner.ts";
+import { PROBED_VOLUME, probeReply, Releases } from "./releases.ts";
 import { sleep, type Task, Tasks, until } from "./task.ts";
 import { Watch } from "./watch.ts";
 
@@ -27,6 +28,7 @@ const QUIET_MS = 100;
 export class VolumeNode {
   readonly host: VolumeHost;
   readonly calls: Calls;
+  readonly releases: Releases;
   readonly windows = { bytes: 0 };
   /** By volume id. */
   readonly watches = new Map<number, Watch>();
@@ -46,6 +48,7 @@ export class VolumeNode {
     this.host = host;
     this.calls = new Calls(host);
     this.budget = new MirrorBudget(host);
+    this.releases = new Releases(host, this.calls);
     this.catalog = new Catalog(host, {
       stored: () => [...this.mirrors.values()].map(({ volume }) => volume.id),
       take: (answer) => this.takeMaps(answer),
@@ -171,7 +174,9 @@ export class VolumeNode {
         this.refresh();
         return;
       case "volume.command":
-        this.onCommand(from, message);
+        if (message.volume === PROBED_VOLUME)
+          this.host.send(from, probeReply(message, this.isStopping));
+        else this.onCommand(from, message);
         return;
       default:
         "volume" in message ? this.toMirror(from, message) : this.calls.receive(message);
@@ -181,6 +186,7 @@ export class VolumeNode {
 
   /** The link to this node broke, or could not be opened. */
   lost(peer: NodeId): void {
+    this.releases.lost(peer);
     for (const owner of [...this.owners.values()]) owner.lost(peer);
     for (const watch of this.watches.values()) watch.lost(peer);
     this.calls.abandon(peer, `the connection to ${peer} broke`);

@@ -9,6 +9,7 @@ import type { Calls } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
 import { cleanNodes } from "../map.ts";
 import type { Mirror } from "../mirror/mirror.ts";
+import type { Releases } from "../releases.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
 import { Tasks } from "../task.ts";
 import { Peer } from "./peer.ts";
@@ -18,6 +19,7 @@ import { type Share, Window } from "./window.ts";
 export type OwnerNode = {
   readonly host: VolumeHost;
   readonly calls: Calls;
+  readonly releases: Releases;
   /** The bytes in the windows of all volumes. */
   readonly windows: { bytes: number };
   localMirror(name: string): Mirror | undefined;
@@ -55,6 +57,8 @@ export class OwnerState {
   peers: Peer[] = [];
   /** The prefix that this epoch started from. */
   start: Stamp = NO_STAMP;
+  /** The newest transaction of an earlier epoch that left blocks in the volume. */
+  inherited: Stamp = NO_STAMP;
   /** The newest transactions that a client was told are durable, or applied, on a write quorum. */
   flushed = 0;
   promisedApplied = 0;
@@ -106,7 +110,8 @@ export class OwnerState {
 
   /** The highest value that a write quorum of the counting mirrors has reached; -1 if too few count. */
   quorumOf(measure: (peer: Peer) => number): number {
-    return this.highestOf(this.map.writeQuorum, (peer) => (peer.counts ? measure(peer) : -1));
+    const count = Math.max(this.map.writeQuorum, this.proposed?.writeQuorum ?? 0);
+    return this.highestOf(count, (peer) => (peer.counts ? measure(peer) : -1));
   }
 
   /** The owner's own lease is shorter than the mirror's, in case their clocks run at other rates. */

@@ -117,6 +117,7 @@ function* activate(
   });
   const history = withEpoch(map.history, epoch, isForced ? NO_STAMP : start);
   owner.start = start;
+  owner.inherited = top;
   if (!(yield* swapMap(owner, { mirrors, history, flushed: start }))) return null;
   const stale = mirrors.filter(({ isClean }) => !isClean).map(({ node }) => node);
   owner.host.mark(

@@ -1,0 +1,74 @@
+/**
+ * Which members are up, and which of them know the messages that came after the first release with
+ * volumes. That release closes a link at an unknown message, so the question is an operator command
+ * for volume 0, which it refuses without harm.
+ */
+import type { NodeId } from "../base/ids.ts";
+import type { Message, VolumeMessage } from "../wire/volume-messages.ts";
+import type { Calls } from "./calls.ts";
+import type { VolumeHost } from "./host.ts";
+import { type Task, Tasks } from "./task.ts";
+
+/** `old`: it runs the first release. `stopping`: it runs this one, and takes on no new work. */
+export type Presence = "current" | "old" | "stopping" | "down";
+
+/** No volume has this id. */
+export const PROBED_VOLUME = 0;
+const OLD_REFUSAL = "does not own the volume now";
+
+export const isUp = (presence: Presence | undefined): boolean =>
+  presence === "current" || presence === "old";
+
+export const probeReply = (
+  { call }: Message<"volume.command">,
+  isStopping: boolean,
+): VolumeMessage => ({ kind: "volume.result", call, json: JSON.stringify({ isStopping }) });
+
+export class Releases {
+  private readonly host: VolumeHost;
+  private readonly calls: Calls;
+  private readonly tasks = new Tasks();
+  /** Holds until the link breaks, which it does when the node restarts. */
+  private readonly known = new Map<NodeId, "current" | "old">();
+  private readonly asking = new Set<NodeId>();
+
+  constructor(host: VolumeHost, calls: Calls) {
+    this.host = host;
+    this.calls = calls;
+  }
+
+  /** Null if that is not known yet. The node is then asked. */
+  of(node: NodeId): "current" | "old" | null {
+    const known = node === this.host.self ? "current" : this.known.get(node);
+    if (known !== undefined) return known;
+    if (!this.asking.has(node)) {
+      this.asking.add(node);
+      this.tasks.run(this.probe(node), () => this.asking.delete(node));
+    }
+    return null;
+  }
+
+  /** Asks the node now. */
+  *probe(node: NodeId): Task<Presence> {
+    const question = { kind: "volume.command", volume: PROBED_VOLUME, json: "{}" } as const;
+    const reply = yield* this.calls.reply(node, question, this.host.limits.leaseMs / 2);
+    if (reply.kind === "volume.result") {
+      this.known.set(node, "current");
+      const said = JSON.parse(reply.json) as { isStopping: boolean }; // made by a member
+      return said.isStopping ? "stopping" : "current";
+    }
+    if (reply.kind !== "volume.failed" || !reply.reason.endsWith(OLD_REFUSAL)) return "down";
+    this.known.set(node, "old");
+    return "old";
+  }
+
+  /** Asks these nodes, or every member, side by side. */
+  *survey(nodes = this.host.members()): Task<ReadonlyMap<string, Presence>> {
+    const found = yield* this.tasks.all(nodes.map((node) => this.probe(node)));
+    return new Map(nodes.map((node, at) => [node, found[at] ?? "down"]));
+  }
+
+  lost(peer: NodeId): void {
+    this.known.delete(peer);
+  }
+}
