@@ -1,11 +1,11 @@
-/** Every route, in both forms of SigV4, with every kind of tampering and every missing right. Signed by `aws4`. */
+/** Every route, signed in a header and in the URL with both signature versions, with every kind of tampering and every missing right. */
 
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { createHmac } from "node:crypto";
 import { ROUTES } from "../../src/engine/gateway/s3/routes.ts";
 import { liveCluster } from "../node/live-cluster.ts";
 import { COMPILED } from "../node/up-bench.ts";
-import { adminPost, type Keys, type Raw, sdkAt, sendRaw, signRaw } from "./cluster.ts";
+import { adminPost, type Keys, type Raw, sdkAt, sendRaw, signRaw, signRawV2 } from "./cluster.ts";
 
 setDefaultTimeout(90_000);
 const live = liveCluster(COMPILED, 60_000);
@@ -22,14 +22,27 @@ const NEEDS: Readonly<Record<string, string>> = {
   "GET /bucket?uploads": "l",
   "GET /bucket?location": "*",
   "GET /bucket?requestPayment": "*",
-  "GET /bucket?policy": "a",
+  "GET /bucket?object-lock": "*",
   "GET /bucket?versioning": "*",
   "PUT /bucket?versioning": "a",
   "GET /bucket?acl": "a",
   "PUT /bucket?acl": "a",
   ...Object.fromEntries(
-    ["cors", "lifecycle", "tagging"].flatMap((name) =>
+    [
+      "cors",
+      "lifecycle",
+      "tagging",
+      "policy",
+      "publicAccessBlock",
+      "encryption",
+      "ownershipControls",
+    ].flatMap((name) =>
       ["GET", "PUT", "DELETE"].map((method) => [`${method} /bucket?${name}`, "a"]),
+    ),
+  ),
+  ...Object.fromEntries(
+    ["policyStatus", "accelerate", "logging", "notification", "replication", "website"].map(
+      (name) => [`GET /bucket?${name}`, "a"],
     ),
   ),
   "POST /bucket?delete": "d",
@@ -55,7 +68,10 @@ const keyWith = (...grants: string[]): Promise<Keys> => adminPost(live, "/s3/key
 const timeOf = (offsetMs: number): string =>
   new Date(Date.now() + offsetMs).toISOString().replace(/[-:]|\.\d+/g, "");
 const flipped = (text: string): string =>
-  text.replace(/(Signature=)(.)/, (_, name, digit) => `${name}${digit === "0" ? "1" : "0"}`);
+  text.replace(
+    /(Signature=|^AWS \w+:)(%..|.)/,
+    (_, name, digit) => `${name}${digit === "0" ? "1" : "0"}`,
+  );
 
 type Variant = {
   readonly accepted: boolean;
@@ -75,7 +91,10 @@ const TAMPERINGS: Readonly<Record<string, (raw: Raw) => Raw>> = {
     if (authorization === undefined) return { ...raw, path: flipped(raw.path) };
     return withHeaders(raw, { authorization: flipped(authorization) });
   },
-  query: (raw) => ({ ...raw, path: `${raw.path}${raw.path.includes("?") ? "&" : "?"}x-id=Other` }),
+  query: (raw) => ({
+    ...raw,
+    path: `${raw.path}${raw.path.includes("?") ? "&" : "?"}X-Amz-Meta-Added=1`,
+  }),
   path: (raw) => {
     const path = raw.path.replace("/bucket", "/second");
     return path === raw.path
@@ -88,7 +107,7 @@ const TAMPERINGS: Readonly<Record<string, (raw: Raw) => Raw>> = {
   "no credentials": ({ headers: { authorization: _, ...headers }, ...raw }) => ({
     ...raw,
     headers,
-    path: raw.path.replace(/[?&]X-Amz-.*/, ""),
+    path: raw.path.replace(/[?&](X-Amz-|AWSAccessKeyId).*/, ""),
   }),
 };
 
@@ -109,11 +128,11 @@ test("no request is wrongly accepted or wrongly refused", async () => {
   const elsewhere = await keyWith("second:rwlda");
   const otherPrefix = await keyWith("bucket/other/*:rwlda");
   const only = await Promise.all(RIGHTS.map((right) => keyWith(`bucket:${right}`)));
-  const variantsOf = (route: string, need: string): Record<string, Variant> => ({
+  const variantsOf = (route: string, need: string, form: string): Record<string, Variant> => ({
     intact: { accepted: true },
     "a clock 10 minutes ahead": { accepted: true, offsetMs: 600_000 },
     "an hour old": { accepted: false, offsetMs: -3_600_000 },
-    "an hour ahead": { accepted: false, offsetMs: 3_600_000 },
+    "an hour ahead": { accepted: form === "V2 presigned", offsetMs: 3_600_000 },
     "wrong secret": { accepted: false, keys: { ...root, secretKey: elsewhere.secretKey } },
     "unknown key": { accepted: false, keys: { ...root, accessKey: "CK000000000000000000" } },
     "revoked key": { accepted: false, keys: revoked },
@@ -125,41 +144,43 @@ test("no request is wrongly accepted or wrongly refused", async () => {
         { accepted: [right, "*"].includes(need), keys: only[at] },
       ]),
     ),
+    // Version 2 signs neither the host nor the time at which a URL was made.
     ...Object.fromEntries(
-      Object.entries(TAMPERINGS).map(([name, tamper]) => [name, { accepted: false, tamper }]),
+      Object.entries(TAMPERINGS).map(([name, tamper]) => [
+        name,
+        { accepted: name === "host" && form.startsWith("V2"), tamper },
+      ]),
     ),
   });
   const wrong: string[] = [];
   let count = 0;
   for (const [route, need] of Object.entries(NEEDS))
-    for (const signQuery of [false, true])
+    for (const form of ["V4 header", "V4 presigned", "V2 header", "V2 presigned"])
       await Promise.all(
-        Object.entries(variantsOf(route, need)).map(async ([name, variant]) => {
+        Object.entries(variantsOf(route, need, form)).map(async ([name, variant]) => {
           const { keys = root, offsetMs = 0, tamper = (raw) => raw, accepted } = variant;
           const [method = "", path = ""] = route.split(" ");
           const time = `X-Amz-Date=${timeOf(offsetMs)}&X-Amz-Expires=900`;
-          const raw = signRaw(live.node(count++ % 3).s3, keys, {
-            method,
-            path: signQuery ? `${path}${path.includes("?") ? "&" : "?"}${time}` : path,
-            headers: {
-              "x-amz-acl": "private",
-              ...(signQuery ? {} : { "X-Amz-Date": timeOf(offsetMs) }),
-            },
-            body: path.endsWith("?delete")
-              ? "<Delete><Object><Key>key</Key></Object></Delete>"
-              : "",
-            signQuery,
-          });
+          const signQuery = form.endsWith("presigned");
+          const url = live.node(count++ % 3).s3;
+          const body = path.endsWith("?delete")
+            ? "<Delete><Object><Key>key</Key></Object></Delete>"
+            : "";
+          const request = { method, path, headers: { "x-amz-acl": "private" }, body, signQuery };
+          const timed = signQuery
+            ? { path: `${path}${path.includes("?") ? "&" : "?"}${time}` }
+            : { headers: { ...request.headers, "X-Amz-Date": timeOf(offsetMs) } };
+          const raw = form.startsWith("V2")
+            ? signRawV2(url, keys, request, Date.now() + offsetMs)
+            : signRaw(url, keys, { ...request, ...timed });
           const { status, code } = await sendRaw(tamper(raw));
           const isRefused = status === 403 || REFUSED.test(code);
           if (isRefused === accepted || !(status < 500))
-            wrong.push(
-              `${route}, ${signQuery ? "presigned" : "header"}, ${name}: ${status} ${code}`,
-            );
+            wrong.push(`${route}, ${form}, ${name}: ${status} ${code}`);
         }),
       );
   expect(wrong).toEqual([]);
-  expect(count).toBeGreaterThan(1_500);
+  expect(count).toBeGreaterThan(4_000);
 });
 
 test("a grant on a prefix covers its keys, its listing and the source of a copy, and no more", async () => {
@@ -178,79 +199,98 @@ test("a grant on a prefix covers its keys, its listing and the source of a copy,
   ]).toEqual([200, 200, 200, 404, 403, 403]);
 });
 
-test("a public bucket can be read and listed without a key, and not written", async () => {
-  const s3 = sdkAt(live, 0);
-  await s3.createBucket({ Bucket: "open", ACL: "public-read" });
-  await s3.putObject({ Bucket: "open", Key: "k", Body: "text" });
-  const statusOf = async (path: string, method = "GET"): Promise<number> =>
-    (await fetch(`${live.node(2).s3}/open${path}`, { method })).status;
-  const asked = [["/k"], [""], ["/k", "PUT"], ["/k", "DELETE"], ["?delete", "POST"], ["?acl"]];
-  const statuses = await Promise.all(asked.map(([path = "", method]) => statusOf(path, method)));
-  expect(statuses).toEqual([200, 200, 403, 403, 403, 403]);
-  await s3.putBucketAcl({ Bucket: "open", ACL: "private" });
-  expect(await statusOf("/k")).toBe(403);
+test("a Version 2 link cannot be turned into another operation or version", async () => {
+  await sdkAt(live, 0).createBucket({ Bucket: "links" });
+  const codeOf = async (method: string, path: string, change: (path: string) => string) => {
+    const raw = signRawV2(live.node(1).s3, live.ready.s3, { method, path, signQuery: true });
+    return (await sendRaw({ ...raw, path: change(raw.path) })).code;
+  };
+  for (const route of ROUTES.keys()) {
+    const [, method = "", path = "", resource] =
+      /^(\w+) \/bucket(.*?)(?:\?(.*))?$/.exec(route) ?? [];
+    if (resource === undefined) continue;
+    const code = await codeOf(method, `/links${path}`, (signed) => `${signed}&${resource}`);
+    expect([route, code]).toEqual([route, "SignatureDoesNotMatch"]);
+  }
+  expect([
+    await codeOf("GET", "/links/key", (path) => path),
+    await codeOf("GET", "/links/key", (path) => `${path}&versionId=null`),
+    await codeOf("GET", "/links/key", (path) => `${path}&response-content-type=text%2Fhtml`),
+    await codeOf("GET", "/links/key", (path) => path.replace("Expires=", "Expires=1")),
+    await codeOf("GET", "/links/key?response-expires=0&versionId=null", (path) =>
+      path.replace("&versionId=", "%26versionId%3D"),
+    ),
+  ]).toEqual(["NoSuchKey", ...Array(3).fill("SignatureDoesNotMatch"), "InvalidArgument"]);
 });
 
-test("a POST form is stored only within its signed policy", async () => {
-  const s3 = sdkAt(live, 0);
-  await s3.createBucket({ Bucket: "forms" });
-  const time = timeOf(0);
-  const scope = `${time.slice(0, 8)}/us-east-1/s3/aws4_request`;
-  const post = async (
-    changes: Record<string, string>,
-    how: { keys?: Keys; file?: string; ms?: number } = {},
-  ) => {
-    const { keys = live.ready.s3, file = "a\r\n--b", ms = 60_000 } = how;
-    const signing = {
-      "x-amz-algorithm": "AWS4-HMAC-SHA256",
-      "x-amz-credential": `${keys.accessKey}/${scope}`,
-      "x-amz-date": time,
+test.each([4, 2])(
+  "a POST form of Version %d is stored only within its signed policy",
+  async (version) => {
+    const Bucket = `forms-${version}`;
+    const s3 = sdkAt(live, 0);
+    await s3.createBucket({ Bucket });
+    const time = timeOf(0);
+    const scope = `${time.slice(0, 8)}/us-east-1/s3/aws4_request`;
+    const post = async (
+      changes: Record<string, string>,
+      how: { keys?: Keys; file?: string; ms?: number } = {},
+    ) => {
+      const { keys = live.ready.s3, file = "a\r\n--b", ms = 60_000 } = how;
+      const signing = {
+        "x-amz-algorithm": "AWS4-HMAC-SHA256",
+        "x-amz-credential": `${keys.accessKey}/${scope}`,
+        "x-amz-date": time,
+      };
+      const conditions = [
+        { bucket: Bucket },
+        ...(version === 4 ? [signing] : []),
+        ["starts-with", "$key", "up/"],
+        ["content-length-range", 1, 10],
+      ];
+      const policy = btoa(JSON.stringify({ expiration: new Date(Date.now() + ms), conditions }));
+      const signature = [...scope.split("/"), policy]
+        .reduce(
+          (key, part) => createHmac("sha256", key).update(part).digest(),
+          Buffer.from(`AWS4${keys.secretKey}`),
+        )
+        .toString("hex");
+      const body = new FormData();
+      const fields = {
+        key: `up/\${filename}`,
+        policy,
+        ...(version === 4
+          ? { ...signing, "x-amz-signature": signature }
+          : {
+              AWSAccessKeyId: keys.accessKey,
+              signature: createHmac("sha1", keys.secretKey).update(policy).digest("base64"),
+            }),
+        ...changes,
+      };
+      for (const [name, value] of Object.entries(fields)) body.set(name, value);
+      body.set("file", new Blob([file]), "note.txt");
+      const answer = await fetch(`${live.node(1).s3}/${Bucket}`, { method: "POST", body });
+      return /<Code>(\w+)/.exec(await answer.text())?.[1] ?? answer.status;
     };
-    const conditions = [
-      { bucket: "forms" },
-      signing,
-      ["starts-with", "$key", "up/"],
-      ["content-length-range", 1, 10],
-    ];
-    const policy = btoa(JSON.stringify({ expiration: new Date(Date.now() + ms), conditions }));
-    const signature = [...scope.split("/"), policy]
-      .reduce(
-        (key, part) => createHmac("sha256", key).update(part).digest(),
-        Buffer.from(`AWS4${keys.secretKey}`),
-      )
-      .toString("hex");
-    const body = new FormData();
-    const fields = {
-      key: `up/\${filename}`,
-      ...signing,
-      policy,
-      "x-amz-signature": signature,
-      ...changes,
-    };
-    for (const [name, value] of Object.entries(fields)) body.set(name, value);
-    body.set("file", new Blob([file]), "note.txt");
-    const answer = await fetch(`${live.node(1).s3}/forms`, { method: "POST", body });
-    return /<Code>(\w+)/.exec(await answer.text())?.[1] ?? answer.status;
-  };
-  expect([
-    await post({ key: "elsewhere" }),
-    await post({ "x-amz-meta-extra": "1" }),
-    await post({ "x-amz-signature": "0".repeat(64) }),
-    await post({}, { ms: -1_000 }),
-    await post({}, { keys: await keyWith("forms:rl") }),
-    await post({}, { file: "eleven bytes" }),
-    await post({}, { file: "" }),
-  ]).toEqual([
-    "AccessDenied",
-    "AccessDenied",
-    "SignatureDoesNotMatch",
-    "AccessDenied",
-    "AccessDenied",
-    "EntityTooLarge",
-    "EntityTooSmall",
-  ]);
-  expect((await s3.listObjectsV2({ Bucket: "forms" })).KeyCount).toBe(0);
-  expect(await post({})).toBe(204);
-  const stored = await s3.getObject({ Bucket: "forms", Key: "up/note.txt" });
-  expect(await stored.Body?.transformToString()).toBe("a\r\n--b");
-});
+    expect([
+      await post({ key: "elsewhere" }),
+      await post({ "x-amz-meta-extra": "1" }),
+      await post({ [version === 4 ? "x-amz-signature" : "signature"]: "0".repeat(64) }),
+      await post({}, { ms: -1_000 }),
+      await post({}, { keys: await keyWith(`${Bucket}:rl`) }),
+      await post({}, { file: "eleven bytes" }),
+      await post({}, { file: "" }),
+    ]).toEqual([
+      "AccessDenied",
+      "AccessDenied",
+      "SignatureDoesNotMatch",
+      "AccessDenied",
+      "AccessDenied",
+      "EntityTooLarge",
+      "EntityTooSmall",
+    ]);
+    expect((await s3.listObjectsV2({ Bucket })).KeyCount).toBe(0);
+    expect(await post({})).toBe(204);
+    const stored = await s3.getObject({ Bucket, Key: "up/note.txt" });
+    expect(await stored.Body?.transformToString()).toBe("a\r\n--b");
+  },
+);

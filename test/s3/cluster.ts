@@ -1,4 +1,5 @@
 /** A real cluster for the S3 tests, with the AWS SDK as one client and `aws4` over a raw socket as another. */
+import { createHmac } from "node:crypto";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
 import { join } from "node:path";
@@ -68,6 +69,25 @@ export function signRaw(url: string, keys: Keys, request: Unsigned): Raw {
   );
   const sent = Object.entries(signed.headers ?? {}).map(([k, v]) => [k.toLowerCase(), String(v)]);
   return { ...request, host, body, path: signed.path ?? "", headers: Object.fromEntries(sent) };
+}
+
+/** Signature Version 2, for a path whose parameters are all sub-resources. Shares no code with the gateway. */
+export function signRawV2(url: string, keys: Keys, request: Unsigned, timeMs = Date.now()): Raw {
+  const { method, path, body = "", headers = {}, signQuery = false } = request;
+  const time = signQuery
+    ? String(Math.floor(timeMs / 1_000) + 900)
+    : new Date(timeMs).toUTCString();
+  const amzLines = Object.entries(headers)
+    .filter(([name]) => name.startsWith("x-amz-"))
+    .map(([name, value]) => `${name}:${value}`)
+    .sort();
+  const text = [method, "", headers["content-type"] ?? "", time, ...amzLines, path].join("\n");
+  const Signature = createHmac("sha1", keys.secretKey).update(text).digest("base64");
+  const query = new URLSearchParams({ AWSAccessKeyId: keys.accessKey, Expires: time, Signature });
+  const raw = { method, host: new URL(url).host, path, headers, body };
+  if (signQuery) return { ...raw, path: `${path}${path.includes("?") ? "&" : "?"}${query}` };
+  const authorization = `AWS ${keys.accessKey}:${Signature}`;
+  return { ...raw, headers: { ...headers, date: time, authorization } };
 }
 
 export function headOf({ method, path, host, headers, body }: Raw): string {

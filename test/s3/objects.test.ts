@@ -261,7 +261,7 @@ test("bad input gets S3's own error and stores nothing", async () => {
     ["400 InvalidStorageClass", put({ "x-amz-storage-class": "GLACIER" })],
     ["501 NotImplemented", put({ "x-amz-server-side-encryption": "aws:kms" })],
     ["501 NotImplemented", put({ "x-amz-object-lock-mode": "COMPLIANCE" })],
-    ["501 NotImplemented", put({ "x-amz-acl": "public-read" })],
+    ["501 NotImplemented", put({ "x-amz-grant-read": "id=other" })],
     ["501 NotImplemented", { method: "PUT", path: `${path}?retention`, body: "<Retention/>" }],
     ["501 NotImplemented", { method: "DELETE", path: `/${Bucket}?website` }],
     ["400 MalformedXML", xml(`<Tagging>${"<a>".repeat(20_000)}${"</a>".repeat(20_000)}</Tagging>`)],

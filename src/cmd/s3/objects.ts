@@ -38,7 +38,9 @@ export const bucketCreate = command({
   examples: ["cairn s3 bucket create docs"],
   async run(ctx) {
     const bucket = bucketPath(ctx.args.bucket);
-    const headers = ctx.options["public-read"] ? { "x-amz-acl": "public-read" } : {};
+    const headers = ctx.options["public-read"]
+      ? { "x-amz-acl": "public-read", "x-cairn-public-objects": "true" }
+      : {};
     const body = "<CreateBucketConfiguration/>"; // without one, an existing bucket is no error
     await (await clientOf(ctx)).headersOf({ method: "PUT", path: bucket, headers, body });
     await ctx.answer({ bucket, created: true }, `created ${bucket}`);

@@ -4,9 +4,11 @@
  */
 import { expiryOf, lifecycleOf, settingOf } from "../../table/lifecycle.ts";
 import type { Attributes, Bucket, ObjectVersion, Pairs } from "../../table/schema.ts";
+import { aclIn, storedAcl } from "./access/settings.ts";
 import type { Call } from "./call.ts";
 import { notImplemented, S3Error } from "./errors.ts";
 import { encode, type S3Response } from "./request.ts";
+import { OWNER_ID } from "./unsupported.ts";
 import { element, leaf, malformed, type XmlElement, xmlResponse } from "./xml.ts";
 
 export const CONTENT_HEADERS = [
@@ -17,6 +19,8 @@ export const CONTENT_HEADERS = [
   "content-type",
   "expires",
 ];
+/** Only a website endpoint would follow it, so here it is metadata. */
+const REDIRECT_HEADER = "x-amz-website-redirect-location";
 const META_PREFIX = "x-amz-meta-";
 const METADATA_BYTES_MAX = 2_048;
 const HEADERS_BYTES_MAX = 8_192;
@@ -24,32 +28,19 @@ const HEADER_COUNT_MAX = 128;
 const OBJECT_TAGS_MAX = 10;
 const BUCKET_TAGS_MAX = 50;
 const ETAG_LENGTH_MAX = 48;
-/** There is one account, so these all mean the same. */
-const PRIVATE_ACLS = ["private", "bucket-owner-full-control", "bucket-owner-read"];
 
-export const OWNER = leaf("ID", "cairn") + leaf("DisplayName", "cairn");
+export const OWNER = leaf("ID", OWNER_ID) + leaf("DisplayName", OWNER_ID);
+export const ok = (): S3Response => ({ status: 200, headers: {} });
 export const NO_CONTENT = (): S3Response => ({ status: 204, headers: {} });
 export const storageClassOf = ({ isReduced }: Pick<Attributes, "isReduced">): string =>
   isReduced ? "REDUCED_REDUNDANCY" : "STANDARD";
-
-export function isPublicAcl(acl: string | undefined): boolean {
-  if (acl === undefined || PRIVATE_ACLS.includes(acl)) return false;
-  if (acl !== "public-read") throw notImplemented(`The ACL ${acl}`);
-  return true;
-}
-
-/** An object is as public as its bucket. A client that asks for something else is refused. */
-export function checkObjectAcl(acl: string | undefined, { isPublic }: Bucket): void {
-  if (acl !== undefined && isPublicAcl(acl) !== isPublic)
-    throw notImplemented(`An object ACL ${acl} in a ${isPublic ? "public" : "private"} bucket`);
-}
 
 function storedHeaders(given: ReadonlyMap<string, string>): Pairs {
   const headers: { name: string; value: string }[] = [];
   let [metadataBytes, allBytes] = [0, 0];
   for (const [name, raw] of given) {
     const isMetadata = name.startsWith(META_PREFIX);
-    if (!isMetadata && !CONTENT_HEADERS.includes(name)) continue;
+    if (!isMetadata && !CONTENT_HEADERS.includes(name) && name !== REDIRECT_HEADER) continue;
     const value = name === "content-encoding" ? withoutChunked(raw) : raw;
     if (value === "" && !isMetadata) continue;
     if (isMetadata) metadataBytes += name.length - META_PREFIX.length + value.length;
@@ -70,7 +61,6 @@ const withoutChunked = (encoding: string): string =>
     .trim();
 
 export function attributesIn(headers: ReadonlyMap<string, string>, bucket: Bucket): Attributes {
-  checkObjectAcl(headers.get("x-amz-acl"), bucket);
   const storageClass = headers.get("x-amz-storage-class") ?? "STANDARD";
   const isReduced = storageClass === "REDUCED_REDUNDANCY";
   if (!isReduced && storageClass !== "STANDARD") throw new S3Error("InvalidStorageClass");
@@ -80,7 +70,7 @@ export function attributesIn(headers: ReadonlyMap<string, string>, bucket: Bucke
     isReduced,
     headers: storedHeaders(headers),
     tags: checkedTags(tags, OBJECT_TAGS_MAX),
-    acl: null,
+    acl: storedAcl(bucket, aclIn(headers)),
   };
 }
 
@@ -141,6 +131,9 @@ export const tagXml = ({ name, value }: Pairs[number]): string =>
 
 export const taggingResponse = (tags: Pairs): S3Response =>
   xmlResponse("Tagging", element("TagSet", ...tags.map(tagXml)));
+
+export const bucketTagsIn = (tags: XmlElement): Pairs =>
+  checkedTags(tags.all("Tag").map(tagIn), BUCKET_TAGS_MAX);
 
 export function getBucketTagging(call: Call): S3Response {
   const tags = call.read((rows) => settingOf<Pairs>(rows, call.bucket.id, "tagging"));

@@ -1,10 +1,11 @@
 /**
- * Authentication: finds the SigV4 signature of a request in its Authorization header or its query,
- * and verifies it. A request is anonymous only if it has no trace of credentials. Anything
- * ambiguous is refused. Whether the key may do what it asks is decided in `gateway.ts`.
+ * Authentication: finds the signature of a request, of Version 4 or 2, in its Authorization header
+ * or its query, and verifies it. A request is anonymous only if it has no trace of credentials.
+ * Anything ambiguous is refused. `access/permissions.ts` decides whether the key may do what it asks.
  */
 import { notImplemented, type S3Code, S3Error } from "./errors.ts";
-import { decode, encodePath, type S3Request, type Target } from "./request.ts";
+import { decode, encode, encodePath, type S3Request, type Target } from "./request.ts";
+import { signatureV2, stringToSignV2 } from "./sigv2.ts";
 import {
   ALGORITHM,
   amzTime,
@@ -23,7 +24,16 @@ const QUERY_NAMES = ["Algorithm", "Credential", "Date", "Expires", "SignedHeader
 export const AUTH_PARAMETERS: readonly string[] = QUERY_NAMES.map((name) => `X-Amz-${name}`);
 
 /** A well-formed signature that is not verified yet. */
-export type Claim = {
+export type Claim = ClaimV4 | ClaimV2;
+
+type ClaimV2 = {
+  readonly accessKey: string;
+  /** The Date header or the Expires parameter, as it is signed. */
+  readonly time: string;
+  readonly signature: string;
+};
+
+type ClaimV4 = {
   readonly accessKey: string;
   readonly scope: string;
   readonly time: string;
@@ -33,14 +43,14 @@ export type Claim = {
 };
 
 export const sigV2Refused = (): S3Error =>
-  notImplemented("Signature Version 2 (configure the client for Signature Version 4, s3v4)");
+  new S3Error("InvalidRequest", `Signature Version 2 is turned off. Please use ${ALGORITHM}.`);
 
 /** `ACCESSKEY/20260101/REGION/s3/aws4_request`, for a request signed at `time`. */
 export function parseCredential(
   credential: string,
   time: string,
   code: S3Code,
-): Pick<Claim, "accessKey" | "scope"> {
+): Pick<ClaimV4, "accessKey" | "scope"> {
   const [, accessKey, scope = "", day = ""] =
     /^([^/]{1,128})\/((\d{8})\/[\w-]{0,64}\/s3\/aws4_request)$/.exec(credential) ?? [];
   if (accessKey === undefined)
@@ -54,10 +64,13 @@ export function parseCredential(
 export function claimOf(request: S3Request, { query }: Target, nowMs: number): Claim | null {
   const header = request.headers.get("authorization");
   const isPresigned = query.size > 0 && AUTH_PARAMETERS.some((name) => query.has(name));
-  if (query.has("AWSAccessKeyId") || header?.startsWith("AWS ")) throw sigV2Refused();
-  if (header === undefined && !isPresigned) return null;
-  if (header !== undefined && isPresigned)
+  const isPresignedV2 = query.has("AWSAccessKeyId");
+  const count = Number(header !== undefined) + Number(isPresigned) + Number(isPresignedV2);
+  if (count === 0) return null;
+  if (count > 1)
     throw new S3Error("InvalidArgument", "Only one authentication mechanism is allowed.");
+  if (isPresignedV2) return queryClaimV2(query, nowMs);
+  if (header?.startsWith("AWS ")) return headerClaimV2(request, header, nowMs);
   const claim =
     header === undefined ? queryClaim(request, query, nowMs) : headerClaim(request, header, nowMs);
   const { signedHeaders } = claim;
@@ -79,7 +92,51 @@ function headerNames(text: string, code: S3Code): string[] {
   return names;
 }
 
-function headerClaim({ headers }: S3Request, header: string, nowMs: number): Claim {
+function checkClock(time: string, timeMs: number, nowMs: number): void {
+  if (!(timeMs >= 0))
+    throw new S3Error("AccessDenied", "The request needs a valid Date or x-amz-date header.");
+  if (Math.abs(timeMs - nowMs) > SKEW_MS_MAX)
+    throw new S3Error("RequestTimeTooSkewed", undefined, {
+      fields: {
+        RequestTime: time,
+        ServerTime: new Date(nowMs).toISOString(),
+        MaxAllowedSkewMilliseconds: String(SKEW_MS_MAX),
+      },
+    });
+}
+
+function checkExpiry(expiresMs: number, nowMs: number): void {
+  if (nowMs < expiresMs) return;
+  const [Expires = "", ServerTime = ""] = [expiresMs, nowMs].map((ms) =>
+    new Date(ms).toISOString(),
+  );
+  throw new S3Error("AccessDenied", "Request has expired", { fields: { Expires, ServerTime } });
+}
+
+function headerClaimV2({ headers }: S3Request, header: string, nowMs: number): ClaimV2 {
+  const [, accessKey, signature = ""] = /^AWS ([^:\s]{1,128}):(\S+)$/.exec(header) ?? [];
+  if (accessKey === undefined)
+    throw new S3Error("InvalidArgument", "Authorization must be AWS ACCESSKEY:SIGNATURE.");
+  const date = headers.get("x-amz-date") ?? headers.get("date") ?? "";
+  // Only a date in words: a bare number is the Expires of a presigned URL, which signs the same text.
+  checkClock(date, /^[a-z]{3}/i.test(date) ? Date.parse(date) : parseAmzTime(date), nowMs);
+  return { accessKey, signature, time: headers.has("x-amz-date") ? "" : date };
+}
+
+function queryClaimV2(query: Target["query"], nowMs: number): ClaimV2 {
+  const [accessKey = "", time = "", signature = ""] = [
+    "AWSAccessKeyId",
+    "Expires",
+    "Signature",
+  ].map((name) => query.get(name));
+  if (!/^\S{1,128}$/.test(accessKey) || !/^\d{1,12}$/.test(time) || signature === "")
+    throw new S3Error("AccessDenied", "The URL needs AWSAccessKeyId, Expires and Signature.");
+  checkExpiry(Number(time) * 1_000, nowMs);
+  // A plus sign that was not encoded arrives as a space.
+  return { accessKey, time, signature: signature.replaceAll(" ", "+") };
+}
+
+function headerClaim({ headers }: S3Request, header: string, nowMs: number): ClaimV4 {
   const code = "AuthorizationHeaderMalformed";
   if (header.startsWith("AWS4-ECDSA")) throw notImplemented("Signature Version 4A");
   const [, credential, names = "", signature = ""] =
@@ -89,13 +146,7 @@ function headerClaim({ headers }: S3Request, header: string, nowMs: number): Cla
   if (credential === undefined) throw new S3Error(code);
   const dateMs = headers.has("x-amz-date") ? Number.NaN : Date.parse(headers.get("date") ?? "");
   const time = headers.get("x-amz-date") ?? (Number.isNaN(dateMs) ? "" : amzTime(dateMs));
-  const timeMs = parseAmzTime(time);
-  if (Number.isNaN(timeMs))
-    throw new S3Error("AccessDenied", "The request needs a valid Date or x-amz-date header.");
-  if (Math.abs(timeMs - nowMs) > SKEW_MS_MAX)
-    throw new S3Error("RequestTimeTooSkewed", undefined, {
-      fields: { RequestTime: time, ServerTime: new Date(nowMs).toISOString() },
-    });
+  checkClock(time, parseAmzTime(time), nowMs);
   const payloadHash = headers.get("x-amz-content-sha256");
   if (payloadHash === undefined)
     throw new S3Error("InvalidRequest", "The header x-amz-content-sha256 is missing.");
@@ -110,7 +161,7 @@ function headerClaim({ headers }: S3Request, header: string, nowMs: number): Cla
   };
 }
 
-function queryClaim({ headers }: S3Request, query: Target["query"], nowMs: number): Claim {
+function queryClaim({ headers }: S3Request, query: Target["query"], nowMs: number): ClaimV4 {
   const code = "AuthorizationQueryParametersError";
   const [algorithm, credential = "", time = "", expires = "", names = "", signature = ""] =
     AUTH_PARAMETERS.map((name) => {
@@ -124,8 +175,7 @@ function queryClaim({ headers }: S3Request, query: Target["query"], nowMs: numbe
   if (Number.isNaN(timeMs)) throw new S3Error(code, "X-Amz-Date is not a valid time.");
   if (!/^-?\d{1,6}$/.test(expires) || Number(expires) > EXPIRES_S_MAX)
     throw new S3Error(code, `X-Amz-Expires must be 1 to ${EXPIRES_S_MAX} seconds.`);
-  if (nowMs >= timeMs + Number(expires) * 1_000)
-    throw new S3Error("AccessDenied", "Request has expired");
+  checkExpiry(timeMs + Number(expires) * 1_000, nowMs);
   if (timeMs - nowMs > SKEW_MS_MAX) throw new S3Error("AccessDenied", "Request is not valid yet");
   return {
     ...parseCredential(credential, time, code),
@@ -138,7 +188,7 @@ function queryClaim({ headers }: S3Request, query: Target["query"], nowMs: numbe
 }
 
 /** Throws SignatureDoesNotMatch, with what the server signed but never its signature. */
-export function verify(request: S3Request, target: Target, claim: Claim, signer: Signer): void {
+export function verify(request: S3Request, target: Target, claim: ClaimV4, signer: Signer): void {
   const { method, headers } = request;
   const { signedHeaders, payloadHash } = claim;
   const canonicalOf = (path: string): string =>
@@ -150,6 +200,32 @@ export function verify(request: S3Request, target: Target, claim: Claim, signer:
   const canonical = canonicalOf(encodePath(decode(target.path)));
   if (matches(canonical)) return;
   throw new S3Error("SignatureDoesNotMatch", undefined, {
-    fields: { CanonicalRequest: canonical, StringToSign: stringToSign(signer, canonical) },
+    fields: {
+      AWSAccessKeyId: claim.accessKey,
+      SignatureProvided: claim.signature,
+      CanonicalRequest: canonical,
+      StringToSign: stringToSign(signer, canonical),
+    },
+  });
+}
+
+/** The `x-amz-*` parameters of the query must be among the headers by now: they are signed as such. */
+export function verifyV2(request: S3Request, target: Target, claim: ClaimV2, secret: string): void {
+  const { bucket, key, query } = target;
+  const base = bucket === "" ? "" : `/${encode(bucket)}`;
+  const isBucketInHost = decode(target.path) === `/${key}`;
+  const sentKey = isBucketInHost ? target.path : target.path.replace(/^\/[^/]*/, "");
+  // Clients differ in how they encode the key, and in whether a bucket ends with a slash.
+  const paths = new Set([base + sentKey, `${base}/${encodePath(key)}`]);
+  const texts = [...paths].map((path) =>
+    stringToSignV2(request, { time: claim.time, path, query }),
+  );
+  if (texts.some((text) => isSameSignature(claim.signature, signatureV2(secret, text)))) return;
+  throw new S3Error("SignatureDoesNotMatch", undefined, {
+    fields: {
+      AWSAccessKeyId: claim.accessKey,
+      SignatureProvided: claim.signature,
+      StringToSign: texts[0] ?? "",
+    },
   });
 }

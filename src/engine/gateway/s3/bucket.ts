@@ -1,20 +1,20 @@
 /**
- * Operations on buckets: list, create, delete, versioning and canned ACLs. A cluster has one owner.
- * The only access that is not given by a key's grants is the `public-read` ACL of a bucket.
+ * Operations on buckets: list, create, delete and versioning. A cluster has one owner.
  */
 import { after } from "../../table/rows.ts";
 import { bucketRow, keyParts, prefixes, rowKeys, type SettingName } from "../../table/schema.ts";
-import { checkObjectAcl, isPublicAcl, NO_CONTENT, OWNER } from "./attributes.ts";
+import { ACLS_OFF, aclIn, bucketAclOf, checkOwnership, ownershipOf } from "./access/settings.ts";
+import { bucketTagsIn, NO_CONTENT, OWNER, ok } from "./attributes.ts";
 import { type Call, XML_BYTES_MAX } from "./call.ts";
-import { notImplemented, S3Error } from "./errors.ts";
+import { notImplemented, type S3Code, S3Error } from "./errors.ts";
 import { allows, REGION } from "./keys.ts";
-import { openTarget } from "./object-read.ts";
 import { countOf, isBucketName, type S3Response } from "./request.ts";
 import { element, isoTime, leaf, malformed, parseXml, xmlResponse } from "./xml.ts";
 
 const BUCKETS_PAGE = 10_000;
 const NAME_LENGTH_MAX = 63;
-export const ok = (): S3Response => ({ status: 200, headers: {} });
+/** With `x-amz-acl: public-read` in CreateBucket: objects without an ACL are public too. */
+const PUBLIC_OBJECTS_HEADER = "x-cairn-public-objects";
 
 /** The buckets on which the caller has any grant. */
 export function listBuckets(call: Call): S3Response {
@@ -27,6 +27,7 @@ export function listBuckets(call: Call): S3Response {
   if (prefix.length > NAME_LENGTH_MAX || token.length > NAME_LENGTH_MAX)
     throw new S3Error("InvalidArgument", "The prefix or token is longer than a bucket name.");
   const found = call.read((rows) => {
+    if ((query.get("bucket-region") ?? REGION) !== REGION) return [];
     const from = token === "" ? prefixes.bucket : after(rowKeys.bucket(token));
     const visible: { name: string; createdMs: number }[] = [];
     for (const { key, value } of rows.scan(rowKeys.bucket(prefix), from)) {
@@ -51,20 +52,39 @@ export function listBuckets(call: Call): S3Response {
 }
 
 export async function createBucket(call: Call): Promise<S3Response> {
-  const { bucketName: bucket, headers } = call;
+  const { bucketName: bucket, headers, found } = call;
   if (!isBucketName(bucket)) throw new S3Error("InvalidBucketName");
-  const isPublic = isPublicAcl(headers.get("x-amz-acl"));
+  const acl = aclIn(headers) ?? "private";
+  const isPublic = acl === "public-read" && headers.get(PUBLIC_OBJECTS_HEADER) === "true";
+  const named = headers.get("x-amz-object-ownership");
+  const ownership = named ? checkOwnership(named) : null;
+  if (ownership === ACLS_OFF && acl !== "private")
+    throw new S3Error("InvalidBucketAclWithObjectOwnership");
   const body = await call.payload(XML_BYTES_MAX).bytes();
-  if (body.length > 0) parseXml(body, "CreateBucketConfiguration").only("LocationConstraint");
+  const tags = body.length === 0 ? null : parseXml(body, "CreateBucketConfiguration").child("Tags");
+  const tagging = tags === null ? [] : bucketTagsIn(tags);
   // As in us-east-1, creating a bucket again succeeds, unless the request names a region.
-  const isRepeat = call.found?.isPublic === isPublic && body.length === 0;
+  const isRepeat =
+    found !== null &&
+    body.length === 0 &&
+    (found.isPublic || !isPublic) &&
+    call.read(
+      (rows) =>
+        bucketAclOf(rows, found) === acl &&
+        (ownership === null || ownership === ownershipOf(rows, found)),
+    );
+  const settings = Object.entries({
+    acl: acl === "private" || isPublic ? null : acl,
+    ownership,
+    tagging: tagging.length === 0 ? null : tagging,
+  }).flatMap(([name, value]) => (value === null ? [] : { name, json: JSON.stringify(value) }));
   if (!isRepeat)
     await call.commit({
       kind: "create-bucket",
       by: call.accessKey,
       bucket,
       isPublic,
-      settings: null,
+      settings: settings.length === 0 ? null : settings,
     });
   return { status: 200, headers: { location: `/${bucket}` } };
 }
@@ -85,16 +105,18 @@ export const getLocation = (): S3Response => xmlResponse("LocationConstraint");
 export const getRequestPayment = (): S3Response =>
   xmlResponse("RequestPaymentConfiguration", leaf("Payer", "BucketOwner"));
 
-export function getPolicy(): never {
-  throw new S3Error("NoSuchBucketPolicy");
-}
+/** Reads a setting that no bucket can have. S3 answers with an empty document or with an error. */
+export const emptySetting = (root: string) => (): S3Response => xmlResponse(root);
+export const missingSetting = (code: S3Code) => (): never => {
+  throw new S3Error(code);
+};
 
 export const getVersioning = ({ bucket }: Call): S3Response =>
   xmlResponse("VersioningConfiguration", leaf("Status", bucket.versioning || null));
 
 export async function putVersioning(call: Call): Promise<S3Response> {
-  const root = (await call.xml("VersioningConfiguration")).only("Status", "MfaDelete");
-  if (root.text("MfaDelete") === "Enabled") throw notImplemented("MFA delete");
+  const root = await call.xml("VersioningConfiguration");
+  if ((root.text("MfaDelete") || "Disabled") !== "Disabled") throw notImplemented("MFA delete");
   const versioning = root.required("Status");
   if (versioning !== "Enabled" && versioning !== "Suspended")
     throw malformed("Status must be Enabled or Suspended.");
@@ -108,39 +130,3 @@ export const deleteSetting =
     await call.commit({ kind: "configure", ...call.inBucket, name, json: null });
     return NO_CONTENT();
   };
-
-const grantXml = (type: string, grantee: string, permission: string): string =>
-  element(
-    "Grant",
-    `<Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="${type}">${grantee}</Grantee>`,
-    leaf("Permission", permission),
-  );
-
-/** Of a bucket or an object. */
-export function getAcl(call: Call): S3Response {
-  if (call.key !== "") openTarget(call);
-  const everyone = leaf("URI", "http://acs.amazonaws.com/groups/global/AllUsers");
-  return xmlResponse(
-    "AccessControlPolicy",
-    element("Owner", OWNER),
-    element(
-      "AccessControlList",
-      call.bucket.isPublic ? grantXml("Group", everyone, "READ") : "",
-      grantXml("CanonicalUser", OWNER, "FULL_CONTROL"),
-    ),
-  );
-}
-
-/** Only canned ACLs. That of an object can only be set to what it already is. */
-export async function putAcl(call: Call): Promise<S3Response> {
-  const acl = call.headers.get("x-amz-acl");
-  if (acl === undefined) throw notImplemented("An ACL other than a canned one");
-  if (call.key === "") {
-    const isPublic = isPublicAcl(acl);
-    await call.commit({ kind: "set-bucket", ...call.inBucket, versioning: null, isPublic });
-    return ok();
-  }
-  checkObjectAcl(acl, call.bucket);
-  openTarget(call);
-  return ok();
-}

@@ -10,7 +10,7 @@ import { type Bucket, bucketRow, rowKeys, versionOf } from "../../table/schema.t
 import type { Done } from "../../table/service.ts";
 import type { ChunkSigning } from "./chunked.ts";
 import { refusalOf, S3Error } from "./errors.ts";
-import { type AccessKey, allows, type Keyring, type Right } from "./keys.ts";
+import type { AccessKey, Keyring } from "./keys.ts";
 import { Payload } from "./payload.ts";
 import { decode, encodePath, isBucketName, type S3Request, type Target } from "./request.ts";
 import { UNSIGNED_PAYLOAD } from "./sigv4.ts";
@@ -26,6 +26,8 @@ export const BODY_BYTES_MAX = 5 * 1_024 ** 3;
 export type Services = {
   readonly table: TableNode;
   readonly keyring: Keyring;
+  /** Whether Signature Version 2 is accepted. */
+  readonly signatureV2: boolean;
   readonly transfers: Transfers;
 };
 
@@ -91,13 +93,6 @@ export class Call {
     const isBucketInHost = decode(this.path) === `/${this.key}`;
     const bucket = isBucketInHost ? "" : `/${this.bucketName}`;
     return `${isSecure ? "https" : "http"}://${headers.get("host") ?? ""}${bucket}/${encodePath(key)}`;
-  }
-
-  /** A public bucket lets anyone read and list. Everything else needs a grant. */
-  may(right: Right | null, name: string, bucket: Bucket | null, key: string | null): boolean {
-    if (bucket?.isPublic === true && (right === null || right === "r" || right === "l"))
-      return true;
-    return allows(this.caller.key?.grants ?? [], right, name, key);
   }
 
   /** Everything that `work` reads is of one version. */

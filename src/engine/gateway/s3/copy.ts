@@ -8,6 +8,7 @@ import { catchUp } from "../../table/data/ports.ts";
 import { promised } from "../../table/data/task.ts";
 import { versionIdOf } from "../../table/schema.ts";
 import type { Done } from "../../table/service.ts";
+import { Permissions } from "./access/permissions.ts";
 import { attributesIn, writeConditions } from "./attributes.ts";
 import { BODY_BYTES_MAX, bucketIn, type Call } from "./call.ts";
 import { type Algorithm, parseAlgorithm, typeOf } from "./checksums.ts";
@@ -54,8 +55,9 @@ function openSource(call: Call): Original {
   const versionId = checkVersionId(parseQuery(query).get("versionId"));
   const bucket = call.read((rows) => bucketIn(rows, name));
   if (bucket === null) throw new S3Error("NoSuchBucket");
-  if (!call.may("r", name, bucket, key)) throw new S3Error("AccessDenied");
-  const opened = openObject(call, bucket, checkKey(key), versionId);
+  const ask = { action: "GetObject", key: checkKey(key), versionId } as const;
+  new Permissions(call, { name, bucket }).require(ask);
+  const opened = openObject(call, bucket, key, versionId);
   const dataKey = dataKeyOf(call, opened.version.encryption, "copy");
   if (readConditions(call.headers, "x-amz-copy-source-", opened.version) !== "met")
     throw new S3Error("PreconditionFailed");

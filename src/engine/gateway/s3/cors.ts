@@ -3,7 +3,7 @@
  * matching rule adds to other responses. CORS grants no access; requests are authorised as usual.
  */
 import { settingOf } from "../../table/lifecycle.ts";
-import { ok } from "./bucket.ts";
+import { ok } from "./attributes.ts";
 import type { Call } from "./call.ts";
 import { S3Error } from "./errors.ts";
 import { countOf, type S3Response } from "./request.ts";
@@ -23,14 +23,6 @@ type CorsRule = {
 };
 
 function ruleIn(rule: XmlElement): CorsRule {
-  rule.only(
-    "ID",
-    "AllowedOrigin",
-    "AllowedMethod",
-    "AllowedHeader",
-    "ExposeHeader",
-    "MaxAgeSeconds",
-  );
   const [origins = [], methods = [], headers = [], exposed = []] = [
     "AllowedOrigin",
     "AllowedMethod",

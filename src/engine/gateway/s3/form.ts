@@ -19,6 +19,14 @@ function indexOf(bytes: Uint8Array, wanted: Uint8Array): number {
   return -1;
 }
 
+/** Of a part's Content-Disposition. The value is a token or in quotes (RFC 2183). */
+function parameterIn(head: string, wanted: string): string | undefined {
+  const line = /^content-disposition:(.*)/im.exec(head)?.[1] ?? "";
+  for (const [, name, quoted, token] of line.matchAll(/;\s*([\w*-]+)=(?:"([^"]*)"|([^;\s]*))/g))
+    if (name?.toLowerCase() === wanted) return quoted ?? token;
+  return undefined;
+}
+
 export class Form {
   /** By lower-case name. */
   readonly fields = new Map<string, string>();
@@ -43,10 +51,10 @@ export class Form {
     await this.textUntil(this.delimiter);
     while ((await this.peek(2)) !== "--") {
       const head = await this.textUntil(BLANK_LINE);
-      const name = /;\s*name="([^"]*)"/i.exec(head)?.[1]?.toLowerCase();
+      const name = parameterIn(head, "name")?.toLowerCase();
       if (name === undefined || this.fields.has(name)) throw new S3Error("MalformedPOSTRequest");
       if (name === "file") {
-        this.filename = /;\s*filename="([^"]*)"/i.exec(head)?.[1]?.replace(/^.*[/\\]/, "") ?? "";
+        this.filename = parameterIn(head, "filename")?.replace(/^.*[/\\]/, "") ?? "";
         return;
       }
       this.fields.set(name, await this.textUntil(this.delimiter));

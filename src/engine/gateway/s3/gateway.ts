@@ -1,13 +1,14 @@
 /**
  * The S3 gateway: every request passes through `answer`, in one order. The start-up gate, parsing,
  * authentication and authorisation all come before the operation, and so before any of the body is
- * read. Access is denied unless a grant allows it. This layer knows no sockets.
+ * read. Access is denied unless something allows it. This layer knows no sockets.
  */
 import type { TableNode } from "../../table/data/node.ts";
 import { catchUp } from "../../table/data/ports.ts";
 import { promised } from "../../table/data/task.ts";
 import { type Health, retryAfterSeconds } from "../admin.ts";
-import { AUTH_PARAMETERS, type Claim, claimOf, verify } from "./auth.ts";
+import { Permissions } from "./access/permissions.ts";
+import { AUTH_PARAMETERS, type Claim, claimOf, sigV2Refused, verify, verifyV2 } from "./auth.ts";
 import { bucketIn, Call, type Services } from "./call.ts";
 import { corsHeaders } from "./cors.ts";
 import { asS3Error, S3Error } from "./errors.ts";
@@ -21,6 +22,7 @@ import {
   type Target,
 } from "./request.ts";
 import { type Route, routeOf } from "./routes.ts";
+import { UNSIGNED_PAYLOAD } from "./sigv4.ts";
 import { Transfers } from "./transfers.ts";
 import { refuseUnsupported } from "./unsupported.ts";
 import { leaf, xmlResponse } from "./xml.ts";
@@ -30,6 +32,7 @@ export type GatewayOptions = {
   readonly reads: "linearizable" | "local";
   /** Host names below it name a bucket. */
   readonly domain: string | null;
+  readonly signatureV2: boolean;
   /** Begins every request ID: unique to this process. */
   readonly name: string;
   health(): Health;
@@ -64,11 +67,14 @@ export class Gateway {
       operation = route.name;
       call = new Call(services, request, target);
       await this.admit(call, route, target);
+      // Nothing is awaited between the check and the operation's first read: both see one version.
+      if (!isAllowed(call, route)) throw new S3Error("AccessDenied");
+      refuseUnsupported(request, route.conditions);
       response = await route.run(call);
     } catch (thrown) {
       const error = asS3Error(thrown);
       if (error === null) this.options.onBug(thrown);
-      response = errorResponse(error ?? new S3Error("InternalError"), id);
+      response = errorResponse(error ?? new S3Error("InternalError"), id, call);
     }
     Object.assign(response.headers, call?.responseHeaders)["x-amz-request-id"] = id;
     const counted = `${operation} ${response.status}`;
@@ -80,7 +86,11 @@ export class Gateway {
     const health = this.options.health();
     const parts = this.options.parts();
     if (health.ready && parts !== null) {
-      this.services ??= { ...parts, transfers: new Transfers(parts.table) };
+      this.services ??= {
+        ...parts,
+        signatureV2: this.options.signatureV2,
+        transfers: new Transfers(parts.table),
+      };
       return this.services;
     }
     const missing = health.missing.map(({ task, step }) => `${task}: ${step}`).join(", ");
@@ -90,8 +100,8 @@ export class Gateway {
   }
 
   private async admit(call: Call, route: Route, target: Target): Promise<void> {
-    const { request, headers } = call;
-    const { ports } = call.services.table;
+    const { request, headers, services } = call;
+    const { ports } = services.table;
     // A preflight repeats the URL of the real request, whose signature is for another method.
     const claim = route.access === "none" ? null : claimOf(request, target, call.nowMs);
     const minVersion = countOf("x-cairn-min-version", headers.get("x-cairn-min-version")) ?? 0;
@@ -99,76 +109,98 @@ export class Gateway {
     if (mode !== "local" && mode !== "linearizable")
       throw new S3Error("InvalidArgument", "x-cairn-consistency must be local or linearizable.");
     const isRead = request.method === "GET" || request.method === "HEAD";
-    // The master checks a plain PUT's bucket and key again, so this replica's state is good enough
-    // to accept one. To refuse it, the replica must be up to date.
-    const isPlainPut = route.name === "PutObject" && !headers.has("x-amz-copy-source");
-    const isLocal = isRead ? mode === "local" : isPlainPut && target.query.size === 0;
+    // A write is never admitted on older metadata, which could lack a Deny of the policy.
+    const isLocal = isRead && mode === "local";
     if (!isLocal || minVersion > 0) await promised(catchUp(ports, isLocal, minVersion));
-    if (!this.lookUp(call, claim) && isLocal && !isRead) {
-      await promised(catchUp(ports));
-      this.lookUp(call, claim);
-    }
-    if (call.found !== null) Object.assign(call.responseHeaders, corsHeaders(call));
-    if (claim !== null) authenticate(call, target, claim);
-    if (call.found === null && route.name !== "CreateBucket" && route.access !== "key")
-      throw new S3Error("NoSuchBucket");
-    if (!isAllowed(call, route)) throw new S3Error("AccessDenied");
-    hoistHeaders(request, target);
-    refuseUnsupported(request);
-  }
-
-  /** Finds the bucket and the key that the request claims. Returns whether both exist. */
-  private lookUp(call: Call, claim: Claim | null): boolean {
-    return call.read((rows) => {
+    call.read((rows) => {
       call.found = bucketIn(rows, call.bucketName);
-      call.claimed = claim && call.services.keyring.find(rows, claim.accessKey);
-      return call.found !== null && (claim === null || call.claimed !== null);
+      call.claimed = claim && services.keyring.find(rows, claim.accessKey);
     });
+    if (call.found !== null) Object.assign(call.responseHeaders, corsHeaders(call));
+    hoistHeaders(request, target);
+    authenticate(call, target, claim);
   }
 }
 
-function authenticate(call: Call, target: Target, claim: Claim): void {
-  const { claimed: key } = call;
-  if (key === null) throw new S3Error("InvalidAccessKeyId");
-  const { time, scope, payloadHash, signature } = claim;
-  const signer = { key: call.services.keyring.signingKeyOf(key, scope), time, scope };
-  verify(call.request, target, claim, signer);
-  call.caller = { key, payloadHash, signing: { signer, seed: signature } };
+function authenticate(call: Call, target: Target, claim: Claim | null): void {
+  const { claimed: key, request, services } = call;
+  const payloadHash = request.headers.get("x-amz-content-sha256") ?? UNSIGNED_PAYLOAD;
+  if (claim === null) {
+    call.caller = { key: null, payloadHash, signing: null };
+    return;
+  }
+  if (!("scope" in claim || services.signatureV2)) throw sigV2Refused();
+  if (key === null)
+    throw new S3Error("InvalidAccessKeyId", undefined, {
+      fields: { AWSAccessKeyId: claim.accessKey },
+    });
+  if ("scope" in claim) {
+    const { time, scope, signature } = claim;
+    const signer = { key: services.keyring.signingKeyOf(key, scope), time, scope };
+    verify(request, target, claim, signer);
+    call.caller = { key, payloadHash: claim.payloadHash, signing: { signer, seed: signature } };
+  } else {
+    verifyV2(request, target, claim, key.secretKey);
+    call.caller = { key, payloadHash, signing: null };
+  }
 }
 
 function isAllowed(call: Call, { access }: Route): boolean {
-  const { bucketName, found, key, caller, query } = call;
+  const { bucketName, key, caller, query } = call;
+  if (access === "key") return caller.key !== null;
+  if (access === "CreateBucket") return allows(caller.key?.grants ?? [], "a", bucketName, null);
+  const permissions = new Permissions(call);
   switch (access) {
     case "none":
     case "form":
       return true;
-    case "key":
-      return caller.key !== null;
     case "any":
-      return call.may(null, bucketName, found, null);
+      return permissions.allows({ action: "ListBucket", right: null });
     case "each-key":
-      return allows(caller.key?.grants ?? [], null, bucketName, null);
-    case "l":
-      return call.may(access, bucketName, found, query.get("prefix") ?? "");
+      return permissions.mayDeleteSome();
+    case "new-object":
+      return permissions.allowsNewObject(key);
+    case "ListBucket":
+    case "ListBucketVersions":
+    case "ListBucketMultipartUploads":
+      return permissions.allows({ action: access, key: query.get("prefix") });
     default:
-      return call.may(access, bucketName, found, key === "" ? null : key);
+      return permissions.allows({
+        action: access,
+        key: key || undefined,
+        versionId: query.get("versionId"),
+      });
   }
 }
 
-/** A presigned URL carries its `x-amz-*` headers as query parameters. */
+/** A presigned URL carries its `x-amz-*` headers and its conditions as query parameters. */
 function hoistHeaders({ headers }: S3Request, { query }: Target): void {
   for (const [given, value] of query) {
     const name = given.toLowerCase();
-    if (!name.startsWith("x-amz-") || AUTH_PARAMETERS.includes(given)) continue;
+    if (!/^(x-amz-|if-)/.test(name) || AUTH_PARAMETERS.includes(given)) continue;
     if (name === "x-amz-checksum-crc32" && value === EMPTY_CRC32) continue;
     if (!/^[\w.-]+$/.test(name)) throw new S3Error("InvalidArgument", "Invalid parameter name.");
     if (!headers.has(name)) headers.set(name, headerValue(name, value));
   }
 }
 
-function errorResponse({ code, message, status, extras }: S3Error, id: string): S3Response {
-  const fields = Object.entries(extras.fields ?? {}).map(([name, value]) => leaf(name, value));
+/** The fields by which S3 names what an error is about. */
+function subjectOf({ code }: S3Error, call: Call): Record<string, string | undefined> {
+  const { bucketName: BucketName, key, query, headers } = call;
+  if (code === "NoSuchUpload") return { UploadId: query.get("uploadId") };
+  // In a copy, what is missing may be the source.
+  if (headers.has("x-amz-copy-source") && call.found !== null) return {};
+  if (code === "NoSuchKey") return { Key: key || undefined };
+  if (code === "NoSuchVersion") return { Key: key, VersionId: query.get("versionId") };
+  return /^NoSuch|Bucket|NotFoundError$/.test(code) ? { BucketName } : {};
+}
+
+function errorResponse(error: S3Error, id: string, call: Call | null): S3Response {
+  const { code, message, status, extras } = error;
+  const fields = Object.entries({ ...(call && subjectOf(error, call)), ...extras.fields }).map(
+    ([name, value]) => leaf(name, value),
+  );
   const named = [leaf("Code", code), leaf("Message", message), ...fields, leaf("RequestId", id)];
-  const response = xmlResponse("Error", ...named);
+  const response = xmlResponse("Error", ...named, leaf("HostId", id.replace(/-\d+$/, "")));
   return { ...response, status, headers: { ...response.headers, ...extras.headers } };
 }

@@ -3,8 +3,7 @@
  * transitions between storage classes are refused. `table/data/expiry.ts` applies the rules.
  */
 import { DAY_MS, type LifecycleRule, settingOf } from "../../table/lifecycle.ts";
-import { tagIn, tagXml } from "./attributes.ts";
-import { ok } from "./bucket.ts";
+import { ok, tagIn, tagXml } from "./attributes.ts";
 import type { Call } from "./call.ts";
 import { S3Error } from "./errors.ts";
 import { countOf, type S3Response } from "./request.ts";
@@ -14,6 +13,12 @@ const RULES_MAX = 1_000;
 const ID_LENGTH_MAX = 255;
 const DAYS_MAX = 1_000_000;
 const PREDICATES = ["Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessThan"];
+/** It concerns only transitions, so it has no effect. Terraform waits until it reads it back. */
+const MINIMUM_HEADER = "x-amz-transition-default-minimum-object-size";
+const MINIMUMS = ["all_storage_classes_128K", "varies_by_storage_class"] as const;
+
+/** The setting is a list of rules, so each rule carries the header's value. */
+type StoredRule = LifecycleRule & { readonly minimum?: string };
 
 const numberIn = (parent: XmlElement | null | undefined, name: string): number | null =>
   countOf(name, parent?.text(name));
@@ -25,7 +30,7 @@ function daysIn(parent: XmlElement | null | undefined, name: string): number | n
   return days;
 }
 
-function dateIn(expiration: XmlElement | undefined): number | null {
+function dateIn(expiration: XmlElement | null): number | null {
   const text = expiration?.text("Date") ?? null;
   if (text === null) return null;
   const ms = /^\d{4}-\d\d-\d\d/.test(text) ? Date.parse(text) : Number.NaN;
@@ -35,19 +40,16 @@ function dateIn(expiration: XmlElement | undefined): number | null {
 }
 
 function ruleIn(xml: XmlElement, at: number): LifecycleRule {
-  const actions = ["Expiration", "NoncurrentVersionExpiration", "AbortIncompleteMultipartUpload"];
-  xml.only("ID", "Status", "Prefix", "Filter", ...actions);
   const status = xml.required("Status");
   if (status !== "Enabled" && status !== "Disabled")
     throw malformed("Status must be Enabled or Disabled.");
-  const outer = xml.child("Filter")?.only("And", ...PREDICATES);
-  const filter = outer?.child("And")?.only(...PREDICATES) ?? outer;
+  const outer = xml.child("Filter") ?? undefined;
+  const filter = outer?.child("And") ?? outer;
   const isMixed = filter !== outer && PREDICATES.some((name) => outer?.all(name).length);
   if (isMixed || (outer !== undefined && xml.text("Prefix") !== null))
     throw malformed("All conditions of a rule must be inside one Filter or And element.");
-  const expiration = xml.child("Expiration")?.only("Days", "Date", "ExpiredObjectDeleteMarker");
+  const expiration = xml.child("Expiration");
   const noncurrent = xml.child("NoncurrentVersionExpiration");
-  const markers = expiration?.text("ExpiredObjectDeleteMarker") ?? null;
   const rule: LifecycleRule = {
     id: xml.text("ID") || `rule-${at + 1}`,
     isEnabled: status === "Enabled",
@@ -58,13 +60,15 @@ function ruleIn(xml: XmlElement, at: number): LifecycleRule {
     sizeBelow: numberIn(filter, "ObjectSizeLessThan"),
     days: daysIn(expiration, "Days"),
     dateMs: dateIn(expiration),
-    expiresMarkers: markers === null ? null : markers === "true",
+    expiresMarkers: expiration?.flag("ExpiredObjectDeleteMarker") ?? null,
     noncurrentDays: daysIn(noncurrent, "NoncurrentDays"),
     noncurrentKept: numberIn(noncurrent, "NewerNoncurrentVersions"),
     abortDays: daysIn(xml.child("AbortIncompleteMultipartUpload"), "DaysAfterInitiation"),
   };
   if (rule.id.length > ID_LENGTH_MAX)
     throw new S3Error("InvalidArgument", `A rule's ID has at most ${ID_LENGTH_MAX} characters.`);
+  if (rule.noncurrentKept !== null && rule.noncurrentDays === null)
+    throw malformed("NewerNoncurrentVersions needs NoncurrentDays.");
   if (rule.days !== null && rule.dateMs !== null) throw malformed("Give Days or Date, not both.");
   const { days, dateMs, expiresMarkers, noncurrentDays, abortDays } = rule;
   if ((days ?? dateMs ?? expiresMarkers ?? noncurrentDays ?? abortDays) === null)
@@ -80,8 +84,12 @@ export async function putLifecycle(call: Call): Promise<S3Response> {
     throw malformed(`A lifecycle configuration has 1 to ${RULES_MAX} rules.`);
   if (new Set(rules.map(({ id }) => id)).size < rules.length)
     throw new S3Error("InvalidArgument", "Rules must have distinct IDs.");
-  const json = JSON.stringify(rules);
+  const minimum = call.headers.get(MINIMUM_HEADER) || MINIMUMS[0];
+  if (!MINIMUMS.some((each) => each === minimum))
+    throw new S3Error("InvalidArgument", `${MINIMUM_HEADER} must be ${MINIMUMS.join(" or ")}.`);
+  const json = JSON.stringify(rules.map((rule): StoredRule => ({ ...rule, minimum })));
   await call.commit({ kind: "configure", ...call.inBucket, name: "lifecycle", json });
+  call.responseHeaders[MINIMUM_HEADER] = minimum;
   return ok();
 }
 
@@ -123,7 +131,8 @@ const ruleXml = (rule: LifecycleRule): string =>
   );
 
 export function getLifecycle(call: Call): S3Response {
-  const rules = call.read((rows) => settingOf<LifecycleRule[]>(rows, call.bucket.id, "lifecycle"));
+  const rules = call.read((rows) => settingOf<StoredRule[]>(rows, call.bucket.id, "lifecycle"));
   if (rules === null) throw new S3Error("NoSuchLifecycleConfiguration");
+  call.responseHeaders[MINIMUM_HEADER] = rules[0]?.minimum ?? MINIMUMS[0];
   return xmlResponse("LifecycleConfiguration", rules.map(ruleXml).join(""));
 }

@@ -8,6 +8,7 @@ import { findVersion } from "../../table/objects.ts";
 import type { Attributes, Pairs } from "../../table/schema.ts";
 import type { Done } from "../../table/service.ts";
 import { DELETE_COUNT_MAX } from "../../wire/table-messages.ts";
+import { Permissions } from "./access/permissions.ts";
 import {
   attributesIn,
   expirationHeader,
@@ -114,12 +115,12 @@ export async function deleteObject(call: Call): Promise<S3Response> {
   return NO_CONTENT();
 }
 
-function deletionIn(call: Call, object: XmlElement): Deletion | S3Error {
+function deletionIn(permissions: Permissions, object: XmlElement): Deletion | S3Error {
   const key = object.required("Key");
   try {
-    if (!call.may("d", call.bucketName, call.bucket, key)) throw new S3Error("AccessDenied");
     if (key === "") throw new S3Error("InvalidArgument", "The key is empty.");
     const base = deletionOf(checkKey(key), checkVersionId(object.text("VersionId") || null));
+    permissions.require({ action: "DeleteObject", key, versionId: base.versionId });
     return conditional(
       base,
       object.text("ETag"),
@@ -156,7 +157,8 @@ export async function deleteObjects(call: Call): Promise<S3Response> {
   if (objects.length === 0 || objects.length > DELETE_COUNT_MAX)
     throw malformed(`Delete must name 1 to ${DELETE_COUNT_MAX} objects.`);
   const isQuiet = root.text("Quiet") === "true";
-  const asked = objects.map((object) => ({ object, item: deletionIn(call, object) }));
+  const permissions = new Permissions(call);
+  const asked = objects.map((object) => ({ object, item: deletionIn(permissions, object) }));
   const items = asked.flatMap(({ item }) => (item instanceof S3Error ? [] : [item]));
   const results = (await deleteAll(call, items)).values();
   const lines = asked.map(({ object, item }) => {

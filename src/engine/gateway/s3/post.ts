@@ -1,18 +1,22 @@
 /**
  * PostObject: an upload from an HTML form. Its credentials are in the form: a policy document, signed
- * with SigV4, that must cover every other field. The file is read only after the policy's
- * signature, its conditions and the key's grants have been checked.
+ * with either version, that must cover every other field. The file is read only after the policy's
+ * signature, its conditions and the caller's permissions have been checked. A form without
+ * credentials is an anonymous request.
  */
 import { fromBase64, fromUtf8, utf8 } from "../../base/bytes.ts";
+import { Permissions } from "./access/permissions.ts";
 import { attributesIn, tagsIn } from "./attributes.ts";
 import { parseCredential, sigV2Refused } from "./auth.ts";
 import { ANONYMOUS, BODY_BYTES_MAX, type Call } from "./call.ts";
 import { checksumHeaders, checksumIn } from "./checksums.ts";
 import { S3Error } from "./errors.ts";
 import { Form } from "./form.ts";
+import type { AccessKey } from "./keys.ts";
 import { storeObject } from "./object-write.ts";
 import { digestInto, type Source } from "./payload.ts";
-import { checkKey, encode, encodePath, headerValue, type S3Response } from "./request.ts";
+import { checkKey, encode, headerValue, type S3Response } from "./request.ts";
+import { signatureV2 } from "./sigv2.ts";
 import { ALGORITHM, hmacHex, isSameSignature } from "./sigv4.ts";
 import { refuseUnsupported } from "./unsupported.ts";
 import { leaf, parseXml, xmlResponse } from "./xml.ts";
@@ -21,7 +25,7 @@ type Fields = ReadonlyMap<string, string>;
 type Sizes = { readonly min: number; readonly max: number };
 
 /** The fields that a policy need not mention. */
-const EXEMPT = /^(policy|x-amz-signature|x-ignore-.*)$/;
+const EXEMPT = /^(policy|x-amz-signature|signature|awsaccesskeyid|x-ignore-.*)$/;
 
 const invalidPolicy = (detail: string): S3Error => new S3Error("InvalidPolicyDocument", detail);
 const denied = (detail: string): S3Error =>
@@ -33,20 +37,31 @@ function required(fields: Fields, name: string): string {
   return value;
 }
 
+const CREDENTIAL_FIELDS = ["awsaccesskeyid", "signature", "x-amz-credential", "x-amz-signature"];
+
 function authenticate(call: Call, fields: Fields): void {
-  if (fields.has("awsaccesskeyid")) throw sigV2Refused();
-  if (!fields.has("policy")) throw new S3Error("AccessDenied");
+  const { keyring, signatureV2: allowsV2 } = call.services;
+  const check = (accessKey: string, field: string, sign: (key: AccessKey) => string): void => {
+    const given = required(fields, field);
+    const key = accessKey.length > 128 ? null : call.read((rows) => keyring.find(rows, accessKey));
+    if (key === null) throw new S3Error("InvalidAccessKeyId");
+    if (!isSameSignature(given, sign(key))) throw new S3Error("SignatureDoesNotMatch");
+    call.caller = { ...ANONYMOUS, key };
+  };
+  call.caller = ANONYMOUS;
+  if (!CREDENTIAL_FIELDS.some((name) => fields.has(name))) return;
+  const policy = required(fields, "policy");
+  if (fields.has("awsaccesskeyid") || fields.has("signature")) {
+    if (!allowsV2) throw sigV2Refused();
+    const accessKey = required(fields, "awsaccesskeyid");
+    check(accessKey, "signature", ({ secretKey }) => signatureV2(secretKey, policy));
+    return;
+  }
   if (required(fields, "x-amz-algorithm") !== ALGORITHM)
     throw new S3Error("InvalidArgument", `x-amz-algorithm must be ${ALGORITHM}.`);
   const [credential, time] = [required(fields, "x-amz-credential"), required(fields, "x-amz-date")];
   const { accessKey, scope } = parseCredential(credential, time, "InvalidArgument");
-  const { keyring } = call.services;
-  const key = call.read((rows) => keyring.find(rows, accessKey));
-  if (key === null) throw new S3Error("InvalidAccessKeyId");
-  const wanted = hmacHex(keyring.signingKeyOf(key, scope), required(fields, "policy"));
-  if (!isSameSignature(required(fields, "x-amz-signature"), wanted))
-    throw new S3Error("SignatureDoesNotMatch");
-  call.caller = { ...ANONYMOUS, key };
+  check(accessKey, "x-amz-signature", (key) => hmacHex(keyring.signingKeyOf(key, scope), policy));
 }
 
 function conditionsOf(policy: string, nowMs: number): readonly unknown[] {
@@ -68,6 +83,7 @@ function conditionsOf(policy: string, nowMs: number): readonly unknown[] {
 /** Returns the sizes that the policy allows for the file. */
 function checkPolicy(fields: Fields, nowMs: number): Sizes {
   let sizes: Sizes = { min: 0, max: BODY_BYTES_MAX };
+  if (!fields.has("policy")) return sizes;
   const covered = new Set<string>();
   const rules = conditionsOf(required(fields, "policy"), nowMs).flatMap((each): unknown[][] => {
     if (Array.isArray(each)) return [each];
@@ -132,15 +148,17 @@ export async function postObject(call: Call): Promise<S3Response> {
   if (key === "") throw new S3Error("InvalidArgument", "The key is empty.");
   authenticate(call, fields);
   const sizes = checkPolicy(new Map([...fields, ["bucket", bucket], ["key", key]]), call.nowMs);
-  if (!call.may("w", bucket, call.bucket, key)) throw new S3Error("AccessDenied");
   const given = headersOf(fields);
-  refuseUnsupported({ method: "POST", headers: given });
   const tagging = fields.get("tagging");
+  const hasTags = tagging !== undefined || given.has("x-amz-tagging");
+  if (!new Permissions(call, { headers: given }).allowsNewObject(key, hasTags))
+    throw new S3Error("AccessDenied");
+  refuseUnsupported({ method: "POST", headers: given }, []);
   const tags = tagging === undefined ? {} : { tags: tagsIn(parseXml(utf8(tagging), "Tagging")) };
   const attributes = { ...attributesIn(given, call.bucket), ...tags };
   const stored = await storeObject(call, key, fileOf(form, given, sizes), attributes, given);
   const etag = `"${stored.etag}"`;
-  const location = `/${bucket}/${encodePath(key)}`;
+  const location = call.urlOf(key);
   const headers = { etag, location, ...checksumHeaders(stored.checksum) };
   const redirect = given.get("success_action_redirect") ?? given.get("redirect");
   if (redirect !== undefined && /^https?:\/\//.test(redirect)) {

@@ -1,21 +1,31 @@
 /**
  * The one table of S3 operations: method, level and sub-resource, the access that each needs, and
- * the query parameters that it understands. A request that matches no row is refused.
+ * the query parameters and conditions that it honours. A request that matches no row is refused.
  */
+import type { SettingName } from "../../table/schema.ts";
+import { getAcl, putBucketAcl, putObjectAcl } from "./access/acl-operations.ts";
+import type { Action } from "./access/actions.ts";
+import {
+  getOwnership,
+  getPolicy,
+  getPolicyStatus,
+  getPublicAccessBlock,
+  putOwnership,
+  putPolicy,
+  putPublicAccessBlock,
+} from "./access/policy-operations.ts";
 import { getBucketTagging, putBucketTagging } from "./attributes.ts";
-import { AUTH_PARAMETERS } from "./auth.ts";
 import {
   createBucket,
   deleteBucket,
   deleteSetting,
-  getAcl,
+  emptySetting,
   getLocation,
-  getPolicy,
   getRequestPayment,
   getVersioning,
   headBucket,
   listBuckets,
-  putAcl,
+  missingSetting,
   putVersioning,
 } from "./bucket.ts";
 import type { Call } from "./call.ts";
@@ -23,7 +33,6 @@ import { putObject, uploadPart } from "./copy.ts";
 import { getCors, preflight, putCors } from "./cors.ts";
 import { getBucketEncryption, putBucketEncryption } from "./encryption.ts";
 import { notImplemented, S3Error } from "./errors.ts";
-import type { Right } from "./keys.ts";
 import { getLifecycle, putLifecycle } from "./lifecycle.ts";
 import { listBucket, listBucketUploads, listBucketVersions } from "./list.ts";
 import { abortUpload, completeUpload, createUpload, listParts } from "./multipart.ts";
@@ -36,124 +45,205 @@ import {
 } from "./object-write.ts";
 import { postObject } from "./post.ts";
 import type { S3Response, Target } from "./request.ts";
-import { OBJECT_SUBRESOURCES } from "./unsupported.ts";
+import { isRefusedParameter } from "./unsupported.ts";
 
 /**
- * A right on the key (for a listing: on its prefix), or one of these:
- * `key`: any valid access key. `any`: any access to the bucket. `each-key`: any grant on the bucket,
- * and the operation checks each key. `form`: the operation authenticates the form. `none`: public.
+ * The action that the caller must be allowed, or one of these:
+ * `key`: any valid access key. `any`: any grant on the bucket, or leave to list it. `new-object`:
+ * PutObject, and what the object's ACL and tags need. `each-key`: the operation checks each key.
+ * `form`: the operation authenticates the form. `none`: public.
  */
-export type Access = Right | "key" | "any" | "each-key" | "form" | "none";
+export type Access = Action | "key" | "any" | "new-object" | "each-key" | "form" | "none";
 
 export type Route = {
   readonly name: string;
   readonly access: Access;
   readonly run: (call: Call) => S3Response | Promise<S3Response>;
+  /** Those of the `SELECTORS` that it honours. */
   readonly parameters: readonly string[];
+  /** The conditional headers that it honours. */
+  readonly conditions: readonly string[];
 };
 
-const route = (name: string, access: Access, run: Route["run"], parameters = ""): Route => ({
+const route = (
+  name: string,
+  access: Access,
+  run: Route["run"],
+  parameters = "",
+  conditions = "",
+): Route => ({
   name,
   access,
   run,
   parameters: parameters.split(" "),
+  conditions: conditions.split(" "),
 });
 
-const LISTING = "prefix delimiter encoding-type";
+/** An operation that has the name of its action. */
+const named = (action: Action, run: Route["run"], parameters = "", conditions = ""): Route =>
+  route(action, action, run, parameters, conditions);
+
+const ON_ETAG = "if-match if-none-match";
+const ON_VERSION = `${ON_ETAG} if-modified-since if-unmodified-since`;
+const OF_READ = `${ON_VERSION} range if-range`;
+const OF_COPY = `x-amz-copy-source ${ON_VERSION.replaceAll("if-", "x-amz-copy-source-if-")}`;
+const OF_DELETE = "if-match x-amz-if-match-size x-amz-if-match-last-modified-time";
+
+type Step = readonly [Action, Route["run"]];
+
+/** Get, put and delete one setting of a bucket. As in S3, deleting needs the action of putting. */
+const setting = (
+  resource: string,
+  name: SettingName,
+  title: string,
+  get: Step,
+  put: Step,
+): Record<string, Route> => ({
+  [`GET /bucket?${resource}`]: route(`Get${title}`, ...get),
+  [`PUT /bucket?${resource}`]: route(`Put${title}`, ...put),
+  [`DELETE /bucket?${resource}`]: route(`Delete${title}`, put[0], deleteSetting(name)),
+});
 
 /** By `METHOD /`, `METHOD /bucket` or `METHOD /bucket/key`, and `?subresource`. */
 export const ROUTES: ReadonlyMap<string, Route> = new Map(
   Object.entries({
-    "GET /": route("ListBuckets", "key", listBuckets, "prefix max-buckets continuation-token"),
-    "PUT /bucket": route("CreateBucket", "a", createBucket),
-    "DELETE /bucket": route("DeleteBucket", "a", deleteBucket),
+    "GET /": route("ListBuckets", "key", listBuckets),
+    "PUT /bucket": named("CreateBucket", createBucket),
+    "DELETE /bucket": named("DeleteBucket", deleteBucket),
     "HEAD /bucket": route("HeadBucket", "any", headBucket),
-    "GET /bucket": route(
-      "ListObjects",
-      "l",
-      listBucket,
-      `${LISTING} max-keys marker list-type continuation-token start-after fetch-owner`,
-    ),
-    "GET /bucket?versions": route(
-      "ListObjectVersions",
-      "l",
-      listBucketVersions,
-      `${LISTING} max-keys key-marker version-id-marker`,
-    ),
+    "GET /bucket": route("ListObjects", "ListBucket", listBucket),
+    "GET /bucket?versions": route("ListObjectVersions", "ListBucketVersions", listBucketVersions),
     "GET /bucket?uploads": route(
       "ListMultipartUploads",
-      "l",
+      "ListBucketMultipartUploads",
       listBucketUploads,
-      `${LISTING} max-uploads key-marker upload-id-marker`,
     ),
-    "GET /bucket?location": route("GetBucketLocation", "any", getLocation),
-    "GET /bucket?requestPayment": route("GetBucketRequestPayment", "any", getRequestPayment),
-    "GET /bucket?policy": route("GetBucketPolicy", "a", getPolicy),
-    "GET /bucket?versioning": route("GetBucketVersioning", "any", getVersioning),
-    "PUT /bucket?versioning": route("PutBucketVersioning", "a", putVersioning),
-    "GET /bucket?acl": route("GetBucketAcl", "a", getAcl),
-    "PUT /bucket?acl": route("PutBucketAcl", "a", putAcl),
-    "GET /bucket?cors": route("GetBucketCors", "a", getCors),
-    "PUT /bucket?cors": route("PutBucketCors", "a", putCors),
-    "DELETE /bucket?cors": route("DeleteBucketCors", "a", deleteSetting("cors")),
-    "GET /bucket?lifecycle": route("GetBucketLifecycle", "a", getLifecycle),
-    "PUT /bucket?lifecycle": route("PutBucketLifecycle", "a", putLifecycle),
-    "DELETE /bucket?lifecycle": route("DeleteBucketLifecycle", "a", deleteSetting("lifecycle")),
-    "GET /bucket?encryption": route("GetBucketEncryption", "a", getBucketEncryption),
-    "PUT /bucket?encryption": route("PutBucketEncryption", "a", putBucketEncryption),
-    "DELETE /bucket?encryption": route("DeleteBucketEncryption", "a", deleteSetting("encryption")),
-    "GET /bucket?tagging": route("GetBucketTagging", "a", getBucketTagging),
-    "PUT /bucket?tagging": route("PutBucketTagging", "a", putBucketTagging),
-    "DELETE /bucket?tagging": route("DeleteBucketTagging", "a", deleteSetting("tagging")),
+    "GET /bucket?location": named("GetBucketLocation", getLocation),
+    "GET /bucket?requestPayment": named("GetBucketRequestPayment", getRequestPayment),
+    "GET /bucket?versioning": named("GetBucketVersioning", getVersioning),
+    "PUT /bucket?versioning": named("PutBucketVersioning", putVersioning),
+    "GET /bucket?acl": named("GetBucketAcl", getAcl),
+    "PUT /bucket?acl": named("PutBucketAcl", putBucketAcl),
+    "GET /bucket?policy": named("GetBucketPolicy", getPolicy),
+    "PUT /bucket?policy": named("PutBucketPolicy", putPolicy),
+    "DELETE /bucket?policy": named("DeleteBucketPolicy", deleteSetting("policy")),
+    "GET /bucket?policyStatus": named("GetBucketPolicyStatus", getPolicyStatus),
+    ...setting(
+      "publicAccessBlock",
+      "publicAccessBlock",
+      "PublicAccessBlock",
+      ["GetBucketPublicAccessBlock", getPublicAccessBlock],
+      ["PutBucketPublicAccessBlock", putPublicAccessBlock],
+    ),
+    ...setting(
+      "ownershipControls",
+      "ownership",
+      "BucketOwnershipControls",
+      ["GetBucketOwnershipControls", getOwnership],
+      ["PutBucketOwnershipControls", putOwnership],
+    ),
+    ...setting(
+      "cors",
+      "cors",
+      "BucketCors",
+      ["GetBucketCORS", getCors],
+      ["PutBucketCORS", putCors],
+    ),
+    ...setting(
+      "lifecycle",
+      "lifecycle",
+      "BucketLifecycle",
+      ["GetLifecycleConfiguration", getLifecycle],
+      ["PutLifecycleConfiguration", putLifecycle],
+    ),
+    ...setting(
+      "tagging",
+      "tagging",
+      "BucketTagging",
+      ["GetBucketTagging", getBucketTagging],
+      ["PutBucketTagging", putBucketTagging],
+    ),
+    ...setting(
+      "encryption",
+      "encryption",
+      "BucketEncryption",
+      ["GetEncryptionConfiguration", getBucketEncryption],
+      ["PutEncryptionConfiguration", putBucketEncryption],
+    ),
+    "GET /bucket?accelerate": named(
+      "GetAccelerateConfiguration",
+      emptySetting("AccelerateConfiguration"),
+    ),
+    "GET /bucket?logging": named("GetBucketLogging", emptySetting("BucketLoggingStatus")),
+    "GET /bucket?notification": named(
+      "GetBucketNotification",
+      emptySetting("NotificationConfiguration"),
+    ),
+    "GET /bucket?object-lock": named(
+      "GetBucketObjectLockConfiguration",
+      missingSetting("ObjectLockConfigurationNotFoundError"),
+    ),
+    "GET /bucket?replication": named(
+      "GetReplicationConfiguration",
+      missingSetting("ReplicationConfigurationNotFoundError"),
+    ),
+    "GET /bucket?website": named("GetBucketWebsite", missingSetting("NoSuchWebsiteConfiguration")),
     "POST /bucket?delete": route("DeleteObjects", "each-key", deleteObjects),
-    "POST /bucket": route("PostObject", "form", postObject),
+    "POST /bucket": route("PostObject", "form", postObject, "", ON_ETAG),
     "OPTIONS /bucket": route("Preflight", "none", preflight),
     "OPTIONS /bucket/key": route("Preflight", "none", preflight),
-    "GET /bucket/key": route("GetObject", "r", getObject),
-    "HEAD /bucket/key": route("HeadObject", "r", getObject),
-    "PUT /bucket/key": route("PutObject", "w", putObject),
-    "DELETE /bucket/key": route("DeleteObject", "d", deleteObject, "versionId"),
+    "GET /bucket/key": named("GetObject", getObject, "versionId partNumber", OF_READ),
+    "HEAD /bucket/key": route(
+      "HeadObject",
+      "GetObject",
+      getObject,
+      "versionId partNumber",
+      OF_READ,
+    ),
+    "PUT /bucket/key": route("PutObject", "new-object", putObject, "", `${ON_ETAG} ${OF_COPY}`),
+    "DELETE /bucket/key": named("DeleteObject", deleteObject, "versionId", OF_DELETE),
     "GET /bucket/key?attributes": route(
       "GetObjectAttributes",
-      "r",
+      "GetObject",
       getObjectAttributes,
       "versionId",
     ),
-    "GET /bucket/key?acl": route("GetObjectAcl", "r", getAcl, "versionId"),
-    "PUT /bucket/key?acl": route("PutObjectAcl", "w", putAcl, "versionId"),
-    "GET /bucket/key?tagging": route("GetObjectTagging", "r", getObjectTagging, "versionId"),
-    "PUT /bucket/key?tagging": route("PutObjectTagging", "w", putObjectTagging, "versionId"),
-    "DELETE /bucket/key?tagging": route(
-      "DeleteObjectTagging",
-      "w",
-      deleteObjectTagging,
-      "versionId",
+    "GET /bucket/key?acl": named("GetObjectAcl", getAcl, "versionId"),
+    "PUT /bucket/key?acl": named("PutObjectAcl", putObjectAcl, "versionId"),
+    "GET /bucket/key?tagging": named("GetObjectTagging", getObjectTagging, "versionId"),
+    "PUT /bucket/key?tagging": named("PutObjectTagging", putObjectTagging, "versionId"),
+    "DELETE /bucket/key?tagging": named("DeleteObjectTagging", deleteObjectTagging, "versionId"),
+    "POST /bucket/key?uploads": route("CreateMultipartUpload", "new-object", createUpload),
+    "PUT /bucket/key?uploadId": route(
+      "UploadPart",
+      "PutObject",
+      uploadPart,
+      "partNumber",
+      `${OF_COPY} x-amz-copy-source-range`,
     ),
-    "POST /bucket/key?uploads": route("CreateMultipartUpload", "w", createUpload),
-    "PUT /bucket/key?uploadId": route("UploadPart", "w", uploadPart, "partNumber"),
-    "POST /bucket/key?uploadId": route("CompleteMultipartUpload", "w", completeUpload),
-    "DELETE /bucket/key?uploadId": route("AbortMultipartUpload", "w", abortUpload),
-    "GET /bucket/key?uploadId": route("ListParts", "w", listParts, "max-parts part-number-marker"),
+    "POST /bucket/key?uploadId": route(
+      "CompleteMultipartUpload",
+      "PutObject",
+      completeUpload,
+      "",
+      ON_ETAG,
+    ),
+    "DELETE /bucket/key?uploadId": named("AbortMultipartUpload", abortUpload),
+    "GET /bucket/key?uploadId": route("ListParts", "ListMultipartUploadParts", listParts),
   }),
 );
 
-/** The signature, headers that a presigned URL carries, and the SDKs' name of the operation. */
-const isCommon = (name: string): boolean =>
-  name === "x-id" || AUTH_PARAMETERS.includes(name) || /^x-amz-/i.test(name);
-
 export function routeOf(method: string, { bucket, key, query }: Target): Route {
   const base = `${method} ${bucket === "" ? "/" : key === "" ? "/bucket" : "/bucket/key"}`;
-  const names = [...query.keys()].filter((name) => !isCommon(name));
-  const resource = names.find((name) => ROUTES.has(`${base}?${name}`));
+  const resource = [...query.keys()].find((name) => ROUTES.has(`${base}?${name}`));
   const found = ROUTES.get(resource === undefined ? base : `${base}?${resource}`);
-  // Browsers and caches add parameters of their own to downloads and preflights.
-  const isDownload = found?.run === getObject;
-  const unknown = names.find((name) =>
-    isDownload
-      ? OBJECT_SUBRESOURCES.includes(name)
-      : name !== resource && found?.parameters.includes(name) !== true,
-  );
-  if (unknown !== undefined && found?.run !== preflight) throw notImplemented(`${base}?${unknown}`);
+  // A preflight repeats the parameters of the real request.
+  if (found?.run === preflight) return found;
+  for (const [name, value] of query) {
+    if (name === resource || found?.parameters.includes(name)) continue;
+    if (isRefusedParameter({ method, isObject: key !== "" }, name, value))
+      throw notImplemented(`${base}?${name}`);
+  }
   if (found === undefined) throw new S3Error("MethodNotAllowed");
   return found;
 }

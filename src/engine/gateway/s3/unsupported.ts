@@ -1,39 +1,77 @@
 /**
- * The S3 features that Cairn does not have. A request that asks for one gets 501, because ignoring
- * it would, for example, store an object unencrypted or unlocked while the client believes otherwise.
+ * The parameters and headers that are refused. Whatever would change the result is either honoured
+ * or gets 501: ignoring it would, for example, store an object unlocked or delete it unconditionally.
+ * All other parameters and headers are passed over, as in S3.
  */
-import { notImplemented } from "./errors.ts";
+import { notImplemented, S3Error } from "./errors.ts";
 import type { S3Request } from "./request.ts";
 
-const HEADERS =
-  /^x-amz-(object-lock-|grant-|website-redirect-location|write-offset-bytes|mfa$|security-token|rename-source|if-match-initiated-time)/;
+/** The ID of the one account, which owns every bucket and object. */
+export const OWNER_ID = "cairn";
+
+const OBJECT_SUBRESOURCES =
+  "acl attributes legal-hold renameObject restore retention select select-type tagging torrent";
+const BUCKET_SUBRESOURCES = `abac accelerate analytics cors delete encryption events
+  intelligent-tiering inventory lifecycle location logging metadataConfiguration
+  metadataInventoryTable metadataJournalTable metadataTable metrics notification object-lock
+  ownershipControls policy policyStatus publicAccessBlock replication requestPayment session uploads
+  versioning versions website`;
+const OF_OBJECTS: ReadonlySet<string> = new Set(OBJECT_SUBRESOURCES.split(" "));
+/** The parameters that name an operation, with or without a route. `events` is MinIO's. */
+export const SUBRESOURCES: ReadonlySet<string> = OF_OBJECTS.union(
+  new Set(BUCKET_SUBRESOURCES.split(/\s+/)),
+);
+/** The parameters that narrow an operation to a part of its target. */
+export const SELECTORS = ["versionId", "partNumber", "uploadId", "max-directory-buckets"];
+
+/** For a parameter that the route does not understand. */
+export function isRefusedParameter(
+  { method, isObject }: { readonly method: string; readonly isObject: boolean },
+  name: string,
+  value: string,
+): boolean {
+  if (SELECTORS.includes(name)) return true;
+  // Browsers and caches add parameters of any name to downloads.
+  if (method === "GET" || method === "HEAD")
+    return (isObject ? OF_OBJECTS : SUBRESOURCES).has(name);
+  // A bare word is probably a newer sub-resource. Without it, the request would hit the whole target.
+  return SUBRESOURCES.has(name) || (value === "" && !/^(content|x-amz)-/i.test(name));
+}
+
+const FEATURES =
+  /^x-amz-(object-lock-|grant-|write-offset-bytes|mfa$|security-token|rename-source)/;
 
 /** Headers that are accepted only with the value that describes what Cairn does anyway. */
 const ONLY_VALUES: ReadonlyMap<string, string> = new Map([
   ["x-amz-bucket-object-lock-enabled", "false"],
-  ["x-amz-object-ownership", "bucketownerenforced"],
+  ["x-amz-bucket-namespace", "global"],
+  ["x-amz-confirm-remove-self-bucket-access", "false"],
+  ["x-amz-object-lock-legal-hold", "off"],
 ]);
 
-/** The sub-resources of an object that have no route. Other unknown parameters of a GET are ignored. */
-export const OBJECT_SUBRESOURCES = ["legal-hold", "restore", "retention", "select", "torrent"];
+/** Conditions and limits. Each is refused unless the route honours it. */
+const CONDITION = /^(x-amz-(.*-)?)?if-|^(content-|x-amz-copy-source-)?range$|^x-amz-copy-source$/;
+/** A read that ignores these returns the whole document, which HTTP allows. */
+const OPTIONAL_IN_READS = ["if-none-match", "if-modified-since", "if-range", "range"];
+const OWNER_CHECKS = ["x-amz-expected-bucket-owner", "x-amz-source-expected-bucket-owner"];
 
-/** A write that ignored one of these would replace the whole object, or do so unconditionally. */
-const READ_ONLY_HEADERS = ["content-range", "range", "if-unmodified-since"];
-
-export function refuseUnsupported({
-  method,
-  headers,
-}: Pick<S3Request, "method" | "headers">): void {
-  if (method === "PUT" || method === "POST" || method === "DELETE") {
-    for (const name of READ_ONLY_HEADERS)
-      if (headers.has(name)) throw notImplemented(`The header ${name} in a write`);
-    if (!/^(?:chunked|identity)$/i.test(headers.get("transfer-encoding") ?? "identity"))
-      throw notImplemented("A Transfer-Encoding other than chunked");
-  }
+export function refuseUnsupported(
+  { method, headers }: Pick<S3Request, "method" | "headers">,
+  honoured: readonly string[],
+): void {
+  const isWrite = method === "PUT" || method === "POST" || method === "DELETE";
+  if (isWrite && !/^(?:chunked|identity)$/i.test(headers.get("transfer-encoding") ?? "identity"))
+    throw notImplemented("A Transfer-Encoding other than chunked");
   for (const [name, value] of headers) {
-    if (!name.startsWith("x-amz-")) continue;
-    const only = ONLY_VALUES.get(name);
-    if (only === undefined ? HEADERS.test(name) : value.toLowerCase() !== only)
-      throw notImplemented(`The header ${name}`);
+    if (CONDITION.test(name)) {
+      if (!honoured.includes(name) && (isWrite || !OPTIONAL_IN_READS.includes(name)))
+        throw notImplemented(`The header ${name} in this operation`);
+    } else if (name.startsWith("x-amz-") && value !== "") {
+      if (OWNER_CHECKS.includes(name) && value !== OWNER_ID)
+        throw new S3Error("AccessDenied", `The bucket's owner is ${OWNER_ID}.`);
+      const only = ONLY_VALUES.get(name);
+      const isRefused = only === undefined ? FEATURES.test(name) : value.toLowerCase() !== only;
+      if (isRefused) throw notImplemented(`The header ${name}`);
+    }
   }
 }

@@ -1,10 +1,12 @@
 /**
  * S3's XML documents. Requests are parsed by the runtime's parser, after a check for a DOCTYPE and
- * for deep nesting. Responses are built from strings, and all text passes through `escapeXml`.
+ * for deep nesting, and then checked against their schema. Responses are built from strings, and all
+ * text passes through `escapeXml`.
  */
 import { fromUtf8 } from "../../base/bytes.ts";
 import { notImplemented, S3Error } from "./errors.ts";
 import type { S3Response } from "./request.ts";
+import { SCHEMAS, type Schema } from "./xml-schemas.ts";
 
 const DEPTH_MAX = 8;
 const NAMESPACE = "http://s3.amazonaws.com/doc/2006-03-01/";
@@ -62,7 +64,7 @@ export class XmlElement {
 
   get content(): string {
     const text = typeof this.value === "string" ? this.value : (this.value["#text"] ?? "");
-    return typeof text === "string" ? text : "";
+    return typeof text === "string" ? unmasked(text) : "";
   }
 
   text(name: string): string | null {
@@ -75,14 +77,48 @@ export class XmlElement {
     return text;
   }
 
-  /** Refuses any other child, so that no unsupported setting is silently dropped. */
-  only(...names: readonly string[]): this {
-    for (const name of typeof this.value === "string" ? [] : Object.keys(this.value))
-      if (!/^[@#]/.test(name) && !names.includes(name))
-        throw notImplemented(`${name} in ${this.name}`);
-    return this;
+  flag(name: string): boolean | null {
+    const text = this.text(name)?.trim().toLowerCase();
+    if (text === undefined) return null;
+    if (text !== "true" && text !== "false") throw malformed(`${name} must be true or false.`);
+    return text === "true";
+  }
+
+  /** Refuses every element and text that the schema does not have. */
+  check(schema: Schema): void {
+    const { value } = this;
+    if (Object.keys(schema).length > 0 && this.content.trim() !== "")
+      throw malformed(`${this.name} must hold elements, not text.`);
+    for (const name of typeof value === "string" ? [] : Object.keys(value)) {
+      if (/^[@#]/.test(name)) continue;
+      const inner = Object.hasOwn(schema, name) ? schema[name] : undefined;
+      if (inner === undefined) throw notImplemented(`${name} in ${this.name}`);
+      for (const child of this.all(name)) child.check(inner);
+    }
   }
 }
+
+/**
+ * A key may have control characters, and listings write them as character references, which XML 1.0
+ * forbids. They pass the parser as `MASK` and their code in four hex digits.
+ */
+const MASK = "\ufdd0";
+// biome-ignore lint/suspicious/noControlCharactersInRegex: these are what must be masked
+const MASKED = /[\x01-\x08\x0b\x0c\x0e-\x1f\ufdd0\ufffe\uffff]/g;
+const REFERENCE_OR_CDATA = /&#(x[\da-fA-F]{1,8}|\d{1,8});|<!\[CDATA\[.*?(?:\]\]>|$)/gs;
+
+const maskRaw = (text: string): string =>
+  text.replace(MASKED, (char) => MASK + char.charCodeAt(0).toString(16).padStart(4, "0"));
+
+const masked = (text: string): string =>
+  maskRaw(text).replace(REFERENCE_OR_CDATA, (all, digits: string | undefined) => {
+    const code = Number(`0${digits}`);
+    const mask = code <= 0xffff ? maskRaw(String.fromCharCode(code)) : "";
+    return mask.length > 1 ? mask : all;
+  });
+
+const unmasked = (text: string): string =>
+  text.replace(/\ufdd0(.{4})/g, (_, hex: string) => String.fromCharCode(Number.parseInt(hex, 16)));
 
 function checkDepth(text: string): void {
   let depth = 0;
@@ -101,11 +137,14 @@ export function parseXml(body: Uint8Array, ...roots: readonly string[]): XmlElem
     const text = fromUtf8(body);
     if (text.includes("<!DOCTYPE")) throw malformed("A DOCTYPE is not allowed.");
     checkDepth(text);
-    document = Bun.XML.parse(text);
+    document = Bun.XML.parse(masked(text));
   } catch (error) {
     throw error instanceof S3Error ? error : new S3Error("MalformedXML");
   }
   const [name = "", value = ""] = Object.entries(document)[0] ?? [];
   if (!roots.includes(name)) throw malformed(`The root element must be ${roots[0]}.`);
-  return new XmlElement(name, value);
+  const root = new XmlElement(name, value);
+  const schema = SCHEMAS[name];
+  if (schema !== undefined) root.check(schema);
+  return root;
 }

@@ -25,6 +25,7 @@ import {
   choiceForm,
   countForm,
   type Form,
+  flagForm,
   listForm,
   type Setting,
   TomlFile,
@@ -110,10 +111,6 @@ const hexForm = (bytes: number): Form<Uint8Array> => ({
 const endpointForm: Form<Endpoint> = {
   what: "HOST:PORT",
   parse: (value) => (typeof value === "string" ? parseEndpoint(value) : null),
-};
-const flagForm: Form<boolean> = {
-  what: "true or false",
-  parse: (value) => (typeof value === "boolean" ? value : null),
 };
 const keyForm: Form<Uint8Array> = {
   what: "a public key, ed25519: and base64",

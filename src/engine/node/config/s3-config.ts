@@ -3,13 +3,14 @@
  * of a cluster should have the same values.
  */
 import { DEFAULT_SETTINGS, type TableSettings } from "../../table/data/ports.ts";
-import { choiceForm, countForm, type TomlSection, textForm } from "./toml-section.ts";
+import { choiceForm, countForm, flagForm, type TomlSection, textForm } from "./toml-section.ts";
 
 const YEAR_MS = 365 * 86_400_000;
 
 export type S3Config = TableSettings & {
   readonly reads: "linearizable" | "local";
   readonly domain: string | null;
+  readonly signatureV2: boolean;
 };
 
 export function readS3(section: TomlSection): S3Config {
@@ -20,6 +21,7 @@ export function readS3(section: TomlSection): S3Config {
     gateway: section.takeOr("gateway", choiceForm("all", "slaves-only"), "all"),
     reads: section.takeOr("reads", choiceForm("linearizable", "local"), "linearizable"),
     domain: section.maybe("domain", textForm("a lower-case host name", /^[a-z0-9.-]{1,190}$/)),
+    signatureV2: section.takeOr("signatureV2", flagForm, true),
     gcGraceMs: duration("gcGraceMs", 0),
     goneAfterMs: duration("goneAfterMs", 1_000),
     uploadExpiryMs: duration("uploadExpiryMs", 1_000),

@@ -33,6 +33,10 @@ export const countForm = (least: number, most: number): Form<number> => ({
       ? value
       : null,
 });
+export const flagForm: Form<boolean> = {
+  what: "true or false",
+  parse: (value) => (typeof value === "boolean" ? value : null),
+};
 export const choiceForm = <T extends string>(...choices: readonly T[]): Form<T> => ({
   what: `one of ${choices.join(", ")}`,
   parse: (value) => choices.find((choice) => choice === value) ?? null,

@@ -1,0 +1,118 @@
+/**
+ * Get and put the ACL of a bucket or an object. Only canned ACLs are stored. A list of grants is
+ * accepted if it says the same as one of them.
+ */
+import { OWNER, ok } from "../attributes.ts";
+import { type Call, XML_BYTES_MAX } from "../call.ts";
+import { notImplemented, S3Error } from "../errors.ts";
+import { checkVersionId, openTarget } from "../object-read.ts";
+import type { S3Response } from "../request.ts";
+import { OWNER_ID } from "../unsupported.ts";
+import { element, leaf, parseXml, type XmlElement, xmlResponse } from "../xml.ts";
+import { Permissions } from "./permissions.ts";
+import {
+  type Acl,
+  aclIn,
+  areAclsIgnored,
+  bucketAclOf,
+  checkNewAcl,
+  objectAclOf,
+  storedAcl,
+} from "./settings.ts";
+
+const GROUPS = "http://acs.amazonaws.com/groups/global/";
+
+/** What each ACL grants besides the owner's full control, as `GROUP PERMISSION`, sorted. */
+const GRANTS: Readonly<Record<Acl, readonly string[]>> = {
+  private: [],
+  "public-read": [`${GROUPS}AllUsers READ`],
+  "public-read-write": [`${GROUPS}AllUsers READ`, `${GROUPS}AllUsers WRITE`],
+  "authenticated-read": [`${GROUPS}AuthenticatedUsers READ`],
+};
+
+const grantXml = (type: string, grantee: string, permission?: string): string =>
+  element(
+    "Grant",
+    `<Grantee xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance" xsi:type="${type}">${grantee}</Grantee>`,
+    leaf("Permission", permission),
+  );
+
+/** As in S3, it reports the ACL that is in effect. */
+export function getAcl(call: Call): S3Response {
+  const { bucket, key } = call;
+  const isIgnored = call.read((rows) => areAclsIgnored(rows, bucket));
+  const acl =
+    key === ""
+      ? call.read((rows) => bucketAclOf(rows, bucket))
+      : objectAclOf(bucket, openTarget(call).version);
+  const groups = GRANTS[isIgnored ? "private" : acl].map((grant) => {
+    const [uri, permission] = grant.split(" ");
+    return grantXml("Group", leaf("URI", uri), permission);
+  });
+  return xmlResponse(
+    "AccessControlPolicy",
+    element("Owner", OWNER),
+    element("AccessControlList", ...groups, grantXml("CanonicalUser", OWNER, "FULL_CONTROL")),
+  );
+}
+
+function cannedOf(document: XmlElement): Acl {
+  if ((document.child("Owner")?.text("ID") ?? OWNER_ID) !== OWNER_ID)
+    throw new S3Error("AccessDenied", `The owner is ${OWNER_ID}.`);
+  const grants = (document.child("AccessControlList")?.all("Grant") ?? []).flatMap((grant) => {
+    const grantee = grant.child("Grantee");
+    if (grantee?.text("ID") === OWNER_ID) return [];
+    return `${grantee?.text("URI")} ${grant.required("Permission")}`;
+  });
+  const given = [...new Set(grants)].sort().join();
+  const found = Object.entries(GRANTS).find(([, each]) => each.join() === given);
+  if (found === undefined) throw notImplemented("An ACL that differs from every canned one");
+  return found[0] as Acl;
+}
+
+/** Reads the ACL from the header or the body, and checks that the caller may set that one. */
+async function requestedAcl(call: Call): Promise<Acl> {
+  const { headers, query, key } = call;
+  const named = aclIn(headers);
+  const body = await call.payload(XML_BYTES_MAX).bytes();
+  if ((named === null) === (body.length === 0))
+    throw new S3Error("InvalidRequest", "Give the ACL either in x-amz-acl or in the body.");
+  const acl = named ?? cannedOf(parseXml(body, "AccessControlPolicy"));
+  // A policy's condition on x-amz-acl also holds for the same ACL in the body.
+  const permissions = new Permissions(
+    call,
+    named ? {} : { headers: new Map([["x-amz-acl", acl]]) },
+  );
+  const target = { key, versionId: query.get("versionId") };
+  permissions.require(
+    key === "" ? { action: "PutBucketAcl" } : { action: "PutObjectAcl", ...target },
+  );
+  // Otherwise a key that may only write could read any object, by publishing it.
+  if (key !== "" && acl !== "private")
+    permissions.require({ action: "PutObjectAcl", ...target, right: "r" });
+  call.read((rows) => checkNewAcl(rows, call.bucket, acl));
+  return acl;
+}
+
+export async function putBucketAcl(call: Call): Promise<S3Response> {
+  const acl = await requestedAcl(call);
+  const { inBucket, bucket } = call;
+  const keepsObjectsPublic = bucket.isPublic && acl.startsWith("public-");
+  if (!keepsObjectsPublic)
+    await call.commit({ kind: "set-bucket", ...inBucket, versioning: null, isPublic: false });
+  const isImplied = acl === (keepsObjectsPublic ? "public-read" : "private");
+  const json = isImplied ? null : JSON.stringify(acl);
+  if (json !== null || (await call.isUpgraded()))
+    await call.commit({ kind: "configure", ...inBucket, name: "acl", json });
+  return ok();
+}
+
+export async function putObjectAcl(call: Call): Promise<S3Response> {
+  const { inBucket, bucket, key, query } = call;
+  const versionId = checkVersionId(query.get("versionId"));
+  const acl = storedAcl(bucket, await requestedAcl(call));
+  // Until the rows are upgraded, no object has an ACL that could be removed.
+  if (acl === null && !(await call.isUpgraded())) openTarget(call);
+  else await call.commit({ kind: "set-acl", ...inBucket, key, versionId, acl, ifStamp: null });
+  return ok();
+}

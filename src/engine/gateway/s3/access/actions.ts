@@ -1,0 +1,80 @@
+/**
+ * The actions that a bucket policy can name, without their prefix `s3:`, and the right that an
+ * access key's grant needs for each.
+ */
+import type { Right } from "../keys.ts";
+
+/** Each also has a form for a request that names a version, such as `GetObjectVersion`. */
+const ON_VERSIONS = {
+  GetObject: "r",
+  GetObjectAcl: "r",
+  GetObjectTagging: "r",
+  PutObjectAcl: "w",
+  PutObjectTagging: "w",
+  DeleteObjectTagging: "w",
+  DeleteObject: "d",
+} as const;
+
+const ON_OBJECTS = {
+  ...ON_VERSIONS,
+  PutObject: "w",
+  AbortMultipartUpload: "w",
+  ListMultipartUploadParts: "w",
+} as const;
+
+/** Null: any grant on the bucket is enough. */
+const ON_BUCKETS = {
+  ListBucket: "l",
+  ListBucketVersions: "l",
+  ListBucketMultipartUploads: "l",
+  GetBucketLocation: null,
+  GetBucketRequestPayment: null,
+  GetBucketVersioning: null,
+  GetBucketObjectLockConfiguration: null,
+  CreateBucket: "a",
+  DeleteBucket: "a",
+  PutBucketVersioning: "a",
+  GetBucketAcl: "a",
+  PutBucketAcl: "a",
+  GetBucketPolicy: "a",
+  PutBucketPolicy: "a",
+  DeleteBucketPolicy: "a",
+  GetBucketPolicyStatus: "a",
+  GetBucketPublicAccessBlock: "a",
+  PutBucketPublicAccessBlock: "a",
+  GetBucketOwnershipControls: "a",
+  PutBucketOwnershipControls: "a",
+  GetBucketCORS: "a",
+  PutBucketCORS: "a",
+  GetBucketTagging: "a",
+  PutBucketTagging: "a",
+  GetLifecycleConfiguration: "a",
+  PutLifecycleConfiguration: "a",
+  GetEncryptionConfiguration: "a",
+  PutEncryptionConfiguration: "a",
+  GetAccelerateConfiguration: "a",
+  GetBucketLogging: "a",
+  GetBucketNotification: "a",
+  GetBucketWebsite: "a",
+  GetReplicationConfiguration: "a",
+} as const;
+
+export type Action = keyof typeof ON_OBJECTS | keyof typeof ON_BUCKETS;
+export const RIGHT_OF: Readonly<Record<Action, Right | null>> = { ...ON_OBJECTS, ...ON_BUCKETS };
+
+export const isOnObject = (action: Action): boolean => Object.hasOwn(ON_OBJECTS, action);
+export const onVersion = (action: string): string => action.replace("Object", "ObjectVersion");
+
+/**
+ * Policies written for S3 often name these too. No request needs them here: GetObjectAttributes
+ * needs GetObject, and the other operations are not implemented.
+ */
+const UNUSED_ON_OBJECTS = `GetObjectAttributes GetObjectVersionAttributes GetObjectRetention
+  PutObjectRetention GetObjectLegalHold PutObjectLegalHold BypassGovernanceRetention RestoreObject`;
+
+export const OBJECT_ACTIONS: readonly string[] = [
+  ...Object.keys(ON_OBJECTS),
+  ...Object.keys(ON_VERSIONS).map(onVersion),
+  ...UNUSED_ON_OBJECTS.split(/\s+/),
+];
+export const BUCKET_ACTIONS: readonly string[] = Object.keys(ON_BUCKETS);

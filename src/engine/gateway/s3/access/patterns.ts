@@ -1,0 +1,63 @@
+/**
+ * The two kinds of pattern in a bucket policy: text with the wildcards `*` and `?`, and ranges of IP
+ * addresses.
+ */
+
+export type Matcher = (text: string) => boolean;
+
+/** Never backtracks: each piece between two stars is taken at the first place where it fits. */
+export function wildcard(pattern: string): Matcher {
+  if (!/[*?]/.test(pattern)) return (text) => text === pattern;
+  const pieces = pattern.split(/\*+/).map((piece, at, all) => {
+    const source = piece.replace(/[\\^$.+()[\]{}|/]/g, "\\$&").replaceAll("?", ".");
+    const isLast = at === all.length - 1;
+    if (at === 0) return new RegExp(isLast ? `${source}$` : source, "suy");
+    return new RegExp(isLast && source !== "" ? `${source}$` : source, "sug");
+  });
+  return (text) => {
+    let from = 0;
+    for (const piece of pieces) {
+      piece.lastIndex = from;
+      if (!piece.test(text)) return false;
+      from = piece.lastIndex;
+    }
+    return true;
+  };
+}
+
+/** The characters after the first star, which a match has to search for. */
+export const searchedLength = (pattern: string): number =>
+  pattern.replace(/^[^*]*/, "").replaceAll("*", "").length;
+
+/** An address as 32 or 128 binary digits. An IPv4 address inside an IPv6 one counts as IPv4. */
+function bitsOf(address: string): string | null {
+  const digits = (parts: readonly string[], radix: number, width: number): string =>
+    parts.map((part) => Number.parseInt(part, radix).toString(2).padStart(width, "0")).join("");
+  if (/^((25[0-5]|(2[0-4]|1\d|[1-9])?\d)(\.(?!$)|$)){4}$/.test(address))
+    return digits(address.split("."), 10, 8);
+  const host = /^[\da-f:.]+$/i.test(address) ? URL.parse(`http://[${address}]`)?.hostname : null;
+  if (host === null || host === undefined) return null;
+  const [head = "", tail = ""] = host
+    .slice(1, -1)
+    .split("::")
+    .map((half) => digits(half === "" ? [] : half.split(":"), 16, 16));
+  return (head.padEnd(128 - tail.length, "0") + tail).replace(/^0{80}1{16}/, "");
+}
+
+export type AddressRange = { readonly prefixLength: number; readonly includes: Matcher };
+
+/** `10.0.0.0/8`, `2001:db8::/32` or one address. Null if the text is none of these. */
+export function addressRange(text: string): AddressRange | null {
+  const [, address = "", length] = /^([^/]+)(?:\/(\d{1,3}))?$/.exec(text) ?? [];
+  const bits = bitsOf(address);
+  const prefixLength = Number(length ?? bits?.length);
+  if (bits === null || prefixLength > bits.length) return null;
+  const prefix = bits.slice(0, prefixLength);
+  return {
+    prefixLength,
+    includes(other) {
+      const given = bitsOf(other.replace(/%.*/, ""));
+      return given?.length === bits.length && given.startsWith(prefix);
+    },
+  };
+}

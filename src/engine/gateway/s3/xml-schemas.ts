@@ -1,0 +1,56 @@
+/**
+ * The elements that each request document may have, at every depth. `parseXml` refuses any other, so
+ * that no setting, limit or condition is silently dropped.
+ */
+
+/** The children of an element by name. An element without children holds text. */
+export type Schema = { readonly [name: string]: Schema };
+
+const texts = (names: string): Schema =>
+  Object.fromEntries(names.split(" ").map((name) => [name, {}]));
+
+const Tag = texts("Key Value");
+const predicates = { ...texts("Prefix ObjectSizeGreaterThan ObjectSizeLessThan"), Tag };
+
+/** By root element. */
+export const SCHEMAS: Schema = {
+  AccessControlPolicy: {
+    Owner: texts("ID DisplayName"),
+    AccessControlList: { Grant: { Grantee: texts("ID DisplayName URI Type"), Permission: {} } },
+  },
+  CompleteMultipartUpload: {
+    // Some clients send back the Size and LastModified of ListParts. The ETag identifies the part.
+    Part: texts(
+      "PartNumber ETag Size LastModified ChecksumCRC32 ChecksumCRC32C ChecksumCRC64NVME ChecksumSHA1 ChecksumSHA256",
+    ),
+  },
+  CORSConfiguration: {
+    CORSRule: texts("ID AllowedOrigin AllowedMethod AllowedHeader ExposeHeader MaxAgeSeconds"),
+  },
+  CreateBucketConfiguration: { LocationConstraint: {}, Tags: { Tag } },
+  Delete: { Quiet: {}, Object: texts("Key VersionId ETag Size LastModifiedTime") },
+  LifecycleConfiguration: {
+    // MinIO's clients add the time of their change.
+    ExpiryUpdatedAt: {},
+    Rule: {
+      ...texts("ID Status Prefix"),
+      Filter: { ...predicates, And: predicates },
+      Expiration: texts("Days Date ExpiredObjectDeleteMarker"),
+      NoncurrentVersionExpiration: texts("NoncurrentDays NewerNoncurrentVersions"),
+      AbortIncompleteMultipartUpload: texts("DaysAfterInitiation"),
+    },
+  },
+  OwnershipControls: { Rule: texts("ObjectOwnership") },
+  PublicAccessBlockConfiguration: texts(
+    "BlockPublicAcls IgnorePublicAcls BlockPublicPolicy RestrictPublicBuckets",
+  ),
+  ServerSideEncryptionConfiguration: {
+    Rule: {
+      ApplyServerSideEncryptionByDefault: texts("SSEAlgorithm KMSMasterKeyID"),
+      BucketKeyEnabled: {},
+      BlockedEncryptionTypes: texts("EncryptionType"),
+    },
+  },
+  Tagging: { TagSet: { Tag } },
+  VersioningConfiguration: texts("Status MfaDelete"),
+};
