@@ -16,6 +16,7 @@ import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runMinio } from "../test/interop/minio-run.ts";
 import { travelCampaign, undoCampaign } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
+import { runIdle, runScatter } from "../test/volume/cost-run.ts";
 import { runExt4 } from "../test/volume/ext4-run.ts";
 import { runVolumeKills } from "../test/volume/kill-run.ts";
 
@@ -124,6 +125,16 @@ const campaigns: readonly Campaign[] = [
     name: "volume-ext4",
     means: "ext4 on a volume while a mirror is killed; needs root, nbdfuse and a loop device",
     run: () => outcomeOf(runExt4()),
+  },
+  {
+    name: "volume-scatter",
+    means: "the longest of 60,000 random 4 KiB writes over 8 TiB (or: volume-scatter COUNT)",
+    run: ([count]) => runScatter(Number(count ?? 60_000)),
+  },
+  {
+    name: "volume-idle",
+    means: "the CPU time and disk space of 100 idle volumes (or: volume-idle COUNT)",
+    run: ([count]) => runIdle(Number(count ?? 100)),
   },
   {
     name: "s3-load",

@@ -23,6 +23,7 @@ export async function awaitResync(
 ): Promise<MirrorStatus[]> {
   using shown = progress(how.note);
   let [untilMs, lastSign] = [0, ""];
+  let leastBytes = Number.POSITIVE_INFINITY;
   for (;;) {
     const status = await client.post<VolumeStatus>(volumePath(name, "resync"), { mirror });
     const mirrors = status.mirrors.filter(({ id }) => mirror === undefined || id === mirror);
@@ -30,7 +31,9 @@ export async function awaitResync(
     if (behind === undefined && status.reason === null) return mirrors;
     if (behind === undefined && mirror !== undefined) return mirrors;
     const running = behind?.state === "resyncing" ? behind.resync : null;
-    const sign = `${status.counters.resyncBytes}`;
+    // A resumed resync also advances by skipping what the mirror has.
+    leastBytes = Math.min(leastBytes, running?.changedBytes || leastBytes);
+    const sign = `${status.counters.resyncBytes} ${leastBytes}`;
     if (sign !== lastSign) [untilMs, lastSign] = [performance.now() + how.timeoutMs, sign];
     const why =
       behind === undefined

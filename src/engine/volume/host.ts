@@ -86,6 +86,8 @@ export const VOLUME_LIMITS = {
   nodeWindowBytes: 192 * MIB,
   /** Bytes that are sent to one mirror and not acked yet. */
   inFlightBytes: 8 * MIB,
+  /** Data that the resyncs of all volumes which this node owns may copy. 0: no limit. */
+  resyncBytesPerSecond: 0,
   segmentBytes: 16 * MIB,
   /** The journal is synced at this age or size even if no client flushes. */
   syncMs: 1_000,

@@ -19,11 +19,11 @@ type Fault = (typeof POWER_FAULTS | typeof OTHER_FAULTS)[number];
 const ANY = { kind: "*", from: "*", to: "*" };
 const REPLAYED = [
   ...["volume.write", "volume.ack", "volume.attach", "volume.attached", "volume.copy"],
-  ...["volume.reset", "volume.join", "volume.release", "volume.refused"],
+  ...["volume.rewind", "volume.join", "volume.release", "volume.refused"],
 ];
 /** The steps of takeover, resync and checkpoint at which a node may lose power. */
 const AMBUSHES = [
-  ...["volume.attached", "volume.reset", "volume.copy", "volume.join", "volume.done"].map(
+  ...["volume.attached", "volume.rewind", "volume.copy", "volume.join", "volume.done"].map(
     (what) => ({ kind: "send", what }) as const,
   ),
   ...["volume.claimed", "volume.activated", "volume.mirror-stale", "volume.resync-done"].map(

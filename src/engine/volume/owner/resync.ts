@@ -2,19 +2,23 @@
  * Brings a stale mirror up to date while writes go on. No dirty map is stored: the blocks that it
  * lacks are those whose stamp on a clean mirror is newer than its prefix. It gets every new
  * transaction meanwhile, and each copy carries its block's own stamp, so a new write beats a late
- * copy in any order and nothing is locked.
+ * copy in any order and nothing is locked. The stamps are also the progress: a resync that was
+ * interrupted, under this owner or an earlier one, skips the blocks that the mirror has by now.
  */
 import { EngineError } from "../../base/errors.ts";
-import { BLOCK_BYTES, DATA, DATA_BLOCKS_MAX, UNKNOWN } from "../../wire/volume-messages.ts";
+import { BLOCK_BYTES, DATA, HOLE, UNKNOWN } from "../../wire/volume-messages.ts";
 import { type Call, type Reply, reasonOf } from "../calls.ts";
 import { validPrefix } from "../map.ts";
-import { blocksIn, type Range } from "../runs.ts";
+import { compareAt, kindAt, stampAt, takesSpace } from "../mirror/block-table.ts";
+import { SUMS_BLOCKS_MAX } from "../mirror/mirror.ts";
+import { addBlock, blocksIn, type Range } from "../runs.ts";
 import { type Stamp, stampText } from "../stamp.ts";
 import { sleep, type Task, Tasks } from "../task.ts";
 import type { Peer, Resync } from "./peer.ts";
 import type { Reads } from "./reads.ts";
 import type { Replicator } from "./replicator.ts";
-import type { OwnerState } from "./state.ts";
+import { batchesOf, type Span, spansOf, wordsOf } from "./spans.ts";
+import type { OwnerNode, OwnerState } from "./state.ts";
 
 const COPIES_IN_FLIGHT = 4;
 const CALL_MS = 10_000;
@@ -22,6 +26,23 @@ const CALL_MS = 10_000;
 const RESET_MS = 2_000;
 const POLL_MS = 5;
 const RETRY_MAX_MS = 10_000;
+const NO_SPACE = "no space left";
+
+/** For each node, when the copies that it has sent so far fit its rate limit. */
+const pacedUntilMs = new WeakMap<OwnerNode, number>();
+
+/** Decides on a block by the table entries of a clean mirror and of the resyncing one. */
+type Wants = (source: Uint32Array, held: Uint32Array, index: number) => boolean;
+
+const isMissing: Wants = (source, held, index) =>
+  kindAt(source, index) === UNKNOWN ||
+  kindAt(held, index) === UNKNOWN ||
+  compareAt(held, index, stampAt(source, index)) < 0;
+
+const isTrimmed: Wants = (source, held, index) =>
+  kindAt(source, index) === HOLE &&
+  takesSpace(kindAt(held, index)) &&
+  isMissing(source, held, index);
 
 type Parts = { readonly reads: Reads; readonly replicator: Replicator; changed(): void };
 
@@ -120,8 +141,10 @@ class Resyncing {
   *run(): Task {
     const { owner, peer, resync, base, linked } = this;
     const { host, map, window } = owner;
-    if (peer.roomBytes === 0) throw unavailable("no space left");
+    const isResumed = peer.report?.isJoined === false;
+    const isShortOfSpace = peer.roomBytes < host.limits.segmentBytes || peer.reason === NO_SPACE;
     yield* this.reset();
+    if (isShortOfSpace) yield* this.freeSpace();
     const cut = window.newest;
     this.cut = cut;
     resync.phase = "streaming";
@@ -132,7 +155,7 @@ class Resyncing {
       "volume.resync-start",
       `${map.name}: resyncs ${peer.node} from ${stampText(base)}, ${resync.changedBytes} bytes changed`,
     );
-    yield* this.copyAll((first) => scanClean(owner, this.parts.reads, first, base, cut));
+    yield* this.copyAll((first) => this.scanChanged(first, isResumed ? isMissing : null));
     // Blocks that it wrote in an abandoned history are still unknown.
     yield* this.caughtUp();
     yield* this.copyAll((first) => this.scanUnknown(first));
@@ -146,8 +169,15 @@ class Resyncing {
 
   /** Repeats the call until it is answered: it, or its reply, may have been lost. */
   private *reset(): Task {
-    const { host, node } = this.owner;
-    const call = { kind: "volume.reset", ...this.linked, base: this.base } as const;
+    const { host, node, map } = this.owner;
+    const release =
+      node.releases.of(this.peer.node) ?? (yield* node.releases.probe(this.peer.node));
+    if (release === "down") throw unavailable("it does not answer");
+    const fields = { ...this.linked, base: this.base };
+    const call: Call =
+      release === "old"
+        ? { kind: "volume.reset", ...fields }
+        : { kind: "volume.rewind", ...fields, history: map.history };
     for (;;) {
       const untilMs = host.nowMs() + RESET_MS;
       const reply = yield* node.calls.reply(this.peer.node, call, RESET_MS);
@@ -156,9 +186,46 @@ class Resyncing {
     }
   }
 
+  /** Copies the trims that a full mirror has missed, before it is sent anything that takes space. */
+  private *freeSpace(): Task {
+    const { owner, peer } = this;
+    this.cut = owner.window.released;
+    yield* this.copyAll((first) => this.scanChanged(first, isTrimmed));
+    while (peer.isBehind) yield* sleep(owner.host, owner.host.limits.tickMs, "resync");
+    if (peer.roomBytes === 0) throw unavailable(NO_SPACE);
+  }
+
   private *caughtUp(): Task {
     const { newest } = this.owner.window;
     while (this.peer.applied < newest) yield* sleep(this.owner.host, POLL_MS, "resync");
+  }
+
+  private *scanChanged(first: number, wants: Wants | null): Task<Scanned | null> {
+    const { owner, resync } = this;
+    const found = yield* scanClean(owner, this.parts.reads, first, this.base, this.cut);
+    if (found === null || wants === null) return found;
+    const spans = spansOf(found.ranges, SUMS_BLOCKS_MAX);
+    const ranges = (yield* resync.tasks.all(spans.map((span) => this.select(span, wants)))).flat();
+    const skippedBytes = (blocksIn(found.ranges) - blocksIn(ranges)) * BLOCK_BYTES;
+    resync.changedBytes = Math.max(0, resync.changedBytes - skippedBytes);
+    return { ranges, next: found.next };
+  }
+
+  private *select({ first, count, parts }: Span, wants: Wants): Task<Range[]> {
+    const call = { kind: "volume.sums", ...this.linked, first, count, isDeep: false } as const;
+    const source = yield* this.parts.reads.ask(
+      ({ applied }) => applied >= this.cut,
+      (link) => ({ ...call, link }),
+    );
+    const held = yield* this.call(call, CALL_MS);
+    if (source?.reply.kind !== "volume.entries" || held.kind !== "volume.entries")
+      throw unavailable("no clean mirror answers");
+    const [sourceWords, heldWords] = [wordsOf(source.reply.entries), wordsOf(held.entries)];
+    const wanted: { first: number; count: number }[] = [];
+    for (const part of parts)
+      for (let block = part.first; block < part.first + part.count; block++)
+        if (wants(sourceWords, heldWords, block - first)) addBlock(wanted, block);
+    return wanted;
   }
 
   private *scanUnknown(first: number): Task<Scanned | null> {
@@ -193,11 +260,24 @@ class Resyncing {
       const runs = fetched.map((run) =>
         run.kind === UNKNOWN && run.epoch === 0 ? { ...run, ...lost } : run,
       );
-      yield* this.call({ kind: "volume.copy", ...this.linked, runs }, CALL_MS);
       const bytes = blocksIn(runs.filter(({ kind }) => kind === DATA)) * BLOCK_BYTES;
+      yield* this.pace(bytes);
+      yield* this.call({ kind: "volume.copy", ...this.linked, runs }, CALL_MS);
+      peer.failures = 0;
       resync.sentBytes += bytes;
       owner.counters.resyncBytes += bytes;
     }
+  }
+
+  /** All resyncs of this node share the rate. */
+  private *pace(bytes: number): Task {
+    const { host, node } = this.owner;
+    const rate = host.limits.resyncBytesPerSecond;
+    if (rate === 0) return;
+    const nowMs = host.nowMs();
+    const turnMs = Math.max(nowMs, pacedUntilMs.get(node) ?? 0);
+    pacedUntilMs.set(node, turnMs + (1_000 * bytes) / rate);
+    if (turnMs > nowMs) yield* sleep(host, Math.ceil(turnMs - nowMs), "resync");
   }
 
   private *call(body: Call, timeoutMs: number): Task<Reply> {
@@ -208,21 +288,3 @@ class Resyncing {
 }
 
 const unavailable = (reason: string): EngineError => new EngineError("UNAVAILABLE", reason);
-
-/** Groups ranges into batches that one read can carry. */
-export function batchesOf(ranges: readonly Range[]): Range[][] {
-  const batches: Range[][] = [];
-  let room = 0;
-  for (const { first, count } of ranges)
-    for (let done = 0; done < count; ) {
-      if (room === 0) {
-        batches.push([]);
-        room = DATA_BLOCKS_MAX;
-      }
-      const taken = Math.min(room, count - done);
-      batches.at(-1)?.push({ first: first + done, count: taken });
-      done += taken;
-      room -= taken;
-    }
-  return batches;
-}

@@ -4,19 +4,21 @@
  * of a block to the mirrors that lack it.
  */
 import { EngineError } from "../../base/errors.ts";
-import { BLOCK_BYTES, DATA, UNKNOWN } from "../../wire/volume-messages.ts";
-import { reasonOf } from "../calls.ts";
+import { DATA, UNKNOWN } from "../../wire/volume-messages.ts";
+import { type Call, type Reply, reasonOf } from "../calls.ts";
 import { compareAt, kindAt, stampAt, sumAt } from "../mirror/block-table.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/mirror.ts";
 import { addBlock, blocksIn, type Range, sumsMatch } from "../runs.ts";
+import { LAST_STAMP, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { Task } from "../task.ts";
 import type { Peer } from "./peer.ts";
 import { repairOn } from "./reads.ts";
-import { batchesOf } from "./resync.ts";
+import { batchesOf, type Span, spansOf, wordsOf } from "./spans.ts";
 import type { OwnerState } from "./state.ts";
 
-/** A deep comparison reads 4 MiB a call on each mirror. */
+/** A deep comparison reads 4 MiB a call on each mirror, and about 16 MiB a region. */
 const DEEP_BLOCKS = 1_024;
+const DEEP_REGION_BLOCKS = 4_096;
 const CALL_MS = 10_000;
 
 export type Comparison = {
@@ -35,31 +37,73 @@ export type Compared = {
 
 type Table = { readonly peer: Peer; readonly words: Uint32Array };
 
-/** Throws UNAVAILABLE. */
+/** Compares the next blocks that any of the mirrors has ever written. Throws UNAVAILABLE. */
 export function* compareRegion(
   owner: OwnerState,
   peers: readonly Peer[],
   { first, isDeep, repairs }: Comparison,
 ): Task<Compared> {
-  const { map, node, tasks, window } = owner;
-  const count = Math.min(
-    isDeep ? DEEP_BLOCKS : SUMS_BLOCKS_MAX,
-    map.sizeBytes / BLOCK_BYTES - first,
+  const settled = { epoch: owner.epoch, seq: owner.window.released };
+  const unfenced = { volume: owner.map.id, link: 0 };
+  const scan = { ...unfenced, first, after: NO_STAMP, upTo: LAST_STAMP };
+  const scanned = yield* callAll(owner, peers, { kind: "volume.scan", ...scan });
+  const scans = checked(owner, peers, scanned, "volume.ranges");
+  let next = Math.min(...scans.map((each) => each.next));
+  const written = scans
+    .flatMap(({ ranges }) => ranges)
+    .map((range) => ({ first: range.first, count: Math.min(range.count, next - range.first) }));
+  const spans: Span[] = [];
+  let readBlocks = 0;
+  for (const span of spansOf(written, isDeep ? DEEP_BLOCKS : SUMS_BLOCKS_MAX)) {
+    if (isDeep && readBlocks >= DEEP_REGION_BLOCKS) {
+      next = span.first;
+      break;
+    }
+    spans.push(span);
+    readBlocks += blocksIn(span.parts);
+  }
+  const replies = yield* owner.tasks.all(
+    spans.map(({ first: from, count }) =>
+      callAll(owner, peers, { kind: "volume.sums", ...unfenced, first: from, count, isDeep }),
+    ),
   );
-  const settled = { epoch: owner.epoch, seq: window.released };
-  const call = { kind: "volume.sums", volume: map.id, link: 0, first, count, isDeep } as const;
-  const replies = yield* tasks.all(peers.map((peer) => node.calls.reply(peer.node, call, CALL_MS)));
-  let next = Number.POSITIVE_INFINITY;
-  const tables = replies.map((reply, at): Table => {
-    const peer = peers[at] as Peer;
-    if (reply.kind !== "volume.entries")
-      throw new EngineError(
-        "UNAVAILABLE",
-        `mirror ${peer.node} of ${map.name}: ${reasonOf(reply)}`,
-      );
-    next = Math.min(next, reply.next);
-    return { peer, words: new Uint32Array(reply.entries.slice().buffer) };
+  const total = { next, differing: [] as Range[], repaired: 0, lost: 0 };
+  for (const [at, span] of spans.entries()) {
+    const tables = checked(owner, peers, replies[at] ?? [], "volume.entries").map(
+      ({ entries }, index): Table => ({ peer: peers[index] as Peer, words: wordsOf(entries) }),
+    );
+    const found = yield* compareTables(owner, tables, span, { settled, repairs });
+    for (const range of found.differing) total.differing.push(range);
+    total.repaired += found.repaired;
+    total.lost += found.lost;
+  }
+  return total;
+}
+
+const callAll = ({ node, tasks }: OwnerState, peers: readonly Peer[], call: Call): Task<Reply[]> =>
+  tasks.all(peers.map((peer) => node.calls.reply(peer.node, call, CALL_MS)));
+
+/** Throws UNAVAILABLE unless every mirror gave a reply of this kind. */
+function checked<Kind extends Reply["kind"]>(
+  { map }: OwnerState,
+  peers: readonly Peer[],
+  replies: readonly Reply[],
+  kind: Kind,
+): Extract<Reply, { kind: Kind }>[] {
+  return replies.map((reply, at) => {
+    if (reply.kind === kind) return reply as Extract<Reply, { kind: Kind }>;
+    const mirror = `mirror ${peers[at]?.node} of ${map.name}`;
+    throw new EngineError("UNAVAILABLE", `${mirror}: ${reasonOf(reply)}`);
   });
+}
+
+/** Leaves out the blocks that were written after `settled`. */
+function* compareTables(
+  owner: OwnerState,
+  tables: readonly Table[],
+  { first, count }: Range,
+  { settled, repairs }: { settled: Stamp; repairs: boolean },
+): Task<Omit<Compared, "next">> {
   const differing: { first: number; count: number }[] = [];
   /** By the mirror that has the block, then by the one that lacks it. */
   const copies = new Map(
@@ -86,7 +130,7 @@ export function* compareRegion(
       for (const batch of batchesOf(ranges))
         for (const run of yield* copyBetween(owner, from.peer, to.peer, batch))
           for (let block = run.first; block < run.first + run.count; block++) repaired.add(block);
-  return { next, differing, repaired: Math.min(repaired.size, blocksIn(differing)), lost };
+  return { differing, repaired: Math.min(repaired.size, blocksIn(differing)), lost };
 }
 
 /** By content: a hole and a zeroed block are the same. An unknown block equals nothing. */

@@ -1,0 +1,52 @@
+/**
+ * Groups ranges of blocks for the calls that take them: batches for reads, and spans for requests
+ * of table entries. Either way a call costs about as much as the blocks that were asked for.
+ */
+import { DATA_BLOCKS_MAX } from "../../wire/volume-messages.ts";
+import { PAGE_BLOCKS } from "../mirror/block-table.ts";
+import type { Range } from "../runs.ts";
+
+/** A range that covers its `parts` and the short gaps between them. */
+export type Span = { first: number; count: number; readonly parts: Range[] };
+
+/** Groups ranges into batches that one read can carry. */
+export function batchesOf(ranges: readonly Range[]): Range[][] {
+  const batches: Range[][] = [];
+  let room = 0;
+  for (const { first, count } of ranges)
+    for (let done = 0; done < count; ) {
+      if (room === 0) {
+        batches.push([]);
+        room = DATA_BLOCKS_MAX;
+      }
+      const taken = Math.min(room, count - done);
+      batches.at(-1)?.push({ first: first + done, count: taken });
+      done += taken;
+      room -= taken;
+    }
+  return batches;
+}
+
+/** Covers ranges, which may overlap, with ascending spans of at most `blocksMax` blocks. */
+export function spansOf(ranges: readonly Range[], blocksMax: number): Span[] {
+  const spans: Span[] = [];
+  let covered = 0;
+  for (const range of ranges.toSorted((a, b) => a.first - b.first)) {
+    const end = range.first + range.count;
+    for (let first = Math.max(range.first, covered); first < end; first = covered) {
+      let span = spans.at(-1);
+      if (span === undefined || first - covered >= PAGE_BLOCKS || first - span.first >= blocksMax) {
+        span = { first, count: 0, parts: [] };
+        spans.push(span);
+      }
+      covered = Math.min(end, span.first + blocksMax);
+      span.count = covered - span.first;
+      span.parts.push({ first, count: covered - first });
+    }
+  }
+  return spans;
+}
+
+/** The table entries of a reply, as words. */
+export const wordsOf = (entries: Uint8Array): Uint32Array =>
+  new Uint32Array(new Uint8Array(entries).buffer);
