@@ -145,6 +145,12 @@ describe("what is refused", () => {
       'mode = "quick"',
     ],
     [
+      "a resync rate that is not in bytes",
+      (text: string) => `${text}\n[volumes]\nresyncBytesPerSecond = 50\n`,
+      "volumes.resyncBytesPerSecond is 50: expected 0 for no limit, or a whole number from 1048576 on",
+      "resyncBytesPerSecond",
+    ],
+    [
       "a quorum of more storage nodes than there are",
       add("merge", "storagequorum = 4"),
       "merge.storagequorum is 4, and there are 3",

@@ -32,6 +32,7 @@ import {
   type TomlSection,
   textForm,
 } from "./toml-section.ts";
+import { readVolumes, type VolumeConfig } from "./volume-config.ts";
 
 export const CONFIG_FILE = "config.toml";
 export const IDENTITY_FILE = "identity";
@@ -87,6 +88,7 @@ export type NodeConfig = Tokens & {
   readonly seed: Uint8Array;
   readonly merge: MergeConfig;
   readonly s3: S3Config;
+  readonly volumes: VolumeConfig;
   readonly publish: PublishConfig;
   /**
    * What this node requests when it must copy another node's store: everything, or only the
@@ -163,6 +165,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   const knobs = readKnobs(mergeSection, withRole("secondary"), withRole("storage"));
   const syncMode = syncSection.takeOr("mode", choiceForm("full", "delta"), "full");
   const s3 = readS3(s3Section);
+  const volumes = readVolumes(file.root.table("volumes"));
   const publish = readPublish(dir, mergeSection, file.root.table("publish"));
   for (const section of [file.root, cluster, node, mergeSection, syncSection]) section.end();
 
@@ -201,6 +204,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     seed,
     merge,
     s3,
+    volumes,
     publish,
     syncMode,
     settings: file.settings,

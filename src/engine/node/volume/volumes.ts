@@ -128,7 +128,7 @@ export class Volumes {
     const { config, replica } = this.options;
     return {
       self: config.self.name,
-      limits: VOLUME_LIMITS,
+      limits: { ...VOLUME_LIMITS, ...config.volumes },
       files: this.files,
       isTracing: false,
       members: () => config.members.map(({ name }) => name),

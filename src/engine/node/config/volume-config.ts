@@ -1,0 +1,25 @@
+/** The `[volumes]` section of `config.toml` (docs/configuration.md). Every setting is optional. */
+import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
+import { countForm, type Form, type TomlSection } from "./toml-section.ts";
+
+export type VolumeConfig = Pick<VolumeLimits, "resyncBytesPerSecond">;
+
+/** One copy of a resync. */
+const RATE_MIN = 1_024 * 1_024;
+
+const rateForm: Form<number> = {
+  what: `0 for no limit, or a whole number from ${RATE_MIN} on`,
+  parse: (value) => (value === 0 ? 0 : countForm(RATE_MIN, Number.MAX_SAFE_INTEGER).parse(value)),
+};
+
+export function readVolumes(section: TomlSection): VolumeConfig {
+  const config: VolumeConfig = {
+    resyncBytesPerSecond: section.takeOr(
+      "resyncBytesPerSecond",
+      rateForm,
+      VOLUME_LIMITS.resyncBytesPerSecond,
+    ),
+  };
+  section.end();
+  return config;
+}
