@@ -3,7 +3,7 @@
  * client.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import type { XmlElement } from "../../engine/gateway/s3/xml.ts";
+import { element, leaf, type XmlElement } from "../../engine/gateway/s3/xml.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import type { S3Client } from "../client/s3.ts";
@@ -18,6 +18,7 @@ import {
   splitPath,
 } from "./address.ts";
 import { versionOption, versionQuery } from "./transfer.ts";
+import { type Folder, folderOf, pagesIn, pathIn, recursiveOption, refuseVersion } from "./tree.ts";
 
 const EXPIRES_MS_MAX = 7 * 86_400_000;
 const SIZE_WIDTH = 12;
@@ -175,15 +176,56 @@ export const s3Head = command({
   },
 });
 
+/** Returns how many objects could not be deleted. */
+async function deleteFolder(
+  ctx: Pick<Context, "answer" | "note">,
+  client: S3Client,
+  folder: Folder,
+): Promise<number> {
+  const { bucket, prefix } = folder;
+  let failedCount = 0;
+  for await (const names of pagesIn(client, folder)) {
+    const objects = names.map((name) => element("Object", leaf("Key", prefix + name)));
+    const body = element("Delete", ...objects);
+    const ask = { method: "POST", path: bucket, query: { delete: "" }, body };
+    const result = await client.xml(ask, "DeleteResult");
+    const pathOf = (each: XmlElement): string => `${bucket}/${each.required("Key")}`;
+    for (const path of result.all("Deleted").map(pathOf))
+      await ctx.answer({ object: path, deleted: true }, `deleted ${shown(path)}`);
+    for (const each of result.all("Error")) {
+      ctx.note(`failed: ${shown(pathOf(each))}: ${each.text("Code")}`);
+      failedCount++;
+    }
+  }
+  return failedCount;
+}
+
 export const s3Rm = command({
   name: "s3 rm",
   summary: "Delete objects",
-  details: "As in S3, deleting a key that does not exist succeeds.",
+  details:
+    "As in S3, deleting a key that does not exist succeeds. In a bucket with versioning, older versions stay.",
   args: [{ ...objectArg, many: true }],
-  options: [{ ...versionOption, means: "delete this version for good" }, nodeOption],
-  errors: S3_ERRORS,
-  examples: ["cairn s3 rm docs/readme"],
+  options: [
+    recursiveOption("delete every object below BUCKET[/PREFIX], after a confirmation"),
+    { ...versionOption, means: "delete this version for good" },
+    nodeOption,
+  ],
+  errors: [...S3_ERRORS, "NEEDS_ANSWER"],
+  examples: ["cairn s3 rm docs/readme", "cairn s3 rm docs/site --recursive --yes"],
   async run(ctx) {
+    if (ctx.options.recursive) {
+      refuseVersion(ctx.options["version-id"]);
+      const folders = ctx.args.object.map(folderOf);
+      const client = await clientOf(ctx);
+      const named = folders.map((folder) => shown(pathIn(folder))).join(", ");
+      if (!(await ctx.confirm(`Delete every object below ${named}.`))) return;
+      let failedCount = 0;
+      for (const folder of folders) failedCount += await deleteFolder(ctx, client, folder);
+      if (failedCount > 0)
+        throw new EngineError("FAILED", `${failedCount} objects were not deleted`);
+      return;
+    }
     const paths = ctx.args.object.map(objectPath);
     const client = await clientOf(ctx);
     const query = versionQuery(ctx.options["version-id"]);

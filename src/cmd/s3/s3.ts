@@ -2,6 +2,7 @@
  * `cairn s3`: the commands of the S3 service (docs/s3.md), in the order that help shows them.
  */
 import type { CommandSpec } from "../cli/spec.ts";
+import { s3Cp } from "./copy.ts";
 import {
   bucketCreate,
   bucketDelete,
@@ -21,6 +22,7 @@ export const s3Commands: readonly CommandSpec[] = [
   s3Ls,
   s3Put,
   s3Get,
+  s3Cp,
   s3Head,
   s3Rm,
   s3Presign,

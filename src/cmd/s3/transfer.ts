@@ -4,7 +4,8 @@
  * it is complete.
  */
 import { createReadStream } from "node:fs";
-import { open, realpath, rename, rm, stat } from "node:fs/promises";
+import { mkdir, open, realpath, rename, rm, stat } from "node:fs/promises";
+import { dirname, join } from "node:path";
 import { joinBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { headerValue } from "../../engine/gateway/s3/request.ts";
@@ -12,7 +13,7 @@ import { element, leaf } from "../../engine/gateway/s3/xml.ts";
 import { longWork } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { fileError } from "../cli/write-file.ts";
-import type { S3Client } from "../client/s3.ts";
+import type { S3Ask, S3Client } from "../client/s3.ts";
 import {
   clientOf,
   nodeOption,
@@ -22,6 +23,16 @@ import {
   shown,
   sizeText,
 } from "./address.ts";
+import {
+  filesIn,
+  folderOf,
+  forEachName,
+  namesIn,
+  pathIn,
+  placeIn,
+  recursiveOption,
+  refuseVersion,
+} from "./tree.ts";
 
 const PART_BYTES_MIN = 16 * 1_024 * 1_024;
 const PART_COUNT_MAX = 10_000;
@@ -121,46 +132,70 @@ async function upload(
   }
 }
 
+type Output = Pick<Context, "answer" | "answerBytes" | "note" | "signal">;
+
+async function putFile(
+  ctx: Output,
+  client: S3Client,
+  file: string,
+  target: Pick<Upload, "path" | "headers" | "conditions">,
+): Promise<void> {
+  const found =
+    file === "-" ? null : await stat(file).catch((cause) => Promise.reject(fileError(file, cause)));
+  const total = found?.isFile() ? found.size : null;
+  const { signal } = ctx;
+  const partBytes = Math.max(PART_BYTES_MIN, Math.ceil((total ?? 0) / PART_COUNT_MAX));
+  const parts = partsOf(file, partBytes, signal);
+  const stop = (): void => void process.stdin.destroy();
+  if (file === "-") signal.addEventListener("abort", stop, { once: true });
+  try {
+    const progress = progressOf(ctx, total);
+    const { etag, size } = await upload(client, parts, { ...target, signal, progress });
+    const { path } = target;
+    await ctx.answer(
+      { object: path, size, etag },
+      `${shown(path)}: ${sizeText(size)}, ETag ${etag}`,
+    );
+  } catch (error) {
+    if (!signal.aborted) throw error;
+  } finally {
+    await parts.return(null);
+  }
+}
+
 export const s3Put = command({
   name: "s3 put",
   summary: "Upload a file or stdin as an object",
   args: [{ name: "file", means: "the file to upload, or - for stdin" }, objectArg],
   options: [
+    recursiveOption("upload the regular files of a directory below BUCKET[/PREFIX]"),
     { name: "if-none-match", form: "flag", means: "fail if the key already exists" },
     { name: "content-type", form: "string", value: "TYPE", means: "the object's Content-Type" },
     nodeOption,
   ],
   errors: [...S3_ERRORS, "S3_CONFLICT", "CHUNK_FULL"],
-  examples: ["cairn s3 put README.md docs/readme", "tar c src | cairn s3 put - docs/src.tar"],
+  examples: [
+    "cairn s3 put README.md docs/readme",
+    "tar c src | cairn s3 put - docs/src.tar",
+    "cairn s3 put site docs/site --recursive",
+  ],
   async run(ctx) {
     const { file, object } = ctx.args;
-    const path = objectPath(object);
     const type = ctx.options["content-type"];
-    const found =
-      file === "-"
-        ? null
-        : await stat(file).catch((cause) => Promise.reject(fileError(file, cause)));
-    const total = found?.isFile() ? found.size : null;
-    const { signal } = ctx;
-    const partBytes = Math.max(PART_BYTES_MIN, Math.ceil((total ?? 0) / PART_COUNT_MAX));
-    const parts = partsOf(file, partBytes, signal);
-    const stop = (): void => void process.stdin.destroy();
-    if (file === "-") signal.addEventListener("abort", stop, { once: true });
-    try {
-      const { etag, size } = await upload(await clientOf(ctx), parts, {
-        path,
-        headers: type === undefined ? {} : { "content-type": headerValue("--content-type", type) },
-        conditions: ctx.options["if-none-match"] ? { "if-none-match": "*" } : {},
-        signal,
-        progress: progressOf(ctx, total),
-      });
-      await ctx.answer(
-        { object: path, size, etag },
-        `${shown(path)}: ${sizeText(size)}, ETag ${etag}`,
-      );
-    } catch (error) {
-      if (!signal.aborted) throw error;
+    const headers =
+      type === undefined ? {} : { "content-type": headerValue("--content-type", type) };
+    const conditions = ctx.options["if-none-match"] ? { "if-none-match": "*" } : {};
+    if (!ctx.options.recursive) {
+      const path = objectPath(object);
+      if (file !== "-") await stat(file).catch((cause) => Promise.reject(fileError(file, cause)));
+      return putFile(ctx, await clientOf(ctx), file, { path, headers, conditions });
     }
+    const folder = folderOf(object);
+    const client = await clientOf(ctx);
+    await client.headersOf({ method: "HEAD", path: folder.bucket });
+    await forEachName(ctx, filesIn(file, ctx.note), (name) =>
+      putFile(ctx, client, `${file}/${name}`, { path: pathIn(folder, name), headers, conditions }),
+    );
   },
 });
 
@@ -168,7 +203,8 @@ export const s3Put = command({
 async function download(file: string, pieces: AsyncIterable<Uint8Array>): Promise<void> {
   const found = await stat(file).catch(() => null);
   const target = found === null ? file : await realpath(file);
-  const draft = found?.isFile() === false ? file : `${target}.${process.pid}.part`;
+  const draft =
+    found?.isFile() === false ? file : join(dirname(target), `.cairn-${crypto.randomUUID()}.part`);
   try {
     {
       await using out = await open(draft, "w", found === null ? 0o666 : found.mode & 0o777);
@@ -181,40 +217,83 @@ async function download(file: string, pieces: AsyncIterable<Uint8Array>): Promis
   }
 }
 
+/** `file` null: stdout. */
+async function getFile(
+  ctx: Output,
+  client: S3Client,
+  object: Pick<S3Ask, "path" | "query">,
+  file: string | null,
+): Promise<void> {
+  const response = await client.send({ method: "GET", ...object });
+  const size = Number(response.headers["content-length"]);
+  const progress = progressOf(ctx, size);
+  const { signal } = ctx;
+  const stop = (): void => void response.destroy(new Error("interrupted"));
+  signal.addEventListener("abort", stop);
+  async function* pieces(): AsyncGenerator<Uint8Array> {
+    let done = 0;
+    for await (const piece of client.pieces(response)) {
+      signal.throwIfAborted();
+      yield piece;
+      done += piece.length;
+      progress(done);
+    }
+  }
+  response.setTimeout(0); // the reader of stdout may be slow
+  try {
+    if (file === null) for await (const piece of pieces()) await ctx.answerBytes(piece);
+    else {
+      await download(file, pieces());
+      await ctx.answer({ object: object.path, file, size }, `${shown(file)}: ${sizeText(size)}`);
+    }
+  } catch (error) {
+    response.destroy();
+    if (!signal.aborted) throw error;
+  } finally {
+    signal.removeEventListener("abort", stop);
+  }
+}
+
 export const s3Get = command({
   name: "s3 get",
   summary: "Download an object to a file or stdout",
+  details:
+    "With --recursive, nothing is written outside the directory. A key that has an empty, `.` or `..` segment, or whose path crosses a symbolic link, fails, and the others are still downloaded.",
   args: [objectArg, { name: "file", optional: true, means: "where to write (default: stdout)" }],
-  options: [versionOption, nodeOption],
+  options: [
+    recursiveOption("download every object below BUCKET[/PREFIX] into a directory"),
+    versionOption,
+    nodeOption,
+  ],
   errors: S3_ERRORS,
-  examples: ["cairn s3 get docs/readme", "cairn s3 get docs/src.tar src.tar"],
+  examples: [
+    "cairn s3 get docs/readme",
+    "cairn s3 get docs/src.tar src.tar",
+    "cairn s3 get docs/site site --recursive",
+  ],
   async run(ctx) {
     const { object, file = "-" } = ctx.args;
-    const path = objectPath(object);
+    const versionId = ctx.options["version-id"];
+    if (!ctx.options.recursive) {
+      const named = { path: objectPath(object), query: versionQuery(versionId) };
+      return getFile(ctx, await clientOf(ctx), named, file === "-" ? null : file);
+    }
+    refuseVersion(versionId);
+    if (file === "-") throw new EngineError("USAGE", "--recursive needs a directory to write to");
+    const folder = folderOf(object);
     const client = await clientOf(ctx);
-    const query = versionQuery(ctx.options["version-id"]);
-    const response = await client.send({ method: "GET", path, query });
-    const size = Number(response.headers["content-length"]);
-    const progress = progressOf(ctx, size);
-    const { signal } = ctx;
-    signal.addEventListener("abort", () => response.destroy(new Error("interrupted")));
-    async function* pieces(): AsyncGenerator<Uint8Array> {
-      let done = 0;
-      for await (const piece of client.pieces(response)) {
-        yield piece;
-        done += piece.length;
-        progress(done);
-      }
-    }
-    response.setTimeout(0); // the reader of stdout may be slow
-    try {
-      if (file === "-") for await (const piece of pieces()) await ctx.answerBytes(piece);
-      else {
-        await download(file, pieces());
-        await ctx.answer({ object: path, file, size }, `${shown(file)}: ${sizeText(size)}`);
-      }
-    } catch (error) {
-      if (!signal.aborted) throw error;
-    }
+    await forEachName(ctx, namesIn(client, folder), async (name) => {
+      await mkdir(file, { recursive: true }).catch((cause) =>
+        Promise.reject(fileError(file, cause)),
+      );
+      const place = await placeIn(file, name);
+      const path = pathIn(folder, name);
+      if (!path.endsWith("/")) return getFile(ctx, client, { path }, place);
+      if ((await client.headersOf({ method: "HEAD", path }))["content-length"] !== "0")
+        throw new EngineError(
+          "NOT_ALLOWED",
+          `${shown(path)} has data, but the name of a directory`,
+        );
+    });
   },
 });

@@ -1,0 +1,136 @@
+/** `cairn s3 cp`, and `--recursive` for put, get and rm, on the compiled binary. */
+import { expect, setDefaultTimeout, test } from "bun:test";
+import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { dirname, join, relative } from "node:path";
+import { liveCluster } from "../node/live-cluster.ts";
+import { COMPILED } from "../node/up-bench.ts";
+import { s3Json, sdkAt, sendRaw, signRaw } from "./cluster.ts";
+
+setDefaultTimeout(90_000);
+const live = liveCluster(COMPILED, 60_000);
+
+const s3 = (...words: string[]) => live.bench.run("s3", ...words, "--cluster", live.bench.data);
+const keysIn = async (path: string): Promise<string[]> =>
+  (await s3Json<{ key: string }>(live, "ls", path)).map(({ key }) => key);
+
+function makeTree(name: string, files: Record<string, string>): string {
+  const dir = join(live.bench.folder, name);
+  for (const [path, text] of Object.entries(files)) {
+    mkdirSync(dirname(join(dir, path)), { recursive: true });
+    writeFileSync(join(dir, path), text);
+  }
+  return dir;
+}
+
+/** The regular files. Links are not followed. */
+function treeOf(root: string, dir = root): Record<string, string> {
+  const entries = readdirSync(dir, { withFileTypes: true }).flatMap((entry) => {
+    const path = join(dir, entry.name);
+    if (entry.isDirectory()) return Object.entries(treeOf(root, path));
+    return entry.isFile() ? [[relative(root, path), readFileSync(path, "utf8")]] : [];
+  });
+  return Object.fromEntries(entries);
+}
+
+test("a directory survives put, cp and get, and rm deletes only its folder", async () => {
+  const files = {
+    "-": "dash",
+    "a+b %": "1",
+    "sub/🪨\x1b": "2",
+    "sub/deep/empty": "",
+    ["n".repeat(255)]: "3",
+  };
+  const source = makeTree("source", files);
+  symlinkSync(join(source, "sub"), join(source, "link"));
+  for (const bucket of ["first", "second"]) await s3Json(live, "bucket", "create", bucket);
+  await s3Json(live, "put", join(source, "-"), "first/site-old");
+  expect((await s3("put", source, "first/site", "-r")).stderr).toContain(
+    "link: not a regular file",
+  );
+  expect(await s3Json(live, "cp", "first/site", "s3://second", "-r")).toHaveLength(5);
+  await s3Json(live, "get", "second", join(live.bench.folder, "out"), "-r");
+  expect(treeOf(join(live.bench.folder, "out"))).toEqual(files);
+  expect((await s3("rm", "first/site", "-r")).status).toBe(2);
+  expect(await keysIn("first")).toHaveLength(6);
+  await s3Json(live, "rm", "first/site", "-r", "--yes");
+  expect(await keysIn("first")).toEqual(["site-old"]);
+});
+
+test("no key writes outside the directory, and the other keys are still downloaded", async () => {
+  const root = makeTree("jail", { "outside/file": "kept", "target/replaced": "old" });
+  const target = join(root, "target");
+  symlinkSync(join(root, "outside"), join(target, "dir-link"));
+  symlinkSync(join(root, "outside/file"), join(target, "file-link"));
+  symlinkSync(join(root, "outside/new"), join(target, "dangling"));
+  const bad = [
+    "../up",
+    "a/../../up",
+    "..",
+    `${root}/absolute`,
+    "dir-link/file",
+    "dir-link/x/y",
+    "file-link",
+    "dangling",
+    "data/",
+  ];
+  await sdkAt(live, 0).createBucket({ Bucket: "odd" });
+  for (const key of [...bad, "replaced", "z/fine"]) {
+    const path = `/odd/${encodeURIComponent(key).replaceAll(".", "%2E")}`;
+    const { status } = await sendRaw(
+      signRaw(live.node(0).s3, live.ready.s3, { method: "PUT", path, body: "new" }),
+    );
+    expect(status).toBe(200);
+  }
+  await sdkAt(live, 0).putObject({ Bucket: "odd", Key: "marker/", ContentLength: 0 });
+  const { status, stderr } = await s3("get", "odd", target, "--recursive");
+  expect([status, /\d+ of \d+/.exec(stderr)?.[0]]).toEqual([1, "9 of 12"]);
+  expect(treeOf(root)).toEqual({
+    "outside/file": "kept",
+    "target/replaced": "new",
+    "target/z/fine": "new",
+  });
+  expect(readdirSync(join(root, "outside"))).toEqual(["file"]);
+});
+
+test("cp keeps metadata and encryption, restores a version, and refuses what it cannot do", async () => {
+  const [sdk, Bucket] = [sdkAt(live, 0), "copies"];
+  await sdk.createBucket({ Bucket });
+  await sdk.putBucketVersioning({ Bucket, VersioningConfiguration: { Status: "Enabled" } });
+  const kept = { Metadata: { by: "me" }, ServerSideEncryption: "AES256" } as const;
+  const { VersionId = "" } = await sdk.putObject({ Bucket, Key: "a/k?", Body: "first", ...kept });
+  await s3Json(live, "cp", "copies/a/k?", "copies/b/");
+  expect(await sdk.headObject({ Bucket, Key: "b/k?" })).toMatchObject(kept);
+  await sdk.putObject({ Bucket, Key: "a/k?", Body: "second" });
+  await s3Json(live, "cp", "copies/a/k?", "copies/a/k?", "--version-id", VersionId);
+  expect((await s3("get", "copies/a/k?")).stdout).toBe("first");
+  const refused = [
+    ["copies/a/k?", "copies/b/k?", "--if-none-match"],
+    ["copies/missing", "copies/c"],
+    ["copies/missing", "copies/c", "-r"],
+    ["copies/a", "copies/a/inner", "-r"],
+    ["copies/a/k?", "./file"],
+  ];
+  const results = await Promise.all(refused.map((words) => s3("cp", ...words)));
+  expect(results.map(({ status }) => status)).toEqual([5, 3, 3, 2, 2]);
+});
+
+test("rm goes through every page, and reports the keys that it may not delete", async () => {
+  const [sdk, Bucket] = [sdkAt(live, 0), "pages"];
+  await sdk.createBucket({ Bucket });
+  for (let from = 0; from < 1_050; from += 50)
+    await Promise.all(
+      Array.from({ length: 50 }, (_, at) =>
+        sdk.putObject({ Bucket, Key: `k${from + at}`, Body: "x" }),
+      ),
+    );
+  const Statement = {
+    Effect: "Deny",
+    Principal: "*",
+    Action: "s3:DeleteObject",
+    Resource: "arn:aws:s3:::pages/k0",
+  };
+  await sdk.putBucketPolicy({ Bucket, Policy: JSON.stringify({ Statement }) });
+  const { status, stderr } = await s3("rm", Bucket, "-r", "--yes");
+  expect([status, stderr]).toEqual([1, expect.stringContaining("pages/k0: AccessDenied")]);
+  expect(await keysIn(Bucket)).toEqual(["k0"]);
+});
