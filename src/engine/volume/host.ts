@@ -97,7 +97,7 @@ export const VOLUME_LIMITS = {
   checkpointIdleMs: 30_000,
   /** Pages of block tables (1 MiB of a volume each) that a node caches, at 4 KiB each. */
   cachedPages: 8_192,
-  /** Changed pages of a node, at 6 KiB each, that start checkpoints. At four times that, writes wait. */
+  /** Changed pages of a node, at 6 KiB each, that start checkpoints. Never more than about four times that. */
   dirtyPages: 4_096,
   /** Free space that volumes leave for the node's other data. */
   reserveBytes: 32 * MIB,

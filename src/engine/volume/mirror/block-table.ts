@@ -196,7 +196,7 @@ export class BlockTable {
     if (isPartial) page.journalAt = offsets.map((offset) => (offset < cut ? 0 : offset));
     else {
       this.dirty.delete(number);
-      this.budget.dirtyPages--;
+      this.budget.pageStored();
       if (this.dirty.size === 0) this.budget.dirtyTables--;
       this.cache(number, { words: page.words, journalAt: null });
     }

@@ -8,6 +8,10 @@ import type { BlockTable } from "./block-table.ts";
 
 /** A mirror counts as being written for one to two such periods after its last write. */
 const WRITER_MS = 1_000;
+/** Writes wait at this multiple of the dirty pages that start checkpoints, plus the headroom. */
+const WAIT_FACTOR = 3;
+/** The headroom is used up in this many ticks. */
+const HEADROOM_STEPS = 128;
 
 export class MirrorBudget {
   /** Blocks in journals that will take new space in an extent at their checkpoint. */
@@ -19,6 +23,11 @@ export class MirrorBudget {
   private readonly host: Pick<VolumeHost, "files" | "limits" | "nowMs">;
   /** By folder. */
   private readonly tables = new Map<string, BlockTable>();
+  /**
+   * Lets writes trickle on while checkpoints wait for the disk, instead of stopping for seconds.
+   * Checkpoints earn it back with half of the pages that they store.
+   */
+  private headroomPages = 0;
   private writers = { now: new Set<string>(), before: 0, sinceMs: 0 };
 
   constructor(host: MirrorBudget["host"]) {
@@ -68,8 +77,28 @@ export class MirrorBudget {
     largest?.evict();
   }
 
+  pageStored(): void {
+    this.dirtyPages--;
+    this.headroomPages = Math.max(0, this.headroomPages - 1 / 2);
+  }
+
+  wantsCheckpoint(table: BlockTable): boolean {
+    return this.isOverShare(table, this.host.limits.dirtyPages);
+  }
+
+  /** Whether writes to this table must wait. */
+  isExceeded(table: BlockTable): boolean {
+    return this.isOverShare(table, WAIT_FACTOR * this.host.limits.dirtyPages + this.headroomPages);
+  }
+
+  /** Called for each tick in which a table's writes wait. */
+  addHeadroom(): void {
+    const { dirtyPages } = this.host.limits;
+    this.headroomPages = Math.min(dirtyPages, this.headroomPages + dirtyPages / HEADROOM_STEPS);
+  }
+
   /** Whether the node has more dirty pages than this, and the table at least its share of them. */
-  isOverShare({ dirty }: BlockTable, pagesMax: number): boolean {
+  private isOverShare({ dirty }: BlockTable, pagesMax: number): boolean {
     return this.dirtyPages > pagesMax && dirty.size * this.dirtyTables >= pagesMax;
   }
 }

@@ -37,7 +37,7 @@ export class Upkeep {
   /** What the owner needs to pace its writes. */
   pressure(): Pressure {
     const { journal, table, host, budget, position } = this.store;
-    const { syncBytes, checkpointBytes, segmentBytes, reserveBytes, dirtyPages } = host.limits;
+    const { syncBytes, checkpointBytes, segmentBytes, reserveBytes } = host.limits;
     const nodeBytes = budget.roomBytes();
     const writers = budget.writerCount();
     // The margin is for overwrites, and for what owners sent before they knew that room was short.
@@ -48,7 +48,7 @@ export class Upkeep {
       (table.dirty.size > 0 && bytes >= firstFileBytes(segmentBytes) / writers);
     const needsCheckpoint =
       bytes > BEHIND_FACTOR * checkpointBytes ||
-      budget.isOverShare(table, BEHIND_FACTOR * dirtyPages) ||
+      budget.isExceeded(table) ||
       (shareBytes * writers < segmentBytes && mayGainRoom);
     const isStuck = needsCheckpoint && this.failedMs !== null;
     return {
@@ -62,9 +62,9 @@ export class Upkeep {
   /** Starts a checkpoint if one is due. `done` is called after it. */
   tick(nowMs: number, done: () => void): void {
     const { journal, table, host, budget } = this.store;
-    const { checkpointBytes, checkpointIdleMs, segmentBytes, reserveBytes, dirtyPages } =
-      host.limits;
+    const { checkpointBytes, checkpointIdleMs, segmentBytes, reserveBytes } = host.limits;
     journal.vouch();
+    if (budget.isExceeded(table)) budget.addHeadroom();
     if (this.idle.end !== journal.contentEnd)
       this.idle = { end: journal.contentEnd, sinceMs: nowMs };
     if (table.freedBlocks === 0) this.freedMs = nowMs;
@@ -82,7 +82,7 @@ export class Upkeep {
     const isDue =
       isIdle ||
       pendingBytes >= checkpointBytes ||
-      budget.isOverShare(table, dirtyPages) ||
+      budget.wantsCheckpoint(table) ||
       roomBytes < Math.max(segmentBytes, 4 * pendingBytes) ||
       nowMs - this.freedMs >= checkpointIdleMs ||
       this.failedMs !== null;
