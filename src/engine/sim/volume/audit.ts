@@ -1,14 +1,18 @@
 /**
- * What must hold once the faults of a seed have ended (L1 and V8 of docs/design/simulator.md): the
+ * What must hold once the faults of a seed have ended (L1, V8 and V12 of docs/design/simulator.md): the
  * volume becomes whole, every request is answered, every block is readable, and all mirrors hold
  * what the owner reads. The history judges the data of those reads.
  */
 import { equalBytes } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
+import { nextOf, type Prng } from "../../base/prng.ts";
 import { runCommand } from "../../volume/commands.ts";
+import { hasBit, kindAt, PAGE_BLOCKS, takesSpace } from "../../volume/mirror/block-table.ts";
+import type { BlockStore } from "../../volume/mirror/store.ts";
 import { mirrorDisk } from "../../volume/mirror-disk.ts";
 import { type Range, rangeText } from "../../volume/runs.ts";
+import { compareStamps, NO_STAMP } from "../../volume/stamp.ts";
 import { ownerStatus } from "../../volume/status.ts";
 import { until } from "../../volume/task.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
@@ -34,6 +38,24 @@ export function readMirror(
     return until<string | null>((done) => disk.read(range, data, 0, done));
   });
   return error === null ? data : null;
+}
+
+/** The node must have only this mirror. Throws BrokenInvariant. */
+function checkAccounts({ table, budget, host }: BlockStore): void {
+  let [owedBlocks, freedBlocks] = [0, 0];
+  for (const { words, backed } of table.dirty.values())
+    for (let index = 0; index < PAGE_BLOCKS; index++) {
+      const needsSpace = takesSpace(kindAt(words, index));
+      if (needsSpace === hasBit(backed, index)) continue;
+      if (needsSpace) owedBlocks++;
+      else freedBlocks++;
+    }
+  const found = [owedBlocks, freedBlocks, table.dirty.size, table.cachedCount].join();
+  const counted = [budget.owedBlocks, table.freedBlocks, budget.dirtyPages, budget.cachedPages];
+  if (found !== counted.join() || budget.cachedPages > host.limits.cachedPages)
+    throw new BrokenInvariant(
+      `V12 ${host.self} counts ${counted} owed and freed blocks and dirty and cached pages, and has ${found}`,
+    );
 }
 
 /** Its methods throw BrokenInvariant. */
@@ -83,6 +105,38 @@ export class Audit {
           );
       }
     }
+    for (const id of cluster.nodeIds) {
+      const store = cluster.nodeOf(id)?.localMirror(map.name)?.open?.store;
+      if (store !== undefined) checkAccounts(store);
+    }
+  }
+
+  /**
+   * Every node stops, and all mirrors but one go back to a copy from before the last flush. They
+   * start first, and must wait for that one.
+   */
+  rollBackOthers(dice: Prng): void {
+    const { cluster, map, workload } = this;
+    const { world, nodeIds, limits } = cluster;
+    const copies = nodeIds.map((id) => world.filesOf(id).copy());
+    this.succeed({ ...workload.writeOf(workload.drawRange(4)), isFua: true });
+    const owner = cluster.activeOwner(map.id)?.state;
+    if (owner === undefined || owner.peers.length === 1) return;
+    const flushed = owner.stampOf(owner.flushed);
+    const isRecorded = (): boolean =>
+      compareStamps(cluster.activeOwner(map.id)?.state.map.flushed ?? NO_STAMP, flushed) >= 0;
+    if (!this.wait(isRecorded)) throw new BrokenInvariant("L1 the map never learns of a flush");
+    this.awaitWhole();
+    const spared = nextOf(dice, cluster.activeOwner(map.id)?.state.peers ?? owner.peers).node;
+    world.trace.say(`fault: every mirror but ${spared} is rolled back`);
+    for (const id of nodeIds) cluster.kill(id);
+    for (const [at, id] of nodeIds.entries()) {
+      if (id === spared) continue;
+      world.filesOf(id).restore(copies[at] ?? new Map());
+      world.startNode(id);
+    }
+    runFor(world, 3 * limits.leaseMs + 1_000, () => cluster.activeOwner(map.id) !== undefined);
+    world.startNode(spared);
   }
 
   succeed(request: IoRequest): Outcome {

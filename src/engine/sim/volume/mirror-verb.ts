@@ -61,6 +61,13 @@ const actions: Readonly<Record<string, Action>> = {
       cluster.world.filesOf(id).leaveFree(0);
       return `${id}: the disk of its mirrors is full`;
     },
+  room({ cluster }, id, words) {
+    const bytes = bytesOf(words, "the room", words.text("size"));
+    return () => {
+      cluster.world.filesOf(id).leaveFree(cluster.limits.reserveBytes + bytes);
+      return `${id}: the disk of its mirrors has ${bytes} bytes above the reserve`;
+    };
+  },
   slow({ cluster }, id, words) {
     const ms = words.duration();
     if (ms === null) throw words.refuse("the time of one fsync is missing, such as 200ms");
@@ -121,13 +128,14 @@ export const mirrorVerb: Verb<VolumeScene> = {
   forms: [
     "NODE kill|start",
     "NODE pause|cut|lose-acks|full|resume",
+    "NODE room 1M",
     "NODE slow 200ms",
     "NODE rot OFFSET [volume=NAME]",
     "NODE save|restore|wipe",
   ],
   example: "mirror c kill",
   summary:
-    "inject a fault on one node; kill keeps unsynced writes, unlike `crash`; slow sets the time of an fsync; resume ends pause, cut, lose-acks, full and slow",
+    "inject a fault on one node; kill keeps unsynced writes, unlike `crash`; room sets the free space above the reserve; slow sets the time of an fsync; resume ends pause, cut, lose-acks, full, room and slow",
   run({ story }, words) {
     const id = nodeAmong(story.cluster.nodeIds, words.text("node"));
     const name = words.text("fault");

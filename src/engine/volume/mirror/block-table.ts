@@ -41,7 +41,7 @@ export const compareAt = (words: Uint32Array, index: number, stamp: Stamp): numb
 /** Whether a block of this kind has space in its extent. Zeros are provisioned, and holes are not. */
 export const takesSpace = (kind: number): boolean => kind === DATA || kind === ZERO;
 
-const hasBit = (bits: Uint8Array, bit: number): boolean =>
+export const hasBit = (bits: Uint8Array, bit: number): boolean =>
   ((bits[bit >>> 3] as number) & (1 << (bit & 7))) !== 0;
 
 function setBit(bits: Uint8Array, bit: number, isSet: boolean): void {
