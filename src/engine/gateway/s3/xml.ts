@@ -31,7 +31,7 @@ export const element = (name: string, ...children: readonly string[]): string =>
 export const isoTime = (ms: number): string => new Date(ms - (ms % 1_000)).toISOString();
 
 export function xmlResponse(root: string, ...children: readonly string[]): S3Response {
-  const open = root === "Error" ? root : `${root} xmlns="${NAMESPACE}"`;
+  const open = root === "Error" || root === "PostResponse" ? root : `${root} xmlns="${NAMESPACE}"`;
   return {
     status: 200,
     headers: { "content-type": "application/xml" },

@@ -61,7 +61,7 @@ function cannedOf(document: XmlElement): Acl {
     throw new S3Error("AccessDenied", `The owner is ${OWNER_ID}.`);
   const grants = (document.child("AccessControlList")?.all("Grant") ?? []).flatMap((grant) => {
     const grantee = grant.child("Grantee");
-    if (grantee?.text("ID") === OWNER_ID) return [];
+    if (grantee?.text("ID") === OWNER_ID && grant.text("Permission") === "FULL_CONTROL") return [];
     return `${grantee?.text("URI")} ${grant.required("Permission")}`;
   });
   const given = [...new Set(grants)].sort().join();

@@ -35,7 +35,10 @@ function bitsOf(address: string): string | null {
     parts.map((part) => Number.parseInt(part, radix).toString(2).padStart(width, "0")).join("");
   if (/^((25[0-5]|(2[0-4]|1\d|[1-9])?\d)(\.(?!$)|$)){4}$/.test(address))
     return digits(address.split("."), 10, 8);
-  const host = /^[\da-f:.]+$/i.test(address) ? URL.parse(`http://[${address}]`)?.hostname : null;
+  const hex = address.replace(/(?<=:)\d+\.[\d.]+$/, (v4) =>
+    (bitsOf(v4)?.match(/.{16}/g) ?? [v4]).map((bits) => Number(`0b${bits}`).toString(16)).join(":"),
+  );
+  const host = /^[\da-f:]+$/i.test(hex) ? URL.parse(`http://[${hex}]`)?.hostname : null;
   if (host === null || host === undefined) return null;
   const [head = "", tail = ""] = host
     .slice(1, -1)
