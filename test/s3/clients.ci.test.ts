@@ -4,13 +4,14 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { liveCluster } from "../node/live-cluster.ts";
 import { COMPILED } from "../node/up-bench.ts";
-import { randomBytes } from "./cluster.ts";
+import { randomBytes, sdkAt } from "./cluster.ts";
+import { PYTHON } from "./python.ts";
 
 setDefaultTimeout(180_000);
 const live = liveCluster(COMPILED, 60_000);
-const PYTHON = ["python3", "/usr/bin/python3"].find(
-  (python) => Bun.which(python) !== null && Bun.spawnSync([python, "-c", "import boto3"]).success,
-);
+/** Midnight Commander has the same name. */
+const HAS_MC =
+  Bun.which("mc") !== null && /MinIO/.test(Bun.spawnSync(["mc", "--version"]).stdout.toString());
 
 beforeAll(() => {
   const source = join(live.bench.folder, "source");
@@ -35,6 +36,7 @@ async function passes(script: string): Promise<void> {
       AWS_ACCESS_KEY_ID: accessKey,
       AWS_SECRET_ACCESS_KEY: secretKey,
       AWS_EC2_METADATA_DISABLED: "true",
+      CHECKPOINT_DISABLE: "1",
       ...Object.fromEntries(live.ready.nodes.map(({ id, s3 }) => [id.toUpperCase(), s3])),
     },
   });
@@ -53,7 +55,7 @@ test.skipIf(Bun.which("aws") === null)("aws CLI: sync up, copy, sync down, remov
 );
 
 test.skipIf(PYTHON === undefined)(
-  "boto3: managed transfers, pagination, presigned URL and form",
+  "boto3: managed transfers, pagination, presigned URLs and forms",
   () =>
     passes(`${PYTHON} - <<'END'
 import filecmp, os, urllib.request, boto3, urllib3
@@ -70,13 +72,28 @@ for key in odd:
     assert c.get_object(Bucket="boto", Key=key)["Body"].read() == key.encode()
 pages = b.get_paginator("list_objects_v2").paginate(Bucket="boto", PaginationConfig={"PageSize": 2})
 assert [each["Key"] for page in pages for each in page["Contents"]] == sorted(odd + ["large", "copy"])
-v4 = boto3.client("s3", endpoint_url=os.environ["C"], config=Config(signature_version="s3v4"))
-url = v4.generate_presigned_url("get_object", {"Bucket": "boto", "Key": "+"})
-assert urllib.request.urlopen(url).read() == b"+"
-form = v4.generate_presigned_post("boto", "posted")
-fields = [*form["fields"].items(), ("file", ("name", b"x" * 600000))]
-assert urllib3.PoolManager().request("POST", form["url"], fields=fields).status == 204
-assert a.get_object(Bucket="boto", Key="posted")["Body"].read() == b"x" * 600000
+http = urllib3.PoolManager()
+# By default, boto3 signs links and forms with Version 2.
+for version in [None, "s3v4"]:
+    signer = boto3.client("s3", endpoint_url=os.environ["C"], config=Config(signature_version=version))
+    link = lambda operation, **given: signer.generate_presigned_url(operation, {"Bucket": "boto", **given})
+    for key in ["+", "%", "🪨", "x//y"]:
+        named = 'attachment; filename="é & b.txt"'
+        assert urllib.request.urlopen(link("get_object", Key=key, ResponseContentDisposition=named)).read() == key.encode()
+    url = link("put_object", Key="linked", ContentType="text/plain", ACL="public-read", Metadata={"by": "link"})
+    assert ("AWSAccessKeyId" in url) == (version is None)
+    headers = {"x-amz-acl": "public-read", "x-amz-meta-by": "link"} if version else {}
+    assert http.request("PUT", url, body=b"y", headers={"Content-Type": "text/plain", **headers}).status == 200
+    assert http.request("GET", os.environ["A"] + "/boto/linked").headers["x-amz-meta-by"] == "link"
+    upload = {"Key": "parts", "UploadId": a.create_multipart_upload(Bucket="boto", Key="parts")["UploadId"]}
+    assert http.request("PUT", link("upload_part", PartNumber=1, **upload), body=b"z").status == 200
+    for listing in ["list_objects", "list_objects_v2", "list_object_versions"]:
+        assert b"<Key>linked<" in http.request("GET", link(listing, Prefix="l")).data, listing
+    assert http.request("DELETE", link("delete_object", Key="linked")).status == 204
+    form = signer.generate_presigned_post("boto", "posted")
+    posted = http.request("POST", form["url"], fields=[*form["fields"].items(), ("file", ("name", b"x" * 600000))])
+    assert (posted.status, posted.headers["Location"]) == (204, os.environ["C"] + "/boto/posted")
+    assert a.get_object(Bucket="boto", Key="posted")["Body"].read() == b"x" * 600000
 END`),
 );
 
@@ -98,6 +115,9 @@ test.skipIf(Bun.which("s3cmd") === null)("s3cmd: sync up, info, copy, sync down,
     at $A sync source/ s3://s3cmd/up/
     at $C info s3://s3cmd/up/large
     at $C cp s3://s3cmd/up/a+b s3://s3cmd/copy
+    at $A --signature-v2 setacl --acl-public s3://s3cmd/copy
+    test "$(curl -fsS $B/s3cmd/copy)" = a+b
+    test "$(curl -fsS "$(at $C signurl s3://s3cmd/up/a+b +60)")" = a+b
     mkdir s3cmd-out
     at $B sync s3://s3cmd/up/ s3cmd-out/
     diff -r source s3cmd-out
@@ -115,4 +135,75 @@ test.skipIf(Bun.which("restic") === null)("restic: backup, check --read-data, pr
     restic -r s3:$B/restic check --read-data
     restic -r s3:$C/restic restore latest --target restic-out
     diff -r source restic-out/source`),
+);
+
+test.skipIf(!HAS_MC)("mc: mirror -a, anonymous set, ilm rule add, tags", () =>
+  passes(`
+    for name in a b c; do url=\${name^}; mc alias set $name \${!url} $AWS_ACCESS_KEY_ID $AWS_SECRET_ACCESS_KEY; done
+    status() { curl -s -o /dev/null -w '%{http_code}' "$@"; }
+    mc mb a/minio a/mirrored
+    chmod 600 source/a+b
+    mc mirror -a --quiet source b/minio/up
+    mc mirror -a --quiet c/minio a/mirrored
+    mc mirror -a --quiet b/mirrored/up mc-out
+    diff -r source mc-out
+    test $(stat -c %a mc-out/a+b) = 600
+    test $(status $A/minio/up/empty) = 403
+    mc anonymous set download a/minio/up
+    mc anonymous get b/minio/up | grep download
+    test $(status $C/minio/up/empty) = 200
+    test $(status -X PUT -d x $C/minio/up/new) = 403
+    mc anonymous set public a/minio
+    test $(status -X PUT -d x $C/minio/up/new) = 200
+    mc anonymous set none a/minio
+    test $(status -X PUT -d x $C/minio/up/new) = 403
+    mc version enable a/minio
+    mc ilm rule add --expire-days 30 --prefix up/ --tags k=v --size-gt 1MiB a/minio
+    mc ilm rule add --noncurrent-expire-days 7 --noncurrent-expire-newer 3 --expire-delete-marker b/minio
+    mc ilm rule export c/minio | grep '"Days":30' | grep '"NewerNoncurrentVersions":3'
+    mc tag set a/minio team=ops
+    mc tag list b/minio | grep ops
+    mc stat a/minio
+    mc rb --force c/minio c/mirrored`),
+);
+
+test.skipIf(Bun.which("tofu") === null)(
+  "OpenTofu: state with encrypt and use_lockfile",
+  async () => {
+    const dir = join(live.bench.folder, "tofu");
+    mkdirSync(dir);
+    writeFileSync(
+      join(dir, "main.tf"),
+      `terraform {
+      backend "s3" {
+        bucket                      = "tofu"
+        key                         = "state"
+        region                      = "us-east-1"
+        endpoints                   = { s3 = "${live.node(0).s3}" }
+        encrypt                     = true
+        use_lockfile                = true
+        use_path_style              = true
+        skip_credentials_validation = true
+        skip_requesting_account_id  = true
+        skip_metadata_api_check     = true
+      }
+    }
+    resource "terraform_data" "first" {
+      input = "kept"
+      # Runs while the state is locked.
+      provisioner "local-exec" { command = "! tofu plan -no-color 2> second-run" }
+    }
+    output "value" { value = terraform_data.first.output }`,
+    );
+    const [s3, Bucket] = [sdkAt(live, 1), "tofu"];
+    await s3.createBucket({ Bucket });
+    await passes(`
+    cd tofu
+    tofu init -no-color
+    tofu apply -no-color -auto-approve
+    grep PreconditionFailed second-run
+    test $(tofu output -raw value) = kept`);
+    expect((await s3.listObjectsV2({ Bucket })).Contents?.map(({ Key }) => Key)).toEqual(["state"]);
+    expect((await s3.headObject({ Bucket, Key: "state" })).ServerSideEncryption).toBe("AES256");
+  },
 );
