@@ -22,7 +22,7 @@ const loadThreads = () =>
 let threads: ReturnType<typeof loadThreads> | undefined;
 
 /** Before Linux 5.8, the call did not report failed writes. */
-function isTrusted(path: string): boolean {
+export function canSyncFileSystem(path: string): boolean {
   const [major = 0, minor = 0] = release().split(".").map(Number);
   return (
     process.platform === "linux" &&
@@ -36,7 +36,7 @@ function isTrusted(path: string): boolean {
  * here. Rejects if a write to that file system has failed since `fd` was opened or last synced.
  */
 export async function syncFileSystem(path: string, fd: number): Promise<boolean> {
-  if (!isTrusted(path)) return false;
+  if (!canSyncFileSystem(path)) return false;
   if (threads === undefined) threads = loadThreads();
   const routine = threads?.dlsym(0, Buffer.from("syncfs\0")) ?? 0n;
   const thread = new BigUint64Array(1);

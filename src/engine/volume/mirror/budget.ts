@@ -97,8 +97,8 @@ export class MirrorBudget {
     this.headroomPages = Math.min(dirtyPages, this.headroomPages + dirtyPages / HEADROOM_STEPS);
   }
 
-  /** Whether the node has more dirty pages than this, and the table at least its share of them. */
+  /** Whether the node has this many dirty pages, and the table at least its share of them. */
   private isOverShare({ dirty }: BlockTable, pagesMax: number): boolean {
-    return this.dirtyPages > pagesMax && dirty.size * this.dirtyTables >= pagesMax;
+    return this.dirtyPages >= pagesMax && dirty.size * this.dirtyTables >= pagesMax;
   }
 }
