@@ -58,9 +58,12 @@ export class Sessions {
     }
   }
 
-  /** Raises the floor to the oldest open ID. After a restart, ends the previous boot instead. */
+  /** Raises the floor to the oldest open ID. After a restart or a fence, takes a new boot instead. */
   *raiseFloor(): Task<void> {
-    const { boot, ports } = this;
+    const { ports, bootNumber } = this;
+    if (bootNumber !== null && !ports.read((rows) => rows.has(rowKeys.boot(bootNumber))))
+      this.forget(bootNumber);
+    const { boot } = this;
     if (boot === null) {
       if (ports.read((rows) => rows.has(rowKeys.node(ports.self)))) yield* this.booted();
       return;
