@@ -141,7 +141,8 @@ export class S3Client {
       () => `HTTP ${status}`,
     );
     const named = ask.path === "" ? "" : `${JSON.stringify(ask.path)}: `;
-    throw new EngineError(CODES[status] ?? "FAILED", `${named}${detail}`);
+    const code = detail.startsWith("QuotaExceeded:") ? "S3_QUOTA" : CODES[status];
+    throw new EngineError(code ?? "FAILED", `${named}${detail}`);
   }
 
   /** Throws UNAVAILABLE if the body is cut short. */

@@ -66,7 +66,7 @@ export const s3Cp = command({
     versionOption,
     nodeOption,
   ],
-  errors: [...S3_ERRORS, "S3_CONFLICT", "CHUNK_FULL"],
+  errors: [...S3_ERRORS, "S3_CONFLICT", "S3_QUOTA", "CHUNK_FULL"],
   examples: [
     "cairn s3 cp docs/readme docs/readme.old",
     "cairn s3 cp docs/site backups/site --recursive",

@@ -14,12 +14,15 @@ import {
 } from "./objects.ts";
 import { keyCreate, keyList, keyRevoke, s3Gc, s3Scrub, s3Status } from "./operate.ts";
 import { s3Get, s3Put } from "./transfer.ts";
+import { bucketQuota, s3Du } from "./usage.ts";
 
 export const s3Commands: readonly CommandSpec[] = [
   bucketCreate,
   bucketList,
   bucketDelete,
+  bucketQuota,
   s3Ls,
+  s3Du,
   s3Put,
   s3Get,
   s3Cp,

@@ -173,7 +173,7 @@ export const s3Put = command({
     { name: "content-type", form: "string", value: "TYPE", means: "the object's Content-Type" },
     nodeOption,
   ],
-  errors: [...S3_ERRORS, "S3_CONFLICT", "CHUNK_FULL"],
+  errors: [...S3_ERRORS, "S3_CONFLICT", "S3_QUOTA", "CHUNK_FULL"],
   examples: [
     "cairn s3 put README.md docs/readme",
     "tar c src | cairn s3 put - docs/src.tar",

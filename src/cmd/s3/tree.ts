@@ -13,7 +13,7 @@ import { shown, splitPath } from "./address.ts";
 /** Each upload holds up to two parts in memory. */
 const PARALLEL_COUNT = 4;
 /** After these, the remaining objects would fail too. */
-const FATAL_CODES = ["UNAVAILABLE", "CHUNK_FULL", "STORE_FULL", "TLS_UNTRUSTED"];
+const FATAL_CODES = ["UNAVAILABLE", "S3_QUOTA", "CHUNK_FULL", "STORE_FULL", "TLS_UNTRUSTED"];
 
 export const recursiveOption = (means: string) =>
   ({ name: "recursive", short: "r", form: "flag", means }) as const;

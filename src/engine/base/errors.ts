@@ -289,6 +289,13 @@ export const errorTable = {
     "the S3 gateway did not accept the key, or the key lacks a grant",
     "see `cairn s3 key list`; commands sign with CAIRN_S3_KEY if it is set, or else with the root key",
   ),
+  S3_QUOTA: row(
+    4,
+    403,
+    false,
+    "the bucket would exceed its size quota",
+    "see `cairn s3 du`; delete objects or old versions, or raise it with `cairn s3 bucket quota`",
+  ),
   S3_CONFLICT: row(
     5,
     409,

@@ -1,5 +1,5 @@
 /**
- * The S3 routes of the admin port (docs/http-api.md): access keys, status, and the long-running
+ * The S3 routes of the admin port (docs/http-api.md): access keys, status, usage, and the long-running
  * jobs behind `cairn s3 gc` and `cairn s3 scrub`. A job is started by a POST and polled by GET.
  * Also the metrics of the S3 service.
  */
@@ -29,6 +29,7 @@ import {
   parseGrant,
   REGION,
 } from "./s3/keys.ts";
+import { bucketNames, readUsage, setQuota } from "./s3-usage.ts";
 
 const BODY_BYTES_MAX = 256 * 1_024;
 const NONCE_BYTES = 12;
@@ -56,6 +57,9 @@ export class S3Admin {
     ["GET /s3/keys", () => promised(this.listKeys())],
     ["POST /s3/keys", (body) => promised(this.createKey(body))],
     ["POST /s3/revoke", (body) => promised(this.revokeKey(body))],
+    ["GET /s3/buckets", (query) => promised(bucketNames(this.table, query))],
+    ["GET /s3/usage", (query) => promised(readUsage(this.table, query))],
+    ["POST /s3/quota", (body) => promised(setQuota(this.table, body))],
     ["GET /s3/job", () => this.jobStatus()],
     ["POST /s3/job", (body) => this.startJob(body)],
   ]);
@@ -65,10 +69,15 @@ export class S3Admin {
   }
 
   async answer(request: HttpRequest): Promise<HttpAnswer> {
-    const { path } = splitTarget(request.target);
+    const { path, query } = splitTarget(request.target);
     const handler = this.routes.get(`${request.method} ${path}`);
     if (handler !== undefined)
-      return jsonAnswer(200, await handler(request.method === "POST" ? await bodyOf(request) : {}));
+      return jsonAnswer(
+        200,
+        await handler(
+          request.method === "POST" ? await bodyOf(request) : Object.fromEntries(query),
+        ),
+      );
     const methods = ["GET", "POST"].filter((method) => this.routes.has(`${method} ${path}`));
     if (methods.length > 0) return methodRefused(request.method, methods.join(", "));
     throw new EngineError("NOT_FOUND", `${path}: there are ${[...this.routes.keys()].join(", ")}`);

@@ -125,6 +125,7 @@ export const commands = messages({
   ],
   /** Begins to count the bucket's usage, or counts some more of its rows. */
   count: [23, inBucket],
+  /** Only once the bucket is counted. Null removes the counts too. */
   "set-quota": [24, { ...inBucket, quotaBytes: nullable(u53) }],
 });
 

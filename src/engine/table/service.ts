@@ -192,6 +192,10 @@ function applyInBucket(change: Change, bucket: Bucket, command: InBucket): Outco
       countMore(rows, bucket.id);
       return {};
     case "set-quota": {
+      if (command.quotaBytes === null) {
+        rows.delete(rowKeys.usage(bucket.id));
+        return {};
+      }
       const usage = usageOf(rows, bucket.id);
       if (usage?.countedTo !== null) throw new Refusal("PreconditionFailed");
       rows.put(

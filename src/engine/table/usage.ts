@@ -1,5 +1,5 @@
 /**
- * How much a bucket holds, and its quota. A bucket is counted from the first time that somebody asks:
+ * How much a bucket holds, and its quota. A bucket with a quota keeps running counts. To begin them,
  * `count` commands walk its rows in key order, and every other command accounts for the rows that it
  * changes behind that walk. The counts are therefore exact, however the two interleave.
  */
@@ -7,10 +7,10 @@ import { compareBytes } from "../base/bytes.ts";
 import { NO_VALUE, type Row, type Rows } from "./rows.ts";
 import { decodeHead, keyParts, partRow, rowKeys, type Usage, usageRow } from "./schema.ts";
 
-/** Rows that one `count` command reads, besides the parts of its last upload. */
+/** Rows that one step of a count reads, besides the parts of its last upload. */
 const COUNT_ROWS_MAX = 4_096;
 const NONE = { count: 0, bytes: 0 };
-const UNCOUNTED: Usage = {
+export const UNCOUNTED: Usage = {
   current: NONE,
   older: NONE,
   parts: NONE,
@@ -66,11 +66,16 @@ export class Meter {
 }
 
 export function countMore(rows: Rows, bucket: number): void {
-  let usage = usageOf(rows, bucket) ?? UNCOUNTED;
-  const from = usage.countedTo;
-  if (from === null) return;
-  let [readCount, countedTo] = [0, null as Uint8Array | null];
-  for (const [kind, { key, value }] of countedRows(rows, bucket, from)) {
+  const usage = countedOn(rows, bucket, "", usageOf(rows, bucket) ?? UNCOUNTED);
+  rows.put(rowKeys.usage(bucket), usageRow.encode(usage));
+}
+
+/** Adds the next rows whose object key has this prefix. */
+export function countedOn(rows: Rows, bucket: number, prefix: string, before: Usage): Usage {
+  const from = before.countedTo;
+  if (from === null) return before;
+  let [usage, readCount, countedTo] = [before, 0, null as Uint8Array | null];
+  for (const [kind, { key, value }] of countedRows(rows, bucket, prefix, from)) {
     if (readCount++ >= COUNT_ROWS_MAX) {
       countedTo = key;
       break;
@@ -85,12 +90,17 @@ export function countMore(rows: Rows, bucket: number): void {
       if (!isMarker) usage = plus(usage, kind, 1, size);
     }
   }
-  rows.put(rowKeys.usage(bucket), usageRow.encode({ ...usage, countedTo }));
+  return { ...usage, countedTo };
 }
 
 /** The three prefixes are in key order. */
-function* countedRows(rows: Rows, bucket: number, from: Uint8Array): Generator<[Kind, Row]> {
-  for (const row of rows.scan(rowKeys.uploadsFrom(bucket, ""), from)) yield ["parts", row];
-  for (const row of rows.scan(rowKeys.current(bucket, ""), from)) yield ["current", row];
-  for (const row of rows.scan(rowKeys.olderFrom(bucket, ""), from)) yield ["older", row];
+function* countedRows(
+  rows: Rows,
+  bucket: number,
+  prefix: string,
+  from: Uint8Array,
+): Generator<[Kind, Row]> {
+  for (const row of rows.scan(rowKeys.uploadsFrom(bucket, prefix), from)) yield ["parts", row];
+  for (const row of rows.scan(rowKeys.current(bucket, prefix), from)) yield ["current", row];
+  for (const row of rows.scan(rowKeys.olderFrom(bucket, prefix), from)) yield ["older", row];
 }

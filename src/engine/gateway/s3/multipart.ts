@@ -235,6 +235,12 @@ export async function completeUpload(call: Call): Promise<S3Response> {
   const result = { etag: etagOf(parts), checksum: objectChecksum(upload, parts) };
   const size = parts.reduce((sum, part) => sum + part.size, 0);
   checkObject(call, result.checksum, size);
+  const type = call.headers.get(headerOf("type"));
+  if (type !== undefined && upload.algorithm !== "" && type !== typeText(upload))
+    throw new S3Error(
+      "BadDigest",
+      `The upload was created with the checksum type ${typeText(upload)}.`,
+    );
   const named = { ...call.inBucket, key, upload: id };
   await call.commit({ kind: "complete", ...named, parts, ...result, ...writeConditions(call) });
   announce(call, upload.encryption);
