@@ -210,6 +210,16 @@ const verbs: readonly Verb<TableScene>[] = [
     },
   },
   {
+    name: "copy",
+    forms: ["SOURCE KEY [start] [via=b]"],
+    example: "copy x y",
+    summary: "copy an object, which shares the chunks of its source",
+    run(scene, words) {
+      const [from, key] = [keyIn(words), keyIn(words)];
+      return request(scene, words, (via) => scene.clients.copy(via, from, key));
+    },
+  },
+  {
     name: "upload",
     forms: ["KEY begin|complete|abort [start] [via=b]", "KEY part NUMBER BYTES [start] [via=b]"],
     example: "upload x begin",

@@ -1,6 +1,8 @@
 /**
  * The invariants of the simulated S3 cluster that concern its state, checked after every event:
- *   S-refs     the chunk rows are exactly the chunks that objects, parts and manifests name
+ *   S-refs     the chunk rows are exactly the chunks that objects, parts and manifests name, and
+ *              each chunk and manifest counts its references
+ *   S-usage    the running counts of the bucket are what its rows add up to
  *   S-copies   a committed chunk lists at least two holders
  *   S-holders  a listed holder has the whole chunk on disk, unless a fault was injected there
  * And once the faults have ended and the operator's commands have run:
@@ -22,9 +24,12 @@ import {
   objectRow,
   partRow,
   prefixes,
+  rowKeys,
+  sharesRow,
 } from "../../table/schema.ts";
+import { countedOn, UNCOUNTED, usageOf } from "../../table/usage.ts";
 import { applyFlush } from "../world/disk.ts";
-import type { TableCluster } from "./cluster.ts";
+import { BUCKET, bucketOf, type TableCluster } from "./cluster.ts";
 import { blockKey, chunksOn } from "./node.ts";
 
 export const liveChunks = (rows: Rows): Chunk[] =>
@@ -33,13 +38,39 @@ export const liveChunks = (rows: Rows): Chunk[] =>
     ...chunkRow.decode(value),
   }));
 
-function referencedChunks(rows: Rows): ChunkId[] {
-  const versions = [...rows.scan(prefixes.current), ...rows.scan(prefixes.older)];
-  return [
-    ...versions.map(({ value }) => objectRow.decode(value)),
+/** What is wrong with the references to chunks and manifests. The simulator checks this after every version. */
+export function referenceFault(rows: Rows): string | null {
+  const versions = [...rows.scan(prefixes.current), ...rows.scan(prefixes.older)].map(({ value }) =>
+    objectRow.decode(value),
+  );
+  const manifests = [...rows.scan(prefixes.manifest)];
+  const times = <T>(item: T, shares: Uint8Array): T[] =>
+    Array(1 + (rows.get(shares, sharesRow)?.count ?? 0)).fill(item);
+  const named = [
+    ...versions,
     ...Array.from(rows.scan(prefixes.part), ({ value }) => partRow.decode(value)),
-    ...[...rows.scan(prefixes.manifest)].flatMap(({ value }) => manifestRow.decode(value).parts),
-  ].flatMap(({ chunk }) => chunk ?? []);
+    ...manifests.flatMap(({ value }) => manifestRow.decode(value).parts),
+  ]
+    .flatMap(({ chunk }) => chunk ?? [])
+    .sort();
+  const live = liveChunks(rows).flatMap(({ id }) => times(id, rowKeys.chunkShares(id)));
+  if (named.join() !== live.join())
+    return `names chunks ${named.map(chunkName)} and has rows of ${live.map(chunkName)}`;
+  const used = [
+    ...versions.flatMap(({ manifest }) => manifest ?? []),
+    ...Array.from(rows.scan(prefixes.dropped), ({ key }) => keyParts.number(key)),
+  ].sort((a, b) => a - b);
+  const kept = manifests
+    .map(({ key }) => keyParts.number(key))
+    .flatMap((id) => times(id, rowKeys.manifestShares(id)));
+  return used.join() === kept.join() ? null : `names manifests ${used} and has rows of ${kept}`;
+}
+
+function isUsageRight(rows: Rows): boolean {
+  if (!rows.has(rowKeys.bucket(BUCKET))) return true;
+  const { id } = bucketOf(rows);
+  const kept = usageOf(rows, id);
+  return kept === null || Bun.deepEquals(kept, countedOn(rows, id, "", UNCOUNTED));
 }
 
 export class TableCheckers {
@@ -63,9 +94,9 @@ export class TableCheckers {
     if (rows === null) return haveDisksChanged ? this.checkHolders() : null;
     this.version = rows.version;
     this.chunks = liveChunks(rows);
-    const [named, live] = [referencedChunks(rows).sort(), this.chunks.map(({ id }) => id)];
-    if (named.join() !== live.join())
-      return `S-refs version ${rows.version} names chunks ${named.map(chunkName)} and has rows of ${live.map(chunkName)}`;
+    const fault = referenceFault(rows);
+    if (fault !== null) return `S-refs version ${rows.version} ${fault}`;
+    if (!isUsageRight(rows)) return `S-usage the counts of version ${rows.version} are wrong`;
     const thin = this.chunks.find(
       ({ holders }) => holders.length < Math.min(2, cluster.ids.length),
     );

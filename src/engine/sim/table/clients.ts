@@ -5,6 +5,7 @@
  *   S-cut     a PUT whose client hung up is never visible
  *   S-order   a GET sees every write that was acknowledged before it began, or a later one
  *   S-own     a node acknowledges a write only when its own replica has it
+ *   S-copy    no write to its source lies between the version that a copy read and the copy
  *   S-once    a key that is only written with If-None-Match, and never deleted, has one winner
  */
 import { equalBytes, joinBytes } from "../../base/bytes.ts";
@@ -41,6 +42,10 @@ type History = {
   /** Whether anything but a conditional PUT was sent. */
   isMixed: boolean;
   winners: number;
+  /** The stamps of all acknowledged writes and deletes. */
+  readonly stamps: number[];
+  /** Of each copy from this key: the stamp that it read, and its own. */
+  readonly copies: (readonly [number, number])[];
 };
 
 const NO_ATTRIBUTES = {
@@ -52,7 +57,11 @@ const NO_ATTRIBUTES = {
   encryption: null,
   source: null,
 } as const;
-const STATUS: Readonly<Record<string, number>> = { PreconditionFailed: 412, NoSuchUpload: 404 };
+const STATUS: Readonly<Record<string, number>> = {
+  ConditionalRequestConflict: 409,
+  PreconditionFailed: 412,
+  NoSuchUpload: 404,
+};
 
 const answerOf = ({ error }: Done, text: string): string =>
   error === "" ? text : `${STATUS[error] ?? 400} ${error}`;
@@ -137,6 +146,20 @@ export class TableClients {
     );
   }
 
+  /** Shares the source's data: all of it, or its first chunk as this part of the key's upload. */
+  copy(via: NodeId, from: string, key: string, number: number | null = null): Asked {
+    this.historyOf(key).isMixed = true;
+    const text = `copy ${from} ${key}${number === null ? "" : ` part ${number}`}`;
+    return this.request(via, text, (table) => this.copying(table, from, key, number));
+  }
+
+  /** Begins the running counts of the bucket, as a quota does. */
+  count(via: NodeId): Asked {
+    return this.operate(via, "count", function* (table) {
+      return answerOf(yield* table.commit({ kind: "count", ...inBucket(table) }), "200");
+    });
+  }
+
   complete(via: NodeId, key: string): Asked {
     this.historyOf(key).isMixed = true;
     const upload = this.uploads.get(key) ?? 0;
@@ -163,6 +186,7 @@ export class TableClients {
       const items = [deletionOf(key)];
       const { stamp } = yield* commit(table.ports, { kind: "delete", ...inBucket(table), items });
       history.openDeletes--;
+      history.stamps.push(stamp);
       if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: true });
       return `204 stamp ${stampText(stamp)}`;
     });
@@ -207,7 +231,15 @@ export class TableClients {
   }
 
   private historyOf(key: string): History {
-    const empty = { stamp: 0, isDeleted: true, openDeletes: 0, isMixed: false, winners: 0 };
+    const empty = {
+      stamp: 0,
+      isDeleted: true,
+      openDeletes: 0,
+      isMixed: false,
+      winners: 0,
+      stamps: [],
+      copies: [],
+    };
     const history = this.histories.get(key) ?? empty;
     this.histories.set(key, history);
     return history;
@@ -216,8 +248,57 @@ export class TableClients {
   private written(key: string, { stamp }: Done, isOnce: boolean): void {
     const history = this.historyOf(key);
     if (stamp > history.stamp) Object.assign(history, { stamp, isDeleted: false });
+    history.stamps.push(stamp);
+    this.checkCopies(key);
     if (isOnce && ++history.winners > 1 && !history.isMixed)
       this.violation ??= `S-once two conditional writers of ${key} succeeded`;
+  }
+
+  private checkCopies(key: string): void {
+    const { stamps, copies } = this.historyOf(key);
+    if (copies.some(([read, own]) => stamps.some((stamp) => read < stamp && stamp < own)))
+      this.violation ??= `S-copy a replaced version of ${key} was copied`;
+  }
+
+  private *copying(
+    table: TableNode,
+    from: string,
+    key: string,
+    number: number | null,
+  ): Task<string> {
+    const { ports } = table;
+    yield* catchUp(ports);
+    const version = ports.read((rows) => findVersion(rows, bucketOf(rows), from, null)?.version);
+    if (version === undefined) return "404 NoSuchKey";
+    const [first] = ports.read((rows) => partsOf(rows, version)) ?? [];
+    const { etag, size, chunk: id } = number === null ? version : (first ?? version);
+    const source = {
+      bucket: BUCKET,
+      key: from,
+      versionId: null,
+      stamp: version.stamp,
+      isShared: true,
+      keepsTags: true,
+    };
+    const named = { ...inBucket(table), key, ...NO_ATTRIBUTES, etag, source };
+    const upload = this.uploads.get(key) ?? 0;
+    const done = yield* table.commit(
+      number === null
+        ? { kind: "put", ...named, chunk: null, ifMatch: null, ifNoneMatch: null }
+        : {
+            kind: "part",
+            ...named,
+            upload,
+            number,
+            chunk: id === null ? null : { id, size, holders: [] },
+          },
+    );
+    if (done.error === "") {
+      this.historyOf(from).copies.push([version.stamp, done.stamp]);
+      this.checkCopies(from);
+      if (number === null) this.written(key, done, false);
+    }
+    return answerOf(done, `200 etag ${etag} stamp ${stampText(done.stamp)}`);
   }
 
   private *store(

@@ -1,5 +1,5 @@
 /**
- * One random run of the S3 cluster: clients, garbage collection without any grace period, and scrub,
+ * One random run of the S3 cluster: clients that write, copy and read, garbage collection without any grace period, and scrub,
  * under crashes, pauses, partitions, late messages, full disks and damaged copies. Then the faults
  * end, the operator's commands run, and every object and every disk is checked.
  */
@@ -64,6 +64,8 @@ class Actions {
       [2, (id, key) => clients.put(id, key, 4 * BLOCK_BYTES, { cut: nextBelow(dice, 64) })],
       [10, (id, key) => clients.get(id, key, nextChance(dice, 0.2))],
       [2, (id, key) => clients.remove(id, key)],
+      [5, (id, key) => clients.copy(id, nextOf(dice, KEYS), key)],
+      [0.5, (id) => clients.count(id)],
       [2, () => this.race(size())],
       [5, (id) => this.upload(id, size())],
       [3, (id) => scene.expire(id)],
@@ -101,6 +103,7 @@ class Actions {
     const step = clients.uploads.has(key) ? nextBelow(dice, 8) : 0;
     if (step === 0) clients.begin(id, key);
     else if (step === 1) clients.abort(id, key);
+    else if (step === 2) clients.copy(id, nextOf(dice, KEYS), key, 1 + nextBelow(dice, 2));
     else clients.part(id, key, 1 + nextBelow(dice, 2), size);
     if (step >= 6) clients.complete(nextOf(dice, cluster.ids), key);
     if (step === 1 || step >= 6) clients.uploads.delete(key);
