@@ -2,11 +2,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
-import { CLIENT } from "../../src/engine/base/ids.ts";
-import { emptyLayer, lay } from "../../src/engine/paxos/layer.ts";
-import { overlaid, type View } from "../../src/engine/paxos/view.ts";
-import { KEY_BYTES_MAX } from "../../src/engine/store/limits.ts";
-import { commands, deletionOf, type TableCommand } from "../../src/engine/table/commands.ts";
+import { deletionOf } from "../../src/engine/table/commands.ts";
 import { expire } from "../../src/engine/table/data/expiry.ts";
 import type { TablePorts } from "../../src/engine/table/data/ports.ts";
 import { Future, spawn } from "../../src/engine/table/data/task.ts";
@@ -17,70 +13,10 @@ import {
   type Page,
   type Query,
 } from "../../src/engine/table/listing.ts";
-import { Rows } from "../../src/engine/table/rows.ts";
-import { stampOf, versionIdOf } from "../../src/engine/table/schema.ts";
-import { type Done, tableService } from "../../src/engine/table/service.ts";
-import type { Answer, Request } from "../../src/engine/wire/messages.ts";
-
-const inBucket = { by: "", bucket: "docs", bucketId: stampOf(1, 0)! };
-
-class Master {
-  timeMs = 0;
-  private version = 0;
-  private readonly layer = emptyLayer();
-  private readonly view: View = overlaid({ get: () => null, range: () => [] }, this.layer);
-
-  constructor() {
-    this.run({ kind: "create-bucket", ...inBucket, isPublic: false, settings: null });
-  }
-
-  get rows(): Rows {
-    return new Rows(this.view, this.version);
-  }
-
-  ask(body: Request): Answer {
-    const command = { id: 1, isForwarded: false, deadlineMs: 0, from: CLIENT, body };
-    const place = { index: 0, timeMs: this.timeMs };
-    const { ops, outcome } = tableService.evaluate(command, this.view, ++this.version, place);
-    expect(ops.filter(({ key }) => key.length > KEY_BYTES_MAX)).toEqual([]);
-    lay(this.layer, this.version, ops);
-    return outcome;
-  }
-
-  run(command: TableCommand): Done {
-    return this.ask({ kind: "table.command", body: commands.encode(command) }) as Done;
-  }
-
-  put(key: string): Done {
-    const plain = {
-      isReduced: false,
-      headers: [],
-      tags: [],
-      checksum: null,
-      chunk: null,
-      acl: null,
-      encryption: null,
-      source: null,
-    };
-    return this.run({
-      kind: "put",
-      ...inBucket,
-      ...plain,
-      key,
-      etag: "e",
-      ifMatch: null,
-      ifNoneMatch: null,
-    });
-  }
-
-  delete(key: string, versionId: string | null = null): Done {
-    return this.run({ kind: "delete", ...inBucket, items: [deletionOf(key, versionId)] });
-  }
-
-  setVersioning(versioning: "Enabled" | "Suspended"): void {
-    this.run({ kind: "set-bucket", ...inBucket, versioning, isPublic: null });
-  }
-}
+import { versionIdOf } from "../../src/engine/table/schema.ts";
+import type { Done } from "../../src/engine/table/service.ts";
+import type { Answer } from "../../src/engine/wire/messages.ts";
+import { inBucket, Master } from "./master.ts";
 
 const WHOLE: Query = {
   bucket: inBucket.bucketId,

@@ -73,6 +73,19 @@ test("an upload that stalls gets RequestTimeout", async () => {
   expect(bodyOf(await untilClosed(socket))).toBe("RequestTimeout");
 });
 
+test("an upload that trickles for longer than the deadline is not cut off", async () => {
+  await using server = await serve({ progressMs: 2_000 }, upload);
+  const socket = server.open(
+    "PUT /b/k HTTP/1.1\r\nhost: h\r\nconnection: close\r\ncontent-length: 30\r\n\r\n",
+  );
+  const answer = untilClosed(socket);
+  for (let sent = 0; sent < 30; sent++) {
+    socket.write("x");
+    await Bun.sleep(100);
+  }
+  expect(await answer).toStartWith("HTTP/1.1 200");
+});
+
 test("a download that fails midway ends short of its length", async () => {
   await using server = await serve({}, download(8, 3).answer);
   expect(bodyOf(await untilClosed(server.open(GET))).length).toBeLessThanOrEqual(3 * PIECE_BYTES);

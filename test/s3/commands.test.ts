@@ -1,0 +1,241 @@
+/** The master's rules for the row format, shared data, batches of deletes and quotas. */
+import { expect, test } from "bun:test";
+import fc from "fast-check";
+import type { NodeId } from "../../src/engine/base/ids.ts";
+import { referenceFault } from "../../src/engine/sim/table/checkers.ts";
+import { type CopySource, deletionOf, type TableCommand } from "../../src/engine/table/commands.ts";
+import type { TablePorts } from "../../src/engine/table/data/ports.ts";
+import { Future, spawn } from "../../src/engine/table/data/task.ts";
+import { Upgrader } from "../../src/engine/table/data/upgrade.ts";
+import { isUpgraded, TABLE_FORMAT } from "../../src/engine/table/format.ts";
+import { listVersions } from "../../src/engine/table/listing.ts";
+import { findVersion } from "../../src/engine/table/objects.ts";
+import {
+  bucketRow,
+  partRow,
+  prefixes,
+  rowKeys,
+  versionIdOf,
+} from "../../src/engine/table/schema.ts";
+import { countedOn, UNCOUNTED, usageOf } from "../../src/engine/table/usage.ts";
+import { type Answer, refused } from "../../src/engine/wire/messages.ts";
+import { inBucket, Master, MEMBERS, PLAIN } from "./master.ts";
+
+const { bucketId } = inBucket;
+const sourceOf = (key: string, stamp: number): CopySource => ({
+  bucket: "docs",
+  key,
+  versionId: null,
+  stamp,
+  isShared: true,
+  keepsTags: true,
+});
+const newestIn = ({ rows }: Master, key: string) =>
+  findVersion(rows, rows.get(rowKeys.bucket("docs"), bucketRow)!, key, null)?.version;
+const versionsIn = ({ rows }: Master) =>
+  listVersions(rows, {
+    bucket: bucketId,
+    prefix: "",
+    delimiter: "",
+    marker: "",
+    stampMarker: null,
+    countMax: 1_000,
+  }).entries;
+
+function upgraded(): Master {
+  const master = new Master();
+  master.upgrade();
+  return master;
+}
+
+test("nothing of format 3 is written before every member reads it", () => {
+  const master = new Master();
+  const source = sourceOf("k", master.put("k").stamp);
+  const upload = master.run({ kind: "begin", ...PLAIN, key: "k" }).stamp;
+  const encryption = { isCustomer: false, sealedKey: new Uint8Array(60) };
+  const newer: TableCommand[] = [
+    { kind: "part", ...PLAIN, key: "k", upload, number: 1, source },
+    { kind: "put", ...PLAIN, key: "copy", source },
+    { kind: "put", ...PLAIN, key: "k", acl: "private" },
+    { kind: "put", ...PLAIN, key: "k", encryption },
+    { kind: "begin", ...PLAIN, key: "k", acl: "private" },
+    { kind: "begin", ...PLAIN, key: "k", encryption },
+    { kind: "set-acl", ...inBucket, key: "k", versionId: null, acl: "private", ifStamp: null },
+    { kind: "configure", ...inBucket, name: "policy", json: "{}" },
+    {
+      kind: "create-bucket",
+      by: "",
+      bucket: "new",
+      isPublic: false,
+      settings: [{ name: "acl", json: "{}" }],
+    },
+    { kind: "count", ...inBucket },
+    { kind: "set-quota", ...inBucket, quotaBytes: 1 },
+  ];
+  expect(master.upgrade(MEMBERS.slice(1)).error).toBe("PreconditionFailed");
+  expect(newer.map((command) => master.run(command).error)).toEqual(
+    newer.map(() => "ServiceUnavailable"),
+  );
+  expect(master.upgrade().error).toBe("");
+  expect(newer.map((command) => master.run(command).error)).toEqual(newer.map(() => ""));
+});
+
+test("the upgrade waits for a member that is old or silent, and names it", () => {
+  const master = new Master();
+  const current: Answer = { kind: "chunk.block", block: Uint8Array.of(TABLE_FORMAT) };
+  const answers: Record<string, Answer> = {
+    a: current,
+    b: { kind: "chunk.block", block: null },
+    c: refused("UNAVAILABLE", "down"),
+  };
+  let upMs = 0;
+  const ports: Partial<TablePorts> = {
+    ask: (body) => new Future<Answer>().resolve(master.ask(body)),
+    call: (to: NodeId) => new Future<Answer>().resolve(answers[to]!),
+    read: (work) => work(master.rows),
+    members: () => MEMBERS,
+    upMs: () => upMs,
+  };
+  const upgrader = new Upgrader(ports as TablePorts);
+  expect(() => spawn(upgrader.require()).result()).toThrow(
+    "b runs an older one, and c does not answer",
+  );
+  expect(isUpgraded(master.rows)).toBe(false);
+  Object.assign(answers, { b: current, c: current });
+  upMs += 1_000;
+  spawn(upgrader.require()).result();
+  expect(isUpgraded(master.rows)).toBe(true);
+});
+
+test("a copy is refused once its source is replaced or deleted, and takes the source's newest tags", () => {
+  const master = upgraded();
+  const stale = sourceOf("k", master.put("k", { chunk: master.newChunk(1) }).stamp);
+  const source = sourceOf("k", master.put("k", { chunk: master.newChunk(2) }).stamp);
+  const upload = master.run({ kind: "begin", ...PLAIN, key: "k" }).stamp;
+  for (const isShared of [true, false]) {
+    const fields = { source: { ...stale, isShared }, chunk: master.newChunk(1) };
+    expect(master.put("k", fields).error).toBe("ConditionalRequestConflict");
+    expect(
+      master.run({ kind: "part", ...PLAIN, key: "k", upload, number: 1, ...fields }).error,
+    ).toBe("ConditionalRequestConflict");
+  }
+  const tags = [{ name: "set", value: "meanwhile" }];
+  master.run({ kind: "tag", ...inBucket, key: "k", versionId: null, tags });
+  const { stamp } = master.put("k", { source });
+  expect(newestIn(master, "k")).toMatchObject({ stamp, size: 2, tags });
+  master.delete("k");
+  expect(master.put("k", { source: sourceOf("k", stamp) }).error).toBe(
+    "ConditionalRequestConflict",
+  );
+});
+
+test("a quota refuses growth, and nothing else", () => {
+  const master = upgraded();
+  const put = (key: string, size: number) => master.put(key, { chunk: master.newChunk(size) });
+  const source = sourceOf("a", put("a", 60).stamp);
+  const limit = (quotaBytes: number | null) =>
+    master.run({ kind: "set-quota", ...inBucket, quotaBytes }).error;
+  expect(limit(100)).toBe("PreconditionFailed");
+  master.run({ kind: "count", ...inBucket });
+  limit(100);
+  const upload = master.run({ kind: "begin", ...PLAIN, key: "u" }).stamp;
+  const part = (size: number) =>
+    master.run({
+      kind: "part",
+      ...PLAIN,
+      key: "u",
+      upload,
+      number: 1,
+      chunk: master.newChunk(size),
+    });
+  const over = [put("b", 41), master.put("b", { source }), part(41)];
+  expect(over.map(({ error }) => error)).toEqual(over.map(() => "QuotaExceeded"));
+  expect([part(40).error, put("b", 1).error]).toEqual(["", "QuotaExceeded"]);
+  limit(10);
+  expect([put("a", 50).error, put("a", 51).error, master.delete("a").error]).toEqual([
+    "",
+    "QuotaExceeded",
+    "",
+  ]);
+  limit(null);
+  expect(put("a", 1_000).error).toBe("");
+});
+
+const key = fc.constantFrom("a", "b", "c");
+const step = fc.record({
+  kind: fc.constantFrom(
+    "put",
+    "copy",
+    "copy",
+    "part",
+    "copy part",
+    "copy part",
+    "complete",
+    "abort",
+    "delete",
+    "delete some",
+    "Enabled",
+    "Suspended",
+  ),
+  key,
+  other: key,
+  picks: fc.array(fc.nat(20), { minLength: 1, maxLength: 6 }),
+});
+
+test("after any commands, references and counts are exact, and each key's newest version is its current one", () => {
+  fc.assert(
+    fc.property(fc.array(step, { minLength: 10, maxLength: 50 }), (steps) => {
+      const master = upgraded();
+      master.run({ kind: "count", ...inBucket });
+      const uploads = new Map<string, number>();
+      for (const { kind, key, other, picks } of steps) {
+        const upload = uploads.get(key) ?? master.run({ kind: "begin", ...PLAIN, key }).stamp;
+        uploads.set(key, upload);
+        const ofPart = {
+          kind: "part",
+          ...PLAIN,
+          key,
+          upload,
+          number: 1 + (picks[0]! % 3),
+        } as const;
+        const from = newestIn(master, other);
+        const source = from?.isMarker === false ? sourceOf(other, from.stamp) : null;
+        if (kind === "put") master.put(key, { chunk: master.newChunk(1 + picks[0]!) });
+        else if (kind === "copy") master.put(key, { source });
+        else if (kind === "part") master.run({ ...ofPart, chunk: master.newChunk(7) });
+        else if (kind === "copy part") {
+          if (from?.chunk)
+            master.run({
+              ...ofPart,
+              source,
+              chunk: { id: from.chunk, size: from.size, holders: [] },
+            });
+        } else if (kind === "complete" || kind === "abort") {
+          const stored = Array.from(master.rows.scan(rowKeys.partsOf(upload)), ({ value }) =>
+            partRow.decode(value),
+          );
+          expect(
+            master.run({ kind, ...PLAIN, key, upload, parts: stored.slice(picks[0]! % 2) }).error,
+          ).toBe("");
+          uploads.delete(key);
+        } else if (kind === "delete") master.delete(key);
+        else if (kind === "delete some") {
+          const all = versionsIn(master);
+          const items = picks.map((at) =>
+            all[at] ? deletionOf(all[at].key, versionIdOf(all[at].head)) : deletionOf(key),
+          );
+          while (items.length > 0)
+            items.splice(0, master.run({ kind: "delete", ...inBucket, items }).items.length);
+        } else master.setVersioning(kind);
+        const { rows } = master;
+        expect(referenceFault(rows)).toBeNull();
+        expect(usageOf(rows, bucketId)).toEqual(countedOn(rows, bucketId, "", UNCOUNTED));
+        const newest = versionsIn(master).filter(
+          ({ isLatest, head }) => isLatest && !head.isMarker,
+        );
+        expect([...rows.scan(prefixes.current)]).toHaveLength(newest.length);
+      }
+    }),
+    { numRuns: 100 },
+  );
+});

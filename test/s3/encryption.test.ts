@@ -1,0 +1,235 @@
+/** Server-side encryption on three real nodes, through the AWS SDK. */
+import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { readdirSync, readFileSync } from "node:fs";
+import { join } from "node:path";
+import type { GetObjectCommandInput, S3 } from "@aws-sdk/client-s3";
+import { Decryptor, Encryptor } from "../../src/engine/gateway/s3/cipher.ts";
+import { chunkIdOf } from "../../src/engine/table/schema.ts";
+import { SEGMENT_DATA_BYTES as SEGMENT } from "../../src/engine/table/segments.ts";
+import { liveCluster } from "../node/live-cluster.ts";
+import { COMPILED } from "../node/up-bench.ts";
+import { md5, outcomeOf, randomBytes, sdkAt, sendRaw, signRaw } from "./cluster.ts";
+
+setDefaultTimeout(60_000);
+const live = liveCluster(COMPILED, 60_000);
+const Bucket = "sealed";
+const MIB = 1_024 * 1_024;
+let [a, b, c] = [] as unknown as [S3, S3, S3];
+
+beforeAll(async () => {
+  [a, b, c] = [sdkAt(live, 0), sdkAt(live, 1), sdkAt(live, 2)];
+  await b.createBucket({ Bucket });
+});
+
+const customer = (key: Uint8Array) => ({
+  SSECustomerAlgorithm: "AES256",
+  SSECustomerKey: key.toBase64(),
+  SSECustomerKeyMD5: Bun.MD5.hash(key, "base64"),
+});
+const SECRET = randomBytes(32);
+const [MINE, OTHER] = [customer(SECRET), customer(randomBytes(32))];
+const MANAGED = { ServerSideEncryption: "AES256" } as const;
+/** What a write and a read send, and what their answers say. */
+const MODES = {
+  plain: { write: {}, read: {}, said: {} },
+  managed: { write: MANAGED, read: {}, said: MANAGED },
+  mine: { write: MINE, read: MINE, said: { SSECustomerKeyMD5: MINE.SSECustomerKeyMD5 } },
+  other: { write: OTHER, read: OTHER, said: { SSECustomerKeyMD5: OTHER.SSECustomerKeyMD5 } },
+};
+const asSource = (read: object) =>
+  Object.fromEntries(Object.entries(read).map(([name, value]) => [`CopySource${name}`, value]));
+
+async function md5At(Key: string, more: Partial<GetObjectCommandInput> = {}): Promise<string> {
+  return md5(await (await c.getObject({ Bucket, Key, ...more })).Body!.transformToByteArray());
+}
+
+function isOnDisk(bytes: Uint8Array): boolean {
+  const needle = Buffer.from(bytes.subarray(0, 32));
+  return live.ready.nodes.some(({ dir }) =>
+    readdirSync(dir, { recursive: true, withFileTypes: true }).some(
+      (entry) =>
+        entry.isFile() &&
+        !entry.parentPath.endsWith("tmp") &&
+        readFileSync(join(entry.parentPath, entry.name)).includes(needle),
+    ),
+  );
+}
+
+for (const name of ["managed", "mine"] as const) {
+  const { write, read, said } = MODES[name];
+
+  test(`${name} key: every size around a segment and a block, whole and in ranges`, async () => {
+    for (const size of [0, 1, SEGMENT, SEGMENT + 1, 4 * SEGMENT, 4 * SEGMENT + 1, MIB]) {
+      const [Key, Body] = [`${name}/${size}`, randomBytes(size)];
+      const put = await a.putObject({ Bucket, Key, Body, ...write });
+      expect(put).toMatchObject(said);
+      expect(put.ETag === `"${md5(Body)}"`).toBe(name === "managed");
+      expect(await b.headObject({ Bucket, Key, ...read })).toMatchObject({
+        ...said,
+        ContentLength: size,
+      });
+      expect(await md5At(Key, read)).toBe(md5(Body));
+      for (const [from, to] of [
+        [0, 1],
+        [SEGMENT - 1, SEGMENT + 1],
+        [SEGMENT, 9 * SEGMENT],
+        [size - 1, size],
+      ] as const)
+        if (from >= 0 && from < size)
+          expect(await md5At(Key, { ...read, Range: `bytes=${from}-${to - 1}` })).toBe(
+            md5(Body.subarray(from, to)),
+          );
+    }
+  });
+
+  test(`${name} key: a multipart upload with a copied part, read across its parts`, async () => {
+    const [Key, first, second] = [`${name}/parts`, randomBytes(5 * MIB), randomBytes(100_000)];
+    await a.putObject({ Bucket, Key: "second", Body: second, ...OTHER });
+    const { UploadId, ...begun } = await a.createMultipartUpload({ Bucket, Key, ...write });
+    const named = { Bucket, Key, UploadId, ...read };
+    expect(await outcomeOf(b.uploadPart({ ...named, ...OTHER, PartNumber: 1, Body: "x" }))).toBe(
+      "400 InvalidRequest",
+    );
+    const one = await b.uploadPart({ ...named, PartNumber: 1, Body: first });
+    const two = await c.uploadPartCopy({
+      ...named,
+      PartNumber: 2,
+      CopySource: "sealed/second",
+      CopySourceRange: "bytes=7-99999",
+      ...asSource(OTHER),
+    });
+    for (const answer of [begun, one, two]) expect(answer).toMatchObject(said);
+    const Parts = [one.ETag, two.CopyPartResult?.ETag].map((ETag, at) => ({
+      ETag,
+      PartNumber: at + 1,
+    }));
+    await a.completeMultipartUpload({ ...named, MultipartUpload: { Parts } });
+    const whole = Buffer.concat([first, second.subarray(7)]);
+    expect(await md5At(Key, read)).toBe(md5(whole));
+    expect(await md5At(Key, { ...read, Range: `bytes=${5 * MIB - 9}-` })).toBe(
+      md5(whole.subarray(5 * MIB - 9)),
+    );
+    expect(await md5At(Key, { ...read, PartNumber: 2 })).toBe(md5(second.subarray(7)));
+    expect(isOnDisk(first)).toBe(false);
+  });
+}
+
+test("neither the data nor a customer's key reaches a disk", async () => {
+  const bodies = [100, 100, 100].map(randomBytes);
+  for (const [at, write] of [{}, MANAGED, MINE].entries())
+    await a.putObject({ Bucket, Key: `disk/${at}`, Body: bodies[at]!, ...write });
+  expect([...bodies, SECRET, Buffer.from(MINE.SSECustomerKey)].map(isOnDisk)).toEqual([
+    true,
+    false,
+    false,
+    false,
+    false,
+  ]);
+});
+
+test("a copy goes from any kind of encryption to any other", async () => {
+  const Body = randomBytes(70_000);
+  for (const from of Object.values(MODES)) {
+    await a.putObject({ Bucket, Key: "from", Body, ...from.write });
+    for (const to of Object.values(MODES)) {
+      const copied = await b.copyObject({
+        Bucket,
+        Key: "to",
+        CopySource: "sealed/from",
+        ...asSource(from.read),
+        ...to.write,
+      });
+      expect(copied).toMatchObject(to.said);
+      expect(await md5At("to", to.read)).toBe(md5(Body));
+      const head = await c.headObject({ Bucket, Key: "to", ...to.read });
+      expect(head.ServerSideEncryption).toBe(to === MODES.managed ? "AES256" : undefined);
+    }
+  }
+});
+
+test("a missing, wrong or needless key is refused", async () => {
+  const [Key, CopySource] = ["guarded", "sealed/guarded"];
+  await a.putObject({ Bucket, Key, Body: "x", ...MINE });
+  await a.putObject({ Bucket, Key: "open", Body: "x" });
+  const put = (fields: object) => a.putObject({ Bucket, Key: "never", Body: "x", ...fields });
+  const cases: [string, Promise<string>][] = (
+    [
+      ["400 InvalidRequest", b.getObject({ Bucket, Key })],
+      ["403 AccessDenied", b.getObject({ Bucket, Key, ...OTHER })],
+      ["400 InvalidRequest", b.getObjectAttributes({ Bucket, Key, ObjectAttributes: ["ETag"] })],
+      ["400 InvalidRequest", b.getObject({ Bucket, Key: "open", ...MINE })],
+      ["400 InvalidRequest", b.copyObject({ Bucket, Key: "never", CopySource, ...MINE })],
+      [
+        "403 AccessDenied",
+        b.copyObject({ Bucket, Key: "never", CopySource, ...asSource(OTHER), ...OTHER }),
+      ],
+      ["400 InvalidArgument", put({ ...MINE, ...MANAGED })],
+      ["400 InvalidArgument", put({ ...MINE, SSECustomerAlgorithm: "DES" })],
+      ["400 InvalidArgument", put({ SSECustomerAlgorithm: "AES256" })],
+      ["400 InvalidArgument", put({ ServerSideEncryption: "rot13" })],
+      ["400 InvalidArgument", put({ ...MANAGED, SSEKMSKeyId: "key" })],
+      ["501 NotImplemented", put({ ServerSideEncryption: "aws:kms" })],
+    ] as const
+  ).map(([wanted, call]) => [wanted, outcomeOf(call)]);
+  expect(await Promise.all(cases.map(([, outcome]) => outcome))).toEqual(
+    cases.map(([wanted]) => wanted),
+  );
+  const headers = {
+    "x-amz-server-side-encryption-customer-algorithm": "AES256",
+    "x-amz-server-side-encryption-customer-key": MINE.SSECustomerKey,
+    "x-amz-server-side-encryption-customer-key-md5": OTHER.SSECustomerKeyMD5,
+  };
+  const damaged = await sendRaw(
+    signRaw(live.node(0).s3, live.ready.s3, { method: "PUT", path: "/sealed/never", headers }),
+  );
+  expect(damaged.code).toBe("InvalidArgument");
+  expect(await outcomeOf(a.headObject({ Bucket, Key: "never" }))).toBe("404 NotFound");
+});
+
+test("a bucket's default applies to PUTs, copies, uploads and forms, on every node at once", async () => {
+  const named = { Bucket: "default" };
+  await a.createBucket(named);
+  await a.putObject({ ...named, Key: "before", Body: "x" });
+  const Rules = [
+    {
+      ApplyServerSideEncryptionByDefault: { SSEAlgorithm: "AES256" as const },
+      BucketKeyEnabled: true,
+    },
+  ];
+  await a.putBucketEncryption({ ...named, ServerSideEncryptionConfiguration: { Rules } });
+  expect(await c.putObject({ ...named, Key: "put", Body: "x" })).toMatchObject(MANAGED);
+  expect((await b.getBucketEncryption(named)).ServerSideEncryptionConfiguration).toEqual({ Rules });
+  expect(
+    await b.copyObject({ ...named, Key: "before", CopySource: "default/before" }),
+  ).toMatchObject(MANAGED);
+  expect(await b.createMultipartUpload({ ...named, Key: "parts" })).toMatchObject(MANAGED);
+  await a.putBucketAcl({ ...named, ACL: "public-read-write" });
+  const post = (fields: Record<string, string>): Promise<Response> => {
+    const body = new FormData();
+    for (const [name, value] of Object.entries(fields)) body.set(name, value);
+    body.set("file", new Blob(["posted"]), "name");
+    return fetch(`${live.node(1).s3}/default`, { method: "POST", body });
+  };
+  await post({ key: "by default" });
+  await a.deleteBucketEncryption(named);
+  await post({ key: "by field", "x-amz-server-side-encryption": "AES256" });
+  for (const Key of ["before", "by default", "by field"])
+    expect(await c.headObject({ ...named, Key })).toMatchObject(MANAGED);
+  expect(
+    (await c.putObject({ ...named, Key: "after", Body: "x" })).ServerSideEncryption,
+  ).toBeUndefined();
+  expect(await outcomeOf(b.getBucketEncryption(named))).toBe(
+    "404 ServerSideEncryptionConfigurationNotFoundError",
+  );
+});
+
+test("a segment that is changed, moved or from another chunk does not decrypt", () => {
+  const [id, data] = [chunkIdOf(1, 1), randomBytes(2 * SEGMENT)];
+  const [first, second] = [...new Encryptor(SECRET, id).add(data)] as [Uint8Array, Uint8Array];
+  const open = (segment: Uint8Array, of = id) =>
+    new Decryptor(SECRET, [{ id: of, size: data.length, from: 0, to: 9 }]).open(segment);
+  expect(open(first)).toEqual(data.subarray(0, 9));
+  expect(() => open(first.with(99, first[99]! ^ 1))).toThrow("does not decrypt");
+  expect(() => open(second)).toThrow("does not decrypt");
+  expect(() => open(first, chunkIdOf(1, 2))).toThrow("does not decrypt");
+});

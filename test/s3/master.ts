@@ -1,0 +1,123 @@
+/** The table service on rows in memory, with three members and the bucket `docs`. Each command is a version. */
+import { expect } from "bun:test";
+import { u64be } from "../../src/engine/base/bytes.ts";
+import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
+import { configMap, putMap } from "../../src/engine/paxos/cluster-map.ts";
+import { emptyLayer, lay } from "../../src/engine/paxos/layer.ts";
+import { overlaid, type View } from "../../src/engine/paxos/view.ts";
+import { KEY_BYTES_MAX } from "../../src/engine/store/limits.ts";
+import {
+  type CommandOf,
+  commands,
+  deletionOf,
+  type TableCommand,
+} from "../../src/engine/table/commands.ts";
+import { TABLE_FORMAT } from "../../src/engine/table/format.ts";
+import { Rows } from "../../src/engine/table/rows.ts";
+import { type Chunk, chunkIdOf, stampOf } from "../../src/engine/table/schema.ts";
+import { type Done, tableService } from "../../src/engine/table/service.ts";
+import type { Answer, Request } from "../../src/engine/wire/messages.ts";
+
+export const inBucket = { by: "", bucket: "docs", bucketId: stampOf(1, 0)! };
+export const MEMBERS = ["a", "b", "c"] as NodeId[];
+/** The fields of a write that asks for nothing special. */
+export const PLAIN = {
+  ...inBucket,
+  isReduced: false,
+  headers: [],
+  tags: [],
+  etag: "e",
+  checksum: null,
+  chunk: null,
+  acl: null,
+  encryption: null,
+  source: null,
+  ifMatch: null,
+  ifNoneMatch: null,
+  algorithm: "",
+  isFullObject: false,
+} as const;
+
+export class Master {
+  timeMs = 0;
+  /** Of the last command: the lookups and rows that it read, and the bytes that it wrote. */
+  cost = { reads: 0, bytes: 0 };
+  private version = 0;
+  private boot = 0;
+  private chunkCount = 0;
+  private readonly layer = emptyLayer();
+  private readonly stored: View = overlaid({ get: () => null, range: () => [] }, this.layer);
+  private readonly view: View = {
+    get: (key) => {
+      this.cost.reads++;
+      return this.stored.get(key);
+    },
+    range: (from, to) => this.counted(from, to),
+  };
+
+  constructor() {
+    const members = MEMBERS.map((id, at) => ({
+      id,
+      number: at + 1,
+      rank: at,
+      birth: u64be(at + 1),
+    }));
+    lay(this.layer, 0, [putMap(configMap(members))]);
+    this.run({ kind: "create-bucket", ...inBucket, isPublic: false, settings: null });
+  }
+
+  get rows(): Rows {
+    return new Rows(this.stored, this.version);
+  }
+
+  ask(body: Request): Answer {
+    const command = { id: 1, isForwarded: false, deadlineMs: 0, from: CLIENT, body };
+    const place = { index: 0, timeMs: this.timeMs };
+    this.cost = { reads: 0, bytes: 0 };
+    const { ops, outcome } = tableService.evaluate(command, this.view, ++this.version, place);
+    const overlong = ops.filter(({ key }) => key.length > KEY_BYTES_MAX);
+    if (overlong.length > 0) expect(overlong).toEqual([]);
+    for (const op of ops)
+      this.cost.bytes += op.key.length + (op.op === "put" ? op.value.length : 0);
+    lay(this.layer, this.version, ops);
+    // As in a store, a scan does not step over what earlier versions deleted.
+    const deleted = ops.filter(({ op }) => op === "del");
+    for (const { key } of deleted) this.layer.rows.delete(key.toHex());
+    if (deleted.length > 0) this.layer.order = null;
+    return outcome;
+  }
+
+  run(command: TableCommand): Done {
+    return this.ask({ kind: "table.command", body: commands.encode(command) }) as Done;
+  }
+
+  upgrade(readers = MEMBERS): Done {
+    return this.run({ kind: "upgrade", format: TABLE_FORMAT, readers });
+  }
+
+  /** One that may be committed. */
+  newChunk(size: number): Chunk {
+    this.boot ||= this.run({ kind: "boot", node: MEMBERS[0]! }).stamp;
+    return { id: chunkIdOf(this.boot, ++this.chunkCount), size, holders: MEMBERS };
+  }
+
+  put(key: string, fields: Partial<CommandOf<"put">> = {}): Done {
+    return this.run({ kind: "put", ...PLAIN, key, ...fields });
+  }
+
+  delete(key: string, versionId: string | null = null): Done {
+    return this.run({ kind: "delete", ...inBucket, items: [deletionOf(key, versionId)] });
+  }
+
+  setVersioning(versioning: "Enabled" | "Suspended"): void {
+    this.run({ kind: "set-bucket", ...inBucket, versioning, isPublic: null });
+  }
+
+  private *counted(from: Uint8Array, to: Uint8Array): ReturnType<View["range"]> {
+    this.cost.reads++;
+    for (const row of this.stored.range(from, to)) {
+      this.cost.reads++;
+      yield row;
+    }
+  }
+}

@@ -1,0 +1,112 @@
+/**
+ * Whole one-node clusters, written through boto3 and stopped, run again on this build. Their keys
+ * protect nothing. `fixtures/formats/s3-v1-cluster` is from the last build without format 3.
+ */
+import { expect, setDefaultTimeout, test } from "bun:test";
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { UpBench } from "../node/up-bench.ts";
+import { chunkFiles, outcomeOf, s3Json, sdkAt } from "./cluster.ts";
+
+setDefaultTimeout(60_000);
+const Bucket = "docs";
+
+async function start(bench: UpBench, name: string) {
+  const fixture = join(import.meta.dir, "../../fixtures/formats", name);
+  const [free, ports] = [await freePorts(5), new Map<string, number | undefined>()];
+  const moved = (address: string): string => {
+    if (!ports.has(address)) ports.set(address, free.pop());
+    return `127.0.0.1:${ports.get(address)}`;
+  };
+  for (const path of readdirSync(fixture, { recursive: true, encoding: "utf8" })) {
+    if (!path.endsWith(".gz")) continue;
+    const target = join(bench.data, path.slice(0, -".gz".length));
+    const bytes = Buffer.from(Bun.gunzipSync(new Uint8Array(readFileSync(join(fixture, path)))));
+    const isText = /\.(toml|json)$/.test(target);
+    mkdirSync(dirname(target), { recursive: true });
+    writeFileSync(target, isText ? bytes.toString().replace(/127\.0\.0\.1:\d+/g, moved) : bytes, {
+      mode: 0o600,
+    });
+  }
+  const up = await bench.up("--no-merge");
+  const s3 = sdkAt(up, 0);
+  return {
+    s3,
+    dir: up.ready.nodes[0]!.dir,
+    textOf: async (Key: string, more = {}) =>
+      (await s3.getObject({ Bucket, Key, ...more })).Body?.transformToString(),
+    collect: () => s3Json({ bench }, "gc", "--grace", "0", "--yes"),
+    async finishUpload(): Promise<void> {
+      const named = {
+        Bucket,
+        Key: "open",
+        UploadId: (await s3.listMultipartUploads({ Bucket })).Uploads?.[0]?.UploadId,
+      };
+      const Parts = (await s3.listParts(named)).Parts!.map(({ PartNumber, ETag }) => ({
+        PartNumber,
+        ETag,
+      }));
+      await s3.completeMultipartUpload({ ...named, MultipartUpload: { Parts } });
+    },
+  };
+}
+
+test("objects of format 1 open whole, and are copied, counted, scrubbed and collected", async () => {
+  await using bench = await UpBench.open();
+  const { s3, dir, textOf, collect, finishUpload } = await start(bench, "s3-v1-cluster");
+  const texts = {
+    small: "second",
+    empty: "",
+    large: "0123456789".repeat(30_000),
+    parts: `${"p".repeat(5 * 1_024 * 1_024)}last part`,
+    open: "open part",
+  };
+  expect(await s3Json({ bench }, "du")).toMatchObject([
+    { objects: 4, oldVersionBytes: 5, partBytes: 9 },
+  ]);
+  await finishUpload();
+  expect(await textOf("small", { VersionId: "null" })).toBe("first");
+  await s3.createBucket({ Bucket: "copies" });
+  for (const [Key, text] of Object.entries(texts)) {
+    expect((await textOf(Key)) === text).toBe(true);
+    await s3.copyObject({ Bucket: "copies", Key, CopySource: `docs/${Key}` });
+  }
+  const Objects = (await s3.listObjectVersions({ Bucket })).Versions!.map(({ Key, VersionId }) => ({
+    Key,
+    VersionId,
+  }));
+  await s3.deleteObjects({ Bucket, Delete: { Objects } });
+  expect(await collect()).toMatchObject([{ live: { chunks: 5 }, deleted: { chunks: 1 } }]);
+  expect(await s3Json({ bench }, "scrub")).toMatchObject([{ chunks: 5, damaged: 0 }]);
+  for (const [Key, text] of Object.entries(texts)) {
+    expect((await textOf(Key, { Bucket: "copies" })) === text).toBe(true);
+    await s3.deleteObject({ Bucket: "copies", Key });
+  }
+  expect(await collect()).toMatchObject([{ live: { chunks: 0 }, deleted: { chunks: 5 } }]);
+  expect(chunkFiles(dir)).toEqual([]);
+});
+
+test("format 3 of S3: shared and encrypted data, ACLs, settings and a quota read as they were written", async () => {
+  await using bench = await UpBench.open();
+  const { s3, textOf, collect, finishUpload } = await start(bench, "s3-v3");
+  expect(await s3Json({ bench }, "du")).toMatchObject([
+    { objects: 6, bytes: 70_050, quotaBytes: 1_024 * 1_024 },
+  ]);
+  await finishUpload();
+  for (const Key of ["small", "parts"]) await s3.deleteObject({ Bucket, Key });
+  expect(await collect()).toMatchObject([{ live: { chunks: 5 }, deleted: { chunks: 0 } }]);
+  expect(await textOf("small copy")).toBe("first");
+  expect(await textOf("parts copy")).toBe("one part");
+  expect(await textOf("open")).toBe("open part");
+  expect(await textOf("managed")).toBe("0123456789".repeat(7_000));
+  const customer = { SSECustomerAlgorithm: "AES256", SSECustomerKey: "k".repeat(32) };
+  expect(await textOf("customer", customer)).toBe("for key holders");
+  expect((await s3.getObjectAcl({ Bucket, Key: "small copy" })).Grants).toHaveLength(2);
+  expect(await outcomeOf(s3.putObject({ Bucket, Key: "denied", Body: "x" }))).toBe(
+    "403 AccessDenied",
+  );
+  expect((await s3.putObject({ Bucket, Key: "new", Body: "x" })).ServerSideEncryption).toBe(
+    "AES256",
+  );
+});
