@@ -290,7 +290,11 @@ test("a bucket's ACL lets others list or write, and publishes no object", async 
 
 test("a bucket created with --public-read serves its current objects, except private ones", async () => {
   await s3Json(live, "bucket", "create", "site", "--public-read");
-  await bucketWith("site", { page: undefined, draft: "private" }, "public-read");
+  await bucketWith(
+    "site",
+    { page: undefined, named: "public-read", draft: "private" },
+    "public-read",
+  );
   const old = await oldVersion("site", "old");
   await check("site", [
     ["anyone GET /page", 200],
@@ -304,6 +308,7 @@ test("a bucket created with --public-read serves its current objects, except pri
     ["anyone GET /page", 200],
     ["root PUT ?acl x-amz-acl=private", 200],
     ["anyone GET /page", 403],
+    ["anyone GET /named", 403],
     ["anyone GET -", 403],
   ]);
 });

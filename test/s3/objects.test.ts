@@ -317,3 +317,43 @@ test("DeleteObjects of versions whose rows together exceed one proposal", async 
   const keys = Objects.map(({ Key }) => Key).sort();
   expect([keysOf("Versions"), keysOf("DeleteMarkers")]).toEqual([keys, keys]);
 });
+
+test("lifecycle rules read back exactly as they were written, which Terraform waits for", async () => {
+  const [s3, Bucket] = [sdkAt(live, 0), "echoed"];
+  await s3.createBucket({ Bucket });
+  const filters = [
+    {},
+    { Prefix: "" },
+    { And: { Prefix: "a" } },
+    { And: { Prefix: "", ObjectSizeGreaterThan: 0 } },
+  ];
+  const Rules = filters.map((Filter, at) => ({
+    ID: `r${at}`,
+    Status: "Enabled" as const,
+    Filter,
+    Expiration: { Days: 1 },
+  }));
+  const minimum = { TransitionDefaultMinimumObjectSize: "varies_by_storage_class" } as const;
+  await s3.putBucketLifecycleConfiguration({
+    Bucket,
+    LifecycleConfiguration: { Rules },
+    ...minimum,
+  });
+  const { $metadata: _, ...stored } = await s3.getBucketLifecycleConfiguration({ Bucket });
+  expect(stored).toEqual({ Rules, ...minimum });
+});
+
+test("an error names what is missing, and a form's field names need no quotes", async () => {
+  await sdkAt(live, 0).createBucket({ Bucket: "fields", ACL: "public-read-write" });
+  expect((await raw({ method: "GET", path: "/fields/a%26b" })).text).toContain(
+    "<Key>a&amp;b</Key>",
+  );
+  expect((await raw({ method: "GET", path: "/absent/k" })).text).toContain("<BucketName>absent<");
+  const part = (parameters: string, value: string): string =>
+    `--edge\r\nContent-Disposition: form-data; ${parameters}\r\n\r\n${value}\r\n`;
+  const body = `${part("name=key", `\${filename}`)}${part('filename="x; name=y"; name=file', "1")}--edge--`;
+  const headers = { "content-type": "multipart/form-data; boundary=edge" };
+  const url = `${live.node(0).s3}/fields`;
+  const answer = await fetch(url, { method: "POST", headers, body });
+  expect([answer.status, answer.headers.get("location")]).toEqual([204, `${url}/x%3B%20name%3Dy`]);
+});

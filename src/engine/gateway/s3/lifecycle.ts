@@ -17,8 +17,14 @@ const PREDICATES = ["Prefix", "Tag", "ObjectSizeGreaterThan", "ObjectSizeLessTha
 const MINIMUM_HEADER = "x-amz-transition-default-minimum-object-size";
 const MINIMUMS = ["all_storage_classes_128K", "varies_by_storage_class"] as const;
 
-/** The setting is a list of rules, so each rule carries the header's value. */
-type StoredRule = LifecycleRule & { readonly minimum?: string };
+/** With what is needed to return it as it was written, which Terraform also waits for. */
+type StoredRule = LifecycleRule & {
+  /** The header's value. The setting is a list of rules, so each rule carries it. */
+  readonly minimum?: string;
+  /** Whether the filter has these elements, even where they say nothing. */
+  readonly hasPrefix?: boolean;
+  readonly hasAnd?: boolean;
+};
 
 const numberIn = (parent: XmlElement | null | undefined, name: string): number | null =>
   countOf(name, parent?.text(name));
@@ -39,7 +45,7 @@ function dateIn(expiration: XmlElement | null): number | null {
   return ms;
 }
 
-function ruleIn(xml: XmlElement, at: number): LifecycleRule {
+function ruleIn(xml: XmlElement, at: number): StoredRule {
   const status = xml.required("Status");
   if (status !== "Enabled" && status !== "Disabled")
     throw malformed("Status must be Enabled or Disabled.");
@@ -50,11 +56,13 @@ function ruleIn(xml: XmlElement, at: number): LifecycleRule {
     throw malformed("All conditions of a rule must be inside one Filter or And element.");
   const expiration = xml.child("Expiration");
   const noncurrent = xml.child("NoncurrentVersionExpiration");
-  const rule: LifecycleRule = {
+  const rule: StoredRule = {
     id: xml.text("ID") || `rule-${at + 1}`,
     isEnabled: status === "Enabled",
     prefix: (filter ?? xml).text("Prefix") ?? "",
     isLegacy: outer === undefined,
+    hasPrefix: (filter ?? xml).text("Prefix") !== null,
+    hasAnd: filter !== outer,
     tags: filter?.all("Tag").map(tagIn) ?? [],
     sizeAbove: numberIn(filter, "ObjectSizeGreaterThan"),
     sizeBelow: numberIn(filter, "ObjectSizeLessThan"),
@@ -93,24 +101,25 @@ export async function putLifecycle(call: Call): Promise<S3Response> {
   return ok();
 }
 
-function filterXml({ isLegacy, prefix, tags, sizeAbove, sizeBelow }: LifecycleRule): string {
+function filterXml(rule: StoredRule): string {
+  const { isLegacy, prefix, tags, sizeAbove, sizeBelow, hasPrefix, hasAnd } = rule;
   if (isLegacy) return leaf("Prefix", prefix);
   const predicates = [
-    leaf("Prefix", prefix || null),
+    leaf("Prefix", hasPrefix ? prefix : prefix || null),
     ...tags.map(tagXml),
     leaf("ObjectSizeGreaterThan", sizeAbove),
     leaf("ObjectSizeLessThan", sizeBelow),
   ].filter((xml) => xml !== "");
   return element(
     "Filter",
-    ...(predicates.length > 1 ? [element("And", ...predicates)] : predicates),
+    ...(hasAnd || predicates.length > 1 ? [element("And", ...predicates)] : predicates),
   );
 }
 
 const unlessEmpty = (name: string, ...children: readonly string[]): string =>
   children.join("") === "" ? "" : element(name, ...children);
 
-const ruleXml = (rule: LifecycleRule): string =>
+const ruleXml = (rule: StoredRule): string =>
   element(
     "Rule",
     leaf("ID", rule.id),

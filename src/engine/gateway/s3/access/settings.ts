@@ -35,9 +35,9 @@ export const bucketAclOf = (rows: Rows, bucket: Bucket): Acl =>
 export const objectAclOf = (bucket: Bucket, { acl }: ObjectVersion): Acl =>
   (acl as Acl | null) ?? defaultAclOf(bucket);
 
-/** `private` is stored only where it matters, so that it also works while nodes are upgraded. */
+/** The bucket's default is not stored, so that naming it also works while nodes are upgraded. */
 export const storedAcl = (bucket: Bucket, acl: Acl | null): Acl | null =>
-  acl === "private" && !bucket.isPublic ? null : acl;
+  acl === defaultAclOf(bucket) ? null : acl;
 
 export const BLOCK_NAMES = [
   "BlockPublicAcls",
