@@ -3,7 +3,7 @@ import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { GetObjectCommandInput, S3 } from "@aws-sdk/client-s3";
-import { Decryptor, Encryptor } from "../../src/engine/gateway/s3/cipher.ts";
+import { Decryptor, Encryptor } from "../../src/engine/gateway/s3/data/cipher.ts";
 import { chunkIdOf } from "../../src/engine/table/schema.ts";
 import { SEGMENT_DATA_BYTES as SEGMENT } from "../../src/engine/table/segments.ts";
 import { liveCluster } from "../node/live-cluster.ts";

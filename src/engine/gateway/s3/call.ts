@@ -9,12 +9,12 @@ import type { Rows } from "../../table/rows.ts";
 import { type Bucket, bucketRow, rowKeys, versionOf } from "../../table/schema.ts";
 import type { Done } from "../../table/service.ts";
 import type { ChunkSigning } from "./chunked.ts";
+import type { Transfers } from "./data/transfers.ts";
 import { refusalOf, S3Error } from "./errors.ts";
 import type { AccessKey, Keyring } from "./keys.ts";
 import { Payload } from "./payload.ts";
 import { decode, encodePath, isBucketName, type S3Request, type Target } from "./request.ts";
 import { UNSIGNED_PAYLOAD } from "./sigv4.ts";
-import type { Transfers } from "./transfers.ts";
 import { parseXml, type XmlElement } from "./xml.ts";
 
 export const XML_BYTES_MAX = 256 * 1_024;

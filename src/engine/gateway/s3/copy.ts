@@ -19,10 +19,10 @@ import {
   encryptionOf,
   newDataKey,
   sealerFor,
-} from "./encryption.ts";
+} from "./data/encryption.ts";
+import { readData, type Summary, storeData } from "./data/object-data.ts";
 import { S3Error } from "./errors.ts";
 import { openPart, receivePart, storePart } from "./multipart.ts";
-import { readData, type Summary, storeData } from "./object-data.ts";
 import {
   checksumXml,
   checkVersionId,

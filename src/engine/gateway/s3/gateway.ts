@@ -11,6 +11,7 @@ import { Permissions } from "./access/permissions.ts";
 import { AUTH_PARAMETERS, type Claim, claimOf, sigV2Refused, verify, verifyV2 } from "./auth.ts";
 import { bucketIn, Call, type Services } from "./call.ts";
 import { corsHeaders } from "./cors.ts";
+import { Transfers } from "./data/transfers.ts";
 import { asS3Error, S3Error } from "./errors.ts";
 import { allows, type Keyring } from "./keys.ts";
 import {
@@ -23,7 +24,6 @@ import {
 } from "./request.ts";
 import { type Route, routeOf } from "./routes.ts";
 import { UNSIGNED_PAYLOAD } from "./sigv4.ts";
-import { Transfers } from "./transfers.ts";
 import { refuseUnsupported } from "./unsupported.ts";
 import { leaf, xmlResponse } from "./xml.ts";
 

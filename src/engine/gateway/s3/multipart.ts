@@ -44,9 +44,9 @@ import {
   encryptionOf,
   newDataKey,
   sealerFor,
-} from "./encryption.ts";
+} from "./data/encryption.ts";
+import { checkQuota, type Stored, storeData } from "./data/object-data.ts";
 import { S3Error } from "./errors.ts";
-import { checkQuota, type Stored, storeData } from "./object-data.ts";
 import { checksumXml, partNumberOf } from "./object-read.ts";
 import { dataPayload } from "./object-write.ts";
 import type { Source } from "./payload.ts";

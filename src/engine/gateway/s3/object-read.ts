@@ -22,9 +22,9 @@ import {
 } from "./attributes.ts";
 import type { Call } from "./call.ts";
 import { checksumHeaders, headerOf, typeOf } from "./checksums.ts";
-import { announce, dataKeyOf } from "./encryption.ts";
+import { announce, dataKeyOf } from "./data/encryption.ts";
+import { readData } from "./data/object-data.ts";
 import { S3Error } from "./errors.ts";
-import { readData } from "./object-data.ts";
 import { countOf, headerValue, type S3Response } from "./request.ts";
 import { element, leaf, xmlResponse } from "./xml.ts";
 

@@ -19,9 +19,9 @@ import {
 } from "./attributes.ts";
 import { BODY_BYTES_MAX, type Call, LONG_XML_BYTES_MAX } from "./call.ts";
 import { checksumHeaders } from "./checksums.ts";
-import { encryptionOf, newDataKey, sealerFor } from "./encryption.ts";
+import { encryptionOf, newDataKey, sealerFor } from "./data/encryption.ts";
+import { checkQuota, type Stored, storeData } from "./data/object-data.ts";
 import { asS3Error, refusalOf, S3Error } from "./errors.ts";
-import { checkQuota, type Stored, storeData } from "./object-data.ts";
 import { checkVersionId } from "./object-read.ts";
 import type { Payload, Source } from "./payload.ts";
 import { checkKey, countOf, type S3Response } from "./request.ts";

@@ -31,7 +31,7 @@ import {
 import type { Call } from "./call.ts";
 import { putObject, uploadPart } from "./copy.ts";
 import { getCors, preflight, putCors } from "./cors.ts";
-import { getBucketEncryption, putBucketEncryption } from "./encryption.ts";
+import { getBucketEncryption, putBucketEncryption } from "./data/encryption.ts";
 import { notImplemented, S3Error } from "./errors.ts";
 import { getLifecycle, putLifecycle } from "./lifecycle.ts";
 import { listBucket, listBucketUploads, listBucketVersions } from "./list.ts";

@@ -3,17 +3,17 @@
  * Every nonce is random. A segment is bound to its chunk and its place there.
  */
 import { createCipheriv, createDecipheriv, randomBytes } from "node:crypto";
-import { joinBytes, utf8 } from "../../base/bytes.ts";
-import { EngineError } from "../../base/errors.ts";
-import type { Span } from "../../table/data/reader.ts";
-import { type ChunkId, chunkName } from "../../table/schema.ts";
+import { joinBytes, utf8 } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
+import type { Span } from "../../../table/data/reader.ts";
+import { type ChunkId, chunkName } from "../../../table/schema.ts";
 import {
   NONCE_BYTES,
   SEGMENT_BYTES,
   SEGMENT_DATA_BYTES,
   sealedSizeOf,
   TAG_BYTES,
-} from "../../table/segments.ts";
+} from "../../../table/segments.ts";
 
 export const KEY_BYTES = 32;
 const CIPHER = "aes-256-gcm";

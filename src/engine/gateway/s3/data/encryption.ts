@@ -4,15 +4,15 @@
  * is never stored, or with one that is derived from the cluster secret (SSE-S3).
  */
 import { createHmac, randomBytes } from "node:crypto";
-import { fromBase64 } from "../../base/bytes.ts";
-import { EngineError } from "../../base/errors.ts";
-import { settingOf } from "../../table/lifecycle.ts";
-import type { Encryption } from "../../table/schema.ts";
-import type { Call } from "./call.ts";
+import { fromBase64 } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
+import { settingOf } from "../../../table/lifecycle.ts";
+import type { Encryption } from "../../../table/schema.ts";
+import type { Call } from "../call.ts";
+import { notImplemented, S3Error } from "../errors.ts";
+import type { S3Response } from "../request.ts";
+import { element, leaf, malformed, xmlResponse } from "../xml.ts";
 import { KEY_BYTES, seal, unseal } from "./cipher.ts";
-import { notImplemented, S3Error } from "./errors.ts";
-import type { S3Response } from "./request.ts";
-import { element, leaf, malformed, xmlResponse } from "./xml.ts";
 
 const SSE = "x-amz-server-side-encryption";
 const SOURCE_SSE = "x-amz-copy-source-server-side-encryption";

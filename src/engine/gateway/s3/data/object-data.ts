@@ -2,19 +2,19 @@
  * Object data between a request and the chunk stores. It is encrypted before it leaves the gateway and
  * decrypted after it has come back, within the limits of `transfers.ts`.
  */
-import type { TableCommand } from "../../table/commands.ts";
-import type { Span } from "../../table/data/reader.ts";
-import { promised } from "../../table/data/task.ts";
-import type { Rows } from "../../table/rows.ts";
-import type { Checksum, Chunk } from "../../table/schema.ts";
-import type { Done } from "../../table/service.ts";
-import { usageOf, usedBytesOf } from "../../table/usage.ts";
-import type { Call } from "./call.ts";
-import type { Algorithm } from "./checksums.ts";
+import type { TableCommand } from "../../../table/commands.ts";
+import type { Span } from "../../../table/data/reader.ts";
+import { promised } from "../../../table/data/task.ts";
+import type { Rows } from "../../../table/rows.ts";
+import type { Checksum, Chunk } from "../../../table/schema.ts";
+import type { Done } from "../../../table/service.ts";
+import { usageOf, usedBytesOf } from "../../../table/usage.ts";
+import type { Call } from "../call.ts";
+import type { Algorithm } from "../checksums.ts";
+import { S3Error } from "../errors.ts";
+import type { Source } from "../payload.ts";
 import { Decryptor, Encryptor, sealedSpanOf } from "./cipher.ts";
 import { announce, type DataKey, etagUnder } from "./encryption.ts";
-import { S3Error } from "./errors.ts";
-import type { Source } from "./payload.ts";
 import type { Release } from "./transfers.ts";
 
 /** Computed and stored when the client sends no checksum, as S3 does. */

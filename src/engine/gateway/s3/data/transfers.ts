@@ -3,8 +3,8 @@
  * its client reads, so paused downloads hold up nobody. An upload takes one when its data begins to
  * leave: for the rest of its body, or only for the commit if it fits in one block.
  */
-import type { TableNode } from "../../table/data/node.ts";
-import { S3Error } from "./errors.ts";
+import type { TableNode } from "../../../table/data/node.ts";
+import { S3Error } from "../errors.ts";
 
 const READS_MAX = 256;
 const SHORT_UPLOADS_MAX = 256;
