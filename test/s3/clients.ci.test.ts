@@ -1,6 +1,6 @@
 /** Real S3 clients with their default settings. Each writes through one node and reads through the others. */
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
-import { mkdirSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { liveCluster } from "../node/live-cluster.ts";
 import { COMPILED } from "../node/up-bench.ts";
@@ -9,6 +9,8 @@ import { PYTHON } from "./python.ts";
 
 setDefaultTimeout(180_000);
 const live = liveCluster(COMPILED, 60_000);
+/** A Python with a current `awscrt`. */
+const CRT_PYTHON = process.env["CRT_PYTHON"];
 /** Midnight Commander has the same name. */
 const HAS_MC =
   Bun.which("mc") !== null && /MinIO/.test(Bun.spawnSync(["mc", "--version"]).stdout.toString());
@@ -95,6 +97,31 @@ for version in [None, "s3v4"]:
     assert (posted.status, posted.headers["Location"]) == (204, os.environ["C"] + "/boto/posted")
     assert a.get_object(Bucket="boto", Key="posted")["Body"].read() == b"x" * 600000
 END`),
+);
+
+test.skipIf(CRT_PYTHON === undefined)(
+  "AWS's CRT client (CRT_PYTHON): an empty object and a large one",
+  async () => {
+    const s3 = sdkAt(live, 0);
+    await s3.createBucket({ Bucket: "crt" });
+    for (const Key of ["empty", "large"])
+      await s3.putObject({
+        Bucket: "crt",
+        Key,
+        Body: readFileSync(join(live.bench.folder, "source", Key)),
+      });
+    await passes(`${CRT_PYTHON} - <<'END'
+import os
+from awscrt import auth, http, s3
+keys = auth.AwsCredentialsProvider.new_static(os.environ["AWS_ACCESS_KEY_ID"], os.environ["AWS_SECRET_ACCESS_KEY"])
+client = s3.S3Client(region="us-east-1", credential_provider=keys, tls_mode=s3.S3RequestTlsMode.DISABLED)
+for key in ["empty", "large"]:
+    request = http.HttpRequest("GET", "/crt/" + key, http.HttpHeaders([("Host", os.environ["B"].split("//")[1])]))
+    client.make_request(request=request, type=s3.S3RequestType.GET_OBJECT, recv_filepath="crt-" + key).finished_future.result(60)
+END
+    cmp source/empty crt-empty
+    cmp source/large crt-large`);
+  },
 );
 
 test.skipIf(Bun.which("rclone") === null)("rclone: sync, check by download, move, purge", () =>
