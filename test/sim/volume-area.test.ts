@@ -72,7 +72,7 @@ describe("verbs", () => {
     setMutant("volume.read-skips-window");
     try {
       expect(say("read v").at(-1)).toBe(
-        "error[VIOLATION]: V2 epoch 1 reads 00000000 at 0, expected 11111111",
+        "error[VIOLATION]: V10 a client reads 00000000 at 0, which an answered write had replaced",
       );
     } finally {
       setMutant(null);

@@ -15,7 +15,14 @@ test("segments are recycled only when the state that frees them is durable", () 
   const [a, range] = [nodeId("a"), { first: 0, count: 8 }];
   cluster.boot();
   const map = cluster.create({ name: "v", sizeBytes: 1_024 * 1_024 });
-  const setting = { cluster, map, dice: prng(1), regions: [range], keepsAnswered: false };
+  const setting = {
+    cluster,
+    map,
+    dice: prng(1),
+    regions: [range],
+    visited: { first: 100, count: 1 },
+    keepsAnswered: false,
+  };
   const workload = new Workload(setting);
   const audit = new Audit(cluster, map, workload, new Set());
   const files = world.filesOf(a);

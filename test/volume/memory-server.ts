@@ -70,10 +70,16 @@ export class MemoryServer {
       write: this.transport.write,
       close: this.transport.close,
       list: () => given(EXPORTS),
-      find: (name) => given(EXPORTS.find((each) => [each.name, ""].includes(name)) ?? "no such"),
+      find: (name) =>
+        given(
+          EXPORTS.find((each) => [each.name, ""].includes(name)) ?? {
+            refused: "no such",
+            isTemporary: false,
+          },
+        ),
       open: (served, terms) => {
         start = () => this.open(served, terms);
-        return given(null);
+        return given(served);
       },
       start: (rest) => start().push(rest),
     });

@@ -94,6 +94,8 @@ const requestRows: Rows<Request> = {
   "volume.delete": { name, id: u53 },
   "volume.list": { local: fc.boolean(), stored: list(u53, 256) },
   "volume.link": {},
+  "volume.retire": { name, isRetired: fc.boolean() },
+  "volume.name-req": { local: fc.boolean(), name },
   "volume.relay": {
     volume: u53,
     client: text(128),
@@ -238,6 +240,7 @@ const requestRows: Rows<Request> = {
 const register = { head: maybeHead, epoch: u53, primary: name };
 const answerRows: Rows<Answer> = {
   "volume.map": { map: fc.option(volumeMap) },
+  "volume.name": { isRetired: fc.boolean() },
   "volume.maps": {
     maps: list(volumeMap, 4),
     deleted: list(u53, 256),

@@ -41,6 +41,7 @@ export const doctor = command({
 async function examine(given: string | undefined, timeoutMs: number): Promise<Report> {
   const machines = await import("./machines.ts");
   const { quorums, quorumsOf } = await import("./quorums.ts");
+  const { answerModes } = await import("./volumes.ts");
   let surveyed: Survey;
   try {
     // If the given nodes refuse to name the others, the survey finds out why.
@@ -62,6 +63,7 @@ async function examine(given: string | undefined, timeoutMs: number): Promise<Re
     descriptors: machines.descriptors,
     "key-files": machines.keyFiles,
     quorums,
+    volumes: answerModes,
     ports: machines.ports,
   };
   const findings = Object.entries(checks).flatMap(([check, run]) =>

@@ -83,7 +83,7 @@ export function quorumsOf({ nodes, voters, volumes }: Survey): Judged[] {
     ...(volumes ?? []).map(({ name, mirrors, writeQuorum }) => {
       const states = new Map(listOf(mirrors).map(({ node, state }) => [String(node), state]));
       const isClean = (id: string): boolean => runs(id) && states.get(id) === "clean";
-      const grow = "copy it to a volume with more mirrors than its write quorum";
+      const grow = `add a mirror with \`cairn volume mirror add ${name} NODE\``;
       return judge(
         `volume ${name}`,
         [...states.keys()],

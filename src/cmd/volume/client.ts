@@ -4,8 +4,9 @@
 import { EngineError, type ErrorCode } from "../../engine/base/errors.ts";
 import { VOLUME_NAME } from "../../engine/volume/map.ts";
 import type { VolumeStatus } from "../../engine/volume/status.ts";
+import type { Context } from "../cli/spec.ts";
 import { askInTurn } from "../client/ask-in-turn.ts";
-import { askNode, type ClientCluster, type ClientNode } from "../client/cluster.ts";
+import { askNode, type ClientCluster, type ClientNode, resolveCluster } from "../client/cluster.ts";
 import type { Fields } from "../client/http-answer.ts";
 import { postNode } from "../client/operate.ts";
 
@@ -51,10 +52,21 @@ export class VolumeClient {
   }
 }
 
+export const nameArg = { name: "name", means: "the volume" } as const;
+
+export const clientOf = async ({
+  cluster,
+  timeoutMs,
+}: Pick<Context, "cluster" | "timeoutMs">): Promise<VolumeClient> =>
+  new VolumeClient(await resolveCluster(cluster), timeoutMs);
+
 /** A node of an older release answers with the list of its routes. Another node may be newer. */
 function ofRelease({ id }: ClientNode, error: unknown): unknown {
-  return error instanceof EngineError && /^\/volumes\S*: there are \/health/.test(error.message)
-    ? new EngineError("UNAVAILABLE", `${id} runs a release without volumes`, { cause: error })
+  if (!(error instanceof EngineError)) return error;
+  if (/^\/volumes\S*: there are \/health/.test(error.message))
+    return new EngineError("UNAVAILABLE", `${id} runs a release without volumes`, { cause: error });
+  return /: the volume routes are |^unknown field /.test(error.message)
+    ? new EngineError("UNAVAILABLE", `${id} runs an older release; upgrade it`, { cause: error })
     : error;
 }
 

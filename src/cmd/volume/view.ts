@@ -27,6 +27,12 @@ export function listText(volumes: readonly VolumeStatus[]): string {
   return formatTable([["NAME", "SIZE", "USED", "STATE", "OWNER", "MIRRORS"], ...rows]);
 }
 
+export const exclusiveText = ({
+  holder,
+  detached,
+}: NonNullable<VolumeStatus["exclusive"]>): string =>
+  `exclusive: ${holder || "no host"} writes${detached.length === 0 ? "" : `; detached: ${detached.join(", ")}`}`;
+
 export function statusText(status: VolumeStatus): string {
   const { name, state, reason, window, clients, counters } = status;
   const mirrors = status.mirrors.map((mirror) => [
@@ -41,6 +47,7 @@ export function statusText(status: VolumeStatus): string {
   return [
     `${name}: ${state}${reason === null ? "" : `: ${reason}`}`,
     `size ${roundSize(status.sizeBytes)}, ${roundSize(status.allocatedBytes)} used; owner ${status.owner}, epoch ${status.epoch}; write quorum ${status.writeQuorum}, answer mode ${status.answer}`,
+    ...(status.exclusive == null ? [] : [exclusiveText(status.exclusive)]),
     formatTable([["MIRROR", "STATE", "PREFIX", "DIRTY", "PENDING", "READS", "REASON"], ...mirrors]),
     `window: ${window.count} transactions, ${roundSize(window.bytes)} of ${roundSize(window.bytesMax)}; ${roundSize(window.notDurableBytes)} not durable yet`,
     `this epoch: ${counters.transactions} transactions, ${counters.resent} resent, ${counters.repaired} blocks repaired, ${roundSize(counters.resyncBytes)} resynced`,

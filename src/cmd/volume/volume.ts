@@ -3,25 +3,19 @@
  */
 import { EngineError } from "../../engine/base/errors.ts";
 import { pause } from "../../engine/node/os/pause.ts";
-import { ANSWER_MODES, checkNameAndSize } from "../../engine/volume/map.ts";
+import { checkNameAndSize, DEFAULT_ANSWER } from "../../engine/volume/map.ts";
 import type { TxnStatus, VolumeStatus } from "../../engine/volume/status.ts";
-import { type CommandSpec, type Context, command } from "../cli/spec.ts";
+import { type CommandSpec, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { untilTold } from "../cli/until-told.ts";
-import { resolveCluster } from "../client/cluster.ts";
-import { VolumeClient, volumePath } from "./client.ts";
+import { clientOf, nameArg, VolumeClient, volumePath } from "./client.ts";
+import { volumeMirrorCommands } from "./mirror.ts";
 import { volumeResync } from "./resync.ts";
+import { answerOption, exclusiveOption, volumeDetach, volumeSet, WINDOW_RISK } from "./settings.ts";
 import { volumeDiff, volumeVerify } from "./verify.ts";
 import { listText, roundSize, statusText } from "./view.ts";
 
 const FOLLOW_MS = 200;
-const nameArg = { name: "name", means: "the volume" } as const;
-
-const clientOf = async ({
-  cluster,
-  timeoutMs,
-}: Pick<Context, "cluster" | "timeoutMs">): Promise<VolumeClient> =>
-  new VolumeClient(await resolveCluster(cluster), timeoutMs);
 
 /** The keys that `volume list --json` prints. */
 function summaryOf({
@@ -62,17 +56,18 @@ const create = command({
       value: "W",
       means: "mirrors that must sync before a flush is answered (default: half, rounded up)",
     },
+    { ...answerOption, default: DEFAULT_ANSWER },
+    exclusiveOption,
     {
-      name: "answer",
-      form: ANSWER_MODES,
-      value: "MODE",
-      default: "window",
-      means:
-        "answer a write when the owner has it in memory, when W mirrors have applied it, or when they have synced it",
+      name: "reuse-name",
+      form: "flag",
+      means: "take the name of a volume that was deleted while a client may have been attached",
     },
   ],
   errors: [
     "VOLUME_EXISTS",
+    "VOLUME_NAME_RETIRED",
+    "UNAVAILABLE",
     "BAD_OPTION",
     "UNKNOWN_NODE",
     "NOT_ALLOWED",
@@ -81,7 +76,7 @@ const create = command({
   ],
   examples: [
     "cairn volume create data --size 10G",
-    "cairn volume create vm1 --size 40G --on b,c,a --answer applied",
+    "cairn volume create vm1 --size 40G --on b,c,a --exclusive",
   ],
   async run(ctx) {
     const { size: sizeBytes, mirrors, on, answer } = ctx.options;
@@ -94,6 +89,9 @@ const create = command({
       on: on?.split(","),
       writeQuorum: ctx.options["write-quorum"],
       answer,
+      // An older node refuses a field that it does not know.
+      exclusive: ctx.options.exclusive || undefined,
+      reuseName: ctx.options["reuse-name"] || undefined,
     };
     checkNameAndSize(draft);
     const status = await (await clientOf(ctx)).post<VolumeStatus>("/volumes", draft);
@@ -102,10 +100,10 @@ const create = command({
       status,
       `created ${status.name}: ${roundSize(sizeBytes)}, mirrors on ${nodes}, write quorum ${status.writeQuorum}`,
     );
-    if (answer === "window")
-      ctx.note(
-        "like a disk's write cache, the owner can lose unflushed writes when it dies; for a client that hides reconnects (qemu's reconnect-delay), use --answer applied",
-      );
+    if (answer === "window") ctx.note(WINDOW_RISK);
+    const down = status.mirrors.filter(({ reason }) => reason !== null).map(({ id }) => id);
+    if (down.length > 0)
+      ctx.note(`${down.join(", ")} did not answer, so the volume starts degraded`);
   },
 });
 
@@ -211,10 +209,13 @@ const remove = command({
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
     const plan = [
       `Delete ${name} (${roundSize(found.sizeBytes)}, ${roundSize(found.allocatedBytes)} used) from ${found.mirrors.map(({ id }) => id).join(", ")}. This cannot be undone.`,
-      ...found.clients.map(({ id }) => `The client ${id} is connected, and will be disconnected.`),
+      ...found.clients.map(({ id }) => `The client ${id} is connected, and will get errors.`),
     ];
     if (!(await ctx.confirm(plan.join("\n")))) return;
-    await ctx.answer(await client.post<object>(volumePath(name), {}, "DELETE"), `deleted ${name}`);
+    const done = await client.post<{ retired?: string[] }>(volumePath(name), {}, "DELETE");
+    await ctx.answer(done, `deleted ${name}`);
+    if (done.retired?.includes(name) === true)
+      ctx.note(`a client may still try to reconnect, so a new ${name} needs --reuse-name`);
   },
 });
 
@@ -261,6 +262,9 @@ export const volumeCommands: readonly CommandSpec[] = [
   create,
   list,
   status,
+  volumeSet,
+  volumeDetach,
+  ...volumeMirrorCommands,
   volumeResync,
   volumeVerify,
   volumeDiff,

@@ -268,6 +268,13 @@ export const errorTable = {
     "the volume is serving, so there is nothing to recover",
     "a stale mirror is resynced when its node returns; see `cairn volume status`",
   ),
+  VOLUME_NAME_RETIRED: row(
+    5,
+    409,
+    false,
+    "a client of a deleted volume of this name may still try to reconnect",
+    "choose another name, or stop every client of the old volume and add --reuse-name",
+  ),
   VOLUME_EXISTS: row(
     5,
     409,

@@ -9,6 +9,7 @@ import {
   commandOwner,
   createVolume,
   deleteVolume,
+  editVolume,
   listVolumes,
   recoverVolume,
   volumeStatus,
@@ -24,6 +25,7 @@ import {
 
 export const VOLUMES_PATH = "/volumes";
 const BODY_BYTES_MAX = 4_096;
+const HOST = /^[\w.:%-]{1,128}$/;
 const DEFAULT_MS = 10_000;
 /** Below the time after which the HTTP server gives up on an answer. */
 const TIMEOUT_MS_MAX = 30_000;
@@ -62,6 +64,10 @@ const routes = new Map<string, Readonly<Record<string, Route>>>([
         ),
     },
   ],
+  ["/NAME/set", { POST: set }],
+  ["/NAME/detach", { POST: detach }],
+  ["/NAME/add-mirror", { POST: (asked) => changeMirror("add", asked) }],
+  ["/NAME/remove-mirror", { POST: (asked) => changeMirror("remove", asked) }],
   ["/NAME/verify", { POST: verify }],
   ["/NAME/recover", { POST: recover }],
 ]);
@@ -117,11 +123,40 @@ function create({ node, body, timeoutMs }: Asked): Task<object> {
     on: body.texts("on"),
     writeQuorum: body.count("writeQuorum"),
     answer: body.text("answer"),
+    exclusive: body.flag("exclusive"),
+    reusesName: body.flag("reuseName"),
     ifUnused: body.flag("ifUnused"),
   };
   return (function* (): Task<object> {
     return (yield* createVolume(node, draft, timeoutMs)) ?? {};
   })();
+}
+
+function set({ node, name, body, timeoutMs }: Asked): Task<object> {
+  const settings = {
+    answer: body.text("answer"),
+    exclusive: body.choice("exclusive"),
+    admit: body.text("admit"),
+  };
+  return editVolume(node, name, { kind: "set", ...settings }, timeoutMs);
+}
+
+function detach({ node, name, body, timeoutMs }: Asked): Task<object> {
+  const host = body.text("host") ?? "";
+  if (!HOST.test(host))
+    throw new EngineError(
+      "USAGE",
+      '"host" must be the address of a client host, as the status shows it',
+    );
+  return editVolume(node, name, { kind: "detach", host }, timeoutMs);
+}
+
+function changeMirror(
+  kind: "add" | "remove",
+  { node, name, body, timeoutMs }: Asked,
+): Task<object> {
+  const edit = { kind, node: body.text("node") ?? "", keepsQuorum: body.flag("keepWriteQuorum") };
+  return editVolume(node, name, edit, timeoutMs);
 }
 
 function verify({ node, name, body, timeoutMs }: Asked): Task<object> {
@@ -180,7 +215,11 @@ class Body {
   }
 
   flag(name: string): boolean {
-    return this.take(name, "true or false", (value) => typeof value === "boolean") === true;
+    return this.choice(name) === true;
+  }
+
+  choice(name: string): boolean | undefined {
+    return this.take(name, "true or false", (value) => typeof value === "boolean");
   }
 
   mustBeUsed(): void {

@@ -157,6 +157,8 @@ export const replicatedKeys = {
   volumeMap: (name: string) => utf8(`volume/map/${name}`),
   /** The tombstone of a deleted volume, by its id. */
   volumeDeleted: numbered("volume/deleted/"),
+  /** An export name that the client of a deleted volume may still ask for. */
+  volumeRetired: (name: string) => utf8(`volume/retired/${name}`),
   /**
    * A service's bookkeeping: its oldest history row, its counter (+1 per batch that touches it),
    * and its format.

@@ -4,7 +4,9 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
+import type { Edit } from "./edits.ts";
 import { validPrefix } from "./map.ts";
+import { commitEdit } from "./owner/editing.ts";
 import type { Owner } from "./owner/owner.ts";
 import type { Peer } from "./owner/peer.ts";
 import { countChanged } from "./owner/resync.ts";
@@ -16,6 +18,7 @@ import { sleep, type Task, until } from "./task.ts";
 export type OwnerCommand =
   | { readonly kind: "status"; readonly countsDirty: boolean }
   | { readonly kind: "txns" }
+  | { readonly kind: "edit"; readonly edit: Edit }
   | { readonly kind: "resync"; readonly mirror: string | null }
   /** Without `mirrors`, compares all clean ones. */
   | ({ readonly kind: "compare"; readonly mirrors: readonly string[] | null } & Comparison);
@@ -30,7 +33,7 @@ const TXNS_SHOWN_MAX = 4_096;
 const COUNT_MS = 500;
 const SETTLE_MS = 1_000;
 
-/** Throws BAD_OPTION, NOT_FOUND, UNAVAILABLE, VOLUME_SUSPENDED. */
+/** Throws BAD_OPTION, NOT_ALLOWED, NOT_FOUND, UNAVAILABLE, VOLUME_SUSPENDED. */
 export function* runCommand(owner: Owner, command: OwnerCommand): Task<object> {
   const { state } = owner;
   switch (command.kind) {
@@ -51,6 +54,9 @@ export function* runCommand(owner: Owner, command: OwnerCommand): Task<object> {
         peer.retryMs = 0;
         peer.failures = 0;
       }
+      return ownerStatus(state);
+    case "edit":
+      yield* commitEdit(owner, command.edit);
       return ownerStatus(state);
     case "compare":
       return yield* compare(state, command);

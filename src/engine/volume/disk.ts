@@ -1,11 +1,12 @@
 /**
  * A volume as one client connection sees it: reads, writes, flushes and block status.
- * The owner provides it for the volume itself, and any node for a read-only view of one mirror.
+ * The owner provides it for one epoch, a gateway across epochs, and any node for a read-only view
+ * of one mirror.
  * A callback may be called before the method returns.
  */
 import type { Extent, Range } from "./runs.ts";
 
-export type IoError = "EIO" | "ENOSPC";
+export type IoError = "EIO" | "ENOSPC" | "EPERM" | "ESHUTDOWN";
 export type Done = (error: IoError | null) => void;
 
 /** Blocks of one write with data: 256 KiB. Longer requests become several writes. */
@@ -29,7 +30,7 @@ export type Client = {
   unreadBytes(): number;
   /** The write that had to wait was admitted, or has failed. */
   resume(): void;
-  /** The volume has a new owner, was deleted, or the node is stopping. */
+  /** The volume serves this connection no longer. */
   close(): void;
 };
 
@@ -46,5 +47,5 @@ export type Disk = {
   /** May cover less than the range. Null on an error. */
   extents(range: Range, done: (extents: readonly Extent[] | null) => void): void;
   /** The client has gone. Its admitted writes are still carried out. */
-  close(): void;
+  close(isClosedByClient?: boolean): void;
 };

@@ -5,7 +5,13 @@
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { mutant } from "../base/mutant.ts";
-import { BLOCK_BYTES, HISTORY_MAX, MIRRORS_MAX, type VolumeMap } from "../wire/volume-messages.ts";
+import {
+  type Access,
+  BLOCK_BYTES,
+  HISTORY_MAX,
+  MIRRORS_MAX,
+  type VolumeMap,
+} from "../wire/volume-messages.ts";
 import { compareStamps, earlierStamp, NO_STAMP, type Stamp } from "./stamp.ts";
 
 export type MirrorRow = VolumeMap["mirrors"][number];
@@ -16,6 +22,10 @@ export const VOLUME_NAME = /^[a-z0-9][a-z0-9._-]{0,63}$/;
 /** 8 TiB: block numbers fit in 31 bits. */
 const SIZE_BYTES_MAX = 2 ** 43;
 const DEFAULT_MIRRORS = 3;
+export const DEFAULT_ANSWER = "applied";
+export const NO_HOLDER: Access = { holder: "", detached: [] };
+
+export const defaultQuorum = (mirrorCount: number): number => Math.ceil(mirrorCount / 2);
 
 export type VolumeDraft = {
   readonly name: string;
@@ -25,6 +35,7 @@ export type VolumeDraft = {
   readonly on?: readonly string[] | undefined;
   readonly writeQuorum?: number | undefined;
   readonly answer?: string | undefined;
+  readonly exclusive?: boolean | undefined;
 };
 
 const invalid = (detail: string): EngineError => new EngineError("BAD_OPTION", detail);
@@ -43,33 +54,52 @@ export function checkNameAndSize({ name, sizeBytes }: VolumeDraft): void {
     );
 }
 
+/** Throws BAD_OPTION. */
+export function checkAnswerMode(answer: string): void {
+  if (!ANSWER_MODES.some((mode) => mode === answer))
+    throw invalid(
+      `invalid answer mode ${JSON.stringify(answer)}: expected ${ANSWER_MODES.join(", ")}`,
+    );
+}
+
+/** Throws UNKNOWN_NODE. */
+export function checkMember(node: string, members: readonly NodeId[]): void {
+  if (!members.some((member) => member === node))
+    throw new EngineError(
+      "UNKNOWN_NODE",
+      `no node ${JSON.stringify(node)}: the members are ${members.toSorted().join(", ")}`,
+    );
+}
+
+/** An empty mirror. It is clean while the volume has never been used, and else stale for `reason`. */
+export function newMirror(
+  map: Pick<VolumeMap, "history">,
+  node: string,
+  reason: string,
+): MirrorRow {
+  const isClean = !wasActivated(map);
+  return { node, isClean, incarnation: 0, prefix: NO_STAMP, reason: isClean ? "" : reason };
+}
+
 /** The first map of a volume. `members` are in order of preference. Throws BAD_OPTION, UNKNOWN_NODE. */
 export function newMap(id: number, draft: VolumeDraft, members: readonly NodeId[]): VolumeMap {
   checkNameAndSize(draft);
-  const { name, sizeBytes, on, answer = "window" } = draft;
+  const { name, sizeBytes, on, answer = DEFAULT_ANSWER } = draft;
   const count = on?.length ?? draft.mirrors ?? Math.min(DEFAULT_MIRRORS, members.length);
   const countMax = Math.min(MIRRORS_MAX, members.length);
-  for (const node of on ?? [])
-    if (!members.some((member) => member === node))
-      throw new EngineError(
-        "UNKNOWN_NODE",
-        `no node ${JSON.stringify(node)}: the members are ${members.toSorted().join(", ")}`,
-      );
+  for (const node of on ?? []) checkMember(node, members);
   if (on !== undefined && new Set(on).size < on.length)
     throw invalid("a node can hold only one mirror of a volume");
   if (draft.mirrors !== undefined && draft.mirrors !== count)
     throw invalid(`${draft.mirrors} mirrors were asked for, but ${count} nodes were named`);
   if (!Number.isInteger(count) || count < 1 || count > countMax)
     throw invalid(`cannot place ${count} mirrors: this cluster allows 1 to ${countMax}`);
-  const writeQuorum = draft.writeQuorum ?? Math.ceil(count / 2);
+  const writeQuorum = draft.writeQuorum ?? defaultQuorum(count);
   if (!Number.isInteger(writeQuorum) || writeQuorum < 1 || writeQuorum > count)
     throw invalid(
       `invalid write quorum ${writeQuorum}: expected 1 to ${count}, the number of mirrors`,
     );
-  if (!ANSWER_MODES.some((mode) => mode === answer))
-    throw invalid(
-      `invalid answer mode ${JSON.stringify(answer)}: expected ${ANSWER_MODES.join(", ")}`,
-    );
+  checkAnswerMode(answer);
   const nodes = on ?? members.slice(0, count).sort();
   return {
     id,
@@ -84,13 +114,8 @@ export function newMap(id: number, draft: VolumeDraft, members: readonly NodeId[
     session: 0,
     flushed: NO_STAMP,
     history: [],
-    mirrors: nodes.map((node) => ({
-      node,
-      isClean: true,
-      incarnation: 0,
-      prefix: NO_STAMP,
-      reason: "",
-    })),
+    mirrors: nodes.map((node) => newMirror({ history: [] }, node, "")),
+    ...(draft.exclusive === true ? { exclusive: NO_HOLDER } : {}),
   };
 }
 
@@ -102,7 +127,8 @@ export const answersNeeded = (map: VolumeMap): number =>
   mutant("volume.few-answers") ? 1 : Math.max(1, cleanNodes(map).length - map.writeQuorum + 1);
 
 /** Whether an owner has ever started I/O. Before that, the volume is all zeros and has no files. */
-export const wasActivated = ({ history }: VolumeMap): boolean => history.length > 0;
+export const wasActivated = ({ history }: Pick<VolumeMap, "history">): boolean =>
+  history.length > 0;
 
 /** Records that `epoch` starts from `from`. At the limit the oldest entry is replaced by "keep nothing". */
 export function withEpoch(

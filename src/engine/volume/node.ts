@@ -1,6 +1,7 @@
 /**
- * All volumes of one node (docs/design/volumes.md): its mirrors, the volumes that it owns, and its
- * watch on the others. Routes messages, and runs the one timer that all of them share.
+ * All volumes of one node (docs/design/volumes.md): its mirrors, the volumes that it owns, the
+ * gateways of its clients, and its watch on the others. Routes messages, and runs the one timer that
+ * all of them share.
  */
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -9,21 +10,24 @@ import type { Message, VolumeMap, VolumeMessage } from "../wire/volume-messages.
 import { Calls, failed } from "./calls.ts";
 import { Catalog } from "./catalog.ts";
 import { type OwnerCommand, runCommand } from "./commands.ts";
+import type { Disk } from "./disk.ts";
+import { Gateway } from "./gateway/gateway.ts";
+import { handOver } from "./handover.ts";
 import type { VolumeHost } from "./host.ts";
-import { VOLUME_NAME } from "./map.ts";
-import { MirrorBudget } from "./mirror/budget.ts";
-import { Mirror, type MirrorMessage } from "./mirror/mirror.ts";
-import { readState } from "./mirror/state-file.ts";
+import { LocalMirrors } from "./local-mirrors.ts";
+import { cleanNodes, wasActivated } from "./map.ts";
+import type { Mirror, MirrorMessage } from "./mirror/mirror.ts";
+import type { GatewayMessage } from "./owner/gateways.ts";
 import { Owner } from "./owner/owner.ts";
 import { PROBED_VOLUME, probeReply, Releases } from "./releases.ts";
-import { sleep, type Task, Tasks, until } from "./task.ts";
+import { NO_STAMP, type Stamp } from "./stamp.ts";
+import { stopVolumes } from "./stopping.ts";
+import { type Task, Tasks } from "./task.ts";
+import { UnusedVolumes } from "./unused.ts";
 import { Watch } from "./watch.ts";
 
 /** How often an idle node looks whether its store has a new volume. */
 const CHECK_MS = 500;
-/** A node that stops waits this long for its last flush, and for the last writes of other owners. */
-const DRAIN_MS = 3_000;
-const QUIET_MS = 100;
 
 export class VolumeNode {
   readonly host: VolumeHost;
@@ -33,10 +37,13 @@ export class VolumeNode {
   /** By volume id. */
   readonly watches = new Map<number, Watch>();
   readonly owners = new Map<number, Owner>();
+  readonly gateways = new Map<number, Gateway>();
+  readonly kept = { bytes: 0 };
+  readonly mirrors: LocalMirrors;
   isStopping = false;
-  /** By volume name, which is the name of the folder. */
-  private readonly mirrors = new Map<string, Mirror>();
-  private readonly budget: MirrorBudget;
+  private readonly unused: UnusedVolumes;
+  /** The volumes that are being handed over at an operator's request. */
+  private readonly leaving = new Set<number>();
   private readonly catalog: Catalog;
   private readonly tasks = new Tasks();
   /** The store version of the newest list of maps. */
@@ -47,15 +54,14 @@ export class VolumeNode {
   constructor(host: VolumeHost) {
     this.host = host;
     this.calls = new Calls(host);
-    this.budget = new MirrorBudget(host);
     this.releases = new Releases(host, this.calls);
+    this.mirrors = new LocalMirrors(this, this.tasks);
+    this.unused = new UnusedVolumes(this, this.tasks);
     this.catalog = new Catalog(host, {
-      stored: () => [...this.mirrors.values()].map(({ volume }) => volume.id),
+      stored: () => this.mirrors.all().map(({ volume }) => volume.id),
       take: (answer) => this.takeMaps(answer),
     });
     this.tickedMs = host.nowMs();
-    for (const name of host.files.list("").filter((each) => VOLUME_NAME.test(each)))
-      this.openFolder(name);
     this.idle();
     this.planTick();
   }
@@ -71,7 +77,33 @@ export class VolumeNode {
   }
 
   localMirror(name: string): Mirror | undefined {
-    return this.mirrors.get(name);
+    return this.mirrors.named(name);
+  }
+
+  mapOf(volume: number): VolumeMap | undefined {
+    return this.watches.get(volume)?.map;
+  }
+
+  /** The gateway ends by itself once it is idle. */
+  gatewayOf(map: VolumeMap): Gateway {
+    const gateway = this.gateways.get(map.id) ?? new Gateway(this, map);
+    this.gateways.set(map.id, gateway);
+    this.wake(this.mapOf(map.id) ?? map);
+    return gateway;
+  }
+
+  localDisk(volume: number, stream: number, client: number): Disk | null {
+    return this.owners.get(volume)?.gateways.localDisk(stream, client) ?? null;
+  }
+
+  localNewest(volume: number): Stamp {
+    const state = this.owners.get(volume)?.state;
+    return state === undefined ? NO_STAMP : { epoch: state.epoch, seq: state.window.newest };
+  }
+
+  tell(to: NodeId, message: VolumeMessage): void {
+    if (to === this.host.self) this.receive(to, message);
+    else this.host.send(to, message);
   }
 
   refresh(done?: () => void): void {
@@ -87,6 +119,7 @@ export class VolumeNode {
   /** Makes sure that a volume that was never used gets an owner. */
   wake(map: VolumeMap): void {
     this.planTick();
+    if (!wasActivated(map)) this.unused.want(map.id);
     if (map.epoch > 0) return;
     for (const { node } of map.mirrors)
       this.host.send(node as NodeId, { kind: "volume.wake", volume: map.id });
@@ -97,17 +130,17 @@ export class VolumeNode {
     if (map === null) {
       watch?.close();
       this.watches.delete(id);
+      this.gateways.get(id)?.abandon();
     } else if (watch === undefined) this.watches.set(id, new Watch(this, map));
     else watch.update(map);
-    const epoch = this.owners.get(id)?.state.epoch;
-    if (epoch !== undefined && (map === null || map.epoch > epoch)) {
-      if (map !== null)
-        this.host.mark(
-          "volume.deposed",
-          `${map.name}: ${map.owner} owns epoch ${map.epoch}; closing the connections`,
-        );
-      this.closeOwner(id);
-    }
+    const owner = this.owners.get(id)?.state;
+    if (owner !== undefined && map !== null && map.epoch > owner.epoch)
+      this.host.mark("volume.deposed", `${map.name}: ${map.owner} owns epoch ${map.epoch}`);
+    // Until a volume's first use, other nodes may change its map too.
+    const isOutdated = (newest: VolumeMap): boolean =>
+      owner !== undefined &&
+      (newest.epoch > owner.epoch || (!wasActivated(newest) && newest.version > owner.map.version));
+    if (map === null || isOutdated(map)) this.closeOwner(id);
     this.planTick();
   }
 
@@ -133,6 +166,18 @@ export class VolumeNode {
     this.planTick();
   }
 
+  handOver(id: number): void {
+    const owner = this.owners.get(id);
+    if (owner === undefined || this.leaving.has(id)) return;
+    this.leaving.add(id);
+    this.tasks.run(handOver(this, [owner]), () => this.leaving.delete(id));
+  }
+
+  resign(id: number): void {
+    this.watches.get(id)?.resign();
+    this.closeOwner(id);
+  }
+
   /** Takes back a `volume recover` that did not get anywhere, so that it cannot happen later. */
   cancelRecovery(id: number): void {
     const watch = this.watches.get(id);
@@ -147,6 +192,36 @@ export class VolumeNode {
       case "volume.attached":
       case "volume.refused":
         this.owners.get(message.volume)?.receive(from, message);
+        return;
+      case "volume.client-answer":
+      case "volume.client-joined":
+      case "volume.client-check":
+      case "volume.client-detached":
+      case "volume.client-pong":
+      case "volume.opened":
+        this.toGateway(from, message);
+        return;
+      case "volume.closed":
+        if (message.isByOwner) this.toGateway(from, message);
+        else this.toOwner(from, message);
+        return;
+      case "volume.client-write":
+      case "volume.client-read":
+      case "volume.client-flush":
+      case "volume.client-extents":
+      case "volume.client-join":
+      case "volume.client-leave":
+      case "volume.client-checked":
+      case "volume.client-ping":
+      case "volume.open":
+        this.toOwner(from, message);
+        return;
+      case "volume.reclaim":
+        this.gateways.get(message.volume)?.uplink.reclaim(from, message.epoch);
+        this.host.send(from, { kind: "volume.done", call: message.call });
+        return;
+      case "volume.handover":
+        this.onHandover(from, message);
         return;
       case "volume.poll": {
         // An owner that is still looking for its source would fare no worse than the one who asks.
@@ -189,65 +264,19 @@ export class VolumeNode {
     this.releases.lost(peer);
     for (const owner of [...this.owners.values()]) owner.lost(peer);
     for (const watch of this.watches.values()) watch.lost(peer);
+    for (const { uplink } of this.gateways.values()) uplink.lost(peer);
     this.calls.abandon(peer, `the connection to ${peer} broke`);
   }
 
-  /** Closes the connections, flushes what was answered, and syncs the mirrors. */
+  /** See `stopVolumes`. The caller ends the clients' connections meanwhile. */
   stop(done: () => void): void {
     this.isStopping = true;
-    this.catalog.close();
     for (const watch of this.watches.values()) watch.close();
-    this.tasks.run(this.stopping(), () => {
+    this.tasks.run(stopVolumes(this), () => {
+      this.catalog.close();
       this.tasks.stop();
       done();
     });
-  }
-
-  private *stopping(): Task {
-    const { host } = this;
-    const untilMs = host.nowMs() + DRAIN_MS;
-    const flushing = new Set(
-      [...this.owners.values()].filter(({ state }) => state.window.newest > state.flushed),
-    );
-    for (const owner of this.owners.values()) {
-      owner.state.isStopping = true;
-      owner.disconnect();
-    }
-    for (const owner of [...flushing]) owner.flush(() => flushing.delete(owner));
-    // When the whole cluster stops, the other mirrors may be gone: this node's own must suffice.
-    const isDraining = (owner: Owner): boolean =>
-      (flushing.has(owner) && owner.state.isServing()) ||
-      owner.state.peers.some(
-        (peer) => peer.isStreaming && peer.applied < owner.state.window.newest,
-      );
-    while ([...this.owners.values()].some(isDraining) && host.nowMs() < untilMs)
-      yield* sleep(host, 5, "stop");
-    for (const id of [...this.owners.keys()]) this.closeOwner(id);
-    const mirrors = [...this.mirrors.values()];
-    const quietUntilMs = host.nowMs() + 4 * QUIET_MS;
-    const isWritten = ({ attachment, writtenMs }: Mirror): boolean =>
-      attachment !== null && host.nowMs() - writtenMs < QUIET_MS;
-    while (mirrors.some(isWritten) && host.nowMs() < quietUntilMs) yield* sleep(host, 5, "stop");
-    this.mirrors.clear();
-    yield* this.tasks.all(mirrors.map((mirror) => until((done) => mirror.drain(done))));
-  }
-
-  private openFolder(name: string): void {
-    try {
-      const state = readState(this.host.files, name);
-      if (state !== null)
-        this.mirrors.set(
-          name,
-          new Mirror(this.host, this.budget, {
-            id: state.volume,
-            name,
-            sizeBytes: state.sizeBytes,
-          }),
-        );
-    } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      this.host.mark("volume.mirror-failed", `${name}: ${error.message}`); // the other services still start
-    }
   }
 
   private takeMaps({ maps, deleted, readVersion }: AnswerOf<"volume.maps">): void {
@@ -256,18 +285,28 @@ export class VolumeNode {
     for (const [id, { map }] of [...this.watches])
       if (map.created <= readVersion && !maps.some((each) => each.id === id)) this.learn(id, null);
     for (const map of maps) this.learn(map.id, map);
-    for (const [name, mirror] of [...this.mirrors]) {
-      if (!deleted.includes(mirror.volume.id)) continue;
-      mirror.close();
-      this.mirrors.delete(name);
-      this.host.files.removeFolder(name);
-      this.host.mark("volume.removed", `${name}: the volume was deleted; removed its mirror`);
-    }
+    this.mirrors.removeDeleted(deleted);
+  }
+
+  private toGateway(from: NodeId, message: Parameters<Gateway["uplink"]["receive"]>[1]): void {
+    const { volume, stream } = message;
+    const gateway = this.gateways.get(volume);
+    if (gateway !== undefined) gateway.uplink.receive(from, message);
+    else if (message.kind === "volume.opened")
+      this.tell(from, { kind: "volume.closed", volume, stream, isByOwner: false });
+  }
+
+  private toOwner(from: NodeId, message: GatewayMessage): void {
+    const { volume } = message;
+    const owner = this.owners.get(volume);
+    if (owner !== undefined) owner.gateways.receive(from, message);
+    else if ("number" in message)
+      this.tell(from, { kind: "volume.closed", volume, stream: message.stream, isByOwner: true });
   }
 
   private toMirror(from: NodeId, message: MirrorMessage): void {
     const watch = this.watches.get(message.volume);
-    if (message.kind === "volume.attach") this.prepareMirror(from, message);
+    if (message.kind === "volume.attach" && message.epoch > (watch?.map.epoch ?? 0)) this.refresh();
     if (
       "hasQuorum" in message &&
       message.hasQuorum &&
@@ -276,49 +315,27 @@ export class VolumeNode {
     )
       watch.hear(from);
     if (message.kind === "volume.release") watch?.lost(from);
-    const named = this.mirrors.get(watch?.map.name ?? "");
-    for (const mirror of named?.volume.id === message.volume ? [named] : this.mirrors.values())
-      if (mirror.volume.id === message.volume) {
-        mirror.receive(from, message);
-        return;
-      }
-    const reason = `${this.host.self} has no copy of the volume`;
-    if ("call" in message) this.host.send(from, failed(message.call, reason));
-    else if (message.kind !== "volume.attach" && message.kind !== "volume.release")
-      this.host.send(from, {
-        kind: "volume.refused",
-        volume: message.volume,
-        link: message.link,
-        promised: 0,
-        reason,
-      });
+    this.mirrors.receive(from, message);
+    if (message.kind === "volume.attach") this.planTick();
   }
 
-  private prepareMirror(
-    from: NodeId,
-    { volume: id, name, sizeBytes, epoch, attempt }: Message<"volume.attach">,
-  ): void {
-    const found = this.mirrors.get(name);
-    if (found?.volume.id !== id || epoch > (this.watches.get(id)?.map.epoch ?? 0)) this.refresh();
-    if (found === undefined && VOLUME_NAME.test(name) && !this.isStopping) {
-      this.mirrors.set(name, new Mirror(this.host, this.budget, { id, name, sizeBytes }));
-      this.planTick();
-    } else if (found !== undefined && found.volume.id !== id) {
-      const reason = `volumes/${name} on ${this.host.self} holds another volume of the same name; move it away`;
-      this.host.send(from, {
-        kind: "volume.refused",
-        volume: id,
-        link: attempt,
-        promised: 0,
-        reason,
-      });
-    }
+  private onHandover(from: NodeId, { call, volume }: Message<"volume.handover">): void {
+    this.refresh(() => {
+      const watch = this.watches.get(volume);
+      const isHeir =
+        !this.isStopping && watch !== undefined && cleanNodes(watch.map).includes(this.host.self);
+      if (isHeir) watch.inherit(from);
+      this.host.send(
+        from,
+        isHeir ? { kind: "volume.done", call } : failed(call, "it cannot own the volume"),
+      );
+    });
   }
 
   private onWake(id: number): void {
     const watch = this.watches.get(id);
     watch?.wake();
-    if (!this.owners.has(id)) watch?.tick();
+    if (!this.owners.has(id) && !this.isStopping) watch?.tick();
     this.planTick();
   }
 
@@ -342,14 +359,15 @@ export class VolumeNode {
   }
 
   private closeOwner(id: number): void {
-    const owner = this.owners.get(id);
+    this.owners.get(id)?.close();
     this.owners.delete(id);
-    owner?.close();
   }
 
   private idle(): void {
     if (this.tasks.isStopped) return;
     this.catalog.check();
+    this.unused.check();
+    this.mirrors.check();
     this.calls.tick(this.host.nowMs());
     this.host.after(CHECK_MS, "catalog", () => this.idle());
   }
@@ -357,8 +375,8 @@ export class VolumeNode {
   /** The tick runs only while some volume is in use. */
   private planTick(): void {
     if (this.isTickPlanned || this.tasks.isStopped) return;
-    if (this.mirrors.size === 0 && ![...this.watches.values()].some(({ isActive }) => isActive))
-      return;
+    const isUsed = this.mirrors.count > 0 || this.gateways.size > 0;
+    if (!isUsed && !this.watches.values().some(({ isActive }) => isActive)) return;
     this.isTickPlanned = true;
     this.tickedMs = this.host.nowMs();
     this.host.after(this.host.limits.tickMs, "tick", () => this.tick());
@@ -372,8 +390,14 @@ export class VolumeNode {
     if (this.tasks.isStopped) return;
     this.planTick();
     this.calls.tick(nowMs);
-    for (const mirror of this.mirrors.values()) mirror.tick(nowMs);
+    this.mirrors.tick(nowMs);
     for (const owner of [...this.owners.values()]) owner.tick(nowMs, elapsedMs);
+    for (const [id, gateway] of this.gateways) {
+      if (gateway.isIdle) {
+        this.gateways.delete(id);
+        gateway.uplink.end();
+      } else gateway.tick(nowMs, elapsedMs);
+    }
     for (const [id, watch] of this.watches)
       if (!this.owners.has(id) && !this.isStopping) watch.tick();
   }

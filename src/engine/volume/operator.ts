@@ -1,6 +1,6 @@
 /**
- * What an operator can ask any node about volumes. Maps are created and deleted through Paxos.
- * Everything else is sent to the volume's owner, waiting through a takeover if there is one.
+ * What an operator can ask any node about volumes. Maps are created and deleted through Paxos,
+ * and changed there until their first use. Everything else is sent to the volume's owner, waiting through a takeover if there is one.
  */
 import { EngineError, errorCodeOf } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
@@ -8,9 +8,13 @@ import { type Answer, type AnswerOf, type Request, refusalError } from "../wire/
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { reasonOf } from "./calls.ts";
 import type { OwnerCommand } from "./commands.ts";
-import { cleanNodes, newMap, type VolumeDraft } from "./map.ts";
+import { type Edit, edited } from "./edits.ts";
+import { checkMember, cleanNodes, newMap, type VolumeDraft, wasActivated } from "./map.ts";
+import { isRetired } from "./names.ts";
 import type { VolumeNode } from "./node.ts";
-import { mapStatus, type VolumeStatus } from "./status.ts";
+import { byMirrors, byOwners, obstacleTo, type Presences } from "./placement.ts";
+import { isUp } from "./releases.ts";
+import { mapStatus, unusedStatus, type VolumeStatus } from "./status.ts";
 import { sleep, type Task, Tasks, until } from "./task.ts";
 
 const RETRY_MS = 50;
@@ -18,10 +22,10 @@ const RETRY_MS = 50;
 const STATUS_MS = 4_000;
 const QUICK_MS = 1_000;
 
-/** Throws VOLUME_EXISTS. With `ifUnused`, returns null instead if any volume was ever created. */
+/** Throws VOLUME_EXISTS, VOLUME_NAME_RETIRED, UNAVAILABLE. With `ifUnused`, returns null instead if any volume was ever created. */
 export function* createVolume(
   node: VolumeNode,
-  draft: VolumeDraft & { ifUnused?: boolean },
+  draft: VolumeDraft & { ifUnused?: boolean; reusesName?: boolean },
   timeoutMs: number,
 ): Task<VolumeStatus | null> {
   const { host } = node;
@@ -32,44 +36,185 @@ export function* createVolume(
     timeoutMs,
   );
   if (draft.ifUnused === true && isUsed) return null;
-  const load = (member: NodeId): number =>
-    maps.filter(({ mirrors }) => mirrors.some((row) => row.node === member)).length;
-  const map = newMap(
-    host.random(),
+  const presences = yield* node.releases.survey();
+  const map = placed(
+    newMap(host.random(), draft, byMirrors(maps, presences)),
     draft,
-    host.members().toSorted((a, b) => load(a) - load(b)),
+    maps,
+    presences,
   );
+  const { name } = map;
+  const exists = new EngineError("VOLUME_EXISTS", `a volume named ${name} exists already`);
+  if (maps.some((each) => each.name === name)) throw exists;
+  const obstacle = obstacleTo(map, presences);
+  if (obstacle !== null)
+    throw new EngineError("UNAVAILABLE", `${name} could not be opened: ${obstacle}`);
+  if (map.exclusive !== undefined) checkUpgraded(presences, "an exclusive volume");
+  if (yield* isRetired(node, name)) {
+    if (draft.reusesName !== true)
+      throw new EngineError(
+        "VOLUME_NAME_RETIRED",
+        `a client may have been attached when ${name} was deleted, and would reconnect to the new volume`,
+      );
+    yield* askPaxos(
+      node,
+      { kind: "volume.retire", name, isRetired: false },
+      "volume.name",
+      timeoutMs,
+    );
+  }
   const { map: found } = yield* askPaxos(
     node,
     { kind: "volume.create", map },
     "volume.map",
     timeoutMs,
   );
-  if (found?.id !== map.id)
-    throw new EngineError("VOLUME_EXISTS", `a volume named ${draft.name} exists already`);
+  if (found?.id !== map.id) throw exists;
   node.learn(found.id, found);
-  return mapStatus(found, host.limits, null);
+  return unusedStatus(found, host.limits, { presences, hasQuorum: true });
 }
 
+/** Unless the operator has named the nodes, the first owner is the one that owns the fewest volumes. */
+function placed(
+  map: VolumeMap,
+  { on }: VolumeDraft,
+  maps: readonly VolumeMap[],
+  presences: Presences,
+): VolumeMap {
+  const [owner = map.owner] = byOwners(cleanNodes(map), on === undefined ? maps : [], presences);
+  return { ...map, owner };
+}
+
+/** Throws UNAVAILABLE unless these nodes are known to run this release. */
+function checkUpgraded(presences: Presences, what: string): void {
+  for (const [node, presence] of presences)
+    if (presence === "old" || presence === "down")
+      throw new EngineError(
+        "UNAVAILABLE",
+        `${what} needs this release on ${node}, which ${presence === "old" ? "runs an older one" : "does not answer"}`,
+      );
+}
+
+/** `retired` lists the export names that no other volume gets (names.ts). */
 export function* deleteVolume(node: VolumeNode, name: string, timeoutMs: number): Task<object> {
-  const { id } = yield* findMap(node, name);
-  yield* askPaxos(node, { kind: "volume.delete", name, id }, "volume.map", timeoutMs);
+  const map = yield* findMap(node, name);
+  const retired = yield* namesInUse(node, map);
+  for (const each of retired)
+    yield* askPaxos(
+      node,
+      { kind: "volume.retire", name: each, isRetired: true },
+      "volume.name",
+      timeoutMs,
+    );
+  yield* askPaxos(node, { kind: "volume.delete", name, id: map.id }, "volume.map", timeoutMs);
   node.announce();
   yield* until((done) => node.refresh(done));
-  return { name, deleted: true };
+  return { name, deleted: true, retired };
+}
+
+/** A client may be attached, or waiting to reconnect to a node that is down. */
+function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
+  if (!wasActivated(map)) return [];
+  const presences = [...(yield* node.releases.survey()).values()];
+  // A leader of the first release does not know the command, and its nodes would not obey it.
+  if (presences.includes("old")) return [];
+  const said = yield* askOwner(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
+  const status = typeof said === "string" ? null : (said as VolumeStatus);
+  const isUnused =
+    status?.state !== "suspended" && status?.clients.length === 0 && presences.every(isUp);
+  return [...(isUnused ? [] : [map.name]), ...(node.maps()[0]?.id === map.id ? [""] : [])];
+}
+
+/** Throws BAD_OPTION, NOT_ALLOWED, NOT_FOUND, UNAVAILABLE, UNKNOWN_NODE, VOLUME_SUSPENDED. */
+export function* editVolume(
+  node: VolumeNode,
+  name: string,
+  edit: Edit,
+  timeoutMs: number,
+): Task<VolumeStatus> {
+  const { host } = node;
+  const untilMs = host.nowMs() + timeoutMs;
+  const first = yield* findMap(node, name);
+  const presences = yield* node.releases.survey();
+  checkEdit(node, first, edit, presences);
+  for (let map = first; ; map = yield* findMap(node, name)) {
+    if (map.id !== first.id) throw new EngineError("NOT_FOUND", `${name} was deleted`);
+    let why = "its map keeps changing";
+    if (!wasActivated(map)) {
+      const next = { ...edited(map, edit), version: map.version + 1, session: host.random() };
+      const { map: found } = yield* askPaxos(
+        node,
+        { kind: "volume.swap", map: next },
+        "volume.map",
+        timeoutMs,
+      );
+      if (found?.session === next.session) {
+        node.learn(found.id, found);
+        node.announce();
+        return unusedStatus(found, host.limits, { presences, hasQuorum: true });
+      }
+    } else {
+      const presence = yield* node.releases.probe(map.owner as NodeId);
+      if (presence === "old")
+        checkUpgraded(new Map([[map.owner, presence]]), `a change of ${name}`);
+      const leftMs = Math.max(QUICK_MS, untilMs - host.nowMs());
+      const said =
+        presence === "down"
+          ? "its owner does not answer"
+          : yield* askOwner(node, map, { kind: "edit", edit }, leftMs);
+      if (typeof said !== "string") return said as VolumeStatus;
+      why = said;
+    }
+    if (host.nowMs() + QUICK_MS >= untilMs)
+      throw new EngineError("VOLUME_SUSPENDED", `${name}: ${why}`);
+    yield* sleep(host, RETRY_MS, "command");
+  }
+}
+
+function checkEdit(node: VolumeNode, map: VolumeMap, edit: Edit, presences: Presences): void {
+  const nodes = map.mirrors.map((row) => row.node);
+  if (edit.kind === "add" && !nodes.includes(edit.node)) {
+    checkMember(edit.node, node.host.members());
+    if (!isUp(presences.get(edit.node)))
+      throw new EngineError(
+        "UNAVAILABLE",
+        `${edit.node} does not answer; choose a node that is up`,
+      );
+  }
+  if (edit.kind === "remove" && !nodes.includes(edit.node))
+    throw new EngineError(
+      "NOT_FOUND",
+      `${map.name} has no mirror on ${JSON.stringify(edit.node)}; its mirrors are ${nodes.join(", ")}`,
+    );
+  const detached = map.exclusive?.detached ?? [];
+  if (edit.kind === "set" && edit.admit !== undefined && !detached.includes(edit.admit))
+    throw new EngineError(
+      "NOT_FOUND",
+      `${JSON.stringify(edit.admit)} is not detached from ${map.name}; detached: ${detached.join(", ") || "none"}`,
+    );
+  if (edited(map, edit).exclusive !== undefined && map.exclusive === undefined)
+    checkUpgraded(presences, "an exclusive volume");
 }
 
 /** Does not wake a volume that was never used. */
 export function* listVolumes(node: VolumeNode): Task<VolumeStatus[]> {
   yield* until((done) => node.refresh(done));
-  function* statusOf(map: VolumeMap): Task<VolumeStatus> {
-    if (map.epoch === 0) return mapStatus(map, node.host.limits, null);
-    const said = yield* askOwner(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
-    return typeof said === "string"
-      ? mapStatus(map, node.host.limits, said)
-      : (said as VolumeStatus);
+  const unused = node.maps().filter(({ epoch }) => epoch === 0);
+  function* unusedStatuses(): Task<VolumeStatus[]> {
+    const presences = yield* node.releases.survey([...new Set(unused.flatMap(cleanNodes))]);
+    const facts = { presences, hasQuorum: node.isCurrent };
+    return unused.map((map) => unusedStatus(map, node.host.limits, facts));
   }
-  return yield* new Tasks().all(node.maps().map(statusOf));
+  function* statusOf(map: VolumeMap): Task<VolumeStatus[]> {
+    const said = yield* askOwner(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
+    return [
+      typeof said === "string" ? mapStatus(map, node.host.limits, said) : (said as VolumeStatus),
+    ];
+  }
+  const maps = node.maps();
+  const used = maps.filter(({ epoch }) => epoch > 0);
+  const statuses = (yield* new Tasks().all([unusedStatuses(), ...used.map(statusOf)])).flat();
+  return maps.flatMap((map) => statuses.filter(({ name }) => name === map.name));
 }
 
 export function* volumeStatus(

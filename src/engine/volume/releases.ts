@@ -37,13 +37,16 @@ export class Releases {
     this.calls = calls;
   }
 
-  /** Null if that is not known yet. The node is then asked. */
-  of(node: NodeId): "current" | "old" | null {
+  /** Null if that is not known yet. The node is then asked, and `learned` is called if it answers. */
+  of(node: NodeId, learned?: () => void): "current" | "old" | null {
     const known = node === this.host.self ? "current" : this.known.get(node);
     if (known !== undefined) return known;
     if (!this.asking.has(node)) {
       this.asking.add(node);
-      this.tasks.run(this.probe(node), () => this.asking.delete(node));
+      this.tasks.run(this.probe(node), () => {
+        this.asking.delete(node);
+        if (this.known.has(node)) learned?.();
+      });
     }
     return null;
   }

@@ -10,9 +10,12 @@ import type { View } from "../paxos/view.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type Request, type RequestOf, refused } from "../wire/messages.ts";
 import { record } from "../wire/record.ts";
-import { VOLUMES_MAX, type VolumeMap, volumeMapFields } from "../wire/volume-messages.ts";
+import { VOLUMES_MAX, type VolumeMap, volumeMapField } from "../wire/volume-messages.ts";
 
-const mapRow = record("volume map", volumeMapFields);
+const mapRow = record("volume map", { map: volumeMapField });
+/** Format 2 adds exclusive volumes. A store has it from the first of those on. */
+const FORMAT = 2;
+const FORMAT_KEY = replicatedKeys.serviceFormat("volume");
 const ALL_MAPS = replicatedKeys.volumeMap("");
 const AFTER_ALL_MAPS = concatBytes(ALL_MAPS, Uint8Array.of(0xff));
 
@@ -20,22 +23,35 @@ type Change = RequestOf<"volume.create" | "volume.swap" | "volume.delete">;
 const isChange = (body: Request): body is Change =>
   body.kind === "volume.create" || body.kind === "volume.swap" || body.kind === "volume.delete";
 
+const OTHER_KINDS: readonly Request["kind"][] = ["volume.list", "volume.retire", "volume.name-req"];
+
 export const volumeService: Service = {
   name: "volume",
-  format: 1,
-  handles: (body) => isChange(body) || body.kind === "volume.list",
+  format: FORMAT,
+  formatAt: () => 1,
+  handles: (body) => isChange(body) || OTHER_KINDS.includes(body.kind),
   keysOf(body) {
+    if (body.kind === "volume.retire") return [replicatedKeys.volumeRetired(body.name)];
     if (!isChange(body)) return [];
-    const key = replicatedKeys.volumeMap(nameIn(body));
-    // Creations share a key, so that each one counts the volumes created before it.
-    return body.kind === "volume.create" ? [key, ALL_MAPS] : [key];
+    return [
+      replicatedKeys.volumeMap(nameIn(body)),
+      // Creations share a key, so that each one counts the volumes created before it.
+      ...(body.kind === "volume.create" ? [ALL_MAPS] : []),
+      ...("map" in body && body.map.exclusive !== undefined ? [FORMAT_KEY] : []),
+    ];
   },
   isAlone: () => false,
   evaluate({ body }, view, version) {
+    if (body.kind === "volume.retire") return retire(body);
     invariant(isChange(body), `${body.kind} does not change a volume map`);
     return change(body, view, version);
   },
   read(body, view, readVersion) {
+    if (body.kind === "volume.name-req")
+      return {
+        kind: "volume.name",
+        isRetired: view.get(replicatedKeys.volumeRetired(body.name)) !== null,
+      };
     invariant(body.kind === "volume.list", `${body.kind} does not read volume maps`);
     return {
       kind: "volume.maps",
@@ -52,15 +68,28 @@ const nameIn = (body: Change): string =>
   body.kind === "volume.delete" ? body.name : body.map.name;
 
 const allMaps = (view: View): VolumeMap[] =>
-  Array.from(view.range(ALL_MAPS, AFTER_ALL_MAPS), ({ value }) => mapRow.decode(value));
+  Array.from(view.range(ALL_MAPS, AFTER_ALL_MAPS), ({ value }) => mapRow.decode(value).map);
+
+function retire({ name, isRetired }: RequestOf<"volume.retire">): Effected {
+  const key = replicatedKeys.volumeRetired(name);
+  return {
+    ops: [isRetired ? { op: "put", key, value: Uint8Array.of(1) } : { op: "del", key }],
+    outcome: { kind: "volume.name", isRetired },
+  };
+}
 
 function change(body: Change, view: View, version: number): Effected {
   const key = replicatedKeys.volumeMap(nameIn(body));
   const row = view.get(key);
-  const found = row === null ? null : mapRow.decode(row.value);
+  const found = row === null ? null : mapRow.decode(row.value).map;
   const unchanged: Effected = { ops: [], outcome: { kind: "volume.map", map: found } };
   const put = (map: VolumeMap): Effected => ({
-    ops: [{ op: "put", key, value: mapRow.encode(map) }],
+    ops: [
+      { op: "put", key, value: mapRow.encode({ map }) },
+      ...(map.exclusive !== undefined && view.get(FORMAT_KEY)?.value[0] !== FORMAT
+        ? [{ op: "put", key: FORMAT_KEY, value: Uint8Array.of(FORMAT) } as const]
+        : []),
+    ],
     outcome: { kind: "volume.map", map },
   });
   switch (body.kind) {

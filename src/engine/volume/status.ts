@@ -1,13 +1,15 @@
 /**
  * What `cairn volume status` and `cairn volume txns` show, as plain objects (docs/volumes.md).
  */
-import { BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
+import { type Access, BLOCK_BYTES, type VolumeMap } from "../wire/volume-messages.ts";
 import type { VolumeLimits } from "./host.ts";
 import { cleanNodes } from "./map.ts";
 import type { Peer, ResyncFigures } from "./owner/peer.ts";
 import type { OwnerState } from "./owner/state.ts";
 import { missingSource } from "./owner/takeover.ts";
 import type { Txn } from "./owner/window.ts";
+import { obstacleTo, type Presences } from "./placement.ts";
+import { isUp } from "./releases.ts";
 import { stampText } from "./stamp.ts";
 
 export type MirrorStatus = {
@@ -35,6 +37,8 @@ export type VolumeStatus = {
   readonly writeQuorum: number;
   readonly state: "ok" | "degraded" | "suspended";
   readonly answer: string;
+  /** Null unless the volume is exclusive. */
+  readonly exclusive: Access | null;
   /** Why it is suspended. */
   readonly reason: string | null;
   readonly window: { bytes: number; bytesMax: number; count: number; notDurableBytes: number };
@@ -57,7 +61,7 @@ export type TxnStatus = {
 
 const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
-/** What the map alone says: of a volume that was never used, or with a reason of one without an owner. */
+/** What the map alone says. With a reason, the volume is suspended. */
 export function mapStatus(
   map: VolumeMap,
   limits: VolumeLimits,
@@ -73,6 +77,7 @@ export function mapStatus(
     writeQuorum,
     state: reason === null ? "ok" : "suspended",
     answer,
+    exclusive: map.exclusive ?? null,
     reason,
     window: { bytes: 0, bytesMax: limits.windowBytes, count: 0, notDurableBytes: 0 },
     mirrors: map.mirrors.map((row) => ({
@@ -99,6 +104,22 @@ export function mapStatus(
       acks: 0,
     },
   };
+}
+
+/** A volume that was never used has no owner to ask. Its state is what a first client would find. */
+export function unusedStatus(
+  map: VolumeMap,
+  limits: VolumeLimits,
+  { presences, hasQuorum }: { readonly presences: Presences; readonly hasQuorum: boolean },
+): VolumeStatus {
+  const reason =
+    obstacleTo(map, presences) ?? (hasQuorum ? null : "its first use needs a Paxos quorum");
+  const known = mapStatus(map, limits, reason);
+  const mirrors = known.mirrors.map((mirror) =>
+    isUp(presences.get(mirror.node)) ? mirror : { ...mirror, reason: "its node is down" },
+  );
+  const isWhole = mirrors.every((mirror) => mirror.reason === null);
+  return { ...known, mirrors, state: known.state === "ok" && !isWhole ? "degraded" : known.state };
 }
 
 export function ownerStatus(owner: OwnerState): VolumeStatus {

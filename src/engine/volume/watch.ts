@@ -33,6 +33,8 @@ export class Watch {
   private readonly tasks = new Tasks();
   private isAwake = false;
   private isBusy = false;
+  /** This node has given the volume up, and leaves it to the others until then. */
+  private resignedMs = 0;
   /** The owner counts as alive until then. */
   private heard: { from: string; untilMs: number };
 
@@ -49,7 +51,10 @@ export class Watch {
   /** Takes a newer map. A new owner gets time to make itself heard. */
   update(map: VolumeMap): void {
     if (map.version <= this.map.version) return;
-    if (map.epoch > this.map.epoch) this.hear(map.owner);
+    if (map.epoch > this.map.epoch) {
+      this.hear(map.owner);
+      this.resignedMs = 0;
+    }
     this.map = map;
   }
 
@@ -75,13 +80,24 @@ export class Watch {
   /** Called while this node runs no owner for the volume. */
   tick(): void {
     const { self } = this.node.host;
-    if (this.isBusy || !this.isActive) return;
+    if (this.isBusy || !this.isActive || this.node.host.nowMs() < this.resignedMs) return;
     const isOurs = this.map.owner === self || this.forcedAbove !== null;
     if (!isOurs && (this.hearsOwner() || !cleanNodes(this.map).includes(self))) return;
     this.isBusy = true;
     this.tasks.run(isOurs ? this.claim(this.map) : this.campaign(), () => {
       this.isBusy = false;
     });
+  }
+
+  resign(): void {
+    const { host } = this.node;
+    this.resignedMs = host.nowMs() + host.limits.leaseMs;
+  }
+
+  /** The owner has given the volume up and chosen this node, so the others need not be polled. */
+  inherit(from: NodeId): void {
+    this.resignedMs = 0;
+    if (this.map.owner === from) this.tasks.run(this.claim(this.map));
   }
 
   close(): void {

@@ -20,12 +20,14 @@ import {
   u32,
   u53,
 } from "./codec.ts";
+import { clientMessages } from "./volume-client-messages.ts";
 
 export const BLOCK_BYTES = 4_096;
 export const SUM_BYTES = 4;
 export const VOLUMES_MAX = 256;
 export const MIRRORS_MAX = 9;
 export const HISTORY_MAX = 64;
+export const DETACHED_MAX = 64;
 /** Runs, ranges or extents in one message. */
 export const ITEMS_MAX = 4_096;
 /** Blocks of one run with data (1 MiB), and of one without (32 MiB). */
@@ -92,7 +94,9 @@ const runs: Field<readonly Run[]> = {
 };
 const ranges = list(struct({ first: u32, count: u32 }), ITEMS_MAX);
 
-export const volumeMapFields = {
+const extents = list(struct({ kind: u8, count: u32 }), ITEMS_MAX);
+
+const mapFields = {
   /** Random. A volume that is deleted and created again under the same name has another one. */
   id: u53,
   name,
@@ -118,8 +122,33 @@ export const volumeMapFields = {
     MIRRORS_MAX,
   ),
 };
-export type VolumeMap = Infer<typeof volumeMapFields>;
-const map = struct(volumeMapFields);
+const clientHost = text(128);
+const accessFields = {
+  /** The client host that may write, or "" while none does. */
+  holder: clientHost,
+  /** The hosts that were cut off, and may only read. */
+  detached: list(clientHost, DETACHED_MAX),
+};
+export type Access = Infer<typeof accessFields>;
+/** Only an exclusive volume has `exclusive`. */
+export type VolumeMap = Infer<typeof mapFields> & { readonly exclusive?: Access | undefined };
+
+/** Begins a map of format 2, which has `exclusive`. Format 1 begins with a zero byte of its id. */
+const FORMAT_2 = 2;
+const [plainMap, access] = [struct(mapFields), struct(accessFields)];
+export const volumeMapField: Field<VolumeMap> = {
+  write(to, value) {
+    if (value.exclusive !== undefined) to.u8(FORMAT_2);
+    plainMap.write(to, value);
+    if (value.exclusive !== undefined) access.write(to, value.exclusive);
+  },
+  read(from, what) {
+    if (from.peek() !== FORMAT_2) return plainMap.read(from, what);
+    from.u8(what);
+    return { ...plainMap.read(from, what), exclusive: access.read(from, what) };
+  },
+};
+const map = volumeMapField;
 const ids = list(u53, ITEMS_MAX);
 
 export const volumeRequests = {
@@ -133,6 +162,9 @@ export const volumeRequests = {
   "volume.link": [204, {}],
   /** The first frame of a connection that carries the bytes of one NBD client to the owner. */
   "volume.relay": [205, { volume: u53, client: text(128), isStructured: flag, hasContext: flag }],
+  /** Keeps an export name, which may be empty, from meaning another volume; or allows that again. */
+  "volume.retire": [206, { name, isRetired: flag }],
+  "volume.name-req": [207, { local: flag, name }],
 } as const;
 
 export const volumeAnswers = {
@@ -143,6 +175,7 @@ export const volumeAnswers = {
     201,
     { maps: list(map, VOLUMES_MAX), deleted: ids, isUsed: flag, readVersion: u53 },
   ],
+  "volume.name": [202, { isRetired: flag }],
 } as const;
 
 /** `link` names one attachment. A mirror draws it, and forgets it at a restart or a new attach. */
@@ -199,7 +232,7 @@ export const volumeMessages = messages({
   "volume.join": [26, { ...call, ...linked, start: stampField, cut: u53 }],
 
   /** Like `volume.reset`, but keeps the blocks that `history` has not abandoned. */
-  "volume.rewind": [50, { ...call, ...linked, base: stampField, history: volumeMapFields.history }],
+  "volume.rewind": [50, { ...call, ...linked, base: stampField, history: mapFields.history }],
 
   // Between nodes, whatever their role.
   "volume.poll": [30, { ...call, volume: u53 }],
@@ -211,12 +244,14 @@ export const volumeMessages = messages({
   "volume.done": [40, { ...call }],
   "volume.failed": [41, { ...call, reason }],
   "volume.data": [42, { ...call, runs }],
-  "volume.kinds": [43, { ...call, extents: list(struct({ kind: u8, count: u32 }), ITEMS_MAX) }],
+  "volume.kinds": [43, { ...call, extents }],
   /** `next`: the first block after these that may ever have been written. */
   "volume.entries": [44, { ...call, entries: bytes(ENTRIES_BYTES_MAX), next: u32 }],
   "volume.ranges": [45, { ...call, ranges, next: u32 }],
   "volume.polled": [46, { ...call, hearsOwner: flag }],
   "volume.result": [47, { ...call, json: text(JSON_BYTES_MAX) }],
+
+  ...clientMessages({ stamp: stampField, history: mapFields.history, extents }),
 });
 export type VolumeMessage = MessageOf<typeof volumeMessages>;
 export type Message<Kind extends VolumeMessage["kind"]> = Extract<VolumeMessage, { kind: Kind }>;

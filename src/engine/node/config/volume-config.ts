@@ -2,10 +2,12 @@
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
 import { countForm, type Form, type TomlSection } from "./toml-section.ts";
 
-export type VolumeConfig = Pick<VolumeLimits, "resyncBytesPerSecond">;
+export type VolumeConfig = Pick<VolumeLimits, "resyncBytesPerSecond" | "replaceMs">;
 
 /** One copy of a resync. */
 const RATE_MIN = 1_024 * 1_024;
+
+const YEAR_MS = 365 * 86_400_000;
 
 const rateForm: Form<number> = {
   what: `0 for no limit, or a whole number from ${RATE_MIN} on`,
@@ -19,6 +21,7 @@ export function readVolumes(section: TomlSection): VolumeConfig {
       rateForm,
       VOLUME_LIMITS.resyncBytesPerSecond,
     ),
+    replaceMs: section.takeOr("replaceMs", countForm(0, YEAR_MS), VOLUME_LIMITS.replaceMs),
   };
   section.end();
   return config;

@@ -13,6 +13,12 @@ const REFUSALS_TOLD = 3;
 const EVENTS = new Map<string, readonly ["info" | "warn" | "error", string]>([
   ["volume.activated", ["info", "volume activated"]],
   ["volume.deposed", ["warn", "volume taken over"]],
+  ["volume.handover", ["info", "volume handed over"]],
+  ["volume.edited", ["info", "volume changed"]],
+  ["volume.holder", ["info", "writing host changed"]],
+  ["volume.client-resumed", ["info", "clients resumed"]],
+  ["volume.client-superseded", ["warn", "client disconnected"]],
+  ["volume.client-failed", ["error", "answered writes lost"]],
   ["volume.mirror-stale", ["warn", "mirror stale"]],
   ["volume.mirror-moved", ["info", "mirror moved"]],
   ["volume.mirror-failed", ["error", "mirror failed"]],

@@ -16,13 +16,16 @@ export type Served = {
   push(chunk: Uint8Array): void;
   /** Some of the output has left. */
   drained(): void;
-  /** The socket has closed. */
-  close(): void;
+  /** The node is stopping. */
+  shutDown(): void;
+  /** The socket has closed. `isByClient`: in an orderly way, and not by a timeout or a reset. */
+  close(isByClient?: boolean): void;
 };
 
 export class ClientSocket implements Transport {
   readonly id: string;
-  served: Served = { push() {}, drained() {}, close() {} };
+  served: Served = { push() {}, drained() {}, shutDown() {}, close() {} };
+  hasEnded = false;
   isClosing = false;
   private socket: Bun.Socket<unknown>;
   private readonly queue: Uint8Array[] = [];
@@ -79,10 +82,11 @@ export class ClientSocket implements Transport {
 
   /** The client sends no more. After DISC it may still wait for replies, as libnbd does. */
   onEnd(): void {
+    this.hasEnded = true;
     if (isDisconnect(this.tail.subarray(-REQUEST_BYTES)))
       this.linger ??= setTimeout(() => this.close(), HALF_CLOSED_MS);
     else {
-      this.served.close();
+      this.served.close(true);
       this.close();
     }
   }

@@ -1,11 +1,13 @@
 /**
  * The NBD exports of a node: every volume by its name, and `NAME@MIRROR` for one mirror alone.
- * Opening a volume waits for its owner, through a takeover if there is one, and then serves the
- * client here or relays it.
+ * Opening a volume waits for its owner, through a takeover if there is one. This node's gateway then
+ * serves the client, unless the owner runs a release that needs a relay.
  */
 import type { NodeId } from "../../base/ids.ts";
+import type { Connection } from "../../volume/gateway/connection.ts";
 import { mirrorDisk } from "../../volume/mirror-disk.ts";
-import type { Export, Terms } from "../../volume/nbd/handshake.ts";
+import { isRetired } from "../../volume/names.ts";
+import type { Export, Refusal, Terms } from "../../volume/nbd/handshake.ts";
 import type { Transport } from "../../volume/nbd/output.ts";
 import { Session, type SessionOptions } from "../../volume/nbd/session.ts";
 import type { VolumeNode } from "../../volume/node.ts";
@@ -14,6 +16,7 @@ import type { Request, RequestOf } from "../../wire/messages.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { Channel } from "../link/channel.ts";
 import type { StreamHooks } from "../link/listener.ts";
+import { isLoopback } from "../os/endpoint.ts";
 import type { ClientSocket, Served } from "./client-socket.ts";
 import { RELAY_ACCEPTED, Relay, relayTransport } from "./relay.ts";
 
@@ -21,24 +24,39 @@ import { RELAY_ACCEPTED, Relay, relayTransport } from "./relay.ts";
 export const OPEN_MS = 15_000;
 const RETRY_MS = 20;
 const REFRESH_MS = 250;
-/** Clients that other nodes relay to this one. */
+/** Clients that nodes of the first release relay to this one. */
 const RELAYED_MAX = 256;
+const ID_CHARS_MAX = 128;
 
 export type VolumeExport = Export & { readonly map: VolumeMap; readonly mirror: NodeId | null };
 /** Starts serving a client whose handshake has ended. */
-export type Opened = { serve(client: ClientSocket): Served; cancel(): void };
+export type Opened = {
+  readonly served: Export;
+  serve(client: ClientSocket): Served;
+  cancel(): void;
+};
 export type Dial = (to: NodeId, first: Request, hooks: StreamHooks) => Channel | null;
+
+const unknown = (refused: string): Refusal => ({ refused, isTemporary: false });
+const notNow = (refused: string): Refusal => ({ refused, isTemporary: true });
+const STOPPING = notNow("this node is stopping");
 
 export class Exports {
   private readonly node: VolumeNode;
   private readonly dial: Dial;
+  private readonly addressOf: (node: NodeId) => string;
   /** By the id of their volume. */
   private readonly relays = new Map<Relay, number>();
-  private relayedCount = 0;
+  private readonly relayed = new Set<Session>();
 
-  constructor(node: VolumeNode, dial: Dial) {
+  constructor(node: VolumeNode, dial: Dial, addressOf: (node: NodeId) => string) {
     this.node = node;
     this.dial = dial;
+    this.addressOf = addressOf;
+  }
+
+  get isStopping(): boolean {
+    return this.node.isStopping;
   }
 
   *list(): Task<VolumeExport[]> {
@@ -46,94 +64,105 @@ export class Exports {
     return this.node.maps().map((map) => exportOf(map, null));
   }
 
-  /** The empty name is the oldest volume. Returns why not, if there is no such export. */
-  *find(name: string): Task<VolumeExport | string> {
+  /** The empty name is the oldest volume, until a volume that it has meant is deleted. */
+  *find(name: string): Task<VolumeExport | Refusal> {
     const [volume = "", mirror = null, ...rest] = name.split("@");
     const { host } = this.node;
     const untilMs = host.nowMs() + OPEN_MS / 2;
-    for (;;) {
+    while (!this.isStopping) {
       yield* until((done) => this.node.refresh(done));
       const map = this.node.maps().find((each) => volume === "" || each.name === volume);
       if (map !== undefined && rest.length === 0) {
+        // The name is retired before the volume is deleted, so it is looked up after the maps.
+        if (volume === "" && (yield* isRetired(this.node, "")))
+          return unknown("the default volume was deleted; name the volume that you want");
         const isKnown = mirror === null || map.mirrors.some(({ node }) => node === mirror);
         return isKnown
           ? exportOf(map, mirror as NodeId | null)
-          : `${map.name} has mirrors on ${map.mirrors.map(({ node }) => node).join(", ")}`;
+          : unknown(`${map.name} has mirrors on ${map.mirrors.map(({ node }) => node).join(", ")}`);
       }
       if (this.node.isCurrent || rest.length > 0)
-        return "no such volume; `cairn volume list` shows them";
+        return unknown("no such volume; `cairn volume list` shows them");
       if (host.nowMs() >= untilMs)
-        return "this node does not know the volume, and has no Paxos quorum to ask";
+        return notNow("this node does not know the volume, and has no Paxos quorum to ask");
       yield* sleep(host, REFRESH_MS, "export");
     }
+    return STOPPING;
   }
 
-  /** Returns why not, if the volume has no owner in time. */
-  *open(served: VolumeExport, terms: Terms, client: ClientSocket): Task<Opened | string> {
+  *open(served: VolumeExport, terms: Terms, client: ClientSocket): Task<Opened | Refusal> {
     const { node } = this;
     const { host } = node;
     const { id, name } = served.map;
-    const mapNow = (): VolumeMap | undefined => node.watches.get(id)?.map;
+    if (this.isStopping) return STOPPING;
     if (served.mirror !== null) {
-      const disk = mirrorDisk(node.calls, () => mapNow() ?? served.map, served.mirror);
-      return this.local(served, terms, () => disk);
+      const disk = mirrorDisk(node.calls, () => node.mapOf(id) ?? served.map, served.mirror);
+      const serve = (socket: ClientSocket): Served =>
+        this.session(socket.id, socket, served, terms, () => disk);
+      return { served, serve, cancel() {} };
     }
-    let refreshMs = 0;
-    for (const untilMs = host.nowMs() + OPEN_MS; host.nowMs() < untilMs && !node.isStopping; ) {
-      const map = mapNow();
-      if (map === undefined) return `${name} was deleted`;
-      const owner = node.owners.get(id);
-      if (owner?.state.phase === "active")
-        return this.local(served, terms, (session) => owner.connect(session));
-      if (host.nowMs() >= refreshMs) {
-        refreshMs = host.nowMs() + REFRESH_MS;
-        node.wake(map);
-        node.refresh();
+    const gateway = node.gatewayOf(served.map);
+    const connection = gateway.join(client.id, this.hostOf(client.id, host.self));
+    const untilMs = host.nowMs() + OPEN_MS;
+    for (let waitMs = 1; connection.state === "joining"; waitMs = Math.min(2 * waitMs, RETRY_MS)) {
+      const map = node.mapOf(id);
+      if (map === undefined || this.isStopping || client.isClosing || host.nowMs() >= untilMs)
+        break;
+      const isOld = map.epoch > 0 && node.releases.of(map.owner as NodeId) === "old";
+      const relay = isOld ? yield* this.relay(map, terms, client, untilMs) : null;
+      if (relay !== null) {
+        connection.close();
+        return relay;
       }
-      const relay =
-        map.epoch > 0 && map.owner !== host.self
-          ? yield* this.relay(map, terms, client, untilMs)
-          : null;
-      if (relay !== null) return relay;
-      yield* sleep(
-        host,
-        map.owner === host.self || map.epoch === 0 ? RETRY_MS : 5 * RETRY_MS,
-        "export",
-      );
+      yield* sleep(host, isOld ? 5 * RETRY_MS : waitMs, "export");
+      gateway.uplink.open();
     }
-    return node.isStopping
-      ? "this node is stopping"
-      : `${name} is suspended, or its owner takes no more clients; see \`cairn volume status ${name}\``;
+    if (connection.state === "open") {
+      const granted = { ...served, isReadOnly: connection.isReadOnly };
+      const serve = (socket: ClientSocket): Served =>
+        this.session(socket.id, socket, granted, terms, attachTo(connection));
+      return { served: granted, serve, cancel: () => connection.close() };
+    }
+    connection.close();
+    if (node.mapOf(id) === undefined) return unknown(`${name} was deleted`);
+    return this.isStopping
+      ? STOPPING
+      : notNow(`${name} exists, but is suspended; see \`cairn volume status ${name}\``);
   }
 
-  /** Serves a client that another node relays. Closes the link if this node is not the owner. */
+  /** Serves a client that a node of the first release relays. Closes the link if this node is not the owner. */
   accept(
     from: NodeId,
     { volume, client, isStructured, hasContext }: RequestOf<"volume.relay">,
     channel: Channel,
   ): StreamHooks {
-    const owner = this.node.owners.get(volume);
-    if (
-      owner?.state.phase !== "active" ||
-      this.node.isStopping ||
-      this.relayedCount >= RELAYED_MAX
-    ) {
+    const owner = this.node.owners.get(volume)?.state;
+    if (owner?.phase !== "active" || this.isStopping || this.relayed.size >= RELAYED_MAX) {
       channel.close();
       return { frame() {}, drained() {}, closed() {} };
     }
-    this.relayedCount++;
     channel.send([RELAY_ACCEPTED]);
     const drained = (): void => session.drained();
-    const transport = relayTransport(channel, { drained, closed: () => this.relayedCount-- });
-    const served = exportOf(owner.state.map, null);
+    const transport = relayTransport(channel, {
+      drained,
+      closed: () => this.relayed.delete(session),
+    });
+    const id = `${client} via ${from}`.slice(0, ID_CHARS_MAX);
+    const connection = this.node.gatewayOf(owner.map).join(id, this.hostOf(client, from));
+    const terms = { isStructured, hasContext };
     const session = this.session(
-      `${client} via ${from}`,
+      id,
       transport,
-      served,
-      { isStructured, hasContext },
-      (each) => owner.connect(each),
+      exportOf(owner.map, null),
+      terms,
+      attachTo(connection),
     );
+    this.relayed.add(session);
     return { frame: (payload) => session.push(payload), drained, closed: () => session.close() };
+  }
+
+  shutDown(): void {
+    for (const session of this.relayed) session.shutDown();
   }
 
   /** Ends the relays to an owner that has been replaced: a paused one would never close them. */
@@ -144,11 +173,11 @@ export class Exports {
     }
   }
 
-  private local(served: VolumeExport, terms: Terms, connect: SessionOptions["connect"]): Opened {
-    return {
-      serve: (client) => this.session(client.id, client, served, terms, connect),
-      cancel() {},
-    };
+  /** A loopback address names a different host on each machine. */
+  private hostOf(clientId: string, gateway: NodeId): string {
+    const address = clientId.slice(0, clientId.lastIndexOf(":")).replace(/^::ffff:/, "");
+    const machine = this.addressOf(gateway);
+    return isLoopback(address) && !isLoopback(machine) ? machine.slice(0, ID_CHARS_MAX) : address;
   }
 
   private session(
@@ -182,6 +211,7 @@ export class Exports {
       return null;
     }
     return {
+      served: exportOf(map, null),
       serve(socket) {
         relay.attach(socket);
         return relay;
@@ -190,6 +220,13 @@ export class Exports {
     };
   }
 }
+
+const attachTo =
+  (connection: Connection): SessionOptions["connect"] =>
+  (client) => {
+    connection.client = client;
+    return connection;
+  };
 
 function exportOf(map: VolumeMap, mirror: NodeId | null): VolumeExport {
   const nodes = map.mirrors.map(({ node }) => node).join(", ");

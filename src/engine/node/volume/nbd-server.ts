@@ -4,7 +4,7 @@
  * authenticate clients: see docs/security.md.
  */
 
-import { Handshake } from "../../volume/nbd/handshake.ts";
+import { type Export, Handshake, type Refusal } from "../../volume/nbd/handshake.ts";
 import { type Task, Tasks, until } from "../../volume/task.ts";
 import { startTls } from "../http/certificate.ts";
 import type { Entrance } from "../http/server.ts";
@@ -62,6 +62,11 @@ export class NbdServer {
     return this.clients.size;
   }
 
+  /** Every connection finishes the requests that have arrived. Handshakes get the shutdown error. */
+  shutDown(): void {
+    for (const client of [...this.clients]) client.served.shutDown();
+  }
+
   close(): void {
     this.listener.stop();
     for (const client of [...this.clients]) {
@@ -109,14 +114,14 @@ export class NbdServer {
     let opened: Opened | null = null;
     let isExtended = false;
     /** Runs to its end even if the client leaves, so that a relay is never left open. */
-    const open = (task: Task<Opened | string>): Task<string | null> =>
+    const open = (task: Task<Opened | Refusal>): Task<Export | Refusal> =>
       until((done) => {
         if (!isExtended) this.setDeadline(client, HANDSHAKE_MS + OPEN_MS);
         isExtended = true;
         new Tasks().run(task, (result) => {
-          if (typeof result !== "string") opened = result;
+          if (!("refused" in result)) opened = result;
           if (client.isClosing) opened?.cancel();
-          else done(typeof result === "string" ? result : null);
+          else done("refused" in result ? result : result.served);
         });
       });
     const handshake: Handshake<VolumeExport> = new Handshake({
@@ -137,11 +142,13 @@ export class NbdServer {
         }
         client.served = opened.serve(client);
         client.served.push(rest);
+        if (exports.isStopping) client.served.shutDown();
       },
     });
     client.served = {
       push: (chunk) => handshake.push(chunk),
       drained() {},
+      shutDown() {},
       close: () => handshake.stop(),
     };
   }

@@ -1,7 +1,7 @@
 /**
- * Access through a node that does not own the volume. That node does the NBD handshake, then pipes
- * the connection's bytes to the owner over a sealed link of their own. Backpressure passes through
- * in both directions, so a relayed client has its own share at the owner like any other.
+ * Access between nodes of two releases, during an upgrade. The first release has no gateways: the
+ * client's node does the NBD handshake, then pipes the connection's bytes to the owner over a sealed
+ * link of their own. Backpressure passes through in both directions. The connection ends with the epoch.
  */
 import type { Transport } from "../../volume/nbd/output.ts";
 import type { Channel } from "../link/channel.ts";
@@ -56,6 +56,10 @@ export class Relay implements Served {
 
   drained(): void {
     this.channel?.setReading((this.client?.unsentBytes() ?? 0) <= BUFFERED_BYTES_MAX);
+  }
+
+  shutDown(): void {
+    this.close();
   }
 
   close(): void {

@@ -38,7 +38,7 @@ export type VolumesOptions = {
 
 const REVIEW_MS = 100;
 /** A disk that finishes no sync must not keep the node from stopping. */
-const STOP_MS = 6_000;
+const STOP_MS = 8_000;
 
 export class Volumes {
   readonly node: VolumeNode;
@@ -72,7 +72,7 @@ export class Volumes {
       lost: (peer) => this.node.lost(peer),
     });
     this.node = new VolumeNode(this.host());
-    this.exports = new Exports(this.node, dial);
+    this.exports = new Exports(this.node, dial, (from) => this.addressOf(from));
     this.reviewer = setInterval(() => this.exports.review(), REVIEW_MS).unref();
   }
 
@@ -110,12 +110,20 @@ export class Volumes {
   async close(): Promise<void> {
     const { promise, resolve } = this.halted;
     const deadline = setTimeout(resolve, STOP_MS);
-    this.server?.close();
-    if (!this.isOver) this.node.stop(resolve);
+    if (!this.isOver) {
+      this.node.stop(resolve);
+      this.server?.shutDown();
+      this.exports.shutDown();
+    }
     await promise;
+    this.server?.close();
     clearTimeout(deadline);
     this.end();
     this.files.close();
+  }
+
+  private addressOf(id: NodeId): string {
+    return this.options.config.members.find(({ name }) => name === id)?.peer.host ?? id;
   }
 
   private end(): void {

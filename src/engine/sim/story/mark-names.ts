@@ -36,7 +36,8 @@ const NAMES: Readonly<Record<string, string>> = {
   table: `abandoned bad-block bad-copy collected copied fenced master-withdraws repair-failed
     repaired serves-again slow-store work-postponed`,
   volume: `activated admitted already answered applied badsum block-lost checkpoint
-    checkpoint-full claimed deposed journal-damaged late-answer mirror-failed mirror-moved
+    checkpoint-full claimed client-failed client-gone client-resumed client-superseded
+    deposed edited handover holder journal-damaged late-answer mirror-failed mirror-moved
     mirror-stale nospace old-epoch released removed repaired resend restart resync-done
     resync-failed resync-start short-prefix stale torn-tail`,
 };

@@ -6,6 +6,7 @@ import { NODES_MAX } from "../paxos/world.ts";
 import { type Area, type Condition, defineArea } from "../story/area.ts";
 import { markNames } from "../story/mark-names.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
+import { clientVerbs } from "./client-verbs.ts";
 import { bytesOf, ioVerbs } from "./io-verbs.ts";
 import { mirrorVerb } from "./mirror-verb.ts";
 import { DRAFT_FORM, draftOf, operatorVerbs } from "./operator-verbs.ts";
@@ -87,7 +88,7 @@ export const volumeArea: Area = defineArea<VolumeScene>({
   example: "world volume nodes=3 volume=v:64M",
   forms: [`[nodes=3] [seed=1] [volume=v:64M|none] ${DRAFT_FORM} [window=64M]`],
   makeWorld,
-  verbs: [...ioVerbs, ...txnVerbs, mirrorVerb, ...operatorVerbs],
+  verbs: [...ioVerbs, ...txnVerbs, mirrorVerb, ...operatorVerbs, ...clientVerbs],
   conditions,
   status: ({ story }) => story.statusLines(),
   examples: {

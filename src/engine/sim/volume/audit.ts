@@ -97,7 +97,7 @@ export class Audit {
     this.succeed({ kind: "flush" });
     for (const range of workload.regions) {
       const { data = new Uint8Array(0) } = this.succeed({ kind: "read", range });
-      for (const { node } of map.mirrors) {
+      for (const { node } of (cluster.activeOwner(map.id)?.state.map ?? map).mirrors) {
         const held = readMirror(cluster, map, node as NodeId, range);
         if (held === null || !equalBytes(held, data))
           throw new BrokenInvariant(
@@ -105,6 +105,7 @@ export class Audit {
           );
       }
     }
+    this.visit();
     for (const id of cluster.nodeIds) {
       const store = cluster.nodeOf(id)?.localMirror(map.name)?.open?.store;
       if (store !== undefined) checkAccounts(store);
@@ -143,6 +144,17 @@ export class Audit {
     const outcome = this.ask(request);
     if (outcome.error === null) return outcome;
     throw new BrokenInvariant(`L1 a ${request.kind} fails on a whole volume: ${outcome.error}`);
+  }
+
+  /** Reads the region of the attached clients through a gateway. */
+  private visit(): void {
+    const { visitors } = this.workload;
+    const client = visitors.connect(this.cluster.awakeNode());
+    const io = client.submit({ kind: "read", range: visitors.region });
+    this.wait(() => io.outcome !== null);
+    const error = io.outcome === null ? "no answer" : io.outcome.error;
+    if (error !== null) throw new BrokenInvariant(`L1 an attached client's read fails: ${error}`);
+    client.giveUp("closed");
   }
 
   /** Rewrites the rotted blocks that have no good copy, and lets `verify` repair the others. */

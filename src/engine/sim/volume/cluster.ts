@@ -56,6 +56,7 @@ const wire: WireCodec<Body, Answer, Body, Answer> = {
 const OMITTED = new Set([
   ...["volume", "link", "call", "attempt", "session", "incarnation", "sentMs", "hasQuorum"],
   ...["roomBytes", "isBehind", "allocatedBlocks"],
+  ...["stream", "body", "data", "unread"],
 ]);
 
 function describe(body: unknown): string {

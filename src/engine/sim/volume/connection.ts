@@ -1,11 +1,11 @@
 /**
- * One simulated client connection to a volume's owner. It uses the `Disk` as the NBD server does:
+ * A connection straight to a volume's owner, for one epoch. It uses the `Disk` as gateways' clients do:
  * requests start in order, none starts while a write waits for admission, and FUA is a flush after
  * the write. It tells the history everything that it asks and is told.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
-import type { Client, Disk, Done, IoError } from "../../volume/disk.ts";
+import type { Client, Disk, Done, IoError, Write } from "../../volume/disk.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
 import { dataOffset, type Extent, type Range } from "../../volume/runs.ts";
 import { BLOCK_BYTES, bodyBytes, DATA, HOLE, ZERO } from "../../wire/volume-messages.ts";
@@ -39,6 +39,21 @@ export const sectorsOf = ({ first, count }: Range): Sectors => ({
   from: first * BLOCK_SECTORS,
   to: (first + count) * BLOCK_SECTORS,
 });
+
+export function writeOf({ content, sectors, value }: WriteRequest, done: Done): Write {
+  const first = Math.floor(sectors.from / BLOCK_SECTORS);
+  const range = { first, count: Math.ceil(sectors.to / BLOCK_SECTORS) - first };
+  const keepHead = (sectors.from - sectorsOf(range).from) * SECTOR_BYTES;
+  const keepTail = (sectorsOf(range).to - sectors.to) * SECTOR_BYTES;
+  const body = new Uint8Array(bodyBytes(content, range.count));
+  if (content === DATA)
+    new Uint32Array(body.buffer).fill(
+      value,
+      (dataOffset(range, 0) + keepHead) / 4,
+      (body.length - keepTail) / 4,
+    );
+  return { kind: content, ...range, body, keepHead, keepTail, done };
+}
 
 export type ConnectionOptions = {
   readonly id: string;
@@ -141,19 +156,9 @@ export class Connection implements Client {
     }
   }
 
-  private write(disk: Disk, io: Io, { content, sectors, value, isFua }: WriteRequest): void {
+  private write(disk: Disk, io: Io, request: WriteRequest): void {
+    const { sectors, value, isFua } = request;
     const { history, keepsAnswered } = this.options;
-    const first = Math.floor(sectors.from / BLOCK_SECTORS);
-    const range = { first, count: Math.ceil(sectors.to / BLOCK_SECTORS) - first };
-    const keepHead = (sectors.from - sectorsOf(range).from) * SECTOR_BYTES;
-    const keepTail = (sectorsOf(range).to - sectors.to) * SECTOR_BYTES;
-    const body = new Uint8Array(bodyBytes(content, range.count));
-    if (content === DATA)
-      new Uint32Array(body.buffer).fill(
-        value,
-        (dataOffset(range, 0) + keepHead) / 4,
-        (body.length - keepTail) / 4,
-      );
     let written: Written | null = null;
     const entered = (): Written => {
       written ??= history.admitted(this.epoch, sectors, value);
@@ -175,7 +180,7 @@ export class Connection implements Client {
       entered();
       if (isFua) this.flush(disk, finish);
     };
-    if (disk.write({ kind: content, ...range, body, keepHead, keepTail, done })) onAdmitted();
+    if (disk.write(writeOf(request, done))) onAdmitted();
     else this.onAdmitted = onAdmitted;
   }
 

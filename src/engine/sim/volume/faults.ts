@@ -13,6 +13,7 @@ const POWER_FAULTS = ["power", "blackout", "ambush", "flush", "takeover", "check
 const OTHER_FAULTS = [
   ...["kill", "pause", "cut", "isolate", "claim", "replay", "gap", "lag", "corrupt"],
   ...["mute", "paxos", "slow", "full", "rot", "depose", "excuse", "tops"],
+  ...["handover", "mirrors", "abandon", "strand"],
 ] as const;
 type Fault = (typeof POWER_FAULTS | typeof OTHER_FAULTS)[number];
 
@@ -20,6 +21,7 @@ const ANY = { kind: "*", from: "*", to: "*" };
 const REPLAYED = [
   ...["volume.write", "volume.ack", "volume.attach", "volume.attached", "volume.copy"],
   ...["volume.rewind", "volume.join", "volume.release", "volume.refused"],
+  ...["volume.open", "volume.opened", "volume.client-write", "volume.client-answer"],
 ];
 /** The steps of takeover, resync and checkpoint at which a node may lose power. */
 const AMBUSHES = [
@@ -77,6 +79,10 @@ export class VolumeFaults {
       tops: () => sequences.takeOverAtGap(id),
       depose: () => sequences.deposeOwner(),
       excuse: () => sequences.dieWhileExcusing(id),
+      handover: () => owner !== undefined && cluster.act(owner, (node) => node.handOver(map.id)),
+      mirrors: () => sequences.changeMirror(id),
+      abandon: () => sequences.abandonPausedNode(),
+      strand: () => sequences.killOwnerWithAnsweredWrites(),
       kill: () => cluster.isUp(id) && cluster.kill(id),
       pause: () => cluster.isUp(id) && world.pauseNode(id),
       cut: () => network.cut(id, nextOf(dice, nodeIds)),

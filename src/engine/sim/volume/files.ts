@@ -143,8 +143,9 @@ export class SimFiles implements BlockFiles {
     this.name([file, null]);
   }
 
+  /** In one step, as the rename of a real folder is. */
   removeFolder(folder: string): void {
-    for (const name of this.list(folder)) this.remove(`${folder}/${name}`);
+    this.name(...this.list(folder).map((name) => [`${folder}/${name}`, null] as const));
   }
 
   freeBytes(): number {

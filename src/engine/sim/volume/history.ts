@@ -22,7 +22,21 @@ type Sector = {
 
 const RANKS_PER_EPOCH = 2 ** 32;
 const epochOf = (rank: number): number => Math.floor(rank / RANKS_PER_EPOCH);
-const hex = (value: number): string => value.toString(16).padStart(8, "0");
+export const hex = (value: number): string => value.toString(16).padStart(8, "0");
+
+/** The value that fills each sector; null for a sector that mixes two. */
+export function valuesIn(data: Uint8Array): (number | null)[] {
+  const words = new Uint32Array(data.buffer, data.byteOffset, data.length / 4);
+  const step = SECTOR_BYTES / 4;
+  const values: (number | null)[] = [];
+  for (let at = 0; at < words.length; at += step) {
+    const value = words[at] as number;
+    let same = 1;
+    while (same < step && words[at + same] === value) same++;
+    values.push(same < step ? null : value);
+  }
+  return values;
+}
 
 export class History {
   private readonly report: (violation: string) => void;
@@ -67,14 +81,6 @@ export class History {
     this.unflushed = this.unflushed.filter((written) => !writes.includes(written));
   }
 
-  /** An operator accepted the loss of flushed writes. */
-  acceptLoss(): void {
-    for (const sector of this.sectors.values()) {
-      sector.kept = 0;
-      sector.writes.push({ value: 0, rank: 0 });
-    }
-  }
-
   boundsNow(epoch: number, sectors: Sectors): Bounds {
     const ranks = this.each(sectors).map(({ kept, seen }) =>
       epochOf(seen) === epoch ? seen : kept,
@@ -84,14 +90,11 @@ export class History {
 
   /** Judges the data that a read returned. */
   read(bounds: Bounds, data: Uint8Array): void {
-    const words = new Uint32Array(data.buffer, data.byteOffset, data.length / 4);
-    const step = SECTOR_BYTES / 4;
-    for (let number = bounds.from, at = 0; number < bounds.to; number++, at += step) {
-      const value = words[at] as number;
-      let same = 1;
-      while (same < step && words[at + same] === value) same++;
-      if (same < step) this.report(`V2 the sector at ${number * SECTOR_BYTES} mixes two contents`);
-      if (same < step || !this.saw(bounds, number, value, null)) return;
+    for (const [index, value] of valuesIn(data).entries()) {
+      const number = bounds.from + index;
+      if (value === null)
+        this.report(`V2 the sector at ${number * SECTOR_BYTES} mixes two contents`);
+      if (value === null || !this.saw(bounds, number, value, null)) return;
     }
   }
 

@@ -1,6 +1,6 @@
 /**
  * The verbs of a volume's clients: write, zero, trim, read, map and flush.
- * Offsets are in bytes, and `count` is in blocks of 4 KiB.
+ * Offsets are in bytes, and `count` is in blocks of 4 KiB. `via` is the node that the client attaches to.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { WRITE_BLOCKS_MAX } from "../../volume/disk.ts";
@@ -19,7 +19,7 @@ import { readMirror } from "./audit.ts";
 import { sectorsOf } from "./connection.ts";
 import { SECTOR_BYTES } from "./files.ts";
 import type { Sectors } from "./history.ts";
-import type { VolumeScene } from "./story.ts";
+import type { Asker, VolumeScene, VolumeStory } from "./story.ts";
 
 const KIND_NAMES = ["hole", "data", "zero", "unknown"];
 
@@ -61,7 +61,11 @@ function writtenSectors(words: Words, map: VolumeMap): Sectors {
   return { from: at / SECTOR_BYTES, to: (at + bytes) / SECTOR_BYTES };
 }
 
-const clientOf = (words: Words): string => words.key("client") ?? "1";
+function clientOf({ cluster }: VolumeStory, words: Words): Omit<Asker, "label"> {
+  const via = words.key("via");
+  const client = words.key("client") ?? "1";
+  return { client, via: via === null ? null : nodeAmong(cluster.nodeIds, via) };
+}
 
 /** `aa x 4096, 00 x 8192` */
 function contentText(data: Uint8Array): string {
@@ -79,14 +83,14 @@ const extentsText = (extents: readonly Extent[]): string =>
 function emptyingVerb(name: string, content: number, summary: string): Verb<VolumeScene> {
   return {
     name,
-    forms: ["VOLUME [at=0] [count=1] [fua] [client=1]"],
+    forms: ["VOLUME [at=0] [count=1] [fua] [client=1] [via=NODE]"],
     example: `${name} v at=4096 count=2`,
     summary,
     run({ story }, words) {
       const volume = story.volume(words.text("volume"));
       const range = rangeOf(words, volume.map, DATA_BLOCKS_MAX);
       const request = { content, sectors: sectorsOf(range), value: 0, isFua: words.flag("fua") };
-      const asker = { client: clientOf(words), label: `${name} ${rangeText(range)}` };
+      const asker = { ...clientOf(story, words), label: `${name} ${rangeText(range)}` };
       words.done();
       return story.ask(volume, asker, { kind: "write", ...request }, () => "ok");
     },
@@ -97,8 +101,8 @@ export const ioVerbs: readonly Verb<VolumeScene>[] = [
   {
     name: "write",
     forms: [
-      "VOLUME [at=0] [fill=aa] [count=1] [fua] [client=1]",
-      "VOLUME [at=0] [fill=aa] bytes=512 [fua] [client=1]",
+      "VOLUME [at=0] [fill=aa] [count=1] [fua] [client=1] [via=NODE]",
+      "VOLUME [at=0] [fill=aa] bytes=512 [fua] [client=1] [via=NODE]",
     ],
     example: "write v at=4096 fill=aa count=2",
     summary:
@@ -112,16 +116,16 @@ export const ioVerbs: readonly Verb<VolumeScene>[] = [
       const value = Number.parseInt(fill.repeat(4), 16);
       const request = { content: DATA, sectors, value, isFua: words.flag("fua") };
       const label = `write [${sectors.from * SECTOR_BYTES}, ${sectors.to * SECTOR_BYTES})`;
-      const client = clientOf(words);
+      const asker = { ...clientOf(story, words), label };
       words.done();
-      return story.ask(volume, { client, label }, { kind: "write", ...request }, () => "ok");
+      return story.ask(volume, asker, { kind: "write", ...request }, () => "ok");
     },
   },
   emptyingVerb("zero", ZERO, "write zeros without sending data"),
   emptyingVerb("trim", HOLE, "discard blocks, which then read as zeros"),
   {
     name: "read",
-    forms: ["VOLUME [at=0] [count=1] [client=1]", "VOLUME [at=0] [count=1] from=NODE"],
+    forms: ["VOLUME [at=0] [count=1] [client=1] [via=NODE]", "VOLUME [at=0] [count=1] from=NODE"],
     example: "read v at=4096 count=2",
     summary: "read blocks through the owner; with from=, exactly what one mirror holds",
     run({ story }, words) {
@@ -129,13 +133,13 @@ export const ioVerbs: readonly Verb<VolumeScene>[] = [
       const { map } = volume;
       const range = rangeOf(words, map, DATA_BLOCKS_MAX);
       const from = words.key("from");
-      const asker = { client: clientOf(words), label: `read ${rangeText(range)}` };
+      const asker = { ...clientOf(story, words), label: `read ${rangeText(range)}` };
       words.done();
       if (from === null)
         return story.ask(volume, asker, { kind: "read", range }, ({ data }) =>
           contentText(data ?? new Uint8Array(0)),
         );
-      const mirror = mirrorAmong(map, from);
+      const mirror = mirrorAmong(story.mapOf(volume), from);
       return story.shown(() => {
         const data = readMirror(story.cluster, map, mirror, range);
         return [`${asker.label} from ${mirror}: ${data === null ? "EIO" : contentText(data)}`];
@@ -144,13 +148,13 @@ export const ioVerbs: readonly Verb<VolumeScene>[] = [
   },
   {
     name: "map",
-    forms: ["VOLUME [at=0] [count=1] [client=1]"],
+    forms: ["VOLUME [at=0] [count=1] [client=1] [via=NODE]"],
     example: "map v count=4",
     summary: "block status: which blocks hold data, zeros or a hole",
     run({ story }, words) {
       const volume = story.volume(words.text("volume"));
       const range = rangeOf(words, volume.map, DATA_BLOCKS_MAX);
-      const asker = { client: clientOf(words), label: `map ${rangeText(range)}` };
+      const asker = { ...clientOf(story, words), label: `map ${rangeText(range)}` };
       words.done();
       return story.ask(volume, asker, { kind: "extents", range }, ({ extents = [] }) =>
         extentsText(extents),
@@ -159,12 +163,12 @@ export const ioVerbs: readonly Verb<VolumeScene>[] = [
   },
   {
     name: "flush",
-    forms: ["VOLUME [client=1]"],
+    forms: ["VOLUME [client=1] [via=NODE]"],
     example: "flush v",
     summary: "wait until every answered write is durable on a write quorum of mirrors",
     run({ story }, words) {
       const volume = story.volume(words.text("volume"));
-      const asker = { client: clientOf(words), label: "flush" };
+      const asker = { ...clientOf(story, words), label: "flush" };
       words.done();
       return story.ask(volume, asker, { kind: "flush" }, () => "ok");
     },

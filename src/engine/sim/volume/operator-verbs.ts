@@ -123,7 +123,7 @@ export const operatorVerbs: readonly Verb<VolumeScene>[] = [
       const [name = "", ...nodes] = words.rest();
       if (nodes.length !== 2) return null;
       const volume = story.volume(name);
-      const mirrors = nodes.map((node) => mirrorAmong(volume.map, node));
+      const mirrors = nodes.map((node) => mirrorAmong(story.mapOf(volume), node));
       return compared(story, volume, { mirrors, repairs: false });
     },
   },

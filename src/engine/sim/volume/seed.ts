@@ -27,6 +27,8 @@ const SEED_EVENTS = 5_000;
 /** Until every node has learned of the links that broke. */
 const QUIET_MS = 250;
 const KIB = 1_024;
+/** Between the two regions of `drawRegions`. */
+const VISITED: Range = { first: 100, count: 4 };
 /** Paxos elects faster than on a real node, like everything else here. */
 const TIMING = { leaseMs: 600, renewMs: 200, electMs: 150, collectMs: 500, requestMs: 1_500 };
 
@@ -47,6 +49,8 @@ const drawLimits = (dice: Prng): VolumeLimits => ({
   checkpointBytes: nextOf(dice, [96, 256, 1_024]) * KIB,
   checkpointIdleMs: 1_500,
   reserveBytes: 64 * KIB,
+  keptBytes: nextOf(dice, [64, 2_048]) * KIB,
+  replaceMs: nextOf(dice, [0, 1_000]),
 });
 
 /** One region starts the volume. The other crosses the border of a table page, or of an extent. */
@@ -128,7 +132,7 @@ class VolumeSeedRun {
     const losesPower = nextChance(dice, 0.8);
     // An applied write is with the kernel of a write quorum, which only a power cut can undo.
     const keepsAnswered = map.answer === "durable" || (map.answer === "applied" && !losesPower);
-    this.workload = new Workload({ ...setting, keepsAnswered });
+    this.workload = new Workload({ ...setting, visited: VISITED, keepsAnswered });
     this.faults = new VolumeFaults({ ...setting, workload: this.workload, losesPower });
     this.audit = new Audit(cluster, map, this.workload, this.faults.rotted);
     this.faultShare = nextOf(dice, [3, 6, 12]);
@@ -150,6 +154,7 @@ class VolumeSeedRun {
     this.faults.endAll();
     runFor(world, QUIET_MS, () => world.violations.length > 0);
     this.audit.checkContent();
+    this.workload.visitors.end();
     if (this.spoilOneMirror()) this.audit.checkContent();
     for (const id of nodeIds) world.crashNode(id);
     this.faults.endAll();

@@ -3,9 +3,12 @@
  * milliseconds, such as the answer to a flush, which single random faults would rarely hit.
  * Clients keep working while it waits.
  */
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { editVolume } from "../../volume/operator.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
+import { type Task, Tasks } from "../../volume/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { runFor } from "../world/steer.ts";
 import type { VolumeCluster } from "./cluster.ts";
@@ -131,6 +134,65 @@ export class Sequences {
     for (const other of nodeIds) if (other !== id) world.network.hold(writesTo(other));
     this.workUntil(() => false, nextBelow(dice, 400));
     if (cluster.isUp(self)) cluster.kill(self);
+  }
+
+  /** Adds a mirror on the node, or removes the one that it has. It may be refused. */
+  changeMirror(id: NodeId): void {
+    const { cluster, dice, map } = this.options;
+    const kind = this.owner?.state.peerOf(id) === undefined ? "add" : "remove";
+    const edit = { kind, node: id, keepsQuorum: nextChance(dice, 0.3) } as const;
+    let isOver = false;
+    function* attempt(node: Parameters<typeof editVolume>[0]): Task {
+      try {
+        yield* editVolume(node, map.name, edit, WAIT_MS);
+      } catch (error) {
+        if (!(error instanceof EngineError)) throw error;
+      }
+      isOver = true;
+    }
+    cluster.act(nextOf(dice, cluster.nodeIds), (node) => new Tasks().run(attempt(node)));
+    this.workUntil(() => isOver, nextOf(dice, [50, WAIT_MS]));
+  }
+
+  /** A client's node hangs with a write in its socket. The client writes that block through another. */
+  abandonPausedNode(): void {
+    const { cluster, dice, workload } = this.options;
+    const { world, nodeIds, limits } = cluster;
+    const { visitors } = workload;
+    const old = visitors.any();
+    const others = nodeIds.filter((id) => id !== old?.node);
+    if (old === undefined || others.length === 0) return;
+    const range = workload.drawRange(1, [visitors.region]);
+    // A close that is lost is made up for only by a long silence.
+    const isSilent = nextChance(dice, 0.5);
+    const pausedMs = world.nowMs;
+    world.pauseNode(old.node);
+    old.submit(workload.writeOf(range));
+    old.giveUp(isSilent ? "silent" : "closed");
+    const next = visitors.connect(nextOf(dice, others));
+    const write = next.submit({ ...workload.writeOf(range), isFua: true });
+    runFor(world, 3 * limits.leaseMs, () => write.outcome !== null);
+    if (isSilent) runFor(world, Math.max(0, pausedMs + 2 * limits.leaseMs - world.nowMs));
+    if (isSilent && write.outcome?.error !== null) cluster.act(old.node, () => old.close());
+    if (world.node(old.node).paused) world.resumeNode(old.node);
+    runFor(world, nextBelow(dice, WAIT_MS));
+    const read = next.submit({ kind: "read", range });
+    runFor(world, WAIT_MS, () => read.outcome !== null);
+    next.giveUp("closed");
+    cluster.act(old.node, () => old.close());
+  }
+
+  /** The owner answers writes that reach no other mirror, and dies. */
+  killOwnerWithAnsweredWrites(): void {
+    const { cluster, dice } = this.options;
+    const self = this.owner?.state.host.self;
+    if (self === undefined) return;
+    const writes = { kind: "volume.write", from: self, to: "*" };
+    cluster.world.network.hold(writes);
+    this.workUntil(() => false, nextBelow(dice, 300));
+    if (cluster.isUp(self)) cluster.kill(self);
+    cluster.world.network.release(writes);
+    this.workUntil(() => this.owner !== undefined, 2 * WAIT_MS);
   }
 
   private get owner(): Owner | undefined {

@@ -11,20 +11,28 @@ import { type MirrorStatus, ownerStatus } from "../../volume/status.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { runFor } from "../world/steer.ts";
 import { isNeverHidden, withMark } from "../world/trace.ts";
+import { AttachedClient } from "./attached.ts";
 import { checkOwners } from "./checkers.ts";
+import { ClientHistory } from "./client-history.ts";
 import { type ClusterOptions, VolumeCluster } from "./cluster.ts";
-import { Connection, type IoRequest, type Outcome } from "./connection.ts";
+import type { IoRequest, Outcome } from "./connection.ts";
 import type { FilesCopy } from "./files.ts";
-import { History } from "./history.ts";
 
 export type VolumeScene = { readonly world: VolumeCluster["world"]; readonly story: VolumeStory };
 
 export type StoryVolume = {
   /** As it was created. */
   readonly map: VolumeMap;
-  readonly history: History;
+  readonly history: ClientHistory;
   /** By client name. */
-  readonly clients: Map<string, Connection>;
+  readonly clients: Map<string, AttachedClient>;
+};
+
+/** Who sends a request. Without `via`, a new connection goes to the owner's node. */
+export type Asker = {
+  readonly client: string;
+  readonly via: NodeId | null;
+  readonly label: string;
 };
 
 /** A verb waits this long for an answer, which is less than any timeout of the protocol. */
@@ -55,7 +63,7 @@ export class VolumeStory {
     const { cluster } = this;
     const { world } = cluster;
     const map = cluster.create(draft);
-    const history = new History((invariant) =>
+    const history = new ClientHistory((invariant) =>
       world.violations.push({ invariant, at: world.eventCount }),
     );
     const volume = { map, history, clients: new Map() };
@@ -98,18 +106,18 @@ export class VolumeStory {
   /** Sends a request on the client's connection, or on a new one if that has ended. */
   ask(
     volume: StoryVolume,
-    { client, label }: { readonly client: string; readonly label: string },
+    { client, via, label }: Asker,
     request: IoRequest,
     describe: (outcome: Outcome) => string,
   ): string[] {
     const { cluster } = this;
     const { world } = cluster;
     const before = volume.clients.get(client);
-    const connection = before?.isAlive === true ? before : this.connect(volume, client);
+    const stays = before?.isAlive === true && (via === null || via === before.node);
+    const connection = stays ? before : this.connect(volume, client, via);
+    if (!stays) before?.giveUp("closed");
     const reconnected =
-      before === undefined || before === connection
-        ? []
-        : [`client ${client}: reconnects to ${connection.node}, epoch ${connection.epoch}`];
+      before === undefined || stays ? [] : [`client ${client}: reconnects to ${connection.node}`];
     const startMs = world.nowMs;
     const io = connection.submit(request);
     const text = (outcome: Outcome): string => {
@@ -163,16 +171,19 @@ export class VolumeStory {
     ];
   }
 
-  private connect(volume: StoryVolume, id: string): Connection {
+  /** As the newest owner has it. */
+  mapOf({ map }: StoryVolume): VolumeMap {
+    return this.cluster.ownersOf(map.id)[0]?.state.map ?? map;
+  }
+
+  private connect(volume: StoryVolume, id: string, via: NodeId | null): AttachedClient {
+    const { cluster } = this;
     const { map, history } = volume;
-    const connection = new Connection({
-      id,
-      cluster: this.cluster,
-      history,
-      owner: this.ownerOf(volume),
-      keepsAnswered: map.answer === "durable",
-    });
-    volume.clients.set(id, connection);
-    return connection;
+    const node = via ?? this.ownerOf(volume).state.host.self;
+    if (!cluster.isUp(node)) throw new EngineError("UNAVAILABLE", `${node} is down`);
+    const keepsAnswered = (): boolean => this.mapOf(volume).answer === "durable";
+    const client = new AttachedClient({ id, cluster, history, map, node, keepsAnswered });
+    volume.clients.set(id, client);
+    return client;
   }
 }

@@ -36,7 +36,7 @@ function named(story: VolumeStory, words: Words, takesMirror = true): Named | nu
   const [epoch = 0, seq = 0] = id.split(".").map(Number);
   const stamp = { epoch, seq };
   const volume = story.volume(words.key("volume"));
-  const { map } = volume;
+  const map = story.mapOf(volume);
   const nodes =
     takesMirror && words.flag("on")
       ? [mirrorAmong(map, words.text("mirror"))]

@@ -1,6 +1,7 @@
 /**
  * The clients of a seed run. They work on a few small regions, so that requests overlap often.
  * Half of them move to a new owner at once. The others stay until their connection is closed.
+ * They go straight to the owner. Those of `visitors.ts` go through gateways, in a region of their own.
  */
 import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
@@ -9,6 +10,7 @@ import { DATA, HOLE, type VolumeMap, ZERO } from "../../wire/volume-messages.ts"
 import type { VolumeCluster } from "./cluster.ts";
 import { BLOCK_SECTORS, Connection, type IoRequest, sectorsOf } from "./connection.ts";
 import { History } from "./history.ts";
+import { Visitors } from "./visitors.ts";
 
 const CLIENTS = 4;
 const OPEN_MAX = 8;
@@ -20,16 +22,20 @@ export type WorkloadOptions = {
   readonly dice: Prng;
   readonly map: VolumeMap;
   readonly regions: readonly Range[];
+  readonly visited: Range;
   readonly keepsAnswered: boolean;
 };
 
 export class Workload {
   readonly regions: readonly Range[];
+  readonly visitors: Visitors;
   private readonly options: WorkloadOptions;
   private readonly history: History;
   private readonly clients: (Connection | undefined)[] = [];
   /** In percent of all requests. */
   private readonly flushShare: number;
+  /** Of all actions. */
+  private readonly visitorShare: number;
   private connectionCount = 0;
   private lastValue = 0;
 
@@ -41,13 +47,16 @@ export class Workload {
       world.violations.push({ invariant, at: world.eventCount }),
     );
     this.flushShare = nextOf(options.dice, [3, 10, 25]);
+    this.visitorShare = nextOf(options.dice, [0, 0, 0.3, 0.9]);
+    const draw = (regions: readonly Range[]): IoRequest => this.draw(regions);
+    this.visitors = new Visitors({ ...options, region: options.visited, draw });
   }
 
   /** Requests that a living connection still waits for. */
   get openCount(): number {
     return this.clients.reduce(
       (sum, each) => sum + (each?.isAlive === true ? each.open.size : 0),
-      0,
+      this.visitors.openCount,
     );
   }
 
@@ -60,6 +69,10 @@ export class Workload {
   /** One client sends a few requests, or disconnects. */
   act(): void {
     const { cluster, dice, map } = this.options;
+    if (nextChance(dice, this.visitorShare)) {
+      this.visitors.act();
+      return;
+    }
     const slot = nextBelow(dice, CLIENTS);
     const before = this.clients[slot];
     const newest = cluster.activeOwner(map.id);
@@ -75,12 +88,12 @@ export class Workload {
     }
     if (nextChance(dice, 0.02)) cluster.act(client.node, () => client.close());
     for (let left = nextOf(dice, [1, 1, 2, 4]); left > 0 && client.open.size < OPEN_MAX; left--)
-      client.submit(this.draw());
+      client.submit(this.draw(this.regions));
   }
 
-  drawRange(blocksMax: number): Range {
+  drawRange(blocksMax: number, regions = this.regions): Range {
     const { dice } = this.options;
-    const region = nextOf(dice, this.regions);
+    const region = nextOf(dice, regions);
     const count = 1 + nextBelow(dice, Math.min(region.count, nextOf(dice, [1, 3, blocksMax])));
     return { first: region.first + nextBelow(dice, region.count - count + 1), count };
   }
@@ -91,18 +104,18 @@ export class Workload {
     return { kind: "write", content: DATA, sectors, value: ++this.lastValue, isFua: false };
   }
 
-  private draw(): IoRequest {
+  private draw(regions: readonly Range[]): IoRequest {
     const { dice } = this.options;
     if (nextBelow(dice, 100) < this.flushShare) return { kind: "flush" };
     const roll = nextBelow(dice, 100);
-    if (roll < 35) return { kind: "read", range: this.drawRange(32) };
-    if (roll < 40) return { kind: "extents", range: this.drawRange(32) };
+    if (roll < 35) return { kind: "read", range: this.drawRange(32, regions) };
+    if (roll < 40) return { kind: "extents", range: this.drawRange(32, regions) };
     const isFua = nextBelow(dice, 200) < this.flushShare;
     if (roll < 48) {
-      const sectors = sectorsOf(this.drawRange(32));
+      const sectors = sectorsOf(this.drawRange(32, regions));
       return { kind: "write", content: nextOf(dice, [ZERO, HOLE]), sectors, value: 0, isFua };
     }
-    const write = { ...this.writeOf(this.drawRange(WRITE_BLOCKS_MAX)), isFua };
+    const write = { ...this.writeOf(this.drawRange(WRITE_BLOCKS_MAX, regions)), isFua };
     if (roll < 88) return write;
     const from = write.sectors.from + nextBelow(dice, BLOCK_SECTORS);
     const to = Math.max(from + 1, write.sectors.to - nextBelow(dice, BLOCK_SECTORS));

@@ -38,15 +38,18 @@ export type Export = {
 /** What the client has negotiated. */
 export type Terms = { readonly isStructured: boolean; readonly hasContext: boolean };
 
+/** Why a client gets no export. `isTemporary`: the export may exist, and a later try may succeed. */
+export type Refusal = { readonly refused: string; readonly isTemporary: boolean };
+
 export type HandshakeHooks<E extends Export> = {
   write(bytes: Uint8Array): void;
   /** Closes the connection after what was written. */
   close(): void;
   list(): Task<readonly E[]>;
   /** The export of this name, or why there is none. The empty name is the default export. */
-  find(name: string): Task<E | string>;
-  /** Gets ready to serve the export. Returns null, or why it cannot. */
-  open(found: E, terms: Terms): Task<string | null>;
+  find(name: string): Task<E | Refusal>;
+  /** Gets ready to serve the export. Returns it as this client gets it, or why it cannot. */
+  open(found: E, terms: Terms): Task<Export | Refusal>;
   /** The transmission phase starts. `rest` is what the client has already sent for it. */
   start(rest: Uint8Array): void;
   /** Left out by a server without TLS. After `start`, all bytes in both directions are in TLS. */
@@ -182,10 +185,10 @@ export class Handshake<E extends Export> {
   /** This old option has no way to report an error, except by closing. */
   private *exportName(name: string): Task<boolean> {
     const found = yield* this.hooks.find(name);
-    if (typeof found === "string" || (yield* this.hooks.open(found, this.termsFor(name))) !== null)
-      return false;
+    const opened = "refused" in found ? found : yield* this.hooks.open(found, this.termsFor(name));
+    if ("refused" in opened) return false;
     this.hooks.write(
-      concatBytes(this.sizeAndFlags(found), new Uint8Array(this.wantsZeroes ? PADDING_BYTES : 0)),
+      concatBytes(this.sizeAndFlags(opened), new Uint8Array(this.wantsZeroes ? PADDING_BYTES : 0)),
     );
     return true;
   }
@@ -197,11 +200,11 @@ export class Handshake<E extends Export> {
       return this.refuse(option, OPTION_REPLY.invalid, "malformed option data");
     const found = yield* this.find(option, name);
     if (found === null) return null;
-    const problem =
-      option === OPTION.go ? yield* this.hooks.open(found, this.termsFor(name.text)) : null;
-    if (problem !== null) return this.refuse(option, OPTION_REPLY.unknown, problem);
+    const opened =
+      option === OPTION.go ? yield* this.hooks.open(found, this.termsFor(name.text)) : found;
+    if ("refused" in opened) return this.turnAway(option, opened);
     const wanted = Array.from({ length: count }, (_, at) => readU16be(data, name.end + 2 + 2 * at));
-    this.reply(option, OPTION_REPLY.info, u16(INFO.export), this.sizeAndFlags(found));
+    this.reply(option, OPTION_REPLY.info, u16(INFO.export), this.sizeAndFlags(opened));
     if (wanted.includes(INFO.name))
       this.reply(option, OPTION_REPLY.info, u16(INFO.name), utf8(found.name));
     if (wanted.includes(INFO.description))
@@ -251,7 +254,12 @@ export class Handshake<E extends Export> {
         `the name has more than ${NAME_BYTES_MAX} bytes`,
       );
     const found = yield* this.hooks.find(name.text);
-    return typeof found === "string" ? this.refuse(option, OPTION_REPLY.unknown, found) : found;
+    return "refused" in found ? this.turnAway(option, found) : found;
+  }
+
+  /** Clients take "unknown" as final. "Shutdown" is the protocol's only error for "not now". */
+  private turnAway(option: number, { refused, isTemporary }: Refusal): null {
+    return this.refuse(option, isTemporary ? OPTION_REPLY.shutdown : OPTION_REPLY.unknown, refused);
   }
 
   private termsFor(name: string): Terms {

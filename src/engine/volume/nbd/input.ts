@@ -4,6 +4,8 @@
  */
 export class Input {
   bytes = 0;
+  /** All bytes that have ever arrived. */
+  arrivedBytes = 0;
   private readonly chunks: Uint8Array[] = [];
   /** The position in the first chunk. */
   private at = 0;
@@ -13,6 +15,7 @@ export class Input {
     if (chunk.length === 0) return;
     this.chunks.push(chunk);
     this.bytes += chunk.length;
+    this.arrivedBytes += chunk.length;
   }
 
   /** Moves up to `length` bytes to `target`, or drops them without one. Returns how many. */

@@ -10,6 +10,8 @@ export type Transport = {
   write(bytes: Uint8Array): void;
   unsentBytes(): number;
   setReading(isOn: boolean): void;
+  /** Whether the client has closed its side. */
+  readonly hasEnded?: boolean;
   /** Closes after what was written. */
   close(): void;
 };

@@ -73,7 +73,14 @@ export const COMMAND_FLAG = {
   fastZero: 16,
 } as const;
 export const CHUNK = { none: 0, data: 1, hole: 2, blockStatus: 5, error: 32_769 } as const;
-export const ERRNO = { EPERM: 1, EIO: 5, EINVAL: 22, ENOSPC: 28, EOVERFLOW: 75 } as const;
+export const ERRNO = {
+  EPERM: 1,
+  EIO: 5,
+  EINVAL: 22,
+  ENOSPC: 28,
+  EOVERFLOW: 75,
+  ESHUTDOWN: 108,
+} as const;
 export type Errno = keyof typeof ERRNO;
 
 /** The only metadata context, its id, and its flags. */

@@ -15,10 +15,12 @@ import {
   SUM_BYTES,
   ZERO,
 } from "../../wire/volume-messages.ts";
-import { type Client, type Disk, type IoError, WRITE_BLOCKS_MAX, type Write } from "../disk.ts";
+import { type Disk, type IoError, WRITE_BLOCKS_MAX, type Write } from "../disk.ts";
 import { firstExtent } from "../first-extent.ts";
+import type { GatewayClient } from "../gateway/connection.ts";
 import type { VolumeHost } from "../host.ts";
 import type { Extent, Range } from "../runs.ts";
+import { confirmClient, READ_AHEAD_BYTES } from "./confirm.ts";
 import type { Export, Terms } from "./handshake.ts";
 import { Input } from "./input.ts";
 import { Output, type Transport } from "./output.ts";
@@ -57,10 +59,10 @@ export type SessionOptions = {
   readonly transport: Transport;
   readonly served: Export;
   readonly terms: Terms;
-  connect(client: Client): Disk;
+  connect(client: GatewayClient): Disk;
 };
 
-export class Session implements Client {
+export class Session implements GatewayClient {
   readonly id: string;
   private readonly options: SessionOptions;
   private readonly disk: Disk;
@@ -80,6 +82,9 @@ export class Session implements Client {
   private isPumping = false;
   private isPlanned = false;
   private isReading = true;
+  private confirmingCount = 0;
+  /** No request is read that begins at or after this byte of the input. */
+  private lastByte = Number.POSITIVE_INFINITY;
 
   constructor(options: SessionOptions) {
     this.options = options;
@@ -109,11 +114,29 @@ export class Session implements Client {
     this.plan();
   }
 
-  close(): void {
+  confirm(done: () => void): void {
+    const { host, transport } = this.options;
+    this.confirmingCount++;
+    this.regulate();
+    confirmClient(host, this.input, () => {
+      this.confirmingCount--;
+      if (transport.hasEnded === true) this.close(true);
+      this.regulate();
+      if (this.phase !== "closed") done();
+    });
+  }
+
+  /** Finishes the requests that have arrived, and then closes the connection. */
+  shutDown(): void {
+    this.lastByte = this.input.arrivedBytes;
+    this.plan();
+  }
+
+  close(isByClient = false): void {
     if (this.phase === "closed") return;
     this.phase = "closed";
     this.output.flush();
-    this.disk.close();
+    this.disk.close(isByClient);
     this.options.transport.close();
   }
 
@@ -134,7 +157,8 @@ export class Session implements Client {
     const wasBlocked = this.output.waitingBytes > UNREAD_BYTES_MAX;
     this.output.flush();
     this.isPumping = false;
-    if (this.phase === "disconnecting" && this.openCount === 0) this.close();
+    if (this.phase === "disconnecting" && this.openCount === 0)
+      this.close(this.lastByte === Number.POSITIVE_INFINITY);
     if (
       this.turnBytes >= TURN_BYTES ||
       (wasBlocked && this.output.waitingBytes <= UNREAD_BYTES_MAX)
@@ -144,7 +168,8 @@ export class Session implements Client {
   }
 
   private regulate(): void {
-    const isReading = this.input.bytes < UNREAD_BYTES_MAX / 4;
+    const isReading =
+      this.input.bytes < (this.confirmingCount > 0 ? READ_AHEAD_BYTES : UNREAD_BYTES_MAX / 4);
     if (isReading === this.isReading || this.phase === "closed") return;
     this.isReading = isReading;
     this.options.transport.setReading(isReading);
@@ -173,7 +198,9 @@ export class Session implements Client {
 
   private nextRequest(): NbdRequest | null {
     const { input, header, options } = this;
+    if (input.arrivedBytes - input.bytes >= this.lastByte) this.phase = "disconnecting";
     if (
+      this.phase !== "open" ||
       input.bytes < REQUEST_BYTES ||
       this.openCount >= OPEN_REQUESTS_MAX ||
       this.output.waitingBytes > UNREAD_BYTES_MAX

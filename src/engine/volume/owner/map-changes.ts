@@ -1,13 +1,14 @@
 /**
  * The owner's changes to the volume map, one at a time: a mirror that lags becomes stale, one that
- * has been resynced becomes clean, and one on a removed node moves to another node.
+ * has been resynced becomes clean, and one that stays away is replaced.
  * A transaction leaves the window without a mirror's ack only once a committed map calls it stale.
  */
 import type { MirrorRow } from "../map.ts";
-import { NO_STAMP, stampText } from "../stamp.ts";
+import { stampText } from "../stamp.ts";
 import type { Task } from "../task.ts";
 import { FlushRecord } from "./flush-record.ts";
 import type { Peer } from "./peer.ts";
+import { dueForReplacement, replaceMirror } from "./replacing.ts";
 import type { Replicator } from "./replicator.ts";
 import { abandonResync } from "./resync.ts";
 import type { OwnerState } from "./state.ts";
@@ -24,6 +25,7 @@ export class MapChanges {
   private readonly replicator: Replicator;
   private readonly changed: () => void;
   private readonly flushRecord: FlushRecord;
+  private isReplacing = false;
 
   constructor(owner: OwnerState, replicator: Replicator, changed: () => void) {
     this.owner = owner;
@@ -60,10 +62,8 @@ export class MapChanges {
     const leaving = this.leaving();
     if (leaving.length > 0) return this.makeStale(leaving);
     if (this.flushRecord.isDue()) return this.recordFlush();
-    const members = host.members();
-    const removed = peers.find(({ isClean, node }) => !isClean && !members.includes(node));
-    const spare = members.find((node) => owner.peerOf(node) === undefined);
-    return removed === undefined || spare === undefined ? null : this.move(removed, spare);
+    const due = this.isReplacing ? undefined : dueForReplacement(owner);
+    return due === undefined ? null : this.replace(due);
   }
 
   /** The clean mirrors that can be made stale now without putting a flushed write at risk. */
@@ -145,16 +145,10 @@ export class MapChanges {
     );
   }
 
-  private *move(peer: Peer, to: string): Task {
-    const { owner } = this;
-    const reason = `it replaces the mirror on the removed node ${peer.node}`;
-    this.replicator.detach(peer, reason);
-    const moved = { node: to, isClean: false, incarnation: 0, prefix: NO_STAMP, reason };
-    if (yield* this.commit((row) => (row.node === peer.node ? moved : row)))
-      owner.host.mark(
-        "volume.mirror-moved",
-        `${owner.map.name}: the mirror on ${peer.node} moves to ${to}`,
-      );
+  private *replace(peer: Peer): Task {
+    this.isReplacing = true;
+    yield* replaceMirror(this.owner, peer, this.replicator);
+    this.isReplacing = false;
   }
 
   private *recordFlush(): Task {

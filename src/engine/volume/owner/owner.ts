@@ -1,14 +1,15 @@
 /**
  * The owner of a volume for one epoch: the one node that orders its writes
  * (docs/design/volumes.md). This file connects the parts and gives clients their `Disk`.
- * When the epoch ends, every connection is closed: an answered but unflushed write may be gone,
- * and a later FLUSH on the same connection must not pretend otherwise.
+ * A `Disk` ends with the epoch: an answered but unflushed write may be gone, and only the client's
+ * gateway can bring it back.
  */
 import type { NodeId } from "../../base/ids.ts";
 import { mutant } from "../../base/mutant.ts";
 import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
 import type { Client, Disk, Done } from "../disk.ts";
 import { Answers } from "./answers.ts";
+import { Gateways } from "./gateways.ts";
 import { MapChanges } from "./map-changes.ts";
 import type { Peer } from "./peer.ts";
 import { Reads } from "./reads.ts";
@@ -25,6 +26,7 @@ export class Owner {
   readonly state: OwnerState;
   readonly reads: Reads;
   readonly replicator: Replicator;
+  readonly gateways: Gateways;
   private readonly answers: Answers;
   private readonly writes: Writes;
   private readonly changes: MapChanges;
@@ -42,6 +44,10 @@ export class Owner {
       replicator: this.replicator,
     });
     this.changes = new MapChanges(state, this.replicator, this.changed);
+    this.gateways = new Gateways(state, {
+      connect: (client) => this.connect(client),
+      flush: (done) => this.flush(done),
+    });
     for (const peer of state.peers) this.replicator.tick(peer, state.startedMs, 0);
     state.tasks.run(takeOver(state), (clean) => {
       if (clean === null) return;
@@ -53,6 +59,7 @@ export class Owner {
         this.replicator.tick(peer, state.host.nowMs(), 0);
       }
       state.renewLease();
+      this.gateways.activate();
     });
   }
 
@@ -110,6 +117,7 @@ export class Owner {
 
   lost(node: NodeId): void {
     const peer = this.state.peerOf(node);
+    this.gateways.lost(node);
     if (peer === undefined) return;
     if (peer.link !== 0) this.replicator.detach(peer, "the connection to it broke");
     peer.isDown = true;
@@ -122,14 +130,10 @@ export class Owner {
     const { state } = this;
     for (const peer of state.peers) this.replicator.tick(peer, nowMs, elapsedMs);
     state.suspendedMs = state.isServing() ? null : (state.suspendedMs ?? nowMs);
+    this.gateways.tick(elapsedMs);
     this.changed();
     this.answers.expire(nowMs);
     this.writes.expire(nowMs);
-  }
-
-  /** Closes the client connections. Transactions are still driven to the mirrors. */
-  disconnect(): void {
-    for (const { client } of [...this.state.shares]) client.close();
   }
 
   close(): void {
@@ -137,7 +141,8 @@ export class Owner {
     state.phase = "closed";
     state.renewLease();
     state.tasks.stop();
-    this.disconnect();
+    this.gateways.close();
+    for (const { client } of [...state.shares]) client.close();
     for (const peer of state.peers) {
       // It answers nobody any more, so the next owner need not wait for the lease.
       if (peer.link !== 0)
@@ -151,7 +156,8 @@ export class Owner {
     state.window.release(state.window.newest);
   }
 
-  private readonly changed = (): void => {
+  /** The map or a mirror has changed. */
+  readonly changed = (): void => {
     this.changes.review();
     this.advance();
   };
@@ -185,5 +191,6 @@ export class Owner {
     }
     this.answers.settle();
     this.writes.retry();
+    this.gateways.guests.pumpHeld();
   }
 }

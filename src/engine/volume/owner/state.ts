@@ -4,7 +4,7 @@
  */
 import { CLOCK_MARGIN } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { VolumeMap } from "../../wire/volume-messages.ts";
+import type { VolumeMap, VolumeMessage } from "../../wire/volume-messages.ts";
 import type { Calls } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
 import { cleanNodes } from "../map.ts";
@@ -23,6 +23,11 @@ export type OwnerNode = {
   /** The bytes in the windows of all volumes. */
   readonly windows: { bytes: number };
   localMirror(name: string): Mirror | undefined;
+  maps(): VolumeMap[];
+  /** Like `host.send`, but a message to this node itself is handled at once. */
+  tell(to: NodeId, message: VolumeMessage): void;
+  /** Starts to give the volume to another clean mirror. */
+  handOver(id: number): void;
   /** Takes a map that Paxos returned; null if the volume is gone. May close the owner. */
   learn(id: number, map: VolumeMap | null): void;
   /** Reads the maps again. */

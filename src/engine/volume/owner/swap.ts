@@ -9,6 +9,14 @@ import type { OwnerState } from "./state.ts";
 
 export const SWAP_MS = 1_000;
 
+const IDLE_POLL_MS = 2;
+
+/** Waits until no change of the map is in flight. */
+export function* idleMap(owner: OwnerState): Task {
+  for (let waitMs = IDLE_POLL_MS; owner.proposed !== null; waitMs *= 2)
+    yield* sleep(owner.host, Math.min(waitMs, owner.host.limits.tickMs), "map");
+}
+
 /** Returns false if another owner changed the map first, or the volume was deleted. */
 export function* swapMap(owner: OwnerState, change: Partial<VolumeMap>): Task<boolean> {
   const { host } = owner;

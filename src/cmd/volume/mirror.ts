@@ -1,0 +1,101 @@
+/**
+ * `cairn volume mirror add`, `remove` and `move`. They work while clients write.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import type { VolumeStatus } from "../../engine/volume/status.ts";
+import { type CommandSpec, type Context, command } from "../cli/spec.ts";
+import { clientOf, nameArg, type VolumeClient, volumePath } from "./client.ts";
+import { awaitResync } from "./resync.ts";
+
+const ERRORS = ["NOT_FOUND", "NOT_ALLOWED", "UNAVAILABLE", "VOLUME_SUSPENDED", "PAXOS_NO_QUORUM"];
+const QUORUM_RULE = "A write quorum of half the mirrors, rounded up, stays so.";
+
+const change = (
+  client: VolumeClient,
+  name: string,
+  action: "add" | "remove",
+  body: { readonly node: string; readonly keepWriteQuorum?: true },
+): Promise<VolumeStatus> => client.post(volumePath(name, `${action}-mirror`), body);
+
+const isFilled = ({ mirrors }: VolumeStatus, node: string): boolean =>
+  mirrors.some(({ id, state }) => id === node && state === "clean");
+
+function report(ctx: Pick<Context, "answer">, status: VolumeStatus): Promise<void> {
+  const nodes = status.mirrors.map(({ id, state }) =>
+    state === "clean" ? id : `${id} (${state})`,
+  );
+  return ctx.answer(
+    status,
+    `${status.name}: mirrors on ${nodes.join(", ")}, write quorum ${status.writeQuorum}`,
+  );
+}
+
+const add = command({
+  name: "volume mirror add",
+  summary: "Add a mirror to a volume",
+  details: `The owner copies the volume to it in the background. ${QUORUM_RULE}`,
+  args: [nameArg, { name: "node", means: "the node that gets the mirror" }],
+  options: [{ name: "wait", form: "flag", means: "wait until the mirror is clean" }],
+  errors: [...ERRORS, "UNKNOWN_NODE", "TIMEOUT"],
+  examples: ["cairn volume mirror add data d --wait"],
+  async run(ctx) {
+    const { name, node } = ctx.args;
+    const client = await clientOf(ctx);
+    const added = await change(client, name, "add", { node });
+    if (!ctx.options.wait || isFilled(added, node)) return report(ctx, added);
+    await awaitResync(client, name, node, ctx);
+    await report(ctx, await client.status(name));
+  },
+});
+
+const remove = command({
+  name: "volume mirror remove",
+  summary: "Remove a mirror from a volume",
+  details: `Refused unless a write quorum of clean mirrors stays. The node deletes the mirror's files once all that stay are clean. ${QUORUM_RULE}`,
+  args: [nameArg, { name: "node", means: "the node that has the mirror" }],
+  options: [],
+  errors: ERRORS,
+  examples: ["cairn volume mirror remove data d"],
+  async run(ctx) {
+    const { name, node } = ctx.args;
+    await report(ctx, await change(await clientOf(ctx), name, "remove", { node }));
+  },
+});
+
+const move = command({
+  name: "volume mirror move",
+  summary: "Move a mirror to another node",
+  details:
+    "Adds the new mirror, waits until it is clean, and then removes the old one. --timeout limits the time without progress.",
+  args: [
+    nameArg,
+    { name: "from", means: "the node that has the mirror" },
+    { name: "to", means: "the node that gets it" },
+  ],
+  options: [{ name: "resume", form: "flag", means: "go on with a move that was interrupted" }],
+  errors: [...ERRORS, "BAD_OPTION", "UNKNOWN_NODE", "TIMEOUT"],
+  examples: ["cairn volume mirror move data c d"],
+  async run(ctx) {
+    const { name, from, to } = ctx.args;
+    const client = await clientOf(ctx);
+    const before =
+      (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
+    const nodes = before.mirrors.map(({ id }) => id);
+    if (!nodes.includes(from))
+      throw new EngineError(
+        "NOT_FOUND",
+        `${name} has no mirror on ${JSON.stringify(from)}; its mirrors are ${nodes.join(", ")}`,
+      );
+    // Going on would silently leave the volume with one mirror fewer.
+    if (from === to || (nodes.includes(to) && !ctx.options.resume))
+      throw new EngineError(
+        "BAD_OPTION",
+        `${name} has a mirror on ${to} already; if a move was interrupted, add --resume`,
+      );
+    const added = await change(client, name, "add", { node: to, keepWriteQuorum: true });
+    if (!isFilled(added, to)) await awaitResync(client, name, to, ctx);
+    await report(ctx, await change(client, name, "remove", { node: from, keepWriteQuorum: true }));
+  },
+});
+
+export const volumeMirrorCommands: readonly CommandSpec[] = [add, remove, move];

@@ -1,0 +1,83 @@
+/**
+ * `cairn volume set` and `cairn volume detach`: when a volume answers a write, and who may write.
+ */
+import { EngineError } from "../../engine/base/errors.ts";
+import { ANSWER_MODES } from "../../engine/volume/map.ts";
+import type { VolumeStatus } from "../../engine/volume/status.ts";
+import { command } from "../cli/spec.ts";
+import { clientOf, nameArg, volumePath } from "./client.ts";
+import { exclusiveText } from "./view.ts";
+
+export const WINDOW_RISK =
+  "in the mode window, unflushed writes are lost if the owner and the client's node die together, and a client that reconnects by itself is not told";
+
+export const answerOption = {
+  name: "answer",
+  form: ANSWER_MODES,
+  value: "MODE",
+  means:
+    "answer a write when the owner has it in memory, when W mirrors have applied it, or when they have synced it",
+} as const;
+
+export const exclusiveOption = {
+  name: "exclusive",
+  form: "flag",
+  means: "let one client host write at a time; the others get a read-only export",
+} as const;
+
+const EDIT_ERRORS = ["NOT_FOUND", "UNAVAILABLE", "VOLUME_SUSPENDED", "PAXOS_NO_QUORUM"];
+
+export const volumeSet = command({
+  name: "volume set",
+  summary: "Change a volume's answer mode, or who may write to it",
+  details: "Clients stay attached. A volume can be exclusive once every node runs this release.",
+  args: [nameArg],
+  options: [
+    answerOption,
+    exclusiveOption,
+    { name: "shared", form: "flag", means: "let every client write, detached hosts too" },
+    { name: "admit", form: "string", value: "HOST", means: "let a detached host write again" },
+  ],
+  errors: EDIT_ERRORS,
+  examples: ["cairn volume set vol0 --answer durable", "cairn volume set vol0 --exclusive"],
+  async run(ctx) {
+    const { answer, exclusive, shared, admit } = ctx.options;
+    if (exclusive && shared)
+      throw new EngineError("USAGE", "volume set: give --exclusive or --shared, not both");
+    if (answer === undefined && admit === undefined && !exclusive && !shared)
+      throw new EngineError("USAGE", "volume set: give --answer, --exclusive, --shared or --admit");
+    const settings = { answer, admit, exclusive: exclusive || shared ? exclusive : undefined };
+    const client = await clientOf(ctx);
+    const status = await client.post<VolumeStatus>(volumePath(ctx.args.name, "set"), settings);
+    const access = status.exclusive === null ? "shared" : exclusiveText(status.exclusive);
+    await ctx.answer(status, `${status.name}: answer mode ${status.answer}; ${access}`);
+    if (answer === "window") ctx.note(WINDOW_RISK);
+  },
+});
+
+export const volumeDetach = command({
+  name: "volume detach",
+  summary: "Cut off the host that writes to an exclusive volume",
+  details:
+    "Its connections are closed, and it can only read from then on, until `volume set --admit HOST`. Another host can then write.",
+  args: [nameArg],
+  options: [],
+  errors: [...EDIT_ERRORS, "NOT_ALLOWED", "NEEDS_ANSWER"],
+  examples: ["cairn volume detach vm1 --yes"],
+  async run(ctx) {
+    const { name } = ctx.args;
+    const client = await clientOf(ctx);
+    const { exclusive } = await client.status(name);
+    if (exclusive == null)
+      throw new EngineError(
+        "NOT_ALLOWED",
+        `${name} admits any number of hosts; first run \`cairn volume set ${name} --exclusive\``,
+      );
+    const host = exclusive.holder;
+    if (host === "") return ctx.answer({ name, detached: null }, `no host writes to ${name}`);
+    const plan = `Cut ${host} off from ${name}. Its connections are closed, and it cannot write again.`;
+    if (!(await ctx.confirm(plan))) return;
+    await client.post<VolumeStatus>(volumePath(name, "detach"), { host });
+    await ctx.answer({ name, detached: host }, `detached ${host} from ${name}`);
+  },
+});

@@ -1,0 +1,108 @@
+/**
+ * What attached clients may see, sector by sector (invariants V10 and V11 of
+ * docs/design/simulator.md). It knows nothing of owners or epochs: only what the clients asked, what
+ * they were told, and in which order.
+ */
+import { SECTOR_BYTES } from "./files.ts";
+import { hex, type Sectors, valuesIn } from "./history.ts";
+
+/** One connection. The times are counts of events in this history. */
+export type Writer = { firstWriteAt: number | null; leftAt: number | null };
+export type Sent = {
+  readonly writer: Writer;
+  readonly value: number;
+  readonly sentAt: number;
+  answeredAt: number;
+  /** No failure may lose it, whatever becomes of its client's node. */
+  isKept: boolean;
+};
+/** For each sector: when the newest write that binds a read was sent, and when its connection began to write. */
+export type Bounds = Sectors & { readonly newest: readonly { sentAt: number; beganAt: number }[] };
+
+const NEVER = Number.POSITIVE_INFINITY;
+const NOBODY: Writer = { firstWriteAt: 0, leftAt: null };
+
+export class ClientHistory {
+  private readonly report: (violation: string) => void;
+  private readonly sectors = new Map<number, Sent[]>();
+  private readonly all: Sent[] = [];
+  private now = 0;
+
+  constructor(report: (violation: string) => void) {
+    this.report = report;
+  }
+
+  sent(writer: Writer, { from, to }: Sectors, value: number): Sent {
+    const sent = { writer, value, sentAt: ++this.now, answeredAt: NEVER, isKept: false };
+    writer.firstWriteAt ??= sent.sentAt;
+    this.all.push(sent);
+    for (let number = from; number < to; number++) this.writesTo(number).push(sent);
+    return sent;
+  }
+
+  answered(sent: Sent, isKept: boolean): void {
+    sent.answeredAt = ++this.now;
+    sent.isKept = isKept;
+  }
+
+  left(writer: Writer): void {
+    writer.leftAt ??= ++this.now;
+  }
+
+  /** The writes that a flush which starts now on this connection must make durable. */
+  answeredBy(writer: Writer): Sent[] {
+    return this.all.filter(
+      (sent) => sent.writer === writer && sent.answeredAt < NEVER && !sent.isKept,
+    );
+  }
+
+  flushed(writes: readonly Sent[]): void {
+    for (const sent of writes) sent.isKept = true;
+  }
+
+  /** An operator accepted the loss of flushed writes. */
+  acceptLoss(): void {
+    for (const sent of this.all) sent.isKept = false;
+  }
+
+  /** A read is bound by every kept write, and by every write that its own connection had answered. */
+  boundsNow(reader: Writer, sectors: Sectors): Bounds {
+    const newest: { sentAt: number; beganAt: number }[] = [];
+    for (let number = sectors.from; number < sectors.to; number++) {
+      const binding = this.writesTo(number).filter(
+        ({ writer, answeredAt, isKept }) => isKept || (writer === reader && answeredAt < NEVER),
+      );
+      newest.push({
+        sentAt: Math.max(0, ...binding.map(({ sentAt }) => sentAt)),
+        beganAt: Math.max(0, ...binding.map(({ writer }) => writer.firstWriteAt ?? 0)),
+      });
+    }
+    return { ...sectors, newest };
+  }
+
+  /** Judges the data that a read returned. */
+  read({ from, newest }: Bounds, data: Uint8Array): void {
+    for (const [index, value] of valuesIn(data).entries()) {
+      const { sentAt = 0, beganAt = 0 } = newest[index] ?? {};
+      const at = (from + index) * SECTOR_BYTES;
+      const current = this.writesTo(from + index).filter(
+        (sent) => sent.value === value && sent.answeredAt >= sentAt,
+      );
+      if (current.some(({ writer }) => (writer.leftAt ?? NEVER) >= beganAt)) continue;
+      this.report(
+        current.length === 0
+          ? `V10 a client reads ${value === null ? "two contents" : hex(value)} at ${at}, which an answered write had replaced`
+          : `V11 a write of a connection that was given up landed at ${at} after a newer one`,
+      );
+      return;
+    }
+  }
+
+  private writesTo(sector: number): Sent[] {
+    const writes = this.sectors.get(sector) ?? [
+      { writer: NOBODY, value: 0, sentAt: 0, answeredAt: 0, isKept: true },
+    ];
+    this.sectors.set(sector, writes);
+    return writes;
+  }
+}

@@ -1,0 +1,106 @@
+/**
+ * The verbs that change who is attached to a volume, and where it lives: giving up a connection,
+ * handover, settings, detaching a host, and mirrors.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { Edit } from "../../volume/edits.ts";
+import { ANSWER_MODES } from "../../volume/map.ts";
+import { editVolume } from "../../volume/operator.ts";
+import type { Verb } from "../story/area.ts";
+import { nodeAmong } from "../story/words.ts";
+import { runFor } from "../world/steer.ts";
+import { SETTLE_MS, type StoryVolume, type VolumeScene, type VolumeStory } from "./story.ts";
+
+function edit(story: VolumeStory, volume: StoryVolume, change: Edit): string[] {
+  const { cluster } = story;
+  return story.shown(() => {
+    cluster.finish(cluster.awakeNode(), 2 * SETTLE_MS, (node) =>
+      editVolume(node, volume.map.name, change, SETTLE_MS),
+    );
+    return story.volumeLines(volume);
+  });
+}
+
+const mirrorVerb = (kind: "add" | "remove", summary: string): Verb<VolumeScene> => ({
+  name: `volume ${kind}-mirror`,
+  forms: ["VOLUME NODE"],
+  example: `volume ${kind}-mirror v c`,
+  summary,
+  run({ story }, words) {
+    const volume = story.volume(words.text("volume"));
+    const node = nodeAmong(story.cluster.nodeIds, words.text("node"));
+    words.done();
+    return edit(story, volume, { kind, node, keepsQuorum: false });
+  },
+});
+
+export const clientVerbs: readonly Verb<VolumeScene>[] = [
+  {
+    name: "hangup",
+    forms: ["VOLUME [client=1] [silent]"],
+    example: "hangup v client=1",
+    summary: "a client gives up its connection; with silent, its close never reaches the node",
+    run({ story }, words) {
+      const volume = story.volume(words.text("volume"));
+      const name = words.key("client") ?? "1";
+      const how = words.flag("silent") ? "silent" : "closed";
+      words.done();
+      const client = volume.clients.get(name);
+      if (client?.isAlive !== true)
+        throw new EngineError("NOT_FOUND", `client ${name} is not attached to ${volume.map.name}`);
+      return story.shown(() => {
+        client.giveUp(how);
+        return [`client ${name}: gives up its connection to ${client.node}`];
+      });
+    },
+  },
+  {
+    name: "handover",
+    forms: ["[VOLUME]"],
+    example: "handover v",
+    summary: "the owner gives the volume to another clean mirror, as it does before it stops",
+    run({ story }, words) {
+      const { cluster } = story;
+      const volume = story.volume(words.optional("volume"));
+      words.done();
+      const before = story.ownerOf(volume);
+      const { id } = volume.map;
+      return story.shown(() => {
+        cluster.act(before.state.host.self, (node) => node.handOver(id));
+        runFor(cluster.world, SETTLE_MS, () => (cluster.activeOwner(id) ?? before) !== before);
+        return story.volumeLines(volume);
+      });
+    },
+  },
+  {
+    name: "volume set",
+    forms: ["VOLUME [answer=window|applied|durable] [exclusive|shared] [admit=HOST]"],
+    example: "volume set v answer=applied",
+    summary: "change the answer mode, or who may write",
+    run({ story }, words) {
+      const volume = story.volume(words.text("volume"));
+      const answer = words.has("answer")
+        ? words.oneOf("answer", ANSWER_MODES, "window")
+        : undefined;
+      const exclusive = words.flag("exclusive") || (words.flag("shared") ? false : undefined);
+      const admit = words.key("admit") ?? undefined;
+      words.done();
+      return edit(story, volume, { kind: "set", answer, exclusive, admit });
+    },
+  },
+  {
+    name: "volume detach",
+    forms: ["VOLUME"],
+    example: "volume detach v",
+    summary: "cut off the host that writes to an exclusive volume; each client is a host",
+    run({ story }, words) {
+      const volume = story.volume(words.text("volume"));
+      words.done();
+      const host = story.ownerOf(volume).state.map.exclusive?.holder;
+      if (host === "") return [`no host writes to ${volume.map.name}`];
+      return edit(story, volume, { kind: "detach", host: host ?? "" });
+    },
+  },
+  mirrorVerb("add", "add an empty mirror, which a resync fills"),
+  mirrorVerb("remove", "remove a mirror, if a write quorum of clean ones stays"),
+];

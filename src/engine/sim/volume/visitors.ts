@@ -1,0 +1,85 @@
+/**
+ * The attached clients of a seed run. They share one small region, connect to any node, and stay
+ * through changes of owner. Now and then one gives up, and goes on through another connection.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import type { Range } from "../../volume/runs.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
+import { AttachedClient } from "./attached.ts";
+import { ClientHistory } from "./client-history.ts";
+import type { VolumeCluster } from "./cluster.ts";
+import type { IoRequest } from "./connection.ts";
+
+const CLIENTS = 3;
+const OPEN_MAX = 6;
+
+export type VisitorsOptions = {
+  readonly cluster: VolumeCluster;
+  readonly dice: Prng;
+  readonly map: VolumeMap;
+  readonly region: Range;
+  readonly keepsAnswered: boolean;
+  draw(regions: readonly Range[]): IoRequest;
+};
+
+export class Visitors {
+  readonly region: Range;
+  private readonly options: VisitorsOptions;
+  private readonly history: ClientHistory;
+  private readonly clients: (AttachedClient | undefined)[] = [];
+  private connectionCount = 0;
+
+  constructor(options: VisitorsOptions) {
+    const { world } = options.cluster;
+    this.options = options;
+    this.region = options.region;
+    this.history = new ClientHistory((invariant) =>
+      world.violations.push({ invariant, at: world.eventCount }),
+    );
+  }
+
+  /** Requests that a living connection still waits for. */
+  get openCount(): number {
+    return this.clients.reduce((sum, each) => sum + (each?.isAlive ? each.open.size : 0), 0);
+  }
+
+  /** Some client that is attached now. */
+  any(): AttachedClient | undefined {
+    return this.clients.find((each) => each?.isAlive === true && each.isReady);
+  }
+
+  connect(node: NodeId): AttachedClient {
+    const { cluster, map, keepsAnswered } = this.options;
+    const id = `n${++this.connectionCount}`;
+    const { history } = this;
+    return new AttachedClient({
+      id,
+      cluster,
+      history,
+      map,
+      node,
+      keepsAnswered: () => keepsAnswered,
+    });
+  }
+
+  /** One client sends a few requests, or gives up. */
+  act(): void {
+    const { cluster, dice, draw } = this.options;
+    const slot = nextBelow(dice, CLIENTS);
+    let client = this.clients[slot];
+    const isStuck = client !== undefined && client.open.size >= OPEN_MAX;
+    if (client?.isAlive !== true || nextChance(dice, isStuck || client.hasFailed ? 0.3 : 0.02)) {
+      client?.giveUp("closed");
+      client = this.connect(nextOf(dice, cluster.nodeIds));
+      this.clients[slot] = client;
+    }
+    for (let left = nextOf(dice, [1, 2, 4]); left > 0 && client.open.size < OPEN_MAX; left--)
+      client.submit(draw([this.region]));
+  }
+
+  /** Every client leaves. */
+  end(): void {
+    for (const client of this.clients.splice(0)) client?.giveUp("closed");
+  }
+}

@@ -1,0 +1,73 @@
+/**
+ * The changes that an operator makes to a volume map, as pure functions. The owner commits them, or
+ * any node while the volume has never been used.
+ */
+import { EngineError } from "../base/errors.ts";
+import { DETACHED_MAX, MIRRORS_MAX, type VolumeMap } from "../wire/volume-messages.ts";
+import { checkAnswerMode, defaultQuorum, NO_HOLDER, newMirror, wasActivated } from "./map.ts";
+
+export type Settings = {
+  readonly answer?: string | undefined;
+  readonly exclusive?: boolean | undefined;
+  /** A detached host that may write again. */
+  readonly admit?: string | undefined;
+};
+
+export type Edit =
+  | ({ readonly kind: "set" } & Settings)
+  /** Names the host, so that a repeated command cannot cut off the next one. */
+  | { readonly kind: "detach"; readonly host: string }
+  /** `keepsQuorum`: it is one half of a move. */
+  | { readonly kind: "add" | "remove"; readonly node: string; readonly keepsQuorum: boolean };
+
+/** An edit that was made before changes nothing. Throws BAD_OPTION, NOT_ALLOWED. */
+export function edited(map: VolumeMap, edit: Edit): VolumeMap {
+  if (edit.kind === "set") return withSettings(map, edit);
+  if (edit.kind === "detach") return withoutHost(map, edit.host);
+  const others = map.mirrors.filter(({ node }) => node !== edit.node);
+  if (others.length < map.mirrors.length === (edit.kind === "add")) return map;
+  const mirrors =
+    edit.kind === "add" ? [...others, newMirror(map, edit.node, "it was just added")] : others;
+  if (mirrors.length < 1 || mirrors.length > MIRRORS_MAX)
+    throw new EngineError("NOT_ALLOWED", `a volume has 1 to ${MIRRORS_MAX} mirrors`);
+  const isDefault = !edit.keepsQuorum && map.writeQuorum === defaultQuorum(map.mirrors.length);
+  const writeQuorum = isDefault
+    ? defaultQuorum(mirrors.length)
+    : Math.min(map.writeQuorum, mirrors.length);
+  const isOwnerGone = !wasActivated(map) && !mirrors.some(({ node }) => node === map.owner);
+  return {
+    ...map,
+    mirrors,
+    writeQuorum,
+    owner: isOwnerGone ? (mirrors[0]?.node ?? "") : map.owner,
+  };
+}
+
+function withSettings(
+  map: VolumeMap,
+  { answer = map.answer, exclusive, admit }: Settings,
+): VolumeMap {
+  checkAnswerMode(answer);
+  const access =
+    exclusive === false ? undefined : (map.exclusive ?? (exclusive ? NO_HOLDER : undefined));
+  if (access === undefined || admit === undefined) return { ...map, answer, exclusive: access };
+  const detached = access.detached.filter((host) => host !== admit);
+  return { ...map, answer, exclusive: { ...access, detached } };
+}
+
+function withoutHost(map: VolumeMap, host: string): VolumeMap {
+  const { exclusive, name } = map;
+  if (exclusive === undefined)
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `${name} admits any number of hosts; first run \`cairn volume set ${name} --exclusive\``,
+    );
+  if (exclusive.detached.includes(host)) return map;
+  if (exclusive.detached.length >= DETACHED_MAX)
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `${name} has ${DETACHED_MAX} detached hosts; free a place with \`cairn volume set ${name} --admit HOST\``,
+    );
+  const holder = exclusive.holder === host ? "" : exclusive.holder;
+  return { ...map, exclusive: { holder, detached: [...exclusive.detached, host] } };
+}

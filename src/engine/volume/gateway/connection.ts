@@ -1,0 +1,130 @@
+/**
+ * One client's connection at its gateway. It is the client's `Disk`, and stays the same while owners
+ * come and go. Hot path.
+ */
+import type { Client, Disk, Done, IoError, Write } from "../disk.ts";
+import type { Extent, Range } from "../runs.ts";
+import type { Stamp } from "../stamp.ts";
+
+export type GatewayClient = Client & {
+  /** Calls back unless the client turns out to have closed the connection. */
+  confirm(done: () => void): void;
+};
+
+export type WriteOperation = {
+  readonly kind: "write";
+  readonly write: Write;
+  /** The first write of its connection. */
+  readonly isFirst: boolean;
+  /** The transaction that the owner answered it with, or null before the answer. */
+  stamp: Stamp | null;
+};
+export type Operation =
+  | WriteOperation
+  | {
+      readonly kind: "read";
+      readonly range: Range;
+      readonly target: Uint8Array;
+      readonly at: number;
+      readonly done: Done;
+    }
+  | {
+      readonly kind: "extents";
+      readonly range: Range;
+      readonly done: (extents: readonly Extent[] | null) => void;
+    }
+  | { readonly kind: "flush"; readonly done: Done };
+
+/** What a connection needs from its gateway. */
+export type ConnectionHooks = {
+  submit(connection: Connection, operation: Operation): void;
+  isFull(connection: Connection): boolean;
+  /** The owner's disk for this connection, if the owner is on this node and can be read now. */
+  localDisk(connection: Connection): Disk | null;
+  leave(connection: Connection, isClosedByClient: boolean): void;
+};
+
+export function fail(operation: Operation, error: IoError): void {
+  if (operation.kind === "extents") operation.done(null);
+  else (operation.kind === "write" ? operation.write : operation).done(error);
+}
+
+export class Connection implements Disk {
+  readonly number: number;
+  readonly id: string;
+  readonly host: string;
+  /** Null until the handshake has ended. */
+  client: GatewayClient | null = null;
+  /** `superseded`: its client may have gone on elsewhere, so its next write closes it. */
+  state: "joining" | "open" | "superseded" | "ended" = "joining";
+  /** What every request fails with once it has ended. */
+  error: IoError = "EIO";
+  isReadOnly = false;
+  hasWritten = false;
+  /** The bytes of its writes that are not answered yet. */
+  unansweredBytes = 0;
+  /** Its client sends no write until `resume`. */
+  isWaiting = false;
+  private readonly gateway: ConnectionHooks;
+
+  constructor(gateway: ConnectionHooks, number: number, id: string, host: string) {
+    this.gateway = gateway;
+    this.number = number;
+    this.id = id;
+    this.host = host;
+  }
+
+  read(range: Range, target: Uint8Array, at: number, done: Done): void {
+    this.submit({ kind: "read", range, target, at, done });
+  }
+
+  readNow(range: Range, target: Uint8Array, at: number): boolean {
+    return this.gateway.localDisk(this)?.readNow?.(range, target, at) === true;
+  }
+
+  isKnownHole(range: Range): boolean {
+    return this.gateway.localDisk(this)?.isKnownHole?.(range) === true;
+  }
+
+  write(write: Write): boolean {
+    if (this.state === "superseded") {
+      this.disconnect();
+      return true;
+    }
+    const isFirst = !this.hasWritten;
+    this.hasWritten = true;
+    this.submit({ kind: "write", write, isFirst, stamp: null });
+    this.isWaiting = this.state !== "ended" && this.gateway.isFull(this);
+    return !this.isWaiting;
+  }
+
+  flush(done: Done): void {
+    this.submit({ kind: "flush", done });
+  }
+
+  extents(range: Range, done: (extents: readonly Extent[] | null) => void): void {
+    this.submit({ kind: "extents", range, done });
+  }
+
+  close(isClosedByClient = false): void {
+    this.client = null;
+    if (this.state !== "ended") this.gateway.leave(this, isClosedByClient);
+  }
+
+  /** Closes the client's socket, and answers nothing more. */
+  disconnect(): void {
+    this.client?.close();
+    this.close();
+  }
+
+  resume(): void {
+    if (!this.isWaiting) return;
+    this.isWaiting = false;
+    this.client?.resume();
+  }
+
+  private submit(operation: Operation): void {
+    if (this.state === "ended") fail(operation, this.error);
+    else this.gateway.submit(this, operation);
+  }
+}

@@ -1,0 +1,303 @@
+/**
+ * The clients of one volume on one node, their gateway (docs/design/volume-clients.md). It passes
+ * their requests to the owner, keeps each write until it is flushed, and sends what is missing to
+ * the next owner, so a client sees only a pause. Hot path.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
+import type { Disk, IoError } from "../disk.ts";
+import type { OwnerSays } from "../stream.ts";
+import { Connection, type ConnectionHooks, fail, type Operation } from "./connection.ts";
+import { isReplay, messageOf, type Request, Requests } from "./requests.ts";
+import { type GatewayNode, Uplink, type UplinkHooks, type Verdict } from "./uplink.ts";
+
+export class Gateway implements ConnectionHooks, UplinkHooks {
+  readonly connections = new Map<number, Connection>();
+  readonly requests: Requests;
+  readonly uplink: Uplink;
+  private readonly node: GatewayNode;
+  private readonly name: string;
+  /** The open requests that this stream has not carried yet, and the bytes of those that it has. */
+  private unsent: Request[] = [];
+  private sentBytes = 0;
+  /** The owner serves nobody until this stream has carried everything that was open. */
+  private isResuming = false;
+  private isSending = false;
+  private isFlushing = false;
+  private lastNumber = 0;
+
+  constructor(node: GatewayNode, { id, name }: VolumeMap) {
+    this.node = node;
+    this.name = name;
+    this.requests = new Requests(node.kept);
+    this.uplink = new Uplink(node, id, this);
+  }
+
+  /** It has no client and holds nothing. */
+  get isIdle(): boolean {
+    return this.connections.size === 0 && this.requests.heldBytes === 0;
+  }
+
+  /** The connection may be used once it is no longer `joining`. */
+  join(id: string, host: string): Connection {
+    const connection = new Connection(this, ++this.lastNumber, id, host);
+    this.connections.set(connection.number, connection);
+    if (this.uplink.stream === null) this.uplink.open();
+    else this.announce(connection);
+    return connection;
+  }
+
+  submit(connection: Connection | null, operation: Operation): void {
+    this.unsent.push(this.requests.add(connection, operation, this.node.host.nowMs()));
+    this.sendMore();
+  }
+
+  isFull({ unansweredBytes }: Connection): boolean {
+    const { limits } = this.node.host;
+    return unansweredBytes >= limits.inFlightBytes || this.isCrowded();
+  }
+
+  localDisk({ number }: Connection): Disk | null {
+    const { stream } = this.uplink;
+    return stream === null ? null : this.node.localDisk(stream.volume, stream.id, number);
+  }
+
+  /** Its answered writes stay until they are flushed. The others are not sent again. */
+  leave(connection: Connection, isClosedByClient: boolean): void {
+    const { stream } = this.uplink;
+    const client = connection.number;
+    connection.state = "ended";
+    this.connections.delete(client);
+    for (const request of this.requestsOf(connection)) this.end(request, null);
+    if (stream !== null)
+      this.uplink.send({ kind: "volume.client-leave", ...stream.next(), client, isClosedByClient });
+    this.sendMore();
+  }
+
+  /** Their requests fail from now on. They stay connected, so that no client reconnects unawares. */
+  failConnections(error: IoError): void {
+    for (const connection of [...this.connections.values()]) this.failConnection(connection, error);
+  }
+
+  /** The volume was deleted. */
+  abandon(): void {
+    this.requests.forgetAnswered();
+    this.failConnections("EIO");
+  }
+
+  /** Starts a flush of the kept writes, unless one is running. */
+  flush(): void {
+    if (this.isFlushing || this.requests.keptBytes === 0) return;
+    this.isFlushing = true;
+    const done = (): void => {
+      this.isFlushing = false;
+    };
+    this.submit(null, { kind: "flush", done });
+  }
+
+  tick(nowMs: number, elapsedMs: number): void {
+    const { limits } = this.node.host;
+    this.uplink.tick(nowMs, elapsedMs, this.isResuming);
+    if (nowMs - this.requests.keptSinceMs >= limits.syncMs) this.flush();
+    // With a stream, it is the owner that gives up on a request.
+    if (this.uplink.aloneMs >= limits.requestMs) {
+      this.unsent = [];
+      for (const request of [...this.requests.open.values()]) {
+        if (isReplay(request)) continue;
+        this.end(request, null);
+        fail(request.operation, "EIO");
+      }
+    }
+    this.relieve();
+  }
+
+  unansweredWrites(): number {
+    let count = 0;
+    for (const request of this.requests.open.values())
+      if (request.operation.kind === "write" && !isReplay(request)) count++;
+    return count;
+  }
+
+  unreadBytes(): { client: number; bytes: number }[] {
+    return Array.from(this.connections.values(), ({ number, client }) => ({
+      client: number,
+      bytes: client?.unreadBytes() ?? 0,
+    })).filter(({ bytes }) => bytes > 0);
+  }
+
+  /** Runs before the new stream is set, so nothing that it does reaches the owner. */
+  review({ history, replaysFrom, isSuperseded }: Verdict, isOldOwner = false): void {
+    const isWhole = this.requests.reopenLost(history);
+    const isTooLate = (request: Request): boolean =>
+      isReplay(request) && (request.operation.stamp?.epoch ?? 0) < replaysFrom;
+    if (!isWhole || this.requests.open.values().some(isTooLate)) this.loseWrites();
+    if (!isSuperseded) return;
+    for (const connection of [...this.connections.values()]) {
+      if (connection.state === "joining") continue;
+      connection.state = "superseded";
+      const writes = this.requestsOf(connection).some((each) => each.operation.kind === "write");
+      if (!writes && !isOldOwner) continue;
+      const why = isOldOwner ? "the owner runs an older release" : "others wrote while it was away";
+      this.mark("volume.client-superseded", `disconnects client ${connection.id}: ${why}`);
+      connection.disconnect();
+    }
+  }
+
+  resume(owner: NodeId): void {
+    this.unsent = [...this.requests.open.values()];
+    this.sentBytes = 0;
+    this.isResuming = true;
+    const replays = this.unsent.filter(isReplay).length;
+    const others = this.unsent.filter(({ stream }) => stream !== 0).length - replays;
+    if (replays + others > 0)
+      this.mark(
+        "volume.client-resumed",
+        `resumes at ${owner}; lost writes: ${replays}, unanswered requests: ${others}`,
+      );
+    for (const connection of [...this.connections.values()]) this.announce(connection);
+    this.sendMore();
+  }
+
+  receive(message: OwnerSays): void {
+    if (message.kind === "volume.client-answer") {
+      this.onAnswer(message);
+      return;
+    }
+    const connection = "client" in message ? this.connections.get(message.client) : undefined;
+    if (connection === undefined) return;
+    if (message.kind === "volume.client-detached") connection.disconnect();
+    else if (message.kind === "volume.client-check") this.check(connection);
+    else if (message.kind === "volume.client-joined" && connection.state === "joining") {
+      connection.state = "open";
+      connection.isReadOnly = message.isReadOnly;
+    }
+  }
+
+  private announce({ number: client, id, host, state }: Connection): void {
+    const { stream } = this.uplink;
+    const isResumed = state !== "joining";
+    if (stream !== null)
+      this.uplink.send({
+        kind: "volume.client-join",
+        ...stream.next(),
+        client,
+        id,
+        host,
+        isResumed,
+      });
+  }
+
+  private check({ number: client, client: socket }: Connection): void {
+    const { stream } = this.uplink;
+    socket?.confirm(() => {
+      if (stream !== null && !stream.isEnded && this.connections.has(client))
+        this.uplink.send({ kind: "volume.client-checked", ...stream.next(), client });
+    });
+  }
+
+  /** Requests share the link with this node's acks, so only a bounded amount is on its way. */
+  private sendMore(): void {
+    const { uplink } = this;
+    const { host } = this.node;
+    if (this.isSending) return;
+    this.isSending = true;
+    for (let next = this.unsent[0]; next !== undefined; next = this.unsent[0]) {
+      const { stream, owner } = uplink;
+      if (stream === null) break;
+      if (owner !== host.self) {
+        if (this.isResuming && host.isBacklogged(owner)) break;
+        if (!this.isResuming && this.sentBytes >= host.limits.inFlightBytes) break;
+      }
+      this.unsent.shift();
+      if (!this.requests.open.has(next.id)) continue;
+      const message = messageOf(next, stream.next());
+      next.stream = stream.id;
+      this.sentBytes += next.bytes;
+      uplink.send(message);
+    }
+    this.isSending = false;
+    if (!this.isResuming || uplink.stream === null) return;
+    if (this.unsent.length > 0) this.sendLater();
+    else {
+      this.isResuming = false;
+      uplink.ping();
+    }
+  }
+
+  private sendLater(): void {
+    this.isSending = true;
+    this.node.host.after(1, "resume", () => {
+      this.isSending = false;
+      this.sendMore();
+    });
+  }
+
+  private onAnswer(answer: Message<"volume.client-answer">): void {
+    const request = this.requests.open.get(answer.request);
+    if (request === undefined) return;
+    const { operation } = request;
+    const error = (answer.error || null) as IoError | null; // made by a member
+    const wasAnswered = isReplay(request);
+    this.end(request, error === null ? answer.stamp : null);
+    if (wasAnswered) {
+      if (error !== null) this.loseWrites();
+    } else if (error !== null) fail(operation, error);
+    else if (operation.kind === "write") operation.write.done(null);
+    else if (operation.kind === "extents") operation.done(answer.extents);
+    else {
+      if (operation.kind === "read") operation.target.set(answer.data, operation.at);
+      operation.done(null);
+    }
+    if (error === null) this.relieve();
+    this.sendMore();
+  }
+
+  private end(request: Request, stamp: Message<"volume.client-answer">["stamp"] | null): void {
+    if (request.stream === this.uplink.stream?.id) this.sentBytes -= request.bytes;
+    this.requests.end(request, stamp);
+  }
+
+  /** Makes room if it is needed, and lets the clients write that have room again. */
+  private relieve(): void {
+    if (this.requests.keptBytes >= this.node.host.limits.syncBytes || this.isCrowded())
+      this.flush();
+    for (const connection of this.connections.values())
+      if (connection.isWaiting && !this.isFull(connection)) connection.resume();
+  }
+
+  private isCrowded(): boolean {
+    const { heldBytes } = this.requests;
+    const { keptBytes, nodeKeptBytes } = this.node.host.limits;
+    return heldBytes >= keptBytes || (heldBytes > 0 && this.node.kept.bytes >= nodeKeptBytes);
+  }
+
+  /** A flush on one connection covers the writes of the others, so every writer must be told. */
+  private loseWrites(): void {
+    this.requests.forgetAnswered();
+    const writers = [...this.connections.values()].filter(({ hasWritten }) => hasWritten);
+    const told = writers.map(({ id }) => id).join(", ") || "none";
+    this.mark(
+      "volume.client-failed",
+      `answered writes are lost; clients that now get errors: ${told}`,
+    );
+    for (const connection of writers) this.failConnection(connection, "EIO");
+  }
+
+  private failConnection(connection: Connection, error: IoError): void {
+    const requests = this.requestsOf(connection);
+    connection.error = error;
+    this.leave(connection, false);
+    for (const { operation } of requests) fail(operation, error);
+    connection.resume();
+  }
+
+  private requestsOf(connection: Connection): Request[] {
+    return [...this.requests.open.values()].filter(
+      (request) => request.connection === connection && !isReplay(request),
+    );
+  }
+
+  private mark(name: string, text: string): void {
+    this.node.host.mark(name, `${this.name}: ${text}`);
+  }
+}

@@ -1,0 +1,155 @@
+/**
+ * What a gateway holds for its clients: the requests that wait for an answer, and the answered
+ * writes that no flush has covered yet. A new owner gets both again. Hot path.
+ */
+import { BLOCK_BYTES, NO_BODY, type VolumeMap } from "../../wire/volume-messages.ts";
+import { validPrefix } from "../map.ts";
+import { costOf } from "../owner/window.ts";
+import { compareStamps, laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
+import type { GatewaySays } from "../stream.ts";
+import type { Connection, Operation, WriteOperation } from "./connection.ts";
+
+export type Request<Of extends Operation = Operation> = {
+  readonly id: number;
+  /** Null for the gateway's own flush. */
+  readonly connection: Connection | null;
+  readonly operation: Of;
+  /** What it takes on the link, in one direction or the other. */
+  readonly bytes: number;
+  readonly sinceMs: number;
+  /** The stream that it was last sent in, or 0. */
+  stream: number;
+};
+type Answered = Request<WriteOperation>;
+
+const SMALL_BYTES = 256;
+const stampOf = ({ operation }: Answered): Stamp => operation.stamp ?? NO_STAMP;
+
+/** An answered write that an owner started without, on its way to the next one. */
+export const isReplay = (request: Request): request is Answered =>
+  request.operation.kind === "write" && request.operation.stamp !== null;
+
+export class Requests {
+  /** Oldest first. */
+  open = new Map<number, Request>();
+  /** The bytes of all writes in `open` and `kept`, and of those in `kept` alone. */
+  heldBytes = 0;
+  keptBytes = 0;
+  private kept: Answered[] = [];
+  /** Flushed writes reach up to this transaction. */
+  private flushed = NO_STAMP;
+  private lastId = 0;
+  /** Shared by the gateways of all volumes of this node. */
+  private readonly node: { bytes: number };
+
+  constructor(node: { bytes: number }) {
+    this.node = node;
+  }
+
+  /** When the oldest kept write was made. */
+  get keptSinceMs(): number {
+    return this.kept[0]?.sinceMs ?? Number.POSITIVE_INFINITY;
+  }
+
+  add(connection: Connection | null, operation: Operation, sinceMs: number): Request {
+    const bytes =
+      operation.kind === "write"
+        ? costOf(operation.write.count, operation.write.body)
+        : SMALL_BYTES + (operation.kind === "read" ? operation.range.count * BLOCK_BYTES : 0);
+    const request = { id: ++this.lastId, connection, operation, bytes, sinceMs, stream: 0 };
+    this.open.set(request.id, request);
+    if (operation.kind === "write") this.hold(bytes);
+    if (operation.kind === "write" && connection !== null) connection.unansweredBytes += bytes;
+    return request;
+  }
+
+  /** Takes the request out of `open`. A write that was answered with a `stamp` is kept. */
+  end(request: Request, stamp: Stamp | null): void {
+    const { operation, connection, bytes } = request;
+    this.open.delete(request.id);
+    if (operation.kind === "flush" && stamp !== null) this.release(stamp);
+    if (operation.kind !== "write") return;
+    if (connection !== null && operation.stamp === null) connection.unansweredBytes -= bytes;
+    if (stamp === null) {
+      this.hold(-bytes);
+      return;
+    }
+    operation.stamp = stamp;
+    this.kept.push(request as Answered);
+    this.keptBytes += bytes;
+  }
+
+  /**
+   * Moves the kept writes that the epochs of `history` started without to the front of `open`.
+   * Returns false if flushed writes are gone too, which only `volume recover` can cause.
+   */
+  reopenLost(history: VolumeMap["history"]): boolean {
+    const isLost = (stamp: Stamp): boolean =>
+      compareStamps(validPrefix({ history }, stamp), stamp) < 0;
+    const lost = this.kept.filter((request) => isLost(stampOf(request)));
+    this.keep(this.kept.filter((request) => !isLost(stampOf(request))));
+    this.open = new Map([...lost, ...this.open.values()].map((request) => [request.id, request]));
+    const isWhole = !isLost(this.flushed);
+    // The history forgets its oldest epochs, so the mark moves along with it.
+    if (this.flushed.epoch > 0) this.flushed = history.at(-1)?.from ?? NO_STAMP;
+    return isWhole;
+  }
+
+  /** Gives up the answered writes. */
+  forgetAnswered(): void {
+    for (const request of this.open.values()) if (isReplay(request)) this.end(request, null);
+    this.hold(-this.keptBytes);
+    this.keep([]);
+    this.flushed = NO_STAMP;
+  }
+
+  private release(upTo: Stamp): void {
+    const before = this.keptBytes;
+    this.keep(this.kept.filter((request) => compareStamps(stampOf(request), upTo) > 0));
+    this.hold(this.keptBytes - before);
+    if (this.keptBytes < before) this.flushed = laterStamp(this.flushed, upTo);
+  }
+
+  private keep(writes: Answered[]): void {
+    this.kept = writes;
+    this.keptBytes = writes.reduce((sum, { bytes }) => sum + bytes, 0);
+  }
+
+  private hold(bytes: number): void {
+    this.heldBytes += bytes;
+    this.node.bytes += bytes;
+  }
+}
+
+export function messageOf(
+  { id: request, connection, operation, stream: sentIn }: Request,
+  { volume, stream, number }: { volume: number; stream: number; number: number },
+): GatewaySays {
+  const client = connection?.number ?? 0;
+  if (operation.kind === "flush")
+    return { kind: "volume.client-flush", volume, stream, number, client, request };
+  if (operation.kind !== "write") {
+    const kind = operation.kind === "read" ? "volume.client-read" : "volume.client-extents";
+    const { first, count } = operation.range;
+    return { kind, volume, stream, number, client, request, first, count };
+  }
+  const { kind: content, first, count, keepHead, keepTail, body } = operation.write;
+  return {
+    kind: "volume.client-write",
+    volume,
+    stream,
+    number,
+    client,
+    request,
+    first,
+    count,
+    content,
+    keepHead,
+    keepTail,
+    isFirst: operation.isFirst,
+    lost: operation.stamp ?? NO_STAMP,
+    // An owner on this node fills the kept bytes in place, and may still be using the first copy.
+    body:
+      body.length === 0 ? NO_BODY : sentIn !== 0 && keepHead + keepTail > 0 ? body.slice() : body,
+  };
+}

@@ -1,0 +1,201 @@
+/**
+ * A gateway's way to the owner: finds it, opens a stream, and opens another when that one breaks or
+ * the owner changes. It also records how long the gateway was out of touch, which decides whether
+ * its clients may go on writing.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { Message, VolumeMap, VolumeMessage } from "../../wire/volume-messages.ts";
+import type { Disk } from "../disk.ts";
+import type { VolumeHost } from "../host.ts";
+import { NO_REPLAY } from "../owner/admission.ts";
+import type { Releases } from "../releases.ts";
+import { laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
+import { type OwnerSays, Stream } from "../stream.ts";
+
+/** What a gateway needs from its node. */
+export type GatewayNode = {
+  readonly host: VolumeHost;
+  readonly releases: Releases;
+  /** The bytes of writes that the gateways of all volumes hold. */
+  readonly kept: { bytes: number };
+  mapOf(volume: number): VolumeMap | undefined;
+  /** Like `host.send`, but a message to this node itself is handled at once. */
+  tell(to: NodeId, message: VolumeMessage): void;
+  localDisk(volume: number, stream: number, client: number): Disk | null;
+  /** The newest transaction of the owner on this node, if there is one. */
+  localNewest(volume: number): Stamp;
+  wake(map: VolumeMap): void;
+  refresh(): void;
+};
+
+export type Verdict = Pick<Message<"volume.opened">, "history" | "replaysFrom" | "isSuperseded">;
+export type UplinkHooks = {
+  unansweredWrites(): number;
+  unreadBytes(): { client: number; bytes: number }[];
+  review(verdict: Verdict, isOldOwner?: boolean): void;
+  resume(owner: NodeId): void;
+  receive(message: OwnerSays): void;
+};
+
+/** In leases: a takeover ends well before this. */
+const AWAY_FACTOR = 5;
+
+export class Uplink {
+  stream: Stream<OwnerSays> | null = null;
+  owner: NodeId;
+  /** For how long there has been no stream, leaving out time in which this node stood still. */
+  aloneMs = 0;
+  private readonly node: GatewayNode;
+  private readonly volume: number;
+  private readonly hooks: UplinkHooks;
+  /** The epoch of the stream, or the newest that asked for one. */
+  private epoch = 0;
+  private attempt: number;
+  private seen = NO_STAMP;
+  /** Since the last stream opened: this node stood still, or found no owner, for long. */
+  private away: "no" | "alone" | "stalled" = "no";
+  private silentMs = 0;
+  private sentMs = Number.NEGATIVE_INFINITY;
+  private awakeMs: number;
+
+  constructor(node: GatewayNode, volume: number, hooks: UplinkHooks) {
+    this.node = node;
+    this.volume = volume;
+    this.hooks = hooks;
+    this.owner = node.host.self;
+    this.attempt = node.host.random();
+    this.awakeMs = node.host.nowMs();
+  }
+
+  send(message: VolumeMessage): void {
+    this.node.tell(this.owner, message);
+  }
+
+  ping(): void {
+    this.sentMs = this.node.host.nowMs();
+    if (this.stream !== null)
+      this.send({
+        kind: "volume.client-ping",
+        ...this.stream.next(),
+        unread: this.hooks.unreadBytes(),
+      });
+  }
+
+  /** A new owner has announced itself, perhaps before this node's store knows of it. */
+  reclaim(from: NodeId, epoch: number): void {
+    if (epoch < this.epoch || (epoch === this.epoch && this.stream !== null)) return;
+    this.end();
+    [this.owner, this.epoch] = [from, epoch];
+    this.ask();
+  }
+
+  /** Asks the owner for a stream, unless that was just done. */
+  open(): void {
+    const { node } = this;
+    const map = node.mapOf(this.volume);
+    const isDue =
+      this.stream === null && node.host.nowMs() - this.sentMs >= node.host.limits.pingMs;
+    if (map === undefined || !isDue) return;
+    if (map.epoch > this.epoch) [this.owner, this.epoch] = [map.owner as NodeId, map.epoch];
+    const release = this.epoch === 0 ? null : node.releases.of(this.owner, () => this.open());
+    if (release === "current") this.ask();
+    // Its clients cannot be carried over. They reconnect, and are relayed to it.
+    else if (release === "old" && map.history.at(-1)?.epoch === this.epoch)
+      this.hooks.review({ ...map, replaysFrom: NO_REPLAY, isSuperseded: true }, true);
+  }
+
+  receive(from: NodeId, message: Message<"volume.opened" | "volume.closed"> | OwnerSays): void {
+    if (message.kind === "volume.opened") this.onOpened(from, message);
+    else if (message.stream !== this.stream?.id) return;
+    else if (message.kind === "volume.closed") this.end();
+    else this.stream.receive(message);
+  }
+
+  lost(peer: NodeId): void {
+    if (peer === this.owner) this.end();
+  }
+
+  /** A stream that is still being resumed carries no pings. */
+  tick(nowMs: number, elapsedMs: number, isResuming: boolean): void {
+    const { node, stream } = this;
+    const { pingMs, leaseMs, resendMs } = node.host.limits;
+    const map = node.mapOf(this.volume);
+    this.noteStall();
+    if (stream !== null) {
+      this.silentMs += elapsedMs;
+      const isSilent = this.silentMs >= (isResuming ? AWAY_FACTOR : 1) * leaseMs;
+      if (isSilent || stream.hasLost(elapsedMs, resendMs) || (map?.epoch ?? 0) > this.epoch)
+        this.end();
+      else if (!isResuming && nowMs - this.sentMs >= pingMs) this.ping();
+    }
+    if (this.stream !== null || map === undefined) return;
+    const before = this.aloneMs;
+    this.aloneMs += elapsedMs;
+    if (this.away === "no" && this.aloneMs >= AWAY_FACTOR * leaseMs) this.away = "alone";
+    if (Math.floor(this.aloneMs / pingMs) > Math.floor(before / pingMs)) {
+      node.wake(map);
+      node.refresh();
+    }
+    this.open();
+  }
+
+  /** Ends the stream, if there is one. */
+  end(): void {
+    const { stream, volume } = this;
+    if (stream === null) return;
+    // An owner on this node has written nothing behind the gateway's back.
+    if (this.owner === this.node.host.self)
+      this.seen = laterStamp(this.seen, this.node.localNewest(volume));
+    stream.isEnded = true;
+    this.stream = null;
+    this.attempt++;
+    this.sentMs = Number.NEGATIVE_INFINITY;
+    this.send({ kind: "volume.closed", volume, stream: stream.id, isByOwner: false });
+  }
+
+  private ask(): void {
+    this.noteStall();
+    const { volume, attempt, seen, away } = this;
+    const wasAway = away !== "no";
+    // After a stall the open writes may never have left, so they explain nothing that was written.
+    const unanswered = away === "stalled" ? 0 : this.hooks.unansweredWrites();
+    this.sentMs = this.node.host.nowMs();
+    this.send({ kind: "volume.open", volume, attempt, seen, unanswered, wasAway });
+  }
+
+  private onOpened(from: NodeId, opened: Message<"volume.opened">): void {
+    const { volume } = this;
+    const { stream, epoch } = opened;
+    if (stream === this.stream?.id) return;
+    if (this.stream !== null || opened.attempt !== this.attempt || epoch < this.epoch) {
+      this.node.tell(from, { kind: "volume.closed", volume, stream, isByOwner: false });
+      return;
+    }
+    [this.owner, this.epoch] = [from, epoch];
+    this.hooks.review(opened);
+    this.seen = laterStamp(this.seen, { epoch, seq: 0 });
+    this.away = "no";
+    this.aloneMs = 0;
+    this.silentMs = 0;
+    this.stream = new Stream(volume, stream, (message) => this.handle(message));
+    this.hooks.resume(from);
+  }
+
+  private handle(message: OwnerSays): void {
+    this.silentMs = 0;
+    if ("stamp" in message) this.seen = laterStamp(this.seen, message.stamp);
+    if (message.kind === "volume.client-pong") this.seen = laterStamp(this.seen, message.seen);
+    else this.hooks.receive(message);
+  }
+
+  /** What a stream delivers after a stall is old, and says nothing about the time in between. */
+  private noteStall(): void {
+    const { host } = this.node;
+    const nowMs = host.nowMs();
+    const hasStalled = nowMs - this.awakeMs >= host.limits.leaseMs;
+    this.awakeMs = nowMs;
+    if (!hasStalled) return;
+    this.away = "stalled";
+    this.end();
+  }
+}

@@ -1,0 +1,88 @@
+/**
+ * A planned change of owner. The owner pauses its clients, brings every clean mirror up to date and
+ * gives up its leases, so the next owner waits for nothing and no mirror needs a resync.
+ */
+import type { NodeId } from "../base/ids.ts";
+import type { VolumeMap } from "../wire/volume-messages.ts";
+import type { Calls } from "./calls.ts";
+import type { VolumeHost } from "./host.ts";
+import type { Owner } from "./owner/owner.ts";
+import { byOwners } from "./placement.ts";
+import type { Releases } from "./releases.ts";
+import { sleep, type Task, Tasks, until } from "./task.ts";
+
+export type HandoverNode = {
+  readonly host: VolumeHost;
+  readonly calls: Calls;
+  readonly releases: Releases;
+  readonly owners: ReadonlyMap<number, Owner>;
+  maps(): VolumeMap[];
+  mapOf(volume: number): VolumeMap | undefined;
+  /** Closes the owner. This node does not claim the volume again for a while. */
+  resign(id: number): void;
+  refresh(done: () => void): void;
+};
+
+const POLL_MS = 2;
+const ACTIVE_POLL_MS = 20;
+
+/** Hands over those of the volumes that have an heir, and waits a lease for their new epochs. */
+export function* handOver(node: HandoverNode, owners: readonly Owner[]): Task {
+  if (owners.length === 0) return;
+  const { host } = node;
+  const clean = (owner: Owner): NodeId[] =>
+    owner.state.peers.flatMap((peer) =>
+      peer.isReadable && peer.node !== host.self ? peer.node : [],
+    );
+  const presences = yield* node.releases.survey([...new Set(owners.flatMap(clean))]);
+  let maps = node.maps();
+  const steps: Task[] = [];
+  for (const owner of owners) {
+    const ranked = byOwners(clean(owner), maps, presences);
+    const heir = ranked.find((each) => presences.get(each) === "current") ?? ranked[0];
+    if (heir === undefined) continue;
+    maps = maps.map((map) => (map.id === owner.state.map.id ? { ...map, owner: heir } : map));
+    steps.push(passTo(node, owner, heir));
+  }
+  yield* new Tasks().all(steps);
+}
+
+/** Pauses the clients for good, and waits until the mirrors have what they wrote. */
+export function* drain(owner: Owner, untilMs: number): Task {
+  const { state } = owner;
+  const { host, window } = state;
+  let isFlushing = window.newest > state.flushed;
+  owner.gateways.pauseCount++;
+  if (isFlushing)
+    owner.flush(() => {
+      isFlushing = false;
+    });
+  // When the whole cluster stops, the other mirrors may be gone: this node's own must suffice.
+  const isDraining = (): boolean =>
+    (isFlushing && state.isServing()) ||
+    state.peers.some((peer) => peer.isStreaming && peer.applied < window.newest);
+  while (state.phase === "active" && isDraining() && host.nowMs() < untilMs)
+    yield* sleep(host, POLL_MS, "handover");
+}
+
+function* passTo(node: HandoverNode, owner: Owner, heir: NodeId): Task {
+  const { host } = node;
+  const { map, epoch } = owner.state;
+  yield* drain(owner, host.nowMs() + 2 * host.limits.lagMs);
+  if (node.owners.get(map.id) !== owner) return;
+  host.mark("volume.handover", `${map.name}: hands the volume over to ${heir}`);
+  node.resign(map.id);
+  const untilMs = host.nowMs() + host.limits.leaseMs;
+  // An older release is not asked: it campaigns by itself once the lease is given up.
+  if (node.releases.of(heir) === "current") {
+    const call = { kind: "volume.handover", volume: map.id } as const;
+    const reply = yield* node.calls.reply(heir, call, host.limits.leaseMs);
+    if (reply.kind !== "volume.done") return;
+  }
+  // This node's mirror, and its vote in Paxos, may be needed until then.
+  const isActive = (): boolean => (node.mapOf(map.id)?.history.at(-1)?.epoch ?? epoch + 1) > epoch;
+  while (!isActive() && host.nowMs() < untilMs) {
+    yield* sleep(host, ACTIVE_POLL_MS, "handover");
+    yield* until((done) => node.refresh(done));
+  }
+}

@@ -1,0 +1,30 @@
+/**
+ * Finds out whether a client is still there. NBD has no request from the server, and a client's
+ * close arrives behind everything that it has sent, so the socket is read ahead until it is quiet.
+ */
+import type { VolumeHost } from "../host.ts";
+import type { Input } from "./input.ts";
+
+/** More than Linux lets both ends of a socket buffer by default: only a living client sends this much. */
+export const READ_AHEAD_BYTES = 12 * 1_024 * 1_024;
+const STEP_MS = 4;
+/** Several steps, because a timer may fire before the sockets are polled. */
+const QUIET_STEPS = 3;
+/** A client that keeps sending for this many steps is alive. */
+const STEPS_MAX = 50;
+
+/** Calls back once a close by the client would have been seen. The caller keeps the socket read. */
+export function confirmClient(
+  host: Pick<VolumeHost, "after">,
+  input: Input,
+  done: () => void,
+): void {
+  let [arrivedBytes, quietSteps, steps] = [input.arrivedBytes, 0, 0];
+  const step = (): void => {
+    quietSteps = input.arrivedBytes === arrivedBytes ? quietSteps + 1 : 0;
+    ({ arrivedBytes } = input);
+    if (quietSteps >= QUIET_STEPS || ++steps >= STEPS_MAX) done();
+    else host.after(STEP_MS, "confirm", step);
+  };
+  host.after(STEP_MS, "confirm", step);
+}

@@ -1,0 +1,95 @@
+/**
+ * Commits an operator's change to the map of a running volume. A takeover counts on every flushed
+ * write being on a write quorum of the clean mirrors, so that must hold for the new map first.
+ */
+import { EngineError } from "../../base/errors.ts";
+import type { VolumeMap } from "../../wire/volume-messages.ts";
+import { type Edit, edited } from "../edits.ts";
+import { cleanNodes } from "../map.ts";
+import { sleep, type Task, until } from "../task.ts";
+import type { Owner } from "./owner.ts";
+import type { Peer } from "./peer.ts";
+import type { OwnerState } from "./state.ts";
+import { idleMap, swapMap } from "./swap.ts";
+
+const POLL_MS = 2;
+
+/** Throws BAD_OPTION, NOT_ALLOWED, VOLUME_SUSPENDED. The last one means: ask again. */
+export function* commitEdit(owner: Owner, edit: Edit): Task {
+  const { state, gateways } = owner;
+  const { host } = state;
+  if (state.phase !== "active") throw again("it has no active owner yet");
+  yield* idleMap(state);
+  if (edited(state.map, edit) === state.map) return;
+  if (edit.kind === "remove" || edit.kind === "add") checkQuorum(state, edited(state.map, edit));
+  if (edit.kind === "remove" && edit.node === host.self) {
+    state.node.handOver(state.map.id);
+    throw again(`${host.self} is handing the volume over`);
+  }
+  const before = state.peers;
+  if (edit.kind === "remove" || edit.kind === "add") yield* settled(owner, edit);
+  const next = edited(state.map, edit);
+  if (edit.kind === "detach") gateways.detach(edit.host);
+  for (const peer of state.peers) peer.isLeaving = peer.isClean && !isIn(next, peer);
+  const committing = swapMap(state, { ...next, flushed: state.stampOf(state.flushed) });
+  if (!(yield* committing)) throw again("its owner has changed");
+  for (const peer of before)
+    if (!state.peers.includes(peer)) owner.replicator.detach(peer, "it was removed");
+  host.mark("volume.edited", `${next.name}: ${textOf(edit, next)}`);
+  owner.changed();
+  // Writes that were answered under a weaker mode get the new one's guarantee.
+  if (edit.kind === "set" && edit.answer !== undefined && state.isServing())
+    yield* until((done) => owner.flush(() => done()));
+}
+
+const again = (why: string): EngineError => new EngineError("VOLUME_SUSPENDED", why);
+const isIn = ({ mirrors }: VolumeMap, peer: Peer): boolean =>
+  mirrors.some(({ node }) => node === peer.node);
+
+/** A change that neither raises the write quorum nor drops a clean mirror needs nothing. */
+const neededBy = ({ map }: OwnerState, next: VolumeMap): number =>
+  next.writeQuorum > map.writeQuorum || cleanNodes(next).length < cleanNodes(map).length
+    ? next.writeQuorum
+    : 0;
+
+const stayingIn = ({ peers }: OwnerState, next: VolumeMap): Peer[] =>
+  peers.filter((peer) => peer.isReadable && isIn(next, peer));
+
+function checkQuorum(state: OwnerState, next: VolumeMap): void {
+  const staying = stayingIn(state, next).map(({ node }) => node);
+  if (staying.length < neededBy(state, next))
+    throw new EngineError(
+      "NOT_ALLOWED",
+      `${next.name} would need ${next.writeQuorum} clean mirrors that answer, and would have ${staying.length}; wait for its stale mirrors, or move them first`,
+    );
+}
+
+/** Pauses the clients until enough of the mirrors that stay have what was promised. */
+function* settled(owner: Owner, edit: Edit): Task {
+  const { state, gateways } = owner;
+  const { host } = state;
+  const isSettled = (): boolean => {
+    const next = edited(state.map, edit);
+    const safe = stayingIn(state, next).filter(
+      (peer) => peer.durable >= state.flushed && peer.applied >= state.promisedApplied,
+    );
+    return state.proposed === null && safe.length >= neededBy(state, next);
+  };
+  const untilMs = host.nowMs() + host.limits.leaseMs;
+  gateways.pauseCount++;
+  try {
+    while (!isSettled()) {
+      if (host.nowMs() >= untilMs) throw again("the mirrors that would stay are not catching up");
+      yield* sleep(host, POLL_MS, "edit");
+    }
+  } finally {
+    gateways.pauseCount--;
+  }
+}
+
+function textOf(edit: Edit, { answer, exclusive, writeQuorum }: VolumeMap): string {
+  if (edit.kind === "detach") return `detached ${edit.host}`;
+  if (edit.kind === "set") return `answer mode ${answer}${exclusive ? ", exclusive" : ""}`;
+  const done = edit.kind === "add" ? "added a mirror" : "removed the mirror";
+  return `${done} on ${edit.node}; write quorum ${writeQuorum}`;
+}

@@ -1,0 +1,343 @@
+/**
+ * The owner's side of the streams from the gateways (docs/design/volume-clients.md). A new owner
+ * first calls on every member to bring its clients' lost writes, and serves nobody until they have
+ * answered or their time is over. Hot path.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import type { Message, VolumeMessage } from "../../wire/volume-messages.ts";
+import type { Client, Disk } from "../disk.ts";
+import { wasActivated } from "../map.ts";
+import { type GatewaySays, Stream } from "../stream.ts";
+import type { Task } from "../task.ts";
+import { isSuperseded, newestByOthers, replaysFrom } from "./admission.ts";
+import { Exclusive } from "./exclusive.ts";
+import { Guest, type Result, resultOf } from "./guest.ts";
+import { Guests } from "./guests.ts";
+import type { OwnerState } from "./state.ts";
+
+export type GatewayMessage = Message<"volume.open" | "volume.closed"> | GatewaySays;
+
+/** What the owner knows of one gateway. It outlives its streams. */
+type Known = {
+  readonly node: NodeId;
+  stream: Stream<GatewaySays> | null;
+  /** The answer to its `volume.open`, until the stream has carried something. */
+  opened: Message<"volume.opened"> | null;
+  /** It may still bring lost writes. */
+  isResuming: boolean;
+  silentMs: number;
+  /** It missed the start of the epoch or was silent for a lease, and has not been told so yet. */
+  wasAway: boolean;
+  readonly guests: Map<number, Guest>;
+  replayer: Guest | null;
+};
+
+export type GatewaysParts = { connect(client: Client): Disk; flush: Disk["flush"] };
+
+export class Gateways {
+  readonly guests: Guests;
+  /** While above 0, no request starts. */
+  pauseCount = 0;
+  private readonly owner: OwnerState;
+  private readonly parts: GatewaysParts;
+  private readonly exclusive: Exclusive;
+  private readonly known = new Map<NodeId, Known>();
+  /** Requests for a stream that came before the epoch was active. */
+  private readonly early = new Map<NodeId, Message<"volume.open">>();
+  /** The newest transaction from each gateway. */
+  private readonly writers = new Map<NodeId, number>();
+  private isReclaiming: boolean;
+  private resumingCount = 0;
+
+  constructor(owner: OwnerState, parts: GatewaysParts) {
+    this.owner = owner;
+    this.parts = parts;
+    this.exclusive = new Exclusive(owner, () => this.guests.pumpHeld());
+    this.guests = new Guests(
+      {
+        isGathering: () => this.isReclaiming || this.resumingCount > 0,
+        isPaused: () => this.pauseCount > 0 || owner.phase !== "active",
+        replayer: ({ node }) => this.replayerOf(node),
+        check: (guest) => this.say(guest, "volume.client-check"),
+        joined: (guest, isReadOnly) => this.joined(guest, isReadOnly),
+        answer: (guest, request, result) =>
+          this.answer(this.known.get(guest.node), request, result),
+      },
+      this.exclusive,
+    );
+    this.isReclaiming = wasActivated(owner.map);
+    const asking = owner.host.members().map((node) => this.reclaim(node));
+    owner.tasks.run(owner.tasks.all(asking), () => {
+      this.isReclaiming = false;
+      this.guests.pumpHeld();
+    });
+  }
+
+  /** The epoch has become active. */
+  activate(): void {
+    // Each of them may bring lost writes, so none is served before all have a stream.
+    this.resumingCount++;
+    for (const [from, message] of this.early) this.open(from, message, message.wasAway);
+    this.early.clear();
+    this.resumingCount--;
+    this.guests.pumpHeld();
+  }
+
+  receive(from: NodeId, message: GatewayMessage): void {
+    const known = this.known.get(from);
+    if (message.kind === "volume.open") {
+      if (this.owner.phase === "attaching") this.early.set(from, message);
+      else if (this.owner.phase === "active")
+        this.open(from, message, message.wasAway || !this.isReclaiming);
+    } else if (known?.stream?.id === message.stream) {
+      if (message.kind === "volume.closed") this.end(known);
+      else known.stream.receive(message);
+    } else if (message.kind !== "volume.closed") this.closed(from, message.stream);
+  }
+
+  lost(node: NodeId): void {
+    const known = this.known.get(node);
+    this.early.delete(node);
+    if (known !== undefined) this.end(known);
+  }
+
+  /** `elapsedMs` leaves out time in which this node itself stood still. */
+  tick(elapsedMs: number): void {
+    const { leaseMs, resendMs } = this.owner.host.limits;
+    for (const known of this.known.values()) {
+      known.silentMs += elapsedMs;
+      const isSilent = known.silentMs >= leaseMs;
+      known.wasAway ||= isSilent;
+      if (isSilent || known.stream?.hasLost(elapsedMs, resendMs) === true) this.end(known);
+    }
+  }
+
+  /** The disk of a client on this node, if it can be read without waiting for anything else. */
+  localDisk(stream: number, client: number): Disk | null {
+    const known = this.known.get(this.owner.host.self);
+    if (known?.stream?.id !== stream || !this.guests.isOpen) return null;
+    return known.guests.get(client)?.disk ?? null;
+  }
+
+  /** Closes the connections of a host. */
+  detach(host: string): void {
+    for (const guest of [...this.guests.all].filter((each) => each.host === host)) {
+      this.say(guest, "volume.client-detached");
+      this.remove(guest);
+    }
+  }
+
+  close(): void {
+    for (const known of this.known.values()) this.end(known);
+  }
+
+  /** A gateway opens its stream before it answers. A release without gateways is not asked. */
+  private *reclaim(node: NodeId): Task {
+    const { host, map, epoch } = this.owner;
+    const { calls, releases } = this.owner.node;
+    const release = releases.of(node) ?? (yield* releases.probe(node));
+    if (release === "old" || release === "down") return;
+    const call = { kind: "volume.reclaim", volume: map.id, epoch } as const;
+    yield* calls.reply(node, call, host.limits.leaseMs / 2);
+  }
+
+  /** `isLate` counts only for a gateway that this epoch has not seen before. */
+  private open(node: NodeId, message: Message<"volume.open">, isLate: boolean): void {
+    const { host, map, epoch, inherited } = this.owner;
+    const known = this.known.get(node) ?? this.add(node, isLate);
+    const { attempt } = message;
+    if (known.opened?.attempt === attempt) {
+      this.owner.node.tell(node, known.opened);
+      return;
+    }
+    this.resumingCount++;
+    this.end(known);
+    const written = { epoch, inherited, byOthers: newestByOthers(this.writers, node) };
+    known.stream = new Stream(map.id, host.random(), (each) => this.handle(known, each));
+    known.isResuming = true;
+    known.silentMs = 0;
+    known.opened = {
+      kind: "volume.opened",
+      volume: map.id,
+      attempt,
+      stream: known.stream.id,
+      epoch,
+      history: map.history,
+      isSuperseded: isSuperseded(message, known.wasAway, written),
+      replaysFrom: replaysFrom(written),
+    };
+    this.owner.node.tell(node, known.opened);
+  }
+
+  private add(node: NodeId, wasAway: boolean): Known {
+    const known: Known = {
+      node,
+      stream: null,
+      opened: null,
+      isResuming: false,
+      silentMs: 0,
+      wasAway,
+      guests: new Map(),
+      replayer: null,
+    };
+    this.known.set(node, known);
+    return known;
+  }
+
+  private end(known: Known): void {
+    const { stream } = known;
+    if (stream === null) return;
+    stream.isEnded = true;
+    known.stream = null;
+    known.opened = null;
+    for (const guest of [...known.guests.values()]) this.remove(guest);
+    this.closed(known.node, stream.id);
+    this.resumed(known);
+    this.guests.pumpHeld();
+  }
+
+  private resumed(known: Known): void {
+    if (known.isResuming) this.resumingCount--;
+    known.isResuming = false;
+  }
+
+  private handle(known: Known, message: GatewaySays): void {
+    known.silentMs = 0;
+    known.wasAway = false;
+    known.opened = null;
+    if (message.kind === "volume.client-join") this.join(known, message);
+    if (message.kind === "volume.client-ping") this.onPing(known, message);
+    else if (message.kind === "volume.client-write" && message.lost.epoch > 0)
+      this.addReplay(known, message);
+    else if (message.kind === "volume.client-flush" && message.client === 0)
+      this.flush(known, message.request);
+    else this.toGuest(known, message);
+  }
+
+  private toGuest(
+    known: Known,
+    message: Exclude<GatewaySays, { kind: "volume.client-ping" }>,
+  ): void {
+    const guest = known.guests.get(message.client);
+    if (guest === undefined) return;
+    if (message.kind === "volume.client-checked") this.guests.confirmed(guest);
+    else if (message.kind === "volume.client-leave") this.leave(guest, message.isClosedByClient);
+    else this.guests.push(guest, message);
+  }
+
+  private onPing(known: Known, { unread }: Message<"volume.client-ping">): void {
+    const { epoch, window } = this.owner;
+    const seen = { epoch, seq: window.newest };
+    for (const guest of known.guests.values())
+      guest.unread = unread.find(({ client }) => client === guest.number)?.bytes ?? 0;
+    this.send(known, (head) => ({ kind: "volume.client-pong", ...head, seen }));
+    this.resumed(known);
+    this.guests.pumpHeld();
+  }
+
+  private join(known: Known, { client, id, host, isResumed }: Message<"volume.client-join">): void {
+    const name = known.node === this.owner.host.self ? id : `${id} via ${known.node}`;
+    const guest = this.guestOf(known, client, name, host);
+    known.guests.set(client, guest);
+    this.guests.add(guest, isResumed);
+  }
+
+  private leave(guest: Guest, isClosedByClient: boolean): void {
+    this.remove(guest);
+    if (isClosedByClient && !this.guests.all.values().some(({ host }) => host === guest.host))
+      this.exclusive.release(guest.host);
+    this.guests.pumpHeld();
+  }
+
+  private remove(guest: Guest): void {
+    this.known.get(guest.node)?.guests.delete(guest.number);
+    this.guests.remove(guest);
+  }
+
+  private addReplay(known: Known, message: Message<"volume.client-write">): void {
+    const { node, stream } = known;
+    const isWanted = (): boolean => known.stream === stream;
+    const answer = (result: Result): void => {
+      if (isWanted()) this.answer(known, message.request, result);
+    };
+    this.guests.addReplay({ node, message, isWanted, answer });
+  }
+
+  /** The gateway's own flush covers only writes that are answered, so it waits for nothing. */
+  private flush(known: Known, request: number): void {
+    const { stream } = known;
+    const stamp = this.owner.stampOf(this.owner.window.newest);
+    this.parts.flush((error) => {
+      if (known.stream === stream) this.answer(known, request, resultOf(error, stamp));
+    });
+  }
+
+  private replayerOf(node: NodeId): Guest {
+    const known = this.known.get(node) ?? this.add(node, true);
+    known.replayer ??= this.guestOf(known, 0, `replay via ${node}`, "");
+    known.replayer.disk.close(); // it is no client, and is not listed as one
+    return known.replayer;
+  }
+
+  private guestOf(known: Known, number: number, id: string, host: string): Guest {
+    const { owner, guests } = this;
+    const { node } = known;
+    const guest: Guest = new Guest({
+      owner,
+      node,
+      number,
+      id,
+      host,
+      connect: this.parts.connect,
+      answer: (request, result) => {
+        if (!guest.isClosed) this.answer(known, request, result);
+      },
+      wrote: () => void this.writers.set(node, owner.window.newest),
+      resumed: () => {
+        guests.pump(guest);
+        guests.pumpHeld();
+      },
+    });
+    return guest;
+  }
+
+  private joined({ node, number: client }: Guest, isReadOnly: boolean): void {
+    const known = this.known.get(node);
+    this.send(known, (head) => ({ kind: "volume.client-joined", ...head, client, isReadOnly }));
+  }
+
+  private say(guest: Guest, kind: "volume.client-check" | "volume.client-detached"): void {
+    this.send(this.known.get(guest.node), (head) => ({ kind, ...head, client: guest.number }));
+  }
+
+  private answer(known: Known | undefined, request: number, result: Result): void {
+    if (known?.stream == null) return;
+    const { volume, stream, number } = known.stream.next();
+    const { error, stamp, data, extents } = result;
+    const kind = "volume.client-answer";
+    const message = {
+      kind,
+      volume,
+      stream,
+      number,
+      request,
+      error: error ?? "",
+      stamp,
+      data,
+      extents,
+    } as const;
+    this.owner.node.tell(known.node, message);
+  }
+
+  private send(
+    known: Known | undefined,
+    message: (head: ReturnType<Stream<GatewaySays>["next"]>) => VolumeMessage,
+  ): void {
+    if (known?.stream != null) this.owner.node.tell(known.node, message(known.stream.next()));
+  }
+
+  private closed(node: NodeId, stream: number): void {
+    const volume = this.owner.map.id;
+    this.owner.node.tell(node, { kind: "volume.closed", volume, stream, isByOwner: true });
+  }
+}

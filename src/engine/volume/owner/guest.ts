@@ -1,0 +1,161 @@
+/**
+ * A client of some gateway, at the owner. Its requests start in order, and none starts while a write
+ * waits for admission. Hot path.
+ */
+import type { NodeId } from "../../base/ids.ts";
+import { BLOCK_BYTES, type Message, NO_BODY } from "../../wire/volume-messages.ts";
+import type { Client, Disk, IoError } from "../disk.ts";
+import { type Extent, overlaps, type Range } from "../runs.ts";
+import { NO_STAMP, type Stamp } from "../stamp.ts";
+import type { OwnerState } from "./state.ts";
+
+export type GuestRequest = Message<
+  | "volume.client-join"
+  | "volume.client-write"
+  | "volume.client-read"
+  | "volume.client-extents"
+  | "volume.client-flush"
+>;
+/** `arrival` orders the requests of all guests. */
+export type Queued = { readonly message: GuestRequest; readonly arrival: number };
+
+export type Result = {
+  readonly error: IoError | null;
+  readonly stamp: Stamp;
+  readonly data: Uint8Array;
+  readonly extents: readonly Extent[];
+};
+const NO_EXTENTS: readonly Extent[] = [];
+export const resultOf = (error: IoError | null, stamp: Stamp = NO_STAMP): Result => ({
+  error,
+  stamp,
+  data: NO_BODY,
+  extents: NO_EXTENTS,
+});
+
+export type GuestOptions = {
+  readonly owner: OwnerState;
+  readonly node: NodeId;
+  readonly number: number;
+  readonly id: string;
+  readonly host: string;
+  connect(client: Client): Disk;
+  answer(request: number, result: Result): void;
+  /** A write is about to become, or has become, a transaction. */
+  wrote(): void;
+  /** The write that waited was admitted, or has failed. */
+  resumed(): void;
+};
+
+export class Guest implements Client {
+  readonly id: string;
+  readonly node: NodeId;
+  readonly number: number;
+  readonly host: string;
+  readonly disk: Disk;
+  readonly queue: Queued[] = [];
+  /** The write that waits for admission. */
+  waiting: Queued | null = null;
+  /** The arrival of its first write, while earlier requests of others may still be waiting; else 0. */
+  firstArrival = 0;
+  /** It was known to be connected after this many first writes had arrived; -1 before a check. */
+  confirmedAt = -1;
+  /** The same count at the check that is under way, or null. */
+  askedAt: number | null = null;
+  unread = 0;
+  isPumping = false;
+  isClosed = false;
+  private readonly options: GuestOptions;
+  /** Records the transaction of the write that waits. */
+  private onAdmitted: (() => void) | null = null;
+
+  constructor(options: GuestOptions) {
+    this.options = options;
+    this.id = options.id;
+    this.node = options.node;
+    this.number = options.number;
+    this.host = options.host;
+    this.disk = options.connect(this);
+  }
+
+  /** The arrival of its oldest request that has not entered the volume's order yet. */
+  get oldest(): number {
+    return (this.waiting ?? this.queue[0])?.arrival ?? Number.POSITIVE_INFINITY;
+  }
+
+  /** Whether it has such a write, from before `arrival`, to a block of the range. */
+  isAboutToWrite(range: Range, arrival: number): boolean {
+    const isOne = ({ message, arrival: own }: Queued): boolean =>
+      own < arrival && message.kind === "volume.client-write" && overlaps(message, range);
+    return (this.waiting !== null && isOne(this.waiting)) || this.queue.some(isOne);
+  }
+
+  unreadBytes(): number {
+    return this.unread;
+  }
+
+  resume(): void {
+    this.onAdmitted?.();
+    this.onAdmitted = null;
+    this.waiting = null;
+    this.options.resumed();
+  }
+
+  close(): void {
+    this.isClosed = true;
+    this.queue.length = 0;
+    this.waiting = null;
+    this.disk.close();
+  }
+
+  start(message: Exclude<GuestRequest, { kind: "volume.client-join" }>, arrival: number): void {
+    const { owner, answer } = this.options;
+    const { request } = message;
+    switch (message.kind) {
+      case "volume.client-write":
+        this.write(message, arrival, (result) => answer(request, result));
+        return;
+      case "volume.client-flush": {
+        const stamp = owner.stampOf(owner.window.newest);
+        this.disk.flush((error) => answer(request, resultOf(error, stamp)));
+        return;
+      }
+      case "volume.client-read": {
+        const data = new Uint8Array(message.count * BLOCK_BYTES);
+        this.disk.read({ first: message.first, count: message.count }, data, 0, (error) =>
+          answer(request, error === null ? { ...resultOf(null), data } : resultOf(error)),
+        );
+        return;
+      }
+      case "volume.client-extents":
+        this.disk.extents({ first: message.first, count: message.count }, (extents) =>
+          answer(request, extents === null ? resultOf("EIO") : { ...resultOf(null), extents }),
+        );
+    }
+  }
+
+  write(
+    message: Message<"volume.client-write">,
+    arrival: number,
+    answer: (result: Result) => void,
+  ): void {
+    const { owner, wrote } = this.options;
+    const { content: kind, first, count, body, keepHead, keepTail } = message;
+    let seq = -1;
+    const onAdmitted = (): void => {
+      if (seq >= 0) return;
+      seq = owner.window.newest;
+      wrote();
+    };
+    const done = (error: IoError | null): void => {
+      onAdmitted(); // an answer may come before `write` returns
+      answer(resultOf(error, owner.stampOf(seq)));
+    };
+    if (this.disk.write({ kind, first, count, body, keepHead, keepTail, done })) onAdmitted();
+    else {
+      this.waiting = { message, arrival };
+      this.onAdmitted = onAdmitted;
+      wrote();
+    }
+  }
+}

@@ -1,0 +1,44 @@
+/**
+ * Replaces a stale mirror whose node was removed, or has stayed away too long, with an empty one on
+ * a spare node. A resync then fills it.
+ */
+import { newMirror } from "../map.ts";
+import { sparesFor } from "../placement.ts";
+import { sleep, type Task } from "../task.ts";
+import type { Peer } from "./peer.ts";
+import type { Replicator } from "./replicator.ts";
+import type { OwnerState } from "./state.ts";
+import { idleMap, swapMap } from "./swap.ts";
+
+/** A mirror that is due, if some member could take its place. */
+export function dueForReplacement(owner: OwnerState): Peer | undefined {
+  const peer = owner.peers.find((each) => reasonFor(owner, each) !== null);
+  if (peer === undefined) return undefined;
+  return owner.host.members().some((node) => owner.peerOf(node) === undefined) ? peer : undefined;
+}
+
+/** The stale copy is given up only while the volume does not depend on it. */
+function reasonFor(owner: OwnerState, { node, isClean, link, silentMs }: Peer): string | null {
+  if (isClean) return null;
+  const { replaceMs } = owner.host.limits;
+  if (!owner.host.members().includes(node)) return `the mirror on the removed node ${node}`;
+  const isOverdue = replaceMs > 0 && link === 0 && silentMs >= replaceMs;
+  return isOverdue && owner.isServing() ? `the mirror on ${node}, which stayed away` : null;
+}
+
+export function* replaceMirror(owner: OwnerState, peer: Peer, replicator: Replicator): Task {
+  const { host, node } = owner;
+  const presences = yield* node.releases.survey();
+  yield* idleMap(owner);
+  const { map } = owner;
+  const [spare] = sparesFor(map, node.maps(), presences);
+  const reason = owner.peers.includes(peer) ? reasonFor(owner, peer) : null;
+  if (spare === undefined || reason === null)
+    return yield* sleep(host, host.limits.leaseMs, "replace");
+  replicator.detach(peer, "it is being replaced");
+  peer.retryMs = Number.POSITIVE_INFINITY;
+  const fresh = newMirror(map, spare, `it replaces ${reason}`);
+  const mirrors = map.mirrors.map((row) => (row.node === peer.node ? fresh : row));
+  if (yield* swapMap(owner, { mirrors }))
+    host.mark("volume.mirror-moved", `${map.name}: the mirror on ${peer.node} moves to ${spare}`);
+}

@@ -1,0 +1,94 @@
+/**
+ * The order in which a node's volumes stop, so that clients of the other nodes see only a short pause
+ * and no answered write is left unflushed. Every step has a deadline: the other nodes may be stopping too.
+ */
+import type { Gateway } from "./gateway/gateway.ts";
+import { drain, type HandoverNode, handOver } from "./handover.ts";
+import type { LocalMirrors } from "./local-mirrors.ts";
+import { cleanNodes } from "./map.ts";
+import type { Mirror } from "./mirror/mirror.ts";
+import type { Owner } from "./owner/owner.ts";
+import { swapMap } from "./owner/swap.ts";
+import { compareStamps } from "./stamp.ts";
+import { sleep, type Task, Tasks, until } from "./task.ts";
+
+export type StoppingNode = HandoverNode & {
+  readonly gateways: ReadonlyMap<number, Gateway>;
+  readonly mirrors: LocalMirrors;
+};
+
+/** For the requests of this node's clients, and for the last flush of an owner without an heir. */
+const REQUESTS_MS = 3_000;
+/** For steps that only spare the others some work. */
+const COURTESY_MS = 500;
+const QUIET_MS = 100;
+const POLL_MS = 5;
+
+export function* stopVolumes(node: StoppingNode): Task {
+  const { host } = node;
+  const untilMs = host.nowMs() + REQUESTS_MS;
+  const active = [...node.owners.values()].filter(({ state }) => state.phase === "active");
+  yield* handOver(node, active);
+  yield* stopGateways(node, untilMs);
+  const owners = [...node.owners.values()];
+  yield* waitFor(node, COURTESY_MS, () => owners.every(isIdle));
+  for (const { state } of owners) state.isStopping = true;
+  const drainedMs = host.nowMs() + REQUESTS_MS;
+  yield* new Tasks().all(owners.map((owner) => drain(owner, drainedMs)));
+  for (const owner of owners) recordFlush(owner);
+  yield* waitFor(node, COURTESY_MS, () => owners.every(({ state }) => state.proposed === null));
+  for (const id of [...node.owners.keys()]) node.resign(id);
+  yield* stopMirrors(node);
+}
+
+function* waitFor({ host }: StoppingNode, limitMs: number, isMet: () => boolean): Task {
+  for (const untilMs = host.nowMs() + limitMs; !isMet() && host.nowMs() < untilMs; )
+    yield* sleep(host, POLL_MS, "stop");
+}
+
+/** When the whole cluster stops, the other gateways are finishing their clients' requests too. */
+const isIdle = ({ state }: Owner): boolean => state.shares.size === 0 || state.window.newest === 0;
+
+function* stopGateways(node: StoppingNode, untilMs: number): Task {
+  const gateways = [...node.gateways.values()];
+  yield* waitFor(node, untilMs - node.host.nowMs(), () =>
+    gateways.every(({ connections }) => connections.size === 0),
+  );
+  for (const gateway of gateways) gateway.failConnections("ESHUTDOWN");
+  yield* waitFor(node, 2 * COURTESY_MS, () => {
+    for (const gateway of gateways) gateway.flush();
+    return gateways.every((gateway) => gateway.isIdle);
+  });
+}
+
+/** The map then tells a mirror that was put back from an old copy from the others. */
+function recordFlush({ state }: Owner): void {
+  const flushed = state.stampOf(state.flushed);
+  const isDue = state.map.mirrors.length > 1 && compareStamps(flushed, state.map.flushed) > 0;
+  if (isDue && state.phase === "active" && state.proposed === null)
+    state.tasks.run(swapMap(state, { flushed }));
+}
+
+/**
+ * A mirror that is still being written must be made stale, or its owner's window fills up. That
+ * takes Paxos, so this node stays until then: it may be the leader.
+ */
+function* stopMirrors(node: StoppingNode): Task {
+  const { host } = node;
+  const isWritten = ({ attachment, writtenMs }: Mirror): boolean =>
+    attachment !== null && host.nowMs() - writtenMs < QUIET_MS;
+  yield* waitFor(node, 4 * QUIET_MS, () => !node.mirrors.all().some(isWritten));
+  const written = node.mirrors.all().filter(isWritten);
+  yield* node.mirrors.drain();
+  const isAwaited = ({ volume }: Mirror): boolean => {
+    const map = node.mapOf(volume.id);
+    return map !== undefined && cleanNodes(map).includes(host.self);
+  };
+  for (
+    const untilMs = host.nowMs() + COURTESY_MS;
+    written.some(isAwaited) && host.nowMs() < untilMs;
+  ) {
+    yield* sleep(host, 4 * POLL_MS, "stop");
+    yield* until((done) => node.refresh(done));
+  }
+}

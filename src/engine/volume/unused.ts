@@ -1,0 +1,117 @@
+/**
+ * Looks after volumes that were never used. They have no owner to replace a mirror that stays away,
+ * and no data, so any node can move their mirrors by changing the map alone.
+ */
+import type { Answer } from "../wire/messages.ts";
+import type { VolumeMap } from "../wire/volume-messages.ts";
+import type { VolumeHost } from "./host.ts";
+import { newMirror, wasActivated } from "./map.ts";
+import { SWAP_MS } from "./owner/swap.ts";
+import { byOwners, obstacleTo, type Presences, sparesFor } from "./placement.ts";
+import { isUp, type Releases } from "./releases.ts";
+import { type Task, type Tasks, until } from "./task.ts";
+
+export type UnusedNode = {
+  readonly host: VolumeHost;
+  readonly releases: Releases;
+  maps(): VolumeMap[];
+  learn(id: number, map: VolumeMap | null): void;
+  announce(): void;
+};
+
+/** In leases: the time between two looks, and how long a client waits before a mirror is moved. */
+const LOOK_FACTOR = 5;
+const URGENT_FACTOR = 2;
+
+export class UnusedVolumes {
+  private readonly node: UnusedNode;
+  private readonly tasks: Tasks;
+  /** Since when each node has been found down at every look. */
+  private readonly downMs = new Map<string, number>();
+  /** The volumes that a client or an operator has asked for since the last look. */
+  private wanted = new Set<number>();
+  private lookedMs: number;
+  private isLooking = false;
+
+  constructor(node: UnusedNode, tasks: Tasks) {
+    this.node = node;
+    this.tasks = tasks;
+    this.lookedMs = node.host.nowMs();
+  }
+
+  want(id: number): void {
+    this.wanted.add(id);
+  }
+
+  /** Called about twice a second. */
+  check(): void {
+    const { host } = this.node;
+    const isDue = host.nowMs() - this.lookedMs >= LOOK_FACTOR * host.limits.leaseMs;
+    if (this.isLooking || (!isDue && this.wanted.size === 0)) return;
+    const { wanted } = this;
+    this.wanted = new Set();
+    this.lookedMs = host.nowMs();
+    const members = host.members();
+    const hasSpare = ({ mirrors }: VolumeMap): boolean =>
+      members.some((member) => !mirrors.some(({ node }) => node === member));
+    const ids = this.node
+      .maps()
+      .flatMap((map) => (!wasActivated(map) && hasSpare(map) ? map.id : []));
+    if (ids.length === 0) {
+      this.downMs.clear();
+      return;
+    }
+    this.isLooking = true;
+    this.tasks.run(this.look(ids, wanted), () => {
+      this.isLooking = false;
+    });
+  }
+
+  private *look(ids: readonly number[], wanted: ReadonlySet<number>): Task {
+    const { node } = this;
+    const { host } = node;
+    const presences = yield* node.releases.survey();
+    for (const [member, presence] of presences)
+      if (isUp(presence)) this.downMs.delete(member);
+      else if (!this.downMs.has(member)) this.downMs.set(member, host.nowMs());
+    const isInCharge = [...presences].find(([, each]) => each === "current")?.[0] === host.self;
+    for (const id of ids) {
+      const map = node.maps().find((each) => each.id === id);
+      if (map === undefined || wasActivated(map) || !(isInCharge || wanted.has(id))) continue;
+      const next = this.moved(map, presences, wanted.has(id));
+      if (next === null) continue;
+      const answer = yield* until<Answer>((done) =>
+        host.ask({ kind: "volume.swap", map: next }, SWAP_MS, done),
+      );
+      if (answer.kind !== "volume.map" || answer.map?.id !== id) continue;
+      const nodes = answer.map.mirrors.map((row) => row.node).join(", ");
+      host.mark(
+        "volume.mirror-moved",
+        `${map.name}: was never used; its mirrors are now on ${nodes}`,
+      );
+      node.learn(id, answer.map);
+      node.announce();
+    }
+  }
+
+  /** Null if no mirror is due, or no node is spare. */
+  private moved(map: VolumeMap, presences: Presences, isWanted: boolean): VolumeMap | null {
+    const { host } = this.node;
+    const { replaceMs, leaseMs } = host.limits;
+    const isUrgent = isWanted && obstacleTo(map, presences) !== null;
+    const limitMs = isUrgent ? Math.min(replaceMs, URGENT_FACTOR * leaseMs) : replaceMs;
+    const isDue = (node: string): boolean =>
+      !presences.has(node) ||
+      (limitMs > 0 && host.nowMs() - (this.downMs.get(node) ?? host.nowMs()) >= limitMs);
+    const maps = this.node.maps();
+    const spares = sparesFor(map, maps, presences);
+    const mirrors = map.mirrors.map((row) => {
+      const spare = isDue(row.node) ? spares.shift() : undefined;
+      return spare === undefined ? row : newMirror(map, spare, "");
+    });
+    if (mirrors.every((row, at) => row === map.mirrors[at])) return null;
+    const nodes = mirrors.map((row) => row.node);
+    const owner = nodes.includes(map.owner) ? map.owner : byOwners(nodes, maps, presences)[0];
+    return { ...map, version: map.version + 1, mirrors, owner: owner ?? map.owner };
+  }
+}

@@ -1,0 +1,103 @@
+/**
+ * The messages between a volume's owner and a gateway, the node that NBD clients are attached to
+ * (docs/design/volume-clients.md). They are tags 70 to 99 of `volumeMessages`.
+ */
+import {
+  type AnyField,
+  bytes,
+  type Field,
+  flag,
+  list,
+  struct,
+  text,
+  u8,
+  u32,
+  u53,
+} from "./codec.ts";
+
+/** A read of 256 blocks, or a write with its checksums. */
+const BODY_BYTES_MAX = 1_024 * 1_024;
+
+const CLIENTS_MAX = 4_096;
+
+/** The owner draws `stream`. Each side numbers its messages in it from 1. */
+const streamed = { volume: u53, stream: u53, number: u53 };
+const ofClient = { ...streamed, client: u53 };
+const request = { ...ofClient, request: u53 };
+const range = { first: u32, count: u32 };
+
+/** The fields that come from `volume-messages.ts`, which imports this file. */
+type Given<Stamp, History, Extents> = {
+  readonly stamp: Field<Stamp>;
+  readonly history: Field<History>;
+  readonly extents: Field<Extents>;
+};
+
+export const clientMessages = <Stamp, History, Extents>({
+  stamp,
+  history,
+  extents,
+}: Given<Stamp, History, Extents>) =>
+  ({
+    /** A new owner asks each member to open its stream, if it has clients. A call. */
+    "volume.reclaim": [70, { call: u53, volume: u53, epoch: u32 }],
+    /** An owner that has given the volume up asks a clean mirror to claim it. A call. */
+    "volume.handover": [71, { call: u53, volume: u53 }],
+    /** `seen`: the newest transaction that the gateway knows of. `unanswered`: how many after it may be its own. */
+    "volume.open": [72, { volume: u53, attempt: u53, seen: stamp, unanswered: u32, wasAway: flag }],
+    /** Lost writes of an epoch before `replaysFrom` cannot be replayed. */
+    "volume.opened": [
+      73,
+      {
+        volume: u53,
+        attempt: u53,
+        stream: u53,
+        epoch: u32,
+        history,
+        isSuperseded: flag,
+        replaysFrom: u32,
+      },
+    ],
+    /** From either side: the stream is over. */
+    "volume.closed": [74, { volume: u53, stream: u53, isByOwner: flag }],
+
+    // From the gateway.
+    "volume.client-join": [80, { ...ofClient, id: text(128), host: text(128), isResumed: flag }],
+    /** `isClosedByClient`: the client itself ended the connection. */
+    "volume.client-leave": [81, { ...ofClient, isClosedByClient: flag }],
+    /** `lost`: the stamp of an answered write that is replayed, or 0.0. */
+    "volume.client-write": [
+      82,
+      {
+        ...request,
+        ...range,
+        content: u8,
+        keepHead: u32,
+        keepTail: u32,
+        isFirst: flag,
+        lost: stamp,
+        body: bytes(BODY_BYTES_MAX),
+      },
+    ],
+    "volume.client-read": [83, { ...request, ...range }],
+    "volume.client-extents": [84, { ...request, ...range }],
+    "volume.client-flush": [85, request],
+    "volume.client-checked": [86, ofClient],
+    /** The first one of a stream says that everything has been sent again. */
+    "volume.client-ping": [
+      87,
+      { ...streamed, unread: list(struct({ client: u53, bytes: u53 }), CLIENTS_MAX) },
+    ],
+
+    // From the owner.
+    "volume.client-joined": [90, { ...ofClient, isReadOnly: flag }],
+    /** `stamp`: of the write, or the newest that the flush covers. */
+    "volume.client-answer": [
+      91,
+      { ...streamed, request: u53, error: text(8), stamp, data: bytes(BODY_BYTES_MAX), extents },
+    ],
+    /** Is this client still there? */
+    "volume.client-check": [92, ofClient],
+    "volume.client-detached": [93, ofClient],
+    "volume.client-pong": [94, { ...streamed, seen: stamp }],
+  }) as const satisfies Record<string, readonly [number, Record<string, AnyField>]>;
