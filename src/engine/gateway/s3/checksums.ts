@@ -122,34 +122,45 @@ export function compositeOf(algorithm: Algorithm, parts: readonly Summed[]): str
   return `${hasher.digest().toBase64()}-${parts.length}`;
 }
 
+/** A polynomial of up to 64 bits, as its high and low half. With BigInt, 10,000 parts take seconds. */
+type Halves = readonly [high: number, low: number];
+const halvesOf = (value: bigint): Halves => [
+  Number(value >> 32n) | 0,
+  Number(value & 0xffff_ffffn) | 0,
+];
+
+/** The product modulo a CRC's polynomial. As in the CRC, the highest of the `bits` stands for 1. */
+function multiply(a: Halves, b: Halves, polynomial: Halves, bits: number): Halves {
+  let [high, low, termHigh, termLow] = [0, 0, b[0], b[1]];
+  for (let bit = bits - 1; bit >= 0; bit--) {
+    const taken = -((bit < 32 ? a[1] >>> bit : a[0] >>> (bit - 32)) & 1);
+    high ^= termHigh & taken;
+    low ^= termLow & taken;
+    const carried = -(termLow & 1);
+    termLow = ((termLow >>> 1) | (termHigh << 31)) ^ (polynomial[1] & carried);
+    termHigh = (termHigh >>> 1) ^ (polynomial[0] & carried);
+  }
+  return [high, low];
+}
+
 /** crc(A ‖ B) = crc(A) · x^(8·|B|) + crc(B), in the field of the CRC's polynomial. */
 export function combinedCrcOf(algorithm: Algorithm, parts: readonly Summed[]): string {
   const { bytes, polynomial } = ALGORITHMS[algorithm];
   invariant(polynomial !== null, "only CRCs are combined");
-  const one = 1n << BigInt(8 * bytes - 1);
-  const multiply = (a: bigint, b: bigint): bigint => {
-    let product = 0n;
-    for (let bit = one, term = b; bit > 0n; bit >>= 1n) {
-      if ((a & bit) !== 0n) product ^= term;
-      term = (term & 1n) === 0n ? term >> 1n : (term >> 1n) ^ polynomial;
+  const modulus = halvesOf(polynomial);
+  const times = (a: Halves, b: Halves): Halves => multiply(a, b, modulus, 8 * bytes);
+  // x^8, x^16, x^32 and so on: one for each bit of a size.
+  const squares = [halvesOf(1n << BigInt(8 * bytes - 9))];
+  let crc: Halves = [0, 0];
+  for (const part of parts) {
+    for (let rest = part.size, at = 0; rest > 0; rest = Math.floor(rest / 2), at++) {
+      const square = squares[at] as Halves;
+      squares[at + 1] ??= times(square, square);
+      if (rest % 2 === 1) crc = times(crc, square);
     }
-    return product;
-  };
-  const shifts = new Map<number, bigint>([
-    [0, one],
-    [1, one >> 8n],
-  ]);
-  const shiftOf = (size: number): bigint => {
-    let shift = shifts.get(size);
-    if (shift === undefined) {
-      const half = shiftOf(Math.floor(size / 2));
-      shift = multiply(multiply(half, half), shiftOf(size % 2));
-      shifts.set(size, shift);
-    }
-    return shift;
-  };
-  let crc = 0n;
-  for (const part of parts)
-    crc = multiply(crc, shiftOf(part.size)) ^ BigInt(`0x${digestOf(part).toHex()}`);
-  return bytesOf(crc, bytes).toBase64();
+    const [high, low] = halvesOf(BigInt(`0x0${digestOf(part).toHex()}`));
+    crc = [crc[0] ^ high, crc[1] ^ low];
+  }
+  const hex = crc.map((half) => (half >>> 0).toString(16).padStart(8, "0")).join("");
+  return Uint8Array.fromHex(hex.slice(-2 * bytes)).toBase64();
 }
