@@ -1,15 +1,24 @@
 /** The master's rules for the row format, shared data, batches of deletes and quotas. */
 import { expect, test } from "bun:test";
 import fc from "fast-check";
-import type { NodeId } from "../../src/engine/base/ids.ts";
+import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
+import { emptyLayer, lay } from "../../src/engine/paxos/layer.ts";
+import { evaluate } from "../../src/engine/paxos/services.ts";
+import { overlaid } from "../../src/engine/paxos/view.ts";
 import { referenceFault } from "../../src/engine/sim/table/checkers.ts";
-import { type CopySource, deletionOf, type TableCommand } from "../../src/engine/table/commands.ts";
+import {
+  type CopySource,
+  commands,
+  deletionOf,
+  type TableCommand,
+} from "../../src/engine/table/commands.ts";
 import type { TablePorts } from "../../src/engine/table/data/ports.ts";
 import { Future, spawn } from "../../src/engine/table/data/task.ts";
 import { Upgrader } from "../../src/engine/table/data/upgrade.ts";
 import { isUpgraded, TABLE_FORMAT } from "../../src/engine/table/format.ts";
 import { listVersions } from "../../src/engine/table/listing.ts";
 import { findVersion } from "../../src/engine/table/objects.ts";
+import { Rows } from "../../src/engine/table/rows.ts";
 import {
   bucketRow,
   partRow,
@@ -17,6 +26,7 @@ import {
   rowKeys,
   versionIdOf,
 } from "../../src/engine/table/schema.ts";
+import { tableService } from "../../src/engine/table/service.ts";
 import { countedOn, UNCOUNTED, usageOf } from "../../src/engine/table/usage.ts";
 import { type Answer, refused } from "../../src/engine/wire/messages.ts";
 import { inBucket, Master, MEMBERS, PLAIN } from "./master.ts";
@@ -78,6 +88,21 @@ test("nothing of format 3 is written before every member reads it", () => {
   );
   expect(master.upgrade().error).toBe("");
   expect(newer.map((command) => master.run(command).error)).toEqual(newer.map(() => ""));
+});
+
+test("a new leader records the format of a first upgrade, and never lowers it", () => {
+  const layer = emptyLayer();
+  const view = overlaid({ get: () => null, range: () => [] }, layer);
+  const proposed: TableCommand[] = [
+    { kind: "upgrade", format: TABLE_FORMAT, readers: [] },
+    { kind: "fence", boot: 1 },
+  ];
+  for (const [version, command] of proposed.entries()) {
+    const body = { kind: "table.command", body: commands.encode(command) } as const;
+    const queue = [{ id: 1, isForwarded: false, deadlineMs: 0, from: CLIENT, body }];
+    lay(layer, version, evaluate([tableService], queue, view, version).operations);
+    expect(isUpgraded(new Rows(view, version))).toBe(true);
+  }
 });
 
 test("the upgrade waits for a member that is old or silent, and names it", () => {

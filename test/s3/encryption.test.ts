@@ -3,7 +3,13 @@ import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { GetObjectCommandInput, S3 } from "@aws-sdk/client-s3";
+import type { Call } from "../../src/engine/gateway/s3/call.ts";
 import { Decryptor, Encryptor } from "../../src/engine/gateway/s3/data/cipher.ts";
+import {
+  dataKeyOf,
+  encryptionOf,
+  newDataKey,
+} from "../../src/engine/gateway/s3/data/encryption.ts";
 import { chunkIdOf } from "../../src/engine/table/schema.ts";
 import { SEGMENT_DATA_BYTES as SEGMENT } from "../../src/engine/table/segments.ts";
 import { liveCluster } from "../node/live-cluster.ts";
@@ -221,6 +227,26 @@ test("a bucket's default applies to PUTs, copies, uploads and forms, on every no
   expect(await outcomeOf(b.getBucketEncryption(named))).toBe(
     "404 ServerSideEncryptionConfigurationNotFoundError",
   );
+});
+
+test("a customer key from another machine needs TLS, at the node or at a proxy", () => {
+  const prefix = "x-amz-server-side-encryption-customer";
+  const sent = {
+    [`${prefix}-algorithm`]: "AES256",
+    [`${prefix}-key`]: MINE.SSECustomerKey,
+    [`${prefix}-key-md5`]: MINE.SSECustomerKeyMD5,
+  };
+  const stored = encryptionOf(newDataKey({ isCustomer: true, key: SECRET }));
+  const read = (isSecure: boolean, more = {}) => {
+    const call = {
+      request: { address: "192.0.2.1", isSecure },
+      headers: new Map(Object.entries({ ...sent, ...more })),
+    };
+    return dataKeyOf(call as unknown as Call, stored, "read");
+  };
+  expect(() => read(false)).toThrow("over HTTPS");
+  expect(read(true)).not.toBeNull();
+  expect(read(false, { "x-forwarded-proto": "https" })).not.toBeNull();
 });
 
 test("a segment that is changed, moved or from another chunk does not decrypt", () => {
