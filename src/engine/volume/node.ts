@@ -253,6 +253,8 @@ export class VolumeNode {
           this.host.send(from, probeReply(message, this.isStopping));
         else this.onCommand(from, message);
         return;
+      case "volume.beats":
+        return; // the links unpack it
       default:
         "volume" in message ? this.toMirror(from, message) : this.calls.receive(message);
         return;

@@ -184,6 +184,15 @@ const linked = { volume: u53, link: u53 };
 const beat = { epoch: u32, sentMs: u53, hasQuorum: flag };
 const pressure = { roomBytes: u53, isBehind: flag, allocatedBlocks: u32 };
 const call = { call: u53 };
+const ping = { ...linked, ...beat };
+const ack = {
+  ...linked,
+  sentMs: u53,
+  applied: u53,
+  durable: u53,
+  ...pressure,
+  entries: list(struct({ seq: u53, count: u32, status: text(8) }), ITEMS_MAX),
+};
 
 export const volumeMessages = messages({
   "volume.attach": [1, { volume: u53, name, sizeBytes: u53, session: u53, attempt: u53, ...beat }],
@@ -205,17 +214,12 @@ export const volumeMessages = messages({
   /** `cut`: a resyncing mirror is sent no transaction up to this one. */
   "volume.write": [4, { ...linked, ...beat, syncTo: u53, cut: u53, runs }],
   "volume.sync": [5, { ...linked, ...beat, syncTo: u53 }],
-  "volume.ping": [6, { ...linked, ...beat }],
-  "volume.ack": [
-    7,
-    {
-      ...linked,
-      sentMs: u53,
-      applied: u53,
-      durable: u53,
-      ...pressure,
-      entries: list(struct({ seq: u53, count: u32, status: text(8) }), ITEMS_MAX),
-    },
+  "volume.ping": [6, ping],
+  "volume.ack": [7, ack],
+  /** Pings, or their acks, of many volumes. The links pack and unpack it. */
+  "volume.beats": [
+    51,
+    { pings: list(struct(ping), ITEMS_MAX), acks: list(struct(ack), ITEMS_MAX) },
   ],
   "volume.release": [8, { ...linked }],
 

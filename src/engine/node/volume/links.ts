@@ -1,11 +1,12 @@
 /**
  * The volume links of a node: one sealed connection to each peer that it sends to, apart from those
  * of Paxos, so no vote waits behind block data. Messages go one way. A node of an older release
- * closes the connection at its first frame, and so counts as unreachable. Hot path.
+ * closes the connection at its first frame, and so counts as unreachable. The pings of one tick
+ * share a frame, and so do their acks: sealing a frame costs more than handling a ping. Hot path.
  */
 import { letGo } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { type VolumeMessage, volumeMessages } from "../../wire/volume-messages.ts";
+import { type Message, type VolumeMessage, volumeMessages } from "../../wire/volume-messages.ts";
 import type { Channel } from "../link/channel.ts";
 import type { StreamHooks } from "../link/listener.ts";
 
@@ -20,7 +21,11 @@ export type LinkHooks = {
   dial(to: NodeId, hooks: StreamHooks): Channel | null;
   receive(from: NodeId, message: VolumeMessage): void;
   lost(peer: NodeId): void;
+  /** Whether the peer is known to understand `volume.beats`. */
+  takesBeats(peer: NodeId): boolean;
 };
+
+type Beats = { pings: Message<"volume.ping">[]; acks: Message<"volume.ack">[] };
 
 export class VolumeLinks {
   private readonly self: NodeId;
@@ -29,6 +34,9 @@ export class VolumeLinks {
   private readonly incoming = new Map<NodeId, Channel>();
   private readonly failedMs = new Map<NodeId, number>();
   private toSelf: VolumeMessage[] = [];
+  private readonly beats = new Map<NodeId, Beats>();
+  /** The peer whose pings are being answered. */
+  private pinging: NodeId | null = null;
   private isClosed = false;
 
   constructor(self: NodeId, hooks: LinkHooks) {
@@ -42,9 +50,11 @@ export class VolumeLinks {
       if (this.toSelf.push(message) === 1) setImmediate(this.deliverOwn);
       return;
     }
-    const channel = this.outgoing.get(to) ?? this.open(to);
-    if (channel !== null && channel.queuedBytes() > QUEUE_BYTES_MAX) this.cut([to]);
-    else channel?.send(volumeMessages.encodePieces(message));
+    if (message.kind === "volume.ping" && this.hooks.takesBeats(to))
+      this.beatsTo(to).pings.push(message);
+    else if (message.kind === "volume.ack" && this.pinging === to)
+      this.beatsTo(to).acks.push(message);
+    else this.transmit(to, message);
   }
 
   isBacklogged(to: NodeId): boolean {
@@ -59,7 +69,8 @@ export class VolumeLinks {
     return {
       frame: (payload) => {
         const message = channel.attempt(() => volumeMessages.decode(payload));
-        if (message !== null) this.hooks.receive(from, message);
+        if (message?.kind === "volume.beats") this.takeBeats(from, message);
+        else if (message !== null) this.hooks.receive(from, message);
         if (message?.kind === "volume.write") letGo(payload); // its blocks are in the journal now
       },
       drained() {},
@@ -80,6 +91,32 @@ export class VolumeLinks {
   close(): void {
     this.isClosed = true;
     this.cut([...this.outgoing.keys()]);
+  }
+
+  private transmit(to: NodeId, message: VolumeMessage): void {
+    const channel = this.outgoing.get(to) ?? this.open(to);
+    if (channel !== null && channel.queuedBytes() > QUEUE_BYTES_MAX) this.cut([to]);
+    else channel?.send(volumeMessages.encodePieces(message));
+  }
+
+  private beatsTo(to: NodeId): Beats {
+    const beats = this.beats.get(to) ?? { pings: [], acks: [] };
+    if (this.beats.size === 0) queueMicrotask(this.sendBeats);
+    this.beats.set(to, beats);
+    return beats;
+  }
+
+  private readonly sendBeats = (): void => {
+    for (const [to, beats] of this.isClosed ? [] : this.beats)
+      this.transmit(to, { kind: "volume.beats", ...beats });
+    this.beats.clear();
+  };
+
+  private takeBeats(from: NodeId, { pings, acks }: Message<"volume.beats">): void {
+    this.pinging = from;
+    for (const ping of pings) this.hooks.receive(from, { kind: "volume.ping", ...ping });
+    this.pinging = null;
+    for (const ack of acks) this.hooks.receive(from, { kind: "volume.ack", ...ack });
   }
 
   private open(to: NodeId): Channel | null {

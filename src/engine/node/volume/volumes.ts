@@ -70,6 +70,7 @@ export class Volumes {
       dial: (to, hooks) => dial(to, { kind: "volume.link" }, hooks),
       receive: (from, message) => this.isOver || this.node.receive(from, message),
       lost: (peer) => this.node.lost(peer),
+      takesBeats: (peer) => this.node.releases.of(peer) === "current",
     });
     this.node = new VolumeNode(this.host());
     this.exports = new Exports(this.node, dial, (from) => this.addressOf(from));

@@ -51,6 +51,9 @@ const drawLimits = (dice: Prng): VolumeLimits => ({
   reserveBytes: 64 * KIB,
   keptBytes: nextOf(dice, [64, 2_048]) * KIB,
   replaceMs: nextOf(dice, [0, 1_000]),
+  resyncBytesPerSecond: nextOf(dice, [0, 0, 256 * KIB]),
+  cachedPages: nextOf(dice, [1, VOLUME_LIMITS.cachedPages]),
+  dirtyPages: nextOf(dice, [3, VOLUME_LIMITS.dirtyPages, VOLUME_LIMITS.dirtyPages]),
 });
 
 /** One region starts the volume. The other crosses the border of a table page, or of an extent. */
@@ -156,6 +159,10 @@ class VolumeSeedRun {
     this.audit.checkContent();
     this.workload.visitors.end();
     if (this.spoilOneMirror()) this.audit.checkContent();
+    if (nextChance(dice, 0.3)) {
+      this.audit.rollBackOthers(dice);
+      this.audit.checkContent();
+    }
     for (const id of nodeIds) world.crashNode(id);
     this.faults.endAll();
     this.audit.checkContent();

@@ -40,6 +40,8 @@ export const SUMS_BLOCKS_MAX = 16_384;
 const TURN_MS = 5;
 const QUERIES_MAX = 32_768;
 const REOPEN_MS = 1_000;
+/** A mirror with nothing to sync or checkpoint looks for work this often. */
+const REST_MS = 1_000;
 
 export class Mirror {
   readonly volume: VolumeIdentity;
@@ -58,6 +60,7 @@ export class Mirror {
   private early: { from: NodeId; message: Message<"volume.attach"> } | null = null;
   private readonly queries: { from: NodeId; query: Query }[] = [];
   private isAnswering = false;
+  private restUntilMs = 0;
 
   constructor(host: VolumeHost, budget: MirrorBudget, volume: VolumeIdentity) {
     this.budget = budget;
@@ -68,6 +71,7 @@ export class Mirror {
   }
 
   receive(from: NodeId, message: MirrorMessage): void {
+    if (message.kind !== "volume.ping") this.restUntilMs = 0;
     if (this.failure !== null && this.host.nowMs() - this.failure.atMs >= REOPEN_MS) this.start();
     this.guard(() => this.handle(from, message));
   }
@@ -92,12 +96,14 @@ export class Mirror {
   }
 
   tick(nowMs: number): void {
+    if (nowMs < this.restUntilMs) return;
     this.guard(() => {
       this.open?.upkeep.tick(
         nowMs,
         () => this.attachment?.isOpen === true && this.attachment.ack([]),
       );
       if (this.attachment?.isOpen === true) this.attachment.tick();
+      if (this.open?.upkeep.isAtRest(nowMs) === true) this.restUntilMs = nowMs + REST_MS;
     });
   }
 

@@ -89,6 +89,18 @@ export class Upkeep {
     if (isDue && hasWork()) this.tasks.run(this.checkpoint(), done);
   }
 
+  /** Whether the journal has been still for a while, and all of it is in the extents. */
+  isAtRest(nowMs: number): boolean {
+    const { journal, table, host } = this.store;
+    return (
+      nowMs - this.idle.sinceMs >= host.limits.checkpointIdleMs &&
+      table.dirty.size === 0 &&
+      journal.synced === journal.end &&
+      !journal.hasSpare &&
+      !this.isRunning
+    );
+  }
+
   *checkpoint(): Task {
     if (this.isRunning) return;
     const { journal, host, folder } = this.store;

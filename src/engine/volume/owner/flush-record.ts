@@ -6,6 +6,11 @@
 import { compareStamps } from "../stamp.ts";
 import type { OwnerState } from "./state.ts";
 
+/** Whether the map should learn of a flush. A lone mirror has no other one to overwrite. */
+export const lacksFlush = (owner: OwnerState): boolean =>
+  owner.map.mirrors.length > 1 &&
+  compareStamps(owner.stampOf(owner.flushed), owner.map.flushed) > 0;
+
 export class FlushRecord {
   private readonly owner: OwnerState;
   /** When the map was first found to lack a flush. */
@@ -15,13 +20,10 @@ export class FlushRecord {
     this.owner = owner;
   }
 
-  /** After true, the caller commits the map. A lone mirror has no other one to overwrite. */
+  /** After true, the caller commits the map. */
   isDue(): boolean {
-    const { owner } = this;
-    const { host, map } = owner;
-    const isMissing =
-      map.mirrors.length > 1 && compareStamps(owner.stampOf(owner.flushed), map.flushed) > 0;
-    this.sinceMs = isMissing ? (this.sinceMs ?? host.nowMs()) : null;
+    const { host } = this.owner;
+    this.sinceMs = lacksFlush(this.owner) ? (this.sinceMs ?? host.nowMs()) : null;
     if (this.sinceMs === null || host.nowMs() - this.sinceMs < host.limits.recordMs) return false;
     this.sinceMs = null;
     return true;

@@ -9,6 +9,7 @@ import { mutant } from "../../base/mutant.ts";
 import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
 import type { Client, Disk, Done } from "../disk.ts";
 import { Answers } from "./answers.ts";
+import { lacksFlush } from "./flush-record.ts";
 import { Gateways } from "./gateways.ts";
 import { MapChanges } from "./map-changes.ts";
 import type { Peer } from "./peer.ts";
@@ -129,8 +130,12 @@ export class Owner {
   tick(nowMs: number, elapsedMs: number): void {
     const { state } = this;
     for (const peer of state.peers) this.replicator.tick(peer, nowMs, elapsedMs);
-    state.suspendedMs = state.isServing() ? null : (state.suspendedMs ?? nowMs);
     this.gateways.tick(elapsedMs);
+    if (this.isAtRest(nowMs)) {
+      this.gateways.guests.pumpHeld();
+      return;
+    }
+    state.suspendedMs = state.isServing() ? null : (state.suspendedMs ?? nowMs);
     this.changed();
     this.answers.expire(nowMs);
     this.writes.expire(nowMs);
@@ -161,6 +166,15 @@ export class Owner {
     this.changes.review();
     this.advance();
   };
+
+  /** Whether no request can be waiting, and no change of the map can be due. */
+  private isAtRest(nowMs: number): boolean {
+    const { state } = this;
+    if (state.suspendedMs !== null || nowMs >= state.leaseUntilMs || lacksFlush(state))
+      return false;
+    for (const peer of state.peers) if (!this.replicator.isIdle(peer)) return false;
+    return true;
+  }
 
   private onRefused(peer: Peer, { link, promised, reason }: Message<"volume.refused">): void {
     const { state } = this;

@@ -128,7 +128,8 @@ export class Replicator {
     if (hasWork) peer.lagMs += elapsedMs;
     else this.progressed(peer);
     peer.syncLagMs = peer.holds && peer.durable < peer.applied ? peer.syncLagMs + elapsedMs : 0;
-    if (host.isBacklogged(peer.node)) return;
+    const isPingDue = this.isPingDue(peer, nowMs);
+    if ((!hasWork && !isPingDue) || host.isBacklogged(peer.node)) return;
     if (peer.isStreaming && hasWork && peer.lagMs >= peer.resendAtMs) {
       const seqs: number[] = [];
       const endBytes = window.bytesUpTo(peer.applied) + BATCH_BYTES;
@@ -142,7 +143,7 @@ export class Replicator {
       peer.backoffMs = Math.min(2 * peer.backoffMs, host.limits.resendMaxMs);
       peer.resendAtMs = peer.lagMs + peer.backoffMs * (0.75 + (host.random() % 512) / 1_024);
     }
-    if (nowMs - peer.sentMs < host.limits.pingMs) return;
+    if (!isPingDue || peer.sentMs >= nowMs) return;
     if (peer.link !== 0) {
       if (peer.isStreaming && peer.durable < syncTo) this.sync(peer);
       else
@@ -169,6 +170,18 @@ export class Replicator {
     }
   }
 
+  /** Whether the mirror is clean, has synced everything, and answers. */
+  isIdle(peer: Peer): boolean {
+    const { host, window, phase } = this.owner;
+    return (
+      phase === "active" &&
+      peer.isReadable &&
+      peer.durable === window.newest &&
+      !peer.isBehind &&
+      peer.silentMs < 2 * host.limits.lagMs
+    );
+  }
+
   /** From now on the mirror gets the transactions after `seq`. */
   startAt(peer: Peer, seq: number): void {
     peer.cut = seq;
@@ -182,6 +195,14 @@ export class Replicator {
     peer.ahead.clear();
     this.progressed(peer);
     this.send(peer);
+  }
+
+  /** Mirrors with nothing to do are pinged less often, and those of all volumes in the same tick. */
+  private isPingDue(peer: Peer, nowMs: number): boolean {
+    const { pingMs, leaseMs, lagMs } = this.owner.host.limits;
+    if (!this.isIdle(peer)) return nowMs - peer.sentMs >= pingMs;
+    const periodMs = Math.min(leaseMs / 4, lagMs);
+    return Math.floor(nowMs / periodMs) > Math.floor(peer.sentMs / periodMs);
   }
 
   private sendAll(): void {
