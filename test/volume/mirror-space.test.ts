@@ -168,3 +168,14 @@ test("while a checkpoint waits for the disk, writes trickle on up to a limit", (
   }
   expect(fill()).toBe(512);
 });
+
+test("overwrites do not grow a journal into the reserve, and a trim still gets through", () => {
+  const { files, open } = newNode();
+  const { put } = open("v");
+  files.leaveFree(reserveBytes + 2 * MIB);
+  const statuses = Array.from({ length: 32 }, () => put(DATA, 0, 64));
+  expect([statuses[0], statuses.at(-1)]).toEqual(["applied", "nospace"]);
+  expect(files.freeBytes()).toBeGreaterThanOrEqual(reserveBytes);
+  files.leaveFree(0);
+  expect(put(HOLE, 0, 64)).toBe("applied");
+});
