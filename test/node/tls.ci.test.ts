@@ -69,6 +69,25 @@ describe.skipIf(Bun.which("openssl") === null)("TLS (needs openssl)", () => {
     });
   });
 
+  test("an S3 request has the client's address and counts as secure, as policies need", async () => {
+    const seen = Promise.withResolvers<unknown>();
+    const answer = async ({ address, isSecure }: S3Request) => {
+      seen.resolve({ address, isSecure });
+      return { status: 200, headers: {} };
+    };
+    const entrance = { ...OPEN_ENTRANCE, certificate: () => certificate };
+    const server = await listenS3(AT, { answer, failed() {} }, S3_LIMITS, entrance);
+    const from = connect({ ...AT, port: server.port, localAddress: "127.0.0.9" });
+    const socket = connectTls({ ...AT, socket: from, ca: certificate.pem.cert });
+    try {
+      socket.write(GET);
+      expect(await seen.promise).toEqual({ address: "127.0.0.9", isSecure: true });
+    } finally {
+      socket.destroy();
+      await server.close(0);
+    }
+  });
+
   test("an S3 upload is read no faster than it is handled, and pipelined requests are all answered", async () => {
     const bodyBytes = 64 * 1_024 * 1_024;
     const gate = Promise.withResolvers<void>();

@@ -4,7 +4,7 @@ import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import type { BucketCannedACL, ObjectCannedACL } from "@aws-sdk/client-s3";
 import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED } from "../node/up-bench.ts";
+import { COMPILED, statusOf } from "../node/up-bench.ts";
 import {
   adminPost,
   type Keys,
@@ -172,14 +172,32 @@ test("a Deny beats grants, Allows and ACLs, and the root key can always remove i
   ]);
 });
 
-test("a Deny holds on every node as soon as it is acknowledged", async () => {
+test("a Deny holds on a node that has not heard of it yet", async () => {
   await bucketWith("at-once", {});
-  for (let round = 0; round < 20; round++) {
-    await putPolicy("at-once", ["Deny", "*", "s3:PutObject", `/${round}`]);
-    const puts = [0, 1, 2].map((at) =>
-      outcomeOf(sdkAt(live, at).putObject({ Bucket: "at-once", Key: `${round}`, Body: "x" })),
-    );
-    expect(await Promise.all(puts)).toEqual(Array(3).fill("403 AccessDenied"));
+  for (let round = 0; round < 3; round++) {
+    // Neither the leader nor the node through which the policy is set.
+    const leader = (await statusOf(live.node(0)))?.paxos.leader;
+    const at = leader === live.node(1).id ? 2 : 1;
+    const [s3, { pid }] = [sdkAt(live, at, 10), live.node(at)];
+    const put = () => outcomeOf(s3.putObject({ Bucket: "at-once", Key: `${round}`, Body: "x" }));
+    expect(await put()).toBe("ok");
+    let waiting: Promise<string>;
+    process.kill(pid, "SIGSTOP");
+    try {
+      // The node has to work through these before it reaches the policy.
+      for (let count = 0; count < 8; count++)
+        await fetch(`${live.node(0).admin}/kv/backlog`, {
+          method: "PUT",
+          body: new Uint8Array(500_000),
+        });
+      await putPolicy("at-once", ["Deny", "*", "s3:PutObject", `/${round}`]);
+      waiting = put();
+      // Gives the request time to arrive. If it comes later, the answer must be the same.
+      await Bun.sleep(50);
+    } finally {
+      process.kill(pid, "SIGCONT");
+    }
+    expect(await waiting).toBe("403 AccessDenied");
   }
 });
 
