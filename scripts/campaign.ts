@@ -16,16 +16,13 @@ import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runMinio } from "../test/interop/minio-run.ts";
 import { travelCampaign, undoCampaign } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
-import { runIdle, runScatter } from "../test/volume/cost-run.ts";
-import { runExt4 } from "../test/volume/ext4-run.ts";
-import { runVolumeKills } from "../test/volume/kill-run.ts";
+import { volumeCampaigns } from "../test/volume/campaigns.ts";
 
 const BINARY = "dist/cairn";
 const SEEDS = 2_000;
 const SYNC_SEEDS = 10_000;
 const SYNC_KILLS = 40;
 const TRIM_MINUTES = 10;
-const VOLUME_KILLS = 50;
 const TRIM_VIRTUAL_MS = 3_600_000;
 /** Provider's growth in a sync, and what commits wait beside it. */
 const SYNC_GROWTH_MIB_MAX = 32;
@@ -111,31 +108,7 @@ const campaigns: readonly Campaign[] = [
     means: `an hour of virtual time, and ${TRIM_MINUTES} minutes of real processes (or: sync-trim MINUTES), with nodes away in turn`,
     run: syncTrim,
   },
-  {
-    name: "volume-kill",
-    means: `${VOLUME_KILLS} kills and pauses of a mirror, the owner or all nodes under load (or: volume-kill COUNT)`,
-    run: ([count]) =>
-      outcomeOf(
-        runVolumeKills(Number(count ?? VOLUME_KILLS), (row) =>
-          process.stdout.write(`${JSON.stringify(row)}\n`),
-        ),
-      ),
-  },
-  {
-    name: "volume-ext4",
-    means: "ext4 on a volume while a mirror is killed; needs root, nbdfuse and a loop device",
-    run: () => outcomeOf(runExt4()),
-  },
-  {
-    name: "volume-scatter",
-    means: "the longest of 60,000 random 4 KiB writes over 8 TiB (or: volume-scatter COUNT)",
-    run: ([count]) => runScatter(Number(count ?? 60_000)),
-  },
-  {
-    name: "volume-idle",
-    means: "the CPU time and disk space of 100 idle volumes (or: volume-idle COUNT)",
-    run: ([count]) => runIdle(Number(count ?? 100)),
-  },
+  ...volumeCampaigns(outcomeOf),
   {
     name: "s3-load",
     means:

@@ -18,6 +18,8 @@ export class BlockLoad {
   /** The blocks that `run` has written. */
   readonly changed = new Set<number>();
   writes = 0;
+  /** The longest time that a write and the read after it have taken. */
+  longestMs = 0;
   private readonly sent: Uint32Array;
   private readonly answered: Uint32Array;
   private flushed: Uint32Array;
@@ -47,10 +49,12 @@ export class BlockLoad {
         const [block, other, version] = [pick(), pick(), ++this.version];
         this.sent[block] = version;
         this.changed.add(block);
+        const startMs = performance.now();
         await client.write(block * BLOCK, blockOf(block, version));
         this.answered[block] = version;
         if (++this.writes % FLUSH_EVERY === 0 && flushes) await this.flush(client);
         const found = await client.read(other * BLOCK, BLOCK);
+        this.longestMs = Math.max(this.longestMs, performance.now() - startMs);
         if (!found.equals(blockOf(other, this.answered[other]!)))
           throw new Error(
             `block ${other} reads as ${found.toString("hex", 0, 8)}, not version ${this.answered[other]}`,

@@ -3,7 +3,7 @@ import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { eventually } from "../node/up-bench.ts";
-import { BLOCK, FLAG, MIB } from "./raw-nbd.ts";
+import { BLOCK, CMD, EIO, FLAG, MIB } from "./raw-nbd.ts";
 import { VolumeCluster } from "./volume-cluster.ts";
 
 setDefaultTimeout(90_000);
@@ -79,6 +79,12 @@ test("the admin routes refuse bad requests, and change nothing", async () => {
     ["POST /disk/verify", '{"mirrors":[]}', 400, "BAD_OPTION"],
     ["POST /disk/verify", '{"mirrors":["a","a"]}', 400, "BAD_OPTION"],
     ["POST /disk/verify", '{"mirrors":["a","z"]}', 404, "NOT_FOUND"],
+    ["POST /disk/set", '{"answer":"soon"}', 400, "BAD_OPTION"],
+    ["POST /disk/set", '{"admit":"10.0.0.1"}', 404, "NOT_FOUND"],
+    ["POST /disk/detach", '{"host":"a b"}', 400, "USAGE"],
+    ["POST /disk/detach", '{"host":"10.0.0.1"}', 403, "NOT_ALLOWED"],
+    ["POST /disk/add-mirror", '{"node":"z"}', 404, "UNKNOWN_NODE"],
+    ["POST /disk/remove-mirror", '{"node":"z"}', 404, "NOT_FOUND"],
     ["POST /disk/recover", "{}", 400, "USAGE"],
     ["POST /disk/recover", '{"acceptLoss":true}', 409, "VOLUME_NOT_SUSPENDED"],
   ];
@@ -95,21 +101,17 @@ test("the admin routes refuse bad requests, and change nothing", async () => {
   );
 });
 
-test("deleting a volume closes its clients, direct, relayed and of one mirror", async () => {
+test("deleting a volume fails the requests of its clients, on any node and of one mirror", async () => {
   await cluster.create("doomed", MIB, "ab");
   using direct = await cluster.attach("a", "doomed");
   using relayed = await cluster.attach("c", "doomed");
   using view = await cluster.attach("c", "doomed@b");
   expect(await volume("delete", "doomed", "--yes")).toMatchObject({ exit: 0, deleted: true });
-  await Promise.all([direct.closed, relayed.closed]);
-  await eventually(
-    () =>
-      view.read(0, 1).then(
-        () => "read",
-        () => "failed",
-      ),
-    (outcome) => outcome === "failed",
-  );
+  for (const client of [direct, relayed, view])
+    await eventually(
+      async () => (await client.ask({ type: CMD.read, length: 1 })).error,
+      (error) => error === EIO,
+    );
 });
 
 test("txns, verify and resync while a mirror is away", async () => {

@@ -16,7 +16,11 @@ const FILES_PER_PHASE = 100;
 const digestOf = (bytes: Uint8Array): string => createHash("sha256").update(bytes).digest("hex");
 
 /** Returns the path of a file that shows the export. `undo` takes it away again. */
-async function exportAsFile(undo: AsyncDisposableStack, dir: string, uri: string): Promise<string> {
+export async function exportAsFile(
+  undo: AsyncDisposableStack,
+  dir: string,
+  uri: string,
+): Promise<string> {
   await mkdir(dir);
   const child = Bun.spawn(["nbdfuse", dir, uri], { stdin: "ignore" });
   undo.defer(async () => {
@@ -28,7 +32,7 @@ async function exportAsFile(undo: AsyncDisposableStack, dir: string, uri: string
   return join(dir, "nbd");
 }
 
-async function mount(undo: AsyncDisposableStack, file: string, dir: string): Promise<void> {
+export async function mount(undo: AsyncDisposableStack, file: string, dir: string): Promise<void> {
   const device = (await tool("losetup", "--find", "--show", file)).trim();
   undo.defer(async () => void (await tool("losetup", "--detach", device)));
   await mkdir(dir, { recursive: true });

@@ -1,7 +1,7 @@
 /** A volume on real nodes that are killed, paused and stopped under a client's load. */
 import { afterAll, beforeAll, beforeEach, expect, setDefaultTimeout, test } from "bun:test";
 import { BlockLoad } from "./block-load.ts";
-import { loseMirror, loseOwner, type Subject, unequalMirrors } from "./node-faults.ts";
+import { loseAll, loseMirror, loseOwner, type Subject, unequalMirrors } from "./node-faults.ts";
 import { BLOCK, Closed, MIB } from "./raw-nbd.ts";
 import { VolumeCluster } from "./volume-cluster.ts";
 
@@ -29,19 +29,32 @@ test.each(["SIGKILL", "SIGSTOP"] as const)(
 );
 
 test.each([
-  ["SIGKILL", "owner"],
-  ["SIGSTOP", "owner"],
-  ["SIGKILL", "all"],
+  ["SIGKILL", "window"],
+  ["SIGSTOP", "window"],
+  ["SIGTERM", "window"],
+  ["SIGKILL", "durable"],
+  ["SIGKILL", "applied"],
 ] as const)(
-  "%s (%s): the connection closes, and another node has every flushed write",
-  async (signal, scope) => {
-    expect(await loseOwner(subject, signal, scope)).toMatchObject({
-      ended: expect.any(Closed),
-      lost: [],
-      unequal: [],
-    });
+  "%s of the owner in the mode %s: a client of another node sees no error and loses no answered write",
+  async (signal, answer) => {
+    const changed = await subject.cluster.json("volume", "set", "disk", "--answer", answer);
+    expect(changed).toMatchObject({ exit: 0, answer });
+    expect(await loseOwner(subject, signal)).toMatchObject({ lost: [], unequal: [] });
   },
 );
+
+test("an owner that gets SIGTERM hands its volume over before it exits", async () => {
+  const { cluster } = subject;
+  const { owner } = await cluster.whole("disk");
+  await cluster.signal(owner, "SIGTERM");
+  const [, heir = ""] =
+    /volume=disk detail="hands the volume over to (\w)/.exec(cluster.output(owner)) ?? [];
+  expect(await cluster.status("disk", heir)).toMatchObject({ owner: heir, reason: null });
+});
+
+test("SIGKILL of every node: the connection closes, and every flushed write is there", async () => {
+  expect(await loseAll(subject)).toEqual({ ended: expect.any(Closed), lost: [], unequal: [] });
+});
 
 test("an owner that wakes from a pause does not answer its old client with old data", async () => {
   const { cluster } = subject;
@@ -53,9 +66,11 @@ test("an owner that wakes from a pause does not answer its old client with old d
   using client = await cluster.attach(cluster.ids.find((id) => id !== owner)!, "paused");
   await client.write(0, Buffer.alloc(BLOCK, "new"));
   await client.flush();
-  const late = Promise.allSettled([old.read(0, BLOCK), old.write(0, Buffer.alloc(BLOCK, "late"))]);
+  const read = old.read(0, BLOCK).catch(() => "closed");
+  const written = old.write(0, Buffer.alloc(BLOCK, "late")).catch(() => "closed");
   cluster.process(owner).kill("SIGCONT");
-  expect((await late).map(({ status }) => status)).toEqual(["rejected", "rejected"]);
+  expect(await read).toBeOneOf(["closed", Buffer.alloc(BLOCK, "new")]);
+  expect(await written).toBe("closed");
   await cluster.whole("paused");
   expect(await cluster.content(owner, "paused", BLOCK)).toEqual(Buffer.alloc(BLOCK, "new"));
 });

@@ -15,11 +15,6 @@ export type Signal = "SIGKILL" | "SIGSTOP";
 
 const WRITES = 300;
 
-async function strike(cluster: VolumeCluster, signal: Signal, ids: string[]): Promise<void> {
-  if (signal === "SIGKILL") await cluster.kill(...ids);
-  else for (const id of ids) cluster.process(id).kill(signal);
-}
-
 /** The mirrors whose own content is not this image, once all are clean. */
 export async function unequalMirrors({ cluster, name }: Subject, image: Buffer): Promise<string[]> {
   const unequal: string[] = [];
@@ -40,7 +35,7 @@ export async function loseMirror(
   load.changed.clear();
   const running = load.run(client, { stride: 8 });
   await load.advance(20, running);
-  await strike(cluster, signal, [victim]);
+  await cluster.signal(victim, signal);
   await cluster.until(
     name,
     (status) => status.mirrors.some(({ id, state }) => id === victim && state === "stale"),
@@ -62,33 +57,57 @@ export async function loseMirror(
   };
 }
 
-/** The owner, or every node, goes away under a client of another node, which then reconnects. */
+/**
+ * The owner goes away under a client of another node, which never reconnects and never flushes.
+ * Throws the client's errors.
+ */
 export async function loseOwner(
   subject: Subject,
-  signal: Signal,
-  scope: "owner" | "all",
-): Promise<{ ended: unknown; lost: string[]; unequal: string[]; backMs: number }> {
+  signal: Signal | "SIGTERM",
+): Promise<{ lost: string[]; unequal: string[]; pauseMs: number }> {
+  const { cluster, name, load } = subject;
+  const { owner } = await cluster.whole(name);
+  const others = cluster.ids.filter((id) => id !== owner);
+  using client = await cluster.attach(others[load.writes % others.length]!, name);
+  const running = load.run(client, { flushes: false });
+  await load.advance(WRITES, running);
+  load.longestMs = 0;
+  await cluster.signal(owner, signal);
+  await load.advance(WRITES, running);
+  load.stop();
+  await running;
+  const pauseMs = Math.round(load.longestMs);
+  await cluster.startAll();
+  await cluster.whole(name);
+  const image = await cluster.content(owner, name);
+  return {
+    lost: load.lost(image, "answered"),
+    unequal: await unequalMirrors(subject, image),
+    pauseMs,
+  };
+}
+
+/** Every node is killed under a client, which then reconnects. */
+export async function loseAll(
+  subject: Subject,
+): Promise<{ ended: unknown; lost: string[]; unequal: string[] }> {
   const { cluster, name, load } = subject;
   const { owner } = await cluster.whole(name);
   const others = cluster.ids.filter((id) => id !== owner);
   using client = await cluster.attach(others[0]!, name);
   const running = load.run(client).catch((error: unknown) => error);
   await load.advance(WRITES, running);
-  const struckMs = performance.now();
-  await strike(cluster, signal, scope === "all" ? cluster.ids : [owner]);
+  await cluster.kill(...cluster.ids);
   const ended = await running;
-  if (scope === "all") await cluster.startAll();
+  await cluster.startAll();
   using again = await cluster.attach(others.at(-1)!, name);
-  await again.read(0, BLOCK);
-  const backMs = Math.round(performance.now() - struckMs);
   const lost = load.lost(await again.read(0, again.sizeBytes), "flushed");
   const resumed = load.run(again);
   await load.advance(WRITES, resumed);
   load.stop();
   await resumed;
-  await cluster.startAll();
   await cluster.whole(name);
   const image = await cluster.content(owner, name);
   lost.push(...load.lost(image, "answered"));
-  return { ended, lost, unequal: await unequalMirrors(subject, image), backMs };
+  return { ended, lost, unequal: await unequalMirrors(subject, image) };
 }

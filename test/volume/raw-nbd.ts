@@ -25,6 +25,7 @@ export const REP = {
   invalid: 0x8000_0003,
   tlsRequired: 0x8000_0005,
   unknown: 0x8000_0006,
+  shutdown: 0x8000_0007,
   tooBig: 0x8000_0009,
 } as const;
 export const CMD = {
@@ -110,10 +111,10 @@ export class RawNbd implements Disposable {
     this.closed = this.ending.promise;
   }
 
-  /** `uri` is `nbd://HOST:PORT`. */
-  static dial(uri: string): RawNbd {
+  /** `uri` is `nbd://HOST:PORT`. `localAddress` makes it a client of another host. */
+  static dial(uri: string, localAddress?: string): RawNbd {
     const { hostname, port } = new URL(uri);
-    const socket = connect({ host: hostname, port: Number(port), noDelay: true });
+    const socket = connect({ host: hostname, port: Number(port), noDelay: true, localAddress });
     const client = new RawNbd({
       write: (bytes) => void socket.write(bytes),
       setReading: (isOn) => void (isOn ? socket.resume() : socket.pause()),

@@ -18,18 +18,21 @@ export class VolumeCluster implements AsyncDisposable {
   readonly bench: UpBench;
   /** The members that `startAll` starts. */
   ids: string[] = [];
+  /** The nodes that run another program than this build, such as an earlier release. */
+  readonly programs = new Map<string, readonly string[]>();
   private readonly running = new Map<string, Bun.Subprocess<"pipe", number, number>>();
 
   constructor(bench: UpBench) {
     this.bench = bench;
   }
 
-  static async open(nodes = 3): Promise<VolumeCluster> {
-    const cluster = new VolumeCluster(await UpBench.open(COMPILED));
+  static async open(nodes = 3, program = COMPILED): Promise<VolumeCluster> {
+    const cluster = new VolumeCluster(await UpBench.open(program));
     const { child, ready } = await cluster.bench.up("--no-merge", "--nodes", `${nodes}`);
     child.kill("SIGTERM");
     await child.exited;
     cluster.ids = ready.nodes.map(({ id }) => id);
+    if (program !== COMPILED) for (const id of cluster.ids) cluster.programs.set(id, program);
     await cluster.startAll();
     return cluster;
   }
@@ -60,7 +63,7 @@ export class VolumeCluster implements AsyncDisposable {
   }
 
   /** `program` is everything before `node run`. Does not wait for the node. */
-  launch(id: string, program: readonly string[] = COMPILED): void {
+  launch(id: string, program = this.programs.get(id) ?? COMPILED): void {
     const output = openSync(join(this.bench.folder, `${id}.out`), "w");
     const words = ["node", "run", "--dir", this.path(id), "--no-merge", "--stdin"];
     const options = { stdout: output, stderr: output, env: selfEnvironment() };
@@ -95,6 +98,23 @@ export class VolumeCluster implements AsyncDisposable {
   async kill(...ids: string[]): Promise<void> {
     for (const id of ids) this.process(id).kill("SIGKILL");
     for (const id of ids) await this.process(id).exited;
+  }
+
+  /** Waits for the node to end, unless the signal only pauses it. */
+  async signal(id: string, signal: "SIGTERM" | "SIGKILL" | "SIGSTOP"): Promise<void> {
+    this.process(id).kill(signal);
+    if (signal !== "SIGSTOP") await this.process(id).exited;
+  }
+
+  /** Returns the volume's owner, which is not this node. The node keeps its clients and its mirror. */
+  async moveOwnerAway(name: string, id: string): Promise<string> {
+    for (const action of (await this.whole(name, id)).owner === id ? ["remove", "add"] : []) {
+      const body = JSON.stringify({ node: id, keepWriteQuorum: true });
+      const url = `${this.admin(id)}/volumes/${name}/${action}-mirror`;
+      const answer = await fetch(url, { method: "POST", body });
+      if (!answer.ok) throw new Error(await answer.text());
+    }
+    return (await this.whole(name, id)).owner;
   }
 
   async stop(...ids: string[]): Promise<void> {

@@ -18,6 +18,8 @@ import { sleep, type Task, until } from "./task.ts";
 export type OwnerCommand =
   | { readonly kind: "status"; readonly countsDirty: boolean }
   | { readonly kind: "txns" }
+  /** `down`: the members that are down. */
+  | { readonly kind: "clients"; readonly down: readonly string[] }
   | { readonly kind: "edit"; readonly edit: Edit }
   | { readonly kind: "resync"; readonly mirror: string | null }
   /** Without `mirrors`, compares all clean ones. */
@@ -55,6 +57,8 @@ export function* runCommand(owner: Owner, command: OwnerCommand): Task<object> {
         peer.failures = 0;
       }
       return ownerStatus(state);
+    case "clients":
+      return { mayExist: !state.isServing() || owner.gateways.mayHaveClients(command.down) };
     case "edit":
       yield* commitEdit(owner, command.edit);
       return ownerStatus(state);

@@ -115,13 +115,12 @@ export function* deleteVolume(node: VolumeNode, name: string, timeoutMs: number)
 /** A client may be attached, or waiting to reconnect to a node that is down. */
 function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
   if (!wasActivated(map)) return [];
-  const presences = [...(yield* node.releases.survey()).values()];
+  const presences = [...(yield* node.releases.survey())];
   // A leader of the first release does not know the command, and its nodes would not obey it.
-  if (presences.includes("old")) return [];
-  const said = yield* askOwner(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
-  const status = typeof said === "string" ? null : (said as VolumeStatus);
-  const isUnused =
-    status?.state !== "suspended" && status?.clients.length === 0 && presences.every(isUp);
+  if (presences.some(([, presence]) => presence === "old")) return [];
+  const down = presences.flatMap(([member, presence]) => (isUp(presence) ? [] : member));
+  const said = yield* askOwner(node, map, { kind: "clients", down }, QUICK_MS);
+  const isUnused = typeof said !== "string" && !(said as { mayExist: boolean }).mayExist;
   return [...(isUnused ? [] : [map.name]), ...(node.maps()[0]?.id === map.id ? [""] : [])];
 }
 

@@ -65,12 +65,19 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   /** Its answered writes stay until they are flushed. The others are not sent again. */
   leave(connection: Connection, isClosedByClient: boolean): void {
     const { stream } = this.uplink;
+    const { isStopping } = this.node;
     const client = connection.number;
     connection.state = "ended";
     this.connections.delete(client);
     for (const request of this.requestsOf(connection)) this.end(request, null);
     if (stream !== null)
-      this.uplink.send({ kind: "volume.client-leave", ...stream.next(), client, isClosedByClient });
+      this.uplink.send({
+        kind: "volume.client-leave",
+        ...stream.next(),
+        client,
+        isClosedByClient,
+        isStopping,
+      });
     this.sendMore();
   }
 

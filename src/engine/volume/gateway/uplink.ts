@@ -16,6 +16,7 @@ import { type OwnerSays, Stream } from "../stream.ts";
 export type GatewayNode = {
   readonly host: VolumeHost;
   readonly releases: Releases;
+  readonly isStopping: boolean;
   /** The bytes of writes that the gateways of all volumes hold. */
   readonly kept: { bytes: number };
   mapOf(volume: number): VolumeMap | undefined;

@@ -32,6 +32,8 @@ type Known = {
   replayer: Guest | null;
 };
 
+const DROPPED_MAX = 256;
+
 export type GatewaysParts = { connect(client: Client): Disk; flush: Disk["flush"] };
 
 export class Gateways {
@@ -46,6 +48,10 @@ export class Gateways {
   private readonly early = new Map<NodeId, Message<"volume.open">>();
   /** The newest transaction from each gateway. */
   private readonly writers = new Map<NodeId, number>();
+  /** The hosts whose connections ended with their gateway's stream, and have not come back. */
+  private readonly dropped = new Set<string>();
+  /** The members that did not answer at the start of the epoch, and may have had clients before. */
+  private readonly missed = new Set<string>();
   private isReclaiming: boolean;
   private resumingCount = 0;
 
@@ -119,6 +125,13 @@ export class Gateways {
     return known.guests.get(client)?.disk ?? null;
   }
 
+  /** Whether a client is attached, or may be waiting to reconnect. `down` are the members that are down. */
+  mayHaveClients(down: readonly string[]): boolean {
+    return (
+      this.guests.all.size + this.dropped.size > 0 || down.some((node) => this.missed.has(node))
+    );
+  }
+
   /** Closes the connections of a host. */
   detach(host: string): void {
     for (const guest of [...this.guests.all].filter((each) => each.host === host)) {
@@ -136,9 +149,11 @@ export class Gateways {
     const { host, map, epoch } = this.owner;
     const { calls, releases } = this.owner.node;
     const release = releases.of(node) ?? (yield* releases.probe(node));
-    if (release === "old" || release === "down") return;
+    if (release === "old") return;
     const call = { kind: "volume.reclaim", volume: map.id, epoch } as const;
-    yield* calls.reply(node, call, host.limits.leaseMs / 2);
+    const reply =
+      release === "down" ? null : yield* calls.reply(node, call, host.limits.leaseMs / 2);
+    if (reply?.kind !== "volume.done" && wasActivated(map)) this.missed.add(node);
   }
 
   /** `isLate` counts only for a gateway that this epoch has not seen before. */
@@ -190,7 +205,10 @@ export class Gateways {
     stream.isEnded = true;
     known.stream = null;
     known.opened = null;
-    for (const guest of [...known.guests.values()]) this.remove(guest);
+    for (const guest of [...known.guests.values()]) {
+      if (this.dropped.size < DROPPED_MAX) this.dropped.add(guest.host);
+      this.remove(guest);
+    }
     this.closed(known.node, stream.id);
     this.resumed(known);
     this.guests.pumpHeld();
@@ -221,7 +239,7 @@ export class Gateways {
     const guest = known.guests.get(message.client);
     if (guest === undefined) return;
     if (message.kind === "volume.client-checked") this.guests.confirmed(guest);
-    else if (message.kind === "volume.client-leave") this.leave(guest, message.isClosedByClient);
+    else if (message.kind === "volume.client-leave") this.leave(guest, message);
     else this.guests.push(guest, message);
   }
 
@@ -239,11 +257,16 @@ export class Gateways {
     const name = known.node === this.owner.host.self ? id : `${id} via ${known.node}`;
     const guest = this.guestOf(known, client, name, host);
     known.guests.set(client, guest);
+    this.dropped.delete(host);
     this.guests.add(guest, isResumed);
   }
 
-  private leave(guest: Guest, isClosedByClient: boolean): void {
+  private leave(
+    guest: Guest,
+    { isClosedByClient, isStopping }: Message<"volume.client-leave">,
+  ): void {
     this.remove(guest);
+    if (isStopping && this.dropped.size < DROPPED_MAX) this.dropped.add(guest.host);
     if (isClosedByClient && !this.guests.all.values().some(({ host }) => host === guest.host))
       this.exclusive.release(guest.host);
     this.guests.pumpHeld();

@@ -1,0 +1,60 @@
+/** The campaigns that run volumes on real nodes, for `scripts/campaign.ts`. */
+import { runIdle, runScatter } from "./cost-run.ts";
+import { runExt4 } from "./ext4-run.ts";
+import { runKernel } from "./kernel-run.ts";
+import { runFailovers, runVolumeKills } from "./kill-run.ts";
+import { runPostgres } from "./postgres-run.ts";
+import { runVolumeUpgrade } from "./upgrade-run.ts";
+
+type Outcome = { readonly isOk: boolean; readonly says: readonly string[] };
+type Campaign = { name: string; means: string; run(words: readonly string[]): Promise<Outcome> };
+
+const print = (row: object): void => void process.stdout.write(`${JSON.stringify(row)}\n`);
+
+export const volumeCampaigns = (
+  outcomeOf: (run: Promise<readonly string[]>) => Promise<Outcome>,
+): Campaign[] => [
+  {
+    name: "volume-kill",
+    means:
+      "50 kills and pauses of a mirror, the owner or all nodes under load (or: volume-kill COUNT)",
+    run: ([count]) => outcomeOf(runVolumeKills(Number(count ?? 50), print)),
+  },
+  {
+    name: "volume-failover",
+    means:
+      "20 stops, kills and pauses each of the owner in each answer mode (or: volume-failover COUNT)",
+    run: ([count]) => outcomeOf(runFailovers(Number(count ?? 20), print)),
+  },
+  {
+    name: "volume-ext4",
+    means: "ext4 on a volume while a mirror is killed; needs root, nbdfuse and a loop device",
+    run: () => outcomeOf(runExt4()),
+  },
+  {
+    name: "volume-kernel",
+    means:
+      "Linux's nbd driver and ext4 under qemu while nodes restart; needs nbd-client, a static busybox, cpio, and a kernel below ROOT (volume-kernel [ROOT])",
+    run: ([root]) => outcomeOf(runKernel(root ?? "/", 4)),
+  },
+  {
+    name: "volume-postgres",
+    means: "PostgreSQL on ext4 on a volume while its owner fails; needs what volume-ext4 needs",
+    run: () => outcomeOf(runPostgres(3)),
+  },
+  {
+    name: "volume-upgrade",
+    means: "a rolling upgrade under a volume that an earlier release wrote (volume-upgrade BINARY)",
+    run: ([binary = "cairn"]) => outcomeOf(runVolumeUpgrade(binary)),
+  },
+  {
+    name: "volume-scatter",
+    means: "the longest of 60,000 random 4 KiB writes over 8 TiB (or: volume-scatter COUNT)",
+    run: ([count]) => runScatter(Number(count ?? 60_000)),
+  },
+  {
+    name: "volume-idle",
+    means: "the CPU time and disk space of 100 idle volumes (or: volume-idle COUNT)",
+    run: ([count]) => runIdle(Number(count ?? 100)),
+  },
+];
