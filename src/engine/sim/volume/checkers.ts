@@ -15,7 +15,7 @@ export function checkOwners(cluster: VolumeCluster, volume: number): string | nu
       if (leased !== null) return `V3 epochs ${leased.epoch} and ${state.epoch} both hold a lease`;
       leased = state;
     }
-    const wrong = checkWindow(state) ?? checkMirrors(state);
+    const wrong = checkWindow(state) ?? checkMirrors(state) ?? checkAcks(cluster, state);
     if (wrong !== null) return wrong;
   }
   return null;
@@ -50,5 +50,16 @@ function checkMirrors({ window, peers, epoch }: OwnerState): string | null {
   for (const { node, isClean, isShort, applied } of peers)
     if (isClean && !isShort && applied < window.released)
       return `V6 ${epoch}.${window.released} was released, and the clean mirror ${node} has only ${epoch}.${applied}`;
+  return null;
+}
+
+function checkAcks(cluster: VolumeCluster, { peers, map, epoch }: OwnerState): string | null {
+  for (const { node, isReadable, link, applied } of peers) {
+    const mirror = cluster.nodeOf(node)?.localMirror(map.name);
+    if (!isReadable || mirror?.attachment?.link !== link) continue;
+    const held = mirror.open?.store.position.applied ?? applied;
+    if (held < applied)
+      return `V6 ${epoch}.${applied} counts as applied on ${node}, which has only ${epoch}.${held}`;
+  }
   return null;
 }

@@ -199,12 +199,15 @@ class VolumeSeedRun {
     const how = nextOf(dice, ["restore", "wipe", "header", "state"] as const);
     world.trace.say(`fault: ${how} ${node}`);
     cluster.kill(node);
+    const tornCount = (): number => world.trace.marks.get("volume.torn-tail") ?? 0;
+    let tornMax = Number.POSITIVE_INFINITY;
     if (how === "state") files.flip(`${map.name}/state.${nextBelow(dice, 2)}`, nextBelow(dice, 64));
     else if (how !== "header")
       files.restore((how === "restore" && this.copies.get(node)) || new Map());
     else if (store !== undefined) {
       const { journal } = store;
       this.isJournalDamaged = true;
+      if (journal.start < journal.vouched) tornMax = tornCount();
       files.flip(journal.fileOf(journal.start), (journal.start % journal.segmentBytes) + 12);
     }
     world.startNode(node);
@@ -213,6 +216,8 @@ class VolumeSeedRun {
       this.workload.act();
       runFor(world, nextBelow(dice, 40));
     }
+    if (tornCount() > tornMax)
+      throw new BrokenInvariant(`V9 ${node} took a damaged durable record for a torn tail`);
     return true;
   }
 }
