@@ -154,6 +154,19 @@ test("a copy is refused once its source is replaced or deleted, and takes the so
   );
 });
 
+test("an item of a delete sees the version that an earlier item made current", () => {
+  const master = new Master();
+  master.setVersioning("Enabled");
+  const [older, newer] = [master.put("k"), master.put("k")];
+  const items = [
+    deletionOf("k", newer.versionId),
+    { ...deletionOf("k", older.versionId), ifStamp: older.stamp },
+  ];
+  while (items.length > 0)
+    items.splice(0, master.run({ kind: "delete", ...inBucket, items }).items.length);
+  expect(newestIn(master, "k")?.stamp).toBe(older.stamp);
+});
+
 test("a quota refuses growth, and nothing else", () => {
   const master = upgraded();
   const put = (key: string, size: number) => master.put(key, { chunk: master.newChunk(size) });
