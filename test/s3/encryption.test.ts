@@ -236,7 +236,10 @@ test("a customer key from another machine needs TLS, at the node or at a proxy",
     [`${prefix}-key`]: MINE.SSECustomerKey,
     [`${prefix}-key-md5`]: MINE.SSECustomerKeyMD5,
   };
-  const stored = encryptionOf(newDataKey({ isCustomer: true, key: SECRET }));
+  const stored = encryptionOf(
+    newDataKey({ isCustomer: true, key: SECRET }, randomBytes),
+    randomBytes,
+  );
   const read = (isSecure: boolean, more = {}) => {
     const call = {
       request: { address: "192.0.2.1", isSecure },
@@ -251,7 +254,10 @@ test("a customer key from another machine needs TLS, at the node or at a proxy",
 
 test("a segment that is changed, moved or from another chunk does not decrypt", () => {
   const [id, data] = [chunkIdOf(1, 1), randomBytes(2 * SEGMENT)];
-  const [first, second] = [...new Encryptor(SECRET, id).add(data)] as [Uint8Array, Uint8Array];
+  const [first, second] = [...new Encryptor(SECRET, id, randomBytes).add(data)] as [
+    Uint8Array,
+    Uint8Array,
+  ];
   const open = (segment: Uint8Array, of = id) =>
     new Decryptor(SECRET, [{ id: of, size: data.length, from: 0, to: 9 }]).open(segment);
   expect(open(first)).toEqual(data.subarray(0, 9));

@@ -2,7 +2,7 @@
  * The admin routes behind `cairn s3 du` and `cairn s3 bucket quota`. Each request does a bounded amount
  * of counting, and the command asks again until the count is complete.
  */
-import { fromHex } from "../base/bytes.ts";
+import { fromHex, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import type { TableCommand } from "../table/commands.ts";
 import type { TableNode } from "../table/data/node.ts";
@@ -54,7 +54,7 @@ export function* readUsage(
     typeof from === "string" && from.length <= 4 * OBJECT_KEY_BYTES_MAX ? fromHex(from) : null;
   if (
     typeof prefix !== "string" ||
-    Buffer.byteLength(prefix) > OBJECT_KEY_BYTES_MAX ||
+    utf8(prefix).length > OBJECT_KEY_BYTES_MAX ||
     prefix.includes("\0")
   )
     throw new EngineError(

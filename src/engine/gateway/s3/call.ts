@@ -9,6 +9,7 @@ import type { Rows } from "../../table/rows.ts";
 import { type Bucket, bucketRow, rowKeys, versionOf } from "../../table/schema.ts";
 import type { Done } from "../../table/service.ts";
 import type { ChunkSigning } from "./chunked.ts";
+import type { Random } from "./data/cipher.ts";
 import type { Transfers } from "./data/transfers.ts";
 import { refusalOf, S3Error } from "./errors.ts";
 import type { AccessKey, Keyring } from "./keys.ts";
@@ -29,6 +30,7 @@ export type Services = {
   /** Whether Signature Version 2 is accepted. */
   readonly signatureV2: boolean;
   readonly transfers: Transfers;
+  readonly random: Random;
 };
 
 export type Caller = {

@@ -123,6 +123,7 @@ const objectResult = (summary: Summary, done: Done): S3Response =>
 
 function copyObject(call: Call): Promise<S3Response> {
   const { headers, key } = call;
+  const { random } = call.services;
   const given = attributesIn(headers, call.bucket);
   const sealer = sealerFor(call);
   const hasNewHeaders = replaces(call, "x-amz-metadata-directive");
@@ -156,7 +157,7 @@ function copyObject(call: Call): Promise<S3Response> {
     const source = isUpgraded ? { ...named, isShared, keepsTags } : null;
     if (isShared) {
       const { etag, checksum } = version;
-      const encryption = encryptionOf(oldKey && sealer && { sealer, key: oldKey.key });
+      const encryption = encryptionOf(oldKey && sealer && { sealer, key: oldKey.key }, random);
       const done = await call.commit({ ...put, etag, checksum, chunk: null, encryption, source });
       announce(call, sealer);
       return objectResult(version, done);
@@ -165,7 +166,7 @@ function copyObject(call: Call): Promise<S3Response> {
     const ifMatch =
       source === null && isTarget ? guardOf(conditions.ifMatch, version.etag) : conditions.ifMatch;
     checkRoomFor(call, key, version.size);
-    const dataKey = newDataKey(sealer);
+    const dataKey = newDataKey(sealer, random);
     const stored = await storeData(call, dataOf(call, original, { from: 0, to: version.size }), {
       algorithm,
       dataKey,
@@ -174,7 +175,7 @@ function copyObject(call: Call): Promise<S3Response> {
         ...summary,
         ifMatch,
         chunk,
-        encryption: encryptionOf(dataKey),
+        encryption: encryptionOf(dataKey, random),
         source,
       }),
     });

@@ -35,6 +35,7 @@ export type GatewayOptions = {
   readonly signatureV2: boolean;
   /** Begins every request ID: unique to this process. */
   readonly name: string;
+  readonly random: Services["random"];
   health(): Health;
   /** Null until the node's store is open and it has the cluster secret. */
   parts(): { readonly table: TableNode; readonly keyring: Keyring } | null;
@@ -89,6 +90,7 @@ export class Gateway {
       this.services ??= {
         ...parts,
         signatureV2: this.options.signatureV2,
+        random: this.options.random,
         transfers: new Transfers(parts.table),
       };
       return this.services;

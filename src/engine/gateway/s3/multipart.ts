@@ -90,12 +90,13 @@ export async function createUpload(call: Call): Promise<S3Response> {
     algorithm !== null && (isFullObject ? isCrc(algorithm) : algorithm !== "CRC64NVME");
   if (type !== undefined && (!isPossible || type !== typeText({ isFullObject })))
     throw new S3Error("InvalidRequest", "The checksum type does not suit the checksum algorithm.");
+  const { random } = call.services;
   const sealer = sealerFor(call);
   const upload = {
     ...attributesIn(headers, call.bucket),
     algorithm: algorithm ?? "",
     isFullObject,
-    encryption: encryptionOf(newDataKey(sealer)),
+    encryption: encryptionOf(newDataKey(sealer, random), random),
   };
   const { stamp } = await call.commit({ kind: "begin", ...call.inBucket, key, ...upload });
   announce(call, sealer);

@@ -53,13 +53,14 @@ export function storeObject(
   attributes: Attributes,
   headers: Call["headers"] = call.headers,
 ): Promise<Stored> {
-  const dataKey = newDataKey(sealerFor(call, headers));
+  const { random } = call.services;
+  const dataKey = newDataKey(sealerFor(call, headers), random);
   const fixed = {
     ...call.inBucket,
     key,
     ...attributes,
     ...writeConditions(call),
-    encryption: encryptionOf(dataKey),
+    encryption: encryptionOf(dataKey, random),
     source: null,
   };
   return storeData(call, source, {

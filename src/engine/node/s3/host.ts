@@ -38,6 +38,8 @@ const UPGRADE_RETRY_MS = 5_000;
 const STOP_GRACE_MS = 2_000;
 const WITHDRAW_GRACE_MS = 30_000;
 
+const random = (length: number): Uint8Array => crypto.getRandomValues(new Uint8Array(length));
+
 export type S3Hooks = {
   readonly entrance: Entrance;
   health(): Health;
@@ -74,6 +76,7 @@ export class S3Host {
       name: `${node.self.name}-${Date.now().toString(36)}`,
       health: () => hooks.health(),
       parts,
+      random,
       onBug: (error) => this.failed(error),
     });
     this.admin = new S3Admin({
@@ -81,7 +84,7 @@ export class S3Host {
       health: () => hooks.health(),
       table: () => this.table,
       keyring: () => this.keyring,
-      random: (length) => crypto.getRandomValues(new Uint8Array(length)),
+      random,
     });
   }
 

@@ -2,7 +2,7 @@
  * AES-256-GCM for object data, in the segments of `table/segments.ts`, and for the keys of that data.
  * Every nonce is random. A segment is bound to its chunk and its place there.
  */
-import { createCipheriv, createDecipheriv, randomBytes } from "node:crypto";
+import { createCipheriv, createDecipheriv } from "node:crypto";
 import { joinBytes, utf8 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import type { Span } from "../../../table/data/reader.ts";
@@ -18,9 +18,17 @@ import {
 export const KEY_BYTES = 32;
 const CIPHER = "aes-256-gcm";
 
+/** Bytes from a cryptographic generator. */
+export type Random = (length: number) => Uint8Array;
+
 /** `context` is authenticated and not stored. */
-export function seal(key: Uint8Array, context: string, data: Uint8Array): Uint8Array {
-  const nonce = randomBytes(NONCE_BYTES);
+export function seal(
+  key: Uint8Array,
+  context: string,
+  data: Uint8Array,
+  random: Random,
+): Uint8Array {
+  const nonce = random(NONCE_BYTES);
   const cipher = createCipheriv(CIPHER, key, nonce).setAAD(utf8(context));
   return joinBytes([nonce, cipher.update(data), cipher.final(), cipher.getAuthTag()]);
 }
@@ -44,11 +52,13 @@ export function unseal(key: Uint8Array, context: string, sealed: Uint8Array): Ui
 export class Encryptor {
   private readonly key: Uint8Array;
   private readonly id: ChunkId;
+  private readonly random: Random;
   private readonly held = new Uint8Array(SEGMENT_DATA_BYTES);
   private heldBytes = 0;
   private index = 0;
 
-  constructor(key: Uint8Array, id: ChunkId) {
+  constructor(key: Uint8Array, id: ChunkId, random: Random) {
+    this.random = random;
     this.key = key;
     this.id = id;
   }
@@ -68,7 +78,9 @@ export class Encryptor {
   flush(): Uint8Array {
     const data = this.held.subarray(0, this.heldBytes);
     this.heldBytes = 0;
-    return data.length === 0 ? data : seal(this.key, `${this.id}/${this.index++}`, data);
+    return data.length === 0
+      ? data
+      : seal(this.key, `${this.id}/${this.index++}`, data, this.random);
   }
 }
 

@@ -3,7 +3,7 @@
  * or upload has a random data key. Its row holds that key sealed: with the client's key (SSE-C), which
  * is never stored, or with one that is derived from the cluster secret (SSE-S3).
  */
-import { createHmac, randomBytes } from "node:crypto";
+import { createHmac } from "node:crypto";
 import { fromBase64 } from "../../../base/bytes.ts";
 import { EngineError } from "../../../base/errors.ts";
 import { settingOf } from "../../../table/lifecycle.ts";
@@ -12,7 +12,7 @@ import type { Call } from "../call.ts";
 import { notImplemented, S3Error } from "../errors.ts";
 import type { S3Response } from "../request.ts";
 import { element, leaf, malformed, xmlResponse } from "../xml.ts";
-import { KEY_BYTES, seal, unseal } from "./cipher.ts";
+import { KEY_BYTES, type Random, seal, unseal } from "./cipher.ts";
 
 const SSE = "x-amz-server-side-encryption";
 const SOURCE_SSE = "x-amz-copy-source-server-side-encryption";
@@ -73,14 +73,14 @@ export function sealerFor(call: Call, headers: Headers = call.headers): Sealer |
   return customer ?? (algorithm !== undefined || setting !== null ? clusterSealer(call) : null);
 }
 
-export const newDataKey = (sealer: Sealer | null): DataKey | null =>
-  sealer && { sealer, key: randomBytes(KEY_BYTES) };
+export const newDataKey = (sealer: Sealer | null, random: Random): DataKey | null =>
+  sealer && { sealer, key: random(KEY_BYTES) };
 
 /** What a row stores of a data key. */
-export const encryptionOf = (data: DataKey | null): Encryption | null =>
+export const encryptionOf = (data: DataKey | null, random: Random): Encryption | null =>
   data && {
     isCustomer: data.sealer.isCustomer,
-    sealedKey: seal(data.sealer.key, KEY_CONTEXT, data.key),
+    sealedKey: seal(data.sealer.key, KEY_CONTEXT, data.key, random),
   };
 
 /** The key of stored data. The request must bring a customer key if, and only if, the data has one. */

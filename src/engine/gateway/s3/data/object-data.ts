@@ -36,7 +36,7 @@ export async function storeData(
   source: Source,
   { algorithm, dataKey, command }: Storing,
 ): Promise<Stored> {
-  const { table, transfers } = call.services;
+  const { table, transfers, random } = call.services;
   const writer = table.openWriter();
   const end = transfers.begin();
   let [sentBytes, release, encryptor] = [0, null as Release | null, null as Encryptor | null];
@@ -47,7 +47,7 @@ export async function storeData(
   };
   const sink = async (data: Uint8Array): Promise<void> => {
     if (dataKey === null || data.length === 0) return send(data);
-    encryptor ??= new Encryptor(dataKey.key, await promised(writer.id()));
+    encryptor ??= new Encryptor(dataKey.key, await promised(writer.id()), random);
     for (const segment of encryptor.add(data)) await send(segment);
   };
   try {
