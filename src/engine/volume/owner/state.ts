@@ -36,6 +36,8 @@ export type OwnerNode = {
   restart(id: number, epoch: number): void;
 };
 
+const ATTEMPTS_PER_VERSION = 2 ** 20;
+
 export class OwnerState {
   readonly node: OwnerNode;
   readonly host: VolumeHost;
@@ -74,6 +76,7 @@ export class OwnerState {
   /** Since when the volume has been suspended. */
   suspendedMs: number | null = null;
   isStopping = false;
+  private readonly firstAttempt: number;
 
   constructor(node: OwnerNode, map: VolumeMap, isForced: boolean) {
     this.node = node;
@@ -82,6 +85,7 @@ export class OwnerState {
     this.window = new Window(node.host.limits, node.windows);
     this.isForced = isForced;
     this.startedMs = node.host.nowMs();
+    this.firstAttempt = node.host.random();
     this.map = map;
     this.adopt(map);
   }
@@ -90,8 +94,10 @@ export class OwnerState {
   adopt(map: VolumeMap): void {
     this.map = map;
     this.proposed = null;
+    // A mirror ignores an attempt below the last one, also if it was removed and added in between.
+    const attempt = this.firstAttempt + map.version * ATTEMPTS_PER_VERSION;
     this.peers = map.mirrors.map(({ node, isClean, prefix, reason }) => {
-      const peer = this.peerOf(node) ?? new Peer(node as NodeId, this.host.random(), prefix);
+      const peer = this.peerOf(node) ?? new Peer(node as NodeId, attempt, prefix);
       if (peer.isClean !== isClean || !isClean) peer.reason = reason;
       if (peer.isClean && !isClean) peer.prefix = prefix;
       peer.isClean = isClean;
