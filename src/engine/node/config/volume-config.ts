@@ -1,4 +1,6 @@
-/** The `[volumes]` section of `config.toml` (docs/configuration.md). Every setting is optional. */
+/**
+ * The `[volumes]` section of `config.toml` (docs/configuration.md). Every setting is optional.
+ */
 import { VOLUME_LIMITS, type VolumeLimits } from "../../volume/host.ts";
 import { countForm, type Form, type TomlSection } from "./toml-section.ts";
 

@@ -4,7 +4,14 @@
  */
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
 import type { VolumeHost } from "../host.ts";
-import type { BlockTable } from "./block-table.ts";
+
+/** A mirror's block table, as far as it is counted. */
+type Table = {
+  readonly owedBlocks: number;
+  readonly dirty: { readonly size: number };
+  readonly cachedCount: number;
+  evict(): void;
+};
 
 /** A mirror counts as being written for one to two such periods after its last write. */
 const WRITER_MS = 1_000;
@@ -22,7 +29,7 @@ export class MirrorBudget {
   dirtyTables = 0;
   private readonly host: Pick<VolumeHost, "files" | "limits" | "nowMs">;
   /** By folder. */
-  private readonly tables = new Map<string, BlockTable>();
+  private readonly tables = new Map<string, Table>();
   /**
    * Lets writes trickle on while checkpoints wait for the disk, instead of stopping for seconds.
    * Checkpoints earn it back with half of the pages that they store.
@@ -34,7 +41,7 @@ export class MirrorBudget {
     this.host = host;
   }
 
-  add(folder: string, table: BlockTable): void {
+  add(folder: string, table: Table): void {
     this.remove(folder);
     this.tables.set(folder, table);
   }
@@ -71,7 +78,7 @@ export class MirrorBudget {
   /** At the limit, takes a page from the table that caches the most. */
   makeCacheRoom(): void {
     if (this.cachedPages < this.host.limits.cachedPages) return;
-    let largest: BlockTable | undefined;
+    let largest: Table | undefined;
     for (const table of this.tables.values())
       if (table.cachedCount > (largest?.cachedCount ?? 0)) largest = table;
     largest?.evict();
@@ -82,12 +89,12 @@ export class MirrorBudget {
     this.headroomPages = Math.max(0, this.headroomPages - 1 / 2);
   }
 
-  wantsCheckpoint(table: BlockTable): boolean {
+  wantsCheckpoint(table: Table): boolean {
     return this.isOverShare(table, this.host.limits.dirtyPages);
   }
 
   /** Whether writes to this table must wait. */
-  isExceeded(table: BlockTable): boolean {
+  isExceeded(table: Table): boolean {
     return this.isOverShare(table, WAIT_FACTOR * this.host.limits.dirtyPages + this.headroomPages);
   }
 
@@ -98,7 +105,7 @@ export class MirrorBudget {
   }
 
   /** Whether the node has this many dirty pages, and the table at least its share of them. */
-  private isOverShare({ dirty }: BlockTable, pagesMax: number): boolean {
+  private isOverShare({ dirty }: Table, pagesMax: number): boolean {
     return this.dirtyPages >= pagesMax && dirty.size * this.dirtyTables >= pagesMax;
   }
 }
