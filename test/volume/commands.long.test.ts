@@ -82,7 +82,7 @@ test("the admin routes refuse bad requests, and change nothing", async () => {
     ["POST /disk/set", '{"answer":"soon"}', 400, "BAD_OPTION"],
     ["POST /disk/set", '{"admit":"10.0.0.1"}', 404, "NOT_FOUND"],
     ["POST /disk/detach", '{"host":"a b"}', 400, "USAGE"],
-    ["POST /disk/detach", '{"host":"10.0.0.1"}', 403, "NOT_ALLOWED"],
+    ["POST /disk/detach", '{"host":"10.0.0.1"}', 409, "VOLUME_CONFLICT"],
     ["POST /disk/add-mirror", '{"node":"z"}', 404, "UNKNOWN_NODE"],
     ["POST /disk/remove-mirror", '{"node":"z"}', 404, "NOT_FOUND"],
     ["POST /disk/recover", "{}", 400, "USAGE"],

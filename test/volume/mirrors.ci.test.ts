@@ -96,8 +96,8 @@ test("a change that would leave too few clean mirrors is refused", async () => {
     ["add", "thin", "c"],
   ])
     expect(await volume("mirror", ...words)).toMatchObject({
-      exit: 4,
-      error: { code: "NOT_ALLOWED" },
+      exit: 5,
+      error: { code: "VOLUME_CONFLICT" },
     });
   expect(await volume("mirror", "move", "thin", "b", "a")).toMatchObject({ exit: 2 });
   expect(placeOf(await volume("mirror", "move", "thin", "b", "c"))).toBe("ac");

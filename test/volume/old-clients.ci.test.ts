@@ -104,14 +104,35 @@ test("the name of a volume that was deleted under a client is not reused by acci
   expect(await create()).toMatchObject({ exit: 0 });
 });
 
-test("nor is it while the node of a client is down", async () => {
-  await cluster.create("waiting", MIB, "ab");
-  using _ = await cluster.attach("c", "waiting");
-  await cluster.kill("c");
-  await hasNoClients("waiting");
-  expect(await cluster.json("volume", "delete", "waiting", "--yes")).toMatchObject({
-    retired: ["waiting"],
-  });
+test.each(["SIGTERM", "SIGKILL"] as const)(
+  "nor is it after %s has cut a client off, and every node has restarted",
+  async (signal) => {
+    const name = signal.toLowerCase();
+    await cluster.create(name, MIB, "abc");
+    using client = await cluster.attach("c", name);
+    await client.write(0, filled("x"), FLAG.fua);
+    // A change through the same node commits after the record of its client.
+    for (let count = 0; count < 2; count++) await cluster.create(`${name}${count}`, MIB, "c");
+    await cluster.signal("c", signal);
+    await cluster.stop(...cluster.ids);
+    await cluster.startAll();
+    await cluster.content("c", name, BLOCK);
+    expect(await cluster.json("volume", "delete", name, "--yes")).toMatchObject({
+      retired: [name],
+    });
+  },
+);
+
+test("the host of an exclusive volume lets go also if it leaves while there is no owner", async () => {
+  await cluster.create("passed", MIB, "abc", { exclusive: true });
+  {
+    using first = await fromHost("127.0.0.2", "c", "passed");
+    expect(await errorOfWrite(first)).toBe(0);
+    await cluster.kill("a");
+  }
+  await cluster.until("passed", (now) => now.epoch > 1 && now.exclusive?.holder === "", "b");
+  using next = await fromHost("127.0.0.3", "b", "passed");
+  expect(await errorOfWrite(next)).toBe(0);
 });
 
 test("the empty name does not pass to the next volume", async () => {

@@ -7,7 +7,13 @@ import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { clientOf, nameArg, type VolumeClient, volumePath } from "./client.ts";
 import { awaitResync } from "./resync.ts";
 
-const ERRORS = ["NOT_FOUND", "NOT_ALLOWED", "UNAVAILABLE", "VOLUME_SUSPENDED", "PAXOS_NO_QUORUM"];
+const ERRORS = [
+  "NOT_FOUND",
+  "VOLUME_CONFLICT",
+  "UNAVAILABLE",
+  "VOLUME_SUSPENDED",
+  "PAXOS_NO_QUORUM",
+];
 const QUORUM_RULE = "A write quorum of half the mirrors, rounded up, stays so.";
 
 const change = (

@@ -62,7 +62,7 @@ export const volumeDetach = command({
     "Its connections are closed, and it can only read from then on, until `volume set --admit HOST`. Another host can then write.",
   args: [nameArg],
   options: [],
-  errors: [...EDIT_ERRORS, "NOT_ALLOWED", "NEEDS_ANSWER"],
+  errors: [...EDIT_ERRORS, "VOLUME_CONFLICT", "NEEDS_ANSWER"],
   examples: ["cairn volume detach vm1 --yes"],
   async run(ctx) {
     const { name } = ctx.args;
@@ -70,7 +70,7 @@ export const volumeDetach = command({
     const { exclusive } = await client.status(name);
     if (exclusive == null)
       throw new EngineError(
-        "NOT_ALLOWED",
+        "VOLUME_CONFLICT",
         `${name} admits any number of hosts; first run \`cairn volume set ${name} --exclusive\``,
       );
     const host = exclusive.holder;

@@ -268,6 +268,13 @@ export const errorTable = {
     "the volume is serving, so there is nothing to recover",
     "a stale mirror is resynced when its node returns; see `cairn volume status`",
   ),
+  VOLUME_CONFLICT: row(
+    5,
+    409,
+    false,
+    "the volume's mirrors or settings do not allow this change",
+    "`cairn volume status` shows them",
+  ),
   VOLUME_NAME_RETIRED: row(
     5,
     409,

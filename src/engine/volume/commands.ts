@@ -18,8 +18,6 @@ import { sleep, type Task, until } from "./task.ts";
 export type OwnerCommand =
   | { readonly kind: "status"; readonly countsDirty: boolean }
   | { readonly kind: "txns" }
-  /** `down`: the members that are down. */
-  | { readonly kind: "clients"; readonly down: readonly string[] }
   | { readonly kind: "edit"; readonly edit: Edit }
   | { readonly kind: "resync"; readonly mirror: string | null }
   /** Without `mirrors`, compares all clean ones. */
@@ -35,7 +33,7 @@ const TXNS_SHOWN_MAX = 4_096;
 const COUNT_MS = 500;
 const SETTLE_MS = 1_000;
 
-/** Throws BAD_OPTION, NOT_ALLOWED, NOT_FOUND, UNAVAILABLE, VOLUME_SUSPENDED. */
+/** Throws BAD_OPTION, VOLUME_CONFLICT, NOT_FOUND, UNAVAILABLE, VOLUME_SUSPENDED. */
 export function* runCommand(owner: Owner, command: OwnerCommand): Task<object> {
   const { state } = owner;
   switch (command.kind) {
@@ -57,8 +55,6 @@ export function* runCommand(owner: Owner, command: OwnerCommand): Task<object> {
         peer.failures = 0;
       }
       return ownerStatus(state);
-    case "clients":
-      return { mayExist: !state.isServing() || owner.gateways.mayHaveClients(command.down) };
     case "edit":
       yield* commitEdit(owner, command.edit);
       return ownerStatus(state);

@@ -20,7 +20,7 @@ export type Edit =
   /** `keepsQuorum`: it is one half of a move. */
   | { readonly kind: "add" | "remove"; readonly node: string; readonly keepsQuorum: boolean };
 
-/** An edit that was made before changes nothing. Throws BAD_OPTION, NOT_ALLOWED. */
+/** An edit that was made before changes nothing. Throws BAD_OPTION, VOLUME_CONFLICT. */
 export function edited(map: VolumeMap, edit: Edit): VolumeMap {
   if (edit.kind === "set") return withSettings(map, edit);
   if (edit.kind === "detach") return withoutHost(map, edit.host);
@@ -29,7 +29,7 @@ export function edited(map: VolumeMap, edit: Edit): VolumeMap {
   const mirrors =
     edit.kind === "add" ? [...others, newMirror(map, edit.node, "it was just added")] : others;
   if (mirrors.length < 1 || mirrors.length > MIRRORS_MAX)
-    throw new EngineError("NOT_ALLOWED", `a volume has 1 to ${MIRRORS_MAX} mirrors`);
+    throw new EngineError("VOLUME_CONFLICT", `a volume has 1 to ${MIRRORS_MAX} mirrors`);
   const isDefault = !edit.keepsQuorum && map.writeQuorum === defaultQuorum(map.mirrors.length);
   const writeQuorum = isDefault
     ? defaultQuorum(mirrors.length)
@@ -59,13 +59,13 @@ function withoutHost(map: VolumeMap, host: string): VolumeMap {
   const { exclusive, name } = map;
   if (exclusive === undefined)
     throw new EngineError(
-      "NOT_ALLOWED",
+      "VOLUME_CONFLICT",
       `${name} admits any number of hosts; first run \`cairn volume set ${name} --exclusive\``,
     );
   if (exclusive.detached.includes(host)) return map;
   if (exclusive.detached.length >= DETACHED_MAX)
     throw new EngineError(
-      "NOT_ALLOWED",
+      "VOLUME_CONFLICT",
       `${name} has ${DETACHED_MAX} detached hosts; free a place with \`cairn volume set ${name} --admit HOST\``,
     );
   const holder = exclusive.holder === host ? "" : exclusive.holder;

@@ -1,21 +1,115 @@
 /**
  * Retired export names. NBD gives a client no way to tell one volume from another of the same name,
- * and some clients reconnect by themselves for ever. So a name that such a client may still hold is
- * not given to another volume.
+ * and some clients reconnect by themselves, even days later. So a name that such a client may still
+ * hold is not given to another volume. Each node records in Paxos which volumes it has clients of,
+ * as a retired name that no volume can have: `ID@NODE`.
  */
-import type { Answer } from "../wire/messages.ts";
+import type { Answer, Request } from "../wire/messages.ts";
 import type { VolumeHost } from "./host.ts";
-import { type Task, until } from "./task.ts";
+import { sleep, type Task, Tasks, until } from "./task.ts";
+
+type Asker = { readonly host: VolumeHost };
 
 const ASK_MS = 500;
+const recordOf = (volume: number, node: string): string => `${volume}@${node}`;
+
+/** Null without an answer. */
+function* ask({ host }: Asker, request: Request): Task<boolean | null> {
+  const answer = yield* until<Answer>((done) => host.ask(request, ASK_MS, done));
+  return answer.kind === "volume.name" ? answer.isRetired : null;
+}
 
 /** Without a Paxos quorum it goes by this node's replica. True if even that cannot be read. */
-export function* isRetired({ host }: { readonly host: VolumeHost }, name: string): Task<boolean> {
-  for (const local of [false, true]) {
-    const answer = yield* until<Answer>((done) =>
-      host.ask({ kind: "volume.name-req", local, name }, ASK_MS, done),
-    );
-    if (answer.kind === "volume.name") return answer.isRetired;
+export function* isRetired(node: Asker, name: string): Task<boolean> {
+  return (
+    (yield* ask(node, { kind: "volume.name-req", local: false, name })) ??
+    (yield* ask(node, { kind: "volume.name-req", local: true, name })) ??
+    true
+  );
+}
+
+/** Whether some member has a client of the volume, or had one that did not close its connection. */
+export function* hasAttachments(node: Asker, volume: number): Task<boolean> {
+  const asking = node.host.members().map((member) => isRetired(node, recordOf(volume, member)));
+  return (yield* new Tasks().all(asking)).includes(true);
+}
+
+/** Best effort: a record of a deleted volume is never read again. */
+export function* clearAttachments(node: Asker, volume: number): Task {
+  const clear = (member: string): Task<unknown> =>
+    ask(node, { kind: "volume.retire", name: recordOf(volume, member), isRetired: false });
+  yield* new Tasks().all(node.host.members().map(clear));
+}
+
+type Clients = {
+  count: number;
+  /** Some connection ended without its client closing it, in this run of the node or an earlier one. */
+  wasCut: boolean;
+  /** What the store has. `unread` before the first look, `unknown` after a write without an answer. */
+  recorded: boolean | "unread" | "unknown";
+  isWriting: boolean;
+};
+
+/** Keeps this node's records up to date. Clients do not wait for them. */
+export class Attachments {
+  readonly host: VolumeHost;
+  private readonly tasks: Tasks;
+  /** By volume id. */
+  private readonly volumes = new Map<number, Clients>();
+
+  constructor(host: VolumeHost, tasks: Tasks) {
+    this.host = host;
+    this.tasks = tasks;
   }
-  return true;
+
+  get isSettled(): boolean {
+    return this.volumes.values().every(({ isWriting }) => !isWriting);
+  }
+
+  began(volume: number): void {
+    const fresh: Clients = { count: 0, wasCut: false, recorded: "unread", isWriting: false };
+    const clients = this.volumes.get(volume) ?? fresh;
+    this.volumes.set(volume, clients);
+    clients.count++;
+    this.update(volume, clients);
+  }
+
+  ended(volume: number, isClosedByClient: boolean): void {
+    const clients = this.volumes.get(volume);
+    if (clients === undefined) return;
+    clients.count--;
+    clients.wasCut ||= !isClosedByClient;
+    this.update(volume, clients);
+  }
+
+  forget(volume: number): void {
+    this.volumes.delete(volume);
+  }
+
+  private update(volume: number, clients: Clients): void {
+    if (clients.isWriting) return;
+    clients.isWriting = true;
+    this.tasks.run(this.write(volume, clients), () => {
+      clients.isWriting = false;
+    });
+  }
+
+  private *write(volume: number, clients: Clients): Task {
+    const { host } = this;
+    const name = recordOf(volume, host.self);
+    while (this.volumes.get(volume) === clients) {
+      const isRetired = clients.count > 0 || clients.wasCut;
+      if (clients.recorded === isRetired) return;
+      const isUnread = clients.recorded === "unread";
+      const found = yield* ask(
+        this,
+        isUnread
+          ? { kind: "volume.name-req", local: false, name }
+          : { kind: "volume.retire", name, isRetired },
+      );
+      clients.wasCut ||= isUnread && found === true;
+      clients.recorded = found ?? (isUnread ? "unread" : "unknown");
+      if (found === null) yield* sleep(host, host.limits.leaseMs, "record");
+    }
+  }
 }

@@ -17,6 +17,7 @@ import type { VolumeHost } from "./host.ts";
 import { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes, wasActivated } from "./map.ts";
 import type { Mirror, MirrorMessage } from "./mirror/mirror.ts";
+import { Attachments } from "./names.ts";
 import type { GatewayMessage } from "./owner/gateways.ts";
 import { Owner } from "./owner/owner.ts";
 import { PROBED_VOLUME, probeReply, Releases } from "./releases.ts";
@@ -40,6 +41,7 @@ export class VolumeNode {
   readonly gateways = new Map<number, Gateway>();
   readonly kept = { bytes: 0 };
   readonly mirrors: LocalMirrors;
+  readonly attachments: Attachments;
   isStopping = false;
   private readonly unused: UnusedVolumes;
   /** The volumes that are being handed over at an operator's request. */
@@ -56,6 +58,7 @@ export class VolumeNode {
     this.calls = new Calls(host);
     this.releases = new Releases(host, this.calls);
     this.mirrors = new LocalMirrors(this, this.tasks);
+    this.attachments = new Attachments(host, this.tasks);
     this.unused = new UnusedVolumes(this, this.tasks);
     this.catalog = new Catalog(host, {
       stored: () => this.mirrors.all().map(({ volume }) => volume.id),
@@ -130,6 +133,7 @@ export class VolumeNode {
     if (map === null) {
       watch?.close();
       this.watches.delete(id);
+      this.attachments.forget(id);
       this.gateways.get(id)?.abandon();
     } else if (watch === undefined) this.watches.set(id, new Watch(this, map));
     else watch.update(map);

@@ -10,7 +10,7 @@ import { reasonOf } from "./calls.ts";
 import type { OwnerCommand } from "./commands.ts";
 import { type Edit, edited } from "./edits.ts";
 import { checkMember, cleanNodes, newMap, type VolumeDraft, wasActivated } from "./map.ts";
-import { isRetired } from "./names.ts";
+import { clearAttachments, hasAttachments, isRetired } from "./names.ts";
 import type { VolumeNode } from "./node.ts";
 import { byMirrors, byOwners, obstacleTo, type Presences } from "./placement.ts";
 import { isUp } from "./releases.ts";
@@ -21,6 +21,8 @@ const RETRY_MS = 50;
 /** Longer than a takeover: a volume that is suspended only for that is not reported as such. */
 const STATUS_MS = 4_000;
 const QUICK_MS = 1_000;
+/** For the record of a client that has just left to be cleared. */
+const LEAVE_MS = 500;
 
 /** Throws VOLUME_EXISTS, VOLUME_NAME_RETIRED, UNAVAILABLE. With `ifUnused`, returns null instead if any volume was ever created. */
 export function* createVolume(
@@ -54,7 +56,7 @@ export function* createVolume(
     if (draft.reusesName !== true)
       throw new EngineError(
         "VOLUME_NAME_RETIRED",
-        `a client may have been attached when ${name} was deleted, and would reconnect to the new volume`,
+        `a client of the deleted volume ${name} may still be running, and would reconnect to the new one`,
       );
     yield* askPaxos(
       node,
@@ -109,22 +111,29 @@ export function* deleteVolume(node: VolumeNode, name: string, timeoutMs: number)
   yield* askPaxos(node, { kind: "volume.delete", name, id: map.id }, "volume.map", timeoutMs);
   node.announce();
   yield* until((done) => node.refresh(done));
+  if (retired.includes(name)) yield* clearAttachments(node, map.id);
   return { name, deleted: true, retired };
 }
 
-/** A client may be attached, or waiting to reconnect to a node that is down. */
+/** The names that a client of this volume may ask for again. */
 function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
   if (!wasActivated(map)) return [];
-  const presences = [...(yield* node.releases.survey())];
+  const presences = yield* node.releases.survey();
   // A leader of the first release does not know the command, and its nodes would not obey it.
-  if (presences.some(([, presence]) => presence === "old")) return [];
-  const down = presences.flatMap(([member, presence]) => (isUp(presence) ? [] : member));
-  const said = yield* askOwner(node, map, { kind: "clients", down }, QUICK_MS);
-  const isUnused = typeof said !== "string" && !(said as { mayExist: boolean }).mayExist;
-  return [...(isUnused ? [] : [map.name]), ...(node.maps()[0]?.id === map.id ? [""] : [])];
+  if (presences.values().some((presence) => presence === "old")) return [];
+  const untilMs = node.host.nowMs() + LEAVE_MS;
+  let isHeld = yield* hasAttachments(node, map.id);
+  for (; isHeld && node.host.nowMs() < untilMs; isHeld = yield* hasAttachments(node, map.id))
+    yield* sleep(node.host, RETRY_MS, "command");
+  const said = isHeld
+    ? null
+    : yield* askOwner(node, map, { kind: "status", countsDirty: false }, QUICK_MS);
+  // The newest client may not be recorded yet.
+  isHeld ||= typeof said === "object" && (said as VolumeStatus).clients.length > 0;
+  return [...(isHeld ? [map.name] : []), ...(node.maps()[0]?.id === map.id ? [""] : [])];
 }
 
-/** Throws BAD_OPTION, NOT_ALLOWED, NOT_FOUND, UNAVAILABLE, UNKNOWN_NODE, VOLUME_SUSPENDED. */
+/** Throws BAD_OPTION, VOLUME_CONFLICT, NOT_FOUND, UNAVAILABLE, UNKNOWN_NODE, VOLUME_SUSPENDED. */
 export function* editVolume(
   node: VolumeNode,
   name: string,

@@ -25,6 +25,8 @@ export const probeReply = (
 ): VolumeMessage => ({ kind: "volume.result", call, json: JSON.stringify({ isStopping }) });
 
 export class Releases {
+  /** When another member last answered a probe. */
+  heardMs = 0;
   private readonly host: VolumeHost;
   private readonly calls: Calls;
   private readonly tasks = new Tasks();
@@ -55,12 +57,15 @@ export class Releases {
   *probe(node: NodeId): Task<Presence> {
     const question = { kind: "volume.command", volume: PROBED_VOLUME, json: "{}" } as const;
     const reply = yield* this.calls.reply(node, question, this.host.limits.leaseMs / 2);
+    const isOld = reply.kind === "volume.failed" && reply.reason.endsWith(OLD_REFUSAL);
+    if (node !== this.host.self && (isOld || reply.kind === "volume.result"))
+      this.heardMs = this.host.nowMs();
     if (reply.kind === "volume.result") {
       this.known.set(node, "current");
       const said = JSON.parse(reply.json) as { isStopping: boolean }; // made by a member
       return said.isStopping ? "stopping" : "current";
     }
-    if (reply.kind !== "volume.failed" || !reply.reason.endsWith(OLD_REFUSAL)) return "down";
+    if (!isOld) return "down";
     this.known.set(node, "old");
     return "old";
   }
@@ -69,6 +74,11 @@ export class Releases {
   *survey(nodes = this.host.members()): Task<ReadonlyMap<string, Presence>> {
     const found = yield* this.tasks.all(nodes.map((node) => this.probe(node)));
     return new Map(nodes.map((node, at) => [node, found[at] ?? "down"]));
+  }
+
+  /** Asks every member in the background, to renew `heardMs`. */
+  listen(): void {
+    this.tasks.run(this.survey());
   }
 
   lost(peer: NodeId): void {

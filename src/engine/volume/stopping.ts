@@ -7,6 +7,7 @@ import { drain, type HandoverNode, handOver } from "./handover.ts";
 import type { LocalMirrors } from "./local-mirrors.ts";
 import { cleanNodes } from "./map.ts";
 import type { Mirror } from "./mirror/mirror.ts";
+import type { Attachments } from "./names.ts";
 import type { Owner } from "./owner/owner.ts";
 import { swapMap } from "./owner/swap.ts";
 import { compareStamps } from "./stamp.ts";
@@ -15,6 +16,7 @@ import { sleep, type Task, Tasks, until } from "./task.ts";
 export type StoppingNode = HandoverNode & {
   readonly gateways: ReadonlyMap<number, Gateway>;
   readonly mirrors: LocalMirrors;
+  readonly attachments: Attachments;
 };
 
 /** For the requests of this node's clients, and for the last flush of an owner without an heir. */
@@ -57,7 +59,7 @@ function* stopGateways(node: StoppingNode, untilMs: number): Task {
   for (const gateway of gateways) gateway.failConnections("ESHUTDOWN");
   yield* waitFor(node, 2 * COURTESY_MS, () => {
     for (const gateway of gateways) gateway.flush();
-    return gateways.every((gateway) => gateway.isIdle);
+    return gateways.every((gateway) => gateway.isIdle) && node.attachments.isSettled;
   });
 }
 

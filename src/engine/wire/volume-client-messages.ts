@@ -63,8 +63,8 @@ export const clientMessages = <Stamp, History, Extents>({
 
     // From the gateway.
     "volume.client-join": [80, { ...ofClient, id: text(128), host: text(128), isResumed: flag }],
-    /** `isClosedByClient`: the client itself ended the connection. `isStopping`: of the gateway. */
-    "volume.client-leave": [81, { ...ofClient, isClosedByClient: flag, isStopping: flag }],
+    /** `isClosedByClient`: the client itself ended the connection. */
+    "volume.client-leave": [81, { ...ofClient, isClosedByClient: flag }],
     /** `lost`: the stamp of an answered write that is replayed, or 0.0. */
     "volume.client-write": [
       82,
@@ -98,6 +98,7 @@ export const clientMessages = <Stamp, History, Extents>({
     ],
     /** Is this client still there? */
     "volume.client-check": [92, ofClient],
+    /** The owner serves this client no longer: it was cut off, or its close has been noted. */
     "volume.client-detached": [93, ofClient],
     "volume.client-pong": [94, { ...streamed, seen: stamp }],
   }) as const satisfies Record<string, readonly [number, Record<string, AnyField>]>;

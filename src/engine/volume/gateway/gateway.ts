@@ -16,7 +16,10 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   readonly requests: Requests;
   readonly uplink: Uplink;
   private readonly node: GatewayNode;
+  private readonly volume: number;
   private readonly name: string;
+  /** Closed connections of a host that may hold the volume, until an owner has noted their end. */
+  private readonly leavers = new Map<number, Connection>();
   /** The open requests that this stream has not carried yet, and the bytes of those that it has. */
   private unsent: Request[] = [];
   private sentBytes = 0;
@@ -28,6 +31,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
 
   constructor(node: GatewayNode, { id, name }: VolumeMap) {
     this.node = node;
+    this.volume = id;
     this.name = name;
     this.requests = new Requests(node.kept);
     this.uplink = new Uplink(node, id, this);
@@ -35,7 +39,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
 
   /** It has no client and holds nothing. */
   get isIdle(): boolean {
-    return this.connections.size === 0 && this.requests.heldBytes === 0;
+    return this.connections.size + this.leavers.size === 0 && this.requests.heldBytes === 0;
   }
 
   /** The connection may be used once it is no longer `joining`. */
@@ -64,20 +68,15 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
 
   /** Its answered writes stay until they are flushed. The others are not sent again. */
   leave(connection: Connection, isClosedByClient: boolean): void {
-    const { stream } = this.uplink;
-    const { isStopping } = this.node;
-    const client = connection.number;
+    const { node } = this;
+    const { number, state } = connection;
     connection.state = "ended";
-    this.connections.delete(client);
+    this.connections.delete(number);
+    if (state !== "joining") node.attachments.ended(this.volume, isClosedByClient);
+    if (isClosedByClient && node.mapOf(this.volume)?.exclusive !== undefined)
+      this.leavers.set(number, connection);
     for (const request of this.requestsOf(connection)) this.end(request, null);
-    if (stream !== null)
-      this.uplink.send({
-        kind: "volume.client-leave",
-        ...stream.next(),
-        client,
-        isClosedByClient,
-        isStopping,
-      });
+    this.sayLeft(number, isClosedByClient);
     this.sendMore();
   }
 
@@ -89,6 +88,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   /** The volume was deleted. */
   abandon(): void {
     this.requests.forgetAnswered();
+    this.leavers.clear();
     this.failConnections("EIO");
   }
 
@@ -162,6 +162,10 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
         `resumes at ${owner}; lost writes: ${replays}, unanswered requests: ${others}`,
       );
     for (const connection of [...this.connections.values()]) this.announce(connection);
+    for (const connection of [...this.leavers.values()]) {
+      this.announce(connection);
+      this.sayLeft(connection.number, true);
+    }
     this.sendMore();
   }
 
@@ -170,6 +174,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
       this.onAnswer(message);
       return;
     }
+    if (message.kind === "volume.client-detached") this.leavers.delete(message.client);
     const connection = "client" in message ? this.connections.get(message.client) : undefined;
     if (connection === undefined) return;
     if (message.kind === "volume.client-detached") connection.disconnect();
@@ -177,6 +182,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     else if (message.kind === "volume.client-joined" && connection.state === "joining") {
       connection.state = "open";
       connection.isReadOnly = message.isReadOnly;
+      this.node.attachments.began(this.volume);
     }
   }
 
@@ -192,6 +198,12 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
         host,
         isResumed,
       });
+  }
+
+  private sayLeft(client: number, isClosedByClient: boolean): void {
+    const { stream } = this.uplink;
+    if (stream !== null)
+      this.uplink.send({ kind: "volume.client-leave", ...stream.next(), client, isClosedByClient });
   }
 
   private check({ number: client, client: socket }: Connection): void {

@@ -7,6 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import type { Message, VolumeMap, VolumeMessage } from "../../wire/volume-messages.ts";
 import type { Disk } from "../disk.ts";
 import type { VolumeHost } from "../host.ts";
+import type { Attachments } from "../names.ts";
 import { NO_REPLAY } from "../owner/admission.ts";
 import type { Releases } from "../releases.ts";
 import { laterStamp, NO_STAMP, type Stamp } from "../stamp.ts";
@@ -16,7 +17,7 @@ import { type OwnerSays, Stream } from "../stream.ts";
 export type GatewayNode = {
   readonly host: VolumeHost;
   readonly releases: Releases;
-  readonly isStopping: boolean;
+  readonly attachments: Attachments;
   /** The bytes of writes that the gateways of all volumes hold. */
   readonly kept: { bytes: number };
   mapOf(volume: number): VolumeMap | undefined;
@@ -53,8 +54,8 @@ export class Uplink {
   private epoch = 0;
   private attempt: number;
   private seen = NO_STAMP;
-  /** Since the last stream opened: this node stood still, or found no owner, for long. */
-  private away: "no" | "alone" | "stalled" = "no";
+  /** Since the last stream opened: this node stood still, or reached no other node, for long. */
+  private away: "no" | "cut off" | "stalled" = "no";
   private silentMs = 0;
   private sentMs = Number.NEGATIVE_INFINITY;
   private awakeMs: number;
@@ -132,7 +133,9 @@ export class Uplink {
     if (this.stream !== null || map === undefined) return;
     const before = this.aloneMs;
     this.aloneMs += elapsedMs;
-    if (this.away === "no" && this.aloneMs >= AWAY_FACTOR * leaseMs) this.away = "alone";
+    const cutOffMs = Math.min(this.aloneMs, nowMs - node.releases.heardMs);
+    if (this.away === "no" && cutOffMs >= AWAY_FACTOR * leaseMs) this.away = "cut off";
+    if (Math.floor(this.aloneMs / leaseMs) > Math.floor(before / leaseMs)) node.releases.listen();
     if (Math.floor(this.aloneMs / pingMs) > Math.floor(before / pingMs)) {
       node.wake(map);
       node.refresh();

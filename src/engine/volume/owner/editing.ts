@@ -14,7 +14,7 @@ import { idleMap, swapMap } from "./swap.ts";
 
 const POLL_MS = 2;
 
-/** Throws BAD_OPTION, NOT_ALLOWED, VOLUME_SUSPENDED. The last one means: ask again. */
+/** Throws BAD_OPTION, VOLUME_CONFLICT, VOLUME_SUSPENDED. The last one means: ask again. */
 export function* commitEdit(owner: Owner, edit: Edit): Task {
   const { state, gateways } = owner;
   const { host } = state;
@@ -59,7 +59,7 @@ function checkQuorum(state: OwnerState, next: VolumeMap): void {
   const staying = stayingIn(state, next).map(({ node }) => node);
   if (staying.length < neededBy(state, next))
     throw new EngineError(
-      "NOT_ALLOWED",
+      "VOLUME_CONFLICT",
       `${next.name} would need ${next.writeQuorum} clean mirrors that answer, and would have ${staying.length}; wait for its stale mirrors, or move them first`,
     );
 }

@@ -32,8 +32,6 @@ type Known = {
   replayer: Guest | null;
 };
 
-const DROPPED_MAX = 256;
-
 export type GatewaysParts = { connect(client: Client): Disk; flush: Disk["flush"] };
 
 export class Gateways {
@@ -48,10 +46,8 @@ export class Gateways {
   private readonly early = new Map<NodeId, Message<"volume.open">>();
   /** The newest transaction from each gateway. */
   private readonly writers = new Map<NodeId, number>();
-  /** The hosts whose connections ended with their gateway's stream, and have not come back. */
-  private readonly dropped = new Set<string>();
-  /** The members that did not answer at the start of the epoch, and may have had clients before. */
-  private readonly missed = new Set<string>();
+  /** Hosts that closed a connection while others of theirs may not have resumed yet. */
+  private readonly leavers = new Set<string>();
   private isReclaiming: boolean;
   private resumingCount = 0;
 
@@ -110,6 +106,7 @@ export class Gateways {
   /** `elapsedMs` leaves out time in which this node itself stood still. */
   tick(elapsedMs: number): void {
     const { leaseMs, resendMs } = this.owner.host.limits;
+    this.releaseLeavers();
     for (const known of this.known.values()) {
       known.silentMs += elapsedMs;
       const isSilent = known.silentMs >= leaseMs;
@@ -123,13 +120,6 @@ export class Gateways {
     const known = this.known.get(this.owner.host.self);
     if (known?.stream?.id !== stream || !this.guests.isOpen) return null;
     return known.guests.get(client)?.disk ?? null;
-  }
-
-  /** Whether a client is attached, or may be waiting to reconnect. `down` are the members that are down. */
-  mayHaveClients(down: readonly string[]): boolean {
-    return (
-      this.guests.all.size + this.dropped.size > 0 || down.some((node) => this.missed.has(node))
-    );
   }
 
   /** Closes the connections of a host. */
@@ -149,11 +139,9 @@ export class Gateways {
     const { host, map, epoch } = this.owner;
     const { calls, releases } = this.owner.node;
     const release = releases.of(node) ?? (yield* releases.probe(node));
-    if (release === "old") return;
+    if (release === "old" || release === "down") return;
     const call = { kind: "volume.reclaim", volume: map.id, epoch } as const;
-    const reply =
-      release === "down" ? null : yield* calls.reply(node, call, host.limits.leaseMs / 2);
-    if (reply?.kind !== "volume.done" && wasActivated(map)) this.missed.add(node);
+    yield* calls.reply(node, call, host.limits.leaseMs / 2);
   }
 
   /** `isLate` counts only for a gateway that this epoch has not seen before. */
@@ -205,10 +193,7 @@ export class Gateways {
     stream.isEnded = true;
     known.stream = null;
     known.opened = null;
-    for (const guest of [...known.guests.values()]) {
-      if (this.dropped.size < DROPPED_MAX) this.dropped.add(guest.host);
-      this.remove(guest);
-    }
+    for (const guest of [...known.guests.values()]) this.remove(guest);
     this.closed(known.node, stream.id);
     this.resumed(known);
     this.guests.pumpHeld();
@@ -239,7 +224,7 @@ export class Gateways {
     const guest = known.guests.get(message.client);
     if (guest === undefined) return;
     if (message.kind === "volume.client-checked") this.guests.confirmed(guest);
-    else if (message.kind === "volume.client-leave") this.leave(guest, message);
+    else if (message.kind === "volume.client-leave") this.leave(guest, message.isClosedByClient);
     else this.guests.push(guest, message);
   }
 
@@ -257,19 +242,25 @@ export class Gateways {
     const name = known.node === this.owner.host.self ? id : `${id} via ${known.node}`;
     const guest = this.guestOf(known, client, name, host);
     known.guests.set(client, guest);
-    this.dropped.delete(host);
     this.guests.add(guest, isResumed);
   }
 
-  private leave(
-    guest: Guest,
-    { isClosedByClient, isStopping }: Message<"volume.client-leave">,
-  ): void {
+  private leave(guest: Guest, isClosedByClient: boolean): void {
     this.remove(guest);
-    if (isStopping && this.dropped.size < DROPPED_MAX) this.dropped.add(guest.host);
-    if (isClosedByClient && !this.guests.all.values().some(({ host }) => host === guest.host))
-      this.exclusive.release(guest.host);
+    if (isClosedByClient) {
+      this.say(guest, "volume.client-detached");
+      if (this.owner.map.exclusive !== undefined) this.leavers.add(guest.host);
+      this.releaseLeavers();
+    }
     this.guests.pumpHeld();
+  }
+
+  private releaseLeavers(): void {
+    if (this.leavers.size === 0 || !this.guests.isOpen) return;
+    for (const host of this.leavers)
+      if (!this.guests.all.values().some((guest) => guest.host === host))
+        this.exclusive.release(host);
+    this.leavers.clear();
   }
 
   private remove(guest: Guest): void {
