@@ -1,18 +1,24 @@
 /**
  * `fixtures/formats/volume-v1/` is the folder of a mirror as a stopped node left it. Six blocks were
  * written, one of them zeroed, and all checkpointed; three more writes and a trim are in the journal.
+ * `volume-maps-v2/` is the store of a node with an exclusive volume, a plain one and a retired name.
  */
 import { expect, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
+import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { VolumeFiles } from "../../src/engine/node/volume/files.ts";
+import { checkFormats } from "../../src/engine/paxos/formats.ts";
+import { emptyLayer } from "../../src/engine/paxos/layer.ts";
+import { viewAt } from "../../src/engine/paxos/view.ts";
 import { VOLUME_LIMITS, type VolumeHost } from "../../src/engine/volume/host.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { extentsOf } from "../../src/engine/volume/mirror/queries.ts";
 import { prefixOf, readState } from "../../src/engine/volume/mirror/state-file.ts";
 import { type BlockStore, openStore } from "../../src/engine/volume/mirror/store.ts";
+import { volumeService } from "../../src/engine/volume/service.ts";
 import { Tasks } from "../../src/engine/volume/task.ts";
 import { DATA, HOLE, ZERO } from "../../src/engine/wire/volume-messages.ts";
 import { BLOCK } from "./raw-nbd.ts";
@@ -67,4 +73,36 @@ test("a mirror of format 1 opens with its checkpointed and its journalled blocks
   expect(extentsOf(store, { first: 1, count: 6 }).map(({ kind }) => kind)).toEqual([
     ...[DATA, HOLE, DATA, ZERO, HOLE, DATA],
   ]);
+});
+
+test("maps of format 2 open beside those of format 1, and stop a build that reads only format 1", async () => {
+  await using undo = new AsyncDisposableStack();
+  const dir = await mkdtemp(join(tmpdir(), "cairn-format-"));
+  undo.defer(() => rm(dir, { recursive: true }));
+  mkdirSync(join(dir, "store"));
+  const stored = readFileSync(join(FIXTURE, "../volume-maps-v2/store/data.mdb.gz"));
+  writeFileSync(join(dir, "store/data.mdb"), Bun.gunzipSync(stored));
+  const disk = await openDisk(dir);
+  undo.defer(() => disk.close());
+  using snap = disk.snapshot();
+  const state = {
+    last: 0,
+    accepted: new Map(),
+    leaving: emptyLayer(),
+    waiting: emptyLayer(),
+    unlaid: [],
+  };
+  const view = viewAt({ state, snap }, 0);
+  expect(
+    volumeService.read({ kind: "volume.list", local: true, stored: [] }, view, 0),
+  ).toMatchObject({
+    maps: [
+      { name: "one", epoch: 1, exclusive: { holder: "", detached: ["192.0.2.1"] } },
+      { name: "plain", epoch: 0, answer: "applied" },
+    ],
+  });
+  const asked = { kind: "volume.name-req", local: true, name: "gone" } as const;
+  expect(volumeService.read(asked, view, 0)).toEqual({ kind: "volume.name", isRetired: true });
+  checkFormats([volumeService], snap);
+  expect(() => checkFormats([{ ...volumeService, format: 1 }], snap)).toThrow("have format 2");
 });

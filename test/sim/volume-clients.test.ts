@@ -1,0 +1,79 @@
+/** Limits of a gateway, and a write quorum that is being raised: what scenarios cannot show. */
+import { expect, test } from "bun:test";
+import type { NodeId } from "../../src/engine/base/ids.ts";
+import { AttachedClient } from "../../src/engine/sim/volume/attached.ts";
+import { sectorsOf } from "../../src/engine/sim/volume/connection.ts";
+import { VolumeStory } from "../../src/engine/sim/volume/story.ts";
+import { runFor } from "../../src/engine/sim/world/steer.ts";
+import { VOLUME_LIMITS } from "../../src/engine/volume/host.ts";
+import { editVolume } from "../../src/engine/volume/operator.ts";
+import { Tasks } from "../../src/engine/volume/task.ts";
+import { DATA } from "../../src/engine/wire/volume-messages.ts";
+
+const KIB = 1_024;
+const [a, b, c] = ["a", "b", "c"] as [NodeId, NodeId, NodeId];
+
+function attached(mirrors: number, more = {}) {
+  const limits = { ...VOLUME_LIMITS, segmentBytes: 1_024 * KIB, ...more };
+  const story = new VolumeStory({ seed: 1, nodeCount: 3, recording: false, limits });
+  const { cluster } = story;
+  const { map, history } = story.create({ name: "v", sizeBytes: 4_096 * KIB, mirrors });
+  const keepsAnswered = (): boolean => false;
+  const client = new AttachedClient({ id: "1", cluster, history, map, node: c, keepsAnswered });
+  const write = (first: number, isFua = false) =>
+    client.submit({
+      kind: "write",
+      content: DATA,
+      sectors: sectorsOf({ first, count: 1 }),
+      value: 1,
+      isFua,
+    });
+  return { cluster, world: cluster.world, map, client, write };
+}
+
+test.each(["keptBytes", "nodeKeptBytes", "inFlightBytes"])(
+  "a client that never flushes is held to %s, and all its writes are answered",
+  (limit) => {
+    const { cluster, world, map, client, write } = attached(3, { [limit]: 64 * KIB });
+    const writes = Array.from({ length: 200 }, (_, block) => write(block));
+    let mostBytes = 0;
+    runFor(world, 10_000, () => {
+      const requests = cluster.nodeOf(c)?.gateways.get(map.id)?.requests;
+      const answeredBytes = limit === "inFlightBytes" ? (requests?.keptBytes ?? 0) : 0;
+      mostBytes = Math.max(mostBytes, (requests?.heldBytes ?? 0) - answeredBytes);
+      return client.open.size === 0;
+    });
+    expect(writes.filter(({ outcome }) => outcome?.error !== null)).toEqual([]);
+    expect(mostBytes).toBeWithin(64 * KIB, 70 * KIB);
+  },
+);
+
+test("a gateway flushes the writes of a client that has left, and then ends", () => {
+  const { cluster, world, map, client, write } = attached(3);
+  const io = write(0);
+  runFor(world, 1_000, () => io.outcome !== null);
+  client.giveUp("closed");
+  const node = cluster.nodeOf(c)!;
+  expect(node.kept.bytes).toBeGreaterThan(0);
+  runFor(world, 3_000);
+  expect([node.kept.bytes, node.gateways.size, cluster.activeOwner(map.id)?.state.flushed]).toEqual(
+    [0, 0, 1],
+  );
+});
+
+test("while a higher write quorum is being committed, a flush needs that quorum", () => {
+  const { cluster, world, map, write } = attached(2);
+  runFor(world, 1_000);
+  const { state } = cluster.activeOwner(map.id)!;
+  const edit = { kind: "add", node: c, keepsQuorum: false } as const;
+  cluster.act(a, (node) => new Tasks().run(editVolume(node, "v", edit, 10_000)));
+  runFor(world, 1_000, () => state.proposed !== null);
+  world.network.hold({ kind: "paxos.accept", from: "*", to: "*" });
+  cluster.gate.add("hold", { volume: map.id, to: b, stamp: null });
+  const io = write(0, true);
+  runFor(world, 300);
+  expect([state.map.writeQuorum, state.proposed?.writeQuorum, state.window.newest]).toEqual([
+    1, 2, 1,
+  ]);
+  expect(io.outcome).toBeNull();
+});
