@@ -192,6 +192,25 @@ test("a missing, wrong or needless key is refused", async () => {
   expect(await outcomeOf(a.headObject({ Bucket, Key: "never" }))).toBe("404 NotFound");
 });
 
+test("listing and completing an upload need no customer key, but refuse a wrong or needless one", async () => {
+  for (const [own, foreign] of [
+    [MINE, OTHER],
+    [{}, MINE],
+  ]) {
+    const { UploadId } = await a.createMultipartUpload({ Bucket, Key: "checked", ...own });
+    const named = { Bucket, Key: "checked", UploadId };
+    const { ETag } = await a.uploadPart({ ...named, PartNumber: 1, Body: "x", ...own });
+    const listed = { ...named, MultipartUpload: { Parts: [{ PartNumber: 1, ETag }] } };
+    expect(await outcomeOf(b.listParts({ ...named, ...foreign }))).toBe("400 InvalidRequest");
+    expect(await outcomeOf(b.completeMultipartUpload({ ...listed, ...foreign }))).toBe(
+      "400 InvalidRequest",
+    );
+    for (const key of [own, {}])
+      expect((await b.listParts({ ...named, ...key })).Parts).toHaveLength(1);
+    await b.completeMultipartUpload({ ...listed, ...own });
+  }
+});
+
 test("a bucket's default applies to PUTs, copies, uploads and forms, on every node at once", async () => {
   const named = { Bucket: "default" };
   await a.createBucket(named);

@@ -85,12 +85,6 @@ const PASSED_OVER = [
   "x-amz-server-side-encryption-bucket-key-enabled",
   // It only announces a checksum header or trailer, which is verified.
   "x-amz-sdk-checksum-algorithm",
-  // These touch no data, so they need no key.
-  ...["algorithm", "key", "key-md5"].flatMap((part) =>
-    ["CompleteMultipartUpload", "ListParts"].map(
-      (name) => `${name} x-amz-server-side-encryption-customer-${part}`,
-    ),
-  ),
   // These are not S3's. They also show that equal requests get equal answers.
   "x-amz-unknown",
   "unknown",

@@ -357,3 +357,28 @@ test("an error names what is missing, and a form's field names need no quotes", 
   const answer = await fetch(url, { method: "POST", headers, body });
   expect([answer.status, answer.headers.get("location")]).toEqual([204, `${url}/x%3B%20name%3Dy`]);
 });
+
+test("what MinIO's clients rely on: upload IDs are no numbers, no unasked checksum, 200 for tags", async () => {
+  const named = { Bucket: "minio", Key: "k" };
+  await a.createBucket(named);
+  const { UploadId = "" } = await a.createMultipartUpload(named);
+  const { UploadId: second } = await b.createMultipartUpload(named);
+  expect(UploadId).toMatch(/^[g-z]/);
+  expect(await c.listMultipartUploads({ ...named, MaxUploads: 1 })).toMatchObject({
+    Uploads: [{ UploadId }],
+    NextUploadIdMarker: UploadId,
+  });
+  const rest = await c.listMultipartUploads({ ...named, KeyMarker: "k", UploadIdMarker: UploadId });
+  expect(rest.Uploads).toMatchObject([{ UploadId: second }]);
+  await raw({ method: "PUT", path: `/minio/k?partNumber=1&uploadId=${UploadId}`, body: "x" });
+  const Parts = [{ PartNumber: 1, ETag: Bun.MD5.hash("x", "hex") }];
+  const complete = (more = {}) =>
+    b.completeMultipartUpload({ ...named, UploadId, MultipartUpload: { Parts }, ...more });
+  for (const done of [await complete(), await complete()])
+    expect([done.ChecksumCRC64NVME, done.ChecksumType]).toEqual([undefined, undefined]);
+  const { ChecksumCRC64NVME } = await c.headObject({ ...named, ChecksumMode: "ENABLED" });
+  expect(ChecksumCRC64NVME).toBeString();
+  expect(await complete({ ChecksumCRC64NVME })).toMatchObject({ ChecksumCRC64NVME });
+  const Tagging = { TagSet: [{ Key: "a", Value: "b" }] };
+  expect((await a.putBucketTagging({ ...named, Tagging })).$metadata.httpStatusCode).toBe(200);
+});

@@ -65,6 +65,10 @@ test("objects of format 1 open whole, and are copied, counted, scrubbed and coll
   expect(await s3Json({ bench }, "du")).toMatchObject([
     { objects: 4, oldVersionBytes: 5, partBytes: 9 },
   ]);
+  await s3.putObject({ Bucket, Key: "upgrades", ContentLength: 0, ServerSideEncryption: "AES256" });
+  expect((await s3.listMultipartUploads({ Bucket })).Uploads?.[0]?.UploadId).toMatch(
+    /^[\da-f]{16}$/,
+  );
   await finishUpload();
   expect(await textOf("small", { VersionId: "null" })).toBe("first");
   await s3.createBucket({ Bucket: "copies" });

@@ -7,7 +7,7 @@ import { replicatedKeys } from "../store/keys.ts";
 import type { RecordCodec } from "../wire/record.ts";
 import type { TableCommand } from "./commands.ts";
 import type { Rows } from "./rows.ts";
-import { FIRST_SETTING_NAMES } from "./schema.ts";
+import { FIRST_SETTING_NAMES, parseStampId, stampId, versionOf } from "./schema.ts";
 
 /** Format 2 added the stamps of the versions after a recovery. docs/design/s3.md lists what 3 adds. */
 export const TABLE_FORMAT = 3;
@@ -24,6 +24,17 @@ export const isUsed = (rows: Rows): boolean => rows.has(replicatedKeys.serviceLa
 /** Once true, it stays so. */
 export const isUpgraded = (rows: Rows): boolean =>
   (rows.get(FORMAT_KEY, formatRow) ?? 0) >= TABLE_FORMAT;
+
+/**
+ * An upload's ID as clients see it. It begins with a letter, because MinIO's JavaScript client reads
+ * one of only digits as a number. Uploads from before the upgrade keep the ID that older nodes know.
+ */
+export function uploadIdOf(rows: Rows, stamp: number): string {
+  const isNew = isUpgraded(rows) && versionOf(stamp) >= (rows.writtenAt(FORMAT_KEY) ?? 0);
+  return (isNew ? "u" : "") + stampId(stamp);
+}
+
+export const parseUploadId = (id: string): number | null => parseStampId(id.replace(/^u/, ""));
 
 /** Whether the command writes what only format 3 has. */
 export function needsUpgrade(command: TableCommand): boolean {

@@ -60,6 +60,11 @@ export class Rows {
     return this.view.get(storedKey(key)) !== null;
   }
 
+  /** The version that last wrote the row. */
+  writtenAt(key: Uint8Array): number | null {
+    return this.view.get(storedKey(key))?.version ?? null;
+  }
+
   get<T>(key: Uint8Array, codec: RecordCodec<T>): T | null {
     const found = this.view.get(storedKey(key));
     return found === null ? null : codec.decode(found.value);

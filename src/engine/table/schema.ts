@@ -56,7 +56,7 @@ export const versionOf = (stamp: number): number =>
 export const stampText = (stamp: number): string =>
   `${versionOf(stamp)}.${stamp % indexCountAt(versionOf(stamp))}`;
 
-/** A stamp as S3 clients see it: a version ID or an upload ID. */
+/** A stamp as S3 clients see it: a version ID, or the digits of an upload ID. */
 export const stampId = (stamp: number): string => stamp.toString(16).padStart(16, "0");
 export function parseStampId(id: string): number | null {
   return /^00[01][0-9a-f]{13}$/.test(id) ? Number.parseInt(id, 16) : null;

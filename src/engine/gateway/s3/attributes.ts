@@ -144,5 +144,6 @@ export function getBucketTagging(call: Call): S3Response {
 export async function putBucketTagging(call: Call): Promise<S3Response> {
   const json = JSON.stringify(tagsIn(await call.xml("Tagging"), BUCKET_TAGS_MAX));
   await call.commit({ kind: "configure", ...call.inBucket, name: "tagging", json });
-  return NO_CONTENT();
+  // As S3's reference says. MinIO's JavaScript client takes 204 for an error.
+  return ok();
 }

@@ -3,6 +3,7 @@
  * one version of the metadata.
  */
 import { fromUtf8, utf8 } from "../../base/bytes.ts";
+import { parseUploadId, uploadIdOf } from "../../table/format.ts";
 import {
   listObjects,
   listUploads,
@@ -16,7 +17,6 @@ import {
   OBJECT_KEY_BYTES_MAX,
   type ObjectHead,
   parseStampId,
-  stampId,
   versionIdOf,
 } from "../../table/schema.ts";
 import { OWNER, storageClassOf } from "./attributes.ts";
@@ -167,13 +167,15 @@ export function listBucketVersions(call: Call): S3Response {
 export function listBucketUploads(call: Call): S3Response {
   const marker = call.query.get("key-marker") ?? "";
   const idMarker = call.query.get("upload-id-marker") ?? "";
-  const listing = new Listing(call, "max-uploads", marker, parseStampId(idMarker));
+  const listing = new Listing(call, "max-uploads", marker, parseUploadId(idMarker));
   const page = call.read((rows) => listUploads(rows, listing.query));
+  const idOf = (stamp: number): string =>
+    call.services.table.ports.read((rows) => uploadIdOf(rows, stamp));
   const uploads = page.entries.map(({ key, id, upload }) =>
     element(
       "Upload",
       listing.key("Key", key),
-      leaf("UploadId", stampId(id)),
+      leaf("UploadId", idOf(id)),
       leaf("Initiated", listing.time(upload.begunMs)),
       uploadXml(upload),
     ),
@@ -185,7 +187,7 @@ export function listBucketUploads(call: Call): S3Response {
     listing.key("KeyMarker", marker),
     leaf("UploadIdMarker", idMarker),
     listing.key("NextKeyMarker", page.next?.marker),
-    leaf("NextUploadIdMarker", page.next?.entry && stampId(page.next.entry.id)),
+    leaf("NextUploadIdMarker", page.next?.entry && idOf(page.next.entry.id)),
     listing.frame(page),
     uploads.join(""),
   );

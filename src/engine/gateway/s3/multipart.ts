@@ -4,16 +4,15 @@
  */
 import { joinBytes } from "../../base/bytes.ts";
 import type { CommandOf, CopySource } from "../../table/commands.ts";
+import { parseUploadId, uploadIdOf } from "../../table/format.ts";
 import {
   type Checksum,
   completedRow,
   manifestRow,
   PART_COUNT_MAX,
   type Part,
-  parseStampId,
   partRow,
   rowKeys,
-  stampId,
   type Upload,
   uploadRow,
 } from "../../table/schema.ts";
@@ -39,13 +38,20 @@ import {
 } from "./checksums.ts";
 import {
   announce,
+  checkGivenKey,
   type DataKey,
   dataKeyOf,
   encryptionOf,
   newDataKey,
   sealerFor,
 } from "./data/encryption.ts";
-import { checkQuota, type Stored, storeData } from "./data/object-data.ts";
+import {
+  checkQuota,
+  DEFAULT_ALGORITHM,
+  type Stored,
+  type Summary,
+  storeData,
+} from "./data/object-data.ts";
 import { S3Error } from "./errors.ts";
 import { checksumXml, partNumberOf } from "./object-read.ts";
 import { dataPayload } from "./object-write.ts";
@@ -68,8 +74,8 @@ const PARTS_PAGE = 1_000;
 const typeText = ({ isFullObject }: Pick<Upload, "isFullObject">): string =>
   isFullObject ? "FULL_OBJECT" : "COMPOSITE";
 
-function uploadIdOf({ query }: Call): number {
-  const id = parseStampId(query.get("uploadId") ?? "");
+function uploadIn({ query }: Call): number {
+  const id = parseUploadId(query.get("uploadId") ?? "");
   if (id === null) throw new S3Error("NoSuchUpload");
   return id;
 }
@@ -108,7 +114,10 @@ export async function createUpload(call: Call): Promise<S3Response> {
     "InitiateMultipartUploadResult",
     leaf("Bucket", bucketName),
     leaf("Key", key),
-    leaf("UploadId", stampId(stamp)),
+    leaf(
+      "UploadId",
+      call.services.table.ports.read((rows) => uploadIdOf(rows, stamp)),
+    ),
   );
 }
 
@@ -125,7 +134,7 @@ export type PartTarget = {
 export function openPart(call: Call): PartTarget {
   const number = partNumberOf(call.query.get("partNumber"));
   if (number === null) throw new S3Error("InvalidArgument", "partNumber is missing.");
-  const upload = uploadIdOf(call);
+  const upload = uploadIn(call);
   const { algorithm, encryption } = openUpload(call, upload);
   return {
     named: { ...call.inBucket, key: call.key, upload, number },
@@ -211,7 +220,7 @@ function checkObject({ headers }: Call, checksum: Checksum | null, size: number)
 
 export async function completeUpload(call: Call): Promise<S3Response> {
   const { key, bucket } = call;
-  const id = uploadIdOf(call);
+  const id = uploadIn(call);
   const body = await call.payload(LONG_XML_BYTES_MAX, false).bytes();
   const listed = parseXml(body, "CompleteMultipartUpload").all("Part");
   if (listed.length === 0 || listed.length > PART_COUNT_MAX)
@@ -230,8 +239,9 @@ export async function completeUpload(call: Call): Promise<S3Response> {
     if (!isRepeat || (stored && etagOf(chosenParts(listed, stored)) !== completed.etag))
       throw new S3Error("NoSuchUpload");
     if (completed.versionId !== "") call.responseHeaders["x-amz-version-id"] = completed.versionId;
-    return completion(call, completed);
+    return completion(call, completed, namesChecksum(call, listed));
   }
+  checkGivenKey(call, upload.encryption);
   const parts = chosenParts(listed, stored);
   const result = { etag: etagOf(parts), checksum: objectChecksum(upload, parts) };
   const size = parts.reduce((sum, part) => sum + part.size, 0);
@@ -245,16 +255,25 @@ export async function completeUpload(call: Call): Promise<S3Response> {
   const named = { ...call.inBucket, key, upload: id };
   await call.commit({ kind: "complete", ...named, parts, ...result, ...writeConditions(call) });
   announce(call, upload.encryption);
-  return completion(call, result);
+  return completion(call, result, upload.algorithm !== "" || namesChecksum(call, listed));
 }
+
+const namesChecksum = ({ headers }: Call, listed: readonly XmlElement[]): boolean =>
+  ALGORITHM_NAMES.some((name) => headers.has(headerOf(name)) || listed[0]?.text(`Checksum${name}`));
 
 function etagOf(parts: readonly Part[]): string {
   const digests = joinBytes(parts.map(({ etag }) => Uint8Array.fromHex(etag)));
   return `${Bun.MD5.hash(digests, "hex")}-${parts.length}`;
 }
 
-const completion = (call: Call, { etag, checksum }: Pick<Part, "etag" | "checksum">): S3Response =>
-  xmlResponse(
+/** The default checksum is shown only to a client that uses checksums: MinIO's Java client cannot parse it. */
+function completion(
+  call: Call,
+  { etag, checksum: stored }: Summary,
+  usesChecksums: boolean,
+): S3Response {
+  const checksum = usesChecksums || stored?.algorithm !== DEFAULT_ALGORITHM ? stored : null;
+  return xmlResponse(
     "CompleteMultipartUploadResult",
     leaf("Location", call.urlOf(call.key)),
     leaf("Bucket", call.bucketName),
@@ -263,9 +282,10 @@ const completion = (call: Call, { etag, checksum }: Pick<Part, "etag" | "checksu
     checksumXml(checksum),
     leaf("ChecksumType", checksum && typeOf(checksum)),
   );
+}
 
 export async function abortUpload(call: Call): Promise<S3Response> {
-  await call.commit({ kind: "abort", ...call.inBucket, key: call.key, upload: uploadIdOf(call) });
+  await call.commit({ kind: "abort", ...call.inBucket, key: call.key, upload: uploadIn(call) });
   return NO_CONTENT();
 }
 
@@ -279,8 +299,9 @@ export const uploadXml = (upload: Upload): string =>
 
 export function listParts(call: Call): S3Response {
   const { query } = call;
-  const id = uploadIdOf(call);
+  const id = uploadIn(call);
   const upload = openUpload(call, id);
+  checkGivenKey(call, upload.encryption);
   const marker = countOf("part-number-marker", query.get("part-number-marker")) ?? 0;
   const countMax = Math.min(countOf("max-parts", query.get("max-parts")) ?? PARTS_PAGE, PARTS_PAGE);
   const found = call.read((rows) =>
@@ -291,7 +312,7 @@ export function listParts(call: Call): S3Response {
     "ListPartsResult",
     leaf("Bucket", call.bucketName),
     leaf("Key", call.key),
-    leaf("UploadId", stampId(id)),
+    leaf("UploadId", query.get("uploadId")),
     uploadXml(upload),
     leaf("PartNumberMarker", marker),
     leaf("NextPartNumberMarker", parts.at(-1)?.number ?? marker),

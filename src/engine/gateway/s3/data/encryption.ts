@@ -118,6 +118,11 @@ export function dataKeyOf(
   );
 }
 
+/** For the operations on an upload that touch no data. They need no customer key, but refuse a wrong one. */
+export function checkGivenKey(call: Call, encryption: Encryption | null): void {
+  if (customerSealer(call, call.headers, SSE) !== null) dataKeyOf(call, encryption, "part");
+}
+
 /** With a customer key, the ETag must not let anyone test a guess at the data. */
 export const etagUnder = (data: DataKey | null, md5: string): string =>
   data?.sealer.isCustomer === true

@@ -18,7 +18,7 @@ import { announce, type DataKey, etagUnder } from "./encryption.ts";
 import type { Release } from "./transfers.ts";
 
 /** Computed and stored when the client sends no checksum, as S3 does. */
-const DEFAULT_ALGORITHM: Algorithm = "CRC64NVME";
+export const DEFAULT_ALGORITHM: Algorithm = "CRC64NVME";
 
 export type Summary = { readonly etag: string; readonly checksum: Checksum | null };
 export type Stored = Summary & { readonly size: number; readonly done: Done };
