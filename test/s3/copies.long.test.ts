@@ -1,6 +1,8 @@
-/** Copies, quotas and paused downloads on three real nodes. */
+/** Copies, quotas and slow clients on three real nodes. */
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
+import { readdirSync } from "node:fs";
 import { connect, type Socket } from "node:net";
+import { join } from "node:path";
 import type { S3 } from "@aws-sdk/client-s3";
 import { liveCluster } from "../node/live-cluster.ts";
 import { COMPILED, eventually } from "../node/up-bench.ts";
@@ -153,6 +155,35 @@ test("600 paused downloads hold up no other request", async () => {
     await b.putObject({ Bucket, Key: "beside", Body });
     expect(md5(await bytesAt(b, Bucket, "beside"))).toBe(md5(Body));
   } finally {
+    for (const socket of sockets) socket.destroy();
+  }
+  await eventually(transferCount, (count) => count === 0);
+});
+
+test("600 slow uploads hold up no other upload", async () => {
+  const [body, sentBytes] = [new Uint8Array(MIB), 300_000];
+  const sockets = Array.from({ length: 600 }, () =>
+    open({ method: "PUT", path: "/copies/slow", body }),
+  );
+  for (const socket of sockets) socket.write(body.subarray(0, sentBytes));
+  const trickle = setInterval(() => {
+    for (const socket of sockets) socket.write("x");
+  }, 2_000);
+  try {
+    // A store that lags is dropped from an upload, so no single node need have every draft.
+    const drafts = async () =>
+      new Set(
+        live.ready.nodes.flatMap(({ dir }) =>
+          readdirSync(join(dir, "chunks/tmp")).map((name) => name.slice(0, 32)),
+        ),
+      ).size;
+    await eventually(drafts, (count) => count >= sockets.length, 60_000);
+    const Body = randomBytes(MIB);
+    await b.putObject({ Bucket, Key: "beside", Body });
+    expect(md5(await bytesAt(c, Bucket, "beside"))).toBe(md5(Body));
+    expect(await transferCount()).toBeGreaterThanOrEqual(sockets.length);
+  } finally {
+    clearInterval(trickle);
     for (const socket of sockets) socket.destroy();
   }
   await eventually(transferCount, (count) => count === 0);

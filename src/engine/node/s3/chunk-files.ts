@@ -66,10 +66,17 @@ export class DiskChunks implements ChunkFiles {
   private readonly folders = new Map<string, Promise<void>>();
   private space = { atMs: Number.NEGATIVE_INFINITY, bytes: 0, reusableBytes: 0 };
   private draftCount = 0;
-  /** The paths of the drafts that hold a descriptor. */
-  private readonly openDrafts = new Set<string>();
+  /** Descriptors of drafts. Above half of `openMax`, a draft is closed between its blocks. */
+  private openCount = 0;
+  private readonly openMax: number;
 
-  constructor(dir: string, disk: Disk, halt: (error: EngineError) => void) {
+  constructor(
+    dir: string,
+    disk: Disk,
+    halt: (error: EngineError) => void,
+    openMax = descriptorShare(Number.POSITIVE_INFINITY),
+  ) {
+    this.openMax = openMax;
     this.dir = dir;
     this.disk = disk;
     this.halt = halt;
@@ -82,29 +89,46 @@ export class DiskChunks implements ChunkFiles {
   }
 
   stage(id: ChunkId): StagedChunk {
-    let draft: { readonly path: string; readonly file: Promise<FileHandle> } | null = null;
+    const draft = join(this.temporary, `${id}.${++this.draftCount}`);
+    let [opened, exists, writingCount] = [null as Promise<FileHandle> | null, false, 0];
     const pending = new Set<Promise<unknown>>();
     const write = async (index: number, block: Uint8Array): Promise<FileHandle> => {
       this.takeSpace(block.length);
-      if (draft === null) {
-        if (this.openDrafts.size >= descriptorShare(Number.POSITIVE_INFINITY))
+      if (opened === null) {
+        if (this.openCount >= this.openMax)
           throw new EngineError("UNAVAILABLE", "too many chunk files are open");
-        const path = join(this.temporary, `${id}.${++this.draftCount}`);
-        draft = { path, file: this.folder(this.temporary).then(() => open(path, "w", 0o600)) };
-        this.openDrafts.add(path);
+        const flags = exists ? "r+" : "w";
+        opened = this.folder(this.temporary).then(() => open(draft, flags, 0o600));
+        exists = true;
+        this.openCount++;
       }
-      const file = await draft.file;
+      const file = await opened;
       for (let at = 0; at < block.length; )
         at += (await file.write(block, at, block.length - at, index * STRIDE + at)).bytesWritten;
       if ((index + 1) % SYNC_EVERY_BLOCKS === 0) await file.datasync();
       return file;
     };
+    const close = async (last?: (file: FileHandle) => Promise<void>): Promise<void> => {
+      const closing = opened;
+      if (closing === null) return;
+      opened = null;
+      try {
+        await using file = await closing;
+        await last?.(file);
+      } finally {
+        this.openCount--;
+      }
+    };
+    const append = async (index: number, block: Uint8Array): Promise<void> => {
+      writingCount++;
+      await write(index, block).finally(() => writingCount--);
+      // The next block may take hours. Sync first: a later descriptor might not report a failed write.
+      if (writingCount === 0 && this.openCount > this.openMax / 2)
+        await close((file) => file.datasync());
+    };
     const discard = async (): Promise<void> => {
       await Promise.allSettled(pending);
-      if (draft === null) return;
-      this.openDrafts.delete(draft.path);
-      await (await draft.file).close();
-      await rm(draft.path, { force: true });
+      await Promise.all([close(), exists && rm(draft, { force: true })]);
     };
     const seal = async (index: number, block: Uint8Array): Promise<void> => {
       if (index === 0 && block.length <= SMALL_BYTES_MAX) return this.putSmall(id, block);
@@ -112,9 +136,8 @@ export class DiskChunks implements ChunkFiles {
       try {
         const [file] = await Promise.all([write(index, block), this.folder(dirname(path))]);
         await file.datasync();
-        await rename(draft?.path ?? "", path);
-        await Promise.all([syncPath(dirname(path)), file.close()]);
-        this.openDrafts.delete(draft?.path ?? "");
+        await rename(draft, path);
+        await Promise.all([syncPath(dirname(path)), close()]);
       } catch (error) {
         discard().catch(() => {}); // the next start removes the draft
         throw error;
@@ -122,7 +145,7 @@ export class DiskChunks implements ChunkFiles {
     };
     return {
       write: (index, block) => {
-        const written = write(index, block).finally(() => pending.delete(written));
+        const written = append(index, block).finally(() => pending.delete(written));
         pending.add(written);
         return this.guarded(id, written);
       },

@@ -45,6 +45,8 @@ export type BodyWriter = {
   /** The chunk's ID. Whoever asks for it must write some data. */
   id(): Task<ChunkId>;
   write(data: Uint8Array): Task<void>;
+  /** Waits until the next block could be sent at once. */
+  drain(): Task<void>;
   /** Makes the data durable, then sends the command that references it. Null: the body is empty. */
   commit(command: (chunk: Chunk | null) => TableCommand): Task<Done>;
   /** Does nothing after a commit. */
@@ -109,6 +111,9 @@ export class TableNode {
       },
       *write(data) {
         if (data.length > 0) yield* (yield* opened()).write(data);
+      },
+      *drain() {
+        if (writer !== null) yield* writer.drain();
       },
       *commit(command) {
         const chunk = writer && (yield* writer.finish());

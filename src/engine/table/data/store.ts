@@ -11,8 +11,8 @@ import { CHECKSUM_BYTES, isIntact } from "./blocks.ts";
 import type { StagedChunk, TablePorts } from "./ports.ts";
 import type { Task } from "./task.ts";
 
-/** Unsealed chunks at one time. Each holds a file descriptor. */
-const STAGED_COUNT_MAX = 2_048;
+/** Unsealed chunks at one time: one for each connection of 16 gateways. */
+const STAGED_COUNT_MAX = 65_536;
 /** Further reports are dropped; the next read or scrub finds those chunks again. */
 const SUSPECT_COUNT_MAX = 4_096;
 /** With less room than this, a store asks to be chosen last for new chunks. */

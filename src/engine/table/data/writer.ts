@@ -47,7 +47,7 @@ export class ChunkWriter {
     for (let rest = data; rest.length > 0; ) {
       // A full block is held until more data comes, because it may be the last one.
       if (this.heldBytes === blockBytes) {
-        yield* this.drainTo(this.window() - 1);
+        yield* this.drain();
         this.send(false);
       }
       const piece = rest.subarray(0, blockBytes - this.heldBytes);
@@ -56,6 +56,11 @@ export class ChunkWriter {
       this.size += piece.length;
       rest = rest.subarray(piece.length);
     }
+  }
+
+  /** Waits until the window has room for another block. */
+  *drain(): Task<void> {
+    yield* this.drainTo(this.window() - 1);
   }
 
   /** Returns when enough copies are durable. Throws CHUNK_FULL or UNAVAILABLE otherwise. */

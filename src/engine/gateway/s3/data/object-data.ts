@@ -40,10 +40,20 @@ export async function storeData(
   const writer = table.openWriter();
   const end = transfers.begin();
   let [sentBytes, release, encryptor] = [0, null as Release | null, null as Encryptor | null];
+  // The writer holds the last block back until the commit.
+  const sentBlocks = (): number =>
+    Math.max(0, Math.ceil(sentBytes / table.ports.settings.blockBytes) - 1);
   const send = async (data: Uint8Array): Promise<void> => {
+    const before = sentBlocks();
     sentBytes += data.length;
-    if (sentBytes > table.ports.settings.blockBytes) release ??= await transfers.longUploads.take();
-    await promised(writer.write(data));
+    if (sentBlocks() === before) return promised(writer.write(data));
+    const releaseBlock = await transfers.writes.take();
+    try {
+      await promised(writer.write(data));
+      await promised(writer.drain());
+    } finally {
+      releaseBlock();
+    }
   };
   const sink = async (data: Uint8Array): Promise<void> => {
     if (dataKey === null || data.length === 0) return send(data);
@@ -53,7 +63,7 @@ export async function storeData(
   try {
     const digested = await source.pipe(sink, algorithm ?? DEFAULT_ALGORITHM);
     if (encryptor !== null) await send(encryptor.flush());
-    release ??= await transfers.shortUploads.take();
+    release = await (sentBlocks() === 0 ? transfers.shortUploads : transfers.writes).take();
     // A checksum tells something about the data. Under a customer key, only the client may choose that.
     const isHidden = dataKey?.sealer.isCustomer === true && algorithm === null;
     const summary = {

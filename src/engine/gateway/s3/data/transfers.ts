@@ -1,14 +1,13 @@
 /**
- * Bounds the data that a gateway has in flight. A download takes a slot for each block and none while
- * its client reads, so paused downloads hold up nobody. An upload takes one when its data begins to
- * leave: for the rest of its body, or only for the commit if it fits in one block.
+ * Bounds the data that a gateway has in flight. A transfer takes a slot for each block, and none
+ * while it waits for its client, so slow clients hold up nobody. An upload also takes one to commit.
  */
 import type { TableNode } from "../../../table/data/node.ts";
 import { S3Error } from "../errors.ts";
 
 const READS_MAX = 256;
 const SHORT_UPLOADS_MAX = 256;
-const LONG_UPLOADS_MAX = 512;
+const WRITES_MAX = 256;
 const WAITING_UPLOADS_MAX = 1_024;
 
 export type Release = () => void;
@@ -41,10 +40,11 @@ export class Slots {
 }
 
 export class Transfers {
-  /** A download that has begun cannot be refused. The limit on connections bounds those that wait. */
+  /** A transfer that has begun cannot be refused. The limit on connections bounds those that wait. */
   readonly reads = new Slots(READS_MAX, Number.POSITIVE_INFINITY);
+  readonly writes = new Slots(WRITES_MAX, Number.POSITIVE_INFINITY);
+  /** Of one block at most. They do not wait behind the blocks of longer ones. */
   readonly shortUploads = new Slots(SHORT_UPLOADS_MAX, WAITING_UPLOADS_MAX);
-  readonly longUploads = new Slots(LONG_UPLOADS_MAX, WAITING_UPLOADS_MAX);
   private readonly table: Pick<TableNode, "transferCount">;
 
   constructor(table: Pick<TableNode, "transferCount">) {
