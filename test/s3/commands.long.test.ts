@@ -2,9 +2,11 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
+import { S3Client } from "../../src/cmd/client/s3.ts";
+import { copyInParts } from "../../src/cmd/s3/copy.ts";
 import { liveCluster } from "../node/live-cluster.ts";
 import { COMPILED } from "../node/up-bench.ts";
-import { s3Json, sdkAt, sendRaw, signRaw } from "./cluster.ts";
+import { bytesAt, md5, randomBytes, s3Json, sdkAt, sendRaw, signRaw } from "./cluster.ts";
 
 setDefaultTimeout(90_000);
 const live = liveCluster(COMPILED, 60_000);
@@ -112,6 +114,44 @@ test("cp keeps metadata and encryption, restores a version, and refuses what it 
   ];
   const results = await Promise.all(refused.map((words) => s3("cp", ...words)));
   expect(results.map(({ status }) => status)).toEqual([5, 3, 3, 2, 2]);
+});
+
+test("a copy in parts keeps the data, headers and tags, and never undoes a write", async () => {
+  const [sdk, Bucket, partBytes] = [sdkAt(live, 0), "parts", 5 * 1_024 * 1_024];
+  const client = new S3Client({ ...live.ready.s3, url: live.node(1).s3 }, 30_000);
+  const [source, Body] = ["parts/from", randomBytes(partBytes + 3)];
+  await sdk.createBucket({ Bucket });
+  const kept = {
+    "x-amz-meta-by": "voil\xc3\xa0",
+    "content-type": "a/b",
+    "cache-control": "no-store",
+  };
+  await client.headersOf({
+    method: "PUT",
+    path: source,
+    body: Body,
+    headers: { ...kept, "x-amz-tagging": "a%20b=c%2B" },
+  });
+  const head = await client.headersOf({ method: "HEAD", path: source });
+  const plan = { source, head, headers: {}, conditions: {}, signal: new AbortController().signal };
+  expect(await copyInParts(client, { ...plan, path: "parts/to" }, partBytes)).toEndWith('-2"');
+  expect(md5(await bytesAt(sdk, Bucket, "to"))).toBe(md5(Body));
+  expect(await client.headersOf({ method: "HEAD", path: "parts/to" })).toMatchObject(kept);
+  expect((await sdk.getObjectTagging({ Bucket, Key: "to" })).TagSet).toEqual([
+    { Key: "a b", Value: "c+" },
+  ]);
+  const send = client.send.bind(client);
+  client.send = async (ask) => {
+    if (ask.method === "POST" && ask.body !== undefined)
+      await sdk.putObject({ Bucket, Key: "from", Body: "new" });
+    return send(ask);
+  };
+  const failure = await copyInParts(client, { ...plan, path: source }, partBytes).catch(
+    (error) => error,
+  );
+  expect(failure).toMatchObject({ code: "S3_CONFLICT" });
+  expect(await bytesAt(sdk, Bucket, "from")).toHaveLength(3);
+  expect((await sdk.listMultipartUploads({ Bucket })).Uploads).toBeUndefined();
 });
 
 test("rm goes through every page, and reports the keys that it may not delete", async () => {

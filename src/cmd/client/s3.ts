@@ -29,6 +29,7 @@ import { askNode, type ClientCluster, namedNode, shareMs } from "./cluster.ts";
 
 /** A page of 1,000 long keys. */
 const DOCUMENT_BYTES_MAX = 16 * 1_024 * 1_024;
+const TIMER_MS_MAX = 2 ** 31 - 1;
 const CODES: Readonly<Record<number, ErrorCode>> = {
   400: "USAGE",
   403: "S3_DENIED",
@@ -50,6 +51,8 @@ export type S3Ask = {
   readonly body?: Uint8Array | string;
   /** The SHA-256 of the body in hex, if the caller has it. */
   readonly payloadHash?: string;
+  /** How much longer than usual the server may stay silent. */
+  readonly workMs?: number;
 };
 
 /** The first node whose gateway serves, or the named one. */
@@ -131,7 +134,8 @@ export class S3Client {
         tls === null
           ? request(url, options, resolve)
           : requestTls(url, { ...options, ...tls }, resolve);
-      sent.setTimeout(this.idleMs, () => sent.destroy(new Error(`silent for ${this.idleMs} ms`)));
+      const idleMs = Math.min(this.idleMs + (ask.workMs ?? 0), TIMER_MS_MAX);
+      sent.setTimeout(idleMs, () => sent.destroy(new Error(`silent for ${idleMs} ms`)));
       sent.on("error", (cause) => reject(untrusted(url, cause) ?? this.broken(cause))).end(body);
     });
     const status = response.statusCode ?? 0;

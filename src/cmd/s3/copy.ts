@@ -1,10 +1,14 @@
 /**
  * `cairn s3 cp`: copies objects inside the cluster. No data passes through the command.
  */
+import type { IncomingHttpHeaders } from "node:http";
 import { EngineError } from "../../engine/base/errors.ts";
+import { isStoredHeader, tagsIn } from "../../engine/gateway/s3/attributes.ts";
+import { BODY_BYTES_MAX } from "../../engine/gateway/s3/call.ts";
+import { REWRITE_TOO_LARGE } from "../../engine/gateway/s3/errors.ts";
 import { encode, encodePath } from "../../engine/gateway/s3/request.ts";
 import { type Context, command } from "../cli/spec.ts";
-import type { S3Client } from "../client/s3.ts";
+import type { S3Ask, S3Client } from "../client/s3.ts";
 import {
   clientOf,
   nodeOption,
@@ -14,10 +18,14 @@ import {
   sizeText,
   splitPath,
 } from "./address.ts";
+import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "./multipart.ts";
 import { versionOption, versionQuery } from "./transfer.ts";
 import { folderOf, forEachName, namesIn, pathIn, recursiveOption, refuseVersion } from "./tree.ts";
 
 const ENCRYPTION = "x-amz-server-side-encryption";
+const PART_BYTES_MIN = 256 * 1_024 * 1_024;
+/** A node is silent while it rewrites data. It gets the time that this takes at 5 MB/s. */
+const REWRITE_BYTES_PER_MS = 5_000;
 
 type Copy = {
   readonly source: string;
@@ -25,26 +33,88 @@ type Copy = {
   readonly versionId?: string | undefined;
 };
 
-async function copy(
-  ctx: Pick<Context, "answer"> & { readonly options: { readonly "if-none-match": boolean } },
+type Plan = Copy &
+  UploadTarget & {
+    /** Of the source. */
+    readonly head: IncomingHttpHeaders;
+  };
+
+/** The request that copies `bytes` of the source, as long as that is the one that was examined. */
+function copyAsk(
+  { source, path, versionId, head }: Plan,
+  bytes: number,
+  more: Plan["headers"],
+): S3Ask {
+  const version = versionId === undefined ? "" : `?versionId=${encode(versionId)}`;
+  const headers = {
+    "x-amz-copy-source": encodePath(source) + version,
+    "x-amz-copy-source-if-match": head.etag ?? "",
+    ...more,
+  };
+  return { method: "PUT", path, headers, workMs: Math.ceil(bytes / REWRITE_BYTES_PER_MS) };
+}
+
+/** Unlike CopyObject, an upload inherits nothing from the source. Returns the copy's ETag. */
+export async function copyInParts(
   client: S3Client,
-  { source, path, versionId }: Copy,
+  plan: Plan,
+  partBytes: number,
+): Promise<string> {
+  const { source, path, versionId, head } = plan;
+  const ask = { method: "GET", path: source, query: { tagging: "", ...versionQuery(versionId) } };
+  const tags = tagsIn(await client.xml(ask, "Tagging"));
+  const headers = {
+    ...Object.fromEntries(
+      Object.entries(head).flatMap(([name, value]) =>
+        isStoredHeader(name) ? [[name, String(value)]] : [],
+      ),
+    ),
+    "x-amz-tagging": tags.map(({ name, value }) => `${encode(name)}=${encode(value)}`).join("&"),
+    ...plan.headers,
+  };
+  // A copy onto itself must not undo a write that follows its last part.
+  const guard = source === path && versionId === undefined ? { "if-match": head.etag ?? "" } : {};
+  const target = { ...plan, headers, conditions: { ...plan.conditions, ...guard } };
+  const size = Number(head["content-length"]);
+  const starts = Array.from({ length: Math.ceil(size / partBytes) }, (_, at) => at * partBytes);
+  return uploadInParts(client, target, starts, async (from, query) => {
+    const range = {
+      "x-amz-copy-source-range": `bytes=${from}-${Math.min(from + partBytes, size) - 1}`,
+    };
+    const result = await client.xml(
+      { ...copyAsk(plan, partBytes, range), query },
+      "CopyPartResult",
+    );
+    return result.required("ETag");
+  });
+}
+
+async function copy(
+  ctx: Pick<Context, "answer" | "signal"> & {
+    readonly options: { readonly "if-none-match": boolean };
+  },
+  client: S3Client,
+  named: Copy,
 ): Promise<void> {
+  const { source, path, versionId } = named;
   const head = await client.headersOf({
     method: "HEAD",
     path: source,
     query: versionQuery(versionId),
   });
-  const version = versionId === undefined ? "" : `?versionId=${encode(versionId)}`;
-  const headers = {
-    "x-amz-copy-source": encodePath(source) + version,
-    "x-amz-copy-source-if-match": head.etag ?? "",
-    // Without it, S3 stores the copy of an encrypted object in the clear.
-    ...(head[ENCRYPTION] === undefined ? {} : { [ENCRYPTION]: String(head[ENCRYPTION]) }),
-    ...(ctx.options["if-none-match"] ? { "if-none-match": "*" } : {}),
-  };
-  const result = await client.xml({ method: "PUT", path, headers }, "CopyObjectResult");
-  const [size, etag] = [Number(head["content-length"]), result.required("ETag")];
+  const size = Number(head["content-length"]);
+  // Without it, S3 stores the copy of an encrypted object in the clear.
+  const headers = head[ENCRYPTION] === undefined ? {} : { [ENCRYPTION]: String(head[ENCRYPTION]) };
+  const conditions = ctx.options["if-none-match"] ? { "if-none-match": "*" } : {};
+  const plan = { ...named, head, headers, conditions, signal: ctx.signal };
+  const ask = copyAsk(plan, Math.min(size, BODY_BYTES_MAX), { ...headers, ...conditions });
+  const etag = await client.xml(ask, "CopyObjectResult").then(
+    (result) => result.required("ETag"),
+    (error) => {
+      if (!(error instanceof EngineError && error.message.endsWith(REWRITE_TOO_LARGE))) throw error;
+      return copyInParts(client, plan, Math.max(PART_BYTES_MIN, Math.ceil(size / PART_COUNT_MAX)));
+    },
+  );
   await ctx.answer(
     { object: path, source, size, etag },
     `${shown(path)}: ${sizeText(size)}, ETag ${etag}`,

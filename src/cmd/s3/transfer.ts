@@ -9,7 +9,6 @@ import { dirname, join } from "node:path";
 import { joinBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import { headerValue } from "../../engine/gateway/s3/request.ts";
-import { element, leaf } from "../../engine/gateway/s3/xml.ts";
 import { longWork } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { fileError } from "../cli/write-file.ts";
@@ -23,6 +22,7 @@ import {
   shown,
   sizeText,
 } from "./address.ts";
+import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "./multipart.ts";
 import {
   filesIn,
   folderOf,
@@ -35,7 +35,6 @@ import {
 } from "./tree.ts";
 
 const PART_BYTES_MIN = 16 * 1_024 * 1_024;
-const PART_COUNT_MAX = 10_000;
 const SIGNAL_WAIT_MS = 10;
 
 export const versionOption = {
@@ -85,51 +84,31 @@ async function* partsOf(
   yield joinBytes(held);
 }
 
-type Upload = {
-  readonly path: string;
-  readonly headers: Readonly<Record<string, string>>;
-  readonly conditions: Readonly<Record<string, string>>;
-  readonly signal: AbortSignal;
-  readonly progress: (done: number) => void;
-};
-
 async function upload(
   client: S3Client,
   parts: AsyncGenerator<Uint8Array>,
-  { path, headers, conditions, signal, progress }: Upload,
+  target: UploadTarget,
+  progress: (done: number) => void,
 ): Promise<{ readonly etag: string; readonly size: number }> {
+  const { path, headers, conditions } = target;
   const first: Uint8Array = (await parts.next()).value;
   const second = await parts.next();
   if (second.done === true) {
     const ask = { method: "PUT", path, headers: { ...headers, ...conditions }, body: first };
     return { etag: (await client.headersOf(ask)).etag ?? "", size: first.length };
   }
-  const begin = { method: "POST", path, query: { uploads: "" }, headers };
-  const uploadId = (await client.xml(begin, "InitiateMultipartUploadResult")).required("UploadId");
-  let [size, count, listed] = [0, 0, ""];
-  const send = async (body: Uint8Array): Promise<void> => {
-    signal.throwIfAborted();
-    const query = { uploadId, partNumber: String(++count) };
-    const { etag } = await client.headersOf({ method: "PUT", path, query, body });
-    listed += element("Part", leaf("PartNumber", count), leaf("ETag", etag));
+  async function* all(): AsyncGenerator<Uint8Array> {
+    yield* [first, second.value];
+    yield* parts;
+  }
+  let size = 0;
+  const etag = await uploadInParts(client, target, all(), async (body, query) => {
+    const answer = await client.headersOf({ method: "PUT", path, query, body });
     size += body.length;
     progress(size);
-  };
-  try {
-    await send(first);
-    await send(second.value);
-    for await (const part of parts) await send(part);
-    const body = element("CompleteMultipartUpload", listed);
-    const end = { method: "POST", path, query: { uploadId }, headers: conditions, body };
-    return {
-      etag: (await client.xml(end, "CompleteMultipartUploadResult")).required("ETag"),
-      size,
-    };
-  } catch (error) {
-    // If this fails too, the upload expires on its own.
-    await client.headersOf({ method: "DELETE", path, query: { uploadId } }).catch(() => {});
-    throw error;
-  }
+    return answer.etag;
+  });
+  return { etag, size };
 }
 
 type Output = Pick<Context, "answer" | "answerBytes" | "note" | "signal">;
@@ -138,7 +117,7 @@ async function putFile(
   ctx: Output,
   client: S3Client,
   file: string,
-  target: Pick<Upload, "path" | "headers" | "conditions">,
+  target: Omit<UploadTarget, "signal">,
 ): Promise<void> {
   const found =
     file === "-" ? null : await stat(file).catch((cause) => Promise.reject(fileError(file, cause)));
@@ -150,7 +129,7 @@ async function putFile(
   if (file === "-") signal.addEventListener("abort", stop, { once: true });
   try {
     const progress = progressOf(ctx, total);
-    const { etag, size } = await upload(client, parts, { ...target, signal, progress });
+    const { etag, size } = await upload(client, parts, { ...target, signal }, progress);
     const { path } = target;
     await ctx.answer(
       { object: path, size, etag },

@@ -35,12 +35,15 @@ export const NO_CONTENT = (): S3Response => ({ status: 204, headers: {} });
 export const storageClassOf = ({ isReduced }: Pick<Attributes, "isReduced">): string =>
   isReduced ? "REDUCED_REDUNDANCY" : "STANDARD";
 
+export const isStoredHeader = (name: string): boolean =>
+  name.startsWith(META_PREFIX) || CONTENT_HEADERS.includes(name) || name === REDIRECT_HEADER;
+
 function storedHeaders(given: ReadonlyMap<string, string>): Pairs {
   const headers: { name: string; value: string }[] = [];
   let [metadataBytes, allBytes] = [0, 0];
   for (const [name, raw] of given) {
+    if (!isStoredHeader(name)) continue;
     const isMetadata = name.startsWith(META_PREFIX);
-    if (!isMetadata && !CONTENT_HEADERS.includes(name) && name !== REDIRECT_HEADER) continue;
     const value = name === "content-encoding" ? withoutChunked(raw) : raw;
     if (value === "" && !isMetadata) continue;
     if (isMetadata) metadataBytes += name.length - META_PREFIX.length + value.length;

@@ -21,7 +21,7 @@ import {
   sealerFor,
 } from "./data/encryption.ts";
 import { readData, type Summary, storeData } from "./data/object-data.ts";
-import { S3Error } from "./errors.ts";
+import { REWRITE_TOO_LARGE, S3Error } from "./errors.ts";
 import { openPart, receivePart, storePart } from "./multipart.ts";
 import {
   checksumXml,
@@ -92,10 +92,7 @@ async function fromSource(
 
 function dataOf(call: Call, original: Original, range: Range): Source {
   if (range.to - range.from > BODY_BYTES_MAX)
-    throw new S3Error(
-      "InvalidRequest",
-      "This copy must rewrite its data, and one request rewrites at most 5 GiB. Use a multipart copy.",
-    );
+    throw new S3Error("InvalidRequest", REWRITE_TOO_LARGE);
   const next = readData(call, spansIn(original, range), original.dataKey);
   const read = (): Promise<Uint8Array | null> => {
     call.checkConnected();

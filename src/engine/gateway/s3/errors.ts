@@ -108,3 +108,7 @@ export function asS3Error(error: unknown): S3Error | null {
     headers: { "retry-after": "1", ...outcome },
   });
 }
+
+/** `cairn s3 cp` goes on with a multipart copy when it gets this message. */
+export const REWRITE_TOO_LARGE =
+  "This copy must rewrite its data, and one request rewrites at most 5 GiB. Use a multipart copy.";
