@@ -65,7 +65,7 @@ test("while a higher write quorum is being committed, a flush needs that quorum"
   const { cluster, world, map, write } = attached(2);
   runFor(world, 1_000);
   const { state } = cluster.activeOwner(map.id)!;
-  const edit = { kind: "add", node: c, keepsQuorum: false } as const;
+  const edit = { kind: "set", writeQuorum: 2 } as const;
   cluster.act(a, (node) => new Tasks().run(editVolume(node, "v", edit, 10_000)));
   runFor(world, 1_000, () => state.proposed !== null);
   world.network.hold({ kind: "paxos.accept", from: "*", to: "*" });

@@ -65,7 +65,7 @@ test("mirrors are added, moved and removed, the owner's too, while a client writ
   await load.fill(client);
   const running = load.run(client);
   const steps = [];
-  for (const words of ["add b --wait", "add c --wait", "move a d", "remove c"]) {
+  for (const words of ["add b", "add c", "move a d", "remove c"]) {
     const [action = "", ...rest] = words.split(" ");
     await load.advance(50, running);
     const after = await volume("mirror", action, "disk", ...rest);
@@ -91,16 +91,21 @@ test("a change that would leave too few clean mirrors is refused", async () => {
   await cluster.create("thin", MIB, "ab");
   await cluster.kill("b");
   await cluster.until("thin", ({ mirrors }) => mirrors[1]?.state === "stale");
-  for (const words of [
-    ["remove", "thin", "a"],
-    ["add", "thin", "c"],
-  ])
-    expect(await volume("mirror", ...words)).toMatchObject({
+  for (const words of ["mirror remove thin a", "set thin --write-quorum 2"])
+    expect(await volume(...words.split(" "))).toMatchObject({
       exit: 5,
       error: { code: "VOLUME_CONFLICT" },
     });
   expect(await volume("mirror", "move", "thin", "b", "a")).toMatchObject({ exit: 2 });
   expect(placeOf(await volume("mirror", "move", "thin", "b", "c"))).toBe("ac");
+});
+
+test("a running node is not removed while a volume cannot do without its mirror", async () => {
+  await cluster.create("pair", MIB, "eb");
+  expect(await cluster.json("node", "remove", "e", "--yes")).toMatchObject({
+    exit: 5,
+    error: { message: expect.stringContaining("cairn volume mirror move pair e NODE") },
+  });
 });
 
 test("a volume that was never used is placed on nodes that are up, and moves when it is needed", async () => {

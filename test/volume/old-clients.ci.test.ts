@@ -135,6 +135,19 @@ test("the host of an exclusive volume lets go also if it leaves while there is n
   expect(await errorOfWrite(next)).toBe(0);
 });
 
+test("a reader does not let go for a writer of its host that was cut off", async () => {
+  await cluster.create("held", MIB, "abc", { exclusive: true });
+  using writer = await fromHost("127.0.0.2", "c", "held");
+  expect(await errorOfWrite(writer)).toBe(0);
+  await cluster.signal("c", "SIGTERM");
+  {
+    using _ = await fromHost("127.0.0.2", "b", "held");
+  }
+  await hasNoClients("held");
+  using other = await fromHost("127.0.0.3", "b", "held");
+  expect(await errorOfWrite(other)).toBe(EPERM);
+});
+
 test("the empty name does not pass to the next volume", async () => {
   await cluster.content("a", "", BLOCK);
   expect(await cluster.json("volume", "delete", "vol0", "--yes")).toMatchObject({ exit: 0 });

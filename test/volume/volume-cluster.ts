@@ -109,7 +109,7 @@ export class VolumeCluster implements AsyncDisposable {
   /** Returns the volume's owner, which is not this node. The node keeps its clients and its mirror. */
   async moveOwnerAway(name: string, id: string): Promise<string> {
     for (const action of (await this.whole(name, id)).owner === id ? ["remove", "add"] : []) {
-      const body = JSON.stringify({ node: id, keepWriteQuorum: true });
+      const body = JSON.stringify({ node: id, keepWriteQuorum: action === "remove" || undefined });
       const url = `${this.admin(id)}/volumes/${name}/${action}-mirror`;
       const answer = await fetch(url, { method: "POST", body });
       if (!answer.ok) throw new Error(await answer.text());

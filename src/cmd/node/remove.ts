@@ -13,7 +13,7 @@ import { wholeCluster } from "../client/discover.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { membersNow, mustBeAsPlanned, namesOf } from "../client/members-now.ts";
 import { postCluster } from "../client/operate.ts";
-import { mirrorsText, volumesOn } from "../volume/held-volumes.ts";
+import { mirrorsText, mustBeSpare, volumesOn } from "../volume/held-volumes.ts";
 
 /** A hung node delays the plan by at most this long. */
 const STATUS_MS = 1_000;
@@ -33,6 +33,7 @@ export const nodeRemove = command({
     "PAXOS_NO_QUORUM",
     "PAXOS_OUTCOME_UNKNOWN",
     "MERGE_QUORUM_IMPOSSIBLE",
+    "VOLUME_CONFLICT",
     "BAD_CONFIG",
     "UNAVAILABLE",
   ],
@@ -60,6 +61,7 @@ export const nodeRemove = command({
         `${id} is not a member; the members are ${namesOf(members)}`,
       );
     const volumes = await volumesOn(others, id, ctx.timeoutMs);
+    mustBeSpare(id, volumes);
     const mirrors = mirrorsText(
       id,
       volumes,

@@ -43,6 +43,22 @@ export async function volumesOn(
   );
 }
 
+/** Throws VOLUME_CONFLICT if the member runs, and a volume could not start again without it. */
+export function mustBeSpare(id: string, volumes: readonly VolumeStatus[]): void {
+  const needing = volumes.find(({ mirrors, writeQuorum }) => {
+    const clean = mirrors.filter(({ state }) => state === "clean");
+    const needed = Math.max(writeQuorum, clean.length - writeQuorum + 1);
+    return (
+      clean.some(({ node, isAttached }) => node === id && isAttached) && clean.length <= needed
+    );
+  });
+  if (needing !== undefined)
+    throw new EngineError(
+      "VOLUME_CONFLICT",
+      `the volume ${needing.name} cannot do without its mirror on ${id}; first run \`cairn volume mirror move ${needing.name} ${id} NODE\`, or \`mirror remove\``,
+    );
+}
+
 /** A sentence for the plan of `node remove` or `node replace`, with a leading space; or nothing. */
 export function mirrorsText(id: string, volumes: readonly VolumeStatus[], fate: string): string {
   if (volumes.length === 0) return "";

@@ -2,6 +2,7 @@
  * `cairn volume mirror add`, `remove` and `move`. They work while clients write.
  */
 import { EngineError } from "../../engine/base/errors.ts";
+import { defaultQuorum } from "../../engine/volume/map.ts";
 import type { VolumeStatus } from "../../engine/volume/status.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { clientOf, nameArg, type VolumeClient, volumePath } from "./client.ts";
@@ -26,6 +27,10 @@ const change = (
 const isFilled = ({ mirrors }: VolumeStatus, node: string): boolean =>
   mirrors.some(({ id, state }) => id === node && state === "clean");
 
+/** The clean mirrors other than this node's. */
+const cleanCount = ({ mirrors }: VolumeStatus, node: string): number =>
+  mirrors.filter(({ id, state }) => id !== node && state === "clean").length;
+
 function report(ctx: Pick<Context, "answer">, status: VolumeStatus): Promise<void> {
   const nodes = status.mirrors.map(({ id, state }) =>
     state === "clean" ? id : `${id} (${state})`,
@@ -39,18 +44,27 @@ function report(ctx: Pick<Context, "answer">, status: VolumeStatus): Promise<voi
 const add = command({
   name: "volume mirror add",
   summary: "Add a mirror to a volume",
-  details: `The owner copies the volume to it in the background. ${QUORUM_RULE}`,
+  details: `Waits until the mirror is clean; --timeout limits the time without progress. ${QUORUM_RULE}`,
   args: [nameArg, { name: "node", means: "the node that gets the mirror" }],
-  options: [{ name: "wait", form: "flag", means: "wait until the mirror is clean" }],
+  options: [],
   errors: [...ERRORS, "UNKNOWN_NODE", "TIMEOUT"],
-  examples: ["cairn volume mirror add data d --wait"],
+  examples: ["cairn volume mirror add data d"],
   async run(ctx) {
     const { name, node } = ctx.args;
     const client = await clientOf(ctx);
-    const added = await change(client, name, "add", { node });
-    if (!ctx.options.wait || isFilled(added, node)) return report(ctx, added);
-    await awaitResync(client, name, node, ctx);
-    await report(ctx, await client.status(name));
+    let status = await change(client, name, "add", { node });
+    // Without the mirrors that are stale or being filled, or with them.
+    const counts = [cleanCount(status, node), status.mirrors.length - 1];
+    const isDefault = counts.map(defaultQuorum).includes(status.writeQuorum);
+    if (!isFilled(status, node)) {
+      ctx.note(`copying ${name} to ${node}; if this is interrupted, run it again`);
+      await awaitResync(client, name, node, ctx);
+      status = await client.status(name);
+    }
+    const writeQuorum = defaultQuorum(cleanCount(status, node) + 1);
+    if (isDefault && writeQuorum > status.writeQuorum)
+      status = await client.post<VolumeStatus>(volumePath(name, "set"), { writeQuorum });
+    await report(ctx, status);
   },
 });
 
@@ -98,7 +112,7 @@ const move = command({
         "BAD_OPTION",
         `${name} has a mirror on ${to} already; if a move was interrupted, add --resume`,
       );
-    const added = await change(client, name, "add", { node: to, keepWriteQuorum: true });
+    const added = await change(client, name, "add", { node: to });
     if (!isFilled(added, to)) await awaitResync(client, name, to, ctx);
     await report(ctx, await change(client, name, "remove", { node: from, keepWriteQuorum: true }));
   },

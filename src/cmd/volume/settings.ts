@@ -29,28 +29,45 @@ const EDIT_ERRORS = ["NOT_FOUND", "UNAVAILABLE", "VOLUME_SUSPENDED", "PAXOS_NO_Q
 
 export const volumeSet = command({
   name: "volume set",
-  summary: "Change a volume's answer mode, or who may write to it",
+  summary: "Change a volume's answer mode or write quorum, or who may write to it",
   details: "Clients stay attached. A volume can be exclusive once every node runs this release.",
   args: [nameArg],
   options: [
     answerOption,
+    {
+      name: "write-quorum",
+      form: "count",
+      value: "W",
+      means: "mirrors that must sync before a flush is answered",
+    },
     exclusiveOption,
     { name: "shared", form: "flag", means: "let every client write, detached hosts too" },
     { name: "admit", form: "string", value: "HOST", means: "let a detached host write again" },
   ],
-  errors: EDIT_ERRORS,
+  errors: [...EDIT_ERRORS, "BAD_OPTION", "VOLUME_CONFLICT"],
   examples: ["cairn volume set vol0 --answer durable", "cairn volume set vol0 --exclusive"],
   async run(ctx) {
-    const { answer, exclusive, shared, admit } = ctx.options;
+    const { answer, exclusive, shared, admit, "write-quorum": writeQuorum } = ctx.options;
     if (exclusive && shared)
       throw new EngineError("USAGE", "volume set: give --exclusive or --shared, not both");
-    if (answer === undefined && admit === undefined && !exclusive && !shared)
-      throw new EngineError("USAGE", "volume set: give --answer, --exclusive, --shared or --admit");
-    const settings = { answer, admit, exclusive: exclusive || shared ? exclusive : undefined };
+    if ((answer ?? admit ?? writeQuorum) === undefined && !exclusive && !shared)
+      throw new EngineError(
+        "USAGE",
+        "volume set: give --answer, --write-quorum, --exclusive, --shared or --admit",
+      );
+    const settings = {
+      answer,
+      admit,
+      writeQuorum,
+      exclusive: exclusive || shared ? exclusive : undefined,
+    };
     const client = await clientOf(ctx);
     const status = await client.post<VolumeStatus>(volumePath(ctx.args.name, "set"), settings);
     const access = status.exclusive === null ? "shared" : exclusiveText(status.exclusive);
-    await ctx.answer(status, `${status.name}: answer mode ${status.answer}; ${access}`);
+    await ctx.answer(
+      status,
+      `${status.name}: answer mode ${status.answer}, write quorum ${status.writeQuorum}; ${access}`,
+    );
     if (answer === "window") ctx.note(WINDOW_RISK);
   },
 });

@@ -66,8 +66,8 @@ const routes = new Map<string, Readonly<Record<string, Route>>>([
   ],
   ["/NAME/set", { POST: set }],
   ["/NAME/detach", { POST: detach }],
-  ["/NAME/add-mirror", { POST: (asked) => changeMirror("add", asked) }],
-  ["/NAME/remove-mirror", { POST: (asked) => changeMirror("remove", asked) }],
+  ["/NAME/add-mirror", { POST: addMirror }],
+  ["/NAME/remove-mirror", { POST: removeMirror }],
   ["/NAME/verify", { POST: verify }],
   ["/NAME/recover", { POST: recover }],
 ]);
@@ -135,6 +135,7 @@ function create({ node, body, timeoutMs }: Asked): Task<object> {
 function set({ node, name, body, timeoutMs }: Asked): Task<object> {
   const settings = {
     answer: body.text("answer"),
+    writeQuorum: body.count("writeQuorum"),
     exclusive: body.choice("exclusive"),
     admit: body.text("admit"),
   };
@@ -151,12 +152,13 @@ function detach({ node, name, body, timeoutMs }: Asked): Task<object> {
   return editVolume(node, name, { kind: "detach", host }, timeoutMs);
 }
 
-function changeMirror(
-  kind: "add" | "remove",
-  { node, name, body, timeoutMs }: Asked,
-): Task<object> {
-  const edit = { kind, node: body.text("node") ?? "", keepsQuorum: body.flag("keepWriteQuorum") };
-  return editVolume(node, name, edit, timeoutMs);
+function addMirror({ node, name, body, timeoutMs }: Asked): Task<object> {
+  return editVolume(node, name, { kind: "add", node: body.text("node") ?? "" }, timeoutMs);
+}
+
+function removeMirror({ node, name, body, timeoutMs }: Asked): Task<object> {
+  const edit = { node: body.text("node") ?? "", keepsQuorum: body.flag("keepWriteQuorum") };
+  return editVolume(node, name, { kind: "remove", ...edit }, timeoutMs);
 }
 
 function verify({ node, name, body, timeoutMs }: Asked): Task<object> {

@@ -4,10 +4,18 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { DETACHED_MAX, MIRRORS_MAX, type VolumeMap } from "../wire/volume-messages.ts";
-import { checkAnswerMode, defaultQuorum, NO_HOLDER, newMirror, wasActivated } from "./map.ts";
+import {
+  checkAnswerMode,
+  checkWriteQuorum,
+  defaultQuorum,
+  NO_HOLDER,
+  newMirror,
+  wasActivated,
+} from "./map.ts";
 
 export type Settings = {
   readonly answer?: string | undefined;
+  readonly writeQuorum?: number | undefined;
   readonly exclusive?: boolean | undefined;
   /** A detached host that may write again. */
   readonly admit?: string | undefined;
@@ -17,12 +25,14 @@ export type Edit =
   | ({ readonly kind: "set" } & Settings)
   /** Names the host, so that a repeated command cannot cut off the next one. */
   | { readonly kind: "detach"; readonly host: string }
-  /** `keepsQuorum`: it is one half of a move. */
-  | { readonly kind: "add" | "remove"; readonly node: string; readonly keepsQuorum: boolean };
+  /** The write quorum stays: an empty mirror cannot help to meet a higher one. */
+  | { readonly kind: "add"; readonly node: string }
+  /** `keepsQuorum`: it is the second half of a move. */
+  | { readonly kind: "remove"; readonly node: string; readonly keepsQuorum: boolean };
 
 /** An edit that was made before changes nothing. Throws BAD_OPTION, VOLUME_CONFLICT. */
 export function edited(map: VolumeMap, edit: Edit): VolumeMap {
-  if (edit.kind === "set") return withSettings(map, edit);
+  if (edit.kind === "set") return withSettings(withQuorum(map, edit.writeQuorum), edit);
   if (edit.kind === "detach") return withoutHost(map, edit.host);
   const others = map.mirrors.filter(({ node }) => node !== edit.node);
   if (others.length < map.mirrors.length === (edit.kind === "add")) return map;
@@ -30,7 +40,10 @@ export function edited(map: VolumeMap, edit: Edit): VolumeMap {
     edit.kind === "add" ? [...others, newMirror(map, edit.node, "it was just added")] : others;
   if (mirrors.length < 1 || mirrors.length > MIRRORS_MAX)
     throw new EngineError("VOLUME_CONFLICT", `a volume has 1 to ${MIRRORS_MAX} mirrors`);
-  const isDefault = !edit.keepsQuorum && map.writeQuorum === defaultQuorum(map.mirrors.length);
+  const isDefault =
+    edit.kind === "remove" &&
+    !edit.keepsQuorum &&
+    map.writeQuorum === defaultQuorum(map.mirrors.length);
   const writeQuorum = isDefault
     ? defaultQuorum(mirrors.length)
     : Math.min(map.writeQuorum, mirrors.length);
@@ -41,6 +54,11 @@ export function edited(map: VolumeMap, edit: Edit): VolumeMap {
     writeQuorum,
     owner: isOwnerGone ? (mirrors[0]?.node ?? "") : map.owner,
   };
+}
+
+function withQuorum(map: VolumeMap, writeQuorum = map.writeQuorum): VolumeMap {
+  checkWriteQuorum(writeQuorum, map.mirrors.length);
+  return { ...map, writeQuorum };
 }
 
 function withSettings(

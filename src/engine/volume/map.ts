@@ -62,6 +62,14 @@ export function checkAnswerMode(answer: string): void {
     );
 }
 
+/** Throws BAD_OPTION. */
+export function checkWriteQuorum(writeQuorum: number, mirrorCount: number): void {
+  if (!Number.isInteger(writeQuorum) || writeQuorum < 1 || writeQuorum > mirrorCount)
+    throw invalid(
+      `invalid write quorum ${writeQuorum}: expected 1 to ${mirrorCount}, the number of mirrors`,
+    );
+}
+
 /** Throws UNKNOWN_NODE. */
 export function checkMember(node: string, members: readonly NodeId[]): void {
   if (!members.some((member) => member === node))
@@ -95,10 +103,7 @@ export function newMap(id: number, draft: VolumeDraft, members: readonly NodeId[
   if (!Number.isInteger(count) || count < 1 || count > countMax)
     throw invalid(`cannot place ${count} mirrors: this cluster allows 1 to ${countMax}`);
   const writeQuorum = draft.writeQuorum ?? defaultQuorum(count);
-  if (!Number.isInteger(writeQuorum) || writeQuorum < 1 || writeQuorum > count)
-    throw invalid(
-      `invalid write quorum ${writeQuorum}: expected 1 to ${count}, the number of mirrors`,
-    );
+  checkWriteQuorum(writeQuorum, count);
   checkAnswerMode(answer);
   const nodes = on ?? members.slice(0, count).sort();
   return {

@@ -254,7 +254,13 @@ export class VolumeNode {
         return;
       case "volume.command":
         if (message.volume === PROBED_VOLUME)
-          this.host.send(from, probeReply(message, this.isStopping));
+          this.host.send(
+            from,
+            probeReply(message, {
+              isStopping: this.isStopping,
+              freeBytes: this.host.files.freeBytes(),
+            }),
+          );
         else this.onCommand(from, message);
         return;
       case "volume.beats":

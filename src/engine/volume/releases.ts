@@ -19,10 +19,13 @@ const OLD_REFUSAL = "does not own the volume now";
 export const isUp = (presence: Presence | undefined): boolean =>
   presence === "current" || presence === "old";
 
-export const probeReply = (
-  { call }: Message<"volume.command">,
-  isStopping: boolean,
-): VolumeMessage => ({ kind: "volume.result", call, json: JSON.stringify({ isStopping }) });
+type Probed = { readonly isStopping: boolean; readonly freeBytes: number };
+
+export const probeReply = ({ call }: Message<"volume.command">, said: Probed): VolumeMessage => ({
+  kind: "volume.result",
+  call,
+  json: JSON.stringify(said),
+});
 
 export class Releases {
   /** When another member last answered a probe. */
@@ -32,6 +35,7 @@ export class Releases {
   private readonly tasks = new Tasks();
   /** Holds until the link breaks, which it does when the node restarts. */
   private readonly known = new Map<NodeId, "current" | "old">();
+  private readonly freeBytes = new Map<string, number>();
   private readonly asking = new Set<NodeId>();
 
   constructor(host: VolumeHost, calls: Calls) {
@@ -62,7 +66,8 @@ export class Releases {
       this.heardMs = this.host.nowMs();
     if (reply.kind === "volume.result") {
       this.known.set(node, "current");
-      const said = JSON.parse(reply.json) as { isStopping: boolean }; // made by a member
+      const said = JSON.parse(reply.json) as Probed; // made by a member
+      this.freeBytes.set(node, said.freeBytes);
       return said.isStopping ? "stopping" : "current";
     }
     if (!isOld) return "down";
@@ -74,6 +79,15 @@ export class Releases {
   *survey(nodes = this.host.members()): Task<ReadonlyMap<string, Presence>> {
     const found = yield* this.tasks.all(nodes.map((node) => this.probe(node)));
     return new Map(nodes.map((node, at) => [node, found[at] ?? "down"]));
+  }
+
+  /** Whether the node had room for a mirror of this much data when it was last asked, or never said. */
+  hasRoom(node: string, bytes: number): boolean {
+    const { reserveBytes, segmentBytes } = this.host.limits;
+    return (
+      (this.freeBytes.get(node) ?? Number.POSITIVE_INFINITY) >=
+      bytes + reserveBytes + 2 * segmentBytes
+    );
   }
 
   /** Asks every member in the background, to renew `heardMs`. */

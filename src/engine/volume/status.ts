@@ -126,10 +126,9 @@ export function ownerStatus(owner: OwnerState): VolumeStatus {
   const { map, window, peers, host } = owner;
   const known = mapStatus(map, host.limits, suspensionOf(owner));
   const isWhole = peers.every((peer) => peer.isReadable);
-  const allocated = peers.filter((peer) => peer.isReadable).map((peer) => peer.allocatedBlocks);
   return {
     ...known,
-    allocatedBytes: allocated.length === 0 ? null : Math.max(...allocated) * BLOCK_BYTES,
+    allocatedBytes: owner.allocatedBytes(),
     state: known.state === "ok" && !isWhole ? "degraded" : known.state,
     window: {
       ...known.window,

@@ -63,8 +63,8 @@ export const clientMessages = <Stamp, History, Extents>({
 
     // From the gateway.
     "volume.client-join": [80, { ...ofClient, id: text(128), host: text(128), isResumed: flag }],
-    /** `isClosedByClient`: the client itself ended the connection. */
-    "volume.client-leave": [81, { ...ofClient, isClosedByClient: flag }],
+    /** `isClosedByClient`: the client itself ended the connection. `wasWriter`: it wrote or flushed. */
+    "volume.client-leave": [81, { ...ofClient, isClosedByClient: flag, wasWriter: flag }],
     /** `lost`: the stamp of an answered write that is replayed, or 0.0. */
     "volume.client-write": [
       82,

@@ -74,18 +74,21 @@ export const clientVerbs: readonly Verb<VolumeScene>[] = [
   },
   {
     name: "volume set",
-    forms: ["VOLUME [answer=window|applied|durable] [exclusive|shared] [admit=HOST]"],
+    forms: [
+      "VOLUME [answer=window|applied|durable] [write-quorum=2] [exclusive|shared] [admit=HOST]",
+    ],
     example: "volume set v answer=applied",
-    summary: "change the answer mode, or who may write",
+    summary: "change the answer mode or the write quorum, or who may write",
     run({ story }, words) {
       const volume = story.volume(words.text("volume"));
       const answer = words.has("answer")
         ? words.oneOf("answer", ANSWER_MODES, "window")
         : undefined;
       const exclusive = words.flag("exclusive") || (words.flag("shared") ? false : undefined);
+      const writeQuorum = words.has("write-quorum") ? words.count("write-quorum") : undefined;
       const admit = words.key("admit") ?? undefined;
       words.done();
-      return edit(story, volume, { kind: "set", answer, exclusive, admit });
+      return edit(story, volume, { kind: "set", answer, writeQuorum, exclusive, admit });
     },
   },
   {

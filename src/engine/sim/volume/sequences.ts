@@ -6,6 +6,7 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import type { Edit } from "../../volume/edits.ts";
 import { editVolume } from "../../volume/operator.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
 import { type Task, Tasks } from "../../volume/task.ts";
@@ -136,11 +137,13 @@ export class Sequences {
     if (cluster.isUp(self)) cluster.kill(self);
   }
 
-  /** Adds a mirror on the node, or removes the one that it has. It may be refused. */
+  /** Adds a mirror on the node, removes the one that it has, or changes the write quorum. It may be refused. */
   changeMirror(id: NodeId): void {
     const { cluster, dice, map } = this.options;
     const kind = this.owner?.state.peerOf(id) === undefined ? "add" : "remove";
-    const edit = { kind, node: id, keepsQuorum: nextChance(dice, 0.3) } as const;
+    const edit: Edit = nextChance(dice, 0.3)
+      ? { kind: "set", writeQuorum: 1 + nextBelow(dice, 3) }
+      : { kind, node: id, keepsQuorum: nextChance(dice, 0.3) };
     let isOver = false;
     function* attempt(node: Parameters<typeof editVolume>[0]): Task {
       try {

@@ -61,6 +61,7 @@ export class Connection implements Disk {
   error: IoError = "EIO";
   isReadOnly = false;
   hasWritten = false;
+  hasFlushed = false;
   /** The bytes of its writes that are not answered yet. */
   unansweredBytes = 0;
   /** Its client sends no write until `resume`. */
@@ -99,6 +100,7 @@ export class Connection implements Disk {
   }
 
   flush(done: Done): void {
+    this.hasFlushed = true;
     this.submit({ kind: "flush", done });
   }
 

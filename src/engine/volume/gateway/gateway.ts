@@ -28,6 +28,8 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   private isSending = false;
   private isFlushing = false;
   private lastNumber = 0;
+  /** The age of requests is counted on this clock, which leaves out time in which this node stood still. */
+  private clockMs = 0;
 
   constructor(node: GatewayNode, { id, name }: VolumeMap) {
     this.node = node;
@@ -52,7 +54,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   }
 
   submit(connection: Connection | null, operation: Operation): void {
-    this.unsent.push(this.requests.add(connection, operation, this.node.host.nowMs()));
+    this.unsent.push(this.requests.add(connection, operation, this.clockMs));
     this.sendMore();
   }
 
@@ -76,7 +78,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     if (isClosedByClient && node.mapOf(this.volume)?.exclusive !== undefined)
       this.leavers.set(number, connection);
     for (const request of this.requestsOf(connection)) this.end(request, null);
-    this.sayLeft(number, isClosedByClient);
+    this.sayLeft(connection, isClosedByClient);
     this.sendMore();
   }
 
@@ -87,7 +89,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
 
   /** The volume was deleted. */
   abandon(): void {
-    this.requests.forgetAnswered();
+    this.forgetAnswered();
     this.leavers.clear();
     this.failConnections("EIO");
   }
@@ -105,16 +107,9 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
   tick(nowMs: number, elapsedMs: number): void {
     const { limits } = this.node.host;
     this.uplink.tick(nowMs, elapsedMs, this.isResuming);
-    if (nowMs - this.requests.keptSinceMs >= limits.syncMs) this.flush();
-    // With a stream, it is the owner that gives up on a request.
-    if (this.uplink.aloneMs >= limits.requestMs) {
-      this.unsent = [];
-      for (const request of [...this.requests.open.values()]) {
-        if (isReplay(request)) continue;
-        this.end(request, null);
-        fail(request.operation, "EIO");
-      }
-    }
+    this.clockMs += elapsedMs;
+    if (this.clockMs - this.requests.keptSinceMs >= limits.syncMs) this.flush();
+    this.expire(this.clockMs);
     this.relieve();
   }
 
@@ -164,7 +159,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     for (const connection of [...this.connections.values()]) this.announce(connection);
     for (const connection of [...this.leavers.values()]) {
       this.announce(connection);
-      this.sayLeft(connection.number, true);
+      this.sayLeft(connection, true);
     }
     this.sendMore();
   }
@@ -186,6 +181,23 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
     }
   }
 
+  /** A request that the owner has started times out there, earlier. A replay never does. */
+  private expire(nowMs: number): void {
+    const { requestMs } = this.node.host.limits;
+    const untilMs = this.uplink.aloneMs >= requestMs ? nowMs : nowMs - 2 * requestMs;
+    const overdue: Request[] = [];
+    for (const request of this.requests.open.values()) {
+      if (isReplay(request)) continue;
+      if (request.sinceMs > untilMs) break;
+      overdue.push(request);
+    }
+    if (overdue.length === 0) return;
+    for (const request of overdue) this.end(request, null);
+    this.unsent = this.unsent.filter(({ id }) => this.requests.open.has(id));
+    for (const { operation } of overdue) fail(operation, "EIO");
+    this.sendMore();
+  }
+
   private announce({ number: client, id, host, state }: Connection): void {
     const { stream } = this.uplink;
     const isResumed = state !== "joining";
@@ -200,10 +212,16 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
       });
   }
 
-  private sayLeft(client: number, isClosedByClient: boolean): void {
+  private sayLeft(connection: Connection, isClosedByClient: boolean): void {
     const { stream } = this.uplink;
+    const how = { isClosedByClient, wasWriter: connection.hasWritten || connection.hasFlushed };
     if (stream !== null)
-      this.uplink.send({ kind: "volume.client-leave", ...stream.next(), client, isClosedByClient });
+      this.uplink.send({
+        kind: "volume.client-leave",
+        ...stream.next(),
+        client: connection.number,
+        ...how,
+      });
   }
 
   private check({ number: client, client: socket }: Connection): void {
@@ -292,7 +310,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
 
   /** A flush on one connection covers the writes of the others, so every writer must be told. */
   private loseWrites(): void {
-    this.requests.forgetAnswered();
+    this.forgetAnswered();
     const writers = [...this.connections.values()].filter(({ hasWritten }) => hasWritten);
     const told = writers.map(({ id }) => id).join(", ") || "none";
     this.mark(
@@ -300,6 +318,12 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
       `answered writes are lost; clients that now get errors: ${told}`,
     );
     for (const connection of writers) this.failConnection(connection, "EIO");
+  }
+
+  private forgetAnswered(): void {
+    for (const request of this.requests.open.values())
+      if (isReplay(request)) this.end(request, null);
+    this.requests.forgetKept();
   }
 
   private failConnection(connection: Connection, error: IoError): void {

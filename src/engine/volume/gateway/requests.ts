@@ -95,9 +95,7 @@ export class Requests {
     return isWhole;
   }
 
-  /** Gives up the answered writes. */
-  forgetAnswered(): void {
-    for (const request of this.open.values()) if (isReplay(request)) this.end(request, null);
+  forgetKept(): void {
     this.hold(-this.keptBytes);
     this.keep([]);
     this.flushed = NO_STAMP;

@@ -3,6 +3,7 @@
  * write being on a write quorum of the clean mirrors, so that must hold for the new map first.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { type Edit, edited } from "../edits.ts";
 import { cleanNodes } from "../map.ts";
@@ -19,15 +20,17 @@ export function* commitEdit(owner: Owner, edit: Edit): Task {
   const { state, gateways } = owner;
   const { host } = state;
   if (state.phase !== "active") throw again("it has no active owner yet");
+  if (edit.kind === "add" && state.peerOf(edit.node) === undefined)
+    yield* checkRoom(state, edit.node);
   yield* idleMap(state);
   if (edited(state.map, edit) === state.map) return;
-  if (edit.kind === "remove" || edit.kind === "add") checkQuorum(state, edited(state.map, edit));
+  checkQuorum(state, edited(state.map, edit));
   if (edit.kind === "remove" && edit.node === host.self) {
     state.node.handOver(state.map.id);
     throw again(`${host.self} is handing the volume over`);
   }
+  yield* settled(owner, edit);
   const before = state.peers;
-  if (edit.kind === "remove" || edit.kind === "add") yield* settled(owner, edit);
   const next = edited(state.map, edit);
   if (edit.kind === "detach") gateways.detach(edit.host);
   for (const peer of state.peers) peer.isLeaving = peer.isClean && !isIn(next, peer);
@@ -54,6 +57,17 @@ const neededBy = ({ map }: OwnerState, next: VolumeMap): number =>
 
 const stayingIn = ({ peers }: OwnerState, next: VolumeMap): Peer[] =>
   peers.filter((peer) => peer.isReadable && isIn(next, peer));
+
+function* checkRoom(state: OwnerState, node: string): Task {
+  const { releases } = state.node;
+  yield* releases.probe(node as NodeId);
+  const bytes = state.allocatedBytes() ?? 0;
+  if (!releases.hasRoom(node, bytes))
+    throw new EngineError(
+      "VOLUME_CONFLICT",
+      `${node} has no room for the ${bytes} bytes of ${state.map.name}`,
+    );
+}
 
 function checkQuorum(state: OwnerState, next: VolumeMap): void {
   const staying = stayingIn(state, next).map(({ node }) => node);
@@ -89,7 +103,8 @@ function* settled(owner: Owner, edit: Edit): Task {
 
 function textOf(edit: Edit, { answer, exclusive, writeQuorum }: VolumeMap): string {
   if (edit.kind === "detach") return `detached ${edit.host}`;
-  if (edit.kind === "set") return `answer mode ${answer}${exclusive ? ", exclusive" : ""}`;
+  if (edit.kind === "set")
+    return `answer mode ${answer}, write quorum ${writeQuorum}${exclusive ? ", exclusive" : ""}`;
   const done = edit.kind === "add" ? "added a mirror" : "removed the mirror";
   return `${done} on ${edit.node}; write quorum ${writeQuorum}`;
 }

@@ -46,7 +46,7 @@ export class Gateways {
   private readonly early = new Map<NodeId, Message<"volume.open">>();
   /** The newest transaction from each gateway. */
   private readonly writers = new Map<NodeId, number>();
-  /** Hosts that closed a connection while others of theirs may not have resumed yet. */
+  /** The holder, once it has closed a writing connection and until its others have ended too. */
   private readonly leavers = new Set<string>();
   private isReclaiming: boolean;
   private resumingCount = 0;
@@ -59,6 +59,7 @@ export class Gateways {
       {
         isGathering: () => this.isReclaiming || this.resumingCount > 0,
         isPaused: () => this.pauseCount > 0 || owner.phase !== "active",
+        isServing: () => owner.isServing(),
         replayer: ({ node }) => this.replayerOf(node),
         check: (guest) => this.say(guest, "volume.client-check"),
         joined: (guest, isReadOnly) => this.joined(guest, isReadOnly),
@@ -193,7 +194,10 @@ export class Gateways {
     stream.isEnded = true;
     known.stream = null;
     known.opened = null;
-    for (const guest of [...known.guests.values()]) this.remove(guest);
+    for (const guest of [...known.guests.values()]) {
+      this.leavers.delete(guest.host);
+      this.remove(guest);
+    }
     this.closed(known.node, stream.id);
     this.resumed(known);
     this.guests.pumpHeld();
@@ -224,7 +228,7 @@ export class Gateways {
     const guest = known.guests.get(message.client);
     if (guest === undefined) return;
     if (message.kind === "volume.client-checked") this.guests.confirmed(guest);
-    else if (message.kind === "volume.client-leave") this.leave(guest, message.isClosedByClient);
+    else if (message.kind === "volume.client-leave") this.leave(guest, message);
     else this.guests.push(guest, message);
   }
 
@@ -245,22 +249,27 @@ export class Gateways {
     this.guests.add(guest, isResumed);
   }
 
-  private leave(guest: Guest, isClosedByClient: boolean): void {
+  /** A mere reader of the host says nothing about a writer that was cut off and may come back. */
+  private leave(
+    guest: Guest,
+    { isClosedByClient, wasWriter }: Message<"volume.client-leave">,
+  ): void {
     this.remove(guest);
-    if (isClosedByClient) {
-      this.say(guest, "volume.client-detached");
-      if (this.owner.map.exclusive !== undefined) this.leavers.add(guest.host);
-      this.releaseLeavers();
-    }
+    if (isClosedByClient) this.say(guest, "volume.client-detached");
+    if (!isClosedByClient && wasWriter) this.leavers.delete(guest.host);
+    else if (wasWriter && this.owner.map.exclusive?.holder === guest.host)
+      this.leavers.add(guest.host);
+    this.releaseLeavers();
     this.guests.pumpHeld();
   }
 
   private releaseLeavers(): void {
     if (this.leavers.size === 0 || !this.guests.isOpen) return;
-    for (const host of this.leavers)
-      if (!this.guests.all.values().some((guest) => guest.host === host))
-        this.exclusive.release(host);
-    this.leavers.clear();
+    for (const host of this.leavers) {
+      if (this.guests.all.values().some((guest) => guest.host === host)) continue;
+      this.leavers.delete(host);
+      this.exclusive.release(host);
+    }
   }
 
   private remove(guest: Guest): void {

@@ -23,6 +23,7 @@ export type GuestsHooks = {
   isGathering(): boolean;
   /** Whether the owner has paused its clients. */
   isPaused(): boolean;
+  isServing(): boolean;
   /** The guest that writes this replay. */
   replayer(replay: Replay): Guest;
   check(guest: Guest): void;
@@ -44,6 +45,8 @@ export class Guests {
   /** Their answers leave together and in order, so a gateway never has a later one alone. */
   private replayed: { readonly replay: Replay; result: Result | null }[] = [];
   private replayer: Guest | null = null;
+  /** A replay has timed out because the volume was suspended. */
+  private wasSuspended = false;
   private isPumping = false;
 
   constructor(hooks: GuestsHooks, exclusive: Exclusive) {
@@ -147,7 +150,8 @@ export class Guests {
   private replay(): void {
     if (!this.isSorted) this.replays.sort((a, b) => compareStamps(b.message.lost, a.message.lost));
     this.isSorted = true;
-    while (!this.hooks.isGathering() && (this.replayer?.waiting ?? null) === null) {
+    const { hooks } = this;
+    while (!hooks.isGathering() && hooks.isServing() && (this.replayer?.waiting ?? null) === null) {
       const replay = this.replays.pop();
       if (replay === undefined) break;
       if (!replay.isWanted()) continue;
@@ -156,11 +160,16 @@ export class Guests {
       this.replayer = this.hooks.replayer(replay);
       this.replayer.write(replay.message, 0, (result) => {
         entry.result = result;
+        this.wasSuspended ||= result.error !== null && !hooks.isServing();
       });
     }
     if (this.replays.length > 0 || this.replayed.findLast(({ result }) => result === null)) return;
     const { replayed } = this;
     this.replayed = [];
-    for (const { replay, result } of replayed) if (result !== null) replay.answer(result);
+    // An outage must not lose answered writes. Nothing else has been written, so all can run again.
+    for (const { replay, result } of replayed)
+      if (this.wasSuspended) this.addReplay(replay);
+      else if (result !== null) replay.answer(result);
+    this.wasSuspended = false;
   }
 }

@@ -31,7 +31,9 @@ export function* replaceMirror(owner: OwnerState, peer: Peer, replicator: Replic
   const presences = yield* node.releases.survey();
   yield* idleMap(owner);
   const { map } = owner;
-  const [spare] = sparesFor(map, node.maps(), presences);
+  const spare = sparesFor(map, node.maps(), presences).find((each) =>
+    node.releases.hasRoom(each, owner.allocatedBytes() ?? 0),
+  );
   const reason = owner.peers.includes(peer) ? reasonFor(owner, peer) : null;
   if (spare === undefined || reason === null)
     return yield* sleep(host, host.limits.leaseMs, "replace");

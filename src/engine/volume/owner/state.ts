@@ -4,7 +4,7 @@
  */
 import { CLOCK_MARGIN } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { VolumeMap, VolumeMessage } from "../../wire/volume-messages.ts";
+import { BLOCK_BYTES, type VolumeMap, type VolumeMessage } from "../../wire/volume-messages.ts";
 import type { Calls } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
 import { cleanNodes } from "../map.ts";
@@ -161,6 +161,12 @@ export class OwnerState {
         this.quorumOf((peer) => peer.durableBytes),
       )
     );
+  }
+
+  /** The space that a mirror's data takes; null while none answers. */
+  allocatedBytes(): number | null {
+    const blocks = this.peers.filter((peer) => peer.isReadable).map((peer) => peer.allocatedBlocks);
+    return blocks.length === 0 ? null : Math.max(...blocks) * BLOCK_BYTES;
   }
 
   /** Whether a flush could be answered now. */
