@@ -35,13 +35,12 @@ test("more chunks than descriptors can wait for their next block, and are sealed
     const drafts = ids.map((id) => chunks.stage(id));
     const blockOf = (at: number, index: number): Uint8Array =>
       new Uint8Array(DEFAULT_SETTINGS.blockBytes + CHECKSUM_BYTES).fill(4 * at + index + 1);
-    for (const indexes of [[0], [1, 2]])
-      for (const [at, draft] of drafts.entries())
-        await Promise.all(
-          indexes.map((index) =>
-            promised(draft.write(index, blockOf(at, index))[Symbol.iterator]()),
-          ),
-        );
+    for (const indexes of [[0], [1, 2]]) {
+      const writes = drafts.flatMap((draft, at) =>
+        indexes.map((index) => draft.write(index, blockOf(at, index))),
+      );
+      await Promise.all(writes.map((write) => promised(write[Symbol.iterator]())));
+    }
     for (const [at, draft] of [...drafts.entries()].reverse()) {
       await promised(draft.seal(3, blockOf(at, 3))[Symbol.iterator]());
       for (const index of [0, 1, 2, 3])

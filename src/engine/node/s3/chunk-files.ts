@@ -9,6 +9,7 @@ import { closeSync, openSync, read, readdirSync, rmSync, statSync } from "node:f
 import { type FileHandle, mkdir, open, rename, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
+import { Slots } from "../../gateway/s3/data/transfers.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import { spaceOf } from "../../store/lmdb-file.ts";
 import { CHECKSUM_BYTES } from "../../table/data/blocks.ts";
@@ -66,9 +67,11 @@ export class DiskChunks implements ChunkFiles {
   private readonly folders = new Map<string, Promise<void>>();
   private space = { atMs: Number.NEGATIVE_INFINITY, bytes: 0, reusableBytes: 0 };
   private draftCount = 0;
-  /** Descriptors of drafts. Above half of `openMax`, a draft is closed between its blocks. */
+  /** Of drafts. At most half stay open between blocks, so one that waits gets its turn. */
+  private readonly descriptors: Slots;
+  private readonly keptMax: number;
+  /** Drafts that hold a descriptor or wait for one. */
   private openCount = 0;
-  private readonly openMax: number;
 
   constructor(
     dir: string,
@@ -76,7 +79,8 @@ export class DiskChunks implements ChunkFiles {
     halt: (error: EngineError) => void,
     openMax = descriptorShare(Number.POSITIVE_INFINITY),
   ) {
-    this.openMax = openMax;
+    this.descriptors = new Slots(openMax, Number.POSITIVE_INFINITY);
+    this.keptMax = openMax / 2;
     this.dir = dir;
     this.disk = disk;
     this.halt = halt;
@@ -95,10 +99,11 @@ export class DiskChunks implements ChunkFiles {
     const write = async (index: number, block: Uint8Array): Promise<FileHandle> => {
       this.takeSpace(block.length);
       if (opened === null) {
-        if (this.openCount >= this.openMax)
-          throw new EngineError("UNAVAILABLE", "too many chunk files are open");
         const flags = exists ? "r+" : "w";
-        opened = this.folder(this.temporary).then(() => open(draft, flags, 0o600));
+        opened = this.descriptors.take().then(async () => {
+          await this.folder(this.temporary);
+          return open(draft, flags, 0o600);
+        });
         exists = true;
         this.openCount++;
       }
@@ -117,13 +122,14 @@ export class DiskChunks implements ChunkFiles {
         await last?.(file);
       } finally {
         this.openCount--;
+        this.descriptors.release();
       }
     };
     const append = async (index: number, block: Uint8Array): Promise<void> => {
       writingCount++;
       await write(index, block).finally(() => writingCount--);
       // The next block may take hours. Sync first: a later descriptor might not report a failed write.
-      if (writingCount === 0 && this.openCount > this.openMax / 2)
+      if (writingCount === 0 && this.openCount > this.keptMax)
         await close((file) => file.datasync());
     };
     const discard = async (): Promise<void> => {

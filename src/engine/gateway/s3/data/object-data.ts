@@ -47,7 +47,7 @@ export async function storeData(
     const before = sentBlocks();
     sentBytes += data.length;
     if (sentBlocks() === before) return promised(writer.write(data));
-    const releaseBlock = await transfers.writes.take();
+    const releaseBlock = await transfers.takeWrite();
     try {
       await promised(writer.write(data));
       await promised(writer.drain());
@@ -63,7 +63,7 @@ export async function storeData(
   try {
     const digested = await source.pipe(sink, algorithm ?? DEFAULT_ALGORITHM);
     if (encryptor !== null) await send(encryptor.flush());
-    release = await (sentBlocks() === 0 ? transfers.shortUploads : transfers.writes).take();
+    release = await (sentBlocks() === 0 ? transfers.shortUploads.take() : transfers.takeWrite());
     // A checksum tells something about the data. Under a customer key, only the client may choose that.
     const isHidden = dataKey?.sealer.isCustomer === true && algorithm === null;
     const summary = {

@@ -8,6 +8,7 @@ import { S3Error } from "../errors.ts";
 const READS_MAX = 256;
 const SHORT_UPLOADS_MAX = 256;
 const WRITES_MAX = 256;
+const WRITES_PER_TURN = 8;
 const WAITING_UPLOADS_MAX = 1_024;
 
 export type Release = () => void;
@@ -32,7 +33,7 @@ export class Slots {
     return this.release;
   }
 
-  private readonly release = (): void => {
+  readonly release = (): void => {
     const next = this.waiting.shift();
     if (next === undefined) this.freeCount++;
     else next();
@@ -42,13 +43,21 @@ export class Slots {
 export class Transfers {
   /** A transfer that has begun cannot be refused. The limit on connections bounds those that wait. */
   readonly reads = new Slots(READS_MAX, Number.POSITIVE_INFINITY);
-  readonly writes = new Slots(WRITES_MAX, Number.POSITIVE_INFINITY);
+  private readonly writes = new Slots(WRITES_MAX, Number.POSITIVE_INFINITY);
   /** Of one block at most. They do not wait behind the blocks of longer ones. */
   readonly shortUploads = new Slots(SHORT_UPLOADS_MAX, WAITING_UPLOADS_MAX);
+  private readonly turn = new Slots(WRITES_PER_TURN, Number.POSITIVE_INFINITY);
   private readonly table: Pick<TableNode, "transferCount">;
 
   constructor(table: Pick<TableNode, "transferCount">) {
     this.table = table;
+  }
+
+  /** Many slots can come free at once. Their waiters go on a few at a time, so that Paxos keeps its lease. */
+  async takeWrite(): Promise<Release> {
+    const release = await this.writes.take();
+    if (this.table.transferCount > WRITES_MAX) setImmediate(await this.turn.take());
+    return release;
   }
 
   /** Counts a transfer until the function is called. The more there are, the less each reads ahead. */

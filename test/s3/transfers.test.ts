@@ -1,0 +1,17 @@
+/** The gateway's limits on data in flight. */
+import { expect, test } from "bun:test";
+import { setImmediate as nextTurn } from "node:timers/promises";
+import { Transfers } from "../../src/engine/gateway/s3/data/transfers.ts";
+
+test("when many write slots come free at once, their waiters go on over several turns", async () => {
+  const transfers = new Transfers({ transferCount: 600 });
+  const held = await Promise.all(Array.from({ length: 256 }, () => transfers.takeWrite()));
+  let count = 0;
+  const waiting = held.map(() => transfers.takeWrite().then(() => count++));
+  await nextTurn();
+  expect(count).toBe(0);
+  for (const release of held) release();
+  await nextTurn();
+  expect(count).toBeLessThanOrEqual(16);
+  await Promise.all(waiting);
+});
