@@ -4,7 +4,11 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { Transfers } from "../../src/engine/gateway/s3/data/transfers.ts";
 
 test("when many write slots come free at once, their waiters go on over several turns", async () => {
-  const transfers = new Transfers({ transferCount: 600 });
+  const timer = (_afterMs: number, fire: () => void) => {
+    const handle = setImmediate(fire);
+    return () => clearImmediate(handle);
+  };
+  const transfers = new Transfers({ transferCount: 600, ports: { timer } });
   const held = await Promise.all(Array.from({ length: 256 }, () => transfers.takeWrite()));
   let count = 0;
   const waiting = held.map(() => transfers.takeWrite().then(() => count++));

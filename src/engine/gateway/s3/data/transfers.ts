@@ -2,7 +2,7 @@
  * Bounds the data that a gateway has in flight. A transfer takes a slot for each block, and none
  * while it waits for its client, so slow clients hold up nobody. An upload also takes one to commit.
  */
-import type { TableNode } from "../../../table/data/node.ts";
+import type { TablePorts } from "../../../table/data/ports.ts";
 import { S3Error } from "../errors.ts";
 
 const READS_MAX = 256;
@@ -12,6 +12,7 @@ const WRITES_PER_TURN = 8;
 const WAITING_UPLOADS_MAX = 1_024;
 
 export type Release = () => void;
+type Table = { transferCount: number; readonly ports: Pick<TablePorts, "timer"> };
 
 /** A counting semaphore. Its waiters are served in order of arrival. */
 export class Slots {
@@ -47,16 +48,16 @@ export class Transfers {
   /** Of one block at most. They do not wait behind the blocks of longer ones. */
   readonly shortUploads = new Slots(SHORT_UPLOADS_MAX, WAITING_UPLOADS_MAX);
   private readonly turn = new Slots(WRITES_PER_TURN, Number.POSITIVE_INFINITY);
-  private readonly table: Pick<TableNode, "transferCount">;
+  private readonly table: Table;
 
-  constructor(table: Pick<TableNode, "transferCount">) {
+  constructor(table: Table) {
     this.table = table;
   }
 
   /** Many slots can come free at once. Their waiters go on a few at a time, so that Paxos keeps its lease. */
   async takeWrite(): Promise<Release> {
     const release = await this.writes.take();
-    if (this.table.transferCount > WRITES_MAX) setImmediate(await this.turn.take());
+    if (this.table.transferCount > WRITES_MAX) this.table.ports.timer(0, await this.turn.take());
     return release;
   }
 
