@@ -106,6 +106,14 @@ export class VolumeFaults {
     made[fault]();
   }
 
+  /** The last fault of a seed. No later write hides what it has damaged. */
+  cutAllPower(): void {
+    const { cluster, dice, losesPower } = this.options;
+    if (losesPower)
+      new Sequences(this.options).rewriteDuringCheckpoint(nextOf(dice, cluster.nodeIds));
+    for (const id of cluster.nodeIds) cluster.world.crashNode(id);
+  }
+
   /** Ends the faults of one node, or those of the network. */
   endOne(): void {
     const { cluster, dice } = this.options;

@@ -151,7 +151,7 @@ class VolumeSeedRun {
 
   run({ eventsMax = SEED_EVENTS, tape }: SeedOptions): void {
     const { cluster, dice } = this.setting;
-    const { world, nodeIds } = cluster;
+    const { world } = cluster;
     safetyPhase(world, { dice, eventsMax, tape, driftMax: 30, act: () => this.act() });
     if (world.violations.length > 0) return;
     this.faults.endAll();
@@ -163,7 +163,7 @@ class VolumeSeedRun {
       this.audit.rollBackOthers(dice);
       this.audit.checkContent();
     }
-    for (const id of nodeIds) world.crashNode(id);
+    this.faults.cutAllPower();
     this.faults.endAll();
     this.audit.checkContent();
   }

@@ -23,6 +23,8 @@ export type SequenceOptions = {
 };
 
 const WAIT_MS = 1_500;
+/** Longer than a write takes to reach a mirror. */
+const SLOW_SYNC_MS = 45;
 
 export class Sequences {
   private readonly options: SequenceOptions;
@@ -99,6 +101,37 @@ export class Sequences {
     if (nextChance(dice, 0.3)) this.blackout();
     else world.crashNode(id);
     world.startNode(id);
+  }
+
+  /** A flushed block is written again just as a checkpoint starts. Returns early in it, or at its end. */
+  rewriteDuringCheckpoint(id: NodeId): void {
+    const { cluster, dice, map, workload } = this.options;
+    const { world } = cluster;
+    const { owner } = this;
+    if (owner === undefined) return;
+    const [client, range] = [workload.connect(owner), workload.drawRange(4)];
+    const flushed = client.submit({ ...workload.writeOf(range), isFua: true });
+    runFor(world, WAIT_MS, () => flushed.outcome !== null);
+    // The checkpoint then begins with a sync, during which the rewrite arrives.
+    client.submit(workload.writeOf(workload.drawRange(12)));
+    runFor(world, SLOW_SYNC_MS);
+    const files = world.filesOf(id);
+    const { syncMs } = files;
+    let isOver = false;
+    files.syncMs = [SLOW_SYNC_MS, SLOW_SYNC_MS];
+    cluster.act(id, (node) => {
+      const mirror = node.localMirror(map.name)?.open;
+      mirror?.tasks.run(mirror.upkeep.checkpoint(), () => {
+        isOver = true;
+      });
+    });
+    client.submit(workload.writeOf(range));
+    runFor(
+      world,
+      nextChance(dice, 0.5) ? WAIT_MS : nextBelow(dice, 2 * SLOW_SYNC_MS),
+      () => isOver,
+    );
+    files.syncMs = syncMs;
   }
 
   /** The owner is cut off and keeps its clients, while the other nodes may restart and take over. */
