@@ -43,10 +43,13 @@ const put = (node: ReadyNode, key: string): Promise<Response> =>
   fetch(`${node.admin}/kv/${key}`, { method: "PUT", body: `value of ${key}` });
 const add = (node: ReadyNode, entry: string): Promise<Response> =>
   fetch(`${node.log}/add?wait=signed&timeoutMs=20000`, { method: "POST", body: `entry ${entry}` });
-const serves = (node: ReadyNode): Promise<number> =>
+/** A failure shows what the node was waiting for. */
+const serves = (node: ReadyNode): Promise<unknown> =>
   eventually(
-    () => healthOf(node),
-    (status) => status === 200,
+    async () =>
+      (await healthOf(node)) === 200 ||
+      fetch(`${node.admin}/health`).then((answer) => answer.text(), String),
+    (found) => found === true,
     60_000,
   );
 
