@@ -7,7 +7,6 @@
 import { equalBytes } from "../base/bytes.ts";
 import { answer, halt } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
-import { mutant } from "../base/mutant.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ACCEPTED_COUNT_MAX } from "../wire/paxos-messages.ts";
 import { type Ballot, ballotText, compareBallots, sameBallot } from "./ballot.ts";
@@ -27,7 +26,6 @@ import {
   unappliedAt,
   writeVote,
 } from "./state.ts";
-import { firstIn } from "./trim.ts";
 
 /** Limit on accepted but unapplied bytes: after a restart they must all fit in one LAST frame. */
 const ACCEPTED_BYTES_MAX = 12 * 1_024 * 1_024;
@@ -107,7 +105,7 @@ export function onBegin(turn: Turn, id: number, from: NodeId, body: RequestOf<"p
       state.phase === "syncing" ? "synchronizing" : state.isInDoubt ? "busy" : "stranger",
       `version ${version} of ${from} is not accepted`,
     );
-  if (compareBallots(ballot, state.promised) < 0 && !mutant("paxos.accept-below-promise"))
+  if (compareBallots(ballot, state.promised) < 0)
     return refuse(
       turn,
       id,
@@ -171,8 +169,7 @@ function again(turn: Turn, id: number, from: NodeId, { version, ballot, hash }: 
 function fits(turn: Turn, id: number, from: NodeId, entry: Entry, reached: number): boolean {
   const { state } = turn;
   if (entry.version === state.last + 1) {
-    if (follows(entry, state.lastHash) || mutant("paxos.keep-broken-chain"))
-      return hasRoom(turn, id, from, entry);
+    if (follows(entry, state.lastHash)) return hasRoom(turn, id, from, entry);
     const text = `version ${entry.version} of ${from} does not follow the ${state.last} chosen here`;
     if (reached >= state.last) halt(turn, "PAXOS_FORK", text);
     else refuse(turn, id, "stale", text);
@@ -223,13 +220,11 @@ export function accept(turn: Turn, entry: Entry, asked: number | null): void {
         };
   const known = state.accepted.get(entry.version);
   if (compareBallots(entry.ballot, state.promised) > 0) state.promised = entry.ballot;
-  if (reply !== null && mutant("paxos.answer-before-durable")) out.push(reply);
   if (known?.stored && sameBallot(known.ballot, entry.ballot)) {
     if (reply !== null) out.push(reply); // our earlier reply was lost
     return;
   }
   state.accepted.set(entry.version, entry);
-  if (mutant("paxos.trim-uncommitted-first")) state.first = firstIn(entry.ops) ?? state.first;
   // Later writes may succeed after one is rejected for space, so each includes the promise until
   // that is known to be on disk.
   const rows =

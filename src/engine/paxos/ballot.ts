@@ -2,7 +2,6 @@
  * Ballots: a round, then a member number. Member numbers are never reused, so two members never
  * produce the same ballot. Ranks can be reused, so they are not part of it.
  */
-import { mutant } from "../base/mutant.ts";
 import type { Member } from "./cluster-map.ts";
 
 export type Ballot = { readonly round: number; readonly member: number };
@@ -20,7 +19,7 @@ export const sameBallot = (a: Ballot, b: Ballot): boolean =>
 export function nextBallot(member: Member, seen: Ballot): Ballot {
   return {
     round: seen.round + 1,
-    member: mutant("paxos.ballot-by-rank") ? member.rank : member.number,
+    member: member.number,
   };
 }
 

@@ -13,7 +13,6 @@ import { answer, arm, mark } from "../base/effect-list.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import { mutant } from "../base/mutant.ts";
 import {
   type Answer,
   type AnswerOf,
@@ -288,10 +287,7 @@ export function holdBack({ state }: Turn, outcomes: readonly Outcome[], onVersio
 
 /** Whether this node may answer reads from its own state now. */
 export function mayRead(state: PaxosState, upMs: number): boolean {
-  return (
-    leasesHold(state, upMs) &&
-    (isSettled(state) || (state.leading !== null && mutant("paxos.read-unsettled")))
-  );
+  return leasesHold(state, upMs) && isSettled(state);
 }
 
 /** Answers the reads that are ready, and sends one version request to the leader for all others. */
@@ -334,8 +330,7 @@ function askVersion(turn: Turn, leader: NodeId): void {
   if (state.asked === null) {
     const requestId = send(turn, leader, { kind: "paxos.version-req", ...scopeOf(state) });
     state.asked = { requestId, reads: state.reads.splice(0) };
-  } else if (mutant("paxos.read-joins-sent-request"))
-    state.asked = { ...state.asked, reads: [...state.asked.reads, ...state.reads.splice(0)] };
+  }
 }
 
 /** Answers one read and returns the size of its value in bytes. */
@@ -425,7 +420,7 @@ export function onResult(
     deadlineMs: command.deadlineMs,
     ask: null,
     outcome,
-    onVersion: mutant("table.answer-before-apply") ? 0 : version,
+    onVersion: version,
   });
 }
 

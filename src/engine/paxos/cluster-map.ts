@@ -7,7 +7,6 @@ import { equalBytes } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { majorityAmong } from "../base/majority.ts";
-import { mutant } from "../base/mutant.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { fixed, list, nullable, struct, text, u32, u53 } from "../wire/codec.ts";
 import { MEMBERS_COUNT_MAX, memberAddress, memberKeys } from "../wire/paxos-messages.ts";
@@ -95,7 +94,6 @@ export const majorityOf = (map: ClusterMap): number => majorityAmong(map.members
 /** Whether this disk's vote counts, which it does if the map names it. */
 export function birthCounts(map: ClusterMap, number: number, birth: Uint8Array): boolean {
   for (const member of map.members)
-    if (member.number === number)
-      return equalBytes(member.birth, birth) || mutant("paxos.vote-after-disk-loss");
+    if (member.number === number) return equalBytes(member.birth, birth);
   return false;
 }

@@ -7,7 +7,6 @@
  */
 import { arm, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
-import { mutant } from "../base/mutant.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { type Ballot, ballotText, compareBallots, nextBallot, sameBallot } from "./ballot.ts";
 import { birthCounts, type ClusterMap, majorityOf, mapIn, memberOf } from "./cluster-map.ts";
@@ -158,18 +157,16 @@ function fetchFromNumber(turn: Turn, number: number): void {
  * this COLLECT: an older map may name a lost disk, whose promises are forgotten.
  */
 function hasMajority(state: PaxosState, { lasts }: Collecting, found: ClusterMap): boolean {
-  const newest = mutant("paxos.birth-from-committed-only") ? state.map : found;
   const counts = (number: number, birth: Uint8Array): boolean =>
     birthCounts(
-      newest.members.some((member) => member.number === number) ? newest : state.map,
+      found.members.some((member) => member.number === number) ? found : state.map,
       number,
       birth,
     );
   let count = 0;
   for (const { id, number } of state.map.members) {
     const birth = id === state.config.self ? state.config.birth : lasts.get(number)?.birth;
-    if (birth !== undefined && (counts(number, birth) || mutant("paxos.old-birth-counted")))
-      count++;
+    if (birth !== undefined && counts(number, birth)) count++;
   }
   return count >= majorityOf(state.map);
 }
@@ -186,7 +183,7 @@ function select({ state }: Turn, { lasts }: Collecting): Entry[] {
   for (let version = state.last + 1; ; version++) {
     let best: Entry | null = null;
     for (const entry of byVersion.get(version) ?? []) {
-      if (!(follows(entry, tip) || mutant("paxos.keep-broken-chain"))) continue;
+      if (!follows(entry, tip)) continue;
       if (best === null || compareBallots(entry.ballot, best.ballot) > 0) best = entry;
     }
     if (best === null) break;

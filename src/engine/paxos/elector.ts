@@ -77,7 +77,7 @@ export function onElectTimer(turn: Turn) {
   }
   if (!canVote(state)) probe(turn); // A disk without a vote learns from any member that answers.
   if (
-    abstains(turn, true) !== null ||
+    abstains(turn) !== null ||
     state.mustSync !== null ||
     state.phase === "leading" ||
     state.phase === "collecting"

@@ -7,7 +7,6 @@
 import { equalBytes } from "../base/bytes.ts";
 import { answer, arm, halt, mark } from "../base/effect-list.ts";
 import type { Hash, NodeId } from "../base/ids.ts";
-import { mutant } from "../base/mutant.ts";
 import { batchOf, recentBatches, replicatedOf } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { RECENT_COUNT_MAX } from "../wire/paxos-messages.ts";
@@ -29,11 +28,7 @@ export function commitUpTo(turn: Turn, from: NodeId, ballot: Ballot, reached: nu
   while (state.last < reached && hasLagRoom(state)) {
     const next = state.accepted.get(state.last + 1);
     // An entry of an older ballot may differ from the value that was chosen.
-    if (
-      next === undefined ||
-      !(sameBallot(next.ballot, ballot) || mutant("paxos.commit-other-ballot"))
-    )
-      break;
+    if (next === undefined || !sameBallot(next.ballot, ballot)) break;
     if (!learn(turn, next)) return;
   }
   if (state.last < reached && hasLagRoom(state)) fetchFrom(turn, from); // without room, the next message that carries `reached` resumes

@@ -7,7 +7,6 @@
 import { answer, arm, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
-import { mutant } from "../base/mutant.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
 import { ballotText, compareBallots, sameBallot } from "./ballot.ts";
 import { pickBystanders } from "./bystanders.ts";
@@ -155,12 +154,7 @@ function follow(
     state.epoch = epoch;
     writeVote(turn, { kind: "vote", ballot: state.promised }, [putVote(state)]);
   }
-  arm(
-    turn,
-    ELECT_TIMER,
-    mutant("paxos.self-vote-in-lease") ? leaseMs / 3 : leaseMs,
-    state.config.timing.electMs,
-  );
+  arm(turn, ELECT_TIMER, leaseMs, state.config.timing.electMs);
   if (!lookBehind(turn, from, first)) {
     state.mustSync = null;
     commitUpTo(turn, from, ballot, reached);
@@ -173,7 +167,7 @@ export function onLeaseAck(
   requestId: number,
   body: AnswerOf<"paxos.lease-ack">,
 ) {
-  const { state, upMs } = turn;
+  const { state } = turn;
   const { leading } = state;
   const sentMs = leading?.leases.get(requestId);
   const map = mapOf(state, from);
@@ -192,9 +186,7 @@ export function onLeaseAck(
     return mark(turn, "paxos.old-birth", `a lease of another disk of ${from} does not count`);
   leading.heardAtVersion.set(member.number, state.last);
   const { leaseMs } = state.config.timing;
-  const untilMs = mutant("paxos.lease-too-long")
-    ? upMs + 2 * leaseMs
-    : sentMs + leaseMs * (1 - CLOCK_MARGIN);
+  const untilMs = sentMs + leaseMs * (1 - CLOCK_MARGIN);
   leading.heldUntilMs.set(
     member.number,
     Math.max(untilMs, leading.heldUntilMs.get(member.number) ?? 0),

@@ -8,7 +8,6 @@ import { utf8 } from "../base/bytes.ts";
 import { answer, arm, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
-import { mutant } from "../base/mutant.ts";
 import { encodeBatch, encodedBatchBytes } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { type Answer, type AnswerOf, refused } from "../wire/messages.ts";
@@ -499,10 +498,7 @@ function isChosen({ state }: Turn, leading: Leading, entry: Entry): boolean {
     entry.stored && self !== null && birthCounts(map, self.number, state.config.birth) ? 1 : 0;
   for (const [number, birth] of leading.accepts.get(entry.version) ?? [])
     if (number !== self?.number && birthCounts(map, number, birth)) count++;
-  return (
-    count >=
-    (mutant("paxos.minority-commit") ? Math.floor(map.members.length / 2) : majorityOf(map))
-  );
+  return count >= majorityOf(map);
 }
 
 function note({ upMs }: Turn, leading: Leading, version: number): void {

@@ -8,7 +8,6 @@
 
 import { equalBytes } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
-import { mutant } from "../base/mutant.ts";
 import { termKey } from "../store/keys.ts";
 import { bytes, fixed, type Infer, nullable, struct, text, u32, u53 } from "../wire/codec.ts";
 import type { Answer, Request, RequestOf } from "../wire/messages.ts";
@@ -55,9 +54,8 @@ export function decide(
     return objection(from, body, row) ?? { next, ops: [put(next)] };
   }
   const { size, root } = row.head ?? { size: 0, root: new Uint8Array(32) };
-  if (body.epoch !== row.epoch && !mutant("promotion.epoch-unchecked"))
-    return `epoch ${body.epoch}, the register's is ${row.epoch}`;
-  if (body.verifiedSize < size && !mutant("promotion.head-unchecked"))
+  if (body.epoch !== row.epoch) return `epoch ${body.epoch}, the register's is ${row.epoch}`;
+  if (body.verifiedSize < size)
     return `${from} has verified ${body.verifiedSize}, the head's size is ${size}`;
   const next = { ...row, epoch: row.epoch + 1, primary: from };
   const { backupquorum } = body;
@@ -73,10 +71,9 @@ function objection(
 ): string | null {
   const { expect, next } = swap;
   if (row.moved === 1) return "the register has moved";
-  const isFenced = !mutant("promotion.fence-ignored");
-  if (isFenced && (swap.epoch !== row.epoch || next.epoch !== row.epoch))
+  if (swap.epoch !== row.epoch || next.epoch !== row.epoch)
     return `epoch ${swap.epoch}, the register's is ${row.epoch}`;
-  if (isFenced && from !== row.primary) return `${from} asks, the primary is ${row.primary}`;
+  if (from !== row.primary) return `${from} asks, the primary is ${row.primary}`;
   if (row.head === null) {
     if (expect !== null) return `expects size ${expect.size}, there is no head`;
     return next.size === 0 ? null : `first head of size ${next.size}, expected 0`;

@@ -7,7 +7,6 @@
 import { equalBytes, piece, readU64be, toHex, utf8 } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { invariant } from "../base/invariant.ts";
-import { mutant } from "../base/mutant.ts";
 import { encodedOpBytes } from "../store/batch.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { putNumber } from "../store/versions.ts";
@@ -95,10 +94,7 @@ export function evaluate(
     const service = serviceOf(services, command.body);
     invariant(service !== null, "a command is one of a service");
     const waits =
-      rows !== null &&
-      service.seesBatch !== true &&
-      claim(rows, service.keysOf(command.body)) &&
-      !mutant("paxos.two-writes-one-key");
+      rows !== null && service.seesBatch !== true && claim(rows, service.keysOf(command.body));
     const isAlone = service.isAlone(command.body);
     if (isEnded || (isAlone && outcomes.length > 0)) {
       isEnded = true;

@@ -5,7 +5,6 @@
 import { equalBytes } from "../base/bytes.ts";
 import { arm, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
-import { mutant } from "../base/mutant.ts";
 import { type Ballot, compareBallots } from "./ballot.ts";
 import { dropHeldBack, unask } from "./clients.ts";
 import { memberOf } from "./cluster-map.ts";
@@ -31,7 +30,7 @@ export const COLLECT_TIMER = "collect";
  * granted earlier is not on disk.
  */
 export function quietMs({ config }: PaxosState): number {
-  return mutant("paxos.vote-before-lease-out") ? 0 : config.timing.leaseMs * (1 + CLOCK_MARGIN);
+  return config.timing.leaseMs * (1 + CLOCK_MARGIN);
 }
 
 /**
@@ -43,12 +42,11 @@ export const WRITING_MAX = 32;
 export const isBehindDisk = ({ writing }: PaxosState): boolean => writing.size >= WRITING_MAX;
 
 /** Why this member cannot ack, promise or collect now, even for itself; or null. */
-export function abstains({ state, upMs }: Turn, isOwn = false): Refusal | null {
+export function abstains({ state, upMs }: Turn): Refusal | null {
   if (state.phase === "syncing") return "synchronizing";
   if (state.isInDoubt || isBehindDisk(state)) return "busy";
   if (!canVote(state)) return "stranger";
   if (upMs < state.quietUntilMs) return "quiet";
-  if (isOwn && mutant("paxos.self-vote-in-lease")) return null;
   return leaseRuns(state, upMs) ? "leased" : null;
 }
 
@@ -64,11 +62,7 @@ export function isStranger(
   const member = memberOf(newestMap(state), from);
   if (member === null) return true;
   // If the sender is further ahead, our map may be the outdated one.
-  return (
-    sender.last <= state.last &&
-    !equalBytes(member.birth, sender.birth) &&
-    !mutant("paxos.vote-after-disk-loss")
-  );
+  return sender.last <= state.last && !equalBytes(member.birth, sender.birth);
 }
 
 /**
@@ -140,8 +134,6 @@ export function probe(turn: Turn): void {
 export function lookLater(turn: Turn): void {
   const { state, upMs } = turn;
   const { electMs } = state.config.timing;
-  const leftMs = mutant("paxos.self-vote-in-lease")
-    ? 0
-    : Math.max(0, state.quietUntilMs - upMs, (state.lease?.untilMs ?? 0) - upMs);
+  const leftMs = Math.max(0, state.quietUntilMs - upMs, (state.lease?.untilMs ?? 0) - upMs);
   arm(turn, ELECT_TIMER, Math.ceil(leftMs) + electMs, electMs);
 }

@@ -7,7 +7,6 @@
  */
 import { equalBytes, readU64be } from "../base/bytes.ts";
 import type { Batch, Op } from "../base/effects.ts";
-import { mutant } from "../base/mutant.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { NUMBERED_MAX, putNumber } from "../store/versions.ts";
 import { firstRowSince, historyVersion, type Service } from "./services.ts";
@@ -50,10 +49,7 @@ function trimLimit(
   upMs: number,
 ): { readonly limit: number; readonly by: string } {
   const { leading, last, applied, config, held, first } = state;
-  const keepCount = mutant("paxos.trim-below-min")
-    ? Math.ceil(config.keepCount / 2)
-    : config.keepCount;
-  const best = { limit: last + 1 - keepCount, by: "keep" };
+  const best = { limit: last + 1 - config.keepCount, by: "keep" };
   lower(best, first + (isMajorityTight(state, upMs) ? TIGHT_COUNT : TRIM_COUNT_MAX), "count");
   lower(best, applied + 1, "apply");
   if (held !== null) lower(best, held, "hold");
@@ -89,7 +85,7 @@ function lower(best: { limit: number; by: string }, limit: number, by: string): 
 
 /** How much longer a new leader must not trim, because its predecessor's holds may be live. */
 export const trimWaitMs = ({ leading, config }: PaxosState, upMs: number): number =>
-  leading === null || isFirstReign(leading) || mutant("sync.new-leader-trims")
+  leading === null || isFirstReign(leading)
     ? 0
     : Math.max(0, Math.ceil(leading.sinceMs + config.timing.trimWaitMs - upMs));
 

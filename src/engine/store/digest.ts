@@ -10,7 +10,6 @@
  */
 import { compareBytes, equalBytes } from "../base/bytes.ts";
 import type { Batch } from "../base/effects.ts";
-import { mutant } from "../base/mutant.ts";
 import type { RangeOptions, StoreSnapshot } from "./types.ts";
 import { lowHash, STORED_HEADER_BYTES } from "./value.ts";
 
@@ -192,7 +191,6 @@ export class DigestTree {
   touch(batch: Batch): void {
     for (const op of batch) {
       if (op.op === "put") markKey(this.root, op.key);
-      else if (mutant("digest.forgets-deletes")) continue;
       else if (op.op === "del") markKey(this.root, op.key);
       else markRange(this.root, op.key, op.end);
     }

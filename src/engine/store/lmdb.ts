@@ -14,7 +14,6 @@ import { open } from "lmdb";
 import type { Batch, CopiedRows } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
-import { mutant } from "../base/mutant.ts";
 import { auditDataFile } from "./lmdb-audit.ts";
 import { commitMetFullDisk, fileBytesOf, syncFolder } from "./lmdb-file.ts";
 import { OpenLock } from "./lmdb-lock.ts";
@@ -488,8 +487,7 @@ class LmdbEnvironment<Name extends string> {
         cause,
         group.reduce((total, pending) => total + pending.bytes, 0),
       );
-      if (failure.code !== "STORE_FULL" && !mutant("store.retry-after-fsync-error"))
-        this.broken = failure;
+      if (failure.code !== "STORE_FULL") this.broken = failure;
       return failure;
     }
   }

@@ -6,7 +6,6 @@
  */
 import type { Batch, CopiedRows } from "../base/effects.ts";
 import { invariant, unreachable } from "../base/invariant.ts";
-import { mutant } from "../base/mutant.ts";
 import { checkBatch, copiedOps } from "./batch.ts";
 import { StoredSnapshot } from "./stored-snapshot.ts";
 import {
@@ -36,12 +35,10 @@ export function applyBatch(tree: Tree, batch: Batch, wroteAt: number): Tree {
         break;
       case "delRange":
         next = treeDelRange(next, op.key, op.end);
-        if (mutant("store.range-end-inclusive")) next = treeDel(next, op.end);
         break;
       default:
         unreachable(op);
     }
-    if (mutant("store.half-batch")) break;
   }
   return next;
 }

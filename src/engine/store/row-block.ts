@@ -26,9 +26,8 @@ export class RowBlock {
   bytes = new Uint8Array(FIRST_BYTES);
   private used = BATCH_HEADER_BYTES;
   private limits: BlockLimits = { bytes: 0, keys: 0 };
-  /** Offsets of the row being added and of the previous one. */
+  /** Offset of the row being added. */
   private rowAt = 0;
-  private lastAt = 0;
   /** The key of the first row that did not fit. Nothing is added after it. */
   refused: Uint8Array | null = null;
 
@@ -72,7 +71,6 @@ export class RowBlock {
     this.room(LENGTH_BYTES + length);
     writeU32be(this.bytes, this.used, length);
     this.used = end;
-    this.lastAt = this.rowAt;
     this.count++;
     return end - length;
   }
@@ -104,12 +102,6 @@ export class RowBlock {
       onRow(key, bytes, storedAt);
       at = end;
     }
-  }
-
-  /** A mutant: a packer that loses a row. */
-  forgetLast(): void {
-    this.used = this.lastAt;
-    this.count--;
   }
 
   /** Whether both hold the same rows, byte for byte. */

@@ -7,7 +7,6 @@
  */
 import { piece, readU32be, writeU32be, writeU64be } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { mutant } from "../base/mutant.ts";
 
 export const STORED_HEADER_BYTES = 17;
 const FORMAT = 1;
@@ -38,8 +37,7 @@ export function lowHash(key: Uint8Array, seed: number): number {
  */
 function computeSum(key: Uint8Array, payload: Uint8Array, upper: number, lower: number): void {
   const version = (upper ^ lower) >>> 0;
-  const seed = mutant("store.checksum-without-key") ? version : lowHash(key, version);
-  wide[0] = xxh3(payload, seed);
+  wide[0] = xxh3(payload, lowHash(key, version));
 }
 
 /** Writes the stored form of `value` at `at` and returns where it ends. */

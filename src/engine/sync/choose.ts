@@ -6,7 +6,6 @@
  */
 import { equalBytes } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
-import { mutant } from "../base/mutant.ts";
 import type { History } from "../store/versions.ts";
 import { type ResumePoint, resumePoint } from "./records.ts";
 import type { Reply, SyncState } from "./state.ts";
@@ -136,8 +135,7 @@ function objection(
   const { flag, isVoteless } = state.requester;
   if (reply.leader === "" && flag === null && own.last > 0 && !isVoteless) return "follows nobody";
   const floor = askedFloor(state, own);
-  if (reply.last < floor && !mutant("sync.floor-ignored"))
-    return `has ${reply.last}, below the floor ${floor}`;
+  if (reply.last < floor) return `has ${reply.last}, below the floor ${floor}`;
   if ((state.requester.avoided.get(peer) ?? 0) > upMs) return "was busy or wrong a moment ago";
   return null;
 }

@@ -9,7 +9,6 @@ import { equalBytes } from "../base/bytes.ts";
 import { answer, mark } from "../base/effect-list.ts";
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { mutant } from "../base/mutant.ts";
 import type { RequestOf } from "../wire/messages.ts";
 import { abandon } from "./abandon.ts";
 import { walkOn } from "./delta.ts";
@@ -25,10 +24,7 @@ const GROUP_BYTES_MAX = 3 * MIB;
 
 export function onChunk(turn: Turn, id: number, from: NodeId, body: RequestOf<"sync.chunk">): void {
   const { config, requester } = turn.state;
-  if (
-    !isOurs(turn, from, body.transfer) &&
-    !(mutant("sync.old-chunk-applied") && requester.phase === "copying")
-  ) {
+  if (!isOurs(turn, from, body.transfer)) {
     mark(turn, "sync.foreign-chunk", `chunk ${body.number} of another transfer`);
     answer(turn, id, { kind: "sync.no-transfer", ...scopeOf(turn), transfer: body.transfer });
     return;
@@ -85,8 +81,6 @@ export function copyNext(turn: Turn): void {
   }
   if (row === null || acks.length === 0) return;
   requester.cursor = row;
-  if (mutant("sync.ack-before-commit"))
-    for (const ack of acks.splice(0)) answer(turn, ack.id, chunkAck(turn, ack.row));
   write(turn, "copy", { db: "replicated", batch: [], copied, local: [syncRows.putCursor(row)] });
   requester.acking = acks.map(({ id }) => id);
   for (const ack of acks) answer(turn, ack.id, chunkAck(turn, ack.row));
@@ -100,11 +94,10 @@ function take(turn: Turn, row: CursorRow, chunk: WaitingChunk): CursorRow | null
   const { body } = chunk;
   const digest = chunk.digest ?? runningDigest(row.digest, body.batch);
   const { progress } = turn.state.requester;
-  const isForged = mutant("sync.old-chunk-applied");
   try {
     if (row.cursor === null || !equalBytes(row.cursor, body.lo))
       throw new EngineError("FRAME_CORRUPT", "its cover does not begin where the copy stands");
-    if (!equalBytes(digest, body.digest) && !isForged)
+    if (!equalBytes(digest, body.digest))
       throw new EngineError("FRAME_CORRUPT", "the digest over all chunks differs");
     if (body.last !== (body.hi === null))
       throw new EngineError("FRAME_CORRUPT", "only the last chunk covers the rest");

@@ -9,16 +9,8 @@ import { equalBytes, toHex } from "../base/bytes.ts";
 import { answer, arm, halt, mark } from "../base/effect-list.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
-import { mutant } from "../base/mutant.ts";
 import { finishDigest } from "../store/digest.ts";
-import {
-  hashAt,
-  hashOf,
-  historyIn,
-  NUMBERED_MAX,
-  numberedSpan,
-  replicatedOf,
-} from "../store/versions.ts";
+import { hashOf, historyIn, NUMBERED_MAX, numberedSpan } from "../store/versions.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import { abandon, closeScan, forget } from "./abandon.ts";
 import { applyOps, decodeNext, syncRows } from "./records.ts";
@@ -35,14 +27,13 @@ export function afterCopy(turn: Turn): void {
   state.requester.start = null;
   // The snapshot may be older than what this node had when its flag was set. The later versions are
   // then replayed as usual.
-  const isWhole = cursor.version >= state.requester.floor || mutant("sync.floor-ignored");
+  const isWhole = cursor.version >= state.requester.floor;
   if (root !== null && isWhole) {
     state.requester.verify = { version: cursor.version, root };
     startScan(turn);
     return;
   }
   enterRequester(state, "replaying");
-  if (mutant("sync.resume-from-newest") && cursor.position < cursor.version) skipToNewest(turn);
   replayNext(turn);
 }
 
@@ -58,8 +49,7 @@ function replayNext(turn: Turn): void {
   else if (verify !== null || requester.newest !== cursor.position) askRecent(turn);
   // The floor has risen since the grant, above what this provider has. Another one continues from
   // here.
-  else if (cursor.position < requester.floor && !mutant("sync.floor-ignored"))
-    abandon(turn, "behind", wrongMs(turn));
+  else if (cursor.position < requester.floor) abandon(turn, "behind", wrongMs(turn));
   else
     send(
       turn,
@@ -114,8 +104,7 @@ export function onRecent(turn: Turn, body: AnswerOf<"sync.recent">): void {
       const decoded = decodeNext(raw, position + 1, positionHash);
       for (const op of decoded.batch)
         if (op.op === "delRange") erasedCount += numberedSpan(op.key, op.end)?.count ?? 0;
-      for (const op of applyOps(position + 1, raw, decoded))
-        if (op.op === "put" || !mutant("sync.forgotten-erase")) ops.push(op);
+      for (const op of applyOps(position + 1, raw, decoded)) ops.push(op);
       position++;
       positionHash = hashOf(raw);
     }
@@ -197,18 +186,16 @@ export function onScan(turn: Turn): void {
   const { digest } = finishDigest(scan.build);
   closeScan(turn);
   const { last } = historyIn(turn.snap);
-  if (!mutant("sync.flag-off-unverified")) {
-    if (!equalBytes(digest, verify.root)) {
-      amend(
-        turn,
-        `root ${toHex(digest)} at ${last}, ${requester.provider} has ${toHex(verify.root)} at ${verify.version}`,
-      );
-      return;
-    }
-    if (last < requester.floor && !mutant("sync.floor-ignored")) {
-      startOver(turn, `the copy ends at ${last}, below the floor ${requester.floor}`);
-      return;
-    }
+  if (!equalBytes(digest, verify.root)) {
+    amend(
+      turn,
+      `root ${toHex(digest)} at ${last}, ${requester.provider} has ${toHex(verify.root)} at ${verify.version}`,
+    );
+    return;
+  }
+  if (last < requester.floor) {
+    startOver(turn, `the copy ends at ${last}, below the floor ${requester.floor}`);
+    return;
   }
   mark(turn, "sync.verified", `root equal to ${requester.provider} at ${last}`);
   const batch = [syncRows.dropFlag(), syncRows.dropCursor(), syncRows.putFloor(last)];
@@ -288,16 +275,4 @@ export function onFinished(turn: Turn): void {
   forget(turn);
   enterRequester(state, "probing");
   probe(turn);
-}
-
-/** A mutant: the older part of the copy is left as of the older snapshot. */
-function skipToNewest(turn: Turn): void {
-  const { requester } = turn.state;
-  if (requester.cursor === null) return;
-  const { version, positionHash } = requester.cursor;
-  requester.cursor = {
-    ...requester.cursor,
-    position: version,
-    positionHash: hashAt(replicatedOf(turn.snap), version) ?? positionHash,
-  };
 }

@@ -8,7 +8,6 @@
 import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import { mutant } from "../base/mutant.ts";
 import type { RequestOf } from "../wire/messages.ts";
 import { type HoldPhase, holdTransitions } from "./phases.ts";
 import {
@@ -27,8 +26,7 @@ const timerOf = (name: string): string => `h.${name}`;
 
 /** The lowest version that must stay: 0 while a new leader waits, null where nothing is held. */
 export function heldFrom({ holds, leading }: SyncState, upMs: number): number | null {
-  if (leading !== null && upMs < leading.waitUntilMs && !mutant("sync.new-leader-trims")) return 0;
-  if (mutant("sync.no-hold")) return null;
+  if (leading !== null && upMs < leading.waitUntilMs) return 0;
   let lowest: number | null = null;
   for (const hold of holds.values())
     if (lowest === null || hold.lowest < lowest) lowest = hold.lowest;
@@ -171,7 +169,7 @@ export function onHoldRelease(
 /** Expires a hold that was not renewed, so that a dead provider cannot block trimming. */
 export function onHoldTimer(turn: Turn, name: string): void {
   const hold = turn.state.holds.get(name);
-  if (hold === undefined || mutant("sync.hold-never-ends")) return;
+  if (hold === undefined) return;
   enterHold(hold, "expired");
   turn.state.holds.delete(name);
   mark(
@@ -188,7 +186,7 @@ function objection(turn: Turn, askedIn: number): string | null {
   if (askedIn !== facts.epoch) return "stale-epoch";
   if (!facts.isSettled) return "unsettled";
   // Without leases, a successor may be past its wait and trim what this hold promises.
-  if (!facts.hasLeases && !mutant("sync.grant-without-lease")) return "no-leases";
+  if (!facts.hasLeases) return "no-leases";
   return facts.isCrowded ? "disk-pressure" : null;
 }
 

@@ -6,7 +6,6 @@
  */
 import { comparePieces } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { mutant } from "../base/mutant.ts";
 import { CopiedRowCursor } from "../store/batch.ts";
 import { type OnRow, RowBlock } from "../store/row-block.ts";
 import type { StoreSnapshot } from "../store/types.ts";
@@ -29,7 +28,6 @@ export function pack(
   onRow: OnRow,
 ): Packed {
   const hi = view.fill(block, lo, { bytes: chunkBytes, keys: chunkKeys }, onRow);
-  if (hi !== null && mutant("sync.cover-gap")) block.forgetLast();
   return { batch: block.encode(), hi, keyCount: block.count };
 }
 

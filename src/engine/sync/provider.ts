@@ -9,7 +9,6 @@ import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import { CLOCK_MARGIN } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
-import { mutant } from "../base/mutant.ts";
 import { newDigestBuild, TOP_ONLY } from "../store/digest.ts";
 import { hashAt, historyIn, historyOf, isPassedOver, replicatedOf } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
@@ -151,10 +150,10 @@ function objection(turn: Turn, body: RequestOf<"sync.req">): string | null {
   const { state, snap } = turn;
   const { requester, config } = state;
   if (!equalBytes(body.cluster, config.cluster)) return "foreign";
-  if (requester.flag !== null && !mutant("sync.provide-flagged")) return "provider-syncing";
+  if (requester.flag !== null) return "provider-syncing";
   if (body.mode > MODE_DELTA) return "mode";
   if (isPassedOver(replicatedOf(snap), body.last)) return GIVEN_UP;
-  if (historyIn(snap).last < body.floor && !mutant("sync.floor-ignored")) return "behind";
+  if (historyIn(snap).last < body.floor) return "behind";
   return state.transfers.size >= TRANSFERS_MAX || factsOf(turn).isFull ? "busy" : null;
 }
 
@@ -360,7 +359,7 @@ function startStream(turn: Turn, transfer: Transfer): void {
   const { ack } = transfer;
   if (ack === null) return;
   const own = historyIn(turn.snap);
-  if (own.last < ack.last && !mutant("sync.first-compared-early")) {
+  if (own.last < ack.last) {
     mark(turn, "sync.first-later", `applied ${own.last}, the leader had ${ack.last}`);
     return;
   }

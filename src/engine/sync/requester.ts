@@ -4,11 +4,10 @@
  * stays intact until a grant arrives. Once the flag is set, the node abstains from voting until
  * `finish.ts` has verified the copy. A node that starts with the flag set resumes here.
  */
-import { equalBytes, readU64be, utf8 } from "../base/bytes.ts";
+import { equalBytes, readU64be } from "../base/bytes.ts";
 import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import type { Batch } from "../base/effects.ts";
 import type { NodeId } from "../base/ids.ts";
-import { mutant } from "../base/mutant.ts";
 import { acceptsKeys, LAST_KEY } from "../store/keys.ts";
 import { historyIn } from "../store/versions.ts";
 import type { AnswerOf, RequestOf } from "../wire/messages.ts";
@@ -263,7 +262,7 @@ export function onGrant(
     );
     return;
   }
-  if (!mutant("sync.provide-flagged")) closeTransfers(turn, "provider-syncing");
+  closeTransfers(turn, "provider-syncing");
   requester.transfer = grant.transfer;
   requester.floor = neededFloor(state, historyIn(turn.snap));
   requester.flag = {
@@ -278,15 +277,7 @@ export function onGrant(
   if (requester.start !== null && !equalBytes(requester.start.body.transfer, grant.transfer))
     requester.start = null;
   enterRequester(state, "clearing");
-  if (mutant("sync.flag-after-clear")) clear(turn);
   const keeps = requester.resumes ? [] : [syncRows.dropCursor()];
-  if (mutant("sync.promise-cleared"))
-    turn.out.push({
-      kind: "write",
-      ticket: 0,
-      db: "accepts",
-      batch: [{ op: "delRange", key: utf8("paxos/"), end: utf8("paxos0") }],
-    });
   arm(turn, "x.patience", timingOf(turn).patienceMs);
   // Keepalives continue while the local disk is slow.
   arm(turn, "x.keep", timingOf(turn).keepaliveMs);
@@ -407,7 +398,7 @@ function clear(turn: Turn): void {
   write(turn, "clear", {
     db: "replicated",
     batch: CLEAR,
-    local: mutant("sync.flag-after-clear") ? [] : cleared,
+    local: cleared,
   });
 }
 
@@ -615,5 +606,4 @@ export function onWithdrawn(turn: Turn): void {
 }
 
 /** The node does not vote, lead, read or provide while keys may be missing or inconsistent. */
-export const abstains = ({ flag }: Requester): boolean =>
-  flag !== null && !mutant("sync.serve-flagged");
+export const abstains = ({ flag }: Requester): boolean => flag !== null;

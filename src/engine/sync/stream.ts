@@ -6,7 +6,6 @@
  */
 import { answer, arm, disarm, mark } from "../base/effect-list.ts";
 import type { NodeId } from "../base/ids.ts";
-import { mutant } from "../base/mutant.ts";
 import { digestRow, finishDigest } from "../store/digest.ts";
 import { mustBeAll } from "../store/steps.ts";
 import { batchOf, historyOf, recentBatches, replicatedOf } from "../store/versions.ts";
@@ -110,16 +109,14 @@ function renewView(turn: Turn, transfer: Transfer): void {
 
 function sendNext(turn: Turn, transfer: Transfer, lo: Uint8Array, view: number): void {
   const { build } = transfer;
-  const live = mutant("sync.live-iterator") ? turn.ports.views.open() : view;
   const { batch, hi } = pack(
-    turn.ports.views.read(live),
+    turn.ports.views.read(view),
     lo,
     transfer.limits,
     (key, bytes, storedAt) => {
       if (build !== null) digestRow(build, key, bytes, storedAt);
     },
   );
-  if (live !== view) turn.ports.views.close(live);
   transfer.digest = runningDigest(transfer.digest, batch);
   transfer.at = hi;
   const number = ++transfer.sent;

@@ -7,7 +7,6 @@
 import { compareBytes, equalBytes } from "../base/bytes.ts";
 import type { Op } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
-import { mutant } from "../base/mutant.ts";
 import { decodeBatch } from "../store/batch.ts";
 import {
   type DigestBuild,
@@ -338,7 +337,7 @@ export function erasures(batch: RunBatch, upTo: Uint8Array): Op[] {
     }
   }
   batch.stale = later;
-  return mutant("sync.delta-keeps-stale") ? [] : ops;
+  return ops;
 }
 
 const erase = (from: Uint8Array, to: Uint8Array): Op[] =>

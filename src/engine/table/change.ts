@@ -4,7 +4,6 @@
  * A copy adds a reference to a chunk or manifest that has its row, and the last reference takes it away.
  */
 import type { NodeId } from "../base/ids.ts";
-import { mutant } from "../base/mutant.ts";
 import { decodeMap } from "../paxos/cluster-map.ts";
 import { replicatedKeys } from "../store/keys.ts";
 import { NO_VALUE, type Rows } from "./rows.ts";
@@ -62,8 +61,7 @@ export class Change {
   /** The first reference to a chunk. */
   addChunk(chunk: Chunk | null): void {
     if (chunk === null) return;
-    if (!isAboveFloor(this.rows, chunk.id) && !mutant("table.floor-not-checked"))
-      throw new Refusal("SessionOver");
+    if (!isAboveFloor(this.rows, chunk.id)) throw new Refusal("SessionOver");
     this.putChunk(chunk);
   }
 

@@ -3,7 +3,6 @@
  * `current` row, unless it is a delete marker. All other versions and all markers are `older` rows,
  * so that ListObjects never steps over them.
  */
-import { mutant } from "../base/mutant.ts";
 import { type Change, NO_RESULT, Refusal, type Result } from "./change.ts";
 import type { CommandOf, CopySource, Deletion } from "./commands.ts";
 import type { Rows } from "./rows.ts";
@@ -102,7 +101,7 @@ function unlink({ rows, meter }: Change, bucket: number, key: string, located: L
 
 function erase(change: Change, bucket: number, key: string, found: Located): void {
   unlink(change, bucket, key, found);
-  if (!mutant("table.old-chunk-kept")) change.dropChunk(found.version.chunk);
+  change.dropChunk(found.version.chunk);
   if (found.version.manifest !== null) change.dropManifest(found.version.manifest);
 }
 

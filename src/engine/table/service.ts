@@ -5,7 +5,6 @@
  */
 import { EngineError } from "../base/errors.ts";
 import { invariant, unreachable } from "../base/invariant.ts";
-import { mutant } from "../base/mutant.ts";
 import { CLOCK_VERSIONS_FROM } from "../paxos/leap.ts";
 import type { Effected, Service } from "../paxos/services.ts";
 import { type AnswerOf, refused } from "../wire/messages.ts";
@@ -51,14 +50,9 @@ export const tableService: Service = {
   format: TABLE_FORMAT,
   formatAt: (version) => (version < CLOCK_VERSIONS_FROM ? 1 : 2),
   placesAt: indexCountAt,
-  get seesBatch() {
-    return !mutant("table.batch-not-seen");
-  },
+  seesBatch: true,
   handles: ({ kind }) => kind === "table.command" || kind === "table.read",
-  keysOf: (body) => {
-    if (body.kind !== "table.command") return [];
-    return mutant("table.batch-not-seen") ? [body.body] : WRITES;
-  },
+  keysOf: ({ kind }) => (kind === "table.command" ? WRITES : []),
   isAlone: (body) => body.kind === "table.command" && body.body.length > BATCHED_BYTES_MAX,
   evaluate({ body }, view, version, { index, timeMs }): Effected {
     invariant(body.kind === "table.command", `table does not write ${body.kind}`);
@@ -238,8 +232,7 @@ function configure(
 
 /** Lists a node as a holder. A holder that is gone makes room for it if the chunk has enough. */
 function place(change: Change, { guard, chunk: id, node, replaces }: CommandOf<"placed">): void {
-  if (!isAboveFloor(change.rows, guard) && !mutant("table.placed-not-fenced"))
-    throw new Refusal("SessionOver");
+  if (!isAboveFloor(change.rows, guard)) throw new Refusal("SessionOver");
   const chunk = change.rows.get(rowKeys.chunk(id), chunkRow);
   if (chunk === null || chunk.holders.includes(node)) return;
   const isComplete = chunk.holders.length >= COPY_COUNT;

@@ -2,7 +2,6 @@
  * Multipart uploads, as the master changes them. Each part is one chunk. Completing an upload
  * writes the object and removes the upload in one command, so no expiry can abort a finished object.
  */
-import { mutant } from "../base/mutant.ts";
 import { type Change, Refusal, type Result } from "./change.ts";
 import type { CommandOf } from "./commands.ts";
 import { addVersion, checkConditions, sourceOf } from "./objects.ts";
@@ -42,8 +41,7 @@ function closeUpload(change: Change, named: Named, kept: readonly Part[]): void 
     change.rows.delete(key);
     change.meter.note("parts", row, -1, size);
   }
-  if ((!isIntact || unseen.size > 0) && !mutant("table.parts-not-checked"))
-    throw new Refusal("InvalidPart");
+  if (!isIntact || unseen.size > 0) throw new Refusal("InvalidPart");
   change.rows.delete(row);
 }
 

@@ -4,7 +4,6 @@
  */
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
-import { mutant } from "../base/mutant.ts";
 import {
   type Access,
   BLOCK_BYTES,
@@ -129,7 +128,7 @@ export const cleanNodes = ({ mirrors }: VolumeMap): NodeId[] =>
 
 /** Any set of this many clean mirrors shares a mirror with every write quorum. */
 export const answersNeeded = (map: VolumeMap): number =>
-  mutant("volume.few-answers") ? 1 : Math.max(1, cleanNodes(map).length - map.writeQuorum + 1);
+  Math.max(1, cleanNodes(map).length - map.writeQuorum + 1);
 
 /** Whether an owner has ever started I/O. Before that, the volume is all zeros and has no files. */
 export const wasActivated = ({ history }: Pick<VolumeMap, "history">): boolean =>
@@ -149,7 +148,6 @@ export function withEpoch(
 
 /** Lowers a mirror's prefix past the transactions that later owners started without. */
 export function validPrefix({ history }: Pick<VolumeMap, "history">, prefix: Stamp): Stamp {
-  if (mutant("volume.prefix-not-lowered")) return prefix;
   return history.reduce(
     (valid, { epoch, from }) => (prefix.epoch < epoch ? earlierStamp(valid, from) : valid),
     prefix,

@@ -8,7 +8,6 @@ import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Effect, Event, FileChange, Snapshot } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
-import { mutant } from "../../base/mutant.ts";
 import { EMPTY_ROOT } from "../../log/merkle.ts";
 import { LogReader } from "../../log/reader.ts";
 import type { Answer, AnswerOf, Request, RequestOf } from "../../wire/messages.ts";
@@ -209,10 +208,6 @@ function copying(
   if (sender.phase === "done") return [...effects, ...onVerified(state, sender, timeMs)];
   if (sender.at !== null && sender.at !== knew)
     effects.push(...onWhere(state, sender, sender.at, timeMs));
-  if (mutant("merge.position-before-root") && sender.phase === "proving")
-    effects.push(
-      record(state, { size: sender.size, root: state.root as Uint8Array }, timeMs, false),
-    );
   return effects;
 }
 

@@ -11,7 +11,6 @@ import type { Event, Op, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { LogId, NodeId } from "../../base/ids.ts";
 import { unreachable } from "../../base/invariant.ts";
-import { mutant } from "../../base/mutant.ts";
 import { entryOps, orderCutOps, orderOps } from "../../log/append.ts";
 import { dropTail } from "../../log/bundle-rows.ts";
 import { BUNDLE_COUNT, bundleCount, bundleOffsets, joinBundles } from "../../log/entry.ts";
@@ -136,7 +135,6 @@ function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<
     (event.from === config.self || request.kind === "copy.where");
   if (request.epoch === promised.epoch && (event.from === promised.primary || isCandidate))
     return null;
-  if (mutant("promotion.copy-unfenced")) return null;
   return refused(
     "MERGE_FENCED",
     `${event.from} speaks for epoch ${request.epoch}; ${config.self} promised epoch ${promised.epoch} of ${promised.primary}`,

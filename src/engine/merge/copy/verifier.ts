@@ -8,7 +8,6 @@
 import { equalBytes, fromUtf8, toHex } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { unlessDamaged } from "../../base/errors.ts";
-import { mutant } from "../../base/mutant.ts";
 import { tileOps } from "../../log/append.ts";
 import { type Checkpoint, openCheckpoint } from "../../log/checkpoint.ts";
 import { cosign } from "../../log/cosignature.ts";
@@ -134,7 +133,7 @@ export function onPublish(
       answer(from.id, notStored(state, head.size, sizes.storedSize)),
     ];
   const published = rows.published(snap, state.config.log);
-  const no = mutant("merge.frontend-skips-consistency") ? null : rolledBack(state, head, published);
+  const no = rolledBack(state, head, published);
   if (no !== null)
     return [{ kind: "mark", name: "dist.head-refused", text: no.text }, answer(from.id, no)];
   if (
@@ -236,9 +235,7 @@ function conclude(
   snap: Snapshot,
 ): ReceiverEffect[] {
   const { asked } = proving;
-  const forgiving =
-    mutant("merge.frontend-skips-consistency") && asked.body.kind === "dist.publish";
-  if (!equalBytes(mine, proving.root) && !forgiving) {
+  if (!equalBytes(mine, proving.root)) {
     const text = `size ${proving.size}: ${state.config.self} computes root ${toHex(mine)}, ${asked.from} says ${toHex(proving.root)}`;
     return finish(state, [
       { kind: "mark", name: "copy.root-mismatch", text },

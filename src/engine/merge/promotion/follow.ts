@@ -7,7 +7,6 @@
 import { equalBytes } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import type { LogId } from "../../base/ids.ts";
-import { mutant } from "../../base/mutant.ts";
 import { orderCutOps } from "../../log/append.ts";
 import { renewOps } from "../../log/hash-index.ts";
 import { renewedCount } from "../../log/hash-renewal.ts";
@@ -59,7 +58,7 @@ export function follow(snap: Snapshot, config: MergeConfig, missed: Missed): Fol
   const end = Math.max(readEdge(snap, log).size, copy.orderSize);
   const heldSize =
     promisedBy(snap, config).primary === self ? readEdge(snap, log).size : copy.verifiedSize;
-  const size = keptSize(snap, log, heldSize, missed);
+  const size = keptSize(snap, log, heldSize, missed.first);
   const edge = new LogReader(snap, log).edgeAt(size);
   const { epoch, primary } = missed.last;
   const sizes = {
@@ -74,7 +73,7 @@ export function follow(snap: Snapshot, config: MergeConfig, missed: Missed): Fol
     // The index skips dropped entries, but an unfinished rebuild may be beyond the new end.
     ...(renewedCount(snap, { log, space: "i" }) === null ? [] : renewOps(snap, log, "i")),
     primary === self ? { op: "del", key: logKeys.copy(log) } : rows.putCopy(log, sizes),
-    ...(mutant("promotion.cursors-kept") ? [] : forgetOps(log)),
+    ...forgetOps(log),
     rows.delStage(log),
     { op: "del", key: logKeys.gate(log) },
     rows.putFence(log, { epoch, primary, pairs: [] }),
@@ -86,14 +85,10 @@ export function follow(snap: Snapshot, config: MergeConfig, missed: Missed): Fol
  * The node's entries come from the primary of its own epoch. They count only up to the head with
  * which the next term began: later terms may have signed others in place of the rest.
  */
-function keptSize(snap: Snapshot, log: LogId, heldSize: number, missed: Missed): number {
-  const { size, root } = mutant("promotion.skipped-term-ignored") ? missed.last : missed.first;
-  if (mutant("promotion.skipped-term-ignored")) return Math.min(heldSize, size);
-  if (mutant("promotion.tail-kept")) return heldSize;
+function keptSize(snap: Snapshot, log: LogId, heldSize: number, { size, root }: Term): number {
   const heads = [rows.published(snap, log), rows.cosigned(snap, log)];
   // A copy that was rebuilt meanwhile already has a later head.
   const provenSize = Math.min(heldSize, Math.max(...heads.map((head) => head?.size ?? 0)));
-  if (mutant("promotion.signed-dropped")) return provenSize;
   if (heldSize < size) return heldSize;
   const isSame = equalBytes(new LogReader(snap, log).rootAt(size), root);
   return isSame ? Math.max(size, provenSize) : provenSize;

@@ -8,7 +8,6 @@ import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { majorityAmong } from "../../base/majority.ts";
-import { mutant } from "../../base/mutant.ts";
 import { LogReader } from "../../log/reader.ts";
 import type { MergeConfig } from "../config.ts";
 import { readCurrentSize, readPosition } from "../files.ts";
@@ -52,8 +51,7 @@ export function quorumSize(
   positions: readonly number[],
   k: number,
 ): number | null {
-  const at = mutant("merge.quorum-off-by-one") && k > 0 ? k - 1 : k;
-  return desc([currentSize, ...positions])[at] ?? null;
+  return desc([currentSize, ...positions])[k] ?? null;
 }
 
 export function choose(

@@ -7,7 +7,6 @@
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { REGISTER } from "../../base/ids.ts";
-import { mutant } from "../../base/mutant.ts";
 import { signCheckpoint } from "../../log/checkpoint.ts";
 import { EMPTY_ROOT, edgeRoot, foldEdge } from "../../log/merkle.ts";
 import { LogReader } from "../../log/reader.ts";
@@ -128,16 +127,13 @@ export function closeGate(state: DistState, snap: Snapshot, timeMs: number): Dis
   for (const { secondary, at } of answered) {
     const size = Math.max(at.verifiedSize, at.headSize);
     const root = at.headSize > at.verifiedSize ? at.headRoot : at.verifiedRoot;
-    const wrong =
-      mutant("merge.gate-by-size") && size <= edgeSize
-        ? null
-        : compare(secondary, size, root, reader, edgeSize);
+    const wrong = compare(secondary, size, root, reader, edgeSize);
     if (wrong !== null)
       return [
         { kind: "mark", name: "gate.behind", text: `gate shut: ${wrong.detail}` },
         ...finish(state, wrong),
       ];
-    if (!mutant("merge.gate-without-floor")) state.floor = Math.max(state.floor, at.verifiedSize);
+    state.floor = Math.max(state.floor, at.verifiedSize);
   }
   const needed = gateCount(config.secondaries.length, config.backupquorum, config.register);
   if (answered.length < needed) {
@@ -314,7 +310,7 @@ function stageIt(state: DistState, stage: Stage): DistEffect[] {
   enter(state, "staging");
   state.stage = stage;
   state.awaited = ++state.lastTicket;
-  const batch = mutant("merge.sign-unstaged") ? [] : [rows.putStage(state.config.log, stage)];
+  const batch = [rows.putStage(state.config.log, stage)];
   return [{ kind: "write", ticket: state.awaited, db: "log", batch }];
 }
 
@@ -336,18 +332,8 @@ export function onStaged(state: DistState): DistEffect[] {
     note,
     timeMs: stage.timeMs,
   };
-  const early = mutant("merge.publish-before-swap") ? publishUnsworn(state, note) : [];
-  return [...early, ...swap(state)];
+  return swap(state);
 }
-
-/** A mutant: publishes a signature that the register has not accepted, which must never happen. */
-const publishUnsworn = (state: DistState, checkpoint: Uint8Array): DistEffect[] =>
-  state.config.frontends.map((to) => ({
-    kind: "send",
-    to,
-    requestId: ++state.lastRequestId,
-    body: { kind: "dist.publish", ...scope(state.config), checkpoint, proof: new Uint8Array(0) },
-  }));
 
 // ------------------------------------------------------------------ 5. swap
 
@@ -398,17 +384,6 @@ export function onSwap(
 
 /** The swap's outcome is unknown, so the register is read before anything else. */
 export function onUnknown(state: DistState): DistEffect[] {
-  if (mutant("merge.unknown-swap-forgotten")) {
-    return [
-      {
-        kind: "write",
-        ticket: ++state.lastTicket,
-        db: "log",
-        batch: [rows.delStage(state.config.log)],
-      },
-      ...finish(state, { code: "UNAVAILABLE", detail: "the register did not answer" }),
-    ];
-  }
   if (state.phase === "reading")
     return finish(state, {
       code: "UNAVAILABLE",

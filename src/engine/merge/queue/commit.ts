@@ -8,7 +8,6 @@ import { toHex } from "../../base/bytes.ts";
 import { markOf } from "../../base/effect-list.ts";
 import type { FileChange, Op, Snapshot } from "../../base/effects.ts";
 import { invariant } from "../../base/invariant.ts";
-import { mutant } from "../../base/mutant.ts";
 import { entryOps, orderOps, tileOps } from "../../log/append.ts";
 import { joinBundles } from "../../log/entry.ts";
 import { insertOps } from "../../log/hash-index.ts";
@@ -51,21 +50,6 @@ export function commitBatch(
   // taking entries.
   if (got.length + cursorOps.length > 0)
     ops.push(putCovered(state.config.log, size, coveredBy(state)), ...signedBefore(state, snap));
-  if (mutant("merge.cursor-before-entries"))
-    effects.push({
-      kind: "write",
-      ticket: ++state.lastTicket,
-      db: "log",
-      batch: cursorOps.splice(0),
-    });
-  if (mutant("merge.currentsize-before-commit"))
-    effects.push({
-      kind: "write",
-      ticket: ++state.lastTicket,
-      db: "log",
-      batch: [],
-      files: files.splice(1),
-    });
   if (ops.length + cursorOps.length === 0) return effects;
   const ticket = ++state.lastTicket;
   state.writing = { ticket, table: isWhole ? batch.table : tableOf(hashes), size };

@@ -12,7 +12,6 @@ import { concatBytes } from "../../base/bytes.ts";
 import type { Effect, Event, FileChange, Snapshot } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
-import { mutant } from "../../base/mutant.ts";
 import { type Answer, type AnswerOf, LIST_COUNT_MAX, type Request } from "../../wire/messages.ts";
 import type { MergeConfig, StepResult } from "../config.ts";
 import { coveredBelow, cursorIn, readCursor } from "../cursor.ts";
@@ -399,7 +398,7 @@ function onAnswer(state: FetchState, from: NodeId, requestId: number, body: Answ
 
 function onListed(state: FetchState, listed: AnswerOf<"storage.listed">): FetchEffect[] {
   const { bytes, hashes, born, nextSeq, lastSeq } = listed;
-  const isOther = state.born !== null && born !== state.born && !mutant("merge.born-ignored");
+  const isOther = state.born !== null && born !== state.born;
   if (isOther || lastSeq < state.nextSeq) return listAgain(state, listed);
   const firstSeq = nextSeq - bytes.length;
   const whole =

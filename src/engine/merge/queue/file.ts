@@ -8,7 +8,6 @@
 import { crc32 } from "node:zlib";
 import { utf8 } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
-import { mutant } from "../../base/mutant.ts";
 import type { MergeConfig } from "../config.ts";
 import { type FileRead, filePath, isCount, parseLine } from "../files.ts";
 import {
@@ -28,7 +27,6 @@ const HEADER_BYTES_MAX = 4_096;
 /** Upper bound on a line's length: 32 bytes of name, 64 of hash, three numbers. */
 const LINE_BYTES_MAX = 256;
 const LF = 0x0a;
-const COMMA = 0x2c;
 
 const SEQ_AT = 7;
 const openText = utf8(`{"seq":`);
@@ -172,25 +170,17 @@ export function readQueueLines(
 ): QueueLines {
   const to = Math.min(range.limit, range.offset + range.countMax * LINE_BYTES_MAX);
   const raw = snap.fileRead(queueFile(config, storage), range.offset, to) ?? new Uint8Array(0);
-  return parseLines(
-    raw,
-    storage,
-    range.offset,
-    range.countMax,
-    range.offset + raw.length < to || to === range.limit,
-  );
+  return parseLines(raw, storage, range.offset, range.countMax);
 }
 
-/** `whole` says that `raw` ends where the file does. */
 function parseLines(
   raw: Uint8Array,
   storage: string,
   offset: number,
   countMax: number,
-  whole: boolean,
 ): QueueLines {
   const name = nameText(storage);
-  const room = Math.min(countMax, lineCountMax(raw.length) + 1); // a torn line counts in a mutant
+  const room = Math.min(countMax, lineCountMax(raw.length));
   const slots = {
     seqs: new Float64Array(room),
     bytes: new Uint32Array(room),
@@ -203,10 +193,6 @@ function parseLines(
     const end = raw.indexOf(LF, at) + 1;
     if (end === 0) {
       if (raw.length - at > LINE_BYTES_MAX) badAt = offset + at;
-      const seqEnd = digitsEnd(raw, at + SEQ_AT);
-      if (!whole || !mutant("merge.torn-line-accepted") || raw[seqEnd] !== COMMA) break;
-      slots.seqs[count++] = readDigits(raw, at + SEQ_AT, seqEnd);
-      at = raw.length;
       break;
     }
     if (!parseOne(raw, at, end, name, slots, count)) {

@@ -8,7 +8,6 @@
 import { markOf } from "../../base/effect-list.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { invariant } from "../../base/invariant.ts";
-import { mutant } from "../../base/mutant.ts";
 import { ENTRY_BYTES_MAX } from "../../log/entry.ts";
 import { find } from "../../log/hash-index.ts";
 import { LogReader } from "../../log/reader.ts";
@@ -223,15 +222,11 @@ function takeLines(
 ): Int32Array {
   const candidates = new Int32Array(lines.count).fill(-1);
   const unknown: number[] = [];
-  const isChecked = !mutant("merge.dedup-skipped");
   for (let i = 0; i < lines.count; i++) {
     const known = tableFind(batch.table, lines.hashes, i * 32);
     if (known >= 0) {
       candidates[i] = relist(state, batch, known, lane, lines.bytes[i] as number);
-    } else if (
-      isChecked &&
-      isSequenced(state, state.lanes[lane] as Lane, lines.hashes, i * 32, reader)
-    )
+    } else if (isSequenced(state, state.lanes[lane] as Lane, lines.hashes, i * 32, reader))
       state.repeatCount++;
     else unknown.push(i);
   }
@@ -317,8 +312,7 @@ function findOrdered(
   hashes: Uint8Array,
   reader: LogReader,
 ): Float64Array {
-  if (hashes.length === 0 || mutant("merge.dedup-skipped"))
-    return new Float64Array(hashes.length / 32).fill(-1);
+  if (hashes.length === 0) return new Float64Array(0);
   return find(snap, state.config.log, "i", hashes, (index) => reader.orderHashes(index, index + 1));
 }
 

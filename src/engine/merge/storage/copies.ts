@@ -11,7 +11,6 @@ import { markOf } from "../../base/effect-list.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { mutant } from "../../base/mutant.ts";
 import { bundleCount, joinBundles } from "../../log/entry.ts";
 import { logKeys } from "../../store/keys.ts";
 import { type Answer, BUNDLE_BYTES_MAX, refused } from "../../wire/messages.ts";
@@ -63,7 +62,7 @@ export function copyGroup(state: StorageState, group: Group, snap: Snapshot): St
       add.lots.push(lot.firstSeq);
     }
     add.missingCount = add.lots.length;
-    if (add.missingCount === 0 || mutant("merge.receipt-before-quorum")) ready.push(add);
+    if (add.missingCount === 0) ready.push(add);
     else state.adds.set(add.id, add);
   }
   // A node that put entries here copies them itself. For us they are in doubt until a client adds

@@ -4,7 +4,6 @@
  * from this node's own replica: a stale replica collects too little, never too much. The grace
  * period only protects downloads in progress; safety does not depend on it.
  */
-import { mutant } from "../../base/mutant.ts";
 import { isAboveFloor } from "../change.ts";
 import type { Rows } from "../rows.ts";
 import {
@@ -59,14 +58,12 @@ export class Collector {
     const row = rows.get(rowKeys.chunk(id), chunkRow);
     if (row === null) {
       // A replica that has not reached the writer's boot yet knows nothing about this chunk.
-      if (rows.version < versionOf(bootOf(id)) && !mutant("table.unknown-boot-is-over"))
-        return "pending";
-      return isAboveFloor(rows, id) && !mutant("table.floor-ignored") ? "pending" : "dead";
+      if (rows.version < versionOf(bootOf(id))) return "pending";
+      return isAboveFloor(rows, id) ? "pending" : "dead";
     }
     if (row.holders.includes(this.ports.self)) return "live";
     if (row.holders.length < COPY_COUNT) return "pending";
-    if (!this.repairer.mayStillPlace(rows) || mutant("table.surplus-under-placed"))
-      return "surplus";
+    if (!this.repairer.mayStillPlace(rows)) return "surplus";
     this.wantsFence = true;
     return "pending";
   }

@@ -4,7 +4,6 @@
  * are recorded in the chunk's row, and readers use that row.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { mutant } from "../../base/mutant.ts";
 import { type ChunkId, COPY_COUNT } from "../schema.ts";
 import type { TablePorts } from "./ports.ts";
 import { eachOf, type Task } from "./task.ts";
@@ -28,7 +27,7 @@ export class Placement {
   }
 
   get ackCount(): number {
-    return mutant("table.one-ack") ? 1 : Math.min(ACK_COUNT, this.ports.members().length);
+    return Math.min(ACK_COUNT, this.ports.members().length);
   }
 
   /** The store is avoided until it answers a probe. */

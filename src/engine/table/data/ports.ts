@@ -5,11 +5,10 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { mutant } from "../../base/mutant.ts";
 import { type Answer, type Request, refusalError } from "../../wire/messages.ts";
-import { type CommandOf, commands, type TableCommand } from "../commands.ts";
+import { commands, type TableCommand } from "../commands.ts";
 import { after, type Row, type Rows } from "../rows.ts";
-import { type ChunkId, rowKeys } from "../schema.ts";
+import type { ChunkId } from "../schema.ts";
 import type { Done } from "../service.ts";
 import { Future, type Task } from "./task.ts";
 
@@ -100,11 +99,7 @@ export function* within<T>(ports: TablePorts, ms: number, future: Future<T>): Ta
  * Throws PAXOS_NO_QUORUM if nothing happened, and PAXOS_OUTCOME_UNKNOWN if nobody can tell.
  */
 export function* commit(ports: TablePorts, command: TableCommand): Task<Done> {
-  const isFree = ({ bucketId, key }: CommandOf<"put">): boolean =>
-    ports.read((rows) => !rows.has(rowKeys.current(bucketId, key)));
-  const skipsCondition =
-    mutant("table.conditions-at-slave") && command.kind === "put" && isFree(command);
-  const body = commands.encode(skipsCondition ? { ...command, ifNoneMatch: null } : command);
+  const body = commands.encode(command);
   const answer = yield* ports.ask({ kind: "table.command", body });
   if (answer.kind === "table.done") return answer;
   if (answer.kind === "refused" && answer.code === "USAGE")
@@ -114,7 +109,6 @@ export function* commit(ports: TablePorts, command: TableCommand): Task<Done> {
 
 /** Waits until this replica has all that the master committed, or only `minVersion` if `local`. */
 export function* catchUp(ports: TablePorts, local = false, minVersion = 0): Task<void> {
-  if (mutant("table.read-skips-master")) return;
   const answer = yield* ports.ask({ kind: "table.read", local, minVersion });
   if (answer.kind !== "table.version") throw unexpected(answer);
 }

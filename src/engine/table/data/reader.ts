@@ -5,7 +5,6 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { mutant } from "../../base/mutant.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { Rows } from "../rows.ts";
 import {
@@ -83,7 +82,6 @@ export function* readBlock(
         continue;
       }
       const { block } = answer;
-      if (block !== null && mutant("table.read-not-verified")) return block;
       if (block !== null && isBlockOf(chunk, index, block, ports.settings.blockBytes)) return block;
       const fault = block === null ? "missing" : "damaged";
       ports.mark("table.bad-block", `block ${index} of ${chunkName(id)} is ${fault} on ${node}`);
@@ -123,14 +121,7 @@ export class ChunkReader {
       this.ahead.push(spawn(value));
     }
     const first = this.ahead.shift();
-    if (first === undefined) return null;
-    if (!mutant("table.error-ends-body")) return yield* first;
-    yield* firstOf([first]);
-    try {
-      return first.result();
-    } catch {
-      return null;
-    }
+    return first === undefined ? null : yield* first;
   }
 
   private *plan(spans: readonly Span[]): Generator<Task<Uint8Array>> {

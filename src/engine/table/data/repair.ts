@@ -4,7 +4,6 @@
  * A damaged copy is replaced in place, block by block, from whichever holder has that block intact.
  */
 import { EngineError } from "../../base/errors.ts";
-import { mutant } from "../../base/mutant.ts";
 import { isAboveFloor } from "../change.ts";
 import type { Row, Rows } from "../rows.ts";
 import {
@@ -157,7 +156,7 @@ export class Repairer {
   private *isWhole(chunk: Chunk, { reads, bytesPerMs }: Depth): Task<boolean> {
     const { files, settings } = this.ports;
     if (files.bytesOf(chunk.id) !== storedBytesOf(chunk.size, settings.blockBytes)) return false;
-    if (!reads || mutant("table.scrub-does-not-read")) return true;
+    if (!reads) return true;
     for (let index = 0; index < blockCountOf(chunk.size, settings.blockBytes); index++) {
       const block = yield* files.read(chunk.id, index);
       if (block === null || !isBlockOf(chunk, index, block, settings.blockBytes)) return false;
@@ -177,8 +176,7 @@ export class Repairer {
         ports.mark("table.repaired", `the copy of ${chunkName(id)} is replaced`);
         return;
       }
-      if (!(yield* this.isWhole(chunk, { reads: true })) && !mutant("table.placed-without-copy"))
-        yield* this.copy(chunk);
+      if (!(yield* this.isWhole(chunk, { reads: true }))) yield* this.copy(chunk);
       yield* this.list(chunk);
       report.copied++;
       ports.mark("table.copied", `${chunkName(id)} has a new copy here`);

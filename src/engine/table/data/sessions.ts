@@ -5,7 +5,6 @@
  * chunk without a row and below the floor is garbage for ever, however late a command arrives.
  */
 import { EngineError } from "../../base/errors.ts";
-import { mutant } from "../../base/mutant.ts";
 import type { TableCommand } from "../commands.ts";
 import { bootOf, type ChunkId, chunkIdOf, chunkName, counterOf, rowKeys } from "../schema.ts";
 import type { Done } from "../service.ts";
@@ -68,8 +67,7 @@ export class Sessions {
       if (ports.read((rows) => rows.has(rowKeys.node(ports.self)))) yield* this.booted();
       return;
     }
-    const [oldest = boot.next] = boot.open;
-    const floor = mutant("table.floor-not-raised") ? 0 : oldest;
+    const [floor = boot.next] = boot.open;
     if (floor === boot.floor) return;
     const { error } = yield* commit(ports, { kind: "floor", boot: boot.number, floor });
     if (error === "") boot.floor = Math.max(boot.floor, floor);

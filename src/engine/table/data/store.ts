@@ -4,7 +4,6 @@
  * metadata and never deletes a sealed chunk; the collector does that.
  */
 import { EngineError } from "../../base/errors.ts";
-import { mutant } from "../../base/mutant.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
 import { type ChunkId, chunkName } from "../schema.ts";
 import { CHECKSUM_BYTES, isIntact } from "./blocks.ts";
@@ -97,12 +96,11 @@ export class ChunkStore {
     const staging = this.staging.get(id);
     const count = staging?.written.size ?? 0;
     // After a restart in the middle of a chunk, its earlier blocks are gone.
-    if (count !== index && !mutant("table.seal-with-gaps")) {
+    if (count !== index) {
       this.discard(id);
       throw new EngineError("UNAVAILABLE", `${count} of ${index} blocks of ${chunkName(id)} came`);
     }
     this.staging.delete(id);
-    const sealed = (staging?.file ?? this.ports.files.stage(id)).seal(index, block);
-    if (!mutant("table.ack-before-fsync")) yield* sealed;
+    yield* (staging?.file ?? this.ports.files.stage(id)).seal(index, block);
   }
 }

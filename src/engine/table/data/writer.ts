@@ -6,7 +6,6 @@
 import { joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { mutant } from "../../base/mutant.ts";
 import { type Chunk, type ChunkId, chunkName } from "../schema.ts";
 import { makeBlock } from "./blocks.ts";
 import type { Placement } from "./placement.ts";
@@ -67,7 +66,7 @@ export class ChunkWriter {
   *finish(): Task<Chunk> {
     yield* this.drainTo(0);
     this.send(true);
-    if (!mutant("table.commit-before-ack")) yield* this.drainTo(0);
+    yield* this.drainTo(0);
     return { id: this.id, size: this.size, holders: this.live().map(({ node }) => node) };
   }
 
@@ -94,7 +93,7 @@ export class ChunkWriter {
         const answer = call.result();
         target.pending--;
         if (--unanswered === 0) letGo(block);
-        if (answer.kind === "refused" && !mutant("table.refusal-counts-as-ack")) {
+        if (answer.kind === "refused") {
           this.placement.failed(target.node);
           this.drop(target, answer.code);
         }

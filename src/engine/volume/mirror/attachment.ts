@@ -4,7 +4,6 @@
  * that was sent under an earlier link takes effect. Hot path.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { mutant } from "../../base/mutant.ts";
 import {
   EMPTY_BLOCKS_MAX,
   type Message,
@@ -146,11 +145,8 @@ export class Attachment {
   copy({ call, runs }: Message<"volume.copy">): Reply {
     const { store } = this.mirror;
     if (!runs.every((run) => this.isValid(run))) return failed(call, "a checksum does not match");
-    const { applied, epoch } = store.position;
-    const isWhole = runs.every((run) => {
-      const copy = mutant("volume.copy-stamp-now") ? { ...run, epoch, seq: applied + 1 } : run;
-      return store.put(copy, "equal", applied) !== "nospace";
-    });
+    const { applied } = store.position;
+    const isWhole = runs.every((run) => store.put(run, "equal", applied) !== "nospace");
     store.journal.commit();
     this.syncIfDue();
     if (this.mirror.upkeep.pressure().isBehind) this.ack([]);
@@ -175,7 +171,7 @@ export class Attachment {
       store.setPosition({ isJoined: false, base, applied: 0 });
       this.durable = 0;
       const top = laterStamp(base, lower(store.position.top));
-      const isDemoted = mutant("volume.demote-skipped") || (yield* this.demote(base, lower));
+      const isDemoted = yield* this.demote(base, lower);
       if (isDemoted) store.setPosition({ top });
       if (isDemoted) yield* until((done) => store.journal.sync(done));
       resetting.isDone = isDemoted;

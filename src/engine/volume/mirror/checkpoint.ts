@@ -3,7 +3,6 @@
  * extent files while writes go on. No extent byte is overwritten before a durable journal record
  * holds its new content, so a crash at any point is repaired by replay.
  */
-import { mutant } from "../../base/mutant.ts";
 import { BLOCK_BYTES, DATA, ZERO } from "../../wire/volume-messages.ts";
 import { sleep, type Task, type Tasks, until } from "../task.ts";
 import { type DirtyPage, kindAt, PAGE_BLOCKS } from "./block-table.ts";
@@ -35,8 +34,7 @@ export class Checkpointer {
     const { host, journal, table, folder, state } = this.store;
     const cut = journal.end;
     const position = { ...this.store.position };
-    const isEarly = mutant("volume.extent-before-sync");
-    if (!isEarly) yield* until((done) => journal.sync(done));
+    yield* until((done) => journal.sync(done));
     const buffer = new Uint8Array(PAGE_BLOCKS * BLOCK_BYTES);
     let isWhole = true;
     let [moved, pausedAt, syncedAt] = [0, 0, 0];

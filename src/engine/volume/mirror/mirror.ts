@@ -5,7 +5,6 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { mutant } from "../../base/mutant.ts";
 import { DATA_BLOCKS_MAX, type Message } from "../../wire/volume-messages.ts";
 import { clipReason, failed, type Reply } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
@@ -146,7 +145,7 @@ export class Mirror {
       store.setPosition({ incarnation: host.random(), isJoined: false, base: NO_STAMP });
       yield* upkeep.checkpoint(); // or the next start would find the same damage
     }
-    if (store.position.epoch === 0 || mutant("volume.no-lease-wait")) this.lease.untilMs = 0;
+    if (store.position.epoch === 0) this.lease.untilMs = 0;
     this.open = { store, upkeep, tasks };
     const { early } = this;
     this.early = null;
@@ -279,8 +278,7 @@ export class Mirror {
   private *attaching(open: OpenMirror, attachment: Attachment): Task {
     const { host } = this;
     // The promise must be durable, and so must everything that the answer reports.
-    if (!mutant("volume.attach-without-sync"))
-      yield* until((done) => open.store.journal.sync(done));
+    yield* until((done) => open.store.journal.sync(done));
     // A node has one owner at a time, so its own earlier lease cannot be in use.
     while (
       this.lease.holder !== attachment.owner &&

@@ -8,7 +8,6 @@
 import { crc32 } from "node:zlib";
 import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { mutant } from "../../base/mutant.ts";
 import { SUM_BYTES } from "../../wire/volume-messages.ts";
 import type { BlockFiles, VolumeHost } from "../host.ts";
 import { sumsMatch } from "../runs.ts";
@@ -64,7 +63,7 @@ export function* replay(
       const { type, bodyBytes } = found.record;
       expected =
         type === END ? (segment + 1) * segmentBytes : found.offset + recordBytes(bodyBytes);
-      if (!mutant("volume.rot-as-torn-tail")) synced = Math.max(synced, found.record.synced);
+      synced = Math.max(synced, found.record.synced);
     }
     for (const { offset, record, isWhole } of unsure) {
       if (offset >= synced) break;

@@ -6,7 +6,6 @@
 import { crc32 } from "node:zlib";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { mutant } from "../../base/mutant.ts";
 import { BLOCK_BYTES, DATA, type Run, SUM_BYTES, UNKNOWN } from "../../wire/volume-messages.ts";
 import type { VolumeHost } from "../host.ts";
 import { addBlock, blockSum, blocksIn, sliceRun } from "../runs.ts";
@@ -76,10 +75,7 @@ export class BlockStore {
   put(run: Run, fence: Fence, applied: number): PutStatus {
     const { position, journal } = this;
     const isNewest = compareStamps(run, position.top) > 0;
-    const parts =
-      isNewest || fence === "any" || mutant("volume.no-fence")
-        ? [run]
-        : this.winningParts(run, fence);
+    const parts = isNewest || fence === "any" ? [run] : this.winningParts(run, fence);
     let bytes = HEADER_BYTES;
     for (const part of parts) bytes += recordBytes(part.body.length);
     if (!journal.makeRoom(bytes, run.kind === DATA)) return "nospace";
@@ -186,7 +182,6 @@ export class BlockStore {
   }
 
   private winningParts(run: Run, fence: Fence): Run[] {
-    if (fence === "newer" && mutant("volume.fence-per-volume")) return [];
     const ranges: { first: number; count: number }[] = [];
     for (let block = run.first; block < run.first + run.count; block++) {
       const order = compareAt(this.table.pageOf(block).words, block & 255, run);

@@ -3,7 +3,6 @@
  * a transaction. The lease is checked when answering, so an owner that was paused wakes up mute.
  * A request that runs out of time fails, but its transaction is still driven to every mirror.
  */
-import { mutant } from "../../base/mutant.ts";
 import type { Done, IoError } from "../disk.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
@@ -13,8 +12,7 @@ type Waiting = { readonly seq: number; readonly sinceMs: number; readonly done: 
 
 const NEEDS: readonly Need[] = ["lease", "applied", "durable"];
 const appliedOf = (peer: Peer): number => peer.applied;
-const durableOf = (peer: Peer): number =>
-  mutant("volume.flush-counts-applied") ? peer.applied : peer.durable;
+const durableOf = (peer: Peer): number => peer.durable;
 
 export class Answers {
   private readonly owner: OwnerState;
@@ -28,7 +26,7 @@ export class Answers {
   when(need: Need, seq: number, done: Done): void {
     const { owner } = this;
     if (need === "durable") owner.syncTo = Math.max(owner.syncTo, seq);
-    if (this.mayAnswer() && seq <= this.reached(need)) this.answer(need, seq, done);
+    if (this.owner.hasLease() && seq <= this.reached(need)) this.answer(need, seq, done);
     else this.waiting[need].push({ seq, sinceMs: owner.host.nowMs(), done });
   }
 
@@ -36,7 +34,7 @@ export class Answers {
   settle(): void {
     for (const need of NEEDS) {
       const queue = this.waiting[need];
-      if (queue.length === 0 || !this.mayAnswer()) continue;
+      if (queue.length === 0 || !this.owner.hasLease()) continue;
       const reached = this.reached(need);
       let count = 0;
       while (count < queue.length && (queue[count] as Waiting).seq <= reached) count++;
@@ -60,10 +58,6 @@ export class Answers {
     if (failed.length === 0) return;
     this.waiting[need] = this.waiting[need].filter((each) => !isFailed(each));
     for (const { done } of failed) done(error);
-  }
-
-  private mayAnswer(): boolean {
-    return this.owner.hasLease() || mutant("volume.no-lease-check");
   }
 
   private reached(need: Need): number {

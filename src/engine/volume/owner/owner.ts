@@ -5,7 +5,6 @@
  * gateway can bring it back.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { mutant } from "../../base/mutant.ts";
 import type { Message, VolumeMap } from "../../wire/volume-messages.ts";
 import type { Client, Disk, Done } from "../disk.ts";
 import { Answers } from "./answers.ts";
@@ -92,9 +91,7 @@ export class Owner {
 
   /** Calls back when a write quorum has made every transaction so far durable. */
   flush(done: Done): void {
-    const { window } = this.state;
-    const isSkipped = window.count === 0 && mutant("volume.flush-skips-empty-window");
-    this.answers.when(isSkipped ? "lease" : "durable", window.newest, done);
+    this.answers.when("durable", this.state.window.newest, done);
     this.replicator.plan(true);
   }
 

@@ -2,7 +2,6 @@
  * What the owner knows of one mirror: its link, how far it has acked, and its part in the map.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { mutant } from "../../base/mutant.ts";
 import type { Message } from "../../wire/volume-messages.ts";
 import type { Stamp } from "../stamp.ts";
 import type { Tasks } from "../task.ts";
@@ -90,14 +89,11 @@ export class Peer {
 
   /** Whether its acks count for quorums, and it may be read from. */
   get counts(): boolean {
-    return (
-      this.isClean && !this.isShort && (!this.isLeaving || mutant("volume.excused-still-counts"))
-    );
+    return this.isClean && !this.isShort && !this.isLeaving;
   }
 
   /** Whether transactions stay in the window until it has applied them. */
   get holds(): boolean {
-    if (mutant("volume.release-before-commit") && this.link === 0) return false;
     return (
       this.isClean || this.isJoining || (this.resync !== null && this.resync.phase !== "resetting")
     );

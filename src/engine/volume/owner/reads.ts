@@ -4,7 +4,6 @@
  * mirror with the fewest pending reads is asked. A damaged block is fetched from another mirror and
  * repaired. A block with no good copy is an error, never zeros or old data. Hot path.
  */
-import { mutant } from "../../base/mutant.ts";
 import { BLOCK_BYTES, EMPTY_BLOCKS_MAX, type Run, UNKNOWN } from "../../wire/volume-messages.ts";
 import type { Call, Reply } from "../calls.ts";
 import type { Done } from "../disk.ts";
@@ -78,7 +77,7 @@ export class Reads {
   readHere(range: Range, target: Uint8Array, at: number): readonly Range[] | null {
     const { window } = this.owner;
     let missing = [range];
-    if (window.count > 0 && !mutant("volume.read-skips-window")) {
+    if (window.count > 0) {
       const ranges: { first: number; count: number }[] = [];
       for (let block = range.first; block < range.first + range.count; block++) {
         const txn = window.newestOf(block);

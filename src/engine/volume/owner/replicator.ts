@@ -3,7 +3,6 @@
  * takes their acks and resends what stays unacked, with backoff. A resend is the same bytes, and
  * the mirror's fence makes it harmless. Hot path.
  */
-import { mutant } from "../../base/mutant.ts";
 import type { Message, Run } from "../../wire/volume-messages.ts";
 import { compareStamps, stampText } from "../stamp.ts";
 import type { Peer } from "./peer.ts";
@@ -224,7 +223,7 @@ export class Replicator {
     const isSame = row?.incarnation === incarnation && isJoined;
     if (
       isSame &&
-      (seq >= window.released || mutant("volume.short-prefix-ignored")) &&
+      seq >= window.released &&
       compareStamps(prefix, owner.stampOf(seq)) === 0 &&
       !peer.isShort
     ) {
@@ -245,8 +244,6 @@ export class Replicator {
     for (const { seq, count, status } of entries) {
       if (seq + count <= owner.window.released + 1) owner.counters.late += count;
       if (status === "stale") owner.counters.stale += count;
-      if (status === "nospace" && mutant("volume.nospace-as-ack"))
-        peer.applied = Math.max(peer.applied, seq + count - 1);
       if (status === "nospace") peer.isFull ||= seq + count - 1 > Math.max(applied, peer.applied);
       else if (status === "badsum") peer.resendAtMs = Math.min(peer.resendAtMs, peer.lagMs);
       else

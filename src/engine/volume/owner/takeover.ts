@@ -3,7 +3,6 @@
  * one of them belongs to every write quorum. The one with the longest prefix is the source: it has
  * every flushed write. One commit then makes all mirrors that differ from it stale.
  */
-import { mutant } from "../../base/mutant.ts";
 import type { Message } from "../../wire/volume-messages.ts";
 import { answersNeeded, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
 import { compareStamps, earlierStamp, NO_STAMP, stampText } from "../stamp.ts";
@@ -73,7 +72,7 @@ function answersOf({ peers, map, isForced }: OwnerState): Answered[] {
 function sourceOf({ map, isForced }: OwnerState, answers: readonly Answered[]): Answered | null {
   const newestFirst = (a: Answered, b: Answered): number =>
     compareStamps(b.report.prefix, a.report.prefix) || compareStamps(b.report.top, a.report.top);
-  const [source] = mutant("volume.source-first-answer") ? answers : answers.toSorted(newestFirst);
+  const [source] = answers.toSorted(newestFirst);
   if (source === undefined || isForced) return source ?? null;
   const hasFlushed = compareStamps(source.report.prefix, map.flushed) >= 0;
   return answers.length >= answersNeeded(map) && hasFlushed ? source : null;
@@ -101,8 +100,8 @@ function* activate(
   // Blocks after the source's prefix are part of the volume from now on, so the others need them.
   const isEqual = ({ report }: Answered): boolean =>
     compareStamps(report.prefix, start) === 0 &&
-    (mutant("volume.top-not-compared") ||
-      (compareStamps(report.top, start) === 0 && compareStamps(top, start) === 0));
+    compareStamps(report.top, start) === 0 &&
+    compareStamps(top, start) === 0;
   const clean = answers.filter((each) => each === source || (!isForced && isEqual(each)));
   const mirrors = map.mirrors.map((row): MirrorRow => {
     const report = answers.find(({ peer }) => peer.node === row.node)?.report;

@@ -4,7 +4,6 @@
  * as much as is still free, so one greedy client settles at half and a newcomer always finds room.
  * Hot path.
  */
-import { mutant } from "../../base/mutant.ts";
 import { BLOCK_BYTES, type Run, SUM_BYTES, ZERO } from "../../wire/volume-messages.ts";
 import { type Client, WRITE_BLOCKS_MAX } from "../disk.ts";
 import type { VolumeLimits } from "../host.ts";
@@ -122,7 +121,7 @@ export class Window {
       this.node.bytes -= bytes;
       this.releasedBytes += bytes;
       if (run.kind === ZERO) this.zeroBytes -= run.count * BLOCK_BYTES;
-      if (!mutant("volume.share-not-credited")) share.bytes -= bytes;
+      share.bytes -= bytes;
       if (isAll) continue;
       for (let block = run.first; block < run.first + run.count; block++)
         if (this.byBlock.get(block) === txn) this.byBlock.delete(block);

@@ -3,7 +3,6 @@
  * have space and keep up, and its partial blocks are merged with their current content. Until then
  * it waits, and its connection is not read. Mirrors only ever see whole blocks. Hot path.
  */
-import { mutant } from "../../base/mutant.ts";
 import { BLOCK_BYTES, DATA, HOLE, ZERO } from "../../wire/volume-messages.ts";
 import type { IoError, Write } from "../disk.ts";
 import { dataOffset, fillSums, overlaps, rangeText } from "../runs.ts";
@@ -140,8 +139,7 @@ export class Writes {
         !overlaps(other.write, run)
       )
         continue;
-      if (other.edges === "reading" && !mutant("volume.edges-not-reread"))
-        other.edges = "overtaken";
+      if (other.edges === "reading") other.edges = "overtaken";
       if (other.edges === "merged") other.edges = "unread";
     }
     if (host.isTracing)
