@@ -108,10 +108,21 @@ test("its folder is deleted: it begins anew, is synchronised, and votes; what is
     birth: string;
     was: string;
     key: string;
+    cosignerKey: string;
+    receiptKey: string;
     isNewIdentity: boolean;
   };
   expect(said).toMatchObject({ was: before, isNewIdentity: true });
-  const rival = JSON.stringify({ ...said, what: "replace", birth: "77".repeat(8) }); // planned beside it, for the same old disk
+  // planned beside it, for the same old disk
+  const rival = JSON.stringify({
+    what: "replace",
+    id: "c",
+    birth: "77".repeat(8),
+    was: said.was,
+    key: said.key,
+    cosignerKey: said.cosignerKey,
+    receiptKey: said.receiptKey,
+  });
   const late = await fetch(`${node(1).admin}/members/change`, { method: "POST", body: rival });
   expect([late.status, await late.text()]).toEqual([
     409,

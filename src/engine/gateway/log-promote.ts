@@ -1,12 +1,13 @@
 /**
  * `POST /log/promote` on the admin port (docs/http-api.md): makes this node the log's primary.
  */
+
 import { fromHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { type HttpAnswer, type HttpRequest, jsonAnswer, methodRefused } from "./http-types.ts";
+import { type JsonBody, missingField, readJsonBody } from "./json-body.ts";
 
 export const PROMOTE_PATH = "/log/promote";
-const BODY_BYTES_MAX = 1_024;
 const KEY_BYTES = 32;
 
 export type PromoteRequest = {
@@ -32,25 +33,17 @@ export async function answerPromote(
   promoter: Promoter | null,
 ): Promise<HttpAnswer> {
   if (request.method !== "POST") return methodRefused(request.method, "POST");
-  const asked = parse(await request.body(BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE"));
+  const asked = await readJsonBody(request, parse);
   if (promoter === null) throw new EngineError("NOT_READY", "the node's log is not open");
   return jsonAnswer(200, await promoter.promote(asked));
 }
 
-const isCount = (value: unknown): value is number =>
-  Number.isSafeInteger(value) && Number(value) >= 0;
-
-function parse(body: Uint8Array): PromoteRequest {
-  let fields: Readonly<Record<string, unknown>> = {};
-  try {
-    fields = JSON.parse(new TextDecoder().decode(body)) ?? {};
-  } catch {}
-  const { epoch, backupquorum, key = null } = fields;
-  const seed = typeof key === "string" ? fromHex(key) : null;
-  if (isCount(epoch) && isCount(backupquorum) && (key === null || seed?.length === KEY_BYTES))
-    return { epoch, backupquorum, key: seed };
-  throw new EngineError(
-    "USAGE",
-    "expected a JSON object with the numbers epoch and backupquorum, and optionally key, 64 hex digits",
-  );
+function parse(body: JsonBody): PromoteRequest {
+  const epoch = body.count("epoch") ?? missingField("epoch");
+  const backupquorum = body.count("backupquorum") ?? missingField("backupquorum");
+  const hex = body.text("key");
+  const key = hex === undefined ? null : fromHex(hex);
+  if (hex !== undefined && key?.length !== KEY_BYTES)
+    throw new EngineError("USAGE", `"key" must be ${2 * KEY_BYTES} hex digits`);
+  return { epoch, backupquorum, key };
 }

@@ -3,6 +3,7 @@
  * a POST starts one and returns a ticket, and a GET with that ticket returns the result once there
  * is one.
  */
+
 import { EngineError } from "../base/errors.ts";
 import {
   type HttpAnswer,
@@ -11,10 +12,10 @@ import {
   methodRefused,
   splitTarget,
 } from "./http-types.ts";
+import { missingField, readJsonBody } from "./json-body.ts";
 
 export const SCRUB_PATH = "/log/scrub";
 const MODES = ["check", "repair", "rebuild"] as const;
-const BODY_BYTES_MAX = 1_024;
 /** Results are kept for this many scrubs, and no more may wait. */
 const TICKET_COUNT_MAX = 64;
 
@@ -50,7 +51,10 @@ export class ScrubRoute {
   async answer(request: HttpRequest, scrubs: Scrubs | null): Promise<HttpAnswer> {
     if (request.method === "GET") return this.result(splitTarget(request.target).query);
     if (request.method !== "POST") return methodRefused(request.method, "GET, POST");
-    const mode = modeOf(await request.body(BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE"));
+    const mode = await readJsonBody(
+      request,
+      (body) => body.oneOf("mode", MODES) ?? missingField("mode"),
+    );
     if (scrubs === null) throw new EngineError("NOT_READY", "the node's log is not open");
     if (this.results.size >= TICKET_COUNT_MAX) {
       const [ended] = [...this.results].find(([, result]) => result !== null) ?? [];
@@ -74,15 +78,4 @@ export class ScrubRoute {
       );
     return jsonAnswer(200, { ticket, result });
   }
-}
-
-function modeOf(body: Uint8Array): ScrubMode {
-  let asked: unknown;
-  try {
-    asked = JSON.parse(new TextDecoder().decode(body))?.mode;
-  } catch {}
-  const mode = MODES.find((each) => each === asked);
-  if (mode === undefined)
-    throw new EngineError("USAGE", `expected a JSON object whose mode is ${MODES.join(", ")}`);
-  return mode;
 }

@@ -3,9 +3,10 @@
  * object. Each is forwarded to the node's replica, which decides. A path that changes state never
  * accepts GET, so that a link or an image cannot trigger it.
  */
-import { fromHex, fromUtf8 } from "../base/bytes.ts";
+
+import { fromHex } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { nodeId } from "../base/ids.ts";
+import { type NodeId, nodeId } from "../base/ids.ts";
 import { invariant } from "../base/invariant.ts";
 import { type PublicKeys, parsePublicKey, publicKeyTexts } from "../wire/identity.ts";
 import type { Answer, AnswerOf } from "../wire/messages.ts";
@@ -16,6 +17,7 @@ import {
   methodRefused,
   splitTarget,
 } from "./http-types.ts";
+import { type JsonBody, missingField, readEmptyBody, readJsonBody } from "./json-body.ts";
 import { type AskReplica, mustBe } from "./kvhttp.ts";
 
 export type Operator = {
@@ -46,9 +48,12 @@ export type NewMember = MemberKeys & {
 type Operation = (operator: Operator, request: HttpRequest) => Promise<object>;
 
 const operations: Readonly<Record<string, Operation>> = {
-  "/paxos/trim": async ({ ask }) =>
-    withoutKind(mustBe(await ask({ kind: "paxos.trim" }), "paxos.trimmed")),
-  "/sync/force": async (operator) => {
+  "/paxos/trim": async ({ ask }, request) => {
+    await readEmptyBody(request);
+    return withoutKind(mustBe(await ask({ kind: "paxos.trim" }), "paxos.trimmed"));
+  },
+  "/sync/force": async (operator, request) => {
+    await readEmptyBody(request);
     mustBe(await operator.force(), "sync.noted");
     return { asked: true };
   },
@@ -62,58 +67,52 @@ export async function answerMembers(ask: AskReplica): Promise<HttpAnswer> {
   return jsonAnswer(200, shownMap(mustBe(await ask({ kind: "cluster.read" }), "cluster.is")));
 }
 
-const BODY_BYTES_MAX = 4_096;
-
 /**
  * Takes `{"what", "id", "rank", "birth"}` and the node's keys, which are decided together in their
  * own proposal. A new node also gives its addresses; a replacement names the old disk in `"was"`.
  */
 async function change({ ask, checkAdded }: Operator, request: HttpRequest): Promise<object> {
-  const { what, id, rank = 0, birth, was, peer, log, admin, ...keys } = await readBody(request);
-  const isRank = Number.isSafeInteger(rank) && Number(rank) >= 0 && Number(rank) <= RANK_MAX;
-  if (
-    (what !== "add" && what !== "replace") ||
-    typeof id !== "string" ||
-    !isRank ||
-    keys["key"] === undefined
-  )
-    throw new EngineError(
-      "USAGE",
-      `expected {"what": "add" or "replace", "id", "rank": 0 to ${RANK_MAX}, "birth", "key", "cosignerKey", "receiptKey"}`,
-    );
-  const node = {
-    id: nodeId(id),
-    rank: Number(rank),
-    birth: diskOf("birth", birth),
-    ...publicKeys(keys),
-  };
+  const { node, was, address } = await readJsonBody(request, parseChange);
+  if (address === null)
+    return shownMap(mustBe(await ask({ kind: "cluster.renew", ...node, was }), "cluster.is"));
+  await checkAdded({ id: node.id, ...publicKeyTexts(node), ...address });
+  return shownMap(mustBe(await ask({ kind: "cluster.invite", ...node, address }), "cluster.is"));
+}
+
+type Change = {
+  readonly node: PublicKeys<Uint8Array> & { id: NodeId; rank: number; birth: Uint8Array };
+  readonly was: Uint8Array | null;
+  readonly address: Pick<NewMember, "peer" | "log" | "admin"> | null;
+};
+
+function parseChange(body: JsonBody): Change {
+  const what = body.oneOf("what", ["add", "replace"]) ?? missingField("what");
+  const id = nodeId(required(body, "id"));
+  const rank = body.count("rank") ?? 0;
+  if (rank > RANK_MAX)
+    throw new EngineError("USAGE", `"rank" is ${rank}, expected 0 to ${RANK_MAX}`);
+  const node = { id, rank, birth: diskOf(body, "birth"), ...publicKeys(body) };
+  const peer = body.text("peer");
   if (peer === undefined)
-    return shownMap(
-      mustBe(
-        await ask({
-          kind: "cluster.renew",
-          ...node,
-          was: what === "add" ? null : diskOf("was", was),
-        }),
-        "cluster.is",
-      ),
-    );
+    return { node, was: what === "add" ? null : diskOf(body, "was"), address: null };
   if (what !== "add")
     throw new EngineError(
       "USAGE",
       `${id} keeps its addresses when replaced: addresses apply only to a node that is added`,
     );
-  const address = { peer: String(peer), log: String(log), admin: String(admin) };
-  await checkAdded({ id: node.id, ...publicKeyTexts(node), ...address });
-  return shownMap(mustBe(await ask({ kind: "cluster.invite", ...node, address }), "cluster.is"));
+  const address = { peer, log: required(body, "log"), admin: required(body, "admin") };
+  return { node, was: null, address };
 }
 
-function diskOf(field: string, value: unknown): Uint8Array {
-  const birth = typeof value === "string" ? fromHex(value) : null;
+const required = (body: JsonBody, field: string): string => body.text(field) ?? missingField(field);
+
+function diskOf(body: JsonBody, field: string): Uint8Array {
+  const text = required(body, field);
+  const birth = fromHex(text);
   if (birth?.length !== BIRTH_BYTES)
     throw new EngineError(
       "USAGE",
-      `"${field}" is ${JSON.stringify(value)}, expected a disk's ${2 * BIRTH_BYTES} hex digits`,
+      `"${field}" is ${JSON.stringify(text)}, expected a disk's ${2 * BIRTH_BYTES} hex digits`,
     );
   return birth;
 }
@@ -123,7 +122,7 @@ function diskOf(field: string, value: unknown): Uint8Array {
  * interrupted in between, a repeated request finishes the job.
  */
 async function remove({ ask, checkRemoved }: Operator, request: HttpRequest): Promise<object> {
-  const id = nodeId(String((await readBody(request))["id"]));
+  const id = nodeId(await readJsonBody(request, (body) => required(body, "id")));
   const { members } = mustBe(await ask({ kind: "cluster.read" }), "cluster.is");
   const isKnown = await checkRemoved(
     id,
@@ -151,33 +150,17 @@ const RANK_MAX = 2 ** 32 - 2;
  * cluster's latest decision overrides them.
  */
 async function tell({ takeKeys }: Operator, request: HttpRequest): Promise<object> {
-  const { id, isDecided, ...keys } = await readBody(request);
-  const told = id === undefined ? null : { id: String(id), ...publicKeyTexts(publicKeys(keys)) };
-  return { changed: await takeKeys(told, isDecided === true) };
+  const { told, isDecided } = await readJsonBody(request, (body) => {
+    const id = body.text("id");
+    const keys = id === undefined ? null : { id, ...publicKeyTexts(publicKeys(body)) };
+    return { told: keys, isDecided: body.flag("isDecided") };
+  });
+  return { changed: await takeKeys(told, isDecided) };
 }
 
-function publicKeys(keys: Fields): PublicKeys<Uint8Array> {
-  const of = (name: string): Uint8Array => parsePublicKey(String(keys[name]));
+function publicKeys(body: JsonBody): PublicKeys<Uint8Array> {
+  const of = (field: string): Uint8Array => parsePublicKey(required(body, field));
   return { key: of("key"), cosignerKey: of("cosignerKey"), receiptKey: of("receiptKey") };
-}
-
-type Fields = Readonly<Record<string, unknown>>;
-
-async function readBody(request: HttpRequest): Promise<Fields> {
-  const body = await request.body(BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE");
-  let value: unknown;
-  try {
-    value = JSON.parse(fromUtf8(body));
-  } catch (cause) {
-    throw new EngineError("USAGE", "the body is not JSON", { cause });
-  }
-  if (
-    typeof value !== "object" ||
-    value === null ||
-    Object.values(value).some((field) => typeof field === "object")
-  )
-    throw new EngineError("USAGE", "the body is not a flat JSON object");
-  return value as Fields;
 }
 
 const shownMap = ({ version, members: all }: AnswerOf<"cluster.is">): object => ({

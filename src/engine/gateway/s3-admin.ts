@@ -3,7 +3,7 @@
  * jobs behind `cairn s3 gc` and `cairn s3 scrub`. A job is started by a POST and polled by GET.
  * Also the metrics of the S3 service.
  */
-import { fromUtf8 } from "../base/bytes.ts";
+
 import { EngineError } from "../base/errors.ts";
 import { emptyCollect } from "../table/data/collector.ts";
 import type { TableNode } from "../table/data/node.ts";
@@ -20,6 +20,7 @@ import {
   methodRefused,
   splitTarget,
 } from "./http-types.ts";
+import { type BodyLimit, type JsonBody, missingField, readJsonBody } from "./json-body.ts";
 import type { Gateway } from "./s3/gateway.ts";
 import {
   ALL_RIGHTS,
@@ -29,9 +30,9 @@ import {
   parseGrant,
   REGION,
 } from "./s3/keys.ts";
-import { bucketNames, readUsage, setQuota } from "./s3-usage.ts";
+import { bucketNames, type QuotaRequest, readUsage, setQuota } from "./s3-usage.ts";
 
-const BODY_BYTES_MAX = 256 * 1_024;
+const BODY_LIMIT: BodyLimit = { bytesMax: 256 * 1_024, tooLarge: "USAGE" };
 const NONCE_BYTES = 12;
 /** `/s3/status` counts rows of each kind up to this many. */
 const COUNTED_MAX = 10_000;
@@ -44,9 +45,13 @@ export type S3View = {
   random(length: number): Uint8Array;
 };
 
-type Fields = Readonly<Record<string, unknown>>;
+type JobRequest = {
+  readonly name: "expire" | "collect" | "scrub";
+  readonly graceMs?: number | undefined;
+  readonly isDryRun?: boolean;
+};
 type Job = { readonly name: string; readonly report: object; readonly done: Future<void> };
-type Handler = (body: Fields) => object | Promise<object>;
+type Handler = (request: HttpRequest) => object | Promise<object>;
 
 export class S3Admin {
   private readonly view: S3View;
@@ -55,13 +60,19 @@ export class S3Admin {
     ["GET /s3/status", () => this.status()],
     ["GET /s3/access", () => this.access()],
     ["GET /s3/keys", () => promised(this.listKeys())],
-    ["POST /s3/keys", (body) => promised(this.createKey(body))],
-    ["POST /s3/revoke", (body) => promised(this.revokeKey(body))],
-    ["GET /s3/buckets", (query) => promised(bucketNames(this.table, query))],
-    ["GET /s3/usage", (query) => promised(readUsage(this.table, query))],
-    ["POST /s3/quota", (body) => promised(setQuota(this.table, body))],
+    ["POST /s3/keys", async (request) => promised(this.createKey(await read(request, grantsOf)))],
+    [
+      "POST /s3/revoke",
+      async (request) => promised(this.revokeKey(await read(request, accessKeyOf))),
+    ],
+    ["GET /s3/buckets", (request) => promised(bucketNames(this.table, queryOf(request)))],
+    ["GET /s3/usage", (request) => promised(readUsage(this.table, queryOf(request)))],
+    [
+      "POST /s3/quota",
+      async (request) => promised(setQuota(this.table, await read(request, quotaOf))),
+    ],
     ["GET /s3/job", () => this.jobStatus()],
-    ["POST /s3/job", (body) => this.startJob(body)],
+    ["POST /s3/job", async (request) => this.startJob(await read(request, jobOf))],
   ]);
 
   constructor(view: S3View) {
@@ -69,15 +80,9 @@ export class S3Admin {
   }
 
   async answer(request: HttpRequest): Promise<HttpAnswer> {
-    const { path, query } = splitTarget(request.target);
+    const { path } = splitTarget(request.target);
     const handler = this.routes.get(`${request.method} ${path}`);
-    if (handler !== undefined)
-      return jsonAnswer(
-        200,
-        await handler(
-          request.method === "POST" ? await bodyOf(request) : Object.fromEntries(query),
-        ),
-      );
+    if (handler !== undefined) return jsonAnswer(200, await handler(request));
     const methods = ["GET", "POST"].filter((method) => this.routes.has(`${method} ${path}`));
     if (methods.length > 0) return methodRefused(request.method, methods.join(", "));
     throw new EngineError("NOT_FOUND", `${path}: there are ${[...this.routes.keys()].join(", ")}`);
@@ -142,11 +147,7 @@ export class S3Admin {
     return { keys };
   }
 
-  private *createKey({ grants }: Fields): Task<object> {
-    const isList = Array.isArray(grants) && grants.every((each) => typeof each === "string");
-    if (!isList || grants.length > GRANT_COUNT_MAX)
-      throw new EngineError("USAGE", `grants must be a list of at most ${GRANT_COUNT_MAX} strings`);
-    for (const grant of grants) parseGrant(grant);
+  private *createKey(grants: string[]): Task<object> {
     const credentials = credentialsOf(this.view.random(KEY_RANDOM_BYTES));
     const sealed = this.keyring.seal(credentials, this.view.random(NONCE_BYTES));
     const { accessKey } = credentials;
@@ -155,11 +156,10 @@ export class S3Admin {
     return { ...credentials, grants };
   }
 
-  private *revokeKey({ accessKey }: Fields): Task<object> {
+  private *revokeKey(accessKey: string): Task<object> {
     const { ports } = this.table;
     yield* catchUp(ports);
     const isKnown =
-      typeof accessKey === "string" &&
       /^\w{1,128}$/.test(accessKey) &&
       (accessKey === this.keyring.root.accessKey ||
         ports.read((rows) => rows.has(rowKeys.accessKey(accessKey))));
@@ -168,25 +168,24 @@ export class S3Admin {
     return { accessKey, isRevoked: true };
   }
 
-  private startJob({ name, graceMs, isDryRun }: Fields): object {
+  private startJob({ name, graceMs, isDryRun }: JobRequest): object {
     const { table } = this;
     if (this.job?.done.isDone === false)
       throw new EngineError("LOG_BUSY", `${table.ports.self} is still running ${this.job.name}`);
-    const grace = graceMs ?? table.ports.settings.gcGraceMs;
-    if (typeof grace !== "number" || grace < 0)
-      throw new EngineError("USAGE", "graceMs must be a non-negative number");
     const run = <Report extends object>(report: Report, task: (r: Report) => Task<void>): Job => ({
-      name: String(name),
+      name,
       report,
       done: spawn(task(report)),
     });
-    const options = { graceMs: grace, isDryRun: isDryRun === true };
+    const options = {
+      graceMs: graceMs ?? table.ports.settings.gcGraceMs,
+      isDryRun: isDryRun === true,
+    };
     if (name === "expire")
       this.job = run({ versions: 0, uploads: 0 }, (report) => table.prepareCollect(report));
     else if (name === "collect")
       this.job = run(emptyCollect(), (report) => table.collect(report, options));
-    else if (name === "scrub") this.job = run(emptyRepair(), (report) => table.scrub(report));
-    else throw new EngineError("USAGE", "name must be expire, collect or scrub");
+    else this.job = run(emptyRepair(), (report) => table.scrub(report));
     return this.jobStatus();
   }
 
@@ -199,13 +198,34 @@ export class S3Admin {
   }
 }
 
-async function bodyOf(request: HttpRequest): Promise<Fields> {
-  const bytes = await request.body(BODY_BYTES_MAX, "USAGE");
-  try {
-    return { ...JSON.parse(fromUtf8(bytes)) };
-  } catch (cause) {
-    throw new EngineError("USAGE", "the body must be a JSON object", { cause });
-  }
+const read = <T>(request: HttpRequest, parse: (body: JsonBody) => T): Promise<T> =>
+  readJsonBody(request, parse, BODY_LIMIT);
+
+const queryOf = ({ target }: HttpRequest): Record<string, string> =>
+  Object.fromEntries(splitTarget(target).query);
+
+const accessKeyOf = (body: JsonBody): string => body.text("accessKey") ?? missingField("accessKey");
+
+function grantsOf(body: JsonBody): string[] {
+  const grants = body.texts("grants") ?? missingField("grants");
+  if (grants.length > GRANT_COUNT_MAX)
+    throw new EngineError("USAGE", `grants must be a list of at most ${GRANT_COUNT_MAX} strings`);
+  for (const grant of grants) parseGrant(grant);
+  return grants;
+}
+
+/** Only an explicit null removes a quota. */
+function quotaOf(body: JsonBody): QuotaRequest {
+  if (!body.has("quotaBytes")) missingField("quotaBytes");
+  const bucket = body.text("bucket") ?? missingField("bucket");
+  return { bucket, quotaBytes: body.count("quotaBytes") ?? null };
+}
+
+/** Only `collect` has a dry run, so the other jobs refuse the field. */
+function jobOf(body: JsonBody): JobRequest {
+  const name = body.oneOf("name", ["expire", "collect", "scrub"]) ?? missingField("name");
+  if (name !== "collect") return { name };
+  return { name, graceMs: body.count("graceMs"), isDryRun: body.flag("isDryRun") };
 }
 
 export function s3Metrics(table: TableNode, gateway: Gateway, isListening: boolean): Metric[] {

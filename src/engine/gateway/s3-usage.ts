@@ -24,39 +24,35 @@ import { isBucketName } from "./s3/request.ts";
 const BUCKETS_PAGE = 1_000;
 const COUNTING_MS = 1_000;
 
-type Fields = Readonly<Record<string, unknown>>;
+type Query = Readonly<Record<string, string>>;
 /** What one request has counted. `next` is the `from` of the next one, or null at the end. */
 export type UsagePage = Omit<Usage, "countedTo"> & { readonly next: string | null };
+export type QuotaRequest = { readonly bucket: string; readonly quotaBytes: number | null };
 export type QuotaAnswer = { readonly isSet: boolean; readonly usedBytes: number };
 
-function bucketNamed(rows: Rows, name: unknown): Bucket {
-  const bucket = typeof name === "string" ? bucketIn(rows, name) : null;
+function bucketNamed(rows: Rows, name: string | undefined): Bucket {
+  const bucket = name === undefined ? null : bucketIn(rows, name);
   if (bucket === null) throw new EngineError("NOT_FOUND", `no bucket ${JSON.stringify(name)}`);
   return bucket;
 }
 
 /** A page of bucket names. */
-export function* bucketNames({ ports }: TableNode, { after: last = "" }: Fields): Task<object> {
-  if (last !== "" && !isBucketName(String(last)))
+export function* bucketNames({ ports }: TableNode, { after: last = "" }: Query): Task<object> {
+  if (last !== "" && !isBucketName(last))
     throw new EngineError("USAGE", "after must be the name of a bucket");
   yield* catchUp(ports);
   const page = ports.read((rows) =>
-    rows.page(prefixes.bucket, after(rowKeys.bucket(String(last))), BUCKETS_PAGE),
+    rows.page(prefixes.bucket, after(rowKeys.bucket(last)), BUCKETS_PAGE),
   );
   return { buckets: page.map(({ key }) => keyParts.name(key)) };
 }
 
 export function* readUsage(
   { ports }: TableNode,
-  { bucket: name, prefix = "", from = "" }: Fields,
+  { bucket: name, prefix = "", from = "" }: Query,
 ): Task<UsagePage> {
-  const countedTo =
-    typeof from === "string" && from.length <= 4 * OBJECT_KEY_BYTES_MAX ? fromHex(from) : null;
-  if (
-    typeof prefix !== "string" ||
-    utf8(prefix).length > OBJECT_KEY_BYTES_MAX ||
-    prefix.includes("\0")
-  )
+  const countedTo = from.length <= 4 * OBJECT_KEY_BYTES_MAX ? fromHex(from) : null;
+  if (utf8(prefix).length > OBJECT_KEY_BYTES_MAX || prefix.includes("\0"))
     throw new EngineError(
       "USAGE",
       `a prefix has at most ${OBJECT_KEY_BYTES_MAX} bytes, and no NUL`,
@@ -83,17 +79,12 @@ export function* readUsage(
 
 export function* setQuota(
   table: TableNode,
-  { bucket: name, quotaBytes }: Fields,
+  { bucket: name, quotaBytes }: QuotaRequest,
 ): Task<QuotaAnswer> {
   const { ports } = table;
-  if (
-    quotaBytes !== null &&
-    !(typeof quotaBytes === "number" && Number.isSafeInteger(quotaBytes) && quotaBytes >= 0)
-  )
-    throw new EngineError("USAGE", "quotaBytes must be a non-negative integer, or null");
   yield* catchUp(ports);
   const { id } = ports.read((rows) => bucketNamed(rows, name));
-  const inBucket = { by: "", bucket: String(name), bucketId: id };
+  const inBucket = { by: "", bucket: name, bucketId: id };
   const kept = (): Usage | null => ports.read((rows) => usageOf(rows, id));
   const answer = (isSet: boolean): QuotaAnswer => ({
     isSet,

@@ -2,7 +2,7 @@
  * The volume routes of the admin port (docs/http-api.md). Any node answers all of them.
  * Requests and answers are JSON objects; an unknown field or a wrong type is refused.
  */
-import { fromUtf8 } from "../base/bytes.ts";
+
 import { EngineError } from "../base/errors.ts";
 import type { VolumeNode } from "../volume/node.ts";
 import {
@@ -22,9 +22,9 @@ import {
   methodRefused,
   splitTarget,
 } from "./http-types.ts";
+import { type JsonBody, readJsonBody } from "./json-body.ts";
 
 export const VOLUMES_PATH = "/volumes";
-const BODY_BYTES_MAX = 4_096;
 const HOST = /^[\w.:%-]{1,128}$/;
 const DEFAULT_MS = 10_000;
 /** Below the time after which the HTTP server gives up on an answer. */
@@ -33,7 +33,7 @@ const TIMEOUT_MS_MAX = 30_000;
 type Asked = {
   readonly node: VolumeNode;
   readonly name: string;
-  readonly body: Body;
+  readonly body: JsonBody;
   readonly timeoutMs: number;
 };
 type Route = (asked: Asked) => Task<object>;
@@ -87,18 +87,10 @@ export async function answerVolumes(
     );
   const route = Object.hasOwn(methods, request.method) ? methods[request.method] : undefined;
   if (route === undefined) return methodRefused(request.method, Object.keys(methods).join(", "));
-  const body = new Body(
-    request.method === "POST"
-      ? await request.body(BODY_BYTES_MAX, "HTTP_BODY_TOO_LARGE")
-      : new Uint8Array(0),
+  const timeoutMs = Math.min(patienceMs, TIMEOUT_MS_MAX);
+  const task = await readJsonBody(request, (body) =>
+    route({ node, name: name ?? "", body, timeoutMs }),
   );
-  const task = route({
-    node,
-    name: name ?? "",
-    body,
-    timeoutMs: Math.min(patienceMs, TIMEOUT_MS_MAX),
-  });
-  body.mustBeUsed();
   const { promise, resolve, reject } = Promise.withResolvers<object>();
   const tasks = new Tasks((step) => {
     try {
@@ -179,60 +171,4 @@ function recover({ node, name, body, timeoutMs }: Asked): Task<object> {
   if (!body.flag("acceptLoss"))
     throw new EngineError("USAGE", 'recovery can lose flushed writes: send {"acceptLoss": true}');
   return recoverVolume(node, name, timeoutMs);
-}
-
-/** A request's fields. An empty body has none. */
-class Body {
-  private readonly left: Map<string, unknown>;
-
-  constructor(raw: Uint8Array) {
-    let value: unknown;
-    try {
-      value = raw.length === 0 ? {} : JSON.parse(fromUtf8(raw));
-    } catch (cause) {
-      throw new EngineError("USAGE", "the body is not JSON", { cause });
-    }
-    if (typeof value !== "object" || value === null || Array.isArray(value))
-      throw new EngineError("USAGE", "the body is not a JSON object");
-    this.left = new Map(Object.entries(value));
-  }
-
-  text(name: string): string | undefined {
-    return this.take(name, "a string", (value) => typeof value === "string");
-  }
-
-  texts(name: string): string[] | undefined {
-    return this.take(
-      name,
-      "a list of strings",
-      (value): value is string[] =>
-        Array.isArray(value) && value.every((each) => typeof each === "string"),
-    );
-  }
-
-  count(name: string): number | undefined {
-    return this.take(name, "a whole number", (value): value is number =>
-      Number.isSafeInteger(value),
-    );
-  }
-
-  flag(name: string): boolean {
-    return this.choice(name) === true;
-  }
-
-  choice(name: string): boolean | undefined {
-    return this.take(name, "true or false", (value) => typeof value === "boolean");
-  }
-
-  mustBeUsed(): void {
-    for (const name of this.left.keys())
-      throw new EngineError("USAGE", `unknown field ${JSON.stringify(name)}`);
-  }
-
-  private take<T>(name: string, what: string, is: (value: unknown) => value is T): T | undefined {
-    const value = this.left.get(name) ?? undefined;
-    this.left.delete(name);
-    if (value === undefined || is(value)) return value;
-    throw new EngineError("USAGE", `"${name}" must be ${what}`);
-  }
 }

@@ -3,9 +3,11 @@
  * answers when that is done, or with 202 after a while. A request that arrives meanwhile waits for
  * the same compaction.
  */
+
 import { setTimeout as sleep } from "node:timers/promises";
 import { EngineError } from "../../base/errors.ts";
 import { type HttpHandler, jsonAnswer, methodRefused } from "../../gateway/http-types.ts";
+import { readEmptyBody } from "../../gateway/json-body.ts";
 import type { Compacted } from "../disk/compact.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { Replica } from "../replica/replica.ts";
@@ -23,8 +25,9 @@ const KEPT_MS = 2_000;
 
 export function compactRoute(parts: Parts): HttpHandler {
   let running: Promise<readonly Compacted[]> | null = null;
-  return async ({ method }) => {
-    if (method !== "POST") return methodRefused(method, "POST");
+  return async (request) => {
+    if (request.method !== "POST") return methodRefused(request.method, "POST");
+    await readEmptyBody(request);
     const { disk, replica } = parts;
     if (disk === null || replica === null || parts.isClosing)
       throw new EngineError("NOT_READY", "the node's store is not open");
