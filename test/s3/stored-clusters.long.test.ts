@@ -1,6 +1,6 @@
 /**
  * Whole one-node clusters, written through boto3 and stopped, run again on this build. Their keys
- * protect nothing. `fixtures/formats/s3-v1-cluster` is from the last build without format 3.
+ * protect nothing. `fixtures/formats/s3-v1-cluster` is from release 0.2.0, which lacks format 3.
  */
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
