@@ -42,7 +42,7 @@ const checks: readonly (readonly [name: string, command: string[]])[] = [
   ["lint", [bin("biome"), "check", "--error-on-warnings"]],
   ["types of the source alone", [bin("tsc"), "-p", "tsconfig.src.json"]],
   ["types", [bin("tsc"), "-p", "."]],
-  ["types of the page", [bin("tsc"), "-p", "src/page"]],
+  ["types of the page", [bin("tsc"), "-p", "src/engine/page"]],
   ["dead code", [bin("knip"), "--no-progress"]],
 ];
 for (const [name, command] of positionals.length === 0 ? checks : checks.slice(0, 1)) {

@@ -24,8 +24,8 @@ const LAYERS: readonly (readonly string[])[] = [
   ["assembly"],
   ["gateway"],
   ["node"],
-  ["sim"],
-  ["repl", "page"],
+  ["sim", "page"],
+  ["repl"],
   ["cmd"],
 ];
 /** The simulator runs the shipping cores without ever touching what performs effects for real. */
@@ -36,7 +36,7 @@ const PURE_BUILTINS: readonly string[] = ["node:crypto", "node:zlib", "node:path
 const STORE_ON_DISK = /^src\/engine\/store\/(lmdb(-\w+)*|libc)\.ts$/;
 /** Files, and the one call for them that node:fs lacks. */
 const FOR_STORE_ON_DISK: readonly string[] = ["node:fs", "bun:ffi"];
-const PAGE = /^src\/page\//;
+const PAGE = /^src\/engine\/page\//;
 const PACKAGES: Readonly<Record<string, RegExp>> = {
   lmdb: STORE_ON_DISK,
   tweetnacl: /^src\/engine\/(wire|node)\//,
@@ -48,9 +48,9 @@ const PACKAGES: Readonly<Record<string, RegExp>> = {
   cac: /^src\/cmd\//,
   "@clack/prompts": /^src\/(cmd|repl)\//,
 };
-const ENTRY_POINTS: readonly string[] = ["src/cmd/main.ts", "src/page/main.tsx"];
+const ENTRY_POINTS: readonly string[] = ["src/cmd/main.ts", "src/engine/page/main.tsx"];
 const TOP = /^src\/(cmd|repl)\//;
-const WORLD = /^src\/(engine\/node|cmd|repl|page)\//;
+const WORLD = /^src\/(engine\/(node|page)|cmd|repl)\//;
 const BANNED_NAMES =
   /(?<![\w.])(Date\.now|new Date\(\)|Math\.random|setTimeout|setInterval|setImmediate|fetch\(|process\.(?:env|exit|exitCode|argv|execPath|hrtime|pid|stdout|stderr|stdin|cwd|chdir|kill|uptime|nextTick|memoryUsage|cpuUsage)\b|performance\.now|Bun\.(?:sleep|nanoseconds|serve|listen|connect|spawn|spawnSync|file|write|env)|crypto\.getRandomValues|randomBytes|randomUUID|console\.\w+)/g;
 const HEADER = /^\/\*\*\n( \*.*\n)+? \*\/\n/;

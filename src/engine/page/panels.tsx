@@ -9,7 +9,7 @@ import {
   roughSize,
   type Service,
   type VolumeOverview,
-} from "../engine/node/overview/overview.ts";
+} from "../node/overview/overview.ts";
 
 type Shown = { readonly overview: Overview };
 

@@ -3,7 +3,7 @@
  * the time since the page was opened, up to five minutes.
  */
 import type { JSX } from "preact";
-import { type NodeOverview, type Overview, roughSize } from "../engine/node/overview/overview.ts";
+import { type NodeOverview, type Overview, roughSize } from "../node/overview/overview.ts";
 import type { Point } from "./feed.ts";
 import { count, Panel } from "./panels.tsx";
 import { COLOURS, type Line, Plot } from "./plot.tsx";
