@@ -18,6 +18,7 @@ const round = (beforeCheck: MergeBench["beforeCheck"] = async () => {}) =>
     bytes: 200,
     k: 2,
     storagequorum: 1,
+    processes: "shared",
     warmUp: 500,
     singles: 2,
     signal: new AbortController().signal,

@@ -91,12 +91,14 @@ test("demo: all acts in order on stderr, without an escape; the report on stdout
     event: "demo",
     source: CERTIFICATES,
     entries: 8,
+    steps: { frozen: "fetch.c", killed: "queue" },
     killed: { node: "c", signedWithout: 8, heldBy: ["b"] },
     revived: { node: "c", verifiedMore: 8 - report.killed.position },
     synchronized: { node: "c" },
     s3: { wroteAt: "c", readAt: ["a", "b", "c"], repairedAt: "c" },
     verified: { frontends: 3, size: 8, inclusionProofs: 8, consistentSince: [0, 4] },
   });
+  expect(new Set(Object.values(report.steps.pids)).size).toBe(7);
   expect(report.killed.position).toBeLessThan(8);
   expect([report.synchronized.missed > 0, report.synchronized.keys > 500]).toEqual([true, true]);
   expect(report.receipts).toBeGreaterThan(8); // repeats were added, and are no entries
@@ -114,7 +116,7 @@ test("demo: SIGINT ends every process, removes the folder, and the status is the
   let said = "";
   for await (const part of child.stderr) {
     said += decoder.decode(part, { stream: true });
-    if (said.includes("kill -9")) child.kill("SIGINT"); // in the middle of it: a node may just be dead
+    if (said.includes("2  kill -9")) child.kill("SIGINT"); // in the middle of it: a node may just be dead
   }
   expect([await child.exited, await child.stdout.text()]).toEqual([130, ""]);
   expect(said).not.toMatch(/^error\[/m);

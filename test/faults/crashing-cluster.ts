@@ -165,6 +165,13 @@ export class CrashingCluster implements AsyncDisposable {
     this.nodes.delete(name);
   }
 
+  /** The process that last ran a step for the loop, if that is not the loop's own. */
+  async killLoopStep(key: string): Promise<void> {
+    const pid = Number(await readFile(join(this.node("a").dir, "merge", `lock.${key}`), "utf8"));
+    if (this.loop !== null && (await childrenOf(this.loop.pid)).includes(pid) && isAlive(pid))
+      process.kill(pid, "SIGKILL");
+  }
+
   /** The loop and its steps, all in the same moment: they are a process group of their own. */
   async killLoop(): Promise<void> {
     const { loop } = this;

@@ -9,6 +9,7 @@ import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { openCheckpoint } from "../../src/engine/log/checkpoint.ts";
 import { bundleOf } from "../../src/engine/log/entry.ts";
 import { parseVkey } from "../../src/engine/log/note.ts";
+import { DEFAULT_LAYOUT } from "../../src/engine/node/merge/layout.ts";
 import { naiveNode } from "../log/naive.ts";
 import { type Call, CrashingCluster, NODES, type NodeName } from "./crashing-cluster.ts";
 
@@ -54,8 +55,11 @@ export type KillRow = {
   readonly settledMs: number;
 };
 
+const keyOf = (words: readonly string[]): string =>
+  words.filter((word) => !word.startsWith("-")).join(".");
+
 export const pointText = ({ victim, call }: KillPoint): string =>
-  `${victim.kind === "node" ? victim.name : victim.kind === "step" ? victim.words.filter((word) => !word.startsWith("-")).join(".") : "loop"} ${call === null ? "any time" : `${call.name} ${call.nth}`}`;
+  `${victim.kind === "node" ? victim.name : victim.kind === "step" ? keyOf(victim.words) : "loop"} ${call === null ? "any time" : `${call.name} ${call.nth}`}`;
 
 /** Each step and each node at its calls, a third of them with the whole cluster, one in eight at a time instead; drawn from the seed. */
 export function planKills(count: number, seed: number): KillPoint[] {
@@ -103,8 +107,12 @@ export class KillRun implements AsyncDisposable {
     this.dice = prng(seed ^ 0xadd);
   }
 
-  static async open(binary: string, seed: number, { ownLoops = false } = {}): Promise<KillRun> {
-    const run = new KillRun(await CrashingCluster.open(binary), seed);
+  static async open(
+    binary: string,
+    seed: number,
+    { ownLoops = false, processes = DEFAULT_LAYOUT } = {},
+  ): Promise<KillRun> {
+    const run = new KillRun(await CrashingCluster.open(binary, "--processes", processes), seed);
     run.cluster.ownLoops = ownLoops;
     await run.cluster.startAll();
     for (const name of NODES) run.workers.push(run.client(name), run.watcher(name));
@@ -201,14 +209,14 @@ export class KillRun implements AsyncDisposable {
 
   private async die({ victim, call }: KillPoint): Promise<"call" | "time"> {
     const { cluster } = this;
-    if (victim.kind === "step")
-      return (await cluster.stepDies(
-        victim.words,
-        call ?? NEVER,
-        call === null ? this.randomMs() : REACH_MS,
-      ))
-        ? "call"
-        : "time";
+    if (victim.kind === "step") {
+      const withinMs = call === null ? this.randomMs() : REACH_MS;
+      const isAtCall = await cluster.stepDies(victim.words, call ?? NEVER, withinMs);
+      // The loop's own instance of the step dies too, unless it shares the loop's process.
+      await Bun.sleep(this.randomMs() / 4);
+      await cluster.killLoopStep(keyOf(victim.words));
+      return isAtCall ? "call" : "time";
+    }
     if (call !== null && victim.kind === "node") {
       await cluster.kill(victim.name);
       await cluster.startNode(victim.name, call);

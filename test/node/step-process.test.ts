@@ -39,7 +39,7 @@ const gone = (pid: number) =>
   );
 
 test("one process serves run after run, and is gone once it is closed", async () => {
-  const step = new WarmProcess(["queue"], HOUR_MS);
+  const step = new WarmProcess(["queue"], { idleMs: HOUR_MS });
   const pid = await pidOfRun(step);
   expect(await pidOfRun(step)).toBe(pid);
   await step.close();
@@ -47,7 +47,7 @@ test("one process serves run after run, and is gone once it is closed", async ()
 });
 
 test("an idle process exits, and the next run starts another", async () => {
-  const step = new WarmProcess(["queue"], 1);
+  const step = new WarmProcess(["queue"], { idleMs: 1 });
   const pid = await pidOfRun(step);
   await gone(pid);
   expect(await pidOfRun(step)).not.toBe(pid);
@@ -55,11 +55,18 @@ test("an idle process exits, and the next run starts another", async () => {
 });
 
 test("a process that was killed is reported once, and then replaced", async () => {
-  const step = new WarmProcess(["queue"], HOUR_MS);
+  const step = new WarmProcess(["queue"], { idleMs: HOUR_MS });
   const pid = await pidOfRun(step);
   process.kill(pid, "SIGKILL");
   await gone(pid);
   expect(await step.run()).toEqual({ trouble: "ended with status SIGKILL" });
   expect(await pidOfRun(step)).not.toBe(pid);
+  await step.close();
+});
+
+test("a process that gives no result is killed and reported", async () => {
+  await writeFile(process.execPath, "#!/bin/sh\nexec sleep 600\n");
+  const step = new WarmProcess(["queue"], { hungMs: 1 });
+  expect(await step.run()).toEqual({ trouble: "gave no result in 1 ms and was killed" });
   await step.close();
 });

@@ -7,6 +7,7 @@
 
 import { availableParallelism } from "node:os";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
+import { DEFAULT_LAYOUT, LAYOUTS, type Layout } from "../../engine/node/merge/layout.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { unlessTold } from "../cli/until-told.ts";
@@ -69,6 +70,12 @@ const merge = command({
         "how many storage nodes must store an entry before its receipt; the compared program uses one",
     },
     {
+      name: "processes",
+      form: LAYOUTS,
+      default: DEFAULT_LAYOUT,
+      means: "the merge loop's process layout, as in `merge run`",
+    },
+    {
       name: "warm-up",
       form: "count",
       value: "N",
@@ -92,7 +99,7 @@ const merge = command({
 
 type Options = Readonly<
   Record<"entries" | "bytes" | "rounds" | "k" | "storagequorum" | "warm-up", number>
-> & { readonly beside: string | undefined };
+> & { readonly beside: string | undefined; readonly processes: Layout };
 
 async function benchMerge(
   ctx: Pick<Context, "signal" | "note" | "answer" | "exitWith"> & { readonly options: Options },
@@ -105,6 +112,7 @@ async function benchMerge(
     bytes,
     k,
     storagequorum,
+    processes: ctx.options.processes,
     warmUp,
     singles: SINGLES_COUNT,
     receipts: "batch",

@@ -13,6 +13,7 @@ import { type LogSource, verifyLog } from "../../engine/log/verify.ts";
 import { rows } from "../../engine/merge/records.ts";
 import { loadNode } from "../../engine/node/config/config.ts";
 import { openDisk } from "../../engine/node/disk/disk.ts";
+import type { Layout } from "../../engine/node/merge/layout.ts";
 import { BenchCluster, type BenchNode, type Reached } from "./cluster.ts";
 import { hundredths, type Waits, waitsOf } from "./figures.ts";
 import { type Load, submitAll, timeSingles } from "./merge-load.ts";
@@ -23,6 +24,7 @@ export type MergeSettings = {
   readonly bytes: number;
   readonly k: number;
   readonly storagequorum: number;
+  readonly processes: Layout;
   /**
    * Entries published before the clock starts, so that links are open and code is compiled, as in a
    * cluster that has run for a minute.
@@ -94,6 +96,8 @@ export async function runMergeRound(bench: MergeBench): Promise<MergeRound> {
     String(k),
     "--storagequorum",
     String(storagequorum),
+    "--processes",
+    bench.processes,
   );
   const { nodes } = cluster;
   const load = { nodes, entryBytes: bench.bytes, signal: bench.signal };

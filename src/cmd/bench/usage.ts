@@ -13,7 +13,8 @@ export type Usage = {
   readonly peakBytes: number;
 };
 type Seen = Usage & {
-  readonly part: string /** Peak memory since the peaks were last reset. */;
+  readonly part: string;
+  /** Peak memory since the peaks were last reset. */
   readonly lateBytes: number;
 };
 
@@ -127,7 +128,7 @@ function readProcess(pid: number): Seen | null {
   };
 }
 
-/** `node.a`, `queue`, `loop` (which includes fetch, backup and dist) or `up`. */
+/** `node.a`, `up`, a merge step such as `queue`, or `loop` with the steps that share its process. */
 function partOf(words: readonly string[]): string {
   const at = words.findIndex((word) => word === "node" || word === "merge" || word === "up");
   const behind = (flag: string): string => basename(words[words.indexOf(flag) + 1] ?? "");

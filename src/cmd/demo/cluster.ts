@@ -49,7 +49,7 @@ export async function startDemoCluster(
   const { loadNode } = await import("../../engine/node/config/config.ts");
   const dir = await mkdtemp(join(tmpdir(), "cairn-demo-"));
   closers.defer(() => rm(dir, { recursive: true, force: true }));
-  const cluster = await createCluster(dir, { nodeCount: NODES, knobs: {} });
+  const cluster = await createCluster(dir, { nodeCount: NODES, knobs: { processes: "separate" } });
   const { addServicePorts } = await import("../../engine/node/folder/service-ports.ts");
   await addServicePorts(cluster, note);
   const start = (): Promise<readonly ReadyLine[]> => {

@@ -1,6 +1,7 @@
 /**
- * `cairn demo`, which `npm start` runs. It starts three real nodes and logs real entries, with the
- * merge steps in parallel. One secondary is killed under load and restarted. It is killed again
+ * `cairn demo`, which `npm start` runs. It starts three real nodes and logs real entries, with each
+ * merge step in a process of its own. One step is frozen and another is killed, and the log goes
+ * on. One secondary is killed under load and restarted. It is killed again
  * until the replicated store has moved too far ahead, and is then synced. Finally everything is
  * verified from outside. Progress goes to stderr (a live display on a terminal, lines otherwise)
  * and the summary to stdout. Leaves nothing behind.
@@ -21,6 +22,7 @@ import { repl } from "../sim/repl.ts";
 import { type DemoCluster, keyOf, nodeOf, startDemoCluster } from "./cluster.ts";
 import { type DemoEntries, demoEntries } from "./entries.ts";
 import { type S3Report, showS3 } from "./s3.ts";
+import { disturbSteps, type StepsReport } from "./steps.ts";
 import { type SyncReport, showSync } from "./sync.ts";
 import { cosignersOf, keepCheckpoint, proveEntries, verifyFrontends } from "./verify.ts";
 import { showVolume, type VolumeReport } from "./volume.ts";
@@ -105,6 +107,7 @@ type Report = {
    * Receipts checked. Those beyond one per entry are for repeats, which the merge included once.
    */
   readonly receipts: number;
+  readonly steps: StepsReport;
   readonly killed: {
     readonly node: string;
     readonly position: number;
@@ -173,10 +176,20 @@ async function perform(
     `1  add ${half} of ${entries.length} certificates at all three, and check every receipt`,
   );
   show.say(`   (from ${source})`);
-  let receipts = await show.add(entries.slice(0, half), cluster.nodes);
-  const before = await show.until(
-    `${half} entries signed everywhere`,
-    (view, { signedSize }) => signedSize === half && serves(view, half),
+  let receipts = 0;
+  const addAndSign = async (from: number, to: number): Promise<MergeView> => {
+    receipts += await show.add(entries.slice(from, to), cluster.nodes);
+    return show.until(
+      `${to} entries signed everywhere`,
+      (view, { signedSize }) => signedSize === to && serves(view, to),
+    );
+  };
+  const quarter = Math.ceil(half / 2);
+  await addAndSign(0, quarter);
+  const { steps, result: before } = await disturbSteps(
+    cluster,
+    (text) => show.say(`   ${text}`),
+    () => addAndSign(quarter, half),
   );
   const early = await keepCheckpoint(first, cluster.vkey, signal);
   show.picture(before);
@@ -250,6 +263,7 @@ async function perform(
     source,
     entries: entries.length,
     receipts,
+    steps,
     killed,
     revived,
     synchronized,
@@ -395,6 +409,7 @@ function reportText({
   source,
   entries,
   receipts,
+  steps,
   killed,
   revived,
   synchronized,
@@ -407,6 +422,7 @@ function reportText({
   return [
     `logged    ${entries} certificates of ${source};`,
     `          ${receipts} receipts checked, ${receipts - entries} of them for repeats, which were merged once`,
+    `merged    in ${Object.keys(steps.pids).length} processes, also with ${steps.frozen} frozen and ${steps.killed} killed`,
     `killed    ${killed.node} at ${killed.position}; ${killed.heldBy.join(", ")} held backupquorum, ${killed.signedWithout} signed`,
     `revived   ${revived.node}; it verified ${revived.verifiedMore} more, ${revived.afterMs} ms after its start`,
     `synced    ${synchronized.node}, ${synchronized.missed} versions beyond its reach, from ${synchronized.from}, ready after ${synchronized.afterMs} ms;`,

@@ -11,7 +11,7 @@ import { EngineError, isErrorCode } from "../../engine/base/errors.ts";
 import { HASH_BYTES, type NodeId, nodeId } from "../../engine/base/ids.ts";
 import type { MergeConfig, StepResult } from "../../engine/merge/config.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
-
+import { LAYOUTS } from "../../engine/node/merge/layout.ts";
 import { type CommandSpec, type Context, command, type OptionSpec } from "../cli/spec.ts";
 import { primaryDir } from "../client/cluster.ts";
 import { mergePromote } from "./promote.ts";
@@ -264,6 +264,12 @@ const run = command({
     dirOption,
     logOption,
     {
+      name: "processes",
+      form: LAYOUTS,
+      means:
+        "a process for every step, or one for the queue step and one for the rest (default: the setting merge.processes)",
+    },
+    {
       name: "sequential",
       form: "flag",
       means: "run the steps one after another, each as a one-shot process",
@@ -283,11 +289,17 @@ const run = command({
     },
   ],
   errors: stepErrors,
-  examples: ["cairn merge run --sequential --rounds 1 --json", "cairn merge run"],
+  examples: [
+    "cairn merge run --sequential --rounds 1 --json",
+    "cairn merge run",
+    "cairn merge run --processes separate",
+  ],
   async run(ctx) {
     const node = await openPrimary(ctx);
     const { runParallel, runSequential } = await import("../../engine/node/merge/loop.ts");
-    const { sequential, rounds } = ctx.options;
+    const { sequential, rounds, processes } = ctx.options;
+    if (processes !== undefined && sequential)
+      throw new EngineError("BAD_OPTION", "--processes and --sequential are mutually exclusive");
     if (rounds !== undefined && !sequential)
       throw new EngineError("BAD_OPTION", "--rounds requires --sequential");
     const { LoopTrouble } = await import("../../engine/node/merge/loop-trouble.ts");
@@ -300,7 +312,9 @@ const run = command({
     let failure: EngineError | null = null;
     let printed = Promise.resolve();
     const { oneShotRunner, openRunner } = await import("../../engine/node/merge/runner.ts");
-    await using runner = sequential ? oneShotRunner(node) : await openRunner(node, signal);
+    await using runner = sequential
+      ? oneShotRunner(node)
+      : await openRunner(node, processes ?? node.mergeProcesses, signal);
     const options = {
       run: runner.run,
       config: node.merge,

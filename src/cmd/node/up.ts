@@ -10,6 +10,7 @@ import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { ReadyLine } from "../../engine/node/daemon.ts";
 import type { Cluster, ClusterDraft } from "../../engine/node/folder/cluster-folder.ts";
+import { LAYOUTS, type Layout } from "../../engine/node/merge/layout.ts";
 import { startCommand } from "../../engine/node/os/start-command.ts";
 import { ownLine } from "../../engine/node/up/node-lines.ts";
 import { makeFolder, namedFolder } from "../cli/make-folder.ts";
@@ -88,6 +89,11 @@ export const up = command({
       value: "N",
       means:
         "how many storage nodes must store an entry before its receipt (default: 2, or 1 with one node)",
+    },
+    {
+      name: "processes",
+      form: LAYOUTS,
+      means: "the merge loop's process layout in a new cluster: sets merge.processes",
     },
   ],
   errors: [
@@ -235,12 +241,14 @@ async function mustBeNoNode(dir: string): Promise<void> {
   );
 }
 
-type Quorums = Readonly<Record<"backupquorum" | "storagequorum", number | undefined>>;
-type ClusterOptions = Quorums & { readonly nodes: number | undefined };
+type Settings = Readonly<Record<"backupquorum" | "storagequorum", number | undefined>> & {
+  readonly processes: Layout | undefined;
+};
+type ClusterOptions = Settings & { readonly nodes: number | undefined };
 
 async function openCluster(dir: string, options: ClusterOptions): Promise<Cluster> {
   const { createCluster, readCluster } = await import("../../engine/node/folder/cluster-folder.ts");
-  const { nodes, backupquorum, storagequorum } = options;
+  const { nodes } = options;
   const found = await readCluster(dir);
   if (found !== null) {
     if (nodes !== undefined && nodes !== found.nodes.length)
@@ -249,7 +257,7 @@ async function openCluster(dir: string, options: ClusterOptions): Promise<Cluste
         `--nodes ${nodes}: the cluster in ${dir} has ${found.nodes.length}`,
       );
     await mustBeWhole(found);
-    await checkQuorums(found, { backupquorum, storagequorum });
+    await checkSettings(found, options);
     return found;
   }
   return createCluster(dir, await draftOf(options));
@@ -260,6 +268,7 @@ async function draftOf({
   nodes: nodeCount = NODES,
   backupquorum,
   storagequorum,
+  processes,
 }: ClusterOptions): Promise<ClusterDraft> {
   const { CLUSTER_NODES_MAX } = await import("../../engine/node/folder/cluster-folder.ts");
   if (nodeCount < 1 || nodeCount > CLUSTER_NODES_MAX)
@@ -277,6 +286,7 @@ async function draftOf({
   const knobs = {
     ...(backupquorum === undefined ? {} : { backupquorum }),
     ...(storagequorum === undefined ? {} : { storagequorum }),
+    ...(processes === undefined ? {} : { processes }),
   };
   return { nodeCount, knobs };
 }
@@ -298,14 +308,15 @@ async function mustBeWhole({ nodes }: Cluster): Promise<void> {
 }
 
 /**
- * The quorums of an existing log are changed in config.toml, where both are visible. A command line
- * that disagrees is an error.
+ * The settings of an existing log are changed in config.toml. A command line that disagrees is an
+ * error.
  */
-async function checkQuorums(cluster: Cluster, asked: Quorums): Promise<void> {
+async function checkSettings(cluster: Cluster, asked: Settings): Promise<void> {
   const { loadNode } = await import("../../engine/node/config/config.ts");
   for (const { id, dir } of cluster.nodes) {
-    const { merge } = await loadNode(dir);
-    for (const knob of ["backupquorum", "storagequorum"] as const)
+    const node = await loadNode(dir);
+    const merge = { ...node.merge, processes: node.mergeProcesses };
+    for (const knob of ["backupquorum", "storagequorum", "processes"] as const)
       if (asked[knob] !== undefined && asked[knob] !== merge[knob])
         throw new EngineError(
           "BAD_OPTION",

@@ -13,6 +13,7 @@ import type { MergeConfig } from "../../merge/config.ts";
 import type { Member as Voter } from "../../paxos/cluster-map.ts";
 import { derivedSeed, keyPairOf, parsePublicKey, publicKeyText } from "../../wire/identity.ts";
 import { BIRTH_BYTES } from "../disk/birth.ts";
+import { DEFAULT_LAYOUT, LAYOUTS, type Layout } from "../merge/layout.ts";
 import { type Endpoint, endpointText, isLoopback, parseEndpoint } from "../os/endpoint.ts";
 
 import { CONFIG_LIMIT, readText } from "../os/read-whole.ts";
@@ -87,6 +88,8 @@ export type NodeConfig = Tokens & {
   /** Ed25519 seed of this node's links. */
   readonly seed: Uint8Array;
   readonly merge: MergeConfig;
+  /** Whether the merge loop gives every step a process of its own. */
+  readonly mergeProcesses: Layout;
   readonly s3: S3Config;
   readonly volumes: VolumeConfig;
   readonly publish: PublishConfig;
@@ -163,6 +166,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
   const [primary] = withRole("primary");
   if (primary === undefined) return file.refuse(0, "no member has the role primary");
   const knobs = readKnobs(mergeSection, withRole("secondary"), withRole("storage"));
+  const mergeProcesses = mergeSection.takeOr("processes", choiceForm(...LAYOUTS), DEFAULT_LAYOUT);
   const syncMode = syncSection.takeOr("mode", choiceForm("full", "delta"), "full");
   const s3 = readS3(s3Section);
   const volumes = readVolumes(file.root.table("volumes"));
@@ -203,6 +207,7 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     tls,
     seed,
     merge,
+    mergeProcesses,
     s3,
     volumes,
     publish,

@@ -46,8 +46,11 @@ const distStep: LoopStep = { key: "dist", name: { step: "dist" }, words: ["dist"
 
 export type LoopOptions = {
   readonly config: MergeConfig;
-  /** Runs a step once. Must end soon after `signal` aborts. */
-  readonly run: (step: LoopStep) => Promise<Outcome>;
+  /**
+   * Runs a step once. Must end soon after `signal` aborts. `isPoll` means that only a timer asked
+   * for the run.
+   */
+  readonly run: (step: LoopStep, isPoll?: boolean) => Promise<Outcome>;
   /** Called with every result line. */
   readonly onResult: (step: LoopStep, result: StepResult) => void;
   /** Called when a step process exits unexpectedly, with its last message. */
@@ -113,10 +116,10 @@ export async function runParallel(options: LoopOptions): Promise<void> {
       // Batch entries that arrive close together.
       if (isFetcher) await pause(ranMs + config.intervalMs - performance.now(), signal);
       if (signal.aborted) break;
-      wants.delete(step.key);
+      const isPoll = !wants.delete(step.key);
       ranMs = performance.now();
       const long = setTimeout(() => options.onLong(step), LONG_RUN_MS);
-      const result = await runAndReport(step, options);
+      const result = await runAndReport(step, options, isPoll);
       clearTimeout(long);
       withinMs = result === null ? null : after(step, result);
       const failed = result === null || result.error !== undefined;
@@ -174,8 +177,9 @@ export async function runSequential(options: LoopOptions): Promise<void> {
 async function runAndReport(
   step: LoopStep,
   { run, signal, onResult, onTrouble }: LoopOptions,
+  isPoll = false,
 ): Promise<StepResult | null> {
-  const outcome = await run(step);
+  const outcome = await run(step, isPoll);
   // A run that we interrupted has nothing to report.
   if ("trouble" in outcome) {
     if (!signal.aborted) onTrouble(step, outcome.trouble);

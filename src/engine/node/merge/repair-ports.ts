@@ -4,12 +4,12 @@
  */
 import { toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import type { NodeId } from "../../base/ids.ts";
 import type { RepairPorts } from "../../merge/repair/ports.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { Connect } from "../driver.ts";
+import { Asker } from "../link/asker.ts";
 import { pause } from "../os/pause.ts";
 
 /** A piece is read and sent within milliseconds, but it may wait behind a large verification. */
@@ -28,26 +28,13 @@ export type PortOptions = {
   isHurried(): boolean;
 };
 
-type Asked = { readonly peer: NodeId; settle(answer: Answer | null): void };
-
 export function openRepairPorts(options: PortOptions): RepairPorts & Disposable {
   const { node, disk, signal } = options;
-  const asked = new Map<number, Asked>();
-  const transport = options.connect({
-    message: (_from, requestId, body) => asked.get(requestId)?.settle(body),
-    lost: (peer) => {
-      for (const each of asked.values()) if (each.peer === peer) each.settle(null);
-    },
-  });
-  const giveUp = (): void => {
-    for (const each of asked.values()) each.settle(null);
-  };
-  signal.addEventListener("abort", giveUp);
+  const asker = new Asker(options.connect, { timeoutMs: ASK_MS, signal });
   const mustGoOn = (): void => {
     if (signal.aborted) throw new EngineError("NOT_READY", "this node is stopping");
   };
   const boot = toHex(crypto.getRandomValues(new Uint8Array(16)));
-  let lastRequestId = 0;
   let sliceMs = performance.now();
   return {
     get config() {
@@ -59,15 +46,7 @@ export function openRepairPorts(options: PortOptions): RepairPorts & Disposable 
     },
     write: (batch) => disk.write({ db: "log", batch }),
     async ask(peer, body) {
-      mustGoOn();
-      const requestId = ++lastRequestId;
-      const { promise, resolve } = Promise.withResolvers<Answer | null>();
-      const timer = setTimeout(resolve, ASK_MS, null);
-      asked.set(requestId, { peer, settle: resolve });
-      transport.send(peer, requestId, body);
-      const answer = await promise;
-      clearTimeout(timer);
-      asked.delete(requestId);
+      const answer = await asker.ask(peer, body);
       mustGoOn();
       return answer;
     },
@@ -80,9 +59,6 @@ export function openRepairPorts(options: PortOptions): RepairPorts & Disposable 
       mustGoOn();
     },
     nowMs: () => Date.now(),
-    [Symbol.dispose]() {
-      signal.removeEventListener("abort", giveUp);
-      transport.close();
-    },
+    [Symbol.dispose]: () => asker.close(),
   };
 }

@@ -1,14 +1,20 @@
 /**
- * Decides where the merge loop's steps run. Fetch, backup and dist mostly wait for other nodes, and
- * some of them poll even when the log is idle, so they share the loop's process. The queue step does
- * most of the work and holds the largest batches. It has its own process while there are entries.
+ * Decides where the merge loop's steps run (docs/design/log.md).
+ *
+ * - `separate`: every step is a process of its own, as in Catlfish.
+ * - `shared`: fetch, backup and dist, which mostly wait for other nodes, run in the loop's process.
+ *   The queue step does most of the work and holds the largest batches, so it keeps its own.
+ *
+ * In both layouts a step's process exits when it is idle.
  */
 import type { NodeConfig } from "../config/config.ts";
-import { type LoopStep, queueStep } from "./loop.ts";
-import { FINISH_MS, type Outcome, runInProcess, WarmProcess } from "./step-process.ts";
+import type { Layout } from "./layout.ts";
+import { type LoopOptions, type LoopStep, queueStep } from "./loop.ts";
+import { openPeerProbe, skipQuietPolls } from "./quiet-polls.ts";
+import { FINISH_MS, runInProcess, WarmProcess } from "./step-process.ts";
 import { openSteps } from "./steps.ts";
 
-export type StepRunner = AsyncDisposable & { run(step: LoopStep): Promise<Outcome> };
+export type StepRunner = AsyncDisposable & Pick<LoopOptions, "run">;
 
 const wordsOf = ({ words }: LoopStep, { dir, merge }: NodeConfig): string[] => [
   ...words,
@@ -19,24 +25,38 @@ const wordsOf = ({ words }: LoopStep, { dir, merge }: NodeConfig): string[] => [
 ];
 
 /** Runs in progress end soon after `signal` aborts. */
-export async function openRunner(node: NodeConfig, signal: AbortSignal): Promise<StepRunner> {
-  const host = await openSteps(node);
-  const queue = new WarmProcess(wordsOf(queueStep, node));
-  const interrupt = new AbortController();
-  signal.addEventListener("abort", () => {
-    void queue.close();
-    setTimeout(() => interrupt.abort(), FINISH_MS).unref();
-  });
-  return {
-    run: (step) =>
-      step === queueStep
-        ? queue.run()
-        : host.run(step.name, { wait: true, signal: interrupt.signal }),
-    [Symbol.asyncDispose]: async () => {
-      await queue.close();
-      await host.close();
-    },
+export async function openRunner(
+  node: NodeConfig,
+  layout: Layout,
+  signal: AbortSignal,
+): Promise<StepRunner> {
+  await using closers = new AsyncDisposableStack();
+  const processes = new Map<string, WarmProcess>();
+  const inOwnProcess: StepRunner["run"] = (step) => {
+    const warm = processes.get(step.key) ?? new WarmProcess(wordsOf(step, node));
+    processes.set(step.key, warm);
+    return warm.run();
   };
+  const closeAll = async (): Promise<void> => {
+    await Promise.all([...processes.values()].map((each) => each.close()));
+  };
+  let run = inOwnProcess;
+  if (layout === "separate") {
+    const { probe } = closers.use(openPeerProbe(node, signal));
+    run = skipQuietPolls(inOwnProcess, probe, signal);
+  } else {
+    const host = closers.adopt(await openSteps(node), (each) => each.close());
+    const interrupt = new AbortController();
+    signal.addEventListener("abort", () => setTimeout(() => interrupt.abort(), FINISH_MS).unref());
+    run = (step) =>
+      step === queueStep
+        ? inOwnProcess(step)
+        : host.run(step.name, { wait: true, signal: interrupt.signal });
+  }
+  signal.addEventListener("abort", () => void closeAll());
+  closers.defer(closeAll);
+  const opened = closers.move();
+  return { run, [Symbol.asyncDispose]: () => opened.disposeAsync() };
 }
 
 /** Starts a new process for every run. */

@@ -4,6 +4,7 @@
  */
 import type { StepResult } from "../../merge/config.ts";
 import { mergeEnvironment, selfCommand, tellChild } from "../os/self.ts";
+import { STEP_TOTAL_MS } from "./steps.ts";
 
 /**
  * At shutdown, a run in progress gets this long to finish. One that waits for a dead peer would
@@ -12,6 +13,10 @@ import { mergeEnvironment, selfCommand, tellChild } from "../os/self.ts";
 export const FINISH_MS = 300;
 /** A warm process exits when it has had no run for this long. A start takes about 0.1 s. */
 const IDLE_MS = 10_000;
+/** A step ends its own run after `STEP_TOTAL_MS`. A process that has not answered by now is hung. */
+const HUNG_MS = STEP_TOTAL_MS + 10_000;
+/** A process that is stopped or stuck never handles SIGTERM, so it is killed after this long. */
+const KILL_MS = 3_000;
 
 /** A run's result, or the last message of a process that ended without one. */
 export type Outcome = StepResult | { readonly trouble: string };
@@ -23,18 +28,20 @@ type Started = {
   readonly said: Promise<string>;
 };
 
-/** Started by a run, and again by the first run after it has died or exited for lack of work. */
+/** Started by a run, and again by the first run after it has died, hung or exited for lack of work. */
 export class WarmProcess {
   private readonly words: readonly string[];
   private readonly idleMs: number;
+  private readonly hungMs: number;
   private started: Started | null = null;
   private idle: NodeJS.Timeout | undefined;
   private stopped: Promise<unknown> = Promise.resolve();
 
   /** `words` follow `cairn merge`. */
-  constructor(words: readonly string[], idleMs = IDLE_MS) {
+  constructor(words: readonly string[], { idleMs = IDLE_MS, hungMs = HUNG_MS } = {}) {
     this.words = words;
     this.idleMs = idleMs;
+    this.hungMs = hungMs;
   }
 
   /** One run at a time. */
@@ -43,7 +50,7 @@ export class WarmProcess {
     const started = this.started ?? start([...this.words, "--warm"]);
     this.started = started;
     void tellChild(started.child, "go");
-    const outcome = await nextOutcome(started);
+    const outcome = await nextOutcome(started, this.hungMs);
     if ("trouble" in outcome) this.started = null;
     else if (this.started === started) this.idle = setTimeout(() => void this.close(), this.idleMs);
     return outcome;
@@ -65,7 +72,7 @@ export class WarmProcess {
 /** Runs a step once, in a new process. */
 export async function runInProcess(words: readonly string[]): Promise<Outcome> {
   const started = start(words);
-  const outcome = await nextOutcome(started);
+  const outcome = await nextOutcome(started, HUNG_MS);
   await started.child.stdin.end();
   await started.child.exited;
   return outcome;
@@ -84,17 +91,29 @@ function start(words: readonly string[]): Started {
 async function stop(child: Child): Promise<void> {
   child.stdin.end();
   const stopper = setTimeout(() => child.kill("SIGTERM"), FINISH_MS);
+  const killer = setTimeout(() => child.kill("SIGKILL"), KILL_MS);
   await child.exited;
   clearTimeout(stopper);
+  clearTimeout(killer);
 }
 
-async function nextOutcome({ child, output, said }: Started): Promise<Outcome> {
-  for (let line = await output.next(); line.done !== true; line = await output.next()) {
-    const result = parseResult(line.value);
-    if (result !== null) return result;
+async function nextOutcome({ child, output, said }: Started, hungMs: number): Promise<Outcome> {
+  let hung = "";
+  const killer = setTimeout(() => {
+    hung = `gave no result in ${hungMs} ms and was killed`;
+    child.kill("SIGKILL");
+  }, hungMs);
+  try {
+    for (let line = await output.next(); line.done !== true; line = await output.next()) {
+      const result = parseResult(line.value);
+      if (result !== null) return result;
+    }
+    await child.exited;
+    const status = `ended with status ${child.exitCode ?? child.signalCode}`;
+    return { trouble: hung || (await said) || status };
+  } finally {
+    clearTimeout(killer);
   }
-  await child.exited;
-  return { trouble: (await said) || `ended with status ${child.exitCode ?? child.signalCode}` };
 }
 
 function parseResult(line: string): StepResult | null {

@@ -37,11 +37,13 @@ export const daemonEnvironment = (): Environment => selfEnvironment(DAEMON_HEAP_
 
 /**
  * For the merge's processes. The compiler's top tier would gain a few percent, and costs more than
- * that over the first million entries.
+ * that over the first million entries. The runtime has the system kill each of them when its parent
+ * dies, also one that is stopped or in the middle of a long run.
  */
 export const mergeEnvironment = (): Environment => ({
   BUN_JSC_useFTLJIT: "0",
   ...selfEnvironment(),
+  BUN_FEATURE_FLAG_NO_ORPHANS: "1",
 });
 
 /**

@@ -1,0 +1,6 @@
+/** The process layouts of the merge loop: `merge run --processes` and `[merge] processes`. */
+export const LAYOUTS = ["separate", "shared"] as const;
+export type Layout = (typeof LAYOUTS)[number];
+
+/** The faster one in `bench merge` (docs/performance.md). */
+export const DEFAULT_LAYOUT: Layout = "shared";
