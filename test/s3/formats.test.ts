@@ -2,11 +2,13 @@
  * `fixtures/formats/s3-v1` is the stopped node of a one-node cluster, written through boto3. Its keys
  * protect nothing. `fixtures/formats/s3-v2` is a node that was promoted, backed up and recovered.
  */
-import { expect, test } from "bun:test";
+
+import { expect, spyOn, test } from "bun:test";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { xxhash3 } from "hash-wasm";
 import keys from "../../fixtures/formats/s3-v1/keys.json";
-import { fromUtf8 } from "../../src/engine/base/bytes.ts";
+import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Snapshot } from "../../src/engine/base/effects.ts";
 import { Keyring } from "../../src/engine/gateway/s3/keys.ts";
 import { termsAfter } from "../../src/engine/merge/promotion/follow.ts";
@@ -16,7 +18,7 @@ import { DiskChunks } from "../../src/engine/node/s3/chunk-files.ts";
 import { checkFormats } from "../../src/engine/paxos/formats.ts";
 import { emptyLayer } from "../../src/engine/paxos/layer.ts";
 import { viewAt } from "../../src/engine/paxos/view.ts";
-import { dataOf, isIntact } from "../../src/engine/table/data/blocks.ts";
+import { dataOf, isIntact, makeBlock } from "../../src/engine/table/data/blocks.ts";
 import { partsOf } from "../../src/engine/table/data/reader.ts";
 import { promised } from "../../src/engine/table/data/task.ts";
 import { lifecycleOf } from "../../src/engine/table/lifecycle.ts";
@@ -124,3 +126,13 @@ test("the term of a promotion reads as it was written", () =>
       root: Uint8Array.fromBase64("4QbebTMegmIlvyacTXCGdgvPvfg+1YRXRXYy1wceqWM="),
     });
   }));
+
+test("block checksums do not depend on whether the runtime's XXH3 uses all 64 bits of a seed", async () => {
+  const [id, data] = ["a-1-1", utf8("some data")];
+  const block = makeBlock(id, 3, [data], data.length);
+  const seed = Number.parseInt((await xxhash3(`${id}/3`)).slice(8), 16);
+  expect(block.subarray(data.length).toHex()).toBe(await xxhash3(data, seed, 0));
+  using hashed = spyOn(Bun.hash, "xxHash3");
+  expect(isIntact(id, 3, block)).toBe(true);
+  expect(hashed.mock.calls.at(-1)?.[1]).toBe(BigInt(seed));
+});

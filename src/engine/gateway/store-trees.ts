@@ -95,7 +95,7 @@ export class StoreTrees {
     const wanted = {
       name: nameOf(query),
       of,
-      seed: numberOf(query, "seed") ?? 0,
+      seed: (numberOf(query, "seed") ?? 0) >>> 0, // runtimes differ on the upper half of a seed
       from: keyOf(query, "from"),
       to: keyOf(query, "to"),
       at,
