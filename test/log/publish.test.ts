@@ -1,7 +1,9 @@
 /** Publishing to a directory and to a small S3 server, compared with files made independently. */
+
 import { describe, expect, test } from "bun:test";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
+import aws4 from "aws4";
 import { type Copied, copyLog, type Target } from "../../src/cmd/log/publish/copy.ts";
 import { dirTarget } from "../../src/cmd/log/publish/dir-target.ts";
 import { S3Target } from "../../src/cmd/log/publish/s3-target.ts";
@@ -180,6 +182,69 @@ describe("a bucket", () => {
       /^s3 at http:\/\/127\.0\.0\.1:\d+: no answer within 50 ms$/,
     );
     stuck.resolve(new Response());
+  });
+});
+
+describe("credentials", () => {
+  const ENVIRONMENT = {
+    AWS_ACCESS_KEY_ID: "ENVKEY",
+    AWS_SECRET_ACCESS_KEY: "secret",
+    AWS_SESSION_TOKEN: "a/token+=",
+    S3_SESSION_TOKEN: "another",
+  };
+
+  /** In a process of its own, because the runtime reads its environment once. */
+  async function urlsOf(accessKey: string | null, base = ""): Promise<URL[]> {
+    const urls: URL[] = [];
+    await using server = Bun.serve({
+      hostname: "127.0.0.1",
+      port: 0,
+      fetch(request) {
+        urls.push(new URL(request.url));
+        return new Response(
+          "<ListBucketResult><Contents><Key>log/0.p/7</Key></Contents></ListBucketResult>",
+        );
+      },
+    });
+    const args = [
+      { name: "s3", kind: "s3", bucket: "bucket", prefix: "log/" },
+      { endpoint: server.url.origin + base, region: null, accessKey, secretKey: "secret" },
+      PATIENCE,
+    ];
+    const source = join(import.meta.dir, "../../src/cmd/log/publish/s3-target.ts");
+    const script = `const { S3Target } = await import(${JSON.stringify(source)});
+      await new S3Target(...${JSON.stringify(args)}).removeFolder("0.p");`;
+    expect(await Bun.spawn([process.execPath, "-e", script], { env: ENVIRONMENT }).exited).toBe(0);
+    return urls;
+  }
+
+  const tokensOf = (urls: URL[]): unknown[] =>
+    urls.map((url) => url.searchParams.get("X-Amz-Security-Token"));
+
+  test("a key from the configuration is sent without the environment's session token", async () => {
+    expect(tokensOf(await urlsOf("OWNKEY"))).toEqual([null, null]);
+  });
+
+  test("a key from the environment is sent with its token, signed as aws4 signs it", async () => {
+    const urls = await urlsOf(null, "/base/");
+    expect(tokensOf(urls)).toEqual(["a/token+=", "a/token+="]);
+    expect(urls.map((url) => url.pathname)).toEqual(["/base/bucket", "/base/bucket/log/0.p/7"]);
+    for (const [at, url] of urls.entries()) {
+      const signature = url.searchParams.get("X-Amz-Signature");
+      url.searchParams.delete("X-Amz-Signature");
+      const { path } = aws4.sign(
+        {
+          method: at === 0 ? "GET" : "DELETE",
+          host: url.host,
+          path: url.pathname + url.search,
+          service: "s3",
+          region: "us-east-1",
+          signQuery: true,
+        },
+        { accessKeyId: "ENVKEY", secretAccessKey: "secret", sessionToken: "a/token+=" },
+      );
+      expect(path).toContain(`X-Amz-Signature=${signature}`);
+    }
   });
 });
 

@@ -40,7 +40,10 @@ const CODES: Readonly<Record<number, ErrorCode>> = {
   507: "CHUNK_FULL",
 };
 
-export type S3Access = Credentials & { readonly url: string; readonly region: string };
+export type S3Access = Credentials & {
+  readonly url: string;
+  readonly region: string;
+};
 
 export type S3Ask = {
   readonly method: string;
@@ -104,9 +107,10 @@ export class S3Client {
     return { target, headers: { ...headers, authorization } };
   }
 
-  presign(method: string, path: string, seconds: number): string {
+  presign(ask: Pick<S3Ask, "method" | "path" | "query">, seconds: number): string {
     const signer = this.signer();
     const query = {
+      ...ask.query,
       "X-Amz-Algorithm": ALGORITHM,
       "X-Amz-Credential": `${this.access.accessKey}/${signer.scope}`,
       "X-Amz-Date": signer.time,
@@ -115,7 +119,7 @@ export class S3Client {
     };
     const { target, signature } = signed(
       signer,
-      { method, path, query },
+      { ...ask, query },
       { headers: { host: this.host }, signedHeaders: ["host"], payloadHash: UNSIGNED_PAYLOAD },
     );
     return `${this.access.url}${target}&X-Amz-Signature=${signature}`;

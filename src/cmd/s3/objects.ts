@@ -252,7 +252,7 @@ export const s3Presign = command({
     const path = objectPath(ctx.args.object);
     if (expires < 1_000 || expires > EXPIRES_MS_MAX)
       throw new EngineError("BAD_OPTION", "--expires must be between 1s and 7d");
-    const url = (await clientOf(ctx)).presign(method, path, Math.floor(expires / 1_000));
+    const url = (await clientOf(ctx)).presign({ method, path }, Math.floor(expires / 1_000));
     await ctx.answer({ url, method }, url);
   },
 });

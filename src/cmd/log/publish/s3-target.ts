@@ -1,9 +1,14 @@
 /**
- * A prefix in an S3-compatible bucket as the target of publishing. Bun's S3 client signs the
- * requests and `fetch` sends them, because the client's own writes can have no condition, cache
- * header or deadline. Conditional writes keep a second publisher from undoing the first.
+ * A prefix in an S3-compatible bucket as the target of publishing. Requests are presigned and sent
+ * with `fetch`, which follows the proxy settings. Conditional writes keep a second publisher from
+ * undoing the first. `Bun.S3Client` is of no use here: it adds the environment's session token to
+ * any key, and no option stops that.
  */
+
+import { unescape as unescapePath } from "node:querystring";
 import { EngineError } from "../../../engine/base/errors.ts";
+import type { Credentials } from "../../../engine/gateway/s3/keys.ts";
+import { parseXml } from "../../../engine/gateway/s3/xml.ts";
 import {
   endpointUrlForm,
   type PublishTarget,
@@ -11,7 +16,7 @@ import {
 } from "../../../engine/node/config/publish-config.ts";
 import { fetchReason, isLoopback } from "../../../engine/node/os/endpoint.ts";
 import { readStream } from "../../../engine/node/os/read-whole.ts";
-import { untilTold } from "../../cli/until-told.ts";
+import { S3Client } from "../../client/s3.ts";
 import type { StoredFile, Target } from "./copy.ts";
 import { type Patience, PUBLISHED_LIMIT } from "./dir-target.ts";
 
@@ -27,12 +32,17 @@ const TILE_HEADERS = {
 const SIGNATURE_S = 15 * 60;
 
 type Method = "GET" | "PUT" | "DELETE";
+type Query = Readonly<Record<string, string>>;
 type Reply = { readonly status: number; readonly body: Uint8Array; readonly etag: string | null };
 
 export class S3Target implements Target {
   readonly name: string;
   private readonly prefix: string;
-  private readonly client: Bun.S3Client;
+  /** The path of the bucket, after any path of the endpoint. */
+  private readonly bucket: string;
+  private readonly client: S3Client;
+  /** The session token as a query parameter, if there is one. */
+  private readonly token: Query;
   private readonly patience: Patience;
 
   /** Throws BAD_OPTION if the endpoint or the key is missing. */
@@ -40,10 +50,11 @@ export class S3Target implements Target {
     this.name = target.name;
     this.prefix = target.prefix;
     this.patience = patience;
-    this.client = new Bun.S3Client({
-      bucket: target.bucket,
-      ...clientOptions(target.name, access),
-    });
+    const { endpoint, sessionToken, ...key } = resolveAccess(target.name, access);
+    const base = endpoint.pathname.split("/").filter((part) => part !== "");
+    this.bucket = [...base.map(unescapePath), target.bucket].join("/");
+    this.client = new S3Client({ ...key, url: endpoint.origin }, patience.timeoutMs);
+    this.token = sessionToken === null ? {} : { "X-Amz-Security-Token": sessionToken };
   }
 
   async lock(): Promise<null> {
@@ -75,16 +86,24 @@ export class S3Target implements Target {
 
   /** A folder has at most 255 partial tiles, which is less than one page of a listing. */
   async removeFolder(path: string): Promise<void> {
-    const prefix = `${this.prefix}${path}/`;
-    const listing = await untilTold(this.client.list({ prefix }), this.deadline()).catch(
-      () => null,
-    );
-    if (listing === null) throw new EngineError("UNAVAILABLE", `${this.name}: cannot list ${path}`);
-    for (const { key } of listing.contents ?? []) {
+    const query = { "list-type": "2", prefix: `${this.prefix}${path}/` };
+    const listing = await this.send("GET", path, { query });
+    if (listing.status !== 200) throw this.refusal("GET", path, listing);
+    for (const key of this.keysIn(listing, path)) {
       const width = key.slice(key.lastIndexOf("/") + 1);
       if (!/^[0-9]{1,3}$/.test(width)) continue;
       const reply = await this.send("DELETE", `${path}/${width}`);
       if (reply.status >= 300 && reply.status !== 404) throw this.refusal("DELETE", path, reply);
+    }
+  }
+
+  private keysIn({ body }: Reply, path: string): string[] {
+    try {
+      return parseXml(body, "ListBucketResult")
+        .all("Contents")
+        .map((each) => each.required("Key"));
+    } catch (cause) {
+      throw new EngineError("UNAVAILABLE", `${this.name}: cannot list ${path}`, { cause });
     }
   }
 
@@ -96,15 +115,22 @@ export class S3Target implements Target {
     ]);
   }
 
-  /** Errors never quote the URL, which is as good as the key for this object. */
+  /**
+   * A request with a query goes to the bucket, and any other to the object at `path`. Errors never
+   * quote the URL, which is as good as the key for this object.
+   */
   private async send(
     method: Method,
     path: string,
-    init: { readonly body?: Uint8Array; readonly headers?: Record<string, string> } = {},
+    init: {
+      readonly body?: Uint8Array;
+      readonly headers?: Record<string, string>;
+      readonly query?: Query;
+    } = {},
   ): Promise<Reply> {
-    const url = new URL(
-      this.client.presign(this.prefix + path, { method, expiresIn: SIGNATURE_S }),
-    );
+    const signed = init.query === undefined ? `${this.bucket}/${this.prefix}${path}` : this.bucket;
+    const query = { ...init.query, ...this.token };
+    const url = new URL(this.client.presign({ method, path: signed, query }, SIGNATURE_S));
     try {
       const answer = await fetch(url, {
         method,
@@ -145,8 +171,14 @@ const fromEnvironment = (...names: readonly string[]): string | null =>
   names.map((name) => process.env[name]).find((value) => value !== undefined && value !== "") ??
   null;
 
+type Resolved = Credentials & {
+  readonly endpoint: URL;
+  readonly region: string;
+  readonly sessionToken: string | null;
+};
+
 /** There is no default endpoint, so that a log never goes to a provider that nobody named. */
-function clientOptions(name: string, access: S3Access): Bun.S3Options {
+function resolveAccess(name: string, access: S3Access): Resolved {
   const wrong = (what: string): EngineError => new EngineError("BAD_OPTION", `${name}: ${what}`);
   const endpoint =
     access.endpoint ??
@@ -154,16 +186,17 @@ function clientOptions(name: string, access: S3Access): Bun.S3Options {
   if (endpoint === null) throw wrong("no endpoint; set AWS_ENDPOINT_URL");
   if (endpointUrlForm.parse(endpoint) === null)
     throw wrong(`the endpoint must be ${endpointUrlForm.what}`);
-  const accessKeyId = access.accessKey ?? fromEnvironment("AWS_ACCESS_KEY_ID");
-  const secretAccessKey = access.secretKey ?? fromEnvironment("AWS_SECRET_ACCESS_KEY");
-  if (accessKeyId === null || secretAccessKey === null)
+  const accessKey = access.accessKey ?? fromEnvironment("AWS_ACCESS_KEY_ID");
+  const secretKey = access.secretKey ?? fromEnvironment("AWS_SECRET_ACCESS_KEY");
+  if (accessKey === null || secretKey === null)
     throw wrong("no key; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY");
+  // The token belongs to the key in the environment, and must not go out with another.
   const sessionToken = access.accessKey === null ? fromEnvironment("AWS_SESSION_TOKEN") : null;
   return {
-    endpoint,
+    endpoint: new URL(endpoint),
     region: access.region ?? fromEnvironment("AWS_REGION", "AWS_DEFAULT_REGION") ?? "us-east-1",
-    accessKeyId,
-    secretAccessKey,
-    ...(sessionToken === null ? {} : { sessionToken }),
+    accessKey,
+    secretKey,
+    sessionToken,
   };
 }
