@@ -180,7 +180,7 @@ test.skipIf(!canUnshare)(
     const [allowed = "", refused = ""] = stdout.split("\n");
     expect(linesOf(allowed)).toEqual(
       [
-        /^disk a only \d+ of 200 MiB are free/,
+        /^disk a only [\d.]+ (B|KiB|MiB) of 200 MiB are free/,
         /^key-files a .*config\.toml holds a secret/,
         /^quorums - log storage: 0 of 1/,
         /^ports a its admin port 192\.0\.2\.1:7102 .* token crosses the network in clear text/,

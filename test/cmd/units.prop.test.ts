@@ -2,6 +2,7 @@
  * Durations and sizes: what the printer writes the parser reads back, the parser agrees with plain arithmetic where that is
  * exact, and nothing that is no whole number of units gets through.
  */
+
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import {
@@ -11,6 +12,7 @@ import {
   parseDuration,
   parseSize,
 } from "../../src/cmd/cli/units.ts";
+import { sizeText } from "../../src/engine/base/text.ts";
 
 const whole = fc.oneof(fc.nat(10_000), fc.maxSafeNat());
 
@@ -112,3 +114,15 @@ for (const text of [
 
 for (const text of ["64m", "1KB", "1KiB", "0.5B", "1.0001K", "9000000000T"])
   test(`the size ${text} is refused`, () => expect(parseSize(text)).toBeNull());
+
+test.each([
+  [0, "0 B"],
+  [1_023, "1023 B"],
+  [1_023.6, "1 KiB"],
+  [1_536, "1.5 KiB"],
+  [2 ** 20 - 1, "1 MiB"],
+  [10 * 2 ** 30, "10 GiB"],
+  [2 ** 51, "2048 TiB"],
+])("%p bytes are printed for people as %s", (bytes, text) => {
+  expect(sizeText(bytes)).toBe(text);
+});

@@ -7,6 +7,7 @@
 
 import { availableParallelism } from "node:os";
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import { DEFAULT_LAYOUT, LAYOUTS, type Layout } from "../../engine/node/merge/layout.ts";
 import { type CommandSpec, type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -282,7 +283,7 @@ const compareText = ({
   cpuMicrosPerEntry,
   peakMemoryBytes,
 }: Readonly<Record<Compared, number>>): string =>
-  `${Math.round(entriesPerSecond)} entries/s, ${hundredths(cpuMicrosPerEntry)} µs CPU an entry, largest process ${Math.round(peakMemoryBytes / 2 ** 20)} MiB`;
+  `${Math.round(entriesPerSecond)} entries/s, ${hundredths(cpuMicrosPerEntry)} µs CPU an entry, largest process ${sizeText(peakMemoryBytes)}`;
 
 const kv = command({
   name: "bench kv",

@@ -4,8 +4,10 @@
  * entries at a low rate, and finally verifies the disks and the served log. A round that fails
  * verification reports no figures. CPU and memory figures exclude the verification.
  */
+
 import { loadavg } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import { parseVkey, type Vkey } from "../../engine/log/note.ts";
 import { LogReader } from "../../engine/log/reader.ts";
 import { readerSource } from "../../engine/log/reader-source.ts";
@@ -149,7 +151,7 @@ async function measure(
     const { part, bytes: peakMemoryBytes } = watch.peakSinceLast();
     tenths.push({ entries, seconds: hundredths(sinceSeconds), cpuMicrosPerEntry, peakMemoryBytes });
     bench.note(
-      `${entries} published after ${sinceSeconds.toFixed(1)} s, ${cpuMicrosPerEntry} µs CPU an entry, largest process ${part} with ${mebibytes(peakMemoryBytes)} MiB`,
+      `${entries} published after ${sinceSeconds.toFixed(1)} s, ${cpuMicrosPerEntry} µs CPU an entry, largest process ${part} with ${sizeText(peakMemoryBytes)}`,
     );
   });
   const { parts, cpuMicrosPerEntry, peakMemoryBytes, writtenBytesPerEntry } = costs(
@@ -259,8 +261,6 @@ function costs(
     writtenBytesPerEntry: hundredths(writtenBytes / entries),
   };
 }
-
-const mebibytes = (bytes: number): number => Math.round(bytes / 2 ** 20);
 
 // ------------------------------------------------------------------ the fsck
 

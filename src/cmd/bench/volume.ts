@@ -3,8 +3,10 @@
  * (docs/performance.md). With --uri it measures any other NBD server in the same way, which is how
  * a --beside command can report a peer.
  */
+
 import { availableParallelism } from "node:os";
 import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
 import { unlessTold } from "../cli/until-told.ts";
@@ -135,7 +137,7 @@ async function compare(
     table,
     `longest stall when a mirror dies: ${cairn.mirrorStallMs} ms; its resync sent ${hundredths(cairn.resyncBytes / cairn.changedBytes)} times the changed bytes`,
     `I/O through another node after the owner dies: ${cairn.takeoverMs} ms`,
-    `memory growth beside four clients that read no replies: ${Math.round(cairn.unreadGrowthBytes / MIB)} MiB`,
+    `memory growth beside four clients that read no replies: ${sizeText(cairn.unreadGrowthBytes)}`,
   ];
   await ctx.answer({ event: "total", settings, cairn, peer, ratios }, text.join("\n"));
 }

@@ -3,10 +3,12 @@
  * that it needs are trimmed. When restarted, it copies another node's store automatically. At the
  * end every node must list the same keys, versions and values.
  */
+
 import { setTimeout } from "node:timers/promises";
 import { utf8 } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import { askNode, type ClientCluster, type ClientNode, namedNode } from "../client/cluster.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
 import { askKv, encodeKey } from "../client/kv.ts";
@@ -59,7 +61,7 @@ export async function showSync(stage: Stage, victim: NodeId): Promise<SyncReport
   stage.act(`5  ${await stage.cluster.revive(victim)}`);
   const { from, bytes, afterMs } = await awaitSync(stage, node, others);
   stage.say(
-    `   ${victim} copied ${mebibytes(bytes)} MiB of ${from}'s store and is ready, ${afterMs} ms after its start`,
+    `   ${victim} copied ${sizeText(bytes)} of ${from}'s store and is ready, ${afterMs} ms after its start`,
   );
   const keys = await sameKeys(client);
   stage.say(
@@ -199,5 +201,3 @@ async function paxosOf(node: ClientNode): Promise<{
     waitMs: Number(trim["waitMs"] ?? 0),
   };
 }
-
-const mebibytes = (bytes: number): string => (bytes / 2 ** 20).toFixed(1);

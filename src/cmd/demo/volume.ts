@@ -2,14 +2,15 @@
  * The volume act of the demo. A client writes to a mirrored volume over NBD while one mirror is
  * killed. When that node returns, only the changed blocks are copied, and its own copy is read back.
  */
+
 import { equalBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
 import type { NodeId } from "../../engine/base/ids.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import { BLOCK_BYTES } from "../../engine/wire/volume-messages.ts";
 import { VolumeClient } from "../volume/client.ts";
 import { NbdClient } from "../volume/nbd-client.ts";
 import { awaitResync } from "../volume/resync.ts";
-import { roundSize } from "../volume/view.ts";
 import { type DemoCluster, nodeOf } from "./cluster.ts";
 
 const NAME = "demo";
@@ -55,7 +56,7 @@ export async function showVolume(
   await client.flush();
   const changedBytes = CHANGED_BLOCKS * BLOCK_BYTES;
   stage.say(
-    `   ${uri}: ${roundSize(SIZE_BYTES)} written, then ${roundSize(changedBytes)} changed and flushed without ${victim}; no request failed`,
+    `   ${uri}: ${sizeText(SIZE_BYTES)} written, then ${sizeText(changedBytes)} changed and flushed without ${victim}; no request failed`,
   );
   const isClean = async (): Promise<boolean> =>
     (await volumes.status(NAME)).mirrors.some(
@@ -73,7 +74,7 @@ export async function showVolume(
     throw new EngineError("DIFFERENCES", `the mirror on ${victim} differs from what was written`);
   const sentBytes = mirror?.resync?.sentBytes ?? 0;
   stage.say(
-    `   ${victim} was sent ${roundSize(sentBytes)}, and ${NAME}@${victim} reads back every byte`,
+    `   ${victim} was sent ${sizeText(sentBytes)}, and ${NAME}@${victim} reads back every byte`,
   );
   return { node: victim, sizeBytes: SIZE_BYTES, changedBytes, sentBytes };
 }

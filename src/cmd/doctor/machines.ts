@@ -1,6 +1,7 @@
 /**
  * The checks of `cairn doctor` that concern the nodes' machines and settings (docs/operations.md).
  */
+import { sizeText } from "../../engine/base/text.ts";
 import { exposedFiles } from "../../engine/node/config/key-files.ts";
 import { shellWord } from "../../engine/node/os/start-command.ts";
 import { type Fields, fieldsOf } from "../client/http-answer.ts";
@@ -115,10 +116,9 @@ export function disk({ nodes }: Survey): Found[] {
   return nodes.flatMap(({ id, facts }) => {
     const { freeBytes, totalBytes, isLow } = fieldsOf(facts?.["disk"]);
     if (isLow !== true) return [];
-    const mib = (bytes: unknown): number => Math.floor(Number(bytes) / 2 ** 20);
     return {
       node: id,
-      problem: `only ${mib(freeBytes)} of ${mib(totalBytes)} MiB are free on its disk, so it refuses log entries, and other writes when the rest is used`,
+      problem: `only ${sizeText(Number(freeBytes))} of ${sizeText(Number(totalBytes))} are free on its disk, so it refuses log entries, and other writes when the rest is used`,
       fix: `free at least 5% and 1 GiB: enlarge the disk, or delete data and run \`cairn store compact ${shellWord(id)}\``,
     };
   });

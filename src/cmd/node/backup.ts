@@ -8,6 +8,7 @@
 
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import type { NodeConfig } from "../../engine/node/config/config.ts";
 import { localKeys } from "../../engine/store/keys.ts";
 import { longWork } from "../cli/long-work.ts";
@@ -221,7 +222,7 @@ async function copyAll(
     for (const { db, snapshot } of databases)
       rows += await copyRows(disk, db, snapshot, (more) => {
         bytes += more;
-        tell(() => `${Math.round(bytes / 2 ** 20)} MiB copied, now copying ${db}`);
+        tell(() => `${sizeText(bytes)} copied, now copying ${db}`);
       });
     using snap = disk.snapshot();
     return {

@@ -58,10 +58,3 @@ export function shown(text: string): string {
     (char) => `\\u${char.charCodeAt(0).toString(16).padStart(4, "0")}`,
   );
 }
-
-export function sizeText(bytes: number): string {
-  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
-  return power === 0
-    ? `${bytes} B`
-    : `${(bytes / 1_024 ** power).toFixed(1)} ${"KMGT"[power - 1]}iB`;
-}

@@ -4,6 +4,7 @@
  */
 
 import { EngineError, errorTable } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import type { CollectReport } from "../../engine/table/data/collector.ts";
 import type { ExpiryReport } from "../../engine/table/data/expiry.ts";
 import type { RepairReport } from "../../engine/table/data/repair.ts";
@@ -22,7 +23,7 @@ import {
 } from "../client/cluster.ts";
 import { wholeCluster } from "../client/discover.ts";
 import { postCluster, postNode } from "../client/operate.ts";
-import { shown, sizeText } from "./address.ts";
+import { shown } from "./address.ts";
 
 const POLL_MS = 50;
 const KEYS_BYTES_MAX = 64 * 1_024 * 1_024;

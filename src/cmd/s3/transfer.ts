@@ -3,25 +3,19 @@
  * long. A large or piped upload becomes a multipart upload. A download replaces its file only when
  * it is complete.
  */
+
 import { createReadStream } from "node:fs";
 import { mkdir, open, realpath, rename, rm, stat } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { joinBytes } from "../../engine/base/bytes.ts";
 import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import { headerValue } from "../../engine/gateway/s3/request.ts";
 import { longWork } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { fileError } from "../cli/write-file.ts";
 import type { S3Ask, S3Client } from "../client/s3.ts";
-import {
-  clientOf,
-  nodeOption,
-  objectArg,
-  objectPath,
-  S3_ERRORS,
-  shown,
-  sizeText,
-} from "./address.ts";
+import { clientOf, nodeOption, objectArg, objectPath, S3_ERRORS, shown } from "./address.ts";
 import { PART_COUNT_MAX, type UploadTarget, uploadInParts } from "./multipart.ts";
 import {
   filesIn,

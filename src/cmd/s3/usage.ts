@@ -2,7 +2,9 @@
  * `cairn s3 du` and `cairn s3 bucket quota`. They use the admin port, where a node counts its own
  * metadata, a second's worth for each request.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import type { QuotaAnswer, UsagePage } from "../../engine/gateway/s3-usage.ts";
 import { longWork } from "../cli/long-work.ts";
 import { type Context, command } from "../cli/spec.ts";
@@ -11,7 +13,7 @@ import { parseSize } from "../cli/units.ts";
 import { askInTurn } from "../client/ask-in-turn.ts";
 import { askNode, type ClientCluster, resolveCluster } from "../client/cluster.ts";
 import { postCluster } from "../client/operate.ts";
-import { bucketPath, shown, sizeText, splitPath } from "./address.ts";
+import { bucketPath, shown, splitPath } from "./address.ts";
 
 const BUSY = ["NOT_READY", "UNAVAILABLE", "TIMEOUT", "PAXOS_NO_QUORUM"] as const;
 

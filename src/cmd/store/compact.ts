@@ -2,8 +2,10 @@
  * `cairn store compact`: gives the disk space of deleted data back. A running node does it itself,
  * on request. A stopped node's directory is compacted here, under the node's lock.
  */
+
 import { join } from "node:path";
 import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import type { Compacted } from "../../engine/node/disk/compact.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -44,12 +46,11 @@ export const storeCompact = command({
     const files =
       (node.dir === null ? null : await compactStopped(node.dir)) ??
       (await compactRunning(node, ctx.timeoutMs));
-    const mib = (bytes: number): string => `${(bytes / 2 ** 20).toFixed(1)} MiB`;
     const rows = files.map(({ file, rows, bytesBefore, bytesAfter }) => [
       file,
       rows,
-      mib(bytesBefore),
-      mib(bytesAfter),
+      sizeText(bytesBefore),
+      sizeText(bytesAfter),
     ]);
     await ctx.answer(
       { id: node.id, files },

@@ -5,6 +5,7 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
 import { type Context, command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -129,7 +130,7 @@ async function explainTrim(
   const cost =
     grownBytes === 0
       ? ""
-      : `; files grew by ${mebibytes(grownBytes)} MiB under the snapshots that are copied`;
+      : `; files grew by ${sizeText(Number(grownBytes))} under the snapshots that are copied`;
   await ctx.answer(
     { ...fieldsOf(trim), last, holds, fileGrowthBytes: grownBytes, reason },
     `${due} (stored: ${first} to ${last}): ${reason}${cost}`,
@@ -195,9 +196,9 @@ function servedLines(answer: NodeAnswer): string[] {
         const snapshot =
           snapshotAgeMs === null
             ? ""
-            : `; its snapshot is ${seconds(snapshotAgeMs)} old, under which the file grew by ${mebibytes(fileGrowthBytes)} MiB`;
+            : `; its snapshot is ${seconds(snapshotAgeMs)} old, under which the file grew by ${sizeText(Number(fileGrowthBytes))}`;
         const limit = limitedBy === null ? "" : `, limited by ${limitedBy}`;
-        return `${id} sends version ${version} to ${to}: ${phase}, ${chunksAcknowledged} of ${chunksSent} chunks acknowledged, ${mebibytes(bytesSent)} MiB${limit}${snapshot}`;
+        return `${id} sends version ${version} to ${to}: ${phase}, ${chunksAcknowledged} of ${chunksSent} chunks acknowledged, ${sizeText(Number(bytesSent))}${limit}${snapshot}`;
       },
     ),
     ...listOf(holds).map(
@@ -217,15 +218,13 @@ function progressCells({
   etaMs,
 }: Fields): string[] {
   if (typeof percent !== "number") return ["-", "-", "-", "-"];
-  const done = `${percent} %, ${mebibytes(bytesDone)} of ${mebibytes(bytes)} MiB`;
+  const done = `${percent} %, ${sizeText(Number(bytesDone))} of ${sizeText(Number(bytes))}`;
   return [
     done,
-    `${mebibytes(bytesPerS)} MiB/s`,
+    `${sizeText(Number(bytesPerS))}/s`,
     String(limitedBy),
     typeof etaMs === "number" ? `${Math.ceil(etaMs / 1_000)} s` : "-",
   ];
 }
-
-const mebibytes = (bytes: unknown): string => (Number(bytes) / 2 ** 20).toFixed(1);
 
 export const syncCommands = [status, explain, syncForce, syncTrace, syncOffline];

@@ -2,12 +2,14 @@
  * `cairn volume resync`. The owner resyncs a stale mirror by itself; this command skips its backoff,
  * and can wait for the end and report how much was copied.
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import type { MirrorStatus, VolumeStatus } from "../../engine/volume/status.ts";
 import { command } from "../cli/spec.ts";
 import { resolveCluster } from "../client/cluster.ts";
 import { VolumeClient, volumePath } from "./client.ts";
-import { progress, roundSize } from "./view.ts";
+import { progress } from "./view.ts";
 
 const POLL_MS = 100;
 
@@ -85,7 +87,7 @@ export const volumeResync = command({
     const text = (row: (typeof rows)[number]): string =>
       copied.length === 0
         ? `${row.mirror}: clean`
-        : `${row.mirror}: clean; its last resync copied ${roundSize(row.sentBytes)} of ${roundSize(row.changedBytes)} changed in ${row.ms} ms`;
+        : `${row.mirror}: clean; its last resync copied ${sizeText(row.sentBytes)} of ${sizeText(row.changedBytes)} changed in ${row.ms} ms`;
     await ctx.answer(rows, rows.map(text).join("\n"));
   },
 });

@@ -1,23 +1,21 @@
 /**
  * Volume status and progress as text for people.
  */
+import { sizeText } from "../../engine/base/text.ts";
 import type { VolumeStatus } from "../../engine/volume/status.ts";
 import { LiveBlock } from "../cli/live-block.ts";
 import { longWork } from "../cli/long-work.ts";
 import { formatTable } from "../cli/table.ts";
 
-/** Rounded, in powers of 1,024: `1.5G`. */
-export function roundSize(bytes: number | null): string {
-  if (bytes === null) return "-";
-  const power = Math.min(4, Math.floor(Math.log2(Math.max(1, bytes)) / 10));
-  return `${Number((bytes / 1_024 ** power).toFixed(1))}${"BKMGT"[power]}`;
-}
+/** A dash if the size is not known. */
+export const sizeOrDash = (bytes: number | null): string =>
+  bytes === null ? "-" : sizeText(bytes);
 
 export function listText(volumes: readonly VolumeStatus[]): string {
   const rows = volumes.map(({ name, sizeBytes, allocatedBytes, owner, state, mirrors }) => [
     name,
-    roundSize(sizeBytes),
-    roundSize(allocatedBytes),
+    sizeText(sizeBytes),
+    sizeOrDash(allocatedBytes),
     state,
     owner,
     mirrors
@@ -39,21 +37,21 @@ export function statusText(status: VolumeStatus): string {
     mirror.id,
     mirror.state,
     mirror.prefix,
-    roundSize(mirror.dirtyBytes),
+    sizeOrDash(mirror.dirtyBytes),
     mirror.pending,
     mirror.reads,
     mirror.reason ?? "",
   ]);
   return [
     `${name}: ${state}${reason === null ? "" : `: ${reason}`}`,
-    `size ${roundSize(status.sizeBytes)}, ${roundSize(status.allocatedBytes)} used; owner ${status.owner}, epoch ${status.epoch}; write quorum ${status.writeQuorum}, answer mode ${status.answer}`,
+    `size ${sizeText(status.sizeBytes)}, ${sizeOrDash(status.allocatedBytes)} used; owner ${status.owner}, epoch ${status.epoch}; write quorum ${status.writeQuorum}, answer mode ${status.answer}`,
     ...(status.exclusive == null ? [] : [exclusiveText(status.exclusive)]),
     formatTable([["MIRROR", "STATE", "PREFIX", "DIRTY", "PENDING", "READS", "REASON"], ...mirrors]),
-    `window: ${window.count} transactions, ${roundSize(window.bytes)} of ${roundSize(window.bytesMax)}; ${roundSize(window.notDurableBytes)} not durable yet`,
-    `this epoch: ${counters.transactions} transactions, ${counters.resent} resent, ${counters.repaired} blocks repaired, ${roundSize(counters.resyncBytes)} resynced`,
+    `window: ${window.count} transactions, ${sizeText(window.bytes)} of ${sizeText(window.bytesMax)}; ${sizeText(window.notDurableBytes)} not durable yet`,
+    `this epoch: ${counters.transactions} transactions, ${counters.resent} resent, ${counters.repaired} blocks repaired, ${sizeText(counters.resyncBytes)} resynced`,
     ...clients.map(
       ({ id, bytes, unreadBytes, slowed }) =>
-        `client ${id}: ${roundSize(bytes)} in the window, ${roundSize(unreadBytes)} unread${slowed ? ", slowed" : ""}`,
+        `client ${id}: ${sizeText(bytes)} in the window, ${sizeText(unreadBytes)} unread${slowed ? ", slowed" : ""}`,
     ),
   ].join("\n");
 }
@@ -71,7 +69,7 @@ export function progress(note: (text: string) => void): Progress {
       const percent =
         totalBytes === 0
           ? ""
-          : `: ${Math.floor((100 * doneBytes) / totalBytes)} % (${roundSize(doneBytes)} of ${roundSize(totalBytes)})`;
+          : `: ${Math.floor((100 * doneBytes) / totalBytes)} % (${sizeText(doneBytes)} of ${sizeText(totalBytes)})`;
       if (block.isTerminal) block.show([`${what}${percent}`]);
       else now(() => `${what}${percent}`);
     },

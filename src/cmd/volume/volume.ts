@@ -1,7 +1,9 @@
 /**
  * `cairn volume`: create, inspect, delete and recover mirrored block volumes (docs/volumes.md).
  */
+
 import { EngineError } from "../../engine/base/errors.ts";
+import { sizeText } from "../../engine/base/text.ts";
 import { pause } from "../../engine/node/os/pause.ts";
 import { checkNameAndSize, DEFAULT_ANSWER } from "../../engine/volume/map.ts";
 import type { TxnStatus, VolumeStatus } from "../../engine/volume/status.ts";
@@ -13,7 +15,7 @@ import { volumeMirrorCommands } from "./mirror.ts";
 import { volumeResync } from "./resync.ts";
 import { answerOption, exclusiveOption, volumeDetach, volumeSet, WINDOW_RISK } from "./settings.ts";
 import { volumeDiff, volumeVerify } from "./verify.ts";
-import { listText, roundSize, statusText } from "./view.ts";
+import { listText, sizeOrDash, statusText } from "./view.ts";
 
 const FOLLOW_MS = 200;
 
@@ -98,7 +100,7 @@ const create = command({
     const nodes = status.mirrors.map(({ id }) => id).join(", ");
     await ctx.answer(
       status,
-      `created ${status.name}: ${roundSize(sizeBytes)}, mirrors on ${nodes}, write quorum ${status.writeQuorum}`,
+      `created ${status.name}: ${sizeText(sizeBytes)}, mirrors on ${nodes}, write quorum ${status.writeQuorum}`,
     );
     if (answer === "window") ctx.note(WINDOW_RISK);
     const down = status.mirrors.filter(({ reason }) => reason !== null).map(({ id }) => id);
@@ -208,7 +210,7 @@ const remove = command({
     const found =
       (await client.list()).find((each) => each.name === name) ?? (await client.status(name));
     const plan = [
-      `Delete ${name} (${roundSize(found.sizeBytes)}, ${roundSize(found.allocatedBytes)} used) from ${found.mirrors.map(({ id }) => id).join(", ")}. This cannot be undone.`,
+      `Delete ${name} (${sizeText(found.sizeBytes)}, ${sizeOrDash(found.allocatedBytes)} used) from ${found.mirrors.map(({ id }) => id).join(", ")}. This cannot be undone.`,
       ...found.clients.map(({ id }) => `The client ${id} is connected, and will get errors.`),
     ];
     if (!(await ctx.confirm(plan.join("\n")))) return;

@@ -1,6 +1,6 @@
 /**
  * Text from outside. Decodes it as editors save it: UTF-8 with or without a byte order mark, or
- * UTF-16 or UTF-32 with one. Escapes it for terminals.
+ * UTF-16 or UTF-32 with one. Escapes it for terminals. Also prints sizes for people.
  */
 export type ByteOrderMark = {
   readonly encoding: "UTF-8" | "UTF-16LE" | "UTF-16BE" | "UTF-32LE" | "UTF-32BE";
@@ -51,3 +51,13 @@ export const escapeText = (text: string): string => text.replace(UNSAFE_IN_TEXT,
 
 /** As `escapeText`, for something that must stay on one line. */
 export const escapeLine = (text: string): string => text.replace(UNSAFE, escaped);
+
+const SIZE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB"];
+
+/** A size for people, rounded: `512 B`, `1.5 GiB`, `10 GiB`. */
+export function sizeText(bytes: number): string {
+  let [value, power] = [Math.round(bytes), 0];
+  while (Math.abs(value) >= 1_024 && power < SIZE_UNITS.length - 1)
+    value = Number((bytes / 1_024 ** ++power).toFixed(1));
+  return `${value} ${SIZE_UNITS[power]}`;
+}

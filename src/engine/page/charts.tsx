@@ -2,8 +2,10 @@
  * The page's charts: the secondaries' positions against the quorum line, and S3's rates. They cover
  * the time since the page was opened, up to five minutes.
  */
+
 import type { JSX } from "preact";
-import { type NodeOverview, type Overview, roughSize } from "../node/overview/overview.ts";
+import { sizeText } from "../base/text.ts";
+import type { NodeOverview, Overview } from "../node/overview/overview.ts";
 import type { Point } from "./feed.ts";
 import { count, Panel } from "./panels.tsx";
 import { COLOURS, type Line, Plot } from "./plot.tsx";
@@ -66,7 +68,7 @@ export function S3Panel({ overview: { s3, nodes }, history }: Shown): JSX.Elemen
           Buckets: count(s3?.buckets ?? null),
           "Open uploads": count(s3?.uploads ?? null),
           "Under-replicated": count(s3?.underReplicated ?? null),
-          Garbage: garbage.length === 0 ? "–" : roughSize(garbage.reduce((a, b) => a + b)),
+          Garbage: garbage.length === 0 ? "–" : sizeText(garbage.reduce((a, b) => a + b)),
         }}
       />
       <h3>Requests per second</h3>
@@ -88,7 +90,7 @@ export function S3Panel({ overview: { s3, nodes }, history }: Shown): JSX.Elemen
           line("read", colourAt(2), "readBytes"),
         ]}
         height={108}
-        format={roughSize}
+        format={sizeText}
         isFromZero
         isBytes
       />

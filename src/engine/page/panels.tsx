@@ -1,12 +1,13 @@
 /**
  * The page's tables and lists: services, problems, nodes, volumes and events.
  */
+
 import type { ComponentChildren, JSX } from "preact";
+import { sizeText } from "../base/text.ts";
 import {
   type NodeOverview,
   type Overview,
   roughDuration,
-  roughSize,
   type Service,
   type VolumeOverview,
 } from "../node/overview/overview.ts";
@@ -161,7 +162,7 @@ export function Volumes({ overview: { volumes, volumeCount, nodes } }: Shown): J
             name,
             <Badge key="state" state={state} />,
             owner,
-            `${allocatedBytes === null ? "–" : roughSize(allocatedBytes)} of ${roughSize(sizeBytes)}`,
+            `${allocatedBytes === null ? "–" : sizeText(allocatedBytes)} of ${sizeText(sizeBytes)}`,
             mirrors.map((mirror) => (
               <Mirror key={mirror.node} mirror={mirror} isDown={down.includes(mirror.node)} />
             )),
@@ -189,7 +190,7 @@ function Mirror(props: {
             value={resync.sentBytes}
             aria-label="Resync progress"
           />{" "}
-          {roughSize(resync.sentBytes)} of {roughSize(resync.changedBytes)}
+          {sizeText(resync.sentBytes)} of {sizeText(resync.changedBytes)}
         </span>
       )}
     </span>

@@ -111,13 +111,3 @@ export function roughDuration(ms: number): string {
   if (hours > 0) return `${hours}h ${minutes % 60}m`;
   return minutes > 0 ? `${minutes}m ${seconds % 60}s` : `${seconds}s`;
 }
-
-/** `1.5 GiB`. */
-export function roughSize(bytes: number): string {
-  const units = ["B", "KiB", "MiB", "GiB", "TiB"];
-  const power = Math.max(
-    0,
-    units.findLastIndex((_, at) => bytes >= 1_024 ** at),
-  );
-  return `${Number((bytes / 1_024 ** power).toFixed(power === 0 ? 0 : 1))} ${units[power]}`;
-}

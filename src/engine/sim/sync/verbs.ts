@@ -2,17 +2,19 @@
  * Store sync verbs for scenarios and the REPL: show each node's status, and force a sync.
  * Everything else happens automatically.
  */
+
 import { utf8 } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { sizeText } from "../../base/text.ts";
 import { acceptsKeys, replicatedKeys } from "../../store/keys.ts";
 import { KEY_BYTES_MAX } from "../../store/limits.ts";
 import { applyBatch } from "../../store/memory.ts";
 import { historyIn } from "../../store/versions.ts";
 import type { ProgressStatus } from "../../sync/progress.ts";
 import { syncRows } from "../../sync/records.ts";
-import { MIB, type SyncState } from "../../sync/state.ts";
+import type { SyncState } from "../../sync/state.ts";
 import { explain, type SyncStatus, statusOf } from "../../sync/status.ts";
 import { keyName } from "../paxos/world.ts";
 import type { Verb } from "../story/area.ts";
@@ -130,9 +132,7 @@ function statusLines(story: PaxosStory, id: NodeId): string[] {
     ...provides.map((each) => `  to ${each.to}: ${transferText(each)}`),
     ...(rate === null
       ? []
-      : [
-          `  sends at most ${(rate.bytesPerS / MIB).toFixed(1)} MiB/s${rate.isFloor ? ", the floor" : ""}`,
-        ]),
+      : [`  sends at most ${sizeText(rate.bytesPerS)}/s${rate.isFloor ? ", the floor" : ""}`]),
     ...holds.map(
       (hold) => `  holds for ${hold.for}: ${hold.phase}, versions from ${hold.lowest} on`,
     ),
