@@ -1,5 +1,5 @@
 /**
- * `npm run campaign -- list | NAME`: runs that are too long for CI: all seeds, all mutants, the full crash grid, many
+ * `npm run campaign -- list | NAME`: runs that are too long for CI: all seeds, the full crash grid, many
  * real kills, the benchmarks. Prints the result with its date, commit and machine, and exits with 8 if the run failed.
  * Writes no file: current figures are copied into docs/performance.md.
  */
@@ -51,11 +51,6 @@ const campaigns: readonly Campaign[] = [
     name: "merge-seeds",
     means: `${SEEDS} seeds of the merge (or: merge-seeds N|A..B)`,
     run: ([seeds]) => runSeeds("merge", seeds ?? String(SEEDS)),
-  },
-  {
-    name: "merge-mutants",
-    means: "each planted mistake, hunted from the first seed on",
-    run: mergeMutants,
   },
   {
     name: "merge-grid",
@@ -222,19 +217,6 @@ async function runSeeds(area: string, seeds: string): Promise<Outcome> {
       ...violations.map(({ invariant, reproduce }) => `${invariant}: \`${reproduce}\``),
     ],
   };
-}
-
-/** Planted mistakes are in a source tree only. */
-async function mergeMutants(): Promise<Outcome> {
-  const says: string[] = [];
-  const status = await rowsOf(
-    [process.execPath, "src/cmd/main.ts", "sim", "run", "--mutants", "merge", "--json"],
-    ({ mutant, seed, invariant }) => {
-      says.push(seed === null ? `${mutant}: NOT SEEN` : `${mutant}: seed ${seed}, ${invariant}`);
-      process.stderr.write(`${says.at(-1)}\n`);
-    },
-  );
-  return { isOk: status === 0, says };
 }
 
 async function mergeGrid(): Promise<Outcome> {

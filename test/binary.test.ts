@@ -3,15 +3,13 @@
  * dist/cairn as `npm test` built it.
  */
 import { describe, expect, test } from "bun:test";
-import { readFileSync, writeFileSync } from "node:fs";
+import { writeFileSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 import { registry } from "../src/cmd/registry.ts";
 import { BINARY, cairn, emptyFolder, shell, until } from "./cli/run-cairn.ts";
 import { formatEnd, playTranscript } from "./cli/transcript.ts";
 import { hostileWords } from "./cmd/hostile-words.ts";
-
-const root = join(import.meta.dir, "..");
 
 test("a transcript that differs is seen", async () => {
   await using folder = await emptyFolder();
@@ -158,16 +156,4 @@ test("an unusable system library is named, and the temporary directory is not bl
     code: "LIBRARY_MISSING",
     message: expect.stringContaining("needs libstdc++.so.6"),
   });
-});
-
-test("planted mistakes are not in it", async () => {
-  const names = new Set<string>();
-  for (const file of new Bun.Glob("src/engine/**/*.ts").scanSync(root))
-    for (const [, name] of readFileSync(join(root, file), "utf8").matchAll(
-      /\bmutant\("([^"]+)"\)/g,
-    ))
-      names.add(name ?? "");
-  expect(names.size).toBeGreaterThan(5);
-  const binary = readFileSync(BINARY);
-  expect([...names].filter((name) => binary.includes(name))).toEqual([]);
 });

@@ -9,7 +9,6 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node
 import { dirname, join, resolve } from "node:path";
 import { parseArgs } from "node:util";
 import { lmdbAddonPlugin } from "./lmdb-plugin.ts";
-import { mutantPlugin } from "./mutant-plugin.ts";
 import { pagePlugin } from "./page-plugin.ts";
 import { addonPath, hostTarget, isTarget, runtimePath, TARGETS, type Target } from "./targets.ts";
 
@@ -49,12 +48,11 @@ async function build(target: Target, outfile: string): Promise<void> {
     bytecode: true,
     sourcemap: "inline",
     define: {
-      CAIRN_MUTANTS: "false",
       CAIRN_VERSION: JSON.stringify(version),
       CAIRN_COMMIT: JSON.stringify(commit()),
       CAIRN_LOCK_HASH: JSON.stringify(lockHash.slice(0, 12)),
     },
-    plugins: [await pagePlugin(), mutantPlugin, lmdbAddonPlugin(addonPath(target))],
+    plugins: [await pagePlugin(), lmdbAddonPlugin(addonPath(target))],
   });
   for (const log of logs) process.stderr.write(`${log}\n`);
   rmSync(`${outfile}.map`, { force: true }); // the binary holds its own copy

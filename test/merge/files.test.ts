@@ -7,7 +7,6 @@ import { crc32 } from "node:zlib";
 import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import type { FileChange } from "../../src/engine/base/effects.ts";
-import { setMutant } from "../../src/engine/base/mutant.ts";
 import {
   currentSizeFile,
   type FileRead,
@@ -275,8 +274,5 @@ describe("queue lines", () => {
         end: second,
         badAt: null,
       });
-    setMutant("merge.torn-line-accepted");
-    expect(readAll(raw.subarray(0, second + 20))).toMatchObject({ count: 2, end: second + 20 });
-    setMutant(null);
   });
 });

@@ -1,9 +1,8 @@
 /** The queue handler: the order is made once, files never say more than LMDB, nothing is lost. */
-import { afterEach, describe, expect, test } from "bun:test";
+import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8, utf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT, nodeId } from "../../src/engine/base/ids.ts";
-import { setMutant } from "../../src/engine/base/mutant.ts";
 import { bundleOf } from "../../src/engine/log/entry.ts";
 import { leafHashes, rootOf } from "../../src/engine/log/merkle.ts";
 import { LogReader } from "../../src/engine/log/reader.ts";
@@ -53,8 +52,6 @@ function checkLog(cluster: QueueCluster): void {
     orderLines(0, hashes),
   );
 }
-
-afterEach(() => setMutant(null));
 
 describe("a run", () => {
   test("orders by storage node, then arrival; an entry listed twice is pulled once", () => {
@@ -725,40 +722,6 @@ describe("crashes", () => {
       }
     }
   }, 30_000); // a busy machine takes its time
-
-  /** What a planted mistake breaks, at the crash that shows it. */
-  function afterCrash(mutant: string, flushCount: number): QueueCluster {
-    const cluster = new QueueCluster("a");
-    cluster.add(A, ...range(0, 10));
-    cluster.round();
-    cluster.add(A, ...range(5, 15));
-    cluster.fetchAll();
-    setMutant(mutant);
-    const queue = cluster.queue();
-    while (cluster.deliver(queue));
-    queue.crash(flushCount);
-    setMutant(null);
-    return cluster;
-  }
-
-  test("planted mistakes are seen", () => {
-    const early = afterCrash("merge.currentsize-before-commit", 1);
-    expect(early.round()).toMatchObject({ error: { code: "MERGE_FILE_FOREIGN" } });
-    const cursor = afterCrash("merge.cursor-before-entries", 1);
-    cursor.round();
-    expect(cursor.order().length).toBe(10); // 10 to 14 are lost
-    const clean = afterCrash("none", 1);
-    clean.round();
-    expect(clean.order().length).toBe(15);
-    const cluster = new QueueCluster();
-    cluster.add(A, 1);
-    cluster.round();
-    cluster.add(B, 1);
-    cluster.fetchAll();
-    setMutant("merge.dedup-skipped");
-    cluster.finish(cluster.queue());
-    expect(cluster.order().length).toBe(2);
-  });
 });
 
 /** The oracle knows only which hashes were accepted: in the end each stands in the order exactly once. */

@@ -1,9 +1,8 @@
 /** The storage role: receipts, repeats, storage quorum, listing, serving, settling, admission. */
-import { afterEach, describe, expect, test } from "bun:test";
+import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { fromUtf8 } from "../../src/engine/base/bytes.ts";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
-import { setMutant } from "../../src/engine/base/mutant.ts";
 import { bundleCount, bundleOf } from "../../src/engine/log/entry.ts";
 import { nodeHash, rootOf } from "../../src/engine/log/merkle.ts";
 import { verifyNote } from "../../src/engine/log/note.ts";
@@ -105,8 +104,6 @@ function checkReceipt(line: string, config: MergeConfig, leafHash: string): void
     `${config.origin}/receipt\nstorage ${config.self}\ntime ${receipt.timeMs}\npromise ${receipt.promiseMs}\nsize ${receipt.batch.size}\nroot ${hash.toBase64()}\n`,
   );
 }
-
-afterEach(() => setMutant(null));
 
 describe("receipts", () => {
   test("each line proves its entry under one signature a batch, of any size up to 256", () => {
@@ -262,14 +259,6 @@ describe("storage quorum", () => {
     bench.message(B, put!.requestId, kept(2));
     expect(linesOf(bench, id).length).toBe(2);
     expect(bench.timers.size).toBe(0);
-  });
-
-  test("the planted mistake answers too early", () => {
-    setMutant("merge.receipt-before-quorum");
-    const bench = storage(A);
-    const id = add(bench, 1);
-    bench.storeNext();
-    expect(bench.answers.has(id)).toBe(true);
   });
 
   test("the next by name are asked; a silent, lost or unwilling one is replaced", () => {

@@ -25,8 +25,7 @@ export function marksInSources(): string[] {
       const before = text.slice(Math.max(0, index - 60), index);
       const isMarked = /(mark(Of)?\(\s*(\w+,\s*)?|"mark",\s+name: )$/.test(before);
       // The merge also passes the names of marks around.
-      const isPassed =
-        file.startsWith("merge/") && !before.endsWith("mutant(") && !messageKinds().includes(name);
+      const isPassed = file.startsWith("merge/") && !messageKinds().includes(name);
       if (isMarked || isPassed) found.push(name);
     }
   }

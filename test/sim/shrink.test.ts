@@ -1,38 +1,31 @@
 /** A failing seed shrinks to the few deeds that matter, the same ones each time, and those alone break the same invariant. */
-import { afterEach, expect, test } from "bun:test";
-import { readFileSync } from "node:fs";
-import { setMutant } from "../../src/engine/base/mutant.ts";
+import { expect, test } from "bun:test";
 import { mergeArea } from "../../src/engine/sim/merge/area.ts";
-import { parseMutants } from "../../src/engine/sim/seeds/mutants.ts";
 import { parseDeeds, printDeeds, runDeeds, shrinkSeed } from "../../src/engine/sim/seeds/shrink.ts";
+import { areaNamed } from "../../src/engine/sim/story/area.ts";
 import { syncArea } from "../../src/engine/sim/sync/area.ts";
 import { Tape } from "../../src/engine/sim/world/tape.ts";
+import { recordedSeeds, switchedAreas } from "../mutants/seeds.ts";
+import { switchOn } from "../mutants/switched.ts";
 import { codeOf } from "../thrown.ts";
 
 const quietly = async (): Promise<void> => {};
-afterEach(() => setMutant(null));
 
-const seeds = new Map(
-  parseMutants(readFileSync("fixtures/mutants.txt", "utf8")).map(({ mutant, seed }) => [
-    mutant,
-    seed,
-  ]),
-);
-
-for (const [area, mutant] of [
-  [mergeArea, "merge.publish-before-swap"],
-  [syncArea, "sync.ack-before-commit"],
+for (const [name, mutant] of [
+  ["merge", "merge.publish-before-swap"],
+  ["sync", "sync.ack-before-commit"],
 ] as const)
   test(`${mutant}: the deeds that are left break what the seed broke, and without the mistake nothing`, async () => {
-    const seed = seeds.get(mutant) ?? 0;
-    setMutant(mutant);
+    const seed = recordedSeeds().get(mutant)?.seed ?? 0;
+    const area = areaNamed(name, await switchedAreas([mutant]));
+    using bug = switchOn(mutant);
     const shrunk = await shrinkSeed(area, { seed, eventsMax: undefined }, quietly);
     if (shrunk === null) throw new Error("the seed sees its mistake");
     expect(shrunk.deeds.length).toBeLessThan(shrunk.deedCount / 4);
     expect(runDeeds(area, { seed, eventsMax: undefined }, shrunk.deeds).violation?.invariant).toBe(
       shrunk.invariant,
     );
-    setMutant(null);
+    bug[Symbol.dispose]();
     expect(runDeeds(area, { seed, eventsMax: undefined }, shrunk.deeds).violation).toBeNull();
   }, 120_000);
 

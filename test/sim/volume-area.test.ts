@@ -1,18 +1,19 @@
 /** The area `volume`: its verbs, its fixture, and seeds that are the same runs every time. */
 import { describe, expect, test } from "bun:test";
-import { setMutant } from "../../src/engine/base/mutant.ts";
 import { areas } from "../../src/engine/sim/areas.ts";
 import { parseCalls } from "../../src/engine/sim/story/grammar.ts";
 import { Story } from "../../src/engine/sim/story/script.ts";
 import { volumeArea } from "../../src/engine/sim/volume/area.ts";
 import { runVolumeSeed } from "../../src/engine/sim/volume/seed.ts";
 import { readFixture } from "../../src/repl/fixtures.ts";
+import { switchedAreas } from "../mutants/seeds.ts";
+import { switchOn } from "../mutants/switched.ts";
 
 /** Leaves 1.1 in the window, held on its way to b. */
 const WORLD = "world volume; write v; hold 1.1 on b; run 10ms";
 
-function storyAfter(line: string): (next: string) => string[] {
-  const story = new Story(areas);
+function storyAfter(line: string, known = areas): (next: string) => string[] {
+  const story = new Story(known);
   const say = (next: string): string[] => story.answer(parseCalls(next));
   say(line);
   return say;
@@ -67,16 +68,13 @@ describe("verbs", () => {
     expect(say("undo 3; read v").at(-1)).toBe("read [0, 4096): 11 x 4096");
   });
 
-  test("the invariants are checked in a scenario too", () => {
-    const say = storyAfter("world volume; write v fill=11");
-    setMutant("volume.read-skips-window");
-    try {
-      expect(say("read v").at(-1)).toBe(
-        "error[VIOLATION]: V10 a client reads 00000000 at 0, which an answered write had replaced",
-      );
-    } finally {
-      setMutant(null);
-    }
+  test("the invariants are checked in a scenario too", async () => {
+    const bug = "volume.read-skips-window";
+    const say = storyAfter("world volume; write v fill=11", await switchedAreas([bug]));
+    using _ = switchOn(bug);
+    expect(say("read v").at(-1)).toBe(
+      "error[VIOLATION]: V10 a client reads 00000000 at 0, which an answered write had replaced",
+    );
   });
 
   test("the fixture volume-three has a volume with three clean mirrors", async () => {

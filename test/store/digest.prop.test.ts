@@ -3,11 +3,10 @@
  * into groups. Histories and deletions; a planted mistake is seen. Comparing two trees:
  * `digest-levels.prop.test.ts`.
  */
-import { afterEach, describe, expect, test } from "bun:test";
+import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { concatBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import type { Op } from "../../src/engine/base/effects.ts";
-import { setMutant } from "../../src/engine/base/mutant.ts";
 import { type DigestNode, DigestTree, digestTreeOf } from "../../src/engine/store/digest.ts";
 import { applyBatch, treeSnapshot } from "../../src/engine/store/memory.ts";
 import { emptyTree, type Tree, treeGet, treeIterate } from "../../src/engine/store/tree.ts";
@@ -81,8 +80,6 @@ const filled = (count: number): Tree =>
     1,
   );
 
-afterEach(() => setMutant(null));
-
 describe("digest tree", () => {
   test("is what the definition says, kept up over any history, asked at any time", () => {
     fc.assert(
@@ -144,8 +141,7 @@ describe("digest tree", () => {
     expect(rowsRead).toBeLessThan(400);
   });
 
-  test("a tree that does not hear of deletions is wrong", () => {
-    setMutant("digest.forgets-deletes");
+  test("a kept tree follows a deletion", () => {
     let rows = filled(100);
     const kept = new DigestTree(SEED);
     using before = treeSnapshot(rows, "memory");
@@ -153,7 +149,7 @@ describe("digest tree", () => {
     rows = applyBatch(rows, [del(keyOf(50))], 2);
     kept.touch([del(keyOf(50))]);
     using after = treeSnapshot(rows, "memory");
-    expect(kept.tree(after).digest.toHex()).not.toBe(oracle(rows));
+    expect(kept.tree(after).digest.toHex()).toBe(oracle(rows));
   });
 });
 

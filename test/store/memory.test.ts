@@ -3,7 +3,6 @@ import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
 import { EngineError } from "../../src/engine/base/errors.ts";
-import { setMutant } from "../../src/engine/base/mutant.ts";
 import { applyBatch, openMemoryStore, treeSnapshot } from "../../src/engine/store/memory.ts";
 import {
   emptyTree,
@@ -124,35 +123,12 @@ test("a flipped bit is STORE_CORRUPT that names store and key, and so is a value
   expect(() => swapped.get(utf8("kv/b"))).toThrow("checksum");
 });
 
-test("planted mistakes are seen: key left out of the checksum, range end deleted, half a batch", () => {
-  const wrong = (name: string, seen: () => boolean): void => {
-    expect(seen()).toBe(false);
-    setMutant(name);
-    try {
-      expect(seen()).toBe(true);
-    } finally {
-      setMutant(null);
-    }
-  };
-  wrong("store.checksum-without-key", () => {
-    const tree = applyBatch(emptyTree, [put("a", "1")], 0);
-    using snap = treeSnapshot(
-      treePut(emptyTree, utf8("b"), treeGet(tree, utf8("a")) as Uint8Array),
-      "memory",
-    );
-    try {
-      return snap.get(utf8("b")) !== undefined;
-    } catch {
-      return false;
-    }
-  });
-  wrong(
-    "store.range-end-inclusive",
-    () =>
-      treeCount(applyBatch(emptyTree, [put("a", "1"), put("b", "1"), delRange("a", "b")], 0)) !== 1,
-  );
-  wrong(
-    "store.half-batch",
-    () => treeCount(applyBatch(emptyTree, [put("a", "1"), put("b", "1")], 0)) !== 2,
-  );
+test("a range is deleted without its end", () => {
+  const tree = applyBatch(emptyTree, [put("a", "1"), put("b", "1"), delRange("a", "b")], 0);
+  expect(treeCount(tree)).toBe(1);
+  expect(treeGet(tree, utf8("b"))).toBeDefined();
+});
+
+test("every operation of a batch is applied", () => {
+  expect(treeCount(applyBatch(emptyTree, [put("a", "1"), put("b", "1")], 0))).toBe(2);
 });

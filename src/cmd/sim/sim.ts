@@ -3,7 +3,7 @@
  * of a subsystem and checks every invariant.
  */
 import { EngineError } from "../../engine/base/errors.ts";
-import { FIXTURE_LIMIT, readText, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
+import { readText, SCENARIO_LIMIT } from "../../engine/node/os/read-whole.ts";
 import { type Area, areaNamed, type SeedBounds } from "../../engine/sim/story/area.ts";
 import { type CommandSpec, command } from "../cli/spec.ts";
 import { unlessTold } from "../cli/until-told.ts";
@@ -56,8 +56,7 @@ export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
       {
         name: "mutants",
         form: "flag",
-        means:
-          "enable each known deliberate bug and check that the area's seeds find it (only when run from source)",
+        means: "refused: deliberate bugs are in the source tree only (`npm run mutants`)",
       },
       {
         name: "nodes",
@@ -94,7 +93,13 @@ export function simRunOn(load: () => Promise<readonly Area[]>): CommandSpec {
       } = ctx.options;
       const files = ctx.args.file;
       const areas = await load();
-      if (mutants) return hunt(ctx, areaNamed(files[0] ?? area, areas));
+      if (mutants) {
+        const { name } = areaNamed(files[0] ?? area, areas);
+        throw new EngineError(
+          "USAGE",
+          `sim run --mutants: the binary has no deliberate bugs; \`npm run mutants\` in a source tree runs those of ${name} and the other areas`,
+        );
+      }
       if ([files.length > 0, seed !== undefined, seeds !== undefined].filter(Boolean).length !== 1)
         throw new EngineError(
           "USAGE",
@@ -172,33 +177,6 @@ type Answering = {
 
 /** Lets signals be handled between two seeds. */
 const turn = (): Promise<void> => new Promise((resolve) => setImmediate(resolve));
-
-/** Prints one line per mutant: the first seed that catches it. */
-async function hunt(ctx: Answering, area: Area): Promise<void> {
-  const { hasMutants } = await import("../../engine/base/mutant.ts");
-  const { huntMutant, isHuntedBy, MUTANT_SEEDS_MAX, parseMutants, printMutant } = await import(
-    "../../engine/sim/seeds/mutants.ts"
-  );
-  if (!hasMutants)
-    throw new EngineError(
-      "USAGE",
-      "sim run --mutants: a release build has no mutants; run `npm run sim -- --mutants` in a source tree",
-    );
-  const known = parseMutants(await readText("fixtures/mutants.txt", FIXTURE_LIMIT)).filter(
-    ({ mutant }) => isHuntedBy(area, mutant),
-  );
-  for (const { mutant } of known) {
-    const found = await huntMutant(area, mutant, turn);
-    if (found !== null) await ctx.answer(found, printMutant(found));
-    else {
-      await ctx.answer(
-        { mutant, seed: null, invariant: null },
-        `${mutant}: not detected within ${MUTANT_SEEDS_MAX} seeds`,
-      );
-      ctx.exitWith(8);
-    }
-  }
-}
 
 const readStory = (file: string): Promise<string> =>
   readText(file, SCENARIO_LIMIT).catch((cause: unknown) => {

@@ -6,7 +6,6 @@
 import { EngineError } from "../../base/errors.ts";
 import type { Area, SeedBounds, SeedReport } from "../story/area.ts";
 import { Tape } from "../world/tape.ts";
-import { firstWord } from "./mutants.ts";
 import { seedToViolation } from "./seeds.ts";
 
 /** Maximum reruns of the seed. Each takes a fraction of a second. */
@@ -134,3 +133,5 @@ export function parseDeeds(text: string): readonly number[] {
   }
   return [...deeds].sort((a, b) => a - b);
 }
+
+const firstWord = (text: string): string => text.split(" ", 1)[0] ?? "";

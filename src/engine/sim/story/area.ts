@@ -94,11 +94,6 @@ export type AreaSpec<S extends Scene> = {
   readonly isRestless?: boolean;
   /** What `run` prints without `show=`. Everything by default. */
   readonly show?: string;
-  /**
-   * The prefixes (before the dot) of the mutants that its seeds must catch. Defaults to its own
-   * name.
-   */
-  readonly mutants?: readonly string[];
   runSeed?(seed: number, how?: SeedOptions): SeedReport;
   /** The node counts that its seeds support, if the count can be overridden. */
   readonly nodeCounts?: { readonly min: number; readonly max: number };
@@ -129,7 +124,6 @@ export type Area = Pick<
   | "forms"
   | "transitions"
   | "marks"
-  | "mutants"
   | "runSeed"
   | "nodeCounts"
 > & {

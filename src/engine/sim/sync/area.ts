@@ -208,7 +208,6 @@ export const syncArea: Area = defineArea<PaxosScene>({
   marks: markNames(["paxos", "sync", "hold"]),
   isPlain: () => true,
   isRestless: true,
-  mutants: ["paxos", "sync"],
   runSeed,
   nodeCounts: { min: 3, max: 7 },
 });

@@ -1,0 +1,17 @@
+/** Every deliberate bug. */
+import type { Mutant } from "./mutant.ts";
+import { mergeMutants } from "./table/merge.ts";
+import { paxosMutants } from "./table/paxos.ts";
+import { s3Mutants } from "./table/s3.ts";
+import { storeMutants } from "./table/store.ts";
+import { syncMutants } from "./table/sync.ts";
+import { volumeMutants } from "./table/volume.ts";
+
+export const mutants: readonly Mutant[] = [
+  ...mergeMutants,
+  ...paxosMutants,
+  ...storeMutants,
+  ...syncMutants,
+  ...s3Mutants,
+  ...volumeMutants,
+];

@@ -1,0 +1,58 @@
+/**
+ * Loads a copy of a module with many bugs in it, each behind a switch. A copy for each bug would
+ * be simpler, but the JIT would start afresh each time, and a seed would take seven times as long.
+ */
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { mutants } from "./all.ts";
+import { type Change, changesOf, changing, ROOT } from "./mutant.ts";
+
+const switches = globalThis as { mutant?: string | null };
+
+/** Turns one bug on in every copy, until the result is disposed of. */
+export function switchOn(name: string): Disposable {
+  switches.mutant = name;
+  return {
+    [Symbol.dispose]() {
+      switches.mutant = null;
+    },
+  };
+}
+
+/** The module at `path` in the repository, with the bugs that seeds catch. `names` selects among them. */
+export async function importSwitched<Module>(
+  path: string,
+  names?: readonly string[],
+): Promise<Module> {
+  const changes = mutants
+    .filter(({ name, area }) => area !== undefined && (names?.includes(name) ?? true))
+    .flatMap((mutant) => changesOf(mutant).map((change) => ({ ...change, name: mutant.name })));
+  const outdir = mkdtempSync(join(tmpdir(), "cairn-mutants-"));
+  try {
+    const { outputs } = await Bun.build({
+      entrypoints: [join(ROOT, path)],
+      outdir,
+      target: "bun",
+      plugins: [changing(await asSwitches(changes))],
+    });
+    return await import(outputs[0]?.path ?? "");
+  } finally {
+    rmSync(outdir, { recursive: true });
+  }
+}
+
+/** The original text stays, as the other branch, so one edit may lie inside another. */
+async function asSwitches(changes: readonly (Change & { name: string })[]): Promise<Change[]> {
+  const [opening, closing]: [Change[], Change[]] = [[], []];
+  for (const { name, path, from, to, text } of changes.toSorted(
+    (a, b) => a.from - b.from || b.to - a.to,
+  )) {
+    const isOn = `globalThis.mutant === "${name}"`;
+    const isStatement = (await Bun.file(path).text())[to - 1] === ";";
+    const before = isStatement ? `if (${isOn}) { ${text} } else { ` : `(${isOn} ? (${text}) : (`;
+    opening.push({ path, from, to: from, text: before });
+    closing.unshift({ path, from: to, to, text: isStatement ? " }" : "))" });
+  }
+  return [...closing, ...opening];
+}

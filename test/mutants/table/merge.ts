@@ -1,0 +1,196 @@
+/** Deliberate bugs in the merge and in promotion. */
+import type { Mutant } from "../mutant.ts";
+
+export const mergeMutants: readonly Mutant[] = [
+  {
+    name: "merge.quorum-off-by-one",
+    area: "merge",
+    edits: [["merge/publish/choose", "...positions])[«k»]", "Math.max(0, k - 1)"]],
+  },
+  {
+    name: "merge.position-before-root",
+    area: "merge",
+    edits: [
+      [
+        "merge/copy/backup",
+        "sender.at, timeMs)); «return effects;»",
+        'if (sender.phase === "proving") effects.push(record(state, { size: sender.size, root: state.root }, timeMs, false)); $&',
+      ],
+    ],
+  },
+  {
+    name: "merge.currentsize-before-commit",
+    area: "merge",
+    edits: [
+      [
+        "merge/queue/commit",
+        "if (ops.length + cursorOps.length === 0) return effects;",
+        'effects.push({ kind: "write", ticket: ++state.lastTicket, db: "log", batch: [], files: files.splice(1) }); $&',
+      ],
+    ],
+  },
+  {
+    name: "merge.cursor-before-entries",
+    area: "merge",
+    edits: [
+      [
+        "merge/queue/commit",
+        "if (ops.length + cursorOps.length === 0) return effects;",
+        'effects.push({ kind: "write", ticket: ++state.lastTicket, db: "log", batch: cursorOps.splice(0) }); $&',
+      ],
+    ],
+  },
+  {
+    name: "merge.torn-line-accepted",
+    area: "merge",
+    test: ["merge/files.test.ts", "what lies behind the last LF is torn"],
+    edits: [
+      [
+        "merge/queue/file",
+        "LINE_BYTES_MAX) badAt = offset + at; «break;»",
+        "const to = digitsEnd(raw, at + SEQ_AT); if (raw[to] === 0x2c) { slots.seqs[count++] = readDigits(raw, at + SEQ_AT, to); at = raw.length; } break;",
+      ],
+      ["merge/queue/file", "Math.min(countMax, «lineCountMax(raw.length)»)", "$& + 1"],
+    ],
+  },
+  {
+    name: "merge.dedup-skipped",
+    area: "merge",
+    edits: [
+      [
+        "merge/queue/read",
+        "else if («isSequenced(state, state.lanes[lane] as Lane, lines.hashes, i * 32, reader)»)",
+        "false",
+      ],
+      [
+        "merge/queue/read",
+        "if (hashes.length === 0) return new Float64Array(0);",
+        "return new Float64Array(hashes.length / 32).fill(-1);",
+      ],
+    ],
+  },
+  {
+    name: "merge.receipt-before-quorum",
+    area: "merge",
+    edits: [
+      ["merge/storage/copies", "if («add.missingCount === 0») ready.push(add); else", "true"],
+    ],
+  },
+  {
+    name: "merge.sign-unstaged",
+    area: "merge",
+    edits: [["merge/publish/signer", "[rows.putStage(state.config.log, stage)]", "[]"]],
+  },
+  {
+    name: "merge.unknown-swap-forgotten",
+    area: "merge",
+    edits: [
+      [
+        "merge/publish/signer",
+        '«enter(state, "reading");» return [{ kind: "mark"',
+        'return [{ kind: "write", ticket: ++state.lastTicket, db: "log", batch: [rows.delStage(state.config.log)] }, ...finish(state, { code: "UNAVAILABLE", detail: "the register did not answer" })];',
+      ],
+    ],
+  },
+  {
+    name: "merge.publish-before-swap",
+    area: "merge",
+    edits: [
+      [
+        "merge/publish/signer",
+        "}; return «swap(state)»;",
+        '[...config.frontends.map((to) => ({ kind: "send", to, requestId: ++state.lastRequestId, body: { kind: "dist.publish", ...scope(config), checkpoint: note, proof: new Uint8Array(0) } })), ...$&]',
+      ],
+    ],
+  },
+  {
+    name: "merge.frontend-skips-consistency",
+    area: "merge",
+    edits: [
+      ["merge/copy/verifier", "rolledBack(state, head, published)", "null"],
+      [
+        "merge/copy/verifier",
+        "!equalBytes(mine, proving.root)",
+        '$& && asked.body.kind !== "dist.publish"',
+      ],
+    ],
+  },
+  {
+    name: "merge.gate-by-size",
+    area: "merge",
+    edits: [
+      [
+        "merge/publish/signer",
+        "compare(secondary, size, root, reader, edgeSize)",
+        "size <= edgeSize ? null : $&",
+      ],
+    ],
+  },
+  {
+    name: "merge.gate-without-floor",
+    area: "merge",
+    edits: [["merge/publish/signer", "state.floor = Math.max(state.floor, at.verifiedSize);", ";"]],
+  },
+  {
+    name: "merge.born-ignored",
+    area: "merge",
+    edits: [["merge/queue/fetch", "state.born !== null && born !== state.born", "false"]],
+  },
+  {
+    name: "promotion.fence-ignored",
+    area: "promotion",
+    edits: [
+      ["paxos/register", "swap.epoch !== row.epoch || next.epoch !== row.epoch", "false"],
+      ["paxos/register", "from !== row.primary", "false"],
+    ],
+  },
+  {
+    name: "promotion.epoch-unchecked",
+    area: "promotion",
+    edits: [["paxos/register", "body.epoch !== row.epoch", "false"]],
+  },
+  {
+    name: "promotion.head-unchecked",
+    area: "promotion",
+    edits: [["paxos/register", "body.verifiedSize < size", "false"]],
+  },
+  {
+    name: "promotion.copy-unfenced",
+    area: "promotion",
+    edits: [
+      [
+        "merge/copy/receiver",
+        "request.epoch === promised.epoch && (event.from === promised.primary || isCandidate)",
+        "true",
+      ],
+    ],
+  },
+  {
+    name: "promotion.tail-kept",
+    area: "promotion",
+    edits: [["merge/promotion/follow", "keptSize(snap, log, heldSize, missed.first)", "heldSize"]],
+  },
+  {
+    name: "promotion.signed-dropped",
+    area: "promotion",
+    edits: [
+      ["merge/promotion/follow", "if (heldSize < size) return heldSize;", "return provenSize;"],
+    ],
+  },
+  {
+    name: "promotion.skipped-term-ignored",
+    area: "promotion",
+    edits: [
+      [
+        "merge/promotion/follow",
+        "keptSize(snap, log, heldSize, missed.first)",
+        "Math.min(heldSize, missed.last.size)",
+      ],
+    ],
+  },
+  {
+    name: "promotion.cursors-kept",
+    area: "promotion",
+    edits: [["merge/promotion/follow", "...«forgetOps(log)»", "[]"]],
+  },
+];

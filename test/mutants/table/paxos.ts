@@ -1,0 +1,142 @@
+/** Deliberate bugs in Paxos. */
+import type { Mutant } from "../mutant.ts";
+
+export const paxosMutants: readonly Mutant[] = [
+  {
+    name: "paxos.accept-below-promise",
+    area: "sync",
+    edits: [
+      [
+        "paxos/acceptor",
+        '«compareBallots(ballot, state.promised) < 0») return refuse(turn, id, "promised", `',
+        "false",
+      ],
+    ],
+  },
+  {
+    name: "paxos.minority-commit",
+    area: "sync",
+    edits: [
+      ["paxos/proposer", "return count >= «majorityOf(map)»", "Math.floor(map.members.length / 2)"],
+    ],
+  },
+  {
+    name: "paxos.answer-before-durable",
+    area: "sync",
+    edits: [
+      [
+        "paxos/acceptor",
+        "if (compareBallots(entry.ballot, state.promised) > 0) state.promised = entry.ballot;",
+        "$& if (reply !== null) out.push(reply);",
+      ],
+    ],
+  },
+  {
+    name: "paxos.keep-broken-chain",
+    area: "sync",
+    edits: [
+      ["paxos/acceptor", "if («follows(entry, state.lastHash)») return hasRoom", "true"],
+      ["paxos/collector", "follows(entry, tip)", "true"],
+    ],
+  },
+  {
+    name: "paxos.lease-too-long",
+    area: "sync",
+    edits: [
+      [
+        "paxos/lease",
+        "untilMs = «sentMs + leaseMs * (1 - CLOCK_MARGIN)»",
+        "turn.upMs + 2 * leaseMs",
+      ],
+    ],
+  },
+  {
+    name: "paxos.trim-below-min",
+    area: "sync",
+    edits: [["paxos/trim", "limit: last + 1 - «config.keepCount»", "Math.ceil($& / 2)"]],
+  },
+  {
+    name: "paxos.trim-uncommitted-first",
+    area: "sync",
+    edits: [
+      [
+        "paxos/acceptor",
+        "state.accepted.set(entry.version, entry);",
+        '$& state.first = require("./trim.ts").firstIn(entry.ops) ?? state.first;',
+      ],
+    ],
+  },
+  {
+    name: "paxos.vote-before-lease-out",
+    area: "sync",
+    edits: [["paxos/standing", "return «config.timing.leaseMs * (1 + CLOCK_MARGIN)»", "0"]],
+  },
+  {
+    name: "paxos.self-vote-in-lease",
+    area: "sync",
+    edits: [
+      ["paxos/lease", "ELECT_TIMER, «leaseMs», state", "leaseMs / 3"],
+      [
+        "paxos/elector",
+        "«abstains(turn) !== null» ||",
+        '![null, "leased"].includes(abstains(turn))',
+      ],
+      ["paxos/standing", "Math.ceil(«leftMs») + electMs", "0"],
+    ],
+  },
+  {
+    name: "paxos.commit-other-ballot",
+    area: "sync",
+    edits: [["paxos/learner", "!«sameBallot(next.ballot, ballot)») break", "true"]],
+  },
+  {
+    name: "paxos.read-unsettled",
+    area: "sync",
+    edits: [
+      [
+        "paxos/clients",
+        "leasesHold(state, upMs) && «isSettled(state)»",
+        "($& || state.leading !== null)",
+      ],
+    ],
+  },
+  {
+    name: "paxos.read-joins-sent-request",
+    area: "sync",
+    edits: [
+      [
+        "paxos/clients",
+        "if («state.asked === null») { const requestId",
+        "$& || void state.asked.reads.push(...state.reads.splice(0))",
+      ],
+    ],
+  },
+  {
+    name: "paxos.ballot-by-rank",
+    area: "sync",
+    edits: [["paxos/ballot", "member.number", "member.rank"]],
+  },
+  {
+    name: "paxos.two-writes-one-key",
+    area: "sync",
+    edits: [["paxos/services", "claim(rows, service.keysOf(command.body))", "$& && false"]],
+  },
+  {
+    name: "paxos.vote-after-disk-loss",
+    area: "sync",
+    edits: [
+      ["paxos/cluster-map", "return «equalBytes(member.birth, birth)»", "true"],
+      ["paxos/standing", "!equalBytes(member.birth, sender.birth)", "false"],
+    ],
+  },
+  {
+    name: "paxos.old-birth-counted",
+    area: "sync",
+    edits: [["paxos/collector", "&& «counts(number, birth)»", "true"]],
+  },
+  {
+    name: "paxos.birth-from-committed-only",
+    area: "sync",
+    edits: [["paxos/collector", "? «found» : state.map", "state.map"]],
+  },
+];

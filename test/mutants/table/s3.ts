@@ -1,0 +1,155 @@
+/** Deliberate bugs in S3: its metadata, its chunks and its gateway. */
+import type { Mutant } from "../mutant.ts";
+
+export const s3Mutants: readonly Mutant[] = [
+  {
+    name: "table.ack-before-fsync",
+    area: "table",
+    edits: [
+      [
+        "table/data/store",
+        "yield* (staging?.file ?? this.ports.files.stage(id)).seal(index, block);",
+        "(staging?.file ?? this.ports.files.stage(id)).seal(index, block);",
+      ],
+    ],
+  },
+  {
+    name: "table.answer-before-apply",
+    area: "table",
+    edits: [["paxos/clients", "outcome, onVersion: «version» }); } /** * The receiver", "0"]],
+  },
+  {
+    name: "table.batch-not-seen",
+    area: "table",
+    edits: [
+      [
+        "paxos/services",
+        "rows !== null && «service.seesBatch !== true»",
+        '$& && service.name !== "table"',
+      ],
+      ["paxos/services", "«service.seesBatch» ? batchView", "false"],
+    ],
+  },
+  {
+    name: "table.commit-before-ack",
+    area: "table",
+    edits: [["table/data/writer", "this.send(true); «yield* this.drainTo(0);»", ";"]],
+  },
+  {
+    name: "table.conditions-at-slave",
+    area: "table",
+    edits: [
+      [
+        "table/data/ports",
+        "commands.encode(«command»)",
+        'command.kind === "put" && ports.read((rows) => !rows.has(require("../schema.ts").rowKeys.current(command.bucketId, command.key))) ? { ...command, ifNoneMatch: null } : command',
+      ],
+    ],
+  },
+  {
+    name: "table.error-ends-body",
+    area: "table",
+    edits: [
+      [
+        "table/data/reader",
+        "return first === undefined ? null : yield* first;",
+        "try { $& } catch { return null; }",
+      ],
+    ],
+  },
+  {
+    name: "table.floor-ignored",
+    area: "table",
+    edits: [["table/data/collector", '«isAboveFloor(rows, id)» ? "pending"', "false"]],
+  },
+  {
+    name: "table.floor-not-checked",
+    area: "table",
+    edits: [["table/change", "!isAboveFloor(this.rows, chunk.id)", "false"]],
+  },
+  {
+    name: "table.floor-not-raised",
+    area: "table",
+    edits: [["table/data/sessions", "if («floor === boot.floor») return", "true"]],
+  },
+  {
+    name: "table.old-chunk-kept",
+    area: "table",
+    edits: [["table/objects", "change.dropChunk(found.version.chunk);", ";"]],
+  },
+  {
+    name: "table.one-ack",
+    area: "table",
+    edits: [["table/data/placement", "Math.min(«ACK_COUNT»,", "1"]],
+  },
+  {
+    name: "table.parts-not-checked",
+    area: "table",
+    edits: [["table/uploads", "!isIntact || unseen.size > 0", "false"]],
+  },
+  {
+    name: "table.placed-not-fenced",
+    area: "table",
+    edits: [["table/service", "!isAboveFloor(change.rows, guard)", "false"]],
+  },
+  {
+    name: "table.placed-without-copy",
+    area: "table",
+    edits: [
+      [
+        "table/data/repair",
+        "if («!(yield* this.isWhole(chunk, { reads: true }))») yield* this.copy",
+        "$& && false",
+      ],
+    ],
+  },
+  {
+    name: "table.read-not-verified",
+    area: "table",
+    edits: [
+      ["table/data/reader", "isBlockOf(chunk, index, block, ports.settings.blockBytes)", "true"],
+    ],
+  },
+  {
+    name: "table.read-skips-master",
+    area: "table",
+    edits: [
+      [
+        "table/data/ports",
+        'yield* ports.ask({ kind: "table.read", local, minVersion })',
+        '{ kind: "table.version" }',
+      ],
+    ],
+  },
+  {
+    name: "table.refusal-counts-as-ack",
+    area: "table",
+    edits: [["table/data/writer", 'answer.kind === "refused"', "false"]],
+  },
+  {
+    name: "table.scrub-does-not-read",
+    area: "table",
+    edits: [["table/data/repair", "if («!reads») return true", "true"]],
+  },
+  {
+    name: "table.seal-with-gaps",
+    area: "table",
+    edits: [["table/data/store", "count !== index", "false"]],
+  },
+  {
+    name: "table.surplus-under-placed",
+    area: "table",
+    edits: [
+      [
+        "table/data/collector",
+        'if («!this.repairer.mayStillPlace(rows)») return "surplus"',
+        "$& || true",
+      ],
+    ],
+  },
+  {
+    name: "table.unknown-boot-is-over",
+    area: "table",
+    edits: [["table/data/collector", "rows.version < versionOf(bootOf(id))", "false"]],
+  },
+];

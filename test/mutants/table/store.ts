@@ -1,0 +1,31 @@
+/** Deliberate bugs in the local store. */
+import type { Mutant } from "../mutant.ts";
+
+export const storeMutants: readonly Mutant[] = [
+  {
+    name: "store.checksum-without-key",
+    test: ["store/memory.test.ts", "and so is a value under another key"],
+    edits: [["store/value", "xxh3(payload, «lowHash(key, version)»)", "version"]],
+  },
+  {
+    name: "store.range-end-inclusive",
+    test: ["store/memory.test.ts", "a range is deleted without its end"],
+    edits: [["store/memory", "treeDelRange(next, op.key, op.end)", "treeDel($&, op.end)"]],
+  },
+  {
+    name: "store.half-batch",
+    test: ["store/memory.test.ts", "every operation of a batch is applied"],
+    edits: [["store/memory", "for (const op of «batch»)", "batch.slice(0, 1)"]],
+  },
+  {
+    name: "store.digest-forgets-deletes",
+    test: ["store/digest.prop.test.ts", "a kept tree follows a deletion"],
+    edits: [
+      [
+        "store/digest",
+        'if (op.op === "put") markKey(this.root, op.key);',
+        "$& else if (true) continue;",
+      ],
+    ],
+  },
+];

@@ -1,0 +1,164 @@
+/** Deliberate bugs in volumes. */
+import type { Mutant } from "../mutant.ts";
+
+export const volumeMutants: readonly Mutant[] = [
+  {
+    name: "volume.attach-without-sync",
+    area: "volume",
+    edits: [
+      [
+        "volume/mirror/mirror",
+        "answer reports. «yield* until((done) => open.store.journal.sync(done));»",
+        ";",
+      ],
+    ],
+  },
+  {
+    name: "volume.copy-stamp-now",
+    area: "volume",
+    edits: [
+      [
+        "volume/mirror/attachment",
+        'store.put(«run», "equal", applied)',
+        "{ ...run, epoch: store.position.epoch, seq: applied + 1 }",
+      ],
+    ],
+  },
+  {
+    name: "volume.demote-skipped",
+    area: "volume",
+    edits: [["volume/mirror/attachment", "yield* this.demote(base, lower)", "true"]],
+  },
+  {
+    name: "volume.edges-not-reread",
+    area: "volume",
+    edits: [["volume/owner/writes", 'other.edges = "overtaken";', ";"]],
+  },
+  {
+    name: "volume.excused-still-counts",
+    area: "volume",
+    edits: [["volume/owner/peer", "!this.isShort && «!this.isLeaving»", "true"]],
+  },
+  {
+    name: "volume.extent-before-sync",
+    area: "volume",
+    edits: [
+      [
+        "volume/mirror/checkpoint",
+        "«yield* until((done) => journal.sync(done));» const buffer",
+        ";",
+      ],
+    ],
+  },
+  {
+    name: "volume.fence-per-volume",
+    area: "volume",
+    edits: [
+      ["volume/mirror/store", "this.winningParts(run, fence)", 'fence === "newer" ? [] : $&'],
+    ],
+  },
+  {
+    name: "volume.few-answers",
+    area: "volume",
+    edits: [["volume/map", "cleanNodes(map).length - map.writeQuorum + 1", "1"]],
+  },
+  {
+    name: "volume.flush-counts-applied",
+    area: "volume",
+    edits: [["volume/owner/answers", "=> «peer.durable»;", "peer.applied"]],
+  },
+  {
+    name: "volume.flush-skips-empty-window",
+    area: "volume",
+    edits: [
+      [
+        "volume/owner/owner",
+        'when(«"durable"», this.state.window.newest',
+        'this.state.window.count === 0 ? "lease" : $&',
+      ],
+    ],
+  },
+  {
+    name: "volume.no-fence",
+    area: "volume",
+    edits: [["volume/mirror/store", 'isNewest || fence === "any"', "true"]],
+  },
+  {
+    name: "volume.no-lease-check",
+    area: "volume",
+    edits: [
+      ["volume/owner/answers", "if («this.owner.hasLease()» && seq", "true"],
+      ["volume/owner/answers", "=== 0 || «!this.owner.hasLease()»", "false"],
+    ],
+  },
+  {
+    name: "volume.no-lease-wait",
+    area: "volume",
+    edits: [
+      ["volume/mirror/mirror", "if («store.position.epoch === 0») this.lease.untilMs", "true"],
+    ],
+  },
+  {
+    name: "volume.nospace-as-ack",
+    area: "volume",
+    edits: [
+      [
+        "volume/owner/replicator",
+        'if (status === "stale") owner.counters.stale += count;',
+        '$& if (status === "nospace") peer.applied = Math.max(peer.applied, seq + count - 1);',
+      ],
+    ],
+  },
+  {
+    name: "volume.prefix-not-lowered",
+    area: "volume",
+    edits: [["volume/map", "earlierStamp(valid, from)", "valid"]],
+  },
+  {
+    name: "volume.read-skips-window",
+    area: "volume",
+    edits: [["volume/owner/reads", "if («window.count > 0»)", "false"]],
+  },
+  {
+    name: "volume.release-before-commit",
+    area: "volume",
+    edits: [
+      [
+        "volume/owner/peer",
+        'this.isClean || this.isJoining || (this.resync !== null && this.resync.phase !== "resetting")',
+        "this.link !== 0 && ($&)",
+      ],
+    ],
+  },
+  {
+    name: "volume.rot-as-torn-tail",
+    area: "volume",
+    edits: [["volume/mirror/replay", "synced = Math.max(synced, found.record.synced);", ";"]],
+  },
+  {
+    name: "volume.share-not-credited",
+    area: "volume",
+    edits: [["volume/owner/window", "share.bytes -= bytes;", ";"]],
+  },
+  {
+    name: "volume.short-prefix-ignored",
+    area: "volume",
+    edits: [["volume/owner/replicator", "isSame && «seq >= window.released»", "true"]],
+  },
+  {
+    name: "volume.source-first-answer",
+    area: "volume",
+    edits: [["volume/owner/takeover", "answers.toSorted(newestFirst)", "answers"]],
+  },
+  {
+    name: "volume.top-not-compared",
+    area: "volume",
+    edits: [
+      [
+        "volume/owner/takeover",
+        "compareStamps(report.top, start) === 0 && compareStamps(top, start) === 0",
+        "true",
+      ],
+    ],
+  },
+];
