@@ -68,6 +68,11 @@ function watched(see: (call: string) => void): FileCalls {
       see(`sync ${of(file)}`);
       await fileCalls.sync(file);
     },
+    async syncFolder(path) {
+      see(`open r ${basename(path)}`);
+      see(`sync ${basename(path)}`);
+      await fileCalls.syncFolder(path);
+    },
     async rename(from, to) {
       see(`rename ${basename(from)} ${basename(to)}`);
       await fileCalls.rename(from, to);

@@ -1,10 +1,10 @@
 /** The chunk files of a node that is short of space or of descriptors. */
 import { expect, test } from "bun:test";
+import { promised } from "../../src/engine/host/task.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { DiskChunks, reserveOf } from "../../src/engine/node/s3/chunk-files.ts";
 import { CHECKSUM_BYTES } from "../../src/engine/table/data/blocks.ts";
 import { DEFAULT_SETTINGS } from "../../src/engine/table/data/ports.ts";
-import { promised } from "../../src/engine/table/data/task.ts";
 import { chunkIdOf } from "../../src/engine/table/schema.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
 

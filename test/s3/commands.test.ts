@@ -2,6 +2,7 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { CLIENT, type NodeId } from "../../src/engine/base/ids.ts";
+import { Future, spawn } from "../../src/engine/host/task.ts";
 import { emptyLayer, lay } from "../../src/engine/paxos/layer.ts";
 import { evaluate } from "../../src/engine/paxos/services.ts";
 import { overlaid } from "../../src/engine/paxos/view.ts";
@@ -13,7 +14,6 @@ import {
   type TableCommand,
 } from "../../src/engine/table/commands.ts";
 import type { TablePorts } from "../../src/engine/table/data/ports.ts";
-import { Future, spawn } from "../../src/engine/table/data/task.ts";
 import { Upgrader } from "../../src/engine/table/data/upgrade.ts";
 import { isUpgraded, TABLE_FORMAT } from "../../src/engine/table/format.ts";
 import { listVersions } from "../../src/engine/table/listing.ts";

@@ -2,10 +2,10 @@
 import { expect, test } from "bun:test";
 import fc from "fast-check";
 import { compareBytes, utf8 } from "../../src/engine/base/bytes.ts";
+import { Future, spawn } from "../../src/engine/host/task.ts";
 import { deletionOf } from "../../src/engine/table/commands.ts";
 import { expire } from "../../src/engine/table/data/expiry.ts";
 import type { TablePorts } from "../../src/engine/table/data/ports.ts";
-import { Future, spawn } from "../../src/engine/table/data/task.ts";
 import { DAY_MS, type LifecycleRule } from "../../src/engine/table/lifecycle.ts";
 import {
   listObjects,

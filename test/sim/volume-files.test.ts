@@ -1,7 +1,7 @@
 /** The simulated block files: what a power cut may lose, and what it must keep. */
 import { expect, test } from "bun:test";
 import { prng } from "../../src/engine/base/prng.ts";
-import { SECTOR_BYTES, SimFiles } from "../../src/engine/sim/volume/files.ts";
+import { SECTOR_BYTES, SimFiles } from "../../src/engine/sim/host/files.ts";
 
 const filled = (byte: number, length = 16_384): Uint8Array => new Uint8Array(length).fill(byte);
 
@@ -9,22 +9,22 @@ const filled = (byte: number, length = 16_384): Uint8Array => new Uint8Array(len
 function newFiles(): { files: SimFiles; finish: () => void } {
   const files = new SimFiles();
   const running: (() => void)[] = [];
-  files.afterSync = (work) => void running.push(work);
+  files.process.later = (_name, _ms, work) => void running.push(work);
   return { files, finish: () => running.shift()?.() };
 }
 
 function contentOf(files: SimFiles, file: string): Uint8Array {
   const content = new Uint8Array(files.size(file));
-  files.read(file, 0, content, 0, content.length);
+  files.readNow(file, 0, content, 0, content.length);
   return content;
 }
 
 test("a sync covers what was written before it started, and nothing later", () => {
   const { files, finish } = newFiles();
-  files.write("v/f", 0, filled(1));
-  files.sync("v/f", () => {});
-  files.write("v/f", 0, filled(2));
-  files.write("v/g", 0, filled(3));
+  files.writeNow("v/f", 0, filled(1));
+  files.sync("v/f");
+  files.writeNow("v/f", 0, filled(2));
+  files.writeNow("v/g", 0, filled(3));
   finish();
   expect(contentOf(files, "v/f")).toEqual(filled(2));
   files.cutPower("none", prng(1));
@@ -35,10 +35,10 @@ test("a sync covers what was written before it started, and nothing later", () =
 test("a torn write keeps whole sectors, and may keep a later one without an earlier one", () => {
   const outcomes = Array.from({ length: 20 }, (_, seed) => {
     const { files, finish } = newFiles();
-    files.write("v/f", 0, filled(1));
-    files.sync("v/f", () => {});
+    files.writeNow("v/f", 0, filled(1));
+    files.sync("v/f");
     finish();
-    files.write("v/f", 0, filled(2));
+    files.writeNow("v/f", 0, filled(2));
     files.cutPower("torn", prng(seed));
     const content = contentOf(files, "v/f");
     expect(content.every((byte, at) => byte === content[at - (at % SECTOR_BYTES)])).toBe(true);
@@ -51,9 +51,9 @@ test("a full disk refuses new pages, and takes writes into allocated space", () 
   const { files } = newFiles();
   files.allocate("v/journal", 16_384);
   files.leaveFree(4_096);
-  expect(files.write("v/journal", 0, filled(1))).toBe(true);
-  expect(files.write("v/extent", 0, filled(1))).toBe(false);
+  expect(files.writeNow("v/journal", 0, filled(1))).toBe(true);
+  expect(files.writeNow("v/extent", 0, filled(1))).toBe(false);
   expect(files.size("v/extent")).toBe(4_096);
   files.leaveFree(null);
-  expect(files.write("v/extent", 0, filled(1))).toBe(true);
+  expect(files.writeNow("v/extent", 0, filled(1))).toBe(true);
 });

@@ -5,8 +5,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { open } from "lmdb";
 import { utf8 } from "../../src/engine/base/bytes.ts";
+import { spaceIn } from "../../src/engine/store/file-system.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb.ts";
-import { spaceIn } from "../../src/engine/store/lmdb-file.ts";
 import { reservedBytesOf } from "../../src/engine/store/lmdb-space.ts";
 
 test("blocks are counted in fragments, not in the preferred size of a transfer", () => {

@@ -19,7 +19,7 @@ type Import = {
 const LAYERS: readonly (readonly string[])[] = [
   ["base"],
   ["store", "wire"],
-  ["paxos", "sync", "log"],
+  ["paxos", "sync", "log", "host"],
   ["merge", "table", "volume"],
   ["assembly"],
   ["gateway"],
@@ -33,10 +33,10 @@ const NOT_FOR_SIM = /^src\/engine\/node\//;
 /** Computation only: these built-ins know no clock, socket, file or process. */
 const PURE_BUILTINS: readonly string[] = ["node:crypto", "node:zlib", "node:path"];
 /** The store on disk is LMDB, its data file and their bytes, and the system's calls for them; all else in store/ is computation. */
-const STORE_ON_DISK = /^src\/engine\/store\/(lmdb(-\w+)*|libc)\.ts$/;
+const STORE_ON_DISK = /^src\/engine\/store\/(lmdb(-\w+)*|libc|file-system)\.ts$/;
 /** Files, and the one call for them that node:fs lacks. */
-const FOR_STORE_ON_DISK: readonly string[] = ["node:fs", "bun:ffi"];
 const PAGE = /^src\/engine\/page\//;
+const FOR_STORE_ON_DISK: readonly string[] = ["node:fs", "node:fs/promises", "bun:ffi"];
 const PACKAGES: Readonly<Record<string, RegExp>> = {
   lmdb: STORE_ON_DISK,
   tweetnacl: /^src\/engine\/(wire|node)\//,

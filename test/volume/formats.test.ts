@@ -8,8 +8,9 @@ import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
+import { Scope } from "../../src/engine/host/task.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
-import { VolumeFiles } from "../../src/engine/node/volume/files.ts";
+import { DiskFiles } from "../../src/engine/node/host/files.ts";
 import { checkFormats } from "../../src/engine/paxos/formats.ts";
 import { emptyLayer } from "../../src/engine/paxos/layer.ts";
 import { viewAt } from "../../src/engine/paxos/view.ts";
@@ -19,7 +20,6 @@ import { extentsOf } from "../../src/engine/volume/mirror/queries.ts";
 import { prefixOf, readState } from "../../src/engine/volume/mirror/state-file.ts";
 import { type BlockStore, openStore } from "../../src/engine/volume/mirror/store.ts";
 import { volumeService } from "../../src/engine/volume/service.ts";
-import { Tasks } from "../../src/engine/volume/task.ts";
 import { DATA, HOLE, ZERO } from "../../src/engine/wire/volume-messages.ts";
 import { BLOCK } from "./raw-nbd.ts";
 
@@ -47,17 +47,20 @@ test("a mirror of format 1 opens with its checkpointed and its journalled blocks
       Bun.gunzipSync(readFileSync(join(FIXTURE, name))),
     );
   const opened = Promise.withResolvers<{ store: BlockStore; isDamaged: boolean }>();
-  const files = new VolumeFiles(dir, opened.reject);
+  const files = new DiskFiles(dir, "volumes", opened.reject);
   undo.defer(() => files.close());
-  const host: Pick<VolumeHost, "files" | "limits" | "after" | "mark"> = {
+  const host: Pick<VolumeHost, "files" | "limits" | "timer" | "mark"> = {
     files,
     limits: VOLUME_LIMITS,
-    after: (ms, _, work) => void setTimeout(work, ms),
+    timer: (ms, _, work) => {
+      const timer = setTimeout(work, ms);
+      return () => clearTimeout(timer);
+    },
     mark: (_, text) => opened.reject(new Error(text)),
   };
   const { volume: id, sizeBytes } = readState(files, "disk")!;
   const budget = new MirrorBudget(host as VolumeHost);
-  new Tasks().run(
+  new Scope().run(
     openStore(host as VolumeHost, budget, { id, name: "disk", sizeBytes }),
     opened.resolve,
   );

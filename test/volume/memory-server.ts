@@ -2,6 +2,8 @@
  * The NBD handshake and session over a disk in memory, joined to a raw client without a socket.
  * The disk can fail blocks, and can hold its answers until a test releases them.
  */
+
+import { type Task, until } from "../../src/engine/host/task.ts";
 import type { Client, Disk, IoError, Write } from "../../src/engine/volume/disk.ts";
 import {
   type Export,
@@ -12,7 +14,6 @@ import {
 import type { Transport } from "../../src/engine/volume/nbd/output.ts";
 import { Session } from "../../src/engine/volume/nbd/session.ts";
 import { addExtent } from "../../src/engine/volume/runs.ts";
-import { type Task, until } from "../../src/engine/volume/task.ts";
 import { DATA, HOLE, SUM_BYTES } from "../../src/engine/wire/volume-messages.ts";
 import { BLOCK, MIB, RawNbd } from "./raw-nbd.ts";
 
@@ -96,7 +97,12 @@ export class MemoryServer {
   }
 
   private open(served: Export, terms: Terms): Session {
-    const host = { after: (_: number, __: string, work: () => void) => void setImmediate(work) };
+    const host = {
+      timer: (_: number, __: string, work: () => void) => {
+        const immediate = setImmediate(work);
+        return () => clearImmediate(immediate);
+      },
+    };
     const connect = (client: Client): Disk => this.disk(client);
     this.session = new Session({
       host,

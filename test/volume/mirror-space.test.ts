@@ -1,14 +1,14 @@
 /** The disk space and memory of a node's mirrors, on simulated files and with the real limits. */
 import { expect, test } from "bun:test";
 import { prng } from "../../src/engine/base/prng.ts";
-import { SimFiles } from "../../src/engine/sim/volume/files.ts";
+import { Scope, type Task } from "../../src/engine/host/task.ts";
+import { SimFiles } from "../../src/engine/sim/host/files.ts";
 import { VOLUME_LIMITS, type VolumeHost, type VolumeLimits } from "../../src/engine/volume/host.ts";
 import { PAGE_BLOCKS } from "../../src/engine/volume/mirror/block-table.ts";
 import { MirrorBudget } from "../../src/engine/volume/mirror/budget.ts";
 import { openStore, type PutStatus } from "../../src/engine/volume/mirror/store.ts";
 import { Upkeep } from "../../src/engine/volume/mirror/upkeep.ts";
 import { fillSums } from "../../src/engine/volume/runs.ts";
-import { type Task, Tasks } from "../../src/engine/volume/task.ts";
 import { bodyBytes, DATA, HOLE, ZERO } from "../../src/engine/wire/volume-messages.ts";
 import { BLOCK, MIB } from "./raw-nbd.ts";
 
@@ -17,23 +17,26 @@ const { reserveBytes, checkpointIdleMs, tickMs } = VOLUME_LIMITS;
 /** A node whose timers and syncs end at once. */
 function newNode(change: Partial<VolumeLimits> = {}) {
   const files = new SimFiles();
-  files.afterSync = (work) => work();
+  files.process.later = (_name, _ms, work) => work();
   const clock = { nowMs: 0 };
-  const parts: Pick<VolumeHost, "files" | "limits" | "after" | "mark" | "nowMs" | "random"> = {
+  const parts: Pick<VolumeHost, "files" | "limits" | "timer" | "mark" | "upMs" | "random"> = {
     files,
     limits: { ...VOLUME_LIMITS, ...change },
-    after: (_ms, _name, work) => work(),
+    timer: (_ms, _name, work) => {
+      work();
+      return () => {};
+    },
     mark() {},
-    nowMs: () => clock.nowMs,
+    upMs: () => clock.nowMs,
     random: () => 7,
   };
   const host = parts as VolumeHost;
   const budget = new MirrorBudget(host);
-  const capacityBytes = files.freeBytes();
+  const capacityBytes = files.space().freeBytes;
   let seq = 0;
   const finish = <T>(task: Task<T>): T => {
     const results: T[] = [];
-    new Tasks().run(task, (value) => results.push(value));
+    new Scope().run(task, (value) => results.push(value));
     expect(results).toHaveLength(1);
     return results[0]!;
   };
@@ -42,7 +45,7 @@ function newNode(change: Partial<VolumeLimits> = {}) {
       openStore(host, budget, { id: 1, name, sizeBytes: 2 ** 40 }),
     );
     expect(isDamaged).toBe(false);
-    const upkeep = new Upkeep(store, new Tasks());
+    const upkeep = new Upkeep(store, new Scope());
     return {
       store,
       upkeep,
@@ -61,7 +64,7 @@ function newNode(change: Partial<VolumeLimits> = {}) {
       },
     };
   };
-  return { files, budget, open, usedBytes: () => capacityBytes - files.freeBytes() };
+  return { files, budget, open, usedBytes: () => capacityBytes - files.space().freeBytes };
 }
 
 test("mirrors that take whatever they are sent leave the reserve, also after their checkpoints", () => {
@@ -74,7 +77,7 @@ test("mirrors that take whatever they are sent leave the reserve, also after the
   for (const { checkpoint } of mirrors) checkpoint();
   expect(applied).toBeGreaterThan(2 * MIB);
   expect(mirrors.map(({ store }) => store.table.dirty.size)).toEqual([0, 0, 0, 0]);
-  expect(files.freeBytes()).toBeGreaterThanOrEqual(reserveBytes);
+  expect(files.space().freeBytes).toBeGreaterThanOrEqual(reserveBytes);
 });
 
 test("mirrors that are being written each report their share of the room", () => {
@@ -153,7 +156,7 @@ test("the limits on table pages hold for all mirrors together", () => {
 test("while a checkpoint waits for the disk, writes trickle on up to a limit", () => {
   const { files, open } = newNode({ dirtyPages: 128 });
   const { put, tick, upkeep, store } = open("v");
-  files.afterSync = () => {};
+  files.process.later = () => {};
   let page = 0;
   const fill = (): number => {
     while (!upkeep.pressure().isBehind) put(HOLE, page++ * PAGE_BLOCKS, 1);
@@ -175,7 +178,7 @@ test("overwrites do not grow a journal into the reserve, and a trim still gets t
   files.leaveFree(reserveBytes + 2 * MIB);
   const statuses = Array.from({ length: 32 }, () => put(DATA, 0, 64));
   expect([statuses[0], statuses.at(-1)]).toEqual(["applied", "nospace"]);
-  expect(files.freeBytes()).toBeGreaterThanOrEqual(reserveBytes);
+  expect(files.space().freeBytes).toBeGreaterThanOrEqual(reserveBytes);
   files.leaveFree(0);
   expect(put(HOLE, 0, 64)).toBe("applied");
 });

@@ -4,7 +4,7 @@ import { randomBytes } from "node:crypto";
 import { appendFileSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { canSyncFileSystem } from "../../src/engine/node/volume/syncfs.ts";
+import { canSyncFileSystem } from "../../src/engine/node/host/syncfs.ts";
 import { straceInject } from "../faults/strace.ts";
 import { COMPILED, eventually } from "../node/up-bench.ts";
 import { BLOCK, MIB } from "./raw-nbd.ts";

@@ -5,11 +5,11 @@
  */
 
 import { EngineError } from "../base/errors.ts";
+import { type Future, promised, spawn, type Task } from "../host/task.ts";
 import { emptyCollect } from "../table/data/collector.ts";
 import type { TableNode } from "../table/data/node.ts";
 import { catchUp, commit, scanPages } from "../table/data/ports.ts";
 import { emptyRepair } from "../table/data/repair.ts";
-import { type Future, promised, spawn, type Task } from "../table/data/task.ts";
 import type { Rows } from "../table/rows.ts";
 import { GRANT_COUNT_MAX, keyParts, keyRow, prefixes, rowKeys } from "../table/schema.ts";
 import type { Health, Metric } from "./admin.ts";

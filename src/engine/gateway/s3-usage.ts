@@ -4,10 +4,10 @@
  */
 import { fromHex, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
+import type { Task } from "../host/task.ts";
 import type { TableCommand } from "../table/commands.ts";
 import type { TableNode } from "../table/data/node.ts";
 import { catchUp, sleep } from "../table/data/ports.ts";
-import type { Task } from "../table/data/task.ts";
 import { after, type Rows } from "../table/rows.ts";
 import {
   type Bucket,

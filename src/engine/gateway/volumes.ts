@@ -4,6 +4,7 @@
  */
 
 import { EngineError } from "../base/errors.ts";
+import { promised, type Task } from "../host/task.ts";
 import type { VolumeNode } from "../volume/node.ts";
 import {
   commandOwner,
@@ -14,7 +15,6 @@ import {
   recoverVolume,
   volumeStatus,
 } from "../volume/operator.ts";
-import { type Task, Tasks } from "../volume/task.ts";
 import {
   type HttpAnswer,
   type HttpRequest,
@@ -91,16 +91,7 @@ export async function answerVolumes(
   const task = await readJsonBody(request, (body) =>
     route({ node, name: name ?? "", body, timeoutMs }),
   );
-  const { promise, resolve, reject } = Promise.withResolvers<object>();
-  const tasks = new Tasks((step) => {
-    try {
-      step();
-    } catch (error) {
-      reject(error);
-    }
-  });
-  tasks.run(task, resolve);
-  return jsonAnswer(200, await promise);
+  return jsonAnswer(200, await promised(task));
 }
 
 function* list({ node }: Asked): Task<object> {

@@ -8,19 +8,10 @@
  * meta page names, if nothing refers to the missing pages (a page allocated and freed in one
  * transaction is never written). The trees are walked only in that case.
  */
-import {
-  closeSync,
-  fstatSync,
-  fsyncSync,
-  openSync,
-  readSync,
-  statfsSync,
-  statSync,
-  unlinkSync,
-  writeSync,
-} from "node:fs";
+import { closeSync, fstatSync, openSync, readSync, statSync, unlinkSync, writeSync } from "node:fs";
 import { viewOf } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
+import { isNoSpace } from "./file-system.ts";
 
 export const PAGE_HEADER_BYTES = 24;
 const PAGE_BYTES_MAX = 65_536;
@@ -177,14 +168,9 @@ function requirePage(file: Walk, page: bigint): void {
 const corrupt = (file: Walk, page: bigint): EngineError =>
   new EngineError("STORE_CORRUPT", `${file.path}: page ${page} is damaged`);
 
-const NO_SPACE = new Set(["ENOSPC", "EDQUOT", "EFBIG"]);
 const NO_SPACE_NUMBERS = new Set([28, 122, 27]);
 const EIO_NUMBER = 5;
 const PROBE_BYTES = 1_024 * 1_024;
-
-/** Whether a system call failed for want of space: disk, quota or limit of file size. */
-export const isNoSpace = (error: unknown): boolean =>
-  error instanceof Error && "code" in error && NO_SPACE.has(String(error.code));
 
 type FailedCommit = {
   readonly code: unknown;
@@ -228,35 +214,4 @@ function writeZeros(fd: number, start: number, length: number): void {
   for (let at = 0; at < length; ) at += writeSync(fd, block, 0, block.length, start + at);
 }
 
-/** Bytes that this user may still write to the file system of a folder. */
-export const roomBytesOf = (dir: string): number => spaceOf(dir).freeBytes;
-
-export type Space = { readonly freeBytes: number; readonly totalBytes: number };
-
-export const spaceOf = (dir: string): Space => spaceIn(statfsSync(dir));
-
-/**
- * Blocks are counted in units of `frsize`. `bsize` is only the preferred size of a transfer, and is
- * hundreds of times larger on NFS and virtiofs. Systems without `frsize` count in `bsize`.
- */
-export function spaceIn(found: {
-  readonly bavail: number;
-  readonly blocks: number;
-  readonly bsize: number;
-  readonly frsize?: number;
-}): Space {
-  const unitBytes = found.frsize || found.bsize;
-  return { freeBytes: found.bavail * unitBytes, totalBytes: found.blocks * unitBytes };
-}
-
 export const fileBytesOf = (path: string): number => statSync(path).size;
-
-/** Makes the names in a folder durable. */
-export function syncFolder(path: string): void {
-  const fd = openSync(path, "r");
-  try {
-    fsyncSync(fd);
-  } finally {
-    closeSync(fd);
-  }
-}

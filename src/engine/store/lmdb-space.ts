@@ -6,18 +6,16 @@
  * deletes still work on a full disk. Without fallocate (ZFS, macOS) only the free space is checked,
  * and another process may take it first.
  */
-import { FFIType } from "bun:ffi";
 import { closeSync, openSync, statSync } from "node:fs";
 import { dirname } from "node:path";
-import { fromLibc } from "./libc.ts";
-import { roomBytesOf } from "./lmdb-file.ts";
+import { fallocate, roomBytesOf } from "./file-system.ts";
 
 export class FileSpace {
   private readonly path: string;
   /** Kept open, so that a process that runs out of descriptors can still commit. */
   private readonly fd: number;
   /** The offset up to which space is reserved, or 0 if unknown. */
-  private givenTo = 0;
+  private reservedTo = 0;
 
   constructor(path: string) {
     this.path = path;
@@ -26,15 +24,15 @@ export class FileSpace {
 
   /** Reserves `[from, from + bytes)` for the file, `from` being its end, and more ahead where there is room. False: the disk is full. */
   reserve(from: number, bytes: number): boolean {
-    if (from + bytes <= this.givenTo) return true;
+    if (from + bytes <= this.reservedTo) return true;
     const mayHave = this.behind(from);
     for (const askBytes of [bytes + AHEAD_BYTES, bytes]) {
       // If asked for too much, ext4 allocates what is left and then fails.
-      if (mayHave < askBytes || !give(this.fd, from, askBytes)) continue;
-      this.givenTo = from + askBytes;
+      if (mayHave < askBytes || !fallocate(this.fd, "reserve", from, askBytes)) continue;
+      this.reservedTo = from + askBytes;
       return true;
     }
-    return mayHave >= bytes && !give(this.fd, 0, 1); // the first page is allocated, so this fails only if fallocate is unsupported
+    return mayHave >= bytes && !fallocate(this.fd, "reserve", 0, 1); // the first page is allocated, so this fails only if fallocate is unsupported
   }
 
   /** The space reserved beyond the file's end, plus the disk's free space. */
@@ -54,12 +52,12 @@ export class FileSpace {
 
   /** Whether the file has reserved space, in which case a failed write did not hit a full disk. */
   get hasRoom(): boolean {
-    return this.givenTo > 0;
+    return this.reservedTo > 0;
   }
 
   /** The file was truncated, which also released its reservation. */
   wasCut(): void {
-    this.givenTo = 0;
+    this.reservedTo = 0;
   }
 
   close(): void {
@@ -73,29 +71,9 @@ const AHEAD_BYTES = 4 * 1_024 * 1_024;
 const TIGHT_BYTES = 256 * 1_024 * 1_024;
 /** The unit of `stat`'s block count, on every file system. */
 const BLOCK_BYTES = 512;
-const KEEP_SIZE = 1;
-type Fallocate = (fd: number, mode: number, from: number, bytes: number) => number;
-let fallocate: Fallocate | null = null;
 
 /** The space that a data file has reserved beyond its end. */
 export function reservedBytesOf(path: string): number {
   const { blocks, size } = statSync(path);
   return Math.max(0, blocks * BLOCK_BYTES - size);
-}
-
-/** Allocates space for a file without changing its length. False if that fails. */
-export function give(fd: number, from: number, bytes: number): boolean {
-  fallocate ??= openFallocate();
-  return fallocate(fd, KEEP_SIZE, from, bytes) === 0;
-}
-
-function openFallocate(): Fallocate {
-  return (
-    fromLibc({
-      fallocate: {
-        args: [FFIType.i32, FFIType.i32, FFIType.i64, FFIType.i64],
-        returns: FFIType.i32,
-      },
-    })?.fallocate ?? (() => -1)
-  );
 }

@@ -14,8 +14,9 @@ import { open } from "lmdb";
 import type { Batch, CopiedRows } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
+import { syncFolderNow } from "./file-system.ts";
 import { auditDataFile } from "./lmdb-audit.ts";
-import { commitMetFullDisk, fileBytesOf, syncFolder } from "./lmdb-file.ts";
+import { commitMetFullDisk, fileBytesOf } from "./lmdb-file.ts";
 import { OpenLock } from "./lmdb-lock.ts";
 import { mustBeOpenable } from "./lmdb-open.ts";
 import { PageReader } from "./lmdb-pages.ts";
@@ -170,7 +171,7 @@ function openAlone<Name extends string>(
     eventTurnBatching: false,
     ...rawBytes,
   }) as unknown as NativeRoot;
-  if (isNew) for (const folder of [dir, dirname(dir)]) syncFolder(folder); // LMDB syncs the file, not its name
+  if (isNew) for (const folder of [dir, dirname(dir)]) syncFolderNow(folder); // LMDB syncs the file, not its name
   try {
     return new LmdbEnvironment(files, native, names, options).face();
   } catch (error) {

@@ -3,9 +3,10 @@
  * whenever something suggests that it is out of date. Without a Paxos quorum it falls back to the
  * node's own replica, so clients can still reach a volume whose owner is running.
  */
+
+import { type Future, Scope, type Task } from "../host/task.ts";
 import type { Answer, AnswerOf } from "../wire/messages.ts";
 import type { VolumeHost } from "./host.ts";
-import { type Task, Tasks, until } from "./task.ts";
 
 const LIST_MS = 500;
 
@@ -20,7 +21,7 @@ export class Catalog {
   isCurrent = false;
   private readonly host: VolumeHost;
   private readonly hooks: Hooks;
-  private readonly tasks = new Tasks();
+  private readonly tasks = new Scope();
   private counter = 0;
   private isReading = false;
   /** Those who need a read that starts after they asked. Null if nobody does. */
@@ -63,9 +64,7 @@ export class Catalog {
     this.isReading = false;
   }
 
-  private list(local: boolean): Task<Answer> {
-    return until((done) =>
-      this.host.ask({ kind: "volume.list", local, stored: this.hooks.stored() }, LIST_MS, done),
-    );
+  private list(local: boolean): Future<Answer> {
+    return this.host.ask({ kind: "volume.list", local, stored: this.hooks.stored() }, LIST_MS);
   }
 }

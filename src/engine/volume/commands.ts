@@ -3,6 +3,8 @@
  * as JSON, so they are plain data in both directions.
  */
 import { EngineError } from "../base/errors.ts";
+import { sleep } from "../host/host.ts";
+import { type Task, until } from "../host/task.ts";
 import { BLOCK_BYTES } from "../wire/volume-messages.ts";
 import type { Edit } from "./edits.ts";
 import { validPrefix } from "./map.ts";
@@ -13,7 +15,6 @@ import { countChanged } from "./owner/resync.ts";
 import type { OwnerState } from "./owner/state.ts";
 import { type Compared, type Comparison, compareRegion } from "./owner/verify.ts";
 import { ownerStatus, txnStatus } from "./status.ts";
-import { sleep, type Task, until } from "./task.ts";
 
 export type OwnerCommand =
   | { readonly kind: "status"; readonly countsDirty: boolean }
@@ -92,8 +93,8 @@ function* compare(
   if (state.phase !== "active" || peers.length === 0)
     throw new EngineError("VOLUME_SUSPENDED", ownerStatus(state).reason ?? "no mirror answers");
   // Writes that were answered before the command should be compared, not skipped as in flight.
-  const [newest, untilMs] = [window.newest, host.nowMs() + SETTLE_MS];
-  while (command.first === 0 && window.released < newest && host.nowMs() < untilMs)
+  const [newest, untilMs] = [window.newest, host.upMs() + SETTLE_MS];
+  while (command.first === 0 && window.released < newest && host.upMs() < untilMs)
     yield* sleep(host, 1, "verify");
   const skipped =
     command.mirrors === null ? state.peers.filter((peer) => !peers.includes(peer)) : [];
@@ -129,6 +130,6 @@ function* countDirty({ state, reads }: Owner): Task {
       done();
     };
     state.tasks.run(state.tasks.all(counting.map(count)), end);
-    state.host.after(COUNT_MS, "status", end);
+    state.host.timer(COUNT_MS, "status", end);
   });
 }

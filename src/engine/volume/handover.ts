@@ -3,13 +3,14 @@
  * gives up its leases, so the next owner waits for nothing and no mirror needs a resync.
  */
 import type { NodeId } from "../base/ids.ts";
+import { sleep } from "../host/host.ts";
+import { allOf, type Task, until } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { Calls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import type { Owner } from "./owner/owner.ts";
 import { byOwners } from "./placement.ts";
 import type { Releases } from "./releases.ts";
-import { sleep, type Task, Tasks, until } from "./task.ts";
 
 export type HandoverNode = {
   readonly host: VolumeHost;
@@ -44,7 +45,7 @@ export function* handOver(node: HandoverNode, owners: readonly Owner[]): Task {
     maps = maps.map((map) => (map.id === owner.state.map.id ? { ...map, owner: heir } : map));
     steps.push(passTo(node, owner, heir));
   }
-  yield* new Tasks().all(steps);
+  yield* allOf(steps);
 }
 
 /** Pauses the clients for good, and waits until the mirrors have what they wrote. */
@@ -61,18 +62,18 @@ export function* drain(owner: Owner, untilMs: number): Task {
   const isDraining = (): boolean =>
     (isFlushing && state.isServing()) ||
     state.peers.some((peer) => peer.isStreaming && peer.applied < window.newest);
-  while (state.phase === "active" && isDraining() && host.nowMs() < untilMs)
+  while (state.phase === "active" && isDraining() && host.upMs() < untilMs)
     yield* sleep(host, POLL_MS, "handover");
 }
 
 function* passTo(node: HandoverNode, owner: Owner, heir: NodeId): Task {
   const { host } = node;
   const { map, epoch } = owner.state;
-  yield* drain(owner, host.nowMs() + 2 * host.limits.lagMs);
+  yield* drain(owner, host.upMs() + 2 * host.limits.lagMs);
   if (node.owners.get(map.id) !== owner) return;
   host.mark("volume.handover", `${map.name}: hands the volume over to ${heir}`);
   node.resign(map.id);
-  const untilMs = host.nowMs() + host.limits.leaseMs;
+  const untilMs = host.upMs() + host.limits.leaseMs;
   // An older release is not asked: it campaigns by itself once the lease is given up.
   if (node.releases.of(heir) === "current") {
     const call = { kind: "volume.handover", volume: map.id } as const;
@@ -81,7 +82,7 @@ function* passTo(node: HandoverNode, owner: Owner, heir: NodeId): Task {
   }
   // This node's mirror, and its vote in Paxos, may be needed until then.
   const isActive = (): boolean => (node.mapOf(map.id)?.history.at(-1)?.epoch ?? epoch + 1) > epoch;
-  while (!isActive() && host.nowMs() < untilMs) {
+  while (!isActive() && host.upMs() < untilMs) {
     yield* sleep(host, ACTIVE_POLL_MS, "handover");
     yield* until((done) => node.refresh(done));
   }

@@ -4,6 +4,7 @@
  */
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
+import { type Scope, type Task, until } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { type Calls, failed } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
@@ -12,7 +13,6 @@ import { MirrorBudget } from "./mirror/budget.ts";
 import { Mirror, type MirrorMessage } from "./mirror/mirror.ts";
 import { readState } from "./mirror/state-file.ts";
 import type { VolumeStatus } from "./status.ts";
-import { type Task, type Tasks, until } from "./task.ts";
 
 export type MirrorsNode = {
   readonly host: VolumeHost;
@@ -24,14 +24,14 @@ export type MirrorsNode = {
 
 export class LocalMirrors {
   private readonly node: MirrorsNode;
-  private readonly tasks: Tasks;
+  private readonly tasks: Scope;
   private readonly budget: MirrorBudget;
   /** By volume name, which is the name of the folder. */
   private readonly mirrors = new Map<string, Mirror>();
   /** Those that no map lists, while their owner is being asked. */
   private readonly doubted = new Set<Mirror>();
 
-  constructor(node: MirrorsNode, tasks: Tasks) {
+  constructor(node: MirrorsNode, tasks: Scope) {
     this.node = node;
     this.tasks = tasks;
     this.budget = new MirrorBudget(node.host);

@@ -4,9 +4,11 @@
  * hold is not given to another volume. Each node records in Paxos which volumes it has clients of,
  * as a retired name that no volume can have: `ID@NODE`.
  */
-import type { Answer, Request } from "../wire/messages.ts";
+
+import { sleep } from "../host/host.ts";
+import { allOf, type Scope, type Task } from "../host/task.ts";
+import type { Request } from "../wire/messages.ts";
 import type { VolumeHost } from "./host.ts";
-import { sleep, type Task, Tasks, until } from "./task.ts";
 
 type Asker = { readonly host: VolumeHost };
 
@@ -15,7 +17,7 @@ const recordOf = (volume: number, node: string): string => `${volume}@${node}`;
 
 /** Null without an answer. */
 function* ask({ host }: Asker, request: Request): Task<boolean | null> {
-  const answer = yield* until<Answer>((done) => host.ask(request, ASK_MS, done));
+  const answer = yield* host.ask(request, ASK_MS);
   return answer.kind === "volume.name" ? answer.isRetired : null;
 }
 
@@ -31,14 +33,14 @@ export function* isRetired(node: Asker, name: string): Task<boolean> {
 /** Whether some member has a client of the volume, or had one that did not close its connection. */
 export function* hasAttachments(node: Asker, volume: number): Task<boolean> {
   const asking = node.host.members().map((member) => isRetired(node, recordOf(volume, member)));
-  return (yield* new Tasks().all(asking)).includes(true);
+  return (yield* allOf(asking)).includes(true);
 }
 
 /** Best effort: a record of a deleted volume is never read again. */
 export function* clearAttachments(node: Asker, volume: number): Task {
   const clear = (member: string): Task<unknown> =>
     ask(node, { kind: "volume.retire", name: recordOf(volume, member), isRetired: false });
-  yield* new Tasks().all(node.host.members().map(clear));
+  yield* allOf(node.host.members().map(clear));
 }
 
 type Clients = {
@@ -53,11 +55,11 @@ type Clients = {
 /** Keeps this node's records up to date. Clients do not wait for them. */
 export class Attachments {
   readonly host: VolumeHost;
-  private readonly tasks: Tasks;
+  private readonly tasks: Scope;
   /** By volume id. */
   private readonly volumes = new Map<number, Clients>();
 
-  constructor(host: VolumeHost, tasks: Tasks) {
+  constructor(host: VolumeHost, tasks: Scope) {
     this.host = host;
     this.tasks = tasks;
   }

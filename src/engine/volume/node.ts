@@ -5,6 +5,7 @@
  */
 import { EngineError } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
+import { Scope, type Task } from "../host/task.ts";
 import type { AnswerOf } from "../wire/messages.ts";
 import type { Message, VolumeMap, VolumeMessage } from "../wire/volume-messages.ts";
 import { Calls, failed } from "./calls.ts";
@@ -23,7 +24,6 @@ import { Owner } from "./owner/owner.ts";
 import { PROBED_VOLUME, probeReply, Releases } from "./releases.ts";
 import { NO_STAMP, type Stamp } from "./stamp.ts";
 import { stopVolumes } from "./stopping.ts";
-import { type Task, Tasks } from "./task.ts";
 import { UnusedVolumes } from "./unused.ts";
 import { Watch } from "./watch.ts";
 
@@ -47,7 +47,7 @@ export class VolumeNode {
   /** The volumes that are being handed over at an operator's request. */
   private readonly leaving = new Set<number>();
   private readonly catalog: Catalog;
-  private readonly tasks = new Tasks();
+  private readonly tasks = new Scope();
   /** The store version of the newest list of maps. */
   private listedVersion = 0;
   private tickedMs: number;
@@ -64,7 +64,7 @@ export class VolumeNode {
       stored: () => this.mirrors.all().map(({ volume }) => volume.id),
       take: (answer) => this.takeMaps(answer),
     });
-    this.tickedMs = host.nowMs();
+    this.tickedMs = host.upMs();
     this.idle();
     this.planTick();
   }
@@ -258,7 +258,7 @@ export class VolumeNode {
             from,
             probeReply(message, {
               isStopping: this.isStopping,
-              freeBytes: this.host.files.freeBytes(),
+              freeBytes: this.host.files.space().freeBytes,
             }),
           );
         else this.onCommand(from, message);
@@ -266,7 +266,7 @@ export class VolumeNode {
       case "volume.beats":
         return; // the links unpack it
       default:
-        "volume" in message ? this.toMirror(from, message) : this.calls.receive(message);
+        "volume" in message ? this.toMirror(from, message) : this.calls.end(message.call, message);
         return;
     }
   }
@@ -380,8 +380,8 @@ export class VolumeNode {
     this.catalog.check();
     this.unused.check();
     this.mirrors.check();
-    this.calls.tick(this.host.nowMs());
-    this.host.after(CHECK_MS, "catalog", () => this.idle());
+    this.calls.expire(this.host.upMs());
+    this.host.timer(CHECK_MS, "catalog", () => this.idle());
   }
 
   /** The tick runs only while some volume is in use. */
@@ -390,18 +390,18 @@ export class VolumeNode {
     const isUsed = this.mirrors.count > 0 || this.gateways.size > 0;
     if (!isUsed && !this.watches.values().some(({ isActive }) => isActive)) return;
     this.isTickPlanned = true;
-    this.tickedMs = this.host.nowMs();
-    this.host.after(this.host.limits.tickMs, "tick", () => this.tick());
+    this.tickedMs = this.host.upMs();
+    this.host.timer(this.host.limits.tickMs, "tick", () => this.tick());
   }
 
   private tick(): void {
-    const nowMs = this.host.nowMs();
+    const nowMs = this.host.upMs();
     // Time in which this node stood still says nothing about the others.
     const elapsedMs = Math.min(nowMs - this.tickedMs, 2 * this.host.limits.tickMs);
     this.isTickPlanned = false;
     if (this.tasks.isStopped) return;
     this.planTick();
-    this.calls.tick(nowMs);
+    this.calls.expire(nowMs);
     this.mirrors.tick(nowMs);
     for (const owner of [...this.owners.values()]) owner.tick(nowMs, elapsedMs);
     for (const [id, gateway] of this.gateways) {

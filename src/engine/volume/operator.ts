@@ -4,6 +4,8 @@
  */
 import { EngineError, errorCodeOf } from "../base/errors.ts";
 import type { NodeId } from "../base/ids.ts";
+import { sleep } from "../host/host.ts";
+import { allOf, type Task, until } from "../host/task.ts";
 import { type Answer, type AnswerOf, type Request, refusalError } from "../wire/messages.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import { reasonOf } from "./calls.ts";
@@ -15,7 +17,6 @@ import type { VolumeNode } from "./node.ts";
 import { byMirrors, byOwners, obstacleTo, type Presences } from "./placement.ts";
 import { isUp } from "./releases.ts";
 import { mapStatus, unusedStatus, type VolumeStatus } from "./status.ts";
-import { sleep, type Task, Tasks, until } from "./task.ts";
 
 const RETRY_MS = 50;
 /** Longer than a takeover: a volume that is suspended only for that is not reported as such. */
@@ -121,9 +122,9 @@ function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
   const presences = yield* node.releases.survey();
   // A leader of the first release does not know the command, and its nodes would not obey it.
   if (presences.values().some((presence) => presence === "old")) return [];
-  const untilMs = node.host.nowMs() + LEAVE_MS;
+  const untilMs = node.host.upMs() + LEAVE_MS;
   let isHeld = yield* hasAttachments(node, map.id);
-  for (; isHeld && node.host.nowMs() < untilMs; isHeld = yield* hasAttachments(node, map.id))
+  for (; isHeld && node.host.upMs() < untilMs; isHeld = yield* hasAttachments(node, map.id))
     yield* sleep(node.host, RETRY_MS, "command");
   const said = isHeld
     ? null
@@ -141,7 +142,7 @@ export function* editVolume(
   timeoutMs: number,
 ): Task<VolumeStatus> {
   const { host } = node;
-  const untilMs = host.nowMs() + timeoutMs;
+  const untilMs = host.upMs() + timeoutMs;
   const first = yield* findMap(node, name);
   const presences = yield* node.releases.survey();
   checkEdit(node, first, edit, presences);
@@ -165,7 +166,7 @@ export function* editVolume(
       const presence = yield* node.releases.probe(map.owner as NodeId);
       if (presence === "old")
         checkUpgraded(new Map([[map.owner, presence]]), `a change of ${name}`);
-      const leftMs = Math.max(QUICK_MS, untilMs - host.nowMs());
+      const leftMs = Math.max(QUICK_MS, untilMs - host.upMs());
       const said =
         presence === "down"
           ? "its owner does not answer"
@@ -173,7 +174,7 @@ export function* editVolume(
       if (typeof said !== "string") return said as VolumeStatus;
       why = said;
     }
-    if (host.nowMs() + QUICK_MS >= untilMs)
+    if (host.upMs() + QUICK_MS >= untilMs)
       throw new EngineError("VOLUME_SUSPENDED", `${name}: ${why}`);
     yield* sleep(host, RETRY_MS, "command");
   }
@@ -221,7 +222,7 @@ export function* listVolumes(node: VolumeNode): Task<VolumeStatus[]> {
   }
   const maps = node.maps();
   const used = maps.filter(({ epoch }) => epoch > 0);
-  const statuses = (yield* new Tasks().all([unusedStatuses(), ...used.map(statusOf)])).flat();
+  const statuses = (yield* allOf([unusedStatuses(), ...used.map(statusOf)])).flat();
   return maps.flatMap((map) => statuses.filter(({ name }) => name === map.name));
 }
 
@@ -231,14 +232,14 @@ export function* volumeStatus(
   timeoutMs: number,
 ): Task<VolumeStatus> {
   const { host } = node;
-  const untilMs = host.nowMs() + Math.min(timeoutMs, STATUS_MS);
+  const untilMs = host.upMs() + Math.min(timeoutMs, STATUS_MS);
   for (;;) {
     const map = yield* findMap(node, name);
     node.wake(map);
     const said = yield* askOwner(node, map, { kind: "status", countsDirty: true }, QUICK_MS);
     const status =
       typeof said === "string" ? mapStatus(map, host.limits, said) : (said as VolumeStatus);
-    if (status.state !== "suspended" || host.nowMs() >= untilMs) return status;
+    if (status.state !== "suspended" || host.upMs() >= untilMs) return status;
     yield* sleep(host, RETRY_MS, "status");
   }
 }
@@ -251,13 +252,13 @@ export function* commandOwner(
   timeoutMs: number,
 ): Task<object> {
   const { host } = node;
-  const untilMs = host.nowMs() + timeoutMs;
+  const untilMs = host.upMs() + timeoutMs;
   for (;;) {
     const map = node.maps().find((each) => each.name === name) ?? (yield* findMap(node, name));
     node.wake(map);
-    const said = yield* askOwner(node, map, command, Math.max(QUICK_MS, untilMs - host.nowMs()));
+    const said = yield* askOwner(node, map, command, Math.max(QUICK_MS, untilMs - host.upMs()));
     if (typeof said !== "string") return said;
-    if (host.nowMs() + QUICK_MS >= untilMs)
+    if (host.upMs() + QUICK_MS >= untilMs)
       throw new EngineError("VOLUME_SUSPENDED", `${name}: ${said}`);
     yield* sleep(host, RETRY_MS, "command");
     yield* until((done) => node.refresh(done));
@@ -271,7 +272,7 @@ export function* recoverVolume(
   timeoutMs: number,
 ): Task<VolumeStatus> {
   const { host } = node;
-  const untilMs = host.nowMs() + timeoutMs;
+  const untilMs = host.upMs() + timeoutMs;
   if ((yield* volumeStatus(node, name, timeoutMs / 2)).state !== "suspended")
     throw new EngineError(
       "VOLUME_NOT_SUSPENDED",
@@ -280,7 +281,7 @@ export function* recoverVolume(
   const { id, epoch } = yield* findMap(node, name);
   node.restart(id, Math.max(1, epoch));
   while (node.owners.get(id)?.state.phase !== "active") {
-    if (host.nowMs() >= untilMs) {
+    if (host.upMs() >= untilMs) {
       node.cancelRecovery(id);
       throw new EngineError(
         "VOLUME_SOURCE_MISSING",
@@ -341,7 +342,7 @@ function* askPaxos<Kind extends Answer["kind"]>(
   kind: Kind,
   timeoutMs: number,
 ): Task<AnswerOf<Kind>> {
-  const answer = yield* until<Answer>((done) => host.ask(request, timeoutMs, done));
+  const answer = yield* host.ask(request, timeoutMs);
   if (answer.kind === kind) return answer as AnswerOf<Kind>;
   if (answer.kind !== "refused")
     throw new EngineError("FAILED", `unexpected answer ${answer.kind}`);

@@ -4,10 +4,10 @@
  * for volume 0, which it refuses without harm.
  */
 import type { NodeId } from "../base/ids.ts";
+import { Scope, type Task } from "../host/task.ts";
 import type { Message, VolumeMessage } from "../wire/volume-messages.ts";
 import type { Calls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
-import { type Task, Tasks } from "./task.ts";
 
 /** `old`: it runs the first release. `stopping`: it runs this one, and takes on no new work. */
 export type Presence = "current" | "old" | "stopping" | "down";
@@ -32,7 +32,7 @@ export class Releases {
   heardMs = 0;
   private readonly host: VolumeHost;
   private readonly calls: Calls;
-  private readonly tasks = new Tasks();
+  private readonly tasks = new Scope();
   /** Holds until the link breaks, which it does when the node restarts. */
   private readonly known = new Map<NodeId, "current" | "old">();
   private readonly freeBytes = new Map<string, number>();
@@ -63,7 +63,7 @@ export class Releases {
     const reply = yield* this.calls.reply(node, question, this.host.limits.leaseMs / 2);
     const isOld = reply.kind === "volume.failed" && reply.reason.endsWith(OLD_REFUSAL);
     if (node !== this.host.self && (isOld || reply.kind === "volume.result"))
-      this.heardMs = this.host.nowMs();
+      this.heardMs = this.host.upMs();
     if (reply.kind === "volume.result") {
       this.known.set(node, "current");
       const said = JSON.parse(reply.json) as Probed; // made by a member

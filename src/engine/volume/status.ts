@@ -152,7 +152,7 @@ function suspensionOf(owner: OwnerState): string | null {
   if (owner.isServing()) return null;
   const { map, peers } = owner;
   const missing = peers.filter(
-    (peer) => !peer.isReadable || peer.leaseUntilMs <= owner.host.nowMs(),
+    (peer) => !peer.isReadable || peer.leaseUntilMs <= owner.host.upMs(),
   );
   const why = (peer: Peer): string =>
     `${peer.node} (${peer.resync !== null ? "resyncing" : peer.reason || "it does not answer"})`;
@@ -199,7 +199,7 @@ export function txnStatus(
     kind: KIND_NAMES[run.kind] ?? "",
     offset: run.first * BLOCK_BYTES,
     bytes: run.count * BLOCK_BYTES,
-    ageMs: Math.round(owner.host.nowMs() - admittedMs),
+    ageMs: Math.round(owner.host.upMs() - admittedMs),
     client: share.client.id,
     copies: Object.fromEntries(owner.peers.map((peer) => [peer.node, copyOn(peer)])),
     tries: Object.fromEntries([...(resent ?? [])].map(([node, count]) => [node, count + 1])),

@@ -2,6 +2,9 @@
  * The order in which a node's volumes stop, so that clients of the other nodes see only a short pause
  * and no answered write is left unflushed. Every step has a deadline: the other nodes may be stopping too.
  */
+
+import { sleep } from "../host/host.ts";
+import { allOf, type Task, until } from "../host/task.ts";
 import type { Gateway } from "./gateway/gateway.ts";
 import { drain, type HandoverNode, handOver } from "./handover.ts";
 import type { LocalMirrors } from "./local-mirrors.ts";
@@ -11,7 +14,6 @@ import type { Attachments } from "./names.ts";
 import type { Owner } from "./owner/owner.ts";
 import { swapMap } from "./owner/swap.ts";
 import { compareStamps } from "./stamp.ts";
-import { sleep, type Task, Tasks, until } from "./task.ts";
 
 export type StoppingNode = HandoverNode & {
   readonly gateways: ReadonlyMap<number, Gateway>;
@@ -28,15 +30,15 @@ const POLL_MS = 5;
 
 export function* stopVolumes(node: StoppingNode): Task {
   const { host } = node;
-  const untilMs = host.nowMs() + REQUESTS_MS;
+  const untilMs = host.upMs() + REQUESTS_MS;
   const active = [...node.owners.values()].filter(({ state }) => state.phase === "active");
   yield* handOver(node, active);
   yield* stopGateways(node, untilMs);
   const owners = [...node.owners.values()];
   yield* waitFor(node, COURTESY_MS, () => owners.every(isIdle));
   for (const { state } of owners) state.isStopping = true;
-  const drainedMs = host.nowMs() + REQUESTS_MS;
-  yield* new Tasks().all(owners.map((owner) => drain(owner, drainedMs)));
+  const drainedMs = host.upMs() + REQUESTS_MS;
+  yield* allOf(owners.map((owner) => drain(owner, drainedMs)));
   for (const owner of owners) recordFlush(owner);
   yield* waitFor(node, COURTESY_MS, () => owners.every(({ state }) => state.proposed === null));
   for (const id of [...node.owners.keys()]) node.resign(id);
@@ -44,7 +46,7 @@ export function* stopVolumes(node: StoppingNode): Task {
 }
 
 function* waitFor({ host }: StoppingNode, limitMs: number, isMet: () => boolean): Task {
-  for (const untilMs = host.nowMs() + limitMs; !isMet() && host.nowMs() < untilMs; )
+  for (const untilMs = host.upMs() + limitMs; !isMet() && host.upMs() < untilMs; )
     yield* sleep(host, POLL_MS, "stop");
 }
 
@@ -53,7 +55,7 @@ const isIdle = ({ state }: Owner): boolean => state.shares.size === 0 || state.w
 
 function* stopGateways(node: StoppingNode, untilMs: number): Task {
   const gateways = [...node.gateways.values()];
-  yield* waitFor(node, untilMs - node.host.nowMs(), () =>
+  yield* waitFor(node, untilMs - node.host.upMs(), () =>
     gateways.every(({ connections }) => connections.size === 0),
   );
   for (const gateway of gateways) gateway.failConnections("ESHUTDOWN");
@@ -78,7 +80,7 @@ function recordFlush({ state }: Owner): void {
 function* stopMirrors(node: StoppingNode): Task {
   const { host } = node;
   const isWritten = ({ attachment, writtenMs }: Mirror): boolean =>
-    attachment !== null && host.nowMs() - writtenMs < QUIET_MS;
+    attachment !== null && host.upMs() - writtenMs < QUIET_MS;
   yield* waitFor(node, 4 * QUIET_MS, () => !node.mirrors.all().some(isWritten));
   const written = node.mirrors.all().filter(isWritten);
   yield* node.mirrors.drain();
@@ -87,8 +89,8 @@ function* stopMirrors(node: StoppingNode): Task {
     return map !== undefined && cleanNodes(map).includes(host.self);
   };
   for (
-    const untilMs = host.nowMs() + COURTESY_MS;
-    written.some(isAwaited) && host.nowMs() < untilMs;
+    const untilMs = host.upMs() + COURTESY_MS;
+    written.some(isAwaited) && host.upMs() < untilMs;
   ) {
     yield* sleep(host, 4 * POLL_MS, "stop");
     yield* until((done) => node.refresh(done));

@@ -1,15 +1,10 @@
-/**
- * Looks after volumes that were never used. They have no owner to replace a mirror that stays away,
- * and no data, so any node can move their mirrors by changing the map alone.
- */
-import type { Answer } from "../wire/messages.ts";
+import type { Scope, Task } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { VolumeHost } from "./host.ts";
 import { newMirror, wasActivated } from "./map.ts";
 import { SWAP_MS } from "./owner/swap.ts";
 import { byOwners, obstacleTo, type Presences, sparesFor } from "./placement.ts";
 import { isUp, type Releases } from "./releases.ts";
-import { type Task, type Tasks, until } from "./task.ts";
 
 export type UnusedNode = {
   readonly host: VolumeHost;
@@ -25,7 +20,7 @@ const URGENT_FACTOR = 2;
 
 export class UnusedVolumes {
   private readonly node: UnusedNode;
-  private readonly tasks: Tasks;
+  private readonly tasks: Scope;
   /** Since when each node has been found down at every look. */
   private readonly downMs = new Map<string, number>();
   /** The volumes that a client or an operator has asked for since the last look. */
@@ -33,10 +28,10 @@ export class UnusedVolumes {
   private lookedMs: number;
   private isLooking = false;
 
-  constructor(node: UnusedNode, tasks: Tasks) {
+  constructor(node: UnusedNode, tasks: Scope) {
     this.node = node;
     this.tasks = tasks;
-    this.lookedMs = node.host.nowMs();
+    this.lookedMs = node.host.upMs();
   }
 
   want(id: number): void {
@@ -46,11 +41,11 @@ export class UnusedVolumes {
   /** Called about twice a second. */
   check(): void {
     const { host } = this.node;
-    const isDue = host.nowMs() - this.lookedMs >= LOOK_FACTOR * host.limits.leaseMs;
+    const isDue = host.upMs() - this.lookedMs >= LOOK_FACTOR * host.limits.leaseMs;
     if (this.isLooking || (!isDue && this.wanted.size === 0)) return;
     const { wanted } = this;
     this.wanted = new Set();
-    this.lookedMs = host.nowMs();
+    this.lookedMs = host.upMs();
     const members = host.members();
     const hasSpare = ({ mirrors }: VolumeMap): boolean =>
       members.some((member) => !mirrors.some(({ node }) => node === member));
@@ -73,16 +68,14 @@ export class UnusedVolumes {
     const presences = yield* node.releases.survey();
     for (const [member, presence] of presences)
       if (isUp(presence)) this.downMs.delete(member);
-      else if (!this.downMs.has(member)) this.downMs.set(member, host.nowMs());
+      else if (!this.downMs.has(member)) this.downMs.set(member, host.upMs());
     const isInCharge = [...presences].find(([, each]) => each === "current")?.[0] === host.self;
     for (const id of ids) {
       const map = node.maps().find((each) => each.id === id);
       if (map === undefined || wasActivated(map) || !(isInCharge || wanted.has(id))) continue;
       const next = this.moved(map, presences, wanted.has(id));
       if (next === null) continue;
-      const answer = yield* until<Answer>((done) =>
-        host.ask({ kind: "volume.swap", map: next }, SWAP_MS, done),
-      );
+      const answer = yield* host.ask({ kind: "volume.swap", map: next }, SWAP_MS);
       if (answer.kind !== "volume.map" || answer.map?.id !== id) continue;
       const nodes = answer.map.mirrors.map((row) => row.node).join(", ");
       host.mark(
@@ -102,7 +95,7 @@ export class UnusedVolumes {
     const limitMs = isUrgent ? Math.min(replaceMs, URGENT_FACTOR * leaseMs) : replaceMs;
     const isDue = (node: string): boolean =>
       !presences.has(node) ||
-      (limitMs > 0 && host.nowMs() - (this.downMs.get(node) ?? host.nowMs()) >= limitMs);
+      (limitMs > 0 && host.upMs() - (this.downMs.get(node) ?? host.upMs()) >= limitMs);
     const maps = this.node.maps();
     const spares = sparesFor(map, maps, presences);
     const mirrors = map.mirrors.map((row) => {

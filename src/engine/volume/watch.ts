@@ -5,13 +5,13 @@
  * owner, and costs nothing, until a client or an operator wakes it.
  */
 import type { NodeId } from "../base/ids.ts";
-import type { Answer } from "../wire/messages.ts";
+import { sleep } from "../host/host.ts";
+import { Scope, type Task } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { Calls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 import { answersNeeded, cleanNodes } from "./map.ts";
 import { SWAP_MS } from "./owner/swap.ts";
-import { sleep, type Task, Tasks, until } from "./task.ts";
 
 export type WatchNode = {
   readonly host: VolumeHost;
@@ -30,7 +30,7 @@ export class Watch {
   /** `volume recover`: the next claim is forced, with an epoch above this one. */
   forcedAbove: number | null = null;
   private readonly node: WatchNode;
-  private readonly tasks = new Tasks();
+  private readonly tasks = new Scope();
   private isAwake = false;
   private isBusy = false;
   /** This node has given the volume up, and leaves it to the others until then. */
@@ -41,7 +41,7 @@ export class Watch {
   constructor(node: WatchNode, map: VolumeMap) {
     this.node = node;
     this.map = map;
-    this.heard = { from: map.owner, untilMs: node.host.nowMs() + node.host.limits.leaseMs };
+    this.heard = { from: map.owner, untilMs: node.host.upMs() + node.host.limits.leaseMs };
   }
 
   get isActive(): boolean {
@@ -65,7 +65,7 @@ export class Watch {
 
   hear(from: string): void {
     const { host } = this.node;
-    this.heard = { from, untilMs: host.nowMs() + host.limits.leaseMs };
+    this.heard = { from, untilMs: host.upMs() + host.limits.leaseMs };
   }
 
   /** The connection to this node broke, or it gave up the volume. */
@@ -74,13 +74,13 @@ export class Watch {
   }
 
   hearsOwner(): boolean {
-    return this.node.host.nowMs() < this.heard.untilMs;
+    return this.node.host.upMs() < this.heard.untilMs;
   }
 
   /** Called while this node runs no owner for the volume. */
   tick(): void {
     const { self } = this.node.host;
-    if (this.isBusy || !this.isActive || this.node.host.nowMs() < this.resignedMs) return;
+    if (this.isBusy || !this.isActive || this.node.host.upMs() < this.resignedMs) return;
     const isOurs = this.map.owner === self || this.forcedAbove !== null;
     if (!isOurs && (this.hearsOwner() || !cleanNodes(this.map).includes(self))) return;
     this.isBusy = true;
@@ -91,7 +91,7 @@ export class Watch {
 
   resign(): void {
     const { host } = this.node;
-    this.resignedMs = host.nowMs() + host.limits.leaseMs;
+    this.resignedMs = host.upMs() + host.limits.leaseMs;
   }
 
   /** The owner has given the volume up and chosen this node, so the others need not be polled. */
@@ -135,9 +135,7 @@ export class Watch {
       epoch,
       session: host.random(),
     };
-    const answer = yield* until<Answer>((done) =>
-      host.ask({ kind: "volume.swap", map }, SWAP_MS, done),
-    );
+    const answer = yield* host.ask({ kind: "volume.swap", map }, SWAP_MS);
     // After an unknown outcome, the next claim finds out: it fails and returns the map.
     if (answer.kind !== "volume.map") return yield* sleep(host, host.limits.tickMs, "campaign");
     const isWon = answer.map?.session === map.session;

@@ -2,13 +2,14 @@
  * A directory as the target of publishing, for any web server to serve. Files appear whole, and are
  * on disk before a write returns. A lock file keeps a second publisher waiting.
  */
-import { mkdir, open, rm } from "node:fs/promises";
+import { mkdir, rm } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { EngineError } from "../../../engine/base/errors.ts";
 import { BUNDLE_BYTES_MAX } from "../../../engine/log/verify.ts";
 import { lockFile } from "../../../engine/node/os/lock.ts";
 import { readBytes, type SizeLimit } from "../../../engine/node/os/read-whole.ts";
 import { replaceFile } from "../../../engine/node/os/replace-file.ts";
+import { syncFolder } from "../../../engine/store/file-system.ts";
 import { fileError } from "../../cli/write-file.ts";
 import type { Target } from "./copy.ts";
 
@@ -61,8 +62,6 @@ export function dirTarget(name: string, root: string, { timeoutMs, signal }: Pat
 async function makeFolder(path: string): Promise<void> {
   const first = await mkdir(path, { recursive: true });
   if (first === undefined) return;
-  for (let made = path; made.length >= first.length; made = dirname(made)) {
-    await using parent = await open(dirname(made), "r");
-    await parent.sync();
-  }
+  for (let made = path; made.length >= first.length; made = dirname(made))
+    await syncFolder(dirname(made));
 }

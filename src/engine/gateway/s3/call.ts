@@ -2,9 +2,10 @@
  * One authenticated and authorised request, as the operations see it: its target, its body, the
  * metadata of this node's replica, and the way to the master and the chunk stores.
  */
+
+import { promised } from "../../host/task.ts";
 import type { TableCommand } from "../../table/commands.ts";
 import type { TableNode } from "../../table/data/node.ts";
-import { promised } from "../../table/data/task.ts";
 import type { Rows } from "../../table/rows.ts";
 import { type Bucket, bucketRow, rowKeys, versionOf } from "../../table/schema.ts";
 import type { Done } from "../../table/service.ts";

@@ -3,9 +3,10 @@
  * reads them and stores a new one. Either way the master commits it only while the source is still the
  * version that was read, so a copy takes effect at one moment and undoes no other write.
  */
+
+import { promised } from "../../host/task.ts";
 import type { CopySource } from "../../table/commands.ts";
 import { catchUp } from "../../table/data/ports.ts";
-import { promised } from "../../table/data/task.ts";
 import { versionIdOf } from "../../table/schema.ts";
 import type { Done } from "../../table/service.ts";
 import { Permissions } from "./access/permissions.ts";

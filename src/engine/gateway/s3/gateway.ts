@@ -3,9 +3,10 @@
  * authentication and authorisation all come before the operation, and so before any of the body is
  * read. Access is denied unless something allows it. This layer knows no sockets.
  */
+
+import { promised } from "../../host/task.ts";
 import type { TableNode } from "../../table/data/node.ts";
 import { catchUp } from "../../table/data/ports.ts";
-import { promised } from "../../table/data/task.ts";
 import { type Health, retryAfterSeconds } from "../admin.ts";
 import { Permissions } from "./access/permissions.ts";
 import { AUTH_PARAMETERS, type Claim, claimOf, sigV2Refused, verify, verifyV2 } from "./auth.ts";

@@ -19,6 +19,7 @@ import {
 import { dirname } from "node:path";
 import { fromHex, fromUtf8, toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import { syncFolderNow } from "../../store/file-system.ts";
 import { keyPairOf, publicKeyText, SEED_BYTES } from "../../wire/identity.ts";
 
 const OTHERS_MODE = 0o077;
@@ -75,12 +76,7 @@ export function createSeedFile(
   } finally {
     unlinkSync(draft);
   }
-  const folder = openSync(dirname(path), constants.O_RDONLY | constants.O_DIRECTORY);
-  try {
-    fsyncSync(folder); // make the name durable too
-  } finally {
-    closeSync(folder);
-  }
+  syncFolderNow(dirname(path));
   return seed;
 }
 

@@ -4,7 +4,7 @@
  * holds no secret, so the read-only token may ask.
  */
 import { type HttpHandler, jsonAnswer, methodRefused } from "../../gateway/http-types.ts";
-import { spaceOf } from "../../store/lmdb-file.ts";
+import { spaceOf } from "../../store/file-system.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { type ExposedFile, exposedFiles } from "../config/key-files.ts";
 import { isNearlyFull } from "../disk/disk.ts";

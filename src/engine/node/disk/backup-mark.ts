@@ -5,7 +5,7 @@
  */
 import { existsSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { syncFolder } from "../../store/lmdb-file.ts";
+import { syncFolderNow } from "../../store/file-system.ts";
 import { replaceFile } from "../os/replace-file.ts";
 
 const TEXT = "This store is a backup. `cairn node recover` puts it into service.\n";
@@ -17,5 +17,5 @@ export const markAsBackup = (dir: string): Promise<void> => replaceFile(pathIn(d
 
 export function unmarkBackup(dir: string): void {
   rmSync(pathIn(dir), { force: true });
-  syncFolder(join(dir, "store"));
+  syncFolderNow(join(dir, "store"));
 }

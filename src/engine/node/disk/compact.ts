@@ -7,9 +7,9 @@
 import { chmodSync, chownSync, closeSync, openSync, renameSync, rmSync, statSync } from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
+import { roomBytesOf, syncFolderNow } from "../../store/file-system.ts";
 import { flock } from "../../store/libc.ts";
 import { type Environment, openEnvironmentSync } from "../../store/lmdb.ts";
-import { roomBytesOf, syncFolder } from "../../store/lmdb-file.ts";
 import { RowBlock } from "../../store/row-block.ts";
 import { mustBeAll } from "../../store/steps.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
@@ -95,7 +95,7 @@ export function replaceByCopy(folder: string): boolean {
     keepOwner(from, to);
     rmSync(join(folder, "lock.mdb"), { force: true });
     renameSync(from, to);
-    syncFolder(folder);
+    syncFolderNow(folder);
     return true;
   } finally {
     closeSync(fd);

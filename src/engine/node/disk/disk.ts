@@ -14,13 +14,14 @@ import type { Batch, CopiedRows, Db, FileChange, Row, Snapshot } from "../../bas
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
 import type { KeyedSnapshot } from "../../merge/repair/ports.ts";
+import { roomBytesOf, type Space, spaceOf } from "../../store/file-system.ts";
 import {
   type Environment,
   type EnvironmentSnapshot,
   type EnvironmentStat,
   openEnvironmentSync,
 } from "../../store/lmdb.ts";
-import { fileBytesOf, roomBytesOf, type Space, spaceOf } from "../../store/lmdb-file.ts";
+import { fileBytesOf } from "../../store/lmdb-file.ts";
 import { mirrorEnvironment } from "../../store/mirrored.ts";
 import type { RangeOptions, StoreSnapshot } from "../../store/types.ts";
 import type { Views } from "../../sync/state.ts";

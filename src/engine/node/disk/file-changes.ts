@@ -10,7 +10,7 @@ import { basename, dirname, join } from "node:path";
 import type { FileChange } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant, unreachable } from "../../base/invariant.ts";
-import { isNoSpace } from "../../store/lmdb-file.ts";
+import { isMissing, isNoSpace, syncFolder } from "../../store/file-system.ts";
 
 /** Names in the node's directory that a core may not use as plain files. */
 const RESERVED = new Set(["store", "log", "small", "accepts.0", "accepts.1", "identity"]);
@@ -24,6 +24,7 @@ export type FileCalls = {
   /** Syncs the data and the metadata needed to read it back. */
   datasync(file: FileHandle): Promise<void>;
   sync(file: FileHandle): Promise<void>;
+  syncFolder(path: string): Promise<void>;
   rename(from: string, to: string): Promise<void>;
 };
 
@@ -36,6 +37,7 @@ export const fileCalls: FileCalls = {
   truncate: (file, length) => file.truncate(length),
   datasync: (file) => file.datasync(),
   sync: (file) => file.sync(),
+  syncFolder,
   rename,
 };
 
@@ -146,21 +148,12 @@ async function makeFolder(dir: string, path: string, calls: FileCalls): Promise<
   const made = await mkdir(dirname(path), { recursive: true });
   if (made === undefined) return;
   for (let folder = dirname(path); folder.length >= dir.length; folder = dirname(folder))
-    await syncFolder(folder, calls);
+    await calls.syncFolder(folder);
 }
 
 async function syncFolders(dir: string, files: readonly string[], calls: FileCalls): Promise<void> {
   for (const folder of new Set(files.map((file) => dirname(join(dir, file)))))
-    await syncFolder(folder, calls);
-}
-
-async function syncFolder(folder: string, calls: FileCalls): Promise<void> {
-  const file = await calls.open(folder, "r", FILE_MODE);
-  try {
-    await calls.sync(file);
-  } finally {
-    await file.close();
-  }
+    await calls.syncFolder(folder);
 }
 
 export function fileSize(dir: string, file: string): number | null {
@@ -207,8 +200,3 @@ export function fileList(dir: string, folder: string): readonly string[] {
     throw error;
   }
 }
-
-const isMissing = (error: unknown): boolean =>
-  error instanceof Error &&
-  "code" in error &&
-  (error.code === "ENOENT" || error.code === "ENOTDIR");

@@ -30,9 +30,9 @@ import type { Batch, Op } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { invariant } from "../../base/invariant.ts";
 import { BATCH_OPS_MAX, copiedOps, encodeBatch, encodedOpBytes } from "../../store/batch.ts";
+import { isNoSpace, syncFolderNow } from "../../store/file-system.ts";
 import { encodeRecord } from "../../store/journal-record.ts";
 import { JournalRows, ownOp } from "../../store/journal-rows.ts";
-import { isNoSpace, syncFolder } from "../../store/lmdb-file.ts";
 import { treeSnapshot } from "../../store/memory.ts";
 import { type Tree, treeBytes, treeCount, treeIterate } from "../../store/tree.ts";
 import type { Store, StoreSnapshot, StoreStat } from "../../store/types.ts";
@@ -114,7 +114,7 @@ export async function makeJournal(path: string, calls: JournalCalls = journalCal
     closeSync(fd);
   }
   renameSync(`${path}.tmp`, `${path}.0`);
-  syncFolder(dirname(path));
+  syncFolderNow(dirname(path));
 }
 
 /** One of 2^52 values, which leaves as many again for later records. */
@@ -123,7 +123,7 @@ const randomSequence = (): number =>
 
 export async function removeJournal(path: string): Promise<void> {
   for (const number of [0, 1]) await rm(`${path}.${number}`, { force: true });
-  syncFolder(dirname(path));
+  syncFolderNow(dirname(path));
 }
 
 /**
@@ -414,7 +414,7 @@ class Journal {
 
 function openSegment(path: string, calls: JournalCalls): number {
   if (!existsSync(path)) closeSync(openSync(path, "wx"));
-  syncFolder(dirname(path)); // even if it existed: its creator may have been killed before syncing
+  syncFolderNow(dirname(path)); // even if it existed: its creator may have been killed before syncing
   return calls.open(path);
 }
 

@@ -5,9 +5,9 @@
  */
 import { closeSync, openSync } from "node:fs";
 import { dirname } from "node:path";
+import { fallocate, isNoSpace, roomBytesOf } from "../../store/file-system.ts";
 import type { EnvironmentStat } from "../../store/lmdb.ts";
-import { isNoSpace, roomBytesOf } from "../../store/lmdb-file.ts";
-import { give, reservedBytesOf } from "../../store/lmdb-space.ts";
+import { reservedBytesOf } from "../../store/lmdb-space.ts";
 
 /** Puts leave this many pages of the disk, or of the file's free pages: 16 MiB with 4 KiB pages. */
 const MARGIN_PAGES = 4_096;
@@ -35,7 +35,7 @@ export function reserveJournal(path: string): boolean {
   try {
     for (const number of [0, 1]) {
       const fd = openSync(`${path}.${number}`, "a");
-      give(fd, 0, JOURNAL_BYTES); // not every file system can
+      fallocate(fd, "reserve", 0, JOURNAL_BYTES); // not every file system can
       closeSync(fd);
     }
     return true;

@@ -8,10 +8,10 @@ import { existsSync, linkSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { equalBytes } from "../../base/bytes.ts";
 import type { EngineError } from "../../base/errors.ts";
+import { syncFolderNow } from "../../store/file-system.ts";
 import { acceptsKeys, localKeys, replicatedKeys } from "../../store/keys.ts";
 import { openEnvironment } from "../../store/lmdb.ts";
 import { auditInSteps, intactRows, isDamage, type Reach } from "../../store/lmdb-audit.ts";
-import { syncFolder } from "../../store/lmdb-file.ts";
 import { payloadOf } from "../../store/value.ts";
 import { storedNumber } from "../../store/versions.ts";
 import { syncRows } from "../../sync/records.ts";
@@ -110,5 +110,5 @@ export async function startAfresh(dir: string, birth: Uint8Array, floor: number)
   rmSync(join(folder, "lock.mdb"), { force: true }); // a reader of the old file keeps the old locks
   renameSync(join(fresh, "data.mdb"), storeFile(dir));
   rmSync(fresh, { recursive: true });
-  syncFolder(folder);
+  syncFolderNow(folder);
 }

@@ -10,7 +10,7 @@ import { dirname, join } from "node:path";
 import type { Db } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { filePath } from "../../merge/files.ts";
-import { roomBytesOf, syncFolder } from "../../store/lmdb-file.ts";
+import { roomBytesOf, syncFolderNow } from "../../store/file-system.ts";
 import type { StoreSnapshot } from "../../store/types.ts";
 import { SECRET_FILE } from "../config/cluster-secret.ts";
 import { CONFIG_FILE, IDENTITY_FILE, LOG_KEY_FILE, type NodeConfig } from "../config/config.ts";
@@ -108,6 +108,6 @@ export async function finishBackup(
   await markAsBackup(to);
   await copy(CONFIG_FILE);
   await rm(mark.path);
-  for (const folder of [to, dirname(to)]) syncFolder(folder);
+  for (const folder of [to, dirname(to)]) syncFolderNow(folder);
   return secrets;
 }

@@ -94,13 +94,16 @@ export type Link = {
   close(): void;
 };
 
-export type LinkOptions = {
+export type LinkAddress = {
   readonly to: NodeId;
   readonly host: string;
   readonly port: number;
   readonly identity: LinkIdentity;
   /** The Ed25519 key that `to` must prove. */
   readonly peerKey: Uint8Array;
+};
+
+export type LinkOptions = LinkAddress & {
   onAnswer(requestId: number, body: Answer): void;
   /**
    * Called once, never from within `send`. Unanswered requests may or may not have been carried
@@ -151,7 +154,7 @@ async function dial(
 
 /** Opens a connection that carries frames of its own after the request `first` (see `onStream`). */
 export function openStream(
-  options: Pick<LinkOptions, "to" | "host" | "port" | "identity" | "peerKey">,
+  options: LinkAddress,
   first: Request,
   hooks: Omit<ChannelHooks, "opened">,
 ): Channel {

@@ -9,7 +9,7 @@ import { type NodeId, REGISTER } from "../../base/ids.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Connect } from "../driver.ts";
-import { type LinkIdentity, openLink } from "./link.ts";
+import { type LinkAddress, type LinkIdentity, openLink } from "./link.ts";
 import { type OpenPeer, openPeers, type PeerTransport } from "./peers.ts";
 
 type Hooks = Parameters<Connect<Answer, Request>>[0];
@@ -19,6 +19,17 @@ export const identityOf = (node: NodeConfig): LinkIdentity => ({
   seed: node.seed,
   cluster: node.clusterId,
 });
+
+/** Returns a function that says how to reach a member now. It throws UNKNOWN_NODE. */
+export function addressesOf(node: NodeConfig): (to: NodeId) => LinkAddress {
+  const identity = identityOf(node);
+  return (to) => {
+    const member = node.members.find(({ name }) => name === to);
+    if (member !== undefined) return { to, ...member.peer, identity, peerKey: member.key };
+    const names = node.members.map(({ name }) => name).join(", ");
+    throw new EngineError("UNKNOWN_NODE", `unknown node ${to}; the nodes are ${names}`);
+  };
+}
 
 /** Links to the members, shared by the runs of this process. */
 export class MemberLinks {
@@ -36,23 +47,9 @@ export class MemberLinks {
 
   constructor(node: NodeConfig, note: (peer: NodeId, reason: EngineError) => void) {
     this.self = node.self.name;
-    const identity = identityOf(node);
-    const open: OpenPeer = (to, on) => {
-      const member = node.members.find(({ name }) => name === to);
-      if (member === undefined)
-        throw new EngineError(
-          "UNKNOWN_NODE",
-          `unknown node ${to}; the nodes are ${node.members.map(({ name }) => name).join(", ")}`,
-        );
-      return openLink({
-        to,
-        ...member.peer,
-        identity,
-        peerKey: member.key,
-        onAnswer: on.answer,
-        onLost: on.lost,
-      });
-    };
+    const addressOf = addressesOf(node);
+    const open: OpenPeer = (to, on) =>
+      openLink({ ...addressOf(to), onAnswer: on.answer, onLost: on.lost });
     const noted = (peer: NodeId, reason: EngineError): void => {
       if (reason.code === "PEER_UNKNOWN" || reason.code === "HANDSHAKE_FAILED")
         this.refusals.set(peer, reason);

@@ -1,17 +1,12 @@
 /**
- * A process's outgoing links: at most one per peer, opened on demand. After a loss, reconnection
- * backs off with jitter until the peer has answered once. Messages sent meanwhile are queued, up to
- * a limit. A loss is reported once per attempted link. Delivery is best effort: nothing is resent.
+ * The links of the effect cores. Messages that are sent while a peer's link waits to be opened
+ * again are queued, up to a limit. Delivery is best effort: nothing is resent.
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
+import { LinkPool } from "../host/link-pool.ts";
 
-const BACKOFF_FIRST_MS = 50;
-/**
- * A returning peer is found within this time. An absent peer costs one connection attempt per
- * period.
- */
 const BACKOFF_MAX_MS = 2_000;
 /**
  * Maximum sends held for a peer while waiting for its link. More are dropped, and the core retries
@@ -33,14 +28,6 @@ export type OpenPeer = (
   on: { answer(requestId: number, body: Answer): void; lost(reason: EngineError): void },
 ) => PeerLink;
 
-type Peer = {
-  link: PeerLink | null;
-  failures: number;
-  /** Set while waiting to reconnect. */
-  retry: ReturnType<typeof setTimeout> | null;
-  held: { requestId: number; body: Request }[];
-};
-
 type PeersOptions = {
   readonly open: OpenPeer;
   readonly message: (from: NodeId, requestId: number, body: Answer) => void;
@@ -50,77 +37,43 @@ type PeersOptions = {
 };
 
 export function openPeers(options: PeersOptions): PeerTransport {
-  return new Peers(options);
-}
-
-class Peers implements PeerTransport {
-  private readonly options: PeersOptions;
-  private readonly peers = new Map<NodeId, Peer>();
-  private closed = false;
-
-  constructor(options: PeersOptions) {
-    this.options = options;
-  }
-
-  send(to: NodeId, requestId: number, body: Request): boolean {
-    if (this.closed) return true;
-    const peer = this.peers.get(to) ?? { link: null, failures: 0, retry: null, held: [] };
-    this.peers.set(to, peer);
-    if (peer.retry !== null) {
-      if (peer.held.length >= HELD_MAX) return true;
-      peer.held.push({ requestId, body });
-      return false;
-    }
-    peer.link ??= this.open(to, peer);
-    return peer.link?.send(requestId, body) ?? true;
-  }
-
-  cut(to: NodeId): void {
-    const peer = this.peers.get(to);
-    if (peer === undefined) return;
-    peer.link?.close();
-    peer.link = null;
-  }
-
-  close(): void {
-    this.closed = true;
-    for (const peer of this.peers.values()) {
-      if (peer.retry !== null) clearTimeout(peer.retry);
-      peer.link?.close();
-    }
-    this.peers.clear();
-  }
-
-  private open(to: NodeId, peer: Peer): PeerLink | null {
-    try {
-      return this.options.open(to, {
+  const held = new Map<NodeId, { requestId: number; body: Request }[]>();
+  let isClosed = false;
+  const pool: LinkPool<PeerLink> = new LinkPool({
+    backoffMaxMs: BACKOFF_MAX_MS,
+    open: (to, lost) =>
+      options.open(to, {
         answer: (requestId, body) => {
-          peer.failures = 0;
-          if (!this.closed) this.options.message(to, requestId, body);
+          pool.heard(to);
+          if (!isClosed) options.message(to, requestId, body);
         },
-        lost: (reason) => this.lost(to, peer, reason),
-      });
-    } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      this.lost(to, peer, error);
-      return null;
+        lost,
+      }),
+    lost: (to, reason) => {
+      options.note?.(to, reason);
+      options.lost(to);
+    },
+    ready: (to) => {
+      for (const { requestId, body } of held.get(to)?.splice(0) ?? []) send(to, requestId, body);
+    },
+  });
+  function send(to: NodeId, requestId: number, body: Request): boolean {
+    if (!pool.isWaiting(to)) {
+      const link = pool.linkTo(to);
+      return link instanceof EngineError || link.send(requestId, body);
     }
+    const waiting = held.get(to) ?? [];
+    if (waiting.length >= HELD_MAX) return true;
+    waiting.push({ requestId, body });
+    held.set(to, waiting);
+    return false;
   }
-
-  private lost(to: NodeId, peer: Peer, reason: EngineError): void {
-    if (this.closed || peer.retry !== null) return;
-    peer.link = null;
-    const waitMs = Math.min(BACKOFF_FIRST_MS * 2 ** peer.failures, BACKOFF_MAX_MS);
-    peer.failures = Math.min(peer.failures + 1, 16);
-    peer.retry = setTimeout(() => this.retry(to, peer), waitMs * (0.5 + Math.random()));
-    this.options.note?.(to, reason);
-    this.options.lost(to);
-  }
-
-  private retry(to: NodeId, peer: Peer): void {
-    peer.retry = null;
-    const { held } = peer;
-    peer.held = [];
-    for (const { requestId, body } of held) this.send(to, requestId, body);
-  }
+  return {
+    send,
+    cut: (to) => void pool.cut(to),
+    close() {
+      isClosed = true;
+      pool.close();
+    },
+  };
 }

@@ -9,8 +9,9 @@ import { readdir, rename, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { ORDER_FILE } from "../../merge/promotion/follow.ts";
 import type { IntactRows } from "../../merge/repair/salvage.ts";
+import { syncFolderNow } from "../../store/file-system.ts";
 import { auditDataFile, auditInSteps, intactRows, isDamage } from "../../store/lmdb-audit.ts";
-import { fileBytesOf, syncFolder } from "../../store/lmdb-file.ts";
+import { fileBytesOf } from "../../store/lmdb-file.ts";
 import { payloadOf } from "../../store/value.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
@@ -95,12 +96,12 @@ export async function removeOrderFiles({
 }: Pick<NodeConfig, "dir" | "merge">): Promise<void> {
   const folder = join(dir, merge.folder);
   for (const name of await readdir(folder)) if (ORDER_FILE.test(name)) await rm(join(folder, name));
-  syncFolder(folder);
+  syncFolderNow(folder);
 }
 
 export async function endRebuild(dir: string): Promise<void> {
   await rm(join(dir, REBUILD_FILE));
-  syncFolder(dir);
+  syncFolderNow(dir);
 }
 
 /** Best effort: the background scrub finds the row too. */

@@ -7,8 +7,8 @@ import { mkdirSync } from "node:fs";
 import { type FileHandle, open } from "node:fs/promises";
 import { dirname } from "node:path";
 import { EngineError, type ErrorCode } from "../../base/errors.ts";
+import { isNoSpace } from "../../store/file-system.ts";
 import { flock } from "../../store/libc.ts";
-import { isNoSpace } from "../../store/lmdb-file.ts";
 
 export type Lock = {
   readonly path: string;

@@ -6,7 +6,7 @@ import type { Stats } from "node:fs";
 import { type FileHandle, open, rename, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { isNoSpace } from "../../store/lmdb-file.ts";
+import { codeOf, isNoSpace, syncFolder } from "../../store/file-system.ts";
 
 /**
  * If `old` is given, its owner and permissions are kept. Throws STORE_FULL or STORE_SYNC_FAILED,
@@ -52,12 +52,7 @@ async function replaced(
     await file.close();
   }
   await rename(temp, path);
-  const folder = await open(dirname(path), "r");
-  try {
-    await folder.sync();
-  } finally {
-    await folder.close();
-  }
+  await syncFolder(dirname(path));
 }
 
 /** If this user may not set that owner or group, the file stays the user's own and private. */
@@ -65,7 +60,7 @@ async function takeAfter(file: FileHandle, { uid, gid, mode }: Stats): Promise<v
   try {
     await file.chown(uid, gid);
   } catch (cause) {
-    if (cause instanceof Error && "code" in cause && cause.code === "EPERM") return;
+    if (codeOf(cause) === "EPERM") return;
     throw cause;
   }
   await file.chmod(mode & 0o777);

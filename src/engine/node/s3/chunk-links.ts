@@ -4,7 +4,7 @@
  * every open request on it is refused at once, and the caller tries another node.
  */
 import type { NodeId } from "../../base/ids.ts";
-import { Future } from "../../table/data/task.ts";
+import { Future } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import { type Link, type LinkIdentity, openLink } from "../link/link.ts";

@@ -4,6 +4,8 @@
  * serves the client, unless the owner runs a release that needs a relay.
  */
 import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
+import { type Task, until } from "../../host/task.ts";
 import type { Connection } from "../../volume/gateway/connection.ts";
 import { mirrorDisk } from "../../volume/mirror-disk.ts";
 import { isRetired } from "../../volume/names.ts";
@@ -11,7 +13,6 @@ import type { Export, Refusal, Terms } from "../../volume/nbd/handshake.ts";
 import type { Transport } from "../../volume/nbd/output.ts";
 import { Session, type SessionOptions } from "../../volume/nbd/session.ts";
 import type { VolumeNode } from "../../volume/node.ts";
-import { sleep, type Task, until } from "../../volume/task.ts";
 import type { Request, RequestOf } from "../../wire/messages.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import type { Channel } from "../link/channel.ts";
@@ -68,7 +69,7 @@ export class Exports {
   *find(name: string): Task<VolumeExport | Refusal> {
     const [volume = "", mirror = null, ...rest] = name.split("@");
     const { host } = this.node;
-    const untilMs = host.nowMs() + OPEN_MS / 2;
+    const untilMs = host.upMs() + OPEN_MS / 2;
     while (!this.isStopping) {
       yield* until((done) => this.node.refresh(done));
       const map = this.node.maps().find((each) => volume === "" || each.name === volume);
@@ -83,7 +84,7 @@ export class Exports {
       }
       if (this.node.isCurrent || rest.length > 0)
         return unknown("no such volume; `cairn volume list` shows them");
-      if (host.nowMs() >= untilMs)
+      if (host.upMs() >= untilMs)
         return notNow("this node does not know the volume, and has no Paxos quorum to ask");
       yield* sleep(host, REFRESH_MS, "export");
     }
@@ -103,11 +104,10 @@ export class Exports {
     }
     const gateway = node.gatewayOf(served.map);
     const connection = gateway.join(client.id, this.hostOf(client.id, host.self));
-    const untilMs = host.nowMs() + OPEN_MS;
+    const untilMs = host.upMs() + OPEN_MS;
     for (let waitMs = 1; connection.state === "joining"; waitMs = Math.min(2 * waitMs, RETRY_MS)) {
       const map = node.mapOf(id);
-      if (map === undefined || this.isStopping || client.isClosing || host.nowMs() >= untilMs)
-        break;
+      if (map === undefined || this.isStopping || client.isClosing || host.upMs() >= untilMs) break;
       const isOld = map.epoch > 0 && node.releases.of(map.owner as NodeId) === "old";
       const relay = isOld ? yield* this.relay(map, terms, client, untilMs) : null;
       if (relay !== null) {
@@ -202,7 +202,7 @@ export class Exports {
     this.relays.set(relay, map.id);
     for (
       let waitMs = 1;
-      relay.state === "opening" && host.nowMs() < untilMs && !client.isClosing;
+      relay.state === "opening" && host.upMs() < untilMs && !client.isClosing;
       waitMs = Math.min(2 * waitMs, RETRY_MS)
     )
       yield* sleep(host, waitMs, "export");

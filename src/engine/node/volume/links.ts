@@ -5,20 +5,20 @@
  * share a frame, and so do their acks: sealing a frame costs more than handling a ping. Hot path.
  */
 import { letGo } from "../../base/bytes.ts";
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { type Message, type VolumeMessage, volumeMessages } from "../../wire/volume-messages.ts";
+import { DATA_BACKOFF_MAX_MS, LinkPool } from "../host/link-pool.ts";
 import type { Channel } from "../link/channel.ts";
 import type { StreamHooks } from "../link/listener.ts";
 
-/** After a failure, messages to that peer are dropped for this long. */
-const REDIAL_MS = 100;
 /** A peer that leaves this much unread is cut off. The owner's limits keep a link far below it. */
 const QUEUE_BYTES_MAX = 128 * 1_024 * 1_024;
 const BACKLOG_BYTES = 256 * 1_024;
 
 export type LinkHooks = {
-  /** Null if the node is not a member. */
-  dial(to: NodeId, hooks: StreamHooks): Channel | null;
+  /** Throws UNKNOWN_NODE. */
+  dial(to: NodeId, hooks: StreamHooks): Channel;
   receive(from: NodeId, message: VolumeMessage): void;
   lost(peer: NodeId): void;
   /** Whether the peer is known to understand `volume.beats`. */
@@ -30,9 +30,8 @@ type Beats = { pings: Message<"volume.ping">[]; acks: Message<"volume.ack">[] };
 export class VolumeLinks {
   private readonly self: NodeId;
   private readonly hooks: LinkHooks;
-  private readonly outgoing = new Map<NodeId, Channel>();
+  private readonly outgoing: LinkPool<Channel>;
   private readonly incoming = new Map<NodeId, Channel>();
-  private readonly failedMs = new Map<NodeId, number>();
   private toSelf: VolumeMessage[] = [];
   private readonly beats = new Map<NodeId, Beats>();
   /** The peer whose pings are being answered. */
@@ -42,6 +41,14 @@ export class VolumeLinks {
   constructor(self: NodeId, hooks: LinkHooks) {
     this.self = self;
     this.hooks = hooks;
+    this.outgoing = new LinkPool({
+      backoffMaxMs: DATA_BACKOFF_MAX_MS,
+      open: (to, lost) => {
+        const closed = (): void => lost(new EngineError("UNAVAILABLE", `${to} closed the link`));
+        return hooks.dial(to, { frame() {}, drained() {}, closed });
+      },
+      lost: (to) => this.tellLost(to),
+    });
   }
 
   send(to: NodeId, message: VolumeMessage): void {
@@ -58,14 +65,14 @@ export class VolumeLinks {
   }
 
   isBacklogged(to: NodeId): boolean {
-    return (this.outgoing.get(to)?.queuedBytes() ?? 0) > BACKLOG_BYTES;
+    return (this.outgoing.existing(to)?.queuedBytes() ?? 0) > BACKLOG_BYTES;
   }
 
   /** Takes a link that a peer has opened. It replaces that peer's earlier one. */
   accept(from: NodeId, channel: Channel): StreamHooks {
     this.incoming.get(from)?.close();
     this.incoming.set(from, channel);
-    this.failedMs.delete(from);
+    this.outgoing.heard(from);
     return {
       frame: (payload) => {
         const message = channel.attempt(() => volumeMessages.decode(payload));
@@ -82,21 +89,19 @@ export class VolumeLinks {
   }
 
   cut(peers: readonly NodeId[]): void {
-    for (const peer of peers) {
-      this.outgoing.get(peer)?.close();
-      if (this.outgoing.delete(peer)) this.tellLost(peer);
-    }
+    for (const peer of peers) if (this.outgoing.cut(peer)) this.tellLost(peer);
   }
 
   close(): void {
     this.isClosed = true;
-    this.cut([...this.outgoing.keys()]);
+    this.outgoing.close();
   }
 
   private transmit(to: NodeId, message: VolumeMessage): void {
-    const channel = this.outgoing.get(to) ?? this.open(to);
-    if (channel !== null && channel.queuedBytes() > QUEUE_BYTES_MAX) this.cut([to]);
-    else channel?.send(volumeMessages.encodePieces(message));
+    const channel = this.outgoing.linkTo(to);
+    if (channel instanceof EngineError) this.tellLost(to);
+    else if (channel.queuedBytes() > QUEUE_BYTES_MAX) this.cut([to]);
+    else channel.send(volumeMessages.encodePieces(message));
   }
 
   private beatsTo(to: NodeId): Beats {
@@ -117,20 +122,6 @@ export class VolumeLinks {
     for (const ping of pings) this.hooks.receive(from, { kind: "volume.ping", ...ping });
     this.pinging = null;
     for (const ack of acks) this.hooks.receive(from, { kind: "volume.ack", ...ack });
-  }
-
-  private open(to: NodeId): Channel | null {
-    const isRecent =
-      performance.now() - (this.failedMs.get(to) ?? Number.NEGATIVE_INFINITY) < REDIAL_MS;
-    const closed = (): void => {
-      this.outgoing.delete(to);
-      this.failedMs.set(to, performance.now());
-      this.tellLost(to);
-    };
-    const channel = isRecent ? null : this.hooks.dial(to, { frame() {}, drained() {}, closed });
-    if (channel === null) this.tellLost(to);
-    else this.outgoing.set(to, channel);
-    return channel;
   }
 
   /** Later, because a channel can fail inside `send`. */

@@ -4,8 +4,8 @@
  * authenticate clients: see docs/security.md.
  */
 
+import { Scope, type Task, until } from "../../host/task.ts";
 import { type Export, Handshake, type Refusal } from "../../volume/nbd/handshake.ts";
-import { type Task, Tasks, until } from "../../volume/task.ts";
 import { startTls } from "../http/certificate.ts";
 import type { Entrance } from "../http/server.ts";
 import { type Endpoint, listenError } from "../os/endpoint.ts";
@@ -118,7 +118,7 @@ export class NbdServer {
       until((done) => {
         if (!isExtended) this.setDeadline(client, HANDSHAKE_MS + OPEN_MS);
         isExtended = true;
-        new Tasks().run(task, (result) => {
+        new Scope().run(task, (result) => {
           if (!("refused" in result)) opened = result;
           if (client.isClosing) opened?.cancel();
           else done("refused" in result ? result : result.served);

@@ -4,26 +4,23 @@
  * bounded pieces.
  */
 
-import { readU64be } from "../../base/bytes.ts";
-import { EngineError } from "../../base/errors.ts";
-import { CLIENT, type NodeId } from "../../base/ids.ts";
+import type { EngineError } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
 import type { Metric } from "../../gateway/admin.ts";
-import { replicatedKeys } from "../../store/keys.ts";
-import { VOLUME_LIMITS, type VolumeHost } from "../../volume/host.ts";
 import { VolumeNode } from "../../volume/node.ts";
-import { type Request, refused } from "../../wire/messages.ts";
+import type { Request } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
 import type { Disk } from "../disk/disk.ts";
 import type { Entrance } from "../http/server.ts";
 import type { Channel } from "../link/channel.ts";
 import { openStream } from "../link/link.ts";
 import type { StreamHooks } from "../link/listener.ts";
-import { identityOf } from "../link/member-links.ts";
+import { addressesOf } from "../link/member-links.ts";
 import { endpointText } from "../os/endpoint.ts";
 import { bindable } from "../os/own-name.ts";
 import type { Replica } from "../replica/replica.ts";
 import { type Dial, Exports } from "./exports.ts";
-import { VolumeFiles } from "./files.ts";
+import { NodeVolumeHost } from "./host.ts";
 import { VolumeLinks } from "./links.ts";
 import { volumeMetrics } from "./metrics.ts";
 import { NbdServer } from "./nbd-server.ts";
@@ -32,7 +29,7 @@ export type VolumesOptions = {
   readonly config: NodeConfig;
   readonly disk: Disk;
   readonly replica: Replica;
-  readonly mark: (name: string, text: string) => void;
+  readonly mark: (name: string, text?: string) => void;
   readonly halt: (error: EngineError) => void;
 };
 
@@ -43,36 +40,36 @@ const STOP_MS = 8_000;
 export class Volumes {
   readonly node: VolumeNode;
   private readonly options: VolumesOptions;
-  private readonly files: VolumeFiles;
+  private readonly host: NodeVolumeHost;
   private readonly links: VolumeLinks;
   private readonly exports: Exports;
   private readonly reviewer: Timer;
   private readonly halted = Promise.withResolvers<void>();
   private server: NbdServer | null = null;
-  private isOver = false;
 
   constructor(options: VolumesOptions) {
-    const { config } = options;
-    const identity = identityOf(config);
-    const dial: Dial = (to, first, hooks) => {
-      const member = config.members.find(({ name }) => name === to);
-      return member === undefined
-        ? null
-        : openStream({ to, ...member.peer, identity, peerKey: member.key }, first, hooks);
-    };
-    this.options = options;
-    this.files = new VolumeFiles(config.dir, (error) => {
-      this.end(); // nothing is acked after a failed sync
+    const { config, disk, replica, mark } = options;
+    const addressOf = addressesOf(config);
+    const dial: Dial = (to, first, hooks) =>
+      this.host.members().includes(to) ? openStream(addressOf(to), first, hooks) : null;
+    const halt = (error: EngineError): void => {
+      this.end();
       this.halted.resolve();
       options.halt(error);
-    });
+    };
+    this.options = options;
     this.links = new VolumeLinks(config.self.name, {
-      dial: (to, hooks) => dial(to, { kind: "volume.link" }, hooks),
-      receive: (from, message) => this.isOver || this.node.receive(from, message),
+      dial: (to, hooks) => openStream(addressOf(to), { kind: "volume.link" }, hooks),
+      receive: (from, message) => this.host.isOver || this.node.receive(from, message),
       lost: (peer) => this.node.lost(peer),
       takesBeats: (peer) => this.node.releases.of(peer) === "current",
     });
-    this.node = new VolumeNode(this.host());
+    this.host = new NodeVolumeHost(
+      { config, request: replica.request, mark, halt },
+      this.links,
+      disk,
+    );
+    this.node = new VolumeNode(this.host);
     this.exports = new Exports(this.node, dial, (from) => this.addressOf(from));
     this.reviewer = setInterval(() => this.exports.review(), REVIEW_MS).unref();
   }
@@ -111,7 +108,7 @@ export class Volumes {
   async close(): Promise<void> {
     const { promise, resolve } = this.halted;
     const deadline = setTimeout(resolve, STOP_MS);
-    if (!this.isOver) {
+    if (!this.host.isOver) {
       this.node.stop(resolve);
       this.server?.shutDown();
       this.exports.shutDown();
@@ -120,7 +117,6 @@ export class Volumes {
     this.server?.close();
     clearTimeout(deadline);
     this.end();
-    this.files.close();
   }
 
   private addressOf(id: NodeId): string {
@@ -128,51 +124,8 @@ export class Volumes {
   }
 
   private end(): void {
-    this.isOver = true;
+    this.host.close();
     clearInterval(this.reviewer);
     this.links.close();
-  }
-
-  private host(): VolumeHost {
-    const { config, replica } = this.options;
-    return {
-      self: config.self.name,
-      limits: { ...VOLUME_LIMITS, ...config.volumes },
-      files: this.files,
-      isTracing: false,
-      members: () => config.members.map(({ name }) => name),
-      nowMs: () => performance.now(),
-      random: () => 1 + Math.floor(Math.random() * 2 ** 48),
-      after: (ms, _name, work) => {
-        const run = (): unknown => this.isOver || work();
-        if (ms === 0) setImmediate(run);
-        else setTimeout(run, ms).unref();
-      },
-      send: (to, message) => this.links.send(to, message),
-      isBacklogged: (to) => this.links.isBacklogged(to),
-      ask: (request, timeoutMs, done) => {
-        void replica
-          .request(CLIENT, request, timeoutMs)
-          .catch((error: unknown) =>
-            error instanceof EngineError
-              ? refused(error.code, error.message)
-              : Promise.reject(error),
-          )
-          .then((answer) => this.isOver || done(answer));
-      },
-      mapCounter: () => this.mapCounter(),
-      mark: this.options.mark,
-    };
-  }
-
-  private mapCounter(): number {
-    try {
-      using snap = this.options.disk.snapshot();
-      const row = snap.get("replicated", replicatedKeys.serviceLast("volume"));
-      return row === undefined ? 0 : (readU64be(row) ?? 0);
-    } catch (error) {
-      if (!(error instanceof EngineError)) throw error;
-      return 0; // the replica and the store's own checks report damage
-    }
   }
 }

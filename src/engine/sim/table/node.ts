@@ -10,11 +10,11 @@ import type { Batch, Clocks, Core, Effect, Event, Snapshot } from "../../base/ef
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
+import { Future, spawn, type Task } from "../../host/task.ts";
 import { viewAt } from "../../paxos/view.ts";
 import { LAST_KEY } from "../../store/keys.ts";
 import { TableNode } from "../../table/data/node.ts";
 import type { ChunkFiles, StagedChunk, TablePorts, TableSettings } from "../../table/data/ports.ts";
-import { Future, spawn, type Task } from "../../table/data/task.ts";
 import { endOf, Rows } from "../../table/rows.ts";
 import type { ChunkId } from "../../table/schema.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";

@@ -85,7 +85,7 @@ export class AttachedClient implements GatewayClient {
     this.left = how;
     if (how === "closed")
       this.options.cluster.act(this.node, ({ host }) =>
-        host.after(NOTICE_MS, "socket", () => this.close()),
+        host.timer(NOTICE_MS, "socket", () => this.close()),
       );
   }
 
@@ -95,11 +95,11 @@ export class AttachedClient implements GatewayClient {
 
   resume(): void {
     this.isWaiting = false;
-    this.process?.host.after(0, "socket", () => this.pump());
+    this.process?.host.timer(0, "socket", () => this.pump());
   }
 
   confirm(done: () => void): void {
-    this.process?.host.after(CONFIRM_MS, "socket", () => {
+    this.process?.host.timer(CONFIRM_MS, "socket", () => {
       if (this.left !== "closed") return this.isClosed || done();
       this.process?.host.mark(
         "volume.client-gone",
@@ -120,7 +120,7 @@ export class AttachedClient implements GatewayClient {
     if (this.isClosed || this.connection === null || this.isPolling) return;
     if (!this.isReady) {
       this.isPolling = true;
-      this.process?.host.after(waitMs, "socket", () => {
+      this.process?.host.timer(waitMs, "socket", () => {
         this.isPolling = false;
         this.pump(Math.min(2 * waitMs, JOIN_POLL_MAX_MS));
       });

@@ -3,7 +3,7 @@
  * docs/design/simulator.md). It knows nothing of owners or epochs: only what the clients asked, what
  * they were told, and in which order.
  */
-import { SECTOR_BYTES } from "./files.ts";
+import { SECTOR_BYTES } from "../host/files.ts";
 import { hex, type Sectors, valuesIn } from "./history.ts";
 
 /** One connection. The times are counts of events in this history. */

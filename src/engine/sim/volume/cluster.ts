@@ -6,6 +6,8 @@ import { assembleReplica } from "../../assembly/assemble.ts";
 import { concatBytes, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
+import { Scope, type Task } from "../../host/task.ts";
 import type { Member } from "../../paxos/cluster-map.ts";
 import { LAG_COUNT } from "../../paxos/history.ts";
 import { PAXOS_TIMING, type PaxosTiming } from "../../paxos/state.ts";
@@ -15,16 +17,15 @@ import type { VolumeNode } from "../../volume/node.ts";
 import { createVolume } from "../../volume/operator.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
 import { stampText } from "../../volume/stamp.ts";
-import { sleep, type Task, Tasks, until } from "../../volume/task.ts";
 import { type Answer, answers, requests } from "../../wire/messages.ts";
 import { type Run, type VolumeMap, volumeMessages } from "../../wire/volume-messages.ts";
+import { type FilesCopy, SimFiles } from "../host/files.ts";
 import { describePaxos } from "../paxos/world.ts";
 import type { WireCodec } from "../world/courier.ts";
 import { DAEMON, type Keep } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { World, type WorldOptions } from "../world/world.ts";
-import { type Body, isVolumeMessage, VolumeDaemon } from "./daemon.ts";
-import { type FilesCopy, SimFiles } from "./files.ts";
+import { type Body, type DaemonOptions, isVolumeMessage, VolumeDaemon } from "./daemon.ts";
 import { Gate } from "./gate.ts";
 
 export type ClusterOptions = {
@@ -182,8 +183,8 @@ export class VolumeCluster {
   act(id: NodeId, work: (node: VolumeNode) => void): void {
     const [process, daemon] = [this.world.running(id, DAEMON), this.daemons.get(id)];
     if (process === null || daemon === undefined) return;
-    const event = { kind: "timer", timer: daemon.plan("client", work) } as const;
-    this.world.inject(process, event, "a client's request");
+    const timer = daemon.plan("client", () => daemon.node !== null && work(daemon.node));
+    this.world.inject(process, { kind: "timer", timer }, "a client's request");
   }
 
   /** Runs a task on a node and lets time pass until it ends. Throws its error, or TIMEOUT. */
@@ -197,7 +198,7 @@ export class VolumeCluster {
         ends.push(error);
       }
     }
-    this.act(id, (node) => new Tasks().run(attempt(node)));
+    this.act(id, (node) => new Scope().run(attempt(node)));
     runFor(this.world, timeoutMs, () => ends.length > 0);
     const [end = new EngineError("TIMEOUT", `${id} did not finish within ${timeoutMs} ms`)] = ends;
     if (end instanceof EngineError) throw end;
@@ -209,7 +210,7 @@ export class VolumeCluster {
     for (const id of this.nodeIds) this.world.startNode(id);
     this.finish(this.awakeNode(), 4 * CREATE_MS, function* ({ host }): Task {
       const list = { kind: "volume.list", local: false, stored: [] } as const;
-      while ((yield* until<Answer>((done) => host.ask(list, CREATE_MS, done))).kind === "refused")
+      while ((yield* host.ask(list, CREATE_MS)).kind === "refused")
         yield* sleep(host, host.limits.tickMs, "boot");
     });
   }
@@ -238,7 +239,9 @@ export class VolumeCluster {
       if (before === undefined || node.owners.has(volume)) return;
       const next = { version: before.version + 1, epoch: before.epoch + 1 };
       const map = { ...before, ...next, owner: id, session: host.random() };
-      host.ask({ kind: "volume.swap", map }, CREATE_MS, (answer) => {
+      const asked = host.ask({ kind: "volume.swap", map }, CREATE_MS);
+      asked.onDone(() => {
+        const answer = asked.result();
         if (answer.kind !== "volume.map") return;
         const isWon = answer.map?.session === map.session;
         if (isWon) host.mark("volume.claimed", `${map.name}: claims epoch ${map.epoch}`);
@@ -267,13 +270,13 @@ export class VolumeCluster {
     };
     const daemon = new VolumeDaemon({
       self,
-      members: this.nodeIds,
-      replica: assembleReplica(paxos, []),
+      members: () => this.nodeIds,
+      inner: assembleReplica(paxos, []) as DaemonOptions["inner"],
       files: world.filesOf(self),
       limits,
       dice: world.dice,
       isTracing: () => world.trace.recording,
-      nowMs: () => world.nowMs * node.clockRate,
+      upMs: () => world.nowMs * node.clockRate,
       isDiskPaused: () => node.faults.paused,
       screen: (from, message) =>
         this.gate.screen(from, self, message, (fate) => world.trace.causes.remark(fate)),

@@ -9,8 +9,8 @@ import type { Client, Disk, Done, IoError, Write } from "../../volume/disk.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
 import { dataOffset, type Extent, type Range } from "../../volume/runs.ts";
 import { BLOCK_BYTES, bodyBytes, DATA, HOLE, ZERO } from "../../wire/volume-messages.ts";
+import { SECTOR_BYTES } from "../host/files.ts";
 import type { VolumeCluster } from "./cluster.ts";
-import { SECTOR_BYTES } from "./files.ts";
 import type { History, Sectors, Written } from "./history.ts";
 
 export type WriteRequest = {

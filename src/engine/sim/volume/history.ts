@@ -3,7 +3,7 @@
  * docs/design/simulator.md). It knows only what they asked and what they were told. A write fills
  * its sectors with one 32-bit value, and writes are ordered by epoch and then by admission.
  */
-import { SECTOR_BYTES } from "./files.ts";
+import { SECTOR_BYTES } from "../host/files.ts";
 
 /** Sectors `[from, to)`. */
 export type Sectors = { readonly from: number; readonly to: number };

@@ -13,11 +13,11 @@ import {
   type VolumeMap,
   ZERO,
 } from "../../wire/volume-messages.ts";
+import { SECTOR_BYTES } from "../host/files.ts";
 import type { Verb } from "../story/area.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 import { readMirror } from "./audit.ts";
 import { sectorsOf } from "./connection.ts";
-import { SECTOR_BYTES } from "./files.ts";
 import type { Sectors } from "./history.ts";
 import type { Asker, VolumeScene, VolumeStory } from "./story.ts";
 

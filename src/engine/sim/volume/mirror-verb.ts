@@ -3,10 +3,10 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import type { FilesCopy } from "../host/files.ts";
 import type { Verb } from "../story/area.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 import { runNow } from "../world/steer.ts";
-import type { FilesCopy } from "./files.ts";
 import { bytesOf } from "./io-verbs.ts";
 import { rot } from "./rot.ts";
 import type { VolumeScene, VolumeStory } from "./story.ts";

@@ -3,12 +3,12 @@
  * They run the code behind `cairn volume`.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { Task } from "../../host/task.ts";
 import type { CompareResult } from "../../volume/commands.ts";
 import { ANSWER_MODES, type VolumeDraft } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { commandOwner, recoverVolume } from "../../volume/operator.ts";
 import { blocksIn, type Range, rangeText } from "../../volume/runs.ts";
-import type { Task } from "../../volume/task.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { Verb } from "../story/area.ts";
 import { nodeAmong, type Words } from "../story/words.ts";

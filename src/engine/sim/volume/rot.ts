@@ -6,7 +6,7 @@ import { kindAt } from "../../volume/mirror/block-table.ts";
 import { extentOffset } from "../../volume/mirror/store.ts";
 import type { VolumeNode } from "../../volume/node.ts";
 import { BLOCK_BYTES, DATA } from "../../wire/volume-messages.ts";
-import type { SimFiles } from "./files.ts";
+import type { SimFiles } from "../host/files.ts";
 
 /**
  * Returns the damaged file, or null if the mirror has no data there. The journal's tail is spared:

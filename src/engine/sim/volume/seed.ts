@@ -13,6 +13,7 @@ import { ANSWER_MODES } from "../../volume/map.ts";
 import { EXTENT_BLOCKS, PAGE_BLOCKS } from "../../volume/mirror/block-table.ts";
 import type { Range } from "../../volume/runs.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
+import type { FilesCopy } from "../host/files.ts";
 import { safetyPhase, seedReport } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { runFor } from "../world/steer.ts";
@@ -20,7 +21,6 @@ import { Audit } from "./audit.ts";
 import { checkDamage, checkOwners } from "./checkers.ts";
 import { VolumeCluster } from "./cluster.ts";
 import { VolumeFaults } from "./faults.ts";
-import type { FilesCopy } from "./files.ts";
 import { Workload } from "./workload.ts";
 
 const SEED_EVENTS = 5_000;

@@ -6,10 +6,10 @@
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { Scope, type Task } from "../../host/task.ts";
 import type { Edit } from "../../volume/edits.ts";
 import { editVolume } from "../../volume/operator.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
-import { type Task, Tasks } from "../../volume/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { runFor } from "../world/steer.ts";
 import type { VolumeCluster } from "./cluster.ts";
@@ -186,7 +186,7 @@ export class Sequences {
       }
       isOver = true;
     }
-    cluster.act(nextOf(dice, cluster.nodeIds), (node) => new Tasks().run(attempt(node)));
+    cluster.act(nextOf(dice, cluster.nodeIds), (node) => new Scope().run(attempt(node)));
     this.workUntil(() => isOver, nextOf(dice, [50, WAIT_MS]));
   }
 

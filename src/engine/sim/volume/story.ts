@@ -9,6 +9,7 @@ import type { VolumeDraft } from "../../volume/map.ts";
 import type { Owner } from "../../volume/owner/owner.ts";
 import { type MirrorStatus, ownerStatus } from "../../volume/status.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
+import type { FilesCopy } from "../host/files.ts";
 import { runFor } from "../world/steer.ts";
 import { isNeverHidden, withMark } from "../world/trace.ts";
 import { AttachedClient } from "./attached.ts";
@@ -16,7 +17,6 @@ import { checkOwners } from "./checkers.ts";
 import { ClientHistory } from "./client-history.ts";
 import { type ClusterOptions, VolumeCluster } from "./cluster.ts";
 import type { IoRequest, Outcome } from "./connection.ts";
-import type { FilesCopy } from "./files.ts";
 
 export type VolumeScene = { readonly world: VolumeCluster["world"]; readonly story: VolumeStory };
 

@@ -4,6 +4,8 @@
  * from this node's own replica: a stale replica collects too little, never too much. The grace
  * period only protects downloads in progress; safety does not depend on it.
  */
+
+import type { Task } from "../../host/task.ts";
 import { isAboveFloor } from "../change.ts";
 import type { Rows } from "../rows.ts";
 import {
@@ -18,7 +20,6 @@ import {
 import { sleep, type TablePorts } from "./ports.ts";
 import type { Repairer } from "./repair.ts";
 import type { ChunkStore } from "./store.ts";
-import type { Task } from "./task.ts";
 
 /** Garbage that waits for its grace period is tracked in memory. The rest waits for room. */
 const WAITING_COUNT_MAX = 1_000_000;

@@ -4,6 +4,7 @@
  * command is conditional on what the scan saw, so a concurrent write is never expired by mistake.
  */
 import type { NodeId } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
 import { type Deletion, deletionOf } from "../commands.ts";
 import {
   applies,
@@ -28,7 +29,6 @@ import {
   versionOf,
 } from "../schema.ts";
 import { commit, scanPages, sleep, type TablePorts } from "./ports.ts";
-import type { Task } from "./task.ts";
 
 const PAGE_VERSIONS = 256;
 

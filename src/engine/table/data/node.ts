@@ -5,6 +5,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { Future, spawnQueued, type Task } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { TableCommand } from "../commands.ts";
 import { isUsed, needsUpgrade, TABLE_FORMAT } from "../format.ts";
@@ -18,7 +19,6 @@ import { ChunkReader, type Span } from "./reader.ts";
 import { emptyRepair, Repairer, type RepairReport } from "./repair.ts";
 import { Sessions } from "./sessions.ts";
 import { ChunkStore } from "./store.ts";
-import { Future, spawnQueued, type Task } from "./task.ts";
 import { FORMAT_CHUNK, Upgrader } from "./upgrade.ts";
 import { ChunkWriter } from "./writer.ts";
 

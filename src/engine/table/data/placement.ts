@@ -4,9 +4,9 @@
  * are recorded in the chunk's row, and readers use that row.
  */
 import type { NodeId } from "../../base/ids.ts";
+import { eachOf, type Task } from "../../host/task.ts";
 import { type ChunkId, COPY_COUNT } from "../schema.ts";
 import type { TablePorts } from "./ports.ts";
-import { eachOf, type Task } from "./task.ts";
 
 /** Durable copies before a PUT is committed, in a cluster with at least that many members. */
 const ACK_COUNT = 2;

@@ -5,12 +5,12 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { Future, type Task } from "../../host/task.ts";
 import { type Answer, type Request, refusalError } from "../../wire/messages.ts";
 import { commands, type TableCommand } from "../commands.ts";
 import { after, type Row, type Rows } from "../rows.ts";
 import type { ChunkId } from "../schema.ts";
 import type { Done } from "../service.ts";
-import { Future, type Task } from "./task.ts";
 
 export type TableSettings = {
   /** `slaves-only`: the master serves no S3 requests and is given no new chunks. */

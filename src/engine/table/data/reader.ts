@@ -5,6 +5,7 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { type Future, firstOf, spawn, type Task } from "../../host/task.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { Rows } from "../rows.ts";
 import {
@@ -19,7 +20,6 @@ import {
 import { CHECKSUM_BYTES, dataOf, isIntact } from "./blocks.ts";
 import type { Placement } from "./placement.ts";
 import { type TablePorts, within } from "./ports.ts";
-import { type Future, firstOf, spawn, type Task } from "./task.ts";
 
 /** A holder that takes longer for one block is not waited for alone. */
 const SLOW_MS = 1_000;

@@ -4,6 +4,7 @@
  * A damaged copy is replaced in place, block by block, from whichever holder has that block intact.
  */
 import { EngineError } from "../../base/errors.ts";
+import { eachOf, Lock, type Task } from "../../host/task.ts";
 import { isAboveFloor } from "../change.ts";
 import type { Row, Rows } from "../rows.ts";
 import {
@@ -21,7 +22,6 @@ import { scanPages, sleep, type TablePorts } from "./ports.ts";
 import { isBlockOf, readBlock } from "./reader.ts";
 import type { Sessions } from "./sessions.ts";
 import type { ChunkStore } from "./store.ts";
-import { eachOf, Lock, type Task } from "./task.ts";
 
 /** Chunks that are copied at the same time. */
 const COPY_WIDTH = 8;

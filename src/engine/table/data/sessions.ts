@@ -5,11 +5,11 @@
  * chunk without a row and below the floor is garbage for ever, however late a command arrives.
  */
 import { EngineError } from "../../base/errors.ts";
+import { type Future, spawn, type Task } from "../../host/task.ts";
 import type { TableCommand } from "../commands.ts";
 import { bootOf, type ChunkId, chunkIdOf, chunkName, counterOf, rowKeys } from "../schema.ts";
 import type { Done } from "../service.ts";
 import { commit, type TablePorts } from "./ports.ts";
-import { type Future, spawn, type Task } from "./task.ts";
 
 type Boot = {
   readonly number: number;

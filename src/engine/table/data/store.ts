@@ -4,11 +4,11 @@
  * metadata and never deletes a sealed chunk; the collector does that.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { Task } from "../../host/task.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
 import { type ChunkId, chunkName } from "../schema.ts";
 import { CHECKSUM_BYTES, isIntact } from "./blocks.ts";
 import type { StagedChunk, TablePorts } from "./ports.ts";
-import type { Task } from "./task.ts";
 
 /** Unsealed chunks at one time: one for each connection of 16 gateways. */
 const STAGED_COUNT_MAX = 65_536;

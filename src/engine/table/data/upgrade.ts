@@ -5,10 +5,10 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { eachOf, type Future, spawn, type Task } from "../../host/task.ts";
 import { isUpgraded, TABLE_FORMAT } from "../format.ts";
 import { chunkIdOf } from "../schema.ts";
 import { commit, type TablePorts, within } from "./ports.ts";
-import { eachOf, type Future, spawn, type Task } from "./task.ts";
 
 /** No boot has the number 0. */
 export const FORMAT_CHUNK = chunkIdOf(0, 0);

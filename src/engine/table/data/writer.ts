@@ -6,11 +6,11 @@
 import { joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { Future, type Task } from "../../host/task.ts";
 import { type Chunk, type ChunkId, chunkName } from "../schema.ts";
 import { makeBlock } from "./blocks.ts";
 import type { Placement } from "./placement.ts";
 import { type TablePorts, within } from "./ports.ts";
-import { Future, type Task } from "./task.ts";
 
 /** Once enough stores have caught up, the others get this long before they are dropped. */
 const LAG_MS = 500;

@@ -263,7 +263,7 @@ export class Gateway implements ConnectionHooks, UplinkHooks {
 
   private sendLater(): void {
     this.isSending = true;
-    this.node.host.after(1, "resume", () => {
+    this.node.host.timer(1, "resume", () => {
       this.isSending = false;
       this.sendMore();
     });

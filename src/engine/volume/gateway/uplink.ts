@@ -66,7 +66,7 @@ export class Uplink {
     this.hooks = hooks;
     this.owner = node.host.self;
     this.attempt = node.host.random();
-    this.awakeMs = node.host.nowMs();
+    this.awakeMs = node.host.upMs();
   }
 
   send(message: VolumeMessage): void {
@@ -74,7 +74,7 @@ export class Uplink {
   }
 
   ping(): void {
-    this.sentMs = this.node.host.nowMs();
+    this.sentMs = this.node.host.upMs();
     if (this.stream !== null)
       this.send({
         kind: "volume.client-ping",
@@ -95,8 +95,7 @@ export class Uplink {
   open(): void {
     const { node } = this;
     const map = node.mapOf(this.volume);
-    const isDue =
-      this.stream === null && node.host.nowMs() - this.sentMs >= node.host.limits.pingMs;
+    const isDue = this.stream === null && node.host.upMs() - this.sentMs >= node.host.limits.pingMs;
     if (map === undefined || !isDue) return;
     if (map.epoch > this.epoch) [this.owner, this.epoch] = [map.owner as NodeId, map.epoch];
     const release = this.epoch === 0 ? null : node.releases.of(this.owner, () => this.open());
@@ -163,7 +162,7 @@ export class Uplink {
     const wasAway = away !== "no";
     // After a stall the open writes may never have left, so they explain nothing that was written.
     const unanswered = away === "stalled" ? 0 : this.hooks.unansweredWrites();
-    this.sentMs = this.node.host.nowMs();
+    this.sentMs = this.node.host.upMs();
     this.send({ kind: "volume.open", volume, attempt, seen, unanswered, wasAway });
   }
 
@@ -195,7 +194,7 @@ export class Uplink {
   /** What a stream delivers after a stall is old, and says nothing about the time in between. */
   private noteStall(): void {
     const { host } = this.node;
-    const nowMs = host.nowMs();
+    const nowMs = host.upMs();
     const hasStalled = nowMs - this.awakeMs >= host.limits.leaseMs;
     this.awakeMs = nowMs;
     if (!hasStalled) return;

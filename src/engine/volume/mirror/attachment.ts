@@ -4,6 +4,8 @@
  * that was sent under an earlier link takes effect. Hot path.
  */
 import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
+import { type Scope, type Task, until } from "../../host/task.ts";
 import {
   EMPTY_BLOCKS_MAX,
   type Message,
@@ -15,7 +17,6 @@ import { failed, type Reply } from "../calls.ts";
 import { validPrefix } from "../map.ts";
 import { rangeText, sumsMatch } from "../runs.ts";
 import { earlierStamp, laterStamp, NO_STAMP, type Stamp, stampText } from "../stamp.ts";
-import { sleep, type Task, type Tasks, until } from "../task.ts";
 import { compareAt, kindAt, stampAt } from "./block-table.ts";
 import { findBlocks } from "./queries.ts";
 import type { BlockStore } from "./store.ts";
@@ -26,7 +27,7 @@ type AckEntry = { seq: number; count: number; status: AckStatus };
 export type OpenMirror = {
   readonly store: BlockStore;
   readonly upkeep: Upkeep;
-  readonly tasks: Tasks;
+  readonly tasks: Scope;
 };
 
 const STATUS_TEXT: Readonly<Record<AckStatus, string>> = {
@@ -66,7 +67,7 @@ export class Attachment {
     this.sentMs = sentMs;
     this.link = mirror.store.host.random();
     this.durable = mirror.store.position.applied; // an attach is answered only after a sync
-    this.syncedMs = mirror.store.host.nowMs();
+    this.syncedMs = mirror.store.host.upMs();
   }
 
   receive(message: Message<"volume.write" | "volume.sync" | "volume.ping">): void {
@@ -100,7 +101,7 @@ export class Attachment {
     const { journal, host } = store;
     const { applied } = store.position;
     if (this.isSyncing) return;
-    const nowMs = host.nowMs();
+    const nowMs = host.upMs();
     if (journal.synced === journal.end && this.durable === applied) this.syncedMs = nowMs;
     const isWanted = this.syncTo > this.durable && applied > this.durable;
     if (

@@ -5,8 +5,8 @@
  * because a page may be torn; an entry that fails it reads as unknown. Hot path.
  */
 import { readU32be } from "../../base/bytes.ts";
+import type { Files } from "../../host/files.ts";
 import { DATA, HOLE, type Run, SUM_BYTES, UNKNOWN, ZERO } from "../../wire/volume-messages.ts";
-import type { BlockFiles } from "../host.ts";
 import type { Range } from "../runs.ts";
 import { compareStamps, NO_STAMP, type Stamp } from "../stamp.ts";
 import type { MirrorBudget } from "./budget.ts";
@@ -80,11 +80,11 @@ export class BlockTable {
   freedBlocks = 0;
   private readonly budget: MirrorBudget;
   private readonly cached = new Map<number, Page>();
-  private readonly files: BlockFiles;
+  private readonly files: Files;
   private readonly folder: string;
 
   constructor(
-    files: BlockFiles,
+    files: Files,
     budget: MirrorBudget,
     folder: string,
     extents: readonly Readonly<ExtentRow>[],
@@ -190,7 +190,7 @@ export class BlockTable {
       const at = index * ENTRY_WORDS + 3;
       words[at] = (words[at] as number) | (checkOf(words, index, number) << 16);
     }
-    if (!this.files.write(this.fileOf(number), offsetOf(number), new Uint8Array(words.buffer)))
+    if (!this.files.writeNow(this.fileOf(number), offsetOf(number), new Uint8Array(words.buffer)))
       return false;
     setBit((this.extents.get(number >>> 10) as Extent).stored, number % PAGES_PER_EXTENT, true);
     if (isPartial) page.journalAt = offsets.map((offset) => (offset < cut ? 0 : offset));
@@ -267,7 +267,7 @@ export class BlockTable {
 
   private load(number: number): Uint32Array {
     const words = new Uint32Array(PAGE_BLOCKS * ENTRY_WORDS);
-    this.files.read(
+    this.files.readNow(
       this.fileOf(number),
       offsetOf(number),
       new Uint8Array(words.buffer),

@@ -27,7 +27,7 @@ export class MirrorBudget {
   cachedPages = 0;
   /** Tables that have dirty pages. */
   dirtyTables = 0;
-  private readonly host: Pick<VolumeHost, "files" | "limits" | "nowMs">;
+  private readonly host: Pick<VolumeHost, "files" | "limits" | "upMs">;
   /** By folder. */
   private readonly tables = new Map<string, Table>();
   /**
@@ -60,7 +60,7 @@ export class MirrorBudget {
   roomBytes(): number {
     const { files, limits } = this.host;
     const owedBytes = (this.owedBlocks + this.dirtyPages) * BLOCK_BYTES;
-    return files.freeBytes() - owedBytes - limits.reserveBytes;
+    return files.space().freeBytes - owedBytes - limits.reserveBytes;
   }
 
   noteWriter(folder: string): void {
@@ -69,7 +69,7 @@ export class MirrorBudget {
 
   /** How many mirrors compete for the room. At least 1. */
   writerCount(): number {
-    const nowMs = this.host.nowMs();
+    const nowMs = this.host.upMs();
     if (nowMs - this.writers.sinceMs >= WRITER_MS)
       this.writers = { now: new Set(), before: this.writers.now.size, sinceMs: nowMs };
     return Math.max(1, this.writers.before, this.writers.now.size);

@@ -3,8 +3,10 @@
  * extent files while writes go on. No extent byte is overwritten before a durable journal record
  * holds its new content, so a crash at any point is repaired by replay.
  */
+
+import { sleep } from "../../host/host.ts";
+import { Future, type Task, until } from "../../host/task.ts";
 import { BLOCK_BYTES, DATA, ZERO } from "../../wire/volume-messages.ts";
-import { sleep, type Task, type Tasks, until } from "../task.ts";
 import { type DirtyPage, kindAt, PAGE_BLOCKS } from "./block-table.ts";
 import { writeState } from "./state-file.ts";
 import { type BlockStore, extentOffset } from "./store.ts";
@@ -20,13 +22,11 @@ export class Checkpointer {
   private readonly store: BlockStore;
   /** Files with writes of this checkpoint, or of an earlier one that ran out of space. */
   private readonly unsynced = new Set<string>();
-  private readonly tasks: Tasks;
-  /** The sync that runs while the next blocks are moved, and who waits for it. */
-  private syncing: { done?: () => void } | null = null;
+  /** The sync that runs while the next blocks are moved. */
+  private syncing: Future<void> = new Future<void>().resolve();
 
-  constructor(store: BlockStore, tasks: Tasks) {
+  constructor(store: BlockStore) {
     this.store = store;
-    this.tasks = tasks;
   }
 
   /** Returns false if the disk is full. The journal then stays as it is. */
@@ -55,7 +55,7 @@ export class Checkpointer {
     }
     if (!isWhole) return false;
     yield* this.startSync();
-    yield* this.awaitSync();
+    yield* this.syncing;
     // A block that was written again after the cut was skipped: its newer record must be durable.
     yield* until((done) => journal.sync(done));
     const extents = [...table.extents.values()];
@@ -96,7 +96,7 @@ export class Checkpointer {
         );
       }
       this.unsynced.add(file);
-      if (!host.files.write(file, at, buffer.subarray(0, bytes))) return -1;
+      if (!host.files.writeNow(file, at, buffer.subarray(0, bytes))) return -1;
       table.placed(page, from, to);
       moved += to - from;
     }
@@ -106,31 +106,13 @@ export class Checkpointer {
   /** If other data has taken the space meanwhile, the checkpoint still goes on: zeros need none. */
   private provision(file: string, at: number, bytes: number): void {
     const { files, limits } = this.store.host;
-    if (files.freeBytes() - bytes >= limits.reserveBytes && files.provision(file, at, bytes))
+    if (files.space().freeBytes - bytes >= limits.reserveBytes && files.provision(file, at, bytes))
       this.unsynced.add(file);
   }
 
   private *startSync(): Task {
-    yield* this.awaitSync();
-    const files = [...this.unsynced];
-    if (files.length === 0) return;
-    const syncing: { done?: () => void } = {};
+    yield* this.syncing;
+    if (this.unsynced.size > 0) this.syncing = this.store.host.files.syncAll([...this.unsynced]);
     this.unsynced.clear();
-    this.syncing = syncing;
-    this.tasks.run(
-      until((done) => this.store.host.files.syncAll(files, done)),
-      () => {
-        this.syncing = null;
-        syncing.done?.();
-      },
-    );
-  }
-
-  private *awaitSync(): Task {
-    const { syncing } = this;
-    if (syncing === null) return;
-    yield* until((done) => {
-      syncing.done = done;
-    });
   }
 }

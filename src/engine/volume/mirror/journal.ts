@@ -5,8 +5,9 @@
  * syncs carry no file system metadata. Hot path.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { Files } from "../../host/files.ts";
+import { type Future, lastOf } from "../../host/task.ts";
 import { HOLE, NO_BODY, type Run } from "../../wire/volume-messages.ts";
-import type { BlockFiles } from "../host.ts";
 import { END, HEADER_BYTES, RecordBuffer, recordBytes, SYNCED } from "./journal-record.ts";
 import type { MirrorState, Position } from "./state-file.ts";
 
@@ -25,7 +26,7 @@ export const firstFileBytes = (segmentBytes: number): number => (2 * segmentByte
 export const segmentFile = (folder: string, segment: number): string =>
   `${folder}/journal.${segment}`;
 
-export function segmentsIn(files: BlockFiles, folder: string): number[] {
+export function segmentsIn(files: Files, folder: string): number[] {
   const numbers = files.list(folder).flatMap((name) => /^journal\.(\d+)$/.exec(name)?.[1] ?? []);
   return numbers.map(Number).sort((a, b) => a - b);
 }
@@ -40,7 +41,7 @@ export class Journal {
   /** A durable record says that everything before this offset is durable. */
   vouched = 0;
   readonly segmentBytes: number;
-  private readonly files: BlockFiles;
+  private readonly files: Files;
   private readonly folder: string;
   private readonly salt: number;
   private readonly roomBytes: () => number;
@@ -61,7 +62,7 @@ export class Journal {
    * Data takes no more disk space than `roomBytes` allows.
    */
   constructor(
-    files: BlockFiles,
+    files: Files,
     folder: string,
     state: MirrorState,
     end: number,
@@ -108,7 +109,7 @@ export class Journal {
 
   /** Leaves a file that has grown for a small one, so that the next checkpoint releases it. */
   shrink(): void {
-    if (this.hasGrown && this.files.freeBytes() >= firstFileBytes(this.segmentBytes))
+    if (this.hasGrown && this.files.space().freeBytes >= firstFileBytes(this.segmentBytes))
       this.roll(0, false, undefined);
   }
 
@@ -173,7 +174,8 @@ export class Journal {
   /** Returns whether all bytes were read. */
   read(offset: number, into: Uint8Array, at: number, length: number): boolean {
     return (
-      this.files.read(this.fileOf(offset), offset % this.segmentBytes, into, at, length) === length
+      this.files.readNow(this.fileOf(offset), offset % this.segmentBytes, into, at, length) ===
+      length
     );
   }
 
@@ -207,7 +209,7 @@ export class Journal {
   private roll(bytes: number, isData: boolean, spare: number | undefined): boolean {
     const next = this.segmentOf(this.end) + 1;
     const file = segmentFile(this.folder, next);
-    if (spare !== undefined) this.files.rename(segmentFile(this.folder, spare), file);
+    if (spare !== undefined) this.files.renameNow(segmentFile(this.folder, spare), file);
     const fileBytes = this.grown(file, this.files.size(file), bytes, isData);
     if (fileBytes === null) {
       this.files.remove(file);
@@ -242,7 +244,7 @@ export class Journal {
   private write(offset: number, bytes: Uint8Array): void {
     const file = this.fileOf(offset);
     // Copy-on-write file systems can run out of space inside an allocated file.
-    if (!this.files.write(file, offset % this.segmentBytes, bytes))
+    if (!this.files.writeNow(file, offset % this.segmentBytes, bytes))
       throw new EngineError("STORE_FULL", `no space left to write ${file}`);
   }
 
@@ -252,15 +254,15 @@ export class Journal {
     const [first, last] = [this.segmentOf(this.synced), this.segmentOf(end)];
     this.waiting = [];
     this.isSyncing = true;
-    let left = last - first + 1;
+    const syncs: Future<void>[] = [];
     for (let segment = first; segment <= last; segment++)
-      this.files.sync(segmentFile(this.folder, segment), () => {
-        if (--left > 0) return;
-        this.synced = end;
-        this.vouched = stated;
-        this.isSyncing = false;
-        for (const done of waiting) done();
-        this.syncWaiting();
-      });
+      syncs.push(this.files.sync(segmentFile(this.folder, segment)));
+    lastOf(syncs).onDone(() => {
+      this.synced = end;
+      this.vouched = stated;
+      this.isSyncing = false;
+      for (const done of waiting) done();
+      this.syncWaiting();
+    });
   }
 }

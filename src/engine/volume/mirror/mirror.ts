@@ -5,12 +5,13 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
+import { Scope, type Task, until } from "../../host/task.ts";
 import { DATA_BLOCKS_MAX, type Message } from "../../wire/volume-messages.ts";
 import { clipReason, failed, type Reply } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
 import { blocksIn, type Range } from "../runs.ts";
 import { laterStamp, NO_STAMP } from "../stamp.ts";
-import { sleep, type Task, Tasks, until } from "../task.ts";
 import { Attachment, type OpenMirror } from "./attachment.ts";
 import type { MirrorBudget } from "./budget.ts";
 import { entriesOf, extentsOf, runsOf, scan } from "./queries.ts";
@@ -51,7 +52,7 @@ export class Mirror {
   writtenMs = Number.NEGATIVE_INFINITY;
   private readonly host: VolumeHost;
   private readonly budget: MirrorBudget;
-  private tasks = new Tasks();
+  private tasks = new Scope();
   private failure: { readonly reason: string; readonly atMs: number } | null = null;
   /** The lease is not on disk, so a mirror that starts assumes that it has just granted one. */
   private lease: { holder: NodeId | null; untilMs: number };
@@ -65,13 +66,13 @@ export class Mirror {
     this.budget = budget;
     this.host = host;
     this.volume = volume;
-    this.lease = { holder: null, untilMs: host.nowMs() + host.limits.leaseMs };
+    this.lease = { holder: null, untilMs: host.upMs() + host.limits.leaseMs };
     this.start();
   }
 
   receive(from: NodeId, message: MirrorMessage): void {
     if (message.kind !== "volume.ping") this.restUntilMs = 0;
-    if (this.failure !== null && this.host.nowMs() - this.failure.atMs >= REOPEN_MS) this.start();
+    if (this.failure !== null && this.host.upMs() - this.failure.atMs >= REOPEN_MS) this.start();
     this.guard(() => this.handle(from, message));
   }
 
@@ -129,7 +130,7 @@ export class Mirror {
 
   private start(): void {
     this.failure = null;
-    this.tasks = new Tasks((step) => this.guard(step));
+    this.tasks = new Scope((step) => this.guard(step));
     this.tasks.run(this.opening());
   }
 
@@ -164,7 +165,7 @@ export class Mirror {
   private fail(error: unknown): void {
     if (!(error instanceof EngineError)) throw error;
     this.close();
-    this.failure = { reason: clipReason(error.message), atMs: this.host.nowMs() };
+    this.failure = { reason: clipReason(error.message), atMs: this.host.upMs() };
     this.host.mark("volume.mirror-failed", `${this.volume.name}: ${error.message}`);
     for (const { from, query } of this.queries.splice(0))
       this.host.send(from, failed(query.call, error.message));
@@ -199,9 +200,9 @@ export class Mirror {
       case "volume.write":
       case "volume.sync":
       case "volume.ping":
-        this.lease = { holder: from, untilMs: host.nowMs() + host.limits.leaseMs };
+        this.lease = { holder: from, untilMs: host.upMs() + host.limits.leaseMs };
         if (message.kind === "volume.write") {
-          this.writtenMs = host.nowMs();
+          this.writtenMs = host.upMs();
           this.budget.noteWriter(this.volume.name);
         }
         attachment.receive(message);
@@ -282,10 +283,10 @@ export class Mirror {
     // A node has one owner at a time, so its own earlier lease cannot be in use.
     while (
       this.lease.holder !== attachment.owner &&
-      host.nowMs() < this.lease.untilMs &&
+      host.upMs() < this.lease.untilMs &&
       !attachment.isReplaced
     )
-      yield* sleep(host, Math.ceil(this.lease.untilMs - host.nowMs()), "lease");
+      yield* sleep(host, Math.ceil(this.lease.untilMs - host.upMs()), "lease");
     if (attachment.isReplaced) return;
     attachment.isOpen = true;
     this.answerAttach(open, attachment);
@@ -297,7 +298,7 @@ export class Mirror {
   ): void {
     const { position } = store;
     const prefix = prefixOf(position);
-    this.lease = { holder: owner, untilMs: this.host.nowMs() + this.host.limits.leaseMs };
+    this.lease = { holder: owner, untilMs: this.host.upMs() + this.host.limits.leaseMs };
     this.host.send(owner, {
       kind: "volume.attached",
       volume: this.volume.id,
@@ -320,14 +321,14 @@ export class Mirror {
 
   private *answering(open: OpenMirror): Task {
     const { host } = this;
-    let untilMs = host.nowMs() + TURN_MS;
+    let untilMs = host.upMs() + TURN_MS;
     for (let next = this.queries.shift(); next !== undefined; next = this.queries.shift()) {
       const { from, query } = next;
       const isFenced = query.link !== 0 && query.link !== this.attachment?.link;
       host.send(from, isFenced ? failed(query.call, "not attached") : answer(open, query));
-      if (host.nowMs() < untilMs) continue;
+      if (host.upMs() < untilMs) continue;
       yield* sleep(host, 0, "read");
-      untilMs = host.nowMs() + TURN_MS;
+      untilMs = host.upMs() + TURN_MS;
     }
     this.isAnswering = false;
   }

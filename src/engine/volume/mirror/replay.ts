@@ -8,10 +8,12 @@
 import { crc32 } from "node:zlib";
 import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import type { Files } from "../../host/files.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
 import { SUM_BYTES } from "../../wire/volume-messages.ts";
-import type { BlockFiles, VolumeHost } from "../host.ts";
+import type { VolumeHost } from "../host.ts";
 import { sumsMatch } from "../runs.ts";
-import { sleep, type Task, until } from "../task.ts";
 import { firstFileBytes, segmentFile, segmentsIn } from "./journal.ts";
 import {
   END,
@@ -88,14 +90,14 @@ export function* replay(
 }
 
 function* recordsIn(
-  files: BlockFiles,
+  files: Files,
   file: string,
   segment: number,
   { salt, replayFrom, volume, segmentBytes }: MirrorState,
 ): Generator<Found & { record: Replayed }> {
   const buffer = new RecordBuffer(segmentBytes);
   const base = segment * segmentBytes;
-  if (files.read(file, 0, buffer.bytes, 0, segmentBytes) < 0)
+  if (files.readNow(file, 0, buffer.bytes, 0, segmentBytes) < 0)
     throw new EngineError("STORE_CORRUPT", `cannot read ${file}`);
   for (let at = Math.max(0, replayFrom - base); at >= 0; ) {
     const offset = base + at;
@@ -132,10 +134,10 @@ function* cutTail(
   let hasRoom = files.allocate(file, firstFileBytes(segmentBytes));
   for (const { offset } of dropped)
     if (offset < (last + 1) * segmentBytes)
-      hasRoom &&= files.write(file, offset % segmentBytes, new Uint8Array(HEADER_BYTES));
+      hasRoom &&= files.writeNow(file, offset % segmentBytes, new Uint8Array(HEADER_BYTES));
   if (!hasRoom) throw new EngineError("STORE_FULL", `no space left for ${file}`);
   // After a killed process, records may be in the page cache only.
   for (const segment of segmentsIn(files, folder))
     if (segment >= Math.floor(replayFrom / segmentBytes))
-      yield* until((done) => files.sync(segmentFile(folder, segment), done));
+      yield* files.sync(segmentFile(folder, segment));
 }

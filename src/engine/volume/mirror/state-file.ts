@@ -5,12 +5,12 @@
  */
 import { crc32 } from "node:zlib";
 import { concatBytes, readU32be, writeU32be } from "../../base/bytes.ts";
+import type { Files } from "../../host/files.ts";
+import type { Task } from "../../host/task.ts";
 import { fixed, flag, type Infer, list, struct, u32, u53 } from "../../wire/codec.ts";
 import { record } from "../../wire/record.ts";
 import { stampField } from "../../wire/volume-messages.ts";
-import type { BlockFiles } from "../host.ts";
 import type { Stamp } from "../stamp.ts";
-import { type Task, until } from "../task.ts";
 import { EXTENTS_MAX, PAGES_PER_EXTENT } from "./block-table.ts";
 
 const positionFields = {
@@ -62,10 +62,10 @@ const FILE_BYTES_MAX = 4 * 1_024 * 1_024;
 const copiesIn = (folder: string): string[] => [`${folder}/state.0`, `${folder}/state.1`];
 
 /** Null if neither copy is whole. Throws STORE_CORRUPT for a format that this build cannot read. */
-export function readState(files: BlockFiles, folder: string): MirrorState | null {
+export function readState(files: Files, folder: string): MirrorState | null {
   for (const file of copiesIn(folder)) {
     const raw = new Uint8Array(Math.min(files.size(file), FILE_BYTES_MAX));
-    if (files.read(file, 0, raw, 0, raw.length) < LENGTH_BYTES) continue;
+    if (files.readNow(file, 0, raw, 0, raw.length) < LENGTH_BYTES) continue;
     const end = LENGTH_BYTES + readU32be(raw, 0);
     if (end + CRC_BYTES <= raw.length && crc32(raw.subarray(0, end)) === readU32be(raw, end))
       return stateRecord.decode(raw.subarray(LENGTH_BYTES, end));
@@ -74,11 +74,11 @@ export function readState(files: BlockFiles, folder: string): MirrorState | null
 }
 
 /** Whether a state was ever written completely: the second copy is started only after that. */
-export const hadState = (files: BlockFiles, folder: string): boolean =>
+export const hadState = (files: Files, folder: string): boolean =>
   files.size(`${folder}/state.1`) > 0;
 
 /** Returns false if the disk is full. */
-export function* writeState(files: BlockFiles, folder: string, state: MirrorState): Task<boolean> {
+export function* writeState(files: Files, folder: string, state: MirrorState): Task<boolean> {
   const raw = concatBytes(
     new Uint8Array(LENGTH_BYTES),
     stateRecord.encode(state),
@@ -88,8 +88,8 @@ export function* writeState(files: BlockFiles, folder: string, state: MirrorStat
   writeU32be(raw, 0, end - LENGTH_BYTES);
   writeU32be(raw, end, crc32(raw.subarray(0, end)));
   for (const file of copiesIn(folder)) {
-    if (!files.write(file, 0, raw)) return false;
-    yield* until((done) => files.sync(file, done));
+    if (!files.writeNow(file, 0, raw)) return false;
+    yield* files.sync(file);
   }
   return true;
 }

@@ -6,11 +6,11 @@
 import { crc32 } from "node:zlib";
 import { equalBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
+import type { Task } from "../../host/task.ts";
 import { BLOCK_BYTES, DATA, type Run, SUM_BYTES, UNKNOWN } from "../../wire/volume-messages.ts";
 import type { VolumeHost } from "../host.ts";
 import { addBlock, blockSum, blocksIn, sliceRun } from "../runs.ts";
 import { compareStamps, NO_STAMP } from "../stamp.ts";
-import { type Task, until } from "../task.ts";
 import {
   BlockTable,
   compareAt,
@@ -168,7 +168,8 @@ export class BlockStore {
   ): boolean {
     if (offset !== 0) return this.journal.read(offset, into, at, length);
     return (
-      this.host.files.read(this.extentFile(block), extentOffset(block), into, at, length) === length
+      this.host.files.readNow(this.extentFile(block), extentOffset(block), into, at, length) ===
+      length
     );
   }
 
@@ -267,7 +268,7 @@ function* createState(
   const segment = segmentFile(name, 1);
   const fileBytes = firstFileBytes(limits.segmentBytes);
   if (budget.roomBytes() >= fileBytes && files.allocate(segment, fileBytes)) {
-    yield* until((done) => files.sync(segment, done));
+    yield* files.sync(segment);
     if (yield* writeState(files, name, state)) return state;
   }
   files.removeFolder(name);

@@ -2,8 +2,10 @@
  * Decides when a mirror checkpoints, how much room it reports, and when it asks the owner to slow
  * down. Backpressure bounds the unsynced bytes, the journal and the node's dirty table pages.
  */
+
+import { sleep } from "../../host/host.ts";
+import type { Scope, Task } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
-import { sleep, type Task, type Tasks } from "../task.ts";
 import { Checkpointer } from "./checkpoint.ts";
 import { firstFileBytes } from "./journal.ts";
 import type { BlockStore } from "./store.ts";
@@ -17,7 +19,7 @@ export type Pressure = { roomBytes: number; isBehind: boolean; allocatedBlocks: 
 
 export class Upkeep {
   private readonly store: BlockStore;
-  private readonly tasks: Tasks;
+  private readonly tasks: Scope;
   private readonly checkpointer: Checkpointer;
   private isRunning = false;
   /** When the last checkpoint found the disk full, or null. */
@@ -26,11 +28,11 @@ export class Upkeep {
   /** When no trimmed block last waited for a checkpoint to free its space. */
   private freedMs: number;
 
-  constructor(store: BlockStore, tasks: Tasks) {
+  constructor(store: BlockStore, tasks: Scope) {
     this.store = store;
     this.tasks = tasks;
-    this.checkpointer = new Checkpointer(store, tasks);
-    this.freedMs = store.host.nowMs();
+    this.checkpointer = new Checkpointer(store);
+    this.freedMs = store.host.upMs();
     this.idle = { end: store.journal.contentEnd, sinceMs: this.freedMs };
   }
 
@@ -109,8 +111,8 @@ export class Upkeep {
     if (isDone) host.mark("volume.checkpoint", `${folder}: moved the journal to the extents`);
     else if (this.failedMs === null)
       host.mark("volume.checkpoint-full", `${folder}: no space left for a checkpoint`);
-    this.failedMs = isDone ? null : host.nowMs();
-    this.freedMs = host.nowMs();
+    this.failedMs = isDone ? null : host.upMs();
+    this.freedMs = host.upMs();
     while (this.isDiskTight() && journal.dropSpare()) yield* sleep(host, 0, "checkpoint");
     this.isRunning = false;
   }

@@ -15,7 +15,7 @@ const STEPS_MAX = 50;
 
 /** Calls back once a close by the client would have been seen. The caller keeps the socket read. */
 export function confirmClient(
-  host: Pick<VolumeHost, "after">,
+  host: Pick<VolumeHost, "timer">,
   input: Input,
   done: () => void,
 ): void {
@@ -24,7 +24,7 @@ export function confirmClient(
     quietSteps = input.arrivedBytes === arrivedBytes ? quietSteps + 1 : 0;
     ({ arrivedBytes } = input);
     if (quietSteps >= QUIET_STEPS || ++steps >= STEPS_MAX) done();
-    else host.after(STEP_MS, "confirm", step);
+    else host.timer(STEP_MS, "confirm", step);
   };
-  host.after(STEP_MS, "confirm", step);
+  host.timer(STEP_MS, "confirm", step);
 }

@@ -12,8 +12,8 @@ import {
   writeU16be,
   writeU32be,
 } from "../../base/bytes.ts";
+import { Scope, type Task, until } from "../../host/task.ts";
 import { BLOCK_BYTES } from "../../wire/volume-messages.ts";
-import { type Task, Tasks, until } from "../task.ts";
 import { Input } from "./input.ts";
 import {
   ALLOCATION,
@@ -69,7 +69,7 @@ const names = new TextDecoder();
 export class Handshake<E extends Export> {
   private readonly hooks: HandshakeHooks<E>;
   private readonly input = new Input();
-  private readonly tasks = new Tasks();
+  private readonly tasks = new Scope();
   private whenMore: (() => void) | null = null;
   private wantsZeroes = true;
   private isStructured = false;

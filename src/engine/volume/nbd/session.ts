@@ -54,7 +54,7 @@ const REQUEST_COST_BYTES = 1_024;
 const READ_BLOCKS_MAX = 64;
 
 export type SessionOptions = {
-  readonly host: Pick<VolumeHost, "after">;
+  readonly host: Pick<VolumeHost, "timer">;
   readonly id: string;
   readonly transport: Transport;
   readonly served: Export;
@@ -143,7 +143,7 @@ export class Session implements GatewayClient {
   private plan(): void {
     if (this.isPlanned || this.isPumping) return;
     this.isPlanned = true;
-    this.options.host.after(0, "nbd", () => {
+    this.options.host.timer(0, "nbd", () => {
       this.isPlanned = false;
       this.turnBytes = 0;
       this.pump();

@@ -4,10 +4,11 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
+import { type Task, until } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
 import { type Edit, edited } from "../edits.ts";
 import { cleanNodes } from "../map.ts";
-import { sleep, type Task, until } from "../task.ts";
 import type { Owner } from "./owner.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
@@ -89,11 +90,11 @@ function* settled(owner: Owner, edit: Edit): Task {
     );
     return state.proposed === null && safe.length >= neededBy(state, next);
   };
-  const untilMs = host.nowMs() + host.limits.leaseMs;
+  const untilMs = host.upMs() + host.limits.leaseMs;
   gateways.pauseCount++;
   try {
     while (!isSettled()) {
-      if (host.nowMs() >= untilMs) throw again("the mirrors that would stay are not catching up");
+      if (host.upMs() >= untilMs) throw again("the mirrors that would stay are not catching up");
       yield* sleep(host, POLL_MS, "edit");
     }
   } finally {

@@ -3,7 +3,7 @@
  * write, and keeps it until it closes its last connection or is detached. The map records both, so
  * they outlive the owner.
  */
-import type { Task } from "../task.ts";
+import type { Task } from "../../host/task.ts";
 import type { OwnerState } from "./state.ts";
 import { idleMap, swapMap } from "./swap.ts";
 

@@ -23,8 +23,8 @@ export class FlushRecord {
   /** After true, the caller commits the map. */
   isDue(): boolean {
     const { host } = this.owner;
-    this.sinceMs = lacksFlush(this.owner) ? (this.sinceMs ?? host.nowMs()) : null;
-    if (this.sinceMs === null || host.nowMs() - this.sinceMs < host.limits.recordMs) return false;
+    this.sinceMs = lacksFlush(this.owner) ? (this.sinceMs ?? host.upMs()) : null;
+    if (this.sinceMs === null || host.upMs() - this.sinceMs < host.limits.recordMs) return false;
     this.sinceMs = null;
     return true;
   }

@@ -4,11 +4,11 @@
  * answered or their time is over. Hot path.
  */
 import type { NodeId } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
 import type { Message, VolumeMessage } from "../../wire/volume-messages.ts";
 import type { Client, Disk } from "../disk.ts";
 import { wasActivated } from "../map.ts";
 import { type GatewaySays, Stream } from "../stream.ts";
-import type { Task } from "../task.ts";
 import { isSuperseded, newestByOthers, replaysFrom } from "./admission.ts";
 import { Exclusive } from "./exclusive.ts";
 import { Guest, type Result, resultOf } from "./guest.ts";

@@ -3,9 +3,10 @@
  * has been resynced becomes clean, and one that stays away is replaced.
  * A transaction leaves the window without a mirror's ack only once a committed map calls it stale.
  */
+
+import type { Task } from "../../host/task.ts";
 import type { MirrorRow } from "../map.ts";
 import { stampText } from "../stamp.ts";
-import type { Task } from "../task.ts";
 import { FlushRecord } from "./flush-record.ts";
 import type { Peer } from "./peer.ts";
 import { dueForReplacement, replaceMirror } from "./replacing.ts";

@@ -56,7 +56,7 @@ export class Owner {
         const isUnchanged = clean.some((each) => each.peer === peer && each.report === peer.report);
         if (isUnchanged) this.replicator.startAt(peer, 0);
         else this.replicator.detach(peer, peer.reason);
-        this.replicator.tick(peer, state.host.nowMs(), 0);
+        this.replicator.tick(peer, state.host.upMs(), 0);
       }
       state.renewLease();
       this.gateways.activate();
@@ -180,7 +180,7 @@ export class Owner {
     this.replicator.detach(peer, reason);
     if (!wasAttached) {
       peer.isDown = true;
-      peer.sentMs = state.host.nowMs();
+      peer.sentMs = state.host.upMs();
     }
     if (promised === 0) return;
     // The store was rolled back if the map still names this owner: only `volume recover` goes on.

@@ -2,14 +2,14 @@
  * What the owner knows of one mirror: its link, how far it has acked, and its part in the map.
  */
 import type { NodeId } from "../../base/ids.ts";
+import type { Scope } from "../../host/task.ts";
 import type { Message } from "../../wire/volume-messages.ts";
 import type { Stamp } from "../stamp.ts";
-import type { Tasks } from "../task.ts";
 
 export type ResyncFigures = { changedBytes: number; sentBytes: number; ms: number };
 
 export type Resync = ResyncFigures & {
-  readonly tasks: Tasks;
+  readonly tasks: Scope;
   readonly startedMs: number;
   /** `streaming`: it is sent every new transaction. `done`: it has everything and waits for the map. */
   phase: "resetting" | "streaming" | "done";

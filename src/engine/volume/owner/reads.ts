@@ -4,6 +4,9 @@
  * mirror with the fewest pending reads is asked. A damaged block is fetched from another mirror and
  * repaired. A block with no good copy is an error, never zeros or old data. Hot path.
  */
+
+import { sleep } from "../../host/host.ts";
+import { type Task, until } from "../../host/task.ts";
 import { BLOCK_BYTES, EMPTY_BLOCKS_MAX, type Run, UNKNOWN } from "../../wire/volume-messages.ts";
 import type { Call, Reply } from "../calls.ts";
 import type { Done } from "../disk.ts";
@@ -18,7 +21,6 @@ import {
   rangeText,
   sumsMatch,
 } from "../runs.ts";
-import { sleep, type Task, until } from "../task.ts";
 import { isOverdue } from "./answers.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
@@ -161,14 +163,14 @@ export class Reads {
   ): Task<{ peer: Peer; reply: Reply } | null> {
     const { owner } = this;
     const { host } = owner;
-    const sinceMs = host.nowMs();
+    const sinceMs = host.upMs();
     const avoided = new Set<Peer>();
     for (;;) {
       const peer = this.choose((each) => suits(each) && !avoided.has(each));
       if (peer === null) {
         avoided.clear();
         yield* sleep(host, host.limits.tickMs, "read");
-        if (isOverdue(owner, sinceMs, host.nowMs())) return null;
+        if (isOverdue(owner, sinceMs, host.upMs())) return null;
         continue;
       }
       const { link } = peer;
@@ -210,11 +212,11 @@ export class Reads {
       this.localMs *= 1 - AVERAGE_WEIGHT / 4; // so that a disk that is fast again gets another try
       return false;
     }
-    const startMs = host.nowMs();
+    const startMs = host.upMs();
     for (const range of ranges)
       if (!mirror.readDirect(peer.link, range, target, origin + range.first * BLOCK_BYTES))
         return false;
-    const tookMs = (host.nowMs() - startMs) / Math.max(1, blocksIn(ranges) / FAST_BLOCKS);
+    const tookMs = (host.upMs() - startMs) / Math.max(1, blocksIn(ranges) / FAST_BLOCKS);
     // One long pause, such as a garbage collection, must not look like a slow disk.
     this.localMs += (Math.min(tookMs, 8 * host.limits.fastReadMs) - this.localMs) * AVERAGE_WEIGHT;
     peer.reads++;

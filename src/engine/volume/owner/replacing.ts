@@ -2,9 +2,11 @@
  * Replaces a stale mirror whose node was removed, or has stayed away too long, with an empty one on
  * a spare node. A resync then fills it.
  */
+
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
 import { newMirror } from "../map.ts";
 import { sparesFor } from "../placement.ts";
-import { sleep, type Task } from "../task.ts";
 import type { Peer } from "./peer.ts";
 import type { Replicator } from "./replicator.ts";
 import type { OwnerState } from "./state.ts";

@@ -34,13 +34,13 @@ export class Replicator {
       window.bytesUpTo(window.newest) - window.bytesUpTo(this.batched) >= PROMPT_BYTES
     ) {
       this.isSoonPlanned = true;
-      host.after(0, "send", () => {
+      host.timer(0, "send", () => {
         this.isSoonPlanned = false;
         this.sendAll();
       });
     } else if (!this.isLaterPlanned) {
       this.isLaterPlanned = true;
-      host.after(host.limits.batchMs, "send", () => {
+      host.timer(host.limits.batchMs, "send", () => {
         this.isLaterPlanned = false;
         this.sendAll();
       });
@@ -313,7 +313,7 @@ export class Replicator {
 
   private beat(peer: Peer): { epoch: number; sentMs: number; hasQuorum: boolean } {
     const { host, epoch, leaseUntilMs, startedMs } = this.owner;
-    const nowMs = host.nowMs();
+    const nowMs = host.upMs();
     peer.sentMs = nowMs;
     return {
       epoch,

@@ -6,6 +6,8 @@
  * interrupted, under this owner or an earlier one, skips the blocks that the mirror has by now.
  */
 import { EngineError } from "../../base/errors.ts";
+import { sleep } from "../../host/host.ts";
+import { Scope, type Task } from "../../host/task.ts";
 import { BLOCK_BYTES, DATA, HOLE, UNKNOWN } from "../../wire/volume-messages.ts";
 import { type Call, type Reply, reasonOf } from "../calls.ts";
 import { validPrefix } from "../map.ts";
@@ -13,7 +15,6 @@ import { compareAt, kindAt, stampAt, takesSpace } from "../mirror/block-table.ts
 import { SUMS_BLOCKS_MAX } from "../mirror/mirror.ts";
 import { addBlock, blocksIn, type Range } from "../runs.ts";
 import { type Stamp, stampText } from "../stamp.ts";
-import { sleep, type Task, Tasks } from "../task.ts";
 import type { Peer, Resync } from "./peer.ts";
 import type { Reads } from "./reads.ts";
 import type { Replicator } from "./replicator.ts";
@@ -63,8 +64,8 @@ export function startResync(owner: OwnerState, peer: Peer, parts: Parts): void {
     }
   };
   const resync: Resync = {
-    tasks: new Tasks(guard),
-    startedMs: host.nowMs(),
+    tasks: new Scope(guard),
+    startedMs: host.upMs(),
     phase: "resetting",
     changedBytes: 0,
     sentBytes: 0,
@@ -82,7 +83,7 @@ export function abandonResync(
   reason: string,
 ): void {
   replicator.detach(peer, reason);
-  peer.retryMs = host.nowMs() + Math.min(RETRY_MAX_MS, host.limits.pingMs * 2 ** peer.failures++);
+  peer.retryMs = host.upMs() + Math.min(RETRY_MAX_MS, host.limits.pingMs * 2 ** peer.failures++);
 }
 
 /** Counts the blocks of the clean mirrors with a stamp in `(after, upTo]`; null if none answers. */
@@ -163,7 +164,7 @@ class Resyncing {
     yield* this.caughtUp();
     yield* this.call({ kind: "volume.join", ...linked, start: owner.start, cut }, CALL_MS);
     resync.changedBytes = Math.max(resync.changedBytes, resync.sentBytes);
-    resync.ms = Math.round(host.nowMs() - resync.startedMs);
+    resync.ms = Math.round(host.upMs() - resync.startedMs);
     resync.phase = "done";
   }
 
@@ -179,10 +180,10 @@ class Resyncing {
         ? { kind: "volume.reset", ...fields }
         : { kind: "volume.rewind", ...fields, history: map.history };
     for (;;) {
-      const untilMs = host.nowMs() + RESET_MS;
+      const untilMs = host.upMs() + RESET_MS;
       const reply = yield* node.calls.reply(this.peer.node, call, RESET_MS);
       if (reply.kind !== "volume.failed") return;
-      if (host.nowMs() < untilMs) throw unavailable(reply.reason);
+      if (host.upMs() < untilMs) throw unavailable(reply.reason);
     }
   }
 
@@ -274,7 +275,7 @@ class Resyncing {
     const { host, node } = this.owner;
     const rate = host.limits.resyncBytesPerSecond;
     if (rate === 0) return;
-    const nowMs = host.nowMs();
+    const nowMs = host.upMs();
     const turnMs = Math.max(nowMs, pacedUntilMs.get(node) ?? 0);
     pacedUntilMs.set(node, turnMs + (1_000 * bytes) / rate);
     if (turnMs > nowMs) yield* sleep(host, Math.ceil(turnMs - nowMs), "resync");

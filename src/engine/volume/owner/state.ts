@@ -4,6 +4,7 @@
  */
 import { CLOCK_MARGIN } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { Scope } from "../../host/task.ts";
 import { BLOCK_BYTES, type VolumeMap, type VolumeMessage } from "../../wire/volume-messages.ts";
 import type { Calls } from "../calls.ts";
 import type { VolumeHost } from "../host.ts";
@@ -11,7 +12,6 @@ import { cleanNodes } from "../map.ts";
 import type { Mirror } from "../mirror/mirror.ts";
 import type { Releases } from "../releases.ts";
 import { NO_STAMP, type Stamp } from "../stamp.ts";
-import { Tasks } from "../task.ts";
 import { Peer } from "./peer.ts";
 import { type Share, Window } from "./window.ts";
 
@@ -42,7 +42,7 @@ export class OwnerState {
   readonly node: OwnerNode;
   readonly host: VolumeHost;
   readonly epoch: number;
-  readonly tasks = new Tasks();
+  readonly tasks = new Scope();
   readonly window: Window;
   readonly shares = new Set<Share>();
   readonly counters = {
@@ -84,7 +84,7 @@ export class OwnerState {
     this.epoch = map.epoch;
     this.window = new Window(node.host.limits, node.windows);
     this.isForced = isForced;
-    this.startedMs = node.host.nowMs();
+    this.startedMs = node.host.upMs();
     this.firstAttempt = node.host.random();
     this.map = map;
     this.adopt(map);
@@ -148,7 +148,7 @@ export class OwnerState {
   }
 
   hasLease(): boolean {
-    return this.host.nowMs() < this.leaseUntilMs;
+    return this.host.upMs() < this.leaseUntilMs;
   }
 
   /** Bytes of admitted writes that a write quorum has not synced yet. */

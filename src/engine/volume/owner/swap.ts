@@ -1,10 +1,6 @@
-/**
- * Commits a change of the volume map. An unknown outcome is retried until Paxos gives a definite
- * answer: the owner must know which map holds before it goes on.
- */
-import type { Answer } from "../../wire/messages.ts";
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";
-import { sleep, type Task, until } from "../task.ts";
 import type { OwnerState } from "./state.ts";
 
 export const SWAP_MS = 1_000;
@@ -24,9 +20,7 @@ export function* swapMap(owner: OwnerState, change: Partial<VolumeMap>): Task<bo
   owner.proposed = map;
   owner.renewLease();
   for (;;) {
-    const answer = yield* until<Answer>((done) =>
-      host.ask({ kind: "volume.swap", map }, SWAP_MS, done),
-    );
+    const answer = yield* host.ask({ kind: "volume.swap", map }, SWAP_MS);
     if (answer.kind === "volume.map") {
       const isOurs = answer.map?.session === map.session && answer.map.version === map.version;
       if (isOurs) owner.adopt(map);

@@ -3,10 +3,12 @@
  * one of them belongs to every write quorum. The one with the longest prefix is the source: it has
  * every flushed write. One commit then makes all mirrors that differ from it stale.
  */
+
+import { sleep } from "../../host/host.ts";
+import type { Task } from "../../host/task.ts";
 import type { Message } from "../../wire/volume-messages.ts";
 import { answersNeeded, type MirrorRow, wasActivated, withEpoch } from "../map.ts";
 import { compareStamps, earlierStamp, NO_STAMP, stampText } from "../stamp.ts";
-import { sleep, type Task } from "../task.ts";
 import type { Peer } from "./peer.ts";
 import type { OwnerState } from "./state.ts";
 import { swapMap } from "./swap.ts";
@@ -24,19 +26,19 @@ export function* takeOver(owner: OwnerState): Task<readonly Answered[] | null> {
   for (let enoughMs: number | null = null; ; ) {
     yield* sleep(
       host,
-      enoughMs === null && host.nowMs() - owner.startedMs > STRAGGLER_MS
+      enoughMs === null && host.upMs() - owner.startedMs > STRAGGLER_MS
         ? host.limits.tickMs
         : POLL_MS,
       "takeover",
     );
     const answers = answersOf(owner);
     const source = sourceOf(owner, answers);
-    enoughMs = source === null ? null : (enoughMs ?? host.nowMs());
+    enoughMs = source === null ? null : (enoughMs ?? host.upMs());
     if (source === null || enoughMs === null) continue;
     const isAwaited = (peer: Peer): boolean =>
       peer.link === 0 && !peer.isDown && (peer.isClean || owner.isForced);
     const graceMs = owner.isForced ? host.limits.leaseMs + STRAGGLER_MS : STRAGGLER_MS;
-    if (owner.peers.some(isAwaited) && host.nowMs() - enoughMs < graceMs) continue;
+    if (owner.peers.some(isAwaited) && host.upMs() - enoughMs < graceMs) continue;
     if (owner.isForced && !(yield* joined(owner, source))) continue;
     return yield* activate(owner, answers, source);
   }

@@ -4,13 +4,13 @@
  * of a block to the mirrors that lack it.
  */
 import { EngineError } from "../../base/errors.ts";
+import type { Task } from "../../host/task.ts";
 import { DATA, UNKNOWN } from "../../wire/volume-messages.ts";
 import { type Call, type Reply, reasonOf } from "../calls.ts";
 import { compareAt, kindAt, stampAt, sumAt } from "../mirror/block-table.ts";
 import { SUMS_BLOCKS_MAX } from "../mirror/mirror.ts";
 import { addBlock, blocksIn, type Range, sumsMatch } from "../runs.ts";
 import { LAST_STAMP, NO_STAMP, type Stamp } from "../stamp.ts";
-import type { Task } from "../task.ts";
 import type { Peer } from "./peer.ts";
 import { repairOn } from "./reads.ts";
 import { batchesOf, type Span, spansOf, wordsOf } from "./spans.ts";

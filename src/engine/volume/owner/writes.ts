@@ -43,7 +43,7 @@ export class Writes {
     const entry: Waiting = {
       share,
       write,
-      sinceMs: this.owner.host.nowMs(),
+      sinceMs: this.owner.host.upMs(),
       edges: hasEdges ? "unread" : "merged",
     };
     if (this.attempt(entry)) return true;

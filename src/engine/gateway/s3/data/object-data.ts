@@ -2,9 +2,10 @@
  * Object data between a request and the chunk stores. It is encrypted before it leaves the gateway and
  * decrypted after it has come back, within the limits of `transfers.ts`.
  */
+
+import { promised } from "../../../host/task.ts";
 import type { TableCommand } from "../../../table/commands.ts";
 import type { Span } from "../../../table/data/reader.ts";
-import { promised } from "../../../table/data/task.ts";
 import type { Rows } from "../../../table/rows.ts";
 import type { Checksum, Chunk } from "../../../table/schema.ts";
 import type { Done } from "../../../table/service.ts";

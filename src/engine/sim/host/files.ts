@@ -1,10 +1,13 @@
 /**
- * The simulated block files of one node: a page cache over a disk. Writes and name changes are
- * durable only after a sync. A killed process keeps the cache. A power cut loses unsynced writes,
- * or keeps some of their 512-byte sectors in any order, and keeps a prefix of the name changes.
+ * The simulated `Files`: a page cache over a disk. A killed process keeps the cache. A power cut
+ * loses unsynced writes, or keeps some of their 512-byte sectors in any order, and keeps a prefix of
+ * the unsynced name changes. A failed sync leaves its pages in the cache, marked as clean.
  */
+import { EngineError } from "../../base/errors.ts";
 import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
-import type { BlockFiles } from "../../volume/host.ts";
+import { type Files, folderOf } from "../../host/files.ts";
+import { Future, lastOf } from "../../host/task.ts";
+import type { Space } from "../../store/file-system.ts";
 import type { Keep } from "../world/process.ts";
 
 const PAGE_BYTES = 4_096;
@@ -43,11 +46,21 @@ const inodeOf = (content: Content): Inode => ({
 const usedBy = ({ cached, reservedBytes }: Inode): number =>
   Math.max(reservedBytes, cached.pages.size * PAGE_BYTES);
 
-export class SimFiles implements BlockFiles {
+/** The process that uses the files. */
+export type FilesProcess = {
+  /** Runs work after a time from this inclusive range. `name` is for traces. */
+  later(name: string, rangeMs: readonly [number, number], work: () => void): void;
+  halt(error: EngineError): void;
+};
+
+const TRANSFER_MS = [0, 1] as const;
+
+export class SimFiles implements Files {
   /** Inclusive range of the time that one sync takes. */
   syncMs: readonly [min: number, max: number] = [1, 1];
-  /** Runs work after the time of one sync. Set by the process that uses the files. */
-  afterSync: (work: () => void) => void = () => {};
+  /** Makes the next sync of a file with unsynced writes fail. */
+  failsNextSync = false;
+  process: FilesProcess = { later() {}, halt() {} };
   private capacityBytes = CAPACITY_BYTES;
   private names = new Map<string, Inode>();
   private durableNames = new Map<string, Inode>();
@@ -64,7 +77,15 @@ export class SimFiles implements BlockFiles {
     return this.names.get(file)?.cached.size ?? 0;
   }
 
-  read(file: string, at: number, into: Uint8Array, offset: number, length: number): number {
+  read(file: string, at: number, into: Uint8Array): Future<number> {
+    return this.later("read", TRANSFER_MS, () => this.readNow(file, at, into, 0, into.length));
+  }
+
+  write(file: string, at: number, bytes: Uint8Array): Future<boolean> {
+    return this.later("write", TRANSFER_MS, () => this.writeNow(file, at, bytes));
+  }
+
+  readNow(file: string, at: number, into: Uint8Array, offset: number, length: number): number {
     const content = this.names.get(file)?.cached;
     const end = Math.min(at + length, content?.size ?? 0);
     for (let from = at; from < end; ) {
@@ -79,7 +100,7 @@ export class SimFiles implements BlockFiles {
     return Math.max(0, end - at);
   }
 
-  write(file: string, at: number, bytes: Uint8Array): boolean {
+  writeNow(file: string, at: number, bytes: Uint8Array): boolean {
     const inode = this.open(file);
     for (let done = 0; done < bytes.length; ) {
       const number = Math.floor((at + done) / PAGE_BYTES);
@@ -105,7 +126,7 @@ export class SimFiles implements BlockFiles {
   }
 
   provision(file: string, at: number, bytes: number): boolean {
-    return this.write(file, at, new Uint8Array(bytes));
+    return this.writeNow(file, at, new Uint8Array(bytes));
   }
 
   punch(file: string, at: number, bytes: number): void {
@@ -115,29 +136,36 @@ export class SimFiles implements BlockFiles {
       if (inode?.cached.pages.has(number) === true) this.change(inode, number, null, 0);
   }
 
-  /** Only what was written before the call becomes durable. */
-  sync(file: string, done: () => void): void {
-    const inode = this.names.get(file);
-    const { order } = this;
-    this.afterSync(() => {
-      if (inode !== undefined) {
-        for (const change of inode.unsynced) if (change.order <= order) put(inode.durable, change);
-        inode.unsynced = inode.unsynced.filter((change) => change.order > order);
-      }
-      this.storeNames(this.renamings.filter((each) => each.order <= order).length);
-      done();
+  sync(file: string): Future<void> {
+    return this.flush(file, folderOf(file), undefined);
+  }
+
+  syncAll(files: readonly string[]): Future<void> {
+    return lastOf(files.map((file) => this.sync(file)));
+  }
+
+  syncData(file: string): Future<boolean> {
+    return this.flush(file, null, true);
+  }
+
+  syncNames(folder: string): Future<void> {
+    return this.flush(null, folder, undefined);
+  }
+
+  rename(from: string, to: string): Future<boolean> {
+    return this.later("rename", TRANSFER_MS, () => {
+      this.renameNow(from, to);
+      return true;
     });
   }
 
-  syncAll(files: readonly string[], done: () => void): void {
-    let left = files.length;
-    for (const file of files) this.sync(file, () => --left === 0 && done());
+  renameNow(from: string, to: string): void {
+    const inode = this.names.get(from);
+    if (inode === undefined) throw new EngineError("UNAVAILABLE", `${from} does not exist`);
+    this.name([from, null], [to, inode]);
   }
 
-  rename(from: string, to: string): void {
-    const inode = this.names.get(from);
-    if (inode !== undefined) this.name([from, null], [to, inode]);
-  }
+  release(): void {}
 
   remove(file: string): void {
     this.name([file, null]);
@@ -148,7 +176,11 @@ export class SimFiles implements BlockFiles {
     this.name(...this.list(folder).map((name) => [`${folder}/${name}`, null] as const));
   }
 
-  freeBytes(): number {
+  space(): Space {
+    return { freeBytes: this.freeBytes(), totalBytes: CAPACITY_BYTES };
+  }
+
+  private freeBytes(): number {
     let free = this.capacityBytes;
     for (const inode of this.names.values()) free -= usedBy(inode);
     return Math.max(0, free);
@@ -167,7 +199,8 @@ export class SimFiles implements BlockFiles {
   cutPower(keep: Keep, dice: Prng): void {
     const kept = keep === "random" ? nextOf(dice, ["none", "torn", "torn", "all"] as const) : keep;
     const { length } = this.renamings;
-    this.storeNames(kept === "torn" ? nextBelow(dice, length + 1) : kept === "all" ? length : 0);
+    const count = kept === "torn" ? nextBelow(dice, length + 1) : kept === "all" ? length : 0;
+    for (const renaming of this.renamings.slice(0, count)) rename(this.durableNames, renaming);
     this.renamings = [];
     this.names = new Map(this.durableNames);
     const share = kept === "torn" ? nextOf(dice, [0.5, 0.9]) : 1;
@@ -225,13 +258,70 @@ export class SimFiles implements BlockFiles {
   }
 
   private name(...names: Renaming["names"]): void {
+    if (names.length === 0) return;
     const renaming = { order: ++this.order, names };
     rename(this.names, renaming);
     this.renamings.push(renaming);
   }
 
-  private storeNames(count: number): void {
-    for (const renaming of this.renamings.splice(0, count)) rename(this.durableNames, renaming);
+  private later<T>(name: string, rangeMs: readonly [number, number], work: () => T): Future<T> {
+    const future = new Future<T>();
+    this.process.later(name, rangeMs, () => {
+      let value: T;
+      try {
+        value = work();
+      } catch (error) {
+        future.reject(error);
+        return;
+      }
+      future.resolve(value);
+    });
+    return future;
+  }
+
+  /** Only what was changed before the call becomes durable. */
+  private flush<T>(file: string | null, folder: string | null, result: T): Future<T> {
+    const inode = file === null ? undefined : this.names.get(file);
+    const { order, process } = this;
+    const synced = new Future<T>();
+    process.later("fsync", this.syncMs, () => {
+      if (inode !== undefined && !this.storeContent(inode, order)) {
+        process.halt(new EngineError("STORE_SYNC_FAILED", `cannot sync ${file}: EIO`));
+        return;
+      }
+      if (folder !== null) this.storeNames(folder, order);
+      synced.resolve(result);
+    });
+    return synced;
+  }
+
+  /** Returns false if the sync fails. */
+  private storeContent(inode: Inode, order: number): boolean {
+    const due = inode.unsynced.filter((change) => change.order <= order);
+    inode.unsynced = inode.unsynced.slice(due.length);
+    if (this.failsNextSync && due.length > 0) {
+      this.failsNextSync = false;
+      return false;
+    }
+    for (const change of due) put(inode.durable, change);
+    return true;
+  }
+
+  /** Stores the changes in one folder, and the earlier ones that they build on. */
+  private storeNames(folder: string, order: number): void {
+    const needed = new Set<string>();
+    const due = new Set<Renaming>();
+    for (const renaming of this.renamings.toReversed()) {
+      const files = renaming.names.map(([file]) => file);
+      const isDue =
+        files.some((file) => needed.has(file)) || folderOf(files.at(-1) ?? "") === folder;
+      if (renaming.order > order || !isDue) continue;
+      due.add(renaming);
+      for (const file of files) needed.add(file);
+    }
+    for (const renaming of this.renamings)
+      if (due.has(renaming)) rename(this.durableNames, renaming);
+    this.renamings = this.renamings.filter((renaming) => !due.has(renaming));
   }
 }
 

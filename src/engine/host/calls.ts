@@ -1,0 +1,59 @@
+/**
+ * Requests to peers that wait for a reply. Every call ends exactly once: with its reply, or with a
+ * failure when the link is lost or the time is over.
+ */
+import type { NodeId } from "../base/ids.ts";
+
+type Open<Reply> = {
+  readonly to: NodeId;
+  readonly group: number | null;
+  readonly done: (reply: Reply) => void;
+  readonly untilMs: number;
+};
+
+export class OpenCalls<Reply> {
+  private readonly open = new Map<number, Open<Reply>>();
+  private readonly failure: (id: number, reason: string) => Reply;
+  private lastId: number;
+
+  /** IDs count up from `lastId`. */
+  constructor(lastId: number, failure: (id: number, reason: string) => Reply) {
+    this.lastId = lastId;
+    this.failure = failure;
+  }
+
+  get count(): number {
+    return this.open.size;
+  }
+
+  /** Returns the ID to send with the request. The calls of a `group` can be abandoned alone. */
+  add(
+    to: NodeId,
+    done: (reply: Reply) => void,
+    untilMs = Number.POSITIVE_INFINITY,
+    group: number | null = null,
+  ): number {
+    this.open.set(++this.lastId, { to, group, done, untilMs });
+    return this.lastId;
+  }
+
+  /** A late or repeated reply is dropped. */
+  end(id: number, reply: Reply): void {
+    const open = this.open.get(id);
+    this.open.delete(id);
+    open?.done(reply);
+  }
+
+  /** Fails all calls to this peer, or those of one group. */
+  abandon(peer: NodeId, reason: string, only?: number): void {
+    for (const [id, { to, group }] of [...this.open])
+      if (to === peer && (only === undefined || group === only))
+        this.end(id, this.failure(id, reason));
+  }
+
+  /** Fails the calls whose time is over. */
+  expire(nowMs: number): void {
+    for (const [id, { to, untilMs }] of [...this.open])
+      if (untilMs <= nowMs) this.end(id, this.failure(id, `${to} did not answer`));
+  }
+}

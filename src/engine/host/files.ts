@@ -1,0 +1,57 @@
+/**
+ * The files of one service, by paths relative to its folder: `vol0/journal.1`. The real and the
+ * simulated implementation pass one contract suite, which cites these numbers.
+ * 1. A read sees every write that has ended, synced or not. A killed process loses none of them.
+ * 2. A power cut may lose any 512-byte sector written since the file's last sync, and any creation,
+ *    rename or removal since the last sync of its folder's names. A rename is atomic.
+ * 3. A sync covers the writes that had ended when it was called.
+ * 4. A failed sync halts the node, and its future is never done. Linux then marks the pages as
+ *    clean: the next process reads them, but they reach the disk only if it writes them again.
+ * 5. A full disk is a result, not an error. A part of the write may have happened.
+ * 6. The bytes of a read or write belong to it until its future is done. Operations that are in
+ *    progress together end in any order.
+ *
+ * A call that returns a future runs off the event loop. The others block it, and are for what the
+ * page cache can answer. Failures are thrown as UNAVAILABLE if they may pass (no descriptor left,
+ * a folder was removed), and otherwise as FAILED.
+ */
+import type { Space } from "../store/file-system.ts";
+import type { Future } from "./task.ts";
+
+export type Files = {
+  /** The names in a folder, sorted. Empty if it does not exist. */
+  list(folder: string): readonly string[];
+  /** 0 without a file. */
+  size(file: string): number;
+  /** Gives the bytes read: fewer at the end of the file, 0 without a file, -1 on a media error. */
+  read(file: string, at: number, into: Uint8Array): Future<number>;
+  readNow(file: string, at: number, into: Uint8Array, offset: number, length: number): number;
+  /** Creates the file and its folders if needed. Gives false if the disk is full. */
+  write(file: string, at: number, bytes: Uint8Array): Future<boolean>;
+  writeNow(file: string, at: number, bytes: Uint8Array): boolean;
+  /** Reserves space for the file's first bytes. Returns false if the disk is full. */
+  allocate(file: string, bytes: number): boolean;
+  /** Gives a range its space. Its content is undefined afterwards. Returns false if the disk is full. */
+  provision(file: string, at: number, bytes: number): boolean;
+  /** Frees a range, if the file system can. Its content is undefined afterwards. */
+  punch(file: string, at: number, bytes: number): void;
+  /** Makes a file's content, and the names in its folder, durable. */
+  sync(file: string): Future<void>;
+  /** The same for one or more files, at far less cost if they are many. Skips missing ones. */
+  syncAll(files: readonly string[]): Future<void>;
+  /** Only the content. Gives false if the disk had no room for it, which loses it. */
+  syncData(file: string): Future<boolean>;
+  /** Only the names, and those of the folders above. Costs nothing if none has changed. */
+  syncNames(folder: string): Future<void>;
+  /** Replaces `to`, and creates its folders if needed. Gives false if the disk is full. */
+  rename(from: string, to: string): Future<boolean>;
+  /** Within one folder. */
+  renameNow(from: string, to: string): void;
+  remove(file: string): void;
+  removeFolder(folder: string): void;
+  /** Says that the file is not needed soon. Its descriptor is given back once it is synced. */
+  release(file: string): void;
+  space(): Space;
+};
+
+export const folderOf = (file: string): string => file.slice(0, Math.max(0, file.lastIndexOf("/")));

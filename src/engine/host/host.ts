@@ -1,0 +1,59 @@
+/**
+ * What a service needs from its node: clocks, timers, its own replica, its peers and its files.
+ * Volumes, S3 chunks and log repair do no I/O in any other way. `node/host` is the real
+ * implementation and `sim/host` the simulated one (docs/design/host.md).
+ */
+import type { EngineError } from "../base/errors.ts";
+import type { NodeId } from "../base/ids.ts";
+import type { Answer, Request } from "../wire/messages.ts";
+import type { Files } from "./files.ts";
+import { Future, type Task, until } from "./task.ts";
+
+export type Host = {
+  readonly self: NodeId;
+  /** The service's folder in the node's directory. */
+  readonly files: Files;
+  members(): readonly NodeId[];
+  /** Monotonic. */
+  upMs(): number;
+  /** The wall clock. Never compared for safety. */
+  timeMs(): number;
+  /** A random integer from 1 to 2^48. */
+  random(): number;
+  /**
+   * With 0 ms, the work runs after the input that is waiting now. `name` is for traces.
+   * Returns a function that cancels the timer.
+   */
+  timer(ms: number, name: string, work: () => void): () => void;
+  /** Asks this node's replica. A failure or an unknown outcome is a `refused` answer. */
+  ask(request: Request, timeoutMs?: number): Future<Answer>;
+  /**
+   * Asks a member, on links that Paxos does not share. A lost link, or no answer within `CALL_MS`,
+   * is a `refused` answer.
+   */
+  call(to: NodeId, request: Request): Future<Answer>;
+  mark(name: string, text?: string): void;
+  /** Stops the node. The service gets no further event. */
+  halt(error: EngineError): void;
+};
+
+export const CALL_MS = 10_000;
+
+/** With 0 ms, lets other work in. */
+export const sleep = (host: Pick<Host, "timer">, ms: number, name: string): Task =>
+  until((done) => host.timer(ms, name, done));
+
+/** Waits for a future, but no longer than `ms`. Returns whether it is done. */
+export function* within<T>(
+  host: Pick<Host, "timer">,
+  ms: number,
+  future: Future<T>,
+): Task<boolean> {
+  if (future.isDone) return true;
+  const first = new Future<void>();
+  const cancel = host.timer(ms, "timeout", () => first.resolve());
+  future.onDone(() => first.resolve());
+  yield* first;
+  cancel();
+  return future.isDone;
+}

@@ -1,0 +1,219 @@
+/**
+ * Deterministic coroutines, for long work that waits for peers, disks and timers. A task is a
+ * generator, and `yield* future` takes the place of `await promise`. A promise resumes on the
+ * runtime's microtask queue. A task resumes inside the event that it waited for, so the simulator
+ * can replay it exactly.
+ */
+
+type Wait = (resume: (value: unknown) => void) => void;
+export type Task<T = void> = Generator<Wait, T, unknown>;
+
+/** Waits until `start` calls back, and returns what it passed. The task goes on within that call. */
+export function* until<T = void>(start: (done: (value: T) => void) => void): Task<T> {
+  return (yield start) as T;
+}
+
+/** Tasks that are stopped together. A stopped task never takes another step. */
+export class Scope {
+  isStopped = false;
+  /** Wraps every step, to catch what it throws. */
+  private readonly guard: (step: () => void) => void;
+
+  constructor(guard: (step: () => void) => void = (step) => step()) {
+    this.guard = guard;
+  }
+
+  /** Runs a task up to its first wait. `done` is not called if the scope is stopped first. */
+  run<T>(task: Task<T>, done?: (value: T) => void): void {
+    const ready: unknown[] = [];
+    let isRunning = false;
+    const steps = (): void => {
+      while (ready.length > 0 && !this.isStopped) {
+        const next = task.next(ready.pop());
+        if (next.done === true) done?.(next.value);
+        else next.value(resume);
+      }
+    };
+    const resume = (value: unknown): void => {
+      ready.push(value);
+      if (isRunning) return; // a wait that ended at once: the loop above continues
+      isRunning = true;
+      this.guard(steps);
+      isRunning = false;
+    };
+    resume(undefined);
+  }
+
+  /** Runs tasks side by side and returns their results in order. */
+  all<T>(tasks: readonly Task<T>[]): Task<T[]> {
+    return until((done) => {
+      const results: T[] = [];
+      let left = tasks.length;
+      if (left === 0) done(results);
+      for (const [at, task] of tasks.entries())
+        this.run(task, (value) => {
+          results[at] = value;
+          if (--left === 0) done(results);
+        });
+    });
+  }
+
+  stop(): void {
+    this.isStopped = true;
+  }
+}
+
+/** The scope of tasks that are never stopped. */
+const UNSCOPED = new Scope();
+
+export const allOf = <T>(tasks: readonly Task<T>[]): Task<T[]> => UNSCOPED.all(tasks);
+
+/** Waiters of settled futures. They run one after the other, never one within another. */
+const settled: (() => void)[] = [];
+let isDraining = false;
+
+function drain(): void {
+  if (isDraining) return;
+  isDraining = true;
+  try {
+    for (let next = settled.shift(); next !== undefined; next = settled.shift()) next();
+  } finally {
+    isDraining = false;
+    settled.length = 0; // what a waiter throws ends the process, or the simulated run
+  }
+}
+
+type Outcome<T> = { readonly value: T } | { readonly error: unknown };
+
+export class Future<T> {
+  private outcome: Outcome<T> | null = null;
+  private waiters: (() => void)[] = [];
+
+  get isDone(): boolean {
+    return this.outcome !== null;
+  }
+
+  /** Only the first `resolve` or `reject` counts. */
+  resolve(value: T): this {
+    return this.settle({ value });
+  }
+
+  reject(error: unknown): this {
+    return this.settle({ error });
+  }
+
+  /** Returns the value, or throws the error, of a future that is done. */
+  result(): T {
+    if (this.outcome === null) throw new Error("the future is not done");
+    if ("error" in this.outcome) throw this.outcome.error;
+    return this.outcome.value;
+  }
+
+  onDone(waiter: () => void): void {
+    if (this.outcome === null) this.waiters.push(waiter);
+    else waiter();
+  }
+
+  *[Symbol.iterator](): Task<T> {
+    if (this.outcome === null) yield (resume) => this.onDone(resume as () => void);
+    return this.result();
+  }
+
+  private settle(outcome: Outcome<T>): this {
+    if (this.outcome !== null) return this;
+    this.outcome = outcome;
+    for (const waiter of this.waiters) settled.push(waiter);
+    this.waiters = [];
+    drain();
+    return this;
+  }
+}
+
+/** Runs a task up to its first wait. The future gets its result, or what it throws. */
+export function spawn<T>(task: Task<T>, scope: Scope = UNSCOPED): Future<T> {
+  const future = new Future<T>();
+  scope.run(outcomeOf(task), (outcome) =>
+    "error" in outcome ? future.reject(outcome.error) : future.resolve(outcome.value),
+  );
+  return future;
+}
+
+function* outcomeOf<T>(task: Task<T>): Task<Outcome<T>> {
+  try {
+    return { value: yield* task };
+  } catch (error) {
+    return { error };
+  }
+}
+
+/** Starts a task from the queue of waiters, as if a future had resumed it. It must not throw. */
+export function spawnQueued(task: Task): void {
+  settled.push(() => spawn(task));
+  drain();
+}
+
+/** For callers that use `await`. */
+export function promised<T>(work: Task<T> | Future<T>): Promise<T> {
+  const future = work instanceof Future ? work : spawn(work);
+  return new Promise((resolve, reject) =>
+    future.onDone(() => {
+      try {
+        resolve(future.result());
+      } catch (error) {
+        reject(error);
+      }
+    }),
+  );
+}
+
+export function futureOf<T>(promise: Promise<T>): Future<T> {
+  const future = new Future<T>();
+  promise.then(
+    (value) => void future.resolve(value),
+    (error: unknown) => void future.reject(error),
+  );
+  return future;
+}
+
+/** Done as soon as one of the futures is. */
+export function firstOf(futures: readonly Pick<Future<unknown>, "onDone">[]): Future<void> {
+  const first = new Future<void>();
+  for (const future of futures) future.onDone(() => first.resolve());
+  return first;
+}
+
+/** Done once all of the futures are. */
+export function lastOf(futures: readonly Pick<Future<unknown>, "onDone">[]): Future<void> {
+  const last = new Future<void>();
+  let left = futures.length;
+  for (const future of futures) future.onDone(() => --left === 0 && last.resolve());
+  return futures.length === 0 ? last.resolve() : last;
+}
+
+/** Runs `work` on every item, at most `width` at a time. Throws the first error after all ended. */
+export function* eachOf<T>(items: readonly T[], width: number, work: (item: T) => Task): Task {
+  let next = 0;
+  function* lane(): Task {
+    while (next < items.length) yield* work(items[next++] as T);
+  }
+  const lanes = Array.from({ length: Math.min(width, items.length) }, () => spawn(lane()));
+  yield* lastOf(lanes);
+  for (const each of lanes) each.result();
+}
+
+/** Mutual exclusion between tasks, in order of arrival. */
+export class Lock {
+  private last = new Future<void>().resolve();
+
+  *hold<T>(task: Task<T>): Task<T> {
+    const before = this.last;
+    const mine = new Future<void>();
+    this.last = mine;
+    try {
+      yield* before;
+      return yield* task;
+    } finally {
+      mine.resolve();
+    }
+  }
+}

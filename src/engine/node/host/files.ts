@@ -1,0 +1,440 @@
+/**
+ * The real `Files`: one folder of a node's directory. Calls that return a future run on the thread
+ * pool. A failed sync halts the node and is never retried: the kernel may have dropped the pages.
+ */
+import {
+  close,
+  closeSync,
+  constants,
+  existsSync,
+  fdatasync,
+  fdatasyncSync,
+  mkdirSync,
+  open,
+  openSync,
+  read,
+  readdirSync,
+  readSync,
+  renameSync,
+  statSync,
+  unlinkSync,
+  write,
+  writeSync,
+} from "node:fs";
+import { mkdir, rename, rm } from "node:fs/promises";
+import { join } from "node:path";
+import { promisify } from "node:util";
+import { EngineError } from "../../base/errors.ts";
+import { Slots } from "../../base/slots.ts";
+import { type Files, folderOf } from "../../host/files.ts";
+import { Future, lastOf } from "../../host/task.ts";
+import {
+  codeOf,
+  fallocate,
+  isMissing,
+  isNoSpace,
+  type Space,
+  spaceOf,
+  syncFolder,
+} from "../../store/file-system.ts";
+import { descriptorShare } from "../os/descriptors.ts";
+import { type OpenFile, OpenFiles } from "./open-files.ts";
+import { canSyncFileSystem, syncFileSystem } from "./syncfs.ts";
+
+const OPEN_FILES_MAX = 1_024;
+/** Of reads and writes, and of syncs. More would only wait in the thread pool, with a descriptor each. */
+const AT_ONCE_MAX = 64;
+/** The free space is asked for at most this often. */
+const SPACE_MS = 20;
+/** A folder is renamed to this and then removed in the background. */
+const TRASH = ".deleted-";
+/** From this many files on, one syncfs replaces their syncs. */
+const SYNCFS_FILES_MIN = 64;
+/** Of one `syncAll`. Leaves threads of the pool to the journals. */
+const SYNCS_AT_ONCE = 2;
+const ZEROS_BYTES = 1_024 * 1_024;
+const CREATE = constants.O_RDWR | constants.O_CREAT;
+/** The node's directory, which holds the name of the service's folder. */
+const ABOVE = "..";
+
+const [openAsync, readAsync, writeAsync] = [promisify(open), promisify(read), promisify(write)];
+const datasync = promisify(fdatasync);
+const textOf = (error: unknown): string => (error instanceof Error ? error.message : String(error));
+const lineOf = (folder: string): string[] =>
+  folder === "" ? ["", ABOVE] : [folder, ...lineOf(folderOf(folder))];
+
+export class DiskFiles implements Files {
+  private readonly nodeDir: string;
+  private readonly root: string;
+  private readonly halt: (error: EngineError) => void;
+  private readonly open: OpenFiles;
+  private readonly transfers: Slots;
+  private readonly syncs: Slots;
+  /** By folder: null if its names have changed, or else the sync that covers its last change. */
+  private readonly folders = new Map<string, Promise<void> | null>();
+  /** The folders that this process has used. The last one may have left their names unsynced. */
+  private readonly seen = new Set<string>();
+  /** Files that were closed with unsynced writes. A new descriptor might not report their failure. */
+  private readonly evicted = new Map<string, OpenFile>();
+  /** Open since before the first write, so that syncfs reports every failed one. */
+  private rootFd: number | null = null;
+  private known = { space: { freeBytes: 0, totalBytes: 0 }, atMs: Number.NEGATIVE_INFINITY };
+  private isClosed = false;
+
+  constructor(
+    nodeDir: string,
+    folder: string,
+    halt: (error: EngineError) => void,
+    openMax = descriptorShare(OPEN_FILES_MAX),
+  ) {
+    const atOnce = Math.min(AT_ONCE_MAX, Math.ceil(openMax / 4));
+    this.nodeDir = nodeDir;
+    this.root = join(nodeDir, folder);
+    this.halt = halt;
+    this.open = new OpenFiles(openMax, (file, opened) => this.evicting(file, opened));
+    this.transfers = new Slots(atOnce);
+    this.syncs = new Slots(atOnce);
+    for (const name of this.list("")) if (name.startsWith(TRASH)) this.empty(name);
+  }
+
+  list(folder: string): readonly string[] {
+    return this.orMissing(folder, [], (path) => readdirSync(path).sort());
+  }
+
+  size(file: string): number {
+    return this.orMissing(file, 0, (path) => statSync(path, { throwIfNoEntry: false })?.size ?? 0);
+  }
+
+  read(file: string, at: number, into: Uint8Array): Future<number> {
+    const reading = this.using(this.transfers, file, false, async ({ fd }) => {
+      let done = 0;
+      for (let count = 1; done < into.length && count > 0; done += count)
+        count = (await readAsync(fd, into, done, into.length - done, at + done)).bytesRead;
+      return done;
+    });
+    return this.futureOf(reading, (cause) => this.failedRead(file, cause));
+  }
+
+  readNow(file: string, at: number, into: Uint8Array, offset: number, length: number): number {
+    try {
+      const { fd } = this.openNow(file, false);
+      let done = 0;
+      for (let count = 1; done < length && count > 0; done += count)
+        count = readSync(fd, into, offset + done, length - done, at + done);
+      return done;
+    } catch (cause) {
+      return this.failedRead(file, cause);
+    }
+  }
+
+  write(file: string, at: number, bytes: Uint8Array): Future<boolean> {
+    const writing = this.using(this.transfers, file, true, async (opened) => {
+      for (let done = 0; done < bytes.length; opened.writes++)
+        done += (await writeAsync(opened.fd, bytes, done, bytes.length - done, at + done))
+          .bytesWritten;
+      return true;
+    });
+    return this.futureOf(writing, (cause) => this.failedWrite(file, cause));
+  }
+
+  writeNow(file: string, at: number, bytes: Uint8Array): boolean {
+    try {
+      const opened = this.openNow(file, true);
+      for (let done = 0; done < bytes.length; opened.writes++)
+        done += writeSync(opened.fd, bytes, done, bytes.length - done, at + done);
+      return true;
+    } catch (cause) {
+      return this.failedWrite(file, cause);
+    }
+  }
+
+  allocate(file: string, bytes: number): boolean {
+    const size = this.size(file);
+    if (size >= bytes) return true;
+    this.forgetSpace();
+    return this.space().freeBytes >= bytes - size && this.provision(file, size, bytes - size);
+  }
+
+  provision(file: string, at: number, bytes: number): boolean {
+    if (!this.writeNow(file, at, new Uint8Array(0))) return false;
+    this.forgetSpace();
+    if (fallocate(this.openNow(file, true).fd, "allocate", at, bytes)) return true;
+    const zeros = new Uint8Array(ZEROS_BYTES); // the system or its file system lacks the call
+    for (let done = 0; done < bytes; done += ZEROS_BYTES)
+      if (!this.writeNow(file, at + done, zeros.subarray(0, bytes - done))) return false;
+    return true;
+  }
+
+  punch(file: string, at: number, bytes: number): void {
+    this.orMissing(file, false, () => fallocate(this.openNow(file, false).fd, "punch", at, bytes));
+  }
+
+  sync(file: string): Future<void> {
+    const content = this.futureOf(this.flush(file), (cause) => this.failSync(file, cause));
+    return lastOf([content, this.syncNames(folderOf(file))]);
+  }
+
+  syncAll(files: readonly string[]): Future<void> {
+    const left = [...files];
+    const syncNext = async (): Promise<void> => {
+      for (let file = left.pop(); file !== undefined && !this.isClosed; file = left.pop())
+        await Promise.all([this.flush(file), ...this.flushNames(folderOf(file))]);
+    };
+    const syncing = async (): Promise<void> => {
+      if (files.length >= SYNCFS_FILES_MIN && (await this.flushFileSystem())) return;
+      await Promise.all(Array.from({ length: SYNCS_AT_ONCE }, syncNext));
+    };
+    return this.futureOf(syncing(), (cause) => this.failSync("", cause));
+  }
+
+  syncData(file: string): Future<boolean> {
+    return this.futureOf(
+      this.flush(file).then(() => true),
+      (cause) => {
+        if (!isNoSpace(cause)) this.failSync(file, cause);
+        return false;
+      },
+    );
+  }
+
+  syncNames(folder: string): Future<void> {
+    const syncing = this.flushNames(folder);
+    if (syncing.length === 0) return new Future<void>().resolve();
+    return this.futureOf(
+      Promise.all(syncing).then(() => {}),
+      (cause) => this.failSync(folder, cause),
+    );
+  }
+
+  rename(from: string, to: string): Future<boolean> {
+    const renaming = async (): Promise<boolean> => {
+      await this.inFolder(to, (path) => rename(join(this.root, from), path));
+      this.renamed(from, to);
+      return true;
+    };
+    return this.futureOf(renaming(), (cause) => this.failedWrite(from, cause));
+  }
+
+  renameNow(from: string, to: string): void {
+    try {
+      renameSync(join(this.root, from), join(this.root, to));
+    } catch (cause) {
+      throw this.failure(from, cause);
+    }
+    this.renamed(from, to);
+  }
+
+  /** Freeing the blocks of a large file takes long, and happens when its last descriptor is closed. */
+  remove(file: string): void {
+    this.orMissing(file, undefined, (path) => {
+      const fd = openSync(path, "r");
+      try {
+        this.open.drop(file);
+        unlinkSync(path);
+      } finally {
+        close(fd, () => this.forgetSpace());
+      }
+      this.evicted.delete(file);
+      this.changed(folderOf(file));
+    });
+  }
+
+  /** Removing gigabytes takes seconds, so the folder is only renamed here. */
+  removeFolder(folder: string): void {
+    for (const file of this.open.names()) if (folderOf(file) === folder) this.open.drop(file);
+    this.seen.delete(folder);
+    const trash = `${TRASH}${crypto.randomUUID()}`;
+    this.orMissing(folder, undefined, (path) => {
+      renameSync(path, join(this.root, trash));
+      this.folders.set(folderOf(folder), null);
+      this.empty(trash);
+    });
+  }
+
+  release(file: string): void {
+    this.open.dropIfIdle(file);
+  }
+
+  /** The folder may be a disk of its own. */
+  space(): Space {
+    const nowMs = performance.now();
+    if (nowMs - this.known.atMs >= SPACE_MS)
+      this.known = {
+        space: spaceOf(existsSync(this.root) ? this.root : this.nodeDir),
+        atMs: nowMs,
+      };
+    return this.known.space;
+  }
+
+  /** No future is done afterwards. */
+  close(): void {
+    this.isClosed = true;
+    for (const file of this.open.names()) this.open.drop(file);
+    if (this.rootFd !== null) closeSync(this.rootFd);
+    this.rootFd = null;
+  }
+
+  /** `recover` turns a failure into a result, or throws. */
+  private futureOf<T>(work: Promise<T>, recover: (cause: unknown) => T): Future<T> {
+    const future = new Future<T>();
+    work.catch(recover).then(
+      (value) => this.isClosed || future.resolve(value),
+      (error: unknown) => this.isClosed || future.reject(error),
+    );
+    return future;
+  }
+
+  private async using<T>(
+    slots: Slots,
+    file: string,
+    creates: boolean,
+    work: (opened: OpenFile) => Promise<T>,
+  ): Promise<T> {
+    if (!slots.tryTake()) await slots.take();
+    let opened: OpenFile | undefined;
+    try {
+      if (this.isClosed) throw new Error("closed");
+      const fd = creates && this.open.get(file) === undefined ? await this.create(file) : null;
+      opened = fd === null ? this.openNow(file, false) : this.adopt(file, fd, true);
+      opened.users++;
+      return await work(opened);
+    } finally {
+      if (opened !== undefined) this.open.leave(opened);
+      slots.release();
+    }
+  }
+
+  private create(file: string): Promise<number> {
+    return this.inFolder(file, (path) => openAsync(path, CREATE, 0o600));
+  }
+
+  /** Makes the folders of `file` if `work` misses them. */
+  private async inFolder<T>(file: string, work: (path: string) => Promise<T>): Promise<T> {
+    try {
+      return await work(join(this.root, file));
+    } catch (cause) {
+      if (!isMissing(cause)) throw cause;
+      await mkdir(join(this.root, folderOf(file)), { recursive: true, mode: 0o700 });
+      this.seen.delete(folderOf(file));
+      return await work(join(this.root, file));
+    }
+  }
+
+  private openNow(file: string, creates: boolean): OpenFile {
+    const found = this.open.get(file);
+    if (found !== undefined) return found;
+    const path = join(this.root, file);
+    const isNew = creates && !existsSync(path);
+    if (isNew && mkdirSync(join(path, ".."), { recursive: true, mode: 0o700 }) !== undefined)
+      this.seen.delete(folderOf(file));
+    return this.adopt(file, openSync(path, isNew ? CREATE : constants.O_RDWR, 0o600), isNew);
+  }
+
+  private adopt(file: string, fd: number, isNew: boolean): OpenFile {
+    if (isNew || !this.seen.has(folderOf(file))) this.changed(folderOf(file));
+    const found = this.open.get(file); // another write may have opened it meanwhile
+    if (found !== undefined) closeSync(fd);
+    const opened = found ?? this.open.add(file, fd);
+    this.rootFd ??= openSync(this.root, "r");
+    return opened;
+  }
+
+  private renamed(from: string, to: string): void {
+    this.open.rename(from, to);
+    const evicted = this.evicted.get(from);
+    if (evicted !== undefined && this.evicted.delete(from)) this.evicted.set(to, evicted);
+    this.changed(folderOf(to));
+  }
+
+  private changed(folder: string): void {
+    for (const each of this.seen.has(folder) ? [folder] : lineOf(folder))
+      this.folders.set(each, null);
+    this.seen.add(folder);
+  }
+
+  private evicting(file: string, opened: OpenFile): void {
+    try {
+      if (canSyncFileSystem(this.root)) this.evicted.set(file, opened);
+      else fdatasyncSync(opened.fd);
+    } catch (cause) {
+      this.failSync(file, cause);
+    }
+  }
+
+  /** A file that was removed meanwhile needs no sync. */
+  private async flush(file: string): Promise<void> {
+    await this.using(this.syncs, file, false, async (opened) => {
+      const { writes } = opened;
+      await datasync(opened.fd);
+      opened.syncedWrites = Math.max(opened.syncedWrites, writes);
+    }).catch((cause: unknown) => isMissing(cause) || Promise.reject(cause));
+    if (this.evicted.has(file)) await this.flushFileSystem();
+  }
+
+  private async flushFileSystem(): Promise<boolean> {
+    const covered = [...this.evicted];
+    const markSynced = this.open.coverAll();
+    if (this.rootFd === null || !(await syncFileSystem(this.root, this.rootFd))) return false;
+    for (const [file, opened] of covered)
+      if (this.evicted.get(file) === opened) this.evicted.delete(file);
+    markSynced();
+    return true;
+  }
+
+  private flushNames(folder: string): Promise<void>[] {
+    if (!this.seen.has(folder)) this.changed(folder);
+    return lineOf(folder).flatMap((each) => {
+      const known = this.folders.get(each);
+      if (known !== null) return known ?? [];
+      const path = each === ABOVE ? this.nodeDir : join(this.root, each);
+      const syncing: Promise<void> = this.syncs
+        .take()
+        .then(() => syncFolder(path).finally(() => this.syncs.release()))
+        .catch((cause: unknown) => isMissing(cause) || Promise.reject(cause))
+        .then(() => void (this.folders.get(each) === syncing && this.folders.delete(each)));
+      this.folders.set(each, syncing);
+      return syncing;
+    });
+  }
+
+  private failSync(name: string, cause: unknown): void {
+    if (this.isClosed) return;
+    const text = `cannot sync ${join(this.root, name)}: ${textOf(cause)}`;
+    this.close();
+    this.halt(new EngineError("STORE_SYNC_FAILED", text, { cause }));
+  }
+
+  private failedRead(file: string, cause: unknown): number {
+    if (isMissing(cause)) return 0;
+    if (codeOf(cause) === "EIO") return -1;
+    throw this.failure(file, cause);
+  }
+
+  private failedWrite(file: string, cause: unknown): false {
+    if (isNoSpace(cause)) return false;
+    throw this.failure(file, cause);
+  }
+
+  private forgetSpace(): void {
+    this.known.atMs = Number.NEGATIVE_INFINITY;
+  }
+
+  private empty(trash: string): void {
+    rm(join(this.root, trash), { recursive: true, force: true }).catch(() => {}); // the next start tries again
+  }
+
+  private orMissing<T>(name: string, absent: T, work: (path: string) => T): T {
+    try {
+      return work(join(this.root, name));
+    } catch (cause) {
+      if (isMissing(cause)) return absent;
+      throw this.failure(name, cause);
+    }
+  }
+
+  private failure(name: string, cause: unknown): EngineError {
+    const mayPass = isMissing(cause) || codeOf(cause) === "EMFILE" || codeOf(cause) === "ENFILE";
+    const text = `${join(this.root, name)}: ${textOf(cause)}`;
+    return new EngineError(mayPass ? "UNAVAILABLE" : "FAILED", text, { cause });
+  }
+}

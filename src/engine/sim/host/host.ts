@@ -1,0 +1,246 @@
+/**
+ * The simulated `Host` of one service. It is a core that wraps another one: the node's replica, or
+ * the host of a second service. Each call of the service becomes an effect of the current step, and
+ * every event that is not the service's goes to the inner core.
+ */
+import type { Batch, Core, Db, Effect, Event, Snapshot } from "../../base/effects.ts";
+import type { EngineError } from "../../base/errors.ts";
+import { CLIENT, type NodeId } from "../../base/ids.ts";
+import { invariant } from "../../base/invariant.ts";
+import { nextBelow, nextU32, type Prng } from "../../base/prng.ts";
+import { OpenCalls } from "../../host/calls.ts";
+import { CALL_MS, type Host } from "../../host/host.ts";
+import { Future } from "../../host/task.ts";
+import { type Answer, type Request, refused } from "../../wire/messages.ts";
+import type { SimFiles } from "./files.ts";
+
+/** Each service numbers its requests and writes in a range of its own, far above the inner core's. */
+const FIRST_IDS = { volume: 2 ** 30, table: 2 ** 31, repair: 2 ** 32 };
+const ID_COUNT = 2 ** 30;
+const PAUSED_POLL_MS = 50;
+
+export type SimHostOptions<Body> = {
+  readonly self: NodeId;
+  readonly inner: Core<Body, Answer, Body, Answer>;
+  readonly files: SimFiles;
+  readonly dice: Prng;
+  members(): readonly NodeId[];
+  /** The node's monotonic clock. Its disk and its clients read it between steps too. */
+  upMs(): number;
+  isDiskPaused(): boolean;
+};
+export type Asked<Body> = Extract<Event<Body, Answer>, { kind: "request" }>;
+
+/** `Extra` is what this world carries beside the requests of the real links. */
+export abstract class SimHost<Extra = never>
+  implements Host, Core<Request | Extra, Answer, Request | Extra, Answer>
+{
+  readonly name: string = "daemon";
+  readonly self: NodeId;
+  readonly files: SimFiles;
+  private readonly service: keyof typeof FIRST_IDS;
+  private readonly options: SimHostOptions<Request | Extra>;
+  /** By timer name. */
+  private readonly planned = new Map<string, () => void>();
+  private readonly calls: OpenCalls<Answer>;
+  private readonly tickets = new Map<number, Future<boolean>>();
+  private timerCount = 0;
+  private lastTicket: number;
+  private isStarted = false;
+  private turn: {
+    readonly event: Event<Request | Extra, Answer>;
+    readonly snap: Snapshot;
+    readonly own: Effect<Request | Extra, Answer>[];
+    /** The inner core's effects, and writes. The service's other effects do not wait for these. */
+    readonly later: Effect<Request | Extra, Answer>[];
+  } | null = null;
+
+  constructor(service: keyof typeof FIRST_IDS, options: SimHostOptions<Request | Extra>) {
+    this.service = service;
+    this.options = options;
+    this.self = options.self;
+    this.files = options.files;
+    this.lastTicket = FIRST_IDS[service];
+    this.calls = new OpenCalls<Answer>(FIRST_IDS[service], (_, reason) =>
+      refused("UNAVAILABLE", reason),
+    );
+  }
+
+  /** Starts the service, in the first step. */
+  protected abstract start(): void;
+  /** Returns false if the request is for the inner core. */
+  protected abstract serve(asked: Asked<Request | Extra>): boolean;
+  /** The link to a peer is down. Calls to it have failed already. */
+  protected lost(_peer: NodeId): void {}
+
+  step(event: Event<Request | Extra, Answer>, snap: Snapshot): Effect<Request | Extra, Answer>[] {
+    const turn = { event, snap, own: [], later: [] };
+    this.turn = turn;
+    if (!this.isStarted) {
+      this.isStarted = true;
+      this.files.process = {
+        later: (name, range, work) => this.afterDisk(name, range, work),
+        halt: (error) => this.halt(error),
+      };
+      this.start();
+    }
+    if (!this.take(event)) this.stepInner(event);
+    this.turn = null;
+    return [...turn.own, ...turn.later];
+  }
+
+  /** Whether nothing waits for Paxos, a peer, the disk, or a timer whose name is not `periodic`. */
+  isIdleBut(periodic: RegExp): boolean {
+    const { calls, tickets, planned } = this;
+    return calls.count + tickets.size === 0 && planned.keys().every((name) => periodic.test(name));
+  }
+
+  /** Returns the name of a timer event that runs this work, for the world to inject. */
+  plan(name: string, work: () => void): string {
+    const timer = `${this.service}.${name}.${++this.timerCount}`;
+    this.planned.set(timer, work);
+    return timer;
+  }
+
+  members(): readonly NodeId[] {
+    return this.options.members();
+  }
+
+  upMs(): number {
+    return this.options.upMs();
+  }
+
+  timeMs(): number {
+    return this.now.event.timeMs;
+  }
+
+  random(): number {
+    const { dice } = this.options;
+    return nextBelow(dice, 2 ** 16) * 2 ** 32 + nextU32(dice) + 1;
+  }
+
+  timer(ms: number, name: string, work: () => void): () => void {
+    const timer = this.plan(name, work);
+    this.emit({ kind: "arm", timer, afterMs: Math.ceil(ms) });
+    return () => {
+      if (this.planned.delete(timer)) this.emit({ kind: "disarm", timer });
+    };
+  }
+
+  ask(body: Request, timeoutMs = CALL_MS): Future<Answer> {
+    const code = body.kind === "table.command" ? "PAXOS_OUTCOME_UNKNOWN" : "TIMEOUT";
+    const late = refused(code, `Paxos did not answer within ${timeoutMs} ms`);
+    return this.request(CLIENT, timeoutMs, late, (id) =>
+      this.timer(0, "ask", () => {
+        const { timeMs, upMs } = this.now.event;
+        const asked = { id, from: CLIENT, body, patienceMs: timeoutMs };
+        this.stepInner({ kind: "request", ...asked, timeMs, upMs });
+      }),
+    );
+  }
+
+  call(to: NodeId, body: Request): Future<Answer> {
+    return this.request(to, CALL_MS, refused("UNAVAILABLE", `${to} did not answer`), (requestId) =>
+      this.emit({ kind: "send", to, requestId, body }),
+    );
+  }
+
+  mark(name: string, text = name): void {
+    this.emit({ kind: "mark", name, text });
+  }
+
+  halt({ code, message }: EngineError): void {
+    this.planned.clear();
+    this.emit({ kind: "halt", code, detail: message });
+  }
+
+  /** The databases as of this step. */
+  protected get snap(): Snapshot {
+    return this.now.snap;
+  }
+
+  protected emit(effect: Effect<Request | Extra, Answer>): void {
+    this.now.own.push(effect);
+  }
+
+  /** Commits a batch to a database. Gives false if the disk is full. */
+  protected commit(db: Db, batch: Batch): Future<boolean> {
+    const stored = new Future<boolean>();
+    this.tickets.set(++this.lastTicket, stored);
+    this.now.later.push({ kind: "write", ticket: this.lastTicket, db, batch });
+    return stored;
+  }
+
+  private get now(): NonNullable<SimHost<Extra>["turn"]> {
+    invariant(this.turn !== null, "a service runs only within a step");
+    return this.turn;
+  }
+
+  private owns(id: number): boolean {
+    return id > FIRST_IDS[this.service] && id < FIRST_IDS[this.service] + ID_COUNT;
+  }
+
+  /** Returns false if the inner core gets the event. */
+  private take(event: Event<Request | Extra, Answer>): boolean {
+    switch (event.kind) {
+      case "timer": {
+        const work = this.planned.get(event.timer);
+        this.planned.delete(event.timer);
+        work?.();
+        return event.timer.startsWith(`${this.service}.`);
+      }
+      case "request":
+        return this.serve(event);
+      case "message":
+        this.calls.end(event.requestId, event.body);
+        return this.owns(event.requestId);
+      case "stored":
+      case "full": {
+        const stored = this.tickets.get(event.ticket);
+        this.tickets.delete(event.ticket);
+        stored?.resolve(event.kind === "stored");
+        return this.owns(event.ticket);
+      }
+      case "lost":
+        this.calls.abandon(event.peer, `the link to ${event.peer} is lost`);
+        this.lost(event.peer);
+        return false;
+      case "start":
+        return false;
+    }
+  }
+
+  private request(
+    to: NodeId,
+    timeoutMs: number,
+    late: Answer,
+    send: (id: number) => void,
+  ): Future<Answer> {
+    const answer = new Future<Answer>();
+    const cancel = this.timer(timeoutMs, "timeout", () => this.calls.end(id, late));
+    const id = this.calls.add(to, (body) => {
+      cancel();
+      answer.resolve(body);
+    });
+    send(id);
+    return answer;
+  }
+
+  /** An answer to the service's own request becomes a timer, which waits for the same writes. */
+  private stepInner(event: Event<Request | Extra, Answer>): void {
+    const { snap, later } = this.now;
+    for (const effect of this.options.inner.step(event, snap)) {
+      if (effect.kind === "answer" && this.owns(effect.id)) {
+        const timer = this.plan("answer", () => this.calls.end(effect.id, effect.body));
+        later.push({ kind: "arm", timer, afterMs: 0 });
+      } else later.push(effect);
+    }
+  }
+
+  private afterDisk(name: string, [min, max]: readonly [number, number], work: () => void): void {
+    this.timer(min + nextBelow(this.options.dice, max - min + 1), name, () => {
+      if (!this.options.isDiskPaused()) work();
+      else this.timer(PAUSED_POLL_MS, name, () => this.afterDisk(name, [min, max], work));
+    });
+  }
+}
