@@ -2,13 +2,15 @@
  * The compiled binary: hostile values, pipes that close, folders with files it must not read. Runs
  * dist/cairn as `npm test` built it.
  */
+
 import { describe, expect, test } from "bun:test";
 import { writeFileSync } from "node:fs";
 import { readdir } from "node:fs/promises";
 import { join } from "node:path";
 import { registry } from "../src/cmd/registry.ts";
-import { BINARY, cairn, emptyFolder, shell, until } from "./cli/run-cairn.ts";
+import { BINARY, cairn, emptyFolder, shell } from "./cli/run-cairn.ts";
 import { formatEnd, playTranscript } from "./cli/transcript.ts";
+import { until } from "./cluster/eventually.ts";
 import { hostileWords } from "./cmd/hostile-words.ts";
 
 test("a transcript that differs is seen", async () => {

@@ -2,11 +2,12 @@
  * The REPL as people and programs meet it: in a pipe it prints the transcript and nothing else, on a terminal it is
  * driven by keystrokes. The same program compares and rewrites stories.
  */
+
 import { describe, expect, test } from "bun:test";
 import { mkdtemp, readFile, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { until } from "./repl/until.ts";
+import { until } from "./cluster/eventually.ts";
 
 const PROGRAM = join(import.meta.dir, "repl", "toy-repl.ts");
 

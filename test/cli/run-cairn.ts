@@ -47,14 +47,3 @@ export async function emptyFolder(): Promise<{ path: string } & AsyncDisposable>
   const path = await mkdtemp(join(tmpdir(), "cairn-test-"));
   return { path, [Symbol.asyncDispose]: () => rm(path, { recursive: true, force: true }) };
 }
-
-const UNTIL_MS = 20_000;
-
-/** Waits for what another process is about to do, and fails when it does not. */
-export async function until(holds: () => boolean): Promise<void> {
-  const deadline = performance.now() + UNTIL_MS;
-  while (!holds()) {
-    if (performance.now() > deadline) throw new Error(`not within ${UNTIL_MS} ms: ${holds}`);
-    await Bun.sleep(5);
-  }
-}

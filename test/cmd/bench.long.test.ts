@@ -1,4 +1,5 @@
 /** `bench merge`, `bench kv` and `bench sync` on real clusters: what a round tells, and that what does not verify or fails gets no numbers. */
+
 import { expect, test } from "bun:test";
 import { runBeside } from "../../src/cmd/bench/beside.ts";
 import type { BenchNode } from "../../src/cmd/bench/cluster.ts";
@@ -9,7 +10,8 @@ import { benchSync } from "../../src/cmd/bench/sync.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
-import { eventually, processesOf } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { processesOf } from "../node/up-bench.ts";
 
 const LIMIT_MS = 60_000;
 const round = (beforeCheck: MergeBench["beforeCheck"] = async () => {}) =>

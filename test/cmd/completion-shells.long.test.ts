@@ -1,10 +1,12 @@
 /**
  * The completion scripts in real shells: Tab completes, however the program was typed, and never runs a typed word.
  */
+
 import { expect, test } from "bun:test";
 import { readdir, symlink } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { BINARY, cairn, emptyFolder, until } from "../cli/run-cairn.ts";
+import { BINARY, cairn, emptyFolder } from "../cli/run-cairn.ts";
+import { until } from "../cluster/eventually.ts";
 
 /** By default Tab in zsh first expands the word itself, `$(…)` included, for any program. This binds it to completion alone. */
 const ZSH_SETUP =

@@ -1,11 +1,12 @@
 /** `cairn demo` as a process of the source tree: a whole run off a terminal, and one that is stopped half-way. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { mkdir, mkdtemp, readdir, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { demoEntries } from "../../src/cmd/demo/entries.ts";
 import { selfEnvironment } from "../../src/engine/node/os/self.ts";
-import { eventually } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 
 /** Where the leader changes on a busy machine, the demo waits for a minute until versions are trimmed. */
 const WHOLE_MS = 150_000;

@@ -1,15 +1,17 @@
 /** Each finding of `cairn doctor`, provoked on real nodes, or by a proxy in front of one. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { chmodSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Finding } from "../../src/cmd/doctor/survey.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED, eventually } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED } from "../node/up-bench.ts";
 
 setDefaultTimeout(120_000);
-const live = liveCluster(COMPILED, 120_000);
+const live = liveCluster(120_000);
 const canUnshare = Bun.spawnSync(["unshare", "-rmnpf", "true"]).exitCode === 0;
 
 const linesOf = (stdout: string): string[] =>

@@ -1,10 +1,12 @@
 /** Commands that go on until a signal, beside a node that takes connections and answers nothing: neither their looks nor their end wait for it. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
-import { COMPILED, eventually } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED } from "../node/up-bench.ts";
 import { foreignVkey } from "./crafted-log.ts";
 import { answer, FakeNode } from "./fake-node.ts";
 

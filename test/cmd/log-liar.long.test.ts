@@ -2,13 +2,15 @@
  * `cairn log …` beside nodes that lie, are busy, full, silent or of another version: a made-up cluster over HTTP, known by a
  * ready line. What is believed is what was checked, and the exit status is the truth.
  */
+
 import { afterEach, beforeEach, describe, expect, setDefaultTimeout, test } from "bun:test";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { toHex, utf8 } from "../../src/engine/base/bytes.ts";
 import { bundleOffsets, entryAt } from "../../src/engine/log/entry.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { naiveLeaf } from "../log/naive.ts";
-import { eventually, UpBench } from "../node/up-bench.ts";
+import { UpBench } from "../node/up-bench.ts";
 import { foreignFiles, foreignProof, foreignVkey } from "./crafted-log.ts";
 import {
   commandWords,

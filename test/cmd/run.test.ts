@@ -1,10 +1,11 @@
 /**
  * The wrapper around every command: what goes to which stream, which status it ends with, what signals do.
  */
+
 import { expect, test } from "bun:test";
 import { join } from "node:path";
 import { formatEnd } from "../cli/transcript.ts";
-import { until } from "../repl/until.ts";
+import { until } from "../cluster/eventually.ts";
 
 const TOY = [process.execPath, join(import.meta.dir, "toy-cairn.ts")];
 

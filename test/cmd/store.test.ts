@@ -2,6 +2,7 @@
  * `cairn store …` as processes on the folders of one real cluster, while it runs and after it stopped: what is shown is
  * compared with what the engine reads, and each kind of damage to a copy is found and named.
  */
+
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
 import { cpSync, mkdirSync, readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -13,7 +14,8 @@ import { loadNode } from "../../src/engine/node/config/config.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb.ts";
-import { eventually, type Ready, UpBench } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { type Ready, UpBench } from "../node/up-bench.ts";
 import { failureOf, type Run, type Runner, rowsOf, runnerOf } from "./words-runner.ts";
 
 setDefaultTimeout(30_000);

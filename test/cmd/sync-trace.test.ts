@@ -1,7 +1,8 @@
 /** `sync trace` beside a node that does not answer, and one that does and has nothing to tell: only the first is a timeout. And what `sync status` tells. */
+
 import { expect, test } from "bun:test";
+import { until } from "../cluster/eventually.ts";
 import { COMPILED } from "../node/up-bench.ts";
-import { until } from "../repl/until.ts";
 import { answer, FakeNode } from "./fake-node.ts";
 
 const TIMEOUT_MS = 1_500;

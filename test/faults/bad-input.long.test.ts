@@ -4,13 +4,14 @@
  * (node/commands.long.test.ts); the HTTP side of both (node/log-http.test.ts); damaged tiles and rows on disk (cmd/log.long.test.ts,
  * cmd/store.test.ts); a failed fsync of a node (node/up.ci.test.ts); the words of every option (cmd/parse.test.ts).
  */
+
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { fromHex, toHex } from "../../src/engine/base/bytes.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
-import { eventually } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { HandCluster, type Said } from "./hand-cluster.ts";
 
 setDefaultTimeout(60_000);

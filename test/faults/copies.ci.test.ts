@@ -3,6 +3,7 @@
  * back, lying, damaged; and a primary whose folder is an old copy. For each the signed size is what
  * `desc([currentsize, …positions])[k]` says it is, and what holds it back is named.
  */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -13,7 +14,7 @@ import { loadNode } from "../../src/engine/node/config/config.ts";
 import { listenLinks } from "../../src/engine/node/link/listener.ts";
 import { identityOf } from "../../src/engine/node/link/member-links.ts";
 import { type Answer, type Request, refused } from "../../src/engine/wire/messages.ts";
-import { eventually } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { HandCluster, type Said } from "./hand-cluster.ts";
 
 setDefaultTimeout(180_000);
@@ -169,7 +170,7 @@ test("a primary whose folder is an old copy: the gate is shut, nothing is signed
 
 test("a secondary that swears to another root, with the right key: its position stays, the others sign without it", async () => {
   await using cluster = await HandCluster.open("--nodes", "3");
-  await cluster.killNode("b");
+  await cluster.kill("b");
   const node = await loadNode(cluster.node("b").dir);
   const asked: string[] = [];
   const liar = await listenLinks({
@@ -194,7 +195,7 @@ test("a secondary that swears to another root, with the right key: its position 
   expect(asked).toContain("backup.verify");
   expect((await cluster.merge("backup", "--secondary", "c")).status).toBe(0);
   await liar.close();
-  await cluster.startNode("b");
+  await cluster.start("b");
   expect(await explained(cluster)).toMatchObject({ positions: { b: 0, c: 4 } });
   await cluster.round();
   expect(await explained(cluster)).toEqual({ signed: 4, positions: { b: 4, c: 4 }, waitsFor: [] });

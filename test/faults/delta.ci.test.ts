@@ -3,11 +3,13 @@
  * differs is fetched; killed on the way it walks again; in the end all stores are equal. On the
  * binary.
  */
+
 import { expect, test } from "bun:test";
 import { appendFile } from "node:fs/promises";
 import { join } from "node:path";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED, eventually, healthOf, type ReadyNode, statusOf } from "../node/up-bench.ts";
+import { killProcesses, liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf, type ReadyNode, statusOf } from "../node/up-bench.ts";
 
 const LIMIT_MS = 180_000;
 const VALUE_BYTES = 64 * 1_024;
@@ -16,7 +18,7 @@ const VALUE_COUNT = 200;
 const CHANGED_COUNT = 40;
 const KILLS = 3;
 
-const live = liveCluster(COMPILED, LIMIT_MS);
+const live = liveCluster(LIMIT_MS);
 
 const node = (at: number): ReadyNode => live.node(at);
 const put = async (key: string, body: string | Uint8Array<ArrayBuffer>): Promise<void> => {
@@ -41,7 +43,7 @@ test(
     for (let at = 0; at < VALUE_COUNT; at++)
       await put(`large/${at}`, new Uint8Array(VALUE_BYTES).fill(at));
     const before = (await statusOf(node(2)))?.paxos.last ?? 0;
-    await live.kill(2, node(2).pid);
+    await live.kill(2);
     await appendFile(join(node(2).dir, "config.toml"), '\n[sync]\nmode = "delta"\n');
     for (let at = 0; at < CHANGED_COUNT; at++)
       await put(`large/${at * 5}`, new Uint8Array(VALUE_BYTES).fill(255 - at));
@@ -61,7 +63,7 @@ test(
         seen[what] += await markCount(`sync.${what}`);
     };
     for (let round = 0; round < KILLS; round++) {
-      live.start(2);
+      live.launch(2);
       const { status } = await eventually(
         async () => ({ status: await statusOf(node(2)), health: await healthOf(node(2)) }),
         ({ status: now, health }) => now?.sync?.synchronizing === true || health === 200,
@@ -69,11 +71,11 @@ test(
       );
       await Bun.sleep(round * 40); // a little further each time
       await look();
-      await live.kill(2, status?.pid);
+      await killProcesses(status!.pid);
       await put(`between/${round}`, "written while c was down");
     }
 
-    live.start(2);
+    live.launch(2);
     await eventually(
       () => healthOf(node(2)),
       (status) => status === 200,

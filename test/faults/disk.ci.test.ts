@@ -1,10 +1,12 @@
 /**
  * Disks that fail below real nodes and steps: full and free again, and an fsync that fails once.
  */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { COMPILED, eventually, healthOf } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, healthOf } from "../node/up-bench.ts";
 import { HandCluster } from "./hand-cluster.ts";
 import { straceInject } from "./strace.ts";
 
@@ -41,7 +43,7 @@ test.skipIf(!canMount)(
     await using cluster = await HandCluster.open("--nodes", "3");
     await cluster.add("c", "before");
     await cluster.round();
-    await cluster.killNode("c");
+    await cluster.kill("c");
     const { dir, admin, log } = cluster.node("c");
     const node = startOnTmpfs(dir, TMPFS_MIB);
     try {
@@ -101,7 +103,7 @@ test.skipIf(!canMount)(
     await using cluster = await HandCluster.open("--nodes", "3");
     const { dir, admin, log } = cluster.node("c");
     expect((await fetch(`${admin}/kv/colour`, { method: "PUT", body: "blue" })).status).toBe(200);
-    await cluster.killNode("c");
+    await cluster.kill("c");
     const node = startOnTmpfs(dir, 64, 'rm "$0/running.json"; head -c 1G /dev/zero > "$0/fill"'); // as one that was told to end
     try {
       const read = async (): Promise<string> => {
@@ -133,7 +135,7 @@ test.skipIf(!canMount)(
         Boolean,
       );
     await put("colour", "blue");
-    await cluster.killNode("c");
+    await cluster.kill("c");
     const node = startOnTmpfs(dir, 64);
     try {
       const watch = (after: number): Promise<Response> =>
@@ -207,7 +209,7 @@ test("an fsync that fails once under a secondary: the node ends with STORE_SYNC_
   await using cluster = await HandCluster.open("--nodes", "3", "--backupquorum", "2");
   await cluster.add("a", "before");
   await cluster.round();
-  await cluster.killNode("c");
+  await cluster.kill("c");
   const trace = straceInject("fdatasync", "error=EIO:when=2");
   const words = [
     ...trace,
@@ -232,7 +234,7 @@ test("an fsync that fails once under a secondary: the node ends with STORE_SYNC_
   await cluster.merge("dist");
   const signed = await cluster.served("a");
   expect(signed).toBeLessThanOrEqual(added);
-  await cluster.startNode("c");
+  await cluster.start("c");
   await cluster.round();
   for (const name of ["a", "b", "c"]) expect(await cluster.served(name)).toBe(added);
   expect((await cluster.cairn("log", "verify")).status).toBe(0);

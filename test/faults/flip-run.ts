@@ -3,6 +3,7 @@
  * No answer may be wrong, no other node may suffer, `store check` must find every flip that the node
  * finds, and the node must return to health by itself or by the one command that it names.
  */
+
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { withDatabase } from "../../src/cmd/store/open.ts";
@@ -10,7 +11,8 @@ import { nextBelow, type Prng, prng } from "../../src/engine/base/prng.ts";
 import { recovered } from "../../src/engine/node/disk/journal-files.ts";
 import { daemonEnvironment } from "../../src/engine/node/os/self.ts";
 import { digestSnapshot } from "../../src/engine/store/diff.ts";
-import { eventually, type ReadyNode, statusOf, UpBench } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { type ReadyNode, statusOf, UpBench } from "../node/up-bench.ts";
 import { liveBytesOf } from "./live-bytes.ts";
 
 export type Flip = {

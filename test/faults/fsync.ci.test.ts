@@ -6,12 +6,12 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
-import { liveCluster } from "../node/live-cluster.ts";
+import { liveCluster } from "../cluster/cluster.ts";
 import { COMPILED, healthOf, statusOf } from "../node/up-bench.ts";
 import { straceInject } from "./strace.ts";
 
 setDefaultTimeout(180_000);
-const live = liveCluster(COMPILED, 120_000);
+const live = liveCluster(120_000);
 
 const FLUSHES = "fdatasync,fsync";
 /** These two count only calls on the journal. A start writes and flushes its last record once more. */

@@ -1,8 +1,10 @@
 /** A cluster whose disk fills up, by its own puts or by another program: deletes go on, and puts resume. */
+
 import { expect, test } from "bun:test";
 import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { COMPILED, eventually, type Ready, UpBench } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, type Ready, UpBench } from "../node/up-bench.ts";
 
 const UNSHARE = ["unshare", "--mount", "--map-root-user"];
 const canMount = Bun.spawnSync([...UNSHARE, "mount", "-t", "tmpfs", "none", "/mnt"]).exitCode === 0;

@@ -2,18 +2,10 @@
  * A cluster of the compiled program with the merge's steps run by hand, as a shell script would: each call is a process,
  * and what it printed and its exit status are all that is looked at.
  */
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
-import { selfEnvironment } from "../../src/engine/node/os/self.ts";
-import {
-  COMPILED,
-  eventually,
-  healthOf,
-  isAlive,
-  type Ready,
-  type ReadyNode,
-  UpBench,
-} from "../node/up-bench.ts";
+import { readFileSync, writeFileSync } from "node:fs";
+import { Cluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, healthOf } from "../node/up-bench.ts";
 
 export type Step = {
   readonly step: string;
@@ -37,42 +29,14 @@ const DIST_TRIES_MAX = 20;
 
 const ADD_MS_MAX = 30_000;
 
-export class HandCluster implements AsyncDisposable {
-  readonly bench: UpBench;
-  ready: Ready;
-  private child: Bun.Subprocess;
-  private readonly extra: Bun.Subprocess[] = [];
-
-  private constructor(bench: UpBench, child: Bun.Subprocess, ready: Ready) {
-    this.bench = bench;
-    this.child = child;
-    this.ready = ready;
-  }
-
-  static async open(...words: string[]): Promise<HandCluster> {
-    const bench = await UpBench.open(COMPILED);
-    const { child, ready } = await bench.up("--no-merge", ...words);
-    return new HandCluster(bench, child, ready);
-  }
-
-  node(name: string): ReadyNode {
-    const found = this.ready.nodes.find(({ id }) => id === name);
-    if (found === undefined) throw new Error(`no node ${name}`);
-    return found;
-  }
-
-  path(name: string, ...rest: string[]): string {
-    return join(this.node(name).dir, ...rest);
+export class HandCluster extends Cluster {
+  static open(...words: string[]): Promise<HandCluster> {
+    return new HandCluster().open(words);
   }
 
   /** A command on this cluster. */
   async cairn(...words: string[]): Promise<Said> {
-    const { stdout, stderr, status } = await this.bench.run(
-      ...words,
-      "--json",
-      "--cluster",
-      this.bench.data,
-    );
+    const { stdout, stderr, status } = await this.run(...words, "--json");
     return said(stdout, stderr, status);
   }
 
@@ -128,47 +92,24 @@ export class HandCluster implements AsyncDisposable {
 
   /** Stops all, does something to the folders, starts all again. */
   async whileDown(deed: () => Promise<void> | void): Promise<void> {
-    this.child.kill("SIGTERM");
-    await this.child.exited;
+    await this.stopUp();
     await deed();
-    const { child, ready } = await this.bench.up("--no-merge");
-    this.child = child;
-    this.ready = ready;
+    await this.startUp();
   }
 
-  /** Kills one daemon, does something to its folder, starts it again. */
+  /** Kills one daemon, does something to its folder, starts it again. `answers`: a node that its leader cannot reach runs, and is not ready. */
   async whileNodeIsDown(
     name: string,
     deed: () => Promise<void> | void,
     until: "ready" | "answers" = "ready",
   ): Promise<void> {
-    await this.killNode(name);
+    await this.kill(name);
     await deed();
-    await this.startNode(name, until);
-  }
-
-  async killNode(name: string): Promise<void> {
-    const pid = await this.pidOf(name);
-    process.kill(pid, "SIGKILL");
+    this.launch(name);
     await eventually(
-      () => isAlive(pid) && !isZombie(pid),
-      (alive) => !alive,
-    );
-  }
-
-  /** `answers`: a node that its leader cannot reach runs, and is not ready. */
-  async startNode(name: string, until: "ready" | "answers" = "ready"): Promise<void> {
-    const { dir, admin } = this.node(name);
-    this.extra.push(this.bench.spawn("node", "run", "--dir", dir, "--no-merge", "--stdin"));
-    await eventually(
-      () => healthOf({ admin }),
+      () => healthOf(this.node(name)),
       (status) => status === 200 || (until === "answers" && status === 503),
-      30_000,
     );
-  }
-
-  async pidOf(name: string): Promise<number> {
-    return ((await (await fetch(`${this.node(name).admin}/status`)).json()) as { pid: number }).pid;
   }
 
   /** Runs with a hand-over file changed, and puts it back. */
@@ -191,8 +132,7 @@ export class HandCluster implements AsyncDisposable {
   /** As a shell runs it: with what follows the command, such as a closed stdin. */
   async shell(line: string): Promise<Said> {
     const env = {
-      ...selfEnvironment(),
-      XDG_STATE_HOME: join(this.bench.folder, "state"),
+      ...this.bench.env,
       CAIRN_CLUSTER: this.bench.data,
       CAIRN: COMPILED[0],
       DIR: this.node("a").dir,
@@ -210,11 +150,6 @@ export class HandCluster implements AsyncDisposable {
     ]);
     return said(stdout, stderr, status);
   }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    this.child.kill("SIGTERM");
-    await this.bench[Symbol.asyncDispose]();
-  }
 }
 
 function said(stdout: string, stderr: string, status: number): Said {
@@ -231,16 +166,4 @@ function said(stdout: string, stderr: string, status: number): Said {
     stdout,
     stderr,
   };
-}
-
-/** A killed child of a process that did not yet ask for it. Its ports are free once its last thread has ended too. */
-function isZombie(pid: number): boolean {
-  try {
-    return (
-      readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1]?.startsWith("Z") === true &&
-      readdirSync(`/proc/${pid}/task`).length === 1
-    );
-  } catch {
-    return true;
-  }
 }

@@ -113,7 +113,7 @@ export class KillRun implements AsyncDisposable {
     { ownLoops = false, processes = DEFAULT_LAYOUT } = {},
   ): Promise<KillRun> {
     const run = new KillRun(await CrashingCluster.open(binary, "--processes", processes), seed);
-    run.cluster.ownLoops = ownLoops;
+    run.cluster.runsMerge = ownLoops;
     await run.cluster.startAll();
     for (const name of NODES) run.workers.push(run.client(name), run.watcher(name));
     return run;
@@ -173,7 +173,7 @@ export class KillRun implements AsyncDisposable {
     await Promise.all(this.workers);
     await this.settle(this.acknowledged);
     await this.verify();
-    await this.cluster.stop();
+    await this.cluster.stopAll();
     for (const name of NODES) {
       const { dir } = this.cluster.node(name);
       for (const words of [
@@ -285,7 +285,7 @@ export class KillRun implements AsyncDisposable {
 
   private async standing(): Promise<string> {
     const { stdout, stderr } = await this.cluster.run("merge", "explain");
-    return `${stdout}${stderr}${await this.cluster.lastWords()}`;
+    return `${stdout}${stderr}${this.cluster.lastWords()}`;
   }
 
   private async readLog(): Promise<void> {

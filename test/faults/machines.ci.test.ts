@@ -1,10 +1,12 @@
 /** Host names, directories and containers as real machines have them, each in namespaces of its own. */
+
 import { expect, test } from "bun:test";
 import { existsSync, mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
-import { COMPILED, eventually, healthOf, UpBench } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, healthOf, UpBench } from "../node/up-bench.ts";
 
 const canUnshare = Bun.spawnSync(["unshare", "-rmnpf", "true"]).exitCode === 0;
 

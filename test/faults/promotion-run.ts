@@ -2,10 +2,12 @@
  * Promotions on a real cluster while clients add entries, with kill -9 before, during or not at all. After each drill
  * everything runs again and `KillRun` checks the log's promises.
  */
+
 import { copyFile, mkdir, readFile, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { NbdClient } from "../../src/cmd/volume/nbd-client.ts";
-import { eventually, processesOf } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { processesOf } from "../node/up-bench.ts";
 import { NODES, type NodeName } from "./crashing-cluster.ts";
 import { KillRun } from "./kill-run.ts";
 

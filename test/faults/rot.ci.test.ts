@@ -2,6 +2,7 @@
  * Damage that single flips on a stopped node (`flips.ci.test.ts`) do not cover, on the binary: cut
  * or lost files, a node whose peers are down, a running node, and opens that fail for other reasons.
  */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import {
   existsSync,
@@ -13,11 +14,12 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED, eventually, statusOf } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, statusOf } from "../node/up-bench.ts";
 
 setDefaultTimeout(120_000);
-const live = liveCluster(COMPILED, 120_000);
+const live = liveCluster(120_000);
 
 const KEYS = 60;
 const textOf = (at: number): string => `value-${String(at).padStart(4, "0")}-${"x".repeat(400)}`;
@@ -155,7 +157,7 @@ test("while no other node runs, a damaged store is reported and left as it is", 
   const store = file("store", "data.mdb");
   flip(store, textOf(30).slice(0, 10), -1);
   const damaged = readFileSync(store);
-  live.start(2);
+  live.launch(2);
   const health = await eventually(
     () => textAt(2, "/health"),
     (text) => text.includes("damage"),
@@ -167,7 +169,7 @@ test("while no other node runs, a damaged store is reported and left as it is", 
   expect(JSON.parse(await textAt(2, "/status"))).toMatchObject({ damage });
   expect(await textAt(2, "/metrics")).toContain('cairn_damaged{part="store"} 1');
   expect(readFileSync(store).equals(damaged)).toBe(true);
-  live.start(0);
-  live.start(1);
+  live.launch(0);
+  live.launch(1);
   await isRepaired(2);
 });

@@ -4,8 +4,10 @@
  * phase, and is started again. Whoever holds half a store serves nothing; in the end all are ready,
  * equal, and nothing acknowledged is gone.
  */
+
 import { nextBelow, nextOf, type Prng, prng } from "../../src/engine/base/prng.ts";
-import { eventually, healthOf, type NodeStatus, statusOf } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf, type NodeStatus, statusOf } from "../node/up-bench.ts";
 import { type Call, CrashingCluster, NODES, type NodeName } from "./crashing-cluster.ts";
 
 /** 16 MiB: a copy takes some hundred milliseconds, in 16 chunks and more. */
@@ -75,7 +77,7 @@ class SyncKillRun {
       await cluster.kill(copied);
       await cluster.startNode(copied, call);
       await eventually(
-        () => !cluster.isUp(copied) || this.isReady(copied),
+        () => !cluster.isRunning(copied) || this.isReady(copied),
         (isDone) => isDone,
         BACK_MS,
       );
@@ -110,7 +112,7 @@ class SyncKillRun {
         if (answer.status !== 200 || (await answer.text()) !== value)
           throw new Error(`${key} at ${name}: ${answer.status}, not what was acknowledged`);
       }
-    const differences = await this.cluster.differences();
+    const differences = await this.cluster.bench.differences(this.cluster.ready.nodes);
     if (differences.length > 0) throw new Error(differences.join("\n"));
     return this.written.size;
   }
@@ -132,7 +134,7 @@ class SyncKillRun {
     ];
     for (
       const untilMs = performance.now() + PHASE_MS;
-      performance.now() < untilMs && this.cluster.isUp(name);
+      performance.now() < untilMs && this.cluster.isRunning(name);
     ) {
       const sync: NodeStatus["sync"] = (await statusOf(node))?.sync ?? null;
       if (sync?.synchronizing !== true) {

@@ -3,16 +3,11 @@
  * phase of its sync; it never serves or votes with half a store, and in the end all stores are
  * equal. On the binary.
  */
+
 import { expect, test } from "bun:test";
-import { liveCluster } from "../node/live-cluster.ts";
-import {
-  COMPILED,
-  eventually,
-  healthOf,
-  type NodeStatus,
-  type ReadyNode,
-  statusOf,
-} from "../node/up-bench.ts";
+import { killProcesses, liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf, type NodeStatus, type ReadyNode, statusOf } from "../node/up-bench.ts";
 
 /** A leader trims nothing before a minute is over, since an earlier one's holds may last as long. */
 const TRIM_MS = 150_000;
@@ -23,7 +18,7 @@ const VALUE_COUNT = 256;
 const PHASES = ["clearing", "copying", "copying", "verifying"] as const;
 const KILLS = 5;
 
-const live = liveCluster(COMPILED, LIMIT_MS);
+const live = liveCluster(LIMIT_MS);
 
 const node = (at: number): ReadyNode => live.node(at);
 const put = (at: number, key: string, body: string | Uint8Array<ArrayBuffer>): Promise<Response> =>
@@ -35,7 +30,7 @@ test(
     for (let at = 0; at < VALUE_COUNT; at++)
       expect((await put(0, `large/${at}`, new Uint8Array(VALUE_BYTES).fill(at))).status).toBe(200);
     const before = (await statusOf(node(2)))?.paxos.last ?? 0;
-    await live.kill(2, node(2).pid);
+    await live.kill(2);
     // writes go on until what c would need next is trimmed away
     let written = 0;
     for (
@@ -56,7 +51,7 @@ test(
 
     const seen = new Set<string>();
     for (let round = 0; round < KILLS; round++) {
-      live.start(2);
+      live.launch(2);
       const wanted = PHASES[round % PHASES.length];
       let status: NodeStatus | null = null;
       // until that phase, or until it went by unseen
@@ -80,12 +75,12 @@ test(
         )
           break;
       }
-      await live.kill(2, status.pid);
+      await killProcesses(status.pid);
       await put(round % 2, `between/${round}`, "written while c was down");
     }
     expect(seen.size).toBeGreaterThan(0);
 
-    live.start(2);
+    live.launch(2);
     await eventually(
       () => healthOf(node(2)),
       (status) => status === 200,

@@ -4,10 +4,11 @@
  * itself; then writes pause, all stores must be equal, and their files may not have grown beyond a
  * bound however long it runs.
  */
+
 import { stat } from "node:fs/promises";
 import { join } from "node:path";
+import { eventually } from "../cluster/eventually.ts";
 import {
-  eventually,
   healthOf,
   isAlive,
   type NodeStatus,

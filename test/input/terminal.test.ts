@@ -1,8 +1,10 @@
 /** Control and bidirectional characters are escaped on a terminal, and left alone in a pipe. */
+
 import { expect, test } from "bun:test";
 import { LiveBlock } from "../../src/cmd/cli/live-block.ts";
 import { formatTable } from "../../src/cmd/cli/table.ts";
-import { BINARY, cairn, until } from "../cli/run-cairn.ts";
+import { BINARY, cairn } from "../cli/run-cairn.ts";
+import { until } from "../cluster/eventually.ts";
 
 const RAW = "a\u001b[31mb\u009bc\u202ed\re\u0007\u007f";
 const ESCAPED = "a\\u001b[31mb\\u009bc\\u202ed\\u000de\\u0007\\u007f";

@@ -4,13 +4,14 @@
  * of each key would have answered like that, and afterwards all stores are equal. Needs Go, so it
  * runs in the ci tier; on the compiled binary.
  */
+
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
+import { eventually } from "../cluster/eventually.ts";
 import { Links } from "../node/links.ts";
 import {
   COMPILED,
-  eventually,
   healthOf,
   isAlive,
   type Ready,

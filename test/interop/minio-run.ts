@@ -2,10 +2,12 @@
  * Publishes a growing log to a MinIO of its own on loopback, and has Go verify each copy over HTTP.
  * Needs Go, curl, and `minio` on the PATH.
  */
+
 import { join } from "node:path";
 import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
 import { shell } from "../cli/run-cairn.ts";
-import { COMPILED, eventually, UpBench } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, UpBench } from "../node/up-bench.ts";
 import { buildLogcheck } from "./logcheck.ts";
 
 const SIZES = [200, 1_000, 70_000];

@@ -2,12 +2,14 @@
  * A real cluster publishes its log to a directory and to its own S3, by command and by setting. Go's
  * sumdb and Tessera's fsck judge the copies. The tests share one cluster and run in order.
  */
+
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import type { PublishState } from "../../src/engine/gateway/publish-state.ts";
 import { type Ended, shell } from "../cli/run-cairn.ts";
-import { COMPILED, eventually, type Ready, UpBench } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, type Ready, UpBench } from "../node/up-bench.ts";
 import { buildLogcheck } from "./logcheck.ts";
 
 setDefaultTimeout(300_000);

@@ -4,11 +4,11 @@
  */
 import { beforeAll, expect, test } from "bun:test";
 import { join } from "node:path";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED, statusOf } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { statusOf } from "../node/up-bench.ts";
 import { s3Json, sdkAt, signRaw, type Unsigned } from "../s3/cluster.ts";
 
-const live = liveCluster(COMPILED, 60_000);
+const live = liveCluster(60_000);
 /** Few, so that clients meet; enough that unknown outcomes, which the judge must try everywhere, spread. */
 const PAIRS = 4;
 const CLIENTS = 6;
@@ -203,7 +203,7 @@ test("PUT, GET, DELETE, copies, tags and multipart uploads are linearizable thro
       const at = round % 4 < 2 ? master : (master + 1 + pick(2)) % 3;
       if (round % 2 === 0) {
         await live.kill(at);
-        live.start(at);
+        live.launch(at);
       } else {
         const { pid } = (await statusOf(live.node(at)))!;
         process.kill(pid, "SIGSTOP");

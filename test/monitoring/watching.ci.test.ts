@@ -2,13 +2,15 @@
  * One cluster of the compiled binary, with tokens, watched in every way at once: `cairn status`, the metrics, the event
  * log, and the page in Chromium. The tests run in order, and each continues where the last one ended.
  */
+
 import { afterAll, beforeAll, expect, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Browser, chromium, type Page } from "playwright-core";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { pageBundle } from "../../src/engine/node/page/bundle.ts";
-import { COMPILED, eventually, UpBench } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, UpBench } from "../node/up-bench.ts";
 
 const CHROMIUM = Bun.which("chromium");
 /** These keep the browser off the network. */

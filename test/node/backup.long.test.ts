@@ -2,6 +2,7 @@
  * `cairn node backup` on real nodes: copies taken while clients write hold all that was acknowledged before; every disk is lost, and a
  * cluster of three grows from one copy. The same copy put back beside the others has no vote.
  */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import {
   mkdirSync,
@@ -13,7 +14,8 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { eventually, healthOf, isAlive, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf, isAlive, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(120_000);
 

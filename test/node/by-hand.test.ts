@@ -1,10 +1,11 @@
 /** A node that a person or a service manager starts, and stops: it leaves all that it knew in its store. */
-import { expect, test } from "bun:test";
 
+import { expect, test } from "bun:test";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { endpointText } from "../../src/engine/node/os/endpoint.ts";
-import { eventually, healthOf, UpBench } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf, UpBench } from "./up-bench.ts";
 
 /** One behind the other: the store waits for more. */
 const PUTS = 200;

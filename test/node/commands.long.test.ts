@@ -1,4 +1,5 @@
 /** `config show`, `node init`, `node status`, and the forms in which a cluster is addressed. */
+
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { cp, readdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -6,7 +7,8 @@ import { loadNode } from "../../src/engine/node/config/config.ts";
 import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
 import { endpointText } from "../../src/engine/node/os/endpoint.ts";
 import { cairn } from "../cli/run-cairn.ts";
-import { COMPILED, eventually, type Ready, UpBench } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, type Ready, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(30_000);
 

@@ -1,12 +1,14 @@
 /** `cairn store compact` on real nodes: while clients write, when it is killed, and on a stopped node. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, statSync } from "node:fs";
 import { join } from "node:path";
-import { liveCluster } from "./live-cluster.ts";
-import { COMPILED, eventually, statusOf } from "./up-bench.ts";
+import { killProcesses, liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { statusOf } from "./up-bench.ts";
 
 setDefaultTimeout(120_000);
-const live = liveCluster(COMPILED, 120_000);
+const live = liveCluster(120_000);
 const MIB = 2 ** 20;
 const fileBytes = (at: number): number => statSync(join(live.node(at).dir, "store/data.mdb")).size;
 
@@ -68,8 +70,8 @@ test("a node that is killed while it compacts starts again with all its rows", a
     process.kill(pid, "SIGCONT");
     return false;
   }, Boolean);
-  await live.kill(2, pid);
-  live.start(2);
+  await killProcesses(pid);
+  live.launch(2);
   await live.serves(2);
   expect(existsSync(copy)).toBeFalse();
   await live.settled();

@@ -1,4 +1,5 @@
 /** What a member makes of its config by what the cluster decided about the others while it was away. */
+
 import { expect, test } from "bun:test";
 import { mkdirSync, readFileSync, rmdirSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -20,7 +21,7 @@ import {
 } from "../../src/engine/paxos/cluster-map.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";
-import { eventually } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 
 const key = (byte: number): Uint8Array => new Uint8Array(32).fill(byte);
 const keysFrom = (byte: number): Record<"key" | "cosignerKey" | "receiptKey", Uint8Array> => ({

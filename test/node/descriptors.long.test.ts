@@ -1,7 +1,9 @@
 /** A node with few descriptors, and more clients on every port than it has descriptors. */
+
 import { expect, test } from "bun:test";
 import { connect, type Socket } from "node:net";
-import { COMPILED, eventually, type ReadyNode, UpBench } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, type ReadyNode, UpBench } from "./up-bench.ts";
 
 const LIMIT = 256;
 const limited = ["sh", "-c", `ulimit -n ${LIMIT} && exec "$@"`, "sh", ...COMPILED];

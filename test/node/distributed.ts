@@ -1,7 +1,8 @@
 /** The merge's last step for tests that read from a frontend next: a run leaves one behind that says nothing for a moment. */
+
 import type { StepResult } from "../../src/engine/merge/config.ts";
 import type { StepHost } from "../../src/engine/node/merge/steps.ts";
-import { eventually } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 
 const isOwed = ({ counts, error }: StepResult): boolean =>
   error === undefined && counts["published"] !== counts["frontends"];

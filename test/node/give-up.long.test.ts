@@ -1,4 +1,5 @@
 /** An entry that every node has lost: named, given up by hand, and taken anew when somebody brings it again. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -8,7 +9,8 @@ import { readCounters } from "../../src/engine/merge/storage/state.ts";
 import { loadNode } from "../../src/engine/node/config/config.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { logKeys } from "../../src/engine/store/keys.ts";
-import { eventually, UpBench } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 

@@ -3,6 +3,7 @@
  * become five, two of the old ones die and are removed, and what was acknowledged is on all that
  * are left.
  */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, readFileSync, rmSync } from "node:fs";
 import { join } from "node:path";
@@ -10,8 +11,9 @@ import { nodeId } from "../../src/engine/base/ids.ts";
 import { loadNode, votersOf } from "../../src/engine/node/config/config.ts";
 import { makeAdded, planAdded } from "../../src/engine/node/folder/add.ts";
 import { createCluster, readCluster } from "../../src/engine/node/folder/cluster-folder.ts";
-import { liveCluster } from "./live-cluster.ts";
-import { eventually, healthOf, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(90_000);
 const live = liveCluster();
@@ -117,7 +119,7 @@ test("three become five while clients write; a member that was away learns of it
   d = await start("d");
   await becomes("abcd");
   expect(knows(live.node(2).dir, "d")).toBe(false);
-  live.start(2);
+  live.launch(2);
   await eventually(() => knows(live.node(2).dir, "d"), Boolean, 20_000);
   expect((await cairn("node", "add", "e", "--yes")).status).toBe(0);
   const e = await start("e");

@@ -1,4 +1,5 @@
 /** The HTTP server against clients that mean no good: paths, slowness, size, framing. Raw sockets, so that nothing is tidied on the way. */
+
 import { afterEach, describe, expect, spyOn, test } from "bun:test";
 import { connect } from "node:net";
 import { utf8 } from "../../src/engine/base/bytes.ts";
@@ -9,7 +10,7 @@ import {
   type HttpServer,
   listenHttp,
 } from "../../src/engine/node/http/server.ts";
-import { eventually } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 
 const BODY_MAX = 1_000;
 const QUICK: HttpLimits = { ...HTTP_LIMITS, headersMs: 150, bodyMs: 150, answerMs: 2_000 };

@@ -3,6 +3,7 @@
  * also where the watched node dies; on the rows alone, against a list of what was done, page by
  * page and behind every version.
  */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import fc from "fast-check";
 import { u64be, utf8 } from "../../src/engine/base/bytes.ts";
@@ -23,8 +24,9 @@ import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { lastOp, versionOps } from "../../src/engine/store/versions.ts";
 import type { Request } from "../../src/engine/wire/messages.ts";
-import { liveCluster } from "./live-cluster.ts";
-import { eventually, healthOf } from "./up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 const live = liveCluster();
@@ -100,7 +102,7 @@ test("many watchers of one node are each told everything, and the node keeps up"
   for (const [at, lines] of seen.entries())
     expect(lines.length - (toldCount[at] ?? 0)).toBeLessThan(20);
   stop.abort();
-  live.start(0);
+  live.launch(0);
   await live.serves(0);
 });
 

@@ -2,13 +2,15 @@
  * Damage in the logs of a real cluster: it is reported, the copy stops counting, and the node
  * repairs itself from the others, in place or by fetching a new copy.
  */
+
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { bundleOf } from "../../src/engine/log/entry.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { damageOf, flipAt, lastRows } from "./log-damage.ts";
-import { COMPILED, eventually, isAlive, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
+import { COMPILED, isAlive, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(120_000);
 const SLOW_MS = 90_000;

@@ -1,4 +1,5 @@
 /** A store is made with its node and never again: one that is lost is an error that names it, not an empty store. */
+
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { existsSync, readdirSync } from "node:fs";
 import { mkdtemp, rename, rm, truncate } from "node:fs/promises";
@@ -10,7 +11,7 @@ import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { initNode } from "../../src/engine/node/folder/init.ts";
 import { replaceNode } from "../../src/engine/node/folder/replace.ts";
 import { runStep } from "../../src/engine/node/merge/steps.ts";
-import { eventually } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 
 let folder: string;
 let node: NodeConfig;

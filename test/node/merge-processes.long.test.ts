@@ -1,7 +1,9 @@
 /** The merge's `separate` layout on a real cluster: steps that are frozen, killed, idle or orphaned. */
+
 import { expect, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
-import { eventually, processesOf, type ReadyNode, UpBench } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { processesOf, type ReadyNode, UpBench } from "./up-bench.ts";
 
 const STEPS = ["backup.b", "backup.c", "dist", "fetch.a", "fetch.b", "fetch.c", "queue"];
 const WAIT_MS = 90_000;

@@ -3,9 +3,11 @@
  * every command finds it, whichever node hangs; without one each command and endpoint says within
  * its own timeout who does not answer.
  */
+
 import { afterEach, expect, setDefaultTimeout, test } from "bun:test";
-import { liveCluster } from "./live-cluster.ts";
-import { eventually, healthOf, statusOf } from "./up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf, statusOf } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 const live = liveCluster();

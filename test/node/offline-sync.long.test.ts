@@ -1,4 +1,5 @@
 /** `cairn sync offline`: folders of a real cluster, copied while one runs, cut off, refused. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -7,8 +8,8 @@ import { openJournal } from "../../src/engine/node/disk/journal.ts";
 import { openOfflineSync } from "../../src/engine/node/folder/offline-sync.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
-import { liveCluster } from "./live-cluster.ts";
-import { eventually } from "./up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
 
 setDefaultTimeout(60_000);
 const live = liveCluster();
@@ -65,7 +66,7 @@ test("a signal ends it at its question", async () => {
   child.kill("SIGTERM");
   expect(await child.exited).toBe(143);
   child.terminal?.close();
-  live.start(2);
+  live.launch(2);
   await live.serves(2);
 });
 
@@ -80,7 +81,7 @@ test("told to stop while it reads what it is to clear, it clears nothing", async
 });
 
 test("a stopped node gets the store of a running one, keeps what is its own, and goes on in the cluster", async () => {
-  live.start(2);
+  live.launch(2);
   await live.serves(2);
   for (let at = 0; at < 30; at++)
     expect((await put(`early/${at}`, `value ${at}`)).status).toBe(200);
@@ -127,7 +128,7 @@ test("a stopped node gets the store of a running one, keeps what is its own, and
   );
 
   expect((await put("after", "the copy")).status).toBe(200);
-  live.start(2);
+  live.launch(2);
   const read = (): Promise<string> =>
     fetch(`${live.ready.nodes[2]?.admin}/kv/after`).then(
       (answer) => answer.text(),
@@ -158,7 +159,7 @@ test("of two stores that hardly differ only the difference is copied", async () 
   expect(bytes).toBeGreaterThan(0);
   expect(bytes).toBeLessThan(10_000); // of four million
   expect((await live.bench.run("store", "diff", "a", "c")).stdout).toContain("equal");
-  live.start(2);
+  live.launch(2);
   await live.serves(2);
 });
 

@@ -2,13 +2,15 @@
  * What an operator asks of running nodes: over the admin port and by the commands, on three real
  * nodes.
  */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { nodeId } from "../../src/engine/base/ids.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { syncRows } from "../../src/engine/sync/records.ts";
 import { publicKeysOf, publicKeyTexts } from "../../src/engine/wire/identity.ts";
-import { liveCluster } from "./live-cluster.ts";
-import { eventually, statusOf } from "./up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { statusOf } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 const live = liveCluster();
@@ -263,7 +265,7 @@ test("a store that is being replaced is neither watched nor compared", async () 
   };
   await disk.write({ db: "local", batch: [syncRows.putFlag(flag)] });
   await disk.close();
-  live.start(2);
+  live.launch(2);
   await eventually(
     async () => (await statusOf(live.node(2)))?.sync?.synchronizing,
     (isFlagged) => isFlagged === true,

@@ -2,11 +2,13 @@
  * A majority of the disks is lost, on real nodes: one survivor goes on with all it had, and the
  * others begin anew.
  */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { renameSync, rmSync } from "node:fs";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
-import { liveCluster } from "./live-cluster.ts";
-import { eventually, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(90_000);
 const live = liveCluster();
@@ -47,7 +49,7 @@ test("a survivor goes on alone with everything it had, the others begin anew, an
   expect(said.leaving).toEqual(["b", "c"]);
   expect((said.accepted.at(-1) ?? said.last) > last).toBeTrue();
 
-  live.start(0);
+  live.launch(0);
 
   await live.serves(0);
   for (let at = 0; at < 20; at++)
@@ -82,7 +84,7 @@ test("a survivor goes on alone with everything it had, the others begin anew, an
     ]);
     expect(replaced.stdout).toContain("once it has the store");
     expect((await put(0, "meanwhile", `${id} does not run yet`)).status).toBe(200);
-    live.start(at);
+    live.launch(at);
     await live.serves(at);
   }
   const { members } = (await (await fetch(`${node(1).admin}/members`)).json()) as {

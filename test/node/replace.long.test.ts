@@ -2,6 +2,7 @@
  * A member loses its disk, on real nodes: killed, its whole folder deleted, replaced, and
  * synchronised; the old disk never counts again, the new one makes a majority.
  */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -10,16 +11,9 @@ import { loadNode } from "../../src/engine/node/config/config.ts";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { checkReplaceable, replaceNode } from "../../src/engine/node/folder/replace.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";
-import { liveCluster } from "./live-cluster.ts";
-import {
-  eventually,
-  healthOf,
-  isAlive,
-  processesOf,
-  type ReadyNode,
-  statusOf,
-  UpBench,
-} from "./up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf, isAlive, processesOf, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(90_000);
 const live = liveCluster();
@@ -67,7 +61,8 @@ test("keys that are none, and a member's own, are refused", async () => {
     403,
     expect.stringContaining("belongs to b"),
   ]);
-  expect(await tell([])).toEqual([200, '{"changed":[]}\n']);
+  expect(await tell([])).toEqual([400, expect.stringContaining("not a JSON object")]);
+  expect(await tell({})).toEqual([200, '{"changed":[]}\n']);
 });
 
 test("a running member, one that is there, and one that nobody knows are not replaced", async () => {

@@ -1,9 +1,11 @@
 /** A restored backup never gives out a version number, or an S3 version ID, that the lost cluster used. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { cpSync, rmSync } from "node:fs";
 import { join } from "node:path";
+import { eventually } from "../cluster/eventually.ts";
 import { bytesAt, sdkAt } from "../s3/cluster.ts";
-import { COMPILED, eventually, healthOf, type ReadyNode, UpBench } from "./up-bench.ts";
+import { COMPILED, healthOf, type ReadyNode, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(120_000);
 

@@ -1,8 +1,10 @@
 /** The only survivor knows of a signed checkpoint whose entries it lacks. The log goes on only if the operator rewinds it. */
+
 import { expect, test } from "bun:test";
 import { mkdirSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { eventually, healthOf, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf, type ReadyNode, statusOf, UpBench } from "./up-bench.ts";
 
 const add = ({ log }: ReadyNode, body: string, query = "") =>
   fetch(`${log}/add${query}`, { method: "POST", body });

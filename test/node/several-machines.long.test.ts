@@ -1,10 +1,12 @@
 /** A cluster made for several machines, each of which is an address here: made, started and used as the README says; and one whose folder is lost. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, mkdirSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
-import { eventually, UpBench } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 

@@ -1,10 +1,12 @@
 /** A warm step's process: kept between runs, gone when idle, and started again by the next run. A script stands in for the step. */
+
 import { afterEach, beforeEach, expect, test } from "bun:test";
 import { chmod, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { WarmProcess } from "../../src/engine/node/merge/step-process.ts";
-import { eventually, isAlive } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { isAlive } from "./up-bench.ts";
 
 const SCRIPT = `#!/bin/sh
 while read -r _; do

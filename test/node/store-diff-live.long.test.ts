@@ -2,14 +2,15 @@
  * `cairn store diff` of running nodes: while clients write, of a folder and a node, and of one that
  * was changed.
  */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb.ts";
-import { liveCluster } from "./live-cluster.ts";
-import { eventually } from "./up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
 
 setDefaultTimeout(60_000);
 const live = liveCluster();
@@ -101,7 +102,7 @@ test("a node tells more than a MiB of keys that newer versions touched", async (
     expect.stringContaining(`equal at version ${last}, ${left} keys left out\n`),
   ]);
   expect(left).toBeWithin(600, 604 + 2 * (newest - last)); // a version has a batch and a row of history; three counters
-  live.start(1);
+  live.launch(1);
   await live.serves(1);
 });
 

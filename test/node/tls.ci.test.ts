@@ -1,4 +1,5 @@
 /** The HTTP and S3 servers with TLS: deadlines, slow readers and limits. Also unusable certificate files. */
+
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { connect, type Socket } from "node:net";
 import { join } from "node:path";
@@ -14,7 +15,7 @@ import {
 import { ClientDescriptors } from "../../src/engine/node/os/descriptors.ts";
 import { listenS3, S3_LIMITS } from "../../src/engine/node/s3/server.ts";
 import { emptyFolder, shell } from "../cli/run-cairn.ts";
-import { eventually } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 
 const AT = { host: "127.0.0.1", port: 0 };
 const HEAD_MS = 1_000;

@@ -3,11 +3,13 @@
  * copy in its place is told from it by what the others remember, votes no more, says so, and is
  * replaced.
  */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { cpSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { liveCluster } from "./live-cluster.ts";
-import { eventually, healthOf, statusOf } from "./up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf, statusOf } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 const live = liveCluster();
@@ -44,7 +46,7 @@ test("an old copy in the place of the original has no vote, says so, and is repl
   const { dir } = live.node(2);
   const old = join(live.bench.folder, "old");
   cpSync(dir, old, { recursive: true });
-  live.start(2);
+  live.launch(2);
   await live.serves(2);
   // the next leader needs a promise of c, which the old copy has not made
   const leads = await eventually(
@@ -56,12 +58,12 @@ test("an old copy in the place of the original has no vote, says so, and is repl
   expect(
     await live.bench.run("kv", "put", "twin", "without its leader", "--timeout", "30s"),
   ).toMatchObject({ status: 0, stderr: "" });
-  live.start(leader);
+  live.launch(leader);
   await live.serves(leader);
   await live.kill(2);
   renameSync(dir, join(live.bench.folder, "newer"));
   renameSync(old, dir);
-  live.start(2);
+  live.launch(2);
   await eventually(
     () =>
       fetch(`${admin(2)}/metrics`).then(
@@ -93,6 +95,6 @@ test("an old copy in the place of the original has no vote, says so, and is repl
   renameSync(dir, join(live.bench.folder, "regressed"));
   const replaced = await live.bench.run("node", "replace", "c", "--yes");
   expect([replaced.stderr, replaced.status]).toEqual([expect.not.stringContaining("error"), 0]);
-  live.start(2);
+  live.launch(2);
   await live.serves(2);
 });

@@ -39,6 +39,8 @@ export type NodeStatus = {
   } | null;
 };
 
+export type Ran = { stdout: string; stderr: string; status: number };
+
 const ROOT = join(import.meta.dir, "../..");
 /** Words that start the program. */
 export const COMPILED: readonly string[] = [join(ROOT, "dist/cairn")];
@@ -59,24 +61,24 @@ export class UpBench implements AsyncDisposable {
     return new UpBench(await mkdtemp(join(tmpdir(), "cairn-up-")), program);
   }
 
+  get env(): Record<string, string | undefined> {
+    const own = { XDG_STATE_HOME: join(this.folder, "state"), CAIRN_CLUSTER: undefined };
+    return { ...selfEnvironment(), ...own };
+  }
+
   spawn(...words: string[]): Bun.Subprocess<"pipe", "pipe", "pipe"> {
-    const env = {
-      ...selfEnvironment(),
-      XDG_STATE_HOME: join(this.folder, "state"),
-      CAIRN_CLUSTER: undefined,
-    };
     const child = Bun.spawn([...this.program, ...words], {
       stdin: "pipe",
       stdout: "pipe",
       stderr: "pipe",
-      env,
+      env: this.env,
     });
     this.children.push(child);
     return child;
   }
 
   /** Runs a command to its end. */
-  async run(...words: string[]): Promise<{ stdout: string; stderr: string; status: number }> {
+  async run(...words: string[]): Promise<Ran> {
     const child = this.spawn(...words);
     const [stdout, stderr] = await Promise.all([
       new Response(child.stdout).text(),
@@ -165,22 +167,3 @@ export const processesOf = (word: string): string[] =>
       return false; // no process, or one that just ended
     }
   });
-
-/** Whatever comes at all comes by then, also on a machine that is several times slower and busy. */
-const GIVE_UP_MS = 30_000;
-
-/** Asks until the answer is the one wanted; fails with the last one when the time is over. */
-export async function eventually<T>(
-  ask: () => Promise<T> | T,
-  isWanted: (value: T) => boolean,
-  withinMs = GIVE_UP_MS,
-): Promise<T> {
-  const deadline = performance.now() + withinMs;
-  for (;;) {
-    const value = await ask();
-    if (isWanted(value)) return value;
-    if (performance.now() > deadline)
-      throw new Error(`after ${withinMs} ms still ${JSON.stringify(value)}`);
-    await Bun.sleep(25);
-  }
-}

@@ -1,4 +1,5 @@
 /** `cairn up` where nodes are late, still end, or end again and again: it waits for some, and starts others less and less often. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { readFile, writeFile } from "node:fs/promises";
@@ -10,7 +11,8 @@ import { lockFile } from "../../src/engine/node/os/lock.ts";
 import { entryOf, putAccepted } from "../../src/engine/paxos/records.ts";
 import { encodeBatch } from "../../src/engine/store/batch.ts";
 import { replicatedKeys } from "../../src/engine/store/keys.ts";
-import { eventually, isAlive, processesOf, UpBench } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { isAlive, processesOf, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 

@@ -1,4 +1,5 @@
 /** The compiled program as a cluster: entries are signed, everything is killed, and what was promised is still there; a disk that fails. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { rmSync } from "node:fs";
 import { join } from "node:path";
@@ -8,8 +9,9 @@ import { bundleOf } from "../../src/engine/log/entry.ts";
 import { leafHashes } from "../../src/engine/log/merkle.ts";
 import { parseVkey } from "../../src/engine/log/note.ts";
 import { openProof, parseProof } from "../../src/engine/log/proof-file.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { straceInject } from "../faults/strace.ts";
-import { COMPILED, eventually, isAlive, type Ready, UpBench } from "./up-bench.ts";
+import { COMPILED, isAlive, type Ready, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 

@@ -1,11 +1,13 @@
 /** `cairn up` as somebody sees it who starts it, breaks it and starts it again. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { existsSync, readFileSync } from "node:fs";
 import { mkdir, readdir, rm, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { createCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
-import { eventually, healthOf, isAlive, processesOf, UpBench } from "./up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { healthOf, isAlive, processesOf, UpBench } from "./up-bench.ts";
 
 setDefaultTimeout(60_000);
 

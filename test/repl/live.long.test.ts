@@ -3,11 +3,11 @@ import { expect, test } from "bun:test";
 import { writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { parseStory } from "../../src/engine/sim/story/grammar.ts";
-import { BINARY, cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
-import { liveCluster } from "../node/live-cluster.ts";
+import { cairn, emptyFolder, shell } from "../cli/run-cairn.ts";
+import { liveCluster } from "../cluster/cluster.ts";
 import { openScreen } from "./screen.ts";
 
-const live = liveCluster([BINARY], 90_000);
+const live = liveCluster(90_000);
 const cluster = (): string => dirname(live.node(0).dir);
 
 test("in a pipe, it runs the commands of every service and refuses faults", async () => {

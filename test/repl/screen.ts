@@ -1,6 +1,7 @@
 /** The compiled binary on a pseudo-terminal, in an empty directory: keys go in, and the text that it shows is awaited. */
+
 import { BINARY, emptyFolder } from "../cli/run-cairn.ts";
-import { until } from "./until.ts";
+import { until } from "../cluster/eventually.ts";
 
 export type Screen = AsyncDisposable & {
   readonly folder: string;

@@ -3,8 +3,8 @@ import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { appendFileSync } from "node:fs";
 import { join } from "node:path";
 import type { BucketCannedACL, ObjectCannedACL } from "@aws-sdk/client-s3";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED, statusOf } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { statusOf } from "../node/up-bench.ts";
 import {
   adminPost,
   type Keys,
@@ -17,7 +17,7 @@ import {
 } from "./cluster.ts";
 
 setDefaultTimeout(90_000);
-const live = liveCluster(COMPILED, 60_000);
+const live = liveCluster(60_000);
 
 /** `guest` and `other` have no grant on any bucket of these tests. */
 const callers: Record<string, Keys> = {};
@@ -401,7 +401,7 @@ test("signatureV2 = false refuses headers, links and forms of Version 2", async 
   await bucketWith("strict", { k: undefined });
   appendFileSync(join(live.node(1).dir, "config.toml"), "\n[s3]\nsignatureV2 = false\n");
   await live.kill(1);
-  live.start(1);
+  live.launch(1);
   await live.serves(1);
   const [url, keys, request] = [
     live.node(1).s3,

@@ -3,12 +3,11 @@
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { createHmac } from "node:crypto";
 import { ROUTES } from "../../src/engine/gateway/s3/routes.ts";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
 import { adminPost, type Keys, type Raw, sdkAt, sendRaw, signRaw, signRawV2 } from "./cluster.ts";
 
 setDefaultTimeout(90_000);
-const live = liveCluster(COMPILED, 60_000);
+const live = liveCluster(60_000);
 
 const RIGHTS = ["r", "w", "l", "d", "a"];
 /** The right that each route needs, written independently of the gateway's table. `*`: any. */

@@ -2,13 +2,12 @@
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
 import { randomBytes, sdkAt } from "./cluster.ts";
 import { PYTHON } from "./python.ts";
 
 setDefaultTimeout(180_000);
-const live = liveCluster(COMPILED, 60_000);
+const live = liveCluster(60_000);
 /** A Python with a current `awscrt`. */
 const CRT_PYTHON = process.env["CRT_PYTHON"];
 /** Midnight Commander has the same name. */

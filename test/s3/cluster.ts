@@ -5,7 +5,7 @@ import { connect } from "node:net";
 import { join } from "node:path";
 import { S3, type S3ServiceException } from "@aws-sdk/client-s3";
 import aws4 from "aws4";
-import type { LiveCluster } from "../node/live-cluster.ts";
+import type { Cluster } from "../cluster/cluster.ts";
 import type { Ready } from "../node/up-bench.ts";
 
 export type Keys = { readonly accessKey: string; readonly secretKey: string };
@@ -130,10 +130,7 @@ export async function adminPost<T>({ ready }: Up, path: string, body: object): P
 }
 
 /** The JSON lines of a `cairn s3` command that must succeed. */
-export async function s3Json<T>(
-  live: Pick<LiveCluster, "bench">,
-  ...words: string[]
-): Promise<T[]> {
+export async function s3Json<T>(live: Pick<Cluster, "bench">, ...words: string[]): Promise<T[]> {
   const { bench } = live;
   const { stdout, stderr, status } = await bench.run(
     "s3",

@@ -4,12 +4,11 @@ import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from
 import { dirname, join, relative } from "node:path";
 import { S3Client } from "../../src/cmd/client/s3.ts";
 import { copyInParts } from "../../src/cmd/s3/copy.ts";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
 import { bytesAt, md5, randomBytes, s3Json, sdkAt, sendRaw, signRaw } from "./cluster.ts";
 
 setDefaultTimeout(90_000);
-const live = liveCluster(COMPILED, 60_000);
+const live = liveCluster(60_000);
 
 const s3 = (...words: string[]) => live.bench.run("s3", ...words, "--cluster", live.bench.data);
 const keysIn = async (path: string): Promise<string[]> =>

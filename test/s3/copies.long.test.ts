@@ -1,11 +1,12 @@
 /** Copies, quotas and slow clients on three real nodes. */
+
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readdirSync } from "node:fs";
 import { connect, type Socket } from "node:net";
 import { join } from "node:path";
 import type { S3 } from "@aws-sdk/client-s3";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED, eventually } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
 import {
   bytesAt,
   chunkFiles,
@@ -21,7 +22,7 @@ import {
 } from "./cluster.ts";
 
 setDefaultTimeout(120_000);
-const live = liveCluster(COMPILED, 60_000);
+const live = liveCluster(60_000);
 const Bucket = "copies";
 const MIB = 1_024 * 1_024;
 let [a, b, c] = [] as unknown as [S3, S3, S3];

@@ -12,12 +12,11 @@ import {
 } from "../../src/engine/gateway/s3/data/encryption.ts";
 import { chunkIdOf } from "../../src/engine/table/schema.ts";
 import { SEGMENT_DATA_BYTES as SEGMENT } from "../../src/engine/table/segments.ts";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
 import { md5, outcomeOf, randomBytes, sdkAt, sendRaw, signRaw } from "./cluster.ts";
 
 setDefaultTimeout(60_000);
-const live = liveCluster(COMPILED, 60_000);
+const live = liveCluster(60_000);
 const Bucket = "sealed";
 const MIB = 1_024 * 1_024;
 let [a, b, c] = [] as unknown as [S3, S3, S3];

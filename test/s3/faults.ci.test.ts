@@ -3,6 +3,7 @@
  * The test of full load runs only in the campaign `s3-load`, which sets S3_LOAD_SECONDS: on a
  * starved machine an election proves nothing.
  */
+
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, rmSync } from "node:fs";
 import { connect } from "node:net";
@@ -10,8 +11,9 @@ import { basename, join } from "node:path";
 import { S3Client } from "../../src/cmd/client/s3.ts";
 import type { CollectReport } from "../../src/engine/table/data/collector.ts";
 import type { RepairReport } from "../../src/engine/table/data/repair.ts";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED, eventually, statusOf } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { statusOf } from "../node/up-bench.ts";
 import {
   bytesAt,
   chunkFiles,
@@ -27,7 +29,7 @@ import {
 
 const LOAD_MS = 1_000 * Number(process.env["S3_LOAD_SECONDS"] ?? 0);
 setDefaultTimeout(180_000 + LOAD_MS);
-const live = liveCluster(COMPILED, 60_000);
+const live = liveCluster(60_000);
 const Bucket = "faults";
 const NODES = [0, 1, 2];
 const POOL = randomBytes(8 * 1_024 * 1_024);
@@ -163,7 +165,7 @@ test("kill -9 of each node, the master first, loses no acknowledged PUT and mixe
     for (const at of [master, (master + 1) % 3, (master + 2) % 3]) {
       await live.kill(at);
       await progress();
-      live.start(at);
+      live.launch(at);
       await live.serves(at);
       await progress();
     }
@@ -249,7 +251,7 @@ test("a node that lost its chunks and the cluster secret gets both back on its o
   await live.kill(2);
   for (const name of ["chunks", "small", "cluster.secret"])
     rmSync(join(dir, name), { recursive: true });
-  live.start(2);
+  live.launch(2);
   await live.serves(2);
   expect((await ask(2, "GET", "scrubbed"))?.body.length).toBe(1_000_000);
   await eventually(names, (now) => now.join() === before.join(), 60_000);
@@ -264,6 +266,6 @@ test("without a majority a node answers 503 with Retry-After, and /health says w
   expect([refused?.status, refused?.headers.get("retry-after")]).toEqual([503, "1"]);
   const health = await (await fetch(`${live.node(2).admin}/health`)).json();
   expect(health).toMatchObject({ ready: false, missing: [{ task: "cluster", step: "quorum" }] });
-  for (const at of [0, 1]) live.start(at);
+  for (const at of [0, 1]) live.launch(at);
   for (const at of NODES) await live.serves(at);
 });

@@ -3,13 +3,12 @@
  * refused, or has an effect that this test sees, or is named below with the reason why it need not.
  */
 import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
 import { type RawAnswer, sdkAt, sendRaw, signRaw } from "./cluster.ts";
 import { PYTHON } from "./python.ts";
 
 setDefaultTimeout(240_000);
-const live = liveCluster(COMPILED, 60_000);
+const live = liveCluster(60_000);
 
 type Member = {
   shape: string;

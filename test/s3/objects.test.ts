@@ -3,8 +3,7 @@ import { beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { Readable } from "node:stream";
 import { crc32 } from "node:zlib";
 import type { S3 } from "@aws-sdk/client-s3";
-import { liveCluster } from "../node/live-cluster.ts";
-import { COMPILED } from "../node/up-bench.ts";
+import { liveCluster } from "../cluster/cluster.ts";
 import {
   bytesAt,
   md5,
@@ -17,7 +16,7 @@ import {
 } from "./cluster.ts";
 
 setDefaultTimeout(60_000);
-const live = liveCluster(COMPILED, 60_000);
+const live = liveCluster(60_000);
 const Bucket = "objects";
 const MIB = 1_024 * 1_024;
 let [a, b, c] = [] as unknown as [S3, S3, S3];

@@ -1,8 +1,10 @@
 /** What an operator does to a cluster that serves S3: a full disk, a backup, a dedicated master. */
+
 import { expect, setDefaultTimeout, test } from "bun:test";
 import { appendFileSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
-import { COMPILED, eventually, healthOf, UpBench } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, healthOf, UpBench } from "../node/up-bench.ts";
 import { bytesAt, chunkFiles, md5, outcomeOf, randomBytes, s3Json, sdkAt } from "./cluster.ts";
 
 setDefaultTimeout(120_000);

@@ -1,8 +1,9 @@
 /** Raw NBD clients at real nodes: odd requests, mirror exports, and clients that misbehave. */
+
 import { afterAll, beforeAll, describe, expect, setDefaultTimeout, test } from "bun:test";
 import { randomBytes } from "node:crypto";
 import { readFileSync } from "node:fs";
-import { eventually } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { runByteModel } from "./byte-model.ts";
 import { BLOCK, CMD, EINVAL, ENOSPC, EPERM, FLAG, MIB, RawNbd, requestHeader } from "./raw-nbd.ts";
 import { VolumeCluster } from "./volume-cluster.ts";
@@ -155,7 +156,7 @@ test("NAME@MIRROR is read-only", async () => {
 });
 
 test("NAME@MIRROR of a volume that was never used reads as zeros", async () => {
-  await cluster.cairn("volume", "create", "unused", "--size", "4K");
+  await cluster.run("volume", "create", "unused", "--size", "4K");
   expect(await cluster.content("a", "unused@b")).toEqual(Buffer.alloc(BLOCK));
 });
 

@@ -1,8 +1,9 @@
 /** The volume commands with their JSON keys and exit statuses, the admin routes, and the metrics. */
+
 import { afterAll, beforeAll, expect, setDefaultTimeout, test } from "bun:test";
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { eventually } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { BLOCK, CMD, EIO, FLAG, MIB } from "./raw-nbd.ts";
 import { VolumeCluster } from "./volume-cluster.ts";
 
@@ -96,7 +97,7 @@ test("the admin routes refuse bad requests, and change nothing", async () => {
     answered.push([request, body, answer.status, error?.code]);
   }
   expect(answered).toEqual(cases);
-  expect((await cluster.cairn("volume", "list")).stdout.match(/^\w+/gm)?.join()).toBe(
+  expect((await cluster.run("volume", "list")).stdout.match(/^\w+/gm)?.join()).toBe(
     "NAME,vol0,disk",
   );
 });
@@ -131,7 +132,7 @@ test("txns, verify and resync while a mirror is away", async () => {
   const [txn, verified, waited] = await Promise.all([
     volume("txns", "all"),
     volume("verify", "disk"),
-    cluster.cairn("volume", "resync", "disk", "--wait", "--timeout", "2s"),
+    cluster.run("volume", "resync", "disk", "--wait", "--timeout", "2s"),
   ]);
   expect(txn).toMatchObject({ exit: 0, kind: "data", offset: BLOCK, bytes: BLOCK });
   expect(txn).toContainKeys(["id", "ageMs", "client", "copies", "tries", "answered"]);

@@ -1,8 +1,9 @@
 /** Flipped bits in each kind of file of a mirror, on real nodes. */
+
 import { afterAll, beforeAll, beforeEach, expect, setDefaultTimeout, test } from "bun:test";
 import { randomBytes } from "node:crypto";
 import { closeSync, openSync, readFileSync, readSync, rmSync, writeSync } from "node:fs";
-import { eventually } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { BLOCK, CMD, EIO, FLAG, MIB } from "./raw-nbd.ts";
 import { VolumeCluster } from "./volume-cluster.ts";
 

@@ -2,11 +2,12 @@
  * An ext4 file system on a volume, through nbdfuse and a loop device, while a mirror is killed.
  * It needs root, FUSE and a free loop device, so it is a campaign and not a test.
  */
+
 import { createHash, randomBytes } from "node:crypto";
 import { existsSync } from "node:fs";
 import { mkdir, open, readFile } from "node:fs/promises";
 import { join } from "node:path";
-import { eventually } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { MIB } from "./raw-nbd.ts";
 import { tool, VolumeCluster } from "./volume-cluster.ts";
 
@@ -75,7 +76,7 @@ export async function runExt4(): Promise<string[]> {
   await mount(undo, file, path("mnt"));
   for (const [name, digest] of digests)
     if (digestOf(await readFile(path("mnt", name))) !== digest) throw new Error(`${name} changed`);
-  const verified = await cluster.cairn("volume", "verify", "fs", "--deep");
+  const verified = await cluster.run("volume", "verify", "fs", "--deep");
   if (verified.status !== 0) throw new Error(verified.stdout + verified.stderr);
   return [
     `${digests.size} fsynced files are intact after kill -9 of mirror ${victim}`,

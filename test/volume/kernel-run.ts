@@ -2,10 +2,11 @@
  * The campaign `volume-kernel`: Linux's own nbd driver and ext4, in a guest under qemu, keep writing
  * through one node while the other two restart in turn. The driver never reconnects.
  */
+
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { chmod, copyFile, mkdir, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
-import { eventually } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { MIB } from "./raw-nbd.ts";
 import { tool, VolumeCluster } from "./volume-cluster.ts";
 

@@ -1,9 +1,11 @@
 /** Volumes on real nodes whose disks are wiped, replaced, removed, full, or fail a sync. */
+
 import { afterAll, beforeAll, beforeEach, expect, setDefaultTimeout, test } from "bun:test";
 import { randomBytes } from "node:crypto";
 import { existsSync, rmSync } from "node:fs";
+import { eventually } from "../cluster/eventually.ts";
 import { straceInject } from "../faults/strace.ts";
-import { COMPILED, eventually } from "../node/up-bench.ts";
+import { COMPILED } from "../node/up-bench.ts";
 import { CMD, ENOSPC, FLAG, MIB } from "./raw-nbd.ts";
 import { VolumeCluster } from "./volume-cluster.ts";
 
@@ -135,7 +137,7 @@ test.skipIf(!canMount)(
     const script = 'mkdir -p "$0" && mount -t tmpfs -o size=160m none "$0" && exec "$@"';
     const folder = cluster.path("c", "volumes");
     cluster.launch("c", [...OWN_MOUNTS, "sh", "-c", script, folder, ...COMPILED]);
-    await cluster.ready("c");
+    await cluster.serves("c");
     await cluster.create("spare", 64 * MIB, "abc");
     await cluster.create("full", 256 * MIB, "ac", { writeQuorum: 2 });
     const data = randomBytes(MIB);
@@ -179,7 +181,7 @@ test("a replaced node gets its mirrors back, and those of a removed node move to
   expect(await cluster.json("node", "add", "d", "--yes")).toMatchObject({ exit: 0 });
   await cluster.start("d");
   await eventually(
-    async () => (await cluster.cairn("paxos", "status")).stdout,
+    async () => (await cluster.run("paxos", "status")).stdout,
     (text) => /^d .* yes /m.test(text),
   );
   expect(await cluster.json("node", "remove", "c", "--yes")).toMatchObject({ exit: 0 });

@@ -1,8 +1,9 @@
 /** Where mirrors and owners go on five real nodes, and the commands that change that under load. */
+
 import { afterAll, beforeAll, beforeEach, expect, setDefaultTimeout, test } from "bun:test";
 import { appendFileSync, existsSync } from "node:fs";
 import type { VolumeStatus } from "../../src/engine/volume/status.ts";
-import { eventually } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { BlockLoad } from "./block-load.ts";
 import { unequalMirrors } from "./node-faults.ts";
 import { BLOCK, MIB } from "./raw-nbd.ts";
@@ -119,7 +120,7 @@ test("a volume that was never used is placed on nodes that are up, and moves whe
   expect(await listed("early")).toMatchObject({ state: "suspended", epoch: 0 });
   expect(placeOf(await volume("create", "late", "--size", "1M"))).toBe("abc");
   const never = ["volume", "create", "never", "--size", "1M", "--on", "d,e,a", "--timeout", "3s"];
-  expect(await cluster.cairn(...never)).toMatchObject({
+  expect(await cluster.run(...never)).toMatchObject({
     status: 6,
     stderr: expect.stringContaining("down: d, e"),
   });

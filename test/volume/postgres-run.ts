@@ -2,11 +2,12 @@
  * The campaign `volume-postgres`: PostgreSQL on ext4 on a volume, through nbdfuse and a loop device,
  * commits rows while the owner is stopped, killed and paused. It needs root and the user `postgres`.
  */
+
 import { chmod, mkdir, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { SQL } from "bun";
-import { eventually } from "../node/up-bench.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { exportAsFile, mount } from "./ext4-run.ts";
 import { MIB } from "./raw-nbd.ts";
 import { tool, VolumeCluster } from "./volume-cluster.ts";

@@ -1,12 +1,14 @@
 /** Interrupted resyncs, and checkpoints over thousands of files, on real nodes. */
+
 import { afterAll, beforeAll, beforeEach, expect, setDefaultTimeout, test } from "bun:test";
 import { randomBytes } from "node:crypto";
 import { appendFileSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { canSyncFileSystem } from "../../src/engine/node/host/syncfs.ts";
+import { eventually } from "../cluster/eventually.ts";
 import { straceInject } from "../faults/strace.ts";
-import { COMPILED, eventually } from "../node/up-bench.ts";
+import { COMPILED } from "../node/up-bench.ts";
 import { BLOCK, MIB } from "./raw-nbd.ts";
 import { VolumeCluster } from "./volume-cluster.ts";
 
@@ -70,7 +72,7 @@ test.skipIf(!hasStrace)(
     await cluster.stop("a");
     const tracer = ["strace", "-f", "-qq", "--seccomp-bpf", "-y", "-o", log];
     cluster.launch("a", [...tracer, "-e", "trace=fsync,fdatasync,syncfs", ...COMPILED]);
-    await cluster.ready("a");
+    await cluster.serves("a");
     await cluster.create("scattered", EXTENTS * GIB, "a");
     const state = (): string => readFileSync(cluster.path("a", "volumes/scattered/state.1"), "hex");
     const before = state();

@@ -2,10 +2,12 @@
  * Who is not let in, and what an attacker on the path or inside the cluster cannot do: each refusal over real sockets,
  * with its code where it is seen, and the proof that no request was carried out.
  */
+
 import { afterEach, describe, expect, test } from "bun:test";
 import type { EngineError } from "../../src/engine/base/errors.ts";
 import { handshakeKeys, startClient } from "../../src/engine/wire/handshake.ts";
 import { requests } from "../../src/engine/wire/messages.ts";
+import { until } from "../cluster/eventually.ts";
 import {
   a,
   ask,
@@ -20,7 +22,6 @@ import {
   type Meddle,
   member,
   rawSocket,
-  until,
   wire,
   works,
 } from "./net.ts";

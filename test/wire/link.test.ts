@@ -1,8 +1,10 @@
 /** Links over real sockets: requests and answers, and what bounds each of them. Refusals are in link-refusals.test.ts. */
+
 import { afterEach, describe, expect, test } from "bun:test";
 import { EngineError } from "../../src/engine/base/errors.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 import { REKEY_LIMITS } from "../../src/engine/wire/sealed.ts";
+import { until } from "../cluster/eventually.ts";
 import {
   a,
   ask,
@@ -18,7 +20,6 @@ import {
   listen,
   log,
   member,
-  until,
   wire,
   works,
 } from "./net.ts";

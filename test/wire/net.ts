@@ -2,6 +2,7 @@
  * Real sockets on loopback for the link tests: a listener and links with fixed identities, a peer that knows the
  * protocol and keeps to none of it, and a wire in the middle that can do what an attacker on the path can.
  */
+
 import { connect, createServer, type Socket } from "node:net";
 import type { EngineError } from "../../src/engine/base/errors.ts";
 import { nodeId } from "../../src/engine/base/ids.ts";
@@ -26,6 +27,7 @@ import {
 import { keyPairOf } from "../../src/engine/wire/identity.ts";
 import type { Answer, Request } from "../../src/engine/wire/messages.ts";
 import { Opener, Sealer } from "../../src/engine/wire/sealed.ts";
+import { until } from "../cluster/eventually.ts";
 
 export const HOST = "127.0.0.1";
 export const cluster = new Uint8Array(32).fill(9);
@@ -56,12 +58,6 @@ const cleanups: (() => Promise<void> | void)[] = [];
 /** For `afterEach`: closes all that the test opened. */
 export async function cleanUp(): Promise<void> {
   for (const each of cleanups.splice(0).reverse()) await each();
-}
-
-/** Waits for a fact; fails after 30 s. */
-export async function until(holds: () => boolean, what: string): Promise<void> {
-  for (const end = performance.now() + 30_000; !holds(); await Bun.sleep(2))
-    if (performance.now() > end) throw new Error(`never came: ${what}`);
 }
 
 export type Server = Listener & { requests: Request[]; refused: EngineError[] };
