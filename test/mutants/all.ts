@@ -1,5 +1,6 @@
 /** Every deliberate bug. */
 import type { Mutant } from "./mutant.ts";
+import { guardMutants } from "./table/guards.ts";
 import { mergeMutants } from "./table/merge.ts";
 import { paxosMutants } from "./table/paxos.ts";
 import { s3Mutants } from "./table/s3.ts";
@@ -14,4 +15,5 @@ export const mutants: readonly Mutant[] = [
   ...syncMutants,
   ...s3Mutants,
   ...volumeMutants,
+  ...guardMutants,
 ];

@@ -1,0 +1,77 @@
+/** Removed checks of access, and removed second lines of defence. Seeds rarely or never reach them. */
+import type { Mutant } from "../mutant.ts";
+
+export const guardMutants: readonly Mutant[] = [
+  {
+    name: "s3.presigned-lasts-a-week",
+    test: ["s3/rights.test.ts", "a presigned URL expires"],
+    edits: [["gateway/s3/auth", "timeMs + «Number(expires)»", "EXPIRES_S_MAX"]],
+  },
+  {
+    name: "s3.copy-checks-target",
+    test: ["s3/rights.test.ts", "a copy needs the right"],
+    edits: [
+      ["gateway/s3/copy", "new Permissions(call, { name, bucket })", "new Permissions(call)"],
+    ],
+  },
+  {
+    name: "s3.revoked-key-cached",
+    test: ["s3/rights.test.ts", "a revoked key"],
+    edits: [["gateway/s3/keys", "if («row.isRevoked»)", "$& && !this.opened.has(accessKey)"]],
+  },
+  {
+    name: "admin.read-token-writes",
+    test: ["gateway/admin.test.ts", "each token reaches"],
+    edits: [["gateway/http-access", "«isRead» && (READ_PATHS", "true"]],
+  },
+  {
+    name: "table.if-match-ignored",
+    test: ["s3/rights.test.ts", "a write with If-Match"],
+    edits: [["table/objects", "matches(ifMatch, current)", "true"]],
+  },
+  {
+    name: "table.recreated-bucket-written",
+    test: ["s3/rights.test.ts", "admitted to a deleted bucket"],
+    edits: [["table/service", "bucket?.id !== command.bucketId", "bucket === null"]],
+  },
+  {
+    name: "volume.second-owner-of-epoch",
+    test: ["sim/volume-fencing.test.ts", "refuses a second owner"],
+    edits: [["volume/mirror/mirror", "session !== position.session", "false"]],
+  },
+  {
+    name: "volume.state-before-sync",
+    area: "volume",
+    edits: [
+      [
+        "volume/mirror/checkpoint",
+        "«yield* until((done) => journal.sync(done));» const extents",
+        ";",
+      ],
+    ],
+  },
+  {
+    name: "volume.source-before-flush",
+    test: ["scenarios.test.ts", "volume/rolled-back-source.txt"],
+    edits: [
+      ["volume/owner/takeover", "compareStamps(source.report.prefix, map.flushed) >= 0", "true"],
+    ],
+  },
+  {
+    name: "volume.no-clock-margin",
+    test: ["sim/volume-fencing.test.ts", "a slow clock"],
+    edits: [["volume/owner/state", "1 - 2 * CLOCK_MARGIN", "1"]],
+  },
+  {
+    name: "promotion.fork-unchecked",
+    test: ["merge/fork.test.ts", "does not ask to be promoted"],
+    edits: [["merge/promotion/promote", "fork !== null", "false"]],
+  },
+  {
+    name: "promotion.other-root-kept",
+    test: ["merge/fork.test.ts", "drops its unsigned entries"],
+    edits: [
+      ["merge/promotion/follow", "equalBytes(new LogReader(snap, log).rootAt(size), root)", "true"],
+    ],
+  },
+];

@@ -1,0 +1,82 @@
+/** Checks of access and of conditions that need no running node: expiry, revocation, the source of a copy. */
+import { expect, test } from "bun:test";
+import { claimOf } from "../../src/engine/gateway/s3/auth.ts";
+import { ANONYMOUS, bucketIn, Call, type Services } from "../../src/engine/gateway/s3/call.ts";
+import { putObject } from "../../src/engine/gateway/s3/copy.ts";
+import { Keyring, parseGrant } from "../../src/engine/gateway/s3/keys.ts";
+import { parseTarget, type S3Request } from "../../src/engine/gateway/s3/request.ts";
+import type { Rows } from "../../src/engine/table/rows.ts";
+import { inBucket, Master } from "./master.ts";
+
+const requestOf = (method: string, target: string, headers = {}): S3Request => ({
+  method,
+  target,
+  headers: new Map(Object.entries({ host: "localhost", ...headers })),
+  address: "127.0.0.1",
+  isSecure: false,
+  isGone: () => false,
+  read: async () => null,
+});
+const credentials = { accessKey: "KEY", secretKey: "secret" };
+const newBucket = { kind: "create-bucket", by: "", isPublic: false, settings: null } as const;
+
+test("a presigned URL expires after its own X-Amz-Expires", () => {
+  const query = new URLSearchParams({
+    "X-Amz-Algorithm": "AWS4-HMAC-SHA256",
+    "X-Amz-Credential": "KEY/20250101/us-east-1/s3/aws4_request",
+    "X-Amz-Date": "20250101T000000Z",
+    "X-Amz-Expires": "60",
+    "X-Amz-SignedHeaders": "host",
+    "X-Amz-Signature": "0".repeat(64),
+  });
+  const request = requestOf("GET", `/docs/k?${query}`);
+  const claimAfter = (seconds: number) =>
+    claimOf(request, parseTarget(request, null), Date.UTC(2025, 0, 1, 0, 0, seconds));
+  expect(claimAfter(59)?.accessKey).toBe("KEY");
+  expect(() => claimAfter(61)).toThrow("Request has expired");
+});
+
+test("a revoked key is refused although it was used before", () => {
+  const [master, keyring] = [new Master(), new Keyring(new Uint8Array(32))];
+  const sealed = keyring.seal(credentials, new Uint8Array(12));
+  master.run({ kind: "create-key", accessKey: "KEY", sealed, grants: ["docs:r"] });
+  expect(keyring.find(master.rows, "KEY")?.secretKey).toBe("secret");
+  master.run({ kind: "revoke-key", accessKey: "KEY" });
+  expect(keyring.find(master.rows, "KEY")).toBeNull();
+});
+
+test("a copy needs the right to read the source bucket, not the target bucket", async () => {
+  const master = new Master();
+  master.put("k");
+  master.run({ ...newBucket, bucket: "mine" });
+  const ports = { read: (work: (rows: Rows) => unknown) => work(master.rows), upMs: () => 0 };
+  const services = { table: { ports }, keyring: new Keyring(new Uint8Array(32)) };
+  const copyWith = (...grants: string[]): Promise<unknown> => {
+    const request = requestOf("PUT", "/mine/k", {
+      "x-amz-copy-source": "/docs/k",
+      "x-amz-copy-source-if-match": "other", // ends a copy that is allowed
+    });
+    const call = new Call(services as unknown as Services, request, parseTarget(request, null));
+    call.found = bucketIn(master.rows, "mine");
+    call.caller = { ...ANONYMOUS, key: { ...credentials, grants: grants.map(parseGrant) } };
+    return putObject(call).catch((error) => error.code ?? error);
+  };
+  expect(await copyWith("mine:rw")).toBe("AccessDenied");
+  expect(await copyWith("mine:w", "docs:r")).toBe("PreconditionFailed");
+});
+
+test("a write with If-Match needs the current ETag", () => {
+  const master = new Master();
+  master.put("k", { etag: "one" });
+  expect(master.put("k", { etag: "two", ifMatch: "other" }).error).toBe("PreconditionFailed");
+  expect(master.put("k", { etag: "two", ifMatch: "one" }).error).toBe("");
+  expect(master.put("k", { ifMatch: "one" }).error).toBe("PreconditionFailed");
+});
+
+test("a write that was admitted to a deleted bucket does not reach a new one of that name", () => {
+  const master = new Master();
+  expect(master.run({ kind: "delete-bucket", ...inBucket }).error).toBe("");
+  const { stamp } = master.run({ ...newBucket, bucket: "docs" });
+  expect(master.put("k").error).toBe("NoSuchBucket");
+  expect(master.put("k", { bucketId: stamp }).error).toBe("");
+});
