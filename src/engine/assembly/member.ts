@@ -39,6 +39,7 @@ type MemberEffect = Effect<Request, Answer>;
 export type MemberCore = Core<MemberRequest, Answer, Request, Answer> & {
   readonly state: PaxosState;
   readonly sync: SyncState;
+  readonly facts: ReplicaCore["facts"];
   /** Whether a request is the member's. */
   handles(body: Request): boolean;
   /** Whether a client's request may write. */
@@ -78,6 +79,7 @@ export function assembleMember(options: MemberOptions): MemberCore {
     memory: member,
     state: member.replica.state,
     sync: member.sync,
+    facts: member.replica.facts,
     handles: (body) => isSyncRequest(body) || member.replica.handles(body),
     mayWrite: (body) => partOf(body) === PAXOS && member.replica.mayWrite(body as Request),
     step: (event, snap) => member.step(event, snap),

@@ -1,7 +1,7 @@
 /**
- * A simulated cluster of symmetric replicas, for scenarios and seed runs of the area `sync`. Names,
- * ranks and disk IDs derive from the seed. Each node is one daemon, which `assembly/assemble.ts`
- * builds as it does for real nodes.
+ * A simulated cluster of symmetric replicas. Names, ranks and disk IDs derive from the seed. Each
+ * node is one daemon, which `assembly` builds as it does for real nodes. Volumes and S3 are layers
+ * around that core, so one cluster can run any of them, or all.
  */
 
 import { assembleReplica, type ReplicaCore } from "../../assembly/assemble.ts";
@@ -12,6 +12,7 @@ import {
   type MemberRequest,
 } from "../../assembly/member.ts";
 import { utf8 } from "../../base/bytes.ts";
+import type { Core } from "../../base/effects.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { invariant } from "../../base/invariant.ts";
 import { type Ballot, ballotText } from "../../paxos/ballot.ts";
@@ -32,16 +33,20 @@ import { historyIn } from "../../store/versions.ts";
 import { isFlagged } from "../../sync/records.ts";
 import type { SyncConfig, SyncState, Views } from "../../sync/state.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
+import type { SimHostOptions } from "../host/host.ts";
+import { type Folder, HostWorld } from "../host/world.ts";
 import { healNode } from "../seeds/seed-run.ts";
 import type { WireCodec } from "../world/courier.ts";
 import { describeBody } from "../world/describe.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import type { LinkFaults } from "../world/network.ts";
 import { type ClientCall, DAEMON, type Keep } from "../world/process.ts";
-import { World } from "../world/world.ts";
 
-export type PaxosWorld = World<MemberRequest, Answer, Request, Answer>;
+export type PaxosWorld = HostWorld<MemberRequest, Answer, Request, Answer>;
 export type PaxosCall = ClientCall<Answer>;
+type DaemonCore = Core<MemberRequest, Answer, Request, Answer>;
+/** Wraps the core of a daemon that starts. `Body` is what the layer sends and receives. */
+type Layer<Body> = (options: SimHostOptions<Body>) => Core<Body, Answer, Body, Answer>;
 
 export type SyncProfile = Pick<
   SyncConfig,
@@ -54,8 +59,8 @@ export type PaxosWorldOptions = {
   /** Extra nodes that are not members. They do not vote until they are added. */
   readonly spareCount?: number;
   readonly recording: boolean;
-  /** How many versions a trim keeps. */
-  readonly keepCount: number;
+  /** How many versions a trim keeps. By default no run is long enough for one. */
+  readonly keepCount?: number;
   /** How many chosen versions may wait to be applied. Defaults to the value of a real node. */
   readonly lagCount?: number;
   readonly timing?: Partial<PaxosTiming>;
@@ -66,6 +71,9 @@ export type PaxosWorldOptions = {
   readonly link?: Partial<LinkFaults>;
   readonly flushMs?: readonly [number, number];
   readonly keep?: Keep;
+  /** For layers that have messages of their own. */
+  readonly wire?: WireCodec<unknown, Answer, never, Answer>;
+  readonly describe?: (body: unknown) => string;
 };
 
 const wire: WireCodec<Request, Answer, Request, Answer> = {
@@ -77,8 +85,8 @@ const wire: WireCodec<Request, Answer, Request, Answer> = {
 
 /** Timers that repeat forever in a settled cluster. */
 const PERIODIC: readonly string[] = [RENEW_TIMER, SWEEP_TIMER];
-const NAMES = "abcdefghi";
-export const NODES_MAX = NAMES.length;
+export const NODES_MAX = 9;
+const nameAt = (at: number): NodeId => String.fromCharCode(97 + at) as NodeId;
 
 export class PaxosCluster {
   readonly world: PaxosWorld;
@@ -92,6 +100,7 @@ export class PaxosCluster {
   private readonly clusterId: Uint8Array;
   /** The birth of the disk that each node has now. */
   private readonly births = new Map<NodeId, Uint8Array>();
+  private readonly layers: { readonly folder: Folder; readonly wrap: Layer<never> }[] = [];
   private bootCount = 0;
   private viewCount = 0;
   /** Cores of the daemons that run, or ran last. */
@@ -104,8 +113,9 @@ export class PaxosCluster {
       seed,
       nodeCount,
       spareCount = 0,
-      keepCount,
+      keepCount = 2 ** 30,
       sharesRank = false,
+      wire: ownWire = wire,
       timing: _,
       sync: __,
       ...rest
@@ -114,25 +124,39 @@ export class PaxosCluster {
     this.keepCount = keepCount;
     this.clusterId = digest(`${seed}/cluster`).slice(0, 8);
     this.log = digest(`${seed}/log`).slice(0, 8);
-    this.nodeIds = Array.from({ length: nodeCount + spareCount }, (_, at) => NAMES[at] as NodeId);
+    this.nodeIds = Array.from({ length: nodeCount + spareCount }, (_, at) => nameAt(at));
     for (const [at, id] of this.nodeIds.entries())
       this.births.set(id, digest(`${seed}/${at}/birth`).slice(0, 8));
     this.members = Array.from({ length: nodeCount }, (_, at) => ({
-      id: NAMES[at] as NodeId,
+      id: nameAt(at),
       number: at + 1,
       rank: sharesRank && at === 1 ? 0 : at,
-      birth: this.birthOf(NAMES[at] as NodeId),
+      birth: this.birthOf(nameAt(at)),
     }));
     const periodic = (timer: string): boolean => PERIODIC.includes(timer.replace(/^0\./, ""));
-    this.world = new World({
+    this.world = new HostWorld({
       seed,
-      wire,
+      wire: ownWire as typeof wire,
       describe: describePaxos,
       periodic,
       joins: joinsOthers,
       ...rest,
     });
     for (const id of this.nodeIds) this.world.addNode(id, { daemon: () => this.start(id) });
+  }
+
+  /**
+   * Adds a service to every daemon that starts from now on. Returns the world as one that carries
+   * its messages.
+   */
+  addLayer<Body>(folder: Folder, wrap: Layer<Body>): HostWorld<Body, Answer> {
+    this.layers.push({ folder, wrap: wrap as unknown as Layer<never> });
+    return this.world as unknown as HostWorld<Body, Answer>;
+  }
+
+  /** The node's monotonic clock. */
+  upMs(id: NodeId): number {
+    return this.world.nowMs * this.world.node(id).clockRate;
   }
 
   birthOf(id: NodeId): Uint8Array {
@@ -161,7 +185,7 @@ export class PaxosCluster {
     return was;
   }
 
-  private start(id: NodeId): ReplicaCore | MemberCore {
+  private start(id: NodeId): DaemonCore {
     const registers = [{ log: this.log, epoch: 1, primary: "a" }];
     const paxos = this.configOf(id);
     const { sync } = this.options;
@@ -176,6 +200,27 @@ export class PaxosCluster {
             isCrowded: () => this.world.node(id).faults.full !== false,
           });
     this.cores.set(id, core);
+    const { world } = this;
+    const node = world.node(id);
+    return this.layers.reduce(
+      (inner, { folder, wrap }) =>
+        wrap({
+          self: id,
+          inner: inner as Core<never, Answer, never, Answer>,
+          files: world.filesOf(id, folder),
+          dice: world.dice,
+          members: () => core.state.map.members.map((member) => member.id),
+          upMs: () => world.nowMs * node.clockRate,
+          isDiskPaused: () => node.faults.paused,
+        }) as DaemonCore,
+      core as DaemonCore,
+    );
+  }
+
+  /** The replica of the daemon that the node runs, ran last, or is starting. */
+  coreOf(id: NodeId): ReplicaCore | MemberCore {
+    const core = this.cores.get(id);
+    invariant(core !== undefined, `${id} has started`);
     return core;
   }
 
@@ -213,14 +258,14 @@ export class PaxosCluster {
   }
 
   private configOf(self: NodeId): PaxosConfig {
-    const { timing, keepCount, lagCount = LAG_COUNT } = this.options;
+    const { timing, lagCount = LAG_COUNT } = this.options;
     return {
       cluster: this.clusterId,
       self,
       birth: this.birthOf(self),
       members: this.members,
       timing: { ...PAXOS_TIMING, ...timing },
-      keepCount,
+      keepCount: this.keepCount,
       lagCount,
     };
   }

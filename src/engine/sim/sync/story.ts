@@ -50,8 +50,9 @@ export class PaxosStory extends PaxosCluster {
     const checkers = new PaxosCheckers(this);
     this.clients = new PaxosClients(this, checkers);
     this.watched = options.sync === undefined ? null : watchSync(this);
-    this.world.check = () =>
-      checkers.check() ?? this.clients.check() ?? this.watched?.check() ?? null;
+    this.world.addCheck(
+      () => checkers.check() ?? this.clients.check() ?? this.watched?.check() ?? null,
+    );
   }
 
   /**
@@ -125,10 +126,6 @@ export class PaxosStory extends PaxosCluster {
   isSettledAt(id: NodeId): boolean {
     const state = this.stateOf(id);
     return state !== null && isSettled(state) && leasesHold(state, this.upMs(id));
-  }
-
-  upMs(id: NodeId): number {
-    return this.world.nowMs * this.world.node(id).clockRate;
   }
 
   /** One more generated write. */

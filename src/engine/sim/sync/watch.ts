@@ -29,7 +29,7 @@ class Watched implements SyncClusterView {
     return this.cluster.syncOf(id);
   }
   upMs(id: NodeId): number {
-    return this.cluster.world.nowMs * this.cluster.world.node(id).clockRate;
+    return this.cluster.upMs(id);
   }
   isPaused(id: NodeId): boolean {
     return this.cluster.world.node(id).paused;

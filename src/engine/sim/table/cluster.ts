@@ -1,23 +1,16 @@
-/**
- * A simulated S3 cluster with one bucket, `docs`. Every node runs Paxos and the data path. HTTP,
- * signatures and store synchronisation are not part of it: no version is ever trimmed here.
- */
-import { assembleReplica } from "../../assembly/assemble.ts";
-import { u64be } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { LAG_COUNT } from "../../paxos/history.ts";
-import { PAXOS_TIMING } from "../../paxos/state.ts";
 import { commands } from "../../table/commands.ts";
 import { commit, DEFAULT_SETTINGS, type TableSettings } from "../../table/data/ports.ts";
 import type { Rows } from "../../table/rows.ts";
 import { type Bucket, bucketRow, chunkName, rowKeys, stampText } from "../../table/schema.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
+import type { HostWorld } from "../host/world.ts";
+import { PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
 import { describeBody } from "../world/describe.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { World, type WorldOptions } from "../world/world.ts";
 import { type Job, type NodeRequest, SimulatedNode } from "./node.ts";
 
 export const BUCKET = "docs";
@@ -25,54 +18,34 @@ const READY_MS = 20_000;
 /** Lets the last commit reach every node's store. */
 const QUIET_MS = 100;
 
-type TableWorld = World<NodeRequest, Answer, Request, Answer>;
-
-export type ClusterOptions = Pick<
-  WorldOptions<NodeRequest, Answer, Request, Answer>,
-  "seed" | "flushMs" | "keep"
-> & {
-  readonly nodeCount: number;
-  readonly settings: Partial<TableSettings>;
-};
+/** Either a cluster that has other services too, or the options of a new one. */
+export type ClusterOptions = { readonly settings: Partial<TableSettings> } & (
+  | Omit<PaxosWorldOptions, "recording">
+  | { readonly paxos: PaxosCluster }
+);
 
 export class TableCluster {
-  readonly world: TableWorld;
+  readonly world: HostWorld<NodeRequest, Answer>;
   readonly ids: readonly NodeId[];
   readonly settings: TableSettings;
   /** Nodes whose disk has no room for chunks. Metadata still fits. */
   readonly full = new Set<NodeId>();
   private readonly nodes = new Map<NodeId, SimulatedNode>();
 
-  constructor({ nodeCount, settings, ...options }: ClusterOptions) {
+  constructor({ settings, ...options }: ClusterOptions) {
+    const paxos =
+      "paxos" in options
+        ? options.paxos
+        : new PaxosCluster({ ...options, recording: false, describe: describeTable });
     this.settings = { ...DEFAULT_SETTINGS, ...settings };
-    this.ids = Array.from({ length: nodeCount }, (_, at) => String.fromCharCode(97 + at) as NodeId);
-    this.world = new World<NodeRequest, Answer, Request, Answer>({
-      ...options,
-      describe,
-      wire: {
-        encodeRequest: requests.encode,
-        decodeRequest: (raw) => requests.decode(raw),
-        encodeAnswer: answers.encode,
-        decodeAnswer: (raw) => answers.decode(raw),
-      },
+    this.ids = paxos.nodeIds;
+    this.world = paxos.addLayer<NodeRequest>("chunks", ({ self, inner }) => {
+      const node = new SimulatedNode(self, inner, paxos.coreOf(self), this.settings, () =>
+        this.full.has(self),
+      );
+      this.nodes.set(self, node);
+      return node;
     });
-    const members = this.ids.map((id, at) => ({
-      id,
-      number: at + 1,
-      rank: at,
-      birth: u64be(at + 1),
-    }));
-    const timing = PAXOS_TIMING;
-    const fixed = { cluster: u64be(1), members, timing, keepCount: 2 ** 30, lagCount: LAG_COUNT };
-    for (const { id, birth } of members)
-      this.world.addNode(id, {
-        daemon: () => {
-          const replica = assembleReplica({ ...fixed, self: id, birth }, []);
-          const node = new SimulatedNode(id, replica, this.settings, () => this.full.has(id));
-          this.nodes.set(id, node);
-          return node;
-        },
-      });
   }
 
   /** Starts every node and creates the bucket. */
@@ -101,7 +74,7 @@ export class TableCluster {
   }
 
   isGateOpen(id: NodeId): boolean {
-    return this.nodeAt(id)?.isGateOpen(this.world.nowMs) === true;
+    return this.nodeAt(id)?.isGateOpen(this.world.nowMs * this.world.node(id).clockRate) === true;
   }
 
   snapOf(id: NodeId): DiskSnapshot {
@@ -109,11 +82,13 @@ export class TableCluster {
   }
 
   rowsAt(id: NodeId): Rows | null {
-    return this.nodeAt(id)?.rows(this.snapOf(id)) ?? null;
+    const node = this.nodeAt(id);
+    return node?.isWhole === true ? node.rows(this.snapOf(id)) : null;
   }
 
   versionAt(id: NodeId): number {
-    return this.nodeAt(id)?.replica.state.last ?? 0;
+    const node = this.nodeAt(id);
+    return node?.isWhole === true ? node.replica.state.last : 0;
   }
 
   /** The running node that knows the most versions. */
@@ -140,7 +115,7 @@ export function bucketOf(rows: Rows): Bucket {
 }
 
 /** A message in one line. A forwarded command or its result is shown by what it carries. */
-function describe(unknown: unknown): string {
+export function describeTable(unknown: unknown): string {
   const body = unknown as Request | Answer;
   switch (body.kind) {
     case "table.command": {
@@ -151,9 +126,9 @@ function describe(unknown: unknown): string {
     case "table.done":
       return `table.done stamp=${stampText(body.stamp)} ${body.error}`.trimEnd();
     case "paxos.call":
-      return `paxos.call ${describe(requests.decode(body.body))}`;
+      return `paxos.call ${describeTable(requests.decode(body.body))}`;
     case "paxos.result":
-      return `paxos.result ${describe(answers.decode(body.body))}`;
+      return `paxos.result ${describeTable(answers.decode(body.body))}`;
     case "refused":
       return `refused ${body.code}`;
     default: {

@@ -22,6 +22,8 @@ import { type Answer, type Request, refused } from "../../wire/messages.ts";
 /** Work that a client or an operator starts on a node. It is never sent over a link. */
 export type Job = { readonly kind: "job"; readonly run: (table: TableNode) => Task<void> };
 export type NodeRequest = Request | Job;
+type Replica = Pick<ReplicaCore, "state" | "facts">;
+type Inner = Core<NodeRequest, Answer, NodeRequest, Answer>;
 type NodeEffect = Effect<Request, Answer>;
 
 const [PAXOS, TABLE, PARTS] = [0, 1, 2];
@@ -49,7 +51,8 @@ function erasure(id: ChunkId): Batch[number] {
 
 export class SimulatedNode implements Core<NodeRequest, Answer, Request, Answer> {
   readonly name = "table";
-  readonly replica: ReplicaCore;
+  readonly replica: Replica;
+  private readonly inner: Inner;
   readonly table: TableNode;
   /** False while a slaves-only master has closed its S3 port. */
   isServing = true;
@@ -65,9 +68,16 @@ export class SimulatedNode implements Core<NodeRequest, Answer, Request, Answer>
   private readonly tickets = new Map<number, Future<void>>();
   private readonly running = new Set<Future<unknown>>();
 
-  constructor(self: NodeId, replica: ReplicaCore, settings: TableSettings, isFull: () => boolean) {
+  constructor(
+    self: NodeId,
+    inner: Inner,
+    replica: Replica,
+    settings: TableSettings,
+    isFull: () => boolean,
+  ) {
     this.self = self;
     this.replica = replica;
+    this.inner = inner;
     this.isFull = isFull;
     this.table = new TableNode(this.portsOf(settings));
   }
@@ -85,7 +95,14 @@ export class SimulatedNode implements Core<NodeRequest, Answer, Request, Answer>
     return calls.size + tickets.size === 0 && timers.size === table.sleepingCount;
   }
 
+  /** False while the node copies another node's store. */
+  get isWhole(): boolean {
+    return this.replica.state.phase !== "syncing";
+  }
+
   rows(snap: Snapshot): Rows {
+    if (!this.isWhole)
+      throw new EngineError("NOT_READY", "this node is copying another node's store");
     const { state } = this.replica;
     return new Rows(viewAt({ state, snap }, state.last), state.last);
   }
@@ -95,7 +112,7 @@ export class SimulatedNode implements Core<NodeRequest, Answer, Request, Answer>
       kind === "job" || kind.startsWith("chunk.") ? TABLE : PAXOS,
     );
     const own = unnumbered(event, PARTS);
-    const paxos = part === TABLE ? [] : this.replica.step(own as Event<Request, Answer>, snap);
+    const paxos = part === TABLE ? [] : (this.inner.step(own, snap) as NodeEffect[]);
     const table = part === TABLE || part === EVERY_PART ? this.stepTable(own, snap) : [];
     return [
       ...table.map((effect) => numbered(effect, TABLE, PARTS)),

@@ -26,11 +26,11 @@ export class TableScene {
     this.world = this.cluster.world;
     this.clients = new TableClients(this.cluster);
     this.checkers = new TableCheckers(this.cluster);
-    this.world.check = () => {
+    this.world.addCheck(() => {
       const { violation } = this.clients;
       this.clients.violation = null;
       return violation ?? this.checkers.check();
-    };
+    });
   }
 
   wait(asked: readonly Asked[]): void {

@@ -1,16 +1,8 @@
-/**
- * A simulated cluster with volumes, for scenarios and seed runs of the area `volume`. Each node
- * runs one daemon (`daemon.ts`) and has block files (`files.ts`) beside its Paxos store.
- */
-import { assembleReplica } from "../../assembly/assemble.ts";
-import { concatBytes, utf8 } from "../../base/bytes.ts";
+import { concatBytes } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { sleep } from "../../host/host.ts";
 import { Scope, type Task } from "../../host/task.ts";
-import type { Member } from "../../paxos/cluster-map.ts";
-import { LAG_COUNT } from "../../paxos/history.ts";
-import { PAXOS_TIMING, type PaxosTiming } from "../../paxos/state.ts";
 import type { VolumeLimits } from "../../volume/host.ts";
 import type { VolumeDraft } from "../../volume/map.ts";
 import type { VolumeNode } from "../../volume/node.ts";
@@ -19,31 +11,25 @@ import type { Owner } from "../../volume/owner/owner.ts";
 import { stampText } from "../../volume/stamp.ts";
 import { type Answer, answers, requests } from "../../wire/messages.ts";
 import { type Run, type VolumeMap, volumeMessages } from "../../wire/volume-messages.ts";
-import { type FilesCopy, SimFiles } from "../host/files.ts";
-import { describePaxos } from "../paxos/world.ts";
+import type { SimHostOptions } from "../host/host.ts";
+import type { HostWorld } from "../host/world.ts";
+import { describePaxos, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
 import type { WireCodec } from "../world/courier.ts";
-import { DAEMON, type Keep } from "../world/process.ts";
+import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
-import { World, type WorldOptions } from "../world/world.ts";
-import { type Body, type DaemonOptions, isVolumeMessage, VolumeDaemon } from "./daemon.ts";
+import { type Body, isVolumeMessage, VolumeDaemon } from "./daemon.ts";
 import { Gate } from "./gate.ts";
 
-export type ClusterOptions = {
-  readonly seed: number;
-  readonly nodeCount: number;
-  readonly recording: boolean;
-  readonly limits: VolumeLimits;
-  readonly timing?: Partial<PaxosTiming>;
-  readonly flushMs?: readonly [number, number];
-  readonly keep?: Keep;
-};
+/** Either a cluster that has other services too, or the options of a new one. */
+export type ClusterOptions = { readonly limits: VolumeLimits } & (
+  | PaxosWorldOptions
+  | { readonly paxos: PaxosCluster }
+);
 
-/** The Paxos history is not trimmed within a run, so no node needs a store sync. */
-const KEEP_COUNT = 100_000;
 const CREATE_MS = 5_000;
 
 /** Real nodes use separate connections for the two tables. Here the first byte tells them apart. */
-const wire: WireCodec<Body, Answer, Body, Answer> = {
+export const volumeWire: WireCodec<Body, Answer, Body, Answer> = {
   encodeRequest: (body) =>
     isVolumeMessage(body)
       ? concatBytes(Uint8Array.of(1), volumeMessages.encode(body))
@@ -60,76 +46,29 @@ const OMITTED = new Set([
   ...["stream", "body", "data", "unread"],
 ]);
 
-function describe(body: unknown): string {
+export function describeVolume(body: unknown): string {
   if (typeof body !== "object" || body === null) return describePaxos(body);
   const fields = Object.entries(body).filter(([name]) => !OMITTED.has(name));
   const runs = "runs" in body ? { runs: (body.runs as readonly Run[]).map(stampText) } : {};
   return describePaxos({ ...Object.fromEntries(fields), ...runs });
 }
 
-/** A world in which a power cut and a folder copy include the block files. */
-class VolumeWorld extends World<Body, Answer> {
-  private readonly files = new Map<NodeId, SimFiles>();
-  private readonly copies = new Map<string, FilesCopy>();
-  private readonly keep: Keep;
-
-  constructor(options: WorldOptions<Body, Answer, Body, Answer>) {
-    super(options);
-    this.keep = options.keep ?? "none";
-  }
-
-  filesOf(id: NodeId): SimFiles {
-    const files = this.files.get(this.node(id).id) ?? new SimFiles();
-    this.files.set(id, files);
-    return files;
-  }
-
-  override crashNode(id: NodeId, keep: Keep = this.keep): void {
-    super.crashNode(id, keep);
-    this.filesOf(id).cutPower(keep, this.dice);
-  }
-
-  override saveFolder(id: NodeId, name: string): void {
-    super.saveFolder(id, name);
-    this.copies.set(`${id}/${name}`, this.filesOf(id).copy());
-  }
-
-  override restoreFolder(id: NodeId, name: string | null): void {
-    super.restoreFolder(id, name);
-    const copy = name === null ? undefined : this.copies.get(`${id}/${name}`);
-    this.filesOf(id).restore(copy ?? new Map());
-  }
-}
-
-const idOf = (text: string): Uint8Array => new Uint8Array(Bun.SHA256.hash(utf8(text)).buffer, 0, 8);
-
 export class VolumeCluster {
-  readonly world: VolumeWorld;
+  readonly world: HostWorld<Body, Answer>;
   readonly nodeIds: readonly NodeId[];
   readonly gate = new Gate();
   readonly limits: VolumeLimits;
-  private readonly options: ClusterOptions;
-  private readonly members: readonly Member[];
   /** The daemon that each node runs, or ran last. */
   private readonly daemons = new Map<NodeId, VolumeDaemon>();
 
-  constructor(options: ClusterOptions) {
-    const { seed, nodeCount, limits, timing: _, ...rest } = options;
-    this.options = options;
+  constructor({ limits, ...options }: ClusterOptions) {
+    const paxos =
+      "paxos" in options
+        ? options.paxos
+        : new PaxosCluster({ ...options, wire: volumeWire, describe: describeVolume });
     this.limits = limits;
-    this.nodeIds = Array.from(
-      { length: nodeCount },
-      (_, at) => String.fromCharCode(97 + at) as NodeId,
-    );
-    this.members = this.nodeIds.map((id, at) => ({
-      id,
-      number: at + 1,
-      rank: at,
-      birth: idOf(`${seed}/${id}`),
-    }));
-    this.world = new VolumeWorld({ seed, wire, describe, ...rest });
-    for (const member of this.members)
-      this.world.addNode(member.id, { daemon: () => this.start(member) });
+    this.nodeIds = paxos.nodeIds;
+    this.world = paxos.addLayer<Body>("volumes", (host) => this.start(host));
   }
 
   isUp(id: NodeId): boolean {
@@ -256,28 +195,13 @@ export class VolumeCluster {
     if (this.world.node(id).paused) this.world.resumeNode(id);
   }
 
-  private start({ id: self, birth }: Member): VolumeDaemon {
-    const { world, members, limits } = this;
-    const node = world.node(self);
-    const paxos = {
-      cluster: idOf(`${this.options.seed}/cluster`),
-      self,
-      birth,
-      members,
-      timing: { ...PAXOS_TIMING, ...this.options.timing },
-      keepCount: KEEP_COUNT,
-      lagCount: LAG_COUNT,
-    };
+  private start(host: SimHostOptions<Body>): VolumeDaemon {
+    const { world, limits } = this;
+    const { self } = host;
     const daemon = new VolumeDaemon({
-      self,
-      members: () => this.nodeIds,
-      inner: assembleReplica(paxos, []) as DaemonOptions["inner"],
-      files: world.filesOf(self),
+      ...host,
       limits,
-      dice: world.dice,
       isTracing: () => world.trace.recording,
-      upMs: () => world.nowMs * node.clockRate,
-      isDiskPaused: () => node.faults.paused,
       screen: (from, message) =>
         this.gate.screen(from, self, message, (fate) => world.trace.causes.remark(fate)),
       forget: (id) => void world.running(self, DAEMON)?.requests.delete(id),

@@ -50,11 +50,12 @@ export class VolumeStory {
   constructor(options: ClusterOptions) {
     const cluster = new VolumeCluster(options);
     this.cluster = cluster;
-    cluster.world.check = () =>
+    cluster.world.addCheck(() =>
       [...this.volumes.values()].reduce<string | null>(
         (wrong, { map }) => wrong ?? checkOwners(cluster, map.id),
         null,
-      );
+      ),
+    );
     cluster.boot();
   }
 

@@ -115,6 +115,12 @@ export class World<In, Ans, Send = In, Reply = Ans>
     this.stepper = new Stepper(this, this.options);
   }
 
+  /** Runs after the checks that were added before it. */
+  addCheck(check: () => string | null): void {
+    const before = this.check;
+    this.check = before === null ? check : () => before() ?? check();
+  }
+
   // Nodes and processes
 
   /** Starts those of a node's services that are not running. */
