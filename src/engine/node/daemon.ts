@@ -21,6 +21,7 @@ import { type AdminParts, listenAdmin } from "./daemon/admin-port.ts";
 import { announce } from "./daemon/announce.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
 import { Monitor } from "./daemon/monitor.ts";
+import { warnOfWeakFlush } from "./daemon/weak-flush.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
 import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
 import { StoreGuard, type Suspicion } from "./daemon/store-guard.ts";
@@ -188,6 +189,7 @@ class NodeDaemon implements Daemon, AdminParts {
     this.closers.push(await this.clients.open());
     await mustBeOnlyOne(node);
     await resolveOwnNames(node, this.events);
+    warnOfWeakFlush(process.platform, this.events);
     const admin = this.serve(await listenAdmin(this));
     this.closers.push(() => this.s3.close());
     await this.s3.listen();

@@ -1,3 +1,7 @@
+/**
+ * Looks after volumes that were never used. They have no owner to replace a mirror that stays away,
+ * and no data, so any node can move their mirrors by changing the map alone.
+ */
 import type { Scope, Task } from "../host/task.ts";
 import type { VolumeMap } from "../wire/volume-messages.ts";
 import type { VolumeHost } from "./host.ts";

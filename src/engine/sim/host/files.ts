@@ -1,6 +1,6 @@
 /**
  * The simulated `Files`: a page cache over a disk. A killed process keeps the cache. A power cut
- * loses unsynced writes, or keeps some of their 512-byte sectors in any order, and keeps a prefix of
+ * loses unsynced writes, or keeps some of their 512-byte sectors in any order, and keeps any of
  * the unsynced name changes. A failed sync leaves its pages in the cache, marked as clean.
  */
 import { EngineError } from "../../base/errors.ts";
@@ -32,6 +32,8 @@ type Inode = {
 /** Names that change together. A null inode removes the name. */
 type Renaming = {
   readonly order: number;
+  /** The folder whose sync makes it durable. */
+  readonly folder: string;
   readonly names: readonly (readonly [file: string, inode: Inode | null])[];
 };
 export type FilesCopy = ReadonlyMap<string, Content>;
@@ -173,7 +175,8 @@ export class SimFiles implements Files {
 
   /** In one step, as the rename of a real folder is. */
   removeFolder(folder: string): void {
-    this.name(...this.list(folder).map((name) => [`${folder}/${name}`, null] as const));
+    const files = this.list(folder).map((name) => [`${folder}/${name}`, null] as const);
+    this.name(...files, [folder, null]);
   }
 
   space(): Space {
@@ -198,9 +201,7 @@ export class SimFiles implements Files {
 
   cutPower(keep: Keep, dice: Prng): void {
     const kept = keep === "random" ? nextOf(dice, ["none", "torn", "torn", "all"] as const) : keep;
-    const { length } = this.renamings;
-    const count = kept === "torn" ? nextBelow(dice, length + 1) : kept === "all" ? length : 0;
-    for (const renaming of this.renamings.slice(0, count)) rename(this.durableNames, renaming);
+    this.storeNames(() => kept === "all" || (kept === "torn" && nextChance(dice, 0.5)));
     this.renamings = [];
     this.names = new Map(this.durableNames);
     const share = kept === "torn" ? nextOf(dice, [0.5, 0.9]) : 1;
@@ -258,8 +259,7 @@ export class SimFiles implements Files {
   }
 
   private name(...names: Renaming["names"]): void {
-    if (names.length === 0) return;
-    const renaming = { order: ++this.order, names };
+    const renaming = { order: ++this.order, folder: folderOf(names.at(-1)?.[0] ?? ""), names };
     rename(this.names, renaming);
     this.renamings.push(renaming);
   }
@@ -289,7 +289,7 @@ export class SimFiles implements Files {
         process.halt(new EngineError("STORE_SYNC_FAILED", `cannot sync ${file}: EIO`));
         return;
       }
-      if (folder !== null) this.storeNames(folder, order);
+      this.storeNames((renaming) => renaming.order <= order && renaming.folder === folder);
       synced.resolve(result);
     });
     return synced;
@@ -307,17 +307,15 @@ export class SimFiles implements Files {
     return true;
   }
 
-  /** Stores the changes in one folder, and the earlier ones that they build on. */
-  private storeNames(folder: string, order: number): void {
+  /** Stores the chosen name changes, and the earlier ones that they build on. */
+  private storeNames(isChosen: (renaming: Renaming) => boolean): void {
     const needed = new Set<string>();
     const due = new Set<Renaming>();
     for (const renaming of this.renamings.toReversed()) {
       const files = renaming.names.map(([file]) => file);
-      const isDue =
-        files.some((file) => needed.has(file)) || folderOf(files.at(-1) ?? "") === folder;
-      if (renaming.order > order || !isDue) continue;
+      if (!isChosen(renaming) && !files.some((file) => needed.has(file))) continue;
       due.add(renaming);
-      for (const file of files) needed.add(file);
+      for (const file of [...files, renaming.folder]) needed.add(file);
     }
     for (const renaming of this.renamings)
       if (due.has(renaming)) rename(this.durableNames, renaming);

@@ -13,7 +13,7 @@ const POWER_FAULTS = ["power", "blackout", "ambush", "flush", "takeover", "check
 const OTHER_FAULTS = [
   ...["kill", "pause", "cut", "isolate", "claim", "replay", "gap", "lag", "corrupt"],
   ...["mute", "paxos", "slow", "full", "rot", "depose", "excuse", "tops"],
-  ...["handover", "mirrors", "abandon", "strand"],
+  ...["handover", "mirrors", "abandon", "strand", "fsync"],
 ] as const;
 type Fault = (typeof POWER_FAULTS | typeof OTHER_FAULTS)[number];
 
@@ -101,6 +101,9 @@ export class VolumeFaults {
         world.filesOf(id).syncMs = [50, nextOf(dice, [200, 1_500])];
       },
       full: () => world.filesOf(id).leaveFree(nextBelow(dice, 4) * limits.segmentBytes),
+      fsync: () => {
+        world.filesOf(id).failsNextSync = true;
+      },
       rot: () => this.rot(id),
     };
     made[fault]();
@@ -156,6 +159,7 @@ export class VolumeFaults {
     const { world } = this.options.cluster;
     healNode(world, id);
     world.filesOf(id).syncMs = this.syncMs;
+    world.filesOf(id).failsNextSync = false;
     world.filesOf(id).leaveFree(null);
     world.startNode(id);
   }

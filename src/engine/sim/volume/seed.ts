@@ -102,7 +102,7 @@ export function runVolumeSeed(seed: number, how: SeedOptions = {}): SeedReport {
     world.violations.push({ invariant, at: world.eventCount });
   }
   for (const { node, end } of world.processes.values())
-    if (end?.kind === "halted")
+    if (end?.kind === "halted" && end.code !== "STORE_SYNC_FAILED")
       world.violations.push({
         invariant: `L1 ${node} halted: ${end.detail}`,
         at: world.eventCount,

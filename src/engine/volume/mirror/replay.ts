@@ -83,7 +83,7 @@ export function* replay(
     host,
     folder,
     state,
-    end,
+    { synced, end },
     unsure.filter(({ offset, record }) => offset >= end && record !== null),
   );
   return { end, isDamaged };
@@ -124,7 +124,7 @@ function* cutTail(
   { files }: VolumeHost,
   folder: string,
   { segmentBytes, replayFrom }: MirrorState,
-  end: number,
+  { synced, end }: { synced: number; end: number },
   dropped: readonly Found[],
 ): Task {
   const last = Math.floor(end / segmentBytes);
@@ -136,8 +136,22 @@ function* cutTail(
     if (offset < (last + 1) * segmentBytes)
       hasRoom &&= files.writeNow(file, offset % segmentBytes, new Uint8Array(HEADER_BYTES));
   if (!hasRoom) throw new EngineError("STORE_FULL", `no space left for ${file}`);
-  // After a killed process, records may be in the page cache only.
-  for (const segment of segmentsIn(files, folder))
-    if (segment >= Math.floor(replayFrom / segmentBytes))
-      yield* files.sync(segmentFile(folder, segment));
+  // After a killed process, the tail may be in the page cache only. After a failed sync it is
+  // marked as clean there, and reaches the disk only if it is written again.
+  for (const segment of segmentsIn(files, folder)) {
+    if (segment < Math.floor(synced / segmentBytes)) continue;
+    const tail = segmentFile(folder, segment);
+    yield* rewrite(files, tail, Math.max(0, synced - segment * segmentBytes));
+    yield* files.sync(tail);
+  }
+}
+
+/** Writes a file's bytes from `from` on again, unchanged. */
+function* rewrite(files: Files, file: string, from: number): Task {
+  const bytes = new Uint8Array(Math.max(0, files.size(file) - from));
+  if ((yield* files.read(file, from, bytes)) !== bytes.length)
+    throw new EngineError("STORE_CORRUPT", `cannot read ${file}`);
+  if (!(yield* files.write(file, from, bytes)))
+    throw new EngineError("STORE_FULL", `no space left for ${file}`);
+  letGo(bytes);
 }

@@ -1,3 +1,7 @@
+/**
+ * Commits a change of the volume map. An unknown outcome is retried until Paxos gives a definite
+ * answer: the owner must know which map holds before it goes on.
+ */
 import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import type { VolumeMap } from "../../wire/volume-messages.ts";

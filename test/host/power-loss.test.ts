@@ -57,3 +57,37 @@ test("a full disk refuses new pages, and takes writes into allocated space", () 
   files.leaveFree(null);
   expect(files.writeNow("v/extent", 0, filled(1))).toBe(true);
 });
+
+test("a name needs a sync of its own folder, and a rename is kept whole or not at all", () => {
+  const outcomes = Array.from({ length: 20 }, (_, seed) => {
+    const { files, finish } = newFiles();
+    files.writeNow("tmp/f", 0, filled(1));
+    files.sync("tmp/f");
+    finish();
+    files.renameNow("tmp/f", "sealed/f");
+    files.syncData("sealed/f");
+    files.syncNames("other");
+    finish();
+    finish();
+    files.cutPower("torn", prng(seed));
+    return files.list("").join();
+  });
+  expect(new Set(outcomes)).toEqual(new Set(["tmp", "sealed"]));
+});
+
+test("after a failed sync the pages stay readable, and are stored only if they are written again", () => {
+  const { files, finish } = newFiles();
+  files.writeNow("v/f", 0, filled(1));
+  files.sync("v/f");
+  finish();
+  files.writeNow("v/f", 0, filled(2));
+  files.failsNextSync = true;
+  files.sync("v/f");
+  finish();
+  expect(contentOf(files, "v/f")).toEqual(filled(2));
+  files.writeNow("v/f", 4_096, filled(2).subarray(4_096));
+  files.sync("v/f");
+  finish();
+  files.cutPower("all", prng(1));
+  expect(contentOf(files, "v/f")).toEqual(filled(2).fill(1, 0, 4_096));
+});

@@ -1,0 +1,77 @@
+/** The real host, with real files, timers and links. */
+import { expect, test } from "bun:test";
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { dirname, join } from "node:path";
+import { toHex } from "../../src/engine/base/bytes.ts";
+import { nodeId } from "../../src/engine/base/ids.ts";
+import { promised } from "../../src/engine/host/task.ts";
+import type { NodeConfig } from "../../src/engine/node/config/config.ts";
+import { warnOfWeakFlush } from "../../src/engine/node/daemon/weak-flush.ts";
+import { NodeHost } from "../../src/engine/node/host/host.ts";
+import { listenLinks } from "../../src/engine/node/link/listener.ts";
+import { keyPairOf } from "../../src/engine/wire/identity.ts";
+import { echo, type HostBench, hostContract } from "../contract/host.ts";
+
+const [cluster, seedA, seedB] = [7, 1, 2].map((byte) => new Uint8Array(32).fill(byte)) as [
+  Uint8Array,
+  Uint8Array,
+  Uint8Array,
+];
+
+hostContract("real host", async (): Promise<HostBench> => {
+  const dir = mkdtempSync(join(tmpdir(), "cairn-host-"));
+  const listen = (allowed: string[]) =>
+    listenLinks({
+      host: "127.0.0.1",
+      port: 0,
+      identity: { node: nodeId("b"), seed: seedB, cluster },
+      allow: () => new Map(allowed.map((key) => [key, nodeId("a")])),
+      onRequest: async (_, body) => echo("b", body),
+    });
+  const listeners = [await listen([toHex(keyPairOf(seedA).publicKey)]), await listen([])];
+  const members = ["b", "c"].map((name, at) => ({
+    name,
+    peer: { host: "127.0.0.1", port: listeners[at]!.port },
+    key: keyPairOf(seedB).publicKey,
+  }));
+  const config = { dir, self: { name: "a" }, seed: seedA, clusterId: cluster, members };
+  const halted = Promise.withResolvers<string>();
+  const start = () =>
+    new NodeHost({
+      config: config as unknown as NodeConfig,
+      folder: "service",
+      openFilesMax: 8,
+      request: async (_, body) => echo("replica", body),
+      mark() {},
+      halt: ({ code }) => halted.resolve(`halted: ${code}`),
+    });
+  let host = start();
+  return {
+    run: (task) => Promise.race([promised(task(host)), halted.promise]),
+    restart() {
+      host.close();
+      host = start();
+    },
+    failSync(file) {
+      const path = join(dir, "service", file);
+      mkdirSync(dirname(path), { recursive: true });
+      symlinkSync("/dev/null", path); // takes writes, and refuses a sync
+    },
+    async [Symbol.asyncDispose]() {
+      host.close();
+      for (const listener of listeners) await listener.close();
+      rmSync(dir, { recursive: true, force: true });
+    },
+  };
+});
+
+test("only a build that cannot flush the drive warns when it starts", () => {
+  const warningsOn = (platform: NodeJS.Platform): string[] => {
+    const warnings: string[] = [];
+    warnOfWeakFlush(platform, { warn: (text) => void warnings.push(text) });
+    return warnings;
+  };
+  expect(warningsOn("linux")).toEqual([]);
+  expect(warningsOn("darwin")).toEqual([expect.stringContaining("a power cut can lose")]);
+});
