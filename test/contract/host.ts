@@ -65,7 +65,9 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
     check("what does not exist is empty, and can be removed and synced", function* ({ files }) {
       const into = new Uint8Array(4);
       expect([files.list(""), files.list("x/y"), files.size("x/f")]).toEqual([[], [], 0]);
-      expect([files.readNow("x/f", 0, into, 0, 4), yield* files.read("x/f", 0, into)]).toEqual([0, 0]);
+      expect([files.readNow("x/f", 0, into, 0, 4), yield* files.read("x/f", 0, into)]).toEqual([
+        0, 0,
+      ]);
       files.remove("x/f");
       files.removeFolder("x");
       files.punch("x/f", 0, 4_096);
@@ -74,29 +76,35 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
       expect(files.list("")).toEqual([]);
     });
 
-    check("reads see both kinds of write, with zeros in gaps, up to the end (1)", function* ({ files }) {
-      expect(yield* files.write("x/y/f", 2, utf8("ab"))).toBe(true);
-      expect(files.writeNow("x/y/f", 3, utf8("cd"))).toBe(true);
-      const into = new Uint8Array(8).fill(9);
-      expect(yield* files.read("x/y/f", 1, into)).toBe(4);
-      expect([...into]).toEqual([0, 97, 99, 100, 9, 9, 9, 9]);
-      expect(files.readNow("x/y/f", 3, into, 6, 2)).toBe(2);
-      expect([...into.subarray(5)]).toEqual([9, 99, 100]);
-      expect([files.list(""), files.list("x"), files.size("x/y/f")]).toEqual([["x"], ["y"], 5]);
-    });
+    check(
+      "reads see both kinds of write, with zeros in gaps, up to the end (1)",
+      function* ({ files }) {
+        expect(yield* files.write("x/y/f", 2, utf8("ab"))).toBe(true);
+        expect(files.writeNow("x/y/f", 3, utf8("cd"))).toBe(true);
+        const into = new Uint8Array(8).fill(9);
+        expect(yield* files.read("x/y/f", 1, into)).toBe(4);
+        expect([...into]).toEqual([0, 97, 99, 100, 9, 9, 9, 9]);
+        expect(files.readNow("x/y/f", 3, into, 6, 2)).toBe(2);
+        expect([...into.subarray(5)]).toEqual([9, 99, 100]);
+        expect([files.list(""), files.list("x"), files.size("x/y/f")]).toEqual([["x"], ["y"], 5]);
+      },
+    );
 
-    check("a rename replaces its target, also in a new folder or while it is open", function* ({ files }) {
-      for (const file of ["tmp/old", "tmp/new", "tmp/newer"]) files.writeNow(file, 0, utf8(file));
-      expect(yield* files.rename("tmp/old", "a/b/f")).toBe(true);
-      expect(textOf(files, "a/b/f")).toBe("tmp/old");
-      files.renameNow("tmp/newer", "tmp/new");
-      yield* files.rename("tmp/new", "a/b/f");
-      yield* files.syncNames("a/b");
-      expect([textOf(files, "a/b/f"), files.list("tmp")]).toEqual(["tmp/newer", []]);
-      const missing = files.rename("tmp/old", "a/b/f");
-      yield* lastOf([missing]);
-      expect(() => missing.result()).toThrow(expect.objectContaining({ code: "UNAVAILABLE" }));
-    });
+    check(
+      "a rename replaces its target, also in a new folder or while it is open",
+      function* ({ files }) {
+        for (const file of ["tmp/old", "tmp/new", "tmp/newer"]) files.writeNow(file, 0, utf8(file));
+        expect(yield* files.rename("tmp/old", "a/b/f")).toBe(true);
+        expect(textOf(files, "a/b/f")).toBe("tmp/old");
+        files.renameNow("tmp/newer", "tmp/new");
+        yield* files.rename("tmp/new", "a/b/f");
+        yield* files.syncNames("a/b");
+        expect([textOf(files, "a/b/f"), files.list("tmp")]).toEqual(["tmp/newer", []]);
+        const missing = files.rename("tmp/old", "a/b/f");
+        yield* lastOf([missing]);
+        expect(() => missing.result()).toThrow(expect.objectContaining({ code: "UNAVAILABLE" }));
+      },
+    );
 
     check("a file or folder that is removed and made again starts empty", function* ({ files }) {
       for (const file of ["v/f", "v/g"]) files.writeNow(file, 0, utf8("before"));
@@ -121,22 +129,28 @@ export function hostContract(name: string, open: () => Promise<HostBench>): void
       expect(text).toHaveLength(69_632);
     });
 
-    check("a request for more than the disk has is a result, not an error (5)", function* ({ files }) {
-      const { freeBytes, totalBytes } = files.space();
-      expect(freeBytes).toBeLessThanOrEqual(totalBytes);
-      expect(files.allocate("v/f", 2 * totalBytes)).toBe(false);
-      expect(yield* files.write("v/f", 0, utf8("a"))).toBe(true);
-    });
+    check(
+      "a request for more than the disk has is a result, not an error (5)",
+      function* ({ files }) {
+        const { freeBytes, totalBytes } = files.space();
+        expect(freeBytes).toBeLessThanOrEqual(totalBytes);
+        expect(files.allocate("v/f", 2 * totalBytes)).toBe(false);
+        expect(yield* files.write("v/f", 0, utf8("a"))).toBe(true);
+      },
+    );
 
-    check("far more files than descriptors are written and synced at once (6)", function* ({ files }) {
-      const names = Array.from({ length: 100 }, (_, at) => `v/${at}`);
-      yield* lastOf(names.map((file) => files.write(file, 0, utf8(file))));
-      const syncs = names.slice(0, 20).map((file) => files.syncData(file));
-      yield* lastOf([...syncs, files.syncAll(names)]);
-      expect(syncs.every((sync) => sync.result())).toBe(true);
-      for (const file of names) files.release(file);
-      expect(names.map((file) => textOf(files, file))).toEqual(names);
-    });
+    check(
+      "far more files than descriptors are written and synced at once (6)",
+      function* ({ files }) {
+        const names = Array.from({ length: 100 }, (_, at) => `v/${at}`);
+        yield* lastOf(names.map((file) => files.write(file, 0, utf8(file))));
+        const syncs = names.slice(0, 20).map((file) => files.syncData(file));
+        yield* lastOf([...syncs, files.syncAll(names)]);
+        expect(syncs.every((sync) => sync.result())).toBe(true);
+        for (const file of names) files.release(file);
+        expect(names.map((file) => textOf(files, file))).toEqual(names);
+      },
+    );
 
     test("the next process reads what was never synced (1)", async () => {
       await using bench = await open();

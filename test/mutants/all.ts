@@ -7,6 +7,7 @@ import { s3Mutants } from "./table/s3.ts";
 import { storeMutants } from "./table/store.ts";
 import { syncMutants } from "./table/sync.ts";
 import { volumeMutants } from "./table/volume.ts";
+import { volumeSyncMutants } from "./table/volume-syncs.ts";
 
 export const mutants: readonly Mutant[] = [
   ...mergeMutants,
@@ -15,5 +16,6 @@ export const mutants: readonly Mutant[] = [
   ...syncMutants,
   ...s3Mutants,
   ...volumeMutants,
+  ...volumeSyncMutants,
   ...guardMutants,
 ];

@@ -157,7 +157,8 @@ test("what a mirror recovers after any failed sync survives a power cut", () => 
     let isOver = false;
     machine.run(function* (store) {
       const working = spawn(workload(machine, store));
-      for (let step = 0; step < steps && !working.isDone; step++) yield* sleep(store.host, 0, "test");
+      for (let step = 0; step < steps && !working.isDone; step++)
+        yield* sleep(store.host, 0, "test");
       isOver = working.isDone;
       machine.files.failsNextSync = !isOver;
       yield* working;
@@ -167,4 +168,13 @@ test("what a mirror recovers after any failed sync survives a power cut", () => 
     machine.cutPower("none");
     return isOver;
   });
+});
+
+test("a mirror that loses power while it is created opens whole", () => {
+  for (let seed = 0; seed < 300; seed++) {
+    const machine = new Machine(seed);
+    machine.run(nothing, seed % 4);
+    machine.cutPower("torn");
+    expect(machine.run(nothing)).toBe(true);
+  }
 });

@@ -21,10 +21,10 @@ import { type AdminParts, listenAdmin } from "./daemon/admin-port.ts";
 import { announce } from "./daemon/announce.ts";
 import { DiskWatch } from "./daemon/disk-watch.ts";
 import { Monitor } from "./daemon/monitor.ts";
-import { warnOfWeakFlush } from "./daemon/weak-flush.ts";
 import { resolveOwnNames } from "./daemon/own-names.ts";
 import { recheckAtStart, startScrub } from "./daemon/store-checks.ts";
 import { StoreGuard, type Suspicion } from "./daemon/store-guard.ts";
+import { warnOfWeakFlush } from "./daemon/weak-flush.ts";
 import { DamageRegistry } from "./damage.ts";
 import { type Disk, openDisk } from "./disk/disk.ts";
 

@@ -21,6 +21,7 @@ export type HostOptions = {
   readonly config: NodeConfig;
   /** The service's folder in the node's directory. */
   readonly folder: string;
+  readonly openFilesMax?: number;
   /** Asks this node's replica. */
   request(from: NodeId, body: Request, timeoutMs?: number): Promise<Answer>;
   mark(name: string, text?: string): void;
@@ -42,7 +43,12 @@ export class NodeHost implements Host {
     this.options = options;
     this.self = config.self.name;
     this.mark = options.mark;
-    this.files = new DiskFiles(config.dir, options.folder, (error) => this.halt(error));
+    this.files = new DiskFiles(
+      config.dir,
+      options.folder,
+      (error) => this.halt(error),
+      options.openFilesMax,
+    );
     this.links = new LinkPool({
       backoffMaxMs: DATA_BACKOFF_MAX_MS,
       open: (to, onLost) =>

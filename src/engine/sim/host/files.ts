@@ -4,7 +4,7 @@
  * the unsynced name changes. A failed sync leaves its pages in the cache, marked as clean.
  */
 import { EngineError } from "../../base/errors.ts";
-import { nextBelow, nextChance, nextOf, type Prng } from "../../base/prng.ts";
+import { nextChance, nextOf, type Prng } from "../../base/prng.ts";
 import { type Files, folderOf } from "../../host/files.ts";
 import { Future, lastOf } from "../../host/task.ts";
 import type { Space } from "../../store/file-system.ts";

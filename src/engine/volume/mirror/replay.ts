@@ -123,7 +123,7 @@ function* recordsIn(
 function* cutTail(
   { files }: VolumeHost,
   folder: string,
-  { segmentBytes, replayFrom }: MirrorState,
+  { segmentBytes }: MirrorState,
   { synced, end }: { synced: number; end: number },
   dropped: readonly Found[],
 ): Task {
