@@ -33,7 +33,7 @@ const WORLDS = [
   },
   {
     name: "table",
-    start: "put k 1500 start",
+    start: "put k 500 start",
     first: "chunk.write",
     effect: "small committed",
     long: "load 5 3000",

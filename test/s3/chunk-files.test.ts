@@ -1,54 +1,87 @@
-/** The chunk files of a node that is short of space or of descriptors. */
+/** The chunk files of a node that is short of space or of descriptors, or whose folder is tampered with. */
 import { expect, test } from "bun:test";
-import { promised } from "../../src/engine/host/task.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
-import { DiskChunks, reserveOf } from "../../src/engine/node/s3/chunk-files.ts";
+import { mkdirSync, readdirSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import { Future, promised } from "../../src/engine/host/task.ts";
 import { CHECKSUM_BYTES } from "../../src/engine/table/data/blocks.ts";
+import { reserveOf, SYNC_EVERY_BLOCKS } from "../../src/engine/table/data/chunks.ts";
 import { DEFAULT_SETTINGS } from "../../src/engine/table/data/ports.ts";
 import { chunkIdOf } from "../../src/engine/table/schema.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
+import { openChunks } from "./disk-chunks.ts";
+
+const ID = chunkIdOf(1, 0);
+const blockOf = (fill: number): Uint8Array =>
+  new Uint8Array(DEFAULT_SETTINGS.blockBytes + CHECKSUM_BYTES).fill(fill);
 
 test("on a full disk, small chunks reuse the space of deleted ones", async () => {
   await using folder = await emptyFolder();
-  const disk = await openDisk(folder.path);
-  try {
-    const chunks = (): DiskChunks => new DiskChunks(folder.path, disk, () => {});
-    const put = (id: string, length = 60_000): Promise<void> =>
-      promised(chunks().stage(id).seal(0, new Uint8Array(length))[Symbol.iterator]());
-    const ids = Array.from({ length: 20 }, (_, at) => chunkIdOf(1, at));
-    await Promise.all(ids.map((id) => put(id)));
-    disk.freeBytes = () => reserveOf(folder.path);
-    await promised(chunks().remove(ids)[Symbol.iterator]());
-    await put(chunkIdOf(2, 0));
-    await expect(put(chunkIdOf(2, 1), 200_000)).rejects.toMatchObject({ code: "CHUNK_FULL" });
-  } finally {
-    await disk.close();
-  }
+  await using opened = await openChunks(folder.path);
+  const { chunks, files } = opened;
+  const put = (id: string, length = 60_000): Promise<void> =>
+    promised(chunks.stage(id).seal(0, new Uint8Array(length)));
+  const ids = Array.from({ length: 20 }, (_, at) => chunkIdOf(1, at));
+  await Promise.all(ids.map((id) => put(id)));
+  const space = files.space();
+  files.space = () => ({ ...space, freeBytes: reserveOf(space) });
+  await promised(chunks.remove(ids));
+  await put(chunkIdOf(2, 0));
+  await expect(put(chunkIdOf(2, 1), 200_000)).rejects.toMatchObject({ code: "CHUNK_FULL" });
 });
 
 test("more chunks than descriptors can wait for their next block, and are sealed whole", async () => {
   await using folder = await emptyFolder();
-  const disk = await openDisk(folder.path);
-  try {
-    const chunks = new DiskChunks(folder.path, disk, () => {}, 4);
-    const ids = Array.from({ length: 8 }, (_, at) => chunkIdOf(1, at));
-    const drafts = ids.map((id) => chunks.stage(id));
-    const blockOf = (at: number, index: number): Uint8Array =>
-      new Uint8Array(DEFAULT_SETTINGS.blockBytes + CHECKSUM_BYTES).fill(4 * at + index + 1);
-    for (const indexes of [[0], [1, 2]]) {
-      const writes = drafts.flatMap((draft, at) =>
-        indexes.map((index) => draft.write(index, blockOf(at, index))),
-      );
-      await Promise.all(writes.map((write) => promised(write[Symbol.iterator]())));
-    }
-    for (const [at, draft] of [...drafts.entries()].reverse()) {
-      await promised(draft.seal(3, blockOf(at, 3))[Symbol.iterator]());
-      for (const index of [0, 1, 2, 3])
-        expect(await promised(chunks.read(ids[at]!, index)[Symbol.iterator]())).toEqual(
-          blockOf(at, index),
-        );
-    }
-  } finally {
-    await disk.close();
+  await using opened = await openChunks(folder.path, 4);
+  const { chunks } = opened;
+  const ids = Array.from({ length: 8 }, (_, at) => chunkIdOf(1, at));
+  const drafts = ids.map((id) => chunks.stage(id));
+  for (const indexes of [[0], [1, 2]]) {
+    const writes = drafts.flatMap((draft, at) =>
+      indexes.map((index) => draft.write(index, blockOf(4 * at + index + 1))),
+    );
+    await Promise.all(writes.map(promised));
   }
+  for (const [at, draft] of [...drafts.entries()].reverse()) {
+    await promised(draft.seal(3, blockOf(4 * at + 4)));
+    for (const index of [0, 1, 2, 3])
+      expect(await promised(chunks.read(ids[at]!, index))).toEqual(blockOf(4 * at + index + 1));
+  }
+});
+
+test("a draft is never sealed after a sync of it ran out of space", async () => {
+  await using folder = await emptyFolder();
+  await using opened = await openChunks(folder.path);
+  const { chunks, files } = opened;
+  const [draft, { syncData }] = [chunks.stage(ID), files];
+  files.syncData = () => new Future<boolean>().resolve(false);
+  const full = { code: "CHUNK_FULL" };
+  await expect(promised(draft.write(SYNC_EVERY_BLOCKS - 1, blockOf(1)))).rejects.toMatchObject(
+    full,
+  );
+  files.syncData = syncData;
+  await expect(promised(draft.seal(SYNC_EVERY_BLOCKS, blockOf(2)))).rejects.toMatchObject(full);
+  expect([chunks.bytesOf(ID), readdirSync(join(folder.path, "chunks/tmp"))]).toEqual([0, []]);
+});
+
+test("a draft that was removed under the node is not sealed with a hole, and the next one works", async () => {
+  await using folder = await emptyFolder();
+  await using opened = await openChunks(folder.path, 4);
+  const { chunks } = opened;
+  const drafts = Array.from({ length: 8 }, (_, at) => chunks.stage(chunkIdOf(1, at)));
+  for (const draft of drafts) await promised(draft.write(0, blockOf(1)));
+  rmSync(join(folder.path, "chunks"), { recursive: true });
+  for (const draft of drafts)
+    await expect(promised(draft.seal(1, blockOf(2)))).rejects.toMatchObject({
+      code: "UNAVAILABLE",
+    });
+  await promised(chunks.stage(ID).seal(0, blockOf(3)));
+  expect([await promised(chunks.read(ID, 0)), opened.halts]).toEqual([blockOf(3), []]);
+});
+
+test("a write that fails for any other reason stops the node", async () => {
+  await using folder = await emptyFolder();
+  await using opened = await openChunks(folder.path);
+  mkdirSync(join(folder.path, `chunks/tmp/${ID}.1`), { recursive: true });
+  await expect(promised(opened.chunks.stage(ID).write(0, blockOf(1)))).rejects.toThrow("EISDIR");
+  expect(opened.halts).toEqual(["STORE_SYNC_FAILED"]);
 });

@@ -14,12 +14,11 @@ import { Keyring } from "../../src/engine/gateway/s3/keys.ts";
 import { promised } from "../../src/engine/host/task.ts";
 import { termsAfter } from "../../src/engine/merge/promotion/follow.ts";
 import { logIdOf } from "../../src/engine/node/config/config.ts";
-import { openDisk } from "../../src/engine/node/disk/disk.ts";
-import { DiskChunks } from "../../src/engine/node/s3/chunk-files.ts";
 import { checkFormats } from "../../src/engine/paxos/formats.ts";
 import { emptyLayer } from "../../src/engine/paxos/layer.ts";
 import { viewAt } from "../../src/engine/paxos/view.ts";
 import { dataOf, isIntact, makeBlock } from "../../src/engine/table/data/blocks.ts";
+import type { DiskChunks } from "../../src/engine/table/data/chunks.ts";
 import { partsOf } from "../../src/engine/table/data/reader.ts";
 import { lifecycleOf } from "../../src/engine/table/lifecycle.ts";
 import { listUploads, listVersions } from "../../src/engine/table/listing.ts";
@@ -33,6 +32,7 @@ import {
 } from "../../src/engine/table/schema.ts";
 import { tableService } from "../../src/engine/table/service.ts";
 import { emptyFolder } from "../cli/run-cairn.ts";
+import { openChunks } from "./disk-chunks.ts";
 
 type Opened = Awaited<ReturnType<typeof objectsIn>> & { readonly snap: Snapshot };
 
@@ -45,13 +45,9 @@ async function withFixture(name: string, check: (opened: Opened) => void): Promi
     const bytes = Bun.gunzipSync(new Uint8Array(readFileSync(join(fixture, path))));
     writeFileSync(join(folder.path, path.slice(0, -".gz".length)), bytes);
   }
-  const disk = await openDisk(folder.path);
-  try {
-    using snap = disk.snapshot();
-    check({ snap, ...(await objectsIn(snap, new DiskChunks(folder.path, disk, () => {}))) });
-  } finally {
-    await disk.close();
-  }
+  await using opened = await openChunks(folder.path);
+  using snap = opened.disk.snapshot();
+  check({ snap, ...(await objectsIn(snap, opened.chunks)) });
 }
 
 /** Every version in the bucket `docs`, with its bytes as text. */
@@ -67,7 +63,7 @@ async function objectsIn(snap: Snapshot, files: DiskChunks) {
   const textOf = async (id: string): Promise<string> => {
     let text = "";
     for (let index = 0; ; index++) {
-      const block = await promised(files.read(id, index)[Symbol.iterator]());
+      const block = await promised(files.read(id, index));
       if (block === null) return text;
       expect(isIntact(id, index, block)).toBe(true);
       text += fromUtf8(dataOf(block));

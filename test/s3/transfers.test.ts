@@ -4,7 +4,7 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { Transfers } from "../../src/engine/gateway/s3/data/transfers.ts";
 
 test("when many write slots come free at once, their waiters go on over several turns", async () => {
-  const timer = (_afterMs: number, fire: () => void) => {
+  const timer = (_afterMs: number, _name: string, fire: () => void) => {
     const handle = setImmediate(fire);
     return () => clearImmediate(handle);
   };

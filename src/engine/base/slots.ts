@@ -9,6 +9,10 @@ export class Slots {
     this.freeCount = count;
   }
 
+  get waitingCount(): number {
+    return this.waiting.length;
+  }
+
   tryTake(): boolean {
     if (this.freeCount === 0) return false;
     this.freeCount--;

@@ -2,12 +2,14 @@
  * The admin routes behind `cairn s3 du` and `cairn s3 bucket quota`. Each request does a bounded amount
  * of counting, and the command asks again until the count is complete.
  */
+
 import { fromHex, utf8 } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
+import { sleep } from "../host/host.ts";
 import type { Task } from "../host/task.ts";
 import type { TableCommand } from "../table/commands.ts";
 import type { TableNode } from "../table/data/node.ts";
-import { catchUp, sleep } from "../table/data/ports.ts";
+import { catchUp } from "../table/data/ports.ts";
 import { after, type Rows } from "../table/rows.ts";
 import {
   type Bucket,
@@ -71,7 +73,7 @@ export function* readUsage(
     usage.countedTo !== null && ports.upMs() < untilMs;
   ) {
     usage = ports.read((rows) => countedOn(rows, id, prefix, usage));
-    yield* sleep(ports, 1);
+    yield* sleep(ports, 1, "count");
   }
   const { current, older, parts, quotaBytes } = usage;
   return { current, older, parts, quotaBytes, next: usage.countedTo?.toHex() ?? null };

@@ -8,8 +8,8 @@ export const s3Mutants: readonly Mutant[] = [
     edits: [
       [
         "table/data/store",
-        "yield* (staging?.file ?? this.ports.files.stage(id)).seal(index, block);",
-        "(staging?.file ?? this.ports.files.stage(id)).seal(index, block);",
+        "yield* (staging?.file ?? this.chunks.stage(id)).seal(index, block);",
+        "(staging?.file ?? this.chunks.stage(id)).seal(index, block);",
       ],
     ],
   },
@@ -29,6 +29,58 @@ export const s3Mutants: readonly Mutant[] = [
       ],
       ["paxos/services", "«service.seesBatch» ? batchView", "false"],
     ],
+  },
+  {
+    name: "table.chunk-data-not-synced",
+    test: ["s3/power-cut.test.ts", "after a power cut at any step"],
+    edits: [["table/data/chunks", "!(yield* files.syncData(this.path))", "false"]],
+  },
+  {
+    name: "table.chunk-name-not-synced",
+    test: ["s3/power-cut.test.ts", "after a power cut at any step"],
+    edits: [["table/data/chunks", "yield* files.syncNames(folderOf(sealed));", ";"]],
+  },
+  {
+    name: "table.chunk-renamed-before-sync",
+    test: ["s3/power-cut.test.ts", "after a power cut at any step"],
+    edits: [
+      [
+        "table/data/chunks",
+        "«if (!(yield* files.syncData(this.path))) throw diskFull();» if (!(yield* files.rename",
+        "files.syncData(this.path);",
+      ],
+    ],
+  },
+  {
+    name: "table.chunk-not-synced-while-growing",
+    test: ["s3/power-cut.test.ts", "is synced as it grows"],
+    edits: [["table/data/chunks", "!(yield* files.syncData(path))", "false"]],
+  },
+  {
+    name: "table.chunk-found-not-synced",
+    test: ["s3/power-cut.test.ts", "a killed process left behind"],
+    edits: [["table/data/repair", "yield* this.store.chunks.adopt(id);", ";"]],
+  },
+  {
+    name: "table.chunk-row-not-awaited",
+    test: ["s3/power-cut.test.ts", "after a power cut at any step"],
+    edits: [
+      [
+        "table/data/chunks",
+        "!(yield* chunks.ports.small.commit([put]))",
+        "!chunks.ports.small.commit([put])",
+      ],
+    ],
+  },
+  {
+    name: "table.chunk-sealed-after-failure",
+    test: ["s3/chunk-files.test.ts", "never sealed after a sync"],
+    edits: [["table/data/chunks", "if (this.failure !== null) throw this.failure;", ";"]],
+  },
+  {
+    name: "table.chunk-sealed-with-hole",
+    test: ["s3/chunk-files.test.ts", "not sealed with a hole"],
+    edits: [["table/data/chunks", "this.hasData && files.size(path) === 0", "false"]],
   },
   {
     name: "table.commit-before-ack",
@@ -98,8 +150,8 @@ export const s3Mutants: readonly Mutant[] = [
     edits: [
       [
         "table/data/repair",
-        "if («!(yield* this.isWhole(chunk, { reads: true }))») yield* this.copy",
-        "$& && false",
+        "if («yield* this.isWhole(chunk, { reads: true })») yield* this.store.chunks.adopt",
+        "($&) || true",
       ],
     ],
   },

@@ -6,7 +6,7 @@
 
 import { promised } from "../../host/task.ts";
 import type { TableNode } from "../../table/data/node.ts";
-import { catchUp } from "../../table/data/ports.ts";
+import { freshFor } from "../../table/data/ports.ts";
 import { type Health, retryAfterSeconds } from "../admin.ts";
 import { Permissions } from "./access/permissions.ts";
 import { AUTH_PARAMETERS, type Claim, claimOf, sigV2Refused, verify, verifyV2 } from "./auth.ts";
@@ -112,9 +112,7 @@ export class Gateway {
     if (mode !== "local" && mode !== "linearizable")
       throw new S3Error("InvalidArgument", "x-cairn-consistency must be local or linearizable.");
     const isRead = request.method === "GET" || request.method === "HEAD";
-    // A write is never admitted on older metadata, which could lack a Deny of the policy.
-    const isLocal = isRead && mode === "local";
-    if (!isLocal || minVersion > 0) await promised(catchUp(ports, isLocal, minVersion));
+    await promised(freshFor(ports, { isRead, mode, minVersion }));
     call.read((rows) => {
       call.found = bucketIn(rows, call.bucketName);
       call.claimed = claim && services.keyring.find(rows, claim.accessKey);

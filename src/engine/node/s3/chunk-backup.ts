@@ -4,10 +4,11 @@
  * its rows name, unless that object was deleted and collected meanwhile.
  */
 import { constants } from "node:fs";
-import { copyFile, mkdir } from "node:fs/promises";
+import { copyFile, mkdir, open, readdir } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { EngineError } from "../../base/errors.ts";
-import { namesIn, SEALED_FOLDER, syncPath } from "./chunk-files.ts";
+import { isMissing, isNoSpace, syncFolder } from "../../store/file-system.ts";
+import { CHUNKS_FOLDER, SEALED_FOLDER } from "../../table/data/chunks.ts";
 
 /** Returns the number of files. Throws STORE_FULL. */
 export async function copyChunkFiles(
@@ -15,32 +16,38 @@ export async function copyChunkFiles(
   to: string,
   progress: (count: number) => void,
 ): Promise<number> {
-  const [from, into] = [join(dir, SEALED_FOLDER), join(to, SEALED_FOLDER)];
-  const shards = namesIn(from);
+  const sealed = join(CHUNKS_FOLDER, SEALED_FOLDER);
+  const [from, into] = [join(dir, sealed), join(to, sealed)];
   let count = 0;
   try {
+    const shards = await namesIn(from);
     for (const shard of shards) {
       await mkdir(join(into, shard), { recursive: true, mode: 0o700 });
-      for (const name of namesIn(join(from, shard))) {
+      for (const name of await namesIn(join(from, shard))) {
         if (await copyIfThere(join(from, shard, name), join(into, shard, name))) progress(++count);
       }
-      await syncPath(join(into, shard));
+      await syncFolder(join(into, shard));
     }
-    if (shards.length > 0) for (const folder of [into, dirname(into)]) await syncPath(folder);
+    if (shards.length > 0) for (const folder of [into, dirname(into)]) await syncFolder(folder);
   } catch (cause) {
-    const isFull = (cause as { code?: unknown }).code === "ENOSPC";
-    throw new EngineError(isFull ? "STORE_FULL" : "FAILED", `${into}: ${cause}`, { cause });
+    throw new EngineError(isNoSpace(cause) ? "STORE_FULL" : "FAILED", `${into}: ${cause}`, {
+      cause,
+    });
   }
   return count;
 }
+
+const namesIn = (folder: string): Promise<string[]> =>
+  readdir(folder).catch((error: unknown) => (isMissing(error) ? [] : Promise.reject(error)));
 
 async function copyIfThere(from: string, to: string): Promise<boolean> {
   try {
     await copyFile(from, to, constants.COPYFILE_FICLONE);
   } catch (error) {
-    if ((error as { code?: unknown }).code === "ENOENT") return false;
+    if (isMissing(error)) return false;
     throw error;
   }
-  await syncPath(to);
+  await using copy = await open(to, "r");
+  await copy.sync();
   return true;
 }

@@ -7,18 +7,16 @@
 import { setTimeout as sleep } from "node:timers/promises";
 import { letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { CLIENT, type NodeId } from "../../base/ids.ts";
+import type { NodeId } from "../../base/ids.ts";
 import type { Health, Metric, Missing } from "../../gateway/admin.ts";
 import type { HttpAnswer, HttpRequest } from "../../gateway/http-types.ts";
 import { loadChecksums } from "../../gateway/s3/checksums.ts";
 import { Gateway } from "../../gateway/s3/gateway.ts";
 import { Keyring } from "../../gateway/s3/keys.ts";
 import { S3Admin, s3Metrics } from "../../gateway/s3-admin.ts";
-import { Future, futureOf, promised, spawn } from "../../host/task.ts";
+import { futureOf, promised, spawn } from "../../host/task.ts";
 import { TableNode } from "../../table/data/node.ts";
-import type { TablePorts } from "../../table/data/ports.ts";
 import { isUpgraded, isUsed } from "../../table/format.ts";
-import { Rows } from "../../table/rows.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import { keepSecret, readSecret } from "../config/cluster-secret.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -28,8 +26,7 @@ import type { Entrance } from "../http/server.ts";
 import { bindable } from "../os/own-name.ts";
 import { step } from "../replica/health.ts";
 import type { Replica } from "../replica/replica.ts";
-import { DiskChunks } from "./chunk-files.ts";
-import { ChunkLinks } from "./chunk-links.ts";
+import { NodeTablePorts } from "./ports.ts";
 import { listenS3, S3_LIMITS, type S3Server } from "./server.ts";
 
 const SECRET_RETRY_MS = 500;
@@ -55,11 +52,10 @@ export class S3Host {
   private readonly hooks: S3Hooks;
   private readonly gateway: Gateway;
   private readonly admin: S3Admin;
-  private readonly links: ChunkLinks;
-  private readonly timers = new Set<Timer>();
   private readonly draining = new Set<S3Server>();
   private server: S3Server | null = null;
   private port = 0;
+  private ports: NodeTablePorts | null = null;
   private table: TableNode | null = null;
   private keyring: Keyring | null = null;
   private lacking = "no member has been asked yet";
@@ -68,7 +64,6 @@ export class S3Host {
   constructor(node: NodeConfig, hooks: S3Hooks) {
     this.node = node;
     this.hooks = hooks;
-    this.links = new ChunkLinks(node);
     const parts = (): { table: TableNode; keyring: Keyring } | null =>
       this.table && this.keyring && { table: this.table, keyring: this.keyring };
     this.gateway = new Gateway({
@@ -102,9 +97,19 @@ export class S3Host {
   }
 
   open(disk: Disk, replica: Replica): void {
-    const files = new DiskChunks(this.node.dir, disk, this.hooks.halt);
-    files.removeDrafts();
-    const table = new TableNode(this.portsOf(files, replica));
+    const { hooks } = this;
+    const ports = new NodeTablePorts({
+      config: this.node,
+      disk,
+      replica,
+      mark: hooks.mark,
+      halt: hooks.halt,
+      answer: (request) => spawn(table.answer(request)),
+      isGateOpen: () => this.server !== null && hooks.health().ready,
+      setServing: (isServing) => futureOf(this.setServing(isServing)),
+    });
+    const table: TableNode = new TableNode(ports);
+    this.ports = ports;
     this.table = table;
     for (const work of table.start())
       work.onDone(() => {
@@ -116,7 +121,7 @@ export class S3Host {
         }
       });
     this.upgradeRows(table).catch((error) => this.failed(error));
-    if (this.node.listen.s3 !== null) this.fetchSecret().catch((error) => this.failed(error));
+    if (this.node.listen.s3 !== null) this.fetchSecret(ports).catch((error) => this.failed(error));
   }
 
   /** The steps that the gateway waits for, beside those of the node. */
@@ -160,7 +165,7 @@ export class S3Host {
   }
 
   cutLinks(members: readonly NodeId[]): void {
-    this.links.cut(members);
+    this.ports?.cutLinks(members);
   }
 
   async close(): Promise<void> {
@@ -170,8 +175,7 @@ export class S3Host {
     await Promise.all(servers.map((server) => server.close(STOP_GRACE_MS)));
     this.isClosed = true;
     this.table = null;
-    for (const timer of this.timers) clearTimeout(timer);
-    this.links.close();
+    this.ports?.close();
   }
 
   private async bind(): Promise<void> {
@@ -219,12 +223,12 @@ export class S3Host {
    * If every member says that it has no secret, the first member by name generates it. No other
    * node ever does, so a cluster cannot end up with two.
    */
-  private async fetchSecret(): Promise<void> {
-    const { node, links } = this;
+  private async fetchSecret(ports: NodeTablePorts): Promise<void> {
+    const { node } = this;
     const ask = (to: NodeId, create: boolean): Promise<Answer> => {
       const body = { kind: "chunk.secret", create } as const;
       if (to === node.self.name) return this.request(body);
-      return promised(links.call(to, body)[Symbol.iterator]());
+      return promised(ports.call(to, body));
     };
     const secretIn = (answer: Answer): Uint8Array | null =>
       answer.kind === "chunk.secret-is" ? answer.secret : null;
@@ -241,44 +245,5 @@ export class S3Host {
         await sleep(SECRET_RETRY_MS, undefined, { ref: false });
       }
     }
-  }
-
-  private portsOf(files: DiskChunks, replica: Replica): TablePorts {
-    const { node, hooks, timers } = this;
-    const self = node.self.name;
-    const stopping = (): Answer => refused("NOT_READY", `${self} is stopping`);
-    return {
-      self,
-      settings: node.s3,
-      files,
-      ask: (body) => futureOf(replica.request(CLIENT, body)),
-      call: (to, body) => {
-        if (this.table === null) return new Future<Answer>().resolve(stopping());
-        return to === self ? spawn(this.table.answer(body)) : this.links.call(to, body);
-      },
-      read: (work) => {
-        if (this.isClosed) throw new EngineError("NOT_READY", `${self} is stopping`);
-        return replica.chosen((view, version) => work(new Rows(view, version)));
-      },
-      members: () => replica.memberIds(),
-      leader: () => replica.facts().leader,
-      isGateOpen: () => this.server !== null && hooks.health().ready,
-      setServing: (isServing) => futureOf(this.setServing(isServing)),
-      timer: (afterMs, fire) => {
-        if (this.isClosed) return () => {};
-        const timer = setTimeout(() => {
-          timers.delete(timer);
-          fire();
-        }, afterMs);
-        timers.add(timer);
-        return () => {
-          timers.delete(timer);
-          clearTimeout(timer);
-        };
-      },
-      upMs: () => performance.now(),
-      timeMs: () => Date.now(),
-      mark: hooks.mark,
-    };
   }
 }

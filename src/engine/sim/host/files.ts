@@ -62,6 +62,8 @@ export class SimFiles implements Files {
   syncMs: readonly [min: number, max: number] = [1, 1];
   /** Makes the next sync of a file with unsynced writes fail. */
   failsNextSync = false;
+  /** Counts the removals, power cuts and restores, after which a checker looks again. */
+  lossCount = 0;
   process: FilesProcess = { later() {}, halt() {} };
   private capacityBytes = CAPACITY_BYTES;
   private names = new Map<string, Inode>();
@@ -170,6 +172,8 @@ export class SimFiles implements Files {
   release(): void {}
 
   remove(file: string): void {
+    if (!this.names.has(file)) return;
+    this.lossCount++;
     this.name([file, null]);
   }
 
@@ -203,6 +207,7 @@ export class SimFiles implements Files {
     const kept = keep === "random" ? nextOf(dice, ["none", "torn", "torn", "all"] as const) : keep;
     this.storeNames(() => kept === "all" || (kept === "torn" && nextChance(dice, 0.5)));
     this.renamings = [];
+    this.lossCount++;
     this.names = new Map(this.durableNames);
     const share = kept === "torn" ? nextOf(dice, [0.5, 0.9]) : 1;
     for (const inode of this.names.values()) {
@@ -241,6 +246,7 @@ export class SimFiles implements Files {
   restore(copy: FilesCopy): void {
     this.names = new Map([...copy].map(([file, content]) => [file, inodeOf(content)]));
     this.durableNames = new Map(this.names);
+    this.lossCount++;
     this.renamings = [];
   }
 

@@ -15,7 +15,6 @@ import { nodeAmong, type Words } from "../story/words.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
 import { type Asked, outcomeOf } from "./clients.ts";
 import { bucketOf } from "./cluster.ts";
-import { chunksOn } from "./node.ts";
 import { TableScene } from "./scene.ts";
 import { runTableSeed } from "./seed.ts";
 
@@ -116,16 +115,21 @@ function firstChunkOf({ cluster }: TableScene, key: string): ChunkId {
 }
 
 function chunkLines({ cluster, checkers }: TableScene): string[] {
-  const stored = cluster.ids.map((node) => ({ node, chunks: chunksOn(cluster.snapOf(node)) }));
+  const stored = cluster.ids.map((node) => ({
+    node,
+    chunks: new Set(cluster.chunksAt(node).ids()),
+  }));
   const ids = new Set([
     ...checkers.chunks.map(({ id }) => id),
-    ...stored.flatMap(({ chunks }) => [...chunks.keys()]),
+    ...stored.flatMap(({ chunks }) => [...chunks]),
   ]);
   const lines = [...ids].sort().map((id) => {
     const chunk = checkers.chunks.find((each) => each.id === id);
     const disks = stored
       .filter(({ chunks }) => chunks.has(id))
-      .map(({ node }) => (chunk && !checkers.isIntact(node, chunk) ? `${node} (damaged)` : node));
+      .map(({ node }) =>
+        chunk && !cluster.chunksAt(node).isIntact(chunk) ? `${node} (damaged)` : node,
+      );
     const row = chunk === undefined ? "no row" : `listed on ${chunk.holders.toSorted().join(" ")}`;
     return `${chunkName(id)}: ${row}; on disk at ${disks.join(" ") || "no node"}`;
   });
@@ -320,8 +324,7 @@ const verbs: readonly Verb<TableScene>[] = [
         words.either("full", "free"),
       ];
       words.done();
-      if (isFull) cluster.full.add(node);
-      else cluster.full.delete(node);
+      cluster.setFull(node, isFull);
       return [`${node}: ${isFull ? "no room" : "room"} for chunks`];
     },
   },

@@ -10,9 +10,7 @@
  */
 import type { NodeId } from "../../base/ids.ts";
 import type { Tree } from "../../store/tree.ts";
-import { blockCountOf, storedBytesOf } from "../../table/data/blocks.ts";
-import { isBlockOf } from "../../table/data/reader.ts";
-import { endOf, type Rows } from "../../table/rows.ts";
+import type { Rows } from "../../table/rows.ts";
 import {
   type Chunk,
   type ChunkId,
@@ -28,9 +26,7 @@ import {
   sharesRow,
 } from "../../table/schema.ts";
 import { countedOn, UNCOUNTED, usageOf } from "../../table/usage.ts";
-import { applyFlush } from "../world/disk.ts";
 import { BUCKET, bucketOf, type TableCluster } from "./cluster.ts";
-import { blockKey, chunksOn } from "./node.ts";
 
 export const liveChunks = (rows: Rows): Chunk[] =>
   Array.from(rows.scan(prefixes.chunk), ({ key, value }) => ({
@@ -80,7 +76,11 @@ export class TableCheckers {
   private version = 0;
   /** `node/chunk` of the copies that a fault has damaged or removed. */
   private readonly harmed = new Set<string>();
-  private readonly disks = new Map<NodeId, { tree: Tree; chunks: Map<ChunkId, number> }>();
+  /** The copies that were found intact, while the disk has not lost anything since. */
+  private readonly disks = new Map<
+    NodeId,
+    { small: Tree; lossCount: number; intact: Set<ChunkId> }
+  >();
 
   constructor(cluster: TableCluster) {
     this.cluster = cluster;
@@ -106,27 +106,21 @@ export class TableCheckers {
   }
 
   checkClean(): string | null {
-    const { ids } = this.cluster;
-    this.readDisks();
+    const { cluster } = this;
+    const { ids } = cluster;
     for (const chunk of this.chunks) {
-      const intact = chunk.holders.filter((id) => this.isIntact(id, chunk));
+      const intact = chunk.holders.filter((id) => cluster.chunksAt(id).isIntact(chunk));
       if (intact.length !== Math.min(COPY_COUNT, ids.length))
         return `S-clean ${chunkName(chunk.id)} is intact on ${intact} only`;
     }
-    for (const [node, { chunks }] of this.disks)
-      for (const id of chunks.keys())
+    for (const node of ids) {
+      const stored = cluster.chunksAt(node);
+      for (const id of stored.ids())
         if (!this.chunks.some((chunk) => chunk.id === id && chunk.holders.includes(node)))
           return `S-clean ${node} still has ${chunkName(id)}`;
+      for (const draft of stored.drafts()) return `S-clean ${node} still has the draft ${draft}`;
+    }
     return null;
-  }
-
-  isIntact(node: NodeId, chunk: Chunk): boolean {
-    const { blockBytes } = this.cluster.settings;
-    const snap = this.cluster.snapOf(node);
-    return Array.from({ length: blockCountOf(chunk.size, blockBytes) }).every((_, index) => {
-      const block = snap.get("small", blockKey(chunk.id, index));
-      return block !== undefined && isBlockOf(chunk, index, block, blockBytes);
-    });
   }
 
   wasHarmed({ id }: Chunk): boolean {
@@ -135,39 +129,32 @@ export class TableCheckers {
 
   /** Flips a bit of one block on a node's disk, or removes the copy if `index` is null. */
   harm(node: NodeId, id: ChunkId, index: number | null): boolean {
-    const key = index === null ? Uint8Array.fromHex(id) : blockKey(id, index);
-    const block = this.cluster.snapOf(node).get("small", blockKey(id, index ?? 0));
-    if (block === undefined) return false;
-    const value = block.with(0, (block[0] ?? 0) ^ 1);
-    const op =
-      index === null
-        ? ({ op: "delRange", key, end: endOf(key) } as const)
-        : ({ op: "put", key, value } as const);
+    if (!this.cluster.chunksAt(node).harm(id, index)) return false;
     this.harmed.add(`${node}/${id}`);
-    this.cluster.world.changeDisk(node, (disk) =>
-      applyFlush(disk, { change: "commit", db: "small", batch: [op] }),
-    );
     return true;
   }
 
   private readDisks(): boolean {
+    const { ids, world } = this.cluster;
     let hasChanged = false;
-    for (const id of this.cluster.ids) {
-      const tree = this.cluster.world.node(id).disk.dbs.small;
-      if (this.disks.get(id)?.tree === tree) continue;
-      this.disks.set(id, { tree, chunks: chunksOn(this.cluster.snapOf(id)) });
+    for (const id of ids) {
+      const [{ small }, { lossCount }] = [world.node(id).disk.dbs, world.filesOf(id, "chunks")];
+      const known = this.disks.get(id);
+      if (known?.small === small && known.lossCount === lossCount) continue;
+      this.disks.set(id, { small, lossCount, intact: new Set() });
       hasChanged = true;
     }
     return hasChanged;
   }
 
   private checkHolders(): string | null {
-    for (const { id, size, holders } of this.chunks)
-      for (const node of holders) {
-        const stored = this.disks.get(node)?.chunks.get(id) ?? 0;
-        const wanted = storedBytesOf(size, this.cluster.settings.blockBytes);
-        if (stored !== wanted && !this.harmed.has(`${node}/${id}`))
-          return `S-holders ${node} is listed for ${chunkName(id)} and has ${stored} of its ${wanted} bytes`;
+    for (const chunk of this.chunks)
+      for (const node of chunk.holders) {
+        const intact = this.disks.get(node)?.intact;
+        if (intact?.has(chunk.id) || this.harmed.has(`${node}/${chunk.id}`)) continue;
+        if (!this.cluster.chunksAt(node).isIntact(chunk))
+          return `S-holders ${node} is listed for ${chunkName(chunk.id)} and has no intact copy`;
+        intact?.add(chunk.id);
       }
     return null;
   }

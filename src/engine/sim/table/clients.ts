@@ -15,7 +15,7 @@ import { nextBytes, prng } from "../../base/prng.ts";
 import type { Task } from "../../host/task.ts";
 import { deletionOf, type TableCommand } from "../../table/commands.ts";
 import type { TableNode } from "../../table/data/node.ts";
-import { catchUp, commit } from "../../table/data/ports.ts";
+import { type Consistency, commit, freshFor } from "../../table/data/ports.ts";
 import { partsOf, spansOf } from "../../table/data/reader.ts";
 import { findVersion } from "../../table/objects.ts";
 import { type Chunk, partRow, rowKeys, stampText, versionOf } from "../../table/schema.ts";
@@ -194,7 +194,12 @@ export class TableClients {
 
   get(via: NodeId, key: string, isLocal = false): Asked {
     const before = isLocal ? null : { ...this.historyOf(key) };
-    return this.request(via, `get ${key}`, (table) => this.getting(table, key, before));
+    return this.request(
+      via,
+      `get ${key}`,
+      (table) => this.getting(table, key, before),
+      isLocal ? "local" : "linearizable",
+    );
   }
 
   /** Starts any work on a node. Engine errors become the outcome. */
@@ -215,12 +220,20 @@ export class TableClients {
     return asked;
   }
 
-  private request(via: NodeId, text: string, work: (table: TableNode) => Task<string>): Asked {
+  /** `mode` is null for a write. */
+  private request(
+    via: NodeId,
+    text: string,
+    work: (table: TableNode) => Task<string>,
+    mode: Consistency | null = null,
+  ): Asked {
     const { cluster, served } = this;
     return this.operate(via, text, function* (table) {
       if (cluster.nodeAt(via)?.isServing === false) return "connection refused";
       served.set(via, (served.get(via) ?? 0) + 1);
       if (!table.ports.isGateOpen()) return "503 the gate is shut";
+      // Nodes here default to local reads, which a write must ignore.
+      yield* freshFor(table.ports, { isRead: mode !== null, mode: mode ?? "local", minVersion: 0 });
       table.transferCount++;
       try {
         return yield* work(table);
@@ -267,7 +280,6 @@ export class TableClients {
     number: number | null,
   ): Task<string> {
     const { ports } = table;
-    yield* catchUp(ports);
     const version = ports.read((rows) => findVersion(rows, bucketOf(rows), from, null)?.version);
     if (version === undefined) return "404 NoSuchKey";
     const [first] = ports.read((rows) => partsOf(rows, version)) ?? [];
@@ -327,7 +339,6 @@ export class TableClients {
 
   private *completing(table: TableNode, key: string, upload: number): Task<string> {
     const { ports } = table;
-    yield* catchUp(ports);
     const parts = ports.read((rows) =>
       Array.from(rows.scan(rowKeys.partsOf(upload)), ({ value }) => partRow.decode(value)),
     );
@@ -348,7 +359,6 @@ export class TableClients {
 
   private *getting(table: TableNode, key: string, before: History | null): Task<string> {
     const { ports } = table;
-    if (before !== null) yield* catchUp(ports);
     const { version, parts } = ports.read((rows) => {
       const version = findVersion(rows, bucketOf(rows), key, null)?.version;
       return { version, parts: version && partsOf(rows, version) };

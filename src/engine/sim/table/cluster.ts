@@ -1,3 +1,8 @@
+/**
+ * A simulated S3 cluster with one bucket, `docs`: the data path as a layer on each node of a Paxos
+ * cluster. HTTP and signatures are not part of it.
+ */
+
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { commands } from "../../table/commands.ts";
@@ -12,6 +17,7 @@ import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { type Job, type NodeRequest, SimulatedNode } from "./node.ts";
+import { StoredChunks } from "./stored.ts";
 
 export const BUCKET = "docs";
 const READY_MS = 20_000;
@@ -28,8 +34,6 @@ export class TableCluster {
   readonly world: HostWorld<NodeRequest, Answer>;
   readonly ids: readonly NodeId[];
   readonly settings: TableSettings;
-  /** Nodes whose disk has no room for chunks. Metadata still fits. */
-  readonly full = new Set<NodeId>();
   private readonly nodes = new Map<NodeId, SimulatedNode>();
 
   constructor({ settings, ...options }: ClusterOptions) {
@@ -39,11 +43,10 @@ export class TableCluster {
         : new PaxosCluster({ ...options, recording: false, describe: describeTable });
     this.settings = { ...DEFAULT_SETTINGS, ...settings };
     this.ids = paxos.nodeIds;
-    this.world = paxos.addLayer<NodeRequest>("chunks", ({ self, inner }) => {
-      const node = new SimulatedNode(self, inner, paxos.coreOf(self), this.settings, () =>
-        this.full.has(self),
-      );
-      this.nodes.set(self, node);
+    this.world = paxos.addLayer<NodeRequest>("chunks", (host) => {
+      const replica = paxos.coreOf(host.self);
+      const node = new SimulatedNode({ ...host, settings: this.settings, replica });
+      this.nodes.set(host.self, node);
       return node;
     });
   }
@@ -74,11 +77,20 @@ export class TableCluster {
   }
 
   isGateOpen(id: NodeId): boolean {
-    return this.nodeAt(id)?.isGateOpen(this.world.nowMs * this.world.node(id).clockRate) === true;
+    return this.nodeAt(id)?.isGateOpen() === true;
   }
 
   snapOf(id: NodeId): DiskSnapshot {
     return new DiskSnapshot(this.world.node(id).disk, id);
+  }
+
+  chunksAt(id: NodeId): StoredChunks {
+    return new StoredChunks(this.world, id, this.settings.blockBytes);
+  }
+
+  /** A full disk has no room for chunks. Metadata still fits. */
+  setFull(id: NodeId, isFull: boolean): void {
+    this.world.filesOf(id, "chunks").leaveFree(isFull ? 0 : null);
   }
 
   rowsAt(id: NodeId): Rows | null {

@@ -1,12 +1,14 @@
 /**
  * One random run of the S3 cluster: clients that write, copy and read, garbage collection without any grace period, and scrub,
- * under crashes, pauses, partitions, late messages, full disks and damaged copies. Then the faults
+ * under power cuts, kills, failed fsyncs, pauses, partitions, late messages, full disks and damaged copies. Then the faults
  * end, the operator's commands run, and every object and every disk is checked.
  */
+
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
 import { healLinks, healNode, safetyPhase, seedReport } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
+import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { outcomeOf } from "./clients.ts";
 import { TableScene } from "./scene.ts";
@@ -21,10 +23,11 @@ const READY_MS = 60_000;
 export function runTableSeed(seed: number, how: SeedOptions = {}): SeedReport {
   const dice = prng(seed ^ 0x5333_5333);
   const drawnCount = nextOf(dice, [3, 3, 4, 5]);
+  const flushMs = [0, nextOf(dice, [1, 8, 40])] as const;
   const scene = new TableScene({
     seed,
     nodeCount: how.nodeCount ?? drawnCount,
-    flushMs: [0, nextOf(dice, [1, 8, 40])],
+    flushMs,
     keep: "random",
     settings: { blockBytes: BLOCK_BYTES, goneAfterMs: nextOf(dice, [500, 3_000, 600_000]) },
   });
@@ -40,6 +43,7 @@ export function runTableSeed(seed: number, how: SeedOptions = {}): SeedReport {
   // A node's messages to itself stand for function calls, which no network touches.
   for (const from of cluster.ids)
     for (const to of cluster.ids) if (from !== to) world.network.setLink(from, to, faults);
+  for (const id of cluster.ids) world.filesOf(id, "chunks").syncMs = flushMs;
   const actions = new Actions(scene, dice);
   const eventsMax = how.eventsMax ?? EVENTS_MAX;
   safetyPhase(world, { dice, eventsMax, tape: how.tape, driftMax: 50, act: () => actions.act() });
@@ -76,7 +80,8 @@ class Actions {
       [4, (id) => this.mend(id)],
       [1, (id) => world.network.cut(id, nextOf(dice, cluster.ids))],
       [0.5, (id) => cluster.nodeAt(id) && world.pauseNode(id)],
-      [0.5, (id) => cluster.full.add(id)],
+      [0.5, (id) => cluster.setFull(id, true)],
+      [0.5, (id) => this.failSync(id)],
       [1, (id) => this.delayCommand(id, size())],
       [0.5, (id) => this.delayRepair(id)],
       [0.5, (id) => this.collectBehind(id, size())],
@@ -122,8 +127,13 @@ class Actions {
 
   private crash(id: NodeId): void {
     const { cluster, world } = this.scene;
-    if (cluster.nodeAt(id) !== null) world.crashNode(id);
+    if (cluster.nodeAt(id) !== null && nextChance(this.dice, 0.3)) world.killByName(id, DAEMON);
+    else world.crashNode(id);
     if (nextChance(this.dice, 0.6)) world.startNode(id);
+  }
+
+  private failSync(id: NodeId): void {
+    this.scene.world.filesOf(id, "chunks").failsNextSync = true;
   }
 
   private mend(id: NodeId): void {
@@ -131,7 +141,7 @@ class Actions {
     const down = cluster.ids.find((each) => !cluster.nodeAt(each) || world.node(each).paused) ?? id;
     healNode(world, down);
     world.startNode(down);
-    cluster.full.delete(id);
+    cluster.setFull(id, false);
     for (const from of cluster.ids)
       for (const to of cluster.ids) if (world.network.isCut(from, to)) world.network.heal(from, to);
   }
@@ -193,8 +203,9 @@ function recover(scene: TableScene): string | null {
   const { world, cluster, clients, checkers } = scene;
   const { ids } = cluster;
   healLinks(world);
-  cluster.full.clear();
   for (const id of ids) {
+    cluster.setFull(id, false);
+    world.filesOf(id, "chunks").failsNextSync = false;
     healNode(world, id);
     world.startNode(id);
   }

@@ -5,6 +5,7 @@
  * period only protects downloads in progress; safety does not depend on it.
  */
 
+import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { isAboveFloor } from "../change.ts";
 import type { Rows } from "../rows.ts";
@@ -17,7 +18,7 @@ import {
   rowKeys,
   versionOf,
 } from "../schema.ts";
-import { sleep, type TablePorts } from "./ports.ts";
+import type { TablePorts } from "./ports.ts";
 import type { Repairer } from "./repair.ts";
 import type { ChunkStore } from "./store.ts";
 
@@ -77,9 +78,9 @@ export class Collector {
       ports.read((rows) =>
         this.store.sweep((id) => rows.has(rowKeys.chunk(id)) || this.stateOf(rows, id) === "dead"),
       );
-    for (const page of ports.files.pages()) {
+    for (const page of this.store.chunks.pages()) {
       yield* this.repairer.lock.hold(this.collect(page, report, options, waiting));
-      yield* sleep(ports, 1);
+      yield* sleep(ports, 1, "collect");
     }
     this.garbageSinceMs = waiting;
   }
@@ -100,13 +101,13 @@ export class Collector {
       const isDue = nowMs - sinceMs >= graceMs;
       const tally = report[isGarbage ? (isDue ? "deleted" : "waiting") : state];
       tally.chunks++;
-      tally.bytes += ports.files.bytesOf(id) ?? 0;
+      tally.bytes += this.store.chunks.bytesOf(id);
       if (!isGarbage) continue;
       if (isDue && !isDryRun) {
         doomed.push(id);
         ports.mark("table.collected", `${state} chunk ${chunkName(id)} is deleted`);
       } else if (waiting.size < WAITING_COUNT_MAX) waiting.set(id, sinceMs);
     }
-    if (doomed.length > 0) yield* ports.files.remove(doomed);
+    if (doomed.length > 0) yield* this.store.chunks.remove(doomed);
   }
 }

@@ -3,7 +3,9 @@
  * large deletes left for later. Any node may run it; the master does so periodically. Every
  * command is conditional on what the scan saw, so a concurrent write is never expired by mistake.
  */
+
 import type { NodeId } from "../../base/ids.ts";
+import { sleep } from "../../host/host.ts";
 import type { Task } from "../../host/task.ts";
 import { type Deletion, deletionOf } from "../commands.ts";
 import {
@@ -28,7 +30,7 @@ import {
   versionIdOf,
   versionOf,
 } from "../schema.ts";
-import { commit, scanPages, sleep, type TablePorts } from "./ports.ts";
+import { commit, scanPages, type TablePorts } from "./ports.ts";
 
 const PAGE_VERSIONS = 256;
 
@@ -112,7 +114,7 @@ function* expireVersions(
     }
     if (next === null) return;
     query = { ...fixed, marker: next.marker, stampMarker: next.entry?.head.stamp ?? null };
-    yield* sleep(ports, 1);
+    yield* sleep(ports, 1, "expire");
   }
 }
 

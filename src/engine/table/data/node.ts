@@ -3,8 +3,10 @@
  * background work. The real node and the simulator both run this class. A cluster that has never
  * used S3 commits nothing and sends nothing from here.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { within } from "../../host/host.ts";
 import { Future, spawnQueued, type Task } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { TableCommand } from "../commands.ts";
@@ -14,7 +16,7 @@ import type { Done } from "../service.ts";
 import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
 import { type ExpiryReport, expire } from "./expiry.ts";
 import { Placement } from "./placement.ts";
-import { catchUp, commit, type TablePorts, within } from "./ports.ts";
+import { catchUp, commit, type TablePorts } from "./ports.ts";
 import { ChunkReader, type Span } from "./reader.ts";
 import { emptyRepair, Repairer, type RepairReport } from "./repair.ts";
 import { Sessions } from "./sessions.ts";
@@ -66,8 +68,6 @@ export class TableNode {
   transferCount = 0;
   /** This node is the master of a slaves-only cluster, and has closed its S3 port. */
   isWithdrawn = false;
-  /** Periodic jobs that wait for their next turn. */
-  sleepingCount = 0;
   private leadsSinceMs = 0;
   private readonly repairer: Repairer;
   private audited = { atMs: Number.NEGATIVE_INFINITY, nodes: "" };
@@ -167,6 +167,7 @@ export class TableNode {
     const { ports, placement, repairer } = this;
     const down = (): NodeId[] => ports.members().filter((node) => placement.isDown(node));
     const { gcGraceMs: graceMs } = ports.settings;
+    this.store.chunks.removeDrafts();
     this.leadsSinceMs = ports.upMs();
     const collectMs = Math.min(COLLECT_MS, Math.max(graceMs, FLOOR_MS));
     return [
@@ -204,13 +205,7 @@ export class TableNode {
         failed.reject(error);
       }
     }
-    const wait = (): void => {
-      this.sleepingCount++;
-      this.ports.timer(periodMs, () => {
-        this.sleepingCount--;
-        spawnQueued(turn());
-      });
-    };
+    const wait = (): void => void this.ports.timer(periodMs, "period", () => spawnQueued(turn()));
     wait();
     return failed;
   }

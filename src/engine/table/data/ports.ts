@@ -1,15 +1,17 @@
 /**
- * What the data path of S3 needs from its surroundings: its own Paxos replica, links to the chunk
- * stores, chunk storage and timers. `node/s3/host.ts` provides the real ones, and `sim/table` the
- * simulated ones. Nothing in this folder does I/O in any other way.
+ * What the data path of S3 needs from its node: the common host, and the little that is S3's own.
+ * `node/s3/ports.ts` provides the real ports, and `sim/table/node.ts` the simulated ones. Nothing in
+ * this folder does I/O in any other way.
  */
+
+import type { Batch } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { Future, type Task } from "../../host/task.ts";
-import { type Answer, type Request, refusalError } from "../../wire/messages.ts";
+import { type Host, sleep } from "../../host/host.ts";
+import type { Future, Task } from "../../host/task.ts";
+import { type Answer, refusalError } from "../../wire/messages.ts";
 import { commands, type TableCommand } from "../commands.ts";
 import { after, type Row, type Rows } from "../rows.ts";
-import type { ChunkId } from "../schema.ts";
 import type { Done } from "../service.ts";
 
 export type TableSettings = {
@@ -32,67 +34,31 @@ export const DEFAULT_SETTINGS: TableSettings = {
   blockBytes: 256 * 1_024,
 };
 
-/** A chunk that is being written. Nobody can read it before it is sealed. */
-export type StagedChunk = {
-  /** Rejects with CHUNK_FULL if the disk has no room. */
-  write(index: number, block: Uint8Array): Future<void>;
-  /** Writes the last block, after all others. Done when the chunk is durable; replaces any copy. */
-  seal(index: number, block: Uint8Array): Future<void>;
-  discard(): void;
+/** The database `small`, by chunk ID. */
+export type SmallChunks = {
+  /** A chunk with no more data than this, and of one block, goes here. */
+  readonly bytesMax: number;
+  /** Undefined also for a damaged row. */
+  get(key: Uint8Array): Uint8Array | undefined;
+  keys(from: Uint8Array, countMax: number): readonly Uint8Array[];
+  /** Done when the batch is durable. Gives false if the disk is full. */
+  commit(batch: Batch): Future<boolean>;
+  /** Space inside the database's file that deleted rows have left. */
+  freePageBytes(): number;
 };
 
-export type ChunkFiles = {
-  stage(id: ChunkId): StagedChunk;
-  /** Whether a chunk with this many bytes on disk would fit now. */
-  hasRoom(bytes: number): boolean;
-  /** Null if this node has no such block, or cannot read it. */
-  read(id: ChunkId, index: number): Future<Uint8Array | null>;
-  /** Bytes on disk; null if this node has no such chunk. */
-  bytesOf(id: ChunkId): number | null;
-  /** Every stored chunk, in pages. Chunks that are sealed meanwhile may be missed. */
-  pages(): Iterable<readonly ChunkId[]>;
-  remove(ids: readonly ChunkId[]): Future<void>;
-};
-
-export type TablePorts = {
-  readonly self: NodeId;
+/** `files` is the folder of the chunks. `call` also reaches this node's own chunk store. */
+export type TablePorts = Host & {
   readonly settings: TableSettings;
-  readonly files: ChunkFiles;
-  /** Asks this node's replica. */
-  ask(body: Request): Future<Answer>;
-  /** Asks a chunk store, possibly this node's. A lost link or a timeout is a `refused` answer. */
-  call(to: NodeId, body: Request): Future<Answer>;
+  readonly small: SmallChunks;
   /** Reads the newest chosen state that this node knows. Throws NOT_READY during a store sync. */
   read<T>(work: (rows: Rows) => T): T;
-  members(): readonly NodeId[];
   leader(): NodeId | null;
   /** Whether this node's gateway listens and is ready. */
   isGateOpen(): boolean;
   /** Opens or closes the gateway's port. */
   setServing(isServing: boolean): Future<void>;
-  /** Calls `fire` after a delay. Returns a function that cancels the timer. */
-  timer(afterMs: number, fire: () => void): () => void;
-  upMs(): number;
-  timeMs(): number;
-  mark(name: string, text?: string): void;
 };
-
-export function sleep(ports: TablePorts, ms: number): Future<void> {
-  const future = new Future<void>();
-  ports.timer(ms, () => future.resolve());
-  return future;
-}
-
-/** Waits for a future, but no longer than `ms`. Returns whether it is done. */
-export function* within<T>(ports: TablePorts, ms: number, future: Future<T>): Task<boolean> {
-  if (future.isDone) return true;
-  const first = new Future<void>();
-  const cancel = ports.timer(ms, () => first.resolve());
-  future.onDone(() => first.resolve());
-  yield* first;
-  cancel();
-  return future.isDone;
-}
 
 /**
  * Sends a command to the master, once. It returns when this node's replica holds the result.
@@ -111,6 +77,18 @@ export function* commit(ports: TablePorts, command: TableCommand): Task<Done> {
 export function* catchUp(ports: TablePorts, local = false, minVersion = 0): Task<void> {
   const answer = yield* ports.ask({ kind: "table.read", local, minVersion });
   if (answer.kind !== "table.version") throw unexpected(answer);
+}
+
+export type Consistency = "local" | "linearizable";
+
+/** Waits until this replica is fresh enough for an S3 request. */
+export function* freshFor(
+  ports: TablePorts,
+  asked: { readonly isRead: boolean; readonly mode: Consistency; readonly minVersion: number },
+): Task {
+  // A write is never admitted on older metadata, which could lack a Deny of the policy.
+  const isLocal = asked.isRead && asked.mode === "local";
+  if (!isLocal || asked.minVersion > 0) yield* catchUp(ports, isLocal, asked.minVersion);
 }
 
 const unexpected = (answer: Answer): EngineError =>
@@ -133,6 +111,6 @@ export function* scanPages(
     const last = page[PAGE_ROWS - 1];
     if (last === undefined) return;
     from = after(last.key);
-    yield* sleep(ports, 1);
+    yield* sleep(ports, 1, "scan");
   }
 }

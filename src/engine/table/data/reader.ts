@@ -3,8 +3,10 @@
  * is handed on. If a holder fails, is slow or returns a damaged block, the same block is read from
  * the next holder, so a download survives the loss of a replica in mid-stream.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { within } from "../../host/host.ts";
 import { type Future, firstOf, spawn, type Task } from "../../host/task.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { Rows } from "../rows.ts";
@@ -19,7 +21,7 @@ import {
 } from "../schema.ts";
 import { CHECKSUM_BYTES, dataOf, isIntact } from "./blocks.ts";
 import type { Placement } from "./placement.ts";
-import { type TablePorts, within } from "./ports.ts";
+import type { TablePorts } from "./ports.ts";
 
 /** A holder that takes longer for one block is not waited for alone. */
 const SLOW_MS = 1_000;

@@ -3,7 +3,9 @@
  * own replica, and copies what it should hold. A new copy is made durable first and listed after.
  * A damaged copy is replaced in place, block by block, from whichever holder has that block intact.
  */
+
 import { EngineError } from "../../base/errors.ts";
+import { sleep } from "../../host/host.ts";
 import { eachOf, Lock, type Task } from "../../host/task.ts";
 import { isAboveFloor } from "../change.ts";
 import type { Row, Rows } from "../rows.ts";
@@ -18,7 +20,7 @@ import {
 } from "../schema.ts";
 import { blockCountOf, storedBytesOf } from "./blocks.ts";
 import type { Placement } from "./placement.ts";
-import { scanPages, sleep, type TablePorts } from "./ports.ts";
+import { scanPages, type TablePorts } from "./ports.ts";
 import { isBlockOf, readBlock } from "./reader.ts";
 import type { Sessions } from "./sessions.ts";
 import type { ChunkStore } from "./store.ts";
@@ -154,13 +156,14 @@ export class Repairer {
   }
 
   private *isWhole(chunk: Chunk, { reads, bytesPerMs }: Depth): Task<boolean> {
-    const { files, settings } = this.ports;
-    if (files.bytesOf(chunk.id) !== storedBytesOf(chunk.size, settings.blockBytes)) return false;
+    const [{ chunks }, { settings }] = [this.store, this.ports];
+    if (chunks.bytesOf(chunk.id) !== storedBytesOf(chunk.size, settings.blockBytes)) return false;
     if (!reads) return true;
     for (let index = 0; index < blockCountOf(chunk.size, settings.blockBytes); index++) {
-      const block = yield* files.read(chunk.id, index);
+      const block = yield* chunks.read(chunk.id, index);
       if (block === null || !isBlockOf(chunk, index, block, settings.blockBytes)) return false;
-      if (bytesPerMs !== undefined) yield* sleep(this.ports, Math.ceil(block.length / bytesPerMs));
+      if (bytesPerMs !== undefined)
+        yield* sleep(this.ports, Math.ceil(block.length / bytesPerMs), "scrub");
     }
     return true;
   }
@@ -176,7 +179,8 @@ export class Repairer {
         ports.mark("table.repaired", `the copy of ${chunkName(id)} is replaced`);
         return;
       }
-      if (!(yield* this.isWhole(chunk, { reads: true }))) yield* this.copy(chunk);
+      if (yield* this.isWhole(chunk, { reads: true })) yield* this.store.chunks.adopt(id);
+      else yield* this.copy(chunk);
       yield* this.list(chunk);
       report.copied++;
       ports.mark("table.copied", `${chunkName(id)} has a new copy here`);
@@ -189,13 +193,13 @@ export class Repairer {
 
   private *copy(chunk: Chunk): Task<void> {
     const { ports, placement } = this;
-    if (!ports.files.hasRoom(storedBytesOf(chunk.size, ports.settings.blockBytes)))
+    if (!this.store.chunks.hasRoom(storedBytesOf(chunk.size, ports.settings.blockBytes)))
       throw new EngineError("CHUNK_FULL", "the disk is full");
     // This node's own copy comes last: it may have the only intact version of some block.
     const others = placement.sources(chunk.holders.filter((node) => node !== ports.self));
     const sources = chunk.holders.includes(ports.self) ? [...others, ports.self] : others;
     const last = blockCountOf(chunk.size, ports.settings.blockBytes) - 1;
-    const staged = ports.files.stage(chunk.id);
+    const staged = this.store.chunks.stage(chunk.id);
     try {
       for (let index = 0; index <= last; index++) {
         const block = yield* readBlock(ports, placement, chunk, index, sources);

@@ -3,12 +3,14 @@
  * on arrival and acknowledges the last one only when the whole chunk is durable. It never looks at
  * metadata and never deletes a sealed chunk; the collector does that.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { Task } from "../../host/task.ts";
 import { type Answer, type Request, type RequestOf, refused } from "../../wire/messages.ts";
 import { type ChunkId, chunkName } from "../schema.ts";
 import { CHECKSUM_BYTES, isIntact } from "./blocks.ts";
-import type { StagedChunk, TablePorts } from "./ports.ts";
+import { DiskChunks, type Draft } from "./chunks.ts";
+import type { TablePorts } from "./ports.ts";
 
 /** Unsealed chunks at one time: one for each connection of 16 gateways. */
 const STAGED_COUNT_MAX = 65_536;
@@ -18,17 +20,19 @@ const SUSPECT_COUNT_MAX = 4_096;
 const ROOMY_BYTES = 256 * 1_024 * 1_024;
 const ACK: Answer = { kind: "chunk.ack" };
 
-type Staging = { readonly file: StagedChunk; readonly written: Set<number> };
+type Staging = { readonly file: Draft; readonly written: Set<number> };
 
 export class ChunkStore {
   /** Chunks that a reader or the scrubber found damaged or missing here. */
   readonly suspects = new Set<ChunkId>();
   readonly traffic = { writtenBytes: 0, readBytes: 0 };
+  readonly chunks: DiskChunks;
   private readonly ports: TablePorts;
   private readonly staging = new Map<ChunkId, Staging>();
 
   constructor(ports: TablePorts) {
     this.ports = ports;
+    this.chunks = new DiskChunks(ports);
   }
 
   *answer(body: Request): Task<Answer> {
@@ -38,7 +42,7 @@ export class ChunkStore {
           yield* this.write(body);
           return ACK;
         case "chunk.read": {
-          const block = yield* this.ports.files.read(body.id, body.index);
+          const block = yield* this.chunks.read(body.id, body.index);
           this.traffic.readBytes += block?.length ?? 0;
           return { kind: "chunk.block", block };
         }
@@ -49,7 +53,7 @@ export class ChunkStore {
           this.suspect(body.id);
           return ACK;
         case "chunk.ping":
-          return this.ports.files.hasRoom(ROOMY_BYTES) ? ACK : refused("CHUNK_FULL", "little room");
+          return this.chunks.hasRoom(ROOMY_BYTES) ? ACK : refused("CHUNK_FULL", "little room");
         default:
           return refused("NOT_ALLOWED", `a chunk store does not answer ${body.kind}`);
       }
@@ -87,7 +91,7 @@ export class ChunkStore {
   private stage(id: ChunkId): Staging {
     if (this.staging.size >= STAGED_COUNT_MAX)
       throw new EngineError("UNAVAILABLE", `${STAGED_COUNT_MAX} chunks are being written`);
-    const staging = { file: this.ports.files.stage(id), written: new Set<number>() };
+    const staging = { file: this.chunks.stage(id), written: new Set<number>() };
     this.staging.set(id, staging);
     return staging;
   }
@@ -101,6 +105,6 @@ export class ChunkStore {
       throw new EngineError("UNAVAILABLE", `${count} of ${index} blocks of ${chunkName(id)} came`);
     }
     this.staging.delete(id);
-    yield* (staging?.file ?? this.ports.files.stage(id)).seal(index, block);
+    yield* (staging?.file ?? this.chunks.stage(id)).seal(index, block);
   }
 }

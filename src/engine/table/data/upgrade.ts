@@ -3,12 +3,14 @@
  * byte of a reserved chunk. An older release answers that it has no such chunk, where a message of a
  * new kind would make it close the link.
  */
+
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { within } from "../../host/host.ts";
 import { eachOf, type Future, spawn, type Task } from "../../host/task.ts";
 import { isUpgraded, TABLE_FORMAT } from "../format.ts";
 import { chunkIdOf } from "../schema.ts";
-import { commit, type TablePorts, within } from "./ports.ts";
+import { commit, type TablePorts } from "./ports.ts";
 
 /** No boot has the number 0. */
 export const FORMAT_CHUNK = chunkIdOf(0, 0);

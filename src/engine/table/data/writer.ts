@@ -3,14 +3,16 @@
  * window. The last block seals the chunk, and its acknowledgement means that the copy is durable.
  * A store that fails or falls behind is dropped; the write fails when too few are left.
  */
+
 import { joinBytes, letGo } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { within } from "../../host/host.ts";
 import { Future, type Task } from "../../host/task.ts";
 import { type Chunk, type ChunkId, chunkName } from "../schema.ts";
 import { makeBlock } from "./blocks.ts";
 import type { Placement } from "./placement.ts";
-import { type TablePorts, within } from "./ports.ts";
+import type { TablePorts } from "./ports.ts";
 
 /** Once enough stores have caught up, the others get this long before they are dropped. */
 const LAG_MS = 500;

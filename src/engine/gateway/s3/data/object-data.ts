@@ -64,7 +64,7 @@ export async function storeData(
   try {
     const digested = await source.pipe(sink, algorithm ?? DEFAULT_ALGORITHM);
     if (encryptor !== null) await send(encryptor.flush());
-    release = await (sentBlocks() === 0 ? transfers.shortUploads.take() : transfers.takeWrite());
+    release = await (sentBlocks() === 0 ? transfers.takeShortUpload() : transfers.takeWrite());
     // A checksum tells something about the data. Under a customer key, only the client may choose that.
     const isHidden = dataKey?.sealer.isCustomer === true && algorithm === null;
     const summary = {
@@ -111,7 +111,7 @@ export function readData(
   const reader = table.openReader(dataKey === null ? spans : spans.map(sealedSpanOf));
   const decryptor = dataKey && new Decryptor(dataKey.key, spans);
   return async () => {
-    const release = await transfers.reads.take();
+    const release = await transfers.takeRead();
     try {
       const piece = await promised(reader.next());
       return piece === null || decryptor === null ? piece : decryptor.open(piece);

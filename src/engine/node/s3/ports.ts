@@ -1,0 +1,79 @@
+/**
+ * The real `TablePorts`: the common host, the database of small chunks, and the replica's rows.
+ */
+import { EngineError, unlessDamaged } from "../../base/errors.ts";
+import type { NodeId } from "../../base/ids.ts";
+import { type Future, futureOf } from "../../host/task.ts";
+import { LAST_KEY } from "../../store/keys.ts";
+import { CHUNKS_FOLDER } from "../../table/data/chunks.ts";
+import type { SmallChunks, TablePorts, TableSettings } from "../../table/data/ports.ts";
+import { Rows } from "../../table/rows.ts";
+import type { Answer, Request } from "../../wire/messages.ts";
+import type { Disk } from "../disk/disk.ts";
+import { type HostOptions, NodeHost } from "../host/host.ts";
+import type { Replica } from "../replica/replica.ts";
+
+const SMALL_BYTES_MAX = 64 * 1_024;
+
+type Options = Pick<HostOptions, "config" | "mark" | "halt"> &
+  Pick<TablePorts, "isGateOpen" | "setServing"> & {
+    readonly disk: Disk;
+    readonly replica: Replica;
+    /** Asks this node's own chunk store. */
+    answer(request: Request): Future<Answer>;
+  };
+
+export class NodeTablePorts extends NodeHost implements TablePorts {
+  readonly settings: TableSettings;
+  readonly small: SmallChunks;
+  readonly isGateOpen: TablePorts["isGateOpen"];
+  readonly setServing: TablePorts["setServing"];
+  private readonly replica: Replica;
+  private readonly answer: Options["answer"];
+
+  constructor(options: Options) {
+    super({ ...options, folder: CHUNKS_FOLDER, request: options.replica.request });
+    this.settings = options.config.s3;
+    this.small = smallChunksOn(options.disk, (error) => this.halt(error));
+    this.isGateOpen = options.isGateOpen;
+    this.setServing = options.setServing;
+    this.replica = options.replica;
+    this.answer = options.answer;
+  }
+
+  /** The voters. The config also lists nodes that are only invited. */
+  override members(): readonly NodeId[] {
+    return this.replica.memberIds();
+  }
+
+  override call(to: NodeId, request: Request): Future<Answer> {
+    return to === this.self && !this.isOver ? this.answer(request) : super.call(to, request);
+  }
+
+  read<T>(work: (rows: Rows) => T): T {
+    if (this.isOver) throw new EngineError("NOT_READY", `${this.self} is stopping`);
+    return this.replica.chosen((view, version) => work(new Rows(view, version)));
+  }
+
+  leader(): NodeId | null {
+    return this.replica.facts().leader;
+  }
+}
+
+export function smallChunksOn(disk: Disk, halt: (error: EngineError) => void): SmallChunks {
+  const failed = (error: unknown): false => {
+    if (error instanceof EngineError && error.code === "STORE_FULL") return false;
+    if (error instanceof EngineError && error.code === "STORE_SYNC_FAILED") halt(error);
+    throw error;
+  };
+  return {
+    bytesMax: SMALL_BYTES_MAX,
+    get(key) {
+      using snap = disk.snapshot();
+      return unlessDamaged(() => snap.get("small", key));
+    },
+    keys: (from, countMax) => disk.smallKeys(from, LAST_KEY, countMax),
+    commit: (batch) => futureOf(disk.write({ db: "small", batch }).then(() => true, failed)),
+    freePageBytes: () => disk.environmentStat().small?.freeBytes ?? 0,
+  };
+}

@@ -1,0 +1,29 @@
+/** The chunks in a real directory, without a node around them. */
+import type { EngineError } from "../../src/engine/base/errors.ts";
+import { type Disk, openDisk } from "../../src/engine/node/disk/disk.ts";
+import { DiskFiles } from "../../src/engine/node/host/files.ts";
+import { smallChunksOn } from "../../src/engine/node/s3/ports.ts";
+import { CHUNKS_FOLDER, DiskChunks } from "../../src/engine/table/data/chunks.ts";
+import { DEFAULT_SETTINGS } from "../../src/engine/table/data/ports.ts";
+
+type Opened = AsyncDisposable & {
+  readonly disk: Disk;
+  readonly files: DiskFiles;
+  readonly chunks: DiskChunks;
+  /** The codes with which the node would have stopped. */
+  readonly halts: readonly string[];
+};
+
+export async function openChunks(dir: string, openMax?: number): Promise<Opened> {
+  const halts: string[] = [];
+  const halt = ({ code }: EngineError): void => void halts.push(code);
+  const disk = await openDisk(dir);
+  const files = new DiskFiles(dir, CHUNKS_FOLDER, halt, openMax);
+  const small = smallChunksOn(disk, halt);
+  const chunks = new DiskChunks({ files, small, halt, settings: DEFAULT_SETTINGS });
+  const close = async (): Promise<void> => {
+    files.close();
+    await disk.close();
+  };
+  return { disk, files, chunks, halts, [Symbol.asyncDispose]: close };
+}

@@ -1,0 +1,109 @@
+/** Simulated disks lose power, or fail an fsync, while the real code writes a chunk on them. */
+import { describe, expect, test } from "bun:test";
+import type { NodeId } from "../../src/engine/base/ids.ts";
+import { outcomeOf } from "../../src/engine/sim/table/clients.ts";
+import { TableScene } from "../../src/engine/sim/table/scene.ts";
+import { DAEMON, type Keep } from "../../src/engine/sim/world/process.ts";
+import { runFor } from "../../src/engine/sim/world/steer.ts";
+import { makeBlock } from "../../src/engine/table/data/blocks.ts";
+import { SYNC_EVERY_BLOCKS } from "../../src/engine/table/data/chunks.ts";
+import { chunkIdOf } from "../../src/engine/table/schema.ts";
+
+/** Several sectors, so that a block can be torn. */
+const BLOCK_BYTES = 3_000;
+const [B, C] = ["b", "c"] as [NodeId, NodeId];
+
+function begin(seed = 1): TableScene {
+  const settings = { blockBytes: BLOCK_BYTES };
+  const scene = new TableScene({ seed, nodeCount: 3, flushMs: [3, 3], settings });
+  scene.cluster.begin();
+  scene.wait([scene.clients.put(B, "first", 1)]); // commits the gateway's boot
+  return scene;
+}
+
+function startAll({ world, cluster }: TableScene): void {
+  for (const id of cluster.ids) world.startNode(id);
+  expect(runFor(world, 30_000, () => cluster.ids.every((id) => cluster.isGateOpen(id)))).toBe(
+    "met",
+  );
+}
+
+function cutAll(scene: TableScene, keep: Keep): void {
+  for (const id of scene.cluster.ids) scene.world.crashNode(id, keep);
+  runFor(scene.world, 100); // blocks in flight find nobody
+  startAll(scene);
+}
+
+/** Runs `fault` after the first, the second… event of one PUT, and at last after its answer. */
+function atEveryStep(size: number, fault: (scene: TableScene) => void): void {
+  let count = 0;
+  for (let isAnswered = false; !isAnswered; count++) {
+    const scene = begin(count);
+    const { world, cluster, clients } = scene;
+    const put = clients.put(B, "x", size);
+    for (let step = 0; step < count && put.outcome === null; step++) world.step();
+    isAnswered = put.outcome !== null;
+    if (isAnswered) expect(put.outcome).toStartWith("200");
+    fault(scene);
+    const get = clients.get(C, "x");
+    scene.wait([get]);
+    expect(world.violations).toEqual([]);
+    expect(outcomeOf(get)).toMatch(isAnswered ? /^200/ : /^(200|404)/);
+    for (const node of cluster.ids) {
+      const stored = cluster.chunksAt(node);
+      const isWhole = (id: string): boolean =>
+        [1, size].some((size) => stored.isIntact({ id, size, holders: [] }));
+      expect([stored.ids().filter((id) => !isWhole(id)), stored.drafts()]).toEqual([[], []]);
+    }
+  }
+  expect(count).toBeGreaterThan(15);
+}
+
+describe.each([
+  ["small", BLOCK_BYTES],
+  ["large", 2.5 * BLOCK_BYTES],
+])("a %s chunk", (_, size) => {
+  test.each(["none", "torn", "all"] as const)(
+    "is whole or absent after a power cut at any step, and whole once acknowledged (unsynced data kept: %s)",
+    (keep) => atEveryStep(size, (scene) => cutAll(scene, keep)),
+  );
+
+  test("that a killed process left behind is durable before its node is listed", () =>
+    atEveryStep(size, (scene) => {
+      const { world, checkers } = scene;
+      world.killByName(C, DAEMON);
+      runFor(world, 1_000);
+      startAll(scene);
+      scene.wait([scene.scrub(C)]);
+      expect(checkers.chunks.map(({ holders }) => holders.length)).toEqual([3, 3]);
+      cutAll(scene, "none");
+    }));
+});
+
+test("a failed fsync stops the node before it acknowledges, and its copy is written again", () => {
+  const scene = begin();
+  const { world, cluster, clients, checkers } = scene;
+  const daemon = world.running(C, DAEMON);
+  cluster.chunksAt(C).files.failsNextSync = true;
+  scene.wait([clients.put(B, "x", 2 * BLOCK_BYTES)]);
+  expect(daemon?.end).toMatchObject({ kind: "halted", code: "STORE_SYNC_FAILED" });
+  expect(checkers.chunks.at(-1)?.holders.toSorted().join()).toBe("a,b");
+  startAll(scene);
+  scene.wait([scene.scrub(C)]);
+  cutAll(scene, "none");
+  expect([world.violations, checkers.checkClean()]).toEqual([[], null]);
+});
+
+test("a long chunk is synced as it grows", () => {
+  const scene = begin();
+  const [id, data] = [chunkIdOf(1, 1), new Uint8Array(BLOCK_BYTES)];
+  const writing = scene.clients.operate(C, "write", function* ({ store }) {
+    const draft = store.chunks.stage(id);
+    for (let index = 0; index < SYNC_EVERY_BLOCKS; index++)
+      yield* draft.write(index, makeBlock(id, index, [data], data.length));
+    return "written";
+  });
+  scene.wait([writing]);
+  const stored = scene.cluster.chunksAt(C);
+  expect(stored.drafts().map((name) => stored.files.isUnsynced(`tmp/${name}`))).toEqual([false]);
+});
