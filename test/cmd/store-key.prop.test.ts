@@ -48,7 +48,6 @@ describe("keys are readable", () => {
     ["log", logKeys.index(log, "i", Uint8Array.of(1, 2)), "be6cfa06f0ebe200/hash-index/0x0102"],
     ["log", Uint8Array.of(1, 2, 3), "0x010203"],
     ["local", localKeys.birth(), "node/birth"],
-    ["local", localKeys.register(log), "merge/register/0xbe6cfa06f0ebe200"],
     ["local", utf8("kv/0xab"), "0x6b762f30786162"],
   ];
   for (const [db, key, text] of cases)

@@ -100,13 +100,13 @@ describe("the gate after a start", () => {
     bench.lost(S2);
     return bench;
   };
-  test("one secondary of two must be there where the register is replicated: it knows what was signed", () => {
-    const bench = answers({ register: "replicated" });
+  test("with backupquorum 1, one answer of two opens the gate", () => {
+    const bench = answers({ backupquorum: 1 });
     expect(bench.done).toBeNull();
     expect(bench.writes.length).toBeGreaterThan(0); // the gate is open, and what was signed goes out
   });
-  test("both must where it is a record of the folder that may be an old copy", () => {
-    const { done } = answers({ register: "local" });
+  test("with backupquorum 2, one answer leaves the gate shut", () => {
+    const { done } = answers({ backupquorum: 2 });
     expect(done).toMatchObject({ error: { code: "MERGE_GATE" } });
   });
 });

@@ -25,7 +25,6 @@ export function configOf(self: NodeId, change: Partial<MergeConfig> = {}): Merge
     epoch: 1,
     boot: `${self}.1`,
     primary: P,
-    register: "local",
     secondaries: [],
     storages,
     frontends: [],

@@ -5,7 +5,7 @@
 import { describe, expect, test } from "bun:test";
 import fc from "fast-check";
 import { nextSize, readingOf, type Sizes, waitFor } from "../../src/cmd/merge/quorum.ts";
-import { gateCount, quorumSize } from "../../src/engine/merge/publish/choose.ts";
+import { quorumSize } from "../../src/engine/merge/publish/choose.ts";
 
 const SECONDARIES_MAX = 4;
 
@@ -101,16 +101,5 @@ describe("quorum", () => {
         for (const size of [sizes.currentSize, ...sizesOf(sizes)])
           expect(size <= signable || size >= next).toBeTrue();
     });
-  });
-
-  test("so many answers open the gate that they meet every set of k signers, and each other", () => {
-    for (let count = 1; count <= 7; count++)
-      for (let k = 0; k <= count; k++) {
-        const needed = gateCount(count, k, "local");
-        expect(needed).toBeLessThanOrEqual(count);
-        if (k > 0) expect(needed + k).toBeGreaterThan(count);
-        expect(2 * needed).toBeGreaterThan(count);
-      }
-    expect(gateCount(0, 0, "local")).toBe(0);
   });
 });

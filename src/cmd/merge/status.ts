@@ -5,7 +5,6 @@
  */
 
 import { EngineError } from "../../engine/base/errors.ts";
-import { gateCount } from "../../engine/merge/publish/choose.ts";
 import { LOOK_MS, watchAnswer } from "../cli/live-block.ts";
 import { command } from "../cli/spec.ts";
 import { formatTable } from "../cli/table.ts";
@@ -97,7 +96,7 @@ function shutText({ standings, k }: PrimaryView, { primary, nodes }: MergeView):
   const whom =
     silent.length === 0
       ? ""
-      : `: ${gateCount(standings.length, k, "replicated")} secondaries must answer after the primary's start, no answer from ${silent.join(", ")}`;
+      : `: ${k} secondaries must answer after the primary's start, no answer from ${silent.join(", ")}`;
   return `gate not opened yet${whom}`;
 }
 

@@ -1,6 +1,6 @@
 /**
- * Assembly: binds each core to its state for a node's daemon, a merge step process and the signer's
- * register. Both drivers build their nodes here, so the simulator runs the code that ships. Uses no
+ * Assembly: binds each core to its state for a node's daemon, a merge step process and a
+ * replica. Both drivers build their nodes here, so the simulator runs the code that ships. Uses no
  * clock, socket or file.
  */
 
@@ -21,7 +21,6 @@ import { findEntries } from "../merge/find.ts";
 import { promisedBy } from "../merge/promotion/follow.ts";
 import { initialPromote, stepPromote } from "../merge/promotion/promote.ts";
 import { stepDist } from "../merge/publish/dist.ts";
-import { initialRegister, stepRegister } from "../merge/publish/register.ts";
 import { initialDist } from "../merge/publish/state.ts";
 import { initialFetch, type QueueEnd, queueEnd, stepFetch } from "../merge/queue/fetch.ts";
 import { initialQueue, stepQueue } from "../merge/queue/queue.ts";
@@ -53,7 +52,6 @@ export type DaemonAnswer = Answer | AddAnswer;
 export type DaemonCore = Core<DaemonRequest, Answer, Request, DaemonAnswer>;
 export type StepCore = Core<never, Answer, Request, StepResult>;
 export type SyncCore = Core<Request | SyncCall, Answer, Request, Answer>;
-export type RegisterCore = Core<Request, Answer, Request, Answer>;
 
 /** A step of the merge: one process, run once. */
 export type StepName =
@@ -246,16 +244,6 @@ export function assembleReplica(
     hold: (lowest) => setHeld(state, lowest),
     beginSync: (clocks, snap) => beginSync(state, services, clocks, snap),
     endSync: (clocks, snap) => endSync(state, services, clocks, snap),
-  };
-}
-
-/** The register as a local record: it runs in the process that asks it. */
-export function assembleRegister(config: MergeConfig): RegisterCore {
-  const state = initialRegister(config);
-  return {
-    name: "register",
-    memory: state,
-    step: (event, snap) => stepRegister(state, event, snap),
   };
 }
 

@@ -20,11 +20,6 @@ export type MergeConfig = {
    */
   readonly boot: string | null;
   readonly primary: NodeId;
-  /**
-   * Where the newest signed head is kept: in the primary's own directory, or in the replicated
-   * store.
-   */
-  readonly register: "local" | "replicated";
   /** Sorted by name, as are the next two. */
   readonly secondaries: readonly NodeId[];
   readonly storages: readonly NodeId[];

@@ -9,7 +9,7 @@ import type { Hash, LogId } from "../base/ids.ts";
 import { decodeEdge, encodeEdge, orderCutOps } from "../log/append.ts";
 import { type Edge, EMPTY_EDGE, EMPTY_ROOT } from "../log/merkle.ts";
 import { type RegisterRow, registerRecord } from "../paxos/register.ts";
-import { localKeys, logKeys, replicatedKeys } from "../store/keys.ts";
+import { logKeys, replicatedKeys } from "../store/keys.ts";
 import { bytes, fixed, type Infer, list, struct, text, u32, u53 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 import type { Head } from "./config.ts";
@@ -116,11 +116,8 @@ export const rows = {
   },
   putGate: (log: LogId, gate: Gate) =>
     ({ op: "put", key: logKeys.gate(log), value: gateRecord.encode(gate) }) as const,
-  /** Reads the register from the replicated store, or else from the local record. */
   register: (snap: Snapshot, log: LogId): RegisterRow | null => {
-    const raw =
-      snap.get("replicated", replicatedKeys.register(log)) ??
-      snap.get("local", localKeys.register(log));
+    const raw = snap.get("replicated", replicatedKeys.register(log));
     return raw === undefined ? null : registerRecord.decode(raw);
   },
 } as const;

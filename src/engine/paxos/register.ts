@@ -2,8 +2,7 @@
  * The rows and rules of the signer's guard register (docs/design/log.md). A swap is rejected
  * if it has another epoch or primary, an `expect` that is not the current head, a smaller size, or
  * the same size with another root. A promotion begins the next epoch (docs/design/promotion.md).
- * `merge/publish/register.ts` keeps the rows in `local`; the `log` service keeps them in the
- * replicated store.
+ * The `log` service keeps the rows in the replicated store.
  */
 
 import { equalBytes } from "../base/bytes.ts";
@@ -18,14 +17,12 @@ export const registerRecord = record("register", {
   epoch: u53,
   primary: text(32),
   head: nullable(struct(headFields)),
-  moved: u32,
+  reserved: u32, // always 0
 });
 export type RegisterRow = {
   readonly epoch: number;
   readonly primary: string;
   readonly head: Infer<typeof headFields> | null;
-  /** 1 once the register has moved into Paxos. */
-  readonly moved: number;
 };
 
 const termFields = { epoch: u53, primary: text(32), backupquorum: u32, size: u53, root: fixed(32) };
@@ -48,7 +45,11 @@ export function decide(
   row: RegisterRow,
   key: Uint8Array,
 ): { readonly next: RegisterRow; readonly ops: readonly Op[] } | string {
-  const put = (next: RegisterRow): Op => ({ op: "put", key, value: registerRecord.encode(next) });
+  const put = (next: RegisterRow): Op => ({
+    op: "put",
+    key,
+    value: registerRecord.encode({ ...next, reserved: 0 }),
+  });
   if (body.kind === "register.swap") {
     const next = { ...row, head: body.next };
     return objection(from, body, row) ?? { next, ops: [put(next)] };
@@ -70,7 +71,6 @@ function objection(
   row: RegisterRow,
 ): string | null {
   const { expect, next } = swap;
-  if (row.moved === 1) return "the register has moved";
   if (swap.epoch !== row.epoch || next.epoch !== row.epoch)
     return `epoch ${swap.epoch}, the register's is ${row.epoch}`;
   if (from !== row.primary) return `${from} asks, the primary is ${row.primary}`;

@@ -1,7 +1,6 @@
 /**
- * The `log` service: the signer's guard register in the replicated store (docs/design/log.md). Its
- * requests, replies and swap rule are those of the local record. Replication ensures that no single
- * disk can lose it.
+ * The `log` service: the signer's guard register in the replicated store (docs/design/log.md).
+ * Replication ensures that no single disk can lose it.
  */
 import { invariant } from "../base/invariant.ts";
 import { replicatedKeys } from "../store/keys.ts";
@@ -32,7 +31,7 @@ export function logService(owners: readonly RegisterOwner[]): Service {
     const found = view.get(replicatedKeys.register(log));
     if (found !== null) return registerRecord.decode(found.value);
     const owner = owners.find((each) => each.log.toHex() === log.toHex());
-    return { epoch: owner?.epoch ?? 0, primary: owner?.primary ?? "", head: null, moved: 0 };
+    return { epoch: owner?.epoch ?? 0, primary: owner?.primary ?? "", head: null };
   };
   return {
     name: "log",

@@ -90,8 +90,6 @@ const historyOf = ofService((service) => numbered(`${service}/hist/`));
 
 /** The `local` database: this node's own state. */
 export const localKeys = {
-  /** The register's local record, used without Paxos. */
-  register: under("merge/register/"),
   birth: fixed("node/birth"),
   /** Set while the store is being replaced: the node does not vote, lead, serve or provide. */
   synchronizing: fixed("sync/synchronizing"),
@@ -115,7 +113,7 @@ export const acceptsKeys = {
   regressed: fixed("paxos/regressed"),
 } as const;
 
-/** A term of the log's primary, next to the register's row in either database. */
+/** A term of the log's primary, next to the register's row. */
 export const termKey = (register: Uint8Array, epoch: number): Uint8Array =>
   concatBytes(register, u64be(epoch));
 
@@ -215,7 +213,6 @@ export function keyOwner(db: string, raw: Uint8Array): { owner: string; what: st
   if (db === "replicated") return replicatedOwner(raw);
   if (db === "local" || db === "accepts") {
     const text = String.fromCharCode(...raw.subarray(0, 24));
-    if (text.startsWith("merge/register/")) return { owner: "merge", what: "register" };
     if (text.startsWith("paxos/accepted/")) return { owner: "paxos", what: "accepted entry" };
     const [, owner, what] = /^(paxos|sync|node)\/([a-z-]+)/.exec(text) ?? []; // a number may follow, as bytes
     if (owner !== undefined && what !== undefined) return { owner, what };

@@ -74,6 +74,7 @@ export const requests = messages({
     14,
     { ...scope, checkpoint: bytes(NOTE_BYTES_MAX), proof: hashes(PROOF_COUNT_MAX) },
   ],
+  /** Reserved, like `merge.fenced`: no release sends it, and every release refuses it. */
   "merge.fence": [15, { ...scope, primary: name }],
   "register.read": [16, { ...scope }],
   "register.swap": [

@@ -117,7 +117,7 @@ export const mergeMutants: readonly Mutant[] = [
   },
   {
     name: "merge.gate-by-size",
-    area: "merge",
+    test: ["scenarios.test.ts", "merge/gate-unsigned.txt"],
     edits: [
       [
         "merge/publish/signer",
@@ -128,7 +128,7 @@ export const mergeMutants: readonly Mutant[] = [
   },
   {
     name: "merge.gate-without-floor",
-    area: "merge",
+    test: ["scenarios.test.ts", "merge/gate-floor.txt"],
     edits: [["merge/publish/signer", "state.floor = Math.max(state.floor, at.verifiedSize);", ";"]],
   },
   {

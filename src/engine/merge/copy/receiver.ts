@@ -56,7 +56,6 @@ export const RECEIVER_KINDS = [
   "backup.verify",
   "backup.head",
   "dist.publish",
-  "merge.fence",
 ] as const;
 export const isReceiverRequest = (body: { readonly kind: string }): boolean =>
   (RECEIVER_KINDS as readonly string[]).includes(body.kind);
@@ -123,8 +122,6 @@ function fenced(state: ReceiverState, event: Waiting, snap: Snapshot): AnswerOf<
       `${config.self} keeps log ${toHex(config.log)}, asked for ${toHex(request.log)}`,
     );
   if (request.kind === "copy.read") return null;
-  if (request.kind === "merge.fence")
-    return refused("NOT_ALLOWED", `${config.self}: no promotion has been announced to this node`);
   const promised: Fence = rows.fence(snap, config.log) ?? {
     epoch: config.epoch,
     primary: config.primary,

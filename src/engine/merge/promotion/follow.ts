@@ -13,7 +13,7 @@ import { renewedCount } from "../../log/hash-renewal.ts";
 import { edgeRoot } from "../../log/merkle.ts";
 import { LogReader } from "../../log/reader.ts";
 import { type Term, termRecord } from "../../paxos/register.ts";
-import { BEHIND_NAMES, localKeys, logKeys, replicatedKeys, termKey } from "../../store/keys.ts";
+import { BEHIND_NAMES, logKeys, replicatedKeys, termKey } from "../../store/keys.ts";
 import type { MergeConfig } from "../config.ts";
 import { type Fence, putEdge, readEdge, rows } from "../records.ts";
 
@@ -35,16 +35,11 @@ export const promisedBy = (snap: Snapshot, { log, epoch, primary }: MergeConfig)
   rows.fence(snap, log) ?? { epoch, primary, pairs: [] };
 
 /** The terms after `epoch` in the register, or null if there are none. */
-export function termsAfter(
-  snap: Snapshot,
-  log: LogId,
-  epoch: number,
-  register: "replicated" | "local" = "replicated",
-): Missed | null {
-  const row = (register === "local" ? localKeys : replicatedKeys).register(log);
+export function termsAfter(snap: Snapshot, log: LogId, epoch: number): Missed | null {
+  const row = replicatedKeys.register(log);
   const [from, to] = [termKey(row, epoch + 1), termKey(row, Number.MAX_SAFE_INTEGER)];
   const [first, last] = [false, true].flatMap((reverse) =>
-    [...snap.range(register, from, to, { limit: 1, reverse })].map(([, raw]) =>
+    [...snap.range("replicated", from, to, { limit: 1, reverse })].map(([, raw]) =>
       termRecord.decode(raw),
     ),
   );

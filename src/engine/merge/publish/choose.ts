@@ -7,7 +7,6 @@
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import type { NodeId } from "../../base/ids.ts";
-import { majorityAmong } from "../../base/majority.ts";
 import { LogReader } from "../../log/reader.ts";
 import type { MergeConfig } from "../config.ts";
 import { readCurrentSize, readPosition } from "../files.ts";
@@ -132,22 +131,6 @@ function standing(
       why: `position ${size} names root ${toHex(root)}, ours is ${toHex(mine)}`,
     };
   return { secondary, size, timeMs, why: null };
-}
-
-/**
- * How many secondaries must answer before a restarted primary signs. With a local register, a
- * restored directory has an old register too, so enough must answer to include one of the k that
- * hold whatever was signed since. A replicated register knows what was signed. Then k must answer,
- * which signing needs anyway: the sizes that they verified expose an order that was rolled back.
- */
-export function gateCount(
-  secondaryCount: number,
-  k: number,
-  register: MergeConfig["register"],
-): number {
-  if (register === "replicated") return k;
-  const majority = secondaryCount === 0 ? 0 : majorityAmong(secondaryCount);
-  return k === 0 ? majority : Math.max(secondaryCount - k + 1, majority);
 }
 
 /** The formula with its numbers, as one readable line. */

@@ -15,8 +15,7 @@ import type { Head } from "../config.ts";
 import { compare, type Failure, scope } from "../copy/sender.ts";
 import { readLatch } from "../files.ts";
 import { readEdge, rows, type Stage } from "../records.ts";
-import { choose, formula, gateCount } from "./choose.ts";
-import { sameHead } from "./register.ts";
+import { choose, formula } from "./choose.ts";
 import { release } from "./release.ts";
 import { type DistEffect, type DistState, enter, finish, latch } from "./state.ts";
 
@@ -135,7 +134,8 @@ export function closeGate(state: DistState, snap: Snapshot, timeMs: number): Dis
       ];
     state.floor = Math.max(state.floor, at.verifiedSize);
   }
-  const needed = gateCount(config.secondaries.length, config.backupquorum, config.register);
+  // The register knows what was signed. The sizes that these verified expose a rolled-back order.
+  const needed = config.backupquorum;
   if (answered.length < needed) {
     const silent = config.secondaries.filter(
       (secondary) => !answered.some((each) => each.secondary === secondary),
@@ -438,3 +438,9 @@ function isOldHead(state: DistState, head: Head | null): boolean {
   if (head === null || state.head === null) return head === state.head;
   return sameHead(head, state.head);
 }
+
+const sameHead = (a: Head, b: Head): boolean =>
+  a.size === b.size &&
+  a.epoch === b.epoch &&
+  equalBytes(a.root, b.root) &&
+  equalBytes(a.note, b.note);

@@ -186,7 +186,6 @@ export async function loadNode(dir: string, text?: string): Promise<NodeConfig> 
     epoch,
     boot: (await readRunning(dir))?.boot ?? null,
     primary,
-    register: "replicated",
     secondaries: withRole("secondary"),
     storages: withRole("storage"),
     frontends: withRole("frontend"),

@@ -54,6 +54,7 @@ export function rewindOp(snap: Snapshot, store: Reads, config: MergeConfig): Op 
   const value = registerRecord.encode({
     ...register,
     head: { ...held, epoch: register.epoch, note },
+    reserved: 0,
   });
   return { op: "put", key: replicatedKeys.register(config.log), value };
 }

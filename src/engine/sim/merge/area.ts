@@ -66,7 +66,7 @@ const makeWorld =
     const seed = words.count("seed", 1);
     const cosign = words.oneOf("cosign", ["prefer", "require"], "prefer");
     const isBare = words.oneOf("init", ["yes", "no"], "yes") === "no";
-    words.oneOf("register", ["local"], "local");
+    words.oneOf("register", ["local"], "local"); // has no effect, but released scenarios may set it
     if (primary === undefined || others.length > 0)
       throw words.refuse("primary: expected one node");
     // `Words` accepts `register`, which is not a valid node name here.
@@ -152,7 +152,7 @@ const spec = (
   summary,
   example,
   forms: [
-    `[storage=${roles.storage}] [primary=${roles.primary}] [secondaries=${roles.secondaries}] [frontends=${roles.frontends}] [quorum=1] [storagequorum=2] [size=0] [seed=1] [cosign=prefer|require] [register=local] [init=yes|no]`,
+    `[storage=${roles.storage}] [primary=${roles.primary}] [secondaries=${roles.secondaries}] [frontends=${roles.frontends}] [quorum=1] [storagequorum=2] [size=0] [seed=1] [cosign=prefer|require] [init=yes|no]`,
   ],
   makeWorld: makeWorld(roles),
   verbs: [...mergeVerbs, ...mergeFaultVerbs, ...logVerbs],

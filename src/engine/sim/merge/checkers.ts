@@ -53,6 +53,8 @@ export class MergeCheckers {
    * valid.
    */
   private readonly keptBefore = new Map<NodeId, ReadonlySet<string>>();
+  /** Each node's disk before it was last wiped or restored. */
+  private readonly replaced = new Map<NodeId, DiskImage>();
   /** Hashes in the primary's order so far. `orderedSize` is how far it has been checked. */
   private ordered = new Set<string>();
   /** Hashes that were ever in the primary's order, including in directories that were replaced. */
@@ -94,6 +96,7 @@ export class MergeCheckers {
    */
   diskReplaced(id: NodeId): void {
     const before = this.seen.get(id);
+    if (before !== undefined) this.replaced.set(id, before);
     if (before !== undefined)
       this.heldBefore.set(
         id,
@@ -301,7 +304,6 @@ export class MergeCheckers {
     if (head.epoch !== row.epoch)
       return `I8 epoch ${head.epoch} signed ${head.size} in epoch ${row.epoch}`;
     const id = row.primary as NodeId;
-    const snap = new DiskSnapshot(this.cluster.world.diskOf(id), id);
     const wrong = this.oneRoot(head.size, head.root, `${id} signed`, true);
     if (wrong !== null) return wrong;
     if (head.size < this.finalMax) return `I3 signed ${head.size} after ${this.finalMax}`;
@@ -309,7 +311,7 @@ export class MergeCheckers {
     if (
       last !== undefined &&
       this.finalMax > 0 &&
-      toHex(new LogReader(snap, this.log).rootAt(this.finalMax)) !== last
+      !this.signerExtends(id, head, last)
     )
       return `I2 signed ${head.size} does not extend ${this.finalMax}`;
     const { secondaries, backupquorum } = this.cluster.shape; // it follows the newest term
@@ -320,6 +322,19 @@ export class MergeCheckers {
     this.finalMax = head.size;
     this.finalBy.set(head.epoch, head.size);
     return null;
+  }
+
+  /** Whether `head` extends the last final one. A swap can outlive the disk that it was sent from. */
+  private signerExtends(id: NodeId, head: Head, lastRoot: string): boolean {
+    return [this.cluster.world.diskOf(id), this.replaced.get(id)].some((disk) => {
+      const snap = disk === undefined ? null : new DiskSnapshot(disk, id);
+      if (snap === null || readEdge(snap, this.log).size < head.size) return false;
+      const reader = new LogReader(snap, this.log);
+      return (
+        equalBytes(reader.rootAt(head.size), head.root) &&
+        toHex(reader.rootAt(this.finalMax)) === lastRoot
+      );
+    });
   }
 
   /** Whether the node can recompute the head from its stored entries alone. */

@@ -70,7 +70,7 @@ function drawShape(dice: Prng): MergeShape {
     primary: name("p"),
     secondaries,
     frontends: frontends.toSorted(),
-    // usually above 0, since a local register protects nothing otherwise
+    // usually above 0, as on real nodes
     backupquorum:
       secondaryCount > 0 && nextChance(dice, 0.75)
         ? 1 + nextBelow(dice, secondaryCount)
@@ -277,13 +277,10 @@ class SeedRun {
     this.merge.wipe(id);
   }
 
-  /**
-   * The primary's directory is saved and later restored. With k = 0, nothing protects a local
-   * register against that.
-   */
+  /** The primary's directory is saved and later restored. In a cluster of one, nothing detects that. */
   private restore(primary: NodeId): void {
     const { world, shape } = this.cluster;
-    if (shape.backupquorum === 0) return;
+    if (shape.secondaries.length === 0) return;
     const saved = world.node(primary).saved.has("old");
     if (!saved) {
       world.saveFolder(primary, "old");

@@ -38,12 +38,7 @@ export function followedDisk(
 ): Followed | null {
   const snap = new DiskSnapshot(disk, config.self);
   const { epoch } = promisedBy(snap, config);
-  const missed = termsAfter(
-    new DiskSnapshot(register.disk, register.id),
-    config.log,
-    epoch,
-    "local",
-  );
+  const missed = termsAfter(new DiskSnapshot(register.disk, register.id), config.log, epoch);
   if (missed === null) return null;
   const following = follow(snap, config, missed);
   const folder = `${config.folder}/`;

@@ -4,12 +4,7 @@
  * it does for real nodes.
  */
 
-import {
-  assembleDaemon,
-  assembleRegister,
-  assembleStep,
-  type StepName,
-} from "../../assembly/assemble.ts";
+import { assembleDaemon, assembleStep, type StepName } from "../../assembly/assemble.ts";
 import { utf8 } from "../../base/bytes.ts";
 import { publicKeyOf } from "../../base/ed25519.ts";
 import type { Core } from "../../base/effects.ts";
@@ -29,6 +24,7 @@ import type { DiskImage } from "../world/disk.ts";
 import type { LinkFaults } from "../world/network.ts";
 import type { Keep, Process } from "../world/process.ts";
 import { World } from "../world/world.ts";
+import { simulatedRegister } from "./register.ts";
 import { type Followed, followedDisk, rolesUnder } from "./terms.ts";
 
 export type MergeIn = Request | AddRequest | SpaceRequest;
@@ -45,7 +41,7 @@ export type MergeShape = {
   readonly backupquorum: number;
   readonly storagequorum: number;
   readonly cosign: "prefer" | "require";
-  /** The register is on a node of its own, which stands for Paxos and outlives the primary. */
+  /** The register is served by a node of its own instead of the primary, and so outlives it. */
   readonly isPromotable?: boolean;
 };
 type OpenShape = { -readonly [Name in keyof MergeShape]: MergeShape[Name] };
@@ -67,6 +63,15 @@ const wire: WireCodec<MergeIn, Answer, Request, MergeReply> = {
   encodeAnswer: (body) => answers.encode(body as Answer),
   decodeAnswer: (raw) => answers.decode(raw),
 };
+
+/** A node that gets an old or empty directory catches up with the replicated store. */
+class ReplicatedWorld extends World<MergeIn, Answer, Request, MergeReply> {
+  override restoreFolder(id: NodeId, name: string | null): void {
+    const { replicated } = this.diskOf(id).dbs;
+    super.restoreFolder(id, name);
+    this.changeDisk(id, (disk) => ({ ...disk, dbs: { ...disk.dbs, replicated } }));
+  }
+}
 
 /** A merge cluster in a world: what stories and seed runs act on. */
 export class MergeCluster {
@@ -94,7 +99,9 @@ export class MergeCluster {
       ...new Set([...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends]),
     ].sort();
     this.common = this.commonConfig();
-    this.world = new World({ seed, wire, periodic: () => false, ...rest });
+    // A primary without secondaries stands for a cluster of one, whose register can be rolled back.
+    const Kind = shape.secondaries.length > 0 ? ReplicatedWorld : World;
+    this.world = new Kind({ seed, wire, periodic: () => false, ...rest });
     for (const id of this.nodeIds) {
       this.world.addNode(id, {
         daemon: () => {
@@ -102,12 +109,12 @@ export class MergeCluster {
           return assembleDaemon(this.config(id)) as MergeCore;
         },
         ...(id === this.registerNode
-          ? { register: () => assembleRegister(this.config(id)) as MergeCore }
+          ? { register: () => simulatedRegister(this.config(id)) as MergeCore }
           : {}),
       });
     }
     if (shape.isPromotable !== true) return;
-    const register = (): MergeCore => assembleRegister(this.config(REGISTER_NODE)) as MergeCore;
+    const register = (): MergeCore => simulatedRegister(this.config(REGISTER_NODE)) as MergeCore;
     this.world.addNode(REGISTER_NODE, { register });
     this.world.courier.registerNode = REGISTER_NODE;
   }
@@ -177,7 +184,6 @@ export class MergeCluster {
       logName: "main",
       folder: "merge",
       epoch: 1,
-      register: this.shape.isPromotable === true ? "replicated" : "local",
       promiseMs: 600_000,
       intervalMs: 50,
       cosignWaitMs: 200,
