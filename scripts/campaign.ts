@@ -8,6 +8,7 @@ import { existsSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { cpus, loadavg, tmpdir, totalmem } from "node:os";
 import { join } from "node:path";
+import { LAYOUTS, type Layout } from "../src/engine/node/merge/layout.ts";
 import { flipCampaign } from "../test/faults/flip-campaign.ts";
 import { type KillPoint, KillRun, planKills, pointText } from "../test/faults/kill-run.ts";
 import { runPromotions } from "../test/faults/promotion-run.ts";
@@ -59,7 +60,7 @@ const campaigns: readonly Campaign[] = [
   },
   {
     name: "merge-kill",
-    means: `${KILLS} kill -9 of real processes under load (or: merge-kill COUNT SEED)`,
+    means: `${KILLS} kill -9 of real processes under load, in each process layout (or: merge-kill COUNT SEED LAYOUT)`,
     run: mergeKill,
   },
   {
@@ -235,11 +236,23 @@ async function mergeGrid(): Promise<Outcome> {
   return { isOk: status === 0 && broken.length === 0, says };
 }
 
-async function mergeKill([count, seed]: readonly string[]): Promise<Outcome> {
+async function mergeKill(words: readonly string[]): Promise<Outcome> {
+  const layouts = LAYOUTS.filter((each) => each === (words[2] ?? each));
+  const says = layouts.length === 0 ? [`the layouts are ${LAYOUTS.join(" and ")}`] : [];
+  let isOk = layouts.length > 0;
+  for (const layout of layouts) {
+    const outcome = await mergeKillIn(layout, words);
+    says.push(...outcome.says.map((line) => `${layout}: ${line}`));
+    isOk &&= outcome.isOk;
+  }
+  return { isOk, says };
+}
+
+async function mergeKillIn(processes: Layout, [count, seed]: readonly string[]): Promise<Outcome> {
   const points = planKills(Number(count ?? KILLS), Number(seed ?? KILL_SEED));
   const tally = new Map<string, number>();
   let [point, done, slowestMs]: [KillPoint | null, number, number] = [null, 0, 0];
-  await using run = await KillRun.open(BINARY, Number(seed ?? KILL_SEED));
+  await using run = await KillRun.open(BINARY, Number(seed ?? KILL_SEED), { processes });
   try {
     for (point of points) {
       const row = await run.kill(point);
