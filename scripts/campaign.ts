@@ -15,6 +15,7 @@ import { runPromotions } from "../test/faults/promotion-run.ts";
 import { runSyncKills } from "../test/faults/sync-kill-run.ts";
 import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runMinio } from "../test/interop/minio-run.ts";
+import { runArm64 } from "../test/node/arm64-run.ts";
 import { travelCampaign, undoCampaign } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
 import { volumeCampaigns } from "../test/volume/campaigns.ts";
@@ -105,6 +106,12 @@ const campaigns: readonly Campaign[] = [
     run: syncTrim,
   },
   ...volumeCampaigns(outcomeOf),
+  {
+    name: "arm64",
+    means:
+      "a linux-arm64 node under QEMU serves KV, S3, NBD and the log; needs qemu-user and libstdc++6-arm64-cross",
+    run: () => outcomeOf(runArm64()),
+  },
   {
     name: "s3-load",
     means:

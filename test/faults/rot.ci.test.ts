@@ -116,7 +116,9 @@ test("a node whose disk ID or votes are lost names the command that brings it ba
 
 test("an open that fails for want of address space or a lock file is not called damage", async () => {
   const { dir } = live.node(2);
+  const { size } = statSync(file("store", "data.mdb"));
   for (const words of [`store check ${dir}`, `node run --dir ${dir}`]) {
+    truncateSync(file("store", "data.mdb"), 32 * 1_024 ** 3); // sparse; twice that is mapped
     const limited = Bun.spawnSync([
       "sh",
       "-c",
@@ -127,6 +129,7 @@ test("an open that fails for want of address space or a lock file is not called 
       1,
       expect.stringContaining("cannot reserve 64 GiB of address space"),
     ]);
+    truncateSync(file("store", "data.mdb"), size);
     rmSync(file("store", "lock.mdb"));
     mkdirSync(file("store", "lock.mdb"));
     expect((await cairn(words)).stderr).toMatch(/NOT_ALLOWED\]: \S+lock\.mdb: not a regular file/);

@@ -1,4 +1,5 @@
 /** config.toml of a node's folder: what is refused, with file, line and key; what is taken, and from where. */
+
 import { afterAll, beforeAll, describe, expect, test } from "bun:test";
 import { chmod, chown, mkdtemp, readFile, rm, stat, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -23,6 +24,7 @@ import {
 import { createCluster, readCluster } from "../../src/engine/node/folder/cluster-folder.ts";
 import { putKeys } from "../../src/engine/node/folder/replace.ts";
 import { parseEndpoint } from "../../src/engine/node/os/endpoint.ts";
+import { lockFile } from "../../src/engine/node/os/lock.ts";
 import { publicKeyText } from "../../src/engine/wire/identity.ts";
 
 let data: string;
@@ -405,6 +407,21 @@ describe("running.json", () => {
     await writeFile(file, text.replace(/"started":"[^"]*"/, '"started":"another-boot:1"'));
     expect(await readRunning(data)).toBeNull();
     await writeFile(file, text.slice(0, 20));
+    expect(await readRunning(data)).toBeNull();
+  });
+
+  test("without /proc, it is believed while its process holds the node's lock", async () => {
+    const write = (pid: number) =>
+      writeFile(
+        join(data, "running.json"),
+        JSON.stringify({ format: 1, ...running, pid, started: null }),
+      );
+    const lock = await lockFile(join(data, "lock.node"), { busy: "NODE_RUNNING" });
+    await write(process.pid + 1);
+    expect(await readRunning(data)).toBeNull();
+    await write(process.pid);
+    expect(await readRunning(data)).toMatchObject(running);
+    await lock.release();
     expect(await readRunning(data)).toBeNull();
   });
 });

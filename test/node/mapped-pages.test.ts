@@ -7,7 +7,7 @@ import { join } from "node:path";
 import { u64be } from "../../src/engine/base/bytes.ts";
 import { openDisk } from "../../src/engine/node/disk/disk.ts";
 import { MappedPages, mappingsOf, releasePages } from "../../src/engine/node/disk/mapped-pages.ts";
-import { openEnvironment } from "../../src/engine/store/lmdb.ts";
+import { openEnvironment, openEnvironmentSync } from "../../src/engine/store/lmdb.ts";
 
 const ROWS = 256;
 const ROW_BYTES = 64 * 1_024;
@@ -103,4 +103,26 @@ onLinux("a range that is erased keeps a part of its pages resident", async () =>
   expect(told).toHaveBeenCalledTimes(rowCount - 1);
   expect(Math.max(...seenKib) - Math.min(...seenKib)).toBeLessThan(rowCount / 2);
   await disk.close();
+});
+
+onLinux("pages are still released after the file has outgrown its first mapping", async () => {
+  const grown = join(dir, "grown");
+  const file = join(grown, "data.mdb");
+  const pages = new MappedPages();
+  const { stores, close } = pages.opening(file, () =>
+    openEnvironmentSync(grown, ["a"], { create: true, mapBytes: 2 ** 20 }),
+  );
+  await stores.a.commit(
+    Array.from({ length: ROWS }, (_, i) => ({ op: "put", key: key(i), value: value(i) }) as const),
+  );
+  expect(mappingsOf(file).length).toBeGreaterThan(1);
+  {
+    using snap = stores.a.snapshot();
+    for (let i = 0; i < ROWS; i++) expect(snap.get(key(i))?.length).toBe(ROW_BYTES);
+  }
+  const beforeKib = residentKib();
+  pages.reading(ROWS);
+  expect(beforeKib - residentKib()).toBeGreaterThan(ALL_KIB / 2);
+  pages.close();
+  await close();
 });

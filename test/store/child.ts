@@ -3,7 +3,7 @@
  * that the parent knows what was acknowledged before it pulls the plug.
  */
 import { spawnSync } from "node:child_process";
-import { rmSync, writeFileSync, writeSync } from "node:fs";
+import { readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import type { Batch } from "../../src/engine/base/effects.ts";
@@ -11,7 +11,7 @@ import { EngineError } from "../../src/engine/base/errors.ts";
 import { lockFile } from "../../src/engine/node/os/lock.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb.ts";
 import { copied } from "../contract/store.ts";
-import { COMMITS } from "./children.ts";
+import { COMMITS, GROWTH } from "./children.ts";
 
 const [role, dir] = process.argv.slice(2) as [string, string];
 /** At once and by one system call: a trace shows what was durable before it was said. */
@@ -178,6 +178,45 @@ const roles: Record<string, () => Promise<void>> = {
       }
     }
     process.exit(0);
+  },
+  /** Commits one large row after another, and stays one ahead of the lines on its stdin. */
+  async grow() {
+    const { stores, close } = await openEnvironment(dir, ["a"], { mapBytes: GROWTH.mapBytes });
+    const input = console[Symbol.asyncIterator]();
+    for (let n = 0; n < GROWTH.rows; n++) {
+      const value = new Uint8Array(GROWTH.rowBytes).fill(n);
+      await stores.a.commit([{ op: "put", key: utf8(`big/${n}`), value }]);
+      if (n > 0) await input.next();
+      say({ n });
+    }
+    await input.next();
+    await close();
+    process.exit(0);
+  },
+  /** Commits 64 MiB while the address space has room for 96 MiB more, and again without a limit. */
+  async cramped() {
+    const { stores, close } = await openEnvironment(dir, ["a"], {
+      create: true,
+      mapBytes: 2 ** 20,
+    });
+    const value = new Uint8Array(2 ** 20);
+    const batch: Batch = Array.from({ length: 64 }, (_, n) => ({
+      op: "put",
+      key: utf8(`${n}`),
+      value,
+    }));
+    const limit = (to: string) => spawnSync("prlimit", [`--pid=${process.pid}`, `--as=${to}:`]);
+    const commit = stores.a.commit(batch); // encoded now, and written in a later tick
+    const usedKiB = Number(/VmSize:\s+(\d+)/.exec(readFileSync("/proc/self/status", "utf8"))?.[1]);
+    limit(String((usedKiB + 96 * 1_024) * 1_024));
+    await commit.catch(({ code, message }) => say({ code, message }));
+    limit("unlimited");
+    await stores.a.commit(batch);
+    say({ isStored: true });
+    await close();
+  },
+  async open() {
+    await openEnvironment(dir, ["a"], { create: true }).catch(({ code }) => say({ code }));
   },
   async lock() {
     await lockFile(dir, { busy: "NODE_RUNNING" });

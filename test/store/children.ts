@@ -6,6 +6,9 @@ type Child = Bun.Subprocess<"pipe", "pipe", "pipe" | "ignore">;
 /** Made by the role `commits`: enough that each thread of the pool makes several. */
 export const COMMITS = 24;
 
+/** What the role `grow` commits, and the first mapping, which that outgrows several times. */
+export const GROWTH = { rows: 40, rowBytes: 300_000, mapBytes: 256 * 1_024 };
+
 const SCRIPT = join(import.meta.dir, "child.ts");
 
 /** `tmpfsKiB` puts the folder on a file system of that size, which goes with the child. `fileKiBMax` stands for a full disk: writes beyond it fail, as on a device without space. */

@@ -9,6 +9,7 @@
  * transaction is never written). The trees are walked only in that case.
  */
 import { closeSync, fstatSync, openSync, readSync, statSync, unlinkSync, writeSync } from "node:fs";
+import { constants } from "node:os";
 import { viewOf } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
 import { isNoSpace } from "./file-system.ts";
@@ -168,8 +169,8 @@ function requirePage(file: Walk, page: bigint): void {
 const corrupt = (file: Walk, page: bigint): EngineError =>
   new EngineError("STORE_CORRUPT", `${file.path}: page ${page} is damaged`);
 
-const NO_SPACE_NUMBERS = new Set([28, 122, 27]);
-const EIO_NUMBER = 5;
+/** LMDB reports errors by number, and EDQUOT's differs between systems. */
+const { ENOSPC, EDQUOT, EFBIG, EIO } = constants.errno;
 const PROBE_BYTES = 1_024 * 1_024;
 
 type FailedCommit = {
@@ -188,9 +189,8 @@ export function commitMetFullDisk(
   dataPath: string,
   { code, commitBytes, hasRoom }: FailedCommit,
 ): boolean {
-  if (typeof code !== "number") return false;
-  if (NO_SPACE_NUMBERS.has(code)) return true;
-  if (code !== EIO_NUMBER) return false;
+  if (code === ENOSPC || code === EDQUOT || code === EFBIG) return true;
+  if (code !== EIO) return false;
   const probePath = `${dataPath}.space`;
   try {
     const probe = openSync(probePath, "w");

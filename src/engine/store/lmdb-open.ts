@@ -4,25 +4,51 @@
  * `lock.mdb`: closing it again would drop the locks that LMDB holds on it in this process.
  */
 import { FFIType } from "bun:ffi";
-import { accessSync, closeSync, constants, existsSync, openSync, statSync } from "node:fs";
+import {
+  accessSync,
+  closeSync,
+  constants,
+  existsSync,
+  openSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { EngineError } from "../base/errors.ts";
+import { isNoSpace } from "./file-system.ts";
 import { fromLibc } from "./libc.ts";
 
 /** LMDB opens the data file twice and the lock file once, and Cairn keeps five more. */
 const DESCRIPTORS = 8;
-const MAP_PRIVATE_ANONYMOUS = process.platform === "darwin" ? 0x1002 : 0x22;
+/** Two meta pages and the start of the lock file, with pages of up to 64 KiB. */
+const FIRST_BYTES = 3 * 64 * 1_024;
+const PROT_READ = 1;
+const PROT_READ_WRITE = 3;
+const MAP_SHARED = 1;
 
-/** Throws NOT_ALLOWED, or FAILED if the process lacks descriptors or address space. */
+/** Throws NOT_ALLOWED, STORE_FULL, or FAILED if the files cannot be opened or mapped. */
 export function mustBeOpenable(dir: string, mapBytes: number): void {
-  for (const name of ["data.mdb", "lock.mdb"]) mustBeWritable(dir, join(dir, name));
+  const paths = ["data.mdb", "lock.mdb"].map((name) => join(dir, name));
+  for (const path of paths) mustBeWritable(dir, path);
   mustHaveDescriptors(dir);
-  if (!canMap(mapBytes))
-    throw new EngineError(
-      "FAILED",
-      `${dir}: cannot reserve ${Math.ceil(mapBytes / 2 ** 30)} GiB of address space to map it; raise the limit (\`ulimit -v\`, or LimitAS for systemd)`,
-    );
+  const isCreating = paths.some((path) => !statSync(path, { throwIfNoEntry: false })?.size);
+  const path = join(dir, isCreating ? `probe.${process.pid}` : "data.mdb");
+  try {
+    if (isCreating) writeFileSync(path, new Uint8Array(FIRST_BYTES));
+    if (!canMap(path, 1, PROT_READ_WRITE))
+      throw new EngineError("FAILED", `${dir}: its file system cannot map files into memory`);
+    if (!canMap(path, mapBytes)) throw new EngineError("FAILED", noAddressSpace(dir, mapBytes));
+  } catch (cause) {
+    if (!isNoSpace(cause)) throw cause;
+    throw new EngineError("STORE_FULL", `${dir}: no room to create a store's files`, { cause });
+  } finally {
+    if (isCreating) rmSync(path, { force: true });
+  }
 }
+
+export const noAddressSpace = (dir: string, bytes: number): string =>
+  `${dir}: cannot reserve ${Math.ceil(bytes / 2 ** 30)} GiB of address space to map it; raise the limit (\`ulimit -v\`, or LimitAS for systemd)`;
 
 function mustBeWritable(dir: string, path: string): void {
   const refused = (why: string): EngineError =>
@@ -62,12 +88,18 @@ const bindMaps = () =>
   });
 let maps: ReturnType<typeof bindMaps> | undefined;
 
-/** An inaccessible mapping takes no memory, but counts against the limit on address space. */
-function canMap(bytes: number): boolean {
+/**
+ * Maps the file as LMDB would, and unmaps it. An anonymous mapping would prove less: some file
+ * systems cannot be mapped, and QEMU's user mode charges a shared mapping against memory.
+ */
+export function canMap(path: string, bytes: number, protection = PROT_READ): boolean {
   maps ??= bindMaps();
   if (maps === null) return true;
-  const address = maps.mmap(null, bytes, 0, MAP_PRIVATE_ANONYMOUS, -1, 0);
-  if (address === -1n) return false;
-  maps.munmap(address, bytes);
-  return true;
+  const fd = openSync(path, "r+");
+  try {
+    const address = maps.mmap(null, bytes, protection, MAP_SHARED, fd, 0);
+    return address !== -1n && maps.munmap(address, bytes) === 0;
+  } finally {
+    closeSync(fd);
+  }
 }

@@ -18,7 +18,7 @@ import { syncFolderNow } from "./file-system.ts";
 import { auditDataFile } from "./lmdb-audit.ts";
 import { commitMetFullDisk, fileBytesOf } from "./lmdb-file.ts";
 import { OpenLock } from "./lmdb-lock.ts";
-import { mustBeOpenable } from "./lmdb-open.ts";
+import { canMap, mustBeOpenable, noAddressSpace } from "./lmdb-open.ts";
 import { PageReader } from "./lmdb-pages.ts";
 import {
   LmdbSnapshot,
@@ -37,9 +37,7 @@ import type { Store, StoreSnapshot, StoreStat } from "./types.ts";
 export type EnvironmentOptions = {
   /** Make the environment where there is none; otherwise that is NOT_FOUND. */
   readonly create?: boolean;
-  /**
-   * Initial address space. LMDB grows it when a commit needs more, at the cost of a second mapping.
-   */
+  /** The least address space to map. LMDB maps the file again, twice as long, when it outgrows that. */
   readonly mapBytes?: number;
   /**
    * Called for each row that a range erases, since LMDB maps pages meanwhile and no timer can run.
@@ -92,8 +90,8 @@ export type Environment<Name extends string> = {
   close(): Promise<void>;
 };
 
-/** Address space costs nothing until pages are used: enough that growing is rare. */
-const MAP_BYTES = 64 * 1_024 ** 3;
+/** Small enough for an emulator or a limit on address space, and large enough that growing is rare. */
+const MAP_BYTES = 1_024 ** 3;
 /** Snapshots open at once over all processes that share the environment. */
 const READERS_MAX = 512;
 const DATABASES_MAX = 16;
@@ -136,10 +134,11 @@ export function openEnvironmentSync<Name extends string>(
   const isNew = !existsSync(dataPath) || (create && fileBytesOf(dataPath) === 0);
   if (isNew && !create) throw new EngineError("NOT_FOUND", `${dir}: there is no store`);
   mkdirSync(dir, { recursive: true });
-  mustBeOpenable(dir, Math.max(options.mapBytes ?? MAP_BYTES, isNew ? 0 : fileBytesOf(dataPath)));
+  const mapBytes = Math.max(options.mapBytes ?? MAP_BYTES, isNew ? 0 : 2 * fileBytesOf(dataPath));
+  mustBeOpenable(dir, mapBytes);
   const lock = new OpenLock(dataPath);
   try {
-    return lock.opening(() => openAlone({ dir, dataPath, lock, isNew }, names, options));
+    return lock.opening(() => openAlone({ dir, dataPath, lock, isNew, mapBytes }, names, options));
   } catch (error) {
     lock.close();
     throw error;
@@ -151,6 +150,7 @@ type Files = {
   readonly dataPath: string;
   readonly lock: OpenLock;
   readonly isNew: boolean;
+  readonly mapBytes: number;
 };
 
 function openAlone<Name extends string>(
@@ -164,7 +164,7 @@ function openAlone<Name extends string>(
   const native = open({
     path: dir,
     noSubdir: false,
-    mapSize: options.mapBytes ?? MAP_BYTES,
+    mapSize: files.mapBytes,
     maxDbs: DATABASES_MAX,
     maxReaders: READERS_MAX,
     overlappingSync: false,
@@ -206,6 +206,8 @@ class LmdbEnvironment<Name extends string> {
   /** Opened by the first full scan of a store. */
   private pageReader: PageReader | null = null;
   private readonly pageFile: PageFile;
+  /** The size of LMDB's newest mapping, when it was last asked for. */
+  private mapBytes = 0;
   private running: Promise<void> | null = null;
   private broken: EngineError | null = null;
   private closed = false;
@@ -420,7 +422,10 @@ class LmdbEnvironment<Name extends string> {
     if (group[0]?.hasRange === true)
       pageBytes += (this.pages().liveBytes / this.pageBytes) * LISTED_BYTES;
     const addBytes = rowBytes + pageBytes;
-    if (this.space.reserve(fileBytesOf(this.dataPath), addBytes + fullSpareBytes)) return null;
+    const fileBytes = fileBytesOf(this.dataPath);
+    const unmappable = this.noMap(fileBytes + addBytes + fullSpareBytes);
+    if (unmappable !== null) return unmappable;
+    if (this.space.reserve(fileBytes, addBytes + fullSpareBytes)) return null;
     const { freeBytes, endBytes } = this.pages();
     const roomBytes = this.space.behind(endBytes);
     const hasPut = group.some(({ parts }) => parts.some(({ encoded }) => encoded.hasPut));
@@ -436,6 +441,14 @@ class LmdbEnvironment<Name extends string> {
       "STORE_FULL",
       `${this.dir}: a commit asks for ${addBytes + fullSpareBytes} bytes, ${roomBytes} are free`,
     );
+  }
+
+  /** LMDB ignores a failure to map a file that has grown, and then crashes. */
+  private noMap(endBytes: number): EngineError | null {
+    if (endBytes >= this.mapBytes) this.mapBytes = this.numbers(this.root).mapSize;
+    return endBytes < this.mapBytes || canMap(this.dataPath, 2 * endBytes)
+      ? null
+      : new EngineError("STORE_FULL", noAddressSpace(this.dir, 2 * endBytes));
   }
 
   /**
@@ -568,6 +581,7 @@ type NativePages = {
 };
 type NativeStat = NativePages & {
   readonly pageSize: number;
+  readonly mapSize: number;
   readonly entryCount: number;
   readonly lastPageNumber: number;
   readonly lastTxnId: number;

@@ -1,11 +1,12 @@
 /**
  * `running.json` in a node's directory: the daemon's process and ports. The process is identified
  * by pid and start time, so a stale file (from a killed process or a restored directory) is
- * detected even if the pid was reused. Without /proc the file is never trusted, which is always
- * safe.
+ * detected even if the pid was reused. Without /proc, the file is trusted while the process that it
+ * names holds the node's lock.
  */
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
+import { lockOwner } from "../os/lock.ts";
 import { processMark } from "../os/process-mark.ts";
 import { CLUSTER_FILE_LIMIT, readText } from "../os/read-whole.ts";
 import { replaceFile } from "../os/replace-file.ts";
@@ -31,9 +32,12 @@ export const removeRunning = (dir: string): Promise<void> =>
 export async function readRunning(dir: string): Promise<Running | null> {
   const text = await readText(join(dir, RUNNING_FILE), CLUSTER_FILE_LIMIT).catch(() => null);
   const found = text === null ? null : parseRunning(text);
-  return found !== null && found.started !== null && processMark(found.pid) === found.started
-    ? found
-    : null;
+  if (found === null) return null;
+  const isRunning =
+    found.started === null
+      ? (await lockOwner(join(dir, "lock.node"))) === found.pid
+      : processMark(found.pid) === found.started;
+  return isRunning ? found : null;
 }
 
 function parseRunning(text: string): (Running & { started: string | null }) | null {
@@ -43,7 +47,7 @@ function parseRunning(text: string): (Running & { started: string | null }) | nu
       format !== 1 ||
       typeof pid !== "number" ||
       typeof boot !== "string" ||
-      typeof started !== "string"
+      (typeof started !== "string" && started !== null)
     )
       return null;
     const { peer, admin, log } = (ports ?? {}) as Record<string, unknown>;

@@ -2,24 +2,18 @@
  * Keeps resident memory from growing with the store. LMDB maps the whole data file, and every page
  * that was read stays resident until the system is short of memory. Releasing a page costs only a
  * soft fault on the next read: it stays in the page cache, and the mapping is read-only, so no data
- * can be lost. Does nothing outside Linux. Call it only on a mapping that is known to be stable:
- * its environment is open and not about to be resized.
+ * can be lost. Does nothing without /proc. Release a mapping only while its environment is open.
+ * When the file grows, LMDB adds a longer mapping and keeps the old ones until it closes.
  */
 import { FFIType } from "bun:ffi";
 import { existsSync, openSync, readFileSync, readSync, realpathSync, statSync } from "node:fs";
 import { fromLibc } from "../../store/libc.ts";
 
 /** A mapping of a whole file. */
-export type Mapping = { readonly path: string; readonly start: number; readonly bytes: number };
+export type Mapping = { readonly start: number; readonly bytes: number; readonly inode: string };
 
 const MAPS = "/proc/self/maps";
 const MADV_DONTNEED = 4;
-const PAGE_BYTES = 4_096;
-/**
- * LMDB remaps only when a file outgrows its mapping. Once the file exceeds this share of the
- * mapping, no more pages are released.
- */
-const REGROWN_SHARE = 0.5;
 
 /**
  * How much of its mappings a process keeps resident. Hot pages stay, but a scan of the store does
@@ -45,9 +39,8 @@ const ERASED_READS = 1 / 4;
 
 /** The mappings of one disk, and the number of reads since the last check. */
 export class MappedPages {
-  private mappings: Mapping[] = [];
-  /** By file, where its mappings begin. */
-  private readonly starts = new Map<string, number[]>();
+  /** By file. */
+  private readonly mappings = new Map<string, Mapping[]>();
   /** Resident bytes of all mapped files, including the program itself, after the last release. */
   private lowBytes = 0;
   private readCount = 0;
@@ -61,19 +54,13 @@ export class MappedPages {
     const others = mappingsOf(file).map(({ start }) => start);
     const opened = open();
     const own = mappingsOf(file).filter(({ start }) => !others.includes(start));
-    this.mappings.push(...own);
-    this.starts.set(
-      file,
-      own.map(({ start }) => start),
-    );
+    this.mappings.set(file, own);
     return opened;
   }
 
   /** Call before closing the environment of `file`, after which its addresses may be reused. */
   closing(file: string): void {
-    const gone = this.starts.get(file) ?? [];
-    this.mappings = this.mappings.filter(({ start }) => !gone.includes(start));
-    this.starts.delete(file);
+    this.mappings.delete(file);
   }
 
   /** Notes that `count` more values are about to be read. */
@@ -118,7 +105,7 @@ export class MappedPages {
   /** Call before closing the environments, after which their addresses may be reused. */
   close(): void {
     this.stopTimer();
-    this.mappings.length = 0;
+    this.mappings.clear();
   }
 
   private stopTimer(): void {
@@ -142,9 +129,27 @@ export class MappedPages {
     const { keptBytes } = this;
     if (this.writingCount === 0) this.keptBytes = ASKED_KEPT_BYTES;
     if (residentFileBytes() < this.lowBytes + keptBytes) return;
-    for (const mapping of this.mappings) releasePages(mapping);
+    for (const file of this.mappings.keys())
+      for (const mapping of this.currentOf(file)) releasePages(mapping);
     this.lowBytes = residentFileBytes();
   }
+
+  /** Looks for a longer mapping once the file has outgrown the known ones. */
+  private currentOf(file: string): readonly Mapping[] {
+    const known = this.mappings.get(file) ?? [];
+    const fileBytes = statSync(file, { throwIfNoEntry: false })?.size ?? 0;
+    if (known.length === 0 || known.some(({ bytes }) => bytes >= fileBytes)) return known;
+    // Another file may have taken the name, and its mappings may go at any time.
+    const found = mappingsOf(file).filter(({ inode }) => inode === known[0]?.inode);
+    this.mappings.set(file, found);
+    return found;
+  }
+}
+
+let isProcThere: boolean | undefined;
+function hasProc(): boolean {
+  isProcThere ??= existsSync(MAPS);
+  return isProcThere;
 }
 
 /**
@@ -152,35 +157,40 @@ export class MappedPages {
  * pages. 0 if there is no such file.
  */
 function residentFileBytes(): number {
-  if (process.platform !== "linux") return 0;
-  statm ??= { file: openSync("/proc/self/statm", "r"), text: Buffer.alloc(128) };
+  if (!hasProc()) return 0;
+  statm ??= {
+    file: openSync("/proc/self/statm", "r"),
+    text: Buffer.alloc(128),
+    pageBytes: systemPageBytes(),
+  };
   const length = readSync(statm.file, statm.text, 0, statm.text.length, 0);
-  return Number(statm.text.toString("latin1", 0, length).split(" ")[2]) * PAGE_BYTES;
+  return Number(statm.text.toString("latin1", 0, length).split(" ")[2]) * statm.pageBytes;
 }
-let statm: { readonly file: number; readonly text: Buffer } | null = null;
+let statm: { readonly file: number; readonly text: Buffer; readonly pageBytes: number } | null =
+  null;
+
+/** 4 KiB, or up to 64 KiB on arm64. */
+const systemPageBytes = (): number =>
+  fromLibc({ getpagesize: { args: [], returns: FFIType.i32 } })?.getpagesize() ?? 4_096;
 
 /** The process's mappings of this file. */
 export function mappingsOf(file: string): Mapping[] {
-  if (process.platform !== "linux" || !existsSync(file)) return [];
+  if (!hasProc() || !existsSync(file)) return [];
   const path = realpathSync(file);
   return readFileSync(MAPS, "utf8")
     .split("\n")
     .filter((line) => line.endsWith(` ${path}`))
     .flatMap((line) => {
-      const [start, end] = (line.split(" ", 1)[0] ?? "")
-        .split("-")
-        .map((each) => Number.parseInt(each, 16));
-      return start === undefined || end === undefined ? [] : [{ path, start, bytes: end - start }];
+      const [range = "", , , , inode = ""] = line.split(" ");
+      const [start, end] = range.split("-").map((each) => Number.parseInt(each, 16));
+      return start === undefined || end === undefined ? [] : [{ start, bytes: end - start, inode }];
     });
 }
 
 /** Drops the mapping's resident pages from this process. */
-export function releasePages({ path, start, bytes }: Mapping): void {
-  const fileBytes = statSync(path, { throwIfNoEntry: false })?.size ?? Number.POSITIVE_INFINITY;
-  if (fileBytes > bytes * REGROWN_SHARE) return;
-  const length = Math.ceil(fileBytes / PAGE_BYTES) * PAGE_BYTES;
+export function releasePages({ start, bytes }: Mapping): void {
   madvise ??= openMadvise();
-  madvise(start, length, MADV_DONTNEED); // only advice: if it fails, nothing changes
+  madvise(start, bytes, MADV_DONTNEED); // only advice: if it fails, nothing changes
 }
 
 type Madvise = (start: number, length: number, advice: number) => number;

@@ -62,6 +62,12 @@ export async function isLocked(path: string): Promise<boolean> {
   return file !== null && !flock(file.fd, "shared");
 }
 
+/** The pid that the lock's holder wrote into it; null if nobody holds the lock. */
+export async function lockOwner(path: string): Promise<number | null> {
+  await using file = await open(path, "r").catch(() => null);
+  return file === null || flock(file.fd, "shared") ? null : Number(await ownerIn(file));
+}
+
 function held(path: string, file: FileHandle): Lock {
   let released: Promise<void> | null = null;
   const release = (): Promise<void> => {
@@ -90,12 +96,12 @@ async function busy(
   say: LockOptions["busy"],
 ): Promise<EngineError> {
   if (typeof say === "function") return say();
-  const { bytesRead, buffer } = await file.read(
-    new Uint8Array(OWNER_BYTES_MAX),
-    0,
-    OWNER_BYTES_MAX,
-    0,
-  );
-  const owner = new TextDecoder().decode(buffer.subarray(0, bytesRead)).trim();
+  const owner = await ownerIn(file);
   return new EngineError(say, `${path} is locked by process ${owner === "" ? "unknown" : owner}`);
+}
+
+async function ownerIn(file: FileHandle): Promise<string> {
+  const buffer = new Uint8Array(OWNER_BYTES_MAX);
+  const { bytesRead } = await file.read(buffer, 0, OWNER_BYTES_MAX, 0);
+  return new TextDecoder().decode(buffer.subarray(0, bytesRead)).trim();
 }

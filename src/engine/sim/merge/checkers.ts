@@ -308,11 +308,7 @@ export class MergeCheckers {
     if (wrong !== null) return wrong;
     if (head.size < this.finalMax) return `I3 signed ${head.size} after ${this.finalMax}`;
     const last = this.final.get(this.finalMax);
-    if (
-      last !== undefined &&
-      this.finalMax > 0 &&
-      !this.signerExtends(id, head, last)
-    )
+    if (last !== undefined && this.finalMax > 0 && !this.signerExtends(id, head, last))
       return `I2 signed ${head.size} does not extend ${this.finalMax}`;
     const { secondaries, backupquorum } = this.cluster.shape; // it follows the newest term
     const able = secondaries.filter((each) => this.canProduce(each, head));
