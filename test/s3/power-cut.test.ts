@@ -68,6 +68,13 @@ describe.each([
     (keep) => atEveryStep(size, (scene) => cutAll(scene, keep)),
   );
 
+  test("is not acknowledged by a node whose disk hangs", () => {
+    const scene = begin();
+    scene.world.pauseDisk(C);
+    scene.wait([scene.clients.put(B, "x", size)]);
+    expect(scene.checkers.chunks.at(-1)?.holders.toSorted().join()).toBe("a,b");
+  });
+
   test("that a killed process left behind is durable before its node is listed", () =>
     atEveryStep(size, (scene) => {
       const { world, checkers } = scene;

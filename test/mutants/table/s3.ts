@@ -63,7 +63,7 @@ export const s3Mutants: readonly Mutant[] = [
   },
   {
     name: "table.chunk-row-not-awaited",
-    test: ["s3/power-cut.test.ts", "after a power cut at any step"],
+    test: ["s3/power-cut.test.ts", "whose disk hangs"],
     edits: [
       [
         "table/data/chunks",
