@@ -7,7 +7,8 @@ import { utf8 } from "../../src/engine/base/bytes.ts";
 import { unlessDamaged } from "../../src/engine/base/errors.ts";
 import { nextBelow, prng } from "../../src/engine/base/prng.ts";
 import { type Environment, openEnvironment } from "../../src/engine/store/lmdb.ts";
-import { auditDataFile, intactRows, isDamage } from "../../src/engine/store/lmdb-audit.ts";
+import { auditDataFile, isDamage } from "../../src/engine/store/lmdb-audit.ts";
+import { intactRows } from "../../src/engine/store/lmdb-salvage.ts";
 import { del, put } from "../contract/store.ts";
 import { liveBytesOf, type Span } from "../faults/live-bytes.ts";
 

@@ -84,7 +84,7 @@ test("from any key on and in blocks of any size they are the rows of LMDB's curs
   await env.close();
 });
 
-test("a page with any damage is an error, tells the same rows, or too few: each walk ends", async () => {
+test("a damaged page gives an error or every row, never too few", async () => {
   const dir = join(folder, "damaged");
   const env = await openEnvironment(dir, ["a"], { create: true });
   const dice = prng(11);
@@ -139,7 +139,7 @@ test("a page with any damage is an error, tells the same rows, or too few: each 
     }
   }
   closeSync(file);
-  expect([...seen].sort()).toEqual(["STORE_CORRUPT", "short", "whole"]);
+  expect([...seen].sort()).toEqual(["STORE_CORRUPT", "whole"]);
   await env.close();
 }, 30_000);
 
@@ -160,7 +160,7 @@ test("a branch page that leads back to rows it passed is an error, not a walk wi
   writeFileSync(join(dir, "data.mdb"), bytes);
   using snap = env.stores.a.snapshot();
   expect(() => void rowsFrom(snap, new Uint8Array(0), { bytes: 1_000_000, keys: 1 })).toThrow(
-    "is out of order, after a larger one",
+    "its keys are out of place",
   );
   await env.close();
 });

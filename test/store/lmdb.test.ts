@@ -15,7 +15,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { utf8 } from "../../src/engine/base/bytes.ts";
 import { openEnvironment } from "../../src/engine/store/lmdb.ts";
-import { checkDataFile } from "../../src/engine/store/lmdb-file.ts";
+import { auditDataFile } from "../../src/engine/store/lmdb-audit.ts";
 import { del, delRange, put, storeContract } from "../contract/store.ts";
 import { lines, runChild, startChild } from "./children.ts";
 
@@ -130,7 +130,7 @@ test("a file cut anywhere before its last page in use is STORE_TRUNCATED, not SI
   await env.close();
   const path = join(dir, "data.mdb");
   const whole = readFileSync(path);
-  checkDataFile(path);
+  auditDataFile(path, ["a"], "names");
   for (let share = 1; share < 20; share++) {
     truncateSync(path, Math.floor((whole.length * share) / 20));
     await expect(openEnvironment(dir, ["a"])).rejects.toMatchObject({ code: "STORE_TRUNCATED" });
@@ -145,7 +145,7 @@ test("a file that another process writes to is never taken for a cut one", async
   const written = lines<{ n: number }>(child)[Symbol.asyncIterator]();
   for (let n = 0; n < 300; n++) {
     expect((await written.next()).done).toBe(false); // it lives, and has written once more
-    for (let check = 0; check < 100; check++) checkDataFile(path);
+    for (let check = 0; check < 100; check++) auditDataFile(path, ["a"], "names");
   }
   child.kill("SIGKILL");
   await child.exited;

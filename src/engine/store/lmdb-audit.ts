@@ -1,42 +1,51 @@
 /**
  * Checks a data file's own structure without LMDB, which trusts its pages and crashes on some
  * damaged ones (docs/design/storage.md): the meta pages, the table of databases, every tree, and
- * that no page is used twice or is both in use and free. Also salvages rows from a damaged file.
- * Never writes. While other processes may
+ * that no page is used twice or is both in use and free. Never writes. While other processes may
  * commit, the caller holds a read transaction or the lock for opening.
+ *
+ * A mapped page beyond the file's end kills the process with SIGBUS. A valid file may still end
+ * before the last page that its meta page names, because a page that one commit both takes and
+ * frees is never written. In such a file the leaves are always read, to find every page in use.
  */
-import { compareBytes, equalBytes, utf8 } from "../base/bytes.ts";
+import { utf8 } from "../base/bytes.ts";
 import { EngineError, unlessDamaged } from "../base/errors.ts";
 import { KEY_BYTES_MAX } from "./limits.ts";
-import {
-  BRANCH,
-  checkDataFile,
-  DEPTH_MAX,
-  fileBytesOf,
-  LEAF,
-  NODE_BIG,
-  PAGE_HEADER_BYTES,
-  pageBytesOf,
-} from "./lmdb-file.ts";
+import { fileBytesOf } from "./lmdb-file.ts";
 import {
   COMMIT_AT,
+  checkMeta,
+  commitOf,
   compareNodes,
+  DEPTH_MAX,
   FLAGS_AT,
+  FREE_AT,
   isLarge,
   keyEndOf,
   keyOf,
+  LAST_PAGE_AT,
   LOWER_AT,
+  NODE_BIG,
+  NODE_DATABASE,
   nodeFlags,
   nodeOf,
+  OVERFLOW,
+  PAGE_COUNTS_AT,
+  PAGE_HEADER_BYTES,
   PageFile,
+  RECORD_BYTES,
+  RECORD_FLAGS_AT,
+  recordAt,
   rootIn,
+  rowCountIn,
+  TABLE_AT,
   u16,
   u32,
-  u48,
   u64,
-} from "./lmdb-tree.ts";
+} from "./lmdb-pages.ts";
+import { type Level, TreeCursor } from "./lmdb-tree.ts";
 import { finish } from "./steps.ts";
-import { checkStored, keyText, viewStored } from "./value.ts";
+import { checkStored, keyText } from "./value.ts";
 
 /**
  * How much is read. Each includes the one before: the meta pages and the table of databases; the
@@ -44,29 +53,16 @@ import { checkStored, keyText, viewStored } from "./value.ts";
  */
 export type Reach = "names" | "branches" | "leaves" | "values";
 
-/** Offsets in a meta page. */
-const FREE_AT = PAGE_HEADER_BYTES + 24;
-const TABLE_AT = PAGE_HEADER_BYTES + 72;
-const LAST_PAGE_AT = PAGE_HEADER_BYTES + 120;
-const META_COMMIT_AT = PAGE_HEADER_BYTES + 128;
-const META_END = PAGE_HEADER_BYTES + 136;
-/** A database's record (MDB_db), and offsets in it. */
-const RECORD_BYTES = 48;
-const RECORD_FLAGS_AT = 4;
-const PAGE_COUNTS_AT = [8, 16, 24];
-const ROWS_AT = 32;
 /** The flags that set how keys are ordered, and those of the free list: integer keys. */
 const ORDER_FLAGS = 0x7e;
 const INTEGER_KEYS = 0x08;
-const OVERFLOW = 0x04;
-const NODE_DATABASE = 0x02;
 const NO_PAGE = 2 ** 64;
-/** Pages that one commit both takes and frees are never written, so a file may end early. */
+/** How early a valid file may end. */
 const UNWRITTEN_BYTES_MAX = 1_024 ** 3;
 /** Pages read between two pauses: a few milliseconds. */
 const STEP_PAGES = 512;
 /** A meta page may be read while it is written, so a failure counts only if both are unchanged. */
-const TRIES_MAX = 4;
+const TRIES_MAX = 16;
 
 /** Throws STORE_CORRUPT or STORE_TRUNCATED at the first fault. The file must hold these databases. */
 export function auditDataFile(path: string, names: readonly string[], reach: Reach): void {
@@ -79,81 +75,18 @@ export function* auditInSteps(
   names: readonly string[],
   reach: Reach,
 ): Generator<number, void> {
-  checkDataFile(path);
-  const file = new PageFile(path, pageBytesOf(path));
+  const file = new PageFile(path);
   try {
     for (let left = TRIES_MAX; ; left--) {
-      const metas = metasOf(file);
+      const metas = file.metas();
       try {
         return yield* new Audit(file, metas, reach).run(names);
       } catch (error) {
-        if (left === 1 || Bun.deepEquals(metas, metasOf(file))) throw error;
+        if (left === 1 || Bun.deepEquals(metas, file.metas())) throw error;
       }
     }
   } finally {
     file.close();
-  }
-}
-
-/**
- * The rows of a damaged file that can still be reached and have a right checksum, in key order and
- * stored form, as copies. Below a damaged page number, they may be as of an earlier commit.
- */
-export function* intactRows(
-  path: string,
-  name: string,
-  from: Uint8Array = new Uint8Array(0),
-): Generator<readonly [key: Uint8Array, stored: Uint8Array]> {
-  const pageBytes = unlessUnreadable(() => pageBytesOf(path));
-  if (pageBytes === undefined) return;
-  const file = new PageFile(path, pageBytes);
-  try {
-    const metas = unlessDamaged(() => metasOf(file)) ?? [];
-    const table = metas
-      .toSorted((a, b) => commitOf(b) - commitOf(a))
-      .map((meta) => [...reachable(file, rootIn(recordAt(meta, TABLE_AT)).page)])
-      .find((rows) => rows.length > 0);
-    // The only database is the wanted one, even if its name is damaged.
-    const [, record] =
-      table?.find(([key]) => table.length === 1 || equalBytes(key, utf8(`${name}\0`))) ?? [];
-    if (record?.length !== RECORD_BYTES) return;
-    let last: Uint8Array = new Uint8Array(0);
-    for (const [key, stored] of reachable(file, rootIn(record).page, from)) {
-      if (compareBytes(key, from) < 0 || compareBytes(key, last) <= 0) continue;
-      if (unlessDamaged(() => viewStored(name, key, stored)) === undefined) continue;
-      last = key;
-      yield [key, stored];
-    }
-  } finally {
-    file.close();
-  }
-}
-
-/** Whatever looks like a row under a page, skipping the children that lie before `from`. */
-function* reachable(
-  file: PageFile,
-  page: number,
-  from?: Uint8Array,
-  seen = new Set<number>(),
-  depth = 0,
-): Generator<readonly [Uint8Array, Uint8Array]> {
-  const bytes = new Uint8Array(file.pageBytes);
-  if (depth > DEPTH_MAX || seen.has(page)) return;
-  if (unlessDamaged(() => file.read(bytes, page) ?? true) === undefined) return;
-  const isBranch = (u16(bytes, FLAGS_AT) & (BRANCH | LEAF)) === BRANCH;
-  if (isBranch) seen.add(page);
-  const count = Math.min(u16(bytes, LOWER_AT), bytes.length - PAGE_HEADER_BYTES) >> 1;
-  for (let i = 0; i < count; i++) {
-    const node = nodeOf(bytes, i);
-    if (keyEndOf(bytes, node) > bytes.length) continue;
-    if (isBranch) {
-      const end = i + 1 < count ? keyOf(bytes, nodeOf(bytes, i + 1)) : null;
-      if (from === undefined || end === null || compareBytes(end, from) > 0)
-        yield* reachable(file, u48(bytes, node), from, seen, depth + 1);
-      continue;
-    }
-    const value = unlessDamaged(() => file.valueOf(bytes, node).slice());
-    if (value !== undefined) yield [keyOf(bytes, node).slice(), value];
   }
 }
 
@@ -162,35 +95,7 @@ export const isDamage = (error: unknown): error is EngineError =>
   error instanceof EngineError &&
   (error.code === "STORE_CORRUPT" || error.code === "STORE_TRUNCATED");
 
-function unlessUnreadable<T>(read: () => T): T | undefined {
-  try {
-    return read();
-  } catch (error) {
-    if (isDamage(error)) return undefined;
-    throw error;
-  }
-}
-
-function metasOf(file: PageFile): [Uint8Array, Uint8Array] {
-  const metas: [Uint8Array, Uint8Array] = [new Uint8Array(META_END), new Uint8Array(META_END)];
-  for (const [page, meta] of metas.entries()) file.read(meta, page);
-  return metas;
-}
-
-const commitOf = (meta: Uint8Array): number => u64(meta, META_COMMIT_AT);
-const recordAt = (meta: Uint8Array, at: number): Uint8Array => meta.subarray(at, at + RECORD_BYTES);
-
-/** A key in a page that is held further up the walk. */
-type Bound = { readonly page: Uint8Array; readonly node: number } | null;
-type Tree = {
-  readonly name: string;
-  /** One buffer for each level. */
-  readonly pages: readonly Uint8Array[];
-  readonly compare: typeof compareNodes;
-  /** Null if the leaves are not read. */
-  readonly onRow: ((leaf: Uint8Array, node: number) => void) | null;
-  rowCount: number;
-};
+type OnRow = (leaf: Uint8Array, node: number) => void;
 
 const compareIntegers: typeof compareNodes = (a, aNode, b, bNode) =>
   u64(keyOf(a, aNode), 0) - u64(keyOf(b, bNode), 0);
@@ -202,6 +107,9 @@ class Audit {
   private readonly older: Uint8Array;
   private readonly metaPage: number;
   private readonly lastPage: number;
+  /** Read after the meta pages: any page that they name was written before them. */
+  private readonly fileBytes: number;
+  private readonly cursor: TreeCursor;
   private readonly header = new Uint8Array(PAGE_HEADER_BYTES);
   /** One bit for each page that a tree or the free list has named. */
   private claimed = new Uint8Array(0);
@@ -209,16 +117,22 @@ class Audit {
 
   constructor(file: PageFile, [first, second]: [Uint8Array, Uint8Array], reach: Reach) {
     this.file = file;
-    this.reach = reach;
+    for (const [page, meta] of [first, second].entries()) checkMeta(file.path, meta, page);
     this.metaPage = commitOf(second) > commitOf(first) ? 1 : 0;
     [this.meta, this.older] = this.metaPage === 0 ? [first, second] : [second, first];
     this.lastPage = u64(this.meta, LAST_PAGE_AT);
+    this.fileBytes = fileBytesOf(file.path);
+    const isShort = this.fileBytes < (this.lastPage + 1) * file.pageBytes;
+    this.reach = isShort && reach !== "values" ? "leaves" : reach;
+    this.cursor = new TreeCursor(file, file.path, { readsAhead: this.reach !== "names" });
   }
 
   *run(names: readonly string[]): Generator<number, void> {
     const { file, meta, reach } = this;
     this.checkMetas();
-    if (reach !== "names") this.claimed = new Uint8Array((this.lastPage >> 3) + 1);
+    const pageMax = Math.floor((this.fileBytes + UNWRITTEN_BYTES_MAX) / file.pageBytes);
+    if (reach !== "names")
+      this.claimed = new Uint8Array((Math.min(this.lastPage, pageMax) >> 3) + 1);
     const records = new Map<string, Uint8Array>();
     yield* this.walk("the table of databases", recordAt(meta, TABLE_AT), (leaf, node) => {
       if (nodeFlags(leaf, node) !== NODE_DATABASE || u32(leaf, node) !== RECORD_BYTES)
@@ -240,6 +154,8 @@ class Audit {
       const onRow = (leaf: Uint8Array, node: number): void => this.checkRow(label, leaf, node);
       yield* this.walk(label, record, reach === "branches" ? null : onRow);
     }
+    if (this.lastPage > pageMax)
+      throw file.damaged(this.metaPage, `it says that the last page is ${this.lastPage}`);
     const onFreed = (leaf: Uint8Array, node: number): void => this.checkFreed(leaf, node);
     yield* this.walk("the free list", recordAt(meta, FREE_AT), onFreed, compareIntegers);
   }
@@ -258,8 +174,6 @@ class Audit {
       u16(meta, TABLE_AT + RECORD_FLAGS_AT) !== 0
     )
       throw file.damaged(metaPage, "its flags or page size are wrong");
-    if (this.lastPage * file.pageBytes > fileBytesOf(file.path) + UNWRITTEN_BYTES_MAX)
-      throw file.damaged(metaPage, `it says that the last page is ${this.lastPage}`);
   }
 
   /**
@@ -283,7 +197,7 @@ class Audit {
     const pageCount = PAGE_COUNTS_AT.reduce((sum, at) => sum + u64(record, at), 0);
     const isEmpty = page === NO_PAGE && record.subarray(-8).every((byte) => byte === 0xff);
     const isRight = isEmpty
-      ? depth === 0 && u64(record, ROWS_AT) === 0
+      ? depth === 0 && rowCountIn(record) === 0
       : depth > 0 && depth <= DEPTH_MAX && page <= this.lastPage;
     const isFreeList = record.buffer === this.meta.buffer; // or the table, whose flags are checked
     if (
@@ -294,70 +208,51 @@ class Audit {
       throw new EngineError("STORE_CORRUPT", `${this.file.path}: the record of ${name} is damaged`);
   }
 
+  /** Without `onRow`, the leaves are not read. */
   private *walk(
     name: string,
     record: Uint8Array,
-    onRow: Tree["onRow"],
+    onRow: OnRow | null,
     compare = compareNodes,
   ): Generator<number, void> {
     this.checkRecord(name, record);
-    const { page, depth } = rootIn(record);
-    if (depth === 0) return;
-    const pages = Array.from({ length: depth }, () => new Uint8Array(this.file.pageBytes));
-    const tree: Tree = { name, pages, compare, onRow, rowCount: 0 };
-    yield* this.visit(tree, page, 0, null, null);
-    const wanted = u64(record, ROWS_AT);
-    if (onRow !== null && tree.rowCount !== wanted)
+    const root = rootIn(record);
+    const { levels } = this.cursor.use(root);
+    let rowCount = 0;
+    for (const at of this.cursor.pages((page) => this.claimUsed(page, 1), onRow !== null)) {
+      const { bytes, page, count } = levels[at] as Level;
+      const isLeaf = at === root.depth - 1;
+      this.checkCommit(page, u64(bytes, COMMIT_AT));
+      if (isLeaf) for (let i = 0; i < count; i++) onRow?.(bytes, nodeOf(bytes, i));
+      this.checkOrder(at, isLeaf ? 0 : 1, compare);
+      if (isLeaf) rowCount += count;
+      if (++this.readCount % STEP_PAGES === 0) yield this.readCount;
+    }
+    if (onRow !== null && rowCount !== rowCountIn(record))
       throw new EngineError(
         "STORE_CORRUPT",
-        `${this.file.path}: ${tree.rowCount} rows of ${name} are found, and it should have ${wanted}`,
+        `${this.file.path}: ${rowCount} rows of ${name} are found, and it should have ${rowCountIn(record)}`,
       );
   }
 
-  /** All keys under the page must ascend within `[low, high)`. */
-  private *visit(
-    tree: Tree,
-    page: number,
-    level: number,
-    low: Bound,
-    high: Bound,
-  ): Generator<number, void> {
-    const { file } = this;
-    const { pages, onRow } = tree;
-    const isLeaf = level === pages.length - 1;
-    this.claim(page, 1);
-    if (isLeaf && onRow === null) return;
-    const bytes = pages[level] as Uint8Array;
-    const count = file.readNodes(bytes, page, isLeaf ? LEAF : BRANCH);
-    this.checkCommit(page, u64(bytes, COMMIT_AT));
-    if (isLeaf) for (let i = 0; i < count; i++) onRow?.(bytes, nodeOf(bytes, i));
-    this.checkOrder(tree, bytes, isLeaf ? 0 : 1, low, high);
-    if (isLeaf) tree.rowCount += count;
-    else
-      for (let i = 0; i < count; i++) {
-        const node = nodeOf(bytes, i);
-        const next = i + 1 < count ? { page: bytes, node: nodeOf(bytes, i + 1) } : high;
-        const first = i === 0 ? low : { page: bytes, node };
-        yield* this.visit(tree, u48(bytes, node), level + 1, first, next);
-      }
-    if (++this.readCount % STEP_PAGES === 0) yield this.readCount;
-  }
-
-  private checkOrder({ compare }: Tree, bytes: Uint8Array, from: number, low: Bound, high: Bound) {
-    const count = u16(bytes, LOWER_AT) >> 1;
+  /** The keys from node `from` on must ascend, within the range that the levels above give the page. */
+  private checkOrder(at: number, from: number, compare: typeof compareNodes): void {
+    const { levels } = this.cursor;
+    const { bytes, page, count } = levels[at] as Level;
+    const low = levels.findLast(({ index }, above) => above < at && index > 0);
+    const high = levels.findLast(({ index, count }, above) => above < at && index + 1 < count);
     for (let i = from; i < count; i++) {
       const node = nodeOf(bytes, i);
       const isAfter =
         i > from
           ? compare(bytes, nodeOf(bytes, i - 1), bytes, node) < 0
-          : low === null || compare(low.page, low.node, bytes, node) <= 0;
+          : low === undefined || compare(low.bytes, nodeOf(low.bytes, low.index), bytes, node) <= 0;
       const isBefore =
-        i + 1 < count || high === null || compare(bytes, node, high.page, high.node) < 0;
+        i + 1 < count ||
+        high === undefined ||
+        compare(bytes, node, high.bytes, nodeOf(high.bytes, high.index + 1)) < 0;
       if (!isAfter || !isBefore)
-        throw this.file.damaged(
-          u64(bytes, 0),
-          `key ${keyText(keyOf(bytes, node))} is out of order`,
-        );
+        throw this.file.damaged(page, `key ${keyText(keyOf(bytes, node))} is out of order`);
     }
   }
 
@@ -385,7 +280,7 @@ class Audit {
     if (PAGE_HEADER_BYTES + u32(leaf, node) > count * file.pageBytes)
       throw file.damaged(u64(leaf, 0), "it has a value that is longer than its pages");
     this.checkCommit(u64(leaf, 0), u64(leaf, at + 8));
-    this.claim(page, count);
+    this.claimUsed(page, count);
     file.read(header, page);
     if (
       u64(header, 0) !== page ||
@@ -414,6 +309,17 @@ class Audit {
       if (first > 0) this.claim(first, 1);
       else if (first < 0 && i < count) this.claim(entry(++i), -first);
     }
+  }
+
+  private claimUsed(first: number, count: number): void {
+    const { file, fileBytes, lastPage } = this;
+    const last = first + count - 1;
+    if (last <= lastPage && (last + 1) * file.pageBytes > fileBytes)
+      throw new EngineError(
+        "STORE_TRUNCATED",
+        `${file.path}: ${fileBytes} bytes, page ${last} is in use and its header says ${(lastPage + 1) * file.pageBytes}`,
+      );
+    this.claim(first, count);
   }
 
   private claim(first: number, count: number): void {

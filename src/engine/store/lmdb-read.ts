@@ -9,8 +9,8 @@ import { compareBytes, utf8 } from "../base/bytes.ts";
 import type { Batch } from "../base/effects.ts";
 import { EngineError } from "../base/errors.ts";
 import { invariant } from "../base/invariant.ts";
-import { type PageReader, rowCountIn } from "./lmdb-pages.ts";
-import { type PageFile, rootIn, TreeCursor, type TreeRoot } from "./lmdb-tree.ts";
+import { type PageFile, rootIn, rowCountIn, type TreeRoot } from "./lmdb-pages.ts";
+import { TreeCursor } from "./lmdb-tree.ts";
 import type { RowBlock } from "./row-block.ts";
 import { StoredSnapshot } from "./stored-snapshot.ts";
 import type { RangeOptions } from "./types.ts";
@@ -213,10 +213,11 @@ export type Place = {
   readonly label: string;
   readonly name: string;
   readonly db: Native;
-  readonly pages: () => PageReader;
   readonly file: PageFile;
   /** Cursors that no read is using. The last still holds the pages of the last read. */
   readonly cursors: TreeCursor[];
+  /** Made by the first copy of whole blocks. It reads ahead, which single rows do not need. */
+  blockCursor: TreeCursor | null;
   readonly trustsMisses: boolean;
   readonly onDamage: (error: EngineError) => void;
 };
@@ -299,9 +300,12 @@ export class LmdbSnapshot extends StoredSnapshot {
     return failure;
   }
   private takeCursor(): TreeCursor {
-    const { cursors, file, label, name } = this.place;
-    this.root ??= rootIn(this.transaction.databaseRecord(name));
-    return (cursors.pop() ?? new TreeCursor(file, label)).use(this.root);
+    const { cursors, file, label } = this.place;
+    return this.onRoot(cursors.pop() ?? new TreeCursor(file, label));
+  }
+  private onRoot(cursor: TreeCursor): TreeCursor {
+    this.root ??= rootIn(this.transaction.databaseRecord(this.place.name));
+    return cursor.use(this.root);
   }
   private giveBack(cursor: TreeCursor): void {
     if (this.place.cursors.length < CURSORS_KEPT) this.place.cursors.push(cursor);
@@ -329,6 +333,9 @@ export class LmdbSnapshot extends StoredSnapshot {
     }
   }
   protected override addRows(block: RowBlock, from: Uint8Array): void {
-    this.place.pages().addRows(block, this.transaction.databaseRecord(this.place.name), from);
+    const { place } = this;
+    this.transaction.checkOpen();
+    place.blockCursor ??= new TreeCursor(place.file, place.label, { readsAhead: true });
+    this.onRoot(place.blockCursor).addRows(block, from);
   }
 }

@@ -1,171 +1,70 @@
 /**
- * A cursor over one of LMDB's trees that reads the data file itself and checks each page that it
- * passes (docs/design/storage.md). LMDB's own cursor trusts its pages, so one flipped bit can hide
- * a row from it. Here a key is absent only if the rows on both sides of its place are intact. The
- * caller holds a read transaction, or the file is not in use. The layout is in `lmdb-file.ts`.
+ * The walker of LMDB's trees: a cursor that reads the data file itself and checks each page that it
+ * passes (docs/design/storage.md). It serves misses, scans, whole-store copies and the audit.
+ * LMDB's own cursor trusts its pages, so one flipped bit can hide a row from it. Here a key is
+ * absent only if the rows on both sides of its place are intact. The caller holds a read
+ * transaction, which keeps pages from being reused, or the file is not in use.
  * Hot path: buffers are reused, and a page that the cursor already holds is not read again.
  */
-import { closeSync, openSync, readSync } from "node:fs";
 import { comparePieces } from "../base/bytes.ts";
 import { EngineError } from "../base/errors.ts";
-import { VALUE_BYTES_MAX } from "./limits.ts";
-import { BRANCH, DEPTH_MAX, LEAF, NODE_BIG, PAGE_HEADER_BYTES } from "./lmdb-file.ts";
-import { checkStored, keyText, lowHash, STORED_HEADER_BYTES } from "./value.ts";
+import { invariant } from "../base/invariant.ts";
+import {
+  BRANCH,
+  compareKey,
+  compareNodes,
+  DEPTH_MAX,
+  isLarge,
+  keyEndOf,
+  keyOf,
+  LEAF,
+  NODE_HEADER_BYTES,
+  nodeOf,
+  type PageFile,
+  type TreeRoot,
+  u32,
+  u48,
+  u64,
+} from "./lmdb-pages.ts";
+import type { RowBlock } from "./row-block.ts";
+import { checkStored, keyText, lowHash } from "./value.ts";
 
-export const NODE_HEADER_BYTES = 8;
-/** What a leaf keeps of a large value: its first page, commit and page count, each a u64. */
-const LARGE_RECORD_BYTES = 24;
-/** Offsets in a page's header. */
-export const COMMIT_AT = 8;
-export const FLAGS_AT = 18;
-export const LOWER_AT = 20;
-const UPPER_AT = 22;
-/** Offsets in a database's record (MDB_db). */
-const DEPTH_AT = 6;
-const ROOT_AT = 40;
 /** How many large rows are remembered as intact, so that misses next to them stay cheap. */
 const INTACT_MAX = 4_096;
-
+/** How many adjacent leaves a long walk reads at once. The leaves of a copied store are adjacent. */
+const RUN_PAGES = 16;
 const AHEAD_ROWS = 4;
 const FIRST_KEY = new Uint8Array(0);
 
-export type TreeRoot = { readonly page: number; readonly depth: number };
-
-export const rootIn = (database: Uint8Array): TreeRoot => ({
-  page: u64(database, ROOT_AT),
-  depth: u16(database, DEPTH_AT),
-});
-
-export const u16 = (bytes: Uint8Array, at: number): number =>
-  (bytes[at] as number) | ((bytes[at + 1] as number) << 8);
-export const u32 = (bytes: Uint8Array, at: number): number =>
-  u16(bytes, at) + u16(bytes, at + 2) * 0x1_0000;
-/** A branch node stores only 48 bits of a page number. The key length follows. */
-export const u48 = (bytes: Uint8Array, at: number): number =>
-  u32(bytes, at) + u16(bytes, at + 4) * 0x1_0000_0000;
-/** Inexact above 2^53, which no intact page number or count reaches. */
-export const u64 = (bytes: Uint8Array, at: number): number =>
-  u32(bytes, at) + u32(bytes, at + 4) * 0x1_0000_0000;
-
-/** The offset of a page's node, and the fields of the node at an offset. */
-export const nodeOf = (page: Uint8Array, index: number): number =>
-  PAGE_HEADER_BYTES + u16(page, PAGE_HEADER_BYTES + 2 * index);
-export const nodeFlags = (page: Uint8Array, node: number): number => u16(page, node + 4);
-export const keyEndOf = (page: Uint8Array, node: number): number =>
-  node + NODE_HEADER_BYTES + u16(page, node + 6);
-export const keyOf = (page: Uint8Array, node: number): Uint8Array =>
-  page.subarray(node + NODE_HEADER_BYTES, keyEndOf(page, node));
-export const isLarge = (page: Uint8Array, node: number): boolean =>
-  (nodeFlags(page, node) & NODE_BIG) !== 0;
-
-const compareKey = (page: Uint8Array, node: number, key: Uint8Array): number =>
-  comparePieces(page, node + NODE_HEADER_BYTES, keyEndOf(page, node), key, 0, key.length);
-export const compareNodes = (a: Uint8Array, aNode: number, b: Uint8Array, bNode: number): number =>
-  comparePieces(
-    a,
-    aNode + NODE_HEADER_BYTES,
-    keyEndOf(a, aNode),
-    b,
-    bNode + NODE_HEADER_BYTES,
-    keyEndOf(b, bNode),
-  );
-
-/** Reads single pages of a data file. Every method throws STORE_CORRUPT, naming the page. */
-export class PageFile {
-  readonly path: string;
-  readonly pageBytes: number;
-  /** The first page of a large value, with a hash of the key and commit that it was checked for. */
-  readonly intact = new Map<number, number>();
-  private readonly fd: number;
-  /** For each offset, the length of the node that starts there. All zero between two checks. */
-  private readonly lengths: Uint16Array;
-  private large = new Uint8Array(0);
-
-  constructor(path: string, pageBytes: number) {
-    this.path = path;
-    this.pageBytes = pageBytes;
-    this.lengths = new Uint16Array(pageBytes);
-    this.fd = openSync(path, "r");
-  }
-
-  close(): void {
-    closeSync(this.fd);
-  }
-
-  read(into: Uint8Array, page: number, bytes = into.length): void {
-    const at = page * this.pageBytes;
-    if (!Number.isSafeInteger(at) || readSync(this.fd, into, 0, bytes, at) < bytes)
-      throw this.damaged(page, "it is beyond the end of the file");
-  }
-
-  /**
-   * Reads a branch or leaf page and returns its node count. LMDB packs the nodes without a gap at
-   * the end of the page, so a wrong count, offset or length always leaves a gap or an overlap.
-   */
-  readNodes(into: Uint8Array, page: number, kind: typeof BRANCH | typeof LEAF): number {
-    const { pageBytes, lengths } = this;
-    this.read(into, page);
-    if (u64(into, 0) !== page || u16(into, FLAGS_AT) !== kind)
-      throw this.damaged(
-        page,
-        `it is not the ${kind === LEAF ? "leaf" : "branch"} that is expected`,
-      );
-    const [lower, upper] = [u16(into, LOWER_AT), u16(into, UPPER_AT)];
-    if (lower === 0 || lower % 2 === 1 || lower > upper || PAGE_HEADER_BYTES + upper > pageBytes)
-      throw this.damaged(page, "its header is wrong");
-    const count = lower >> 1;
-    for (let i = 0; i < count; i++) {
-      const node = nodeOf(into, i);
-      if (node + NODE_HEADER_BYTES > pageBytes) continue;
-      const valueBytes =
-        kind === BRANCH ? 0 : isLarge(into, node) ? LARGE_RECORD_BYTES : u32(into, node);
-      const end = keyEndOf(into, node) + valueBytes;
-      if (end <= pageBytes) lengths[node] = end - node + (end % 2);
-    }
-    let [at, found] = [PAGE_HEADER_BYTES + upper, 0];
-    for (let length = lengths[at] ?? 0; length > 0; length = lengths[at] ?? 0) {
-      lengths[at] = 0;
-      at += length;
-      found++;
-    }
-    if (at === pageBytes && found === count) return count;
-    lengths.fill(0);
-    throw this.damaged(page, "its rows do not fill it");
-  }
-
-  /** The value of a leaf's node, as a view that the next call may overwrite. */
-  valueOf(leaf: Uint8Array, node: number, bytesMax = STORED_HEADER_BYTES + VALUE_BYTES_MAX) {
-    const [at, length] = [keyEndOf(leaf, node), u32(leaf, node)];
-    if (!isLarge(leaf, node)) return leaf.subarray(at, at + length);
-    if (length > bytesMax) throw this.damaged(u64(leaf, 0), `it has a value of ${length} bytes`);
-    const end = PAGE_HEADER_BYTES + length;
-    if (this.large.length < end) this.large = new Uint8Array(2 ** Math.ceil(Math.log2(end)));
-    this.read(this.large, u64(leaf, at), end);
-    return this.large.subarray(PAGE_HEADER_BYTES, end);
-  }
-
-  damaged(page: number, why: string): EngineError {
-    return new EngineError("STORE_CORRUPT", `${this.path}: page ${page} is damaged: ${why}`);
-  }
-}
-
 /** The page that a cursor holds on one level of the tree, and its position there. */
-type Level = { readonly bytes: Uint8Array; page: number; count: number; index: number };
+export type Level = { bytes: Uint8Array; page: number; count: number; index: number };
+/** Adjacent leaves that were read together: `count` of them from page `first`, and a view of each. */
+type Run = { readonly bytes: Buffer; readonly views: Uint8Array[]; first: number; count: number };
 
 /** Stands on a row, or just beyond the first or the last. Every move may throw STORE_CORRUPT. */
 export class TreeCursor {
   private readonly file: PageFile;
   private readonly name: string;
-  private readonly levels: Level[] = [];
+  /** From the root down. */
+  readonly levels: Level[] = [];
+  private readonly run: Run | null = null;
   private root: TreeRoot = { page: 0, depth: 0 };
   /** The rows on both sides of the last verified miss. Null stands for an end of the tree. */
   private gap: { readonly after: Uint8Array | null; readonly before: Uint8Array | null } | null =
     null;
 
-  /** `name` is the database's, for messages. */
-  constructor(file: PageFile, name: string) {
+  /** `name` is the database's, for messages. `readsAhead` suits long walks in key order. */
+  constructor(file: PageFile, name: string, { readsAhead = false } = {}) {
     this.file = file;
     this.name = name;
+    if (!readsAhead) return;
+    const { pageBytes } = file;
+    const buffer = new ArrayBuffer(RUN_PAGES * pageBytes);
+    const views = Array.from(
+      { length: RUN_PAGES },
+      (_, at) => new Uint8Array(buffer, at * pageBytes, pageBytes),
+    );
+    this.run = { bytes: Buffer.from(buffer), views, first: 0, count: 0 };
   }
 
   /** Pages that the cursor holds are kept only for the same object, which stands for one snapshot. */
@@ -174,6 +73,10 @@ export class TreeCursor {
     if (root.depth > DEPTH_MAX) throw this.file.damaged(root.page, `${root.depth} levels below it`);
     this.root = root;
     this.gap = null;
+    if (this.run !== null) {
+      this.run.count = 0;
+      this.levels.length = 0; // the last leaf was a view of the run, and may now be a branch
+    }
     while (this.levels.length < Math.max(1, root.depth))
       this.levels.push({ bytes: new Uint8Array(this.file.pageBytes), page: 0, count: 0, index: 0 });
     for (const level of this.levels) level.page = level.count = level.index = 0;
@@ -219,20 +122,61 @@ export class TreeCursor {
 
   /** Moves to the next or previous row. False if there is none. */
   step(by: 1 | -1): boolean {
-    const { levels, leaf } = this;
+    const { leaf } = this;
+    if (canMove(leaf, by)) {
+      leaf.index += by;
+      return true;
+    }
     const { depth } = this.root;
-    let at = depth - 1;
-    while (at >= 0 && !canMove(levels[at] as Level, by)) at--;
+    let at = this.advance(depth - 2, by);
     if (at < 0) {
       leaf.index = by === 1 ? leaf.count : -1;
       return false;
     }
-    (levels[at] as Level).index += by;
     for (at++; at < depth; at++) {
       const level = this.load(at);
       level.index = by === 1 ? 0 : level.count - 1;
     }
     return true;
+  }
+
+  /**
+   * Loads every page, parents first, and yields its level. `onPage` gets each page's number before
+   * the page is read, also that of a leaf which is not read.
+   */
+  *pages(onPage: (page: number) => void, readsLeaves: boolean): Generator<number, void> {
+    const leafAt = this.root.depth - 1;
+    for (let at = 0; at <= leafAt; at++) {
+      onPage(this.pageOf(at));
+      if (at < leafAt || readsLeaves) {
+        this.hold(at).index = 0;
+        yield at;
+      }
+      if (at === leafAt) at = this.advance(at - 1, 1);
+      if (at < 0) return;
+    }
+  }
+
+  /** Adds the rows from a key on until the block is full. The caller checks their checksums. */
+  addRows(block: RowBlock, from: Uint8Array): void {
+    const { leaf, run } = this;
+    invariant(run !== null, "a cursor that fills blocks reads ahead");
+    for (let isOnRow = this.seek(from); isOnRow; isOnRow = this.step(1)) {
+      const { bytes, count } = leaf;
+      const base = bytes.byteOffset;
+      for (let i = leaf.index; i < count; i++) {
+        const node = nodeOf(bytes, i);
+        const keyEnd = keyEndOf(bytes, node);
+        const length = u32(bytes, node);
+        const large = isLarge(bytes, node) ? this.file.valueOf(bytes, node) : null;
+        block.addKey(bytes, node + NODE_HEADER_BYTES, keyEnd);
+        const to = block.addValue(length);
+        if (to === null) return;
+        if (large !== null) block.bytes.set(large, to);
+        else run.bytes.copy(block.bytes, to, base + keyEnd, base + keyEnd + length); // a view of it would cost as much as the copy
+      }
+      leaf.index = count - 1;
+    }
   }
 
   /** The current row's key against this one. */
@@ -345,20 +289,51 @@ export class TreeCursor {
     return nodeOf(bytes, index);
   }
 
-  /** Holds the page that the level above points to. */
+  /** Moves the lowest level from `at` upwards that has another node. Returns it, or -1. */
+  private advance(at: number, by: 1 | -1): number {
+    while (at >= 0 && !canMove(this.levels[at] as Level, by)) at--;
+    if (at >= 0) (this.levels[at] as Level).index += by;
+    return at;
+  }
+
+  /** The page that the level above points to, or `ahead` nodes further on. */
+  private pageOf(at: number, ahead = 0): number {
+    if (at === 0) return this.root.page;
+    const { bytes, index } = this.levels[at - 1] as Level;
+    return u48(bytes, nodeOf(bytes, index + ahead));
+  }
+
   private load(at: number): Level {
-    const level = this.levels[at] as Level;
-    const above = at === 0 ? null : (this.levels[at - 1] as Level);
-    const page =
-      above === null ? this.root.page : u48(above.bytes, nodeOf(above.bytes, above.index));
-    const isLeaf = at === this.root.depth - 1;
-    if (level.page !== page || page === 0) {
-      level.page = 0;
-      level.count = this.file.readNodes(level.bytes, page, isLeaf ? LEAF : BRANCH);
-      level.page = page;
-    }
-    if (isLeaf) this.checkBelongs(level, at);
+    const level = this.hold(at);
+    if (at === this.root.depth - 1) this.checkBelongs(level, at);
     return level;
+  }
+
+  /** Reads the page that the level above points to, unless the cursor holds it already. */
+  private hold(at: number): Level {
+    const level = this.levels[at] as Level;
+    const page = this.pageOf(at);
+    if (level.page === page && page !== 0) return level;
+    const isLeaf = at === this.root.depth - 1;
+    level.page = 0;
+    if (isLeaf && this.run !== null) level.bytes = this.leafInRun(this.run, page, at);
+    else this.file.read(level.bytes, page);
+    level.count = this.file.nodeCountOf(level.bytes, page, isLeaf ? LEAF : BRANCH);
+    level.page = page;
+    return level;
+  }
+
+  private leafInRun(run: Run, page: number, at: number): Uint8Array {
+    if (page < run.first || page >= run.first + run.count) {
+      const above = this.levels[at - 1];
+      const countMax = above === undefined ? 1 : Math.min(RUN_PAGES, above.count - above.index);
+      let count = 1;
+      while (count < countMax && this.pageOf(at, count) === page + count) count++;
+      run.count = 0;
+      this.file.read(run.bytes, page, count * this.file.pageBytes);
+      [run.first, run.count] = [page, count];
+    }
+    return run.views[page - run.first] as Uint8Array;
   }
 
   /** A damaged page number can lead to an intact leaf that holds other keys. */

@@ -19,7 +19,7 @@ import { auditDataFile } from "./lmdb-audit.ts";
 import { commitMetFullDisk, fileBytesOf } from "./lmdb-file.ts";
 import { OpenLock } from "./lmdb-lock.ts";
 import { canMap, mustBeOpenable, noAddressSpace } from "./lmdb-open.ts";
-import { PageReader } from "./lmdb-pages.ts";
+import { PageFile } from "./lmdb-pages.ts";
 import {
   LmdbSnapshot,
   type Native,
@@ -30,7 +30,6 @@ import {
   rawBytes,
 } from "./lmdb-read.ts";
 import { FileSpace } from "./lmdb-space.ts";
-import { PageFile } from "./lmdb-tree.ts";
 import { type EncodedOps, goesBehind, type Part, partsOf } from "./lmdb-write.ts";
 import type { Store, StoreSnapshot, StoreStat } from "./types.ts";
 
@@ -203,8 +202,6 @@ class LmdbEnvironment<Name extends string> {
   private readonly places = new Map<Name, Place>();
   private readonly queue: Pending[] = [];
   private readonly reading = new Set<ReadTransaction>();
-  /** Opened by the first full scan of a store. */
-  private pageReader: PageReader | null = null;
   private readonly pageFile: PageFile;
   /** The size of LMDB's newest mapping, when it was last asked for. */
   private mapBytes = 0;
@@ -225,24 +222,20 @@ class LmdbEnvironment<Name extends string> {
     this.lock = lock;
     this.root = root;
     this.names = names;
-    const pages = (): PageReader => {
-      this.pageReader ??= new PageReader(dataPath, this.numbers(root).pageSize);
-      return this.pageReader;
-    };
     const databases = names.map((name) => [name, root.openDB({ name, ...rawBytes })] as const);
-    this.pageFile = new PageFile(dataPath, this.numbers(root).pageSize);
+    this.pageFile = new PageFile(dataPath);
     for (const [name, db] of databases)
       this.places.set(name, {
         label: `${dir}:${name}`,
         name,
         db,
-        pages,
         file: this.pageFile,
         cursors: [],
+        blockCursor: null,
         onDamage,
         trustsMisses,
       });
-    this.pageBytes = this.numbers(root).pageSize;
+    this.pageBytes = this.pageFile.pageBytes;
     this.space = new FileSpace(dataPath); // last, because nothing would close it if opening failed
   }
 
@@ -552,7 +545,6 @@ class LmdbEnvironment<Name extends string> {
     await this.running;
     for (const transaction of this.reading) transaction.end();
     await this.root.close();
-    this.pageReader?.close();
     this.pageFile.close();
     this.space.close();
     this.lock.close();

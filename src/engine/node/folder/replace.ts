@@ -13,7 +13,7 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { readEdge } from "../../merge/records.ts";
 import { openEnvironment } from "../../store/lmdb.ts";
-import { checkDataFile } from "../../store/lmdb-file.ts";
+import { auditDataFile } from "../../store/lmdb-audit.ts";
 import { historyOf } from "../../store/versions.ts";
 import { publicKeysOf, publicKeyTexts } from "../../wire/identity.ts";
 import {
@@ -74,7 +74,7 @@ export async function checkReplaceable(
     );
   // It is kept, and if damaged would keep the node from starting.
   const log = join(dir, "log", "data.mdb");
-  if (existsSync(log)) checkDataFile(log);
+  if (existsSync(log)) auditDataFile(log, [], "names");
   if (!hasConfig(dir) && siblings.length === 0)
     throw new EngineError(
       "NOT_FOUND",
