@@ -408,7 +408,7 @@ class NodeDaemon implements Daemon, AdminParts {
       events: this.events,
       isWhole: () => !replica.sync().synchronizing,
       hasQuorum: () => replica.hasQuorum(),
-      isDown: (id) => replica.silent().includes(id) || this.s3.isDown(id),
+      isDown: (id) => replica.silent().includes(id),
       halt: (error) => this.halt(error),
     });
     this.terms = terms;

@@ -15,7 +15,7 @@ import type { Head, MergeConfig, StepResult } from "../config.ts";
 import { PIECE } from "../copy/pieces.ts";
 import { compare, type Failure, scope } from "../copy/sender.ts";
 import { rows } from "../records.ts";
-import { otherCopies } from "../repair/ports.ts";
+import { otherCopies } from "../repair/findings.ts";
 
 /** A peer that is silent for this long is passed over. */
 const ANSWER_MS = 3_000;

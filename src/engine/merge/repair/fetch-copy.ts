@@ -4,9 +4,11 @@
  * `fetchCopy` proves each piece against its root before storing it. The caller decides whether the
  * old copy may be given up, and keeps all other writers away.
  */
+
 import { concatBytes, equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES, type NodeId } from "../../base/ids.ts";
+import { lastOf, spawn, type Task } from "../../host/task.ts";
 import { eraseOps } from "../../log/hash-renewal.ts";
 import { type Edge, EMPTY_EDGE, edgeRoot, foldEdge } from "../../log/merkle.ts";
 import { LogReader } from "../../log/reader.ts";
@@ -14,8 +16,9 @@ import { tilesOf } from "../../log/tile.ts";
 import type { Head, MergeConfig } from "../config.ts";
 import type { Summary } from "../copy/pieces.ts";
 import { putEdge, rows } from "../records.ts";
+import { otherCopies } from "./findings.ts";
 import { refillIndex } from "./mend.ts";
-import { otherCopies, type RepairPorts } from "./ports.ts";
+import type { RepairRun } from "./run.ts";
 import { Sources } from "./sources.ts";
 import { walkTree } from "./tree.ts";
 
@@ -36,18 +39,21 @@ export type Target = SizeAndRoot & {
   readonly published: Head | null;
 };
 
-export async function survey(ports: RepairPorts): Promise<Survey> {
-  const { config } = ports;
-  const sources = new Sources(ports);
+export function* survey(run: RepairRun): Task<Survey> {
+  const { config } = run;
+  const sources = new Sources(run);
   const holders = otherCopies(config);
   const peers = [...new Set([...holders, ...config.storages])].filter((id) => id !== config.self);
   // A promoted primary also takes entries that are not signed, so those must be of its own epoch.
   const isPromoted = config.self === config.primary && config.epoch > 1;
-  const summaries = await Promise.all(
-    peers.map(async (peer) =>
-      isPromoted && (await sources.isOfOlderEpoch(peer)) ? null : sources.summary(peer),
-    ),
-  );
+  function* summaryOf(peer: NodeId): Task<Summary | null> {
+    return isPromoted && (yield* sources.isOfOlderEpoch(peer))
+      ? null
+      : yield* sources.summary(peer);
+  }
+  const asked = peers.map((peer) => spawn(summaryOf(peer)));
+  yield* lastOf(asked);
+  const summaries = asked.map((each) => each.result());
   const copies = new Map<NodeId, Summary>();
   for (const [i, peer] of peers.entries()) {
     const summary = summaries[i];
@@ -80,46 +86,42 @@ export function chooseTarget(
  * Throws UNAVAILABLE if no member supplies a piece, and LOG_ROOT_MISMATCH if the tree does not
  * extend the signed one. The edge is written after the tree, so an unfinished copy counts as empty.
  */
-export async function fetchCopy(ports: RepairPorts, target: Target): Promise<void> {
-  const { log, self, primary, frontends } = ports.config;
+export function* fetchCopy(run: RepairRun, target: Target): Task {
+  const { log, self, primary, frontends } = run.config;
   const { size, root, signed, published } = target;
-  const sources = new Sources(ports);
-  const edge = await fetchEdge(ports, sources, target);
-  const [lacking] = await walkTree(ports, edge, { sources, isExclusive: true });
+  const sources = new Sources(run);
+  const edge = yield* fetchEdge(run, sources, target);
+  const [lacking] = yield* walkTree(run, edge, { sources, isExclusive: true });
   if (lacking !== undefined)
     throw new EngineError("UNAVAILABLE", `${lacking.detail}, and no other node supplies it`);
-  const mine = ports.read((snap) => new LogReader(snap, log).rootAt(signed.size));
+  const mine = run.read((snap) => new LogReader(snap, log).rootAt(signed.size));
   if (!equalBytes(mine, signed.root))
     throw new EngineError(
       "LOG_ROOT_MISMATCH",
       `size ${signed.size}: the copy of ${target.holder} has root ${toHex(mine)}, but ${toHex(signed.root)} was signed`,
     );
   const sizes = { orderSize: size, storedSize: size, verifiedSize: size, verifiedRoot: root };
-  await ports.write([
+  yield* run.write([
     putEdge(log, edge),
     ...(self === primary ? [] : [rows.putCopy(log, sizes)]),
     ...eraseOps({ log, space: "i" }),
   ]);
-  await refillIndex(ports);
+  yield* refillIndex(run);
   if (!frontends.includes(self)) return;
-  await fetchHeads(ports, sources, signed.size);
+  yield* fetchHeads(run, sources, signed.size);
   if (published !== null)
-    await ports.write([rows.putPublished(log, published), rows.putHead(log, published)]);
+    yield* run.write([rows.putPublished(log, published), rows.putHead(log, published)]);
 }
 
 /** The partial tiles of all levels give the edge. Only together can they be checked. */
-async function fetchEdge(
-  { config }: RepairPorts,
-  sources: Sources,
-  { size, root }: Target,
-): Promise<Edge> {
+function* fetchEdge({ config }: RepairRun, sources: Sources, { size, root }: Target): Task<Edge> {
   const partial = tilesOf(size).filter(({ width }) => width > 0);
   if (partial.length === 0) return EMPTY_EDGE;
   for (const peer of otherCopies(config)) {
     const nodes: Uint8Array[] = [];
     for (const { level, fullCount: n, width } of partial.toReversed()) {
       const isWhole = (hashes: Uint8Array): boolean => hashes.length === width * HASH_BYTES;
-      const hashes = await sources.tile({ level, n, width }, isWhole, [peer]);
+      const hashes = yield* sources.tile({ level, n, width }, isWhole, [peer]);
       if (hashes !== null) nodes.push(foldEdge(EMPTY_EDGE, hashes).nodes);
     }
     const edge = { size, nodes: concatBytes(...nodes) };
@@ -132,14 +134,14 @@ async function fetchEdge(
 }
 
 /** The earlier checkpoints, which serve proofs of their sizes. */
-async function fetchHeads(ports: RepairPorts, sources: Sources, size: number): Promise<void> {
-  const { log, self, frontends } = ports.config;
+function* fetchHeads(run: RepairRun, sources: Sources, size: number): Task {
+  const { log, self, frontends } = run.config;
   let from = 0;
   for (const peer of frontends.filter((name) => name !== self))
-    for (; from < size; await ports.pause()) {
-      const heads = await sources.heads(peer, from, size);
+    for (; from < size; yield* run.pause()) {
+      const heads = yield* sources.heads(peer, from, size);
       if (heads.length === 0) break;
-      await ports.write(heads.map((head) => rows.putHead(log, head)));
+      yield* run.write(heads.map((head) => rows.putHead(log, head)));
       from = Math.max(...heads.map((head) => head.size)) + 1;
     }
 }

@@ -4,10 +4,12 @@
  * the moment. A row is recomputed from others, fetched and proven, or deleted if its writer can do
  * without it.
  */
+
 import { equalBytes, readU64be, toHex } from "../../base/bytes.ts";
 import type { Op, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
 import { orderCutOps } from "../../log/append.ts";
 import { renewalOps } from "../../log/hash-index.ts";
 import { eraseOps } from "../../log/hash-renewal.ts";
@@ -23,17 +25,17 @@ import {
   type Finding,
   isPiece,
   otherCopies,
-  type RepairPorts,
   type RowFinding,
   type TreeFinding,
-} from "./ports.ts";
+} from "./findings.ts";
+import type { RepairRun } from "./run.ts";
 import { isTreeRow, ownEdge, tagOf } from "./scrub.ts";
 import { Sources } from "./sources.ts";
 import { countersOps, isSettled, lastRow, NUMBER_END, receiptOps } from "./storage-rows.ts";
 import { walkTree } from "./tree.ts";
 
 /** Runs `work` while nothing else writes to the `log` database. */
-export type Exclusively = <T>(work: () => Promise<T>) => Promise<T>;
+export type Exclusively = <T>(work: Task<T>) => Task<T>;
 
 /** The tags of the rows that others are computed from come first. */
 const MEND_ORDER = "eyrnhp";
@@ -42,84 +44,84 @@ const MEND_ORDER = "eyrnhp";
  * Returns the findings that must wait, for another member or for entries to be signed. Throws
  * STORE_CORRUPT or LOG_RANGE if too little is intact to mend a row.
  */
-export async function mendLog(
-  ports: RepairPorts,
+export function* mendLog(
+  run: RepairRun,
   findings: readonly Finding[],
   exclusively: Exclusively,
-): Promise<Finding[]> {
-  const { config } = ports;
-  const sources = new Sources(ports);
+): Task<Finding[]> {
+  const { config } = run;
+  const sources = new Sources(run);
   const inTree = findings.filter(isPiece);
   const unproven: TreeFinding[] =
     inTree.length === 0
       ? []
-      : await walkTree(
-          ports,
-          ports.read((snap) => readEdge(snap, config.log)),
+      : yield* walkTree(
+          run,
+          run.read((snap) => readEdge(snap, config.log)),
           { sources, only: inTree },
         );
   const left: Finding[] = unproven.filter((each) => !each.isGrowing);
   // While a piece is missing, its row cannot be told from a stray one, so none is deleted.
   const damaged = findings
     .filter((each) => each.kind === "row")
-    .filter((row) => isStillDamaged(ports, row) && !(left.length > 0 && isTreeRow(row)));
+    .filter((row) => isStillDamaged(run, row) && !(left.length > 0 && isTreeRow(row)));
   const others = damaged.filter(({ key }) => tagOf(key) !== "q");
   if (others.length > 0 || unproven.length > left.length)
-    left.push(...(await exclusively(() => mendRows(ports, sources, others))));
+    left.push(...(yield* exclusively(mendRows(run, sources, others))));
   // Another storage node supplies these entries to the merge. Once signed, they are not needed.
   for (const row of damaged.filter(({ key }) => tagOf(key) === "q"))
-    if (ports.read((snap) => isSettled(snap, config, numberOf(row.key))))
-      await ports.write([{ op: "del", key: row.key }]);
+    if (run.read((snap) => isSettled(snap, config, numberOf(row.key))))
+      yield* run.write([{ op: "del", key: row.key }]);
     else left.push({ ...row, detail: `${row.detail}, and its entries are not signed yet` });
   return left;
 }
 
 /** Fills an emptied index of the log's hashes. */
-export async function refillIndex(ports: RepairPorts): Promise<void> {
-  const { log } = ports.config;
-  for (; ; await ports.pause()) {
-    const batch = ports.read((snap) =>
+export function* refillIndex(run: RepairRun): Task {
+  const { log } = run.config;
+  for (; ; yield* run.pause()) {
+    const batch = run.read((snap) =>
       renewalOps(snap, log, "i", readEdge(snap, log).size, (from, to) =>
         new LogReader(snap, log).indexHashes(from, to),
       ),
     );
     if (batch === null) return;
-    await ports.write(batch);
+    yield* run.write(batch);
   }
 }
 
 const numberOf = (key: Uint8Array): number => readU64be(key, key.length - 8) ?? NUMBER_END;
 
-const isStillDamaged = (ports: RepairPorts, { key }: RowFinding): boolean =>
-  ports.read((snap) =>
-    attempt(() => (tagOf(key) === "e" ? ownEdge(snap, ports.config) : snap.peek("log", key))),
+const isStillDamaged = (run: RepairRun, { key }: RowFinding): boolean =>
+  run.read((snap) =>
+    attempt(() => (tagOf(key) === "e" ? ownEdge(snap, run.config) : snap.peek("log", key))),
   ) instanceof EngineError;
 
-async function mendRows(
-  ports: RepairPorts,
+function* mendRows(
+  run: RepairRun,
   sources: Sources,
   damaged: readonly RowFinding[],
-): Promise<Finding[]> {
-  const { log, self, primary } = ports.config;
+): Task<Finding[]> {
+  const { log, self, primary } = run.config;
   const left: Finding[] = [];
   const rank = ({ key }: RowFinding): number => `${MEND_ORDER}${tagOf(key)}`.indexOf(tagOf(key));
   for (const row of damaged.filter((each) => !isTreeRow(each)).sort((a, b) => rank(a) - rank(b))) {
-    if (!isStillDamaged(ports, row)) continue;
+    if (!isStillDamaged(run, row)) continue;
     const batch =
       tagOf(row.key) === "h"
-        ? await headOps(ports, sources, row.key)
-        : ports.read((snap) => rowOps(snap, ports.config, row.key, ports.nowMs()));
+        ? yield* headOps(run, sources, row.key)
+        : run.read((snap) => rowOps(snap, run.config, row.key, run.timeMs()));
     if (batch === null) left.push(row);
-    else await ports.write(batch);
+    else yield* run.write(batch);
   }
   // What a copy has not verified yet, the primary sends again.
-  if (self !== primary) await ports.write(ports.read((snap) => unverifiedCutOps(snap, log)));
-  const edge = ports.read((snap) => readEdge(snap, log));
-  const unproven = await walkTree(ports, edge, { sources, isExclusive: true, only: [] });
+  if (self !== primary) yield* run.write(run.read((snap) => unverifiedCutOps(snap, log)));
+  const edge = run.read((snap) => readEdge(snap, log));
+  const unproven = yield* walkTree(run, edge, { sources, isExclusive: true, only: [] });
   if (unproven.length > 0) return [...left, ...unproven];
-  const strays = damaged.filter((row) => isTreeRow(row) && isStillDamaged(ports, row));
-  await ports.write(strays.map(({ key }) => ({ op: "del", key })));
-  await refillIndex(ports);
+  const strays = damaged.filter((row) => isTreeRow(row) && isStillDamaged(run, row));
+  yield* run.write(strays.map(({ key }) => ({ op: "del", key })));
+  yield* refillIndex(run);
   return left;
 }
 
@@ -209,18 +211,14 @@ function copyOps(snap: Snapshot, { log }: MergeConfig): Op[] {
  * An earlier checkpoint only serves proofs of its size, so it is dropped if no copy has it. Null
  * while a copy that may have it is silent.
  */
-async function headOps(
-  ports: RepairPorts,
-  sources: Sources,
-  key: Uint8Array,
-): Promise<Op[] | null> {
-  const { config } = ports;
+function* headOps(run: RepairRun, sources: Sources, key: Uint8Array): Task<Op[] | null> {
+  const { config } = run;
   const size = numberOf(key);
   for (const peer of otherCopies(config)) {
-    const [head] = await sources.heads(peer, size, size + 1);
+    const [head] = yield* sources.heads(peer, size, size + 1);
     if (head !== undefined) return [rows.putHead(config.log, head)];
   }
-  const published = ports.read((snap) => rows.published(snap, config.log));
+  const published = run.read((snap) => rows.published(snap, config.log));
   if (published?.size === size) return [rows.putHead(config.log, published)];
   return sources.haveAllAnswered ? [{ op: "del", key }] : null;
 }

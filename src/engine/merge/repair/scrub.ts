@@ -8,19 +8,15 @@ import { compareBytes, equalBytes, toHex } from "../../base/bytes.ts";
 import type { Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import type { LogId } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
 import type { Edge } from "../../log/merkle.ts";
 import { LogReader } from "../../log/reader.ts";
 import { keyBehind, keyOwner, logKeys } from "../../store/keys.ts";
 import type { MergeConfig } from "../config.ts";
 import { readSth } from "../files.ts";
 import { readEdge, rows } from "../records.ts";
-import {
-  attempt,
-  FINDING_COUNT_MAX,
-  type Finding,
-  type KeyedSnapshot,
-  type RepairPorts,
-} from "./ports.ts";
+import { attempt, FINDING_COUNT_MAX, type Finding } from "./findings.ts";
+import type { KeyedSnapshot, RepairRun } from "./run.ts";
 import { isSigned } from "./sources.ts";
 import { walkTree } from "./tree.ts";
 
@@ -51,29 +47,29 @@ export const tagOf = (key: Uint8Array): string => String.fromCharCode(key[TAG_AT
 export const isTreeRow = (finding: Finding): boolean =>
   finding.kind === "row" && "otba".includes(tagOf(finding.key));
 
-export async function scrubLog(ports: RepairPorts): Promise<Scrubbed> {
-  const { config } = ports;
+export function* scrubLog(run: RepairRun): Task<Scrubbed> {
+  const { config } = run;
   const findings: Finding[] = [];
   let rowCount = 0;
-  for (let from: Uint8Array | null = Uint8Array.of(0); from !== null; await ports.pause()) {
+  for (let from: Uint8Array | null = Uint8Array.of(0); from !== null; yield* run.pause()) {
     const start: Uint8Array = from;
-    const page = ports.read((snap) => attempt(() => readPage(snap, config.log, start, findings)));
+    const page = run.read((snap) => attempt(() => readPage(snap, config.log, start, findings)));
     if (page instanceof EngineError)
       return { size: 0, rowCount, findings: [{ kind: "structure", detail: page.message }] };
     rowCount += page.count;
     from = page.next;
   }
-  const edge = ports.read((snap) => attempt(() => ownEdge(snap, config)));
+  const edge = run.read((snap) => attempt(() => ownEdge(snap, config)));
   if (edge instanceof EngineError) {
     const key = logKeys.edge(config.log);
     if (!findings.some((each) => each.kind === "row" && equalBytes(each.key, key)))
       findings.push({ kind: "row", key, detail: edge.message });
     return { size: 0, rowCount, findings };
   }
-  if (ports.read((snap) => attempt(() => lacksWholeLog(snap, config))) === true)
+  if (run.read((snap) => attempt(() => lacksWholeLog(snap, config))) === true)
     findings.push({ kind: "structure", detail: "it has none of the signed entries" });
-  findings.unshift(...(await walkTree(ports, edge)));
-  if (findings.length === 0) findings.push(...ports.read((snap) => wrongHeads(snap, config)));
+  findings.unshift(...(yield* walkTree(run, edge)));
+  if (findings.length === 0) findings.push(...run.read((snap) => wrongHeads(snap, config)));
   return { size: edge.size, rowCount, findings };
 }
 

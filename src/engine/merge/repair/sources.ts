@@ -3,9 +3,11 @@
  * must pass the caller's test, an entry must have the wanted hash, and a checkpoint the log's
  * signature. A member that does not answer is not asked again by the same object.
  */
+
 import { equalBytes, toHex } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES, type NodeId } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
 import { openCheckpoint } from "../../log/checkpoint.ts";
 import { bundleOf, bundleOffsets, entryAt } from "../../log/entry.ts";
 import { leafHashesAt } from "../../log/merkle.ts";
@@ -18,7 +20,8 @@ import { scope } from "../copy/sender.ts";
 import { readEntries } from "../storage/reads.ts";
 import { readCounters } from "../storage/state.ts";
 import { initialStorage } from "../storage/storage.ts";
-import { attempt, otherCopies, type RepairPorts } from "./ports.ts";
+import { attempt, otherCopies } from "./findings.ts";
+import type { RepairRun } from "./run.ts";
 
 /** Whether the log's key has signed this head's size and root. */
 export function isSigned({ origin, logPublicKey }: MergeConfig, head: Head): boolean {
@@ -32,13 +35,13 @@ export function isSigned({ origin, logPublicKey }: MergeConfig, head: Head): boo
 }
 
 export class Sources {
-  private readonly ports: RepairPorts;
+  private readonly run: RepairRun;
   private readonly copies: readonly NodeId[];
   private readonly silent = new Set<NodeId>();
 
-  constructor(ports: RepairPorts) {
-    this.ports = ports;
-    this.copies = otherCopies(ports.config);
+  constructor(run: RepairRun) {
+    this.run = run;
+    this.copies = otherCopies(run.config);
   }
 
   /** Whether every member that was asked has answered. */
@@ -47,15 +50,15 @@ export class Sources {
   }
 
   /** The first copy's tile that passes the test, or null. */
-  async tile(
+  *tile(
     { level, n, width }: { readonly level: number; readonly n: number; readonly width: number },
     isRight: (hashes: Uint8Array) => boolean,
     peers = this.copies,
-  ): Promise<Uint8Array | null> {
+  ): Task<Uint8Array | null> {
     const what = level === 0 ? PIECE.order : PIECE.tile;
     const from = n * TILE_WIDTH;
     for (const peer of peers) {
-      const hashes = await this.piece(peer, { what, level, from, to: from + width });
+      const hashes = yield* this.piece(peer, { what, level, from, to: from + width });
       if (hashes !== null && isRight(hashes)) return hashes;
     }
     return null;
@@ -65,13 +68,13 @@ export class Sources {
    * The entries with these hashes, from index `from` on, as a bundle; null if any is nowhere. The
    * primary's newest entries are in no other copy yet, so storage nodes are asked last.
    */
-  async entries(from: number, hashes: Uint8Array): Promise<Uint8Array | null> {
-    const { config } = this.ports;
+  *entries(from: number, hashes: Uint8Array): Task<Uint8Array | null> {
+    const { config } = this.run;
     const wanted = new WantedEntries(hashes);
     for (const peer of this.copies) {
       for (let at = from; !wanted.isComplete && at < from + wanted.count; ) {
         const range = { from: at, to: from + wanted.count };
-        const count = wanted.offer(await this.piece(peer, { what: PIECE.entries, ...range }));
+        const count = wanted.offer(yield* this.piece(peer, { what: PIECE.entries, ...range }));
         if (count === 0) break;
         at += count;
       }
@@ -81,43 +84,43 @@ export class Sources {
     for (const storage of storages)
       for (let left = Number.POSITIVE_INFINITY; !wanted.isComplete && wanted.leftCount < left; ) {
         left = wanted.leftCount;
-        wanted.offer(await this.pending(storage, wanted.leftHashes()));
+        wanted.offer(yield* this.pending(storage, wanted.leftHashes()));
       }
     return wanted.isComplete ? wanted.bundle() : null;
   }
 
   /** Some of a copy's published checkpoints with sizes in `[from, to)`, smallest first. */
-  async heads(peer: NodeId, from: number, to: number): Promise<Head[]> {
-    const raw = await this.piece(peer, { what: PIECE.heads, from, to });
+  *heads(peer: NodeId, from: number, to: number): Task<Head[]> {
+    const raw = yield* this.piece(peer, { what: PIECE.heads, from, to });
     const heads = raw === null ? [] : attempt(() => decodeHeads(raw));
     if (heads instanceof EngineError) return [];
     return heads.filter(
-      (head) => head.size >= from && head.size < to && isSigned(this.ports.config, head),
+      (head) => head.size >= from && head.size < to && isSigned(this.run.config, head),
     );
   }
 
   /** Whether the member has yet to follow this node's epoch, and may hold an old primary's order. */
-  async isOfOlderEpoch(peer: NodeId): Promise<boolean> {
-    const { config } = this.ports;
-    const answer = await this.ask(peer, { kind: "copy.where", ...scope(config) });
+  *isOfOlderEpoch(peer: NodeId): Task<boolean> {
+    const { config } = this.run;
+    const answer = yield* this.ask(peer, { kind: "copy.where", ...scope(config) });
     return (
       answer?.kind === "refused" && answer.code === "MERGE_FENCED" && answer.epoch < config.epoch
     );
   }
 
   /** Null unless the member answers and knows of no damage in its log. */
-  async summary(peer: NodeId): Promise<Summary | null> {
-    const raw = await this.piece(peer, { what: PIECE.summary, from: 0, to: 0 });
+  *summary(peer: NodeId): Task<Summary | null> {
+    const raw = yield* this.piece(peer, { what: PIECE.summary, from: 0, to: 0 });
     const summary = raw === null ? null : attempt(() => decodeSummary(raw));
     if (summary === null || summary instanceof EngineError) return null;
     const { published } = summary;
-    return published === null || isSigned(this.ports.config, published) ? summary : null;
+    return published === null || isSigned(this.run.config, published) ? summary : null;
   }
 
   /** Entries after the last full bundle have a row each, and some may be intact. */
   private offerOwnRows(from: number, wanted: WantedEntries): void {
-    const { log } = this.ports.config;
-    this.ports.read((snap) => {
+    const { log } = this.run.config;
+    this.run.read((snap) => {
       for (let index = from; index < from + wanted.count; index++) {
         const entry = attempt(() => snap.get("log", logKeys.tail(log, index)));
         if (entry instanceof Uint8Array) wanted.offer(bundleOf([entry]));
@@ -126,13 +129,13 @@ export class Sources {
   }
 
   /** This node's own storage role may be stopped for the repair, so its rows are read directly. */
-  private async pending(storage: NodeId, hashes: Uint8Array): Promise<Uint8Array | null> {
-    const { config } = this.ports;
+  private *pending(storage: NodeId, hashes: Uint8Array): Task<Uint8Array | null> {
+    const { config } = this.run;
     const get: RequestOf<"storage.get"> = { kind: "storage.get", ...scope(config), hashes };
     const answer =
       storage !== config.self
-        ? await this.ask(storage, get)
-        : this.ports.read((snap) =>
+        ? yield* this.ask(storage, get)
+        : this.run.read((snap) =>
             attempt(() => {
               const { nextSeq: storedSeq, forgottenSeq } = readCounters(snap, config);
               return readEntries({ ...initialStorage(config), storedSeq, forgottenSeq }, get, snap);
@@ -143,17 +146,17 @@ export class Sources {
       : answer.bundle;
   }
 
-  private async piece(
+  private *piece(
     peer: NodeId,
     asked: { what: number; level?: number; from: number; to: number },
-  ): Promise<Uint8Array | null> {
-    const body: Request = { kind: "copy.read", ...scope(this.ports.config), level: 0, ...asked };
-    const answer = await this.ask(peer, body);
+  ): Task<Uint8Array | null> {
+    const body: Request = { kind: "copy.read", ...scope(this.run.config), level: 0, ...asked };
+    const answer = yield* this.ask(peer, body);
     return answer?.kind === "copy.piece" ? answer.bytes : null;
   }
 
-  private async ask(peer: NodeId, body: Request): Promise<Answer | null> {
-    const answer = this.silent.has(peer) ? null : await this.ports.ask(peer, body);
+  private *ask(peer: NodeId, body: Request): Task<Answer | null> {
+    const answer = this.silent.has(peer) ? null : yield* this.run.ask(peer, body);
     if (answer === null) this.silent.add(peer);
     return answer;
   }

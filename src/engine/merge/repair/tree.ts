@@ -5,10 +5,12 @@
  * repairs and fetches: given sources, it replaces whatever is wrong or missing with a piece that
  * passes that test.
  */
+
 import { concatBytes, equalBytes } from "../../base/bytes.ts";
 import type { Op } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { HASH_BYTES } from "../../base/ids.ts";
+import type { Task } from "../../host/task.ts";
 import { dropBundles, putBundle, putTail } from "../../log/bundle-rows.ts";
 import { bundleOffsets } from "../../log/entry.ts";
 import {
@@ -22,7 +24,8 @@ import {
 import { LogReader } from "../../log/reader.ts";
 import { TILE_WIDTH, tilePath, tilesOf } from "../../log/tile.ts";
 import { logKeys } from "../../store/keys.ts";
-import { attempt, FINDING_COUNT_MAX, type RepairPorts, type TreeFinding } from "./ports.ts";
+import { attempt, FINDING_COUNT_MAX, type TreeFinding } from "./findings.ts";
+import type { RepairRun } from "./run.ts";
 import { hashAt, type Sources } from "./sources.ts";
 
 /** Pieces share a commit up to this size. */
@@ -41,22 +44,22 @@ type Tile = { readonly level: number; readonly n: number; readonly width: number
 type Test = (hashes: Uint8Array) => boolean;
 
 /** Returns what is wrong and was not replaced. The subtree of such a tile is not visited. */
-export async function walkTree(
-  ports: RepairPorts,
+export function* walkTree(
+  run: RepairRun,
   edge: Edge,
   options: WalkOptions = {},
-): Promise<TreeFinding[]> {
-  const walk = new Walk(ports, options);
+): Task<TreeFinding[]> {
+  const walk = new Walk(run, options);
   let at = 0;
   for (const { level, fullCount: n, width } of tilesOf(edge.size).toReversed()) {
     if (width === 0) continue;
     const nodes = edge.nodes.subarray(at, at + edgeBytes(width));
     at += nodes.length;
-    await walk.visit({ level, n, width }, (hashes) =>
+    yield* walk.visit({ level, n, width }, (hashes) =>
       equalBytes(foldEdge(EMPTY_EDGE, hashes).nodes, nodes),
     );
   }
-  await walk.flush();
+  yield* walk.flush();
   return walk.findings;
 }
 
@@ -67,34 +70,34 @@ const leavesOf = ({ level, n, width }: Tile): { from: number; to: number } => ({
 
 class Walk {
   readonly findings: TreeFinding[] = [];
-  private readonly ports: RepairPorts;
+  private readonly run: RepairRun;
   private readonly options: WalkOptions;
   private batch: Op[] = [];
   private batchBytes = 0;
 
-  constructor(ports: RepairPorts, options: WalkOptions) {
-    this.ports = ports;
+  constructor(run: RepairRun, options: WalkOptions) {
+    this.run = run;
     this.options = options;
   }
 
-  async visit(tile: Tile, folds: Test): Promise<void> {
-    await this.ports.pause();
+  *visit(tile: Tile, folds: Test): Task {
+    yield* this.run.pause();
     const isRight: Test = (hashes) => hashes.length === tile.width * HASH_BYTES && folds(hashes);
-    const hashes = await this.provenTile(tile, isRight);
+    const hashes = yield* this.provenTile(tile, isRight);
     if (hashes === null) return;
-    if (tile.level === 0) return this.visitEntries(tile, hashes);
+    if (tile.level === 0) return yield* this.visitEntries(tile, hashes);
     for (let i = 0; i < tile.width; i++) {
       const below = { level: tile.level - 1, n: tile.n * TILE_WIDTH + i, width: TILE_WIDTH };
       if (this.isWanted(below))
-        await this.visit(below, (full) => equalBytes(rootOf(full), hashAt(hashes, i)));
+        yield* this.visit(below, (full) => equalBytes(rootOf(full), hashAt(hashes, i)));
     }
   }
 
-  async flush(): Promise<void> {
+  *flush(): Task {
     const { batch } = this;
     this.batch = [];
     this.batchBytes = 0;
-    if (batch.length > 0) await this.ports.write(batch);
+    if (batch.length > 0) yield* this.run.write(batch);
   }
 
   private isWanted(tile: Tile): boolean {
@@ -103,31 +106,31 @@ class Walk {
   }
 
   /** The tile's true hashes: as stored, or computed from the level below, or from another copy. */
-  private async provenTile(tile: Tile, isRight: Test): Promise<Uint8Array | null> {
+  private *provenTile(tile: Tile, isRight: Test): Task<Uint8Array | null> {
     const { level, n, width } = tile;
     const stored = this.read((reader) => reader.tile(level, n, width));
     if (stored instanceof Uint8Array && isRight(stored)) return stored;
     const computed = this.read((reader) => computeTile(reader, tile));
-    const value =
-      computed instanceof Uint8Array && isRight(computed)
-        ? computed
-        : ((await this.options.sources?.tile(tile, isRight)) ?? null);
-    const { log } = this.ports.config;
+    const { sources } = this.options;
+    let value = computed instanceof Uint8Array && isRight(computed) ? computed : null;
+    if (value === null && sources !== undefined) value = yield* sources.tile(tile, isRight);
+    const { log } = this.run.config;
     const key = level === 0 ? logKeys.order(log, n) : logKeys.tile(log, level, n);
-    if (value !== null && this.mayWrite(tile)) await this.write([{ op: "put", key, value }]);
+    if (value !== null && this.mayWrite(tile)) yield* this.write([{ op: "put", key, value }]);
     else this.found("tile", tile, stored);
     return value;
   }
 
-  private async visitEntries(tile: Tile, hashes: Uint8Array): Promise<void> {
+  private *visitEntries(tile: Tile, hashes: Uint8Array): Task {
     const { n, width } = tile;
     const stored = this.read((reader) => reader.entryBundle(n, width));
     if (stored instanceof Uint8Array && equalBytes(leafHashes(stored), hashes)) return;
     const { from, to } = leavesOf(tile);
-    const bundle = this.mayWrite(tile) ? await this.options.sources?.entries(from, hashes) : null;
+    const { sources } = this.options;
+    const bundle = sources && this.mayWrite(tile) ? yield* sources.entries(from, hashes) : null;
     if (!bundle) return this.found("entries", tile, stored);
-    const { log } = this.ports.config;
-    await this.write([
+    const { log } = this.run.config;
+    yield* this.write([
       dropBundles(log, n, n + 1),
       ...(width === TILE_WIDTH
         ? putBundle(log, n, bundle)
@@ -142,14 +145,14 @@ class Walk {
   }
 
   private read(look: (reader: LogReader) => Uint8Array): Uint8Array | EngineError {
-    const { log } = this.ports.config;
-    return this.ports.read((snap) => attempt(() => look(new LogReader(snap, log))));
+    const { log } = this.run.config;
+    return this.run.read((snap) => attempt(() => look(new LogReader(snap, log))));
   }
 
-  private async write(ops: readonly Op[]): Promise<void> {
+  private *write(ops: readonly Op[]): Task {
     this.batch.push(...ops);
     for (const op of ops) this.batchBytes += op.op === "put" ? op.value.length : 0;
-    if (this.batchBytes >= BATCH_BYTES_MAX) await this.flush();
+    if (this.batchBytes >= BATCH_BYTES_MAX) yield* this.flush();
   }
 
   private found(kind: TreeFinding["kind"], tile: Tile, stored: Uint8Array | EngineError): void {

@@ -13,7 +13,7 @@ import { join } from "node:path";
 import type { Batch, CopiedRows, Db, FileChange, Row, Snapshot } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
 import { BrokenInvariant, invariant } from "../../base/invariant.ts";
-import type { KeyedSnapshot } from "../../merge/repair/ports.ts";
+import type { KeyedSnapshot } from "../../merge/repair/run.ts";
 import { roomBytesOf, type Space, spaceOf } from "../../store/file-system.ts";
 import {
   type Environment,

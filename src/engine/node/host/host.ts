@@ -4,18 +4,12 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import { CLIENT, type NodeId } from "../../base/ids.ts";
-import { OpenCalls } from "../../host/calls.ts";
-import { CALL_MS, type Host } from "../../host/host.ts";
+import type { Host } from "../../host/host.ts";
 import { Future } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { type Link, openLink } from "../link/link.ts";
-import { addressesOf } from "../link/member-links.ts";
 import { DiskFiles } from "./files.ts";
-import { DATA_BACKOFF_MAX_MS, LinkPool } from "./link-pool.ts";
-
-/** More than the blocks that all transfers of an S3 gateway can have in flight. */
-const QUEUE_BYTES_MAX = 256 * 1_024 * 1_024;
+import { MemberCalls } from "./member-calls.ts";
 
 export type HostOptions = {
   readonly config: NodeConfig;
@@ -34,12 +28,10 @@ export class NodeHost implements Host {
   readonly mark: Host["mark"];
   isOver = false;
   private readonly options: HostOptions;
-  private readonly links: LinkPool<Link>;
-  private readonly calls = new OpenCalls<Answer>(0, (_, reason) => refused("UNAVAILABLE", reason));
+  private readonly calls: MemberCalls;
 
   constructor(options: HostOptions) {
     const { config } = options;
-    const addressOf = addressesOf(config);
     this.options = options;
     this.self = config.self.name;
     this.mark = options.mark;
@@ -49,17 +41,7 @@ export class NodeHost implements Host {
       (error) => this.halt(error),
       options.openFilesMax,
     );
-    this.links = new LinkPool({
-      backoffMaxMs: DATA_BACKOFF_MAX_MS,
-      open: (to, onLost) =>
-        openLink({
-          ...addressOf(to),
-          limits: { queueBytesMax: QUEUE_BYTES_MAX, answerMs: CALL_MS },
-          onAnswer: (id, answer) => this.calls.end(id, answer),
-          onLost,
-        }),
-      lost: (to, { message }) => this.calls.abandon(to, message),
-    });
+    this.calls = new MemberCalls(config);
   }
 
   members(): readonly NodeId[] {
@@ -100,14 +82,7 @@ export class NodeHost implements Host {
   }
 
   call(to: NodeId, request: Request): Future<Answer> {
-    const answer = new Future<Answer>();
-    const link = this.links.linkTo(to);
-    if (link instanceof EngineError) return answer.resolve(refused("UNAVAILABLE", link.message));
-    link.send(
-      this.calls.add(to, (body) => answer.resolve(body)),
-      request,
-    );
-    return answer;
+    return this.calls.call(to, request);
   }
 
   halt(error: EngineError): void {
@@ -118,13 +93,12 @@ export class NodeHost implements Host {
 
   /** These members have new keys or addresses. */
   cutLinks(members: readonly NodeId[]): void {
-    for (const member of members)
-      if (this.links.cut(member)) this.calls.abandon(member, `the link to ${member} was closed`);
+    this.calls.cut(members);
   }
 
   close(): void {
     this.isOver = true;
-    this.links.close();
+    this.calls.close();
     this.files.close();
   }
 }

@@ -6,23 +6,22 @@
  */
 import { EngineError } from "../../base/errors.ts";
 import type { ScrubMode, ScrubResult, Scrubs } from "../../gateway/log-scrub.ts";
+import { futureOf, promised, type Task } from "../../host/task.ts";
 import type { MergeConfig } from "../../merge/config.ts";
+import { type Finding, isPiece, isUnreadable, otherCopies } from "../../merge/repair/findings.ts";
 import { mendLog } from "../../merge/repair/mend.ts";
-import {
-  type Finding,
-  isPiece,
-  isUnreadable,
-  otherCopies,
-  type RepairPorts,
-} from "../../merge/repair/ports.ts";
+import { RepairRun } from "../../merge/repair/run.ts";
 import { isTreeRow, type Scrubbed, scrubLog, tagOf } from "../../merge/repair/scrub.ts";
+import { refused } from "../../wire/messages.ts";
+import type { NodeConfig } from "../config/config.ts";
 import type { DamageRegistry } from "../damage.ts";
+import type { Disk } from "../disk/disk.ts";
 import { describeFailure } from "../driver.ts";
 import type { EventLog } from "../events/event-log.ts";
+import { NodeHost } from "../host/host.ts";
 import { pause } from "../os/pause.ts";
 import { auditLog, SET_ASIDE, takeSuspect } from "./log-files.ts";
 import { planRebuild, rebuildLog } from "./log-rebuild.ts";
-import { openRepairPorts, type PortOptions } from "./repair-ports.ts";
 
 const SCRUB_REST_MS = 600_000;
 /** How often the reasons for an early round are looked at. */
@@ -56,7 +55,11 @@ export type LogService = {
   lockSteps(): Promise<AsyncDisposable>;
 };
 
-export type CareOptions = Omit<PortOptions, "isHurried"> & {
+export type CareOptions = {
+  readonly node: NodeConfig;
+  readonly disk: Disk;
+  /** Ends the work. */
+  readonly signal: AbortSignal;
   readonly service: LogService;
   readonly damage: DamageRegistry;
   readonly events: EventLog;
@@ -173,8 +176,9 @@ export class LogCare implements Scrubs {
     const { damage, service } = this.options;
     const jobs = this.jobs.splice(0);
     this.isHurried = this.isWanted || this.stuck !== null;
-    using ports = openRepairPorts({ ...this.options, isHurried: () => this.isHurried });
-    const first = await this.scrubUndisturbed(ports);
+    using closers = new DisposableStack();
+    const run = this.openRun(closers);
+    const first = await this.scrubUndisturbed(run);
     this.isRepairing = true;
     if (first.findings.length > 0) this.reportFindings(first.findings);
     const answer = (modes: readonly ScrubMode[], outcome: Partial<ScrubResult>): void => {
@@ -186,7 +190,7 @@ export class LogCare implements Scrubs {
     };
     answer(["check"], {});
     const isForced = jobs.some(({ mode }) => mode === "rebuild");
-    const outcome = await this.repair(ports, first, isForced);
+    const outcome = await this.repair(run, first, isForced);
     const wasDamaged = damage.has("log");
     if (this.stuck === null && !this.isWanted) {
       this.copyDamage = null;
@@ -198,28 +202,51 @@ export class LogCare implements Scrubs {
     return wasDamaged;
   }
 
-  private async scrubUndisturbed(ports: RepairPorts): Promise<Scrubbed> {
+  /** Each round has a host and links of its own, so an idle node keeps no link for repairs. */
+  private openRun(closers: DisposableStack): RepairRun {
+    const { node, disk, signal, halt } = this.options;
+    const request = async () => refused("NOT_ALLOWED", "a log repair does not ask the replica");
+    const host = new NodeHost({ config: node, folder: "log", request, mark() {}, halt });
+    const run = new RepairRun(host, {
+      config: () => node.merge,
+      read: (look) => {
+        using snap = disk.keyedSnapshot();
+        return look(snap);
+      },
+      write: (batch) => futureOf(disk.write({ db: "log", batch })),
+      isHurried: () => this.isHurried,
+    });
+    const stop = (): void => run.stop();
+    signal.addEventListener("abort", stop);
+    closers.defer(() => {
+      signal.removeEventListener("abort", stop);
+      host.close();
+    });
+    return run;
+  }
+
+  private async scrubUndisturbed(run: RepairRun): Promise<Scrubbed> {
     for (;;) {
       const { change } = this;
       await change;
-      const scrubbed = await this.scrubOnce(ports);
+      const scrubbed = await this.scrubOnce(run);
       if (change === this.change) return scrubbed;
     }
   }
 
-  private async scrubOnce(ports: RepairPorts): Promise<Scrubbed> {
+  private async scrubOnce(run: RepairRun): Promise<Scrubbed> {
     const { node, disk } = this.options;
     await takeSuspect(node.dir);
     this.isWanted = false;
     // LMDB may crash on a damaged page, so the pages come first. That pins them, so it is hurried.
     const detail = this.closedWhy ?? (await auditLog(node.dir, disk, () => Bun.sleep(1)));
-    if (detail === null) return scrubLog(ports);
+    if (detail === null) return promised(scrubLog(run));
     return { size: 0, rowCount: 0, findings: [{ kind: "structure", detail }] };
   }
 
   /** Sets `stuck`, and returns what a request is told. */
   private async repair(
-    ports: RepairPorts,
+    run: RepairRun,
     first: Scrubbed,
     isForced: boolean,
   ): Promise<Partial<ScrubResult>> {
@@ -231,14 +258,13 @@ export class LogCare implements Scrubs {
         this.isHurried = true;
         const mayMend: boolean =
           (isRebuilt || !isForced) && count < MEND_COUNT_MAX && !findings.some(isStructure);
-        const left: Finding[] | null = mayMend ? await this.mend(ports, findings) : null;
-        if (left !== null && left.length > 0)
-          return this.waitWith(left, waitOf(ports.config, left));
+        const left: Finding[] | null = mayMend ? await this.mend(run, findings) : null;
+        if (left !== null && left.length > 0) return this.waitWith(left, waitOf(run.config, left));
         if (left === null && isRebuilt)
           throw new EngineError("UNAVAILABLE", "the rebuilt log is damaged too");
-        if (left === null) await this.rebuild(ports, findings, isForced);
+        if (left === null) await this.rebuild(run, findings, isForced);
         isRebuilt ||= left === null;
-        ({ findings, size, rowCount } = await this.scrubOnce(ports));
+        ({ findings, size, rowCount } = await this.scrubOnce(run));
         if (findings.length > 0) this.reportFindings(findings);
       }
     } catch (error) {
@@ -253,26 +279,30 @@ export class LogCare implements Scrubs {
   }
 
   /** The findings that must wait, or null if they cannot be mended in place. */
-  private async mend(ports: RepairPorts, findings: readonly Finding[]): Promise<Finding[] | null> {
-    const { service } = this.options;
+  private async mend(run: RepairRun, findings: readonly Finding[]): Promise<Finding[] | null> {
+    const exclusively = <T>(work: Task<T>): Task<T> =>
+      futureOf(this.suspended(work))[Symbol.iterator]();
     try {
-      return await mendLog(ports, findings, async (work) => {
-        await service.suspend();
-        try {
-          await using _ = await service.lockSteps();
-          return await work();
-        } finally {
-          service.resume();
-        }
-      });
+      return await promised(mendLog(run, findings, exclusively));
     } catch (error) {
       if (isUnreadable(error)) return null;
       throw error;
     }
   }
 
+  private async suspended<T>(work: Task<T>): Promise<T> {
+    const { service } = this.options;
+    await service.suspend();
+    try {
+      await using _ = await service.lockSteps();
+      return await promised(work);
+    } finally {
+      service.resume();
+    }
+  }
+
   private async rebuild(
-    ports: RepairPorts,
+    run: RepairRun,
     findings: readonly Finding[],
     isForced: boolean,
   ): Promise<void> {
@@ -281,16 +311,16 @@ export class LogCare implements Scrubs {
     const forced = findings.length > 0 ? "or-salvage" : "always";
     const when = isForced ? forced : "if-safe";
     // Until a rebuild is possible, a log keeps serving if its other rows can be trusted.
-    if (broken === undefined) await planRebuild(node, ports, when);
+    if (broken === undefined) await planRebuild(node, run, when);
     this.closedWhy ??= broken?.detail ?? "its rebuild is unfinished";
     this.copyDamage ??= this.closedWhy;
     await service.suspend();
     await using _ = await service.lockSteps();
     await disk.closeLog();
-    const target = await planRebuild(node, ports, when);
+    const target = await planRebuild(node, run, when);
     const from = target?.holder ?? SET_ASIDE;
     events.warn("rebuilding the log", { from, old: SET_ASIDE });
-    await rebuildLog(node, disk, ports, target);
+    await rebuildLog(node, disk, run, target);
     events.info("rebuilt the log", { from });
     this.closedWhy = null;
   }

@@ -11,7 +11,7 @@ import { CLIENT, type NodeId } from "../../base/ids.ts";
 import { type LogStatus, logStatus } from "../../gateway/log-status.ts";
 import type { MergeConfig } from "../../merge/config.ts";
 import { PIECE } from "../../merge/copy/pieces.ts";
-import { isUnreadable } from "../../merge/repair/ports.ts";
+import { isUnreadable } from "../../merge/repair/findings.ts";
 import { isDamage } from "../../store/lmdb-audit.ts";
 import { refused } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -62,10 +62,9 @@ export class LogHost implements LogService {
     const { node, disk, damage, events, marks, halt } = options;
     this.options = options;
     this.links = new MemberLinks(node, marks.linkLost);
-    const { connect } = this.links;
-    this.connect = connect;
+    this.connect = this.links.connect;
     const { signal } = this.stop;
-    this.care = new LogCare({ node, disk, damage, events, connect, halt, signal, service: this });
+    this.care = new LogCare({ node, disk, damage, events, halt, signal, service: this });
     try {
       if (isRebuilding(node.dir))
         throw new EngineError("STORE_CORRUPT", "its rebuild is unfinished");

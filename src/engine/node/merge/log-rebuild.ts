@@ -4,11 +4,12 @@
  * nodes hold every entry that has a receipt.
  */
 import { EngineError, unlessDamaged } from "../../base/errors.ts";
+import { promised } from "../../host/task.ts";
 import type { Head } from "../../merge/config.ts";
 import { readSth } from "../../merge/files.ts";
 import { rows } from "../../merge/records.ts";
 import { chooseTarget, fetchCopy, survey, type Target } from "../../merge/repair/fetch-copy.ts";
-import type { RepairPorts } from "../../merge/repair/ports.ts";
+import type { RepairRun } from "../../merge/repair/run.ts";
 import { salvagePending, salvageTree } from "../../merge/repair/salvage.ts";
 import { logKeys } from "../../store/keys.ts";
 import type { NodeConfig } from "../config/config.ts";
@@ -24,12 +25,12 @@ export type RebuildWhen = "if-safe" | "always" | "or-salvage";
  */
 export async function planRebuild(
   { dir }: NodeConfig,
-  ports: RepairPorts,
+  run: RepairRun,
   when: RebuildWhen,
 ): Promise<Target | null> {
-  const { config } = ports;
-  const signed = newestSigned(ports);
-  const others = await survey(ports);
+  const { config } = run;
+  const signed = newestSigned(run);
+  const others = await promised(survey(run));
   const refuse = (why: string): never => {
     throw new EngineError("NOT_ALLOWED", why);
   };
@@ -51,19 +52,19 @@ export async function planRebuild(
 export async function rebuildLog(
   node: NodeConfig,
   disk: Disk,
-  ports: RepairPorts,
+  run: RepairRun,
   target: Target | null,
 ): Promise<void> {
   const { dir, merge } = node;
   await beginRebuild(node, disk);
-  if (target !== null) await fetchCopy(ports, target);
-  else await salvageTree(ports, setAsideRows(dir), newestSigned(ports)?.size ?? 0);
-  await salvagePending(ports, setAsideRows(dir, logKeys.storage(merge.log)));
+  if (target !== null) await promised(fetchCopy(run, target));
+  else await promised(salvageTree(run, setAsideRows(dir), newestSigned(run)?.size ?? 0));
+  await promised(salvagePending(run, setAsideRows(dir, logKeys.storage(merge.log))));
   await endRebuild(dir);
 }
 
 /** The newest signed head that this node knows of outside `log/`. */
-function newestSigned({ config, read }: RepairPorts): Pick<Head, "size" | "root"> | null {
+function newestSigned({ config, read }: RepairRun): Pick<Head, "size" | "root"> | null {
   return read((snap) => {
     const register = unlessDamaged(() => rows.register(snap, config.log))?.head ?? null;
     const sth = readSth(snap, config);

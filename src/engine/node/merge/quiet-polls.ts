@@ -5,17 +5,13 @@
  * peer is exactly as the last run left it. A probe writes nothing and takes no lock.
  */
 import { toHex } from "../../base/bytes.ts";
-import type { NodeId } from "../../base/ids.ts";
+import { promised } from "../../host/task.ts";
 import type { StepResult } from "../../merge/config.ts";
 import { scope } from "../../merge/copy/sender.ts";
 import type { Answer } from "../../wire/messages.ts";
 import type { NodeConfig } from "../config/config.ts";
-import { Asker } from "../link/asker.ts";
-import { MemberLinks } from "../link/member-links.ts";
+import { MemberCalls } from "../host/member-calls.ts";
 import type { LoopOptions, LoopStep } from "./loop.ts";
-
-/** A slower peer is left to the step, which reports it. */
-const PROBE_MS = 2_000;
 
 /** The state of a step's peer, as text to compare. Null if the peer is silent or refuses. */
 export type Probe = (step: LoopStep) => Promise<string | null>;
@@ -47,27 +43,27 @@ export function openPeerProbe(
   node: NodeConfig,
   signal: AbortSignal,
 ): Disposable & { readonly probe: Probe } {
-  const links = new MemberLinks(node, () => {});
-  const asker = new Asker(links.connect, { timeoutMs: PROBE_MS, signal });
-  const list = (storage: NodeId): Promise<Answer | null> =>
-    asker.ask(storage, { kind: "storage.list", ...scope(node.merge), fromSeq: 0, limit: 0 });
-  const where = (secondary: NodeId): Promise<Answer | null> =>
-    asker.ask(secondary, { kind: "copy.where", ...scope(node.merge) });
-  return {
-    probe: async ({ name }) => {
-      if (name.step === "fetch") return stateOf(await list(name.storage));
-      return name.step === "backup" ? stateOf(await where(name.secondary)) : null;
-    },
-    [Symbol.dispose]: () => {
-      asker.close();
-      links.close();
-    },
+  const calls = new MemberCalls(node);
+  const own = scope(node.merge);
+  const close = (): void => {
+    calls.cut(node.members.map(({ name }) => name)); // ends the probes that wait
+    calls.close();
   };
+  signal.addEventListener("abort", close);
+  const probe: Probe = async ({ name }) => {
+    if (name.step !== "fetch" && name.step !== "backup") return null;
+    const answer =
+      name.step === "fetch"
+        ? calls.call(name.storage, { kind: "storage.list", ...own, fromSeq: 0, limit: 0 })
+        : calls.call(name.secondary, { kind: "copy.where", ...own });
+    return stateOf(await promised(answer));
+  };
+  return { probe, [Symbol.dispose]: close };
 }
 
-function stateOf(answer: Answer | null): string | null {
-  if (answer?.kind === "storage.listed") return `${answer.born} ${answer.lastSeq}`;
-  if (answer?.kind !== "copy.at") return null;
+function stateOf(answer: Answer): string | null {
+  if (answer.kind === "storage.listed") return `${answer.born} ${answer.lastSeq}`;
+  if (answer.kind !== "copy.at") return null;
   const { epoch, orderSize, storedSize, verifiedSize, verifiedRoot } = answer;
   return `${epoch} ${orderSize} ${storedSize} ${verifiedSize} ${toHex(verifiedRoot)}`;
 }

@@ -25,7 +25,7 @@ import { pause } from "../os/pause.ts";
 import { shellWord } from "../os/start-command.ts";
 import { removeOrderFiles } from "./log-files.ts";
 import type { LogHost } from "./log-host.ts";
-import { PrimaryProbe } from "./primary-probe.ts";
+import { MemberProbe } from "./member-probe.ts";
 
 const LOOK_MS = 200;
 /** A term that could not be followed is tried again after this time. */
@@ -41,6 +41,7 @@ export type TermWatchOptions = {
   /** False during a sync, when the store is incomplete. */
   isWhole(): boolean;
   hasQuorum(): boolean;
+  /** Whether Paxos has stopped hearing from a member. */
   isDown(member: NodeId): boolean;
   halt(error: EngineError): void;
 };
@@ -61,7 +62,7 @@ export class TermWatch implements Promoter {
   private readonly stop = new AbortController();
   private readonly failover = new Failover();
   /** Null without `failover = "auto"`. */
-  private readonly probe: PrimaryProbe | null;
+  private readonly probe: MemberProbe | null;
   private readonly ended: Promise<void>;
   private promoting: Promise<number> | null = null;
 
@@ -69,7 +70,7 @@ export class TermWatch implements Promoter {
     this.options = options;
     const isAuto = options.config.node.merge.failover === "auto";
     if (isAuto) checkKey(options);
-    this.probe = isAuto ? new PrimaryProbe(options.log.connect) : null;
+    this.probe = isAuto ? new MemberProbe(options.log.connect) : null;
     this.ended = this.run();
   }
 
@@ -219,13 +220,13 @@ export class TermWatch implements Promoter {
     }
   }
 
-  private considerFailover(probe: PrimaryProbe, signedSize: number): void {
+  private considerFailover(probe: MemberProbe, signedSize: number): void {
     const { config, events, hasQuorum } = this.options;
     const { merge } = config.node;
     const upMs = performance.now();
-    const isSilent = probe.isSilent(merge, upMs);
+    // The other secondaries are probed only while the primary is down.
     const isDown = (id: NodeId): boolean =>
-      (id === merge.primary && isSilent) || this.options.isDown(id);
+      probe.isSilent(merge, id, upMs) || this.options.isDown(id);
     const sample = { signedSize, hasQuorum: hasQuorum(), isDown, upMs };
     if (!this.failover.isDue(merge, sample) || this.promoting !== null || !hasLogKey(config.node))
       return;

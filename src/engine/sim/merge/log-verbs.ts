@@ -1,5 +1,5 @@
 /**
- * Read-only verbs that use a log as a client does: proofs, checkpoints, entry lookup, and a check
+ * Verbs that use a log as a client does: proofs, checkpoints, entry lookup, a scrub, and a check
  * that recomputes everything from one node's disk. `log/verify.ts` is asynchronous and scenarios
  * cannot await, so this file has a synchronous version for small logs, which checks every entry,
  * tile and published head.
@@ -16,10 +16,14 @@ import { TILE_WIDTH } from "../../log/tile.ts";
 import type { Head, MergeConfig } from "../../merge/config.ts";
 import { findEntries } from "../../merge/find.ts";
 import { rows } from "../../merge/records.ts";
+import { mendLog } from "../../merge/repair/mend.ts";
+import { scrubLog } from "../../merge/repair/scrub.ts";
 import { logKeys } from "../../store/keys.ts";
 import type { Verb } from "../story/area.ts";
 import type { DiskSnapshot } from "../world/disk.ts";
-import { shortened } from "./report.ts";
+import { DAEMON } from "../world/process.ts";
+import { runRepair } from "./repair.ts";
+import { shortened, told } from "./report.ts";
 import type { StoryCluster } from "./story.ts";
 import { type MergeScene, member } from "./verbs.ts";
 
@@ -71,6 +75,18 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     },
   },
   {
+    name: "log scrub",
+    forms: ["NODE [repair=yes]"],
+    example: "log scrub f repair=yes",
+    summary:
+      "check every row of a node's log; with repair=yes, mend the damage from the other nodes",
+    run({ story }, words) {
+      const isRepairing = words.oneOf("repair", ["yes", "no"], "no") === "yes";
+      const id = member(story.nodesByRole, words.text("node"), "node");
+      return told(story, () => scrub(story, id, isRepairing));
+    },
+  },
+  {
     name: "log find",
     forms: ["TEXT [node=NODE]", "HASH [node=NODE]"],
     example: "log find hello",
@@ -95,6 +111,22 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     },
   },
 ];
+
+function scrub(story: StoryCluster, id: NodeId, isRepairing: boolean): string[] {
+  if (story.world.running(id, DAEMON) === null)
+    throw new EngineError("UNAVAILABLE", `${id} is down`);
+  return runRepair(story, id, function* (run, exclusively) {
+    const { size, findings } = yield* scrubLog(run);
+    if (findings.length === 0) return [`${id}: ${size} entries, no damage`];
+    const found = findings.map(({ detail }) => `${id}: ${detail}`);
+    if (!isRepairing) return found;
+    if (findings.some(({ kind }) => kind === "structure"))
+      return [...found, `${id}: cannot be repaired in place`];
+    const left = yield* mendLog(run, findings, exclusively);
+    const waiting = left.map(({ detail }) => `${id}: not repaired: ${detail}`);
+    return [...found, ...(left.length === 0 ? [`${id}: repaired`] : waiting)];
+  });
+}
 
 // ------------------------------------------------------------------ heads
 

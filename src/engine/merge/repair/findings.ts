@@ -1,31 +1,7 @@
-/**
- * What scrubbing, repairing and fetching a copy of the log need from their host, and what they find
- * (docs/design/log.md). These are long tasks beside the merge, so they call ports instead of
- * returning effects.
- */
-import type { Op, Snapshot } from "../../base/effects.ts";
+/** What a scrub of the log finds, and helpers that every part of a repair uses (docs/design/log.md). */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
-import type { Answer, Request } from "../../wire/messages.ts";
 import type { MergeConfig } from "../config.ts";
-
-export type KeyedSnapshot = Snapshot & {
-  /** The keys of the `log` database from this one on, whatever their values hold. */
-  logKeys(from: Uint8Array): Iterable<Uint8Array>;
-};
-
-export type RepairPorts = {
-  readonly config: MergeConfig;
-  /** Looks at the current state. The snapshot ends with the call. */
-  read<T>(look: (snap: KeyedSnapshot) => T): T;
-  /** Resolves when the batch is durable in the `log` database. */
-  write(batch: readonly Op[]): Promise<void>;
-  /** Null if the member does not answer. */
-  ask(peer: NodeId, body: Request): Promise<Answer | null>;
-  /** Lets other work run. Throws if the task must end. */
-  pause(): Promise<void>;
-  nowMs(): number;
-};
 
 /** A tile or bundle that is unreadable, missing, or not part of the tree. */
 export type TreeFinding = {

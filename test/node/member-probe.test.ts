@@ -1,25 +1,28 @@
-/** The failover's probe of the primary, on a transport and a clock of the test's own. */
+/** The failover's probe of the members, on a transport and a clock of the test's own. */
 import { expect, test } from "bun:test";
-import { PrimaryProbe } from "../../src/engine/node/merge/primary-probe.ts";
+import { MemberProbe } from "../../src/engine/node/merge/member-probe.ts";
 import { refused } from "../../src/engine/wire/messages.ts";
 import { configOf, names, P } from "../merge/fixture.ts";
 
-test("the primary is silent a second after an unanswered request, until any answer or another primary", () => {
+test("each member is silent from a second after an unanswered request until any answer", () => {
   const [self, next] = names("s1,s2");
   const config = configOf(self!);
   const sent: string[] = [];
-  let peer!: Parameters<ConstructorParameters<typeof PrimaryProbe>[0]>[0];
-  const probe = new PrimaryProbe((hooks) => {
+  let peer!: Parameters<ConstructorParameters<typeof MemberProbe>[0]>[0];
+  const probe = new MemberProbe((hooks) => {
     peer = hooks;
     return { send: (to) => void sent.push(to), close() {} };
   });
-  const at = (...times: number[]): boolean[] => times.map((upMs) => probe.isSilent(config, upMs));
+  const at = (...times: number[]): boolean[] =>
+    times.map((upMs) => probe.isSilent(config, P, upMs));
   expect(at(0, 999, 1_000, 5_000)).toEqual([false, false, true, true]);
   expect(sent).toEqual([P]); // one request at a time
   peer.lost(P);
   expect([at(5_200), sent]).toEqual([[true], [P, P]]);
   peer.message(P, 2, refused("NOT_READY", "busy"));
   expect(at(5_400, 6_200, 7_200)).toEqual([false, false, true]);
-  expect(probe.isSilent({ ...config, primary: next! }, 7_400)).toBeFalse();
+  expect(probe.isSilent(config, next!, 7_400)).toBeFalse();
   expect(sent.at(-1)).toBe(next);
+  peer.message(P, 3, refused("NOT_READY", "busy"));
+  expect([probe.isSilent(config, next!, 8_400), at(8_400)]).toEqual([true, [false]]);
 });
