@@ -203,7 +203,7 @@ export function checkMeta(path: string, meta: Uint8Array, page: number): number 
   )
     throw new EngineError(
       "STORE_CORRUPT",
-      `${path}: page ${page} is no meta page of data version ${DATA_VERSION}`,
+      `${path}: no meta page of data version ${DATA_VERSION} at page ${page}`,
     );
   const pageBytes = u32(meta, FREE_AT);
   if (pageBytes < PAGE_BYTES_MIN || pageBytes > PAGE_BYTES_MAX)
