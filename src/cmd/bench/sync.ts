@@ -157,12 +157,12 @@ async function oneRound({ options, signal }: SyncContext): Promise<SyncRound> {
   });
   const payloadMiB = (options.keys * (options.bytes + keyOf(0).length)) / MIB;
   return {
-    ...{
-      seconds: hundredths(seconds),
-      payloadMiBPerSecond: hundredths(payloadMiB / seconds),
-      provider,
-    },
-    ...{ providerGrowthMiB: hundredths(memory.growthBytes(provider) / MIB), idle, during },
+    seconds: hundredths(seconds),
+    payloadMiBPerSecond: hundredths(payloadMiB / seconds),
+    provider,
+    providerGrowthMiB: hundredths(memory.growthBytes(provider) / MIB),
+    idle,
+    during,
   };
 }
 

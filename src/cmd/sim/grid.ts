@@ -16,7 +16,8 @@ const SCOPES: readonly GridScope[] = ["node", "cluster"];
 
 type Range = {
   readonly scope: GridScope;
-  readonly from: number /** Included. */;
+  readonly from: number;
+  /** Included. */
   readonly to: number;
   readonly every: number;
 };

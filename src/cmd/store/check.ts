@@ -156,7 +156,8 @@ async function checkFolder(dir: string, tell: (told: Told) => Promise<void>): Pr
 
 type Checked = {
   readonly rows: number;
-  readonly damaged: number /** The first few errors. */;
+  readonly damaged: number;
+  /** The first few errors. */
   readonly errors: readonly EngineError[];
 };
 

@@ -7,7 +7,8 @@ import { type EngineError, errorTable } from "../base/errors.ts";
 
 export type KvLine = {
   readonly key: Uint8Array;
-  readonly version: number /** Null: the key was deleted. */;
+  readonly version: number;
+  /** Null: the key was deleted. */
   readonly value: Uint8Array | null;
 };
 

@@ -31,7 +31,8 @@ export type AppliedStore = {
 };
 
 export type Watch = {
-  readonly prefix: Uint8Array /** Changes after this version are reported. */;
+  readonly prefix: Uint8Array;
+  /** Changes after this version are reported. */
   readonly after: number;
 };
 type Reach = {

@@ -58,7 +58,8 @@ const SERVICE_ROWS = 3;
 
 export type Evaluated = {
   readonly operations: Op[];
-  readonly outcomes: Outcome[] /** Commands that wait for the next proposal. */;
+  readonly outcomes: Outcome[];
+  /** Commands that wait for the next proposal. */
   readonly left: Command[];
 };
 

@@ -8,7 +8,8 @@ import type { Batch, Snapshot } from "../base/effects.ts";
 import { emptyLayer, type Layer, laidAt, lay, layOver, namesIn } from "./layer.ts";
 
 export type Found = {
-  readonly value: Uint8Array /** The version that wrote it. */;
+  readonly value: Uint8Array;
+  /** The version that wrote it. */
   readonly version: number;
 };
 type FoundRow = Found & { readonly key: Uint8Array };

@@ -64,15 +64,13 @@ export type DigestBuild = {
 
 /** `seed` (u32, from the cluster ID) keeps outsiders from choosing keys that never end a run. */
 export const newDigestBuild = (seed: number, lowest = 0): DigestBuild => ({
-  ...{
-    seed,
-    lowest,
-    run: new Uint8Array(RUN_BYTES),
-    used: 1,
-    rowCount: 0,
-    lastKey: null,
-    groups: [],
-  },
+  seed,
+  lowest,
+  run: new Uint8Array(RUN_BYTES),
+  used: 1,
+  rowCount: 0,
+  lastKey: null,
+  groups: [],
 });
 
 /** The next row; its value lies in stored form at `storedAt`. The key is kept. */

@@ -24,7 +24,8 @@ const ALIGN_BYTES = 8;
 export type JournalRecord = {
   readonly sequence: number;
   readonly isWhole: boolean;
-  readonly batches: readonly Batch[] /** Where the next one begins. */;
+  readonly batches: readonly Batch[];
+  /** Where the next one begins. */
   readonly end: number;
 };
 

@@ -9,7 +9,8 @@ const PROBE_BYTES = 1_024 * 1_024;
 
 type FailedCommit = {
   readonly code: unknown;
-  readonly commitBytes: number /** The file had room of its own for it. */;
+  readonly commitBytes: number;
+  /** The file had room of its own for it. */
   readonly hasRoom: boolean;
 };
 

@@ -61,13 +61,13 @@ export const keptTreeOf = (
   { treeRowsMax = TREE_ROWS_MAX }: TreeLimits,
   build: DigestBuild,
 ): KeptTree => ({
-  ...{
-    root: finishDigest(build),
-    seed: build.seed,
-    lowest: build.lowest,
-    openRowsMax: treeRowsMax * OPEN_SHARE,
-  },
-  ...{ opened: new Map(), wanted: [], reading: null },
+  root: finishDigest(build),
+  seed: build.seed,
+  lowest: build.lowest,
+  openRowsMax: treeRowsMax * OPEN_SHARE,
+  opened: new Map(),
+  wanted: [],
+  reading: null,
 });
 
 const isKept = ({ lowest }: KeptTree, level: number): boolean => lowest === 0 || level > lowest;

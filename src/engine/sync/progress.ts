@@ -49,16 +49,16 @@ export const newProgress = (
   here: { keyCount: number; liveBytes: number },
   upMs: number,
 ): Progress => ({
-  ...{ keys: all.keys, bytes: all.bytes, sinceMs: upMs },
-  ...{
-    keysDone: here.keyCount,
-    bytesDone: here.liveBytes,
-    diskMs: 0,
-    writingSinceMs: null,
-    bytesPerS: 0,
-    windowBytes: 0,
-    windowSinceMs: upMs,
-  },
+  keys: all.keys,
+  bytes: all.bytes,
+  sinceMs: upMs,
+  keysDone: here.keyCount,
+  bytesDone: here.liveBytes,
+  diskMs: 0,
+  writingSinceMs: null,
+  bytesPerS: 0,
+  windowBytes: 0,
+  windowSinceMs: upMs,
 });
 
 export function count(progress: Progress, keys: number, bytes: number, upMs: number): void {
@@ -91,14 +91,12 @@ export function progressStatus(progress: Progress, upMs: number): ProgressStatus
   const inDiskMs = diskMs + (writingSinceMs === null ? 0 : upMs - writingSinceMs);
   return {
     // Under writes, more may arrive than was announced.
-    ...{
-      keys,
-      keysDone,
-      bytes: Math.max(bytes, bytesDone),
-      bytesDone,
-      percent: Math.min(PERCENT_MAX, Math.floor(share * 100)),
-      bytesPerS,
-    },
+    keys,
+    keysDone,
+    bytes: Math.max(bytes, bytesDone),
+    bytesDone,
+    percent: Math.min(PERCENT_MAX, Math.floor(share * 100)),
+    bytesPerS,
     // The first chunk holds the small rows at the start, which predict nothing.
     etaMs:
       progress.bytesPerS === 0 || bytesPerS === 0

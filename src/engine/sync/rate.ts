@@ -39,8 +39,14 @@ export type Rate = {
 };
 
 export const newRate = (): Rate => ({
-  ...{ bytesPerS: null, floorBytesPerS: RATE_FLOOR, writtenBytes: 0 },
-  ...{ idleP99Us: null, allowance: 0, filledMs: 0, adjustedMs: 0, sentBytes: 0 },
+  bytesPerS: null,
+  floorBytesPerS: RATE_FLOOR,
+  writtenBytes: 0,
+  idleP99Us: null,
+  allowance: 0,
+  filledMs: 0,
+  adjustedMs: 0,
+  sentBytes: 0,
 });
 
 /**

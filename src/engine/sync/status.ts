@@ -68,13 +68,11 @@ export function statusOf(state: SyncState, upMs: number): SyncStatus {
         ? null
         : {
             mode: durable.isDelta ? ("delta" as const) : ("full" as const),
-            ...{
-              version: durable.version,
-              chunks: durable.number,
-              complete: durable.cursor === null,
-              replayedTo: durable.position,
-              newest: requester.newest,
-            },
+            version: durable.version,
+            chunks: durable.number,
+            complete: durable.cursor === null,
+            replayedTo: durable.position,
+            newest: requester.newest,
             progress: progress === null ? null : progressStatus(progress, upMs),
           },
     provides: [...state.transfers.values()].map(

@@ -99,25 +99,21 @@ export const newWalk = (about: {
   view: number;
   seed: number;
 }): Walk => ({
-  ...{
-    version: about.version,
-    salt: about.salt,
-    view: about.view,
-    build: newDigestBuild(about.seed),
-    at: new Uint8Array(0),
-  },
-  ...{
-    rowCount: 0,
-    own: null,
-    root: null,
-    stack: [],
-    asked: [],
-    batch: null,
-    restAt: null,
-    runCount: 0,
-    takenCount: 0,
-    erasedCount: 0,
-  },
+  version: about.version,
+  salt: about.salt,
+  view: about.view,
+  build: newDigestBuild(about.seed),
+  at: new Uint8Array(0),
+  rowCount: 0,
+  own: null,
+  root: null,
+  stack: [],
+  asked: [],
+  batch: null,
+  restAt: null,
+  runCount: 0,
+  takenCount: 0,
+  erasedCount: 0,
 });
 
 /**

@@ -22,8 +22,8 @@ import type { Batch, Lane, QueueEffect, QueueState } from "./state.ts";
 export const PULL_WAIT_MS = 10_000;
 const IN_FLIGHT_MAX = 4;
 /**
- * Consecutive entries requested from one storage node before the next one's turn. A node stores
- * adjacent what it listed adjacent.
+ * Consecutive entries requested from one storage node before the next one's turn. Entries that a
+ * node listed together lie together on its disk, so a run is read in one go.
  */
 const RUN_COUNT = 512;
 

@@ -183,7 +183,8 @@ type Pending = {
 };
 type Segment = {
   readonly path: string;
-  fd: number | null /** Allocated size; known after the first write. */;
+  fd: number | null;
+  /** Allocated size; known after the first write. */
   size: number;
 };
 

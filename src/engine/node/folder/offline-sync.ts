@@ -50,7 +50,8 @@ export type OfflinePlan = {
     readonly id: NodeId;
     readonly first: number;
     readonly last: number;
-    readonly floor: number /** An earlier copy was interrupted. */;
+    readonly floor: number;
+    /** An earlier copy was interrupted. */
     readonly isHalf: boolean;
   };
   /** Nothing is cleared: the copy continues where an earlier one stopped. */

@@ -11,7 +11,8 @@ import { queueLines } from "../story/verbs.ts";
 import { Words } from "../story/words.ts";
 import type { WorldFace } from "../world/world-face.ts";
 
-export type SeedRange = { readonly from: number /** Not included. */; readonly to: number };
+/** `[from, to)`. */
+export type SeedRange = { readonly from: number; readonly to: number };
 
 export type SeedsReport = {
   readonly seeds: number;
@@ -145,8 +146,10 @@ export function seedToViolation(
 }
 
 const stopOf = (world: WorldFace): SeedStop => ({
-  ...{ at: world.eventCount, nowMs: world.nowMs },
-  ...{ trace: world.trace.since(world.trace.position - STOP_LINES_MAX), queue: queueLines(world) },
+  at: world.eventCount,
+  nowMs: world.nowMs,
+  trace: world.trace.since(world.trace.position - STOP_LINES_MAX),
+  queue: queueLines(world),
 });
 
 function noCondition(text: string): never {
