@@ -28,7 +28,7 @@ function attached(mirrors: number, more = {}) {
       value: 1,
       isFua,
     });
-  return { cluster, world: cluster.world, map, client, write };
+  return { cluster, world: cluster.world, map, history, client, write };
 }
 
 test.each(["keptBytes", "nodeKeptBytes", "inFlightBytes"])(
@@ -76,4 +76,46 @@ test("while a higher write quorum is being committed, a flush needs that quorum"
     1, 2, 1,
   ]);
   expect(io.outcome).toBeNull();
+});
+
+test("a paused node that first reads an old pong does not apply its client's abandoned write", () => {
+  const { cluster, world, map, history, client, write } = attached(3);
+  const first = write(0, true);
+  runFor(world, 1_000, () => first.outcome !== null);
+  const ping = { kind: "volume.client-ping", from: c, to: a };
+  world.network.hold(ping);
+  runFor(world, 5_000, () => world.network.held.length > 0);
+  world.pauseNode(c);
+  write(0);
+  client.giveUp("silent");
+
+  const next = new AttachedClient({
+    id: "2",
+    cluster,
+    history,
+    map,
+    node: a,
+    keepsAnswered: () => false,
+  });
+  const range = { first: 0, count: 1 };
+  const newer = next.submit({
+    kind: "write",
+    content: DATA,
+    sectors: sectorsOf(range),
+    value: 2,
+    isFua: false,
+  });
+  runFor(world, 20, () => newer.outcome !== null);
+  expect(newer.outcome?.error).toBeNull();
+  // The answer names the newer write, and reaches c before its next tick is due.
+  for (const frame of world.network.release(ping)) world.courier.launch(frame, 0);
+  runFor(world, 3 * cluster.limits.leaseMs);
+  world.resumeNode(c);
+  runFor(world, 1_000);
+
+  const read = next.submit({ kind: "read", range });
+  runFor(world, 1_000, () => read.outcome !== null);
+  expect(read.outcome?.error).toBeNull();
+  expect(world.violations).toEqual([]);
+  expect(world.trace.marks.get("volume.client-superseded")).toBe(1);
 });

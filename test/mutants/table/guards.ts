@@ -74,4 +74,9 @@ export const guardMutants: readonly Mutant[] = [
       ["merge/promotion/follow", "equalBytes(new LogReader(snap, log).rootAt(size), root)", "true"],
     ],
   },
+  {
+    name: "volume.stall-unnoticed",
+    test: ["sim/volume-clients.test.ts", "an old pong"],
+    edits: [["volume/gateway/uplink", "«this.noteStall();» // a message", ";"]],
+  },
 ];

@@ -106,6 +106,7 @@ export class Uplink {
   }
 
   receive(from: NodeId, message: Message<"volume.opened" | "volume.closed"> | OwnerSays): void {
+    this.noteStall(); // a message that waited may be read before the next tick
     if (message.kind === "volume.opened") this.onOpened(from, message);
     else if (message.stream !== this.stream?.id) return;
     else if (message.kind === "volume.closed") this.end();
