@@ -86,6 +86,11 @@ const campaigns: readonly Campaign[] = [
     run: ([seeds]) => runSeeds("sync", seeds ?? String(SYNC_SEEDS)),
   },
   {
+    name: "node-seeds",
+    means: "1000 seeds of whole nodes with every service (or: node-seeds N|A..B)",
+    run: ([seeds]) => runSeeds("node", seeds ?? "1000"),
+  },
+  {
     name: "sync-kill",
     means: `${SYNC_KILLS} kill -9 at the steps of a synchronisation (or: sync-kill COUNT SEED)`,
     run: syncKill,

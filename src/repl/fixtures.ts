@@ -6,6 +6,7 @@
 import mergeLone from "../../fixtures/clusters/merge-lone.toml";
 import mergeThree from "../../fixtures/clusters/merge-three.toml";
 import mergeWide from "../../fixtures/clusters/merge-wide.toml";
+import nodeThree from "../../fixtures/clusters/node-three.toml";
 import paxosThree from "../../fixtures/clusters/paxos-three.toml";
 import promotionThree from "../../fixtures/clusters/promotion-three.toml";
 import syncBehind from "../../fixtures/clusters/sync-behind.toml";
@@ -38,6 +39,7 @@ const builtIn: ReadonlyMap<string, Table> = new Map(
     "volume-three": volumeThree,
     "table-four": tableFour,
     "promotion-three": promotionThree,
+    "node-three": nodeThree,
   }),
 );
 

@@ -85,7 +85,7 @@ describe("fixtures", () => {
 
   test("they cover every kind of world", () => {
     const kinds = new Set(fixtures.map(({ worldLine }) => worldLine.split(" ")[1]));
-    expect([...kinds].sort()).toEqual(["merge", "promotion", "sync", "table", "volume"]);
+    expect([...kinds].sort()).toEqual(["merge", "node", "promotion", "sync", "table", "volume"]);
   });
 
   async function lineOf(text: string): Promise<string> {
@@ -114,7 +114,10 @@ describe("fixtures", () => {
   });
 
   test.each([
-    ["nodes = 3", "area is missing, expected one of merge, log, promotion, sync, table, volume"],
+    [
+      "nodes = 3",
+      "area is missing, expected one of merge, log, promotion, sync, table, volume, node",
+    ],
     ['area = "merge"\nbackupqorum = 2', 'unknown key "backupqorum"; did you mean backupquorum?'],
     ['area = "merge"\nstorage = [["a"]]', "storage: expected a string, a number, a boolean or"],
     ['area = "merge"\ntry = ["\\u001b[2J"]', "try: expected an array of commands"],

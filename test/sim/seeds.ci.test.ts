@@ -8,7 +8,7 @@ import { rowsOf } from "../cmd/words-runner.ts";
 
 const MAIN = join(import.meta.dir, "../../src/cmd/main.ts");
 /** By area. One of the store has five times the events of one of the merge. */
-const SEEDS = { merge: 100, promotion: 50, sync: 50, table: 30, volume: 250 };
+const SEEDS = { merge: 100, promotion: 50, sync: 50, table: 30, volume: 250, node: 40 };
 const HANG_MS = 20 * 60_000;
 
 async function seeds(

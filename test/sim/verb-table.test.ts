@@ -24,7 +24,7 @@ function stateOf(story: Story): unknown {
   ];
 }
 
-test.each(["world sync spares=1", "world merge", "world table"])(
+test.each(["world sync spares=1", "world merge", "world table", "world node"])(
   "%s: the examples that help shows speak of what is there",
   (line) => {
     const story = new Story(areas);

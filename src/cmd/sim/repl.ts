@@ -17,7 +17,7 @@ export function replOn(load: () => Promise<readonly Area[]>): CommandSpec {
         name: "fixture",
         optional: true,
         means:
-          "a built-in cluster (merge-lone, merge-three, merge-wide, paxos-three, promotion-three, sync-behind, table-four, volume-three), a fixture file, or a scenario to play and continue; without one, the REPL offers these",
+          "a built-in cluster (merge-lone, merge-three, merge-wide, node-three, paxos-three, promotion-three, sync-behind, table-four, volume-three), a fixture file, or a scenario to play and continue; without one, the REPL offers these",
       },
     ],
     options: [

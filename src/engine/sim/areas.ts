@@ -4,6 +4,7 @@
  */
 
 import { logArea, mergeArea, promotionArea } from "./merge/area.ts";
+import { nodeArea } from "./node/area.ts";
 import type { Area } from "./story/area.ts";
 import { syncArea } from "./sync/area.ts";
 import { tableArea } from "./table/area.ts";
@@ -16,4 +17,5 @@ export const areas: readonly Area[] = [
   syncArea,
   tableArea,
   volumeArea,
+  nodeArea,
 ];

@@ -35,7 +35,11 @@ export class HostWorld<In, Ans, Send = In, Reply = Ans> extends World<In, Ans, S
   override end(process: Process<In, Ans, Send, Reply>, end: ProcessEnd<Reply>): void {
     super.end(process, end);
     if (process.name !== DAEMON) return;
-    for (const other of [...this.live()]) if (other.node === process.node) this.kill(other);
+    for (const other of [...this.live()]) {
+      if (other.node !== process.node) continue;
+      this.writes.abandon(other, this.keep);
+      this.end(other, { kind: "crashed" });
+    }
   }
 
   override saveFolder(id: NodeId, name: string): void {

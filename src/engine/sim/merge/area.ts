@@ -97,7 +97,7 @@ const makeWorld =
     return { world: story.world, story };
   };
 
-const conditions: readonly Condition<MergeScene>[] = [
+export const mergeConditions: readonly Condition<MergeScene>[] = [
   {
     name: "signed",
     summary: "signed(100): a head of at least that size is final",
@@ -142,6 +142,15 @@ const conditions: readonly Condition<MergeScene>[] = [
 
 const MARK_PREFIXES = "storage fetch queue copy backup sign gate register dist".split(" ");
 
+export const mergeTransitions = {
+  storage: storageTransitions,
+  fetch: fetchTransitions,
+  queue: queueTransitions,
+  sender: senderTransitions,
+  receiver: receiverTransitions,
+  dist: distTransitions,
+};
+
 const spec = (
   name: string,
   summary: string,
@@ -156,18 +165,11 @@ const spec = (
   ],
   makeWorld: makeWorld(roles),
   verbs: [...mergeVerbs, ...mergeFaultVerbs, ...logVerbs],
-  conditions,
+  conditions: mergeConditions,
   status: ({ story }) => [statusLine(story)],
   marks: markNames(MARK_PREFIXES),
   isPlain: () => true,
-  transitions: {
-    storage: storageTransitions,
-    fetch: fetchTransitions,
-    queue: queueTransitions,
-    sender: senderTransitions,
-    receiver: receiverTransitions,
-    dist: distTransitions,
-  },
+  transitions: mergeTransitions,
 });
 
 export const mergeArea: Area = defineArea({

@@ -26,8 +26,7 @@ type Sworn = { readonly root: string; readonly by: string };
 export class MergeCheckers {
   private readonly cluster: MergeCluster;
   private readonly log: LogId;
-  /** The node with the register first. */
-  private readonly order: readonly NodeId[];
+  private registerVersion: unknown = null;
   private readonly seen = new Map<NodeId, DiskImage>();
   /** Cache of leaf hashes for each stored row of pending entries. */
   private readonly held = new WeakMap<Uint8Array, ReadonlySet<string>>();
@@ -67,7 +66,6 @@ export class MergeCheckers {
 
   constructor(cluster: MergeCluster) {
     this.cluster = cluster;
-    this.order = [...new Set([cluster.registerNode, ...cluster.nodeIds])];
     cluster.onFollow = (id, before, epoch) => this.followed(id, before, epoch);
     this.log = cluster.config(cluster.shape.primary).log;
   }
@@ -75,7 +73,12 @@ export class MergeCheckers {
   /** The violated invariant, or null. */
   check(): string | null {
     // the register first: the other nodes are checked against the heads that became final there
-    for (const id of this.order) {
+    if (this.registerVersion !== this.cluster.registerVersion) {
+      this.registerVersion = this.cluster.registerVersion;
+      const wrong = this.checkRegister();
+      if (wrong !== null) return wrong;
+    }
+    for (const id of this.cluster.nodeIds) {
       const { disk } = this.cluster.world.node(id);
       const before = this.seen.get(id);
       if (disk === before) continue;
@@ -185,7 +188,6 @@ export class MergeCheckers {
     const isPrimary = this.cluster.isPrimary(id);
     return (
       (isPrimary ? this.checkOrder(id, snap) : null) ??
-      (id === this.cluster.registerNode ? this.checkRegister(snap) : null) ??
       this.checkCopy(id, snap) ??
       (isPrimary && filesChanged ? this.checkFiles(id, snap) : null)
     );
@@ -296,8 +298,8 @@ export class MergeCheckers {
   }
 
   /** I1, I2, I3 and I8 at the moment a head becomes final. */
-  private checkRegister(register: DiskSnapshot): string | null {
-    const row = rows.register(register, this.log);
+  private checkRegister(): string | null {
+    const row = this.cluster.register();
     if (row === null) return null;
     const { head } = row;
     if (head === null || this.final.get(head.size) === toHex(head.root)) return this.checkTerm(row);

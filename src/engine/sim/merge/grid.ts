@@ -76,7 +76,8 @@ export function runCell(boundary: number, at: string, scope: GridScope): GridCel
   const { world } = run.cluster;
   world.crashAt({ nth: boundary, scope });
   play(run);
-  run.heal();
+  const missing = run.heal();
+  if (missing !== null) world.violations.push({ invariant: missing, at: world.eventCount });
   const [violation] = world.violations;
   return {
     boundary,

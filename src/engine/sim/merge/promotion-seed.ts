@@ -4,20 +4,13 @@
  * invariants are checked after every event. At the end, every receipt must be signed.
  */
 import { utf8 } from "../../base/bytes.ts";
-import { type NodeId, REGISTER } from "../../base/ids.ts";
+import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
-import { endOneFault, replayOne, safetyPhase, seedReport } from "../seeds/seed-run.ts";
+import { endOneFault, replayOne, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { DAEMON } from "../world/process.ts";
 import { MergeRun } from "./run.ts";
-import {
-  type MergeCluster,
-  type MergeShape,
-  namesOf,
-  processName,
-  REGISTER_NODE,
-  roundOf,
-} from "./world.ts";
+import { type MergeCluster, type MergeShape, namesOf, processName, roundOf } from "./world.ts";
 
 const SEED_EVENTS = 3_000;
 const DRIFT_MS_MAX = 5_000;
@@ -27,7 +20,6 @@ const DECISIONS = ["register.swap", "register.promote"];
 const REPLAYED = [...DECISIONS, "dist.publish", "backup.verify", "copy.order", "storage.settle"];
 
 export function runPromotionSeed(seed: number, how: SeedOptions = {}): SeedReport {
-  const { eventsMax = SEED_EVENTS, onWorld, tape } = how;
   const dice = prng(seed ^ 0x9e0);
   const [slow, lossy] = [nextChance(dice, 0.3), nextChance(dice, 0.3)];
   const run = new MergeRun({
@@ -37,15 +29,19 @@ export function runPromotionSeed(seed: number, how: SeedOptions = {}): SeedRepor
     flushMs: [0, slow ? 30 : 4],
     keep: "random",
   });
-  const { cluster } = run;
-  const { world } = cluster;
+  const { world } = run.cluster;
   const loss = lossy ? 0.02 : 0;
   world.network.faults = { delayMs: [1, slow ? 200 : 10], loss, repeat: 2 * loss, corrupt: 0 };
+  const plan = { seed, dice, events: SEED_EVENTS, driftMax: 40, driftMs: DRIFT_MS_MAX };
+  return runSeed(world, how, { ...plan, begin: () => promotionPart(run, dice) });
+}
+
+export function promotionPart(run: MergeRun, dice: Prng): SeedPart {
+  const { cluster } = run;
   const allowed = FAULTS.filter(() => nextChance(dice, 0.5));
   // It learns of no promotion until the end, and so misses several terms.
   const sleeper =
     cluster.nodeIds.length > 2 && nextChance(dice, 0.3) ? nextOf(dice, cluster.nodeIds) : null;
-  onWorld?.(world);
   const act = (): void => {
     const roll = nextBelow(dice, 100);
     const id = nextOf(dice, cluster.nodeIds);
@@ -56,9 +52,7 @@ export function runPromotionSeed(seed: number, how: SeedOptions = {}): SeedRepor
     else if (roll < 96) revive(cluster, dice);
     else if (allowed.length > 0) fault(cluster, dice, nextOf(dice, allowed));
   };
-  safetyPhase(world, { dice, eventsMax, tape, driftMax: 40, driftMs: DRIFT_MS_MAX, act });
-  if (world.violations.length === 0) run.heal();
-  return seedReport(world, seed);
+  return { act, recover: () => run.heal() };
 }
 
 /** Two to four nodes that can be the primary. Sometimes other nodes store and serve. */
@@ -116,7 +110,8 @@ function promote(cluster: MergeCluster, dice: Prng, count: number): void {
 function revive(cluster: MergeCluster, dice: Prng): void {
   const { world } = cluster;
   const id = nextOf(dice, cluster.nodeIds);
-  if (world.running(REGISTER_NODE, REGISTER) === null) world.startNode(REGISTER_NODE);
+  const { registerNode } = cluster;
+  if (world.runningOn(registerNode).length === 0) world.startNode(registerNode);
   else if (!isUp(cluster, id)) {
     world.crashNode(id);
     world.startNode(id);
@@ -130,9 +125,9 @@ function revive(cluster: MergeCluster, dice: Prng): void {
 function fault(cluster: MergeCluster, dice: Prng, kind: (typeof FAULTS)[number]): void {
   const { world, nodeIds, shape } = cluster;
   const id = nextOf(dice, nodeIds);
-  const steps = [...world.live()].filter(({ name }) => name !== DAEMON && name !== REGISTER);
+  const steps = cluster.steps();
   const faults: Record<typeof kind, () => unknown> = {
-    crash: () => world.crashNode(nextChance(dice, 0.2) ? REGISTER_NODE : id),
+    crash: () => world.crashNode(nextChance(dice, 0.2) ? cluster.registerNode : id),
     primary: () => world.crashNode(shape.primary),
     kill: () => steps.length > 0 && world.kill(nextOf(dice, steps)),
     cut: () => world.network.cut(id, nextOf(dice, nodeIds)),

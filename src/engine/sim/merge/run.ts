@@ -33,12 +33,16 @@ export class MergeRun {
     this.adds = new MergeAdds(this.checkers);
     this.cluster.startNodes();
     this.cluster.init();
-    this.cluster.world.check = () => this.adds.check() ?? this.checkers.check();
+    this.cluster.world.addCheck(() => this.adds.check() ?? this.checkers.check());
   }
 
   add(storage: NodeId, entries: readonly Uint8Array[]): void {
     this.adds.follow(
-      this.cluster.world.request(storage, { kind: "add", bundle: bundleOf(entries) }),
+      this.cluster.world.request(
+        storage,
+        { kind: "add", bundle: bundleOf(entries) },
+        this.cluster.service,
+      ),
     );
   }
 
@@ -62,8 +66,8 @@ export class MergeRun {
     world.startNode(id);
   }
 
-  /** Ends every fault, restarts every node, and runs rounds until nothing is outstanding. */
-  heal(): void {
+  /** Ends every fault, restarts every node, and runs rounds until nothing is outstanding. Returns what still is. */
+  heal(): string | null {
     const { world, nodeIds } = this.cluster;
     healLinks(world);
     for (const frame of world.network.release({ kind: "*", from: "*", to: "*" }))
@@ -87,13 +91,12 @@ export class MergeRun {
             result?.error !== undefined && (this.restored || result.error.code === "MERGE_LATCHED"),
         );
       }
-      if (this.unfinished() === null) return;
+      if (this.unfinished() === null) return null;
     }
     const missing = this.unfinished();
     // a restored directory is rightly kept from signing; the seed only requires that nothing wrong
     // was signed
-    if (missing !== null && !(this.restored && shut) && world.violations.length === 0)
-      world.violations.push({ invariant: `I9 ${missing}`, at: world.eventCount });
+    return missing === null || (this.restored && shut) ? null : `I9 ${missing}`;
   }
 
   /** What a healed cluster has yet to do, or null. */
@@ -102,7 +105,7 @@ export class MergeRun {
     const { log } = this.cluster.config(shape.primary);
     const snapOf = (id: NodeId): DiskSnapshot => new DiskSnapshot(world.node(id).disk, id);
     const order = readEdge(snapOf(shape.primary), log).size;
-    const signed = rows.register(snapOf(this.cluster.registerNode), log)?.head?.size ?? 0;
+    const signed = this.cluster.register()?.head?.size ?? 0;
     if (signed !== order) return `signed ${signed}, order ${order}`;
     const behind = shape.frontends.filter(
       (id) => (rows.published(snapOf(id), log)?.size ?? 0) !== signed,

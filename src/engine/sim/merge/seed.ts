@@ -9,9 +9,8 @@ import type { StepName } from "../../assembly/assemble.ts";
 import { utf8 } from "../../base/bytes.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
-import { endOneFault, replayOne, safetyPhase, seedReport } from "../seeds/seed-run.ts";
+import { endOneFault, replayOne, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
-import type { Tape } from "../world/tape.ts";
 import { MergeRun } from "./run.ts";
 import { type MergeCluster, type MergeShape, processName } from "./world.ts";
 
@@ -49,7 +48,9 @@ const DRIFT_MS_MAX = 15_000;
 const ENTRY_COUNT = 400;
 
 export function runMergeSeed(seed: number, how: SeedOptions = {}): SeedReport {
-  return new SeedRun(seed, how).run();
+  const part = new MergePart(seed, how.eventsMax ?? SEED_EVENTS);
+  const plan = { seed, dice: part.dice, events: SEED_EVENTS, driftMax: 40, driftMs: DRIFT_MS_MAX };
+  return runSeed(part.cluster.world, how, { ...plan, begin: () => part });
 }
 
 /** 1 to 3 storage nodes and secondaries, 1 or 2 frontends; often one node has several roles, as `cairn up` gives them. */
@@ -80,13 +81,12 @@ function drawShape(dice: Prng): MergeShape {
   };
 }
 
-class SeedRun {
+class MergePart implements SeedPart {
   private readonly seed: number;
   private readonly eventsMax: number;
-  private readonly tape: Tape | undefined;
-  private readonly dice: Prng;
+  readonly dice: Prng;
   private readonly merge: MergeRun;
-  private readonly cluster: MergeCluster;
+  readonly cluster: MergeCluster;
   /** The faults that this seed may use. Drawn once, so that some seeds focus on one kind. */
   private readonly allowed: ReadonlySet<(typeof FAULTS)[number]>;
   private restored = false;
@@ -101,10 +101,9 @@ class SeedRun {
    */
   private readonly cold: NodeId | null;
 
-  constructor(seed: number, { eventsMax = SEED_EVENTS, onWorld, tape }: SeedOptions) {
+  constructor(seed: number, eventsMax: number) {
     this.seed = seed;
     this.eventsMax = eventsMax;
-    this.tape = tape;
     this.dice = prng(seed ^ 0x5eed);
     const shape = drawShape(this.dice);
     const slow = nextChance(this.dice, 0.4);
@@ -130,7 +129,6 @@ class SeedRun {
         : null;
     this.loss = this.drawLoss();
     this.cluster.world.network.faults = link;
-    onWorld?.(this.cluster.world);
   }
 
   /**
@@ -138,7 +136,7 @@ class SeedRun {
    * directory, where data on only one disk could legitimately be lost. Uses its own generator, so
    * that other seeds are unaffected.
    */
-  private drawLoss(): SeedRun["loss"] {
+  private drawLoss(): MergePart["loss"] {
     const dice = prng(this.seed ^ 0xd15c);
     const { storages, primary } = this.cluster.shape;
     const able = storages.filter((id) => id !== primary);
@@ -146,21 +144,13 @@ class SeedRun {
     return { id: nextOf(dice, able), at: nextBelow(dice, Math.ceil(this.eventsMax * 0.7)) };
   }
 
-  run(): SeedReport {
-    const { world } = this.cluster;
-    const { dice, eventsMax, tape } = this;
-    const act = (): void => {
-      if (this.loss !== null && world.eventCount >= this.loss.at) this.lose(this.loss.id);
-      this.act();
-    };
-    safetyPhase(world, { dice, eventsMax, tape, driftMax: 40, driftMs: DRIFT_MS_MAX, act });
-    if (world.violations.length === 0) this.merge.heal();
-    return seedReport(world, this.seed);
+  recover(): string | null {
+    return this.merge.heal();
   }
 
-  // ── safety phase ─────────────────────────────────────────────────────────────────────────────────────────────────
-
-  private act(): void {
+  act(): void {
+    if (this.loss !== null && this.cluster.world.eventCount >= this.loss.at)
+      this.lose(this.loss.id);
     const roll = nextBelow(this.dice, 100);
     if (roll < 25) this.add();
     else if (roll < 75) this.step();
@@ -227,9 +217,7 @@ class SeedRun {
         world.crashNode(id);
         return;
       case "kill": {
-        const steps = [...world.live()].filter(
-          (process) => process.name !== "daemon" && process.name !== "register",
-        );
+        const steps = this.cluster.steps();
         if (steps.length > 0) world.kill(nextOf(this.dice, steps));
         return;
       }

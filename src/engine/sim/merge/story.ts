@@ -9,7 +9,6 @@ import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { bundleOf } from "../../log/entry.ts";
 import type { MergeConfig } from "../../merge/config.ts";
-import { rows } from "../../merge/records.ts";
 import type { Answer, Request } from "../../wire/messages.ts";
 import { DiskSnapshot } from "../world/disk.ts";
 import { type ClientCall, DAEMON } from "../world/process.ts";
@@ -17,7 +16,13 @@ import { runFor } from "../world/steer.ts";
 import { EPOCH_MS } from "../world/stepper.ts";
 import { MergeAdds } from "./adds.ts";
 import { MergeCheckers } from "./checkers.ts";
-import { MergeCluster, type MergeIn, type MergeReply, type MergeShape } from "./world.ts";
+import {
+  MergeCluster,
+  type MergeIn,
+  type MergeReply,
+  type MergeShape,
+  type Replicas,
+} from "./world.ts";
 
 /** Settings that a story may change. The node restarts, as after an edit of its config.toml. */
 export type Knobs = {
@@ -54,8 +59,9 @@ export class StoryCluster extends MergeCluster {
   /** Violations that were already reported. */
   private readonly said = new Set<string>();
 
-  constructor(seed: number, shape: MergeShape) {
+  constructor(seed: number, shape: MergeShape, replicas?: Replicas) {
     const options = {
+      ...(replicas && { replicas }),
       seed,
       shape,
       recording: true,
@@ -92,10 +98,7 @@ export class StoryCluster extends MergeCluster {
   }
 
   get signedSize(): number | null {
-    return (
-      rows.register(this.snapOf(this.registerNode), this.config(this.primary).log)?.head?.size ??
-      null
-    );
+    return this.register()?.head?.size ?? null;
   }
 
   /** Starts all nodes, without running `log init`. */
@@ -104,7 +107,7 @@ export class StoryCluster extends MergeCluster {
     world.trace.recording = false;
     this.startNodes();
     runFor(world, 0);
-    world.check = () => this.check();
+    world.addCheck(() => this.check());
     world.trace.recording = true;
   }
 
@@ -129,7 +132,7 @@ export class StoryCluster extends MergeCluster {
         `a world of size ${size} was asked for, ${this.signedSize} entries are signed`,
       );
     this.adds.forget();
-    world.check = () => this.check();
+    world.addCheck(() => this.check());
     world.trace.recording = true;
   }
 
@@ -141,7 +144,11 @@ export class StoryCluster extends MergeCluster {
 
   /** Adds entries and runs until the client gets an answer or gives up. */
   add(storage: NodeId, entries: readonly Uint8Array[]): ClientCall<MergeReply> {
-    const call = this.world.request(storage, { kind: "add", bundle: bundleOf(entries) });
+    const call = this.world.request(
+      storage,
+      { kind: "add", bundle: bundleOf(entries) },
+      this.service,
+    );
     this.adds.follow(call);
     runFor(this.world, ADD_WAIT_MS, () => call.state !== "waiting");
     return call;
@@ -175,14 +182,8 @@ export class StoryCluster extends MergeCluster {
 
   /** Wraps a secondary's daemon so that it lies while the node is in `liars`. */
   private letLie(id: NodeId): void {
-    const node = this.world.node(id);
-    const services = new Map(
-      [...node.services].map(([name, make]) => [
-        name,
-        name === DAEMON ? () => this.liar(id, make()) : make,
-      ]),
-    );
-    this.world.nodes.set(id, { ...node, services });
+    const make = this.world.node(id).services.get(this.service);
+    if (make !== undefined) this.world.setService(id, this.service, () => this.liar(id, make()));
   }
 
   private liar(id: NodeId, core: DaemonCore): DaemonCore {

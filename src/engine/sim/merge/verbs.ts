@@ -6,14 +6,14 @@
 import type { StepName } from "../../assembly/assemble.ts";
 import { toHex, utf8 } from "../../base/bytes.ts";
 import { EngineError } from "../../base/errors.ts";
-import { type NodeId, REGISTER } from "../../base/ids.ts";
+import type { NodeId } from "../../base/ids.ts";
 import { leafHash } from "../../log/merkle.ts";
 import { certificatesOf } from "../../log/pem.ts";
 import { rows } from "../../merge/records.ts";
 import type { Scene, Verb } from "../story/area.ts";
 import { errorLine } from "../story/verbs.ts";
 import type { Words } from "../story/words.ts";
-import { type ClientCall, DAEMON } from "../world/process.ts";
+import type { ClientCall } from "../world/process.ts";
 import { runFor, runNow } from "../world/steer.ts";
 import { receiptOf } from "./adds.ts";
 import { explainLines, statusLines, stepLines, told } from "./report.ts";
@@ -316,9 +316,7 @@ function sideBySide(story: StoryCluster): string[] {
   return told(story, () => {
     for (const step of story.roundSteps.flat())
       if (world.running(primary, processName(step)) === null) story.startStep(step);
-    const running = [...world.live()].filter(
-      (process) => process.node === primary && process.name !== DAEMON && process.name !== REGISTER,
-    );
+    const running = story.steps().filter(({ node }) => node === primary);
     runFor(world, story.config(primary).intervalMs);
     return changes(running);
   });

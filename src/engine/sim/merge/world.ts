@@ -9,7 +9,7 @@ import { utf8 } from "../../base/bytes.ts";
 import { publicKeyOf } from "../../base/ed25519.ts";
 import type { Core } from "../../base/effects.ts";
 import { EngineError } from "../../base/errors.ts";
-import { type NodeId, nodeId } from "../../base/ids.ts";
+import { type NodeId, nodeId, REGISTER } from "../../base/ids.ts";
 import type {
   AddAnswer,
   AddRequest,
@@ -17,12 +17,16 @@ import type {
   SpaceRequest,
   StepResult,
 } from "../../merge/config.ts";
-import type { Term } from "../../paxos/register.ts";
+import { rows } from "../../merge/records.ts";
+import { type RegisterRow, registerRecord, type Term } from "../../paxos/register.ts";
+import { replicatedKeys } from "../../store/keys.ts";
 import { type Answer, answers, type Request, requests } from "../../wire/messages.ts";
+import type { PaxosCheckers } from "../paxos/checkers.ts";
+import type { PaxosCluster } from "../paxos/world.ts";
 import type { WireCodec } from "../world/courier.ts";
-import type { DiskImage } from "../world/disk.ts";
+import { type DiskImage, DiskSnapshot } from "../world/disk.ts";
 import type { LinkFaults } from "../world/network.ts";
-import type { Keep, Process } from "../world/process.ts";
+import { DAEMON, type Keep, LOG, type Process } from "../world/process.ts";
 import { World } from "../world/world.ts";
 import { simulatedRegister } from "./register.ts";
 import { type Followed, followedDisk, rolesUnder } from "./terms.ts";
@@ -55,7 +59,13 @@ export type MergeWorldOptions = {
   readonly link?: Partial<LinkFaults>;
   readonly flushMs?: readonly [number, number];
   readonly keep?: Keep;
+  /** The log runs on these nodes, and its register is theirs. Without them it has a world of its own. */
+  readonly replicas?: Replicas;
 };
+
+/** `checkers` know what Paxos has chosen, before any store has it. */
+export type Replicas = { readonly paxos: PaxosCluster; readonly checkers: PaxosCheckers };
+const LOG_REQUEST = /^(storage|copy|backup|dist|log)\./;
 
 const wire: WireCodec<MergeIn, Answer, Request, MergeReply> = {
   encodeRequest: (body) => requests.encode(body),
@@ -83,7 +93,10 @@ export class MergeCluster {
   private newestEpoch = 1;
   readonly nodeIds: readonly NodeId[];
   readonly world: MergeWorld;
+  /** The name of the process that has a node's storage role and its copy of the log. */
+  readonly service: string;
   private readonly seed: number;
+  private readonly replicas: Replicas | undefined;
   /** How often each node's daemon has started, which names its runs. */
   private readonly boots = new Map<NodeId, number>();
   /** The config shared by all nodes. Cached, since deriving keys is slow. */
@@ -92,31 +105,37 @@ export class MergeCluster {
     "self" | "boot" | "logSeed" | "cosignerSeed" | "receiptSeed"
   >;
 
-  constructor({ seed, shape, ...rest }: MergeWorldOptions) {
+  constructor({ seed, shape, replicas, ...rest }: MergeWorldOptions) {
+    this.replicas = replicas;
+    this.service = replicas === undefined ? DAEMON : LOG;
     this.seed = seed;
     this.open = { ...shape };
     this.nodeIds = [
       ...new Set([...shape.storages, shape.primary, ...shape.secondaries, ...shape.frontends]),
     ].sort();
     this.common = this.commonConfig();
-    // A primary without secondaries stands for a cluster of one, whose register can be rolled back.
-    const Kind = shape.secondaries.length > 0 ? ReplicatedWorld : World;
-    this.world = new Kind({ seed, wire, periodic: () => false, ...rest });
-    for (const id of this.nodeIds) {
-      this.world.addNode(id, {
-        daemon: () => {
-          this.boots.set(id, (this.boots.get(id) ?? 0) + 1);
-          return assembleDaemon(this.config(id)) as MergeCore;
-        },
-        ...(id === this.registerNode
-          ? { register: () => simulatedRegister(this.config(id)) as MergeCore }
-          : {}),
-      });
+    if (replicas === undefined) {
+      // A primary without secondaries stands for a cluster of one, whose register can be rolled back.
+      const Kind = shape.secondaries.length > 0 ? ReplicatedWorld : World;
+      this.world = new Kind({ seed, wire, periodic: () => false, ...rest });
+      for (const id of new Set([...this.nodeIds, this.registerNode])) this.world.addNode(id, {});
+    } else {
+      this.world = replicas.paxos.world as unknown as MergeWorld;
+      this.world.courier.serviceOf = ({ kind }) => (LOG_REQUEST.test(kind) ? LOG : DAEMON);
     }
-    if (shape.isPromotable !== true) return;
-    const register = (): MergeCore => simulatedRegister(this.config(REGISTER_NODE)) as MergeCore;
-    this.world.addNode(REGISTER_NODE, { register });
-    this.world.courier.registerNode = REGISTER_NODE;
+    for (const id of this.nodeIds)
+      this.world.setService(id, this.service, () => {
+        this.boots.set(id, (this.boots.get(id) ?? 0) + 1);
+        return assembleDaemon(this.config(id)) as MergeCore;
+      });
+    if (replicas !== undefined) return;
+    const { registerNode } = this;
+    this.world.setService(
+      registerNode,
+      REGISTER,
+      () => simulatedRegister(this.config(registerNode)) as MergeCore,
+    );
+    if (shape.isPromotable === true) this.world.courier.registerNode = REGISTER_NODE;
   }
 
   /** The roles in the newest term that any node follows. */
@@ -124,8 +143,37 @@ export class MergeCluster {
     return this.open;
   }
 
+  /** The node that has the register. With replicas, each has a copy. */
   get registerNode(): NodeId {
-    return this.shape.isPromotable === true ? REGISTER_NODE : this.shape.primary;
+    const isApart = this.shape.isPromotable === true && this.replicas === undefined;
+    return isApart ? REGISTER_NODE : this.shape.primary;
+  }
+
+  /** Changes whenever the register may have. */
+  get registerVersion(): unknown {
+    return this.replicas?.checkers.newest ?? this.world.diskOf(this.registerNode);
+  }
+
+  /** As decided. */
+  register(): RegisterRow | null {
+    const { replicas, registerNode, common } = this;
+    if (replicas === undefined)
+      return rows.register(
+        new DiskSnapshot(this.world.diskOf(registerNode), registerNode),
+        common.log,
+      );
+    const { value } = replicas.checkers.valueAt(
+      replicatedKeys.register(common.log),
+      Number.POSITIVE_INFINITY,
+    );
+    return value === null ? null : registerRecord.decode(value);
+  }
+
+  /** The steps that run now. */
+  steps(): MergeProcess[] {
+    return [...this.world.live()].filter(
+      ({ node, name }) => !this.world.node(node).services.has(name),
+    );
   }
 
   epochOf(id: NodeId): number {
@@ -139,11 +187,15 @@ export class MergeCluster {
 
   /** Restarts a node's merge under the register's newest term. Null if there is no newer one. */
   follow(id: NodeId): Followed | null {
-    const { world, registerNode } = this;
+    const { world, replicas } = this;
+    if (replicas?.paxos.isCopying(id) === true) return null;
+    const registerNode = replicas === undefined ? this.registerNode : id;
     const config = this.config(id);
     const register = { id: registerNode, disk: world.diskOf(registerNode) };
     if (followedDisk(world.diskOf(id), config, register) === null) return null;
-    for (const process of [...world.live()]) if (process.node === id) world.kill(process);
+    for (const process of [...world.live()])
+      if (process.node === id && (replicas === undefined || process.name !== DAEMON))
+        world.kill(process);
     const before = world.diskOf(id);
     const followed = followedDisk(before, config, register);
     if (followed === null) return null;
@@ -179,7 +231,7 @@ export class MergeCluster {
       Object.fromEntries(this.nodeIds.map((id) => [id, publicKeyOf(this.secret(id, purpose))]));
     return {
       ...this.shape,
-      log: sha256(origin).slice(0, 8),
+      log: this.replicas?.paxos.log ?? sha256(origin).slice(0, 8),
       origin,
       logName: "main",
       folder: "merge",
@@ -207,7 +259,7 @@ export class MergeCluster {
     name: StepName,
     id = name.step === "promote" ? name.node : this.shape.primary,
   ): MergeProcess {
-    if (this.world.running(id, "daemon") === null)
+    if (this.world.running(id, DAEMON) === null)
       throw new EngineError("UNAVAILABLE", `${id} is down`);
     const config = this.config(id);
     if (name.step !== "promote" && config.primary !== id)

@@ -302,7 +302,9 @@ export class PaxosCheckers {
         continue;
       }
       const key = toHex(op.key);
-      if (written.has(key)) return `I6 version ${version} writes ${keyText(op.key)} twice`;
+      // An S3 command sees the earlier ones of its version, and may replace their rows.
+      if (written.has(key) && !keyText(op.key).startsWith("table/"))
+        return `I6 version ${version} writes ${keyText(op.key)} twice`;
       written.add(key);
       const writes = this.keys.get(key) ?? [];
       if (writes.length === 0) this.keys.set(key, writes);

@@ -37,3 +37,9 @@ export function stuckWrite(
   }
   return null;
 }
+
+/** For the end of a run in which no disk was replaced. */
+export const takenForOldCopy = ({ world }: PaxosCluster): string | null =>
+  world.trace.marks.has("paxos.old-copy")
+    ? "I4 a disk that is no old copy was taken for one"
+    : null;

@@ -18,17 +18,16 @@ import {
   healLinks,
   healNode,
   replayOne,
-  safetyPhase,
-  seedReport,
+  runSeed,
+  type SeedPart,
   storesEqual,
 } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { PERFECT_LINK } from "../world/network.ts";
 import { runFor } from "../world/steer.ts";
-import type { Tape } from "../world/tape.ts";
 import { PaxosCheckers } from "./checkers.ts";
 import { drawTogether, PaxosClients, put, read, remove } from "./clients.ts";
-import { stuckWrite } from "./liveness.ts";
+import { stuckWrite, takenForOldCopy } from "./liveness.ts";
 import { MemberMoves } from "./member-moves.ts";
 import { lagCountOf, PaxosCluster } from "./world.ts";
 
@@ -67,15 +66,20 @@ const OPEN_MAX = 24;
 const EQUAL_MS = 10_000;
 
 export function runPaxosSeed(seed: number, how: SeedOptions = {}): SeedReport {
-  return new SeedRun(seed, how).run();
+  const part = new PaxosPart(seed, how.nodeCount);
+  const { dice, cluster } = part;
+  return runSeed(cluster.world, how, {
+    seed,
+    dice,
+    events: SEED_EVENTS,
+    driftMax: 30,
+    begin: () => part.begin(),
+  });
 }
 
-class SeedRun {
-  private readonly seed: number;
-  private readonly eventsMax: number;
-  private readonly tape: Tape | undefined;
-  private readonly dice: Prng;
-  private readonly cluster: PaxosCluster;
+class PaxosPart implements SeedPart {
+  readonly dice: Prng;
+  readonly cluster: PaxosCluster;
   private readonly clients: PaxosClients;
   private readonly moves: MemberMoves;
   /** The faults that this seed may use. Drawn once, so that some seeds focus on one kind. */
@@ -88,10 +92,7 @@ class SeedRun {
    */
   private readonly faultShare: number;
 
-  constructor(seed: number, { eventsMax = SEED_EVENTS, nodeCount, onWorld, tape }: SeedOptions) {
-    this.seed = seed;
-    this.eventsMax = eventsMax;
-    this.tape = tape;
+  constructor(seed: number, nodeCount: number | undefined) {
     this.dice = prng(seed ^ 0x5eed);
     const drawnCount = nextChance(this.dice, 0.7) ? 3 : 5;
     const slow = nextChance(this.dice, 0.3);
@@ -121,24 +122,20 @@ class SeedRun {
     world.check = () => checkers.check() ?? this.clients.check();
     this.allowed = new Set(FAULTS.filter(() => nextChance(this.dice, 0.5)));
     this.faultShare = nextOf(this.dice, [2, 6, 12]);
-    onWorld?.(world);
   }
 
-  run(): SeedReport {
-    const { world } = this.cluster;
+  begin(): this {
     this.cluster.startNodes();
-    runFor(world, 2_000);
-    const { dice, eventsMax, tape } = this;
-    safetyPhase(world, { dice, eventsMax, tape, driftMax: 30, act: () => this.act() });
-    if (world.violations.length === 0) this.heal();
-    if (world.trace.marks.has("paxos.old-copy"))
-      this.broken("I4 a disk that is no old copy was taken for one");
-    return seedReport(world, this.seed);
+    runFor(this.cluster.world, 2_000);
+    return this;
   }
 
-  // ── safety phase ─────────────────────────────────────────────────────────────────────────────────────────────────
+  recover(): string | null {
+    this.heal();
+    return takenForOldCopy(this.cluster);
+  }
 
-  private act(): void {
+  act(): void {
     this.moves.maybe();
     const roll = nextBelow(this.dice, 100);
     if (this.lost !== null && roll >= 90) this.takeIn(this.lost);

@@ -96,7 +96,7 @@ export class PaxosCluster {
   readonly keepCount: number;
   /** The log whose register the service `log` holds. */
   readonly log: Uint8Array;
-  private readonly options: PaxosWorldOptions;
+  readonly options: PaxosWorldOptions;
   private readonly clusterId: Uint8Array;
   /** The birth of the disk that each node has now. */
   private readonly births = new Map<NodeId, Uint8Array>();
@@ -274,6 +274,11 @@ export class PaxosCluster {
   syncOf(id: NodeId): SyncState | null {
     const core = this.isUp(id) ? this.cores.get(id) : undefined;
     return core !== undefined && "sync" in core ? core.sync : null;
+  }
+
+  /** Whether the node's store is incomplete, because it is copying another's. */
+  isCopying(id: NodeId): boolean {
+    return this.stateOf(id)?.phase === "syncing" || isFlagged(this.snapOf(id));
   }
 
   /** The state of a node's daemon, or null where it is down. */

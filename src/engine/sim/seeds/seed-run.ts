@@ -1,53 +1,78 @@
 /**
- * Steps shared by the seed runs of every area: advancing time between actions, replaying old
- * messages, ending persistent faults, comparing stores, and reporting the result. Each area decides
- * what it draws from the seed, and in which order.
+ * The driver of every seed, and steps that areas share: replaying old messages, ending faults and
+ * comparing stores. Each area decides what it draws from the seed, and in which order.
  */
+
+import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
+import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextOf, type Prng } from "../../base/prng.ts";
-import type { SeedReport } from "../story/area.ts";
+import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { diffDisks } from "../world/disk.ts";
 import { PERFECT_LINK } from "../world/network.ts";
-import { doDeeds, type Tape } from "../world/tape.ts";
+import { doDeeds } from "../world/tape.ts";
 import type { World } from "../world/world.ts";
 
-/** Runs up to `count` events that are due before `endMs`. Stops at a broken invariant. */
-function drift<In, Ans, Send, Reply>(
-  world: World<In, Ans, Send, Reply>,
-  count: number,
-  endMs?: number,
-): void {
-  for (let i = 0; i < count && world.violations.length === 0 && world.step(endMs); i++);
-}
-
-/** The safety phase, before a seed heals: actions, each followed by up to `driftMax` events. */
-export type Safety = {
-  readonly dice: Prng;
-  readonly eventsMax: number;
-  readonly tape: Tape | undefined;
-  readonly driftMax: number;
-  /** Maximum time that passes between two actions. */
-  readonly driftMs?: number;
+/** The clients and faults of one service. A seed has one part, or several on the same nodes. */
+export type SeedPart = {
+  /** Sends a request, makes a fault or ends one. */
   act(): void;
+  /**
+   * Ends its faults, and checks that the service recovers and has lost nothing. Returns what is
+   * wrong, or throws BrokenInvariant.
+   */
+  recover(): string | null;
 };
 
-export function safetyPhase<In, Ans, Send, Reply>(
+export type SeedPlan = {
+  readonly seed: number;
+  readonly dice: Prng;
+  /** Events before the faults stop, unless the user says otherwise. */
+  readonly events: number;
+  /** At most so many events, and so much time, pass between two actions. */
+  readonly driftMax: number;
+  readonly driftMs?: number;
+  /** Starts what does not run yet. */
+  begin(): SeedPart;
+};
+
+export function runSeed<In, Ans, Send, Reply>(
   world: World<In, Ans, Send, Reply>,
-  { dice, eventsMax, tape, driftMax, driftMs, act }: Safety,
-): void {
-  const deeds = {
-    dice,
-    isOpen: () => world.eventCount < eventsMax,
-    isBroken: () => world.violations.length > 0,
-    act,
-    drift: () =>
-      drift(
-        world,
-        nextBelow(dice, driftMax),
-        driftMs === undefined ? undefined : world.nowMs + driftMs,
-      ),
+  how: SeedOptions,
+  { seed, dice, events, driftMax, driftMs = Number.POSITIVE_INFINITY, begin }: SeedPlan,
+): SeedReport {
+  const isOpen = (): boolean => world.eventCount < (how.eventsMax ?? events);
+  const isBroken = (): boolean => world.violations.length > 0;
+  const drift = (): void => {
+    const endMs = world.nowMs + driftMs;
+    for (
+      let left = nextBelow(dice, driftMax);
+      left > 0 && !isBroken() && world.step(endMs);
+      left--
+    );
   };
-  doDeeds(deeds, tape);
+  let wrong: string | null;
+  how.onWorld?.(world);
+  try {
+    const part = begin();
+    doDeeds({ dice, isOpen, isBroken, drift, act: () => part.act() }, how.tape);
+    wrong = isBroken() ? null : part.recover();
+  } catch (error) {
+    if (!(error instanceof BrokenInvariant || error instanceof EngineError)) throw error;
+    wrong = error instanceof EngineError ? `L1 ${error.message}` : error.message;
+  }
+  if (wrong !== null) world.violations.push({ invariant: wrong, at: world.eventCount });
+  const { eventCount, trace, violations } = world;
+  const violation = violations[0] ?? null;
+  return { seed, events: eventCount, traceHash: trace.hash, violation, marks: trace.marks };
+}
+
+/** Up to 3 % fast or slow. */
+export function drawClockRates<In, Ans, Send, Reply>(
+  world: World<In, Ans, Send, Reply>,
+  dice: Prng,
+): void {
+  for (const node of world.nodes.values()) node.clockRate = 0.97 + nextBelow(dice, 61) / 1_000;
 }
 
 /**
@@ -100,18 +125,4 @@ export function storesEqual<In, Ans, Send, Reply>(
     one !== undefined &&
     others.every((other) => diffDisks(one, other, "replicated", 1).length === 0)
   );
-}
-
-export function seedReport<In, Ans, Send, Reply>(
-  world: World<In, Ans, Send, Reply>,
-  seed: number,
-): SeedReport {
-  const [violation] = world.violations;
-  return {
-    seed,
-    events: world.eventCount,
-    traceHash: world.trace.hash,
-    violation: violation ?? null,
-    marks: world.trace.marks,
-  };
 }

@@ -45,14 +45,13 @@ function makeWorld(words: Words): PaxosScene {
   const profile = words.oneOf("profile", ["none", "seed", "default"], "none");
   const chunkKeys = words.count("chunk-keys", 2_000);
   const mode = words.oneOf("mode", ["full", "delta"], "full");
-  const sync = profileNamed(profile, chunkKeys, mode);
   const story = new PaxosStory({
     seed,
     nodeCount,
     spareCount,
     keepCount,
     timing: { trimWaitMs, collectMs },
-    ...(sync === null ? {} : { sync }),
+    ...(profile === "none" ? {} : { sync: profileNamed(profile, chunkKeys, mode) }),
   });
   story.begin(last, laggardsOf(words));
   return { world: story.world, story };
@@ -72,12 +71,11 @@ function laggardsOf(words: Words): Laggards | null {
 }
 
 /** The profile `seed` is the basic protocol: all versions held, one chunk at a time, no resume. */
-function profileNamed(
-  name: "none" | "seed" | "default",
+export function profileNamed(
+  name: "seed" | "default",
   chunkKeys: number,
   mode: SyncProfile["mode"],
-): SyncProfile | null {
-  if (name === "none") return null;
+): SyncProfile {
   const isSeed = name === "seed";
   return {
     limits: { ...(isSeed ? SEED_LIMITS : STORY_LIMITS), chunkKeys },
@@ -98,7 +96,7 @@ function checkPhase(transitions: object, phase: string): void {
   );
 }
 
-const conditions: readonly Condition<PaxosScene>[] = [
+export const syncConditions: readonly Condition<PaxosScene>[] = [
   {
     name: "LEADING",
     summary: "LEADING(a): the node leads, is settled, and holds leases of a majority",
@@ -176,6 +174,26 @@ function runSeed(seed: number, how: SeedOptions = {}): SeedReport {
   };
 }
 
+export const syncTransitions = {
+  paxos: paxosTransitions,
+  requester: requesterTransitions,
+  provider: providerTransitions,
+  hold: holdTransitions,
+};
+
+export const syncExamples = {
+  run: "run 5s until=LEADING(b) show=marks",
+  deliver: "deliver paxos.begin a→b",
+  drop: "drop paxos.accept b→a next=2",
+  dup: "dup paxos.lease a→b",
+  hold: "hold paxos.accept b→a",
+  release: "release paxos.accept b→a",
+  crash: "crash a at=answer",
+  diff: "diff a b db=replicated",
+  flip: "flip b db=replicated key=6b762f6b65792f6b",
+  break: "break message paxos.begin a→b",
+};
+
 export const syncArea: Area = defineArea<PaxosScene>({
   name: "sync",
   summary: "Paxos replicas: elections, leases, versions, trimming",
@@ -185,26 +203,10 @@ export const syncArea: Area = defineArea<PaxosScene>({
   ],
   makeWorld,
   verbs: [...paxosVerbs, ...syncVerbs],
-  conditions,
+  conditions: syncConditions,
   status: ({ story }) => [story.statusLine()],
-  transitions: {
-    paxos: paxosTransitions,
-    requester: requesterTransitions,
-    provider: providerTransitions,
-    hold: holdTransitions,
-  },
-  examples: {
-    run: "run 5s until=LEADING(b) show=marks",
-    deliver: "deliver paxos.begin a→b",
-    drop: "drop paxos.accept b→a next=2",
-    dup: "dup paxos.lease a→b",
-    hold: "hold paxos.accept b→a",
-    release: "release paxos.accept b→a",
-    crash: "crash a at=answer",
-    diff: "diff a b db=replicated",
-    flip: "flip b db=replicated key=6b762f6b65792f6b",
-    break: "break message paxos.begin a→b",
-  },
+  transitions: syncTransitions,
+  examples: syncExamples,
   marks: markNames(["paxos", "sync", "hold"]),
   isPlain: () => true,
   isRestless: true,

@@ -72,6 +72,7 @@ export type SyncFaultOptions = {
   readonly paxos: PaxosCheckers;
   readonly seed: number;
   readonly isDelta: boolean;
+  readonly mayLoseDisks: boolean;
 };
 
 export class SyncFaults {
@@ -95,7 +96,7 @@ export class SyncFaults {
   private readonly misled = new Map<NodeId, Uint8Array>();
   private readonly chunks: { readonly frame: Frame; readonly transfer: string }[] = [];
 
-  constructor({ cluster, dice, checkers, paxos, seed, isDelta }: SyncFaultOptions) {
+  constructor({ cluster, dice, checkers, paxos, seed, isDelta, mayLoseDisks }: SyncFaultOptions) {
     this.cluster = cluster;
     this.dice = dice;
     this.checkers = checkers;
@@ -103,7 +104,7 @@ export class SyncFaults {
     this.maySpoil = nextChance(dice, 0.15);
     this.paxos = paxos;
     const losses = prng(seed ^ 0x10057);
-    this.losses = nextChance(losses, 0.2) ? losses : null;
+    this.losses = mayLoseDisks && nextChance(losses, 0.2) ? losses : null;
   }
 
   /** In such a seed, promises stored on a disk may be lost. */

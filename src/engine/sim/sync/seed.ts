@@ -11,20 +11,20 @@ import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.
 import { SYNC_TIMING, type SyncTiming } from "../../sync/state.ts";
 import { PaxosCheckers } from "../paxos/checkers.ts";
 import { drawTogether, PaxosClients, put, remove } from "../paxos/clients.ts";
-import { stuckWrite } from "../paxos/liveness.ts";
+import { stuckWrite, takenForOldCopy } from "../paxos/liveness.ts";
 import { MemberMoves } from "../paxos/member-moves.ts";
-import { lagCountOf, PaxosCluster } from "../paxos/world.ts";
+import { lagCountOf, PaxosCluster, type PaxosWorldOptions } from "../paxos/world.ts";
 import {
+  drawClockRates,
   endOneFault,
   healLinks,
   healNode,
-  safetyPhase,
-  seedReport,
+  runSeed,
+  type SeedPart,
   storesEqual,
 } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { runFor } from "../world/steer.ts";
-import type { Tape } from "../world/tape.ts";
 import { DiskSwap } from "./disk-swap.ts";
 import { SyncFaults } from "./faults.ts";
 import { watchSync } from "./watch.ts";
@@ -43,15 +43,75 @@ const TIMING = Object.fromEntries(
 const SHORT_AGE_MS = 800;
 
 export function runSyncSeed(seed: number, how: SeedOptions = {}): SeedReport {
-  return new SyncSeedRun(seed, how).run();
+  const dice = prng(seed ^ 0x57ac);
+  const isBasic = nextChance(dice, 0.3);
+  const lossy = nextChance(dice, 0.4);
+  const drawnCount = nextChance(dice, 0.6) ? 3 : 5;
+  const cluster = new PaxosCluster({
+    ...drawMembers(seed, dice, isBasic),
+    nodeCount: how.nodeCount ?? drawnCount,
+  });
+  const { world } = cluster;
+  drawClockRates(world, dice);
+  world.network.faults = {
+    delayMs: [1, nextOf(dice, [4, 40])],
+    loss: lossy ? 0.02 : 0,
+    repeat: lossy ? 0.04 : 0,
+    corrupt: lossy ? 0.002 : 0,
+  };
+  const part = new SyncPart({ seed, dice, cluster, isAlone: true });
+  const begin = (): SeedPart => {
+    cluster.startNodes();
+    runFor(world, 3_000);
+    return part;
+  };
+  return runSeed(world, how, { seed, dice, events: SYNC_SEED_EVENTS, driftMax: 40, begin });
 }
 
-class SyncSeedRun {
-  private readonly seed: number;
-  private readonly eventsMax: number;
-  private readonly tape: Tape | undefined;
+/** Members that trim early and copy in small chunks. The basic protocol has no window and no resume. */
+export function drawMembers(
+  seed: number,
+  dice: Prng,
+  isBasic: boolean,
+): Omit<PaxosWorldOptions, "nodeCount"> {
+  const profile = prng(seed ^ 0xde17a);
+  const isDelta = nextChance(profile, 1 / 3);
+  return {
+    seed,
+    recording: false,
+    keepCount: 6,
+    lagCount: lagCountOf(seed, 6),
+    timing: { trimWaitMs: TIMING.holdWaitMs },
+    sync: {
+      limits: {
+        chunkBytes: 1_024,
+        chunkKeys: 1 + nextBelow(dice, 8),
+        windowChunks: isBasic ? 1 : 4,
+        windowBytes: 8_192,
+      },
+      timing: nextChance(profile, 0.25) ? { ...TIMING, snapshotAgeMaxMs: SHORT_AGE_MS } : TIMING,
+      isResuming: !isBasic,
+      mode: isDelta ? "delta" : "full",
+      holdsAll: isBasic,
+    },
+    flushMs: [0, nextOf(dice, [2, 30])],
+    keep: "random",
+  };
+}
+
+type Setting = {
+  readonly seed: number;
+  readonly dice: Prng;
+  readonly cluster: PaxosCluster;
+  /** Without other services, disks may be replaced, members may change and a minority may stay down. */
+  readonly isAlone: boolean;
+};
+
+export class SyncPart implements SeedPart {
+  readonly checkers: PaxosCheckers;
   private readonly dice: Prng;
   private readonly cluster: PaxosCluster;
+  private readonly isAlone: boolean;
   private readonly clients: PaxosClients;
   private readonly faults: SyncFaults;
   private readonly moves: MemberMoves;
@@ -63,84 +123,33 @@ class SyncSeedRun {
    */
   private readonly left: readonly NodeId[];
 
-  constructor(
-    seed: number,
-    { eventsMax = SYNC_SEED_EVENTS, nodeCount, onWorld, tape }: SeedOptions,
-  ) {
-    this.seed = seed;
-    this.eventsMax = eventsMax;
-    this.tape = tape;
-    this.dice = prng(seed ^ 0x57ac);
-    const isSeedProfile = nextChance(this.dice, 0.3);
-    const lossy = nextChance(this.dice, 0.4);
-    const profile = prng(seed ^ 0xde17a);
-    const isDelta = nextChance(profile, 1 / 3);
-    const drawnCount = nextChance(this.dice, 0.6) ? 3 : 5;
-    const timing = nextChance(profile, 0.25)
-      ? { ...TIMING, snapshotAgeMaxMs: SHORT_AGE_MS }
-      : TIMING;
-    this.cluster = new PaxosCluster({
-      seed,
-      nodeCount: nodeCount ?? drawnCount,
-      recording: false,
-      keepCount: 6,
-      lagCount: lagCountOf(seed, 6),
-      timing: { trimWaitMs: TIMING.holdWaitMs },
-      sync: {
-        limits: {
-          chunkBytes: 1_024,
-          chunkKeys: 1 + nextBelow(this.dice, 8),
-          windowChunks: isSeedProfile ? 1 : 4,
-          windowBytes: 8_192,
-        },
-        timing,
-        isResuming: !isSeedProfile,
-        mode: isDelta ? "delta" : "full",
-        holdsAll: isSeedProfile,
-      },
-      flushMs: [0, nextOf(this.dice, [2, 30])],
-      keep: "random",
-    });
-    const { world, nodeIds } = this.cluster;
-    for (const id of nodeIds) world.node(id).clockRate = 0.97 + nextBelow(this.dice, 61) / 1_000;
-    world.network.faults = {
-      delayMs: [1, nextOf(this.dice, [4, 40])],
-      loss: lossy ? 0.02 : 0,
-      repeat: lossy ? 0.04 : 0,
-      corrupt: lossy ? 0.002 : 0,
-    };
-    const checkers = new PaxosCheckers(this.cluster);
-    const watched = watchSync(this.cluster);
-    this.clients = new PaxosClients(this.cluster, checkers);
-    world.check = () => checkers.check() ?? this.clients.check() ?? watched.check();
-    this.faultShare = nextOf(this.dice, [2, 5, 10]);
+  constructor({ seed, dice, cluster, isAlone }: Setting) {
+    const { world, nodeIds } = cluster;
+    const [checkers, watched] = [new PaxosCheckers(cluster), watchSync(cluster)];
+    this.dice = dice;
+    this.cluster = cluster;
+    this.isAlone = isAlone;
+    this.checkers = checkers;
+    this.clients = new PaxosClients(cluster, checkers);
+    world.addCheck(() => checkers.check() ?? this.clients.check() ?? watched.check());
+    this.faultShare = nextOf(dice, [2, 5, 10]);
     this.faults = new SyncFaults({
-      cluster: this.cluster,
-      dice: this.dice,
+      cluster,
+      dice,
       checkers: watched,
       paxos: checkers,
       seed,
-      isDelta,
+      isDelta: cluster.options.sync?.mode === "delta",
+      mayLoseDisks: isAlone,
     });
-    this.moves = new MemberMoves(seed, this.cluster, checkers);
-    this.swap = new DiskSwap(seed, this.cluster, this.clients, this.faults);
-    this.left = this.faults.losesDisks ? nodeIds : leastMajority(nodeIds, prng(seed ^ 0x1ef7));
-    onWorld?.(world);
+    this.moves = new MemberMoves(seed, cluster, checkers);
+    this.swap = new DiskSwap(seed, cluster, this.clients, this.faults);
+    this.left =
+      this.faults.losesDisks || !isAlone ? nodeIds : leastMajority(nodeIds, prng(seed ^ 0x1ef7));
   }
 
-  run(): SeedReport {
-    const { world } = this.cluster;
-    this.cluster.startNodes();
-    runFor(world, 3_000);
-    const { dice, eventsMax, tape } = this;
-    safetyPhase(world, { dice, eventsMax, tape, driftMax: 40, act: () => this.act() });
-    if (world.violations.length === 0) this.heal();
-    if (world.trace.marks.has("paxos.old-copy") && !this.faults.losesDisks)
-      world.violations.push({
-        invariant: "I4 a disk that is no old copy was taken for one",
-        at: world.eventCount,
-      });
-    return seedReport(world, this.seed);
+  recover(): string | null {
+    return this.heal() ?? (this.faults.losesDisks ? null : takenForOldCopy(this.cluster));
   }
 
   /**
@@ -148,13 +157,13 @@ class SyncSeedRun {
    * majority.
    */
   private get isMoving(): boolean {
-    return this.moves.areDrawn && !this.faults.losesDisks;
+    return this.isAlone && this.moves.areDrawn && !this.faults.losesDisks;
   }
 
-  private act(): void {
+  act(): void {
     this.faults.lurk();
     if (this.isMoving) this.moves.maybe();
-    else if (!this.faults.losesDisks) this.swap.maybe();
+    else if (this.isAlone && !this.faults.losesDisks) this.swap.maybe();
     const roll = nextBelow(this.dice, 100);
     if (roll < this.faultShare) this.faults.make();
     else if (roll < this.faultShare + 5) this.revive();
@@ -185,16 +194,13 @@ class SyncSeedRun {
   }
 
   /** L1: once the faults end, the remaining nodes recover and each serves clients. */
-  private heal(): void {
+  private heal(): string | null {
     const { world, nodeIds } = this.cluster;
     this.faults.end();
     healLinks(world);
     if (this.isMoving && !this.moves.bringBack(WHOLE_MS))
-      world.violations.push({
-        invariant: "L1 a member that left is not taken in again",
-        at: world.eventCount,
-      });
-    if (world.violations.length > 0) return;
+      return "L1 a member that left is not taken in again";
+    if (world.violations.length > 0) return null;
     for (const id of nodeIds) {
       healNode(world, id);
       const [isUp, stays] = [this.cluster.isUp(id), this.left.includes(id)];
@@ -202,11 +208,8 @@ class SyncSeedRun {
       if (!isUp && stays) world.startNode(id);
     }
     runFor(world, WHOLE_MS, () => world.violations.length > 0 || this.isWhole());
-    if (world.violations.length > 0) return;
-    const wrong = this.isWhole()
-      ? stuckWrite(this.cluster, this.clients, this.left)
-      : this.notWhole();
-    if (wrong !== null) world.violations.push({ invariant: wrong, at: world.eventCount });
+    if (world.violations.length > 0) return null;
+    return this.isWhole() ? stuckWrite(this.cluster, this.clients, this.left) : this.notWhole();
   }
 
   private notWhole(): string {

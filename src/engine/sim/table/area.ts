@@ -9,7 +9,7 @@ import { partsOf } from "../../table/data/reader.ts";
 import { findVersion } from "../../table/objects.ts";
 import { type ChunkId, chunkName } from "../../table/schema.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
-import { type Area, defineArea, type Verb } from "../story/area.ts";
+import { type Area, type Condition, defineArea, type Verb } from "../story/area.ts";
 import { markNames } from "../story/mark-names.ts";
 import { nodeAmong, type Words } from "../story/words.ts";
 import { foldMarks, isNeverHidden } from "../world/trace.ts";
@@ -18,7 +18,7 @@ import { bucketOf } from "./cluster.ts";
 import { TableScene } from "./scene.ts";
 import { runTableSeed } from "./seed.ts";
 
-const BLOCK_BYTES = 1_000;
+export const BLOCK_BYTES = 1_000;
 const OBJECT_BYTES_MAX = 1_000_000;
 const LOAD_COUNT_MAX = 1_000;
 const KEY_FORM = /^[\w./-]{1,64}$/;
@@ -180,7 +180,7 @@ function traffic({ cluster, clients }: TableScene): string[] {
   ];
 }
 
-const verbs: readonly Verb<TableScene>[] = [
+export const tableVerbs: readonly Verb<TableScene>[] = [
   {
     name: "put",
     forms: ["KEY BYTES [if-none-match] [start] [via=b] [cut=BYTES]"],
@@ -342,30 +342,32 @@ const verbs: readonly Verb<TableScene>[] = [
   },
 ];
 
+export const tableConditions: readonly Condition<TableScene>[] = [
+  {
+    name: "ANSWERED",
+    summary: "ANSWERED: no client waits",
+    holds: ({ clients }) => clients.asked.every((asked) => outcomeOf(asked) !== null),
+  },
+  {
+    name: "OPEN",
+    summary: "OPEN(b): the node's gateway serves requests",
+    holds: ({ cluster }, node) => cluster.isGateOpen(nodeAmong(cluster.ids, node)),
+  },
+  {
+    name: "MASTER",
+    summary: "MASTER(b): the node is the master",
+    holds: ({ cluster }, node) => cluster.master() === nodeAmong(cluster.ids, node),
+  },
+];
+
 export const tableArea: Area = defineArea<TableScene>({
   name: "table",
   summary: "the S3 service: gateways, master, chunk stores, garbage and repair",
   example: "world table nodes=4",
   forms: ["[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000]"],
   makeWorld,
-  verbs,
-  conditions: [
-    {
-      name: "ANSWERED",
-      summary: "ANSWERED: no client waits",
-      holds: ({ clients }) => clients.asked.every((asked) => outcomeOf(asked) !== null),
-    },
-    {
-      name: "OPEN",
-      summary: "OPEN(b): the node's gateway serves requests",
-      holds: ({ cluster }, node) => cluster.isGateOpen(nodeAmong(cluster.ids, node)),
-    },
-    {
-      name: "MASTER",
-      summary: "MASTER(b): the node is the master",
-      holds: ({ cluster }, node) => cluster.master() === nodeAmong(cluster.ids, node),
-    },
-  ],
+  verbs: tableVerbs,
+  conditions: tableConditions,
   status,
   examples: {
     run: "run 5s until=ANSWERED show=table",

@@ -6,7 +6,8 @@
 
 import type { NodeId } from "../../base/ids.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
-import { healLinks, healNode, safetyPhase, seedReport } from "../seeds/seed-run.ts";
+import type { TableSettings } from "../../table/data/ports.ts";
+import { healLinks, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
 import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
@@ -29,11 +30,9 @@ export function runTableSeed(seed: number, how: SeedOptions = {}): SeedReport {
     nodeCount: how.nodeCount ?? drawnCount,
     flushMs,
     keep: "random",
-    settings: { blockBytes: BLOCK_BYTES, goneAfterMs: nextOf(dice, [500, 3_000, 600_000]) },
+    settings: drawSettings(dice),
   });
   const { world, cluster } = scene;
-  how.onWorld?.(world);
-  cluster.begin();
   const faults = {
     delayMs: [1, nextOf(dice, [2, 10, 30])] as const,
     loss: nextOf(dice, [0, 0, 0.005]),
@@ -44,12 +43,20 @@ export function runTableSeed(seed: number, how: SeedOptions = {}): SeedReport {
   for (const from of cluster.ids)
     for (const to of cluster.ids) if (from !== to) world.network.setLink(from, to, faults);
   for (const id of cluster.ids) world.filesOf(id, "chunks").syncMs = flushMs;
+  const begin = (): SeedPart => tablePart(scene, dice);
+  return runSeed(world, how, { seed, dice, events: EVENTS_MAX, driftMax: 50, begin });
+}
+
+export const drawSettings = (dice: Prng): Partial<TableSettings> => ({
+  blockBytes: BLOCK_BYTES,
+  goneAfterMs: nextOf(dice, [500, 3_000, 600_000]),
+});
+
+/** Starts the nodes and creates the bucket. */
+export function tablePart(scene: TableScene, dice: Prng): SeedPart {
+  scene.cluster.begin();
   const actions = new Actions(scene, dice);
-  const eventsMax = how.eventsMax ?? EVENTS_MAX;
-  safetyPhase(world, { dice, eventsMax, tape: how.tape, driftMax: 50, act: () => actions.act() });
-  const wrong = world.violations.length === 0 ? recover(scene) : null;
-  if (wrong !== null) world.violations.push({ invariant: wrong, at: world.eventCount });
-  return seedReport(world, seed);
+  return { act: () => actions.act(), recover: () => recover(scene) };
 }
 
 class Actions {

@@ -16,7 +16,7 @@ import { txnVerbs } from "./txn-verbs.ts";
 
 const MIB = 1_024 * 1_024;
 /** The real timeouts, with a journal that is small enough to keep in memory. */
-const STORY_LIMITS: VolumeLimits = {
+export const STORY_LIMITS: VolumeLimits = {
   ...VOLUME_LIMITS,
   segmentBytes: MIB,
   checkpointBytes: 4 * MIB,
@@ -44,7 +44,7 @@ function makeWorld(words: Words): VolumeScene {
   return { world: story.cluster.world, story };
 }
 
-const conditions: readonly Condition<VolumeScene>[] = [
+export const volumeConditions: readonly Condition<VolumeScene>[] = [
   {
     name: "SERVING",
     summary: "SERVING or SERVING(v): the newest owner could answer a flush",
@@ -82,14 +82,16 @@ const conditions: readonly Condition<VolumeScene>[] = [
   },
 ];
 
+export const volumeVerbs = [...ioVerbs, ...txnVerbs, mirrorVerb, ...operatorVerbs, ...clientVerbs];
+
 export const volumeArea: Area = defineArea<VolumeScene>({
   name: "volume",
   summary: "mirrored block volumes: transactions, flushes, takeover, resync",
   example: "world volume nodes=3 volume=v:64M",
   forms: [`[nodes=3] [seed=1] [volume=v:64M|none] ${DRAFT_FORM} [window=64M]`],
   makeWorld,
-  verbs: [...ioVerbs, ...txnVerbs, mirrorVerb, ...operatorVerbs, ...clientVerbs],
-  conditions,
+  verbs: volumeVerbs,
+  conditions: volumeConditions,
   status: ({ story }) => story.statusLines(),
   examples: {
     run: "run 5s until=WHOLE",

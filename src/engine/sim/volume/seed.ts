@@ -1,10 +1,3 @@
-/**
- * One seed run of a volume with 1 to 5 mirrors. The limits are small, so that windows fill,
- * segments are recycled and checkpoints run. Clients work through the faults of `faults.ts`. Then
- * the faults end and the volume is audited; one mirror is rolled back, wiped or damaged and must be
- * copied again; and the volume is audited once more after every node has lost power.
- */
-import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { BrokenInvariant } from "../../base/invariant.ts";
 import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
@@ -14,8 +7,9 @@ import { EXTENT_BLOCKS, PAGE_BLOCKS } from "../../volume/mirror/block-table.ts";
 import type { Range } from "../../volume/runs.ts";
 import { BLOCK_BYTES, type VolumeMap } from "../../wire/volume-messages.ts";
 import type { FilesCopy } from "../host/files.ts";
-import { safetyPhase, seedReport } from "../seeds/seed-run.ts";
+import { drawClockRates, runSeed, type SeedPart } from "../seeds/seed-run.ts";
 import type { SeedOptions, SeedReport } from "../story/area.ts";
+import { DAEMON } from "../world/process.ts";
 import { runFor } from "../world/steer.ts";
 import { Audit } from "./audit.ts";
 import { checkDamage, checkOwners } from "./checkers.ts";
@@ -30,9 +24,15 @@ const KIB = 1_024;
 /** Between the two regions of `drawRegions`. */
 const VISITED: Range = { first: 100, count: 4 };
 /** Paxos elects faster than on a real node, like everything else here. */
-const TIMING = { leaseMs: 600, renewMs: 200, electMs: 150, collectMs: 500, requestMs: 1_500 };
+export const FAST_PAXOS = {
+  leaseMs: 600,
+  renewMs: 200,
+  electMs: 150,
+  collectMs: 500,
+  requestMs: 1_500,
+};
 
-const drawLimits = (dice: Prng): VolumeLimits => ({
+export const drawLimits = (dice: Prng): VolumeLimits => ({
   ...VOLUME_LIMITS,
   pingMs: 150,
   leaseMs: nextOf(dice, [600, 600, 2_000]),
@@ -74,40 +74,34 @@ export function runVolumeSeed(seed: number, how: SeedOptions = {}): SeedReport {
     nodeCount: how.nodeCount ?? drawnCount,
     recording: false,
     limits: drawLimits(dice),
-    timing: TIMING,
+    timing: FAST_PAXOS,
     flushMs: [0, nextOf(dice, [2, 20])],
     keep: "random",
   });
-  const { world, nodeIds } = cluster;
-  for (const id of nodeIds) world.node(id).clockRate = 0.97 + nextBelow(dice, 61) / 1_000;
-  let run: VolumeSeedRun | null = null;
-  world.check = () => run?.check() ?? null;
-  how.onWorld?.(world);
-  try {
-    const regions = drawRegions(dice);
-    const mirrors = nextChance(dice, 0.7) ? nodeIds.length : 1 + nextBelow(dice, nodeIds.length);
-    cluster.boot();
-    const map = cluster.create({
-      name: "v",
-      sizeBytes: Math.max(...regions.map(({ first, count }) => first + count)) * BLOCK_BYTES,
-      mirrors,
-      writeQuorum: nextChance(dice, 0.75) ? undefined : 1 + nextBelow(dice, mirrors),
-      answer: nextOf(dice, ["window", ...ANSWER_MODES]),
-    });
-    run = new VolumeSeedRun({ cluster, dice, map, regions });
-    run.run(how);
-  } catch (error) {
-    if (!(error instanceof BrokenInvariant || error instanceof EngineError)) throw error;
-    const invariant = error instanceof EngineError ? `L1 ${error.message}` : error.message;
-    world.violations.push({ invariant, at: world.eventCount });
-  }
-  for (const { node, end } of world.processes.values())
-    if (end?.kind === "halted" && end.code !== "STORE_SYNC_FAILED")
-      world.violations.push({
-        invariant: `L1 ${node} halted: ${end.detail}`,
-        at: world.eventCount,
-      });
-  return seedReport(world, seed);
+  drawClockRates(cluster.world, dice);
+  const begin = (): SeedPart => volumePart(cluster, dice, { isAlone: true });
+  return runSeed(cluster.world, how, { seed, dice, events: SEED_EVENTS, driftMax: 30, begin });
+}
+
+/** Starts the nodes and creates a volume. Beside other services, the power may always fail. */
+export function volumePart(
+  cluster: VolumeCluster,
+  dice: Prng,
+  { isAlone }: { readonly isAlone: boolean },
+): SeedPart {
+  const { nodeIds } = cluster;
+  const regions = drawRegions(dice);
+  const mirrors = nextChance(dice, 0.7) ? nodeIds.length : 1 + nextBelow(dice, nodeIds.length);
+  cluster.boot();
+  const map = cluster.create({
+    name: "v",
+    sizeBytes: Math.max(...regions.map(({ first, count }) => first + count)) * BLOCK_BYTES,
+    mirrors,
+    writeQuorum: nextChance(dice, 0.75) ? undefined : 1 + nextBelow(dice, mirrors),
+    answer: nextOf(dice, ["window", ...ANSWER_MODES]),
+  });
+  const losesPower = !isAlone || nextChance(dice, 0.8);
+  return new VolumePart({ cluster, dice, map, regions, losesPower });
 }
 
 type Setting = {
@@ -115,9 +109,10 @@ type Setting = {
   readonly dice: Prng;
   readonly map: VolumeMap;
   readonly regions: readonly Range[];
+  readonly losesPower: boolean;
 };
 
-class VolumeSeedRun {
+class VolumePart implements SeedPart {
   private readonly setting: Setting;
   private readonly workload: Workload;
   private readonly faults: VolumeFaults;
@@ -130,16 +125,16 @@ class VolumeSeedRun {
   private isJournalDamaged = false;
 
   constructor(setting: Setting) {
-    const { cluster, dice, map } = setting;
+    const { cluster, dice, map, losesPower } = setting;
     this.setting = setting;
-    const losesPower = nextChance(dice, 0.8);
     // An applied write is with the kernel of a write quorum, which only a power cut can undo.
     const keepsAnswered = map.answer === "durable" || (map.answer === "applied" && !losesPower);
     this.workload = new Workload({ ...setting, visited: VISITED, keepsAnswered });
-    this.faults = new VolumeFaults({ ...setting, workload: this.workload, losesPower });
+    this.faults = new VolumeFaults({ ...setting, workload: this.workload });
     this.audit = new Audit(cluster, map, this.workload, this.faults.rotted);
     this.faultShare = nextOf(dice, [3, 6, 12]);
     this.repairShare = this.faultShare * nextOf(dice, [1.5, 3]);
+    cluster.world.addCheck(() => this.check());
     const isLossy = nextChance(dice, 0.4);
     cluster.world.network.faults = {
       delayMs: [1, nextOf(dice, [2, 8, 40])],
@@ -149,11 +144,9 @@ class VolumeSeedRun {
     };
   }
 
-  run({ eventsMax = SEED_EVENTS, tape }: SeedOptions): void {
+  recover(): string | null {
     const { cluster, dice } = this.setting;
     const { world } = cluster;
-    safetyPhase(world, { dice, eventsMax, tape, driftMax: 30, act: () => this.act() });
-    if (world.violations.length > 0) return;
     this.faults.endAll();
     runFor(world, QUIET_MS, () => world.violations.length > 0);
     this.audit.checkContent();
@@ -166,15 +159,19 @@ class VolumeSeedRun {
     this.faults.cutAllPower();
     this.faults.endAll();
     this.audit.checkContent();
+    for (const { node, name, end } of world.processes.values())
+      if (name === DAEMON && end?.kind === "halted" && end.code !== "STORE_SYNC_FAILED")
+        return `L1 ${node} halted: ${end.detail}`;
+    return null;
   }
 
-  check(): string | null {
+  private check(): string | null {
     const { cluster, map } = this.setting;
     const damaged = { blocks: this.faults.rotted.size > 0, journal: this.isJournalDamaged };
     return checkOwners(cluster, map.id) ?? checkDamage(cluster.world.trace.marks, damaged);
   }
 
-  private act(): void {
+  act(): void {
     const { cluster, dice } = this.setting;
     const roll = nextBelow(dice, 100);
     if (roll < this.faultShare) this.faults.make();

@@ -8,7 +8,7 @@ import { unreachable } from "../../base/invariant.ts";
 import type { Prng } from "../../base/prng.ts";
 import type { Agenda, Entry } from "./agenda.ts";
 import type { Frame, Network } from "./network.ts";
-import { type Caller, DAEMON, type Item, kindOf, type Process } from "./process.ts";
+import { type Caller, DAEMON, type Item, kindOf, LOG, type Process } from "./process.ts";
 import type { Trace } from "./trace.ts";
 
 /** How bodies become frames, both ways. */
@@ -49,6 +49,8 @@ export class Courier<In, Ans, Send, Reply> {
   private lastFrameId = 0;
   /** The node whose register everyone asks. Without one, each node has its own. */
   registerNode: NodeId | null = null;
+  /** The name of the process that a request is for. */
+  serviceOf = ({ server }: Frame): string => (server === REGISTER ? REGISTER : DAEMON);
 
   constructor(
     host: CourierHost<In, Ans, Send, Reply>,
@@ -160,9 +162,8 @@ export class Courier<In, Ans, Send, Reply> {
   /** The process that would receive this frame now. */
   targetOf(frame: Frame): Process<In, Ans, Send, Reply> | null {
     if (frame.toward === "client") return this.host.alive(frame.client);
-    return frame.server === REGISTER
-      ? this.host.running(this.registerNode ?? frame.from, REGISTER)
-      : this.host.running(frame.server, DAEMON);
+    const node = frame.server === REGISTER ? (this.registerNode ?? frame.from) : frame.server;
+    return this.host.running(node, this.serviceOf(frame));
   }
 
   /** Notifies every process that had a link to `server`, which has just ended. */
@@ -170,12 +171,13 @@ export class Courier<In, Ans, Send, Reply> {
     server: Process<In, Ans, Send, Reply>,
     clients: Iterable<Process<In, Ans, Send, Reply>>,
   ): void {
-    const address =
-      server.name === REGISTER ? REGISTER : server.name === DAEMON ? server.node : null;
-    if (address === null) return;
-    for (const client of clients)
-      if (address !== REGISTER || server.node === (this.registerNode ?? client.node))
-        this.loseLink(client, address, REFUSED_AFTER_MS);
+    const { name, node } = server;
+    for (const client of clients) {
+      if (name === DAEMON || (name === LOG && client.name !== DAEMON))
+        this.loseLink(client, node, REFUSED_AFTER_MS);
+      if (name === REGISTER && node === (this.registerNode ?? client.node))
+        this.loseLink(client, REGISTER, REFUSED_AFTER_MS);
+    }
   }
 
   private loseLink(

@@ -33,6 +33,11 @@ export class NodeTable<In, Ans, Send, Reply> {
     });
   }
 
+  /** Adds or replaces a process that the node starts. */
+  setService(id: NodeId, name: string, make: () => Core<In, Ans, Send, Reply>): void {
+    this.node(id).services.set(name, make);
+  }
+
   node(id: NodeId): SimNode<In, Ans, Send, Reply> {
     const node = this.nodes.get(id);
     if (node === undefined)

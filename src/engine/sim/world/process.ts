@@ -11,6 +11,8 @@ import type { Frame } from "./network.ts";
 
 /** Name of the process that a message to a node reaches. */
 export const DAEMON = "daemon";
+/** The log's part of a daemon that has other services too. It restarts alone under a new primary. */
+export const LOG = "log";
 
 /**
  * What can be on the agenda. A frame finds its process when it arrives. `cause` is the event that
@@ -130,7 +132,7 @@ export type SimNode<In, Ans, Send, Reply> = {
   /** Copies of the folder, by name. */
   readonly saved: Map<string, DiskImage>;
   /** Long-running processes by name, started with the node. */
-  readonly services: ReadonlyMap<string, () => Core<In, Ans, Send, Reply>>;
+  readonly services: Map<string, () => Core<In, Ans, Send, Reply>>;
   /** Live processes by name: instance numbers. */
   readonly running: Map<string, number>;
   /** Added to virtual time in every event of this node. */

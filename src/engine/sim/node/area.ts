@@ -1,0 +1,168 @@
+/**
+ * The area `node`: whole nodes, with the store, the log, a volume and S3. Its scene is made of the
+ * scenes of the other areas, and it takes their verbs and conditions.
+ */
+import { mergeConditions, mergeTransitions } from "../merge/area.ts";
+import { logVerbs } from "../merge/log-verbs.ts";
+import { promotionVerbs } from "../merge/promotion-verbs.ts";
+import { StoryCluster } from "../merge/story.ts";
+import { type MergeScene, mergeVerbs } from "../merge/verbs.ts";
+import { type Area, type Condition, defineArea, type Scene, type Verb } from "../story/area.ts";
+import { markNames } from "../story/mark-names.ts";
+import type { Words } from "../story/words.ts";
+import { profileNamed, syncConditions, syncExamples, syncTransitions } from "../sync/area.ts";
+import { type PaxosScene, paxosVerbs } from "../sync/paxos-verbs.ts";
+import { PaxosStory } from "../sync/story.ts";
+import { syncVerbs } from "../sync/verbs.ts";
+import { BLOCK_BYTES, tableConditions, tableVerbs } from "../table/area.ts";
+import { TableScene } from "../table/scene.ts";
+import { STORY_LIMITS, volumeConditions, volumeVerbs } from "../volume/area.ts";
+import { type VolumeScene, VolumeStory } from "../volume/story.ts";
+import { ALL_MESSAGES, logRoles } from "./cluster.ts";
+import { runNodeSeed } from "./seed.ts";
+
+type NodeScene = Scene & {
+  readonly store: PaxosScene;
+  readonly log: MergeScene;
+  readonly volumes: VolumeScene;
+  readonly s3: TableScene;
+};
+type PartName = Exclude<keyof NodeScene, "world">;
+
+const NODE_COUNTS = { min: 3, max: 7 };
+const VOLUME_BYTES = 64 * 1_024 * 1_024;
+/** They would change the members, a whole disk or the register behind the other services' backs. */
+const LEFT_OUT = ["member", "lose-disk", "folder", "register", "log init"];
+/** `trace` and `ANSWERED` are for all parts at once. */
+const REPLACED = ["trace", "ANSWERED"];
+
+function makeWorld(words: Words): NodeScene {
+  const { min, max } = NODE_COUNTS;
+  const nodeCount = words.count("nodes", min);
+  const seed = words.count("seed", 1);
+  const keepCount = words.count("keep", 500);
+  if (nodeCount < min || nodeCount > max)
+    throw words.refuse(`nodes is ${nodeCount}, expected ${min} to ${max}`);
+  if (keepCount < 1) throw words.refuse("keep is 0, expected 1 or more");
+  words.done();
+  const sync = profileNamed("default", 2_000, "full");
+  const paxos = new PaxosStory({
+    ...ALL_MESSAGES,
+    seed,
+    nodeCount,
+    keepCount,
+    sync,
+  });
+  const { world, nodeIds } = paxos;
+  world.trace.recording = false;
+  const s3 = new TableScene({ paxos, settings: { blockBytes: BLOCK_BYTES } });
+  const volumes = new VolumeStory({ paxos, limits: STORY_LIMITS });
+  s3.cluster.begin();
+  volumes.create({ name: "v", sizeBytes: VOLUME_BYTES });
+  const log = new StoryCluster(seed, logRoles(nodeIds), {
+    paxos,
+    checkers: paxos.clients.checkers,
+  });
+  log.begin(0);
+  return {
+    world,
+    s3,
+    store: { world, story: paxos },
+    log: { world, story: log },
+    volumes: { world: volumes.cluster.world, story: volumes },
+  };
+}
+
+const isTaken = ({ name }: { name: string }): boolean =>
+  !LEFT_OUT.includes(name) && !REPLACED.includes(name);
+
+const verbsOf = <Name extends PartName>(
+  part: Name,
+  verbs: readonly Verb<NodeScene[Name]>[],
+): Verb<NodeScene>[] =>
+  verbs
+    .filter(isTaken)
+    .map((verb) => ({ ...verb, run: (scene, words) => verb.run(scene[part], words) }));
+
+const conditionsOf = <Name extends PartName>(
+  part: Name,
+  conditions: readonly Condition<NodeScene[Name]>[],
+): Condition<NodeScene>[] =>
+  conditions.map((each) => ({ ...each, holds: (scene, text) => each.holds(scene[part], text) }));
+
+/** `write` and `trim` are the volume's. */
+const storeVerbs = paxosVerbs.map((verb) =>
+  ["write", "trim"].includes(verb.name)
+    ? { ...verb, name: `paxos ${verb.name}`, example: `paxos ${verb.example}` }
+    : verb,
+);
+
+const conditions = [
+  ...conditionsOf("store", syncConditions),
+  ...conditionsOf("log", mergeConditions),
+  ...conditionsOf("volumes", volumeConditions),
+  ...conditionsOf("s3", tableConditions),
+];
+
+const answered: Condition<NodeScene> = {
+  name: "ANSWERED",
+  summary: "ANSWERED: no client of the store, a volume or S3 waits",
+  holds: (scene) => conditions.every((each) => each.name !== "ANSWERED" || each.holds(scene, "")),
+};
+
+const trace: Verb<NodeScene> = {
+  name: "trace",
+  forms: ["on|off"],
+  example: "trace on",
+  summary:
+    "show every message during a verb of the store, the log or S3, or only its marks and outcome",
+  run({ store, log, s3 }, words) {
+    const isOn = words.either("on", "off");
+    words.done();
+    for (const part of [store.story, log.story, s3]) part.tracing = isOn;
+    return [isOn ? "every message is shown" : "marks and outcomes are shown"];
+  },
+};
+
+function status({
+  store,
+  log: { story: log },
+  volumes: { story: volumes },
+  s3,
+}: NodeScene): string[] {
+  const open = s3.cluster.ids.filter((id) => s3.cluster.isGateOpen(id));
+  return [
+    store.story.statusLine(),
+    `log: primary ${log.primary}, epoch ${log.epochOf(log.primary)}, signed ${log.signedSize}`,
+    `s3: ${open.join(" ") || "no node"} serving`,
+    ...[...volumes.volumes.values()].flatMap((volume) => volumes.volumeLines(volume)),
+  ];
+}
+
+export const nodeArea: Area = defineArea<NodeScene>({
+  name: "node",
+  summary: "whole nodes: the store, the log, a volume and S3 together",
+  example: "world node nodes=3 keep=10",
+  forms: ["[nodes=3] [seed=1] [keep=500]"],
+  makeWorld,
+  verbs: [
+    ...verbsOf("volumes", volumeVerbs),
+    ...verbsOf("store", [...storeVerbs, ...syncVerbs]),
+    ...verbsOf("log", [...mergeVerbs, ...promotionVerbs, ...logVerbs]),
+    ...verbsOf("s3", tableVerbs),
+    trace,
+  ],
+  conditions: [...conditions.filter(isTaken), answered],
+  status,
+  transitions: { ...syncTransitions, ...mergeTransitions },
+  examples: syncExamples,
+  marks: markNames(),
+  isPlain: ({ volumes: { story }, s3: { cluster } }) =>
+    story.cluster.isAtRest &&
+    !story.isWaiting &&
+    cluster.ids.every((id) => cluster.nodeAt(id)?.isAtRest ?? true),
+  isRestless: true,
+  show: "marks",
+  runSeed: runNodeSeed,
+  nodeCounts: NODE_COUNTS,
+});

@@ -1,0 +1,28 @@
+/** What the scenarios and the seeds of the area `node` share: one wire for all services, and the log's roles. */
+import type { NodeId } from "../../base/ids.ts";
+import type { MergeShape } from "../merge/world.ts";
+import type { PaxosWorldOptions } from "../paxos/world.ts";
+import { describeTable } from "../table/cluster.ts";
+import { describeVolume, volumeWire } from "../volume/cluster.ts";
+import { kindOf } from "../world/process.ts";
+
+export const ALL_MESSAGES: Pick<PaxosWorldOptions, "wire" | "describe"> = {
+  wire: volumeWire,
+  describe: (body) =>
+    (/^(table|chunk)\./.test(kindOf(body)) ? describeTable : describeVolume)(body),
+};
+
+/** As `cairn up` gives them: every node stores and serves, and the first is the primary. */
+export function logRoles(nodeIds: readonly NodeId[]): MergeShape {
+  const [primary, ...secondaries] = nodeIds as [NodeId, ...NodeId[]];
+  return {
+    primary,
+    secondaries,
+    storages: nodeIds,
+    frontends: nodeIds,
+    backupquorum: 1,
+    storagequorum: 2,
+    cosign: "prefer",
+    isPromotable: true,
+  };
+}

@@ -1,0 +1,73 @@
+/**
+ * One seed run of whole nodes. The parts of the areas `sync`, `volume`, `table` and `promotion` take
+ * turns on one cluster, so each meets the faults of the others, and all their checkers run. Paxos
+ * trims early: a node that was down copies a store while its volumes, chunks and log go on.
+ */
+import { nextBelow, nextChance, nextOf, type Prng, prng } from "../../base/prng.ts";
+import { promotionPart } from "../merge/promotion-seed.ts";
+import { MergeRun } from "../merge/run.ts";
+import { PaxosCluster } from "../paxos/world.ts";
+import { drawClockRates, healNode, runSeed, type SeedPart } from "../seeds/seed-run.ts";
+import type { SeedOptions, SeedReport } from "../story/area.ts";
+import { drawMembers, SyncPart } from "../sync/seed.ts";
+import { TableScene } from "../table/scene.ts";
+import { drawSettings, tablePart } from "../table/seed.ts";
+import { VolumeCluster } from "../volume/cluster.ts";
+import { drawLimits, FAST_PAXOS, volumePart } from "../volume/seed.ts";
+import { ALL_MESSAGES, logRoles } from "./cluster.ts";
+
+const SEED_EVENTS = 15_000;
+/** Of all actions. The parts fail the syncs of their own files. */
+const STORE_FSYNC_CHANCE = 0.002;
+
+export function runNodeSeed(seed: number, how: SeedOptions = {}): SeedReport {
+  const dice = prng(seed ^ 0x40de);
+  const drawnCount = nextOf(dice, [3, 3, 3, 4, 5]);
+  const members = drawMembers(seed, dice, nextChance(dice, 0.1));
+  const paxos = new PaxosCluster({
+    ...members,
+    ...ALL_MESSAGES,
+    nodeCount: how.nodeCount ?? drawnCount,
+    timing: { ...members.timing, ...FAST_PAXOS },
+  });
+  drawClockRates(paxos.world, dice);
+  const begin = (): SeedPart => allParts(seed, dice, paxos);
+  return runSeed(paxos.world, how, { seed, dice, events: SEED_EVENTS, driftMax: 60, begin });
+}
+
+function allParts(seed: number, dice: Prng, paxos: PaxosCluster): SeedPart {
+  const { world, nodeIds } = paxos;
+  const store = new SyncPart({ seed, dice, cluster: paxos, isAlone: false });
+  const s3 = new TableScene({ paxos, settings: drawSettings(dice) });
+  const volumes = new VolumeCluster({ paxos, limits: drawLimits(dice) });
+  for (const id of nodeIds) world.filesOf(id, "chunks").syncMs = [0, nextOf(dice, [1, 8, 40])];
+  const table = tablePart(s3, dice);
+  const replicas = { paxos, checkers: store.checkers };
+  const log = new MergeRun({ seed, shape: logRoles(nodeIds), recording: false, replicas });
+  // The volume recovers first, because it ends with a power cut that the others must survive too.
+  const parts = [
+    volumePart(volumes, dice, { isAlone: false }),
+    store,
+    promotionPart(log, dice),
+    table,
+  ];
+  const turns = parts.flatMap((part) => Array<SeedPart>(1 + nextBelow(dice, 4)).fill(part));
+  return {
+    act() {
+      if (nextChance(dice, STORE_FSYNC_CHANCE))
+        world.node(nextOf(dice, nodeIds)).faults.failNext = 1;
+      else nextOf(dice, turns).act();
+    },
+    recover() {
+      for (const id of nodeIds) {
+        healNode(world, id);
+        world.filesOf(id, "chunks").failsNextSync = false;
+      }
+      for (const part of parts) {
+        const wrong = part.recover();
+        if (wrong !== null || world.violations.length > 0) return wrong;
+      }
+      return null;
+    },
+  };
+}
