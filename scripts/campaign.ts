@@ -38,7 +38,8 @@ const FLIPS = 200;
 const KILL_SEED = 2_026;
 
 type Outcome = {
-  readonly isOk: boolean /** Lines of the result. */;
+  readonly isOk: boolean;
+  /** Lines of the result. */
   readonly says: readonly string[];
 };
 type Campaign = {

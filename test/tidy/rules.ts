@@ -34,9 +34,9 @@ const NOT_FOR_SIM = /^src\/engine\/node\//;
 const PURE_BUILTINS: readonly string[] = ["node:crypto", "node:zlib", "node:path"];
 /** The store on disk is LMDB, its data file and their bytes, and the system's calls for them; all else in store/ is computation. */
 const STORE_ON_DISK = /^src\/engine\/store\/(lmdb(-\w+)*|libc|file-system)\.ts$/;
-/** Files, and the one call for them that node:fs lacks. */
 const PAGE = /^src\/engine\/page\//;
-const FOR_STORE_ON_DISK: readonly string[] = ["node:fs", "node:fs/promises", "bun:ffi"];
+/** Files, the calls for them that node:fs lacks, and the system's error numbers. */
+const FOR_STORE_ON_DISK: readonly string[] = ["node:fs", "node:fs/promises", "bun:ffi", "node:os"];
 const PACKAGES: Readonly<Record<string, RegExp>> = {
   lmdb: STORE_ON_DISK,
   tweetnacl: /^src\/engine\/(wire|node)\//,

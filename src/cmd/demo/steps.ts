@@ -1,4 +1,7 @@
-/** The demo of the merge's process layout: one step is frozen, another is killed, and the log goes on. */
+/**
+ * The demo of the merge's process layout: one step is frozen, another is killed, and the log goes
+ * on.
+ */
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { type DemoCluster, nodeOf } from "./cluster.ts";

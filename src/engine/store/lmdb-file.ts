@@ -1,4 +1,7 @@
-/** The size of LMDB's data file, and whether a failed commit hit a full disk (docs/design/storage.md). */
+/**
+ * The size of LMDB's data file, and whether a failed commit hit a full disk
+ * (docs/design/storage.md).
+ */
 import { closeSync, openSync, statSync, unlinkSync, writeSync } from "node:fs";
 import { constants } from "node:os";
 import { isNoSpace } from "./file-system.ts";

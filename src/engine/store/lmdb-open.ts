@@ -9,6 +9,7 @@ import {
   closeSync,
   constants,
   existsSync,
+  mkdtempSync,
   openSync,
   rmSync,
   statSync,
@@ -33,8 +34,10 @@ export function mustBeOpenable(dir: string, mapBytes: number): void {
   for (const path of paths) mustBeWritable(dir, path);
   mustHaveDescriptors(dir);
   const isCreating = paths.some((path) => !statSync(path, { throwIfNoEntry: false })?.size);
-  const path = join(dir, isCreating ? `probe.${process.pid}` : "data.mdb");
+  let probe: string | null = null;
   try {
+    if (isCreating) probe = mkdtempSync(join(dir, "probe-"));
+    const path = join(probe ?? dir, "data.mdb");
     if (isCreating) writeFileSync(path, new Uint8Array(FIRST_BYTES));
     if (!canMap(path, 1, PROT_READ_WRITE))
       throw new EngineError("FAILED", `${dir}: its file system cannot map files into memory`);
@@ -43,7 +46,7 @@ export function mustBeOpenable(dir: string, mapBytes: number): void {
     if (!isNoSpace(cause)) throw cause;
     throw new EngineError("STORE_FULL", `${dir}: no room to create a store's files`, { cause });
   } finally {
-    if (isCreating) rmSync(path, { force: true });
+    if (probe !== null) rmSync(probe, { recursive: true, force: true });
   }
 }
 

@@ -1,4 +1,6 @@
-/** What a scrub of the log finds, and helpers that every part of a repair uses (docs/design/log.md). */
+/**
+ * What a scrub of the log finds, and helpers that every part of a repair uses (docs/design/log.md).
+ */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import type { MergeConfig } from "../config.ts";

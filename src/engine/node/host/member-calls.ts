@@ -1,4 +1,6 @@
-/** Requests to the members and their answers, on links of their own: the real `Host.call`. */
+/**
+ * Requests to the members and their answers, on links of their own: the real `Host.call`.
+ */
 import { EngineError } from "../../base/errors.ts";
 import type { NodeId } from "../../base/ids.ts";
 import { OpenCalls } from "../../host/calls.ts";

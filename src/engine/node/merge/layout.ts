@@ -1,4 +1,6 @@
-/** The process layouts of the merge loop: `merge run --processes` and `[merge] processes`. */
+/**
+ * The process layouts of the merge loop: `merge run --processes` and `[merge] processes`.
+ */
 export const LAYOUTS = ["separate", "shared"] as const;
 export type Layout = (typeof LAYOUTS)[number];
 

@@ -31,7 +31,8 @@ import type { PaxosCluster } from "./world.ts";
 type Chosen = {
   readonly hash: Uint8Array;
   readonly ops: Batch;
-  readonly by: NodeId /** The ballot of the leader that learned it first. */;
+  readonly by: NodeId;
+  /** The ballot of the leader that learned it first. */
   readonly ballot: Ballot;
 };
 /** What was last seen of a node. */
