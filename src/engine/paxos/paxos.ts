@@ -430,6 +430,8 @@ function readAgain(turn: Turn): void {
 
 function onLost(turn: Turn, peer: NodeId): void {
   const { state } = turn;
+  // Store sync has a link to its own node. A leader that loses it still leads, and keeps its holds.
+  if (peer === state.config.self) return;
   if (state.unansweredMs.has(peer) || peer === state.leader)
     state.unansweredMs.set(peer, Number.NEGATIVE_INFINITY);
   onLinkLost(turn, peer);

@@ -79,4 +79,9 @@ export const guardMutants: readonly Mutant[] = [
     test: ["sim/volume-clients.test.ts", "an old pong"],
     edits: [["volume/gateway/uplink", "«this.noteStall();» // a message", ";"]],
   },
+  {
+    name: "paxos.own-link-deposes",
+    test: ["sync/own-link.test.ts", "keeps its holds"],
+    edits: [["paxos/paxos", "its holds. if («peer === state.config.self»)", "false"]],
+  },
 ];
