@@ -120,7 +120,7 @@ export function* deleteVolume(node: VolumeNode, name: string, timeoutMs: number)
 function* namesInUse(node: VolumeNode, map: VolumeMap): Task<string[]> {
   if (!wasActivated(map)) return [];
   const presences = yield* node.releases.survey();
-  // A leader of the first release does not know the command, and its nodes would not obey it.
+  // A leader of release 0.2.0 does not know the command, and its nodes would not obey it.
   if (presences.values().some((presence) => presence === "old")) return [];
   const untilMs = node.host.upMs() + LEAVE_MS;
   let isHeld = yield* hasAttachments(node, map.id);

@@ -9,7 +9,7 @@ import type { Message, VolumeMessage } from "../wire/volume-messages.ts";
 import type { Calls } from "./calls.ts";
 import type { VolumeHost } from "./host.ts";
 
-/** `old`: it runs the first release. `stopping`: it runs this one, and takes on no new work. */
+/** `old`: it runs release 0.2.0. `stopping`: it runs this one, and takes on no new work. */
 export type Presence = "current" | "old" | "stopping" | "down";
 
 /** No volume has this id. */

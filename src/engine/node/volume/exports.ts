@@ -25,7 +25,7 @@ import { RELAY_ACCEPTED, Relay, relayTransport } from "./relay.ts";
 export const OPEN_MS = 15_000;
 const RETRY_MS = 20;
 const REFRESH_MS = 250;
-/** Clients that nodes of the first release relay to this one. */
+/** Clients that nodes of release 0.2.0 relay to this one. */
 const RELAYED_MAX = 256;
 const ID_CHARS_MAX = 128;
 
@@ -130,7 +130,7 @@ export class Exports {
       : notNow(`${name} exists, but is suspended; see \`cairn volume status ${name}\``);
   }
 
-  /** Serves a client that a node of the first release relays. Closes the link if this node is not the owner. */
+  /** Serves a client that a node of release 0.2.0 relays. Closes the link if this node is not the owner. */
   accept(
     from: NodeId,
     { volume, client, isStructured, hasContext }: RequestOf<"volume.relay">,

@@ -1,5 +1,5 @@
 /**
- * Access between nodes of two releases, during an upgrade. The first release has no gateways: the
+ * Access between nodes of two releases, during an upgrade. Release 0.2.0 has no gateways: the
  * client's node does the NBD handshake, then pipes the connection's bytes to the owner over a sealed
  * link of their own. Backpressure passes through in both directions. The connection ends with the epoch.
  */
