@@ -68,6 +68,7 @@ test("nothing of format 3 is written before every member reads it", () => {
     { kind: "put", ...PLAIN, key: "copy", source },
     { kind: "put", ...PLAIN, key: "k", acl: "private" },
     { kind: "put", ...PLAIN, key: "k", encryption },
+    { kind: "put", ...PLAIN, key: "k", inline: Uint8Array.of(1) },
     { kind: "begin", ...PLAIN, key: "k", acl: "private" },
     { kind: "begin", ...PLAIN, key: "k", encryption },
     { kind: "set-acl", ...inBucket, key: "k", versionId: null, acl: "private", ifStamp: null },
@@ -238,7 +239,9 @@ test("after any commands, references and counts are exact, and each key's newest
         } as const;
         const from = newestIn(master, other);
         const source = from?.isMarker === false ? sourceOf(other, from.stamp) : null;
-        if (kind === "put") master.put(key, { chunk: master.newChunk(1 + picks[0]!) });
+        if (kind === "put" && picks[0]! % 2 === 1)
+          master.put(key, { inline: new Uint8Array(picks[0]!) });
+        else if (kind === "put") master.put(key, { chunk: master.newChunk(1 + picks[0]!) });
         else if (kind === "copy") master.put(key, { source });
         else if (kind === "part") master.run({ ...ofPart, chunk: master.newChunk(7) });
         else if (kind === "copy part") {

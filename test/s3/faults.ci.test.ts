@@ -85,9 +85,10 @@ async function masterAt(): Promise<number> {
   return live.ready.nodes.findIndex(({ id }) => id === leader);
 }
 
-async function objectCount(): Promise<{ readonly all: number; readonly inFiles: number }> {
+async function objectCount(): Promise<{ readonly inChunks: number; readonly inFiles: number }> {
   const rows = await s3Json<{ size: number }>(live, "ls", Bucket);
-  return { all: rows.length, inFiles: rows.filter(({ size }) => size > 65_536).length };
+  const above = (bytes: number): number => rows.filter(({ size }) => size > bytes).length;
+  return { inChunks: above(4_096), inFiles: above(65_536) };
 }
 
 if (LOAD_MS > 0)
@@ -179,10 +180,10 @@ test("kill -9 of each node, the master first, loses no acknowledged PUT and mixe
   await s3Json(live, "scrub");
   const collected = await s3Json<CollectReport>(live, "gc", "--grace", "0", "--yes");
   expect(collected.map(({ deleted }) => deleted.chunks > 0)).toEqual([true, true, true]);
-  const { all, inFiles } = await objectCount();
+  const { inChunks, inFiles } = await objectCount();
   const left = await s3Json<CollectReport>(live, "gc", "--grace", "0", "--dry-run");
   expect(left.map((each) => Object.values(each).flatMap(({ chunks }) => chunks ?? []))).toEqual(
-    NODES.map(() => [all, 0, 0, 0]),
+    NODES.map(() => [inChunks, 0, 0, 0]),
   );
   expect(NODES.map((at) => chunkFiles(live.node(at).dir).length)).toEqual(NODES.map(() => inFiles));
 

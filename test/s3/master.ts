@@ -32,6 +32,7 @@ export const PLAIN = {
   acl: null,
   encryption: null,
   source: null,
+  inline: null,
   ifMatch: null,
   ifNoneMatch: null,
   algorithm: "",

@@ -114,3 +114,15 @@ test("format 3 of S3: shared and encrypted data, ACLs, settings and a quota read
     "AES256",
   );
 });
+
+test("format 3 of S3: inline objects, plain and encrypted, read as they were written", async () => {
+  await using bench = await UpBench.open();
+  const { textOf } = await start(bench, "s3-v3-inline");
+  expect(await s3Json({ bench }, "scrub")).toMatchObject([{ chunks: 0 }]);
+  expect(await textOf("plain")).toBe("second");
+  expect(await textOf("plain", { VersionId: "null" })).toBe("first");
+  expect(await textOf("managed")).toBe("m".repeat(4_096));
+  expect(await textOf("managed copy")).toBe("m".repeat(4_096));
+  const customer = { SSECustomerAlgorithm: "AES256", SSECustomerKey: "k".repeat(32) };
+  expect(await textOf("customer", customer)).toBe("for key holders");
+});

@@ -1,6 +1,6 @@
 /**
  * The metadata changes that a gateway sends to the master (the Paxos leader). A command names
- * chunks and never carries object data. `by` is the access key that asked, so that the master can
+ * chunks, and carries only the data of an inline object. `by` is the access key that asked, so that the master can
  * refuse a key that the sending node does not yet know to be revoked; it is empty for a node's own work.
  */
 import {
@@ -26,6 +26,7 @@ import {
   checksum,
   grants,
   holders,
+  inlineData,
   nodeName,
   objectKey,
   pairs,
@@ -108,6 +109,8 @@ export const commands = messages({
       ...conditions,
       ...addedFields,
       ...copied,
+      /** In place of `chunk`. */
+      inline: added(4, inlineData),
     },
   ],
   delete: [15, { ...inBucket, items: list(deletion, DELETE_COUNT_MAX) }],

@@ -48,7 +48,7 @@ export function needsUpgrade(command: TableCommand): boolean {
     case "configure":
       return command.json !== null && !FIRST_SETTING_NAMES.some((name) => name === command.name);
     case "put":
-      return (command.acl ?? command.encryption ?? command.source) !== null;
+      return (command.acl ?? command.encryption ?? command.source ?? command.inline) !== null;
     case "begin":
       return (command.acl ?? command.encryption) !== null;
     case "part":

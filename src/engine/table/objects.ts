@@ -10,6 +10,8 @@ import {
   type Attributes,
   type Bucket,
   bucketRow,
+  inlineRow,
+  isInline,
   type ObjectVersion,
   objectRow,
   parseStampId,
@@ -79,6 +81,10 @@ export function findVersion(
     : null;
 }
 
+/** As it is stored, so perhaps encrypted. Null unless the version is inline. */
+export const inlineOf = (rows: Rows, version: ObjectVersion): Uint8Array | null =>
+  isInline(version) ? (rows.get(rowKeys.inline(version.stamp), inlineRow)?.data ?? null) : null;
+
 const rowOf = (bucket: number, key: string, { version, isCurrent }: Located): Uint8Array =>
   isCurrent ? rowKeys.current(bucket, key) : rowKeys.older(bucket, key, version.stamp);
 
@@ -101,6 +107,7 @@ function unlink({ rows, meter }: Change, bucket: number, key: string, located: L
 
 function erase(change: Change, bucket: number, key: string, found: Located): void {
   unlink(change, bucket, key, found);
+  if (isInline(found.version)) change.rows.delete(rowKeys.inline(found.version.stamp));
   change.dropChunk(found.version.chunk);
   if (found.version.manifest !== null) change.dropManifest(found.version.manifest);
 }
@@ -158,9 +165,13 @@ export function putObject(change: Change, bucket: Bucket, command: CommandOf<"pu
   // Before the old version goes, which may be the source.
   if (shared === null) change.addChunk(chunk);
   else change.share(shared);
+  const data = shared === null ? command.inline : inlineOf(change.rows, shared);
+  if (data !== null) change.rows.put(rowKeys.inline(change.stamp), inlineRow.encode({ data }));
   return addVersion(change, bucket, key, {
     isMarker: false,
-    size: shared?.size ?? dataSizeOf(chunk, encryption !== null),
+    size:
+      shared?.size ??
+      dataSizeOf(data === null ? chunk : { size: data.length }, encryption !== null),
     etag,
     isReduced,
     headers,

@@ -3,6 +3,7 @@
  * them. A stamp names one committed command: its Paxos version and its index in that proposal.
  * Stamps are unique and increasing, and serve as bucket IDs, version IDs, upload IDs and boot numbers.
  */
+
 import { concatBytes, fromUtf8, readU64be, u64be, utf8 } from "../base/bytes.ts";
 import type { NodeId } from "../base/ids.ts";
 import { CLOCK_VERSIONS_FROM, PLAIN_VERSIONS_END } from "../paxos/leap.ts";
@@ -22,9 +23,12 @@ import {
 } from "../wire/codec.ts";
 import { record } from "../wire/record.ts";
 import { chunkId } from "../wire/table-messages.ts";
+import { sealedSizeOf } from "./segments.ts";
 
 export const OBJECT_KEY_BYTES_MAX = 1_024;
 export const PART_COUNT_MAX = 10_000;
+/** The highest setting for the size of an inline object. With encryption it is still one segment. */
+export const INLINE_BYTES_MAX = 32 * 1_024;
 export const GRANT_COUNT_MAX = 100;
 /** Copies of each chunk, in a cluster with at least that many members. */
 export const COPY_COUNT = 3;
@@ -112,7 +116,7 @@ export const objectRow = record("object", {
   headers: pairs,
   tags: pairs,
   checksum,
-  /** The data is one chunk, the manifest of an upload, or neither if the object is empty. */
+  /** The data is one chunk, or the manifest of an upload. With neither it is inline, or empty. */
   chunk: nullable(chunkId),
   manifest: nullable(u53),
   ...addedFields,
@@ -123,6 +127,12 @@ const head = struct(headFields);
 export const decodeHead = (raw: Uint8Array): ObjectHead => head.read(new Reader(raw, 1), "object");
 export const versionIdOf = ({ isNull, stamp }: ObjectHead): string =>
   isNull ? "null" : stampId(stamp);
+
+/** The data of a small object, in a row of its own so that listings do not read it. */
+export const inlineData = bytes(sealedSizeOf(INLINE_BYTES_MAX));
+export const inlineRow = record("inline data", { data: inlineData });
+export const isInline = ({ size, chunk, manifest }: ObjectVersion): boolean =>
+  size > 0 && chunk === null && manifest === null;
 
 export const uploadFields = { ...attributeFields, algorithm: text(16), isFullObject: flag };
 export const uploadRow = record("upload", {
@@ -198,6 +208,7 @@ export const prefixes = {
   setting: prefixOf("s"),
   current: prefixOf("o"),
   older: prefixOf("v"),
+  inline: prefixOf("d"),
   nullVersion: prefixOf("u"),
   upload: prefixOf("m"),
   part: prefixOf("p"),
@@ -235,6 +246,7 @@ export const rowKeys = {
   /** The stamp of the "null" version, while that is among the older ones. */
   nullVersion: (bucket: number, key: string) =>
     concatBytes(prefixes.nullVersion, u64be(bucket), utf8(key)),
+  inline: (stamp: number) => concatBytes(prefixes.inline, u64be(stamp)),
   uploadsFrom: (bucket: number, prefix: string) =>
     concatBytes(prefixes.upload, u64be(bucket), utf8(prefix)),
   upload: (bucket: number, key: string, upload: number) =>

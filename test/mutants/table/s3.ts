@@ -125,6 +125,16 @@ export const s3Mutants: readonly Mutant[] = [
     edits: [["table/data/sessions", "if («floor === boot.floor») return", "true"]],
   },
   {
+    name: "table.inline-data-kept",
+    area: "table",
+    edits: [["table/objects", "if («isInline(found.version)») change.rows.delete", "false"]],
+  },
+  {
+    name: "table.inline-data-not-copied",
+    area: "table",
+    edits: [["table/objects", "inlineOf(change.rows, shared)", "null"]],
+  },
+  {
     name: "table.old-chunk-kept",
     area: "table",
     edits: [["table/objects", "change.dropChunk(found.version.chunk);", ";"]],

@@ -7,6 +7,7 @@
 import { promised } from "../../host/task.ts";
 import type { CopySource } from "../../table/commands.ts";
 import { catchUp } from "../../table/data/ports.ts";
+import { spansOf } from "../../table/data/reader.ts";
 import { versionIdOf } from "../../table/schema.ts";
 import type { Done } from "../../table/service.ts";
 import { Permissions } from "./access/permissions.ts";
@@ -21,7 +22,7 @@ import {
   newDataKey,
   sealerFor,
 } from "./data/encryption.ts";
-import { readData, type Summary, storeData } from "./data/object-data.ts";
+import { type Range, readData, type Summary, storeData } from "./data/object-data.ts";
 import { REWRITE_TOO_LARGE, S3Error } from "./errors.ts";
 import { openPart, receivePart, storePart } from "./multipart.ts";
 import {
@@ -29,9 +30,7 @@ import {
   checkVersionId,
   type Opened,
   openObject,
-  type Range,
   readConditions,
-  spansIn,
 } from "./object-read.ts";
 import { checkRoomFor, receiveObject } from "./object-write.ts";
 import { digestInto, type Source } from "./payload.ts";
@@ -94,7 +93,7 @@ async function fromSource(
 function dataOf(call: Call, original: Original, range: Range): Source {
   if (range.to - range.from > BODY_BYTES_MAX)
     throw new S3Error("InvalidRequest", REWRITE_TOO_LARGE);
-  const next = readData(call, spansIn(original, range), original.dataKey);
+  const next = readData(call, original, range, original.dataKey);
   const read = (): Promise<Uint8Array | null> => {
     call.checkConnected();
     return next();
@@ -156,7 +155,15 @@ function copyObject(call: Call): Promise<S3Response> {
     if (isShared) {
       const { etag, checksum } = version;
       const encryption = encryptionOf(oldKey && sealer && { sealer, key: oldKey.key }, random);
-      const done = await call.commit({ ...put, etag, checksum, chunk: null, encryption, source });
+      const done = await call.commit({
+        ...put,
+        etag,
+        checksum,
+        chunk: null,
+        inline: null,
+        encryption,
+        source,
+      });
       announce(call, sealer);
       return objectResult(version, done);
     }
@@ -168,11 +175,12 @@ function copyObject(call: Call): Promise<S3Response> {
     const stored = await storeData(call, dataOf(call, original, { from: 0, to: version.size }), {
       algorithm,
       dataKey,
-      command: (chunk, summary) => ({
+      mayBeInline: true,
+      command: (data, summary) => ({
         ...put,
         ...summary,
         ifMatch,
-        chunk,
+        ...data,
         encryption: encryptionOf(dataKey, random),
         source,
       }),
@@ -205,7 +213,7 @@ function copyPart(call: Call): Promise<S3Response> {
     xmlResponse("CopyPartResult", resultXml({ etag, checksum: algorithm && checksum }, done));
   return fromSource(call, async (original) => {
     const range = rangeIn(call, original.version.size);
-    const [span, ...others] = spansIn(original, range);
+    const [span, ...others] = spansOf(original.parts ?? [original.version], range.from, range.to);
     const isWhole = span?.from === 0 && span.to === span.size && others.length === 0;
     const pieces =
       isWhole && (original.dataKey ?? target.dataKey) === null

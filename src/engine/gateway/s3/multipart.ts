@@ -160,7 +160,8 @@ export function storePart(
   return storeData(call, data, {
     algorithm: algorithm ?? data.algorithm,
     dataKey,
-    command: (chunk, summary) => ({ kind: "part", ...named, ...summary, chunk, source }),
+    mayBeInline: false,
+    command: ({ chunk }, summary) => ({ kind: "part", ...named, ...summary, chunk, source }),
   });
 }
 

@@ -2,8 +2,8 @@
  * GetObject, HeadObject and the other reads of one object. Headers and chunk list come from one
  * version of the metadata. The first block is read and verified before the status line is sent.
  */
-import { partsOf, type Span, spansOf } from "../../table/data/reader.ts";
-import { findVersion } from "../../table/objects.ts";
+import { partsOf } from "../../table/data/reader.ts";
+import { findVersion, inlineOf } from "../../table/objects.ts";
 import {
   type Bucket,
   type ObjectVersion,
@@ -23,7 +23,7 @@ import {
 import type { Call } from "./call.ts";
 import { checksumHeaders, headerOf, typeOf } from "./checksums.ts";
 import { announce, dataKeyOf } from "./data/encryption.ts";
-import { readData } from "./data/object-data.ts";
+import { type Located, type Range, readData } from "./data/object-data.ts";
 import { S3Error } from "./errors.ts";
 import { countOf, headerValue, type S3Response } from "./request.ts";
 import { element, leaf, xmlResponse } from "./xml.ts";
@@ -31,13 +31,7 @@ import { element, leaf, xmlResponse } from "./xml.ts";
 export const OVERRIDES = CONTENT_HEADERS.map((name) => `response-${name}`);
 const PARTS_PAGE = 1_000;
 
-export type Opened = {
-  readonly version: ObjectVersion;
-  readonly isCurrent: boolean;
-  /** Null unless the object came from a multipart upload. */
-  readonly parts: readonly Part[] | null;
-};
-export type Range = { readonly from: number; readonly to: number };
+export type Opened = Located & { readonly isCurrent: boolean };
 
 export function checkVersionId(versionId: string | null | undefined): string | null {
   if (versionId === undefined || versionId === null) return null;
@@ -62,7 +56,8 @@ export function openObject(call: Call, bucket: Bucket, key: string, id: string |
         headers: { "x-amz-delete-marker": "false" },
       });
     const { version } = found;
-    if (!version.isMarker) return { ...found, parts: partsOf(rows, version) };
+    if (!version.isMarker)
+      return { ...found, parts: partsOf(rows, version), inline: inlineOf(rows, version) };
     const headers = { "x-amz-delete-marker": "true", "x-amz-version-id": versionIdOf(version) };
     throw new S3Error(id === null ? "NoSuchKey" : "MethodNotAllowed", undefined, { headers });
   });
@@ -75,9 +70,6 @@ export function openTarget(call: Call): Opened {
   if (bucket.versioning !== "") responseHeaders["x-amz-version-id"] = versionIdOf(opened.version);
   return opened;
 }
-
-export const spansIn = ({ version, parts }: Opened, { from, to }: Range): Span[] =>
-  spansOf(parts ?? [version], from, to);
 
 /** RFC 9110 section 13.2.2. `prefix` is empty, or names the conditions on the source of a copy. */
 export function readConditions(
@@ -179,7 +171,7 @@ export async function getObject(call: Call): Promise<S3Response> {
   const close = call.services.transfers.begin();
   let isStreaming = false;
   try {
-    const next = readData(call, spansIn(opened, range), dataKey);
+    const next = readData(call, opened, range, dataKey);
     const body = (await next()) ?? new Uint8Array(0);
     isStreaming = body.length < length;
     return isStreaming

@@ -66,7 +66,8 @@ export function storeObject(
   return storeData(call, source, {
     algorithm: source.algorithm,
     dataKey,
-    command: (chunk, summary) => ({ kind: "put", ...fixed, ...summary, chunk }),
+    mayBeInline: true,
+    command: (data, summary) => ({ kind: "put", ...fixed, ...summary, ...data }),
   });
 }
 

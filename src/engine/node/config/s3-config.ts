@@ -2,7 +2,9 @@
  * The `[s3]` section of `config.toml` (docs/configuration.md). Every setting is optional. All nodes
  * of a cluster should have the same values.
  */
+
 import { DEFAULT_SETTINGS, type TableSettings } from "../../table/data/ports.ts";
+import { INLINE_BYTES_MAX } from "../../table/schema.ts";
 import { choiceForm, countForm, flagForm, type TomlSection, textForm } from "./toml-section.ts";
 
 const YEAR_MS = 365 * 86_400_000;
@@ -22,6 +24,11 @@ export function readS3(section: TomlSection): S3Config {
     reads: section.takeOr("reads", choiceForm("linearizable", "local"), "linearizable"),
     domain: section.maybe("domain", textForm("a lower-case host name", /^[a-z0-9.-]{1,190}$/)),
     signatureV2: section.takeOr("signatureV2", flagForm, true),
+    inlineBytes: section.takeOr(
+      "inlineBytes",
+      countForm(0, INLINE_BYTES_MAX),
+      DEFAULT_SETTINGS.inlineBytes,
+    ),
     gcGraceMs: duration("gcGraceMs", 0),
     goneAfterMs: duration("goneAfterMs", 1_000),
     uploadExpiryMs: duration("uploadExpiryMs", 1_000),

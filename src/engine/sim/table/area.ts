@@ -7,7 +7,7 @@ import type { NodeId } from "../../base/ids.ts";
 import { DEFAULT_SETTINGS } from "../../table/data/ports.ts";
 import { partsOf } from "../../table/data/reader.ts";
 import { findVersion } from "../../table/objects.ts";
-import { type ChunkId, chunkName } from "../../table/schema.ts";
+import { type ChunkId, chunkName, INLINE_BYTES_MAX } from "../../table/schema.ts";
 import { MEMBERS_COUNT_MAX } from "../../wire/paxos-messages.ts";
 import { type Area, type Condition, defineArea, type Verb } from "../story/area.ts";
 import { markNames } from "../story/mark-names.ts";
@@ -31,6 +31,7 @@ function makeWorld(words: Words): TableScene {
     nodeCount,
     settings: {
       blockBytes: BLOCK_BYTES,
+      inlineBytes: words.count("inline", 0, INLINE_BYTES_MAX),
       gateway: words.oneOf("gateway", ["all", "slaves-only"], "all"),
       goneAfterMs: words.ms("gone-after", DEFAULT_SETTINGS.goneAfterMs),
     },
@@ -364,7 +365,7 @@ export const tableArea: Area = defineArea<TableScene>({
   name: "table",
   summary: "the S3 service: gateways, master, chunk stores, garbage and repair",
   example: "world table nodes=4",
-  forms: ["[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000]"],
+  forms: ["[nodes=3] [seed=1] [gateway=all|slaves-only] [gone-after=600000] [inline=0]"],
   makeWorld,
   verbs: tableVerbs,
   conditions: tableConditions,

@@ -1,7 +1,7 @@
 /**
  * The invariants of the simulated S3 cluster that concern its state, checked after every event:
  *   S-refs     the chunk rows are exactly the chunks that objects, parts and manifests name, and
- *              each chunk and manifest counts its references
+ *              each chunk and manifest counts its references; the same for the rows of inline data
  *   S-usage    the running counts of the bucket are what its rows add up to
  *   S-copies   a committed chunk lists at least two holders
  *   S-holders  a listed holder has the whole chunk on disk, unless a fault was injected there
@@ -17,6 +17,7 @@ import {
   COPY_COUNT,
   chunkName,
   chunkRow,
+  isInline,
   keyParts,
   manifestRow,
   objectRow,
@@ -52,6 +53,12 @@ export function referenceFault(rows: Rows): string | null {
   const live = liveChunks(rows).flatMap(({ id }) => times(id, rowKeys.chunkShares(id)));
   if (named.join() !== live.join())
     return `names chunks ${named.map(chunkName)} and has rows of ${live.map(chunkName)}`;
+  const inline = versions
+    .filter(isInline)
+    .map(({ stamp }) => stamp)
+    .sort((a, b) => a - b);
+  const data = Array.from(rows.scan(prefixes.inline), ({ key }) => keyParts.number(key));
+  if (inline.join() !== data.join()) return `has inline versions ${inline} and data of ${data}`;
   const used = [
     ...versions.flatMap(({ manifest }) => manifest ?? []),
     ...Array.from(rows.scan(prefixes.dropped), ({ key }) => keyParts.number(key)),

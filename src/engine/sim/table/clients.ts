@@ -17,8 +17,15 @@ import { deletionOf, type TableCommand } from "../../table/commands.ts";
 import type { TableNode } from "../../table/data/node.ts";
 import { type Consistency, commit, freshFor } from "../../table/data/ports.ts";
 import { partsOf, spansOf } from "../../table/data/reader.ts";
-import { findVersion } from "../../table/objects.ts";
-import { type Chunk, partRow, rowKeys, stampText, versionOf } from "../../table/schema.ts";
+import { findVersion, inlineOf } from "../../table/objects.ts";
+import {
+  type Chunk,
+  isInline,
+  partRow,
+  rowKeys,
+  stampText,
+  versionOf,
+} from "../../table/schema.ts";
 import type { Done } from "../../table/service.ts";
 import type { ClientCall } from "../world/process.ts";
 import { BUCKET, bucketOf, type TableCluster } from "./cluster.ts";
@@ -56,6 +63,7 @@ const NO_ATTRIBUTES = {
   acl: null,
   encryption: null,
   source: null,
+  inline: null,
 } as const;
 const STATUS: Readonly<Record<string, number>> = {
   ConditionalRequestConflict: 409,
@@ -97,11 +105,12 @@ export class TableClients {
         table,
         size,
         cut,
-        (etag, chunk) => {
+        (etag, chunk, inline) => {
           const named = { ...inBucket(table), key, ...NO_ATTRIBUTES };
-          return { kind: "put", ...named, etag, chunk, ifMatch: null, ifNoneMatch };
+          return { kind: "put", ...named, etag, chunk, inline, ifMatch: null, ifNoneMatch };
         },
         (done) => this.written(key, done, isOnce),
+        table.inlineBytesMax(),
       ),
     );
   }
@@ -282,6 +291,7 @@ export class TableClients {
     const { ports } = table;
     const version = ports.read((rows) => findVersion(rows, bucketOf(rows), from, null)?.version);
     if (version === undefined) return "404 NoSuchKey";
+    if (number !== null && isInline(version)) return "400 a part cannot share inline data";
     const [first] = ports.read((rows) => partsOf(rows, version)) ?? [];
     const { etag, size, chunk: id } = number === null ? version : (first ?? version);
     const source = {
@@ -317,17 +327,19 @@ export class TableClients {
     table: TableNode,
     size: number,
     cut: number | null,
-    command: (etag: string, chunk: Chunk | null) => TableCommand,
+    command: (etag: string, chunk: Chunk | null, inline: Uint8Array | null) => TableCommand,
     stored: (done: Done) => void,
+    inlineBytesMax = 0,
   ): Task<string> {
     const etag = `w${this.bodies.size + 1}`;
     const body = nextBytes(prng(this.bodies.size), size);
     this.bodies.set(etag, cut === null ? body : null);
     const writer = table.openWriter();
     try {
-      yield* writer.write(body.subarray(0, cut ?? size));
+      const inline = size > 0 && size <= inlineBytesMax ? body : null;
+      if (inline === null) yield* writer.write(body.subarray(0, cut ?? size));
       if (cut !== null) return `hung up after ${cut} of ${size} bytes`;
-      const done = yield* writer.commit((chunk) => command(etag, chunk));
+      const done = yield* writer.commit((chunk) => command(etag, chunk, inline));
       if (done.error === "") stored(done);
       if (done.error === "" && table.ports.read(({ version }) => version) < versionOf(done.stamp))
         this.violation ??= `S-own ${table.ports.self} answered before its replica had the write`;
@@ -359,9 +371,13 @@ export class TableClients {
 
   private *getting(table: TableNode, key: string, before: History | null): Task<string> {
     const { ports } = table;
-    const { version, parts } = ports.read((rows) => {
+    const { version, parts, inline } = ports.read((rows) => {
       const version = findVersion(rows, bucketOf(rows), key, null)?.version;
-      return { version, parts: version && partsOf(rows, version) };
+      return {
+        version,
+        parts: version && partsOf(rows, version),
+        inline: version && inlineOf(rows, version),
+      };
     });
     if (version === undefined) {
       const now = this.historyOf(key);
@@ -375,7 +391,7 @@ export class TableClients {
     const body = this.bodies.get(etag);
     if (!body) this.violation ??= `S-cut ${key} shows ${etag}, whose client hung up`;
     const reader = table.openReader(spansOf(parts ?? [version], 0, size));
-    const pieces: Uint8Array[] = [];
+    const pieces: Uint8Array[] = inline ? [inline] : [];
     try {
       for (let piece = yield* reader.next(); piece !== null; piece = yield* reader.next())
         pieces.push(piece);

@@ -41,7 +41,7 @@ export class TableCluster {
       "paxos" in options
         ? options.paxos
         : new PaxosCluster({ ...options, recording: false, describe: describeTable });
-    this.settings = { ...DEFAULT_SETTINGS, ...settings };
+    this.settings = { ...DEFAULT_SETTINGS, inlineBytes: 0, ...settings };
     this.ids = paxos.nodeIds;
     this.world = paxos.addLayer<NodeRequest>("chunks", (host) => {
       const replica = paxos.coreOf(host.self);
@@ -56,7 +56,8 @@ export class TableCluster {
     const { world, ids } = this;
     for (const id of ids) world.startNode(id);
     runFor(world, READY_MS, () => ids.every((id) => this.isGateOpen(id)));
-    this.run(ids[0] as NodeId, function* ({ ports }) {
+    this.run(ids[0] as NodeId, function* ({ ports, upgrader }) {
+      if (ports.settings.inlineBytes > 0) yield* upgrader.require();
       yield* commit(ports, {
         kind: "create-bucket",
         by: "",

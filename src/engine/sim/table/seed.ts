@@ -49,6 +49,7 @@ export function runTableSeed(seed: number, how: SeedOptions = {}): SeedReport {
 
 export const drawSettings = (dice: Prng): Partial<TableSettings> => ({
   blockBytes: BLOCK_BYTES,
+  inlineBytes: nextOf(dice, [0, 8, 8, 24]),
   goneAfterMs: nextOf(dice, [500, 3_000, 600_000]),
 });
 

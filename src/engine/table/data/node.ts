@@ -10,7 +10,7 @@ import { within } from "../../host/host.ts";
 import { Future, spawnQueued, type Task } from "../../host/task.ts";
 import { type Answer, type Request, refused } from "../../wire/messages.ts";
 import type { TableCommand } from "../commands.ts";
-import { isUsed, needsUpgrade, TABLE_FORMAT } from "../format.ts";
+import { isUpgraded, isUsed, needsUpgrade, TABLE_FORMAT } from "../format.ts";
 import type { Chunk, ChunkId } from "../schema.ts";
 import type { Done } from "../service.ts";
 import { type CollectOptions, Collector, type CollectReport, emptyCollect } from "./collector.ts";
@@ -96,6 +96,18 @@ export class TableNode {
     // While a new cluster has all its nodes. Later, one that is down would delay the upgrade.
     if (command.kind === "create-bucket") yield* this.upgrader.obstacle();
     return yield* commit(this.ports, command);
+  }
+
+  /**
+   * The largest object that may be inline now. Every member stores such an object, so there is none
+   * while the master is to carry no data, or while a member is short of space.
+   */
+  inlineBytesMax(): number {
+    const { ports, placement, store } = this;
+    const { gateway, inlineBytes } = ports.settings;
+    const isAllowed =
+      gateway === "all" && !placement.isAnyCrowded && store.isRoomy && ports.read(isUpgraded);
+    return isAllowed ? inlineBytes : 0;
   }
 
   openWriter(): BodyWriter {

@@ -30,6 +30,10 @@ export class Placement {
     return Math.min(ACK_COUNT, this.ports.members().length);
   }
 
+  get isAnyCrowded(): boolean {
+    return this.crowded.size > 0 && this.ports.members().some((node) => this.crowded.has(node));
+  }
+
   /** The store is avoided until it answers a probe. */
   failed(node: NodeId): void {
     if (!this.downSinceMs.has(node)) this.downSinceMs.set(node, this.ports.upMs());

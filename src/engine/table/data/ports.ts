@@ -23,6 +23,8 @@ export type TableSettings = {
   readonly goneAfterMs: number;
   /** A multipart upload that gets no part for this long is aborted. */
   readonly uploadExpiryMs: number;
+  /** An object of up to this size travels in its metadata commit, and every member stores it. */
+  readonly inlineBytes: number;
   readonly blockBytes: number;
 };
 
@@ -31,6 +33,7 @@ export const DEFAULT_SETTINGS: TableSettings = {
   gcGraceMs: 3_600_000,
   goneAfterMs: 600_000,
   uploadExpiryMs: 7 * 86_400_000,
+  inlineBytes: 4_096,
   blockBytes: 256 * 1_024,
 };
 

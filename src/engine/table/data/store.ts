@@ -35,6 +35,10 @@ export class ChunkStore {
     this.chunks = new DiskChunks(ports);
   }
 
+  get isRoomy(): boolean {
+    return this.chunks.hasRoom(ROOMY_BYTES);
+  }
+
   *answer(body: Request): Task<Answer> {
     try {
       switch (body.kind) {
@@ -53,7 +57,7 @@ export class ChunkStore {
           this.suspect(body.id);
           return ACK;
         case "chunk.ping":
-          return this.chunks.hasRoom(ROOMY_BYTES) ? ACK : refused("CHUNK_FULL", "little room");
+          return this.isRoomy ? ACK : refused("CHUNK_FULL", "little room");
         default:
           return refused("NOT_ALLOWED", `a chunk store does not answer ${body.kind}`);
       }

@@ -48,6 +48,18 @@ export function unseal(key: Uint8Array, context: string, sealed: Uint8Array): Ui
   }
 }
 
+const INLINE_CONTEXT = "inline";
+
+export const sealInline = (key: Uint8Array, data: Uint8Array, random: Random): Uint8Array =>
+  seal(key, INLINE_CONTEXT, data, random);
+
+/** Throws CHUNK_UNREADABLE. */
+export function openInline(key: Uint8Array, sealed: Uint8Array): Uint8Array {
+  const data = unseal(key, INLINE_CONTEXT, sealed);
+  if (data === null) throw new EngineError("CHUNK_UNREADABLE", "the object does not decrypt");
+  return data;
+}
+
 /** Encrypts the data of one chunk as it arrives. */
 export class Encryptor {
   private readonly key: Uint8Array;

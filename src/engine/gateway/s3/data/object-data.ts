@@ -1,20 +1,28 @@
 /**
- * Object data between a request and the chunk stores. It is encrypted before it leaves the gateway and
+ * Object data between a request and the chunk stores, or the metadata if it is small. It is encrypted before it leaves the gateway and
  * decrypted after it has come back, within the limits of `transfers.ts`.
  */
 
+import { joinBytes } from "../../../base/bytes.ts";
+import { EngineError } from "../../../base/errors.ts";
 import { promised } from "../../../host/task.ts";
 import type { TableCommand } from "../../../table/commands.ts";
-import type { Span } from "../../../table/data/reader.ts";
+import { spansOf } from "../../../table/data/reader.ts";
 import type { Rows } from "../../../table/rows.ts";
-import type { Checksum, Chunk } from "../../../table/schema.ts";
+import {
+  type Checksum,
+  type Chunk,
+  isInline,
+  type ObjectVersion,
+  type Part,
+} from "../../../table/schema.ts";
 import type { Done } from "../../../table/service.ts";
 import { usageOf, usedBytesOf } from "../../../table/usage.ts";
 import type { Call } from "../call.ts";
 import type { Algorithm } from "../checksums.ts";
 import { S3Error } from "../errors.ts";
 import type { Source } from "../payload.ts";
-import { Decryptor, Encryptor, sealedSpanOf } from "./cipher.ts";
+import { Decryptor, Encryptor, openInline, sealedSpanOf, sealInline } from "./cipher.ts";
 import { announce, type DataKey, etagUnder } from "./encryption.ts";
 import type { Release } from "./transfers.ts";
 
@@ -28,16 +36,20 @@ type Storing = {
   /** Of the checksum that the client asked for. */
   readonly algorithm: Algorithm | null;
   readonly dataKey: DataKey | null;
-  command(chunk: Chunk | null, summary: Summary): TableCommand;
+  /** False for a part. */
+  readonly mayBeInline: boolean;
+  /** At most one of `chunk` and `inline` is given. */
+  command(data: { chunk: Chunk | null; inline: Uint8Array | null }, summary: Summary): TableCommand;
 };
 
 /** Streams data to the chunk stores, and commits it only after the source has verified it. */
 export async function storeData(
   call: Call,
   source: Source,
-  { algorithm, dataKey, command }: Storing,
+  { algorithm, dataKey, mayBeInline, command }: Storing,
 ): Promise<Stored> {
   const { table, transfers, random } = call.services;
+  const inlineBytesMax = mayBeInline ? table.inlineBytesMax() : 0;
   const writer = table.openWriter();
   const end = transfers.begin();
   let [sentBytes, release, encryptor] = [0, null as Release | null, null as Encryptor | null];
@@ -56,14 +68,24 @@ export async function storeData(
       releaseBlock();
     }
   };
-  const sink = async (data: Uint8Array): Promise<void> => {
+  const toChunk = async (data: Uint8Array): Promise<void> => {
     if (dataKey === null || data.length === 0) return send(data);
     encryptor ??= new Encryptor(dataKey.key, await promised(writer.id()), random);
     for (const segment of encryptor.add(data)) await send(segment);
   };
+  // The first bytes are held back until it is clear that they are too many to be inline.
+  const held: Uint8Array[] = [];
+  let heldRoom = inlineBytesMax;
+  const sink = async (data: Uint8Array): Promise<void> => {
+    if (data.length > 0) held.push(data);
+    heldRoom -= data.length;
+    if (heldRoom < 0) for (const piece of held.splice(0)) await toChunk(piece);
+  };
   try {
     const digested = await source.pipe(sink, algorithm ?? DEFAULT_ALGORITHM);
     if (encryptor !== null) await send(encryptor.flush());
+    const plain = held.length === 0 ? null : joinBytes(held);
+    const inline = plain && dataKey ? sealInline(dataKey.key, plain, random) : plain;
     release = await (sentBlocks() === 0 ? transfers.takeShortUpload() : transfers.takeWrite());
     // A checksum tells something about the data. Under a customer key, only the client may choose that.
     const isHidden = dataKey?.sealer.isCustomer === true && algorithm === null;
@@ -75,7 +97,7 @@ export async function storeData(
       await promised(
         writer.commit((chunk) => {
           call.checkConnected();
-          return command(chunk, summary);
+          return command({ chunk, inline }, summary);
         }),
       ),
     );
@@ -101,13 +123,29 @@ export function checkQuota(call: Call, size: number, freedBytes: (rows: Rows) =>
   if (isOver) throw new S3Error("QuotaExceeded");
 }
 
-/** Returns a function that gives the next piece of these spans, or null after the last. */
+/** A version with what says where its data is, all read from one state. */
+export type Located = {
+  readonly version: ObjectVersion;
+  /** Null unless the object came from a multipart upload. */
+  readonly parts: readonly Part[] | null;
+  readonly inline: Uint8Array | null;
+};
+export type Range = { readonly from: number; readonly to: number };
+
+/** Returns a function that gives the next piece of this range, or null after the last. */
 export function readData(
   call: Call,
-  spans: readonly Span[],
+  { version, parts, inline }: Located,
+  { from, to }: Range,
   dataKey: DataKey | null,
 ): () => Promise<Uint8Array | null> {
+  if (isInline(version)) {
+    if (inline === null) throw new EngineError("CHUNK_UNREADABLE", "the object's data is missing");
+    const pieces = [(dataKey === null ? inline : openInline(dataKey.key, inline)).slice(from, to)];
+    return async () => pieces.pop() ?? null;
+  }
   const { table, transfers } = call.services;
+  const spans = spansOf(parts ?? [version], from, to);
   const reader = table.openReader(dataKey === null ? spans : spans.map(sealedSpanOf));
   const decryptor = dataKey && new Decryptor(dataKey.key, spans);
   return async () => {
