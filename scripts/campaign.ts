@@ -16,6 +16,7 @@ import { runSyncKills } from "../test/faults/sync-kill-run.ts";
 import { runTrimReal } from "../test/faults/trim-run.ts";
 import { runMinio } from "../test/interop/minio-run.ts";
 import { runArm64 } from "../test/node/arm64-run.ts";
+import { runS3Speed } from "../test/s3/speed-run.ts";
 import { travelCampaign, undoCampaign } from "../test/sim/travel-run.ts";
 import { runTrimLong } from "../test/sync/trim-long.ts";
 import { volumeCampaigns } from "../test/volume/campaigns.ts";
@@ -134,6 +135,17 @@ const campaigns: readonly Campaign[] = [
     means: "the CPU time of undo after 20, 200 and 2,000 commands (or: repl-undo COUNT…)",
     run: async (counts) =>
       undoCampaign(counts.length === 0 ? [20, 200, 2_000] : counts.map(Number)),
+  },
+  {
+    name: "s3-speed",
+    means:
+      "PUT and GET rates, flushes, memory and KV latency in alternating rounds (s3-speed [ROUNDS] [BINARY] [minio])",
+    run: ([rounds, ...others]) =>
+      outcomeOf(
+        runS3Speed(Number(rounds ?? 3), others, (row) =>
+          process.stdout.write(`${JSON.stringify(row)}\n`),
+        ),
+      ),
   },
   {
     name: "publish-minio",

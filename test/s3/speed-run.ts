@@ -1,0 +1,201 @@
+/**
+ * The campaign `s3-speed`: PUTs and GETs against this build, another binary and MinIO, in alternating
+ * rounds. Flushes are those of the whole disk under TMPDIR, so nothing else should use it. Linux only.
+ */
+import { readFileSync, statSync } from "node:fs";
+import { join } from "node:path";
+import { median, waitsOf } from "../../src/cmd/bench/figures.ts";
+import { type S3Access, S3Client } from "../../src/cmd/client/s3.ts";
+import { freePorts } from "../../src/engine/node/folder/cluster-folder.ts";
+import { Cluster } from "../cluster/cluster.ts";
+import { eventually } from "../cluster/eventually.ts";
+import { COMPILED, UpBench } from "../node/up-bench.ts";
+import { randomBytes } from "./cluster.ts";
+
+const MIB = 2 ** 20;
+const LOAD_MS = 3_000;
+const KV_PAUSE_MS = 5;
+const LOADS = [
+  { name: "4 KiB", bytes: 4_096, clients: 16 },
+  { name: "1 MiB", bytes: MIB, clients: 16 },
+  { name: "64 MiB", bytes: 64 * MIB, clients: 2 },
+];
+
+type Server = AsyncDisposable & {
+  readonly accesses: readonly S3Access[];
+  readonly folder: string;
+  readonly pids: readonly number[];
+  /** Null without a key-value store. */
+  readonly admin: string | null;
+};
+type Figures = Record<string, number>;
+
+async function startCairn(program: readonly string[]): Promise<Server> {
+  const cluster = await new Cluster().open([], program);
+  const { nodes, s3 } = cluster.ready;
+  return {
+    accesses: nodes.map((node) => ({ ...s3, url: node.s3 })),
+    folder: cluster.bench.folder,
+    pids: nodes.map(({ pid }) => pid),
+    admin: cluster.admin(0),
+    [Symbol.asyncDispose]: () => cluster[Symbol.asyncDispose](),
+  };
+}
+
+/** Three nodes with one drive each. */
+async function startMinio(): Promise<Server> {
+  const bench = await UpBench.open();
+  const key = { accessKey: "campaign", secretKey: "campaign-secret", region: "us-east-1" };
+  const urls = (await freePorts(3)).map((port) => `http://127.0.0.1:${port}`);
+  const drives = urls.map((url, at) => url + join(bench.folder, `drive${at}`));
+  const env = {
+    PATH: process.env["PATH"],
+    HOME: bench.folder,
+    MINIO_ROOT_USER: key.accessKey,
+    MINIO_ROOT_PASSWORD: key.secretKey,
+    MINIO_UPDATE: "off",
+    MINIO_BROWSER: "off",
+    MINIO_CI_CD: "on", // allows drives on the root disk
+  };
+  const children = urls.map((url) =>
+    Bun.spawn(["minio", "server", "--quiet", "--address", new URL(url).host, ...drives], {
+      env,
+      stdout: "ignore",
+      stderr: "ignore",
+    }),
+  );
+  const stop = async (): Promise<void> => {
+    for (const child of children) child.kill("SIGKILL");
+    await Promise.all(children.map(({ exited }) => exited));
+    await bench[Symbol.asyncDispose]();
+  };
+  const accesses = urls.map((url) => ({ ...key, url }));
+  const pids = children.map(({ pid }) => pid);
+  return { accesses, folder: bench.folder, pids, admin: null, [Symbol.asyncDispose]: stop };
+}
+
+function flushCountOf(folder: string): number {
+  const { dev } = statSync(folder);
+  const device = `/sys/dev/block/${(dev >> 8) & 0xfff}:${(dev & 0xff) | ((dev >> 12) & 0xfff00)}`;
+  const fields = readFileSync(`${device}/stat`, "utf8").trim().split(/\s+/);
+  return Number(fields[15]);
+}
+
+function cpuMsOf(pid: number): number {
+  const fields = readFileSync(`/proc/${pid}/stat`, "utf8").split(") ")[1]!.split(" ");
+  return 10 * (Number(fields[11]) + Number(fields[12]));
+}
+
+const peakMibOf = (pid: number): number =>
+  Number(/^VmHWM:\s*(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, "utf8"))?.[1]) / 1_024;
+
+/** Returns how long each call took, and the calls a second. */
+async function repeat(clients: number, work: () => Promise<unknown>, pauseMs = 0) {
+  const [startMs, waits] = [performance.now(), [] as number[]];
+  const client = async (): Promise<void> => {
+    while (performance.now() - startMs < LOAD_MS) {
+      const sinceMs = performance.now();
+      await work();
+      waits.push(performance.now() - sinceMs);
+      if (pauseMs > 0) await Bun.sleep(pauseMs);
+    }
+  };
+  await Promise.all(Array.from({ length: clients }, client));
+  return { waits, perSecond: (waits.length * 1_000) / (performance.now() - startMs) };
+}
+
+async function bodyOf(url: string, init: RequestInit): Promise<Uint8Array> {
+  const answer = await fetch(url, init);
+  if (answer.ok) return answer.bytes();
+  throw new Error(`${init.method} ${url}: ${answer.status} ${await answer.text()}`);
+}
+
+async function measure({ accesses, folder, pids, admin }: Server): Promise<Figures> {
+  const gateways = accesses.map((access) => [access.url, new S3Client(access, 0)] as const);
+  let turn = 0;
+  const send = (
+    method: string,
+    path: string,
+    more: { body?: Uint8Array; payloadHash?: string } = {},
+  ) => {
+    const [url, client] = gateways[turn++ % gateways.length]!;
+    const { target, headers } = client.sign({ method, path: `speed${path}`, ...more });
+    return bodyOf(url + target, { method, headers, body: more.body ?? null });
+  };
+  const failureOf = (work: Promise<unknown>): Promise<string | null> =>
+    work.then(() => null, String);
+  await eventually(
+    () => failureOf(send("PUT", "")),
+    (failure) => failure === null,
+  );
+  for (const _ of gateways)
+    await eventually(
+      () => failureOf(send("PUT", "/ready")),
+      (failure) => failure === null,
+    );
+  const kvP99Ms = async (): Promise<number> => {
+    const put = () => bodyOf(`${admin}/kv/speed`, { method: "PUT", body: "x" });
+    return waitsOf((await repeat(1, put, KV_PAUSE_MS)).waits).p99Ms;
+  };
+  const cpuMs = (): number => pids.reduce((sum, pid) => sum + cpuMsOf(pid), 0);
+  const figures: Figures = {};
+  for (const { name, bytes, clients } of LOADS) {
+    const body = randomBytes(bytes);
+    const [payloadHash, sum] = [Bun.SHA256.hash(body, "hex"), Bun.hash.xxHash3(body)];
+    const [unit, scale] = bytes < MIB ? ["a second", 1] : ["MiB/s", bytes / MIB];
+    let [written, read] = [0, 0];
+    const put = () => send("PUT", `/${bytes}/${written++}`, { body, payloadHash });
+    const get = async (): Promise<void> => {
+      if (Bun.hash.xxHash3(await send("GET", `/${bytes}/${read++ % written}`)) !== sum)
+        throw new Error("an object came back with other bytes");
+    };
+    figures[`PUT ${name}, cold, ${unit}`] = (await repeat(clients, put)).perSecond * scale;
+    if (admin !== null) {
+      const [p99Ms] = await Promise.all([kvP99Ms(), repeat(clients, put)]);
+      figures[`KV p99 beside PUT ${name}, ms`] = p99Ms;
+    } else await repeat(clients, put);
+    const [flushesBefore, cpuBefore] = [flushCountOf(folder), cpuMs()];
+    const { perSecond, waits } = await repeat(clients, put);
+    figures[`PUT ${name}, warm, ${unit}`] = perSecond * scale;
+    figures[`PUT ${name}, flushes each`] = (flushCountOf(folder) - flushesBefore) / waits.length;
+    figures[`PUT ${name}, CPU ms each`] = (cpuMs() - cpuBefore) / waits.length;
+    await repeat(clients, get);
+    const cpuBeforeGets = cpuMs();
+    const gets = await repeat(clients, get);
+    figures[`GET ${name}, warm, ${unit}`] = gets.perSecond * scale;
+    figures[`GET ${name}, CPU ms each`] = (cpuMs() - cpuBeforeGets) / gets.waits.length;
+  }
+  if (admin !== null) figures["KV p99 idle, ms"] = await kvP99Ms();
+  figures["peak MiB of a node"] = Math.max(...pids.map(peakMibOf));
+  const rounded = Object.entries(figures).map(([name, value]) => [
+    name,
+    Number(value.toPrecision(3)),
+  ]);
+  return Object.fromEntries(rounded);
+}
+
+/** This build, then each of `others`: `minio`, or the path of another binary. Returns medians. */
+export async function runS3Speed(
+  rounds: number,
+  others: readonly string[],
+  print: (row: object) => void,
+): Promise<string[]> {
+  const subjects = ["this build", ...others];
+  const results = subjects.map((): Figures[] => []);
+  for (let round = 1; round <= rounds; round++)
+    for (const [at, subject] of subjects.entries()) {
+      await using server =
+        subject === "minio"
+          ? await startMinio()
+          : await startCairn(at === 0 ? COMPILED : [subject]);
+      const figures = await measure(server);
+      results[at]!.push(figures);
+      print({ round, subject, ...figures });
+    }
+  return Object.keys(results[0]?.[0] ?? {}).map((name) => {
+    const cells = results.flatMap((figures, at) =>
+      name in figures[0]! ? `${subjects[at]} ${median(figures.map((each) => each[name]!))}` : [],
+    );
+    return `${name}: ${cells.join(", ")}`;
+  });
+}
