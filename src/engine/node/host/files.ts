@@ -314,8 +314,8 @@ export class DiskFiles implements Files {
       return await work(join(this.root, file));
     } catch (cause) {
       if (!isMissing(cause)) throw cause;
-      await mkdir(join(this.root, folderOf(file)), { recursive: true, mode: 0o700 });
-      this.seen.delete(folderOf(file));
+      const folder = folderOf(file);
+      this.made(folder, await mkdir(join(this.root, folder), { recursive: true, mode: 0o700 }));
       return await work(join(this.root, file));
     }
   }
@@ -325,8 +325,8 @@ export class DiskFiles implements Files {
     if (found !== undefined) return found;
     const path = join(this.root, file);
     const isNew = creates && !existsSync(path);
-    if (isNew && mkdirSync(join(path, ".."), { recursive: true, mode: 0o700 }) !== undefined)
-      this.seen.delete(folderOf(file));
+    if (isNew)
+      this.made(folderOf(file), mkdirSync(join(path, ".."), { recursive: true, mode: 0o700 }));
     return this.adopt(file, openSync(path, isNew ? CREATE : constants.O_RDWR, 0o600), isNew);
   }
 
@@ -346,10 +346,19 @@ export class DiskFiles implements Files {
     this.changed(folderOf(to));
   }
 
+  /** `first` is the highest folder that mkdir had to create, if any. */
+  private made(folder: string, first: string | undefined): void {
+    if (first === join(this.root, folder)) this.seen.delete(folder);
+    else if (first !== undefined) for (const each of lineOf(folder)) this.seen.delete(each);
+  }
+
+  /** The name of a folder that is new to this process is a change in the one above. */
   private changed(folder: string): void {
-    for (const each of this.seen.has(folder) ? [folder] : lineOf(folder))
+    for (const each of lineOf(folder)) {
       this.folders.set(each, null);
-    this.seen.add(folder);
+      if (this.seen.has(each)) return;
+      this.seen.add(each);
+    }
   }
 
   private evicting(file: string, opened: OpenFile): void {

@@ -2,10 +2,12 @@
  * syncfs(2): one call that makes thousands of files durable. The runtime has no asynchronous form
  * of it, so it runs as the start routine of a thread of its own.
  */
+
 import { FFIType } from "bun:ffi";
-import { statfsSync } from "node:fs";
+import { fsync, statfsSync } from "node:fs";
 import { release } from "node:os";
 import { setTimeout } from "node:timers/promises";
+import { promisify } from "node:util";
 import { fromLibc } from "../../store/libc.ts";
 
 /** ext4, XFS, Btrfs and tmpfs. On others, such as FUSE, the call may do less than fsync. */
@@ -44,5 +46,7 @@ export async function syncFileSystem(path: string, fd: number): Promise<boolean>
   const result = new BigInt64Array(1);
   while (threads.pthread_tryjoin_np(thread[0] as bigint, result) !== 0) await setTimeout(POLL_MS);
   if (BigInt.asIntN(32, result[0] as bigint) !== 0n) throw new Error("syncfs failed");
+  // On ext4 without a journal, syncfs writes the last inodes after it has flushed the drive.
+  await promisify(fsync)(fd);
   return true;
 }
