@@ -83,6 +83,7 @@ export const logVerbs: readonly Verb<MergeScene>[] = [
     run({ story }, words) {
       const isRepairing = words.oneOf("repair", ["yes", "no"], "no") === "yes";
       const id = member(story.nodesByRole, words.text("node"), "node");
+      words.done();
       return told(story, () => scrub(story, id, isRepairing));
     },
   },
