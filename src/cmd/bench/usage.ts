@@ -122,7 +122,8 @@ function readProcess(pid: number): Seen | null {
   return {
     part: partOf(words.split("\0")),
     cpuMicros: (Number(fields[11]) + Number(fields[12])) * TICK_MICROS,
-    writtenBytes: numberBehind(readText(pid, "io") ?? "", "write_bytes:"),
+    // `write_bytes` counts a whole large folio for each page written: nearly twice what a disk gets.
+    writtenBytes: numberBehind(readText(pid, "io") ?? "", "wchar:"),
     peakBytes,
     lateBytes: peakBytes,
   };
